@@ -128,29 +128,29 @@ impl Api {
     }
 
     /// Collects all answers to a question. Use it for small answers only.
-    pub(crate) async fn ask_all(&mut self, scope: Scope, question: Question) -> Result<Gathered, Failure> {
+    pub(crate) async fn ask_all(&mut self, scope: Scope, question: Question) -> Result<GatheredAnswers, Failure> {
         let mut answers = self.ask(scope, question, 0).await?;
         let mut gathered = Vec::new();
         while let Some((node, answer)) = answers.next().await? {
             gathered.extend(answer.answer.map(|answer| (node, answer)));
         }
         gathered.sort_by(|(a, _), (b, _)| a.cmp(b));
-        Ok(Gathered { answers: gathered, summary: answers.summary.unwrap_or_default() })
+        Ok(GatheredAnswers { answers: gathered, summary: answers.summary.unwrap_or_default() })
     }
 
     /// Like [`Self::ask_all`], with the full timeout again.
-    pub(crate) async fn ask_again(&mut self, scope: Scope, question: Question) -> Result<Gathered, Failure> {
+    pub(crate) async fn ask_again(&mut self, scope: Scope, question: Question) -> Result<GatheredAnswers, Failure> {
         self.deadline = Instant::now() + self.timeout;
         self.ask_all(scope, question).await
     }
 
     /// Like [`Self::ask_again`], with `node` in the place of `--node`.
-    pub(crate) async fn ask_at(
+    pub(crate) async fn ask_with_target_node(
         &mut self,
         node: Option<String>,
         scope: Scope,
         question: Question,
-    ) -> Result<Gathered, Failure> {
+    ) -> Result<GatheredAnswers, Failure> {
         let named = self.set_target_node(node);
         let gathered = self.ask_again(scope, question).await;
         self.set_target_node(named);
@@ -158,20 +158,20 @@ impl Api {
     }
 
     /// Asks one node, with the full timeout again, and returns all pages of its answer.
-    pub(crate) async fn ask_rows(&mut self, node: &str, question: Question) -> Result<Vec<Answer>, Failure> {
-        let mut gathered = self.ask_at(Some(node.to_owned()), Scope::Local, question).await?;
+    pub(crate) async fn ask_all_pages(&mut self, node: &str, question: Question) -> Result<Vec<Answer>, Failure> {
+        let mut gathered = self.ask_with_target_node(Some(node.to_owned()), Scope::Local, question).await?;
         let answers = std::mem::take(&mut gathered.answers);
         gathered.ensure_complete()?;
         Ok(answers.into_iter().map(|(_, answer)| answer).collect())
     }
 
     pub(crate) async fn ask_one(&mut self, node: &str, question: Question) -> Result<Answer, Failure> {
-        self.ask_rows(node, question).await?.pop().ok_or_else(Failure::unexpected)
+        self.ask_all_pages(node, question).await?.pop().ok_or_else(Failure::unexpected)
     }
 
     /// Asks the connected node, regardless of `--node`.
     pub(crate) async fn ask_local(&mut self, question: Question) -> Result<Answer, Failure> {
-        self.ask_at(None, Scope::Local, question).await?.into_answer()
+        self.ask_with_target_node(None, Scope::Local, question).await?.into_answer()
     }
 
     pub(crate) fn lower_timeout(&mut self, patience: Duration) {
@@ -219,12 +219,12 @@ impl Api {
 }
 
 /// All answers to a small question, sorted by node.
-pub(crate) struct Gathered {
+pub(crate) struct GatheredAnswers {
     pub(crate) answers: Vec<(String, Answer)>,
     summary: Summary,
 }
 
-impl Gathered {
+impl GatheredAnswers {
     /// The answer of the one node that was asked.
     pub(crate) fn into_answer(mut self) -> Result<Answer, Failure> {
         match self.answers.pop() {
@@ -234,7 +234,7 @@ impl Gathered {
     }
 
     /// The answers to [`Question::Sight`], by node.
-    pub(crate) fn into_sights(self) -> Vec<(String, Sight)> {
+    pub(crate) fn into_node_reports(self) -> Vec<(String, Sight)> {
         let sight = |(node, answer)| if let Answer::Sight(sight) = answer { Some((node, sight)) } else { None };
         self.answers.into_iter().filter_map(sight).collect()
     }
@@ -268,7 +268,7 @@ impl Gathered {
         }
     }
 
-    pub(crate) fn silent(&self) -> &[Silent] {
+    pub(crate) fn unresponsive_nodes(&self) -> &[Silent] {
         &self.summary.silent
     }
 

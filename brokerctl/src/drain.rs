@@ -9,7 +9,7 @@ use proto::admin::node_question::Question;
 use proto::admin::{Drain, DrainOrder, Nothing, Sight, Silent};
 use serde::Serialize;
 
-use crate::api::{self, Api, Gathered, Scope};
+use crate::api::{self, Api, GatheredAnswers, Scope};
 use crate::failure::Failure;
 use crate::session::Session;
 
@@ -39,8 +39,8 @@ impl NodeReports {
     pub(crate) async fn gather(api: &mut Api) -> Result<Self, Failure> {
         let local = api.local_name().await?;
         let gathered = api.gather_from_all(Question::Sight(Nothing {})).await?;
-        let unresponsive = gathered.silent().to_vec();
-        Ok(Self { local, nodes: gathered.into_sights(), unresponsive })
+        let unresponsive = gathered.unresponsive_nodes().to_vec();
+        Ok(Self { local, nodes: gathered.into_node_reports(), unresponsive })
     }
 
     pub(crate) fn ensure_complete(&self) -> Result<(), Failure> {
@@ -67,7 +67,7 @@ pub(crate) fn accepts_clients(sight: &Sight) -> bool {
 }
 
 /// The server references of these nodes, which clients receive.
-pub(crate) fn references(nodes: &[&(String, Sight)]) -> Vec<String> {
+pub(crate) fn server_references(nodes: &[&(String, Sight)]) -> Vec<String> {
     let each = nodes.iter().map(|(_, sight)| sight.server_reference.clone());
     each.filter(|reference| !reference.is_empty()).collect()
 }
@@ -167,7 +167,7 @@ pub(crate) async fn wait(session: &mut Session<'_>, api: &mut Api, node: &str) -
     }
 }
 
-pub(crate) fn target(session: &Session<'_>, sights: &NodeReports) -> String {
+pub(crate) fn target_node(session: &Session<'_>, sights: &NodeReports) -> String {
     session.global.node.clone().unwrap_or_else(|| sights.local.clone())
 }
 
@@ -180,8 +180,8 @@ impl Api {
     }
 
     /// Asks all members, regardless of `--node`.
-    pub(crate) async fn gather_from_all(&mut self, question: Question) -> Result<Gathered, Failure> {
-        self.ask_at(None, Scope::Cluster, question).await
+    pub(crate) async fn gather_from_all(&mut self, question: Question) -> Result<GatheredAnswers, Failure> {
+        self.ask_with_target_node(None, Scope::Cluster, question).await
     }
 }
 

@@ -28,7 +28,7 @@ fn config(ca: Option<&Path>) -> Result<ClientConfig, String> {
     let known = || SYSTEM_CA_FILES.iter().map(PathBuf::from).find(|path| path.exists());
     let file = ca.map(Path::to_owned).or_else(known);
     let file = file.ok_or("this machine has no trusted CA certificates: give that of the broker with --ca-file")?;
-    let config = pem::certificates(&file).and_then(tls::trusting);
+    let config = pem::certificates(&file).and_then(tls::client_trusting);
     let mut config = config.map_err(|why| format!("`{}`: {why}", file.display()))?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(config)

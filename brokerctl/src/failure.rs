@@ -32,7 +32,7 @@ pub(crate) enum Failure {
 impl Failure {
     /// For a command that the failing members all refused with a reason.
     pub(crate) fn refused(by: &[Silent]) -> Self {
-        Self::Failed(reasons(by))
+        Self::Failed(format_node_errors(by))
     }
 
     /// For an answer that does not fit its question. Probably the broker has another version.
@@ -55,7 +55,7 @@ impl Failure {
     }
 }
 
-fn reasons(nodes: &[Silent]) -> String {
+fn format_node_errors(nodes: &[Silent]) -> String {
     nodes.iter().map(|one| format!("`{}`: {}", one.node, one.reason)).collect::<Vec<_>>().join("; ")
 }
 
@@ -64,7 +64,7 @@ impl fmt::Display for Failure {
         match self {
             Self::Failed(why) | Self::Usage(why) | Self::NotFound(why) => f.write_str(&printable(why)),
             Self::Unauthorised(why) | Self::Unreachable(why) => f.write_str(&printable(why)),
-            Self::Partial(silent) => write!(f, "no answer from {}", printable(&reasons(silent))),
+            Self::Partial(silent) => write!(f, "no answer from {}", printable(&format_node_errors(silent))),
             Self::Warning | Self::Critical | Self::Closed => Ok(()),
         }
     }

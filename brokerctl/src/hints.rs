@@ -7,40 +7,40 @@ use std::ffi::OsString;
 use clap::CommandFactory;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-const ERLANG: &str = "is for Erlang, which brokerd does not use: see `brokerctl top` and `brokerctl broker stats`";
+const ERLANG_HINT: &str = "is for Erlang, which brokerd does not use: see `brokerctl top` and `brokerctl broker stats`";
 const UNSUPPORTED: &str = "is for a feature that brokerd does not have: it is an MQTT broker only";
-const CONFIGURATION: &str =
+const CONFIGURATION_HINT: &str =
     "does not exist here: edit the node's configuration file, and apply it with `brokerctl conf reload`";
-const ONE_LOG: &str = "does not exist here: each node has one log. Show its level with `brokerctl log level`, and change \
+const SINGLE_LOG_HINT: &str = "does not exist here: each node has one log. Show its level with `brokerctl log level`, and change \
                        it with `brokerctl log set-level`";
 const NO_CONFIGURATION_LOG: &str = "is not needed: `brokerctl conf diff` shows where nodes differ";
-const TOKENS: &str = "is called `brokerctl admins list`: its tokens are also API keys of the HTTP API";
+const API_KEYS_HINT: &str = "is called `brokerctl admins list`: its tokens are also API keys of the HTTP API";
 
 const EMQX_COMMANDS: &[(&str, &str)] = &[
     ("a2a_registry", UNSUPPORTED),
     ("acl", "is called `brokerctl authz`: see `brokerctl authz rules list` and `brokerctl authz cache-clean`"),
     ("admins mfa", "does not exist here: a login has one password, or a link of `brokerctl dashboard`"),
-    ("api_keys", TOKENS),
+    ("api_keys", API_KEYS_HINT),
     ("backup_sync", "is not needed: `brokerctl data export` makes backups while nodes run"),
     ("clients stats", "is called `brokerctl -o csv clients list`"),
     ("cluster core", "is not needed: all nodes are equal"),
     ("cluster discovery", "is not needed: nodes discover each other all the time, as set in `cluster.discovery`"),
     ("cluster_call", NO_CONFIGURATION_LOG),
     ("conf cluster_sync", NO_CONFIGURATION_LOG),
-    ("conf load", CONFIGURATION),
-    ("conf remove", CONFIGURATION),
+    ("conf load", CONFIGURATION_HINT),
+    ("conf remove", CONFIGURATION_HINT),
     ("conf show_keys", "is called `brokerctl conf show --columns key`"),
     ("ds", "is not needed: `persistence.backend` sets the store of sessions, and `brokerctl status` shows it"),
-    ("eval_erl", ERLANG),
+    ("eval_erl", ERLANG_HINT),
     ("eviction", "is called `brokerctl node status`"),
     ("gateway", UNSUPPORTED),
     ("gateway-clients", UNSUPPORTED),
     ("gateway-metrics", UNSUPPORTED),
     ("gateway-registry", UNSUPPORTED),
     ("license", "is not needed: brokerd is free"),
-    ("log handlers", ONE_LOG),
-    ("log outputs", ONE_LOG),
-    ("mgmt", TOKENS),
+    ("log handlers", SINGLE_LOG_HINT),
+    ("log outputs", SINGLE_LOG_HINT),
+    ("mgmt", API_KEYS_HINT),
     ("mnesia", "is for a database of Erlang: `brokerctl cluster status` shows how nodes see each other"),
     ("modules", UNSUPPORTED),
     ("mt", UNSUPPORTED),
@@ -48,7 +48,7 @@ const EMQX_COMMANDS: &[(&str, &str)] = &[
     ("olp", "is always on: `brokerctl alarms list` shows overloaded nodes"),
     ("plugins", UNSUPPORTED),
     ("rebalance node-status", "is called `brokerctl rebalance status`"),
-    ("recon", ERLANG),
+    ("recon", ERLANG_HINT),
     ("relup", "is not needed: `brokerctl node drain` sends clients to other nodes while one is replaced"),
     ("resource-types", UNSUPPORTED),
     ("resources", UNSUPPORTED),
@@ -57,22 +57,22 @@ const EMQX_COMMANDS: &[(&str, &str)] = &[
     ("session-top", "is called `brokerctl sessions list --sort -queued_bytes --limit 10`"),
     ("sync_request", UNSUPPORTED),
     ("telemetry", "is not needed: brokerd reports nothing to its authors"),
-    ("vm", ERLANG),
+    ("vm", ERLANG_HINT),
 ];
 
-const EDIT: &str = "edit the node's configuration file, and apply it with `brokerctl conf reload`";
+const EDIT_CONFIG_HINT: &str = "edit the node's configuration file, and apply it with `brokerctl conf reload`";
 
 /// Commands that new users try, although neither brokerctl nor `emqx_ctl` has them.
-const GUESSES: &[(&str, &str)] = &[
+const GUESSED_COMMANDS: &[(&str, &str)] = &[
     ("authz list", "run `brokerctl authz rules list`"),
     ("backup", "run `brokerctl data export FILE`"),
     ("bans", "run `brokerctl banned list`"),
-    ("bridges add", EDIT),
+    ("bridges add", EDIT_CONFIG_HINT),
     ("conf check", "run `brokerctl conf reload --dry-run`"),
-    ("conf set", EDIT),
+    ("conf set", EDIT_CONFIG_HINT),
     ("config", "run `brokerctl conf show` or `brokerctl conf reload`"),
     ("kick", "run `brokerctl clients kick ID`"),
-    ("listeners add", EDIT),
+    ("listeners add", EDIT_CONFIG_HINT),
     ("publish", "use an MQTT client such as mosquitto_pub, or POST /api/v5/publish of the HTTP API"),
     ("reload", "run `brokerctl conf reload`"),
     ("restore", "run `brokerctl data import FILE`"),
@@ -99,7 +99,7 @@ pub(crate) fn replacement_hint(error: &clap::Error, args: &[OsString]) -> Option
     let command = crate::command::Args::command();
     let noun = before.iter().find(|word| command.find_subcommand(word).is_some());
     let typed = noun.map_or_else(|| unknown.clone(), |noun| format!("{noun} {unknown}"));
-    if let Some((word, said)) = GUESSES.iter().find(|(word, _)| *word == typed) {
+    if let Some((word, said)) = GUESSED_COMMANDS.iter().find(|(word, _)| *word == typed) {
         return Some(format!("there is no command `{word}`: {said}"));
     }
     let (word, said) = EMQX_COMMANDS.iter().find(|(word, _)| is_meant(word))?;

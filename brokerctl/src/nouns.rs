@@ -20,12 +20,16 @@ pub(crate) fn parse(args: &[OsString]) -> Result<Args, clap::Error> {
                 | ErrorKind::MissingSubcommand
                 | ErrorKind::UnknownArgument
         );
-        if may_lack_verb { (1..args.len()).find_map(|at| with_verb(args, at)).ok_or(error) } else { Err(error) }
+        if may_lack_verb {
+            (1..args.len()).find_map(|at| parse_with_default_verb(args, at)).ok_or(error)
+        } else {
+            Err(error)
+        }
     })
 }
 
 /// Parses the line with the default verb inserted after the word at `at`.
-fn with_verb(args: &[OsString], at: usize) -> Option<Args> {
+fn parse_with_default_verb(args: &[OsString], at: usize) -> Option<Args> {
     let (before, after) = args.split_at(at + 1);
     // A flag would take the verb as its value, and another word would become an argument of the list.
     let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");

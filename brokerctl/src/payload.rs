@@ -24,7 +24,7 @@ fn text(payload: &[u8], is_cut: bool) -> Option<&str> {
 }
 
 /// The name and the value of the field in JSON output.
-pub(crate) fn field(payload: &[u8], is_cut: bool) -> (&'static str, Value) {
+pub(crate) fn json_field(payload: &[u8], is_cut: bool) -> (&'static str, Value) {
     match utf8(payload, is_cut) {
         Some(text) => ("payload", text.into()),
         None => ("payload_base64", STANDARD.encode(payload).into()),
@@ -45,7 +45,7 @@ pub(crate) fn lines(payload: &[u8]) -> Vec<String> {
     match text(payload, false) {
         Some(text) if serde_json::from_str::<IgnoredAny>(text).is_ok() => safe(&indented(text)),
         Some(text) => safe(text),
-        None => payload.chunks(16).enumerate().map(|(row, bytes)| dump(row * 16, bytes)).collect(),
+        None => payload.chunks(16).enumerate().map(|(row, bytes)| hex_dump_line(row * 16, bytes)).collect(),
     }
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn hex(bytes: &[u8], separator: &str) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(separator)
 }
 
-fn dump(offset: usize, bytes: &[u8]) -> String {
+fn hex_dump_line(offset: usize, bytes: &[u8]) -> String {
     let letters: String =
         bytes.iter().map(|byte| if byte.is_ascii_graphic() { char::from(*byte) } else { '.' }).collect();
     format!("{offset:08x}  {:47}  {letters}", hex(bytes, " "))
@@ -110,6 +110,6 @@ mod tests {
     #[test]
     fn truncated_utf8_stays_text() {
         assert_eq!([line(b"a\n b\xc3", true), line(b"a\xc3", false)], ["a b", "0x61c3"]);
-        assert_eq!(field(b"a\xc3", true), ("payload", "a".into()));
+        assert_eq!(json_field(b"a\xc3", true), ("payload", "a".into()));
     }
 }

@@ -3,7 +3,7 @@ use std::io::Write;
 use proto::admin::node_question::Question;
 use serde::Serialize;
 
-use crate::api::{Api, Gathered, Scope};
+use crate::api::{Api, GatheredAnswers, Scope};
 use crate::args::{Format, Global};
 use crate::failure::Failure;
 use crate::output::json;
@@ -22,7 +22,7 @@ pub(crate) struct Session<'a> {
 
 impl Session<'_> {
     /// Connects and asks all nodes, or the one of `--node`. For commands with a single, small question.
-    pub(crate) async fn ask_cluster(&self, question: Question) -> Result<Gathered, Failure> {
+    pub(crate) async fn ask_cluster(&self, question: Question) -> Result<GatheredAnswers, Failure> {
         Api::connect(&self.global).await?.ask_all(Scope::Cluster, question).await
     }
 

@@ -68,7 +68,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Keeps only these columns if not all fit.
-    pub(crate) fn keeping(self, columns: &[&str]) -> Self {
+    pub(crate) fn with_essential_columns(self, columns: &[&str]) -> Self {
         Self { essential: columns.iter().map(|name| name.to_uppercase()).collect(), ..self }
     }
 
@@ -128,7 +128,7 @@ impl<'a> Writer<'a> {
                 *least = cell.len().max(*least);
             }
         }
-        self.fit();
+        self.fit_to_width();
         let shown = self.shown.clone().unwrap_or_else(|| (0..self.widths.len()).collect());
         let mut table = Table::new();
         table.load_style(NOTHING).force_no_tty().set_content_arrangement(ContentArrangement::Disabled);
@@ -150,7 +150,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Omits columns if not all fit, then narrows the widest ones.
-    fn fit(&mut self) {
+    fn fit_to_width(&mut self) {
         let Some(room) = self.width else { return };
         let (columns, least, widths) = (&self.columns, &self.min_widths, &mut self.widths);
         let total =
@@ -278,8 +278,8 @@ mod tests {
         let table = |width, id: &str| {
             let mut out = Vec::new();
             let layout = Layout { width: Some(width), ..Layout::FULL };
-            let mut writer =
-                Writer::new(&mut out, &["CLIENTID", "USERNAME", "NODE"], layout).keeping(&["CLIENTID", "NODE"]);
+            let mut writer = Writer::new(&mut out, &["CLIENTID", "USERNAME", "NODE"], layout)
+                .with_essential_columns(&["CLIENTID", "NODE"]);
             writer.push(vec![id.into(), "ann".into(), "n1".into()]).unwrap();
             writer.flush().unwrap();
             String::from_utf8(out).unwrap()

@@ -43,7 +43,7 @@ pub(crate) fn non_empty(text: &str) -> Option<&str> {
 }
 
 /// `1 key` or `2 keys`.
-pub(crate) fn counted(count: impl Display, noun: &str) -> String {
+pub(crate) fn pluralize(count: impl Display, noun: &str) -> String {
     let count = count.to_string();
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }

@@ -28,7 +28,7 @@ pub(crate) fn since_epoch() -> Duration {
 }
 
 /// A rough duration for tables, with its two largest units.
-pub(crate) fn span(seconds: u64) -> String {
+pub(crate) fn format_rough_duration(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds} s"),
         60..3_600 => format!("{} min", seconds / 60),
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn span_uses_largest_units() {
-        assert_eq!([59, 3_599, 7_260, 90_000].map(span), ["59 s", "59 min", "2 h 1 min", "1 d 1 h"]);
+        assert_eq!([59, 3_599, 7_260, 90_000].map(format_rough_duration), ["59 s", "59 min", "2 h 1 min", "1 d 1 h"]);
     }
 
     #[test]

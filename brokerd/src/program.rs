@@ -39,7 +39,7 @@ pub fn run() -> ExitCode {
     let ended = match archive {
         Some(archive) => restore(&cli, running.config(), &archive),
         None => {
-            let files = running.config().node.reload_on_change.then(|| files.with(running.reloaded_files()));
+            let files = running.config().node.reload_on_change.then(|| files.with_files(running.reloaded_files()));
             run_node(&cli, &running, files)
         }
     };
@@ -96,7 +96,7 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
     let given = StartOptions { reread: Some(reread), origin, ..StartOptions::default() };
     let (manager, secrets) = (Manager::here(), WatchedFiles::for_secrets(running.secret_files()));
     let starting = Broker::start_with(config, given, |broker| {
-        announce(config, broker);
+        print_startup_lines(config, broker);
         manager.status("joining the cluster");
     });
     let broker = tokio::select! {
@@ -104,7 +104,7 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
         () = stop.cancelled() => return Ok(()),
     };
     if broker.cluster_address().is_none() {
-        announce(config, &broker);
+        print_startup_lines(config, &broker);
     }
     for listener in broker.listeners().iter() {
         print_line(format_args!("mqtt {} listening on {}", listener.id(), listener.config.bind.in_full()));
@@ -115,7 +115,7 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
         () = stop.cancelled() => None,
         why = broker.failed() => Some(why),
         () = reload_on_trigger(&broker, triggers, &manager) => None,
-        () = follow_secrets(&broker, secrets) => None,
+        () = watch_secret_files(&broker, secrets) => None,
         () = manager.watch(async || broker.workers().answer().await) => None,
     };
     manager.stopping();
@@ -144,7 +144,7 @@ async fn reload_on_trigger(broker: &Broker, mut triggers: Triggers, manager: &Ma
     }
 }
 
-async fn follow_secrets(broker: &Broker, mut files: WatchedFiles) {
+async fn watch_secret_files(broker: &Broker, mut files: WatchedFiles) {
     loop {
         files.changed(|| broker.running().map(|it| it.secret_files()).unwrap_or_default()).await;
         broker.reload_secret_files().await;
@@ -165,7 +165,7 @@ async fn reload_files(broker: &Broker) {
     }
 }
 
-fn announce(config: &Config, broker: &Broker) {
+fn print_startup_lines(config: &Config, broker: &Broker) {
     let (version, node) = (broker::VERSION, &config.node);
     print_line(format_args!("brokerd {version} is node {}, data in {}", node.name, node.data_dir.display()));
     print_line(format_args!("admin listening on {}", broker.admin_endpoint()));

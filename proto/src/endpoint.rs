@@ -106,12 +106,12 @@ fn is_forbidden(socket: &Path) -> bool {
 fn runtime_dirs() -> Vec<PathBuf> {
     let uid = rustix::process::geteuid().as_raw();
     let variable = |name| std::env::var_os(name).map(PathBuf::from);
-    candidates(uid, variable("RUNTIME_DIRECTORY"), variable("XDG_RUNTIME_DIR"), &std::env::temp_dir())
+    runtime_dir_candidates(uid, variable("RUNTIME_DIRECTORY"), variable("XDG_RUNTIME_DIR"), &std::env::temp_dir())
 }
 
 /// The first directory is for a broker of this user, the last for the system service. `service` is the variable that
 /// systemd sets for `RuntimeDirectory=`, with directories separated by colons.
-fn candidates(uid: u32, service: Option<PathBuf>, xdg: Option<PathBuf>, temp: &Path) -> Vec<PathBuf> {
+fn runtime_dir_candidates(uid: u32, service: Option<PathBuf>, xdg: Option<PathBuf>, temp: &Path) -> Vec<PathBuf> {
     let system = PathBuf::from("/run/brokerd");
     if uid == 0 {
         return vec![system];
@@ -142,7 +142,7 @@ pub fn make_private_dir(dir: &Path) -> io::Result<()> {
 /// # Errors
 /// Names the failed check.
 pub fn check_private_dir(dir: &Path) -> io::Result<()> {
-    check(dir, |owner| owner == 0)
+    check_directory(dir, |owner| owner == 0)
 }
 
 /// Like [`check_private_dir`], for clients that look for the socket of a broker. Another user may own the directory if
@@ -152,14 +152,14 @@ pub fn check_private_dir(dir: &Path) -> io::Result<()> {
 /// Names the failed check.
 pub fn check_brokers_dir(dir: &Path) -> io::Result<()> {
     let is_given = dir.parent().is_some_and(is_root_only);
-    check(dir, |owner| owner == 0 || is_given)
+    check_directory(dir, |owner| owner == 0 || is_given)
 }
 
 fn is_root_only(dir: &Path) -> bool {
     fs::symlink_metadata(dir).is_ok_and(|meta| meta.is_dir() && meta.uid() == 0 && meta.mode() & 0o022 == 0)
 }
 
-fn check(dir: &Path, is_trusted: impl Fn(u32) -> bool) -> io::Result<()> {
+fn check_directory(dir: &Path, is_trusted: impl Fn(u32) -> bool) -> io::Result<()> {
     let meta = fs::symlink_metadata(dir)
         .map_err(|error| io::Error::new(error.kind(), format!("`{}`: {error}", dir.display())))?;
     let uid = rustix::process::geteuid().as_raw();
@@ -295,7 +295,8 @@ mod tests {
     #[test]
     fn user_runtime_directory_precedes_the_service() {
         let dirs = |uid, service: Option<&str>, xdg: Option<&str>| {
-            let dirs = candidates(uid, service.map(PathBuf::from), xdg.map(PathBuf::from), Path::new("/tmp"));
+            let dirs =
+                runtime_dir_candidates(uid, service.map(PathBuf::from), xdg.map(PathBuf::from), Path::new("/tmp"));
             dirs.iter().map(|dir| dir.display().to_string()).collect::<Vec<_>>()
         };
         let (user, own) = (4_000_000, "/tmp/brokerd-4000000");

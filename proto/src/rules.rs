@@ -6,7 +6,7 @@ use crate::admin::{RuleCounts, RuleError, RuleState};
 
 pub const KEYS: [&str; 8] = ["id", "name", "description", "sql", "actions", "enable", "on_error", "examples"];
 /// Read-only keys in responses of brokerd and EMQX. They are ignored, so that a fetched rule can be sent back as it is.
-const IGNORED: [&str; 10] = [
+const READ_ONLY_KEYS: [&str; 10] = [
     "metadata",
     "created_at",
     "last_modified_at",
@@ -27,7 +27,7 @@ pub const MAX_TRIAL: u64 = 600_000;
 /// # Errors
 /// The key is unknown.
 pub fn is_used(key: &str) -> Result<bool, String> {
-    if KEYS.contains(&key) || IGNORED.contains(&key) {
+    if KEYS.contains(&key) || READ_ONLY_KEYS.contains(&key) {
         return Ok(KEYS.contains(&key));
     }
     let shown: String = key.chars().take(60).flat_map(char::escape_debug).collect();

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::wait::soon;
+use crate::wait::within_max_wait;
 
 #[derive(Clone, Debug)]
 pub struct Reply {
@@ -57,7 +57,7 @@ impl Api {
 
     pub async fn call(&self, method: &str, path: &str, body: Option<Value>) -> Reply {
         let body = body.map(|body| body.to_string());
-        soon(&format!("{method} {path} is answered"), self.send(method, path, body)).await
+        within_max_wait(&format!("{method} {path} is answered"), self.send(method, path, body)).await
     }
 
     async fn send(&self, method: &str, path: &str, body: Option<String>) -> Reply {

@@ -38,7 +38,7 @@ impl Broker {
 
     /// A topic or client id that only this test uses.
     #[must_use]
-    pub fn unique(&self, name: &str) -> String {
+    pub fn unique_name(&self, name: &str) -> String {
         format!("{}-{name}", self.prefix)
     }
 

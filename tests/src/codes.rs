@@ -53,7 +53,7 @@ mod tests {
     use crate::read::packet;
 
     /// The reason codes that the decoder accepts in this MQTT 5 packet.
-    fn accepted(first: u8, before: &[u8], after: &[u8]) -> Vec<u8> {
+    fn accepted_reason_codes(first: u8, before: &[u8], after: &[u8]) -> Vec<u8> {
         let is_taken = |code: &u8| {
             let body = [before, &[*code], after].concat();
             packet(&[&[first, body.len() as u8], &body[..]].concat(), Version::V5).is_ok()
@@ -63,15 +63,15 @@ mod tests {
 
     #[test]
     fn reason_code_must_match_packet_type() {
-        assert_eq!(accepted(0x20, &[0], &[4, 0x1f, 0, 1, b'x']), super::CONNACK);
-        assert_eq!(accepted(0x40, &[0, 1], &[]), super::PUBACK);
-        assert_eq!(accepted(0x50, &[0, 1], &[]), super::PUBACK);
-        assert_eq!(accepted(0x62, &[0, 1], &[]), super::PUBREL);
-        assert_eq!(accepted(0x70, &[0, 1], &[]), super::PUBREL);
-        assert_eq!(accepted(0x90, &[0, 1, 0], &[]), super::SUBACK);
-        assert_eq!(accepted(0xb0, &[0, 1, 0], &[]), super::UNSUBACK);
-        assert_eq!(accepted(0xe0, &[], &[]), super::DISCONNECT);
-        assert_eq!(accepted(0xf0, &[], &[0]), super::AUTH);
+        assert_eq!(accepted_reason_codes(0x20, &[0], &[4, 0x1f, 0, 1, b'x']), super::CONNACK);
+        assert_eq!(accepted_reason_codes(0x40, &[0, 1], &[]), super::PUBACK);
+        assert_eq!(accepted_reason_codes(0x50, &[0, 1], &[]), super::PUBACK);
+        assert_eq!(accepted_reason_codes(0x62, &[0, 1], &[]), super::PUBREL);
+        assert_eq!(accepted_reason_codes(0x70, &[0, 1], &[]), super::PUBREL);
+        assert_eq!(accepted_reason_codes(0x90, &[0, 1, 0], &[]), super::SUBACK);
+        assert_eq!(accepted_reason_codes(0xb0, &[0, 1, 0], &[]), super::UNSUBACK);
+        assert_eq!(accepted_reason_codes(0xe0, &[], &[]), super::DISCONNECT);
+        assert_eq!(accepted_reason_codes(0xf0, &[], &[0]), super::AUTH);
     }
 
     #[test]

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::wait::soon;
+use crate::wait::within_max_wait;
 
 pub async fn get(address: SocketAddr, path: &str) -> Option<(u16, String)> {
-    soon("an answer by HTTP", async {
+    within_max_wait("an answer by HTTP", async {
         let mut stream = TcpStream::connect(address).await.ok()?;
         let request = format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.ok()?;

@@ -26,7 +26,7 @@ impl Request {
     }
 
     /// Responds with this result, in the JSON format of EMQX's HTTP authentication.
-    pub fn result(self, result: &str) {
+    pub fn respond_with_result(self, result: &str) {
         self.respond(200, &format!(r#"{{"result":"{result}"}}"#));
     }
 }
@@ -53,7 +53,7 @@ impl Service {
     }
 
     /// Passes each request to the returned channel, so that the test decides when to respond.
-    pub async fn manual() -> (Self, mpsc::Receiver<Request>) {
+    pub async fn with_manual_responses() -> (Self, mpsc::Receiver<Request>) {
         let (sender, requests) = mpsc::channel(1000);
         (Self::with_handler(move |request| drop(sender.try_send(request))).await, requests)
     }

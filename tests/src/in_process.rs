@@ -8,7 +8,7 @@ use brokerd::config::{self, Machine, Sources};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::wait::soon;
+use crate::wait::within_max_wait;
 
 #[derive(Debug)]
 pub struct InProcessNode {
@@ -47,7 +47,7 @@ impl InProcessNode {
                 broker.stop().await;
             });
         });
-        let (mqtt, health, admin) = soon("the node is ready", addresses).await.expect("the node started");
+        let (mqtt, health, admin) = within_max_wait("the node is ready", addresses).await.expect("the node started");
         Self { mqtt, health, admin, stop, thread: Some(thread), _directory: directory }
     }
 }

@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::packet::{self, PublishOut, Version};
 use crate::read::{self, Packet, Publish};
-use crate::wait::{MAX_WAIT, soon, within};
+use crate::wait::{MAX_WAIT, within, within_max_wait};
 
 #[derive(Debug)]
 pub struct MockBroker {
@@ -75,7 +75,7 @@ impl BridgeConn {
                 let packet: Vec<u8> = self.buffer.drain(..end).collect();
                 return Some((packet[0], packet[start..].to_vec()));
             }
-            let read = soon("a packet of the bridge", self.stream.read_buf(&mut self.buffer)).await;
+            let read = within_max_wait("a packet of the bridge", self.stream.read_buf(&mut self.buffer)).await;
             if read.unwrap_or(0) == 0 {
                 return None;
             }
@@ -91,14 +91,14 @@ impl BridgeConn {
                     Some((Packet::Publish(publish), _)) => return Some(publish),
                     other => panic!("{other:?}"),
                 },
-                8 => self.grant(&body).await,
+                8 => self.send_suback(&body).await,
                 12 => self.send(&[0xd0, 0]).await,
                 _ => {}
             }
         }
     }
 
-    async fn grant(&mut self, subscribe: &[u8]) {
+    async fn send_suback(&mut self, subscribe: &[u8]) {
         let mut answer = subscribe[..2].to_vec();
         let mut filters = &subscribe[2..];
         if self.version == Version::V5 {

@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 use crate::ports;
-use crate::wait::{MAX_WAIT, eventually, soon};
+use crate::wait::{MAX_WAIT, eventually, within_max_wait};
 
 #[derive(Debug)]
 pub struct Server {
@@ -57,7 +57,7 @@ impl Server {
     pub async fn stop(&mut self) {
         let process = self.process.id().and_then(|id| Pid::from_raw(id.cast_signed())).expect("a running child");
         kill_process(process, Signal::TERM).expect("a signal to our own child");
-        soon("mosquitto ends", self.process.wait()).await.expect("an exit code");
+        within_max_wait("mosquitto ends", self.process.wait()).await.expect("an exit code");
     }
 
     /// Restarts mosquitto at the same address.
@@ -93,7 +93,7 @@ impl Subscriber {
 
     /// The next line that contains this text. Skips other lines, such as the program's log of packets.
     pub async fn wait_for_line(&mut self, text: &str) -> String {
-        soon(&format!("mosquitto_sub prints `{text}`"), async {
+        within_max_wait(&format!("mosquitto_sub prints `{text}`"), async {
             loop {
                 let line = self.lines.next_line().await.expect("a line");
                 let line = line.unwrap_or_else(|| panic!("mosquitto_sub ended before it printed `{text}`"));
@@ -107,7 +107,7 @@ impl Subscriber {
 
     /// The next message. Skips the program's log of packets.
     pub async fn message(&mut self) -> String {
-        soon("mosquitto_sub prints a message", async {
+        within_max_wait("mosquitto_sub prints a message", async {
             loop {
                 let line = self.lines.next_line().await.expect("a line").expect("mosquitto_sub runs");
                 let is_account = ["Client ", "Subscribed "].iter().any(|start| line.starts_with(start));
@@ -123,7 +123,7 @@ impl Subscriber {
 pub async fn publish(broker: SocketAddr, arguments: &[&str]) {
     let mut command = Command::new("mosquitto_pub");
     command.args(["-h", &broker.ip().to_string(), "-p", &broker.port().to_string()]).args(arguments);
-    let output = soon("mosquitto_pub ends", command.stdin(Stdio::null()).kill_on_drop(true).output()).await;
+    let output = within_max_wait("mosquitto_pub ends", command.stdin(Stdio::null()).kill_on_drop(true).output()).await;
     let output = output.expect("mosquitto_pub is installed");
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "mosquitto_pub {arguments:?}: {}: {said}", output.status);

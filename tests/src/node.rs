@@ -261,7 +261,7 @@ impl Node {
     }
 
     #[must_use]
-    pub const fn reported(&self) -> &StartupInfo {
+    pub const fn startup_info(&self) -> &StartupInfo {
         &self.reported
     }
 

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 use crate::packet::{self, Connect, DISCONNECT, PINGREQ, PublishOut, Version};
 use crate::read::{self, Connack, Packet, Publish};
-use crate::wait::{MAX_WAIT, soon, within};
+use crate::wait::{MAX_WAIT, within, within_max_wait};
 
 #[derive(Debug)]
 pub struct Raw {
@@ -28,7 +28,7 @@ pub struct Raw {
 
 impl Raw {
     pub async fn open(address: SocketAddr, version: Version) -> Self {
-        let stream = soon("a TCP connection", TcpStream::connect(address)).await;
+        let stream = within_max_wait("a TCP connection", TcpStream::connect(address)).await;
         let stream = stream.unwrap_or_else(|error| panic!("{address}: {error}"));
         stream.set_nodelay(true).expect("a socket option");
         Self::new(stream, version)
@@ -36,7 +36,7 @@ impl Raw {
 
     /// Like [`Self::open`], but `None` if nobody listens.
     pub async fn try_open(address: SocketAddr, version: Version) -> Option<Self> {
-        let stream = soon("a TCP connection or a refusal", TcpStream::connect(address)).await.ok()?;
+        let stream = within_max_wait("a TCP connection or a refusal", TcpStream::connect(address)).await.ok()?;
         stream.set_nodelay(true).expect("a socket option");
         Some(Self::new(stream, version))
     }
@@ -78,7 +78,7 @@ impl Raw {
     pub async fn try_connect_from(from: SocketAddr, address: SocketAddr, connect: &Connect) -> (Self, Connack) {
         let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
         socket.bind(from).expect("an address of this machine");
-        let stream = soon("a TCP connection", socket.connect(address)).await.expect("a connection");
+        let stream = within_max_wait("a TCP connection", socket.connect(address)).await.expect("a connection");
         let mut client = Self::new(stream, connect.version);
         client.send(&connect.encode()).await;
         let Packet::Connack(connack) = client.expect().await else { panic!("not a CONNACK") };
@@ -262,13 +262,13 @@ impl Raw {
                 Some(Packet::Publish(publish)) => publish,
                 other => panic!("a PUBLISH was expected at {caller}, this came: {other:?}"),
             };
-            self.complete(&publish).await;
+            self.complete_delivery(&publish).await;
             publish
         }
     }
 
     /// Completes the exchange of a received PUBLISH.
-    pub async fn complete(&mut self, publish: &Publish) {
+    pub async fn complete_delivery(&mut self, publish: &Publish) {
         let id = publish.id;
         if publish.qos == 1 {
             self.send(&packet::acknowledge(0x40, id)).await;

@@ -179,8 +179,8 @@ impl<'a> Cursor<'a> {
             5 => self.acknowledgement(version).map(|(id, code)| Packet::Pubrec(id, code)),
             6 => self.acknowledgement(version).map(|(id, code)| Packet::Pubrel(id, code)),
             7 => self.acknowledgement(version).map(|(id, code)| Packet::Pubcomp(id, code)),
-            9 => self.codes(version).map(|(id, codes)| Packet::Suback(id, codes)),
-            11 => self.codes(version).map(|(id, codes)| Packet::Unsuback(id, codes)),
+            9 => self.id_and_reason_codes(version).map(|(id, codes)| Packet::Suback(id, codes)),
+            11 => self.id_and_reason_codes(version).map(|(id, codes)| Packet::Unsuback(id, codes)),
             13 => Ok(Packet::Pingresp),
             14 if version.has_properties() => self.disconnect(),
             15 if version.has_properties() => Ok(Packet::Auth(self.byte()?, self.properties()?)),
@@ -231,7 +231,7 @@ impl<'a> Cursor<'a> {
         Ok((id, code))
     }
 
-    fn codes(&mut self, version: Version) -> Result<(u16, Vec<u8>), String> {
+    fn id_and_reason_codes(&mut self, version: Version) -> Result<(u16, Vec<u8>), String> {
         let id = self.read_u16()?;
         if version.has_properties() {
             self.reason_properties()?;

@@ -6,7 +6,7 @@ use rumqttc::{AsyncClient, Event, MqttOptions, Packet, QoS, v5};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::wait::soon;
+use crate::wait::within_max_wait;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum ClientEvent {
@@ -50,7 +50,7 @@ impl Drop for Events {
 
 impl Events {
     async fn next(&mut self) -> ClientEvent {
-        soon("rumqttc reports something", self.event_rx.recv()).await.expect("the event loop has ended")
+        within_max_wait("rumqttc reports something", self.event_rx.recv()).await.expect("the event loop has ended")
     }
 }
 

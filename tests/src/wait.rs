@@ -26,7 +26,7 @@ pub async fn eventually<T>(deadline: Duration, what: &str, mut ask: impl AsyncFn
 }
 
 /// Waits for a future, but at most [`MAX_WAIT`].
-pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
+pub async fn within_max_wait<T>(what: &str, future: impl Future<Output = T>) -> T {
     within(MAX_WAIT, what, future).await
 }
 

@@ -13,15 +13,15 @@ use crate::failure::Failure;
 
 /// Whether a script expects further packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum ScriptStatus {
     More,
     Done,
 }
 
 /// The work of a connection after CONNACK.
 pub(crate) trait Script {
-    fn on_connack(&mut self, number: usize, connack: Packet<'_>, out: &mut Vec<u8>) -> Next;
-    fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> Next;
+    fn on_connack(&mut self, number: usize, connack: Packet<'_>, out: &mut Vec<u8>) -> ScriptStatus;
+    fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> ScriptStatus;
 }
 
 /// A script that ends with CONNACK.
@@ -29,12 +29,12 @@ pub(crate) trait Script {
 pub(crate) struct ConnectOnly;
 
 impl Script for ConnectOnly {
-    fn on_connack(&mut self, _: usize, _: Packet<'_>, _: &mut Vec<u8>) -> Next {
-        Next::Done
+    fn on_connack(&mut self, _: usize, _: Packet<'_>, _: &mut Vec<u8>) -> ScriptStatus {
+        ScriptStatus::Done
     }
 
-    fn on_packet(&mut self, _: usize, _: Packet<'_>, _: &mut Vec<u8>) -> Next {
-        Next::Done
+    fn on_packet(&mut self, _: usize, _: Packet<'_>, _: &mut Vec<u8>) -> ScriptStatus {
+        ScriptStatus::Done
     }
 }
 
@@ -102,7 +102,7 @@ enum Phase {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Slot {
+struct ConnectionSlot {
     phase: Phase,
     number: usize,
     since: u64,
@@ -112,7 +112,7 @@ struct Slot {
 struct Runner<'a, 'b> {
     batch: &'a Batch<'b>,
     script: &'a mut dyn Script,
-    slots: Vec<Slot>,
+    slots: Vec<ConnectionSlot>,
     free: Vec<usize>,
     to_retry: Vec<usize>,
     opened: usize,
@@ -133,7 +133,7 @@ impl Batch<'_> {
         let mut looked = now();
         loop {
             let wait = round.open(fleet)?;
-            if round.active == 0 && round.is_all_opened() {
+            if round.active == 0 && round.is_done_opening() {
                 break;
             }
             let wait = Duration::from_nanos(wait.min(50_000_000));
@@ -180,14 +180,14 @@ impl<'a, 'b> Runner<'a, 'b> {
         }
     }
 
-    fn is_all_opened(&self) -> bool {
+    fn is_done_opening(&self) -> bool {
         let is_late = now() >= self.batch.until;
         is_late || (self.to_retry.is_empty() && self.opened == self.batch.count)
     }
 
     /// Opens connections as the window and the rate allow. Returns the nanoseconds until the rate allows another.
     fn open(&mut self, fleet: &mut Fleet) -> Result<u64, Failure> {
-        while self.active < self.batch.window && !self.is_all_opened() {
+        while self.active < self.batch.window && !self.is_done_opening() {
             let (number, since) = match self.to_retry.pop() {
                 Some(number) => (number, now()),
                 None => {
@@ -214,12 +214,12 @@ impl<'a, 'b> Runner<'a, 'b> {
             None => number - self.batch.first,
         };
         if self.slots.len() <= slot {
-            self.slots.resize(slot + 1, Slot { phase: Phase::Free, number, since, last_seen: since });
+            self.slots.resize(slot + 1, ConnectionSlot { phase: Phase::Free, number, since, last_seen: since });
         }
         let dial = &self.batch.dialers[slot % self.batch.dialers.len()];
         let client = dial.open(number, &format!("{}{number:08}", self.batch.ids), self.batch.keep)?;
         fleet.add(self.batch.base + slot, client)?;
-        self.slots[slot] = Slot { phase: Phase::Opening, number, since, last_seen: now() };
+        self.slots[slot] = ConnectionSlot { phase: Phase::Opening, number, since, last_seen: now() };
         self.active += 1;
         Ok(())
     }
@@ -232,7 +232,9 @@ impl<'a, 'b> Runner<'a, 'b> {
         match event {
             Event::Packet(packet) => match slot.phase {
                 Phase::Opening => self.handle_connack(at, packet, out),
-                Phase::Busy if self.script.on_packet(slot.number, packet, out) == Next::Done => self.finish(at, out),
+                Phase::Busy if self.script.on_packet(slot.number, packet, out) == ScriptStatus::Done => {
+                    self.finish(at, out)
+                }
                 _ => {}
             },
             Event::Closed(_) if slot.phase == Phase::Closing => {
@@ -258,7 +260,7 @@ impl<'a, 'b> Runner<'a, 'b> {
             *limit = packet.receive_maximum(self.batch.version());
         }
         self.slots[at].phase = Phase::Busy;
-        if self.script.on_connack(slot.number, packet, out) == Next::Done {
+        if self.script.on_connack(slot.number, packet, out) == ScriptStatus::Done {
             self.finish(at, out);
         }
     }

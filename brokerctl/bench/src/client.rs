@@ -4,7 +4,7 @@ use std::io::{Error, ErrorKind, Result};
 use std::net::TcpStream;
 
 use super::link::Link;
-use super::wire::{Packet, frame};
+use super::wire::{Packet, packet_body_range};
 
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -30,7 +30,7 @@ impl Client {
     }
 
     /// The buffer for packets that [`Client::flush`] writes.
-    pub(crate) const fn out(&mut self) -> &mut Vec<u8> {
+    pub(crate) const fn write_buffer(&mut self) -> &mut Vec<u8> {
         &mut self.out
     }
 
@@ -81,7 +81,7 @@ impl Client {
                 self.input.drain(..used);
             }
             // With edge triggers, the end of the stream causes its own event, unless it arrived with these bytes.
-            if read < scratch.len() && self.link.short_read_is_last() && !hung_up {
+            if read < scratch.len() && self.link.short_read_drains_socket() && !hung_up {
                 return Ok(true);
             }
         }
@@ -96,7 +96,7 @@ fn is_not_ready(error: &Error) -> bool {
 /// Passes complete packets on and returns their total length.
 fn dispatch_packets(bytes: &[u8], out: &mut Vec<u8>, each: &mut impl FnMut(Packet<'_>, &mut Vec<u8>)) -> Result<usize> {
     let mut at = 0;
-    while let Some((start, end)) = frame(&bytes[at..]).map_err(Error::other)? {
+    while let Some((start, end)) = packet_body_range(&bytes[at..]).map_err(Error::other)? {
         each(Packet { first: bytes[at], body: &bytes[at + start..at + end] }, out);
         at += end;
     }

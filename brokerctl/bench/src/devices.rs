@@ -8,7 +8,7 @@ use super::fleet::{Event, Fleet};
 use super::histogram::Durations;
 use super::process::now;
 use super::target::Target;
-use super::template::{Stamp, topic};
+use super::template::{PayloadStamp, topic};
 use super::wire::{self, Packet};
 use crate::failure::Failure;
 
@@ -26,7 +26,7 @@ pub(crate) struct DeviceRange {
 }
 
 impl DeviceRange {
-    const fn number(self, at: usize) -> u32 {
+    const fn device_number(self, at: usize) -> u32 {
         self.first + self.step * at as u32
     }
 }
@@ -128,7 +128,7 @@ impl Devices {
     }
 
     fn open(&mut self, fleet: &mut Fleet, at: usize) -> Result<(), Failure> {
-        let (targets, number) = (self.dial.targets.len(), self.range.number(at));
+        let (targets, number) = (self.dial.targets.len(), self.range.device_number(at));
         let device = &mut self.devices[at];
         // Devices of one target go to different ones after it has failed.
         let stride = 1 + at / targets % (targets - 1).max(1);
@@ -156,14 +156,14 @@ impl Devices {
             (2, Phase::Connecting) if packet.reason() == 0 => {
                 self.lost_sessions += u64::from(expects_session);
                 (device.phase, device.since) = (Phase::Subscribing, time);
-                wire::subscribe(out, version, 1, &[topic(&self.name, self.range.number(at))], 1);
+                wire::subscribe(out, version, 1, &[topic(&self.name, self.range.device_number(at))], 1);
             }
             (9, Phase::Subscribing) if packet.refused_count(version) == Some(0) => {
                 self.suback.record(time.saturating_sub(device.since));
                 self.mark_ready(at, time);
             }
             (3, _) => {
-                if let Some(stamp) = packet.publish(version).and_then(|publish| Stamp::read(publish.payload)) {
+                if let Some(stamp) = packet.publish(version).and_then(|publish| PayloadStamp::read(publish.payload)) {
                     if self.commands.insert((stamp.time, stamp.publisher, stamp.sequence)) {
                         self.command.record(time.saturating_sub(stamp.time));
                     } else {

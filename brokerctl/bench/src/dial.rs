@@ -47,10 +47,10 @@ pub(crate) enum SessionMode {
 impl Dialer {
     pub(crate) fn open(&self, number: usize, id: &str, keep: SessionMode) -> Result<Client, Failure> {
         let target = self.targets[number % self.targets.len()];
-        let to = |error: std::io::Error| Failure::Unreachable(format!("{target}: {}", explain(&error)));
+        let to = |error: std::io::Error| Failure::Unreachable(format!("{target}: {}", describe_connect_error(&error)));
         let socket =
             Socket::new(Domain::for_address(target), Type::STREAM.nonblocking().cloexec(), None).map_err(to)?;
-        if let Some(source) = self.source(number, target) {
+        if let Some(source) = self.source_address(number, target) {
             socket.bind(&SocketAddr::new(source, 0).into()).map_err(to)?;
         }
         socket.set_tcp_nodelay(true).map_err(to)?;
@@ -79,7 +79,7 @@ impl Dialer {
         Ok(Client::new(link, first))
     }
 
-    fn source(&self, number: usize, target: SocketAddr) -> Option<IpAddr> {
+    fn source_address(&self, number: usize, target: SocketAddr) -> Option<IpAddr> {
         if !self.sources.is_empty() {
             return Some(self.sources[number / self.targets.len() % self.sources.len()]);
         }
@@ -89,7 +89,7 @@ impl Dialer {
     }
 }
 
-fn explain(error: &std::io::Error) -> String {
+fn describe_connect_error(error: &std::io::Error) -> String {
     match error.raw_os_error().map(rustix::io::Errno::from_raw_os_error) {
         Some(rustix::io::Errno::ADDRNOTAVAIL) => format!("{error}: out of ports, give more addresses with --source"),
         Some(rustix::io::Errno::MFILE) => format!("{error}: raise `ulimit -n`"),

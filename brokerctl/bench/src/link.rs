@@ -33,7 +33,7 @@ impl Link {
     }
 
     /// Whether a read that does not fill the buffer has emptied the socket.
-    pub(crate) const fn short_read_is_last(&self) -> bool {
+    pub(crate) const fn short_read_drains_socket(&self) -> bool {
         matches!(self, Self::Plain(_))
     }
 

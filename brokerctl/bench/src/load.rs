@@ -8,7 +8,7 @@ use mqtt::Qos;
 
 use super::dial::SessionMode;
 use super::target::Target;
-use super::traffic::{Filters, Pace, Plan, Until};
+use super::traffic::{Filters, Pace, Plan, StopCondition};
 
 /// The messages of a scenario, and their rate.
 #[derive(Args, Clone, Debug)]
@@ -63,7 +63,7 @@ impl LoadArgs {
             retain: false,
             acks_only: self.hurried && self.qos > 0,
             pace: self.rate.map_or(Pace::Window(self.window), Pace::Rate),
-            until: self.count.map_or(Until::Time { warm_up, measured }, Until::Count),
+            until: self.count.map_or(StopCondition::Time { warm_up, measured }, StopCondition::Count),
             keep: if self.persistent { SessionMode::Persistent } else { SessionMode::Clean },
             publish_to: place.publish_to.clone(),
             subscribe_at: place.subscribe_at.clone(),

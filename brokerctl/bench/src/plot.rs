@@ -7,7 +7,7 @@ use super::monitor::Sample;
 
 const WIDTH: f64 = 720.0;
 const HEIGHT: f64 = 240.0;
-const LEFT: f64 = 90.0;
+const LEFT_MARGIN: f64 = 90.0;
 const SPACING: f64 = 60.0;
 const COLOURS: [&str; 4] = ["#0b6", "#06c", "#c40", "#808"];
 
@@ -78,11 +78,11 @@ impl Plot {
             draw_chart(&mut body, &Axes { top, y_label, x_label: "seconds", ticks: marks }, std::slice::from_ref(line));
             top += HEIGHT + SPACING;
         }
-        let (width, title) = (LEFT + WIDTH + 30.0, &self.title);
+        let (width, title) = (LEFT_MARGIN + WIDTH + 30.0, &self.title);
         format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{top}\" font-family=\"sans-serif\" \
              font-size=\"12\">\n<rect width=\"100%\" height=\"100%\" fill=\"#fff\"/>\n\
-             <text x=\"{LEFT}\" y=\"24\" font-size=\"16\">{title}</text>\n{body}</svg>\n"
+             <text x=\"{LEFT_MARGIN}\" y=\"24\" font-size=\"16\">{title}</text>\n{body}</svg>\n"
         )
     }
 }
@@ -91,7 +91,7 @@ fn draw_chart(out: &mut String, axes: &Axes<'_>, lines: &[Line]) {
     let points = || lines.iter().flat_map(|line| &line.points);
     let widest = axes.ticks.last().map_or(1.0, |mark| mark.0).max(f64::MIN_POSITIVE);
     let highest = points().map(|point| point.1).fold(0.0, f64::max).max(f64::MIN_POSITIVE);
-    let (x, y) = (|at: f64| LEFT + at / widest * WIDTH, |at: f64| axes.top + HEIGHT - at / highest * HEIGHT);
+    let (x, y) = (|at: f64| LEFT_MARGIN + at / widest * WIDTH, |at: f64| axes.top + HEIGHT - at / highest * HEIGHT);
     let bottom = axes.top + HEIGHT;
     // Writing to a string cannot fail.
     for (at, text) in &axes.ticks {
@@ -102,11 +102,12 @@ fn draw_chart(out: &mut String, axes: &Axes<'_>, lines: &[Line]) {
     for part in 0..=4 {
         let at = highest * f64::from(part) / 4.0;
         let (y, text) = (y(at), if highest < 10.0 { format!("{at:.2}") } else { format!("{at:.0}") });
-        let _ = writeln!(out, "<path d=\"M{LEFT} {y:.1} H{}\" stroke=\"#eee\"/>", LEFT + WIDTH);
-        let _ = writeln!(out, "<text x=\"{}\" y=\"{:.1}\" text-anchor=\"end\">{text}</text>", LEFT - 6.0, y + 4.0);
+        let _ = writeln!(out, "<path d=\"M{LEFT_MARGIN} {y:.1} H{}\" stroke=\"#eee\"/>", LEFT_MARGIN + WIDTH);
+        let _ =
+            writeln!(out, "<text x=\"{}\" y=\"{:.1}\" text-anchor=\"end\">{text}</text>", LEFT_MARGIN - 6.0, y + 4.0);
     }
-    let _ = writeln!(out, "<text x=\"{LEFT}\" y=\"{}\">{}</text>", axes.top - 6.0, axes.y_label);
-    let (end, below) = (LEFT + WIDTH, bottom + 32.0);
+    let _ = writeln!(out, "<text x=\"{LEFT_MARGIN}\" y=\"{}\">{}</text>", axes.top - 6.0, axes.y_label);
+    let (end, below) = (LEFT_MARGIN + WIDTH, bottom + 32.0);
     let _ = writeln!(out, "<text x=\"{end}\" y=\"{below}\" text-anchor=\"end\">{}</text>", axes.x_label);
     for (line, colour) in lines.iter().zip(COLOURS.iter().cycle()) {
         let each = line.points.iter().map(|point| format!("{:.1},{:.1}", x(point.0), y(point.1)));
@@ -114,7 +115,7 @@ fn draw_chart(out: &mut String, axes: &Axes<'_>, lines: &[Line]) {
         let _ = writeln!(out, "<polyline points=\"{path}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"1.5\"/>");
     }
     for (index, (line, colour)) in lines.iter().zip(COLOURS.iter().cycle()).enumerate() {
-        let x = LEFT + 120.0 + 160.0 * index as f64;
+        let x = LEFT_MARGIN + 120.0 + 160.0 * index as f64;
         let _ = writeln!(out, "<text x=\"{x}\" y=\"{}\" fill=\"{colour}\">{}</text>", axes.top - 6.0, line.name);
     }
 }

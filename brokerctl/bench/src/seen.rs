@@ -4,10 +4,10 @@
 use std::collections::VecDeque;
 
 /// Each word covers 64 messages.
-const MAX_WORDS: usize = 1 << 16;
+const MAX_BITMAP_WORDS: usize = 1 << 16;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct SeenSequences {
     /// The sequence number of the first bit.
     base: u64,
     words: VecDeque<u64>,
@@ -24,13 +24,13 @@ pub(crate) enum Arrival {
     Duplicate,
 }
 
-impl Seen {
+impl SeenSequences {
     pub(crate) fn record(&mut self, number: u32) -> Arrival {
         let number = u64::from(number);
         let Some(offset) = number.checked_sub(self.base) else {
             return Arrival::Duplicate;
         };
-        if offset >= 64 * MAX_WORDS as u64 + self.words.len() as u64 * 64 {
+        if offset >= 64 * MAX_BITMAP_WORDS as u64 + self.words.len() as u64 * 64 {
             // The number is too far ahead for the bitmap: start a new one.
             self.words.clear();
             self.base = number / 64 * 64;
@@ -46,7 +46,7 @@ impl Seen {
         self.words[word] |= bit;
         let is_late = number < self.next;
         self.next = self.next.max(number + 1);
-        while self.words.front() == Some(&u64::MAX) || self.words.len() > MAX_WORDS {
+        while self.words.front() == Some(&u64::MAX) || self.words.len() > MAX_BITMAP_WORDS {
             self.words.pop_front();
             self.base += 64;
         }
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn detects_late_and_duplicate_numbers() {
-        let mut seen = Seen::default();
+        let mut seen = SeenSequences::default();
         for number in 0..1000 {
             assert_eq!(seen.record(number), Arrival::InOrder);
         }
@@ -73,11 +73,11 @@ mod tests {
 
     #[test]
     fn unfilled_gap_keeps_memory_bounded() {
-        let mut seen = Seen::default();
+        let mut seen = SeenSequences::default();
         for number in 1..8_000_000 {
             seen.record(number);
         }
-        assert!(seen.words.len() <= MAX_WORDS);
+        assert!(seen.words.len() <= MAX_BITMAP_WORDS);
         assert_eq!(seen.record(7_999_999), Arrival::Duplicate);
     }
 }

@@ -2,7 +2,7 @@
 
 use mqtt::Version;
 
-use super::batch::{Next, Script};
+use super::batch::{Script, ScriptStatus};
 use super::histogram::Durations;
 use super::process::now;
 use super::wire::{self, Packet};
@@ -10,7 +10,7 @@ use super::wire::{self, Packet};
 /// Filters of a client's n-th SUBSCRIBE, or `None` after the last.
 pub(crate) type Filters<'a> = dyn Fn(usize, usize) -> Option<Vec<String>> + 'a;
 
-pub(crate) struct Subscribing<'a> {
+pub(crate) struct SubscribeScript<'a> {
     version: Version,
     qos: u8,
     filters: &'a Filters<'a>,
@@ -25,38 +25,38 @@ pub(crate) struct Subscribing<'a> {
     pub(crate) refused: u64,
 }
 
-impl<'a> Subscribing<'a> {
+impl<'a> SubscribeScript<'a> {
     pub(crate) fn new(version: Version, qos: u8, first: usize, filters: &'a Filters<'a>) -> Self {
         let durations = Durations::default();
         Self { version, qos, filters, first, requests: vec![], durations, subscribed: 0, refused: 0 }
     }
 
-    fn subscribe_next(&mut self, number: usize, out: &mut Vec<u8>) -> Next {
+    fn subscribe_next(&mut self, number: usize, out: &mut Vec<u8>) -> ScriptStatus {
         let at = number - self.first;
         if self.requests.len() <= at {
             self.requests.resize(at + 1, (0, 0));
         }
         let (asked, since) = &mut self.requests[at];
         let Some(filters) = (self.filters)(number, *asked).filter(|filters| !filters.is_empty()) else {
-            return Next::Done;
+            return ScriptStatus::Done;
         };
         *asked += 1;
         *since = now();
         self.subscribed += filters.len() as u64;
         let id = (*asked % usize::from(u16::MAX)) as u16 + 1;
         wire::subscribe(out, self.version, id, &filters, self.qos);
-        Next::More
+        ScriptStatus::More
     }
 }
 
-impl Script for Subscribing<'_> {
-    fn on_connack(&mut self, number: usize, _: Packet<'_>, out: &mut Vec<u8>) -> Next {
+impl Script for SubscribeScript<'_> {
+    fn on_connack(&mut self, number: usize, _: Packet<'_>, out: &mut Vec<u8>) -> ScriptStatus {
         self.subscribe_next(number, out)
     }
 
-    fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> Next {
+    fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> ScriptStatus {
         if packet.kind() != 9 {
-            return Next::More;
+            return ScriptStatus::More;
         }
         self.refused += packet.refused_count(self.version).unwrap_or(1) as u64;
         self.durations.record(now().saturating_sub(self.requests[number - self.first].1));

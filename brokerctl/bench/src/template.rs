@@ -5,12 +5,12 @@ use std::num::NonZeroU16;
 use mqtt::codec::{PublishOut, publish};
 use mqtt::{Qos, Version};
 
-const DIGITS: usize = 8;
+const TOPIC_DIGITS: usize = 8;
 /// The shortest payload contains only the stamp.
 pub(crate) const STAMP_SIZE: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stamp {
+pub(crate) struct PayloadStamp {
     /// The intended send time, in nanoseconds of the monotonic clock.
     pub(crate) time: u64,
     pub(crate) publisher: u32,
@@ -18,7 +18,7 @@ pub(crate) struct Stamp {
     pub(crate) sequence: u32,
 }
 
-impl Stamp {
+impl PayloadStamp {
     /// Reads the start of a payload. `None` if it is too short.
     pub(crate) fn read(payload: &[u8]) -> Option<Self> {
         let (time, rest) = payload.split_first_chunk()?;
@@ -34,11 +34,11 @@ impl Stamp {
 
 /// `PREFIX/00000042`
 pub(crate) fn topic(prefix: &str, number: u32) -> String {
-    format!("{prefix}/{number:0DIGITS$}")
+    format!("{prefix}/{number:0TOPIC_DIGITS$}")
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Template {
+pub(crate) struct PublishTemplate {
     bytes: Vec<u8>,
     digits_at: usize,
     topic: u32,
@@ -46,7 +46,7 @@ pub(crate) struct Template {
     stamp_at: usize,
 }
 
-impl Template {
+impl PublishTemplate {
     pub(crate) fn new(version: Version, prefix: &str, qos: Qos, retain: bool, size: usize) -> Self {
         let (name, payload) = (topic(prefix, 0), vec![b'.'; size.max(STAMP_SIZE)]);
         let packet_id = NonZeroU16::new(1);
@@ -57,16 +57,16 @@ impl Template {
         let stamp_at = bytes.len().saturating_sub(payload.len());
         let properties = usize::from(version == Version::V5);
         let id_at = (qos != Qos::AtMostOnce).then(|| stamp_at - properties - 2);
-        let digits_at = id_at.unwrap_or(stamp_at - properties) - DIGITS;
+        let digits_at = id_at.unwrap_or(stamp_at - properties) - TOPIC_DIGITS;
         Self { bytes, digits_at, topic: 0, id_at, stamp_at }
     }
 
     /// The packet for one message. QoS 0 ignores `id`.
-    pub(crate) fn stamp(&mut self, topic: u32, id: u16, stamp: Stamp) -> &[u8] {
+    pub(crate) fn stamp(&mut self, topic: u32, id: u16, stamp: PayloadStamp) -> &[u8] {
         if topic != self.topic {
             self.topic = topic;
             let mut rest = topic;
-            for digit in self.bytes[self.digits_at..self.digits_at + DIGITS].iter_mut().rev() {
+            for digit in self.bytes[self.digits_at..self.digits_at + TOPIC_DIGITS].iter_mut().rev() {
                 *digit = b'0' + (rest % 10) as u8;
                 rest /= 10;
             }
@@ -87,23 +87,23 @@ impl Template {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
     use super::*;
-    use crate::wire::{Packet, frame};
+    use crate::wire::{Packet, packet_body_range};
 
     #[test]
     fn stamped_packet_decodes_correctly() {
         for version in [Version::V311, Version::V5] {
             for qos in [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce] {
-                let mut template = Template::new(version, "bench/x", qos, false, 300);
-                let stamp = Stamp { time: 7 << 40, publisher: 3, sequence: 9 };
+                let mut template = PublishTemplate::new(version, "bench/x", qos, false, 300);
+                let stamp = PayloadStamp { time: 7 << 40, publisher: 3, sequence: 9 };
                 let bytes = template.stamp(12_345_678, 513, stamp).to_vec();
-                let (start, end) = frame(&bytes).unwrap().unwrap();
+                let (start, end) = packet_body_range(&bytes).unwrap().unwrap();
                 assert_eq!(end, bytes.len());
                 let packet = Packet { first: bytes[0], body: &bytes[start..] };
                 let publish = packet.publish(version).unwrap();
                 assert_eq!(&packet.body[2..18], b"bench/x/12345678", "{version:?} {qos:?}");
                 assert_eq!((publish.qos, publish.payload.len()), (qos as u8, 300));
                 assert_eq!(publish.id, if qos == Qos::AtMostOnce { 0 } else { 513 });
-                assert_eq!(Stamp::read(publish.payload), Some(stamp));
+                assert_eq!(PayloadStamp::read(publish.payload), Some(stamp));
             }
         }
     }

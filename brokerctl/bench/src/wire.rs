@@ -78,7 +78,7 @@ fn write_string(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Start and end of the first packet's body, or `None` if the packet is incomplete.
-pub(crate) fn frame(bytes: &[u8]) -> Result<Option<(usize, usize)>, &'static str> {
+pub(crate) fn packet_body_range(bytes: &[u8]) -> Result<Option<(usize, usize)>, &'static str> {
     let Some((length, width)) = read_varint(bytes.get(1..).unwrap_or_default())? else {
         return Ok(None);
     };
@@ -230,10 +230,10 @@ mod tests {
 
     #[test]
     fn frame_waits_for_complete_packet() {
-        assert_eq!(frame(&[0xd0, 0]), Ok(Some((2, 2))));
-        assert_eq!(frame(&[0x30, 0x80]), Ok(None));
-        assert_eq!(frame(&[0x30, 3, 0, 1]), Ok(None));
-        assert!(frame(&[0x30, 0xff, 0xff, 0xff, 0xff, 1]).is_err());
+        assert_eq!(packet_body_range(&[0xd0, 0]), Ok(Some((2, 2))));
+        assert_eq!(packet_body_range(&[0x30, 0x80]), Ok(None));
+        assert_eq!(packet_body_range(&[0x30, 3, 0, 1]), Ok(None));
+        assert!(packet_body_range(&[0x30, 0xff, 0xff, 0xff, 0xff, 1]).is_err());
     }
 
     #[test]

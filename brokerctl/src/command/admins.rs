@@ -151,15 +151,15 @@ impl Role {
 }
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct ChangeJson<'a> {
     name: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     token: &'a str,
-    nodes: Vec<Node<'a>>,
+    nodes: Vec<NodeResultJson<'a>>,
 }
 
 #[derive(Serialize)]
-struct Node<'a> {
+struct NodeResultJson<'a> {
     node: &'a str,
     /// `None` if the node stored the change.
     error: Option<&'a str>,
@@ -226,8 +226,12 @@ async fn apply_change(session: &mut Session<'_>, name: String, question: Questio
         return Err(if changed.is_unknown { Failure::NotFound(why) } else { Failure::Failed(why) });
     }
     if session.global.output == Format::Json {
-        let nodes = changed.nodes.iter().map(|told| Node { node: &told.node, error: non_empty(&told.error) }).collect();
-        json(session.out, &Document { name: &name, token: &changed.token, nodes })?;
+        let nodes = changed
+            .nodes
+            .iter()
+            .map(|told| NodeResultJson { node: &told.node, error: non_empty(&told.error) })
+            .collect();
+        json(session.out, &ChangeJson { name: &name, token: &changed.token, nodes })?;
     } else if changed.token.is_empty() {
         for told in changed.nodes.iter().filter(|told| told.error.is_empty()) {
             writeln!(session.out, "{}: {done}", printable(&told.node))?;

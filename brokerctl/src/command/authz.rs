@@ -106,7 +106,7 @@ enum Action {
 }
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct DecisionJson<'a> {
     allowed: bool,
     /// `allowed`, `denied`, or `unavailable` if a source has not decided.
     result: &'a str,
@@ -143,7 +143,7 @@ impl Authz {
         let decision = explain.ask(&mut Api::connect(&session.global).await?).await?;
         let explained = decision.explanation.as_ref().ok_or_else(Failure::unexpected)?;
         if session.global.output == Format::Json {
-            return json(session.out, &document(explained, &decision));
+            return json(session.out, &decision_json(explained, &decision));
         }
         writeln!(session.out, "{}", printable(&describe_decision(explained)))?;
         if let Some(topic) = &decision.rewritten {
@@ -159,8 +159,8 @@ impl Authz {
     }
 }
 
-fn document<'a>(explained: &'a AuthzResult, decision: &'a QueryDecision) -> Document<'a> {
-    Document {
+fn decision_json<'a>(explained: &'a AuthzResult, decision: &'a QueryDecision) -> DecisionJson<'a> {
+    DecisionJson {
         allowed: explained.allowed,
         result: match (explained.allowed, decision.is_unavailable) {
             (true, _) => "allowed",

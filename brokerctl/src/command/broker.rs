@@ -66,7 +66,7 @@ impl Broker {
 }
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct BrokerJson<'a> {
     node: &'a str,
     sysdescr: &'a str,
     version: &'a str,
@@ -75,17 +75,17 @@ struct Document<'a> {
     generation: u64,
 }
 
-const SYSDESCR: &str = "brokerd";
+const PRODUCT_NAME: &str = "brokerd";
 
 fn render(info: &NodeInfo, format: Format, out: &mut dyn Write) -> Result<(), Failure> {
     let datetime = time::rfc3339(info.now);
     if format == Format::Json {
         let NodeInfo { name: node, version, generation, .. } = info;
-        let (sysdescr, generation) = (SYSDESCR, *generation);
-        return json(out, &Document { node, sysdescr, version, datetime, uptime: uptime(info), generation });
+        let (sysdescr, generation) = (PRODUCT_NAME, *generation);
+        return json(out, &BrokerJson { node, sysdescr, version, datetime, uptime: uptime(info), generation });
     }
     let lines = [
-        ("sysdescr", SYSDESCR.to_owned()),
+        ("sysdescr", PRODUCT_NAME.to_owned()),
         ("version", info.version.clone()),
         ("datetime", datetime),
         ("uptime", time::uptime(uptime(info))),

@@ -10,7 +10,7 @@ use proto::admin::{Client, Count, ListQuestion, Nothing};
 use proto::lists::{CLIENTS, Rows};
 use serde::Serialize;
 
-use crate::api::{Api, Gathered, Scope};
+use crate::api::{Api, GatheredAnswers, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::lists::{self, ListQuery, Selection};
@@ -80,7 +80,7 @@ async fn show(session: &mut Session<'_>, client_id: String) -> Result<(), Failur
 pub(super) async fn find_owner(
     api: &mut Api,
     client_id: &str,
-) -> Result<(Option<(String, Client)>, Gathered), Failure> {
+) -> Result<(Option<(String, Client)>, GatheredAnswers), Failure> {
     let only = ListQuestion { only: Some(client_id.to_owned()), ..ListQuestion::default() };
     let mut gathered = api.ask_all(Scope::Cluster, Question::Clients(only)).await?;
     let answers = std::mem::take(&mut gathered.answers).into_iter();

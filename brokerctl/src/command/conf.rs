@@ -108,7 +108,7 @@ async fn hidden_keys(session: &Session<'_>) -> Result<Vec<&'static str>, Failure
 }
 
 /// Adds the new names of keys, which nodes of version 0.1.0 do not report.
-fn with_new_names(mut values: BTreeMap<String, String>) -> BTreeMap<String, String> {
+fn with_renamed_keys(mut values: BTreeMap<String, String>) -> BTreeMap<String, String> {
     for (old, new) in renamed::KEYS {
         if let Some(value) = values.get(old).cloned() {
             values.insert(new.to_owned(), value);
@@ -140,7 +140,7 @@ async fn diff(session: &mut Session<'_>) -> Result<(), Failure> {
     for (node, answer) in &gathered.answers {
         let Answer::Settings(settings) = answer else { return Err(Failure::unexpected()) };
         let values = settings.rows.iter().map(|setting| (setting.key.clone(), setting.value.clone()));
-        nodes.insert(node.clone(), with_new_names(values.collect()));
+        nodes.insert(node.clone(), with_renamed_keys(values.collect()));
     }
     let rows = differences(&nodes);
     if session.global.output == Format::Json {
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn renamed_key_is_no_difference_between_versions() {
-        let of = |keys: &[&str]| with_new_names(keys.iter().map(|key| ((*key).into(), "1".into())).collect());
+        let of = |keys: &[&str]| with_renamed_keys(keys.iter().map(|key| ((*key).into(), "1".into())).collect());
         let (old, new) = (of(&["persistence.copies"]), of(&["persistence.copies", "persistence.replicas"]));
         assert_eq!(differences(&[("n1".to_owned(), old), ("n2".to_owned(), new)].into()), []);
     }

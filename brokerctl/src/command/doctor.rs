@@ -17,7 +17,7 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
 use crate::session::Session;
-use crate::text::{counted, printable, wrapped};
+use crate::text::{pluralize, printable, wrapped};
 use crate::time::millis;
 
 const MAX_CLOCK_SKEW_MS: u64 = 1_000;
@@ -42,7 +42,7 @@ pub(crate) struct Doctor {
 }
 
 #[derive(Debug, Serialize)]
-struct Row {
+struct FindingRow {
     check: String,
     severity: String,
     what: String,
@@ -97,11 +97,11 @@ fn check_names(nodes: &[(String, Findings)]) -> Vec<&str> {
 }
 
 /// Merges identical findings of several nodes.
-fn merge_findings(nodes: &[(String, Findings)]) -> Vec<Row> {
-    let mut rows: BTreeMap<(&str, &str, &str), Row> = BTreeMap::new();
+fn merge_findings(nodes: &[(String, Findings)]) -> Vec<FindingRow> {
+    let mut rows: BTreeMap<(&str, &str, &str), FindingRow> = BTreeMap::new();
     for (node, findings) in nodes {
         for Finding { check, severity, what, why, next } in &findings.rows {
-            let row = rows.entry((check, what, next)).or_insert_with(|| Row {
+            let row = rows.entry((check, what, next)).or_insert_with(|| FindingRow {
                 check: check.clone(),
                 severity: severity.clone(),
                 what: what.clone(),
@@ -116,11 +116,11 @@ fn merge_findings(nodes: &[(String, Findings)]) -> Vec<Row> {
 }
 
 /// All nodes read their clocks within the `took` milliseconds of the request, so only a larger difference counts.
-fn check_clocks(nodes: &[(String, Findings)], took: u64) -> Option<Row> {
+fn check_clocks(nodes: &[(String, Findings)], took: u64) -> Option<FindingRow> {
     let (first, early) = nodes.iter().min_by_key(|(_, findings)| findings.now)?;
     let (last, late) = nodes.iter().max_by_key(|(_, findings)| findings.now)?;
     let apart = late.now.saturating_sub(early.now);
-    (apart > took + MAX_CLOCK_SKEW_MS).then(|| Row {
+    (apart > took + MAX_CLOCK_SKEW_MS).then(|| FindingRow {
         check: "clocks".into(),
         severity: "warning".into(),
         what: format!("the clock of {last} is {} s ahead of {first}", apart / 1000),
@@ -130,13 +130,13 @@ fn check_clocks(nodes: &[(String, Findings)], took: u64) -> Option<Row> {
     })
 }
 
-async fn check_routes(api: &mut Api) -> Result<Option<Row>, Failure> {
+async fn check_routes(api: &mut Api) -> Result<Option<FindingRow>, Failure> {
     let named = api.set_target_node(None);
     let wrong = routes::disagreements(api).await;
     api.set_target_node(named);
     let wrong = wrong?;
     let each: Vec<String> = wrong.iter().map(|(owner, node)| format!("{node} of {owner}")).collect();
-    Ok((!wrong.is_empty()).then(|| Row {
+    Ok((!wrong.is_empty()).then(|| FindingRow {
         check: "routes".into(),
         severity: "critical".into(),
         what: format!("nodes have wrong routes: {}", each.join(", ")),
@@ -146,9 +146,9 @@ async fn check_routes(api: &mut Api) -> Result<Option<Row>, Failure> {
     }))
 }
 
-fn render(rows: &[Row], checked: &[&str], nodes: usize, out: &mut dyn Write) -> Result<(), Failure> {
-    let nodes = counted(nodes, "node");
-    for Row { check, severity, what, why, next, nodes } in rows {
+fn render(rows: &[FindingRow], checked: &[&str], nodes: usize, out: &mut dyn Write) -> Result<(), Failure> {
+    let nodes = pluralize(nodes, "node");
+    for FindingRow { check, severity, what, why, next, nodes } in rows {
         paragraph(out, &format!("{}: {check} on {}", severity.to_uppercase(), nodes.join(", ")))?;
         for line in [what, why].into_iter().filter(|text| !text.is_empty()).flat_map(|it| wrapped(&printable(it), 76)) {
             writeln!(out, "  {line}")?;

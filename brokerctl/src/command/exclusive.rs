@@ -13,7 +13,7 @@ use crate::lists::{self, ListQuery, Selection};
 use crate::session::Session;
 
 const PREFIX: &str = "$exclusive/";
-const CONDITION: &str = "topic=$exclusive/*";
+const TOPIC_CONDITION: &str = "topic=$exclusive/*";
 
 /// List and remove exclusive subscriptions (`$exclusive/TOPIC`)
 ///
@@ -42,7 +42,7 @@ impl Exclusive {
             Self::List(selection) => {
                 let all = ListQuery::all(&SUBSCRIPTIONS, Question::Subscriptions);
                 let all = ListQuery { empty_text: Some("No exclusive subscriptions."), ..all };
-                lists::list(session, all, &selection.and(CONDITION)).await
+                lists::list(session, all, &selection.and(TOPIC_CONDITION)).await
             }
             Self::Delete { topic } => delete(session, topic).await,
         }
@@ -51,7 +51,7 @@ impl Exclusive {
 
 async fn delete(session: &mut Session<'_>, topic: String) -> Result<(), Failure> {
     let topic = if topic.starts_with(PREFIX) { topic } else { format!("{PREFIX}{topic}") };
-    let select = Select { list: SUBSCRIPTIONS.name.into(), filters: vec![CONDITION.into()], ..Select::default() };
+    let select = Select { list: SUBSCRIPTIONS.name.into(), filters: vec![TOPIC_CONDITION.into()], ..Select::default() };
     let question = Question::Subscriptions(ListQuestion { select: Some(select), ..ListQuestion::default() });
     let mut answers = Api::connect(&session.global).await?.ask(Scope::Cluster, question, 0).await?;
     let mut owner = None;

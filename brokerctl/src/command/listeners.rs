@@ -35,14 +35,14 @@ enum Action {
     /// Let a listener accept connections again
     #[command(after_help = "Example:
   brokerctl listeners start tcp:default")]
-    Start(Id),
+    Start(ListenerIdArg),
     /// Same as `start`; with `false`, same as `stop`
     #[command(after_help = "Examples:
   brokerctl listeners enable tcp:default
   brokerctl listeners enable tcp:default false")]
     Enable {
         #[command(flatten)]
-        id: Id,
+        id: ListenerIdArg,
         /// Whether the listener accepts connections
         #[arg(default_value_t = true, action = clap::ArgAction::Set)]
         yes: bool,
@@ -50,25 +50,25 @@ enum Action {
     /// Same as `stop`
     #[command(after_help = "Example:
   brokerctl listeners disable tcp:default")]
-    Disable(Id),
+    Disable(ListenerIdArg),
     /// Close a listener and disconnect its clients
     ///
     /// MQTT 5 clients receive reason 0x8B.
     #[command(after_help = "Example:
   brokerctl listeners stop tcp:default --node n1")]
-    Stop(Id),
+    Stop(ListenerIdArg),
     /// Stop a listener and start it again
     #[command(after_help = "Example:
   brokerctl listeners restart tls:default")]
-    Restart(Id),
+    Restart(ListenerIdArg),
     /// Stop accepting connections but keep existing clients connected
     #[command(after_help = "Example:
   brokerctl listeners drain tcp:default --node n1")]
-    Drain(Id),
+    Drain(ListenerIdArg),
 }
 
 #[derive(Debug, clap::Args)]
-struct Id {
+struct ListenerIdArg {
     /// Listener id, as shown by `listeners list`; the prefix ssl: is an alias for tls:
     #[arg(value_name = "TYPE:NAME")]
     id: String,
@@ -98,7 +98,7 @@ async fn list(session: &mut Session<'_>, selection: &Selection) -> Result<(), Fa
 }
 
 /// Also prints how long the change lasts, because `emqx_ctl` makes it permanent.
-async fn enable(session: &mut Session<'_>, id: Id, yes: bool) -> Result<(), Failure> {
+async fn enable(session: &mut Session<'_>, id: ListenerIdArg, yes: bool) -> Result<(), Failure> {
     // `start` and `stop` fail if the listener is already in that state, as in `emqx_ctl`: scripts rely on it. `enable`
     // succeeds.
     let (what, is_so, said) = match yes {
@@ -112,7 +112,7 @@ async fn enable(session: &mut Session<'_>, id: Id, yes: bool) -> Result<(), Fail
 /// Prints the messages of `emqx_ctl`. `is_so` holds the refusal that counts as success, and its message.
 async fn send_order(
     session: &mut Session<'_>,
-    Id { id }: Id,
+    ListenerIdArg { id }: ListenerIdArg,
     what: ListenerAction,
     is_so: Option<(&str, &str)>,
 ) -> Result<(), Failure> {

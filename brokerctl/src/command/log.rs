@@ -175,7 +175,8 @@ impl LogLevel {
             None
         };
         let mut gathered = api.ask_all(Scope::Cluster, Question::LogMore(order)).await?;
-        if gathered.silent().is_empty() && before.is_some_and(|before| before.is_subset(&overrides(&gathered.answers)))
+        if gathered.unresponsive_nodes().is_empty()
+            && before.is_some_and(|before| before.is_subset(&overrides(&gathered.answers)))
         {
             let list = "`brokerctl node log-level` shows the extra logging";
             return Err(gathered.not_found(format!("no node logs the {subject}: {list}")));

@@ -39,7 +39,7 @@ pub(super) async fn require_token_user(api: &mut Api, tenant: &str, name: &str) 
     let is_key = |it: &Setting| matches!(&*it.key, "auth.jwt.keys" | "auth.jwt.secret_file") && it.source != "default";
     let has_keys = |answer: &Answer| matches!(answer, Answer::Settings(settings) if settings.rows.iter().any(is_key));
     // An unresponsive node may accept tokens, and a revocation must not wait for it.
-    if !gathered.silent().is_empty() || gathered.answers.iter().any(|(_, answer)| has_keys(answer)) {
+    if !gathered.unresponsive_nodes().is_empty() || gathered.answers.iter().any(|(_, answer)| has_keys(answer)) {
         return Ok(());
     }
     Err(gathered.not_found(format!("there is no user `{name}`, and no node accepts tokens (`auth.jwt`)")))

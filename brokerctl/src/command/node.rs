@@ -79,7 +79,7 @@ impl Node {
         }
         let mut api = Api::connect(&session.global).await?;
         let sights = NodeReports::gather(&mut api).await?;
-        let node = drain::target(session, &sights);
+        let node = drain::target_node(session, &sights);
         let what = match &self {
             Self::Drain(args) if !args.stop => {
                 let begun = drain(session, &mut api, &sights, &args.away, false).await?;
@@ -102,7 +102,7 @@ pub(crate) async fn drain(
     away: &MoveArgs,
     is_for_good: bool,
 ) -> Result<Drain, Failure> {
-    let node = drain::target(session, sights);
+    let node = drain::target_node(session, sights);
     let others = sights.others(&node, &away.to)?;
     if others.is_empty() {
         writeln!(session.err, "no other member accepts clients: those of {} cannot move", printable(&node))?;
@@ -110,7 +110,7 @@ pub(crate) async fn drain(
     let order = DrainOrder {
         what: What::Start.into(),
         rate: away.rate.unwrap_or(0),
-        references: drain::references(&others),
+        references: drain::server_references(&others),
         clients: 0,
         is_for_good,
         is_rebalance: false,

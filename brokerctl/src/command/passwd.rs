@@ -40,7 +40,7 @@ pub(crate) struct Passwd {
 }
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct ChangeJson<'a> {
     user: &'a str,
     change: Change,
 }
@@ -56,7 +56,7 @@ impl Passwd {
             Change::Deleted => "deleted from",
         };
         let text = format!("{} {done} {}", printable(&self.user), printable(&self.file.display().to_string()));
-        session.print(&Document { user: &self.user, change }, &text)
+        session.print(&ChangeJson { user: &self.user, change }, &text)
     }
 
     /// `name:hash`

@@ -133,10 +133,11 @@ impl Plan {
     }
 
     /// Returns false if the node's version moves only clients.
-    async fn start_on(&self, api: &mut Api, sights: &NodeReports, from: &str, rate: u32) -> Result<bool, Failure> {
+    async fn start_on_node(&self, api: &mut Api, sights: &NodeReports, from: &str, rate: u32) -> Result<bool, Failure> {
         let own = || self.moves.iter().filter(|one| one.from == from);
         let to: Vec<String> = own().map(|one| one.to.clone()).collect();
-        let (references, clients) = (drain::references(&sights.others(from, &to)?), own().map(|one| one.clients).sum());
+        let (references, clients) =
+            (drain::server_references(&sights.others(from, &to)?), own().map(|one| one.clients).sum());
         let mut part = QueryRebalance::default();
         (part.rate, part.references, part.clients) = (rate, references.clone(), clients);
         for transfer in self.transfers.iter().filter(|one| one.from == from) {
@@ -179,7 +180,7 @@ async fn start(
             continue;
         }
         done.push(from);
-        let started = plan.start_on(api, sights, from, rate.unwrap_or(0)).await;
+        let started = plan.start_on_node(api, sights, from, rate.unwrap_or(0)).await;
         if matches!(started, Ok(false)) {
             writeln!(session.err, "{} keeps its offline sessions and bridges: upgrade all nodes", printable(from))?;
         }

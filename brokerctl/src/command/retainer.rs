@@ -16,7 +16,7 @@ use crate::output::{json, pairs};
 use crate::payload;
 use crate::session::Session;
 use crate::table::{self, Layout};
-use crate::text::counted;
+use crate::text::pluralize;
 
 /// List, show and remove retained messages
 #[derive(Debug, Subcommand)]
@@ -155,7 +155,7 @@ async fn show(session: &mut Session<'_>, topic: String, is_raw: bool) -> Result<
     } else if is_raw {
         return Ok(session.out.write_all(&message.payload)?);
     } else if session.global.output == Format::Json {
-        let (name, payload) = payload::field(&message.payload, false);
+        let (name, payload) = payload::json_field(&message.payload, false);
         let (qos, at) = (message.qos, message.at);
         return json(
             session.out,
@@ -197,7 +197,7 @@ async fn clean(session: &mut Session<'_>, filter: Option<String>) -> Result<(), 
     if let Some(topic) = topic.filter(|_| document.removed == 0 && trouble.is_empty()) {
         return Err(gathered.not_found(not_retained(&topic)));
     }
-    session.print(&document, &format!("removed {}", counted(document.removed, "retained message")))?;
+    session.print(&document, &format!("removed {}", pluralize(document.removed, "retained message")))?;
     gathered.print_down_nodes(session.err)?;
     if !trouble.is_empty() {
         return Err(Failure::Failed(trouble.join("; ")));

@@ -17,7 +17,7 @@ use crate::failure::Failure;
 use crate::lists::{self, Selection};
 use crate::output::json;
 use crate::session::Session;
-use crate::text::counted;
+use crate::text::pluralize;
 
 /// Route changes arrive within this time. A difference that lasts longer is an error.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
@@ -190,7 +190,7 @@ async fn diff_routes(api: &mut Api, suspects: &BTreeSet<(String, String)>) -> Re
 
 async fn fetch_routes(api: &mut Api, node: &str, owner: &str) -> Result<BTreeSet<String>, Failure> {
     let question = Question::RoutesOf(ListQuestion { only: Some(owner.to_owned()), ..ListQuestion::default() });
-    let rows = api.ask_rows(node, question).await?;
+    let rows = api.ask_all_pages(node, question).await?;
     let rows = rows.into_iter().filter_map(|answer| match answer {
         Answer::Topics(topics) => Some(topics.rows),
         _ => None,
@@ -215,7 +215,7 @@ fn print(session: &mut Session<'_>, report: &Report) -> Result<(), Failure> {
 
 /// For a single node, only states its number of routes, because there is no other node to agree with.
 fn agreement_text(Report { nodes, routes, complete, .. }: &Report) -> String {
-    let routes = counted(routes, "route");
+    let routes = pluralize(routes, "route");
     match (nodes, complete) {
         (1, true) => format!("1 node has {routes}"),
         (1, false) => format!("only 1 node answered, which has {routes}"),

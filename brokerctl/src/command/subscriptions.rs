@@ -95,7 +95,7 @@ pub(super) async fn change(
         format!("{what} {} {word} {} on {}", printable(client_id), printable(topic), printable(&nodes.join(", ")));
     session.print(&document, &line)?;
     // The change succeeded. Nodes of earlier versions refuse the question, but they do not have the client.
-    if gathered.silent().iter().all(|one| one.refused) { Ok(()) } else { gathered.ensure_complete() }
+    if gathered.unresponsive_nodes().iter().all(|one| one.refused) { Ok(()) } else { gathered.ensure_complete() }
 }
 
 #[cfg(test)]

@@ -1,28 +1,28 @@
 //! Unsupported arguments of `emqx_ctl`, for commands that brokerctl has. They are refused instead of ignored, because
 //! some of them restrict a command.
 
-const ONE_RATE: &str = "is called --rate, which applies to clients and then to their sessions";
+const RATE_HINT: &str = "is called --rate, which applies to clients and then to their sessions";
 const NO_RPC: &str = "is not needed: each node moves its clients on its own";
-const NO_SESSIONS: &str = "does not exist here: the same thresholds apply to connected clients and offline sessions. Use \
+const SESSION_THRESHOLD_HINT: &str = "does not exist here: the same thresholds apply to connected clients and offline sessions. Use \
                            `brokerctl rebalance plan --absolute 1000`";
 const NO_PURGE: &str = "does not exist here: delete single sessions with `brokerctl sessions delete`";
 const FULL_ARCHIVE: &str = "does not exist here: an archive always contains all data, and no configuration";
-const WHOLE_FILE: &str = "is not needed: `brokerctl conf reload` always applies the whole file";
+const RELOAD_HINT: &str = "is not needed: `brokerctl conf reload` always applies the whole file";
 
 const ARGUMENTS: &[(&str, &str, &str)] = &[
-    ("conf reload", "--merge", WHOLE_FILE),
-    ("conf reload", "--replace", WHOLE_FILE),
+    ("conf reload", "--merge", RELOAD_HINT),
+    ("conf reload", "--replace", RELOAD_HINT),
     ("conf show", "--namespace", "does not exist here: all tenants have the same configuration"),
     ("data export", "--dir", "is part of the file name: run `brokerctl data export /backup/monday.brokerd`"),
     ("data export", "--root-keys", FULL_ARCHIVE),
     ("data export", "--table-sets", FULL_ARCHIVE),
-    ("rebalance start", "--abs-sess-threshold", NO_SESSIONS),
+    ("rebalance start", "--abs-sess-threshold", SESSION_THRESHOLD_HINT),
     ("rebalance start", "--conn-evict-rpc-timeout", NO_RPC),
     ("rebalance start", "--purge", NO_PURGE),
     ("rebalance start", "--purge-rate", NO_PURGE),
     ("rebalance start", "--redirect-to", "is the setting `node.server_reference` of the other nodes"),
-    ("rebalance start", "--rel-sess-threshold", NO_SESSIONS),
-    ("rebalance start", "--sess-evict-rate", ONE_RATE),
+    ("rebalance start", "--rel-sess-threshold", SESSION_THRESHOLD_HINT),
+    ("rebalance start", "--sess-evict-rate", RATE_HINT),
     ("rebalance start", "--sess-evict-rpc-timeout", NO_RPC),
     (
         "rebalance start",

@@ -162,7 +162,7 @@ fn every_emqx_command_works_or_has_hint() {
 
 #[test]
 fn hints_name_existing_commands() {
-    let words = EMQX_COMMANDS.iter().chain(GUESSES).map(|(word, answer)| (format!("{word} list"), *answer));
+    let words = EMQX_COMMANDS.iter().chain(GUESSED_COMMANDS).map(|(word, answer)| (format!("{word} list"), *answer));
     for (line, answer) in words.chain(arguments::all_hints()) {
         let told = hint_for(&format!("brokerctl --timeout 1s {line}"));
         assert!(told.is_some_and(|told| told.ends_with(answer)), "`{line}` is not answered");

@@ -120,7 +120,11 @@ impl<'a, R: Rows> Listing<'a, R> {
     }
 
     /// Runs again, for clients that were moving between nodes during the first run.
-    pub(super) async fn run_again(&mut self, answers: &mut Answers, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
+    pub(super) async fn rerun_for_moved_clients(
+        &mut self,
+        answers: &mut Answers,
+        sink: &mut Sink<'_, R>,
+    ) -> Result<(), Failure> {
         let (total, skipped, printed) = (self.total, self.skipped, self.printed);
         let ended = self.run(answers, sink).await;
         (self.total, self.skipped) = (total + self.printed - printed, skipped);

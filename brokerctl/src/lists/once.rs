@@ -71,7 +71,7 @@ pub(super) async fn print<R: Rows>(
     let question = (wanted.question)(ListQuestion { only: wanted.only.clone(), select, ..ListQuestion::default() });
     let scope = if wanted.page.is_some() || wanted.is_replicated { Scope::Local } else { Scope::Cluster };
     let has_clients = plan.list.columns.iter().any(|column| column.name == "clientid");
-    let moves = if has_clients && scope == Scope::Cluster { count_moves(&mut api).await? } else { None };
+    let moves = if has_clients && scope == Scope::Cluster { count_session_moves(&mut api).await? } else { None };
     let mut answers = api.ask(scope, question.clone(), asked).await?;
     let global = session.global.clone();
     let mut sink = Sink::new(session, plan.list, &plan.columns)?;
@@ -82,8 +82,8 @@ pub(super) async fn print<R: Rows>(
     };
     if listed.is_ok() && limit == 0 && moves.is_some() {
         let mut api = Api::connect(&global).await?;
-        if self::count_moves(&mut api).await? != moves {
-            listed = listing.run_again(&mut api.ask(scope, question, asked).await?, &mut sink).await;
+        if self::count_session_moves(&mut api).await? != moves {
+            listed = listing.rerun_for_moved_clients(&mut api.ask(scope, question, asked).await?, &mut sink).await;
         }
     }
     if let (true, false, Some(missing)) = (listed.is_ok(), listing.exists, &wanted.missing) {
@@ -99,7 +99,7 @@ pub(super) async fn print<R: Rows>(
 }
 
 /// The number of sessions that have moved between nodes. `None` for a single node.
-async fn count_moves(api: &mut Api) -> Result<Option<u64>, Failure> {
+async fn count_session_moves(api: &mut Api) -> Result<Option<u64>, Failure> {
     if api.has_target_node() {
         return Ok(None);
     }

@@ -45,7 +45,7 @@ impl<'a, R> Sink<'a, R> {
             let headers: Vec<&str> = headers.iter().map(String::as_str).collect();
             // Requested columns are printed in full.
             let layout = Layout { width: layout.width.filter(|_| !is_chosen), ..layout };
-            Output::Table(table::Writer::new(out, &headers, layout).keeping(list.narrow))
+            Output::Table(table::Writer::new(out, &headers, layout).with_essential_columns(list.narrow))
         } else if session.global.csv {
             Output::Csv { out, header_is_due: layout.has_header }
         } else {

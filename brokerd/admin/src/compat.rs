@@ -8,7 +8,7 @@ pub(crate) mod in_doctor {
 }
 
 pub(crate) mod in_grpc {
-    pub use crate::grpc::{ApplyFn as Take, BridgeControl as Bridging, Remainders as Rest, RuleControl as Ruling};
+    pub use crate::grpc::{ApplyFn as Take, BridgeControl as Bridging, RuleControl as Ruling, UnsentTails as Rest};
 }
 
 pub(crate) mod in_health {

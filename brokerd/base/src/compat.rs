@@ -27,7 +27,7 @@ pub(crate) mod in_metrics {
 pub(crate) mod in_registry {
     pub use crate::registry::{
         ClusterRegistry as Elsewhere, LocalSessions as Owners, RelayResult as Reception,
-        StandaloneRegistry as OnlyHere, delayed_origin as delaying, last_event_key as held_event,
+        StandaloneRegistry as OnlyHere, delayed_message_origin as delaying, last_event_key as held_event,
         stored_will_id as kept_will_id,
     };
 }

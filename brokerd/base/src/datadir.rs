@@ -21,7 +21,7 @@ pub use self::sibling::last_used_sibling;
 pub use crate::compat::in_datadir::*;
 
 const GENERATION_FILE: &str = "generation";
-const HIGH_WATER_FILE: &str = "hlc";
+const HLC_HIGH_WATER_FILE: &str = "hlc";
 /// See [`DataDir::retained`].
 const RETAINED_FILE: &str = "retained";
 const SEEDS_FILE: &str = "seeds";
@@ -98,7 +98,7 @@ impl DataDir {
         let failed = |what| move |error| Error::Io { dir: path.to_owned(), what, file: path.to_owned(), error };
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed("make"))?;
         let lock = lock(path)?;
-        Entry::ALL.into_iter().for_each(|entry| entry.report(path));
+        Entry::ALL.into_iter().for_each(|entry| entry.log_notices(path));
         let stores = [path.join("store"), Entry::Identities.path(path)];
         stores.iter().try_for_each(|store| restrict_mode(store)).map_err(failed("close to other users"))?;
         let [calendar, members_name, view] =
@@ -107,7 +107,7 @@ impl DataDir {
         let dir = Self { path: path.to_owned(), lock, names, state: Mutex::default() };
         let state = State {
             generation: dir.read(GENERATION_FILE, parse_number)?.unwrap_or_default(),
-            high_water: dir.read(HIGH_WATER_FILE, parse_number)?.unwrap_or_default(),
+            high_water: dir.read(HLC_HIGH_WATER_FILE, parse_number)?.unwrap_or_default(),
             calendar: dir.read(&dir.names.calendar, parse_pair)?,
             retained: dir.read(RETAINED_FILE, parse_pair)?,
             seeds: dir.read(SEEDS_FILE, parse_seeds)?.unwrap_or_default(),
@@ -145,7 +145,7 @@ impl DataDir {
     pub fn save_high_water(&self, value: u64) -> Result<(), Error> {
         let mut state = self.state.lock();
         if value > state.high_water {
-            self.write(HIGH_WATER_FILE, &format!("{value}\n"))?;
+            self.write(HLC_HIGH_WATER_FILE, &format!("{value}\n"))?;
             state.high_water = value;
         }
         Ok(())
@@ -155,7 +155,7 @@ impl DataDir {
     pub fn correct_high_water(&self, value: u64) -> Result<(), Error> {
         let mut state = self.state.lock();
         if value < state.high_water {
-            self.write(HIGH_WATER_FILE, &format!("{value}\n"))?;
+            self.write(HLC_HIGH_WATER_FILE, &format!("{value}\n"))?;
             state.high_water = value;
         }
         Ok(())

@@ -132,20 +132,20 @@ pub async fn fetch_json(question: HttpRequest<'_>) -> Result<Value, HttpError> {
 #[must_use]
 #[inline(never)]
 pub fn send(question: HttpRequest<'_>) -> Pin<Box<dyn Future<Output = Result<StatusAndBody, String>> + Send + '_>> {
-    Box::pin(exchange(question))
+    Box::pin(send_request(question))
 }
 
 type StatusAndBody = (StatusCode, Bytes);
 
-async fn exchange(question: HttpRequest<'_>) -> Result<StatusAndBody, String> {
+async fn send_request(question: HttpRequest<'_>) -> Result<StatusAndBody, String> {
     let uri: Uri = question.base.parse().map_err(|error| format!("invalid URL: {error}"))?;
     let authority = uri.authority().ok_or_else(|| "is no URL".to_owned())?.clone();
     let request = build_request(&question, authority.as_str())?;
     let largest = if question.largest == 0 { MAX_RESPONSE_SIZE } else { question.largest };
     let open = || Box::pin(open(&question, &uri, authority.host().trim_matches(['[', ']'])));
     match question.kept {
-        Some(kept) => kept.exchange(request, largest, open).await,
-        None => open().await?.exchange(request, largest).await,
+        Some(kept) => kept.send_request(request, largest, open).await,
+        None => open().await?.send_request(request, largest).await,
     }
 }
 

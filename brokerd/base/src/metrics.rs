@@ -10,7 +10,7 @@ use std::time::Duration;
 
 pub use crate::compat::in_metrics::*;
 pub use descriptions::{all_metrics, help};
-use histograms::Spans;
+use histograms::SpanHistograms;
 pub use histograms::{COMMIT, Histogram, Span, spans};
 use parking_lot::Mutex;
 
@@ -253,7 +253,7 @@ metrics! {
 #[derive(Debug)]
 pub struct Counters {
     counts: [AtomicU64; NAMES.len()],
-    spans: Spans,
+    spans: SpanHistograms,
 }
 
 impl Counters {
@@ -283,7 +283,8 @@ impl Metrics {
     /// A new block, for one thread at a time. If threads share a block, counts are lost.
     #[must_use]
     pub fn block(&self) -> Arc<Counters> {
-        let block = Arc::new(Counters { counts: std::array::from_fn(|_| AtomicU64::new(0)), spans: Spans::default() });
+        let block =
+            Arc::new(Counters { counts: std::array::from_fn(|_| AtomicU64::new(0)), spans: SpanHistograms::default() });
         self.0.lock().push(block.clone());
         block
     }
@@ -305,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn totals_add_the_blocks_up() {
+    fn totals_sum_all_counter_blocks() {
         let metrics = Metrics::default();
         metrics.block().add(Metric::BytesSent, 3);
         metrics.block().add(Metric::BytesSent, 4);

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_bound_there_is_no_step() {
+    fn no_memory_limit_means_no_overload() {
         let overload = Overload::new(0);
         overload.told(u64::MAX);
         assert_eq!(overload.step(), 0);

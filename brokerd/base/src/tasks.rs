@@ -18,7 +18,7 @@ pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) ->
     let (done_tx, done_rx) = oneshot::channel();
     spawn_work(Box::new(move || {
         let result = work();
-        after_sync(Box::new(move || drop(done_tx.send(result))));
+        run_after_disk_sync(Box::new(move || drop(done_tx.send(result))));
     }));
     await_result(done_rx)
 }
@@ -36,7 +36,7 @@ fn spawn_work(work: Box<dyn FnOnce() + Send>) {
 }
 
 /// A simulated disk does not block, so the result waits for its syncs.
-fn after_sync(answer: Box<dyn FnOnce() + Send>) {
+fn run_after_disk_sync(answer: Box<dyn FnOnce() + Send>) {
     if !simulation::is_active() {
         return answer();
     }

@@ -70,7 +70,7 @@ impl DeadLetters {
         self.letters.len()
     }
 
-    pub(crate) fn after(&self, place: u64) -> impl DoubleEndedIterator<Item = (u64, &DeadLetter)> {
+    pub(crate) fn iter_after(&self, place: u64) -> impl DoubleEndedIterator<Item = (u64, &DeadLetter)> {
         self.letters.range(place.saturating_add(1)..).map(|(place, letter)| (*place, letter))
     }
 

@@ -11,7 +11,7 @@ use crate::Direction;
 const PROPERTY_NAME: &str = "brokerd-bridge";
 /// How often one payload may cross a bridge in one direction under different topics. Prefixes in a ring can change the
 /// topic in every round.
-const MAX_CROSSINGS: usize = 2;
+const MAX_BRIDGE_CROSSINGS: usize = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Marks {
@@ -77,7 +77,7 @@ impl Marks {
             let Some((way, payload, topic)) = mark.crossing else { return mark.bridge == self.own };
             let is_same_payload = payload == digest(message.payload());
             crossings += usize::from(is_same_payload && mark.bridge == self.own && way == direction_tag(direction));
-            is_same_payload && topic == digest(remote_topic.as_bytes()) || crossings >= MAX_CROSSINGS
+            is_same_payload && topic == digest(remote_topic.as_bytes()) || crossings >= MAX_BRIDGE_CROSSINGS
         })
     }
 

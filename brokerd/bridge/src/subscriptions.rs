@@ -78,7 +78,7 @@ impl Subscriptions {
         Self { all, awaiting_suback: None, terms: None, fetched_at: None }
     }
 
-    pub(crate) fn has_two_way(&self) -> bool {
+    pub(crate) fn has_bidirectional_filter(&self) -> bool {
         self.all.iter().any(|one| one.is_two_way)
     }
 

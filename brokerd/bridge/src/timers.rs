@@ -12,7 +12,7 @@ pub(crate) const MAX_RETRY_AFTER: u64 = 3_600_000;
 /// A connection that lasts this long has not broken because of a message.
 pub(crate) const STABLE_AFTER: u64 = 10_000;
 /// How long the bridge skips refused messages at full speed, in search of one that the target accepts.
-pub(crate) const SEARCH_DURATION: u64 = 3000;
+pub(crate) const FAST_SKIP_DURATION: u64 = 3000;
 /// Failures leave the bridge up for this long after the last accepted message. A rate limit causes such failures.
 pub(crate) const STALL_TIMEOUT: u64 = 10_000;
 /// The stall timeout for a topic with earlier rejections. One bad device must not make the bridge look broken.

@@ -101,7 +101,7 @@ impl Routes {
         if self.remote.applied().is_some() {
             let (head, texts) = (self.remote.head(), RouteSum::of(&self.index.remote_texts(index.peer)));
             assert!(!self.remote.needs_snapshot(head, Instant::now(), &index));
-            let found = texts.plus(self.remote.exact_in_index(&index));
+            let found = texts.plus(self.remote.exact_filter_sum(&index));
             assert_eq!(found, RouteSum { routes: self.remote.len() as u64, hash: head.hash });
             let lost = self.filters.iter().find(|filter| !self.index.holders(filter).1.contains(index.peer));
             assert_eq!(lost, None);
@@ -168,6 +168,6 @@ pub fn claims(bytes: &[u8]) {
 pub fn gossip(bytes: &[u8]) {
     gossip::fuzz::datagrams(bytes);
     if let Ok(text) = std::str::from_utf8(bytes) {
-        gossip::fuzz::head(text);
+        gossip::fuzz::check_route_head(text);
     }
 }

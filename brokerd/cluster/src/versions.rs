@@ -10,7 +10,7 @@ pub const NEWEST: u32 = 3;
 pub const OLDEST: u32 = 1;
 
 /// The first version with `Fetch`, `Take` and `Entrust`.
-pub(super) const SESSION_MOVES: u32 = 2;
+pub(super) const SESSION_MOVES_VERSION: u32 = 2;
 
 /// Chooses a version for this node, which supports up to `ours`, and a peer, which supports `oldest` to `theirs`. An
 /// `oldest` of 0 means that the peer did not send one.

@@ -32,7 +32,7 @@ impl Authenticator {
         Self::Mysql,
         Self::Redis,
     ];
-    const ALLOWED: &str = "a list of file, identities, certificate, jwt, http, postgres, mysql and redis, as in [\"file\", \"identities\"]";
+    const AUTHENTICATORS_HINT: &str = "a list of file, identities, certificate, jwt, http, postgres, mysql and redis, as in [\"file\", \"identities\"]";
 
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -103,7 +103,7 @@ impl Auth {
 }
 
 pub(super) fn read(r: &mut Reader, key: &str) -> Vec<Authenticator> {
-    r.list(key, Authenticator::ALLOWED, Authenticator::parse)
+    r.list(key, Authenticator::AUTHENTICATORS_HINT, Authenticator::parse)
 }
 
 /// Refuses sources that are not configured. Listeners without sources get those of `auth`.

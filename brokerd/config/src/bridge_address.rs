@@ -2,7 +2,7 @@
 
 use std::net::Ipv6Addr;
 
-pub(super) const ADDRESS: &str = "mqtt://HOST, mqtts://HOST, ws://HOST/PATH, wss://HOST/PATH, http://HOST/PATH, https://HOST/PATH, \
+pub(super) const ADDRESS_HINT: &str = "mqtt://HOST, mqtts://HOST, ws://HOST/PATH, wss://HOST/PATH, http://HOST/PATH, https://HOST/PATH, \
      postgres://HOST/DATABASE, kafka://HOST/TOPIC or kafkas://HOST/TOPIC, with a port if it is not the usual one; or a \
      list of at most 16 of one kind";
 
@@ -48,7 +48,7 @@ pub struct Address {
 /// # Errors
 /// The reason and the remedy. The text never quotes the address.
 pub(super) fn parse(text: &str) -> Result<Address, String> {
-    let unknown = || format!("expected {ADDRESS}");
+    let unknown = || format!("expected {ADDRESS_HINT}");
     let (scheme, rest) = text.split_once("://").ok_or_else(unknown)?;
     let (place, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
     if place.contains('@') {

@@ -59,7 +59,7 @@ fn looping_filter<'b>(sending: &'b Bridge, fetching: &Bridge) -> Option<&'b str>
 
 /// Refuses the keys that this kind of target would ignore.
 fn check_kind(r: &mut Reader, bridge: &Bridge) {
-    const MQTT: [&str; 9] = [
+    const MQTT_ONLY_KEYS: [&str; 9] = [
         "remote_clientid",
         "protocol",
         "clean_session",
@@ -73,7 +73,7 @@ fn check_kind(r: &mut Reader, bridge: &Bridge) {
     let (is_mqtt, is_http) = (bridge.target == Target::Mqtt, matches!(bridge.target, Target::Http { .. }));
     let has_headers = is_http || bridge.addresses.iter().any(|address| address.websocket.is_some());
     for (names, is_used, whom) in [
-        (&MQTT[..], is_mqtt, "other MQTT brokers"),
+        (&MQTT_ONLY_KEYS[..], is_mqtt, "other MQTT brokers"),
         (&["headers", "headers_file"], has_headers, "webhooks and WebSocket addresses"),
         (&["method"], is_http, "webhooks"),
         (&["requests"], is_http && bridge.sink.shape.format == Format::Single, "webhooks with format = \"single\""),

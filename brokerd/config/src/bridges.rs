@@ -8,18 +8,18 @@ use std::time::Duration;
 use mqtt::bridge_topic::BridgeTopic;
 use rules::{Format, Shape, ShapeText, Sink, SinkKind, TOPIC_PREFIX};
 
-use super::bridge_address::{self, ADDRESS, Address, Target};
+use super::bridge_address::{self, ADDRESS_HINT, Address, Target};
 use super::client_queues;
-use super::notation::{NAME_HINT, is_name};
+use super::notation::{NAME_HINT, is_safe_dir_name};
 use super::reader::{Reader, SYSTEM_CA};
 use super::value::Value;
 
 const CLIENT_ID_HINT: &str = "a text of 1 to 23 bytes, or more if the other broker allows it";
 const USER_HINT: &str = "a text of at most 65535 bytes, without NUL";
-const STATEMENT: &str = "an SQL statement with $1, which is a JSON array of messages";
+const STATEMENT_HINT: &str = "an SQL statement with $1, which is a JSON array of messages";
 const TOPIC_HINT: &str =
     "a list of lines PATTERN [out|in|both [QOS [LOCAL-PREFIX REMOTE-PREFIX]]], as in [\"sensors/# out\"]";
-pub(super) const HEADERS: &str =
+pub(super) const HEADERS_HINT: &str =
     "a list of lines NAME: VALUE, without Host, Connection, Content-Length and Transfer-Encoding";
 const MAX_ADDRESSES: usize = 16;
 /// Each bridge has two connections and its own buffers.
@@ -97,7 +97,7 @@ impl Address {
 
     #[must_use]
     pub fn bracketed_host(&self) -> String {
-        bracketed(&self.host)
+        bracket_if_ipv6(&self.host)
     }
 
     /// The address without the path of a URL, which may be a secret.
@@ -119,7 +119,7 @@ impl Address {
     }
 }
 
-fn bracketed(host: &str) -> String {
+fn bracket_if_ipv6(host: &str) -> String {
     if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
 
@@ -148,7 +148,7 @@ impl Bridge {
 
     #[must_use]
     pub fn bracketed_host(&self) -> String {
-        bracketed(&self.host)
+        bracket_if_ipv6(&self.host)
     }
 
     /// The client id of the bridge's local session.
@@ -168,7 +168,7 @@ pub(super) fn read(r: &mut Reader) -> Vec<Bridge> {
     let names = r.named_tables("bridges", "bridge", "address", MAX_BRIDGES);
     let bridges: Vec<Bridge> = names.into_iter().map(|name| read_bridge(r, name)).collect();
     for (at, one) in bridges.iter().enumerate() {
-        if let Some(other) = bridges[..at].iter().find(|other| share_a_session(one, other)) {
+        if let Some(other) = bridges[..at].iter().find(|other| use_same_remote_session(one, other)) {
             let why = format!(
                 "is also that of bridges.{}, at the same broker: the two disconnect each other and lose messages. Give each its own",
                 other.name
@@ -179,7 +179,7 @@ pub(super) fn read(r: &mut Reader) -> Vec<Bridge> {
     bridges
 }
 
-fn share_a_session(one: &Bridge, other: &Bridge) -> bool {
+fn use_same_remote_session(one: &Bridge, other: &Bridge) -> bool {
     let has_same_broker = one.target == Target::Mqtt && one.addresses.iter().any(|it| other.addresses.contains(it));
     has_same_broker && !one.client_id.is_empty() && one.client_id == other.client_id
 }
@@ -187,7 +187,7 @@ fn share_a_session(one: &Bridge, other: &Bridge) -> bool {
 fn read_bridge(r: &mut Reader, name: String) -> Bridge {
     let section = format!("bridges.{name}");
     r.section(&section);
-    if !is_name(&name) {
+    if !is_safe_dir_name(&name) {
         r.refuse(&section, format!("invalid bridge name: expected {NAME_HINT}"));
     }
     let key = |key: &str| format!("{section}.{key}");
@@ -206,7 +206,7 @@ fn read_bridge(r: &mut Reader, name: String) -> Bridge {
     let is_server_name = |it: &str| rustls::pki_types::ServerName::try_from(it).is_ok();
     let protocol_name = |it: &str| (1..=255).contains(&it.len()).then(|| it.to_owned());
     let seconds = Duration::from_secs;
-    let headers = r.list(&key("headers"), HEADERS, header);
+    let headers = r.list(&key("headers"), HEADERS_HINT, header);
     let sink = read_sink(r, &section, &addresses[0], &headers);
     let method = |it: &str| METHODS.into_iter().find(|known| known.eq_ignore_ascii_case(it));
     Bridge {
@@ -225,7 +225,9 @@ fn read_bridge(r: &mut Reader, name: String) -> Bridge {
         tls_ca: r.path(&key("tls_ca")).unwrap_or_else(|| SYSTEM_CA.into()),
         tls_own: client_certificate(r, &section),
         queue_bytes: r.size(&key("queue_bytes"), DEFAULT_BRIDGE_QUEUE, client_queues::SIZE_RANGE),
-        refuses: r.text(&key("when_full"), client_queues::WHEN_FULL, client_queues::parse_when_full).unwrap_or(false),
+        refuses: r
+            .text(&key("when_full"), client_queues::WHEN_FULL_HINT, client_queues::parse_when_full)
+            .unwrap_or(false),
         rejected_bytes: r.size(&key("rejected_bytes"), 64 << 20, 64 << 10..=128 << 20),
         addresses,
         proxy: r.text(&key("proxy"), "http://HOST:PORT", parse_proxy),
@@ -287,14 +289,14 @@ fn read_sink(r: &mut Reader, section: &str, address: &Address, headers: &[(Strin
 
 /// Returns at least one address.
 fn read_addresses(r: &mut Reader, key: &str) -> Vec<Address> {
-    let texts = r.read(key, ADDRESS, |entry| match &entry.value {
+    let texts = r.read(key, ADDRESS_HINT, |entry| match &entry.value {
         Value::List(items) if (1..=MAX_ADDRESSES).contains(&items.len()) => {
             items.iter().map(|item| item.as_text().map(str::to_owned)).collect()
         }
         Value::List(_) => None,
         _ => Some(vec![entry.text()?.to_owned()]),
     });
-    r.require(key, ADDRESS);
+    r.require(key, ADDRESS_HINT);
     let parsed: Result<Vec<_>, _> = texts.iter().flatten().map(|text| bridge_address::parse(text)).collect();
     let differ = |pair: &[Address]| match [&pair[0].target, &pair[1].target] {
         [one @ Target::Kafka { .. }, other] => one != other || pair[0].has_tls != pair[1].has_tls,
@@ -313,7 +315,7 @@ fn read_addresses(r: &mut Reader, key: &str) -> Vec<Address> {
 
 /// Reads the statement, which only PostgreSQL needs.
 fn add_statement(r: &mut Reader, key: &str, addresses: &mut [Address]) {
-    let text = r.string(key, STATEMENT, |text| text.contains("$1") && !text.contains('\0')).unwrap_or_default();
+    let text = r.string(key, STATEMENT_HINT, |text| text.contains("$1") && !text.contains('\0')).unwrap_or_default();
     let (mut is_needed, is_valid) = (false, addresses.iter().all(Address::is_valid));
     for address in addresses {
         if let Target::Postgres { statement, .. } = &mut address.target {
@@ -321,7 +323,7 @@ fn add_statement(r: &mut Reader, key: &str, addresses: &mut [Address]) {
         }
     }
     if is_needed {
-        r.require(key, STATEMENT);
+        r.require(key, STATEMENT_HINT);
     } else if is_valid && r.is_set(key) {
         r.refuse(key, "is only for PostgreSQL: remove it, or write postgres://HOST/DATABASE as the address");
     }

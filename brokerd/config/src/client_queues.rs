@@ -2,11 +2,11 @@
 
 use super::bridges::DEFAULT_BRIDGE_QUEUE;
 use super::reader::Reader;
-use super::rows::Row;
+use super::rows::InlineTableReader;
 
 /// A session stores the index of its limits in one byte, and bridges need some of these indexes.
 const MAX_QUEUES: usize = 128;
-pub(super) const WHEN_FULL: &str = "drop_oldest or refuse";
+pub(super) const WHEN_FULL_HINT: &str = "drop_oldest or refuse";
 pub(super) const SIZE_RANGE: std::ops::RangeInclusive<usize> = 64 << 10..=1 << 40;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(super) fn read(r: &mut Reader) -> Vec<ClientQueue> {
     queues
 }
 
-fn parse_queue(row: &mut Row<'_>) -> Result<ClientQueue, String> {
+fn parse_queue(row: &mut InlineTableReader<'_>) -> Result<ClientQueue, String> {
     let client_id = row.required("clientid")?;
     if let Some(name) = client_id.strip_prefix("$bridge/") {
         return Err(format!("clientid = \"{client_id}\" is a bridge: set bridges.{name}.when_full instead"));
@@ -39,7 +39,7 @@ fn parse_queue(row: &mut Row<'_>) -> Result<ClientQueue, String> {
     let queue_bytes = row.size("queue_bytes", DEFAULT_BRIDGE_QUEUE, &SIZE_RANGE)?;
     let when_full = row.text("when_full")?.unwrap_or("drop_oldest");
     let refuses =
-        parse_when_full(when_full).ok_or_else(|| format!("when_full = \"{when_full}\": expected {WHEN_FULL}"))?;
+        parse_when_full(when_full).ok_or_else(|| format!("when_full = \"{when_full}\": expected {WHEN_FULL_HINT}"))?;
     Ok(ClientQueue { client_id: client_id.to_owned(), queue_bytes, refuses })
 }
 

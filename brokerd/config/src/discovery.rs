@@ -9,7 +9,7 @@ use super::reader::Reader;
 
 /// Where Kubernetes puts the credentials for its API.
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-const DNS_NAME: &str = "a name of DNS: 1 to 253 characters of A-Z a-z 0-9 . _ -";
+const DNS_NAME_HINT: &str = "a name of DNS: 1 to 253 characters of A-Z a-z 0-9 . _ -";
 const URL_HINT: &str = "http:// or https:// and a host, with a port if it is not 80 or 443";
 /// An etcd cluster usually has three or five endpoints.
 const MAX_ENDPOINTS: usize = 16;
@@ -99,7 +99,7 @@ fn read_period(r: &mut Reader, key: &str) -> Duration {
 }
 
 fn read_dns(r: &mut Reader) -> Dns {
-    let name = r.string("cluster.dns.name", DNS_NAME, is_dns_name).unwrap_or_default();
+    let name = r.string("cluster.dns.name", DNS_NAME_HINT, is_dns_name).unwrap_or_default();
     let records = [("a", Some(DnsRecord::A)), ("srv", Some(DnsRecord::Srv)), ("auto", None)];
     let record = r.choice("cluster.dns.record", &records).flatten();
     let server = "an IP address and a port, as in 10.0.0.53:53";
@@ -137,21 +137,23 @@ fn read_etcd(r: &mut Reader) -> Etcd {
 
 fn read_kubernetes(r: &mut Reader) -> Kubernetes {
     Kubernetes {
-        namespace: r.string("cluster.kubernetes.namespace", DNS_NAME, is_dns_name),
-        service: r.string("cluster.kubernetes.service", DNS_NAME, is_dns_name).unwrap_or_default(),
-        port_name: r.string("cluster.kubernetes.port_name", DNS_NAME, is_dns_name).unwrap_or_else(|| "gossip".into()),
-        statefulset: r.string("cluster.kubernetes.statefulset", DNS_NAME, is_dns_name),
+        namespace: r.string("cluster.kubernetes.namespace", DNS_NAME_HINT, is_dns_name),
+        service: r.string("cluster.kubernetes.service", DNS_NAME_HINT, is_dns_name).unwrap_or_default(),
+        port_name: r
+            .string("cluster.kubernetes.port_name", DNS_NAME_HINT, is_dns_name)
+            .unwrap_or_else(|| "gossip".into()),
+        statefulset: r.string("cluster.kubernetes.statefulset", DNS_NAME_HINT, is_dns_name),
         api: r
             .string("cluster.kubernetes.api", URL_HINT, is_url)
             .unwrap_or_else(|| "https://kubernetes.default.svc".into()),
-        token_file: r.path("cluster.kubernetes.token_file").unwrap_or_else(|| account_file("token")),
-        ca_file: r.path("cluster.kubernetes.ca_file").unwrap_or_else(|| account_file("ca.crt")),
-        namespace_file: account_file("namespace"),
+        token_file: r.path("cluster.kubernetes.token_file").unwrap_or_else(|| service_account_file("token")),
+        ca_file: r.path("cluster.kubernetes.ca_file").unwrap_or_else(|| service_account_file("ca.crt")),
+        namespace_file: service_account_file("namespace"),
         period: read_period(r, "cluster.kubernetes.period"),
     }
 }
 
-fn account_file(file: &str) -> PathBuf {
+fn service_account_file(file: &str) -> PathBuf {
     PathBuf::from(SERVICE_ACCOUNT).join(file)
 }
 

@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 
 use super::listen::Listen;
-use super::notation::is_name;
+use super::notation::is_safe_dir_name;
 use super::reader::Reader;
 use super::server_tls::{self, OwnTls};
 
-const ADDRESS: &str = "an IP address (or localhost) and a port, as in 127.0.0.1:18083; port 0 lets the kernel choose";
+const ADDRESS_HINT: &str =
+    "an IP address (or localhost) and a port, as in 127.0.0.1:18083; port 0 lets the kernel choose";
 const ROLES_HINT: &str = "a list of NAME:ROLE with the roles administrator, security, operator, viewer and publisher, as in \
                      [\"bob:viewer\"]";
 const HOSTS_HINT: &str = "a list of host names, as in [\"broker.example.org\"]";
@@ -35,9 +36,9 @@ pub(super) fn read(r: &mut Reader) -> Http {
         let is_role = ["administrator", "security", "operator", "viewer", "publisher"].contains(&role);
         (!name.is_empty() && is_role).then(|| (name.to_owned(), role.to_owned()))
     };
-    let host = |text: &str| (is_name(text) && !text.contains(['@', '_'])).then(|| text.to_ascii_lowercase());
+    let host = |text: &str| (is_safe_dir_name(text) && !text.contains(['@', '_'])).then(|| text.to_ascii_lowercase());
     Http {
-        listen: r.text("http.listen", ADDRESS, Listen::parse),
+        listen: r.text("http.listen", ADDRESS_HINT, Listen::parse),
         behind_proxy: r.boolean("http.behind_proxy", false),
         tls: server_tls::read(r, "http"),
         api_key_file: r.path("http.api_key_file"),

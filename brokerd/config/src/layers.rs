@@ -202,7 +202,10 @@ pub(super) fn variable_name(key: &str) -> String {
 
 /// Detects a mistyped variable, such as `BROKERD_CLUSTER_SECRET` for `cluster.secret`. Ignoring it would lose a
 /// setting.
-pub(super) fn near_miss<'k>(name: &OsString, mut keys: impl Iterator<Item = &'k str>) -> Option<(&str, &'k str)> {
+pub(super) fn find_mistyped_variable<'k>(
+    name: &OsString,
+    mut keys: impl Iterator<Item = &'k str>,
+) -> Option<(&str, &'k str)> {
     let name = name.to_str()?;
     let rest = name.strip_prefix(PREFIX).filter(|rest| !rest.contains(SEPARATOR))?;
     let key = keys.find(|key| key.replace('.', "_").eq_ignore_ascii_case(rest))?;

@@ -105,6 +105,6 @@ fn resolve_entries(entries: layers::Entries, problems: Vec<Problem>, sources: &S
     reader.warn_unsafe_files();
     reader.warn_comment_in_secret();
     config.warnings = reader.take_warnings();
-    reader.refuse_unknown(&sources.environment, sections::foreign_key_hint);
+    reader.refuse_unknown(&sources.environment, sections::unsupported_key_hint);
     (config, reader)
 }

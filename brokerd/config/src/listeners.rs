@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use super::listen::Listen;
 use super::network::Network;
-use super::notation::{NAME_HINT, is_name, is_path, loopback};
+use super::notation::{NAME_HINT, is_path, is_safe_dir_name, loopback};
 use super::reader::Reader;
-use super::sections::{ADDRESS, BILLION, MAX_PACKET_SIZE};
+use super::sections::{ADDRESS_HINT, BILLION, MAX_PACKET_SIZE};
 use super::{Authenticator, authenticators};
 
 /// Each listener is a task. A higher count points to a bug in a configuration generator.
 const MAX_LISTENERS: usize = 64;
 
-const ORIGIN: &str = "a list of origins, as in [\"https://example.com\", \"http://localhost:3000\"], or [\"*\"]";
+const ORIGINS_HINT: &str = "a list of origins, as in [\"https://example.com\", \"http://localhost:3000\"], or [\"*\"]";
 const SOCKET_HINT: &str = "an absolute path of at most 107 bytes";
 
 /// The transport that carries MQTT.
@@ -180,8 +180,8 @@ pub(super) fn read(r: &mut Reader) -> Listeners {
     for kind in Kind::ALL {
         let section = format!("listeners.{}", kind.name());
         r.section(&section);
-        refuse_nameless(r, &section);
-        names.extend(r.names(&section).into_iter().map(|name| (kind, name)));
+        refuse_unnamed_listener(r, &section);
+        names.extend(r.names_in_section(&section).into_iter().map(|name| (kind, name)));
     }
     if let Some((kind, name)) = names.get(MAX_LISTENERS) {
         let why = format!("is one of {} listeners; at most {MAX_LISTENERS} are allowed", names.len());
@@ -195,7 +195,7 @@ pub(super) fn read(r: &mut Reader) -> Listeners {
 }
 
 /// Refuses keys of a listener directly in `[listeners.tcp]`, and an address as the value of `listeners.tcp.default`.
-fn refuse_nameless(r: &mut Reader, section: &str) {
+fn refuse_unnamed_listener(r: &mut Reader, section: &str) {
     let Some(key) = r.direct_keys(section).into_iter().next() else { return };
     let why = format!("a listener needs a name: write [{section}.default], or {section}.default.bind");
     r.refuse_subtree(&key, |key| key.strip_prefix(section).is_some_and(|rest| rest.matches('.').count() == 1), why);
@@ -204,7 +204,7 @@ fn refuse_nameless(r: &mut Reader, section: &str) {
 fn read_listener(r: &mut Reader, kind: Kind, name: &str) -> Listener {
     let section = format!("listeners.{}.{name}", kind.name());
     r.section(&section);
-    if !is_name(name) {
+    if !is_safe_dir_name(name) {
         r.refuse(&section, format!("invalid listener name: expected {NAME_HINT}"));
     }
     let key = |key: &str| format!("{section}.{key}");
@@ -221,12 +221,14 @@ fn read_listener(r: &mut Reader, kind: Kind, name: &str) -> Listener {
         max_packet_size: r.is_set(&key("max_packet_size")).then_some(limit),
         allow_anonymous: r.boolean(&key("allow_anonymous"), false),
         sources: authenticators::read(r, &key("sources")).into(),
-        tenant: r.text(&key("tenant"), NAME_HINT, |text| is_name(text).then(|| text.into())).unwrap_or_default(),
+        tenant: r
+            .text(&key("tenant"), NAME_HINT, |text| is_safe_dir_name(text).then(|| text.into()))
+            .unwrap_or_default(),
         proxy_protocol: r.boolean(&key("proxy_protocol"), false),
         proxy_protocol_from: read_networks(r, kind, &key("proxy_protocol_from")),
         tls: kind.has_tls().then(|| read_tls(r, &section)),
         path: kind.has_web_socket().then(|| read_ws_path(r, &key("path"))),
-        origins: if kind.has_web_socket() { r.list(&key("origins"), ORIGIN, parse_origin) } else { Vec::new() },
+        origins: if kind.has_web_socket() { r.list(&key("origins"), ORIGINS_HINT, parse_origin) } else { Vec::new() },
     }
 }
 
@@ -239,9 +241,9 @@ fn read_rates(r: &mut Reader, whose: &str) -> Rates {
 
 fn read_bind(r: &mut Reader, kind: Kind, name: &str, section: &str) -> Bind {
     let key = format!("{section}.bind");
-    let bind = r.text(&key, ADDRESS, Listen::parse);
+    let bind = r.text(&key, ADDRESS_HINT, Listen::parse);
     if name != "default" {
-        r.require(&key, ADDRESS);
+        r.require(&key, ADDRESS_HINT);
     }
     Bind::Address(bind.unwrap_or(loopback(kind.default_port()).into()))
 }

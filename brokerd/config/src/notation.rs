@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::{Secret, typos};
 
-/// What [`is_name`] accepts.
+/// What [`is_safe_dir_name`] accepts.
 pub(super) const NAME_HINT: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
 const TIME_UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
@@ -22,20 +22,20 @@ const SIZE_UNITS: [(&str, u64); 9] = [
 /// `500ms`, `2s`, `1m`. The unit is mandatory, because seconds and milliseconds are easily confused.
 pub(super) fn parse_duration(text: &str) -> Option<Duration> {
     let (number, unit) = split_unit(text)?;
-    scale(number, unit, &TIME_UNITS).map(Duration::from_millis)
+    apply_unit(number, unit, &TIME_UNITS).map(Duration::from_millis)
 }
 
 /// `2h`, `7200`. Fractions of a second are refused.
 pub(super) fn parse_seconds(text: &str) -> Option<u64> {
     let (number, unit) = split_unit(text)?;
-    let millis = if unit.is_empty() { return Some(number) } else { scale(number, unit, &TIME_UNITS)? };
+    let millis = if unit.is_empty() { return Some(number) } else { apply_unit(number, unit, &TIME_UNITS)? };
     millis.is_multiple_of(1_000).then_some(millis / 1_000)
 }
 
 /// `64KiB`, `1MB`, `4096`.
 pub(super) fn parse_size(text: &str) -> Option<u64> {
     let (number, unit) = split_unit(text)?;
-    if unit.is_empty() { Some(number) } else { scale(number, unit, &SIZE_UNITS) }
+    if unit.is_empty() { Some(number) } else { apply_unit(number, unit, &SIZE_UNITS) }
 }
 
 /// Uses the largest unit that divides the duration.
@@ -56,7 +56,7 @@ fn split_unit(text: &str) -> Option<(u64, &str)> {
     Some((number.parse().ok()?, unit.trim_start()))
 }
 
-fn scale(number: u64, unit: &str, units: &[(&str, u64)]) -> Option<u64> {
+fn apply_unit(number: u64, unit: &str, units: &[(&str, u64)]) -> Option<u64> {
     let (_, factor) = units.iter().find(|(name, _)| *name == unit)?;
     number.checked_mul(*factor)
 }
@@ -79,12 +79,12 @@ pub(super) fn parse_address(text: &str) -> Option<SocketAddr> {
 }
 
 /// Names become directory names, and `.` and `..` would leave the directory.
-pub(super) fn is_name(text: &str) -> bool {
+pub(super) fn is_safe_dir_name(text: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"._@-".contains(&byte);
     (1..=64).contains(&text.len()) && text.bytes().all(fits) && text != "." && text != ".."
 }
 
-pub(super) fn is_filter(text: &str) -> bool {
+pub(super) fn is_topic_filter(text: &str) -> bool {
     let levels: Vec<&str> = text.split('/').collect();
     let is_level = |(at, level): (usize, &&str)| match *level {
         "#" => at + 1 == levels.len(),

@@ -46,8 +46,8 @@ pub enum Protocol {
     Grpc,
 }
 
-const ENDPOINT: &str = "http:// and a host, with a port if it is not 80, as in http://127.0.0.1:4318";
-const NO_TLS: &str = "TLS is not supported, so nothing is reported: use http://HOST:PORT. For a collector with TLS, \
+const ENDPOINT_HINT: &str = "http:// and a host, with a port if it is not 80, as in http://127.0.0.1:4318";
+const NO_TLS_WARNING: &str = "TLS is not supported, so nothing is reported: use http://HOST:PORT. For a collector with TLS, \
                       run a local collector that forwards the reports";
 
 fn parse_endpoint(text: &str) -> Option<String> {
@@ -66,7 +66,7 @@ pub(super) fn read(r: &mut Reader, sources: &Sources) -> Otel {
     let period = "0s, or a time with its unit (ms, s, m, h, d), from 100ms to 1d";
     let fits = |it: &Duration| it.is_zero() || (Duration::from_millis(100)..=Duration::from_secs(86_400)).contains(it);
     let keys = ExporterKeys {
-        endpoint: r.text("otel.endpoint", ENDPOINT, parse_endpoint),
+        endpoint: r.text("otel.endpoint", ENDPOINT_HINT, parse_endpoint),
         protocol: r.text("otel.protocol", "http/protobuf or grpc", parse_protocol),
     };
     let attributes = parse_pairs(sources.variable("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default());
@@ -103,7 +103,7 @@ fn collector(r: &mut Reader, sources: &Sources, keys: &ExporterKeys, (kind, path
         None => {
             let (name, url) = variable("ENDPOINT")?;
             let Some((base, given)) = split_url(url) else {
-                warn(r, &name, without_password(url), NO_TLS);
+                warn(r, &name, without_password(url), NO_TLS_WARNING);
                 return None;
             };
             // A signal-specific variable has the full URL.

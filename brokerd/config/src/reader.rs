@@ -13,7 +13,7 @@ use std::time::Duration;
 pub(super) use report::redacted;
 
 use super::layers::{Entries, Entry};
-use super::rows::{self, Row};
+use super::rows::{self, InlineTableReader};
 use super::value::Value;
 use super::{Problem, Source, notation, typos};
 
@@ -65,7 +65,7 @@ impl Reader {
     }
 
     /// The names in a section of named tables, such as `listeners.tcp`.
-    pub(super) fn names(&self, section: &str) -> BTreeSet<String> {
+    pub(super) fn names_in_section(&self, section: &str) -> BTreeSet<String> {
         let inside = |key: &String| {
             let rest = key.strip_prefix(section)?.strip_prefix('.')?;
             Some(rest.split_once('.').map_or(rest, |(name, _)| name).to_owned())
@@ -82,7 +82,7 @@ impl Reader {
             let why = format!("a {noun} needs a name: write [{section}.NAME], or {section}.NAME.{main_key}");
             self.refuse_subtree(key, |key| key.matches('.').count() == 1 && key.starts_with(&prefix), why);
         }
-        let names = self.names(section);
+        let names = self.names_in_section(section);
         let Some(name) = names.iter().nth(most) else { return names };
         let why = format!("is one of {} {section}; at most {most} are allowed", names.len());
         self.refuse_subtree(&format!("{prefix}{name}"), |key| key.starts_with(&prefix), why);
@@ -147,7 +147,7 @@ impl Reader {
         &mut self,
         key: &str,
         allowed: &str,
-        take: impl Fn(&mut Row<'_>) -> Result<T, String>,
+        take: impl Fn(&mut InlineTableReader<'_>) -> Result<T, String>,
     ) -> Vec<T> {
         let rows = self.read(key, allowed, |entry| {
             let Value::List(items) = &entry.value else { return None };
@@ -156,7 +156,7 @@ impl Reader {
         });
         let mut taken = Vec::new();
         for (at, fields) in rows.unwrap_or_default().iter().enumerate() {
-            let mut row = Row::new(fields);
+            let mut row = InlineTableReader::new(fields);
             match take(&mut row).and_then(|one| row.finish().map(|()| one)) {
                 Ok(one) => taken.push(one),
                 Err(why) => self.refuse(key, format!("entry {}: {why}", at + 1)),
@@ -223,7 +223,7 @@ impl Reader {
     }
 
     #[cfg(test)]
-    pub(super) fn known(&self) -> &BTreeMap<String, String> {
+    pub(super) fn known_keys(&self) -> &BTreeMap<String, String> {
         &self.known
     }
 }

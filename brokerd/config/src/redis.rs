@@ -6,9 +6,9 @@ use super::Redis;
 use super::notation::parse_secret;
 use super::reader::Reader;
 
-const ADDRESS: &str =
+const ADDRESS_HINT: &str =
     "redis://HOST:PORT, rediss://HOST:PORT (with TLS) or unix:///PATH, without user, password and database";
-const PREFIX: &str = "1 to 64 printable ASCII characters";
+const PREFIX_HINT: &str = "1 to 64 printable ASCII characters";
 
 pub(super) fn read(r: &mut Reader) -> Redis {
     r.section("persistence.redis");
@@ -16,7 +16,7 @@ pub(super) fn read(r: &mut Reader) -> Redis {
     let is_prefix = |text: &str| (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
     let times = Duration::from_millis(100)..=Duration::from_secs(60);
     Redis {
-        prefix: r.string("persistence.redis.prefix", PREFIX, is_prefix).unwrap_or_else(|| "{brokerd}:".into()),
+        prefix: r.string("persistence.redis.prefix", PREFIX_HINT, is_prefix).unwrap_or_else(|| "{brokerd}:".into()),
         timeout: r.duration("persistence.redis.timeout", server.timeout, times),
         ..server
     }
@@ -26,7 +26,7 @@ pub(super) fn read(r: &mut Reader) -> Redis {
 pub(super) fn read_server(r: &mut Reader, section: &str) -> Redis {
     let key = |name: &str| format!("{section}.{name}");
     Redis {
-        address: r.string(&key("address"), ADDRESS, is_address).unwrap_or_else(|| "redis://127.0.0.1:6379".into()),
+        address: r.string(&key("address"), ADDRESS_HINT, is_address).unwrap_or_else(|| "redis://127.0.0.1:6379".into()),
         user: r.string(&key("user"), "a text", |text| !text.is_empty()),
         password: r.text(&key("password"), "a text", parse_secret),
         password_file: r.path(&key("password_file")),

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use regex::Regex;
 
-use super::notation::{format_size, has_foreign_value, is_filter, parse_size};
+use super::notation::{format_size, has_foreign_value, is_topic_filter, parse_size};
 use super::value::Value;
 
 /// The maximum number of tables in a list. Each table is matched against many packets.
@@ -12,12 +12,12 @@ pub(super) const MAX_ROWS: usize = 256;
 
 const PLACEHOLDER_HINT: &str = "client id and user name are %c and %u";
 
-pub(super) struct Row<'a> {
+pub(super) struct InlineTableReader<'a> {
     fields: &'a [(String, Value)],
     known: Vec<&'static str>,
 }
 
-impl<'a> Row<'a> {
+impl<'a> InlineTableReader<'a> {
     pub(super) fn new(fields: &'a [(String, Value)]) -> Self {
         Self { fields, known: Vec::new() }
     }
@@ -59,7 +59,7 @@ impl<'a> Row<'a> {
         if has_foreign_value(filter) {
             return Err(format!("{name} = \"{filter}\": {PLACEHOLDER_HINT}"));
         }
-        if is_filter(filter) { Ok(filter) } else { Err(format!("{name} = \"{filter}\" is not a topic filter")) }
+        if is_topic_filter(filter) { Ok(filter) } else { Err(format!("{name} = \"{filter}\" is not a topic filter")) }
     }
 
     /// The new topic. Each `$` must refer to a group of the pattern, because a missing group would become an empty
@@ -110,7 +110,7 @@ impl<'a> Row<'a> {
     }
 
     /// From 0 to 2; 0 if the field is missing.
-    pub(super) fn zero_to_two(&mut self, name: &'static str) -> Result<u8, String> {
+    pub(super) fn integer_up_to_two(&mut self, name: &'static str) -> Result<u8, String> {
         match self.get(name) {
             Some(Value::Integer(number @ 0..=2)) => Ok(u8::try_from(*number).unwrap_or(0)),
             None => Ok(0),

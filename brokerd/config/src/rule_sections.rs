@@ -7,8 +7,9 @@ use super::reader::Reader;
 use super::value::Value;
 
 const SQL_HINT: &str = "SELECT or FOREACH in the SQL of EMQX";
-const ACTIONS: &str = "a list of \"TYPE:NAME\" for a bridge, \"console\", \"reject\", and tables of function and args";
-const EXAMPLES: &str = "a list of at most 32 tables of topic, payload and rows";
+const ACTIONS_HINT: &str =
+    "a list of \"TYPE:NAME\" for a bridge, \"console\", \"reject\", and tables of function and args";
+const EXAMPLES_HINT: &str = "a list of at most 32 tables of topic, payload and rows";
 
 pub(super) fn read(r: &mut Reader, bridges: &[Bridge]) -> Vec<Definition> {
     let names = r.named_tables("rules", "rule", "sql", MAX_RULES);
@@ -28,7 +29,7 @@ fn read_rule(r: &mut Reader, id: String, sinks: &Sinks, knows_sinks: bool) -> De
     r.section(&section);
     let key = |key: &str| format!("{section}.{key}");
     let text = |text: &str| Some(text.to_owned());
-    let actions = r.read(&key("actions"), ACTIONS, |entry| match &entry.value {
+    let actions = r.read(&key("actions"), ACTIONS_HINT, |entry| match &entry.value {
         Value::List(actions) => Some(actions.iter().map(to_json).collect()),
         _ => None,
     });
@@ -39,7 +40,7 @@ fn read_rule(r: &mut Reader, id: String, sinks: &Sinks, knows_sinks: bool) -> De
         enable: r.boolean(&key("enable"), true),
         description: r.text(&key("description"), "any text", text).unwrap_or_default(),
         on_error: r.text(&key("on_error"), "a topic without wildcards", text),
-        examples: r.tables(&key("examples"), EXAMPLES, |row| {
+        examples: r.tables(&key("examples"), EXAMPLES_HINT, |row| {
             let (topic, payload) =
                 (row.required("topic")?.to_owned(), row.text("payload")?.unwrap_or_default().to_owned());
             Ok(Example { topic, payload, rows: row.required("rows")?.to_owned() })

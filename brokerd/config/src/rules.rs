@@ -12,7 +12,7 @@ const MIN_SECRET_LEN: usize = 16;
 const MAX_EXTRA_SECRETS: usize = 3;
 /// One responding seed is enough to join, and every attempt contacts all seeds.
 const MAX_SEEDS: usize = 64;
-const NO_SECRET: &str = "clustering needs a secret: create one with `brokerctl cluster keygen`, and set \
+const MISSING_SECRET_ERROR: &str = "clustering needs a secret: create one with `brokerctl cluster keygen`, and set \
                          cluster.secret_file or cluster.secret on every node";
 
 /// Checks the configuration, and sets values that depend on other keys.
@@ -68,7 +68,7 @@ fn load_secret(r: &mut Reader, config: &mut Config) {
     }
     check_extra_secrets(r, config, key);
     let Some(secret) = &config.cluster.secret else { return };
-    refuse_short(r, key, secret);
+    refuse_short_secret(r, key, secret);
 }
 
 /// Checks the additional secrets, which are in the same file or have a key of their own.
@@ -80,14 +80,14 @@ fn check_extra_secrets(r: &mut Reader, config: &Config, key: &str) {
         r.refuse(key, format!("{} {why}", accepted.len()));
     }
     if config.cluster.secret.is_none() && !accepted.is_empty() {
-        r.refuse(key, NO_SECRET);
+        r.refuse(key, MISSING_SECRET_ERROR);
     }
     if let Some(short) = accepted.iter().find(|secret| secret.expose().len() < MIN_SECRET_LEN) {
-        refuse_short(r, key, short);
+        refuse_short_secret(r, key, short);
     }
 }
 
-fn refuse_short(r: &mut Reader, key: &str, secret: &Secret) {
+fn refuse_short_secret(r: &mut Reader, key: &str, secret: &Secret) {
     let length = secret.expose().len();
     if length < MIN_SECRET_LEN {
         let why = "bytes and needs at least 16: create one with `brokerctl cluster keygen`";
@@ -117,10 +117,10 @@ fn check_cluster(r: &mut Reader, config: &Config) {
     let cluster = &config.cluster;
     let has_secret = r.is_set("cluster.secret") || r.is_set("cluster.secret_file");
     if !cluster.seeds.is_empty() && !has_secret {
-        r.refuse("cluster.seeds", NO_SECRET);
+        r.refuse("cluster.seeds", MISSING_SECRET_ERROR);
     }
     if cluster.discovery != Discovery::Static && !has_secret {
-        r.refuse("cluster.discovery", NO_SECRET);
+        r.refuse("cluster.discovery", MISSING_SECRET_ERROR);
     }
     discovery::check(r, &cluster.discovery);
     if cluster.seeds.len() > MAX_SEEDS {

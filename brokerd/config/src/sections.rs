@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::listen::Listen;
 use super::notation::{
-    NAME_HINT, is_name, is_path, loopback, parse_address, parse_duration, parse_secret, seed_address,
+    NAME_HINT, is_path, is_safe_dir_name, loopback, parse_address, parse_duration, parse_secret, seed_address,
 };
 use super::reader::Reader;
 use super::{
@@ -24,7 +24,7 @@ pub(super) const BILLION: usize = 1_000_000_000;
 /// The largest Remaining Length, 268,435,455, with its four bytes and the first byte [MQTT-2.1.4].
 pub(super) const MAX_PACKET_SIZE: u32 = 268_435_460;
 
-pub(super) const ADDRESS: &str =
+pub(super) const ADDRESS_HINT: &str =
     "an IP address (or localhost) and a port, as in 127.0.0.1:1883; port 0 lets the kernel choose";
 const REFERENCE_HINT: &str = "a text of 1 to 1024 bytes without blanks, as in b1.example.org:1883";
 
@@ -68,7 +68,7 @@ pub(super) fn read(reader: &mut Reader, sources: &Sources) -> Config {
 }
 
 /// Returns the hint for a key of another version or broker.
-pub(super) fn foreign_key_hint(key: &str) -> Option<&'static str> {
+pub(super) fn unsupported_key_hint(key: &str) -> Option<&'static str> {
     let mut levels = key.split('.');
     match (levels.next()?, levels.next()?) {
         ("listeners", "tcp" | "tls" | "ws" | "wss" | "unix") => None,
@@ -87,9 +87,9 @@ pub(super) fn foreign_key_hint(key: &str) -> Option<&'static str> {
 }
 
 fn read_node(r: &mut Reader, sources: &Sources) -> Node {
-    let given = r.string("node.name", NAME_HINT, is_name);
+    let given = r.string("node.name", NAME_HINT, is_safe_dir_name);
     let name = given.unwrap_or_else(|| sources.machine.host_name.clone());
-    if !r.is_set("node.name") && !is_name(&name) {
+    if !r.is_set("node.name") && !is_safe_dir_name(&name) {
         r.refuse(
             "node.name",
             format!("the host name \"{name}\" is not a valid node name; set node.name to {NAME_HINT}"),
@@ -111,7 +111,7 @@ fn read_node(r: &mut Reader, sources: &Sources) -> Node {
         workers: r.integer("node.workers", 0, 0..=1024),
         worker_queue: r.size("node.worker_queue", 64 * MIB, 64 * KIB..=4 * GIB),
         max_memory: r.is_set("node.max_memory").then_some(max_memory),
-        server_reference: r.string("node.server_reference", REFERENCE_HINT, is_reference),
+        server_reference: r.string("node.server_reference", REFERENCE_HINT, is_server_reference),
         zone: r.string("node.zone", ZONE_HINT, is_zone).unwrap_or_default(),
         drain_rate: r.integer("node.drain_rate", 500, 1..=1_000_000),
         drain_wait: r.duration("node.drain_wait", secs(5), secs(0)..=secs(3600)),
@@ -121,7 +121,7 @@ fn read_node(r: &mut Reader, sources: &Sources) -> Node {
 }
 
 /// A space would separate two references [5.0 section 4.11].
-fn is_reference(text: &str) -> bool {
+fn is_server_reference(text: &str) -> bool {
     (1..=1024).contains(&text.len()) && !text.chars().any(|c| c.is_whitespace() || c.is_control())
 }
 
@@ -282,10 +282,10 @@ fn read_auto_subscribe(r: &mut Reader) -> Vec<AutoSubscribe> {
     r.tables("auto_subscribe", allowed, |row| {
         Ok(AutoSubscribe {
             topic: row.filter_template("topic")?.to_owned(),
-            qos: row.zero_to_two("qos")?,
+            qos: row.integer_up_to_two("qos")?,
             no_local: row.boolean("no_local")?,
             retain_as_published: row.boolean("retain_as_published")?,
-            retain_handling: row.zero_to_two("retain_handling")?,
+            retain_handling: row.integer_up_to_two("retain_handling")?,
         })
     })
 }
@@ -308,8 +308,8 @@ fn read_cluster(r: &mut Reader) -> Cluster {
     let peer_address = "an IP address that peers can reach and a port, as in 10.0.0.1:7946";
     let reachable = |it: &SocketAddr| it.port() != 0 && !it.ip().is_unspecified();
     Cluster {
-        name: r.string("cluster.name", NAME_HINT, is_name).unwrap_or_else(|| "brokerd".into()),
-        bind: r.text("cluster.bind", ADDRESS, parse_address).unwrap_or(loopback(7946)),
+        name: r.string("cluster.name", NAME_HINT, is_safe_dir_name).unwrap_or_else(|| "brokerd".into()),
+        bind: r.text("cluster.bind", ADDRESS_HINT, parse_address).unwrap_or(loopback(7946)),
         advertise: r.text("cluster.advertise", peer_address, |text| parse_address(text).filter(reachable)),
         seeds: r.list("cluster.seeds", seed, seed_address),
         discovery: discovery::read(r),
@@ -348,7 +348,7 @@ fn read_admin(r: &mut Reader) -> Admin {
 }
 
 fn read_health(r: &mut Reader) -> Health {
-    Health { listen: r.text("health.listen", ADDRESS, Listen::parse) }
+    Health { listen: r.text("health.listen", ADDRESS_HINT, Listen::parse) }
 }
 
 fn read_log(r: &mut Reader) -> Log {
@@ -363,5 +363,5 @@ const ZONE_HINT: &str = "a text of at most 63 bytes without blanks, as in eu-wes
 
 /// Kubernetes passes an empty text if a machine has no zone.
 fn is_zone(text: &str) -> bool {
-    text.is_empty() || text.len() <= 63 && is_reference(text)
+    text.is_empty() || text.len() <= 63 && is_server_reference(text)
 }

@@ -5,7 +5,7 @@ use super::Config;
 use super::reader::Reader;
 
 pub(super) fn check(r: &mut Reader, config: &Config) {
-    const PACKET: &str = "mqtt.max_packet_size";
+    const PACKET_SIZE_KEY: &str = "mqtt.max_packet_size";
     let (mqtt, persistence) = (&config.mqtt, &config.persistence);
     let packet = mqtt.max_packet_size as usize;
     let rooms = [
@@ -24,13 +24,16 @@ pub(super) fn check(r: &mut Reader, config: &Config) {
         }
         // Name a key that the operator has set rather than a default.
         let (given, why) = if r.is_set(key) {
-            (key, format!("is smaller than {PACKET} = {packet}: {what}; raise it"))
+            (key, format!("is smaller than {PACKET_SIZE_KEY} = {packet}: {what}; raise it"))
         } else {
-            (PACKET, format!("is larger than {key} = {room}: {what}; raise {key} too"))
+            (PACKET_SIZE_KEY, format!("is larger than {key} = {room}: {what}; raise {key} too"))
         };
         r.warn(given, &why);
     }
     if r.is_set("mqtt.max_connect_size") && mqtt.max_connect_size as usize > packet {
-        r.warn("mqtt.max_connect_size", &format!("is larger than {PACKET} = {packet}, which also limits CONNECT"));
+        r.warn(
+            "mqtt.max_connect_size",
+            &format!("is larger than {PACKET_SIZE_KEY} = {packet}, which also limits CONNECT"),
+        );
     }
 }

@@ -7,8 +7,8 @@ use super::notation::{is_path, parse_secret};
 use super::reader::{Reader, SYSTEM_CA};
 use super::{BridgeAddress, SqlServer, SqlTls, Target, bridge_address};
 
-const ADDRESS: &str = "HOST:PORT, or the path of a Unix socket";
-const POSTGRES_ADDRESS: &str = "postgres://HOST/DATABASE, HOST:PORT, or the path of a Unix socket";
+const ADDRESS_HINT: &str = "HOST:PORT, or the path of a Unix socket";
+const POSTGRES_ADDRESS_HINT: &str = "postgres://HOST/DATABASE, HOST:PORT, or the path of a Unix socket";
 const NAME_HINT: &str = "1 to 63 printable ASCII characters";
 
 /// `section` is `persistence.postgres` or `persistence.mysql`.
@@ -29,7 +29,7 @@ pub(super) fn read_server(r: &mut Reader, section: &str, port: u16) -> SqlServer
     let takes_url = section.ends_with(".postgres");
     let is_url = |text: &str| takes_url && bridge_address::is_postgres(text);
     let fits = |text: &str| is_address(text) || is_url(text);
-    let allowed = if takes_url { POSTGRES_ADDRESS } else { ADDRESS };
+    let allowed = if takes_url { POSTGRES_ADDRESS_HINT } else { ADDRESS_HINT };
     let is_name = |text: &str| (1..=63).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
     let tls = [("auto", SqlTls::Auto), ("on", SqlTls::On), ("off", SqlTls::Off)];
     let server = SqlServer {

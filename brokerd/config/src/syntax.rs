@@ -4,7 +4,7 @@
 use toml::de::DeValue;
 
 /// Quotes that word processors use instead of `"`.
-const QUOTES: [char; 10] = ['“', '”', '„', '‟', '«', '»', '‘', '’', '‚', '`'];
+const TYPOGRAPHIC_QUOTES: [char; 10] = ['“', '”', '„', '‟', '«', '»', '‘', '’', '‚', '`'];
 
 /// Detects a file in another format, and returns the line that reveals it. One error then replaces one per line.
 pub(super) fn detect_foreign_format(text: &str) -> Option<(usize, String)> {
@@ -81,7 +81,7 @@ fn explain_foreign_line(line: &str) -> Option<(&str, String)> {
 }
 
 fn explain_value(key: &str, value: &str) -> Option<String> {
-    if let Some(quote) = value.chars().next().filter(|first| QUOTES.contains(first)) {
+    if let Some(quote) = value.chars().next().filter(|first| TYPOGRAPHIC_QUOTES.contains(first)) {
         return Some(format!("`{quote}` is not a valid quote: put text between \" and \""));
     }
     if value.starts_with('"') && value.contains('\\') {

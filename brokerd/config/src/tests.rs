@@ -24,7 +24,7 @@ fn with_file(text: &str) -> Sources {
     Sources { file: Some(FileText { path: "b.toml".into(), text: text.into() }), ..base_sources() }
 }
 
-fn with_set(assignments: &[&str]) -> Sources {
+fn with_set_flags(assignments: &[&str]) -> Sources {
     Sources { set: assignments.iter().map(ToString::to_string).collect(), ..base_sources() }
 }
 
@@ -88,15 +88,17 @@ fn later_layers_win_key_by_key() {
 
 #[test]
 fn flags_and_variables_configure_listeners() {
-    let moved = load_ok(&with_set(&["listeners.tcp.default.bind=127.0.0.1:1884"]));
+    let moved = load_ok(&with_set_flags(&["listeners.tcp.default.bind=127.0.0.1:1884"]));
     assert_eq!(binds(&moved), ["listeners.tcp.default 127.0.0.1:1884"]);
     let moved = load_ok(&with_variables(&[("BROKERD_LISTENERS__TCP__DEFAULT__BIND", "[::1]:0")]));
     assert_eq!(binds(&moved), ["listeners.tcp.default [::1]:0"]);
-    let named = load_ok(&with_set(&["listeners.tcp.lan.bind=0.0.0.0:1883", "listeners.tcp.lan.allow_anonymous=true"]));
+    let named =
+        load_ok(&with_set_flags(&["listeners.tcp.lan.bind=0.0.0.0:1883", "listeners.tcp.lan.allow_anonymous=true"]));
     assert_eq!(binds(&named), ["listeners.tcp.lan 0.0.0.0:1883"], "a named listener replaces the default one");
-    let local = load_ok(&with_set(&["listeners.tcp.default.bind=localhost:5"]));
+    let local = load_ok(&with_set_flags(&["listeners.tcp.default.bind=localhost:5"]));
     assert_eq!(binds(&local), ["listeners.tcp.default localhost:5"]);
-    let shared = load_ok(&with_set(&["listeners.tcp.default.bind=localhost:5", "listeners.tcp.six.bind=[::1]:5"]));
+    let shared =
+        load_ok(&with_set_flags(&["listeners.tcp.default.bind=localhost:5", "listeners.tcp.six.bind=[::1]:5"]));
     let expected = ["listeners.tcp.default 127.0.0.1:5", "listeners.tcp.six [::1]:5"];
     assert_eq!(binds(&shared), expected, "each address has one listener");
 }
@@ -127,7 +129,7 @@ fn variables_ignore_bom_and_crlf() {
 
 #[test]
 fn listener_kinds_have_default_ports() {
-    let config = load_ok(&with_set(&[
+    let config = load_ok(&with_set_flags(&[
         "listeners.tls.default.certificate=/c",
         "listeners.tls.default.key=/k",
         "listeners.tls.default.client_ca=/ca",
@@ -190,7 +192,7 @@ fn invalid_listener_keys_are_refused() {
             "needs listeners.tls.default.client_ca",
         ),
     ] {
-        let refusal = load_err(&with_set(sets));
+        let refusal = load_err(&with_set_flags(sets));
         assert!(refusal.contains(told), "{sets:?}: {refusal}");
     }
 }
@@ -199,12 +201,12 @@ fn invalid_listener_keys_are_refused() {
 fn seeds_accept_commas_toml_and_flags() {
     let secret = "cluster.secret=sixteen bytes or more";
     let seeds = |sources: &Sources| load_ok(sources).cluster.seeds;
-    assert_eq!(seeds(&with_set(&["cluster.seeds=a:1, b:2", secret])), ["a:1", "b:2"]);
-    assert_eq!(seeds(&with_set(&["cluster.seeds=[\"a:1\"]", secret])), ["a:1"]);
-    assert_eq!(seeds(&with_set(&["cluster.seeds='a:1,b:2'", secret])), ["a:1", "b:2"]);
-    assert_eq!(seeds(&with_set(&["cluster.seeds=", secret])), [""; 0]);
-    assert_eq!(seeds(&with_set(&["cluster.seeds=[::1]:7946", secret])), ["[::1]:7946"]);
-    let flags = Sources { seeds: vec!["c:3".into(), "d:4".into()], ..with_set(&["cluster.seeds=a:1", secret]) };
+    assert_eq!(seeds(&with_set_flags(&["cluster.seeds=a:1, b:2", secret])), ["a:1", "b:2"]);
+    assert_eq!(seeds(&with_set_flags(&["cluster.seeds=[\"a:1\"]", secret])), ["a:1"]);
+    assert_eq!(seeds(&with_set_flags(&["cluster.seeds='a:1,b:2'", secret])), ["a:1", "b:2"]);
+    assert_eq!(seeds(&with_set_flags(&["cluster.seeds=", secret])), [""; 0]);
+    assert_eq!(seeds(&with_set_flags(&["cluster.seeds=[::1]:7946", secret])), ["[::1]:7946"]);
+    let flags = Sources { seeds: vec!["c:3".into(), "d:4".into()], ..with_set_flags(&["cluster.seeds=a:1", secret]) };
     assert_eq!(seeds(&flags), ["c:3", "d:4"]);
     let file = with_file("[cluster]\nsecret = 'sixteen bytes or more'\nseeds = ['a:1', 'b.example.org:2']");
     assert_eq!(seeds(&file), ["a:1", "b.example.org:2"]);
@@ -212,7 +214,7 @@ fn seeds_accept_commas_toml_and_flags() {
 
 #[test]
 fn durations_and_sizes_have_units() {
-    let config = load_ok(&with_set(&[
+    let config = load_ok(&with_set_flags(&[
         "mqtt.connect_timeout=1m",
         "cluster.subscribe_timeout=250ms",
         "cluster.route_grace=\"2h\"",
@@ -232,7 +234,8 @@ fn durations_and_sizes_have_units() {
 
 #[test]
 fn the_admin_endpoint_is_automatic_a_socket_or_loopback() {
-    let listen = |text: &str| load(&with_set(&[&format!("admin.listen={text}")])).map(|config| config.admin.listen);
+    let listen =
+        |text: &str| load(&with_set_flags(&[&format!("admin.listen={text}")])).map(|config| config.admin.listen);
     assert_eq!(listen("unix:/run/b.sock"), Ok(Endpoint::Unix("/run/b.sock".into())));
     assert_eq!(listen("127.0.0.1:0"), Ok(Endpoint::Tcp(SocketAddr::from(([127, 0, 0, 1], 0)).into())));
     assert_eq!(listen("auto"), Ok(Endpoint::Auto));
@@ -240,9 +243,9 @@ fn the_admin_endpoint_is_automatic_a_socket_or_loopback() {
         assert!(listen(wrong).is_err(), "{wrong}");
     }
     let remote = ["admin.listen=0.0.0.0:7000", "admin.tls.cert_file=c.pem", "admin.tls.key_file=k.pem"];
-    assert!(load(&with_set(&remote)).is_err(), "nobody could have a token");
-    assert!(load(&with_set(&[&remote[..], &["auth.identities=true"]].concat())).is_ok());
-    assert!(load(&with_set(&[&remote[..2], &["auth.identities=true"]].concat())).is_err(), "there is no key");
+    assert!(load(&with_set_flags(&remote)).is_err(), "nobody could have a token");
+    assert!(load(&with_set_flags(&[&remote[..], &["auth.identities=true"]].concat())).is_ok());
+    assert!(load(&with_set_flags(&[&remote[..2], &["auth.identities=true"]].concat())).is_err(), "there is no key");
 }
 
 #[test]
@@ -252,18 +255,18 @@ fn seconds_accept_units_in_every_source() {
         assert_eq!(expiry(&with_file(&format!("[mqtt]\nsession_expiry = {text}"))), 7200, "{text}");
     }
     for text in ["7200", "2h"] {
-        assert_eq!(expiry(&with_set(&[&format!("mqtt.session_expiry={text}")])), 7200, "{text}");
+        assert_eq!(expiry(&with_set_flags(&[&format!("mqtt.session_expiry={text}")])), 7200, "{text}");
         assert_eq!(expiry(&with_variables(&[("BROKERD_MQTT__SESSION_EXPIRY", text)])), 7200, "{text}");
     }
     for wrong in ["1500ms", "2x", "19h"] {
-        let told = load_err(&with_set(&[&format!("mqtt.max_keep_alive={wrong}")]));
+        let told = load_err(&with_set_flags(&[&format!("mqtt.max_keep_alive={wrong}")]));
         assert!(told.contains("a time such as 30m or 2h"), "{wrong}: {told}");
     }
 }
 
 #[test]
 fn a_low_limit_on_session_expiry_lowers_its_default() {
-    assert_eq!(load_ok(&with_set(&["mqtt.max_session_expiry=60"])).mqtt.session_expiry, 60);
+    assert_eq!(load_ok(&with_set_flags(&["mqtt.max_session_expiry=60"])).mqtt.session_expiry, 60);
 }
 
 #[test]
@@ -339,7 +342,7 @@ proptest::proptest! {
     fn no_text_panics_the_loader(text in proptest::prelude::any::<String>()) {
         let _ = load(&with_file(&text));
         let _ = load(&with_variables(&[(&format!("BROKERD_{text}"), "x"), ("BROKERD_LOG__FILTER", &text)]));
-        let _ = load(&with_set(&[&text, &format!("cluster.seeds={text}"), &format!("cluster={text}")]));
+        let _ = load(&with_set_flags(&[&text, &format!("cluster.seeds={text}"), &format!("cluster={text}")]));
     }
 
     #[test]

@@ -8,14 +8,14 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::target::Sink;
-use super::{Bridges, Phase, Running};
+use super::{Bridges, Phase, RunningBridge};
 
 /// `brokerctl` waits a little longer than this.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const NOT_READY: &str = "it has no session yet";
 
-impl Running {
+impl RunningBridge {
     async fn with_machine<T: Send + 'static>(&self, ask: impl FnOnce(&mut Machine) -> T + Send + 'static) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         let order = move |machine: &mut Machine| {
@@ -57,7 +57,7 @@ async fn try_addresses(bridge: &Bridge) -> Result<(), Failure> {
 }
 
 impl Bridges {
-    fn find_local(&self, name: &str) -> Option<std::sync::Arc<Running>> {
+    fn find_local(&self, name: &str) -> Option<std::sync::Arc<RunningBridge>> {
         let running = self.all().into_iter().find(|running| running.bridge.name == name)?;
         (running.status.state().phase != Phase::Elsewhere).then_some(running)
     }

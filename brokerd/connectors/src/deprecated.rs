@@ -6,15 +6,15 @@ use brokerd_base::alarms::Board;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::{Bridges, Configured, stop_all};
+use super::{Bridges, ConfiguredBridges, stop_all};
 
 impl Bridges {
     /// Runs the bridges that were given to [`Self::new`] until `stop`. Their sessions exist when this returns.
     #[deprecated(note = "use `reconfigure`, `watch` and `stop`")]
     pub async fn start(self: &Arc<Self>, tasks: &TaskTracker, alarms: Arc<Board>, stop: CancellationToken) {
         let initial = match &*self.configured.lock().await {
-            Configured::Pending(config) => Some(config.clone()),
-            Configured::Active(_) | Configured::Stopped => None,
+            ConfiguredBridges::Pending(config) => Some(config.clone()),
+            ConfiguredBridges::Active(_) | ConfiguredBridges::Stopped => None,
         };
         if let Some(config) = initial {
             self.reconfigure(&config).await;
@@ -24,7 +24,7 @@ impl Bridges {
         tasks.spawn(brokerd_base::boxed(async move {
             stop.cancelled().await;
             // `Self::stop` would also disconnect all clients.
-            *this.configured.lock().await = Configured::Stopped;
+            *this.configured.lock().await = ConfiguredBridges::Stopped;
             stop_all(&this.all()).await;
         }));
     }

@@ -129,7 +129,7 @@ impl<'r> Driver<'r> {
         }
     }
 
-    fn advance(&mut self) {
+    fn advance_clock(&mut self) {
         self.now = self.runner.shared.time.now();
         self.machine.advance(self.now, wall_millis());
     }
@@ -139,7 +139,7 @@ impl<'r> Driver<'r> {
         let target = async {
             match &mut self.target {
                 Target::Busy(work) => Ok(Some(work.await)),
-                Target::Ready(Connection::Broker(remote)) => remote.link.exchange().await.map(|()| None),
+                Target::Ready(Connection::Broker(remote)) => remote.link.read_or_write().await.map(|()| None),
                 _ => std::future::pending().await,
             }
         };
@@ -148,31 +148,31 @@ impl<'r> Driver<'r> {
             result.unwrap_or_else(|failure| lost.replace((end, failure)).and(None))
         };
         let done = tokio::select! {
-            result = target => or_lost(result, Self::lose_target),
-            result = self.queue.wait(|queue| &mut queue.link) => or_lost(result, Self::lose_queue),
-            result = self.dead_letters.wait(|link| link) => or_lost(result, Self::lose_dead_letters),
+            result = target => or_lost(result, Self::on_target_lost),
+            result = self.queue.wait(|queue| &mut queue.link) => or_lost(result, Self::on_queue_lost),
+            result = self.dead_letters.wait(|link| link) => or_lost(result, Self::on_dead_letter_queue_lost),
             Some(done) = self.jobs.join_next() => done.ok(),
             Some(given) = self.runner.commands.recv() => order.replace(given).and(None),
             () = timer => None,
         };
-        self.advance();
-        done.into_iter().for_each(|done| self.complete(done));
+        self.advance_clock();
+        done.into_iter().for_each(|done| self.handle_completion(done));
         lost.into_iter().for_each(|(end, failure)| end(self, failure));
         order.into_iter().for_each(|order| order(&mut self.machine));
     }
 
-    fn lose_target(&mut self, failure: Failure) {
+    fn on_target_lost(&mut self, failure: Failure) {
         self.target = Target::None;
         self.machine.disconnected(failure);
     }
 
-    fn lose_queue(&mut self, failure: Failure) {
+    fn on_queue_lost(&mut self, failure: Failure) {
         self.queue = LocalLink::Closed;
         self.machine.queue_closed(failure.why);
         self.ticked_at = Time(0); // the session may be gone
     }
 
-    fn lose_dead_letters(&mut self, failure: Failure) {
+    fn on_dead_letter_queue_lost(&mut self, failure: Failure) {
         tracing::debug!(bridge = self.runner.bridge.name, why = failure.why, "the dead-letter queue is closed");
         self.dead_letters = LocalLink::Closed;
         self.machine.dead_letters_closed();
@@ -184,15 +184,15 @@ impl<'r> Driver<'r> {
         if let Target::Ready(Connection::Broker(remote)) = &mut self.target {
             has_news |= remote
                 .feed_packets(&mut self.machine, now)
-                .map_err(|failure| self.lose_target(failure))
+                .map_err(|failure| self.on_target_lost(failure))
                 .unwrap_or(true);
         }
         if let LocalLink::Open(queue) = &mut self.queue {
             let reported = queue.feed_packets(&mut self.machine, &self.runner.shared, now);
-            has_news |= reported.map_err(|failure| self.lose_queue(failure)).unwrap_or(true);
+            has_news |= reported.map_err(|failure| self.on_queue_lost(failure)).unwrap_or(true);
         }
         if let LocalLink::Open(link) = &mut self.dead_letters {
-            let reported = link.packets(|packet| {
+            let reported = link.process_packets(|packet| {
                 if let ServerPacket::Publish(publish) = packet
                     && let Some(id) = publish.packet_id
                 {
@@ -200,12 +200,12 @@ impl<'r> Driver<'r> {
                 }
                 true
             });
-            has_news |= reported.map_err(|failure| self.lose_dead_letters(failure)).unwrap_or(true);
+            has_news |= reported.map_err(|failure| self.on_dead_letter_queue_lost(failure)).unwrap_or(true);
         }
         has_news
     }
 
-    fn complete(&mut self, done: Completion) {
+    fn handle_completion(&mut self, done: Completion) {
         let bridge = &self.runner.bridge;
         match done {
             Completion::Connected(mut connection) => {
@@ -213,9 +213,9 @@ impl<'r> Driver<'r> {
                     Connection::Broker(remote) => {
                         self.is_plain = remote.is_plain;
                         remote.publish_state(bridge, b"1");
-                        remote.terms(bridge)
+                        remote.negotiated_capabilities(bridge)
                     }
-                    Connection::Sink(_) => perform::sink_terms(bridge),
+                    Connection::Sink(_) => perform::sink_capabilities(bridge),
                 };
                 self.target = Target::Ready(connection);
                 self.machine.connected(terms);
@@ -227,18 +227,18 @@ impl<'r> Driver<'r> {
             Completion::Put(sink, answers) => self.finish_batch(sink, answers),
             Completion::Queue(Ok(opened)) => {
                 let (queue, notes) = *opened;
-                self.machine.queue_opened(queue.terms(), notes);
+                self.machine.queue_opened(queue.negotiated_limits(), notes);
                 self.queue = LocalLink::Open(Box::new(queue));
             }
-            Completion::Queue(Err(failure)) => self.lose_queue(failure),
+            Completion::Queue(Err(failure)) => self.on_queue_lost(failure),
             Completion::DeadLetters(Ok(link)) => {
                 self.dead_letters = LocalLink::Open(link);
                 self.machine.dead_letters_opened();
             }
-            Completion::DeadLetters(Err(failure)) => self.lose_dead_letters(failure),
+            Completion::DeadLetters(Err(failure)) => self.on_dead_letter_queue_lost(failure),
             Completion::Stored(ids, is_stored) => {
                 if !is_stored {
-                    self.lose_dead_letters(Failure::later("the store has failed")); // the next tick tries again
+                    self.on_dead_letter_queue_lost(Failure::later("the store has failed")); // the next tick tries again
                 }
                 ids.into_iter().for_each(|id| self.machine.stored(id, is_stored));
             }
@@ -254,7 +254,7 @@ impl<'r> Driver<'r> {
             self.machine.answered(&numbers, result);
         }
         if let Some(failure) = broken.filter(|_| self.machine.is_connected()) {
-            self.lose_target(failure);
+            self.on_target_lost(failure);
         }
     }
 
@@ -263,17 +263,17 @@ impl<'r> Driver<'r> {
         let (shared, bridge) = (self.runner.shared.clone(), self.runner.bridge.clone());
         let is_asking = matches!(&self.queue, LocalLink::Open(queue) if queue.awaits_suback());
         let Some(counted) = shared.workers.bridge_queue(&bridge.session()).await else { return false };
-        if !shared.is_here(&bridge).await {
+        if !shared.runs_on_this_node(&bridge).await {
             return false;
         }
-        self.advance();
+        self.advance_clock();
         self.ticked_at = self.now;
         let is_replaying = is_asking || counted.is_replaying || !matches!(self.queue, LocalLink::Open(_));
         self.machine.counted(QueueLength { waiting: counted.waiting, dropped: counted.dropped, is_replaying });
         if let LocalLink::Open(queue) = &mut self.queue {
             queue.link.keep_alive(Instant::now());
             if !is_replaying {
-                queue.complete_retained();
+                queue.mark_retained_queued();
             }
         }
         if matches!(&self.queue, LocalLink::Open(queue) if queue.limits != *shared.limits.lock()) {
@@ -301,7 +301,7 @@ impl<'r> Driver<'r> {
             }
             _ => Ok(()),
         };
-        alive.unwrap_or_else(|failure| self.lose_target(failure));
+        alive.unwrap_or_else(|failure| self.on_target_lost(failure));
         true
     }
 
@@ -328,7 +328,7 @@ impl<T> LocalLink<T> {
         match self {
             Self::Closed => std::future::pending().await,
             Self::Opening(opening) => Ok(Some(opening.await)),
-            Self::Open(open) => link(open).exchange().await.map(|()| None),
+            Self::Open(open) => link(open).read_or_write().await.map(|()| None),
         }
     }
 }

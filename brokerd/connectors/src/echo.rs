@@ -7,10 +7,10 @@ use brokerd_config::Target;
 use brokerd_engine::worker::EchoCheck;
 use mqtt::Message;
 
-use super::{Running, Shared};
+use super::{RunningBridge, Shared};
 
 /// `None` if no bridge marks its messages. A standby node checks too, because the other broker may connect to any node.
-pub(super) fn check(shared: &Shared, mut bridges: Vec<Arc<Running>>) -> Option<EchoCheck> {
+pub(super) fn check(shared: &Shared, mut bridges: Vec<Arc<RunningBridge>>) -> Option<EchoCheck> {
     bridges.retain(|running| running.bridge.target == Target::Mqtt && running.bridge.is_v5);
     if bridges.is_empty() {
         return None;

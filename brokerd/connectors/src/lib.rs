@@ -42,7 +42,7 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stop waits for the last messages.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a listing waits for the store to report the age of a message.
-const AGE_TIMEOUT: Duration = Duration::from_millis(300);
+const MESSAGE_AGE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Further commands for one bridge fail.
 const MAX_COMMANDS: usize = 64;
 
@@ -61,12 +61,12 @@ struct Shared {
 }
 
 impl Shared {
-    async fn is_here(&self, bridge: &Bridge) -> bool {
+    async fn runs_on_this_node(&self, bridge: &Bridge) -> bool {
         (self.is_here)(bridge.session().into()).await
     }
 }
 
-struct Running {
+struct RunningBridge {
     bridge: Arc<Bridge>,
     settings: Settings,
     status: Arc<Status>,
@@ -80,14 +80,14 @@ pub struct Bridges {
     shared: Arc<Shared>,
     /// Starts with the first bridge.
     thread: OnceLock<BackgroundThread>,
-    running: Mutex<Vec<Arc<Running>>>,
+    running: Mutex<Vec<Arc<RunningBridge>>>,
     /// Held while bridges start or stop.
-    configured: tokio::sync::Mutex<Configured>,
+    configured: tokio::sync::Mutex<ConfiguredBridges>,
     /// Runs while there are event rules.
     event_bridge: Bridge,
 }
 
-enum Configured {
+enum ConfiguredBridges {
     /// With the configuration of [`Bridges::new`], because [`Bridges::start`] takes none.
     Pending(Box<Config>),
     Active(Vec<Bridge>),
@@ -109,7 +109,7 @@ impl Bridges {
         let shared =
             Arc::new(Shared { node: config.node.name.clone(), workers, retained, time, listener, is_here, limits });
         let event_bridge = Bridge::of_events(config.mqtt.presence);
-        let configured = Configured::Pending(Box::new(config.clone())).into();
+        let configured = ConfiguredBridges::Pending(Box::new(config.clone())).into();
         Arc::new(Self { shared, thread: OnceLock::new(), running: Mutex::default(), configured, event_bridge })
     }
 
@@ -129,17 +129,17 @@ impl Bridges {
     /// sessions exist and miss no message, and the rules of `config` apply.
     pub async fn reconfigure(&self, config: &Config) {
         let mut configured = self.configured.lock().await;
-        if !matches!(*configured, Configured::Stopped) {
+        if !matches!(*configured, ConfiguredBridges::Stopped) {
             *self.shared.limits.lock() = Limits::new(&config.mqtt);
             self.shared.workers.rulebook().configure(config);
-            *configured = Configured::Active(config.bridges.clone());
+            *configured = ConfiguredBridges::Active(config.bridges.clone());
             self.apply(&config.bridges).await;
         }
     }
 
     /// Applies a change of the rulebook. Does nothing before the first [`Self::reconfigure`], which applies it.
     pub async fn follow_rules(&self) {
-        if let Configured::Active(bridges) = &*self.configured.lock().await {
+        if let ConfiguredBridges::Active(bridges) = &*self.configured.lock().await {
             self.apply(bridges).await;
         }
     }
@@ -156,7 +156,7 @@ impl Bridges {
     }
 
     async fn reconcile(&self, wanted: impl Iterator<Item = &Bridge>, configured: &[Bridge]) {
-        let wanted: Vec<_> = wanted.map(|bridge| (bridge, marks(bridge, configured))).collect();
+        let wanted: Vec<_> = wanted.map(|bridge| (bridge, loop_markers(bridge, configured))).collect();
         let (same, ended): (Vec<_>, Vec<_>) = self
             .all()
             .into_iter()
@@ -164,7 +164,8 @@ impl Bridges {
         stop_all(&ended).await;
         let (mut all, mut preparing) = (Vec::new(), Vec::new());
         for (bridge, marks) in wanted {
-            let named = |of: &[Arc<Running>]| of.iter().find(|running| running.bridge.name == bridge.name).cloned();
+            let named =
+                |of: &[Arc<RunningBridge>]| of.iter().find(|running| running.bridge.name == bridge.name).cloned();
             all.push(named(&same).unwrap_or_else(|| {
                 let (prepared, is_prepared) = oneshot::channel();
                 preparing.push(is_prepared);
@@ -181,7 +182,13 @@ impl Bridges {
         let _ = timeout(PREPARE_TIMEOUT, preparing).await; // the remaining sessions follow soon
     }
 
-    fn spawn(&self, bridge: &Bridge, marks: Marks, status: Arc<Status>, prepared: oneshot::Sender<()>) -> Arc<Running> {
+    fn spawn(
+        &self,
+        bridge: &Bridge,
+        marks: Marks,
+        status: Arc<Status>,
+        prepared: oneshot::Sender<()>,
+    ) -> Arc<RunningBridge> {
         let settings = Settings {
             lines: bridge.lines(),
             takes_batches: bridge.target != Target::Mqtt,
@@ -210,7 +217,7 @@ impl Bridges {
             Err(error) => status.set_start_failed(&bridge.name, &format!("the system refuses another thread: {error}")),
         }
         task.close();
-        Arc::new(Running { bridge, settings, status, commands: sender, stop, task })
+        Arc::new(RunningBridge { bridge, settings, status, commands: sender, stop, task })
     }
 
     fn thread(&self) -> std::io::Result<&BackgroundThread> {
@@ -222,9 +229,9 @@ impl Bridges {
 
     /// Ends the bridges. Those that are up first pass on the wills and the last presence events of the clients.
     pub async fn stop(&self) {
-        *self.configured.lock().await = Configured::Stopped;
+        *self.configured.lock().await = ConfiguredBridges::Stopped;
         let all = self.all();
-        let is_up = |running: &Running| running.status.state().phase == Phase::Up;
+        let is_up = |running: &RunningBridge| running.status.state().phase == Phase::Up;
         let flushing = async {
             self.shared.workers.disconnect_clients().await;
             for running in &all {
@@ -242,14 +249,14 @@ impl Bridges {
         stop_all(&all).await;
     }
 
-    fn all(&self) -> Vec<Arc<Running>> {
+    fn all(&self) -> Vec<Arc<RunningBridge>> {
         self.running.lock().clone()
     }
 
     /// Refreshes the number of queued messages in each bridge's session.
     #[doc(hidden)]
     pub async fn count_waiting(&self) {
-        let (workers, late) = (&self.shared.workers, tokio::time::Instant::now() + AGE_TIMEOUT);
+        let (workers, late) = (&self.shared.workers, tokio::time::Instant::now() + MESSAGE_AGE_TIMEOUT);
         for running in self.all().into_iter().filter(|running| running.status.state().phase != Phase::Elsewhere) {
             let session = running.bridge.session();
             if let Some(queue) = workers.bridge_queue(&session).await {
@@ -270,7 +277,7 @@ impl Bridges {
     }
 }
 
-async fn stop_all(bridges: &[Arc<Running>]) {
+async fn stop_all(bridges: &[Arc<RunningBridge>]) {
     bridges.iter().for_each(|running| running.stop.cancel());
     for running in bridges {
         running.task.wait().await;
@@ -290,7 +297,7 @@ fn target_id(bridge: &Bridge) -> u64 {
     digest(&format!("{}\n{}\n{}", bridge.host, bridge.port, bridge.client_id))
 }
 
-fn marks(bridge: &Bridge, all: &[Bridge]) -> Marks {
+fn loop_markers(bridge: &Bridge, all: &[Bridge]) -> Marks {
     let mark = |bridge: &Bridge| format!("{:016x}", target_id(bridge));
     // Another user may reach another tenant at the same address.
     let is_sibling = |other: &&Bridge| {

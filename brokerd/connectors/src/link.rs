@@ -143,7 +143,7 @@ impl Link {
     ///
     /// # Errors
     /// The server has ended the connection, or violates the protocol.
-    pub(super) fn packets(&mut self, mut takes: impl FnMut(ServerPacket<'_>) -> bool) -> Result<bool, Failure> {
+    pub(super) fn process_packets(&mut self, mut takes: impl FnMut(ServerPacket<'_>) -> bool) -> Result<bool, Failure> {
         let (peer_name, mut at) = (self.peer_name, 0);
         let invalid = |violation| Failure::later(format!("{peer_name} sent an invalid packet: {violation}"));
         self.is_paused = false;
@@ -166,7 +166,7 @@ impl Link {
     }
 
     /// Reads or writes once. Nothing is lost if the future is dropped.
-    pub(super) async fn exchange(&mut self) -> Result<(), Failure> {
+    pub(super) async fn read_or_write(&mut self) -> Result<(), Failure> {
         let Self { peer_name, reader, writer, input, output, output_pos, is_flushed, is_paused, .. } = self;
         let has_output = !output.is_empty() || !*is_flushed;
         input.reserve(if *is_paused { 0 } else { READ_SIZE });

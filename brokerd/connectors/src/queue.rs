@@ -27,7 +27,7 @@ use super::link::{Link, message_of};
 /// This broker reads the whole queue from its store before CONNACK. The other broker closes a silent connection after 90 s.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(80);
 /// The identifier of a subscription whose retained messages are not queued yet.
-const INCOMPLETE: u32 = 2;
+const RETAINED_PENDING_ID: u32 = 2;
 /// The packet identifiers for subscriptions of topic mappings and of notes. Their acknowledgements arrive in order.
 const MAPPING_PACKET_ID: PacketId = PacketId::MAX;
 const NOTE_PACKET_ID: PacketId = PacketId::MIN.saturating_add(u16::MAX - 2);
@@ -142,14 +142,14 @@ impl Queue {
             loop {
                 let mut refusal = None;
                 // A message stays in the session until it is acknowledged.
-                queue.link.packets(|packet| {
+                queue.link.process_packets(|packet| {
                     refusal = refusal.take().or_else(|| check_suback(&mut queue.pending, &packet).err());
                     true
                 })?;
                 if refusal.is_some() || queue.pending.is_empty() {
                     return refusal.map_or(Ok(()), Err);
                 }
-                queue.link.exchange().await?;
+                queue.link.read_or_write().await?;
             }
         };
         let subscribed = timeout(LOAD_TIMEOUT, subscribing).await;
@@ -161,7 +161,7 @@ impl Queue {
         let link = connect(shared, &bridge.session(), window).await?;
         let (Subscriptions { mappings, obsolete, notes }, _) = Subscriptions::read(shared, bridge).await;
         let mut queue = Self { link, mappings, pending: <_>::default(), limits: *shared.limits.lock(), window };
-        queue.subscribe(RetainHandling::Never, |line| (line.identifier == 0).then_some(INCOMPLETE));
+        queue.subscribe(RetainHandling::Never, |line| (line.identifier == 0).then_some(RETAINED_PENDING_ID));
         // Unsubscribe last, so that no message of a changed mapping is missed.
         for filter in obsolete {
             client::unsubscribe(&mut queue.link.output, Version::V5, MAPPING_PACKET_ID, &[&filter]);
@@ -169,7 +169,7 @@ impl Queue {
         Ok((queue, notes))
     }
 
-    pub(super) fn terms(&self) -> LocalTerms {
+    pub(super) fn negotiated_limits(&self) -> LocalTerms {
         let (terms, limits) = (&self.link.terms, self.limits);
         let (maximum_qos, takes_retained) = (terms.maximum_qos, terms.retain_available);
         let (window, queue_window) = (limits.window.into(), self.window.into());
@@ -189,7 +189,7 @@ impl Queue {
 
     pub(super) fn resend_retained(&mut self, of_all: bool) {
         let is_due = |line: &Mapping| of_all || line.identifier != line.complete_id && !line.is_replaying;
-        self.subscribe(RetainHandling::Always, |line| is_due(line).then_some(INCOMPLETE));
+        self.subscribe(RetainHandling::Always, |line| is_due(line).then_some(RETAINED_PENDING_ID));
     }
 
     /// Whether a subscription of [`Self::resend_retained`] still awaits its SUBACK.
@@ -198,7 +198,7 @@ impl Queue {
     }
 
     /// Records that the retained messages are in the queue.
-    pub(super) fn complete_retained(&mut self) {
+    pub(super) fn mark_retained_queued(&mut self) {
         self.subscribe(RetainHandling::Never, |line| line.is_replaying.then_some(line.complete_id));
     }
 
@@ -224,7 +224,7 @@ impl Queue {
     /// Passes received packets to the state machine. Returns whether there were any.
     pub(super) fn feed_packets(&mut self, machine: &mut Machine, shared: &Shared, now: Time) -> Result<bool, Failure> {
         let mut refusal = None;
-        let has_news = self.link.packets(|packet| {
+        let has_news = self.link.process_packets(|packet| {
             match packet {
                 ServerPacket::Publish(_) if !machine.reads_queue() => return false,
                 ServerPacket::Publish(publish) => machine.queued(publish.packet_id, envelope_of(&publish, now)),

@@ -17,7 +17,7 @@ use super::queue::Limits;
 use super::target;
 
 /// An unacknowledged message.
-struct Sent {
+struct UnackedMessage {
     /// `None` at QoS 0, which counts as accepted once it is written.
     id: Option<PacketId>,
     number: u64,
@@ -29,7 +29,7 @@ pub(super) struct Remote {
     pub(super) link: Link,
     /// Whether this is a 3.1.1 connection without the bridge flag.
     pub(super) is_plain: bool,
-    inflight: VecDeque<Sent>,
+    inflight: VecDeque<UnackedMessage>,
     last_id: PacketId,
     /// The link's `written` and `read_at` when packets were last passed to the state machine.
     seen: (u64, Instant),
@@ -125,7 +125,7 @@ impl Remote {
         Ok(log_in(true).await?)
     }
 
-    pub(super) fn terms(&self, bridge: &Bridge) -> Terms {
+    pub(super) fn negotiated_capabilities(&self, bridge: &Bridge) -> Terms {
         let terms = &self.link.terms;
         Terms {
             has_session: terms.session_present,
@@ -191,7 +191,7 @@ impl Remote {
         if !codec::publish(&mut self.link.output, version, &publish) {
             return Err(Failure::new(Kind::Refused, "its topic is too long with the prefix"));
         }
-        self.inflight.push_back(Sent { id, number: outgoing.number, end: self.link.end_of_output() });
+        self.inflight.push_back(UnackedMessage { id, number: outgoing.number, end: self.link.end_of_output() });
         Ok(())
     }
 
@@ -223,7 +223,7 @@ impl Remote {
                 !is_done
             });
         }
-        let has_packets = link.packets(|packet| {
+        let has_packets = link.process_packets(|packet| {
             match packet {
                 ServerPacket::Publish(_) | ServerPacket::Ack(Ack { kind: AckKind::PubRel, .. })
                     if !machine.reads_target() =>

@@ -46,7 +46,7 @@ impl Runner {
     }
 
     async fn prepare(&self) -> bool {
-        if !self.shared.is_here(&self.bridge).await {
+        if !self.shared.runs_on_this_node(&self.bridge).await {
             self.status.set_standby();
             return false;
         }

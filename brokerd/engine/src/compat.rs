@@ -10,7 +10,7 @@ pub(crate) mod in_transport {
 
 pub(crate) mod in_worker {
     pub use crate::worker::{
-        CleanedPage as Cleaned, Dependencies as Parts, IndexedRow as Placed, RedirectCursor as Places,
+        DeletedPage as Cleaned, Dependencies as Parts, IndexedRow as Placed, RedirectCursor as Places,
         RestoredSession as CameBack, ReviewCounts as Reviewed,
     };
 }

@@ -16,7 +16,7 @@ pub enum Others {
 
 impl Others {
     /// The forbidden mode bits, what they allow, and the `chmod` argument that removes them.
-    const fn forbidden(self) -> (u32, &'static str, &'static str) {
+    const fn forbidden_mode_bits(self) -> (u32, &'static str, &'static str) {
         match self {
             Self::ReadAndWrite => (0, "", ""),
             Self::Read => (0o002, "write", "o-w"),
@@ -43,7 +43,7 @@ pub fn read(path: &Path, largest: u64, others: Others) -> Result<Vec<u8>, String
     }
     let file = File::open(path).map_err(unreadable)?;
     let mode = file.metadata().map_err(unreadable)?.mode() & 0o777;
-    let (forbidden, may, mend) = others.forbidden();
+    let (forbidden, may, mend) = others.forbidden_mode_bits();
     if mode & forbidden != 0 {
         return Err(format!(
             "is not private: every user of this machine can {may} it (mode {mode:04o}): run `chmod {mend}` on it"

@@ -35,7 +35,7 @@ impl Handoff {
 
     pub(super) fn report_alarms(&self) {
         let mut state = self.state.lock();
-        state.lost.retain(|(_, since)| since.elapsed() < timeouts::LOSS_ALARM);
+        state.lost.retain(|(_, since)| since.elapsed() < timeouts::LOSS_ALARM_DURATION);
         let mut found: Vec<AlarmCause> = self.no_quorum(&state).into_iter().chain(self.no_replica()).collect();
         for store in
             state.saved.view.iter().filter(|_| state.service == Service::Degraded).flat_map(|view| view.offline())
@@ -78,7 +78,7 @@ impl Handoff {
             );
             found.push(AlarmCause::warning("member_down", node, what, STATUS_COMMAND));
         }
-        if state.conflict_at.is_some_and(|at| at.elapsed() < timeouts::LOSS_ALARM) {
+        if state.conflict_at.is_some_and(|at| at.elapsed() < timeouts::LOSS_ALARM_DURATION) {
             let what = Description::new(
                 "two nodes have disagreed about the members of the cluster: sessions or messages may be lost",
                 "Look for a node that was started from an old copy of `node.data_dir`. Have publishers repeat what they can.",
@@ -129,6 +129,6 @@ impl Handoff {
             format!("no other node has a replica of this node's sessions: {why}"),
             "The sessions end if this node is lost. Start another node, or fix the cause.",
         );
-        Some(AlarmCause::warning("no_copy", "sessions", what, STATUS_COMMAND).after(timeouts::NO_REPLICA))
+        Some(AlarmCause::warning("no_copy", "sessions", what, STATUS_COMMAND).after(timeouts::NO_REPLICA_ALARM_DELAY))
     }
 }

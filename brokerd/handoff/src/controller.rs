@@ -8,8 +8,8 @@ use super::wire::Status;
 
 /// The view keeps only the most recent entries. An older process learns from any poll that it is not a member. An older
 /// store or cluster is merged or deleted like an unknown one.
-const MAX_FORMER: usize = 128;
-const MAX_ABANDONED: usize = 256;
+const MAX_FORMER_MEMBERS: usize = 128;
+const MAX_ABANDONED_STORES: usize = 256;
 const MAX_ANCESTORS: usize = 256;
 
 pub(super) struct PollResult<'a> {
@@ -24,7 +24,7 @@ pub(super) fn next_view(view: &View, survey: &PollResult<'_>) -> Option<View> {
     let mut next = View { number: view.number + 1, ..view.clone() };
     remove_members(&mut next, survey)?;
     // A joiner would begin a round that pauses the cluster for the rest of the import.
-    let is_importing = next.members.len() == view.members.len() && imports_first(view, survey);
+    let is_importing = next.members.len() == view.members.len() && imports_before_flush(view, survey);
     let joiners = if is_importing { Vec::new() } else { joiners(&next, survey)? };
     let is_same = next.members.len() == view.members.len() && joiners.is_empty();
     let has_moved = assign_stores(&mut next, &joiners, survey);
@@ -34,23 +34,24 @@ pub(super) fn next_view(view: &View, survey: &PollResult<'_>) -> Option<View> {
         choose_voters(&mut next);
     }
     let needs_view = update_replicas(&mut next, survey);
-    trim(&mut next.former, MAX_FORMER);
-    trim(&mut next.abandoned, MAX_ABANDONED);
-    trim(&mut next.ancestors, MAX_ANCESTORS);
+    keep_newest(&mut next.former, MAX_FORMER_MEMBERS);
+    keep_newest(&mut next.abandoned, MAX_ABANDONED_STORES);
+    keep_newest(&mut next.ancestors, MAX_ANCESTORS);
     let has_changed = needs_view || View { number: view.number, ..next.clone() } != *view;
     Some(next).filter(|next| has_changed && !next.members.is_empty())
 }
 
 /// Whether the round has the steps before `Flush`.
-pub(super) fn imports_first(view: &View, survey: &PollResult<'_>) -> bool {
-    let commits =
-        view.simple_failover().and_then(|store| replica_commits(store, survey.by_name(store.importer.as_ref()?)?));
+pub(super) fn imports_before_flush(view: &View, survey: &PollResult<'_>) -> bool {
+    let commits = view
+        .simple_failover_store()
+        .and_then(|store| replica_commits(store, survey.by_name(store.importer.as_ref()?)?));
     commits.is_some()
         && view.members.iter().all(|member| survey.status_of(member).is_some_and(|status| status.can_seal))
 }
 
 /// The view after the last step of a round.
-pub(super) fn settled(view: &View) -> View {
+pub(super) fn settled_view(view: &View) -> View {
     let mut next = View { number: view.number + 1, served_round: view.round, is_merge: false, ..view.clone() };
     next.stores.retain(|store| store.importer.is_none());
     next.lost.clear();
@@ -65,13 +66,13 @@ pub(super) fn settled(view: &View) -> View {
 }
 
 /// The view from which nodes without a majority continue.
-pub(super) fn forced(view: &View, cluster: u64) -> View {
+pub(super) fn forced_view(view: &View, cluster: u64) -> View {
     let mut forced = View { cluster, forced: view.forced + 1, witnesses: Vec::new(), ..view.clone() };
     forced.ancestors.push((view.cluster, view.round));
     forced
 }
 
-fn trim<T>(list: &mut Vec<T>, most: usize) {
+fn keep_newest<T>(list: &mut Vec<T>, most: usize) {
     list.drain(..list.len().saturating_sub(most));
 }
 

@@ -42,8 +42,10 @@ impl Handoff {
             };
             let has_progressed = match &view {
                 None => self.bootstrap(&contacts).await,
-                Some(view) if !is_nudged && self.nudge(view, &contacts).await => false,
-                Some(view) => self.has_view(Some(view)) && self.lead(view, &contacts, &mut progress).await,
+                Some(view) if !is_nudged && self.ask_other_to_lead(view, &contacts).await => false,
+                Some(view) => {
+                    self.has_view(Some(view)) && self.advance_view_or_round(view, &contacts, &mut progress).await
+                }
             };
             if has_progressed || !self.has_view(view.as_ref()) {
                 pause = *timeouts::RETRY.start();
@@ -68,7 +70,9 @@ impl Handoff {
             (Role::Member, Some(view)) => view,
             _ => return true,
         };
-        if self.wants_switch(state, view) || state.raft_report().is_some_and(|report| report.has_other_voters(view)) {
+        if self.wants_switch_to_raft(state, view)
+            || state.raft_report().is_some_and(|report| report.has_other_voters(view))
+        {
             return true;
         }
         let named = self.own_store(view).and_then(|store| store.replica.as_ref());
@@ -84,14 +88,16 @@ impl Handoff {
             state.replicas.get(&id).is_some_and(|held| held.backoff.is_some_and(|(until, _)| until <= Instant::now()))
         };
         let can_import = view.offline().any(|store| store.replica.as_ref().is_some_and(|replica| is_fit(replica.id)));
-        let has_news =
-            !state.removed.is_empty() || self.must_stand_down(state) || can_import || contacts.iter().any(is_outside);
+        let has_news = !state.removed.is_empty()
+            || self.must_leave_for_failed_store(state)
+            || can_import
+            || contacts.iter().any(is_outside);
         !view.is_settled() || !is_replica_named || has_news || !self.down_members(state, view, contacts).is_empty()
     }
 
     /// Asks the first linked voter or member to lead. Returns false if that is this node, or if it does not answer in
     /// this view: it may have lost its directory and founded another cluster.
-    async fn nudge(self: &Arc<Self>, view: &View, contacts: &[Contact]) -> bool {
+    async fn ask_other_to_lead(self: &Arc<Self>, view: &View, contacts: &[Contact]) -> bool {
         let is_reached = |member: &&Member| {
             member.name == self.name() || contacts.iter().any(|it| it.name == member.name && is_participant(it))
         };
@@ -139,10 +145,15 @@ impl Handoff {
     }
 
     /// One attempt to change the view, or to advance its round.
-    async fn lead(self: &Arc<Self>, view: &View, contacts: &[Contact], progress: &mut Progress) -> bool {
+    async fn advance_view_or_round(
+        self: &Arc<Self>,
+        view: &View,
+        contacts: &[Contact],
+        progress: &mut Progress,
+    ) -> bool {
         if progress.step.0 != view.round || progress.step.1 == Step::None {
             // A member of an earlier version could not read the steps before `Flush`.
-            progress.step = (view.round, if view.simple_failover().is_some() { Step::None } else { Step::Flush });
+            progress.step = (view.round, if view.simple_failover_store().is_some() { Step::None } else { Step::Flush });
         }
         let mut statuses = self.poll(Some(view), contacts, progress.step.1).await;
         if let (Some(partner), [own]) = (self.lost_partner(view), &mut statuses[..]) {
@@ -152,7 +163,7 @@ impl Handoff {
         if !self.has_majority(view, &statuses) {
             return self.force_view(view, contacts, &survey);
         }
-        if let Some(next) = controller::next_view(view, &survey).or_else(|| self.renumbered(view, &statuses)) {
+        if let Some(next) = controller::next_view(view, &survey).or_else(|| self.renumbered_view(view, &statuses)) {
             // The partner may have continued alone.
             return !awaits_partner(view, &statuses) && self.propose(view, contacts, &statuses, next, progress).await;
         }
@@ -160,9 +171,10 @@ impl Handoff {
         let done = view.members.iter().map(step_of).min().flatten().filter(|_| !view.is_settled());
         match done.map(Step::next) {
             None => false,
-            Some(None) => self.propose(view, contacts, &statuses, controller::settled(view), progress).await,
+            Some(None) => self.propose(view, contacts, &statuses, controller::settled_view(view), progress).await,
             Some(Some(step)) => {
-                progress.step.1 = if controller::imports_first(view, &survey) { step } else { step.max(Step::Flush) };
+                progress.step.1 =
+                    if controller::imports_before_flush(view, &survey) { step } else { step.max(Step::Flush) };
                 // The next poll waits for the step, unless a member is leaving and takes no more steps.
                 !statuses
                     .iter()
@@ -179,10 +191,10 @@ impl Handoff {
     }
 
     /// The same view with the next number, for the switch to Raft, or to undo an interrupted change of Raft's voters.
-    fn renumbered(&self, view: &View, statuses: &[Status]) -> Option<View> {
+    fn renumbered_view(&self, view: &View, statuses: &[Status]) -> Option<View> {
         let is_needed = view.is_settled()
             && view.members.iter().all(|member| status_of(statuses, member).is_some())
-            && (self.check_switch(view, statuses) || Quorum::new(view, statuses).has_other_voters());
+            && (self.check_switch_to_raft(view, statuses) || Quorum::new(view, statuses).has_other_voters());
         is_needed.then(|| View { number: view.number + 1, ..view.clone() })
     }
 
@@ -217,7 +229,7 @@ impl Handoff {
         let cluster = new_id(self.name(), self.parts.network.generation(), format_args!("forced/{}", view.cluster));
         // Silent witnesses can be a majority without any member.
         let is_alone = view.members.iter().all(is_gone) && !view.is_majority(|voter| !is_gone(voter));
-        let next = is_alone.then(|| controller::next_view(&controller::forced(view, cluster), survey));
+        let next = is_alone.then(|| controller::next_view(&controller::forced_view(view, cluster), survey));
         drop(state);
         let Some(next) = next.flatten().filter(|_| self.has_view(Some(view))) else { return false };
         tracing::warn!("most voters are gone for good, or one of two nodes: going on with a forced view");
@@ -252,7 +264,7 @@ impl Handoff {
             drop(this.request_with(peers, Some(&told), Command::Poll(Step::None), |_| false).await)
         }));
         if !is_member {
-            let _ = timeout(timeouts::STEP, telling).await;
+            let _ = timeout(timeouts::STEP_TIMEOUT, telling).await;
             self.learn_view(&chosen, false);
         }
         true

@@ -15,13 +15,13 @@ use super::node::{Handoff, Role, Round, State, names};
 use super::pipeline::pipelined;
 use super::timeouts;
 use super::view::{Member, View};
-use super::wire::{self, Contest, Session, Step};
+use super::wire::{self, DuplicateCheck, Session, Step};
 
 /// The most sessions in one request, and the most bytes of their client ids.
 const PAGE_SESSIONS: usize = 4096;
 const PAGE_BYTES: usize = 256 << 10;
 
-enum Work {
+enum RoundWork {
     Step(Step),
     /// A round in which this node was a member has settled.
     Resume,
@@ -30,22 +30,22 @@ enum Work {
 }
 
 impl Handoff {
-    pub(super) async fn take_steps(self: Arc<Self>) {
+    pub(super) async fn run_round_steps(self: Arc<Self>) {
         loop {
             self.wait_for(|state| self.next_work(state).map(drop)).await;
             let stepping = self.step_lock.lock().await;
             let Some((work, view)) = self.next_work(&self.state.lock()) else { continue };
             let span = tracing::info_span!("failover", round = view.round);
             match (work, self.own_member(&view)) {
-                (Work::Clear, _) => {
+                (RoundWork::Clear, _) => {
                     if self.clear_before_joining(&view).await.is_none() {
                         drop(stepping);
-                        sleep(timeouts::STEP).await;
+                        sleep(timeouts::STEP_TIMEOUT).await;
                     }
                 }
                 (_, None) => {}
-                (Work::Resume, Some(own)) => self.resume(&view, own).instrument(span).await,
-                (Work::Step(step), Some(own)) => {
+                (RoundWork::Resume, Some(own)) => self.resume(&view, own).instrument(span).await,
+                (RoundWork::Step(step), Some(own)) => {
                     let began = Instant::now();
                     if self.unless_stopping(self.take_step(step, &view, own).instrument(span).await).is_none() {
                         drop(stepping);
@@ -61,17 +61,17 @@ impl Handoff {
         }
     }
 
-    fn next_work(&self, state: &State) -> Option<(Work, View)> {
+    fn next_work(&self, state: &State) -> Option<(RoundWork, View)> {
         if state.role == Role::Joining && super::rejoin::must_clear(state, &self.parts.network.contacts()) {
-            return Some((Work::Clear, state.saved.view.clone()?));
+            return Some((RoundWork::Clear, state.saved.view.clone()?));
         }
         let view = state.saved.view.as_ref().filter(|_| state.role == Role::Member)?;
         let work = if view.served_round >= self.own_member(view)?.joined && state.round.served != view.served_round {
-            Work::Resume
+            RoundWork::Resume
         } else {
             let Round { done, target, .. } = state.round;
             let next = if target < Step::Flush { done.next()? } else { done.next()?.max(Step::Flush) };
-            (next <= target && !view.is_settled()).then_some(Work::Step(next))?
+            (next <= target && !view.is_settled()).then_some(RoundWork::Step(next))?
         };
         Some((work, view.clone()))
     }
@@ -83,7 +83,7 @@ impl Handoff {
     }
 
     /// Runs work that depends on other nodes, until the round ends.
-    pub(super) async fn in_round<T>(&self, view: &View, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn unless_round_ends<T>(&self, view: &View, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             () = self.wait_for(|state| (!is_current(state, view)).then_some(())) => None,
@@ -101,7 +101,7 @@ impl Handoff {
         let mut asked = JoinSet::new();
         for member in view.members.iter().filter(|member| is_asked(&member.name)) {
             let (this, node, request) = (self.clone(), member.name.clone(), request.clone());
-            asked.spawn(brokerd_base::boxed(async move { this.ask(&node, request, timeouts::PAGE).await }));
+            asked.spawn(brokerd_base::boxed(async move { this.ask(&node, request, timeouts::PAGE_TIMEOUT).await }));
         }
         asked.join_all().await.into_iter().map(|answer| answer.filter(|answer| !answer.is_empty())).collect()
     }
@@ -111,33 +111,33 @@ impl Handoff {
         match step {
             Step::None => Some(()),
             Step::Quiesce => {
-                self.in_round(view, host.quiesce()).await?;
-                self.in_round(view, network.flush_members()).await
+                self.unless_round_ends(view, host.quiesce()).await?;
+                self.unless_round_ends(view, network.flush_members()).await
             }
-            Step::Seal => self.in_round(view, self.seal(view)).await?,
+            Step::Seal => self.unless_round_ends(view, self.seal(view)).await?,
             Step::Import => self.import_early(view).await,
             Step::Flush => {
-                self.in_round(view, host.quiesce()).await?;
-                let missed = host.take_missed().await.into_iter().map(InDoubt::missed);
+                self.unless_round_ends(view, host.quiesce()).await?;
+                let missed = host.take_missed().await.into_iter().map(InDoubt::for_offline_store);
                 let in_doubt = missed.chain(network.take_in_doubt().into_iter().map(InDoubt::unacknowledged));
                 self.state.lock().round.in_doubt.extend(in_doubt);
-                self.in_round(view, network.flush_members()).await
+                self.unless_round_ends(view, network.flush_members()).await
             }
             Step::Load => {
                 self.load(view, own).await?;
                 // This also waits until the leases of fenced nodes have ended.
-                self.in_round(view, host.await_routes()).await?.then_some(())
+                self.unless_round_ends(view, host.await_routes()).await?.then_some(())
             }
             Step::Compare => {
                 // All members do this before any announces the loaded sessions. A registrar would refuse those in favour of
                 // the old rows, and then have neither.
                 network.forget_owners(&self.removed_registrars(view));
-                self.in_round(view, self.resolve_duplicates(view, own)).await?
+                self.unless_round_ends(view, self.resolve_duplicates(view, own)).await?
             }
             Step::Replay => {
-                self.pin(view);
-                self.in_round(view, self.replay(view)).await??;
-                self.store_waiting(view).await
+                self.pin_registrars(view);
+                self.unless_round_ends(view, self.replay(view)).await??;
+                self.persist_for_offline_stores(view).await
             }
         }
     }
@@ -150,7 +150,7 @@ impl Handoff {
     }
 
     /// Sets the registrars of the round.
-    fn pin(&self, view: &View) {
+    fn pin_registrars(&self, view: &View) {
         // A removed row may have been a claim of a session that is still on this node.
         let has_removed = !self.removed_registrars(view).is_empty();
         let round = &mut self.state.lock().round;
@@ -168,7 +168,7 @@ impl Handoff {
         let mut candidates = host.candidates(own.joined > view.served_round).await.into_iter();
         let requests = std::iter::from_fn(|| {
             let (mut page, mut bytes) =
-                (Contest { round: view.round, node: own.name.clone(), sessions: Vec::new() }, 0);
+                (DuplicateCheck { round: view.round, node: own.name.clone(), sessions: Vec::new() }, 0);
             while page.sessions.len() < PAGE_SESSIONS
                 && bytes < PAGE_BYTES
                 && let Some(candidate) = candidates.next()
@@ -176,11 +176,11 @@ impl Handoff {
                 bytes += candidate.client_id.len();
                 page.sessions.push(to_wire(&candidate));
             }
-            (!page.sessions.is_empty()).then(|| wire::encode_protobuf(wire::CONTEST, &page))
+            (!page.sessions.is_empty()).then(|| wire::encode_protobuf(wire::DUPLICATE_CHECK, &page))
         });
         let contest = |request| async {
             for answer in self.request_members(view, |name| name != own.name, request).await? {
-                let losers = wire::read_protobuf::<Contest>(wire::CONTEST, &answer)?.sessions;
+                let losers = wire::read_protobuf::<DuplicateCheck>(wire::DUPLICATE_CHECK, &answer)?.sessions;
                 if !losers.is_empty() {
                     host.concede(losers.into_iter().map(from_wire).collect(), view.is_merge).await;
                 }
@@ -190,12 +190,18 @@ impl Handoff {
         pipelined(requests, contest).await
     }
 
-    pub(super) async fn on_contest(&self, Contest { round, node, sessions }: Contest) -> Option<Contest> {
+    pub(super) async fn on_duplicate_check(
+        &self,
+        DuplicateCheck { round, node, sessions }: DuplicateCheck,
+    ) -> Option<DuplicateCheck> {
         let is_merge =
             self.state.lock().saved.view.as_ref().filter(|view| view.round == round && !view.is_settled())?.is_merge;
         let theirs = sessions.into_iter().map(from_wire).collect();
         let losers = self.parts.host.contest(theirs, self.name() < &*node, is_merge).await;
-        self.unless_stopping(Some(Contest { sessions: losers.iter().map(to_wire).collect(), ..Contest::default() }))
+        self.unless_stopping(Some(DuplicateCheck {
+            sessions: losers.iter().map(to_wire).collect(),
+            ..DuplicateCheck::default()
+        }))
     }
 
     /// Ends a round: the loaded sessions belong to this node, and the replayed messages are acknowledged.

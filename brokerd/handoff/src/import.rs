@@ -8,19 +8,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use brokerd_base::registry::{Candidate, Epoch};
-use store::{Delayed, Missed, Moved, Note, Op, ReplicaStore, SessionHead, StoreError, Unsettled};
+use store::{Delayed, Missed, MovedMessages, Note, Op, ReplicaStore, SessionHead, StoreError, Unsettled};
 use tokio::time::Instant;
 pub(super) use transfer::read_replica;
-use transfer::{PAGE_SESSIONS, Plan, Transfer, anchor_name, import_mark, is_moved, moved_sessions};
+use transfer::{PAGE_SESSIONS, Plan, Transfer, anchor_client_id, import_owner_name, is_moved, moved_sessions};
 
-use super::load::Contents;
+use super::load::StoreContents;
 use super::node::{Handoff, State};
 use super::timeouts;
 use super::view::{StoreEntry, View};
 
 /// Returns a predicate for complete sessions. An interrupted move or import leaves incomplete ones behind.
-pub(super) fn complete_filter(view: &View) -> impl Fn(&SessionHead) -> bool + use<> {
-    let marks: BTreeSet<Box<str>> = view.stores.iter().map(|store| import_mark(view.cluster, store.id)).collect();
+pub(super) fn complete_session_filter(view: &View) -> impl Fn(&SessionHead) -> bool + use<> {
+    let marks: BTreeSet<Box<str>> = view.stores.iter().map(|store| import_owner_name(view.cluster, store.id)).collect();
     move |head| head.record.is_some() && !marks.contains(&head.node)
 }
 
@@ -32,7 +32,7 @@ impl Handoff {
         store: &StoreEntry,
         held: &Arc<dyn ReplicaStore>,
         view: &View,
-        contents: &mut Contents,
+        contents: &mut StoreContents,
     ) -> Result<(), StoreError> {
         let mut transfer = Transfer::begin(&self.parts.store, held, view.cluster, store.id).await?;
         let copy = async {
@@ -56,7 +56,7 @@ impl Handoff {
         view: &View,
         imported: &mut Vec<SessionHead>,
     ) -> Result<(), StoreError> {
-        let (is_whole, claimer, mut plan) = (complete_filter(view), transfer.claimer(), Plan::default());
+        let (is_whole, claimer, mut plan) = (complete_session_filter(view), transfer.claimer(), Plan::default());
         let mut next = Some(read_replica(held, |held| held.sessions(None, PAGE_SESSIONS)).await?);
         while let Some(store::Page { mut items, next: after }) = next {
             items.retain_mut(|head| is_whole(head) && transfer.prepare(head));
@@ -64,7 +64,7 @@ impl Handoff {
             let (copied, claimed, page) = tokio::join!(
                 biased;
                 transfer.copy_sessions(plan),
-                async { claimer.claim(self.without_losers(items, view.is_merge).await).await },
+                async { claimer.claim(self.resolve_conflicts(items, view.is_merge).await).await },
                 read_replica(held, move |held| after.map(|after| held.sessions(Some(after), PAGE_SESSIONS)).transpose()),
             );
             plan = transfer.plan(claimed?, imported)?;
@@ -74,7 +74,7 @@ impl Handoff {
     }
 
     /// A store holds one session for each client, so conflicts with local sessions are resolved before the import.
-    async fn without_losers(&self, mut heads: Vec<SessionHead>, counts_loss: bool) -> Vec<SessionHead> {
+    async fn resolve_conflicts(&self, mut heads: Vec<SessionHead>, counts_loss: bool) -> Vec<SessionHead> {
         let candidate = |head: &SessionHead| Candidate {
             client_id: (*head.client_id).into(),
             epoch: Epoch(head.epoch),
@@ -88,7 +88,7 @@ impl Handoff {
     }
 
     /// The store goes offline, unless it has another copy. This node offers the replica again later.
-    pub(super) async fn abandon_import(&self, store: &StoreEntry, contents: Contents) {
+    pub(super) async fn abandon_import(&self, store: &StoreEntry, contents: StoreContents) {
         let _ = self.delete(&contents.sessions, &contents.delayed, std::iter::empty()).await; // else the next load does
         self.update(|state| {
             if let Some(held) = store.replica.as_ref().and_then(|replica| state.replicas.get_mut(&replica.id)) {
@@ -102,7 +102,7 @@ impl Handoff {
 
     /// Sets a local session aside if a replica of the view has moved messages into it, and returns whether it did. Such
     /// a session is part of that replica, so it is neither loaded nor deleted.
-    pub(super) fn park(&self, head: &SessionHead) -> bool {
+    pub(super) fn set_aside_for_replica(&self, head: &SessionHead) -> bool {
         let State { saved, replicas, .. } = &mut *self.state.lock();
         let is_named = |store, id| {
             let named = saved.view.as_ref().and_then(|view| view.store(store)?.replica.as_ref());
@@ -120,8 +120,8 @@ impl Handoff {
     }
 
     /// Deletes the part of an unneeded replica that is in the local store: after a settled import, only the anchor.
-    pub(super) fn delete_moved(&self, store: u64, moved: Moved, is_parked: bool) {
-        let (own, anchor) = (self.parts.store.clone(), anchor_name(store));
+    pub(super) fn delete_moved(&self, store: u64, moved: MovedMessages, is_parked: bool) {
+        let (own, anchor) = (self.parts.store.clone(), anchor_client_id(store));
         // After a failure, the next load finds what is left.
         tokio::spawn(brokerd_base::boxed(async move {
             let mut sessions = moved_sessions(&own, store, moved, false).await.unwrap_or_default();
@@ -138,7 +138,7 @@ impl Handoff {
 async fn import_delayed_and_notes(
     transfer: &mut Transfer<'_>,
     held: &Arc<dyn ReplicaStore>,
-    contents: &mut Contents,
+    contents: &mut StoreContents,
 ) -> Result<(), StoreError> {
     let mut after = None;
     loop {

@@ -45,7 +45,7 @@ impl InDoubt {
     }
 
     /// A message that a worker has routed, and stored, while a store was offline.
-    pub(super) fn missed((replayed, served): (Replayed, Vec<Arc<str>>)) -> Self {
+    pub(super) fn for_offline_store((replayed, served): (Replayed, Vec<Arc<str>>)) -> Self {
         Self { is_stored: true, ..Self::new(replayed, Groups::AllBut(served)) }
     }
 
@@ -95,7 +95,7 @@ impl Handoff {
 
     /// Stores the messages that will wait for an offline store. When the round has settled, their publishers get
     /// acknowledgements and their outboxes are deleted, so only this node has them. `None` if the store has failed.
-    pub(super) async fn store_waiting(&self, view: &View) -> Option<()> {
+    pub(super) async fn persist_for_offline_stores(&self, view: &View) -> Option<()> {
         let clock = self.parts.time.read();
         let note = |InDoubt { replayed, groups, receiver, .. }: &InDoubt| {
             Op::PutNote(Box::new(Note::Missed(Missed {

@@ -8,7 +8,7 @@ use platform::hash::HashSet;
 use store::{Delayed, Label, Note, Op, Receipts, ReplicaStore, SessionHead, StoreError};
 use tokio::time::Instant;
 
-use super::import::complete_filter;
+use super::import::complete_session_filter;
 use super::node::{Handoff, Role};
 use super::pipeline::pipelined;
 use super::view::{Member, StoreEntry, View};
@@ -17,7 +17,7 @@ const PAGE_SIZE: usize = 1000;
 
 /// The contents of a store, with times on this node's wall clock.
 #[derive(Default)]
-pub(super) struct Contents {
+pub(super) struct StoreContents {
     pub(super) sessions: Vec<SessionHead>,
     pub(super) delayed: Vec<Delayed>,
     pub(super) notes: Vec<Note>,
@@ -26,7 +26,7 @@ pub(super) struct Contents {
 /// A replica that was copied into the local store.
 pub(super) struct Imported {
     store: StoreEntry,
-    contents: Contents,
+    contents: StoreContents,
 }
 
 impl Handoff {
@@ -78,7 +78,7 @@ impl Handoff {
     }
 
     async fn copy_replica(&self, store: &StoreEntry, view: &View) -> Option<Imported> {
-        let (held, began, mut contents) = (self.replica_of(store)?, Instant::now(), Contents::default());
+        let (held, began, mut contents) = (self.replica_of(store)?, Instant::now(), StoreContents::default());
         if let Err(error) = self.import(store, &held, view, &mut contents).await {
             tracing::error!(%error, node = store.node, "cannot import the replica of a failed node");
             self.abandon_import(store, contents).await;
@@ -160,7 +160,7 @@ impl Handoff {
     /// Deletes the sessions that other nodes have taken over from the replica.
     pub(super) async fn clear(&self, view: &View) -> Result<(), StoreError> {
         self.set_label(Label { cluster: view.cluster, store: 0 }).await?; // half a store must not count as a copy
-        let Contents { sessions, delayed, notes } = self.read_local(view).await?;
+        let StoreContents { sessions, delayed, notes } = self.read_local(view).await?;
         tracing::info!(
             sessions = sessions.len(),
             "other nodes have the sessions of this node: deleting their earlier state here"
@@ -169,7 +169,7 @@ impl Handoff {
         self.delete(&sessions, &delayed, notes).await
     }
 
-    /// Deletes these items, except sessions that are part of a replica: see [`Self::park`].
+    /// Deletes these items, except sessions that are part of a replica: see [`Self::set_aside_for_replica`].
     pub(super) async fn delete(
         &self,
         sessions: &[SessionHead],
@@ -178,7 +178,7 @@ impl Handoff {
     ) -> Result<(), StoreError> {
         let sessions = sessions
             .iter()
-            .filter(|head| !self.park(head))
+            .filter(|head| !self.set_aside_for_replica(head))
             .map(|head| Op::DropSession { sid: head.sid, epoch: head.epoch });
         let ops: Vec<Op> = sessions.chain(delayed.iter().map(|one| Op::DropDelayed(one.id))).chain(more).collect();
         for ops in ops.chunks(PAGE_SIZE) {
@@ -188,17 +188,17 @@ impl Handoff {
     }
 
     /// Reads the local store, and deletes what an interrupted move or import has left there.
-    async fn read_local(&self, view: &View) -> Result<Contents, StoreError> {
+    async fn read_local(&self, view: &View) -> Result<StoreContents, StoreError> {
         let store = &self.parts.store;
-        let is_whole = complete_filter(view);
-        let mut contents = Contents { notes: store.notes().await?, ..Contents::default() };
+        let is_whole = complete_session_filter(view);
+        let mut contents = StoreContents { notes: store.notes().await?, ..StoreContents::default() };
         // Clean sessions may publish while this node joins. Their messages must be neither replayed nor deleted.
         let waiting: HashSet<_> = self.parts.host.outbox_rows().await.into_iter().collect();
         contents.notes.retain(|note| !matches!(note, Note::Outbox(row) if waiting.contains(&row.message.id)));
         let mut page = store.scan_sessions(None, PAGE_SIZE, true).await?;
         loop {
             let (whole, left): (Vec<_>, Vec<_>) =
-                page.items.into_iter().partition(|head| is_whole(head) && !self.park(head));
+                page.items.into_iter().partition(|head| is_whole(head) && !self.set_aside_for_replica(head));
             self.delete(&left, &[], std::iter::empty()).await?;
             contents.sessions.extend(whole);
             let Some(after) = page.next else { break };
@@ -212,7 +212,12 @@ impl Handoff {
         }
     }
 
-    async fn hand_to_workers(&self, store: u64, is_own: bool, Contents { sessions, delayed, notes }: Contents) {
+    async fn hand_to_workers(
+        &self,
+        store: u64,
+        is_own: bool,
+        StoreContents { sessions, delayed, notes }: StoreContents,
+    ) {
         let (receipts, mut sessions) = (Arc::new(Receipts::of(&notes)), sessions.into_iter());
         let pages = std::iter::from_fn(|| {
             Some(sessions.by_ref().take(PAGE_SIZE).collect::<Vec<_>>()).filter(|page| !page.is_empty())

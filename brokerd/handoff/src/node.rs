@@ -16,7 +16,7 @@ use super::raft::{self, Decision};
 use super::saved::ViewFile;
 use super::timeouts;
 use super::view::{Departure, Member, Replica, StoreEntry, View};
-use super::wire::{Intent, Merged, Status, Step};
+use super::wire::{MergedCluster, Status, Step, StopIntent};
 
 /// This node's part in the ownership of stores.
 pub struct Handoff {
@@ -51,7 +51,7 @@ pub(super) struct State {
     pub(super) round: Round,
     /// Whether the network was told that an import runs.
     pub(super) is_importing: bool,
-    pub(super) intent: Intent,
+    pub(super) intent: StopIntent,
     pub(super) replication: Replication,
     /// Whether a new replica is being sent to a node that has not failed to write one.
     pub(super) is_copying: bool,
@@ -267,7 +267,7 @@ impl Handoff {
                     members = view.members.len(),
                     "this node has met another cluster, and joins it with its sessions"
                 );
-                state.saved.merged = Some(Merged {
+                state.saved.merged = Some(MergedCluster {
                     cluster: own.cluster,
                     round: own.round,
                     stores: own.stores.iter().map(|store| store.id).collect(),
@@ -402,17 +402,19 @@ impl Handoff {
     }
 
     /// Whether this node should leave as its store has failed: it cannot load sessions, or its replica can serve them.
-    pub(super) fn must_stand_down(&self, state: &State) -> bool {
+    pub(super) fn must_leave_for_failed_store(&self, state: &State) -> bool {
         let Some(since) = state.store_down_since else { return false };
         let own = state.saved.view.as_ref().and_then(|view| self.own_store(view));
         let helps = !state.is_loaded || own.is_some_and(|store| store.replica.is_some());
-        state.role == Role::Joining || helps && since.elapsed() >= timeouts::STORE_DOWN
+        state.role == Role::Joining || helps && since.elapsed() >= timeouts::STORE_DOWN_TIMEOUT
     }
 
     /// Whether the local store is an outdated copy of sessions that other members of this cluster have.
     pub(super) fn is_superseded(state: &State, view: &View) -> bool {
         let is_merged = |label: Label| state.saved.merged.is_some() || view.abandoned.contains(&label.store);
-        state.label.is_some_and(|label| view.has_lineage(label.cluster) && !is_merged(label) || label.store == 0)
+        state
+            .label
+            .is_some_and(|label| view.is_or_descends_from(label.cluster) && !is_merged(label) || label.store == 0)
     }
 
     pub(super) fn status(&self) -> Option<Status> {
@@ -453,7 +455,7 @@ impl Handoff {
             intent: state.intent,
             departure: match state.role {
                 Role::Leaving(departure) => Some(departure),
-                _ => self.must_stand_down(&state).then_some(Departure::Fenced),
+                _ => self.must_leave_for_failed_store(&state).then_some(Departure::Fenced),
             },
             removed: state.removed.clone(),
             brings_sessions: state.has_sessions && !Self::is_superseded(&state, &view),

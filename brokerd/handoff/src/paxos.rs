@@ -15,13 +15,13 @@ use super::wire::{Answer, Command, Status, Vote};
 
 impl Handoff {
     /// One poll for each view is enough, because a node changes its version only with a restart.
-    pub(super) fn wants_switch(&self, state: &State, view: &View) -> bool {
+    pub(super) fn wants_switch_to_raft(&self, state: &State, view: &View) -> bool {
         let is_open = state.saved.raft.is_none() && state.switch_refused != Some((view.cluster, view.number));
         is_open && is_stable(state, view) && view.voters().next().is_some_and(|first| first.name == self.name())
     }
 
     /// Whether the cluster can switch now. All members must have answered.
-    pub(super) fn check_switch(&self, view: &View, statuses: &[Status]) -> bool {
+    pub(super) fn check_switch_to_raft(&self, view: &View, statuses: &[Status]) -> bool {
         let mut state = self.state.lock();
         if state.saved.raft.is_some() || !is_stable(&state, view) {
             return false;
@@ -45,7 +45,7 @@ impl Handoff {
         next: View,
         attempt: &mut u64,
     ) -> Option<Decision> {
-        let switches = next.round == view.round && self.check_switch(view, statuses);
+        let switches = next.round == view.round && self.check_switch_to_raft(view, statuses);
         let next = Decision { group: switches.then(|| Group::new(&next)), view: next };
         let ballot = Ballot(*attempt, new_id(self.name(), self.parts.network.generation(), format_args!("ballot")));
         let has_voted = |answers: &[Answer], voter: &Member| {
@@ -143,7 +143,7 @@ mod tests {
     }
 
     /// Searches all orders of the messages of three proposers and three acceptors. Any message may be lost or repeated.
-    fn most_values_chosen(keeps_accepted: bool) -> usize {
+    fn max_distinct_values_chosen(keeps_accepted: bool) -> usize {
         type State = ([Acceptor<usize>; 3], [Proposer; 3]);
         let (mut open, mut seen, mut most) = (vec![State::default()], HashSet::new(), 0);
         while let Some(state) = open.pop() {
@@ -177,11 +177,11 @@ mod tests {
 
     #[test]
     fn one_value_is_chosen() {
-        assert_eq!(most_values_chosen(true), 1);
+        assert_eq!(max_distinct_values_chosen(true), 1);
     }
 
     #[test]
     fn forgetting_votes_allows_several_values() {
-        assert!(most_values_chosen(false) > 1);
+        assert!(max_distinct_values_chosen(false) > 1);
     }
 }

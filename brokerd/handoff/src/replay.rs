@@ -88,7 +88,7 @@ impl Handoff {
         let (mut served, mut is_stored) = (BTreeSet::new(), request.len() <= MAX_BYTES || view.members.len() == 1);
         // The held queues can be long, and only the importer has sessions for them.
         let importer = view
-            .simple_failover()
+            .simple_failover_store()
             .filter(|_| page.iter().all(InDoubt::is_only_for_recovered))
             .and_then(|store| store.importer.as_deref());
         let is_asked =

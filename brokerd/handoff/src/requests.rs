@@ -22,7 +22,9 @@ impl Handoff {
                 wire::CONTROL => Some(encode_json(kind, &self.on_control(read_json(kind, &request)?).await)),
                 wire::RAFT => self.on_raft(&request).await,
                 wire::CHUNK => Some(encode_protobuf(kind, &self.on_chunk(read_protobuf(kind, &request)?).await)),
-                wire::CONTEST => Some(encode_protobuf(kind, &self.on_contest(read_protobuf(kind, &request)?).await?)),
+                wire::DUPLICATE_CHECK => {
+                    Some(encode_protobuf(kind, &self.on_duplicate_check(read_protobuf(kind, &request)?).await?))
+                }
                 wire::FILTERS => Some(encode_protobuf(kind, &self.on_filters(read_protobuf(kind, &request)?)?)),
                 wire::REPLAY => Some(encode_protobuf(kind, &self.on_replay(read_protobuf(kind, &request)?).await?)),
                 _ => None,
@@ -78,7 +80,7 @@ impl Handoff {
         for node in nodes {
             let (this, request) = (self.clone(), request.clone());
             asked.spawn(brokerd_base::boxed(async move {
-                let answer = this.ask(&node, request, timeouts::REQUEST).await?;
+                let answer = this.ask(&node, request, timeouts::REQUEST_TIMEOUT).await?;
                 Some((node, read_json::<Answer>(wire::CONTROL, &answer)?))
             }));
         }
@@ -88,8 +90,9 @@ impl Handoff {
         {
             match answer.ok().flatten().filter(|(_, answer)| answer.knows_raft || self.accepts_older_nodes()) {
                 Some((node, Answer { view: Some(theirs), is_serving, .. })) => {
-                    let is_related =
-                        |own: &View| own.has_lineage(theirs.view.cluster) || theirs.view.has_lineage(own.cluster);
+                    let is_related = |own: &View| {
+                        own.is_or_descends_from(theirs.view.cluster) || theirs.view.is_or_descends_from(own.cluster)
+                    };
                     unrelated.extend((!view.is_none_or(is_related)).then_some(node));
                     self.learn_view(&theirs, is_serving);
                 }
@@ -115,7 +118,7 @@ impl Handoff {
             _ if !is_heard || !self.has_decision(view.as_ref()) => {}
             Command::Nudge => self.update(|state| state.is_nudged = true),
             Command::Poll(step) => {
-                self.work_towards(step).await;
+                self.request_and_await_step(step).await;
                 answer.status = self.status();
             }
             Command::Prepare(ballot) => answer.vote = self.paxos_vote(ballot, None).await,
@@ -128,7 +131,7 @@ impl Handoff {
         Answer { view, knows_raft: true, is_serving: self.is_serving(), ..Answer::default() }
     }
 
-    async fn work_towards(&self, step: Step) {
+    async fn request_and_await_step(&self, step: Step) {
         let round = |state: &super::node::State| {
             state.saved.view.as_ref().filter(|view| !view.is_settled()).map(|view| view.round)
         };
@@ -139,7 +142,7 @@ impl Handoff {
         if current.is_some() {
             self.update(|state| state.round.target = state.round.target.max(step));
             let done = self.wait_for(|state| (state.round.done >= step || round(state) != current).then_some(()));
-            let _ = tokio::time::timeout(timeouts::STEP, done).await; // the coordinator polls again
+            let _ = tokio::time::timeout(timeouts::STEP_TIMEOUT, done).await; // the coordinator polls again
         }
     }
 }

@@ -4,9 +4,9 @@ use brokerd_base::registry::Holder;
 use serde::{Deserialize, Serialize};
 
 use super::paxos::Acceptor;
-use super::raft::{Decision, Group, Stored};
+use super::raft::{Decision, Group, PersistentState};
 use super::view::View;
-use super::wire::Merged;
+use super::wire::MergedCluster;
 
 /// The last field. It covers the text before it.
 const CHECKSUM: &str = r#","checksum":"#;
@@ -20,9 +20,9 @@ pub(super) struct ViewFile {
     /// For the view after `view`, until the switch to Raft.
     pub(super) acceptor: Acceptor<Decision>,
     /// The cluster that this node has left for the one of `view`, until it is a member there.
-    pub(super) merged: Option<Merged>,
-    #[serde(serialize_with = "Stored::serialize_purged")]
-    pub(super) raft: Option<Stored>,
+    pub(super) merged: Option<MergedCluster>,
+    #[serde(serialize_with = "PersistentState::serialize_purged")]
+    pub(super) raft: Option<PersistentState>,
 }
 
 impl ViewFile {
@@ -48,7 +48,7 @@ impl ViewFile {
     }
 
     pub(super) fn group(&self) -> Option<&Group> {
-        self.raft.as_ref().map(Stored::group)
+        self.raft.as_ref().map(PersistentState::group)
     }
 
     pub(super) fn decision(&self) -> Option<Decision> {
@@ -57,7 +57,7 @@ impl ViewFile {
 
     pub(super) fn set_decision(&mut self, Decision { view, group }: Decision) {
         if self.group() != group.as_ref() {
-            self.raft = group.map(Stored::new);
+            self.raft = group.map(PersistentState::new);
         }
         (self.view, self.acceptor) = (Some(view), Acceptor::default());
     }

@@ -22,7 +22,7 @@ const PAGE_BYTES: usize = 256 << 10;
 impl Handoff {
     /// The store of a simple failover, if this node is its importer.
     pub(super) fn store_to_import<'v>(&self, view: &'v View) -> Option<&'v StoreEntry> {
-        view.simple_failover().filter(|store| store.importer.as_deref() == Some(self.name()))
+        view.simple_failover_store().filter(|store| store.importer.as_deref() == Some(self.name()))
     }
 
     pub(super) async fn seal(self: &Arc<Self>, view: &View) -> Option<()> {
@@ -97,7 +97,7 @@ impl Handoff {
 
     pub(super) fn on_filters(&self, Filters { round, filters, is_last }: Filters) -> Option<()> {
         let view = self.view().filter(|view| view.round == round)?;
-        self.parts.network.seal_routes(&view.simple_failover()?.node, filters, is_last);
+        self.parts.network.seal_routes(&view.simple_failover_store()?.node, filters, is_last);
         Some(())
     }
 
@@ -117,7 +117,7 @@ impl Handoff {
         let Some(view) = state.saved.view.as_ref().filter(|_| state.service == Service::Paused) else { return };
         let contacts = self.parts.network.contacts();
         let is_working = match state.role {
-            Role::Joining if view.simple_failover().is_some() => super::rejoin::reaches_all(view, &contacts),
+            Role::Joining if view.simple_failover_store().is_some() => super::rejoin::reaches_all(view, &contacts),
             Role::Joining => state.store_down_since.is_none() && super::rejoin::must_clear(state, &contacts),
             _ => state.is_importing && self.down_members(state, view, &contacts).is_empty(),
         };

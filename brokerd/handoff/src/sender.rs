@@ -141,7 +141,7 @@ impl Handoff {
         };
         let request = wire::encode_protobuf(wire::CHUNK, &request);
         loop {
-            let answer = self.parts.network.ask(&replica.node, request.clone(), timeouts::REQUEST).await;
+            let answer = self.parts.network.ask(&replica.node, request.clone(), timeouts::REQUEST_TIMEOUT).await;
             match answer.and_then(|answer| wire::read_protobuf(wire::CHUNK, &answer)) {
                 Some(ChunkResponse { up_to: Some(up_to), .. }) => return Ok(up_to),
                 Some(ChunkResponse { has_failed: true, .. }) => return Err(DropReason::Failed),

@@ -79,7 +79,7 @@ impl Handoff {
             round: Round::default(),
             is_importing: false,
             is_copying: false,
-            intent: super::wire::Intent::Stays,
+            intent: super::wire::StopIntent::Stays,
             replication: Replication::None,
             replicas: opened.0,
             removed: Vec::new(),
@@ -111,7 +111,8 @@ impl Handoff {
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         self.update(|state| state.since = Instant::now());
         let tasks = async {
-            let work = [brokerd_base::boxed(self.clone().coordinate()), brokerd_base::boxed(self.clone().take_steps())];
+            let work =
+                [brokerd_base::boxed(self.clone().coordinate()), brokerd_base::boxed(self.clone().run_round_steps())];
             let upkeep = [brokerd_base::boxed(self.clone().replicate()), brokerd_base::boxed(self.clone().watch())];
             work.into_iter().chain(upkeep).collect::<tokio::task::JoinSet<()>>().join_all().await;
         };
@@ -135,7 +136,7 @@ impl Handoff {
             has_others
         });
         let is_gone = self.wait_for(|state| (!has_others || state.role == Role::Gone).then_some(()));
-        if timeout(timeouts::LEAVE, is_gone).await.is_err() {
+        if timeout(timeouts::LEAVE_TIMEOUT, is_gone).await.is_err() {
             tracing::info!("no majority has agreed that this node leaves the view");
         }
         self.save().await;
@@ -245,8 +246,8 @@ impl Handoff {
         let is_store_down = matches!(self.parts.store.state(), store::State::Down(_));
         state.store_down_since = is_store_down.then(|| state.store_down_since.unwrap_or_else(Instant::now));
         // The coordinator of a joining node keeps running anyway.
-        let has_changed =
-            has_changed || state.role == Role::Member && state.service.is_serving() && self.must_stand_down(&state);
+        let has_changed = has_changed
+            || state.role == Role::Member && state.service.is_serving() && self.must_leave_for_failed_store(&state);
         self.update_service(&mut state);
         if has_changed || before != (state.service, state.role) {
             self.changed.send_replace(());

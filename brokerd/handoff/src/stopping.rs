@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::node::{Handoff, Role};
 use super::timeouts;
 use super::view::{Member, View};
-use super::wire::{Intent, Status};
+use super::wire::{Status, StopIntent};
 
 #[derive(Debug, PartialEq, Eq)]
 enum StopOrder {
@@ -19,9 +19,9 @@ enum StopOrder {
     Yield,
 }
 
-/// A member reports [`Intent::Stops`] before it polls the others. So if two poll at once, at least one sees the other.
+/// A member reports [`StopIntent::Stops`] before it polls the others. So if two poll at once, at least one sees the other.
 fn stop_order(own: &str, statuses: &[Status]) -> StopOrder {
-    match statuses.iter().filter(|it| it.name != own && it.intent == Intent::Stops).map(|it| &*it.name).min() {
+    match statuses.iter().filter(|it| it.name != own && it.intent == StopIntent::Stops).map(|it| &*it.name).min() {
         None => StopOrder::Stop,
         Some(other) if own < other => StopOrder::Wait,
         Some(_) => StopOrder::Yield,
@@ -31,13 +31,13 @@ fn stop_order(own: &str, statuses: &[Status]) -> StopOrder {
 impl Handoff {
     /// Tells the other members that this one will stop.
     pub fn announce_stop(&self) {
-        self.state.lock().intent = Intent::Drains;
+        self.state.lock().intent = StopIntent::Drains;
     }
 
     /// Completes when the other members can serve all stores without this node, or when waiting cannot help.
     /// `has_data` returns whether the local store has any data.
     pub async fn await_turn_to_stop<F: Future<Output = bool>>(self: &Arc<Self>, has_data: impl Fn() -> F) {
-        let (mut deadline, mut stopping) = (Instant::now() + timeouts::STOP, BTreeSet::new());
+        let (mut deadline, mut stopping) = (Instant::now() + timeouts::STOP_TIMEOUT, BTreeSet::new());
         while let Some(view) = self.view().filter(|_| self.is_active_member()) {
             let needs_replica = has_data().await && !self.has_replica();
             let (is_serving, is_copying) = {
@@ -45,11 +45,11 @@ impl Handoff {
                 (state.service.is_serving(), state.is_copying)
             };
             let is_ready = is_serving && view.is_settled() && !needs_replica;
-            self.state.lock().intent = if is_ready { Intent::Stops } else { Intent::Drains };
+            self.state.lock().intent = if is_ready { StopIntent::Stops } else { StopIntent::Drains };
             let statuses = self.poll_members(&view).await;
             // If all members stop, their stores wait for them on their disks.
             stopping.extend(
-                statuses.iter().filter(|it| it.intent != Intent::Stays).map(|it| (it.name.clone(), it.generation)),
+                statuses.iter().filter(|it| it.intent != StopIntent::Stays).map(|it| (it.name.clone(), it.generation)),
             );
             let contacts = self.parts.network.contacts();
             let stays = |member: &Member| {
@@ -66,7 +66,7 @@ impl Handoff {
             }
             // A pause has its own limit, after which the node has no majority.
             if !is_serving || needs_replica && is_copying {
-                deadline = Instant::now() + timeouts::STOP;
+                deadline = Instant::now() + timeouts::STOP_TIMEOUT;
             }
             if Instant::now() >= deadline {
                 self.report_unsafe_stop(&view, needs_replica);
@@ -74,7 +74,7 @@ impl Handoff {
             }
             sleep(timeouts::TICK).await;
         }
-        self.state.lock().intent = Intent::Stops;
+        self.state.lock().intent = StopIntent::Stops;
     }
 
     fn is_active_member(&self) -> bool {
@@ -99,10 +99,10 @@ mod tests {
 
     #[test]
     fn one_of_two_stopping_members_yields() {
-        let status = |(name, intent): (&str, Intent)| Status { name: name.into(), intent, ..Status::default() };
-        let mut all = [("a", Intent::Stops), ("b", Intent::Stops), ("c", Intent::Stays)].map(status);
+        let status = |(name, intent): (&str, StopIntent)| Status { name: name.into(), intent, ..Status::default() };
+        let mut all = [("a", StopIntent::Stops), ("b", StopIntent::Stops), ("c", StopIntent::Stays)].map(status);
         assert_eq!([stop_order("a", &all), stop_order("b", &all)], [StopOrder::Wait, StopOrder::Yield]);
-        all[1].intent = Intent::Drains;
+        all[1].intent = StopIntent::Drains;
         assert_eq!(stop_order("a", &all), StopOrder::Stop);
     }
 }

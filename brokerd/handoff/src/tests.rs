@@ -229,7 +229,7 @@ async fn importer(directory: &std::path::Path, calls: &Calls) -> Arc<Handoff> {
 async fn members_route_only_between_the_seal_and_the_load() {
     let (directory, calls) = (tempfile::tempdir().unwrap(), Calls::default());
     let handoff = importer(directory.path(), &calls).await;
-    tokio::spawn(handoff.clone().take_steps());
+    tokio::spawn(handoff.clone().run_round_steps());
     let steps: [(Step, &[&str]); 7] = [
         (Step::Quiesce, &["quiesce"]),
         // New messages must not overtake the outbox.

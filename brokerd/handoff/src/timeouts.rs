@@ -18,16 +18,16 @@ pub struct Timeouts {
 }
 
 /// For a request about the view. It may wait for a disk, and a late answer only delays a decision.
-pub(super) const REQUEST: Duration = Duration::from_secs(2);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A candidate does not learn of a lost election, and gives up after this time. It doubles, for slow links and disks.
-pub(super) const ELECTION: std::ops::RangeInclusive<Duration> = Duration::from_millis(250)..=REQUEST;
+pub(super) const ELECTION: std::ops::RangeInclusive<Duration> = Duration::from_millis(250)..=REQUEST_TIMEOUT;
 
 /// For a page of sessions or messages, which the workers of a busy node have to process.
-pub(super) const PAGE: Duration = Duration::from_secs(10);
+pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A poll waits this long for a step. Meanwhile, the coordinator cannot notice another failure.
-pub(super) const STEP: Duration = Duration::from_millis(200);
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The pause after an attempt without progress. It doubles, because a cluster may lack its majority for days.
 pub(super) const RETRY: std::ops::RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_millis(500);
@@ -39,11 +39,11 @@ pub(super) const TICK: Duration = Duration::from_millis(50);
 pub(super) const MAX_FENCE_DELAY: Duration = Duration::from_secs(10);
 
 /// A leaving node waits this long for a view without it. The others then fence it.
-pub(super) const LEAVE: Duration = Duration::from_secs(2);
+pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A stopping node waits this long for its turn, not counting failovers and the transfer of its replica. A silent member is
 /// down by then.
-pub(super) const STOP: Duration = Duration::from_secs(20);
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// While several publishers wait, the shortest time between two chunks of the replica, so that a chunk batches more
 /// changes. A chunk costs the two nodes as much as ten messages.
@@ -54,16 +54,16 @@ pub(super) const BATCH_DELAY: Duration = Duration::from_millis(1);
 pub(super) const BACKOFF: std::ops::RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(60);
 
 /// An import waits this long for disk space. A compaction uses extra space for a few seconds.
-pub(super) const DISK_SPACE: Duration = Duration::from_secs(5);
+pub(super) const DISK_SPACE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A store that is down reopens every second. A failover closes all connections, so it waits for several attempts.
-pub(super) const STORE_DOWN: Duration = Duration::from_secs(10);
+pub(super) const STORE_DOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A node that has left may only be restarting with its older version. The switch to Raft would lock it out.
 pub(super) const SWITCH_DELAY: Duration = Duration::from_secs(600);
 
 /// A new replica takes a while, so a missing replica raises an alarm only after this time.
-pub(super) const NO_REPLICA: Duration = Duration::from_secs(30);
+pub(super) const NO_REPLICA_ALARM_DELAY: Duration = Duration::from_secs(30);
 
 /// How long the loss of a store stays an alarm, so that an operator sees it.
-pub(super) const LOSS_ALARM: Duration = Duration::from_secs(3600);
+pub(super) const LOSS_ALARM_DURATION: Duration = Duration::from_secs(3600);

@@ -148,7 +148,7 @@ impl View {
     }
 
     /// The store that is imported, if nothing else has happened since the last served round. Messages can flow meanwhile.
-    pub(super) fn simple_failover(&self) -> Option<&StoreEntry> {
+    pub(super) fn simple_failover_store(&self) -> Option<&StoreEntry> {
         let is_forced = self.ancestors.last().is_some_and(|(_, round)| *round == self.served_round);
         let has_joiner = self.members.iter().any(|member| member.joined > self.served_round);
         if self.round != self.served_round + 1 || is_forced || has_joiner {
@@ -170,7 +170,7 @@ impl View {
         ranked.iter().filter(|(rank, _)| rank == best).cycle().nth(place).map(|(_, member)| *member)
     }
 
-    pub(super) fn has_lineage(&self, cluster: u64) -> bool {
+    pub(super) fn is_or_descends_from(&self, cluster: u64) -> bool {
         self.cluster == cluster || self.ancestors.iter().any(|(ancestor, _)| *ancestor == cluster)
     }
 
@@ -180,12 +180,12 @@ impl View {
             return self.number > other.number;
         }
         self.ancestors.iter().any(|(cluster, round)| *cluster == other.cluster && other.served_round <= *round)
-            || self.has_unserved_twin(other) && self.outranks(other)
+            || self.has_unserved_sibling(other) && self.outranks(other)
     }
 
     /// Whether `other` was forced from the same view, and has not served since. Two coordinators can force at once, and each
     /// view would then wait for the members of the other one.
-    fn has_unserved_twin(&self, other: &Self) -> bool {
+    fn has_unserved_sibling(&self, other: &Self) -> bool {
         let parent = other.ancestors.last().filter(|parent| self.ancestors.last() == Some(parent));
         let is_twin = self.forced > 0 && (self.forced, self.founded) == (other.forced, other.founded);
         is_twin && !other.is_settled() && parent.is_some_and(|(_, round)| other.served_round <= *round)

@@ -11,7 +11,7 @@ use super::view::{Departure, Replica};
 
 pub(super) const CONTROL: u8 = 1;
 pub(super) const CHUNK: u8 = 2;
-pub(super) const CONTEST: u8 = 3;
+pub(super) const DUPLICATE_CHECK: u8 = 3;
 pub(super) const REPLAY: u8 = 4;
 pub(super) const FILTERS: u8 = 6;
 pub(super) const RAFT: u8 = 16;
@@ -92,7 +92,7 @@ pub(super) struct Vote {
 
 /// The progress of a member's stop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Intent {
+pub(super) enum StopIntent {
     #[default]
     Stays,
     Drains,
@@ -133,18 +133,18 @@ pub(super) struct Status {
     #[serde(default)]
     pub(super) is_clearing: bool,
     #[serde(default)]
-    pub(super) intent: Intent,
+    pub(super) intent: StopIntent,
     pub(super) departure: Option<Departure>,
     /// The nodes that an operator has removed.
     pub(super) removed: Vec<String>,
     /// Whether it has sessions that belong to no store of this cluster.
     pub(super) brings_sessions: bool,
     /// The cluster that it has left for this one.
-    pub(super) merged: Option<Merged>,
+    pub(super) merged: Option<MergedCluster>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Merged {
+pub(super) struct MergedCluster {
     pub(super) cluster: u64,
     pub(super) round: u64,
     pub(super) stores: Vec<u64>,
@@ -196,7 +196,7 @@ pub(super) struct Filters {
 
 /// Sessions of the sender, to resolve duplicates. The response has those that lose.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Contest {
+pub(super) struct DuplicateCheck {
     #[prost(uint64, tag = "1")]
     pub(super) round: u64,
     #[prost(string, tag = "2")]

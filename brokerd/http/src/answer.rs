@@ -35,7 +35,7 @@ impl ApiError {
         Self { status, code, message: message.into() }
     }
 
-    pub(super) fn bad(message: impl Into<String>) -> Self {
+    pub(super) fn bad_request(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "BAD_REQUEST", message)
     }
 
@@ -60,7 +60,7 @@ impl ApiError {
     }
 
     pub(super) fn unsupported_answer() -> Self {
-        Self::bad("unsupported answer of another version")
+        Self::bad_request("unsupported answer of another version")
     }
 
     pub(super) fn to_response(&self) -> Answer {

@@ -53,7 +53,8 @@ impl Call {
     }
 
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
-        serde_json::from_slice(&self.body).map_err(|error| ApiError::bad(format!("the body is invalid: {error}")))
+        serde_json::from_slice(&self.body)
+            .map_err(|error| ApiError::bad_request(format!("the body is invalid: {error}")))
     }
 }
 

@@ -16,7 +16,7 @@ use super::token::SEPARATOR;
 
 /// Different wrong passwords for a name from one address before it must wait. A script that repeats an old password
 /// locks nobody out.
-const FREE_ATTEMPTS: usize = 5;
+const ATTEMPTS_BEFORE_DELAY: usize = 5;
 /// The first wait in milliseconds. Each further one is twice as long.
 const FIRST_WAIT: u64 = 60_000;
 const MAX_WAIT: u64 = 3_600_000;
@@ -133,7 +133,7 @@ impl DashboardUsers {
                 self.failed_logins.lock().remove(&who);
                 Ok(found)
             }
-            Err(Busy) => Err(ApiError::unavailable("BUSY", "too many logins are in progress: try again")),
+            Err(LoginQueueFull) => Err(ApiError::unavailable("BUSY", "too many logins are in progress: try again")),
             Ok(None) => {
                 record_failure(&mut self.failed_logins.lock(), who, self.hasher.hash_one(password), now);
                 Err(ApiError::unauthorized("BAD_USERNAME_OR_PWD", "wrong name or password"))
@@ -141,7 +141,12 @@ impl DashboardUsers {
         }
     }
 
-    async fn check_in_file(&self, access: &Access, name: &str, password: &str) -> Result<Option<(String, Role)>, Busy> {
+    async fn check_in_file(
+        &self,
+        access: &Access,
+        name: &str,
+        password: &str,
+    ) -> Result<Option<(String, Role)>, LoginQueueFull> {
         let given = Credentials {
             username: Some(name.into()),
             password: Some(password.as_bytes().into()),
@@ -151,22 +156,22 @@ impl DashboardUsers {
             Ok(Principal::User(_)) => {
                 Ok(Some((name.to_owned(), self.roles.get(name).copied().unwrap_or(Role::Administrator))))
             }
-            Err(Denied::Busy) => Err(Busy),
+            Err(Denied::Busy) => Err(LoginQueueFull),
             Ok(Principal::Anonymous) | Err(_) => Ok(None),
         }
     }
 }
 
-struct Busy;
+struct LoginQueueFull;
 
 /// Logins that wait for their check, and the one being checked. A check takes 19 MiB and about 25 ms.
-static WAITING: Semaphore = Semaphore::const_new(MAX_QUEUED);
-static CHECKING: Semaphore = Semaphore::const_new(1);
+static LOGIN_QUEUE_PERMITS: Semaphore = Semaphore::const_new(MAX_QUEUED);
+static PASSWORD_CHECK_PERMIT: Semaphore = Semaphore::const_new(1);
 
 /// Administrators with a password, from `brokerctl admins`.
-async fn check_in_db(table: &Asker, name: &str, password: &str) -> Result<Option<(String, Role)>, Busy> {
-    let _place = WAITING.try_acquire().map_err(|_| Busy)?;
-    let _turn = CHECKING.acquire().await.map_err(|_| Busy)?;
+async fn check_in_db(table: &Asker, name: &str, password: &str) -> Result<Option<(String, Role)>, LoginQueueFull> {
+    let _place = LOGIN_QUEUE_PERMITS.try_acquire().map_err(|_| LoginQueueFull)?;
+    let _turn = PASSWORD_CHECK_PERMIT.acquire().await.map_err(|_| LoginQueueFull)?;
     let (found, password) = (table.login(name), password.to_owned());
     let hash = found.as_ref().map(|(login, _)| login.hash.clone());
     let check = brokerd_base::blocking(move || verify_password_hash(password.as_bytes(), hash.as_deref()));
@@ -202,7 +207,7 @@ fn record_failure(
     if !failed_logins.wrong.insert(password) {
         return;
     }
-    if let Some(more) = failed_logins.wrong.len().checked_sub(FREE_ATTEMPTS) {
+    if let Some(more) = failed_logins.wrong.len().checked_sub(ATTEMPTS_BEFORE_DELAY) {
         failed_logins.until = now + (FIRST_WAIT << more.min(6)).min(MAX_WAIT);
     }
 }

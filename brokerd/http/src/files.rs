@@ -8,7 +8,7 @@ use hyper::{HeaderMap, Method, StatusCode};
 use super::answer::{self, Answer};
 
 /// The content security policy. Allows only our own files, and never text as markup or script.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+const CSP_HEADER_VALUE: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'self'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
                       trusted-types 'none'";
 
@@ -89,7 +89,7 @@ impl File {
         // upgrade.
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         headers.extend(HeaderValue::from_str(&tag).map(|tag| (ETAG, tag)));
-        headers.insert(HeaderName::from_static("content-security-policy"), HeaderValue::from_static(POLICY));
+        headers.insert(HeaderName::from_static("content-security-policy"), HeaderValue::from_static(CSP_HEADER_VALUE));
         headers.insert(HeaderName::from_static("referrer-policy"), HeaderValue::from_static("no-referrer"));
         headers.insert(HeaderName::from_static("x-frame-options"), HeaderValue::from_static("DENY"));
         answer

@@ -128,7 +128,7 @@ impl Gate {
     /// Prevents DNS rebinding. A foreign page could otherwise point its own name at this machine, and have the same
     /// origin as the dashboard.
     pub(super) fn check_host(&self, headers: &HeaderMap) -> Result<(), ApiError> {
-        let host = text(headers, &HOST).unwrap_or_default();
+        let host = header_text(headers, &HOST).unwrap_or_default();
         let name = without_port(host).to_ascii_lowercase();
         let is_address = name.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
         if is_address || name == "localhost" || self.config.hosts.contains(&name) {
@@ -141,7 +141,7 @@ impl Gate {
 
 /// Prevents request forgery. Changes authenticated by a cookie must come from the dashboard, as JSON.
 fn check_origin(headers: &HeaderMap) -> Result<(), ApiError> {
-    let is_json = text(headers, &CONTENT_TYPE).is_none_or(|kind| kind.starts_with("application/json"));
+    let is_json = header_text(headers, &CONTENT_TYPE).is_none_or(|kind| kind.starts_with("application/json"));
     if is_json && is_same_origin(headers) {
         return Ok(());
     }
@@ -151,14 +151,14 @@ fn check_origin(headers: &HeaderMap) -> Result<(), ApiError> {
 
 /// Whether the browser reports that one of our pages made the request.
 pub(super) fn is_same_origin(headers: &HeaderMap) -> bool {
-    if let Some(site) = text(headers, &HeaderName::from_static("sec-fetch-site")) {
+    if let Some(site) = header_text(headers, &HeaderName::from_static("sec-fetch-site")) {
         return site == "same-origin";
     }
-    let origin = text(headers, &ORIGIN).and_then(|origin| origin.split_once("://")).map(|(_, host)| host);
-    origin.is_some() && origin == text(headers, &HOST)
+    let origin = header_text(headers, &ORIGIN).and_then(|origin| origin.split_once("://")).map(|(_, host)| host);
+    origin.is_some() && origin == header_text(headers, &HOST)
 }
 
-fn text<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Option<&'h str> {
+fn header_text<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Option<&'h str> {
     headers.get(name)?.to_str().ok()
 }
 

@@ -41,9 +41,9 @@ use dashboard_users::DashboardUsers;
 use gate::Gate;
 use history::History;
 use keys::Keys;
-use links::Links;
+use links::LoginLinks;
 use listings::Listings;
-use live::Live;
+use live::LiveFeed;
 use node::Node;
 use parking_lot::Mutex;
 use proto::admin::HistoryQuestion;
@@ -69,7 +69,7 @@ pub struct Http {
 
 /// The sockets and files of an API that does not answer yet.
 #[doc(hidden)]
-pub struct Bound {
+pub struct BoundApi {
     gate: Gate,
     tls: Option<Arc<Service>>,
     listeners: Vec<TcpListener>,
@@ -91,18 +91,18 @@ impl Http {
 
     /// The part of a start that a dry run can try.
     #[doc(hidden)]
-    pub fn bind(all: &config::Config) -> Result<Option<Bound>, String> {
+    pub fn bind(all: &config::Config) -> Result<Option<BoundApi>, String> {
         let (config, secret) = (&all.http, all.cluster.secret.as_ref());
         let Some(listen) = config.listen else { return Ok(None) };
         let gate = Gate::new(config, secret.map(config::Secret::expose))?;
         let tls = certificate(config)?;
         let (listeners, bound) =
             sockets::std_listeners("http.listen", listen).map_err(|it| unavailable(listen, &it))?;
-        Ok(Some(Bound { gate, tls, listeners, bound }))
+        Ok(Some(BoundApi { gate, tls, listeners, bound }))
     }
 
     #[doc(hidden)]
-    pub fn open(Bound { gate, tls, listeners, bound }: Bound, all: &config::Config) -> Result<Self, String> {
+    pub fn open(BoundApi { gate, tls, listeners, bound }: BoundApi, all: &config::Config) -> Result<Self, String> {
         let unavailable = |error| unavailable(bound, &error);
         let (cell, stop) = (Arc::new(NodeCell::new()), CancellationToken::new());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(unavailable)?;
@@ -171,7 +171,7 @@ impl Http {
     pub fn serves(&self, asker: Asker, subject: Arc<dyn Subject>, workers: Workers) {
         if let Some(gate) = self.gate.lock().take() {
             let _ = gate.asker.set(asker.clone());
-            let (links, history, live) = (Links::default(), History::default(), Live::default());
+            let (links, history, live) = (LoginLinks::default(), History::default(), LiveFeed::default());
             let has_identities = self.has_identities;
             let node = Arc::new(Node {
                 runtime: self.runtime.clone(),

@@ -13,13 +13,13 @@ const MAX_LINKS: usize = 16;
 
 /// Hashes and expiry times of unused links.
 #[derive(Default)]
-pub(super) struct Links(Mutex<Vec<(Vec<u8>, u64)>>);
+pub(super) struct LoginLinks(Mutex<Vec<(Vec<u8>, u64)>>);
 
 pub(super) fn hash_secret(secret: &str) -> Vec<u8> {
     digest(&SHA256, secret.as_bytes()).as_ref().to_vec()
 }
 
-impl Links {
+impl LoginLinks {
     /// Creates a secret. `None` if the system has no random numbers.
     pub(super) fn create(&self, now: u64) -> Option<String> {
         let mut bytes = [0; 32];
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn link_works_once_within_a_minute() {
-        let links = Links::default();
+        let links = LoginLinks::default();
         let [first, second] = [links.create(0).unwrap(), links.create(0).unwrap()];
         assert!(!links.redeem("", 1) && !links.redeem(&first[1..], 1));
         assert!(links.redeem(&first, TTL_MS - 1) && !links.redeem(&first, TTL_MS - 1));

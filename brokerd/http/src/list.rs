@@ -119,7 +119,7 @@ impl Listings {
 }
 
 /// A row that is read again by its key for each page, because its data changes.
-pub(super) trait Keyed: Rows {
+pub(super) trait KeyedRow: Rows {
     /// Identifies the row in its list.
     fn key(&self, node: &str) -> String;
     /// The row and its node, if the key contains everything.
@@ -132,7 +132,7 @@ pub(super) trait Keyed: Rows {
     }
 }
 
-impl Keyed for Client {
+impl KeyedRow for Client {
     fn key(&self, _: &str) -> String {
         self.client_id.clone()
     }
@@ -141,13 +141,13 @@ impl Keyed for Client {
     }
 }
 
-impl Keyed for Subscription {
+impl KeyedRow for Subscription {
     fn key(&self, _: &str) -> String {
         format!("{}\0{}", self.client_id, self.topic)
     }
 }
 
-impl Keyed for String {
+impl KeyedRow for String {
     fn key(&self, node: &str) -> String {
         format!("{self}\0{node}")
     }
@@ -180,7 +180,7 @@ fn client_id(key: &str) -> &str {
 }
 
 impl Node {
-    pub(super) async fn list<R: Keyed, S: Serialize>(
+    pub(super) async fn list<R: KeyedRow, S: Serialize>(
         &self,
         asked: &PageRequest,
         question: fn(ListQuestion) -> Question,
@@ -232,13 +232,13 @@ impl Node {
 
     /// The sorted keys of all selected rows, or of the first `most`, and the total. A client that moves between nodes
     /// may be missed. If any moved, the nodes are asked again.
-    async fn fetch_keys<R: Keyed>(
+    async fn fetch_keys<R: KeyedRow>(
         &self,
         question: fn(ListQuestion) -> Question,
         wanted: &ListQuery<'_, R>,
         most: u64,
     ) -> Result<(StringArena, u64), ApiError> {
-        let (mut keys, mut total, mut moves) = (Vec::new(), 0, self.count_moves(wanted.target).await?);
+        let (mut keys, mut total, mut moves) = (Vec::new(), 0, self.count_session_moves(wanted.target).await?);
         loop {
             let ids = wanted.is_unfiltered();
             let list =
@@ -253,7 +253,7 @@ impl Node {
             }
             total = counted.max(total);
             let before = moves.take();
-            if before.is_none() || self.count_moves(wanted.target).await? == before {
+            if before.is_none() || self.count_session_moves(wanted.target).await? == before {
                 break;
             }
         }
@@ -266,7 +266,7 @@ impl Node {
     }
 
     /// The number of sessions that have moved between nodes. `None` if only one node is concerned.
-    async fn count_moves(&self, whom: Target<'_>) -> Result<Option<u64>, ApiError> {
+    async fn count_session_moves(&self, whom: Target<'_>) -> Result<Option<u64>, ApiError> {
         if whom != Target::All || self.asker.members().len() < 2 {
             return Ok(None);
         }
@@ -281,7 +281,7 @@ impl Node {
 
     /// The rows that still exist for these keys, with their nodes. A missing row may have moved to a node that has
     /// already answered, so the nodes are asked once more.
-    async fn fetch_rows<R: Keyed>(
+    async fn fetch_rows<R: KeyedRow>(
         &self,
         question: fn(ListQuestion) -> Question,
         wanted: &ListQuery<'_, R>,

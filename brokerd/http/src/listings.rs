@@ -39,7 +39,7 @@ impl StringArena {
     }
 
     /// In a sorted list, the number of texts up to and including `last`.
-    fn up_to(&self, last: &str) -> usize {
+    fn count_up_to(&self, last: &str) -> usize {
         let (mut low, mut high) = (0, self.len());
         while low < high {
             let middle = usize::midpoint(low, high);
@@ -130,7 +130,7 @@ impl Listings {
             }
             listing.number != part.listing
         });
-        let second = first.map(|last| (2, rows.up_to(part.rows.get(last))));
+        let second = first.map(|last| (2, rows.count_up_to(part.rows.get(last))));
         self.add(asked, rows, false, second.into_iter().collect())
     }
 

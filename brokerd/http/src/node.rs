@@ -20,9 +20,9 @@ use super::answer::ApiError;
 use super::call::excerpt;
 use super::gate::Gate;
 use super::history::History;
-use super::links::Links;
+use super::links::LoginLinks;
 use super::listings::Listings;
-use super::live::Live;
+use super::live::LiveFeed;
 use super::test_client::TestListener;
 
 pub(super) struct Node {
@@ -31,9 +31,9 @@ pub(super) struct Node {
     pub(super) has_identities: bool,
     pub(super) subject: Arc<dyn Subject>,
     pub(super) gate: Gate,
-    pub(super) links: Links,
+    pub(super) links: LoginLinks,
     pub(super) workers: Workers,
-    pub(super) live: Live,
+    pub(super) live: LiveFeed,
     pub(super) history: History,
     pub(super) listings: Listings,
     /// Permits for traces in the dashboard.
@@ -85,12 +85,12 @@ fn from_status(status: &tonic::Status) -> ApiError {
     match status.code() {
         Code::NotFound => ApiError::not_found("NOT_FOUND", status.message()),
         Code::Unavailable => ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "NODE_DOWN", status.message()),
-        _ => ApiError::bad(status.message()),
+        _ => ApiError::bad_request(status.message()),
     }
 }
 
 impl Node {
-    pub(super) fn here(&self) -> Target<'_> {
+    pub(super) fn local_target(&self) -> Target<'_> {
         Target::One(self.asker.name())
     }
 
@@ -114,7 +114,7 @@ impl Node {
 
     /// Sends a change to this node only, which informs the others. Returns its answer.
     pub(super) async fn command_here(&self, question: Question) -> Result<Option<Reply>, ApiError> {
-        Ok(self.command(question, self.here())?.all().await?.pop().map(|(_, reply)| reply))
+        Ok(self.command(question, self.local_target())?.all().await?.pop().map(|(_, reply)| reply))
     }
 
     /// Sends a request that changes something.

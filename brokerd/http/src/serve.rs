@@ -133,7 +133,7 @@ async fn handle(request: Request<Incoming>, from: SocketAddr, node: &Arc<Node>) 
     };
     let query = call::parse_query(head.uri.query())?;
     route.check(&query)?;
-    let body = read(body).await?;
+    let body = read_body(body).await?;
     let from = client_ip(from, &head.headers, node.gate.config.behind_proxy);
     let call = Call { parts, query, headers: head.headers, body, caller, from };
     let pending_audit_entry = PendingAuditEntry::new(route, &call);
@@ -159,7 +159,7 @@ pub(super) fn authorize(need: Need, caller: Option<Caller>) -> Result<Caller, Ap
     Err(ApiError::new(StatusCode::FORBIDDEN, "UNAUTHORIZED_ROLE", why))
 }
 
-async fn read(body: Incoming) -> Result<Bytes, ApiError> {
+async fn read_body(body: Incoming) -> Result<Bytes, ApiError> {
     match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_SIZE).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) => {

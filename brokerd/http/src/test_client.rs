@@ -55,8 +55,9 @@ pub(super) async fn open<B>(mut request: Request<B>, from: SocketAddr, node: &Ar
         let why = "only the dashboard can open this with a cookie";
         return Err(ApiError::new(StatusCode::FORBIDDEN, "FOREIGN_ORIGIN", why));
     }
-    let is_upgrade = text(&request, "upgrade").is_some() && text(&request, "sec-websocket-version") == Some("13");
-    let Some(key) = text(&request, "sec-websocket-key").filter(|_| is_upgrade) else {
+    let is_upgrade =
+        header_text(&request, "upgrade").is_some() && header_text(&request, "sec-websocket-version") == Some("13");
+    let Some(key) = header_text(&request, "sec-websocket-key").filter(|_| is_upgrade) else {
         let why = "this path needs a WebSocket upgrade for MQTT, version 13";
         return Err(ApiError::new(StatusCode::UPGRADE_REQUIRED, "BAD_REQUEST", why));
     };
@@ -78,7 +79,7 @@ pub(super) async fn open<B>(mut request: Request<B>, from: SocketAddr, node: &Ar
     Ok(answer)
 }
 
-fn text<'r, B>(request: &'r Request<B>, name: &str) -> Option<&'r str> {
+fn header_text<'r, B>(request: &'r Request<B>, name: &str) -> Option<&'r str> {
     request.headers().get(name)?.to_str().ok()
 }
 

@@ -74,7 +74,7 @@ pub(super) async fn stream(node: &Arc<Node>, call: &Call) -> Result<Answer, ApiE
     // The first poll detects invalid values, which need a normal error response.
     let first = trace.poll(node).await;
     if let (true, Some((_, why))) = (trace.after.is_empty(), first.silent.first()) {
-        return Err(ApiError::bad(why.clone()));
+        return Err(ApiError::bad_request(why.clone()));
     }
     let (events, body) = mpsc::channel::<Bytes>(4);
     let node = node.clone();

@@ -18,12 +18,12 @@ pub(crate) struct HashIndex {
 
 impl HashIndex {
     pub(crate) fn find(&self, hash: u32, mut is_it: impl FnMut(u32) -> bool) -> Option<u32> {
-        self.tables.get(self.table_index(hash))?.find(spread(hash), |place| is_it(*place)).copied()
+        self.tables.get(self.table_index(hash))?.find(widen_hash(hash), |place| is_it(*place)).copied()
     }
 
     /// `hash_of` returns the hash of the element at a position.
     pub(crate) fn insert(&mut self, hash: u32, place: u32, hash_of: impl Fn(u32) -> u32) {
-        let rehash = |place: &u32| spread(hash_of(*place));
+        let rehash = |place: &u32| widen_hash(hash_of(*place));
         match &mut self.tables[..] {
             [] => self.tables.push(HashTable::new()),
             [alone] if alone.len() == MAX_SINGLE_TABLE => {
@@ -31,19 +31,19 @@ impl HashIndex {
                 for place in all.into_iter().flatten() {
                     let hash = hash_of(place);
                     let part = self.table_index(hash);
-                    self.tables[part].insert_unique(spread(hash), place, rehash);
+                    self.tables[part].insert_unique(widen_hash(hash), place, rehash);
                 }
             }
             _ => {}
         }
         let part = self.table_index(hash);
-        self.tables[part].insert_unique(spread(hash), place, rehash);
+        self.tables[part].insert_unique(widen_hash(hash), place, rehash);
     }
 
     /// Records that an element has moved from `old` to `new`.
     pub(crate) fn relocate(&mut self, hash: u32, old: u32, new: u32) {
         let part = self.table_index(hash);
-        let found = self.tables.get_mut(part).and_then(|part| part.find_mut(spread(hash), |place| *place == old));
+        let found = self.tables.get_mut(part).and_then(|part| part.find_mut(widen_hash(hash), |place| *place == old));
         if let Some(place) = found {
             *place = new;
         }
@@ -52,11 +52,11 @@ impl HashIndex {
     pub(crate) fn remove(&mut self, hash: u32, place: u32, hash_of: impl Fn(u32) -> u32) {
         let part = self.table_index(hash);
         let Some(part) = self.tables.get_mut(part) else { return };
-        if let Ok(found) = part.find_entry(spread(hash), |known| *known == place) {
+        if let Ok(found) = part.find_entry(widen_hash(hash), |known| *known == place) {
             found.remove();
         }
         if part.capacity() > 4 * part.len() + 16 {
-            part.shrink_to(2 * part.len(), |place| spread(hash_of(*place)));
+            part.shrink_to(2 * part.len(), |place| widen_hash(hash_of(*place)));
         }
     }
 
@@ -77,6 +77,6 @@ impl HashIndex {
 }
 
 /// The table uses the low bits for the bucket and the high bits for the tag. The same 32 bits serve both.
-fn spread(hash: u32) -> u64 {
+fn widen_hash(hash: u32) -> u64 {
     u64::from(hash) << 32 | u64::from(hash)
 }

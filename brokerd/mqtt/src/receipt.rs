@@ -6,8 +6,8 @@ use crate::session::Delivery;
 use crate::{MessageId, Qos};
 
 /// Data bits in each identifier. The bit above them is always set, because 0 is not a valid Subscription Identifier.
-const BITS: u32 = 27;
-const MASK: u128 = (1 << BITS) - 1;
+const BITS_PER_ID: u32 = 27;
+const ID_DATA_MASK: u128 = (1 << BITS_PER_ID) - 1;
 const ID_PARTS: u32 = 5;
 const TIME_AND_QOS_PARTS: u32 = 2;
 
@@ -44,13 +44,15 @@ impl Receipt {
         if rest.len() != TIME_AND_QOS_PARTS as usize {
             return None;
         }
-        let joined = |parts: &[u32]| parts.iter().rev().fold(0, |value, part| value << BITS | u128::from(*part) & MASK);
+        let joined = |parts: &[u32]| {
+            parts.iter().rev().fold(0, |value, part| value << BITS_PER_ID | u128::from(*part) & ID_DATA_MASK)
+        };
         let rest = joined(rest);
         Some(Self { id: joined(id), at: u64::try_from(rest >> 2).ok()?, qos: Qos::from_bits((rest & 3) as u8)? })
     }
 
     fn identifiers(self) -> Box<[u32]> {
-        let part = |value: u128, at: u32| 1 << BITS | (value >> (at * BITS) & MASK) as u32;
+        let part = |value: u128, at: u32| 1 << BITS_PER_ID | (value >> (at * BITS_PER_ID) & ID_DATA_MASK) as u32;
         let rest = u128::from(self.at) << 2 | self.qos as u128;
         (0..ID_PARTS).map(|at| part(self.id, at)).chain((0..TIME_AND_QOS_PARTS).map(|at| part(rest, at))).collect()
     }

@@ -169,7 +169,7 @@ pub fn matches(filter: &str, topic: &str) -> bool {
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Scan {
+pub(crate) struct TopicScan {
     pub(crate) nul: bool,
     /// Whether the text contains `+` or `#`.
     pub(crate) wildcard: bool,
@@ -177,7 +177,7 @@ pub(crate) struct Scan {
 }
 
 /// Reads eight bytes at a time, because topics are short and every PUBLISH needs a scan.
-pub(crate) fn scan(bytes: &[u8]) -> Scan {
+pub(crate) fn scan(bytes: &[u8]) -> TopicScan {
     let (words, rest) = bytes.as_chunks::<8>();
     let mut found = WordScan::default();
     for &word in words {
@@ -185,13 +185,13 @@ pub(crate) fn scan(bytes: &[u8]) -> Scan {
     }
     if !rest.is_empty() {
         // Pad with a byte that `scan` does not search for. Shifting is cheaper than a copy of variable length.
-        let (padding, bits) = (repeat(b'a'), 8 * rest.len());
+        let (padding, bits) = (repeat_byte(b'a'), 8 * rest.len());
         found.add(match bytes.last_chunk() {
             Some(&last) => u64::from_le_bytes(last) >> (64 - bits) | padding << bits,
             None => rest.iter().fold(padding, |word, &byte| word << 8 | u64::from(byte)),
         });
     }
-    Scan { nul: found.nul != 0, wildcard: found.wildcard != 0, separators: found.separators as usize }
+    TopicScan { nul: found.nul != 0, wildcard: found.wildcard != 0, separators: found.separators as usize }
 }
 
 #[derive(Default)]
@@ -205,19 +205,19 @@ impl WordScan {
     fn add(&mut self, word: u64) {
         self.nul |= zero_bytes(word);
         // `#` and `+` differ only in bit 3. No other byte becomes `+` when this bit is set.
-        self.wildcard |= zero_bytes((word | repeat(0x08)) ^ repeat(b'+'));
+        self.wildcard |= zero_bytes((word | repeat_byte(0x08)) ^ repeat_byte(b'+'));
         // The product has the sum of all bytes in its highest one. Plain x86-64 has no instruction that counts bits.
-        self.separators += ((zero_bytes(word ^ repeat(b'/')) >> 7).wrapping_mul(repeat(1)) >> 56) as u32;
+        self.separators += ((zero_bytes(word ^ repeat_byte(b'/')) >> 7).wrapping_mul(repeat_byte(1)) >> 56) as u32;
     }
 }
 
-const fn repeat(byte: u8) -> u64 {
+const fn repeat_byte(byte: u8) -> u64 {
     u64::from_le_bytes([byte; 8])
 }
 
 /// Sets 0x80 in each zero byte of `word`, and nothing elsewhere. No carry crosses a byte.
 const fn zero_bytes(word: u64) -> u64 {
-    let low = repeat(0x7F);
+    let low = repeat_byte(0x7F);
     !(((word & low) + low) | word | low)
 }
 

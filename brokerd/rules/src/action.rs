@@ -12,7 +12,7 @@ use crate::json;
 use crate::query::Query;
 use crate::scanner::Parsed;
 use crate::sink::{Shape, SinkKind, Sinks};
-use crate::template::{Purpose, Scope, Template};
+use crate::template::{OutputKind, Scope, Template};
 use crate::value::{Value, utf8};
 
 const SYNTAX_HINT: &str = "write \"TYPE:NAME\" for a bridge, or the function republish, console or reject";
@@ -109,7 +109,7 @@ pub(crate) fn unknown_bridge(name: &str, sinks: &Sinks) -> String {
 }
 
 /// Numbers and booleans are read as their text. An empty text stands for the default, as in EMQX.
-fn template(arguments: &Map<String, Json>, name: &str, purpose: Purpose) -> Parsed<Option<Template>> {
+fn template(arguments: &Map<String, Json>, name: &str, purpose: OutputKind) -> Parsed<Option<Template>> {
     let text = match arguments.get(name) {
         None | Some(Json::Null) => return Ok(None),
         Some(Json::String(text)) if text.is_empty() && name == "payload" => "${.}".to_owned(),
@@ -132,12 +132,12 @@ impl Republish {
         unknown(arguments, &ARGUMENTS).and_then(|()| unknown(&given, &PROPERTIES.map(|(name, _)| name)))?;
         let mut properties = Vec::new();
         for (name, identifier) in PROPERTIES {
-            properties.extend(template(&given, name, Purpose::Body)?.map(|template| (identifier, template)));
+            properties.extend(template(&given, name, OutputKind::Body)?.map(|template| (identifier, template)));
         }
-        let value = |name| template(arguments, name, Purpose::Body);
+        let value = |name| template(arguments, name, OutputKind::Body);
         let no_topic = || "republish has no topic: add args = { topic = \"TOPIC\" }".to_owned();
         let republish = Self {
-            topic: template(arguments, "topic", Purpose::Topic)?.ok_or_else(no_topic)?,
+            topic: template(arguments, "topic", OutputKind::Topic)?.ok_or_else(no_topic)?,
             payload: value("payload")?,
             qos: value("qos")?,
             retain: value("retain")?,
@@ -161,7 +161,7 @@ impl Republish {
         ] {
             if template
                 .as_ref()
-                .is_some_and(|it| !(it.is_value() || it.is_constant() && allowed.contains(&it.prefix())))
+                .is_some_and(|it| !(it.is_single_placeholder() || it.is_constant() && allowed.contains(&it.prefix())))
             {
                 return Err(format!("{name} is invalid: write {}, or one placeholder", allowed.join(", ")));
             }
@@ -178,10 +178,10 @@ impl Republish {
         match (&self.payload, scope.payload(budget)?) {
             (Some(template), _) => payload = template.render(scope, budget).map_err(|it| it.context("payload"))?,
             (None, Value::Missing) => json::write_object(scope.row, &mut payload, budget)?,
-            (None, original) => json::write_plain(&original, &mut payload, budget)?,
+            (None, original) => json::write_text_or_json(&original, &mut payload, budget)?,
         }
         let (mut properties, expires_in) = self.properties(scope, budget)?;
-        scope.fields.inherit_marks(&payload, &mut properties, budget)?;
+        scope.fields.inherit_loop_markers(&payload, &mut properties, budget)?;
         let mut message = Message::new(topic, &properties, &payload);
         let mut word = |template: &Option<Template>| render_text(template.as_ref(), scope, budget);
         message.qos = match word(&self.qos)?.as_deref() {
@@ -213,7 +213,7 @@ impl Republish {
         let user = self.user_properties.as_ref().map(|it| it.value(scope, budget)).transpose()?.unwrap_or_default();
         for (name, value) in crate::value::entries_of(&user, budget)? {
             let mut text = Vec::new();
-            json::write_plain(&value, &mut text, budget)?;
+            json::write_text_or_json(&value, &mut text, budget)?;
             budget.step(1)?;
             budget.allocate(name.len())?;
             if name.len().max(text.len()) > u16::MAX.into() {
@@ -228,7 +228,7 @@ impl Republish {
 fn render_text(template: Option<&Template>, scope: &Scope<'_, '_>, budget: &mut Budget) -> Result<Option<Vec<u8>>> {
     let value = template.map(|template| template.value(scope, budget)).transpose()?.filter(|it| !it.is_missing());
     let mut text = Vec::new();
-    value.map(|value| json::write_plain(&value, &mut text, budget).map(|()| text)).transpose()
+    value.map(|value| json::write_text_or_json(&value, &mut text, budget).map(|()| text)).transpose()
 }
 
 pub(crate) fn put_binary(out: &mut Vec<u8>, identifier: u8, bytes: &[u8]) -> Result<()> {

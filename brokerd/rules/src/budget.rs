@@ -7,7 +7,7 @@ pub const MAX_STEPS: usize = 100_000;
 /// The limit for all rules of a message together. The other clients of the worker wait meanwhile.
 const MAX_MESSAGE_STEPS: usize = 180_000;
 /// A separate limit for each message, for the values that are queued with outputs. Exceeding it loses no output.
-const MAX_SIDE_STEPS: usize = 30_000;
+const MAX_SAVED_VALUE_STEPS: usize = 30_000;
 /// Includes the routing, which the worker does later.
 pub(crate) const STEPS_PER_OUTPUT: usize = 16;
 pub(crate) const STEPS_PER_FAILURE: usize = 16;
@@ -45,8 +45,8 @@ impl Cost {
         Self::new(MAX_MESSAGE_STEPS, 8, limits)
     }
 
-    pub(crate) const fn side_limit(limits: Limits) -> Self {
-        Self::new(MAX_SIDE_STEPS, 4, limits)
+    pub(crate) const fn saved_values_limit(limits: Limits) -> Self {
+        Self::new(MAX_SAVED_VALUE_STEPS, 4, limits)
     }
 
     pub(crate) const fn steps(self) -> usize {
@@ -67,7 +67,7 @@ impl Cost {
 
     /// Half of the budget is reserved in equal shares, so that expensive rules cannot starve later ones. Returns the
     /// shares of `later` rules out of `all`.
-    pub(crate) fn reserved(self, later: usize, all: usize) -> Self {
+    pub(crate) fn reserved_for_later(self, later: usize, all: usize) -> Self {
         self.combine(self, |whole, _| if later == 0 { 0 } else { whole / 2 / all * later })
     }
 }
@@ -76,7 +76,7 @@ pub(crate) struct Budget {
     pub(crate) limits: Limits,
     allowed: Cost,
     used: Cost,
-    /// What remains of the message's budget for [`Self::run_on_side`].
+    /// What remains of the message's budget for [`Self::run_on_side_budget`].
     pub(crate) side_budget: Cost,
     /// How many random values were generated for the message.
     pub(crate) random_count: u64,
@@ -89,7 +89,7 @@ impl Budget {
             limits,
             allowed: Cost::new(MAX_STEPS, 4, limits),
             used: Cost { work: 0, bytes: 0 },
-            side_budget: Cost::side_limit(limits),
+            side_budget: Cost::saved_values_limit(limits),
             random_count: 0,
         }
     }
@@ -100,7 +100,7 @@ impl Budget {
     }
 
     /// Runs work on the side budget, so that it costs the rule nothing.
-    pub(crate) fn run_on_side<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Option<T> {
+    pub(crate) fn run_on_side_budget<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Option<T> {
         let mut part =
             (self.side_budget.work > 0).then(|| Self::with_share(self.side_budget, self.limits, self.random_count))?;
         let result = work(&mut part);
@@ -132,26 +132,26 @@ impl Budget {
 
     #[inline]
     pub(crate) fn step(&mut self, steps: usize) -> Result<()> {
-        self.read(steps.saturating_mul(BYTES_PER_STEP))
+        self.charge_read(steps.saturating_mul(BYTES_PER_STEP))
     }
 
     /// Charges for reading. Call this before reading the bytes.
     #[inline]
-    pub(crate) fn read(&mut self, bytes: usize) -> Result<()> {
+    pub(crate) fn charge_read(&mut self, bytes: usize) -> Result<()> {
         self.used.work = self.used.work.saturating_add(bytes);
         if self.is_exceeded() { Err(exceeded(self.allowed.steps(), "steps")) } else { Ok(()) }
     }
 
     /// Charges extra for bytes that are handled one by one.
-    pub(crate) fn scan(&mut self, bytes: usize) -> Result<()> {
-        self.read(bytes.saturating_mul(2))
+    pub(crate) fn charge_scan(&mut self, bytes: usize) -> Result<()> {
+        self.charge_read(bytes.saturating_mul(2))
     }
 
     /// Charges for an allocation, before it happens. An oversized request leaves steps for the other rows.
     #[inline]
     pub(crate) fn allocate(&mut self, bytes: usize) -> Result<()> {
         let kept = self.reserve_memory(bytes);
-        let read = self.read(if kept.is_ok() { bytes } else { bytes.min(self.limits.max_packet_size) });
+        let read = self.charge_read(if kept.is_ok() { bytes } else { bytes.min(self.limits.max_packet_size) });
         kept.and(read)
     }
 
@@ -167,20 +167,20 @@ impl Budget {
 
     /// Charges for copying or comparing elements of an array or object. Call this beforehand.
     #[inline]
-    pub(crate) fn visit(&mut self, elements: usize) -> Result<()> {
-        self.read(elements.saturating_mul(8))
+    pub(crate) fn charge_elements(&mut self, elements: usize) -> Result<()> {
+        self.charge_read(elements.saturating_mul(8))
     }
 
     /// Charges for searching `entries` entries for a key. Call this beforehand.
     #[inline]
     pub(crate) fn look_up(&mut self, key: &[u8], entries: usize) -> Result<()> {
-        self.visit(entries.saturating_mul(1 + key.len() / BYTES_PER_STEP))
+        self.charge_elements(entries.saturating_mul(1 + key.len() / BYTES_PER_STEP))
     }
 
     /// Checks UTF-8, and charges for the bytes if they are invalid. The caller charges for valid text.
     #[inline]
     pub(crate) fn utf8<'t>(&mut self, bytes: &'t [u8]) -> Result<&'t str> {
-        crate::value::utf8(bytes).or_else(|failure| self.read(bytes.len()).and(Err(failure)))
+        crate::value::utf8(bytes).or_else(|failure| self.charge_read(bytes.len()).and(Err(failure)))
     }
 
     pub(crate) const fn next_random_index(&mut self) -> u64 {

@@ -2,7 +2,7 @@
 
 use crate::budget::Budget;
 use crate::error::{Failure, Result, Span, excerpt};
-use crate::functions::{Body, Call};
+use crate::functions::{Call, Implementation};
 use crate::input::Fields;
 use crate::json;
 use crate::operators::{are_equal, calculate, compare};
@@ -37,8 +37,8 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         mut take: impl FnMut(Result<Vec<Entry<'a>>>, &mut Budget) -> Result<()>,
     ) -> Result<()> {
         let query = self.query;
-        self.budget.visit(8 + query.slots.len())?;
-        if !self.passes(query.condition.as_ref(), "WHERE")? {
+        self.budget.charge_elements(8 + query.slots.len())?;
+        if !self.passes_clause(query.condition.as_ref(), "WHERE")? {
             return Ok(());
         }
         let Some(each) = &query.each else { return take(Ok(self.row()?), self.budget) };
@@ -46,13 +46,13 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         let array = self.fields.decoded(array, self.budget)?;
         let items = array.as_array().unwrap_or_default();
         if items.is_empty() {
-            self.explain(|_| format!("FOREACH has no element, because its value is {}", preview(&array)));
+            self.add_reason(|_| format!("FOREACH has no element, because its value is {}", preview(&array)));
         }
         for (item, number) in items.iter().zip(1_usize..) {
-            self.budget.visit(8 + self.slots.len() - each.element)?;
+            self.budget.charge_elements(8 + self.slots.len() - each.element)?;
             self.slots[each.element..].fill(None);
             self.slots[each.element] = Some(item.clone());
-            let row = match self.passes(each.condition.as_ref(), "INCASE") {
+            let row = match self.passes_clause(each.condition.as_ref(), "INCASE") {
                 Ok(false) => continue,
                 passes => passes.and_then(|_| self.row()),
             };
@@ -61,12 +61,12 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         Ok(())
     }
 
-    fn passes(&mut self, condition: Option<&'a Expr>, clause: &str) -> Result<bool> {
+    fn passes_clause(&mut self, condition: Option<&'a Expr>, clause: &str) -> Result<bool> {
         let Some(condition) = condition else { return Ok(true) };
         let before = self.reasons.as_ref().map(|reasons| reasons.len());
-        let passes = self.test(condition)?;
+        let passes = self.eval_condition(condition)?;
         if !passes && self.reasons.as_ref().map(|reasons| reasons.len()) == before {
-            self.explain(|_| format!("{clause} is false"));
+            self.add_reason(|_| format!("{clause} is false"));
         }
         Ok(passes)
     }
@@ -99,7 +99,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
     }
 
     /// A missing value and null are false.
-    fn test(&mut self, expr: &'a Expr) -> Result<bool> {
+    fn eval_condition(&mut self, expr: &'a Expr) -> Result<bool> {
         match self.value(expr)? {
             Value::Bool(value) => Ok(value),
             Value::Missing | Value::Null => Ok(false),
@@ -122,8 +122,8 @@ impl<'e, 'a> Evaluation<'e, 'a> {
             Expr::Slot(slot) => self.slot(*slot),
             Expr::Path(base, steps, span) => self.path(base, steps, span),
             Expr::Array(items) => self.values(items).and_then(Value::array),
-            Expr::Sequence(first, last) => self.sequence(*first, *last),
-            Expr::Put { object, path, slot } => self.put(object, path, *slot),
+            Expr::Sequence(first, last) => self.integer_sequence(*first, *last),
+            Expr::Put { object, path, slot } => self.put_at_path(object, path, *slot),
             // As in EMQX, NOT is true only for the value false.
             Expr::Not(inner) => self.value(inner).map(|value| Value::Bool(matches!(value, Value::Bool(false)))),
             Expr::And(parts) => self.any_equals(false, parts).map(|has_false| Value::Bool(!has_false)),
@@ -144,7 +144,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
 
     fn any_equals(&mut self, wanted: bool, parts: &'a [Expr]) -> Result<bool> {
         for part in parts {
-            if self.test(part)? == wanted {
+            if self.eval_condition(part)? == wanted {
                 return Ok(true);
             }
         }
@@ -153,7 +153,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
 
     fn path(&mut self, base: &'a Expr, steps: &'a [PathStep], span: &Span) -> Result<Value<'a>> {
         let mut value = self.value(base)?;
-        self.budget.visit(steps.len())?;
+        self.budget.charge_elements(steps.len())?;
         for step in steps {
             value = match step {
                 PathStep::Key(key) => self.fields.key(&value, key.as_bytes(), self.budget),
@@ -175,16 +175,16 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         let range = first.zip(last).filter(|(first, last)| first <= last);
         let (first, last) = range.ok_or_else(|| Failure::new("the range ends before it begins"))?;
         let part = items.get(first..items.len().min(last + 1)).unwrap_or_default();
-        self.budget.visit(part.len() * 4)?;
+        self.budget.charge_elements(part.len() * 4)?;
         Value::array(part.to_vec())
     }
 
-    fn sequence(&mut self, first: i64, last: i64) -> Result<Value<'a>> {
+    fn integer_sequence(&mut self, first: i64, last: i64) -> Result<Value<'a>> {
         self.budget.step(usize::try_from(last.saturating_sub(first)).unwrap_or(0))?;
         Value::array((first..=last).map(Value::Int).collect())
     }
 
-    fn put(&mut self, object: &'a Expr, path: &'a [Box<str>], slot: usize) -> Result<Value<'a>> {
+    fn put_at_path(&mut self, object: &'a Expr, path: &'a [Box<str>], slot: usize) -> Result<Value<'a>> {
         let (object, value) = (self.value(object)?, self.slot(slot)?);
         let mut entries = entries_of(&object, self.budget)?;
         put(&mut entries, keys(path), value, self.budget)?;
@@ -195,7 +195,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         let (left, right) = (self.value(&sides[0])?, self.value(&sides[1])?);
         let is_true = compare(how, &left, &right, self.budget).map_err(|failure| self.with_span(span, failure))?;
         if !is_true {
-            self.explain(|text| {
+            self.add_reason(|text| {
                 format!("`{}` is false for {} and {}", excerpt(&text[span.clone()]), preview(&left), preview(&right))
             });
         }
@@ -209,7 +209,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
                 return Ok(true);
             }
         }
-        self.explain(|text| format!("in `{}`, the list lacks {}", excerpt(&text[span.clone()]), preview(&value)));
+        self.add_reason(|text| format!("in `{}`, the list lacks {}", excerpt(&text[span.clone()]), preview(&value)));
         Ok(false)
     }
 
@@ -232,7 +232,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         for [test, result] in arms {
             let is_chosen = match &subject {
                 Some(subject) => are_equal(subject, &self.value(test)?, self.budget)?,
-                None => self.test(test)?,
+                None => self.eval_condition(test)?,
             };
             if is_chosen {
                 return self.value(result);
@@ -243,7 +243,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
 
     fn call(
         &mut self,
-        body: &Body,
+        body: &Implementation,
         arguments: &'a [Expr],
         regex: Option<&crate::pattern::Pattern>,
         span: &Span,
@@ -251,9 +251,9 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         let arguments = self.values(arguments)?;
         let mut call = Call { arguments: &arguments, fields: self.fields, budget: self.budget };
         let result = match (body, regex) {
-            (Body::Plain(body), _) => body(&mut call),
-            (Body::Regex(body), Some(regex)) => body(&mut call, regex),
-            (Body::Regex(_), None) => Err(Failure::new("the pattern is missing")),
+            (Implementation::Plain(body), _) => body(&mut call),
+            (Implementation::Regex(body), Some(regex)) => body(&mut call, regex),
+            (Implementation::Regex(_), None) => Err(Failure::new("the pattern is missing")),
         };
         result.map_err(|failure| self.with_span(span, failure))
     }
@@ -264,7 +264,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
     }
 
     #[inline]
-    fn explain(&mut self, reason: impl FnOnce(&str) -> String) {
+    fn add_reason(&mut self, reason: impl FnOnce(&str) -> String) {
         if let Some(reasons) = self.reasons.as_mut().filter(|reasons| reasons.len() < MAX_REASONS) {
             reasons.push(reason(&self.query.text));
         }

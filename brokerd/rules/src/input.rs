@@ -10,7 +10,7 @@ use mqtt::{Message, Qos};
 use crate::budget::Budget;
 use crate::error::{Failure, Result};
 use crate::json::{self, ParseError};
-use crate::payload::{Outline, Payload};
+use crate::payload::{Payload, ShallowJson};
 use crate::source::Event;
 use crate::value::{Entry, Text, Value, find};
 
@@ -225,12 +225,12 @@ impl<'a> Fields<'a> {
     }
 
     /// Each loop marker needs a digest of the payload. The original's digest is computed once for all rows.
-    pub(crate) fn inherit_marks(&self, payload: &[u8], out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
+    pub(crate) fn inherit_loop_markers(&self, payload: &[u8], out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
         let Some(original) = self.input.message().filter(|it| !it.properties().is_empty()) else { return Ok(()) };
         let mut inherit = |from: &Message, payload: &[u8], out: &mut Vec<u8>| {
             let count =
                 properties(from.properties()).filter(|it| matches!(it, Property::User("brokerd-bridge", _))).count();
-            budget.read(from.properties().len() + count * (256 + (from.payload().len() + payload.len()) / 8))?;
+            budget.charge_read(from.properties().len() + count * (256 + (from.payload().len() + payload.len()) / 8))?;
             bridge::inherit_marks(from, payload, out);
             Ok(())
         };
@@ -268,23 +268,23 @@ impl<'a> Fields<'a> {
         self.payload.as_ref().filter(|payload| std::ptr::eq(payload.whole.text, text))
     }
 
-    fn outline(&self, text: &[u8], budget: &mut Budget) -> Result<Option<&Outline<'a>>> {
-        self.as_payload(text).map_or(Ok(None), |payload| payload.outline(budget))
+    fn shallow_json(&self, text: &[u8], budget: &mut Budget) -> Result<Option<&ShallowJson<'a>>> {
+        self.as_payload(text).map_or(Ok(None), |payload| payload.shallow_json(budget))
     }
 
     /// Fails if the text exceeds the limits, because the result is then unknown.
     pub(crate) fn is_json(&self, text: &Text<'a>, budget: &mut Budget) -> Result<bool> {
-        match self.outline(text, budget)? {
-            Some(outline) => Ok(!matches!(outline, Outline::Malformed)),
-            None => Ok(!json::or_missing(self.parse(text, budget))?.is_missing()),
+        match self.shallow_json(text, budget)? {
+            Some(outline) => Ok(!matches!(outline, ShallowJson::Malformed)),
+            None => Ok(!json::missing_if_malformed(self.parse(text, budget))?.is_missing()),
         }
     }
 
     /// The start of a path. Fails if the payload is not JSON. An event has none, and a large object stays text.
     pub(crate) fn payload_json(&self, budget: &mut Budget) -> Result<Value<'a>> {
         let Some(payload) = &self.payload else { return Ok(Value::Missing) };
-        match payload.outline(budget)? {
-            Some(Outline::Object(_)) => Ok(Value::Text(Text::Borrowed(payload.whole.text))),
+        match payload.shallow_json(budget)? {
+            Some(ShallowJson::Object(_)) => Ok(Value::Text(Text::Borrowed(payload.whole.text))),
             _ => payload.whole.value(budget).map_err(|why| why.failure().context("cannot read the payload")),
         }
     }
@@ -296,12 +296,12 @@ impl<'a> Fields<'a> {
                 budget.look_up(key, entries.len())?;
                 Ok(find(entries, key).cloned().unwrap_or_default())
             }
-            Value::Text(text) if let Some(Outline::Object(members)) = self.outline(text, budget)? => {
+            Value::Text(text) if let Some(ShallowJson::Object(members)) = self.shallow_json(text, budget)? => {
                 budget.look_up(key, members.len())?;
                 let member = members.iter().rfind(|(name, _)| name.as_bytes() == key);
                 member.map_or(Ok(Value::Missing), |(_, member)| member.value(budget).map_err(ParseError::failure))
             }
-            Value::Text(text) => match json::or_missing(self.parse(text, budget))? {
+            Value::Text(text) => match json::missing_if_malformed(self.parse(text, budget))? {
                 object @ Value::Object(_) => self.key(&object, key, budget),
                 _ => Ok(Value::Missing),
             },
@@ -311,7 +311,7 @@ impl<'a> Fields<'a> {
 
     /// Parses text as JSON, with a missing value for invalid JSON. Returns other values unchanged.
     pub(crate) fn decoded(&self, value: Value<'a>, budget: &mut Budget) -> Result<Value<'a>> {
-        if let Value::Text(text) = &value { json::or_missing(self.parse(text, budget)) } else { Ok(value) }
+        if let Value::Text(text) = &value { json::missing_if_malformed(self.parse(text, budget)) } else { Ok(value) }
     }
 }
 
@@ -348,7 +348,7 @@ fn message_field<'a>(publication: &Publication<'a>, name: &str, budget: &mut Bud
 
 fn publish_properties<'a>(publication: &Publication<'a>, budget: &mut Budget) -> Result<Value<'a>> {
     let encoded = Publisher::split(publication.message.properties()).1;
-    budget.read(encoded.len() * 4)?;
+    budget.charge_read(encoded.len() * 4)?;
     let (mut all, mut user, mut pairs) = (Vec::new(), Vec::new(), Vec::new());
     for property in properties(encoded) {
         let (name, value) = match property {

@@ -8,7 +8,7 @@ use serde::de::{self, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor
 
 use crate::budget::{Budget, STEPS_PER_FAILURE};
 use crate::error::{Failure, Result};
-use crate::number::{DigitScanner, survives_as_float};
+use crate::number::{DigitScanner, round_trips_as_float};
 use crate::value::{Entry, MAX_DEPTH, Text, Value};
 
 /// Up to this size, comparing all keys of an object is faster than sorting them.
@@ -31,7 +31,7 @@ impl ParseError {
 
 pub(crate) fn parse<'a>(text: &Text<'a>, budget: &mut Budget) -> Result<Value<'a>, ParseError> {
     let too_large = || ParseError::BeyondLimit(Failure::new("the JSON is too large for the limit of steps"));
-    budget.step(1).and_then(|()| budget.read(text.len())).map_err(|_| too_large())?;
+    budget.step(1).and_then(|()| budget.charge_read(text.len())).map_err(|_| too_large())?;
     let mut progress = ParseState { budget, is_too_deep: false };
     let read = match text {
         Text::Borrowed(bytes) => read(bytes, &mut progress, Text::Borrowed),
@@ -49,7 +49,7 @@ pub(crate) fn parse<'a>(text: &Text<'a>, budget: &mut Budget) -> Result<Value<'a
 }
 
 /// The value is missing if the text is not JSON.
-pub(crate) fn or_missing(read: Result<Value<'_>, ParseError>) -> Result<Value<'_>> {
+pub(crate) fn missing_if_malformed(read: Result<Value<'_>, ParseError>) -> Result<Value<'_>> {
     match read {
         Err(ParseError::Malformed(_)) => Ok(Value::Missing),
         read => read.map_err(ParseError::failure),
@@ -103,7 +103,7 @@ impl<'b, 'de, 'a> ValueVisitor<'_, 'b, 'de, 'a> {
 
     /// Eight elements cost one step, like an allocation.
     fn charge<E: de::Error>(&mut self, elements: usize) -> Result<(), E> {
-        self.progress.budget.visit(elements).map_err(E::custom)
+        self.progress.budget.charge_elements(elements).map_err(E::custom)
     }
 }
 
@@ -145,7 +145,7 @@ impl<'de, 'a> Visitor<'de> for ValueVisitor<'_, '_, 'de, 'a> {
 
     fn visit_f64<E: de::Error>(mut self, number: f64) -> Result<Value<'a>, E> {
         let digits = self.digits.take();
-        if survives_as_float(digits) {
+        if round_trips_as_float(digits) {
             return self.charge(2).map(|()| Value::Float(number));
         }
         // More digits than 64 bits hold can need slow arithmetic.
@@ -202,7 +202,7 @@ pub(crate) fn write(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -
         Value::Object(entries) => return write_object(entries, out, budget),
         Value::Array(items) => {
             budget.allocate(2 + items.len())?;
-            budget.visit(items.len() * 2)?;
+            budget.charge_elements(items.len() * 2)?;
             out.push(b'[');
             for (at, item) in items.iter().enumerate() {
                 out.extend((at > 0).then_some(b','));
@@ -213,7 +213,7 @@ pub(crate) fn write(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -
         }
         _ => {}
     }
-    budget.visit(if value.is_float() { 3 } else { 0 })?;
+    budget.charge_elements(if value.is_float() { 3 } else { 0 })?;
     let before = out.len();
     // Writing to a vector cannot fail.
     let _ = match value {
@@ -227,7 +227,7 @@ pub(crate) fn write(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -
 
 pub(crate) fn write_object(entries: &[Entry<'_>], out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
     budget.allocate(2 + 2 * entries.len())?;
-    budget.visit(entries.len() * 4)?;
+    budget.charge_elements(entries.len() * 4)?;
     out.push(b'{');
     for (at, (key, value)) in entries.iter().enumerate() {
         out.extend((at > 0).then_some(b','));
@@ -258,12 +258,12 @@ pub(crate) fn write_string(text: &str, out: &mut Vec<u8>, budget: &mut Budget) -
     budget.allocate(text.len())?;
     let least = out.len() + text.len();
     let _ = serde_json::to_writer(&mut *out, text); // writing to a vector cannot fail
-    budget.scan(out.len() - least)?;
+    budget.charge_scan(out.len() - least)?;
     budget.allocate(out.len() - least)
 }
 
 /// Text stays as it is, and other values become JSON.
-pub(crate) fn write_plain(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
+pub(crate) fn write_text_or_json(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
     let Value::Text(text) = value else { return write(value, out, budget) };
     budget.allocate(text.len())?;
     out.extend_from_slice(text);

@@ -8,7 +8,7 @@ use crate::operators::overflow;
 use crate::value::{Text, Value};
 
 #[derive(Debug)]
-pub(crate) struct Exact<'a> {
+pub(crate) struct ExactNumber<'a> {
     /// The number as written in JSON.
     pub(crate) digits: Text<'a>,
     /// Always finite.
@@ -20,7 +20,7 @@ pub(crate) struct Exact<'a> {
 impl<'a> Value<'a> {
     pub(crate) fn exact(digits: Text<'a>, nearest: f64) -> Self {
         let is_integer = nearest != 0.0 && digits.iter().all(|byte| matches!(byte, b'-' | b'0'..=b'9'));
-        Self::Exact(Rc::new(Exact { digits, nearest, is_integer }))
+        Self::Exact(Rc::new(ExactNumber { digits, nearest, is_integer }))
     }
 
     pub(crate) fn from_i128(number: i128) -> Self {
@@ -74,7 +74,7 @@ pub(crate) fn order(left: &Value<'_>, right: &Value<'_>) -> Ordering {
 }
 
 /// Whether a float is certain to be written with these digits again. Most are, and need no allocation.
-pub(crate) fn survives_as_float(digits: &[u8]) -> bool {
+pub(crate) fn round_trips_as_float(digits: &[u8]) -> bool {
     let digits = digits.strip_prefix(b"-").unwrap_or(digits);
     (3..=16).contains(&digits.len())
         && digits.iter().all(|byte| matches!(byte, b'.' | b'0'..=b'9'))

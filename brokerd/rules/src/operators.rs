@@ -32,7 +32,7 @@ pub(crate) enum Arithmetic {
 pub(crate) fn compare(how: Comparison, left: &Value<'_>, right: &Value<'_>, budget: &mut Budget) -> Result<bool> {
     use Value::{Bool, Missing, Null, Text};
     let number = |text: &[u8], budget: &mut Budget| {
-        budget.scan(text.len())?;
+        budget.charge_scan(text.len())?;
         Value::parse_number(text).ok_or_else(|| Failure::new("a number is compared with text that is no number"))
     };
     let is_equality = matches!(how, Comparison::Equal | Comparison::NotEqual);
@@ -41,10 +41,10 @@ pub(crate) fn compare(how: Comparison, left: &Value<'_>, right: &Value<'_>, budg
         (Missing, _) | (_, Missing) => return Ok(false),
         _ if how == Comparison::Matches => {
             let (topic, filter) = (left.as_text()?, right.as_text()?);
-            budget.visit(topic.len() + filter.len())?;
+            budget.charge_elements(topic.len() + filter.len())?;
             return Ok(mqtt::topic::matches(utf8(filter)?, utf8(topic)?));
         }
-        (Text(left), Text(right)) => budget.read(left.len().min(right.len())).map(|()| left.cmp(right))?,
+        (Text(left), Text(right)) => budget.charge_read(left.len().min(right.len())).map(|()| left.cmp(right))?,
         (Text(text), _) if right.is_number() => return compare(how, &number(text, budget)?, right, budget),
         (_, Text(text)) if left.is_number() => return compare(how, left, &number(text, budget)?, budget),
         _ if left.is_number() && right.is_number() => crate::number::order(left, right),
@@ -72,7 +72,9 @@ pub(crate) fn are_equal(left: &Value<'_>, right: &Value<'_>, budget: &mut Budget
         (Missing, Missing) | (Null, Null) => Ok(true),
         (Bool(left), Bool(right)) => Ok(left == right),
         _ if left.is_number() && right.is_number() => Ok(crate::number::order(left, right).is_eq()),
-        (Text(left), Text(right)) if left.len() == right.len() => budget.read(left.len()).map(|()| **left == **right),
+        (Text(left), Text(right)) if left.len() == right.len() => {
+            budget.charge_read(left.len()).map(|()| **left == **right)
+        }
         (Array(left), Array(right)) if left.len() == right.len() => {
             budget.step(1 + left.len() / 4)?;
             left.iter().zip(right.iter()).try_fold(true, |all, (one, other)| Ok(all && are_equal(one, other, budget)?))

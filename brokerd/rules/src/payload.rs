@@ -14,15 +14,15 @@ use crate::json::{self, ParseError};
 use crate::value::{Text, Value};
 
 /// The payload sizes that are outlined first. Above them, a second pass would take too many of a rule's steps.
-const OUTLINE_SIZES: RangeInclusive<usize> = 64 << 10..=3 << 19;
+const SHALLOW_PARSE_SIZES: RangeInclusive<usize> = 64 << 10..=3 << 19;
 const WHITESPACE: [char; 4] = [' ', '\t', '\r', '\n'];
 
 pub(crate) struct Payload<'a> {
     pub(crate) whole: LazyJson<'a>,
-    outline: OnceCell<Outline<'a>>,
+    outline: OnceCell<ShallowJson<'a>>,
 }
 
-pub(crate) enum Outline<'a> {
+pub(crate) enum ShallowJson<'a> {
     Object(Vec<(String, LazyJson<'a>)>),
     OtherJson,
     Malformed,
@@ -55,19 +55,19 @@ impl<'a> Payload<'a> {
     }
 
     /// `None` if the payload is to be read as a whole.
-    pub(crate) fn outline(&self, budget: &mut Budget) -> Result<Option<&Outline<'a>>> {
+    pub(crate) fn shallow_json(&self, budget: &mut Budget) -> Result<Option<&ShallowJson<'a>>> {
         let text = self.whole.text;
-        if !OUTLINE_SIZES.contains(&text.len()) || self.outline.get().is_some() {
+        if !SHALLOW_PARSE_SIZES.contains(&text.len()) || self.outline.get().is_some() {
             return Ok(self.outline.get());
         }
-        budget.scan(text.len())?;
+        budget.charge_scan(text.len())?;
         let text = json::without_padding(std::str::from_utf8(text).unwrap_or_default()).trim_matches(WHITESPACE);
         let outline = match text.strip_prefix('{') {
-            Some(inner) => members(inner, budget).map(Outline::Object),
-            None => json::is_valid(text).then_some(Outline::OtherJson),
+            Some(inner) => members(inner, budget).map(ShallowJson::Object),
+            None => json::is_valid(text).then_some(ShallowJson::OtherJson),
         };
         budget.step(1)?; // `members` may have ended for lack of steps
-        Ok(Some(self.outline.get_or_init(|| outline.unwrap_or(Outline::Malformed))))
+        Ok(Some(self.outline.get_or_init(|| outline.unwrap_or(ShallowJson::Malformed))))
     }
 }
 

@@ -182,7 +182,8 @@ impl Rule {
             made.rows += 1;
             let scope = Scope { row: &row, aliases: &self.query.aliases, fields };
             for action in self.actions.iter().filter(|action| !matches!(action, Action::Reject)) {
-                match perform(action, place, self.has_loop(), &scope, budget).and_then(|it| check_output(it, budget)) {
+                match run_action(action, place, self.has_loop(), &scope, budget).and_then(|it| check_output(it, budget))
+                {
                     Ok(output) => made.outputs.push(output),
                     Err(failure) => {
                         made.failed_actions += 1;
@@ -218,7 +219,7 @@ impl Rule {
             (None, Input::Context(event)) => Message::new(topic, &properties, &serde_json::to_vec(&event.fields).ok()?),
             (payload, _) => Message::new(topic, &properties, payload.unwrap_or_default()),
         };
-        if !fits(&message, limits) {
+        if !fits_packet_size(&message, limits) {
             message = Message::new(topic, &[], message.payload());
         }
         message.qos = input.qos();
@@ -227,20 +228,20 @@ impl Rule {
 }
 
 /// Other nodes refuse a larger message.
-fn fits(message: &Message, limits: Limits) -> bool {
+fn fits_packet_size(message: &Message, limits: Limits) -> bool {
     message.properties().len() + message.payload().len() <= limits.max_packet_size
 }
 
 fn check_output(output: Output, budget: &mut Budget) -> Result<Output> {
     budget.step(STEPS_PER_OUTPUT)?;
-    budget.scan(output.message.topic_bytes().len())?;
-    if output.destination != Destination::Console && !fits(&output.message, budget.limits) {
+    budget.charge_scan(output.message.topic_bytes().len())?;
+    if output.destination != Destination::Console && !fits_packet_size(&output.message, budget.limits) {
         return Err(Failure::new("an output is larger than mqtt.max_packet_size"));
     }
     Ok(output)
 }
 
-fn perform(
+fn run_action(
     action: &Action,
     rule: usize,
     is_in_loop: bool,

@@ -73,7 +73,7 @@ pub struct Outcome {
     pub steps: usize,
 }
 
-struct Run<'r> {
+struct RuleSetRun<'r> {
     set: &'r RuleSet,
     limits: Limits,
     /// What remains of the message's budget.
@@ -158,12 +158,12 @@ impl RuleSet {
         limits: Limits,
         observe: &mut dyn FnMut(usize, Verdict<'_>),
     ) -> Outcome {
-        let mut run = Run {
+        let mut run = RuleSetRun {
             set: self,
             limits,
             remaining: Cost::message_limit(limits),
 
-            side_budget: Cost::side_limit(limits),
+            side_budget: Cost::saved_values_limit(limits),
             random_count: 0,
             reserve: Budget::new(limits),
             chain: Vec::new(),
@@ -171,13 +171,14 @@ impl RuleSet {
             observe,
         };
         let (outputs, rejected_by) = run.run_matching(input, Cost::default());
-        let used =
-            Cost::message_limit(limits).plus(Cost::side_limit(limits)).minus(run.remaining.plus(run.side_budget));
+        let used = Cost::message_limit(limits)
+            .plus(Cost::saved_values_limit(limits))
+            .minus(run.remaining.plus(run.side_budget));
         Outcome { outputs, rejected_by, steps: used.steps() }
     }
 }
 
-impl<'r> Run<'r> {
+impl<'r> RuleSetRun<'r> {
     /// Returns the outputs, and the rule that rejects the input. `spared` is the budget that must stay for others.
     fn run_matching(&mut self, input: Input<'_>, spared: Cost) -> (Vec<Output>, Option<usize>) {
         let (set, whole) = (self.set, self.remaining.minus(spared));
@@ -186,8 +187,11 @@ impl<'r> Run<'r> {
         let places = set.matching(input, &self.chain, if whole.steps() == 0 { 1 } else { usize::MAX });
         let (mut outputs, mut rejected_by) = (Vec::new(), None);
         for (&place, later) in places.iter().zip((0..places.len()).rev()) {
-            let made =
-                self.run_rule(place, &fields, self.remaining.minus(spared).minus(whole.reserved(later, places.len())));
+            let made = self.run_rule(
+                place,
+                &fields,
+                self.remaining.minus(spared).minus(whole.reserved_for_later(later, places.len())),
+            );
             if set.rules[place].refuses(&made) {
                 (outputs, rejected_by) = (made.outputs, Some(place));
                 break;
@@ -242,7 +246,9 @@ impl<'r> Run<'r> {
         let of_rules = || leaders.chunk_by(usize::eq);
         let count = of_rules().count();
         let mut reserves = of_rules().zip((0..count).rev()).flat_map(|(own, later_rules)| {
-            (0..own.len()).rev().map(move |later| whole.reserved(later_rules * own.len() + later, count * own.len()))
+            (0..own.len())
+                .rev()
+                .map(move |later| whole.reserved_for_later(later_rules * own.len() + later, count * own.len()))
         });
         let mut all = Vec::new();
         for output in outputs {

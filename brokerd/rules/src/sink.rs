@@ -12,7 +12,7 @@ use crate::input::{Fields, Input, Publication};
 use crate::json;
 use crate::query::Query;
 use crate::template::saved::{SavedValues, save};
-use crate::template::{Purpose, Scope, Template};
+use crate::template::{OutputKind, Scope, Template};
 
 /// An output for the bridge NAME has the topic `$rule/NAME/TOPIC`, where TOPIC is that of the original.
 pub const TOPIC_PREFIX: &str = "$rule/";
@@ -138,15 +138,15 @@ impl Shape {
         let format = text.format.unwrap_or(if is_single { Format::Single } else { Format::Array });
         let is_form = text.content_type.is_some_and(|it| it.starts_with("application/x-www-form-urlencoded"));
         let of_body = match format {
-            Format::Lines => Purpose::Line,
-            Format::Single if is_form => Purpose::Url,
-            Format::Single | Format::Array => Purpose::Body,
+            Format::Lines => OutputKind::Line,
+            Format::Single if is_form => OutputKind::Url,
+            Format::Single | Format::Array => OutputKind::Body,
         };
         let parse = |key, text: Option<&str>, purpose| {
             text.map(|text| Template::parse(text, purpose).map_err(|why| CompileError::new(key, why))).transpose()
         };
-        let (body, key) = (parse("body", text.body, of_body)?, parse("key", text.key, Purpose::Body)?);
-        let shape = Self { format, body, key, path: parse("path", text.path, Purpose::Url)? };
+        let (body, key) = (parse("body", text.body, of_body)?, parse("key", text.key, OutputKind::Body)?);
+        let shape = Self { format, body, key, path: parse("path", text.path, OutputKind::Url)? };
         if format == Format::Array && !shape.is_json() {
             return Err(CompileError::new(
                 "body",
@@ -294,7 +294,7 @@ impl Shape {
             let room = most.saturating_sub(properties.len());
             let templates = self.templates().into_iter().flatten();
             let values = budget
-                .run_on_side(|budget| save(scope, templates, &body, is_in_loop, room, budget))
+                .run_on_side_budget(|budget| save(scope, templates, &body, is_in_loop, room, budget))
                 .unwrap_or_default();
             let mut rest = crate::value::utf8(&values)?;
             while !rest.is_empty() {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use crate::budget::Budget;
 use crate::error::{Failure, Result};
 use crate::json;
-use crate::number::Exact;
+use crate::number::ExactNumber;
 
 /// The nesting limit for arrays and objects. Comparing, writing and dropping a value recurse this deep.
 pub(crate) const MAX_DEPTH: u8 = 64;
@@ -20,7 +20,7 @@ pub(crate) enum Value<'a> {
     Int(i64),
     /// Always finite.
     Float(f64),
-    Exact(Rc<Exact<'a>>),
+    Exact(Rc<ExactNumber<'a>>),
     Text(Text<'a>),
     Array(Rc<Node<Self>>),
     Object(Rc<Node<Entry<'a>>>),
@@ -104,7 +104,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    pub(crate) fn count(count: usize) -> Self {
+    pub(crate) fn from_count(count: usize) -> Self {
         Self::Int(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
@@ -215,9 +215,12 @@ pub(crate) fn put<'a>(
 
 /// The entries of an object, or of JSON text with one. Other values have none.
 pub(crate) fn entries_of<'a>(value: &Value<'a>, budget: &mut Budget) -> Result<Vec<Entry<'a>>> {
-    let value =
-        if let Value::Text(text) = value { json::or_missing(json::parse(text, budget))? } else { value.clone() };
+    let value = if let Value::Text(text) = value {
+        json::missing_if_malformed(json::parse(text, budget))?
+    } else {
+        value.clone()
+    };
     let entries = value.as_object().unwrap_or_default();
-    budget.visit(entries.len() * 4)?;
+    budget.charge_elements(entries.len() * 4)?;
     Ok(entries.to_vec())
 }

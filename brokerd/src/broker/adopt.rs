@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::registry::{Clock, delayed_origin};
+use brokerd_base::registry::{Clock, delayed_message_origin};
 use brokerd_cluster::{Cluster, MemberState};
 use brokerd_engine::worker::Workers;
 use store::{SessionHead, Store, StoreError};
@@ -115,7 +115,7 @@ impl Adopter {
             are_settled &= matches!(is_settled, Ok(true));
         }
         let alive = heartbeats.names().filter(|node| !dead.contains(*node) && !heartbeats.is_silent(node));
-        let alive = alive.chain(live.iter().map(String::as_str)).map(delayed_origin).collect();
+        let alive = alive.chain(live.iter().map(String::as_str)).map(delayed_message_origin).collect();
         let delayed = if is_patient || !dead.is_empty() { self.take_delayed(own, &alive).await? } else { 0 };
         if count > 0 || delayed > 0 {
             tracing::info!(sessions = count, delayed, "took over the data of failed nodes");

@@ -17,7 +17,12 @@ pub(super) use self::orphans::Orphans;
 
 /// The node with the session runs the bridge. If no node has it, the registrar creates it. A session that leaves a
 /// draining node must not be fetched back. If the chosen node lacks the bridge's section, [`Orphans`] picks another.
-pub(super) fn is_here(workers: &Workers, cluster: Option<&Cluster>, drain: &Drain, orphans: Arc<Orphans>) -> IsHere {
+pub(super) fn runs_here_check(
+    workers: &Workers,
+    cluster: Option<&Cluster>,
+    drain: &Drain,
+    orphans: Arc<Orphans>,
+) -> IsHere {
     let Some(cluster) = cluster.cloned() else { return Arc::new(|_| Box::pin(std::future::ready(true))) };
     let (workers, drain) = (workers.clone(), drain.clone());
     let survived_pause = AtomicU64::new(0);
@@ -70,14 +75,14 @@ const METRICS: [(&str, &str, Getter); 8] = [
     ),
     ("brokerd_bridge_dropped_total", "Messages that expired, or were dropped from a full queue", |state| state.dropped),
 ];
-const CONFIGURED: (&str, &str) = (
+const CONFIGURED_METRIC: (&str, &str) = (
     "brokerd_bridge_configured",
     "Always 1, also on a standby node. The others come only from the node that runs the bridge",
 );
 
 /// The name in Prometheus and the help of each metric that a bridge has.
 pub fn bridge_metrics() -> impl Iterator<Item = (&'static str, &'static str)> {
-    std::iter::once(CONFIGURED).chain(METRICS.into_iter().map(|(name, help, _)| (name, help)))
+    std::iter::once(CONFIGURED_METRIC).chain(METRICS.into_iter().map(|(name, help, _)| (name, help)))
 }
 
 pub(super) fn metric_values(bridges: &Bridges) -> Vec<Named> {
@@ -90,7 +95,7 @@ pub(super) fn metric_values(bridges: &Bridges) -> Vec<Named> {
     };
     let here = || states.iter().filter(|(.., state)| state.phase != Phase::Elsewhere);
     let values = |read: Getter| here().map(|(name, _, state)| (name.clone(), read(state))).collect();
-    let configured = named(CONFIGURED, states.iter().map(|(name, ..)| (name.clone(), 1)).collect());
+    let configured = named(CONFIGURED_METRIC, states.iter().map(|(name, ..)| (name.clone(), 1)).collect());
     let all = std::iter::once(configured)
         .chain(METRICS.into_iter().map(|(name, help, read)| named((name, help), values(read))));
     all.filter(|named| !named.values.is_empty()).collect()

@@ -59,7 +59,7 @@ fn retained(base: &NodeParts, has_retained: bool) -> RetainedParts {
     let marks = base.data.retained().filter(|_| ended.is_some());
     let (since, horizon) = marks.unwrap_or_else(|| (base.clock.now(), 0));
     base.retained.raise_horizon(horizon);
-    RetainedParts { store: base.retained.clone(), keeper: base.retained_keeper(), since, ended }
+    RetainedParts { store: base.retained.clone(), keeper: base.retained_writer(), since, ended }
 }
 
 fn next_generation(data: &DataDir, before: u64) -> u64 {

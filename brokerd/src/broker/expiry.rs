@@ -86,7 +86,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn trap_17_sessions_of_lost_nodes_expire() {
+    async fn sessions_of_lost_nodes_expire() {
         let here = tokio::runtime::Handle::current();
         let store = Arc::new(Store::remote(store::shared_memory(), store::Settings::default(), &here));
         for (client_id, expiry, gone_for) in [

@@ -68,7 +68,7 @@ pub(super) fn listeners(config: &Config, base: &NodeParts) -> anyhow::Result<Arc
     Ok(listeners)
 }
 
-pub(super) fn info(base: &NodeParts) -> NodeInfo {
+pub(super) fn node_info(base: &NodeParts) -> NodeInfo {
     NodeInfo {
         name: base.name.clone(),
         version: VERSION.to_owned(),
@@ -130,7 +130,7 @@ pub(super) fn exchange_secrets(cluster: &Cluster, config: &Config) -> Result<Str
     Ok(ids)
 }
 
-pub(super) fn local(base: &NodeParts, listeners: &Arc<Listeners>) -> LocalParts {
+pub(super) fn local_parts(base: &NodeParts, listeners: &Arc<Listeners>) -> LocalParts {
     let (access, workers, lock) = (base.access.clone(), base.workers.clone(), base.reload_lock.clone());
     let (control, retained, delaying) = (listeners.clone(), base.retained.clone(), base.workers.clone());
     let (index, deletions, forgotten) = (base.index.clone(), base.retained.clone(), base.retained.clone());
@@ -174,7 +174,7 @@ pub(super) fn stored_data(base: &NodeParts, import: Arc<Importer>) -> StoredData
         store: base.store.clone(),
         time: base.time,
         node: base.name.clone(),
-        rest: grpc::Remainders::default(),
+        rest: grpc::UnsentTails::default(),
         import,
     }
 }
@@ -274,7 +274,7 @@ pub(super) fn sys(base: &NodeParts, this_node: Arc<ThisNode>, listeners: &Arc<Li
     Sys::new(sources, base.system.clone(), base.index.clone(), base.workers.mailboxes())
 }
 
-pub(super) fn origin(name: &str, generation: u64) -> u64 {
+pub(super) fn message_origin(name: &str, generation: u64) -> u64 {
     let digest = ring::digest::digest(&ring::digest::SHA256, format!("{name}\0{generation}").as_bytes());
     let process = digest.as_ref().iter().take(4).fold(0, |process, byte| process << 8 | u32::from(*byte));
     brokerd_base::router::NodeTag::of_name(name).origin(process)

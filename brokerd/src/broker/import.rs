@@ -22,13 +22,13 @@ use brokerd_config::{Bridge, Config};
 use brokerd_engine::worker::Workers;
 use parking_lot::Mutex;
 use platform::hash::HashSet;
-use store::archive::{Applied, ArchiveError, Checked, Contents, Skipped, apply_except, check};
+use store::archive::{Applied, ArchiveError, Checked, Contents, SkippedSessions, apply_except, check};
 use store::{SessionRecord, Sid, State, Store, StoreError};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::restore::{Restore, Tables, count_rules};
+use super::restore::{Restore, UserAndRuleTables, count_rules};
 use super::{NodeParts, persistence};
 
 /// An archive that is being uploaded.
@@ -47,7 +47,7 @@ pub(super) struct Importer {
     workers: Workers,
     retained: Arc<Retained>,
     cluster: Option<Cluster>,
-    tables: Tables,
+    tables: UserAndRuleTables,
     node: String,
     directory: PathBuf,
     time: NodeClock,
@@ -61,9 +61,9 @@ pub(super) struct Importer {
 }
 
 /// An archive that is in the stores, but not yet in effect.
-struct Written {
+struct StagedImport {
     applied: Applied,
-    skipped: Option<Skipped>,
+    skipped: Option<SkippedSessions>,
     tables: Restore,
 }
 
@@ -74,7 +74,7 @@ impl Importer {
             workers: base.workers.clone(),
             retained: base.retained.clone(),
             cluster: cluster.cloned(),
-            tables: Tables { users: base.identities.clone(), rules: base.stored_rules.clone() },
+            tables: UserAndRuleTables { users: base.identities.clone(), rules: base.stored_rules.clone() },
             node: base.name.clone(),
             directory: base.data.path().to_owned(),
             time: base.time,
@@ -88,7 +88,7 @@ impl Importer {
     }
 
     /// Call this when the node has loaded its store, and before bridges or clients can add to it.
-    pub(super) async fn record_if_empty(&self) {
+    pub(super) async fn record_empty_since(&self) {
         let is_empty = self.count_loaded().await == [0; 3];
         *self.empty_since.lock() = is_empty.then(|| self.clock.now());
     }
@@ -131,12 +131,13 @@ impl Importer {
         // Devices reconnect to a new node before anybody can import. But a node that is older than the backup is in use.
         let new_since = self.empty_since.lock().filter(|since| *since > latest_stamp);
         let [sessions, retained, delayed] = if new_since.is_some() { [0; 3] } else { self.count_loaded().await };
-        let sessions = if sessions > 0 { sessions } else { self.stored_before(new_since.unwrap_or(u64::MAX)).await? };
-        Ok(not_empty([sessions, retained, delayed]))
+        let sessions =
+            if sessions > 0 { sessions } else { self.count_sessions_before(new_since.unwrap_or(u64::MAX)).await? };
+        Ok(not_empty_error([sessions, retained, delayed]))
     }
 
     /// Counts the stored sessions of clients with an earlier epoch. In a shared store, these may belong to other nodes.
-    async fn stored_before(&self, stamp: u64) -> Result<u64, StoreError> {
+    async fn count_sessions_before(&self, stamp: u64) -> Result<u64, StoreError> {
         let (mut count, mut after) = (0, None);
         while let Some(store) = &self.store {
             let page = store.scan_sessions(after, PAGE_SIZE, false).await?;
@@ -179,7 +180,7 @@ impl Importer {
     /// Reads the whole archive, and checks that this node can store each of its parts.
     async fn check(&self, archive: &Path) -> Result<Checked, String> {
         let path = archive.to_owned();
-        let checked = blocking(move || check(&path)).await.map_err(|error| error.to_string())?;
+        let checked = run_blocking(move || check(&path)).await.map_err(|error| error.to_string())?;
         let rules = match checked.contents.identities {
             0 => 0,
             _ => count_rules(archive).await.map_err(|error| error.to_string())?,
@@ -234,19 +235,19 @@ impl Importer {
     }
 
     /// Writes everything into the stores, or nothing. Uses a separate thread, because it reads the archive meanwhile.
-    async fn write(&self, checked: Checked, present: HashSet<Arc<str>>) -> Result<Written, ArchiveError> {
+    async fn write(&self, checked: Checked, present: HashSet<Arc<str>>) -> Result<StagedImport, ArchiveError> {
         let path = self.directory.join(CHECKED_FILE);
         let tables = match checked.contents.identities {
             0 => Restore::default(),
             _ => Restore::begin(self.tables.clone(), &path).await?,
         };
         let Some(store) = self.store.clone() else {
-            return Ok(Written { applied: Applied::default(), skipped: None, tables });
+            return Ok(StagedImport { applied: Applied::default(), skipped: None, tables });
         };
         let (runtime, node) = (tokio::runtime::Handle::current(), self.node.clone());
         let apply = move || runtime.block_on(apply_except(&store, &node, &path, &checked, &|id| present.contains(id)));
-        match blocking(apply).await {
-            Ok((applied, skipped)) => Ok(Written { applied, skipped: Some(skipped), tables }),
+        match run_blocking(apply).await {
+            Ok((applied, skipped)) => Ok(StagedImport { applied, skipped: Some(skipped), tables }),
             Err(error) => {
                 tables.roll_back().await;
                 Err(error)
@@ -254,7 +255,7 @@ impl Importer {
         }
     }
 
-    async fn load(&self, Written { applied, skipped, tables }: Written) -> Result<Imported, ArchiveError> {
+    async fn load(&self, StagedImport { applied, skipped, tables }: StagedImport) -> Result<Imported, ArchiveError> {
         let has_clients = self.workers.count_clients().await.total > 0;
         // Until their users are loaded, a review would end the sessions.
         let reviews_wait = match &self.tables.users {
@@ -281,7 +282,7 @@ impl Importer {
     async fn load_sessions(&self, sids: HashSet<Sid>) -> Result<u64, StoreError> {
         let (mut count, mut after) = (0, None);
         while let Some(store) = &self.store {
-            let mut restored = persistence::empty_parts(&self.workers);
+            let mut restored = persistence::empty_restored_per_worker(&self.workers);
             let page = store.scan_sessions(after, PAGE_SIZE, true).await?;
             for head in page.items.into_iter().filter(|head| sids.contains(&head.sid)) {
                 count += u64::from(!head.record.as_ref().is_some_and(is_bridge_session));
@@ -297,7 +298,7 @@ impl Importer {
     }
 
     async fn load_delayed(&self, delayed: Vec<store::Delayed>) {
-        let mut restored = persistence::empty_parts(&self.workers);
+        let mut restored = persistence::empty_restored_per_worker(&self.workers);
         for kept in delayed {
             restored[usize::from(self.workers.worker_of(&kept.client_id))].delayed.push(kept);
         }
@@ -305,13 +306,13 @@ impl Importer {
     }
 
     /// The last steps, which need all sessions in the workers. No timer may have run yet.
-    async fn complete(&self, skipped: Option<Skipped>, imported: &mut Imported) -> Result<(), ArchiveError> {
+    async fn complete(&self, skipped: Option<SkippedSessions>, imported: &mut Imported) -> Result<(), ArchiveError> {
         if let Some(skipped) = skipped {
             merge::merge(&self.workers, skipped, imported).await?;
         }
         // The queue of the event rules keeps the events, even if this configuration lacks the rules.
         if self.has_presence || self.workers.has_session(&Bridge::of_events(false).session()).await {
-            self.workers.publish_interrupted().await;
+            self.workers.publish_missed_disconnects().await;
         }
         commit(&self.workers).await?;
         fs::remove_file(self.directory.join(CHECKED_FILE))?;
@@ -334,7 +335,7 @@ impl Import for Importer {
     }
 }
 
-fn not_empty([sessions, retained, delayed]: [u64; 3]) -> Option<String> {
+fn not_empty_error([sessions, retained, delayed]: [u64; 3]) -> Option<String> {
     (sessions + retained + delayed > 0).then(|| {
         format!(
             "this node is not empty: {sessions} sessions, {retained} retained and {delayed} delayed messages. \
@@ -352,7 +353,7 @@ async fn commit(workers: &Workers) -> Result<(), ArchiveError> {
     if is_committed { Ok(()) } else { Err(ArchiveError::Refused("a change was not stored")) }
 }
 
-pub(super) async fn blocking<T: Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ArchiveError> + Send + 'static,
 ) -> Result<T, ArchiveError> {
     brokerd_base::blocking(work).await.map_err(io::Error::other)?

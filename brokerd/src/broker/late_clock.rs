@@ -41,7 +41,7 @@ impl LateClock {
         Self {
             gap,
             retained: base.retained.clone(),
-            keeper: base.retained_keeper().filter(|_| base.has_private_store()),
+            keeper: base.retained_writer().filter(|_| base.has_private_store()),
             workers: base.workers.clone(),
             serial,
             sessions: restored.iter().map(restored_sessions).collect(),

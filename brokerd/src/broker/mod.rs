@@ -183,9 +183,9 @@ impl Broker {
         let listeners = glue::listeners(config, &base)?;
         let admin_tls = config.admin.tls.as_ref().map(Service::of_admin).transpose().map_err(anyhow::Error::msg)?;
         listeners.look_after(http.get().and_then(Http::certificate).into_iter().chain(&admin_tls).cloned());
-        try_addresses(config).await?;
+        try_bind_addresses(config).await?;
         base.open_store(config).await?;
-        let unfinished_import = import::at_start::Unfinished::begin(config, &base).await?;
+        let unfinished_import = import::at_start::PendingImport::begin(config, &base).await?;
         let retained = persistence::load_retained(&base).await?;
         let serial = base.retained.serial();
         replicas::remove_stale(config, &base).await?;
@@ -199,8 +199,9 @@ impl Broker {
             Some((cluster, held)) => replicas::start(config, &base, cluster, view, held).await?,
             None => None,
         };
-        let peers =
-            cluster.as_ref().and_then(|cluster| user_db::share(base.identities.as_ref(), &base.stored_rules, cluster));
+        let peers = cluster
+            .as_ref()
+            .and_then(|cluster| user_db::share_with_cluster(base.identities.as_ref(), &base.stored_rules, cluster));
         rule_engine::load(&base.stored_rules, base.workers.rulebook()).await;
         let restored = persistence::restore(&base, handoff.is_some()).await?;
         let late_clock = base.gap.clone().map(|gap| LateClock::new(&base, gap, &restored, serial));
@@ -208,11 +209,12 @@ impl Broker {
         let handoff_stop = CancellationToken::new();
         handoff.iter().for_each(|handoff| drop(tokio::spawn(boxed(handoff.clone().run(handoff_stop.clone())))));
         let handoff_stop = handoff_stop.drop_guard();
-        let this_node = ThisNode::new(glue::info(&base), Arc::new(glue::local(&base, &listeners))).configured(settings);
+        let this_node =
+            ThisNode::new(glue::node_info(&base), Arc::new(glue::local_parts(&base, &listeners))).configured(settings);
         let drain = glue::drain(config, &base, cluster.as_ref(), &listeners);
         let this_node = this_node.outside(glue::outside(config, &base, cluster.as_ref(), handoff.clone(), &drain));
         let orphans = Arc::<bridging::Orphans>::default();
-        let is_here = bridging::is_here(&base.workers, cluster.as_ref(), &drain, orphans.clone());
+        let is_here = bridging::runs_here_check(&base.workers, cluster.as_ref(), &drain, orphans.clone());
         let bridges = Bridges::new(config, &base.workers, base.retained.clone(), base.time, is_here);
         let this_node = this_node.bridging(Some(bridges.clone() as Arc<dyn BridgeControl>));
         let rules = rule_engine::Rules::new(&base, bridges.clone(), cluster.clone()).await;
@@ -303,7 +305,7 @@ impl Broker {
             broker.stop().await;
             return Err(why);
         }
-        importer.record_if_empty().await;
+        importer.record_empty_since().await;
         if let Some(identities) = identities {
             identities.wait_until_whole(config.cluster.join_timeout).await;
             identities.review_everybody().await;
@@ -525,12 +527,12 @@ impl NodeParts {
             }
             self.gap = ClockGap::find(before, !is_own).map(Arc::new);
             // Save the calendar before the first use, because the process may be killed at any moment.
-            self.data.save_calendar(self.time.read().wall, self.wall())?;
+            self.data.save_calendar(self.time.read().wall, self.wall_time())?;
         }
         Ok(())
     }
 
-    fn wall(&self) -> store::UnixMillis {
+    fn wall_time(&self) -> store::UnixMillis {
         self.gap.as_ref().map_or_else(time::wall_millis, |gap| gap.wall())
     }
 
@@ -565,7 +567,7 @@ impl NodeParts {
             overload: self.overload.clone(),
             repeats: self.repeats.clone(),
             metrics: self.metrics.clone(),
-            origin: glue::origin(&self.name, self.generation),
+            origin: glue::message_origin(&self.name, self.generation),
             time: self.time,
             begins: self.joined.clone(),
             node: self.name.as_str().into(),
@@ -606,7 +608,7 @@ fn bind_health(config: &Config) -> anyhow::Result<Option<Health>> {
 
 /// Checks addresses that are bound only after the store is open. A second broker on the same machine thus fails at
 /// once.
-async fn try_addresses(config: &Config) -> anyhow::Result<()> {
+async fn try_bind_addresses(config: &Config) -> anyhow::Result<()> {
     if config.cluster.secret.is_some() {
         brokerd_cluster::try_bind(config.cluster.bind).await?;
     }

@@ -111,7 +111,7 @@ async fn redis(_: &config::Redis, _: &Readiness) -> anyhow::Result<Arc<dyn Backe
 
 #[cfg(feature = "postgres")]
 async fn postgres(server: &config::SqlServer, sign: &Readiness) -> anyhow::Result<Arc<dyn Backend>> {
-    let settings = sql(server);
+    let settings = sql_settings(server);
     let opened =
         retry_store(sign, async || store::postgres_with(&settings, server.password_file.as_deref()).await).await;
     opened.map_err(|error| anyhow::anyhow!("persistence.postgres.address: {error}"))
@@ -124,7 +124,7 @@ async fn postgres(_: &config::SqlServer, _: &Readiness) -> anyhow::Result<Arc<dy
 
 #[cfg(feature = "mysql")]
 async fn mysql(server: &config::SqlServer, sign: &Readiness) -> anyhow::Result<Arc<dyn Backend>> {
-    let settings = sql(server);
+    let settings = sql_settings(server);
     let opened = retry_store(sign, async || store::mysql_with(&settings, server.password_file.as_deref()).await).await;
     opened.map_err(|error| anyhow::anyhow!("persistence.mysql.address: {error}"))
 }
@@ -135,7 +135,7 @@ async fn mysql(_: &config::SqlServer, _: &Readiness) -> anyhow::Result<Arc<dyn B
 }
 
 #[cfg(any(feature = "mysql", feature = "postgres"))]
-fn sql(server: &config::SqlServer) -> store::ServerSettings {
+fn sql_settings(server: &config::SqlServer) -> store::ServerSettings {
     let tls = if server.is_encrypted() { store::Tls::Verified(server.tls_ca.clone()) } else { store::Tls::Off };
     store::ServerSettings {
         database: server.database.clone(),

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use brokerd_base::registry::delayed_origin;
+use brokerd_base::registry::delayed_message_origin;
 use brokerd_base::retain::{self, Change, Content, Retained, RetainedWriter};
 use brokerd_base::time::{NodeClock, Reading};
 use brokerd_engine::worker::{Restored, Workers};
@@ -17,12 +17,12 @@ use super::open_store::retry_store;
 const PAGE_SIZE: usize = 1000;
 
 /// One part for each worker.
-pub(super) fn empty_parts(workers: &Workers) -> Vec<Restored> {
+pub(super) fn empty_restored_per_worker(workers: &Workers) -> Vec<Restored> {
     (0..workers.workers()).map(|_| Restored::default()).collect()
 }
 
 pub(super) async fn restore(base: &NodeParts, has_replicas: bool) -> anyhow::Result<Vec<Restored>> {
-    let mut restored = empty_parts(&base.workers);
+    let mut restored = empty_restored_per_worker(&base.workers);
     let Some(store) = &base.store else { return Ok(restored) };
     if has_replicas && Handoff::is_labelled(store).await? {
         return Ok(restored); // the view decides whether they are current
@@ -90,7 +90,7 @@ async fn load_delayed(base: &NodeParts, store: &Store, restored: &mut [Restored]
         let mut page = retry_store(&base.readiness, async || store.scan_delayed(after, PAGE_SIZE).await).await?;
         if store.caps().is_shared {
             // Delayed messages of other nodes are theirs, or are taken over later: see `adopt`.
-            page.items.retain(|kept| kept.id.origin == delayed_origin(&base.name));
+            page.items.retain(|kept| kept.id.origin == delayed_message_origin(&base.name));
         }
         count += page.items.len();
         for kept in page.items {
@@ -131,12 +131,12 @@ pub(super) async fn flush(store: &Store) -> Result<(), StoreError> {
 }
 
 /// Stores changes that do not come from this node's sessions.
-pub(super) struct RetainedKeeper {
+pub(super) struct RetainedStoreWriter {
     pub(super) store: Arc<Store>,
     pub(super) time: NodeClock,
 }
 
-impl RetainedWriter for RetainedKeeper {
+impl RetainedWriter for RetainedStoreWriter {
     fn keep(&self, changes: Vec<Change>, done: Box<dyn FnOnce(bool) + Send>) {
         let clock = self.time.read();
         let op = |Change { topic, stamp, what }: Change| {
@@ -166,9 +166,9 @@ impl RetainedWriter for RetainedKeeper {
 }
 
 impl NodeParts {
-    pub(super) fn retained_keeper(&self) -> Option<Arc<dyn RetainedWriter>> {
+    pub(super) fn retained_writer(&self) -> Option<Arc<dyn RetainedWriter>> {
         // A store in memory would only duplicate the retained messages. The other nodes have them too.
         let store = self.store.clone().filter(|store| store.caps().survives != Survives::Nothing)?;
-        Some(Arc::new(RetainedKeeper { store, time: self.time }))
+        Some(Arc::new(RetainedStoreWriter { store, time: self.time }))
     }
 }

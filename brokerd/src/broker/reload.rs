@@ -78,12 +78,12 @@ pub(super) struct Reloader {
 }
 
 /// A checked configuration, with the contents of its files.
-struct Prepared {
+struct PreparedReload {
     plan: Plan,
     rules: NewPolicy,
     http: Option<ApplyFn>,
     /// If the reload turns the HTTP API on.
-    new_http: Option<http::Bound>,
+    new_http: Option<http::BoundApi>,
 }
 
 impl Reloader {
@@ -131,7 +131,7 @@ impl Reloader {
     }
 
     /// Reads and checks all files. Blocks on the disk.
-    fn prepare(&self) -> Result<Prepared, ReloadError> {
+    fn prepare(&self) -> Result<PreparedReload, ReloadError> {
         let sources = (self.read)().map_err(|problem| ReloadError::Invalid(vec![problem]))?;
         let plan = self.running().plan(&sources).map_err(ReloadError::Invalid)?;
         let (next, later) = (plan.next.config(), &plan.after_restart);
@@ -148,13 +148,13 @@ impl Reloader {
             Some(http) => (Some(http.reloadable().prepare(next).map_err(ReloadError::Unusable)?), None),
             None => (None, Http::bind(next).map_err(ReloadError::Unusable)?),
         };
-        Ok(Prepared { plan, rules, http, new_http })
+        Ok(PreparedReload { plan, rules, http, new_http })
     }
 
     /// Old addresses close before the login sources change, and new ones open afterwards. So no address is ever open
     /// with the logins that were meant for another one.
-    async fn commit(&self, prepared: Prepared, new: NewListeners) -> Result<(), ReloadError> {
-        let Prepared { plan, rules, http, new_http } = prepared;
+    async fn commit(&self, prepared: PreparedReload, new: NewListeners) -> Result<(), ReloadError> {
+        let PreparedReload { plan, rules, http, new_http } = prepared;
         let new_http = new_http.map(|bound| Http::open(bound, plan.next.config())).transpose();
         let new_http = new_http.map_err(ReloadError::Unusable)?;
         let rebound = new.rebind().await?; // the last step that can fail

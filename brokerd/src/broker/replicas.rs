@@ -96,7 +96,7 @@ pub(super) async fn start(
         node: base.name.clone(),
         zone: config.node.zone.clone(),
         ip: settings.advertise.as_ref().map_or(cluster.local_addr().ip(), SocketAddr::ip),
-        origin: super::glue::origin(&base.name, base.generation),
+        origin: super::glue::message_origin(&base.name, base.generation),
         timeouts: Timeouts {
             join: settings.join_timeout,
             first_contact: if searches { SEARCH_TIME.max(settings.join_timeout) } else { REDIAL_TIME },

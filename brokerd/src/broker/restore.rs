@@ -7,12 +7,12 @@ use brokerd_access::identities::rules::is_rule;
 use brokerd_access::identities::{BackupRow, Identities, Restoring, is_key};
 use store::archive::{ArchiveError, identities};
 
-use super::import::blocking;
+use super::import::run_blocking;
 
 const PAGE_SIZE: usize = 1000;
 
 #[derive(Clone)]
-pub(super) struct Tables {
+pub(super) struct UserAndRuleTables {
     pub(super) users: Option<Identities>,
     pub(super) rules: Identities,
 }
@@ -30,13 +30,13 @@ struct StagedRows {
 /// The number of rows that are stored rules, deleted ones included.
 pub(super) async fn count_rules(archive: &Path) -> Result<u64, ArchiveError> {
     let path = archive.to_owned();
-    blocking(move || identities(&path)?.try_fold(0, |count, row| Ok(count + u64::from(is_rule(&row?.0))))).await
+    run_blocking(move || identities(&path)?.try_fold(0, |count, row| Ok(count + u64::from(is_rule(&row?.0))))).await
 }
 
 impl Restore {
-    pub(super) async fn begin(tables: Tables, archive: &Path) -> Result<Self, ArchiveError> {
+    pub(super) async fn begin(tables: UserAndRuleTables, archive: &Path) -> Result<Self, ArchiveError> {
         let path = archive.to_owned();
-        let rows = blocking(move || identities(&path)?.collect::<Result<Vec<BackupRow>, _>>()).await?;
+        let rows = run_blocking(move || identities(&path)?.collect::<Result<Vec<BackupRow>, _>>()).await?;
         if rows.iter().any(|(key, _)| !is_key(key)) {
             return Err(ArchiveError::Refused("a row of its user database has no name"));
         }

@@ -16,7 +16,9 @@ pub(super) async fn run(settings: config::Kubernetes, asker: Asker, stop: Cancel
     let work = async {
         loop {
             tokio::time::sleep(settings.period).await;
-            let Some(Answer::Members(members)) = ask(&asker, Question::Members(Nothing {})).await else { continue };
+            let Some(Answer::Members(members)) = ask_local_node(&asker, Question::Members(Nothing {})).await else {
+                continue;
+            };
             let absent = absent_without_sessions(&members);
             removed.retain(|name: &String| absent.contains(&name.as_str()));
             if absent.is_empty() {
@@ -35,7 +37,8 @@ pub(super) async fn run(settings: config::Kubernetes, asker: Asker, stop: Cancel
                 absent.into_iter().filter(|name| is_scaled_away(name, statefulset, replicas.clone().unwrap_or(0)))
             {
                 let forget = Question::Forget(ForgetQuestion { node: node.to_owned(), is_trial: false });
-                let is_done = matches!(ask(&asker, forget).await, Some(Answer::Ordered(done)) if done.why.is_empty());
+                let is_done =
+                    matches!(ask_local_node(&asker, forget).await, Some(Answer::Ordered(done)) if done.why.is_empty());
                 if is_done && !removed.iter().any(|name| name == node) {
                     tracing::info!(node, statefulset, "removed a node, because its StatefulSet was scaled in");
                     removed.push(node.to_owned());
@@ -46,7 +49,7 @@ pub(super) async fn run(settings: config::Kubernetes, asker: Asker, stop: Cancel
     stop.run_until_cancelled(Box::pin(work)).await;
 }
 
-async fn ask(asker: &Asker, question: Question) -> Option<Answer> {
+async fn ask_local_node(asker: &Asker, question: Question) -> Option<Answer> {
     let question = Some(NodeQuestion { question: Some(question) });
     let mut parts = asker.order(AskRequest { question, here: true, ..AskRequest::default() }).ok()?;
     match parts.recv().await?.ok()?.part? {

@@ -20,7 +20,7 @@ pub(super) fn start_maintenance(
     base: &NodeParts,
     cluster: Option<&Cluster>,
 ) {
-    tasks.spawn(boxed(upkeep::run(upkeep::Upkeep::new(base, cluster.cloned()), stop.clone())));
+    tasks.spawn(boxed(upkeep::run(upkeep::PeriodicMaintenance::new(base, cluster.cloned()), stop.clone())));
     // This runs without external login sources too, because a reload may add one.
     let (access, workers, alarms) = (base.access.clone(), base.workers.clone(), base.alarms.clone());
     tasks.spawn(boxed(external_auth::run(access, workers, alarms, stop.clone())));
@@ -45,14 +45,20 @@ pub(super) fn start_monitors(
     watched: &Arc<ready::NodeStatus>,
     taken: Gauge,
 ) {
-    tasks.spawn(boxed(watch::memory(base.overload.clone(), taken, base.alarms.clone(), stop.clone())));
+    tasks.spawn(boxed(watch::monitor_memory(base.overload.clone(), taken, base.alarms.clone(), stop.clone())));
     let (counters, name) = (base.metrics.block(), base.name.clone());
-    tasks.spawn(boxed(watch::descriptors(listeners.clone(), counters, base.alarms.clone(), name, stop.clone())));
-    tasks.spawn(boxed(watch::clients(base.repeats.clone(), base.alarms.clone(), stop.clone())));
-    tasks.spawn(boxed(watch::certificates(listeners.clone(), base.alarms.clone(), stop.clone())));
-    tasks.spawn(boxed(watch::queues(base.workers.clone(), base.alarms.clone(), stop.clone())));
-    tasks.spawn(boxed(watch::log(base.metrics.block(), stop.clone())));
-    tasks.spawn(boxed(watch::passwords(base.access.clone(), stop.clone())));
+    tasks.spawn(boxed(watch::monitor_descriptors(
+        listeners.clone(),
+        counters,
+        base.alarms.clone(),
+        name,
+        stop.clone(),
+    )));
+    tasks.spawn(boxed(watch::monitor_clients(base.repeats.clone(), base.alarms.clone(), stop.clone())));
+    tasks.spawn(boxed(watch::monitor_certificates(listeners.clone(), base.alarms.clone(), stop.clone())));
+    tasks.spawn(boxed(watch::monitor_queues(base.workers.clone(), base.alarms.clone(), stop.clone())));
+    tasks.spawn(boxed(watch::count_dropped_log_lines(base.metrics.block(), stop.clone())));
+    tasks.spawn(boxed(watch::save_password_cache(base.access.clone(), stop.clone())));
     tasks.spawn(boxed(base.alarm_history.clone().keep(stop.clone())));
     let telling = otel::Parts {
         settings: config.otel.clone(),
@@ -68,6 +74,6 @@ pub(super) fn start_monitors(
         if !store.caps().is_shared {
             tasks.spawn(boxed(watched.clone().poll_capacity(store.clone(), stop.clone())));
         }
-        tasks.spawn(boxed(watch::store(store, place, base.alarms.clone(), stop.clone())));
+        tasks.spawn(boxed(watch::monitor_store(store, place, base.alarms.clone(), stop.clone())));
     }
 }

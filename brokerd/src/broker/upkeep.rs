@@ -15,7 +15,7 @@ use super::NodeParts;
 
 const PERIOD: Duration = Duration::from_secs(5);
 
-pub(super) struct Upkeep {
+pub(super) struct PeriodicMaintenance {
     data: Arc<DataDir>,
     clock: Arc<Clock>,
     retained: Arc<Retained>,
@@ -26,13 +26,13 @@ pub(super) struct Upkeep {
     gap: Option<Arc<ClockGap>>,
 }
 
-impl Upkeep {
+impl PeriodicMaintenance {
     pub(super) fn new(base: &NodeParts, cluster: Option<Cluster>) -> Self {
         Self {
             data: base.data.clone(),
             clock: base.clock.clone(),
             retained: base.retained.clone(),
-            keeper: base.retained_keeper(),
+            keeper: base.retained_writer(),
             cluster,
             time: base.time,
             has_calendar: base.store.is_some(),
@@ -71,7 +71,7 @@ impl Upkeep {
 }
 
 /// Runs until `stop`, and once more after it.
-pub(super) async fn run(upkeep: Upkeep, stop: CancellationToken) {
+pub(super) async fn run(upkeep: PeriodicMaintenance, stop: CancellationToken) {
     let upkeep = Arc::new(upkeep);
     let mut is_stopping = false;
     while !is_stopping {

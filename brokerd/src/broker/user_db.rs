@@ -72,8 +72,12 @@ impl RequestHandler for Responder {
 }
 
 /// Shares the user database and the stored rules between all nodes of a cluster.
-pub(super) fn share(identities: Option<&Identities>, rules: &Identities, cluster: &Cluster) -> Option<Arc<dyn Peers>> {
-    super::rule_engine::share(rules, cluster);
+pub(super) fn share_with_cluster(
+    identities: Option<&Identities>,
+    rules: &Identities,
+    cluster: &Cluster,
+) -> Option<Arc<dyn Peers>> {
+    super::rule_engine::share_with_cluster(rules, cluster);
     cluster.answer_identities_with(Arc::new(Responder { users: identities.cloned(), rules: rules.clone() }));
     let peers: Arc<dyn Peers> = Arc::new(ClusterPeers(cluster.clone()));
     identities?.share_with(peers.clone());

@@ -21,13 +21,13 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
 /// The command that shows the store's configuration.
-const SHOW_STORE: &str = "brokerctl conf show persistence";
+const SHOW_STORE_COMMAND: &str = "brokerctl conf show persistence";
 
 /// Reads the memory use in bytes, if it is known.
 pub type Gauge = Box<dyn Fn() -> Option<u64> + Send + Sync>;
 
 /// Reports the state of the store until `stop`. `place` is the directory of a disk store.
-pub(super) async fn store(store: Arc<Store>, place: PathBuf, alarms: Arc<Board>, stop: CancellationToken) {
+pub(super) async fn monitor_store(store: Arc<Store>, place: PathBuf, alarms: Arc<Board>, stop: CancellationToken) {
     while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
         alarms.report("store", store_alarm(&store, &place).into_iter().collect(), Instant::now());
     }
@@ -40,7 +40,7 @@ fn store_alarm(store: &Store, place: &Path) -> Option<AlarmCause> {
         State::Full => {
             let (cure, next) = if is_shared {
                 let cure = "Give its server more space, but do not let it evict data";
-                (cure.to_owned(), SHOW_STORE.to_owned())
+                (cure.to_owned(), SHOW_STORE_COMMAND.to_owned())
             } else {
                 let place = place.display().to_string();
                 (
@@ -60,13 +60,13 @@ fn store_alarm(store: &Store, place: &Path) -> Option<AlarmCause> {
                 "Clients with a session are refused, and so are messages that must be stored. Repair the store or the \
                  connection to it. The node then resumes by itself.",
             );
-            Some(AlarmCause::critical("store_down", name, what, SHOW_STORE))
+            Some(AlarmCause::critical("store_down", name, what, SHOW_STORE_COMMAND))
         }
     }
 }
 
 /// Counts clients refused for lack of file descriptors, and raises an alarm while there are any. Runs until `stop`.
-pub(super) async fn descriptors(
+pub(super) async fn monitor_descriptors(
     listeners: Arc<Listeners>,
     counters: Arc<Counters>,
     alarms: Arc<Board>,
@@ -94,7 +94,7 @@ pub(super) async fn descriptors(
 }
 
 /// Reports certificates that clients refuse, or soon will, until `stop`.
-pub(super) async fn certificates(listeners: Arc<Listeners>, alarms: Arc<Board>, stop: CancellationToken) {
+pub(super) async fn monitor_certificates(listeners: Arc<Listeners>, alarms: Arc<Board>, stop: CancellationToken) {
     loop {
         let alarm = |(subject, what): (String, String)| {
             let kind = if what.contains("clients refuse it") { AlarmCause::critical } else { AlarmCause::warning };
@@ -107,7 +107,7 @@ pub(super) async fn certificates(listeners: Arc<Listeners>, alarms: Arc<Board>, 
     }
 }
 
-pub(super) async fn clients(repeats: Arc<Repeats>, alarms: Arc<Board>, stop: CancellationToken) {
+pub(super) async fn monitor_clients(repeats: Arc<Repeats>, alarms: Arc<Board>, stop: CancellationToken) {
     while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
         let now = Instant::now();
         alarms.report("clients", repeats.found(now), now);
@@ -115,9 +115,9 @@ pub(super) async fn clients(repeats: Arc<Repeats>, alarms: Arc<Board>, stop: Can
 }
 
 /// Reports full queues that refuse messages, queues of unknown bridges, and failing rules, until `stop`.
-pub(super) async fn queues(workers: Workers, alarms: Arc<Board>, stop: CancellationToken) {
+pub(super) async fn monitor_queues(workers: Workers, alarms: Arc<Board>, stop: CancellationToken) {
     while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
-        let full = workers.full_queues().into_iter().map(full_queue).collect();
+        let full = workers.full_queues().into_iter().map(full_queue_alarm).collect();
         alarms.report("full queues", full, Instant::now());
         alarms.report("rules", workers.rulebook().alarms(brokerd_base::time::wall_millis()), Instant::now());
         let alarm = |session: String| {
@@ -135,7 +135,7 @@ pub(super) async fn queues(workers: Workers, alarms: Arc<Board>, stop: Cancellat
     }
 }
 
-fn full_queue(client: String) -> AlarmCause {
+fn full_queue_alarm(client: String) -> AlarmCause {
     if let Some(name) = client.strip_prefix("$bridge/") {
         let what = Description::new(
             format!("the queue of the bridge {name} is full, and publishers are refused"),
@@ -152,14 +152,14 @@ fn full_queue(client: String) -> AlarmCause {
 }
 
 /// Counts log lines that were dropped because nobody read them in time, until `stop`.
-pub(super) async fn log(counters: Arc<Counters>, stop: CancellationToken) {
+pub(super) async fn count_dropped_log_lines(counters: Arc<Counters>, stop: CancellationToken) {
     while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
         counters.add(Metric::LogDropped, telemetry::dropped() - counters.get(Metric::LogDropped));
     }
 }
 
 /// Saves accepted passwords for the next process, until `stop`.
-pub(super) async fn passwords(access: Access, stop: CancellationToken) {
+pub(super) async fn save_password_cache(access: Access, stop: CancellationToken) {
     while tokio::time::timeout(Duration::from_secs(60), stop.cancelled()).await.is_err() {
         access.hold_on();
     }
@@ -167,7 +167,7 @@ pub(super) async fn passwords(access: Access, stop: CancellationToken) {
 }
 
 /// Reports memory use to the overload control and the alarms, until `stop`.
-pub(super) async fn memory(overload: Arc<Overload>, taken: Gauge, alarms: Arc<Board>, stop: CancellationToken) {
+pub(super) async fn monitor_memory(overload: Arc<Overload>, taken: Gauge, alarms: Arc<Board>, stop: CancellationToken) {
     loop {
         if let Some(taken) = taken() {
             overload.told(taken);

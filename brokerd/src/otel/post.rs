@@ -97,7 +97,7 @@ mod tests {
 
     const SERVICE: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
 
-    fn refused() -> PartialSuccess {
+    fn partial_rejection() -> PartialSuccess {
         PartialSuccess { rejected: 3, error_message: "too old".into() }
     }
 
@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(request.uri().path(), if is_grpc { SERVICE } else { "/v1/metrics" });
         let report = request.into_body().collect().await.unwrap().to_bytes();
         ExportMetricsServiceRequest::decode(&report[if is_grpc { 5 } else { 0 }..]).unwrap();
-        let mut answer = ExportResponse { partial_success: Some(refused()) }.encode_to_vec();
+        let mut answer = ExportResponse { partial_success: Some(partial_rejection()) }.encode_to_vec();
         if is_grpc {
             answer = [&[0][..], &u32::try_from(answer.len()).unwrap().to_be_bytes(), &answer].concat();
         }
@@ -146,7 +146,7 @@ mod tests {
                 }
             });
             let posted = post(&to, SERVICE, ExportMetricsServiceRequest::default()).await;
-            assert_eq!(posted, Ok(refused()), "{protocol:?}");
+            assert_eq!(posted, Ok(partial_rejection()), "{protocol:?}");
             collector.abort();
         }
     }

@@ -32,7 +32,7 @@ impl Triggers {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-struct Version {
+struct FileVersion {
     /// The inode and its creation, because a new file often gets the number of a deleted one.
     identity: (u64, Option<SystemTime>),
     size: u64,
@@ -40,7 +40,7 @@ struct Version {
 }
 
 /// `None` for a missing file.
-type Versions = BTreeMap<PathBuf, Option<Version>>;
+type FileVersions = BTreeMap<PathBuf, Option<FileVersion>>;
 
 pub(super) struct WatchedFiles {
     /// The configuration, which names the other files.
@@ -48,11 +48,11 @@ pub(super) struct WatchedFiles {
     /// A half-written file of users or rules is valid, and would end the sessions of the missing users. Such a file
     /// therefore counts as changed only when another file replaces it.
     needs_replacement: bool,
-    loaded: Versions,
+    loaded: FileVersions,
 }
 
 impl WatchedFiles {
-    /// Call the constructors and [`Self::with`] before the files are read, so that no change is missed.
+    /// Call the constructors and [`Self::with_files`] before the files are read, so that no change is missed.
     pub(super) fn for_config(main: Option<PathBuf>) -> Self {
         Self { loaded: versions(main.clone()), main, needs_replacement: true }
     }
@@ -61,7 +61,7 @@ impl WatchedFiles {
         Self { loaded: versions(named), main: None, needs_replacement: false }
     }
 
-    pub(super) fn with(mut self, named: Vec<PathBuf>) -> Self {
+    pub(super) fn with_files(mut self, named: Vec<PathBuf>) -> Self {
         self.loaded.extend(versions(named));
         self
     }
@@ -85,7 +85,7 @@ impl WatchedFiles {
         }
     }
 
-    fn differs(&self, now: &Versions) -> bool {
+    fn differs(&self, now: &FileVersions) -> bool {
         // A shell empties a file long before a slow program fills it.
         if self.main.as_ref().and_then(|main| *now.get(main)?).is_some_and(|main| main.size == 0) {
             return false;
@@ -102,13 +102,13 @@ impl WatchedFiles {
     }
 }
 
-fn versions(paths: impl IntoIterator<Item = PathBuf>) -> Versions {
+fn versions(paths: impl IntoIterator<Item = PathBuf>) -> FileVersions {
     paths.into_iter().map(|path| (path.clone(), version(&path))).collect()
 }
 
-fn version(path: &Path) -> Option<Version> {
+fn version(path: &Path) -> Option<FileVersion> {
     let file = path.metadata().ok()?;
-    Some(Version {
+    Some(FileVersion {
         identity: (file.ino(), file.created().ok()),
         size: file.len(),
         changed: (file.ctime(), file.ctime_nsec()),
@@ -139,7 +139,7 @@ mod tests {
         let [main, users] = ["main", "users"].map(|name| directory.path().join(name));
         write(&main, "old");
         write(&users, "old");
-        let mut watched = WatchedFiles::for_config(Some(main.clone())).with(vec![users.clone()]);
+        let mut watched = WatchedFiles::for_config(Some(main.clone())).with_files(vec![users.clone()]);
         for (change, file, text, is_change) in [
             (write as fn(&Path, &str), &users, "", false),
             (write, &users, "half", false),

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-static MAXIMUM: AtomicU64 = AtomicU64::new(0);
+static PEAK_BYTES: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heap {
@@ -16,7 +16,7 @@ pub struct Heap {
 #[must_use]
 pub fn heap() -> Option<Heap> {
     let current = allocated()?;
-    let maximum = MAXIMUM.fetch_max(current, Ordering::Relaxed).max(current);
+    let maximum = PEAK_BYTES.fetch_max(current, Ordering::Relaxed).max(current);
     Some(Heap { current, maximum })
 }
 

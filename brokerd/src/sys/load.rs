@@ -6,7 +6,7 @@ use std::time::Duration;
 pub(super) const PERIODS: [(&str, f64); 3] = [("1min", 60.0), ("5min", 300.0), ("15min", 900.0)];
 
 /// Not a counter of `broker metrics`.
-pub(super) const SOCKETS: &str = "sockets";
+pub(super) const SOCKETS_COUNTER: &str = "sockets";
 
 /// mosquitto's names of the loads, with our counters. Its `messages` are packets of any type.
 pub(super) const LOADS: [(&str, &str); 9] = [
@@ -18,7 +18,7 @@ pub(super) const LOADS: [(&str, &str); 9] = [
     ("bytes/received", "bytes.received"),
     ("bytes/sent", "bytes.sent"),
     ("connections", "client.connected"),
-    ("sockets", SOCKETS),
+    ("sockets", SOCKETS_COUNTER),
 ];
 
 #[derive(Debug, Default)]

@@ -89,7 +89,7 @@ impl Sys {
     pub async fn publish(&mut self) {
         let figures = (self.sources.gather)().await;
         let metrics = self.sources.metrics.totals();
-        let counters: Vec<_> = metrics.iter().copied().chain([(load::SOCKETS, figures.sockets)]).collect();
+        let counters: Vec<_> = metrics.iter().copied().chain([(load::SOCKETS_COUNTER, figures.sockets)]).collect();
         let uptime = self.sources.time.uptime();
         self.loads.observe(&counters, uptime.saturating_sub(self.last_uptime));
         self.last_uptime = uptime;

@@ -43,7 +43,7 @@ pub use backend::{
     Backend, Caps, Claim, Claimed, Delayed, Expired, Opening, Page, Retained, SessionHead, Stored, Survives, Waiting,
 };
 pub use embedded::replica::{
-    ChunkAck, DiskReplicas, Moved, Next, Outgoing, Progress, ReplicaStore, Replicas, RowChunk,
+    ChunkAck, DiskReplicas, MovedMessages, Next, Outgoing, Progress, ReplicaStore, Replicas, RowChunk,
 };
 pub use embedded::{DiskSettings, disk};
 pub use embedded::{copied_memory, memory, shared_memory};

@@ -138,7 +138,7 @@ impl Lookup {
     /// See [`LookupError`].
     pub async fn run(&self, values: &[Option<String>]) -> Result<Rows, LookupError> {
         if let Some(idle) = self.take_idle() {
-            match self.run_on(idle, values).await {
+            match self.run_on_connection(idle, values).await {
                 // The server may have closed all idle connections.
                 Err(LookupError::Connection(_)) => self.close(),
                 other => return other,
@@ -148,7 +148,7 @@ impl Lookup {
         match self.server.connect().await {
             Ok(new) => {
                 attempt.succeed();
-                self.run_on((Instant::now(), new), values).await
+                self.run_on_connection((Instant::now(), new), values).await
             }
             Err(ConnectError { error, max_pause }) => {
                 attempt.fail(&error.to_string(), max_pause);
@@ -158,7 +158,7 @@ impl Lookup {
     }
 
     /// Allows a new connection at once, although the last one has failed.
-    pub fn end_pause(&self) {
+    pub fn end_backoff(&self) {
         self.backoff.end_pause();
     }
 
@@ -173,7 +173,7 @@ impl Lookup {
         idle.pop()
     }
 
-    async fn run_on(
+    async fn run_on_connection(
         &self,
         mut open: (Instant, Box<dyn Connection>),
         values: &[Option<String>],

@@ -42,7 +42,7 @@ pub(crate) fn client_config(path: &std::path::Path) -> Result<Arc<ClientConfig>,
     if path.as_os_str() == files::tls::ANY_CERTIFICATE {
         return files::tls::unverified_client(None).map(Arc::new);
     }
-    let config = files::pem::certificates(path).and_then(files::tls::trusting);
+    let config = files::pem::certificates(path).and_then(files::tls::client_trusting);
     config.map(Arc::new).map_err(|why| format!("tls_ca = `{}`: {why}", path.display()))
 }
 

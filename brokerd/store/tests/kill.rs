@@ -17,7 +17,7 @@ const BACKLOG: u64 = 3000;
 /// The length of the queue that a client drains.
 const WINDOW: u64 = 50;
 /// The number of QoS 2 packet identifiers in use at a time.
-const OPEN_IDS: u64 = 20;
+const PACKET_IDS_IN_USE: u64 = 20;
 
 fn settings(directory: &Path) -> DiskSettings {
     // Small tables are written and compacted within a round.
@@ -40,7 +40,7 @@ fn packet_id(batch: u64) -> PacketId {
 
 /// The changes for one PUBLISH: an entry for each of three sessions, of which two share the message, the publisher's
 /// packet identifier, and the acknowledgement of an old entry.
-fn ops(batch: u64, [drained, full, inline]: [Sid; 3]) -> Vec<Op> {
+fn publish_ops(batch: u64, [drained, full, inline]: [Sid; 3]) -> Vec<Op> {
     let enqueue = |sid, body| {
         let subscription_ids = Box::default();
         let entry =
@@ -59,7 +59,7 @@ fn ops(batch: u64, [drained, full, inline]: [Sid; 3]) -> Vec<Op> {
     if let Some(old) = batch.checked_sub(WINDOW) {
         ops.push(Op::Ack { sid: drained, epoch: 1, seq: old });
     }
-    if let Some(old) = batch.checked_sub(OPEN_IDS) {
+    if let Some(old) = batch.checked_sub(PACKET_IDS_IN_USE) {
         ops.push(Op::ReceivedReleased { sid: drained, epoch: 1, packet_id: packet_id(old) });
     }
     if let Some(old) = batch.checked_sub(BACKLOG) {
@@ -96,7 +96,7 @@ async fn writer() {
             assert_eq!(result.unwrap(), store::Outcome::default());
             acks.lock().unwrap().write_all(&batch.to_be_bytes()).unwrap();
         };
-        let mut one = Batch { ops: ops(batch, sids), done: Box::new(done) };
+        let mut one = Batch { ops: publish_ops(batch, sids), done: Box::new(done) };
         while let Err(refused) = store.submit(one) {
             one = refused;
             tokio::time::sleep(Duration::from_micros(100)).await;
@@ -118,7 +118,7 @@ impl Random {
     }
 }
 
-fn round(directory: &Path, begin: u64, random: &mut Random) {
+fn run_and_kill_writer(directory: &Path, begin: u64, random: &mut Random) {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "writer", "--ignored", "--nocapture"])
         .env("STORE_KILL_DIRECTORY", directory)
@@ -139,14 +139,14 @@ fn round(directory: &Path, begin: u64, random: &mut Random) {
 }
 
 /// The highest acknowledged batch. All lower ones were acknowledged too.
-fn acknowledged(directory: &Path) -> u64 {
+fn last_acked_batch(directory: &Path) -> u64 {
     let bytes = std::fs::read(directory.join("acks")).unwrap_or_default();
     let batches = bytes.chunks_exact(8).map(|chunk| u64::from_be_bytes(chunk.try_into().unwrap()));
     batches.max().unwrap_or(0)
 }
 
 async fn verify(directory: &Path, story: &str) -> u64 {
-    let acknowledged = acknowledged(directory);
+    let acknowledged = last_acked_batch(directory);
     let store = store::disk(&settings(directory)).unwrap_or_else(|error| panic!("{story}: {error}"));
     let [drained, full, inline] = sessions(&store).await;
     let fetch = async |sid| store.fetch(sid, 0, usize::MAX, usize::MAX).await.unwrap();
@@ -163,7 +163,8 @@ async fn verify(directory: &Path, story: &str) -> u64 {
     }
     let claim = Claim { client_id: "drained".into(), epoch: 1, node: "a".into(), is_clean: false, held: None };
     let mut received = store.claim(&claim).await.unwrap().received;
-    let mut expected: Vec<PacketId> = ((last + 1).saturating_sub(OPEN_IDS).max(1)..=last).map(packet_id).collect();
+    let mut expected: Vec<PacketId> =
+        ((last + 1).saturating_sub(PACKET_IDS_IN_USE).max(1)..=last).map(packet_id).collect();
     received.sort_unstable();
     expected.sort_unstable();
     assert_eq!(received, expected, "{story}: QoS 2 packet ids after {last}");
@@ -181,7 +182,7 @@ async fn nothing_acknowledged_is_missing_after_kill_9() {
     let mut random = Random(seed.max(1)); // 0 would yield only zeros
     let mut last = 0;
     for n in 0..rounds {
-        round(directory.path(), last + 1, &mut random);
+        run_and_kill_writer(directory.path(), last + 1, &mut random);
         last = verify(directory.path(), &format!("seed {seed}, round {n} from {}", last + 1)).await;
     }
     println!("{rounds} rounds, {last} batches");

@@ -33,7 +33,7 @@ pub(crate) fn packet(first: u8, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-fn text(text: &str) -> Vec<u8> {
+fn encode_string(text: &str) -> Vec<u8> {
     [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
 }
 
@@ -43,15 +43,15 @@ impl Version {
     }
     pub(crate) fn connect(self, client_id: &str) -> Vec<u8> {
         let level = if self == Self::V5 { 5 } else { 4 };
-        let head = [&text("MQTT")[..], &[level, 2, 0, 60]].concat();
-        packet(0x10, &[&head[..], self.properties(), &text(client_id)].concat())
+        let head = [&encode_string("MQTT")[..], &[level, 2, 0, 60]].concat();
+        packet(0x10, &[&head[..], self.properties(), &encode_string(client_id)].concat())
     }
     pub(crate) fn subscribe(self, filter: &str, qos: u8) -> Vec<u8> {
-        packet(0x82, &[&[0, 7], self.properties(), &text(filter)[..], &[qos]].concat())
+        packet(0x82, &[&[0, 7], self.properties(), &encode_string(filter)[..], &[qos]].concat())
     }
     pub(crate) fn publish(self, topic: &str, qos: u8, payload: &[u8]) -> Vec<u8> {
         let id: &[u8] = if qos > 0 { &[0, 9] } else { &[] };
-        packet(0x30 | qos << 1, &[&text(topic)[..], id, self.properties(), payload].concat())
+        packet(0x30 | qos << 1, &[&encode_string(topic)[..], id, self.properties(), payload].concat())
     }
 }
 
@@ -127,13 +127,13 @@ impl Client {
             }
         }
         if qos == 2 {
-            self.settle().await;
+            self.complete_qos_2_exchanges().await;
         }
         came.unwrap()
     }
 
     /// Completes the QoS 2 exchanges in flight, until a PINGRESP shows that none is left.
-    async fn settle(&mut self) {
+    async fn complete_qos_2_exchanges(&mut self) {
         self.send(&[0xc0, 0]).await;
         loop {
             match self.next().await {

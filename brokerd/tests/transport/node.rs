@@ -63,7 +63,7 @@ impl Node {
     }
 
     /// Waits until a counter reaches `expected`. It may rise after the client has seen the connection close.
-    pub(crate) async fn until_metric(&self, name: &str, expected: u64) {
+    pub(crate) async fn wait_for_metric(&self, name: &str, expected: u64) {
         let counted = tokio::time::timeout(TIMEOUT, async {
             while self.metric(name) < expected {
                 tokio::time::sleep(Duration::from_millis(2)).await;
@@ -132,7 +132,7 @@ pub(crate) async fn unix(path: &Path) -> Io {
 
 /// Upgrades a stream to WebSocket. Later writes are sent as masked binary frames.
 pub(crate) async fn web_socket(mut stream: Io) -> Io {
-    stream.write_all(&request("/mqtt", Some("mqtt"))).await.unwrap();
+    stream.write_all(&upgrade_request("/mqtt", Some("mqtt"))).await.unwrap();
     let answer = http_answer(&mut stream).await;
     assert!(answer.starts_with("HTTP/1.1 101 "), "{answer}");
     assert!(answer.to_lowercase().contains("\r\nsec-websocket-protocol: mqtt\r\n"), "{answer}");
@@ -142,7 +142,7 @@ pub(crate) async fn web_socket(mut stream: Io) -> Io {
     Box::new(near)
 }
 
-pub(crate) fn request(path: &str, subprotocol: Option<&str>) -> Vec<u8> {
+pub(crate) fn upgrade_request(path: &str, subprotocol: Option<&str>) -> Vec<u8> {
     let subprotocol = subprotocol.map(|name| format!("Sec-WebSocket-Protocol: {name}\r\n")).unwrap_or_default();
     format!(
         "GET {path} HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\

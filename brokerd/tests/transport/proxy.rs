@@ -70,7 +70,7 @@ async fn bad_proxy_headers_are_closed_and_counted() {
         let mut io = dial(&node, "tcp:default", bytes).await;
         assert_eq!(wait_for("an end", io.read(&mut [0; 8])).await.unwrap_or(0), 0, "{}", bytes.escape_ascii());
     }
-    node.until_metric("listener.proxy.refused", 4).await;
+    node.wait_for_metric("listener.proxy.refused", 4).await;
     let mut io = dial(&node, "tcp:default", b"PROXY TC").await;
     assert_eq!(wait_for("an end in time", io.read(&mut [0; 8])).await.unwrap_or(0), 0);
 }
@@ -92,5 +92,5 @@ async fn untrusted_proxy_source_is_refused() {
     let node = node(&["listeners.tcp.default.proxy_protocol_from=10.0.0.0/8"]).await;
     let mut io = dial(&node, "tcp:default", V1).await;
     assert_eq!(wait_for("an end", io.read(&mut [0; 8])).await.unwrap_or(0), 0);
-    node.until_metric("listener.proxy.refused", 1).await;
+    node.wait_for_metric("listener.proxy.refused", 1).await;
 }

@@ -4,7 +4,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::mqtt::{Client, Version};
-use crate::node::{Io, Node, client, connect_tls, issue_cert, request, tls_settings, unix, wait_for, web_socket};
+use crate::node::{
+    Io, Node, client, connect_tls, issue_cert, tls_settings, unix, upgrade_request, wait_for, web_socket,
+};
 use crate::tls::with_certificate;
 
 const TLS_VERSIONS: [&rustls::SupportedProtocolVersion; 2] = [&rustls::version::TLS12, &rustls::version::TLS13];
@@ -104,10 +106,10 @@ async fn wss_requires_client_certificate() {
     for refused in [with_certificate(&node, "stranger", &TLS_VERSIONS), client(path, "server", &TLS_VERSIONS)] {
         // In TLS 1.3 the client is done before the server has looked at its certificate.
         if let Ok(mut stream) = node.try_tls("wss:server", &refused).await {
-            let _ = stream.write_all(&request("/mqtt", Some("mqtt"))).await;
+            let _ = stream.write_all(&upgrade_request("/mqtt", Some("mqtt"))).await;
             let end = wait_for("an end", stream.read_u8()).await;
             assert!(end.is_err(), "it was let in: {end:?}");
         }
     }
-    node.until_metric("listener.tls.failed", 2).await;
+    node.wait_for_metric("listener.tls.failed", 2).await;
 }

@@ -139,7 +139,7 @@ async fn client_without_trusted_certificate_is_refused() {
             assert!(end.is_err(), "it was let in: {end:?}");
         }
     }
-    node.until_metric("listener.tls.failed", 2).await;
+    node.wait_for_metric("listener.tls.failed", 2).await;
 }
 
 #[tokio::test]
@@ -206,7 +206,7 @@ async fn plain_mqtt_on_a_tls_listener_is_answered_by_an_alert() {
     let mut answer = Vec::new();
     let _ = wait_for("an end", stream.read_to_end(&mut answer)).await;
     assert_eq!(answer.first(), Some(&21), "an alert of TLS: {answer:?}");
-    node.until_metric("listener.tls.failed", 1).await;
+    node.wait_for_metric("listener.tls.failed", 1).await;
 }
 
 /// The ClientHello of rustls, in records of the given sizes.
@@ -263,11 +263,11 @@ async fn broken_handshake_closes_only_its_connection() {
     }
     stays.ping().await;
     // A handshake that panicked would not be counted.
-    node.until_metric("listener.tls.failed", 400).await;
+    node.wait_for_metric("listener.tls.failed", 400).await;
 }
 
 /// Relays a client's bytes to the node, and corrupts the byte at offset `at`.
-async fn corrupt(near: tokio::io::DuplexStream, far: TcpStream, at: usize) {
+async fn relay_with_corrupt_byte(near: tokio::io::DuplexStream, far: TcpStream, at: usize) {
     let (mut near_read, mut near_write) = tokio::io::split(near);
     let (mut far_read, mut far_write) = far.into_split();
     let out = async {
@@ -308,7 +308,7 @@ async fn corrupt_byte_closes_only_its_connection() {
         for at in (0..1400).step_by(9) {
             let stream = TcpStream::connect(node.address("tls:default")).await.unwrap();
             let (near, far) = tokio::io::duplex(64 * 1024);
-            let relay = tokio::spawn(corrupt(far, stream, at));
+            let relay = tokio::spawn(relay_with_corrupt_byte(far, stream, at));
             let connecting = async {
                 let mut io = crate::node::connect_tls(Box::new(near), &config).await?;
                 io.write_all(&Version::V311.connect("changed")).await?;

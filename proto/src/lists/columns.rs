@@ -18,7 +18,7 @@ const fn column<R>(
 }
 
 /// 0 means that there is no such time. Tables then show `absent`.
-const fn time_or(at: u64, absent: &'static str) -> Value<'static> {
+const fn time_or_absent(at: u64, absent: &'static str) -> Value<'static> {
     if at > 0 { Value::Time(at) } else { Value::Absent(absent) }
 }
 
@@ -88,8 +88,10 @@ pub static SESSIONS: List<Client> = List {
         column("clientid", Text, "Client id", |row, _| (&row.client_id).into()),
         column("node", Text, "Node of the client", |_, node| node.into()),
         column("connected", Flag, "Whether the client is connected", |row, _| row.connected.into()),
-        column("created_at", Time, "Start of the session", |row, _| time_or(row.created_at, "-")),
-        column("disconnected_at", Time, "End of the last connection", |row, _| time_or(row.disconnected_at, "-")),
+        column("created_at", Time, "Start of the session", |row, _| time_or_absent(row.created_at, "-")),
+        column("disconnected_at", Time, "End of the last connection", |row, _| {
+            time_or_absent(row.disconnected_at, "-")
+        }),
         column("expires_in", Number, "Seconds until it expires if nobody connects", |row, _| match row.expires_in {
             Some(seconds) => Value::Seconds(seconds),
             None if row.session_expiry_interval == u32::MAX => Value::Absent("never"),
@@ -243,7 +245,7 @@ pub static BRIDGES: List<Bridge> = List {
                 state => state.into(),
             }
         }),
-        column("since", Time, "Start of this state", |row, _| time_or(row.since, "-")),
+        column("since", Time, "Start of this state", |row, _| time_or_absent(row.since, "-")),
         column("waiting", Number, "Messages that the other side has not acknowledged", |row, _| row.waiting.into()),
         column("sent", Number, "Messages sent to the other side since the start", |row, _| row.sent.into()),
         column("received", Number, "Messages fetched from the other broker since the start", |row, _| {
@@ -319,7 +321,7 @@ pub static BANS: List<BanOfTenant> = List {
     columns: &[
         column("kind", Text, "`ip`, `user` or `client`", |row, _| (&ban(row).kind).into()),
         column("who", Text, "Address or network, user name, or client id", |row, _| (&ban(row).who).into()),
-        column("until", Time, "End of the ban", |row, _| time_or(ban(row).until, "for good")),
+        column("until", Time, "End of the ban", |row, _| time_or_absent(ban(row).until, "for good")),
         column("reason", Text, "Reason for the ban", |row, _| (&ban(row).reason).into()),
         column("at", Time, "Time of the last change", |row, _| Value::Time(ban(row).at)),
         column("tenant", Text, "Tenant of the banned clients; empty for all tenants", |row, _| (&row.tenant).into()),
@@ -422,7 +424,7 @@ pub static ADMINS: List<Administrator> = List {
         column("role", Text, "Role of the administrator", |row, _| (&row.role).into()),
         column("enabled", Flag, "Whether the token or password is valid", |row, _| (!row.is_disabled).into()),
         column("made", Time, "Time of creation", |row, _| Value::Time(row.made)),
-        column("ends", Time, "Expiry date of the token", |row, _| time_or(row.ends, "never")),
+        column("ends", Time, "Expiry date of the token", |row, _| time_or_absent(row.ends, "never")),
         column("label", Text, "Description", |row, _| (&row.label).into()),
         column("by", Text, "`token`, or `password` for a login to the dashboard", |row, _| {
             if row.has_password { "password" } else { "token" }.into()

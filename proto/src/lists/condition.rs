@@ -76,7 +76,7 @@ fn glob_matches(text: &str, pattern: &str) -> bool {
     text.ends_with(end)
 }
 
-pub(super) fn read<'a, R>(list: &List<R>, text: &'a str) -> Result<(Condition<R>, &'a str), String> {
+pub(super) fn read_condition<'a, R>(list: &List<R>, text: &'a str) -> Result<(Condition<R>, &'a str), String> {
     let end = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len());
     let (name, rest) = text.split_at(end);
     let column = list.column(name)?;

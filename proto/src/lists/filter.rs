@@ -15,7 +15,7 @@ impl<R> Filter<R> {
         for text in texts {
             let mut rest = text.trim();
             loop {
-                let (condition, behind) = condition::read(list, rest)?;
+                let (condition, behind) = condition::read_condition(list, rest)?;
                 all.push(condition);
                 if behind.is_empty() {
                     break;

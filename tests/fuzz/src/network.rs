@@ -10,7 +10,7 @@ const MAX_REQUEST: usize = 8 * 1024;
 /// Maximum size of a message in bytes, small enough to be reached.
 const MAX_MESSAGE: u64 = 2000;
 /// Maximum size of queued pong and close frames: 512 bytes plus one frame.
-const MAX_CONTROL: usize = 512 + 127 + 4;
+const MAX_CONTROL_FRAME_BYTES: usize = 512 + 127 + 4;
 
 /// Checks that bytes after a PROXY header do not change the result, and that no prefix of it parses as complete.
 pub(crate) fn proxy(bytes: &[u8]) {
@@ -67,5 +67,5 @@ pub(crate) fn web_socket(bytes: &[u8]) {
         assert_eq!(pieces.stream, whole.stream, "what MQTT sees depends on the cuts");
     }
     assert!(whole.stream.len() < frames.len().max(1), "more comes out than went in");
-    assert!(whole.control.len() <= MAX_CONTROL, "{} bytes of control frames wait", whole.control.len());
+    assert!(whole.control.len() <= MAX_CONTROL_FRAME_BYTES, "{} bytes of control frames wait", whole.control.len());
 }

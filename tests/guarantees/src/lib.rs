@@ -122,7 +122,7 @@ pub enum Exception {
 impl Exception {
     /// Returns `applies`. Ties a checker's condition to the passage that permits it.
     #[must_use]
-    pub const fn when(self, applies: bool) -> bool {
+    pub const fn applies_if(self, applies: bool) -> bool {
         applies
     }
 }
@@ -148,14 +148,14 @@ impl<Stream: Ord> Arrivals<Stream> {
 
 /// The filter of a shared subscription without its group. `None` for a plain filter.
 #[must_use]
-pub fn shared(filter: &str) -> Option<&str> {
+pub fn shared_filter(filter: &str) -> Option<&str> {
     filter.strip_prefix("$share/").and_then(|rest| rest.split_once('/')).map(|(_, filter)| filter)
 }
 
 /// MQTT 4.7 without the rule for `$`, because no checked topic begins with it.
 #[must_use]
 pub fn matches(filter: &str, topic: &str) -> bool {
-    let (mut levels, mut names) = (shared(filter).unwrap_or(filter).split('/'), topic.split('/'));
+    let (mut levels, mut names) = (shared_filter(filter).unwrap_or(filter).split('/'), topic.split('/'));
     loop {
         match (levels.next(), names.next()) {
             (Some("#"), _) | (None, None) => return true,

@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-const PAGE: &str = include_str!("../../../docs/contributing/modules.md");
+const MODULES_PAGE: &str = include_str!("../../../docs/contributing/modules.md");
 
 /// The rows of all tables of the page that have this header, as cells.
-fn rows(header: &str) -> Vec<Vec<&'static str>> {
+fn table_rows(header: &str) -> Vec<Vec<&'static str>> {
     let (mut rows, mut is_inside) = (Vec::new(), false);
-    for line in PAGE.lines() {
+    for line in MODULES_PAGE.lines() {
         is_inside = line == header || (is_inside && line.starts_with('|'));
         if is_inside && line != header && !line.starts_with("|---") {
             rows.push(line.trim_matches('|').split('|').map(str::trim).collect());
@@ -21,7 +21,7 @@ fn rows(header: &str) -> Vec<Vec<&'static str>> {
 }
 
 /// The modules in a cell: names in backticks with commas between them, or a dash for none.
-fn names(cell: &'static str) -> Vec<&'static str> {
+fn module_names(cell: &'static str) -> Vec<&'static str> {
     let names: Vec<&'static str> = cell.split('`').skip(1).step_by(2).collect();
     let expected = if names.is_empty() { "-".to_owned() } else { format!("`{}`", names.join("`, `")) };
     assert_eq!(cell, expected, "modules.md: a cell must be a list such as `a`, `b`, or - for none");
@@ -31,10 +31,10 @@ fn names(cell: &'static str) -> Vec<&'static str> {
 /// The modules that each module may import. `broker` and `program` may import everything, and have no row.
 fn may_import() -> BTreeMap<&'static str, Vec<&'static str>> {
     let mut table = BTreeMap::new();
-    for row in rows("| module | owns | may import |") {
+    for row in table_rows("| module | owns | may import |") {
         assert_eq!(row.len(), 3, "modules.md: this row must have three cells: {row:?}");
-        for module in names(row[0]) {
-            let former = table.insert(module, names(row[2]));
+        for module in module_names(row[0]) {
+            let former = table.insert(module, module_names(row[2]));
             assert!(former.is_none(), "modules.md: `{module}` has two rows");
         }
     }
@@ -44,12 +44,12 @@ fn may_import() -> BTreeMap<&'static str, Vec<&'static str>> {
 /// The layers inside a large module, from the top. Each imports only its own modules and those below it. All may use the
 /// items that the large module itself declares.
 fn layers_of(large: &str) -> Vec<Vec<&'static str>> {
-    rows(&format!("| in `{large}` | owns |")).into_iter().map(|row| names(row[0])).collect()
+    table_rows(&format!("| in `{large}` | owns |")).into_iter().map(|row| module_names(row[0])).collect()
 }
 
 /// The crates that have several modules, by their folders in `brokerd`, and those that are one module.
-const WITH_MODULES: [&str; 5] = [".", "access", "admin", "base", "engine"];
-const SINGLE_MODULES: [&str; 5] = ["cluster", "config", "connectors", "handoff", "http"];
+const MULTI_MODULE_CRATES: [&str; 5] = [".", "access", "admin", "base", "engine"];
+const SINGLE_MODULE_CRATES: [&str; 5] = ["cluster", "config", "connectors", "handoff", "http"];
 
 fn top_module(file: &Path, source: &Path) -> String {
     let first = file.strip_prefix(source).unwrap().iter().next().unwrap();
@@ -110,10 +110,10 @@ fn imports(text: &str, from: &str) -> BTreeSet<String> {
 #[test]
 fn modules_import_only_what_the_table_allows() {
     let (table, mut wrong, mut seen) = (may_import(), Vec::new(), BTreeSet::new());
-    for name in WITH_MODULES.iter().chain(&SINGLE_MODULES) {
+    for name in MULTI_MODULE_CRATES.iter().chain(&SINGLE_MODULE_CRATES) {
         let source = crate::root().join("brokerd").join(name).join("src");
         for file in crate::files(&source, "rs") {
-            let (text, is_single) = (std::fs::read_to_string(&file).unwrap(), SINGLE_MODULES.contains(name));
+            let (text, is_single) = (std::fs::read_to_string(&file).unwrap(), SINGLE_MODULE_CRATES.contains(name));
             let module = if is_single { (*name).to_owned() } else { top_module(&file, &source) };
             seen.insert(module.clone());
             if ["lib", "main", "compat", "program", "broker"].contains(&module.as_str()) {
@@ -125,9 +125,9 @@ fn modules_import_only_what_the_table_allows() {
             };
             let mut used = if is_single { BTreeSet::new() } else { imports(&text, "crate::") };
             let text = text.replace("\"brokerd_", ""); // log targets are no imports
-            used.extend(WITH_MODULES.iter().flat_map(|other| imports(&text, &format!("brokerd_{other}::"))));
+            used.extend(MULTI_MODULE_CRATES.iter().flat_map(|other| imports(&text, &format!("brokerd_{other}::"))));
             let crates = imports(&text, "brokerd_");
-            used.extend(crates.into_iter().filter(|other| SINGLE_MODULES.contains(&other.as_str())));
+            used.extend(crates.into_iter().filter(|other| SINGLE_MODULE_CRATES.contains(&other.as_str())));
             for import in used {
                 let is_module = table.contains_key(import.as_str()) || import == "broker";
                 if is_module && import != module && !allowed.contains(&import.as_str()) {
@@ -154,14 +154,14 @@ fn inner_modules_import_only_downwards() {
     }
 }
 
-fn code(file: &Path) -> String {
+fn production_code(file: &Path) -> String {
     let text = std::fs::read_to_string(file).unwrap();
     let code = text.split("#[cfg(test)]\nmod tests").next().unwrap();
     code.lines().map(|line| line.split("//").next().unwrap()).collect::<Vec<_>>().join("\n")
 }
 
 /// The methods called on a value: names that follow `on` and precede a parenthesis.
-fn called(text: &str, on: &str) -> BTreeSet<String> {
+fn called_methods(text: &str, on: &str) -> BTreeSet<String> {
     let name = |rest: &str| rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect::<String>();
     let names = text.split(on).skip(1).map(|rest| (name(rest), rest));
     names.filter(|(name, rest)| rest[name.len()..].starts_with('(')).map(|(name, _)| name).collect()
@@ -172,12 +172,12 @@ fn called(text: &str, on: &str) -> BTreeSet<String> {
 fn methods_of_a_shard_call_only_downwards() {
     let (mut home, mut calls) = (BTreeMap::new(), Vec::new());
     for (file, layer) in files_with_layers("shard") {
-        let code = code(&file);
+        let code = production_code(&file);
         for block in code.split("\nimpl Shard {\n").skip(1).filter_map(|block| block.split("\n}\n").next()) {
-            let names = called(block, "self.").into_iter().chain(called(block, "shard."));
+            let names = called_methods(block, "self.").into_iter().chain(called_methods(block, "shard."));
             calls.extend(names.map(|name| (file.clone(), layer, name)));
             for method in block.lines().filter(|line| line.starts_with("    ") && !line.starts_with("     ")) {
-                home.extend(called(&method.replace('<', "("), "fn ").into_iter().map(|name| (name, layer)));
+                home.extend(called_methods(&method.replace('<', "("), "fn ").into_iter().map(|name| (name, layer)));
             }
         }
     }
@@ -190,7 +190,7 @@ fn methods_of_a_shard_call_only_downwards() {
 #[test]
 fn only_the_folder_shard_has_methods_of_the_shard() {
     let mut outside = crate::files(&folder_of("worker"), "rs");
-    outside.retain(|file| !file.starts_with(folder_of("shard")) && code(file).contains("impl Shard"));
+    outside.retain(|file| !file.starts_with(folder_of("shard")) && production_code(file).contains("impl Shard"));
     assert!(outside.is_empty(), "give the new state to a part instead: {outside:?}");
 }
 
@@ -223,7 +223,7 @@ fn parent_of(module: &str) -> &str {
 }
 
 /// Adds the modules from which `text` takes something, among `module` and those inside it.
-fn add_used(text: &str, module: &str, files: &BTreeMap<String, PathBuf>, used: &mut BTreeSet<String>) {
+fn add_used_modules(text: &str, module: &str, files: &BTreeMap<String, PathBuf>, used: &mut BTreeSet<String>) {
     for name in imports(text, &format!("{module}::")) {
         let inner = format!("{module}::{name}");
         if !files.contains_key(&inner) {
@@ -233,7 +233,7 @@ fn add_used(text: &str, module: &str, files: &BTreeMap<String, PathBuf>, used: &
         if text.contains(&format!("{inner};")) || !text.contains(&format!("{inner}::")) {
             used.insert(inner.clone());
         }
-        add_used(text, &inner, files, used);
+        add_used_modules(text, &inner, files, used);
     }
 }
 
@@ -253,9 +253,9 @@ fn assert_no_cycle(folder: &str) {
     let mut left = BTreeMap::new();
     for (module, file) in &files {
         let parent = parent_of(module);
-        let text = code(&source.join(file)).replace("super::super::", &format!("{}::", parent_of(parent)));
+        let text = production_code(&source.join(file)).replace("super::super::", &format!("{}::", parent_of(parent)));
         let mut used = files.keys().filter(|inner| parent_of(inner) == module).cloned().collect();
-        add_used(&text.replace("super::", &format!("{parent}::")), "crate", &files, &mut used);
+        add_used_modules(&text.replace("super::", &format!("{parent}::")), "crate", &files, &mut used);
         used.remove(module);
         left.insert(module.clone(), used);
     }

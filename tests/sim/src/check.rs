@@ -11,22 +11,22 @@ use crate::observations::{Arrival, GROUP, Kind, Message, Observations, Subscript
 const FORWARDING_TIME: Millis = 1000;
 const MAX_DELAY: Millis = 5000;
 
-pub(crate) fn all(observed: &Observations) -> Vec<Violation> {
-    let mut found = missing(observed);
+pub(crate) fn all_violations(observed: &Observations) -> Vec<Violation> {
+    let mut found = missing_messages(observed);
     for (name, subscription) in &observed.subscriptions {
-        duplicates(observed, name, subscription, &mut found);
-        if !Exception::SharedOrder.when(name == GROUP) {
-            order(observed, name, subscription, &mut found);
+        check_duplicates(observed, name, subscription, &mut found);
+        if !Exception::SharedOrder.applies_if(name == GROUP) {
+            check_order(observed, name, subscription, &mut found);
         }
     }
-    retained(observed, &mut found);
+    check_retained(observed, &mut found);
     found.extend(observed.violations.iter().cloned());
     found.sort_by_key(|violation| violation.guarantee);
     found
 }
 
 /// The messages and wills that have yet to arrive.
-pub(crate) fn missing(observed: &Observations) -> Vec<Violation> {
+pub(crate) fn missing_messages(observed: &Observations) -> Vec<Violation> {
     let mut found = Vec::new();
     for (name, subscription) in &observed.subscriptions {
         let Some(confirmed_at) = subscription.confirmed_at else { continue };
@@ -38,7 +38,7 @@ pub(crate) fn missing(observed: &Observations) -> Vec<Violation> {
             }
             let guarantee = match message.kind {
                 Kind::Delayed | Kind::Will if name == GROUP => continue,
-                Kind::Delayed if Exception::DelayedInMemory.when(observed.stops_node_in_memory) => continue,
+                Kind::Delayed if Exception::DelayedInMemory.applies_if(observed.stops_node_in_memory) => continue,
                 Kind::Will if !observed.due_wills.contains(&number) => continue,
                 Kind::Will if observed.excused_wills.contains(&(number, name.clone())) => continue,
                 Kind::Will => Guarantee::Will,
@@ -50,7 +50,7 @@ pub(crate) fn missing(observed: &Observations) -> Vec<Violation> {
     found
 }
 
-fn duplicates(observed: &Observations, name: &str, subscription: &Subscription, found: &mut Vec<Violation>) {
+fn check_duplicates(observed: &Observations, name: &str, subscription: &Subscription, found: &mut Vec<Violation>) {
     let mut first = BTreeMap::new();
     for arrival in &subscription.arrivals {
         let message = &observed.messages[arrival.message];
@@ -70,16 +70,16 @@ fn duplicates(observed: &Observations, name: &str, subscription: &Subscription, 
 fn may_be_redelivered(observed: &Observations, message: &Message) -> bool {
     let until = message.acknowledged_at.unwrap_or(Millis::MAX);
     let mut partitions = observed.partitions_before_stops.iter();
-    Exception::MemberNodeFailed.when(partitions.any(|at| (message.sent_at..=until).contains(at)))
+    Exception::MemberNodeFailed.applies_if(partitions.any(|at| (message.sent_at..=until).contains(at)))
 }
 
 fn may_arrive_twice(observed: &Observations, message: &Message, first: &Arrival, second: &Arrival) -> bool {
     match message.kind {
-        Kind::Will if Exception::CleanWillRepeated.when(!message.is_publisher_persistent) => true,
+        Kind::Will if Exception::CleanWillRepeated.applies_if(!message.is_publisher_persistent) => true,
         Kind::Delayed | Kind::Will if observed.lacks_replicas => {
-            Exception::MovedAfterDelayedOrWill.when(first.moves != second.moves)
+            Exception::MovedAfterDelayedOrWill.applies_if(first.moves != second.moves)
         }
-        _ => Exception::SecondFailure.when(meets_double_fault(observed, message, first)),
+        _ => Exception::SecondFailure.applies_if(meets_double_fault(observed, message, first)),
     }
 }
 
@@ -94,7 +94,7 @@ fn meets_double_fault(observed: &Observations, message: &Message, first: &Arriva
 }
 
 /// Each publisher has one topic.
-fn order(observed: &Observations, name: &str, subscription: &Subscription, found: &mut Vec<Violation>) {
+fn check_order(observed: &Observations, name: &str, subscription: &Subscription, found: &mut Vec<Violation>) {
     let mut arrivals = Arrivals::default();
     for arrival in &subscription.arrivals {
         let message = &observed.messages[arrival.message];
@@ -102,9 +102,9 @@ fn order(observed: &Observations, name: &str, subscription: &Subscription, found
         let is_early = subscription.confirmed_at.is_none_or(|at| message.sent_at < at);
         if matches!(message.kind, Kind::Plain | Kind::Retained)
             && let Some(newest) = arrivals.record(0, (message.publisher.as_str(), arrival.qos), arrival.message)
-            && !Exception::UnconfirmedSubscription.when(is_early)
-            && !Exception::Redelivered.when(arrival.has_dup_flag && arrival.moves > 0)
-            && !Exception::PublisherMoved.when(may_overtake(&observed.messages[newest], message))
+            && !Exception::UnconfirmedSubscription.applies_if(is_early)
+            && !Exception::Redelivered.applies_if(arrival.has_dup_flag && arrival.moves > 0)
+            && !Exception::PublisherMoved.applies_if(may_overtake(&observed.messages[newest], message))
         {
             let text =
                 format!("{} reached {name} after {}", describe(observed, arrival.message), describe(observed, newest));
@@ -118,7 +118,7 @@ fn may_overtake(later: &Message, earlier: &Message) -> bool {
 }
 
 /// One client publishes all retained messages, to one topic.
-fn retained(observed: &Observations, found: &mut Vec<Violation>) {
+fn check_retained(observed: &Observations, found: &mut Vec<Violation>) {
     let is_acknowledged = |message: &Message| message.kind == Kind::Retained && message.acknowledged_at.is_some();
     let Some(last) = observed.messages.iter().rposition(is_acknowledged) else { return };
     for (node, retained) in observed.retained.iter().filter(|(_, retained)| **retained < Some(last)) {
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     /// Two acknowledged messages at QoS 2, and one subscriber.
-    fn observed(kind: Kind, arrivals: &[usize]) -> Observations {
+    fn sample_observations(kind: Kind, arrivals: &[usize]) -> Observations {
         let message = Message {
             publisher: "p".into(),
             is_publisher_persistent: true,
@@ -156,37 +156,43 @@ mod tests {
         Observations { messages: vec![message; 2], subscriptions, ..Observations::default() }
     }
 
-    fn violated(observed: &Observations) -> Vec<Guarantee> {
-        all(observed).into_iter().map(|violation| violation.guarantee).collect()
+    fn violated_guarantees(observed: &Observations) -> Vec<Guarantee> {
+        all_violations(observed).into_iter().map(|violation| violation.guarantee).collect()
     }
 
     #[test]
     fn publisher_that_moves_keeps_its_order_if_it_waits() {
-        let mut observed = observed(Kind::Plain, &[1, 0]);
+        let mut observed = sample_observations(Kind::Plain, &[1, 0]);
         observed.double_faults.push(0..100);
-        assert_eq!(violated(&observed), [Guarantee::Order]);
+        assert_eq!(violated_guarantees(&observed), [Guarantee::Order]);
         observed.messages[1].publisher_moves = 1;
-        assert_eq!(violated(&observed), []);
+        assert_eq!(violated_guarantees(&observed), []);
         observed.messages[1].sent_at = 20;
-        assert_eq!(violated(&observed), [Guarantee::Order]);
+        assert_eq!(violated_guarantees(&observed), [Guarantee::Order]);
     }
 
     #[test]
     fn will_of_a_persistent_session_arrives_once() {
-        assert_eq!(violated(&observed(Kind::Will, &[0, 0])), [Guarantee::NoDuplicate]);
+        assert_eq!(violated_guarantees(&sample_observations(Kind::Will, &[0, 0])), [Guarantee::NoDuplicate]);
     }
 
     #[test]
     fn each_violation_is_found() {
-        assert_eq!(violated(&observed(Kind::Plain, &[0, 1])), []);
-        assert_eq!(violated(&observed(Kind::Plain, &[1])), [Guarantee::NoLoss]);
-        assert_eq!(violated(&observed(Kind::Delayed, &[0])), [Guarantee::NoLoss]);
-        assert_eq!(violated(&observed(Kind::Plain, &[0, 1, 0])), [Guarantee::NoDuplicate]);
-        let delayed = observed(Kind::Delayed, &[0, 1, 0]);
-        assert_eq!(violated(&Observations { lacks_replicas: true, ..delayed }), [Guarantee::NoDuplicate]);
-        assert_eq!(violated(&observed(Kind::Plain, &[1, 0])), [Guarantee::Order]);
-        assert_eq!(violated(&Observations { due_wills: vec![1], ..observed(Kind::Will, &[0]) }), [Guarantee::Will]);
+        assert_eq!(violated_guarantees(&sample_observations(Kind::Plain, &[0, 1])), []);
+        assert_eq!(violated_guarantees(&sample_observations(Kind::Plain, &[1])), [Guarantee::NoLoss]);
+        assert_eq!(violated_guarantees(&sample_observations(Kind::Delayed, &[0])), [Guarantee::NoLoss]);
+        assert_eq!(violated_guarantees(&sample_observations(Kind::Plain, &[0, 1, 0])), [Guarantee::NoDuplicate]);
+        let delayed = sample_observations(Kind::Delayed, &[0, 1, 0]);
+        assert_eq!(violated_guarantees(&Observations { lacks_replicas: true, ..delayed }), [Guarantee::NoDuplicate]);
+        assert_eq!(violated_guarantees(&sample_observations(Kind::Plain, &[1, 0])), [Guarantee::Order]);
+        assert_eq!(
+            violated_guarantees(&Observations { due_wills: vec![1], ..sample_observations(Kind::Will, &[0]) }),
+            [Guarantee::Will]
+        );
         let retained = [(0, Some(1)), (1, Some(0)), (2, None)].into();
-        assert_eq!(violated(&Observations { retained, ..observed(Kind::Retained, &[0, 1]) }), [Guarantee::Retained; 2]);
+        assert_eq!(
+            violated_guarantees(&Observations { retained, ..sample_observations(Kind::Retained, &[0, 1]) }),
+            [Guarantee::Retained; 2]
+        );
     }
 }

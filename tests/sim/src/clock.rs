@@ -12,16 +12,16 @@ pub(crate) type Millis = u64;
 pub(crate) const START: Duration = Duration::from_secs(1_800_000_000);
 
 thread_local! {
-    static WORLD: Cell<Millis> = const { Cell::new(0) };
+    static WORLD_TIME: Cell<Millis> = const { Cell::new(0) };
 }
 
 /// The time of the process that runs, or else that of the world.
 pub(crate) fn now() -> Millis {
-    simulation::with(|machine| (machine.wall() - START).as_millis() as Millis).unwrap_or_else(|| WORLD.get())
+    simulation::with(|machine| (machine.wall() - START).as_millis() as Millis).unwrap_or_else(|| WORLD_TIME.get())
 }
 
 pub(crate) fn set(now: Millis) {
-    WORLD.set(now);
+    WORLD_TIME.set(now);
 }
 
 pub(crate) fn seconds(time: Millis) -> String {

@@ -15,14 +15,14 @@ use crate::random::Random;
 /// The file in a store's directory with the number of its tables.
 const NUMBER_FILE: &str = "tables";
 
-type Rows = BTreeMap<Box<[u8]>, Box<[u8]>>;
+type TableRows = BTreeMap<Box<[u8]>, Box<[u8]>>;
 
 #[derive(Debug)]
 pub(crate) struct Disk {
     directory: PathBuf,
     volumes: BTreeMap<u64, Arc<RwLock<Volume>>>,
     last_number: u64,
-    syncs: Arc<Mutex<Syncs>>,
+    syncs: Arc<Mutex<SyncTiming>>,
 }
 
 /// Everything on a disk at one moment.
@@ -41,7 +41,7 @@ pub(crate) enum Crash {
 }
 
 #[derive(Debug)]
-struct Syncs {
+struct SyncTiming {
     random: Random,
     finished_at: Millis,
     /// Each sync takes up to this much longer.
@@ -50,7 +50,7 @@ struct Syncs {
 
 #[derive(Clone, Debug, Default)]
 struct Volume {
-    tables: Vec<Rows>,
+    tables: Vec<TableRows>,
     unsynced: VecDeque<Commit>,
 }
 
@@ -64,12 +64,12 @@ struct Commit {
 #[derive(Debug)]
 struct OpenTables {
     volume: Arc<RwLock<Volume>>,
-    syncs: Arc<Mutex<Syncs>>,
+    syncs: Arc<Mutex<SyncTiming>>,
 }
 
 impl Disk {
     pub(crate) fn new(directory: PathBuf, random: Random) -> Self {
-        let syncs = Arc::new(Mutex::new(Syncs { random, finished_at: 0, delay: 0 }));
+        let syncs = Arc::new(Mutex::new(SyncTiming { random, finished_at: 0, delay: 0 }));
         Self { directory, volumes: BTreeMap::new(), last_number: 0, syncs }
     }
 

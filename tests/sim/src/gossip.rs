@@ -55,14 +55,14 @@ impl Gossip {
 
     pub(crate) fn publish(&mut self, node: usize, key: &str, value: String, is_urgent: bool) {
         let Some(view) = &mut self.views[node] else { return };
-        view.own(node).member.keys.insert(key.to_owned(), value);
+        view.own_entry(node).member.keys.insert(key.to_owned(), value);
         view.announce(node);
         if is_urgent {
-            view.others(node, true).into_iter().for_each(|to| self.contact(node, to));
+            view.other_nodes(node, true).into_iter().for_each(|to| self.schedule_exchange(node, to));
         }
     }
 
-    pub(crate) fn contact(&mut self, from: usize, to: usize) {
+    pub(crate) fn schedule_exchange(&mut self, from: usize, to: usize) {
         self.queue.add(clock::now() + self.random.within(2..20), Event::GossipExchange { from, to });
     }
 
@@ -71,10 +71,10 @@ impl Gossip {
         self.queue.add(clock::now() + INTERVAL, Event::GossipRound { node });
         let Some(view) = self.views[node].as_mut().filter(|_| is_running) else { return };
         view.announce(node);
-        for others in [view.others(node, true), view.others(node, false)] {
+        for others in [view.other_nodes(node, true), view.other_nodes(node, false)] {
             if !others.is_empty() {
                 let to = self.random.pick(&others);
-                self.contact(node, to);
+                self.schedule_exchange(node, to);
             }
         }
     }
@@ -82,7 +82,7 @@ impl Gossip {
     /// Gives `to` everything that `from` knows.
     pub(crate) fn send_state(&mut self, from: usize, to: usize) {
         let Some(sender) = &mut self.views[from] else { return };
-        sender.own(from).heartbeat += 1;
+        sender.own_entry(from).heartbeat += 1;
         let states = sender.known.clone();
         let Some(view) = &mut self.views[to] else { return };
         let version = |known: &Entry| (known.member.generation, known.heartbeat);
@@ -102,11 +102,11 @@ impl Gossip {
 }
 
 impl View {
-    fn own(&mut self, node: usize) -> &mut Entry {
+    fn own_entry(&mut self, node: usize) -> &mut Entry {
         self.known.get_mut(&node).expect("a node knows itself")
     }
 
-    fn others(&self, node: usize, is_alive: bool) -> Vec<usize> {
+    fn other_nodes(&self, node: usize, is_alive: bool) -> Vec<usize> {
         let members = self.known.values().map(|known| &known.member).filter(|member| member.is_alive == is_alive);
         members.map(|member| node_at(member.address)).filter(|other| *other != node).collect()
     }

@@ -78,7 +78,7 @@ impl simulation::Machine for Machine {
     }
 
     fn contact(&self, address: SocketAddr) {
-        self.gossip.borrow_mut().contact(self.node, node_at(address));
+        self.gossip.borrow_mut().schedule_exchange(self.node, node_at(address));
     }
 
     fn watch_clients(&self, worker: Arc<Notify>) {

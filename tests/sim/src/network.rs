@@ -19,7 +19,7 @@ use crate::events::{Event, EventQueue};
 use crate::random::Random;
 
 const KEEP_ALIVE_INTERVAL: Millis = 500;
-const DIALER: usize = 0;
+const DIALER_SIDE: usize = 0;
 
 pub(crate) fn address(node: usize) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, node as u8 + 1], 7946))
@@ -58,14 +58,14 @@ struct Host {
 }
 
 struct Connection {
-    ends: [End; 2],
+    ends: [ConnectionEnd; 2],
     user_timeout: Option<Millis>,
     /// When the dialer's kernel last had an answer.
     answered_at: Millis,
 }
 
 #[derive(Default)]
-struct End {
+struct ConnectionEnd {
     node: usize,
     /// Whether a process has this end.
     is_owned: bool,
@@ -103,8 +103,8 @@ impl Network {
         self.0.lock().hosts[from].paths[to] = path;
     }
 
-    pub(crate) fn carries(&self, from: usize, to: usize) -> bool {
-        self.0.lock().carries(from, to)
+    pub(crate) fn can_reach(&self, from: usize, to: usize) -> bool {
+        self.0.lock().can_reach(from, to)
     }
 
     pub(crate) fn is_off(&self, node: usize) -> bool {
@@ -124,7 +124,7 @@ impl Network {
             for side in 0..2 {
                 match (state.end(id, side).filter(|end| end.node == node), crash) {
                     (Some(_), Crash::Process) => state.close(id, side),
-                    (Some(end), Crash::Machine) => *end = End { node, ..End::default() },
+                    (Some(end), Crash::Machine) => *end = ConnectionEnd { node, ..ConnectionEnd::default() },
                     (None, _) => {}
                 }
             }
@@ -141,10 +141,13 @@ impl Network {
         let state = &mut *self.0.lock();
         state.last_connection += 1;
         let id = state.last_connection;
-        let ends = [End { node: from, is_owned: true, ..End::default() }, End { node: to, ..End::default() }];
+        let ends = [
+            ConnectionEnd { node: from, is_owned: true, ..ConnectionEnd::default() },
+            ConnectionEnd { node: to, ..ConnectionEnd::default() },
+        ];
         state.connections.insert(id, Connection { ends, user_timeout, answered_at: clock::now() });
-        state.send(id, DIALER, Segment::Syn);
-        let stream = Stream { network: self.clone(), id, side: DIALER };
+        state.send(id, DIALER_SIDE, Segment::Syn);
+        let stream = Stream { network: self.clone(), id, side: DIALER_SIDE };
         Box::pin(async move {
             std::future::poll_fn(|context| stream.poll_connected(context)).await?;
             Ok(Box::new(stream) as _)
@@ -159,13 +162,13 @@ impl Network {
 
     pub(crate) fn send_datagram(&self, from: usize, to: usize, bytes: Vec<u8>) {
         let state = &mut *self.0.lock();
-        let at = state.arrival(from, to);
+        let at = state.arrival_time(from, to);
         state.queue.add(at, Event::Datagram { from, to, bytes });
     }
 
     pub(crate) fn deliver_datagram(&self, from: usize, to: usize, bytes: Vec<u8>) {
         let state = self.0.lock();
-        if let Some(socket) = state.hosts[to].datagrams.as_ref().filter(|_| state.carries(from, to)) {
+        if let Some(socket) = state.hosts[to].datagrams.as_ref().filter(|_| state.can_reach(from, to)) {
             let _ = socket.try_send(bytes); // a full socket drops datagrams
         }
     }
@@ -174,7 +177,7 @@ impl Network {
     pub(crate) fn receiver(&self, id: u64, side: usize) -> Option<usize> {
         let mut state = self.0.lock();
         let (from, to) = (state.end(id, side)?.node, state.end(id, 1 - side)?.node);
-        Some(if state.rejects(from, to) { from } else { to })
+        Some(if state.firewall_rejects(from, to) { from } else { to })
     }
 
     /// Delivers the due segments of one end, or sends them again later.
@@ -183,11 +186,11 @@ impl Network {
         let Some(connection) = state.connections.get(&id) else { return };
         let (from, to) = (connection.ends[side].node, connection.ends[1 - side].node);
         let Some((_, first)) = connection.ends[side].sent.front() else { return };
-        if state.rejects(from, to) {
+        if state.firewall_rejects(from, to) {
             state.end(id, side).expect("it was just found").sent.clear();
             return state.receive(id, side, Segment::Reset);
         }
-        if !state.carries(from, to) || (matches!(first, Segment::Syn) && !state.carries(to, from)) {
+        if !state.can_reach(from, to) || (matches!(first, Segment::Syn) && !state.can_reach(to, from)) {
             let retransmission = now + state.random.within(200..1200);
             return state.queue.add(retransmission, Event::Segments { connection: id, side });
         }
@@ -212,7 +215,7 @@ impl Network {
             let Some(timeout) = user_timeout.filter(|_| dialer.is_connected && dialer.ending.is_none()) else {
                 continue;
             };
-            if state.carries(dialer.node, acceptor.node) && state.carries(acceptor.node, dialer.node) {
+            if state.can_reach(dialer.node, acceptor.node) && state.can_reach(acceptor.node, dialer.node) {
                 *answered_at = now;
                 if !acceptor.is_owned && acceptor.sent.is_empty() {
                     failed.push((*id, dialer.node, ErrorKind::ConnectionReset));
@@ -226,7 +229,7 @@ impl Network {
     }
 
     pub(crate) fn fail(&self, id: u64, error: ErrorKind) {
-        if let Some(end) = self.0.lock().end(id, DIALER) {
+        if let Some(end) = self.0.lock().end(id, DIALER_SIDE) {
             end.sent.clear();
             end.ending = Some(Err(error));
             end.reader.take().into_iter().for_each(Waker::wake);
@@ -235,26 +238,26 @@ impl Network {
 }
 
 impl State {
-    fn carries(&self, from: usize, to: usize) -> bool {
+    fn can_reach(&self, from: usize, to: usize) -> bool {
         !self.hosts[to].is_off && !self.hosts[from].paths[to].is_down
     }
 
-    fn rejects(&self, from: usize, to: usize) -> bool {
+    fn firewall_rejects(&self, from: usize, to: usize) -> bool {
         self.has_firewall && self.hosts[from].paths[to].is_down
     }
 
-    fn arrival(&mut self, from: usize, to: usize) -> Millis {
+    fn arrival_time(&mut self, from: usize, to: usize) -> Millis {
         clock::now() + self.hosts[from].paths[to].delay + self.random.within(1..4)
     }
 
-    fn end(&mut self, id: u64, side: usize) -> Option<&mut End> {
+    fn end(&mut self, id: u64, side: usize) -> Option<&mut ConnectionEnd> {
         Some(&mut self.connections.get_mut(&id)?.ends[side])
     }
 
     fn send(&mut self, id: u64, side: usize, segment: Segment) {
         let Some(Connection { ends, .. }) = self.connections.get(&id) else { return };
         let (from, to, is_first) = (ends[side].node, ends[1 - side].node, ends[side].sent.is_empty());
-        let at = self.arrival(from, to);
+        let at = self.arrival_time(from, to);
         if is_first {
             self.queue.add(at, Event::Segments { connection: id, side });
         }
@@ -267,12 +270,15 @@ impl State {
         let answer = match listener.and_then(|listener| listener.try_reserve().ok()) {
             Some(slot) => {
                 acceptor.is_owned = true;
-                slot.send((Box::new(Stream { network: network.clone(), id, side: 1 - DIALER }), address(dialer.node)));
+                slot.send((
+                    Box::new(Stream { network: network.clone(), id, side: 1 - DIALER_SIDE }),
+                    address(dialer.node),
+                ));
                 Segment::SynAck
             }
             None => Segment::Reset,
         };
-        self.send(id, 1 - DIALER, answer);
+        self.send(id, 1 - DIALER_SIDE, answer);
     }
 
     fn receive(&mut self, id: u64, side: usize, segment: Segment) {
@@ -283,7 +289,7 @@ impl State {
             Segment::Data(bytes) => end.received.extend(bytes),
             Segment::Syn | Segment::SynAck => end.is_connected = true,
             Segment::Fin => end.ending = end.ending.or(Some(Ok(()))),
-            Segment::Reset if side == DIALER && !end.is_connected => {
+            Segment::Reset if side == DIALER_SIDE && !end.is_connected => {
                 end.ending = Some(Err(ErrorKind::ConnectionRefused))
             }
             Segment::Reset => end.ending = Some(Err(ErrorKind::ConnectionReset)),
@@ -319,7 +325,7 @@ impl Stream {
     fn poll(
         &self,
         context: &Context<'_>,
-        check: impl FnOnce(&mut End) -> Option<Result<(), ErrorKind>>,
+        check: impl FnOnce(&mut ConnectionEnd) -> Option<Result<(), ErrorKind>>,
     ) -> Poll<io::Result<()>> {
         let mut state = self.network.0.lock();
         let Some(end) = state.end(self.id, self.side) else { return Poll::Ready(Err(ErrorKind::NotConnected.into())) };

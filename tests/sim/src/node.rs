@@ -92,7 +92,7 @@ impl Process {
         Self { tasks, runtime, machine, control, time, due: Some(time + 1), step: 1 }
     }
 
-    pub(crate) const fn due(&self) -> Option<Millis> {
+    pub(crate) const fn next_run_at(&self) -> Option<Millis> {
         self.due
     }
 
@@ -142,7 +142,7 @@ impl Process {
     }
 
     /// Asks for [`Self::health`], which is `None` until the node has answered.
-    pub(crate) fn check(&mut self) {
+    pub(crate) fn request_health(&mut self) {
         self.control.health.take();
         self.control.check.notify_one();
         self.wake();

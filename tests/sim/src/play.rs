@@ -30,14 +30,14 @@ const REJOIN_TIME: Millis = 2000;
 /// A stopping node gives its load balancer a quarter of `node.drain_on_stop`.
 const DRAIN_WAIT: Millis = 1250;
 
-struct Play {
+struct StoryRunner {
     theme: Theme,
     world: World,
     random: Random,
 }
 
 pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> Observations {
-    let mut play = Play { theme: story.theme, world: World::new(story, root, random.fork()), random };
+    let mut play = StoryRunner { theme: story.theme, world: World::new(story, root, random.fork()), random };
     if story.theme == Theme::Firewall {
         play.world.network.enable_firewall();
     }
@@ -67,7 +67,7 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> Observatio
     std::mem::take(&mut play.world.observed)
 }
 
-impl Play {
+impl StoryRunner {
     /// Starts the nodes in a random order, within `time`.
     fn start_all(&mut self, time: Millis) {
         let mut waiting: Vec<usize> = (0..self.world.nodes.len()).collect();
@@ -133,7 +133,7 @@ impl Play {
         }
         tracing::warn!("fault: {fault}");
         let began = clock::now();
-        self.begin(fault);
+        self.begin_fault(fault);
         // A majority of five nodes may start without a store and its replica.
         let may_leave_store_offline = fault.kind == FaultKind::PowerCut && self.world.nodes.len() > 3;
         if may_leave_store_offline
@@ -145,18 +145,18 @@ impl Play {
             self.world.observed.double_faults.push(began..clock::now());
         }
         self.world.clients[roamer].mobility = Mobility::Stays; // another move would repair what the fault has left
-        self.excuse_clean_will(clean_client, fault);
-        self.world.clients[clean_client].vanish();
+        self.excuse_clean_session_will(clean_client, fault);
+        self.world.clients[clean_client].leave_permanently();
         let busy = BUSY_TIME.min(fault.lasts);
         self.run_busy(busy);
         match self.theme {
             Theme::Faults | Theme::Rejoin | Theme::Shutdown | Theme::Firewall => self.world.run_for(fault.lasts - busy),
             Theme::Import | Theme::Drain | Theme::Offline | Theme::Partition => self.run_busy(fault.lasts - busy),
-            Theme::Overlap => self.stutter(fault),
+            Theme::Overlap => self.pause_repeatedly(fault),
             Theme::Upgrade => self.world.run_for(fault.lasts - busy),
         }
         tracing::warn!("the fault ends");
-        self.end(fault, snapshot);
+        self.end_fault(fault, snapshot);
         if self.theme == Theme::Rejoin {
             self.world.run_for(REJOIN_TIME);
         }
@@ -166,10 +166,10 @@ impl Play {
     }
 
     /// Records the subscribers that may miss the will of this clean session.
-    fn excuse_clean_will(&mut self, clean_client: usize, Fault { kind, node, peer, .. }: Fault) {
+    fn excuse_clean_session_will(&mut self, clean_client: usize, Fault { kind, node, peer, .. }: Fault) {
         let World { clients, observed, .. } = &mut self.world;
         let (Some(will), Some(own_node)) = (clients[clean_client].will(), clients[clean_client].node()) else { return };
-        let may_be_lost = Exception::BothWillNodesFailed.when(match kind {
+        let may_be_lost = Exception::BothWillNodesFailed.applies_if(match kind {
             FaultKind::PowerCut | FaultKind::StopAll => true,
             FaultKind::KillInImport | FaultKind::DoubleKill | FaultKind::SpreadingIsolation => {
                 own_node == node || own_node == peer
@@ -181,11 +181,12 @@ impl Play {
         let may_miss = |client: &Client| {
             !observed.lacks_replicas && !kind.only_blocks_links() && client.node().is_none_or(is_failing)
         };
-        let excused = clients.iter().filter(|client| may_be_lost || Exception::CleanWillMissed.when(may_miss(client)));
+        let excused =
+            clients.iter().filter(|client| may_be_lost || Exception::CleanWillMissed.applies_if(may_miss(client)));
         observed.excused_wills.extend(excused.map(|client| (will, client.name.clone())));
     }
 
-    fn stutter(&mut self, Fault { node, lasts, .. }: Fault) {
+    fn pause_repeatedly(&mut self, Fault { node, lasts, .. }: Fault) {
         let until = clock::now() + lasts;
         self.world.pace = Pace::Impatient;
         while clock::now() < until {
@@ -213,7 +214,7 @@ impl Play {
         self.world.pace = Pace::Calm;
     }
 
-    fn begin(&mut self, fault: Fault) {
+    fn begin_fault(&mut self, fault: Fault) {
         let Fault { kind, node, peer, .. } = fault;
         let (world, blocked) = (&mut self.world, NetworkPath { is_down: true, delay: 0 });
         let both_ways = |peer, path| {
@@ -269,7 +270,7 @@ impl Play {
             FaultKind::SpreadingIsolation => {
                 both_ways(peer, blocked);
                 world.run_for(self.random.within(4500..6500));
-                self.begin(Fault { kind: FaultKind::Isolation, ..fault });
+                self.begin_fault(Fault { kind: FaultKind::Isolation, ..fault });
             }
             FaultKind::DoubleKill => [node, peer].into_iter().for_each(|node| world.crash(node, Crash::Process)),
             FaultKind::OneWayLoss => world.network.set_path(node, peer, blocked),
@@ -277,7 +278,7 @@ impl Play {
         }
     }
 
-    fn end(&mut self, fault: Fault, snapshot: Image) {
+    fn end_fault(&mut self, fault: Fault, snapshot: Image) {
         let Fault { kind, node, peer, lasts, .. } = fault;
         match kind {
             FaultKind::Kill | FaultKind::MachineFailure | FaultKind::InterruptedStop => self.world.start(node),
@@ -303,10 +304,10 @@ impl Play {
                     Fault { kind: FaultKind::Isolation, ..fault },
                     Fault { kind: FaultKind::Isolation, node: peer, ..fault },
                 );
-                self.end(first, Image::default());
-                self.begin(second);
+                self.end_fault(first, Image::default());
+                self.begin_fault(second);
                 self.world.run_for(lasts);
-                self.end(second, snapshot);
+                self.end_fault(second, snapshot);
             }
             FaultKind::Pause => self.world.with_process(node, Process::resume),
             FaultKind::Stutter => {}
@@ -360,7 +361,7 @@ impl Play {
     fn recover(&mut self) -> bool {
         let mut healthy_checks = 0;
         let has_recovered = self.wait(RECOVERY_TIMEOUT, Guarantee::Recovery, |world| {
-            (0..world.nodes.len()).for_each(|node| world.with_process(node, Process::check));
+            (0..world.nodes.len()).for_each(|node| world.with_process(node, Process::request_health));
             world.run_for(100);
             let problem = world.nodes.iter().enumerate().find_map(|(number, node)| {
                 let health = node.process.as_ref().map_or(Some(Err("it has ended".to_owned())), Process::health);
@@ -376,18 +377,18 @@ impl Play {
     }
 
     fn finish(&mut self) {
-        let unfinished = |world: &mut World| world.clients.iter().find_map(|client| client.unfinished());
+        let unfinished = |world: &mut World| world.clients.iter().find_map(|client| client.waiting_reason());
         self.world.run_for(1000);
         self.world.pace = Pace::Ending;
         let deadline = clock::now() + FINISH_TIMEOUT;
         while clock::now() < deadline
-            && (unfinished(&mut self.world).is_some() || !check::missing(&self.world.observed).is_empty())
+            && (unfinished(&mut self.world).is_some() || !check::missing_messages(&self.world.observed).is_empty())
         {
             self.world.run_for(POLL_INTERVAL);
         }
         // A connection that its client has abandoned lasts until its keep alive ends.
         self.wait(FINISH_TIMEOUT, Guarantee::SingleOwner, |world| {
-            (0..world.nodes.len()).for_each(|node| world.with_process(node, Process::check));
+            (0..world.nodes.len()).for_each(|node| world.with_process(node, Process::request_health));
             world.run_for(100);
             let sessions: u64 = world.nodes.iter().filter_map(|node| node.process.as_ref()?.health()?.ok()).sum();
             let clients = world.clients.iter().filter(|client| client.may_have_session()).count();

@@ -70,7 +70,7 @@ pub fn run_all(theme: Theme, seeds: Range<u64>, threads: usize, report: impl Fn(
 
 fn play_and_check(story: &Story, root: &Path, random: Random, log_filter: Option<&str>) -> Outcome {
     let (observed, log): (Observations, _) = log::record(log_filter, || play::play(story, root, random));
-    let mut violations = check::all(&observed);
+    let mut violations = check::all_violations(&observed);
     violations.extend(log::take_panics().into_iter().map(|text| Violation { guarantee: Guarantee::NoCrash, text }));
     let root = root.display().to_string();
     Outcome {

@@ -53,7 +53,7 @@ impl Sockets {
     }
 
     /// The connection has reached a machine that is on.
-    pub(crate) fn reach(&mut self, socket: u64, listener: &Path) {
+    pub(crate) fn connect_to_listener(&mut self, socket: u64, listener: &Path) {
         match (UnixStream::connect(listener), self.open.get_mut(&socket)) {
             (Ok(stream), Some(open)) => {
                 stream.set_nonblocking(true).expect("a socket");

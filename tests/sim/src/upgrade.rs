@@ -33,7 +33,7 @@ pub(crate) fn start_with_paxos(world: &mut World) {
 
 /// Returns shortly after the first voter has accepted the switch.
 pub(crate) fn begin_switch(world: &mut World, random: &mut Random) {
-    let has_begun = |world: &World| world.nodes.iter().any(|node| has_saved(node, r#""group":{"#));
+    let has_begun = |world: &World| world.nodes.iter().any(|node| view_file_contains(node, r#""group":{"#));
     if has_begun(world) {
         world.observed.report(Guarantee::NoCrash, "the cluster has switched to Raft in spite of cluster.protocol");
     }
@@ -51,11 +51,11 @@ pub(crate) fn begin_switch(world: &mut World, random: &mut Random) {
 
 /// Every cluster with replicas must end with Raft.
 pub(crate) fn check_switched(world: &mut World) {
-    if !world.observed.lacks_replicas && !world.nodes.iter().all(|node| has_saved(node, r#""raft":{"#)) {
+    if !world.observed.lacks_replicas && !world.nodes.iter().all(|node| view_file_contains(node, r#""raft":{"#)) {
         world.observed.report(Guarantee::Recovery, "a node does not use Raft");
     }
 }
 
-fn has_saved(node: &Node, text: &str) -> bool {
+fn view_file_contains(node: &Node, text: &str) -> bool {
     std::fs::read_to_string(node.config.node.data_dir.join("view")).is_ok_and(|file| file.contains(text))
 }

@@ -114,7 +114,7 @@ impl World {
         loop {
             let (mut next, mut due_node) = (until, None);
             for (number, node) in self.nodes.iter().enumerate() {
-                if let Some(Some(due)) = node.process.as_ref().map(Process::due)
+                if let Some(Some(due)) = node.process.as_ref().map(Process::next_run_at)
                     && due <= next
                 {
                     (next, due_node) = (due, Some(number));
@@ -149,7 +149,7 @@ impl World {
     }
 
     fn is_running(&self, node: usize) -> bool {
-        self.nodes[node].process.as_ref().is_some_and(|process| process.due().is_some())
+        self.nodes[node].process.as_ref().is_some_and(|process| process.next_run_at().is_some())
     }
 
     /// A process gets input only when its clock has reached the present.
@@ -176,7 +176,7 @@ impl World {
             }
             Event::GossipExchange { from, to } => {
                 for (from, to) in [(from, to), (to, from)] {
-                    if !(self.is_running(from) && self.is_running(to) && self.network.carries(from, to)) {
+                    if !(self.is_running(from) && self.is_running(to) && self.network.can_reach(from, to)) {
                         return;
                     }
                     self.with_process(to, Process::wake_briefly);
@@ -186,7 +186,7 @@ impl World {
             Event::ClientConnects { socket } => match self.sockets.node(socket) {
                 Some(node) if !self.network.is_off(node) => {
                     self.with_process(node, Process::wake_workers);
-                    self.sockets.reach(socket, &self.nodes[node].listener);
+                    self.sockets.connect_to_listener(socket, &self.nodes[node].listener);
                 }
                 _ => self.sockets.silence(socket),
             },

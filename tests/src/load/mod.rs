@@ -31,7 +31,7 @@ pub fn rounds(usual: usize) -> usize {
 
 /// Selects the size of a test: `nightly` under `tests/nightly`, and `each_change` otherwise.
 #[must_use]
-pub fn size(each_change: usize, nightly: usize) -> usize {
+pub fn ci_or_nightly_size(each_change: usize, nightly: usize) -> usize {
     if std::env::var_os("BROKERD_NIGHTLY").is_some() { nightly } else { each_change }
 }
 

@@ -112,7 +112,7 @@ impl Publisher {
             };
             client.send(&answer).await;
             if !is_over {
-                self.world.pace().await;
+                self.world.sleep_if_throttled().await;
             }
         }
     }

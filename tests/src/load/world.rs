@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
-use crate::load_checker::{Connection, Fault, History, Moment, Severance};
+use crate::load_checker::{Connection, Fault, History, Moment, NetworkPartition};
 use crate::node::Node;
 use crate::seed::Rng;
 use crate::wait::within;
@@ -137,7 +137,7 @@ impl World {
         self.0.is_throttled.store(is_slow, Ordering::Relaxed);
     }
 
-    pub(super) async fn pace(&self) {
+    pub(super) async fn sleep_if_throttled(&self) {
         if self.0.is_throttled.load(Ordering::Relaxed) {
             tokio::time::sleep(PUBLISH_INTERVAL).await;
         }
@@ -147,7 +147,7 @@ impl World {
     pub fn record_partition(&self, pairs: &[(usize, usize)]) {
         let begun = self.elapsed();
         let pairs = pairs.iter().flat_map(|(one, other)| [(*one, *other), (*other, *one)]).collect();
-        self.with_history(|history| history.severances.push(Severance { begun, ended: None, pairs }));
+        self.with_history(|history| history.severances.push(NetworkPartition { begun, ended: None, pairs }));
     }
 
     pub fn record_heal(&self) {
@@ -219,7 +219,7 @@ impl World {
             if count < fewest {
                 (fewest, since) = (count, Instant::now());
             }
-            let path = |history: &mut History| format!("{}{}", history.gaps(), history.itinerary());
+            let path = |history: &mut History| format!("{}{}", history.gaps(), history.connections_by_client());
             assert!(
                 since.elapsed() < patience,
                 "{count} acknowledged messages never came:\n{}\nfaults {:?}\n{}",

@@ -71,7 +71,7 @@ impl Checker {
             *count += 1;
             examples.extend((*count <= 8).then(|| format!("{guarantee:?}: {text}\n")));
         }
-        let (faults, connections) = (&history.faults, history.itinerary());
+        let (faults, connections) = (&history.faults, history.connections_by_client());
         assert!(counts.is_empty(), "violated: {counts:?}\nfaults: {faults:?}\n{examples}{connections}");
     }
 
@@ -84,7 +84,7 @@ impl Checker {
             let has_moved = |pair: &[Moment]| history.has_moved_during_fault(&receiver.name, pair[0], pair[1]);
             history.publications.get(message).is_some_and(|published| self.may_arrive_twice(history, published))
                 || self.storage == Storage::SharedDatabase
-                    && Exception::MovedWithDatabase.when(times.windows(2).all(has_moved))
+                    && Exception::MovedWithDatabase.applies_if(times.windows(2).all(has_moved))
         };
         let twice = counts.into_iter().filter(|((_, message), times)| times.len() > 1 && !is_excused(message, times));
         let twice = twice.map(|((_, message), times)| {
@@ -94,12 +94,14 @@ impl Checker {
     }
 
     fn may_arrive_twice(self, history: &History, published: &Publication) -> bool {
-        let mut faults = history.faults.iter().filter(|fault| fault.has_hit(published));
+        let mut faults = history.faults.iter().filter(|fault| fault.affects(published));
         match self.storage {
-            _ if Exception::PublisherResent.when(self.has_outages && published.is_resent) => true,
+            _ if Exception::PublisherResent.applies_if(self.has_outages && published.is_resent) => true,
             Storage::OneNode => false,
-            Storage::SharedDatabase => Exception::NodeFailedInFlight.when(faults.next().is_some()),
-            Storage::Replicas => Exception::SecondFailure.when(faults.any(|fault| history.is_second_fault(fault))),
+            Storage::SharedDatabase => Exception::NodeFailedInFlight.applies_if(faults.next().is_some()),
+            Storage::Replicas => {
+                Exception::SecondFailure.applies_if(faults.any(|fault| history.is_second_fault(fault)))
+            }
         }
     }
 
@@ -165,21 +167,21 @@ impl History {
             let due = self.publications.iter().filter(move |(message, published)| {
                 let is_due =
                     published.acknowledged.is_some() && !received.contains(message) && receiver.expects(published);
-                is_due && !self.was_unknown(message.publisher.into(), index, published)
+                is_due && !self.was_subscription_unknown(message.publisher.into(), index, published)
             });
             due.map(|(message, published)| (&*receiver.name, message, published))
         })
     }
 
     /// Whether the message was in flight during a partition, and the publisher's node could not know the subscription.
-    fn was_unknown(&self, publisher: usize, receiver: usize, published: &Publication) -> bool {
+    fn was_subscription_unknown(&self, publisher: usize, receiver: usize, published: &Publication) -> bool {
         let end = published.acknowledged.unwrap_or(Moment::MAX);
         self.homes > 0
             && self.severances.iter().any(|one| {
                 let is_between = one.pairs.contains(&(publisher % self.homes, receiver % self.homes));
                 let is_during = one.begun <= end && one.ended.is_none_or(|ended| published.sent <= ended);
                 let is_known = || self.receivers[receiver].has_subscribed(published, one.begun);
-                Exception::SubscribedInPartition.when(is_between && is_during && !is_known())
+                Exception::SubscribedInPartition.applies_if(is_between && is_during && !is_known())
             })
     }
 
@@ -204,14 +206,14 @@ impl History {
         let end = early.acknowledged.unwrap_or(Moment::MAX);
         let is_during = |until: Option<Moment>| until.is_none_or(|until| early.sent <= until);
         let was_down = self.faults.iter().any(|fault| fault.struck.0 <= end && is_during(fault.mended));
-        Exception::WaitedForDeadNode.when(late.sent <= end && was_down)
+        Exception::WaitedForDeadNode.applies_if(late.sent <= end && was_down)
     }
 }
 
 impl Fault {
     /// Whether the message was in flight at this fault, or was resent before the recovery. A message is in flight from its
     /// first PUBLISH to its acknowledgement.
-    fn has_hit(&self, published: &Publication) -> bool {
+    fn affects(&self, published: &Publication) -> bool {
         let is_resent_meanwhile = published.is_resent && self.mended.is_none_or(|mended| published.sent <= mended);
         (published.sent <= self.struck.1 || is_resent_meanwhile)
             && published.acknowledged.is_none_or(|acknowledged| self.struck.0 <= acknowledged)
@@ -235,7 +237,7 @@ impl Receiver {
     /// repetition.
     fn subscribed_before_resend(&self, history: &History, message: Message) -> bool {
         let published = history.publications.get(&message);
-        Exception::UnconfirmedSubscription.when(published.is_some_and(|one| one.is_resent && !self.expects(one)))
+        Exception::UnconfirmedSubscription.applies_if(published.is_some_and(|one| one.is_resent && !self.expects(one)))
     }
 
     /// Whether a failover has resent both messages in their order, to a client that had subscribed between the two.
@@ -248,8 +250,8 @@ impl Receiver {
         };
         let mut following = self.deliveries.iter().skip_while(|one| one.message != early.message);
         published.qos == 1
-            && history.faults.iter().any(|fault| fault.has_hit(published) && !was_subscribed_until(fault))
-            && Exception::Redelivered.when(following.any(|one| one.message == later))
+            && history.faults.iter().any(|fault| fault.affects(published) && !was_subscribed_until(fault))
+            && Exception::Redelivered.applies_if(following.any(|one| one.message == later))
     }
 
     /// Messages queued before UNSUBACK may still arrive [MQTT-3.10.4-2]. Those published after it may not.

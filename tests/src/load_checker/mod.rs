@@ -103,7 +103,7 @@ pub struct Fault {
 
 /// Nodes that could not reach each other for longer than the peer timeout.
 #[derive(Clone, Debug)]
-pub struct Severance {
+pub struct NetworkPartition {
     pub begun: Moment,
     /// When all nodes reached each other again, or `None` if the run ended first.
     pub ended: Option<Moment>,
@@ -116,7 +116,7 @@ pub struct History {
     pub receivers: Vec<Receiver>,
     pub connections: Vec<Connection>,
     pub faults: Vec<Fault>,
-    pub severances: Vec<Severance>,
+    pub severances: Vec<NetworkPartition>,
     /// The number of nodes if each client stays on one, which is its own number modulo this. 0 if clients choose their
     /// nodes.
     pub homes: usize,
@@ -124,7 +124,7 @@ pub struct History {
 
 impl History {
     #[must_use]
-    pub fn itinerary(&self) -> String {
+    pub fn connections_by_client(&self) -> String {
         let mut of_client: BTreeMap<&str, String> = BTreeMap::new();
         for Connection { client, node, at, is_present, .. } in &self.connections {
             let line = of_client.entry(client).or_default();

@@ -97,7 +97,7 @@ impl NetnsCluster {
         println!("{:?}: cut {pairs:?}", world.elapsed());
         world.record_partition(pairs);
         let ways: Vec<Direction> = pairs.iter().flat_map(|(one, other)| [(*one, *other), (*other, *one)]).collect();
-        self.network.cut(&ways);
+        self.network.block(&ways);
         self.wait_until_down(pairs).await;
         println!("{:?}: both ends know", world.elapsed());
     }

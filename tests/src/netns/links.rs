@@ -60,12 +60,12 @@ impl HostNetwork {
     }
 
     /// Silently drops packets in these directions.
-    pub fn cut(&self, ways: &[Direction]) {
+    pub fn block(&self, ways: &[Direction]) {
         self.update_faults(|faults| faults.cut.extend(ways));
     }
 
-    /// Like [`Self::cut`], but datagrams still pass.
-    pub fn cut_tcp(&self, ways: &[Direction]) {
+    /// Like [`Self::block`], but datagrams still pass.
+    pub fn block_tcp(&self, ways: &[Direction]) {
         self.update_faults(|faults| faults.tcp_cut.extend(ways));
     }
 

@@ -20,19 +20,19 @@ pub(super) enum LinkState {
     Cut,
 }
 
-pub(super) type Pair = (usize, usize);
+pub(super) type NodePair = (usize, usize);
 
 #[derive(Debug, Default)]
 pub(super) struct Links {
-    states: watch::Sender<HashMap<Pair, LinkState>>,
+    states: watch::Sender<HashMap<NodePair, LinkState>>,
     /// The number of open connections in each direction.
-    connections: Mutex<HashMap<Pair, usize>>,
+    connections: Mutex<HashMap<NodePair, usize>>,
     closed: Condvar,
 }
 
 impl Links {
     /// Sets the state of these directions. For `Cut`, waits until their connections have closed.
-    pub(super) fn set(&self, pairs: &[Pair], way: LinkState) {
+    pub(super) fn set(&self, pairs: &[NodePair], way: LinkState) {
         self.states.send_modify(|ways| {
             for pair in pairs {
                 if way == LinkState::Open {
@@ -45,8 +45,8 @@ impl Links {
         if way == LinkState::Cut {
             tokio::task::block_in_place(|| {
                 let passing = self.connections.lock().expect("nobody panicked with it");
-                let is_passing = |(from, to): &Pair| pairs.contains(&(*from, *to)) || pairs.contains(&(*to, *from));
-                let still = |passing: &mut HashMap<Pair, usize>| passing.keys().any(is_passing);
+                let is_passing = |(from, to): &NodePair| pairs.contains(&(*from, *to)) || pairs.contains(&(*to, *from));
+                let still = |passing: &mut HashMap<NodePair, usize>| passing.keys().any(is_passing);
                 drop(self.closed.wait_while(passing, still).expect("nobody panicked with it"));
             });
         }
@@ -56,15 +56,15 @@ impl Links {
         self.states.send_replace(HashMap::new());
     }
 
-    pub(super) fn state(&self, pair: Pair) -> LinkState {
+    pub(super) fn state(&self, pair: NodePair) -> LinkState {
         self.states.borrow().get(&pair).copied().unwrap_or_default()
     }
 
-    pub(super) fn is_cut(&self, (from, to): Pair) -> bool {
+    pub(super) fn is_cut(&self, (from, to): NodePair) -> bool {
         self.state((from, to)) == LinkState::Cut || self.state((to, from)) == LinkState::Cut
     }
 
-    pub(super) async fn wait_until_cut(&self, pair: Pair) {
+    pub(super) async fn wait_until_cut(&self, pair: NodePair) {
         let mut ways = self.states.subscribe();
         while !self.is_cut(pair) {
             let _ = ways.changed().await; // cannot fail, because we own the sender
@@ -72,7 +72,7 @@ impl Links {
     }
 
     /// Waits until data in this direction may arrive.
-    pub(super) async fn wait_to_forward(&self, pair: Pair) {
+    pub(super) async fn wait_to_forward(&self, pair: NodePair) {
         let mut ways = self.states.subscribe();
         loop {
             match self.state(pair) {
@@ -84,13 +84,13 @@ impl Links {
     }
 
     /// Counts one connection until the result is dropped.
-    pub(super) fn track(self: &Arc<Self>, pair: Pair) -> ConnectionGuard {
+    pub(super) fn track(self: &Arc<Self>, pair: NodePair) -> ConnectionGuard {
         *self.connections.lock().expect("nobody panicked with it").entry(pair).or_default() += 1;
         ConnectionGuard(self.clone(), pair)
     }
 }
 
-pub(super) struct ConnectionGuard(Arc<Links>, Pair);
+pub(super) struct ConnectionGuard(Arc<Links>, NodePair);
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {

@@ -25,8 +25,8 @@ use tokio_util::sync::CancellationToken;
 pub use scenario::{Step, play};
 
 use crate::node::{SECRET, must_disable_replicas};
-use crate::wait::soon;
-use links::{LinkState, Links, Pair};
+use crate::wait::within_max_wait;
+use links::{LinkState, Links, NodePair};
 use relay::Relay;
 use store_link::StoreLink;
 
@@ -129,12 +129,12 @@ impl Sandbox {
         self.links.set(&self.links_of(number), LinkState::Cut);
     }
 
-    pub fn cut(&self) {
-        let ways: Vec<Pair> = (0..=self.nodes.len()).flat_map(|number| self.links_of(number)).collect();
+    pub fn partition_all(&self) {
+        let ways: Vec<NodePair> = (0..=self.nodes.len()).flat_map(|number| self.links_of(number)).collect();
         self.links.set(&ways, LinkState::Cut);
     }
 
-    pub fn cut_between(&self, one: usize, other: usize) {
+    pub fn partition_between(&self, one: usize, other: usize) {
         self.links.set(&[(one, other), (other, one)], LinkState::Cut);
     }
 
@@ -164,7 +164,7 @@ impl Sandbox {
         self.links.heal();
     }
 
-    fn links_of(&self, number: usize) -> Vec<Pair> {
+    fn links_of(&self, number: usize) -> Vec<NodePair> {
         let others = (0..=self.nodes.len()).filter(|other| *other != number);
         others.flat_map(|other| [(number, other), (other, number)]).collect()
     }
@@ -226,7 +226,7 @@ impl SandboxNode {
             });
             stopped.cancel();
         });
-        let (mqtt, workers) = soon("the node is ready", addresses).await.expect("the node started");
+        let (mqtt, workers) = within_max_wait("the node is ready", addresses).await.expect("the node started");
         Self { mqtt, workers, stop, thread: Some(thread), directory: Some(directory), relay: Some(relay), store_link }
     }
 }

@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::links::{LinkState, Links, Pair};
+use super::links::{LinkState, Links, NodePair};
 
 /// The address to which a node binds, and from which it connects.
 pub(super) fn address_of(number: usize) -> Ipv4Addr {
@@ -97,7 +97,7 @@ async fn accept_loop(number: usize, listener: TcpListener, upstream: Upstream, l
     }
 }
 
-async fn relay_tcp(near: TcpStream, upstream: &Upstream, pair: Pair, links: &Links) {
+async fn relay_tcp(near: TcpStream, upstream: &Upstream, pair: NodePair, links: &Links) {
     links.wait_to_forward(pair).await;
     let Ok(far) = TcpStream::connect(upstream.get().await).await else { return };
     let _ = (near.set_nodelay(true), far.set_nodelay(true));
@@ -108,7 +108,7 @@ async fn relay_tcp(near: TcpStream, upstream: &Upstream, pair: Pair, links: &Lin
     }
 }
 
-async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, pair: Pair, links: &Links) {
+async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, pair: NodePair, links: &Links) {
     let mut buffer = vec![0; 16 * 1024];
     while let Ok(size @ 1..) = from.read(&mut buffer).await {
         links.wait_to_forward(pair).await;
@@ -138,7 +138,7 @@ async fn relay_udp(number: usize, front: Arc<UdpSocket>, upstream: Upstream, lin
 }
 
 /// For simplicity, slow links do not delay datagrams.
-fn allows_udp(links: &Links, pair: Pair) -> bool {
+fn allows_udp(links: &Links, pair: NodePair) -> bool {
     matches!(links.state(pair), LinkState::Open | LinkState::Slow(_))
 }
 
@@ -156,7 +156,7 @@ async fn upstream_socket(
     Some(senders.entry((from, to)).insert_entry(Arc::new(socket)).get().clone())
 }
 
-async fn relay_replies(back: Arc<UdpSocket>, front: Arc<UdpSocket>, to: SocketAddr, pair: Pair, links: Arc<Links>) {
+async fn relay_replies(back: Arc<UdpSocket>, front: Arc<UdpSocket>, to: SocketAddr, pair: NodePair, links: Arc<Links>) {
     let mut buffer = vec![0; 65_536];
     loop {
         match back.recv(&mut buffer).await {

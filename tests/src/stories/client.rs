@@ -11,14 +11,14 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::task::AbortHandle;
 
 use super::record::{Event, Record};
-use super::unreleased::Unreleased;
+use super::unreleased::UnreleasedPacketIds;
 use crate::packet::{self, Connect, DISCONNECT, PINGREQ, PublishOut, Version};
 use crate::read::{self, Packet, Publish};
 
 #[derive(Clone, Default)]
 pub(super) struct SessionState {
     /// Identifiers of QoS 2 messages without PUBREL.
-    received: Arc<Mutex<Unreleased>>,
+    received: Arc<Mutex<UnreleasedPacketIds>>,
     /// The last identifier that the client used. An earlier one may belong to a PUBLISH whose PUBREL it never sent.
     last_id: Arc<AtomicU16>,
 }
@@ -63,24 +63,24 @@ impl Client {
         Self { conn, shared, reader }
     }
 
-    fn id(&self, request: Request) -> u16 {
+    fn allocate_packet_id(&self, request: Request) -> u16 {
         let id = self.shared.state.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         self.shared.request.lock().expect("the lock is not poisoned").insert(id, request);
         id
     }
 
     pub(super) async fn subscribe(&mut self, filter: &str, qos: u8) {
-        let id = self.id(Request::Subscribe(filter.into()));
+        let id = self.allocate_packet_id(Request::Subscribe(filter.into()));
         self.shared.write(&packet::subscribe(self.shared.version, id, &[(filter, qos)])).await;
     }
 
     pub(super) async fn unsubscribe(&mut self, filter: &str) {
-        let id = self.id(Request::Unsubscribe(filter.into()));
+        let id = self.allocate_packet_id(Request::Unsubscribe(filter.into()));
         self.shared.write(&packet::unsubscribe(self.shared.version, id, &[filter])).await;
     }
 
     pub(super) async fn publish(&mut self, topic: &str, number: usize, qos: u8, is_retained: bool, is_empty: bool) {
-        let id = self.id(Request::Publish(number));
+        let id = self.allocate_packet_id(Request::Publish(number));
         let payload = if is_empty { String::new() } else { number.to_string() };
         let mut publish = PublishOut::new(topic, payload.as_bytes(), qos, id);
         publish.retain = is_retained;
@@ -105,7 +105,7 @@ impl Client {
 }
 
 impl Shared {
-    fn unreleased(&self) -> std::sync::MutexGuard<'_, Unreleased> {
+    fn unreleased(&self) -> std::sync::MutexGuard<'_, UnreleasedPacketIds> {
         self.state.received.lock().expect("the lock is not poisoned")
     }
 
@@ -123,7 +123,7 @@ impl Shared {
                     if let Packet::Disconnect(given) = packet {
                         code = Some(given);
                     }
-                    self.take(packet).await;
+                    self.handle_packet(packet).await;
                     continue;
                 }
                 Ok(None) => {}
@@ -136,7 +136,7 @@ impl Shared {
         }
     }
 
-    async fn take(&self, packet: Packet) {
+    async fn handle_packet(&self, packet: Packet) {
         let conn = self.conn;
         let request = |id| self.request.lock().expect("the lock is not poisoned").remove(&id);
         match packet {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use guarantees::Exception;
 
 use super::Setup;
-use super::record::{At, Event, Log};
+use super::record::{Event, EventIndex, Log};
 
 /// A shorter fault cannot have made a node declare another one down.
 pub(super) const SHORT_FAULT: Duration = Duration::from_millis(600);
@@ -17,10 +17,10 @@ const SAME_FAULT: Duration = Duration::from_millis(100);
 pub(super) struct Sub {
     pub(super) filter: String,
     pub(super) qos: u8,
-    pub(super) asked: At,
-    pub(super) begun: Option<At>,
-    pub(super) left: Option<At>,
-    pub(super) ended: Option<At>,
+    pub(super) asked: EventIndex,
+    pub(super) begun: Option<EventIndex>,
+    pub(super) left: Option<EventIndex>,
+    pub(super) ended: Option<EventIndex>,
 }
 
 #[derive(Clone, Debug)]
@@ -28,9 +28,9 @@ pub(super) struct Session {
     pub(super) client: usize,
     pub(super) node: usize,
     pub(super) conns: Vec<usize>,
-    pub(super) begun: At,
+    pub(super) begun: EventIndex,
     /// From this event on, the session may be missing.
-    pub(super) ended: Option<At>,
+    pub(super) ended: Option<EventIndex>,
     pub(super) is_persistent: bool,
     /// The client resumed a session that the record cannot identify, so its subscriptions are unknown.
     pub(super) is_uncertain: bool,
@@ -46,16 +46,16 @@ pub(super) struct Publication {
     pub(super) qos: u8,
     pub(super) is_retained: bool,
     pub(super) is_empty: bool,
-    pub(super) sent: At,
-    pub(super) acknowledged: Option<(At, u8)>,
+    pub(super) sent: EventIndex,
+    pub(super) acknowledged: Option<(EventIndex, u8)>,
 }
 
 /// Two nodes that could not reach each other for long. Consequences are possible up to `until`.
 #[derive(Clone, Copy, Debug)]
 struct Partition {
     pair: (usize, usize),
-    from: At,
-    until: At,
+    from: EventIndex,
+    until: EventIndex,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -66,7 +66,7 @@ pub(super) struct Facts {
     pub(super) session_of: HashMap<usize, usize>,
     /// CONNACKs: the connection, Session Present, and the expected value, if that is certain.
     pub(super) connacks: Vec<(usize, bool, Option<bool>)>,
-    pub(super) deaths: Vec<(At, usize)>,
+    pub(super) deaths: Vec<(EventIndex, usize)>,
     pub(super) has_replicas: bool,
     pub(super) has_replicas_in_memory: bool,
     partitions: Vec<Partition>,
@@ -80,13 +80,13 @@ impl Facts {
         facts.find_partitions();
         let mut current: HashMap<usize, usize> = HashMap::new();
         for (at, (_, event)) in record.events.iter().enumerate() {
-            facts.take(at, event, &mut current);
+            facts.apply_event(at, event, &mut current);
         }
         facts
     }
 
     fn find_partitions(&mut self) {
-        let mut open: HashMap<(usize, usize), (At, Duration, bool)> = HashMap::new();
+        let mut open: HashMap<(usize, usize), (EventIndex, Duration, bool)> = HashMap::new();
         for (at, (time, event)) in self.record.events.iter().enumerate() {
             match event {
                 Event::LinkDown(one, other) => {
@@ -103,20 +103,20 @@ impl Facts {
                 _ => {}
             }
         }
-        self.partitions.extend(open.drain().map(|(pair, (from, ..))| Partition { pair, from, until: At::MAX }));
+        self.partitions.extend(open.drain().map(|(pair, (from, ..))| Partition { pair, from, until: EventIndex::MAX }));
     }
 
-    fn partitions_in(&self, from: At, until: At) -> impl Iterator<Item = &Partition> {
+    fn partitions_in(&self, from: EventIndex, until: EventIndex) -> impl Iterator<Item = &Partition> {
         self.partitions.iter().filter(move |one| one.from <= until && from <= one.until)
     }
 
     /// Whether two nodes could reach each other all that time, except for short faults.
-    pub(super) fn were_linked(&self, one: usize, other: usize, from: At, until: At) -> bool {
+    pub(super) fn were_linked(&self, one: usize, other: usize, from: EventIndex, until: EventIndex) -> bool {
         self.partitions_in(from, until).all(|partition| partition.pair != (one.min(other), one.max(other)))
     }
 
     /// Whether a node could not reach another one at any moment of that time, however short.
-    pub(super) fn had_link_failure(&self, node: usize, from: At, until: At) -> bool {
+    pub(super) fn had_link_failure(&self, node: usize, from: EventIndex, until: EventIndex) -> bool {
         let events = &self.record.events;
         let healed = events[..from].iter().rposition(|(_, event)| *event == Event::Healed).unwrap_or_default();
         let is_failure = |event: &Event| matches!(event, Event::LinkDown(one, other) if [one, other].contains(&&node));
@@ -124,17 +124,17 @@ impl Facts {
     }
 
     /// Whether all nodes could reach each other all that time, except for short faults.
-    pub(super) fn had_all_links(&self, from: At, until: At) -> bool {
+    pub(super) fn had_all_links(&self, from: EventIndex, until: EventIndex) -> bool {
         self.partitions_in(from, until).next().is_none()
     }
 
     /// Whether a node could not reach another one for long, at some moment of that time.
-    pub(super) fn was_partitioned(&self, node: usize, from: At, until: At) -> bool {
+    pub(super) fn was_partitioned(&self, node: usize, from: EventIndex, until: EventIndex) -> bool {
         self.partitions_in(from, until).any(|one| one.pair.0 == node || one.pair.1 == node)
     }
 
     /// Whether a node was partitioned at that time by a fault that came before the cluster had recovered from an earlier one.
-    pub(super) fn had_second_fault(&self, node: usize, from: At, until: At) -> bool {
+    pub(super) fn had_second_fault(&self, node: usize, from: EventIndex, until: EventIndex) -> bool {
         let is_second = |one: &Partition| {
             let mut together = self.partitions.iter().filter(|first| first.until == one.until);
             together.any(|first| self.time(first.from) + SHORT_FAULT < self.time(one.from))
@@ -163,14 +163,14 @@ impl Facts {
         })
     }
 
-    fn time(&self, at: At) -> Duration {
+    fn time(&self, at: EventIndex) -> Duration {
         self.record.events[at].0
     }
 
-    fn take(&mut self, at: At, event: &Event, current: &mut HashMap<usize, usize>) {
+    fn apply_event(&mut self, at: EventIndex, event: &Event, current: &mut HashMap<usize, usize>) {
         match event {
-            Event::Connecting(conn) => self.connecting(at, *conn, current),
-            Event::Connected { conn, is_present } => self.connected(at, *conn, *is_present, current),
+            Event::Connecting(conn) => self.on_connecting(at, *conn, current),
+            Event::Connected { conn, is_present } => self.on_connected(at, *conn, *is_present, current),
             Event::Leaving(conn) | Event::Closed { conn, .. } => {
                 if let Some(session) = self.session_of.get(conn).copied() {
                     let session = &mut self.sessions[session];
@@ -188,20 +188,27 @@ impl Facts {
                 }
             }
             Event::Publishing { conn, number, topic, qos, is_retained } => {
-                self.publishing(at, (*conn, *number, *qos), topic, *is_retained, false);
+                self.on_publishing(at, (*conn, *number, *qos), topic, *is_retained, false);
             }
-            Event::Clearing { conn, number, topic } => self.publishing(at, (*conn, *number, 1), topic, true, true),
+            Event::Clearing { conn, number, topic } => self.on_publishing(at, (*conn, *number, 1), topic, true, true),
             Event::Acknowledged { number, code } => {
                 let acknowledged = self.publications.iter_mut().find(|one| one.number == *number);
                 if let Some(publication) = acknowledged {
                     publication.acknowledged = Some((at, *code));
                 }
             }
-            _ => self.subscriptions(at, event),
+            _ => self.on_subscription_event(at, event),
         }
     }
 
-    fn publishing(&mut self, at: At, ids: (usize, usize, u8), topic: &str, is_retained: bool, is_empty: bool) {
+    fn on_publishing(
+        &mut self,
+        at: EventIndex,
+        ids: (usize, usize, u8),
+        topic: &str,
+        is_retained: bool,
+        is_empty: bool,
+    ) {
         let (conn, number, qos) = ids;
         let node = self.record.conns[conn].node;
         let (topic, sent) = (topic.to_owned(), at);
@@ -210,7 +217,7 @@ impl Facts {
         self.publications.push(publication);
     }
 
-    fn subscriptions(&mut self, at: At, event: &Event) {
+    fn on_subscription_event(&mut self, at: EventIndex, event: &Event) {
         let (Event::Subscribing { conn, filter, .. }
         | Event::Subscribed { conn, filter, .. }
         | Event::Unsubscribing { conn, filter }
@@ -242,7 +249,7 @@ impl Facts {
         }
     }
 
-    fn connecting(&mut self, at: At, conn: usize, current: &mut HashMap<usize, usize>) {
+    fn on_connecting(&mut self, at: EventIndex, conn: usize, current: &mut HashMap<usize, usize>) {
         let now = self.record.conns[conn].clone();
         let Some(session) = current.get(&now.client).copied() else { return };
         let session = &mut self.sessions[session];
@@ -251,10 +258,10 @@ impl Facts {
         }
     }
 
-    fn connected(&mut self, at: At, conn: usize, is_present: bool, current: &mut HashMap<usize, usize>) {
+    fn on_connected(&mut self, at: EventIndex, conn: usize, is_present: bool, current: &mut HashMap<usize, usize>) {
         let now = self.record.conns[conn].clone();
         let before = current.get(&now.client).copied();
-        let expected = self.expected(at, conn, before);
+        let expected = self.expected_session_present(at, conn, before);
         self.connacks.push((conn, is_present, expected));
         // Without replicas, a node that cannot reach the session's node may resume an older session of the client.
         let is_reached =
@@ -286,13 +293,13 @@ impl Facts {
     }
 
     /// The expected value of Session Present, if it is certain.
-    fn expected(&self, at: At, conn: usize, before: Option<usize>) -> Option<bool> {
+    fn expected_session_present(&self, at: EventIndex, conn: usize, before: Option<usize>) -> Option<bool> {
         let now = &self.record.conns[conn];
         let Some(before) = before.map(|before| &self.sessions[before]) else { return Some(false) };
         if !now.is_persistent {
             return Some(false);
         }
-        if Exception::IndependentSides.when(!self.has_replicas && !self.had_all_links(before.begun, at)) {
+        if Exception::IndependentSides.applies_if(!self.has_replicas && !self.had_all_links(before.begun, at)) {
             return None;
         }
         (before.ended.is_none() && before.is_persistent).then_some(true)

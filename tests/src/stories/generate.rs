@@ -32,7 +32,7 @@ pub enum FaultLevel {
 pub fn generate(seed: u64, nodes: usize, fault_level: FaultLevel) -> Story {
     let mut random = Rng::new(seed);
     if fault_level == FaultLevel::Roaming {
-        return Story { seed, nodes, steps: roaming(&mut random, nodes) };
+        return Story { seed, nodes, steps: roaming_steps(&mut random, nodes) };
     }
     let mut state = State { nodes, fault_level, connected: [false; CLIENTS], dead: None, fault_steps: 0 };
     let count = 12 + random.below(20);
@@ -47,7 +47,7 @@ pub fn generate(seed: u64, nodes: usize, fault_level: FaultLevel) -> Story {
 }
 
 /// Three clients move before, during and after a partition. A publisher on each node stays there.
-fn roaming(random: &mut Rng, nodes: usize) -> Vec<Step> {
+fn roaming_steps(random: &mut Rng, nodes: usize) -> Vec<Step> {
     const ROAMERS: usize = 3;
     let resume = |random: &mut Rng, client| Step::Connect {
         client,

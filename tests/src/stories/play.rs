@@ -85,7 +85,7 @@ impl StoryRunner {
             run.end().await;
         }
         if !run.violations.is_empty() && std::env::var_os("BROKERD_HISTORIES_EVENTS").is_some() {
-            let record = run.record.so_far();
+            let record = run.record.lock_log();
             record.events.iter().for_each(|(at, event)| eprintln!("{at:>12.3?} {event:?}"));
         }
         run.violations
@@ -117,7 +117,7 @@ struct Run<'a> {
 impl Run<'_> {
     /// Forgets the clients that a node has disconnected. The checks decide later whether that was right.
     fn drop_closed(&mut self) {
-        for (_, event) in &self.record.so_far().events {
+        for (_, event) in &self.record.lock_log().events {
             if let Event::Closed { conn, .. } = event {
                 self.clients.retain(|_, client| client.conn != *conn);
             }
@@ -145,10 +145,10 @@ impl Run<'_> {
             Step::Publish { client, topic, qos, is_retained, is_awaited } => {
                 let number = self.publish(*client, topic, *qos, *is_retained).await;
                 if let (Some(number), true, 1..) = (number, *is_awaited, *qos) {
-                    self.acknowledged(*client, number).await;
+                    self.wait_for_ack(*client, number).await;
                 }
             }
-            Step::Clear(client, topic) => self.clear(*client, topic).await,
+            Step::Clear(client, topic) => self.clear_retained(*client, topic).await,
             Step::AwaitDown => self.await_down().await,
             Step::Settle => self.settle().await,
             Step::Restart(node) => self.restart(*node).await,
@@ -162,7 +162,7 @@ impl Run<'_> {
         match *step {
             Step::Cut(one, other) if one != other && one < nodes && other < nodes => {
                 self.fail_link(one, other);
-                self.sandbox.cut_between(one, other);
+                self.sandbox.partition_between(one, other);
             }
             Step::Silence(from, to) if from != to && from < nodes && to < nodes => {
                 self.fail_link(from, to);
@@ -181,7 +181,7 @@ impl Run<'_> {
                 *self.deaths.entry(node).or_default() += 1;
                 self.dead.insert(node);
                 self.is_unsettled = true;
-                let record = self.record.so_far();
+                let record = self.record.lock_log();
                 conns.iter().filter(|(_, conn)| record.conns[*conn].node == node).for_each(|(client, _)| {
                     self.clients.remove(client);
                 });
@@ -222,7 +222,7 @@ impl Run<'_> {
                 return self.replaced.extend(self.clients.remove(&client));
             }
             if tokio::time::Instant::now() > until {
-                return self.unanswered(format!("n{node} refused c{client} for {SETTLE_TIMEOUT:?}"));
+                return self.report_unanswered(format!("n{node} refused c{client} for {SETTLE_TIMEOUT:?}"));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -239,18 +239,18 @@ impl Run<'_> {
             connect = connect.persistent();
         }
         let Ok(stream) = TcpStream::connect(self.sandbox.nodes[node].mqtt).await else {
-            self.unanswered(format!("n{node} does not listen"));
+            self.report_unanswered(format!("n{node} does not listen"));
             return true;
         };
         self.ports.push((client, stream.local_addr().expect("an address").port()));
         let restarts = self.deaths.get(&node).copied().unwrap_or_default();
-        let conn = self.record.begin(Conn { client, node, restarts, is_persistent });
+        let conn = self.record.add_connection(Conn { client, node, restarts, is_persistent });
         let states = self.states.entry(client).or_default().clone();
         let connected = Client::connect(stream, &connect, conn, states, self.record.clone()).await;
         let earlier = self.clients.insert(client, connected);
         let is_done = |event: &Event| matches!(event, Event::Connected { conn: found, .. } if *found == conn);
-        self.answered(conn, &format!("CONNECT of c{client} to n{node}"), is_done).await;
-        let is_refused = self.record.so_far().events.iter().any(|(_, event)| *event == Event::Refused(conn));
+        self.wait_for_answer(conn, &format!("CONNECT of c{client} to n{node}"), is_done).await;
+        let is_refused = self.record.lock_log().events.iter().any(|(_, event)| *event == Event::Refused(conn));
         match earlier {
             // A refused CONNECT takes nothing over, so the client closes its earlier connection itself.
             Some(earlier) if is_refused => earlier.abort(),
@@ -264,9 +264,9 @@ impl Run<'_> {
         let Some(conn) = self.clients.get_mut(&client) else { return };
         let (number, asked) = (conn.conn, filter.to_owned());
         self.record.push(Event::Subscribing { conn: number, filter: asked.clone(), qos });
-        let from = self.record.so_far().events.len();
+        let from = self.record.lock_log().events.len();
         conn.subscribe(&name, qos).await;
-        let done = Self::since(
+        let done = Self::has_event_since(
             from,
             move |event| matches!(event, Event::Subscribed { conn, filter, .. } if *conn == number && *filter == asked),
         );
@@ -278,9 +278,9 @@ impl Run<'_> {
         let Some(conn) = self.clients.get_mut(&client) else { return };
         let (number, asked) = (conn.conn, filter.to_owned());
         self.record.push(Event::Unsubscribing { conn: number, filter: asked.clone() });
-        let from = self.record.so_far().events.len();
+        let from = self.record.lock_log().events.len();
         conn.unsubscribe(&name).await;
-        let done = Self::since(
+        let done = Self::has_event_since(
             from,
             move |event| matches!(event, Event::Unsubscribed { conn, filter } if *conn == number && *filter == asked),
         );
@@ -298,7 +298,7 @@ impl Run<'_> {
         Some(number)
     }
 
-    async fn clear(&mut self, client: usize, topic: &str) {
+    async fn clear_retained(&mut self, client: usize, topic: &str) {
         let Some(conn) = self.clients.get_mut(&client) else { return };
         self.count += 1;
         self.record.push(Event::Clearing { conn: conn.conn, number: self.count, topic: topic.into() });
@@ -306,20 +306,20 @@ impl Run<'_> {
     }
 
     /// Waits for the acknowledgement, unless a fault may prevent it.
-    async fn acknowledged(&mut self, client: usize, number: usize) {
+    async fn wait_for_ack(&mut self, client: usize, number: usize) {
         let Some(conn) = self.clients.get(&client) else { return };
         if self.failed_links.is_empty() && !self.is_unsettled {
             let is_done =
                 |event: &Event| matches!(event, Event::Acknowledged { number: found, .. } if *found == number);
-            self.answered(conn.conn, &format!("message {number} of c{client}"), is_done).await;
+            self.wait_for_answer(conn.conn, &format!("message {number} of c{client}"), is_done).await;
         }
     }
 
-    async fn answered(&mut self, conn: usize, what: &str, is_done: impl Fn(&Event) -> bool) {
-        self.wait(conn, what, Self::since(0, is_done)).await;
+    async fn wait_for_answer(&mut self, conn: usize, what: &str, is_done: impl Fn(&Event) -> bool) {
+        self.wait(conn, what, Self::has_event_since(0, is_done)).await;
     }
 
-    fn since(from: usize, is_done: impl Fn(&Event) -> bool) -> impl Fn(&[(Duration, Event)]) -> bool {
+    fn has_event_since(from: usize, is_done: impl Fn(&Event) -> bool) -> impl Fn(&[(Duration, Event)]) -> bool {
         move |events| events[from..].iter().any(|(_, event)| is_done(event))
     }
 
@@ -327,12 +327,12 @@ impl Run<'_> {
     async fn wait(&mut self, conn: usize, what: &str, is_done: impl Fn(&[(Duration, Event)]) -> bool) {
         let is_closed = |event: &Event| matches!(event, Event::Closed { conn: found, .. } if *found == conn);
         let is_over = |so_far: &Log| is_done(&so_far.events) || so_far.events.iter().any(|(_, event)| is_closed(event));
-        if !self.record.until(ANSWER_TIMEOUT, is_over).await {
-            self.unanswered(format!("{what} had no answer within {ANSWER_TIMEOUT:?}"));
+        if !self.record.wait_until(ANSWER_TIMEOUT, is_over).await {
+            self.report_unanswered(format!("{what} had no answer within {ANSWER_TIMEOUT:?}"));
         }
     }
 
-    fn unanswered(&mut self, text: String) {
+    fn report_unanswered(&mut self, text: String) {
         self.violations.push(Violation { guarantee: Guarantee::Response, text });
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
-pub(super) type At = usize;
+pub(super) type EventIndex = usize;
 
 #[derive(Clone, Debug)]
 pub(super) struct Conn {
@@ -101,21 +101,21 @@ impl Record {
         Self { log: Mutex::default(), length: watch::Sender::new(0), began: Instant::now() }
     }
 
-    pub(super) fn so_far(&self) -> MutexGuard<'_, Log> {
+    pub(super) fn lock_log(&self) -> MutexGuard<'_, Log> {
         self.log.lock().expect("the lock is not poisoned")
     }
 
     pub(super) fn push(&self, event: Event) {
         let count = {
-            let mut log = self.so_far();
+            let mut log = self.lock_log();
             log.events.push((self.began.elapsed(), event));
             log.events.len()
         };
         self.length.send_replace(count);
     }
 
-    pub(super) fn begin(&self, conn: Conn) -> usize {
-        let mut log = self.so_far();
+    pub(super) fn add_connection(&self, conn: Conn) -> usize {
+        let mut log = self.lock_log();
         log.conns.push(conn);
         let number = log.conns.len() - 1;
         log.events.push((self.began.elapsed(), Event::Connecting(number)));
@@ -123,12 +123,12 @@ impl Record {
     }
 
     /// Waits until the record satisfies `condition`. Returns `false` after the deadline.
-    pub(super) async fn until(&self, deadline: Duration, condition: impl Fn(&Log) -> bool) -> bool {
+    pub(super) async fn wait_until(&self, deadline: Duration, condition: impl Fn(&Log) -> bool) -> bool {
         let mut length = self.length.subscribe();
         let waiting = async {
             loop {
                 length.mark_unchanged();
-                if condition(&self.so_far()) {
+                if condition(&self.lock_log()) {
                     return;
                 }
                 let _ = length.changed().await; // cannot fail, because we own the sender

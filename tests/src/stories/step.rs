@@ -120,13 +120,15 @@ impl FromStr for Step {
                 ["heal"] => Self::Heal,
                 ["outlast"] => Self::AwaitDown,
                 ["settle"] => Self::Settle,
-                ["cut", one, other] => Self::Cut(index('n', one)?, index('n', other)?),
-                ["silence", from, to] => Self::Silence(index('n', from)?, index('n', to)?),
-                ["slow", one, other, by] => Self::Slow(index('n', one)?, index('n', other)?, by.parse().ok()?),
-                ["stall", node] => Self::Stall(index('n', node)?),
-                ["kill", node] => Self::Kill(index('n', node)?),
-                ["restart", node] => Self::Restart(index('n', node)?),
-                [client, ref rest @ ..] => of_client(index('c', client)?, rest)?,
+                ["cut", one, other] => Self::Cut(parse_index('n', one)?, parse_index('n', other)?),
+                ["silence", from, to] => Self::Silence(parse_index('n', from)?, parse_index('n', to)?),
+                ["slow", one, other, by] => {
+                    Self::Slow(parse_index('n', one)?, parse_index('n', other)?, by.parse().ok()?)
+                }
+                ["stall", node] => Self::Stall(parse_index('n', node)?),
+                ["kill", node] => Self::Kill(parse_index('n', node)?),
+                ["restart", node] => Self::Restart(parse_index('n', node)?),
+                [client, ref rest @ ..] => parse_client_step(parse_index('c', client)?, rest)?,
                 [] => return None,
             })
         };
@@ -134,11 +136,14 @@ impl FromStr for Step {
     }
 }
 
-fn of_client(client: usize, words: &[&str]) -> Option<Step> {
+fn parse_client_step(client: usize, words: &[&str]) -> Option<Step> {
     Some(match *words {
-        ["connects", "to", node, version, kind] => {
-            Step::Connect { client, node: index('n', node)?, is_v5: version == "v5", is_persistent: kind == "kept" }
-        }
+        ["connects", "to", node, version, kind] => Step::Connect {
+            client,
+            node: parse_index('n', node)?,
+            is_v5: version == "v5",
+            is_persistent: kind == "kept",
+        },
         ["leaves"] => Step::Leave(client),
         ["tears"] => Step::Abort(client),
         ["subscribes", filter, qos] => Step::Subscribe(client, filter.into(), qos.parse().ok()?),
@@ -155,6 +160,6 @@ fn of_client(client: usize, words: &[&str]) -> Option<Step> {
     })
 }
 
-fn index(kind: char, word: &str) -> Option<usize> {
+fn parse_index(kind: char, word: &str) -> Option<usize> {
     word.strip_prefix(kind)?.parse().ok()
 }

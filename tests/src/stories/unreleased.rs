@@ -4,7 +4,7 @@
 //! packet identifiers for different messages. A real client has only one connection, so these do not hide each other.
 
 #[derive(Debug, Default)]
-pub(super) struct Unreleased(Vec<Received>);
+pub(super) struct UnreleasedPacketIds(Vec<Received>);
 
 #[derive(Debug)]
 struct Received {
@@ -15,15 +15,15 @@ struct Received {
 }
 
 impl Received {
-    fn concerns(&self, conn: usize) -> bool {
+    fn applies_to(&self, conn: usize) -> bool {
         self.conn.is_none_or(|own| own == conn)
     }
 }
 
-impl Unreleased {
+impl UnreleasedPacketIds {
     /// Returns whether the client takes the message for a new one.
     pub(super) fn insert(&mut self, conn: usize, id: u16, payload: &str) -> bool {
-        let known = self.0.iter_mut().find(|one| one.id == id && (one.concerns(conn) || one.payload == payload));
+        let known = self.0.iter_mut().find(|one| one.id == id && (one.applies_to(conn) || one.payload == payload));
         if let Some(known) = known {
             known.conn = Some(conn);
             return false;
@@ -33,8 +33,8 @@ impl Unreleased {
     }
 
     pub(super) fn release(&mut self, conn: usize, id: u16) {
-        let is_own = self.0.iter().any(|one| one.id == id && one.concerns(conn));
-        self.0.retain(|one| one.id != id || is_own && !one.concerns(conn));
+        let is_own = self.0.iter().any(|one| one.id == id && one.applies_to(conn));
+        self.0.retain(|one| one.id != id || is_own && !one.applies_to(conn));
     }
 
     pub(super) fn close(&mut self, conn: usize) {
@@ -51,8 +51,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn identifier_hides_a_message_unless_both_connections_are_open() {
-        let mut unreleased = Unreleased::default();
+    fn packet_ids_are_separate_only_on_open_connections() {
+        let mut unreleased = UnreleasedPacketIds::default();
         assert!(unreleased.insert(0, 7, "a") && unreleased.insert(1, 7, "b"));
         assert!(!unreleased.insert(1, 7, "c"), "the same connection");
         unreleased.release(1, 7);

@@ -40,12 +40,12 @@ impl View {
             Question::RouteSums(Nothing {}),
             Question::Stats(Nothing {}),
         ] {
-            admin.query(question).await?.into_iter().for_each(|answer| view.take(answer));
+            admin.query(question).await?.into_iter().for_each(|answer| view.add_answer(answer));
         }
         Ok(view)
     }
 
-    fn take(&mut self, answer: Answer) {
+    fn add_answer(&mut self, answer: Answer) {
         match answer {
             Answer::Topics(topics) => self.filters.extend(topics.rows),
             Answer::Members(members) => {

@@ -20,7 +20,7 @@ async fn cluster_with_clients() -> (Cluster, Vec<Raw>) {
     (cluster, clients)
 }
 
-fn pairs(rows: &Value, keys: [&str; 2]) -> Vec<(String, String)> {
+fn column_pairs(rows: &Value, keys: [&str; 2]) -> Vec<(String, String)> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let rows = rows.as_array().unwrap_or_else(|| panic!("not an array: {rows}"));
     let mut pairs: Vec<_> = rows.iter().map(|row| (text(&row[keys[0]]), text(&row[keys[1]]))).collect();
@@ -28,7 +28,7 @@ fn pairs(rows: &Value, keys: [&str; 2]) -> Vec<(String, String)> {
     pairs
 }
 
-fn owned(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
+fn to_owned_pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
     pairs.iter().map(|(one, two)| ((*one).to_owned(), (*two).to_owned())).collect()
 }
 
@@ -41,19 +41,25 @@ async fn every_node_answers_for_the_cluster() {
         let ctl = node.ctl();
         assert_eq!(ctl.run(&["clients", "count"]).await.ok(), count, "asked at {}", node.name());
         let clients = ctl.run(&["clients", "list"]).await.ok();
-        assert_eq!(pairs(&clients, ["clientid", "node"]), owned(&[("a", "n1"), ("b", "n2"), ("c", "n2")]));
+        assert_eq!(
+            column_pairs(&clients, ["clientid", "node"]),
+            to_owned_pairs(&[("a", "n1"), ("b", "n2"), ("c", "n2")])
+        );
         let topics = ctl.run(&["topics", "list"]).await.ok();
         let expected = [("a", "n1"), ("b", "n2"), ("c", "n2"), ("common", "n1"), ("common", "n2")];
-        assert_eq!(pairs(&topics, ["topic", "node"]), owned(&expected));
+        assert_eq!(column_pairs(&topics, ["topic", "node"]), to_owned_pairs(&expected));
         let shown = ctl.run(&["topics", "show", "common"]).await.ok();
-        assert_eq!(pairs(&shown, ["topic", "node"]), owned(&[("common", "n1"), ("common", "n2")]));
+        assert_eq!(column_pairs(&shown, ["topic", "node"]), to_owned_pairs(&[("common", "n1"), ("common", "n2")]));
         let subscriptions = ctl.run(&["subscriptions", "show", "c"]).await.ok();
-        assert_eq!(pairs(&subscriptions, ["clientid", "topic"]), owned(&[("c", "c"), ("c", "common")]));
+        assert_eq!(column_pairs(&subscriptions, ["clientid", "topic"]), to_owned_pairs(&[("c", "c"), ("c", "common")]));
         let listeners = ctl.run(&["listeners"]).await.ok();
         let expected = [("n1", "tcp:default"), ("n2", "tcp:default"), ("n3", "tcp:default")];
-        assert_eq!(pairs(&listeners, ["node", "id"]), owned(&expected));
+        assert_eq!(column_pairs(&listeners, ["node", "id"]), to_owned_pairs(&expected));
         let status = ctl.run(&["cluster", "status"]).await.ok();
-        assert_eq!(pairs(&status["nodes"], ["name", "state"]), owned(&[("n1", "up"), ("n2", "up"), ("n3", "up")]));
+        assert_eq!(
+            column_pairs(&status["nodes"], ["name", "state"]),
+            to_owned_pairs(&[("n1", "up"), ("n2", "up"), ("n3", "up")])
+        );
     }
 }
 
@@ -62,7 +68,7 @@ async fn node_flag_limits_the_result() {
     let (cluster, _clients) = cluster_with_clients().await;
     let ctl = cluster.nodes[0].ctl();
     let clients = ctl.run(&["--node", "n2", "clients", "list"]).await.ok();
-    assert_eq!(pairs(&clients, ["clientid", "node"]), owned(&[("b", "n2"), ("c", "n2")]));
+    assert_eq!(column_pairs(&clients, ["clientid", "node"]), to_owned_pairs(&[("b", "n2"), ("c", "n2")]));
     let clients = ctl.run(&["clients", "list", "--node", "n3"]).await.ok();
     assert_eq!(clients, json!([]));
     let nobody = ctl.run(&["clients", "list", "--node", "n9"]).await;
@@ -117,7 +123,11 @@ async fn hanging_member_gives_exit_code_3() {
     cluster.nodes[1].resume();
     assert_eq!(answer.code, 3, "{}{}", answer.stdout, answer.stderr);
     assert!(answer.stderr.contains("n2"), "the silent one is not named: {}", answer.stderr);
-    assert_eq!(pairs(&answer.json, ["clientid", "node"]), owned(&[("a", "n1")]), "the others are listed");
+    assert_eq!(
+        column_pairs(&answer.json, ["clientid", "node"]),
+        to_owned_pairs(&[("a", "n1")]),
+        "the others are listed"
+    );
 }
 
 /// Two nodes, of which n2 has just been killed. n1 has lost the link, but considers n2 up for some time.
@@ -180,7 +190,7 @@ async fn down_member_is_listed_but_not_queried() {
     let status = first.ctl().run(&["cluster", "status"]).await;
     assert_eq!(status.code, 0, "{}", status.stderr);
     let clients = first.ctl().run(&["clients", "list"]).await.ok();
-    assert_eq!(pairs(&clients, ["clientid", "node"]), owned(&[("a", "n1")]));
+    assert_eq!(column_pairs(&clients, ["clientid", "node"]), to_owned_pairs(&[("a", "n1")]));
     for (command, code) in [
         (&["clients", "kick", "b"][..], 4),
         (&["sessions", "show", "b"], 4),

@@ -44,7 +44,7 @@ async fn import(node: &Node, from: &Path) -> CtlOutput {
     node.ctl().run(&["data", "import", from.to_str().unwrap()]).await
 }
 
-fn durable(id: &str) -> Connect {
+fn persistent_connect(id: &str) -> Connect {
     Connect::v5(id).persistent()
 }
 
@@ -58,7 +58,7 @@ async fn wait_until_offline(node: &Node, id: &str) {
 
 /// Creates the session of an offline client, with this many QoS 1 messages in its queue.
 async fn fill_queue(node: &Node, id: &str, messages: usize) {
-    let mut client = Raw::connect(node.mqtt(), &durable(id)).await;
+    let mut client = Raw::connect(node.mqtt(), &persistent_connect(id)).await;
     client.subscribe(id, 2).await;
     client.disconnect().await;
     wait_until_offline(node, id).await;
@@ -76,7 +76,7 @@ async fn assert_is_empty(node: &Node, when: &str) {
 /// A client that stops in the middle of its exchanges. Two messages are in flight, one of them released, and one more
 /// is queued. The client's own QoS 2 message is received but not released.
 async fn interrupt_exchanges(node: &Node) {
-    let mut client = Raw::connect(node.mqtt(), &durable("middle")).await;
+    let mut client = Raw::connect(node.mqtt(), &persistent_connect("middle")).await;
     client.subscribe("m/+", 2).await;
     client.subscribe("late", 1).await;
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
@@ -115,7 +115,7 @@ async fn clients_continue_after_import() {
     let retained = watcher.receive().await;
     assert_eq!((retained.text(), retained.retain), ("retained", true));
 
-    let (mut client, connack) = Raw::connect_with_ack(new.mqtt(), &durable("middle")).await;
+    let (mut client, connack) = Raw::connect_with_ack(new.mqtt(), &persistent_connect("middle")).await;
     assert!(connack.session_present);
     let sent = client.receive().await;
     assert_eq!((sent.text(), sent.dup), ("m/sent", true));
@@ -131,7 +131,7 @@ async fn clients_continue_after_import() {
     client.disconnect().await;
 
     new.restart().await;
-    let (mut client, connack) = Raw::connect_with_ack(new.mqtt(), &durable("plain")).await;
+    let (mut client, connack) = Raw::connect_with_ack(new.mqtt(), &persistent_connect("plain")).await;
     assert!(connack.session_present, "what was imported is in the store of the new node");
     for number in 0..20 {
         assert_eq!(client.receive().await.text(), number.to_string());
@@ -176,7 +176,7 @@ async fn interrupted_import_resumes_at_start() {
     std::fs::copy(archive.path(), new.data_dir().join("import.archive")).unwrap();
     std::fs::write(new.data_dir().join("import.partial"), b"half").unwrap();
     new.restart().await;
-    let (mut client, connack) = Raw::connect_with_ack(new.mqtt(), &durable("pump")).await;
+    let (mut client, connack) = Raw::connect_with_ack(new.mqtt(), &persistent_connect("pump")).await;
     assert!(connack.session_present);
     for number in 0..3 {
         assert_eq!(client.receive().await.text(), number.to_string());
@@ -237,7 +237,8 @@ async fn one_archive_has_all_nodes() {
     let new = Node::start(large(NodeOptions::single("new"))).await;
     assert_eq!(import(&new, &archive.path()).await.ok()["sessions"], 2);
     for number in 0..2 {
-        let (mut client, connack) = Raw::connect_with_ack(new.mqtt(), &durable(&format!("client-{number}"))).await;
+        let (mut client, connack) =
+            Raw::connect_with_ack(new.mqtt(), &persistent_connect(&format!("client-{number}"))).await;
         assert!(connack.session_present);
         let sizes = [client.receive().await, client.receive().await, client.receive().await];
         assert_eq!(sizes.map(|publish| publish.payload.len()), [1, 1, 5 << 20]);

@@ -14,7 +14,7 @@ use tests::webhook::Recorder;
 const DEVICES: usize = 12;
 const APPLICATIONS: usize = 4;
 
-fn production(options: NodeOptions, webhook: SocketAddr) -> NodeOptions {
+fn production_options(options: NodeOptions, webhook: SocketAddr) -> NodeOptions {
     let republish = "[{ function = 'republish', args = { topic = 'state/event', payload = 'left ${clientid}' } }]";
     options
         .set("persistence.backend", "disk")
@@ -59,7 +59,7 @@ impl Backup {
     /// Has connected devices with wills, offline applications, and a webhook that is down.
     async fn sample_site() -> Self {
         let webhook = Recorder::start(|request| if request.messages.is_empty() { 200 } else { 503 }).await;
-        let old = Node::start(production(NodeOptions::single("old"), webhook.address())).await;
+        let old = Node::start(production_options(NodeOptions::single("old"), webhook.address())).await;
         let mut devices = Vec::new();
         for number in 0..DEVICES {
             let will = Will::new("state/will", &format!("will device{number}"));
@@ -107,7 +107,7 @@ async fn assert_site_restored(node: &Node, webhook: &mut Recorder) {
 #[tokio::test]
 async fn import_needs_no_other_configuration_and_no_restart() {
     let (backup, mut webhook) = (Backup::sample_site().await, Recorder::start(|_| 200).await);
-    let first = Node::start(production(NodeOptions::clustered("n1", &[]), webhook.address())).await;
+    let first = Node::start(production_options(NodeOptions::clustered("n1", &[]), webhook.address())).await;
     let imported = run(&first, &["data", "import", &backup.path]).await;
     let listed = run(&first, &["sessions", "list"]).await.as_array().unwrap().len();
     assert_eq!(
@@ -117,7 +117,8 @@ async fn import_needs_no_other_configuration_and_no_restart() {
     let again = first.ctl().run(&["data", "import", &backup.path]).await;
     assert!(again.stderr.contains("is not empty"), "{again:?}");
 
-    let second = Node::start(production(NodeOptions::clustered("n2", &[first.cluster()]), webhook.address())).await;
+    let second =
+        Node::start(production_options(NodeOptions::clustered("n2", &[first.cluster()]), webhook.address())).await;
     let cluster = Cluster { nodes: vec![first, second] };
     cluster.wait_until_all_up().await;
     assert_site_restored(&cluster.nodes[1], &mut webhook).await;
@@ -127,7 +128,7 @@ async fn import_needs_no_other_configuration_and_no_restart() {
 #[tokio::test]
 async fn restore_flag_imports_before_the_listeners_open() {
     let (backup, mut webhook) = (Backup::sample_site().await, Recorder::start(|_| 200).await);
-    let mut node = Node::start(production(NodeOptions::clustered("n1", &[]), webhook.address())).await;
+    let mut node = Node::start(production_options(NodeOptions::clustered("n1", &[]), webhook.address())).await;
     let refusal = |node: &Node, path: &str| {
         let output = node.run_with(&["--restore", path]);
         assert_eq!(output.status.code(), Some(1), "{output:?}");
@@ -186,7 +187,7 @@ async fn early_clients_get_allowed_archived_messages() {
 }
 
 /// Restores into a directory in which no node has run.
-async fn restored(options: NodeOptions, backup: &Backup) -> Node {
+async fn restored_node(options: NodeOptions, backup: &Backup) -> Node {
     let data = format!("{}.data", backup.path);
     let mut restore = tokio::process::Command::new(tests::binaries::brokerd());
     restore.args(["--config", "/dev/null", "--restore", &backup.path, "--set", "persistence.backend=disk", "--set"]);
@@ -199,7 +200,7 @@ async fn archived_will_reaches_a_new_bridge() {
     let old = Node::start(NodeOptions::single("old").set("persistence.backend", "disk")).await;
     let _device = Raw::connect(old.mqtt(), &Connect::v5("device").persistent().will(Will::new("due", "gone"))).await;
     let (backup, mut webhook) = (Backup::export_from(&old).await, Recorder::start(|_| 200).await);
-    let _node = restored(production(NodeOptions::single("n1"), webhook.address()), &backup).await;
+    let _node = restored_node(production_options(NodeOptions::single("n1"), webhook.address()), &backup).await;
     while !webhook.next().await.text().contains("gone") {}
 }
 
@@ -212,7 +213,7 @@ async fn late_restore_raises_an_alarm() {
     let (backup, early) =
         (Backup::export_from(&old).await, Node::start(on_disk(NodeOptions::clustered("n2", &[]))).await);
     let _device = connect(&early, "device").await;
-    let node = restored(on_disk(NodeOptions::clustered("n1", &[early.cluster()])), &backup).await;
+    let node = restored_node(on_disk(NodeOptions::clustered("n1", &[early.cluster()])), &backup).await;
     let alarms = node.ctl().run(&["alarms", "list"]).await.stdout;
     assert!(alarms.contains("restore_incomplete"), "{alarms}");
 }

@@ -7,7 +7,7 @@ use tests::cluster::{Cluster, wait_for_states};
 use tests::node::Node;
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::soon;
+use tests::wait::within_max_wait;
 use tokio::process::Command;
 
 /// The output of brokerctl on a pseudo terminal, which `script` of util-linux provides.
@@ -16,7 +16,7 @@ pub(crate) async fn on_terminal(node: &Node, line: &str) -> String {
     let line = format!("stty cols 80 rows 24; '{}' --endpoint 'unix:{}' {line}", program.display(), socket.display());
     let mut command = Command::new("script");
     command.args(["-qec", &line, "/dev/null"]).stdin(Stdio::null()).kill_on_drop(true);
-    let output = soon("brokerctl ends", command.output()).await.unwrap();
+    let output = within_max_wait("brokerctl ends", command.output()).await.unwrap();
     let text = String::from_utf8(output.stdout).unwrap().replace('\r', "");
     assert!(output.status.success(), "{line}: {text}");
     text

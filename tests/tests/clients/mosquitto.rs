@@ -40,13 +40,13 @@ async fn quick_start_works_on_one_node() {
 #[tokio::test]
 async fn every_version_and_qos_works_on_one_node() {
     let broker = Broker::start().await;
-    check_versions_and_qos(broker.address(), broker.address(), &broker.unique("mosquitto")).await;
+    check_versions_and_qos(broker.address(), broker.address(), &broker.unique_name("mosquitto")).await;
 }
 
 #[tokio::test]
 async fn late_subscriber_gets_retained_message() {
     let broker = Broker::start().await;
-    let topic = broker.unique("retained");
+    let topic = broker.unique_name("retained");
     publish(broker.address(), &["-r", "-q", "1", "-t", &topic, "-m", "kept"]).await;
     let mut subscriber = Subscriber::start(broker.address(), &["-t", &topic, "-F", "%r %p"]).await;
     assert_eq!(subscriber.message().await, "1 kept");

@@ -9,7 +9,7 @@ use tests::paho;
 async fn paho_works_on_one_node() {
     let broker = Broker::start().await;
     let address = broker.address().to_string();
-    paho::run("check.py", &[&address, &address, &broker.unique("paho")]).await;
+    paho::run("check.py", &[&address, &address, &broker.unique_name("paho")]).await;
 }
 
 #[tokio::test]

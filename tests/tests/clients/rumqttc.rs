@@ -58,13 +58,13 @@ async fn publish_and_receive_v5(here: SocketAddr, there: SocketAddr, own: impl F
 #[tokio::test]
 async fn v311_keeps_order_on_one_node() {
     let broker = Broker::start().await;
-    publish_and_receive_v4(broker.address(), broker.address(), |name| broker.unique(name)).await;
+    publish_and_receive_v4(broker.address(), broker.address(), |name| broker.unique_name(name)).await;
 }
 
 #[tokio::test]
 async fn v5_keeps_order_on_one_node() {
     let broker = Broker::start().await;
-    publish_and_receive_v5(broker.address(), broker.address(), |name| broker.unique(name)).await;
+    publish_and_receive_v5(broker.address(), broker.address(), |name| broker.unique_name(name)).await;
 }
 
 #[tokio::test]
@@ -82,12 +82,12 @@ async fn v5_keeps_order_across_nodes() {
 #[tokio::test]
 async fn v311_persistent_session_gets_queued_message() {
     let broker = Broker::start().await;
-    let (id, topic) = (broker.unique("kept4"), broker.unique("missed4"));
+    let (id, topic) = (broker.unique_name("kept4"), broker.unique_name("missed4"));
     let (mut subscriber, session_present) = ClientV4::connect(broker.address(), &id, false).await;
     assert!(!session_present);
     subscriber.subscribe(&topic, QoS::AtLeastOnce).await;
     drop(subscriber);
-    let (mut publisher, _) = ClientV4::connect(broker.address(), &broker.unique("publisher4"), true).await;
+    let (mut publisher, _) = ClientV4::connect(broker.address(), &broker.unique_name("publisher4"), true).await;
     publisher.client.publish(&topic, QoS::AtLeastOnce, false, "0").await.unwrap();
     assert_eq!(publisher.next().await, ClientEvent::Acknowledged);
     let (mut subscriber, session_present) = ClientV4::connect(broker.address(), &id, false).await;
@@ -98,12 +98,12 @@ async fn v311_persistent_session_gets_queued_message() {
 #[tokio::test]
 async fn v5_persistent_session_gets_queued_message() {
     let broker = Broker::start().await;
-    let (id, topic) = (broker.unique("kept5"), broker.unique("missed5"));
+    let (id, topic) = (broker.unique_name("kept5"), broker.unique_name("missed5"));
     let (mut subscriber, session_present) = ClientV5::connect(broker.address(), &id, false).await;
     assert!(!session_present);
     subscriber.subscribe(&topic, v5::mqttbytes::QoS::ExactlyOnce).await;
     drop(subscriber);
-    let (mut publisher, _) = ClientV5::connect(broker.address(), &broker.unique("publisher5"), true).await;
+    let (mut publisher, _) = ClientV5::connect(broker.address(), &broker.unique_name("publisher5"), true).await;
     publisher.client.publish(&topic, v5::mqttbytes::QoS::ExactlyOnce, false, "0").await.unwrap();
     assert_eq!(publisher.next().await, ClientEvent::Completed);
     let (mut subscriber, session_present) = ClientV5::connect(broker.address(), &id, false).await;

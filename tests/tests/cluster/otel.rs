@@ -17,18 +17,18 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
-type Posts = Arc<Mutex<Vec<(String, Vec<u8>)>>>;
+type PostedRequests = Arc<Mutex<Vec<(String, Vec<u8>)>>>;
 
 struct Collector {
     address: SocketAddr,
-    posts: Posts,
+    posts: PostedRequests,
     task: JoinHandle<()>,
 }
 
 impl Collector {
     async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, posts) = (listener.local_addr().unwrap(), Posts::default());
+        let (address, posts) = (listener.local_addr().unwrap(), PostedRequests::default());
         let taken = posts.clone();
         let task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -41,13 +41,13 @@ impl Collector {
         Self { address, posts, task }
     }
 
-    fn all<M: Message + Default>(&self, path: &str) -> Vec<M> {
+    fn decoded_posts<M: Message + Default>(&self, path: &str) -> Vec<M> {
         let posts = self.posts.lock().unwrap();
         posts.iter().filter(|(to, _)| to == path).map(|(_, body)| M::decode(body.as_slice()).unwrap()).collect()
     }
 
     fn spans(&self, trace: &[u8]) -> Vec<(String, Span)> {
-        let requests = self.all::<ExportTraceServiceRequest>("/v1/traces").into_iter();
+        let requests = self.decoded_posts::<ExportTraceServiceRequest>("/v1/traces").into_iter();
         let of_nodes = requests.flat_map(|request| request.resource_spans);
         let spans = of_nodes.flat_map(|of_node| {
             let node = node(of_node.resource.as_ref());
@@ -58,7 +58,7 @@ impl Collector {
     }
 
     fn counter(&self, name: &str) -> BTreeMap<String, i64> {
-        let requests = self.all::<ExportMetricsServiceRequest>("/v1/metrics").into_iter();
+        let requests = self.decoded_posts::<ExportMetricsServiceRequest>("/v1/metrics").into_iter();
         let mut found = BTreeMap::new();
         for of_node in requests.flat_map(|request| request.resource_metrics) {
             let metrics = of_node.scope_metrics.into_iter().flat_map(|scope| scope.metrics);

@@ -23,7 +23,7 @@ async fn retained(address: SocketAddr, filter: &str) -> Vec<String> {
         silences += 1;
         for packet in client.ping().await {
             let Packet::Publish(publish) = packet else { panic!("a PUBLISH was expected: {packet:?}") };
-            client.complete(&publish).await;
+            client.complete_delivery(&publish).await;
             // Ignore live messages, which were not retained.
             found.extend(publish.retain.then(|| format!("{}={}", publish.topic, publish.text())));
             silences = 0;
@@ -184,7 +184,7 @@ async fn retained_sets_converge_after_partition() {
     for topic in ["c/both", "c/deleted", "c/stays"] {
         near.publish_retained(topic, b"before", 1).await;
     }
-    sandbox.cut();
+    sandbox.partition_all();
     // Each message is acknowledged once the other side is declared down.
     far.publish_retained("c/both", b"far, first", 1).await;
     far.publish_retained("c/deleted", b"", 1).await;

@@ -63,7 +63,7 @@ async fn receive(nodes: Vec<SocketAddr>, who: usize, seen: Arc<Stats>) {
             if let Packet::Publish(publish) = packet {
                 let number = u32::from_be_bytes(publish.payload.clone().try_into().unwrap());
                 seen.received[who].lock().unwrap().insert(number);
-                client.complete(&publish).await;
+                client.complete_delivery(&publish).await;
             }
         }
     }

@@ -17,7 +17,7 @@ const CLIENTS: usize = 24;
 const STEPS: usize = 60;
 const FILTERS: [&str; 12] = ["a", "a/b", "a/+", "a/#", "+/b", "#", "a/b/c", "+/+/c", "d/e", "d/#", "/", "d//e"];
 
-struct Roamer {
+struct RoamingClient {
     id: String,
     addresses: Vec<SocketAddr>,
     connected: Option<(usize, Raw)>,
@@ -25,7 +25,7 @@ struct Roamer {
     rng: Rng,
 }
 
-impl Roamer {
+impl RoamingClient {
     async fn connect(&mut self) {
         let node = self.rng.below(self.addresses.len());
         let client = Raw::connect(self.addresses[node], &Connect::v5(&self.id)).await;
@@ -66,7 +66,7 @@ impl Roamer {
         }
     }
 
-    async fn storm(mut self) -> Self {
+    async fn run_all_steps(mut self) -> Self {
         for _ in 0..STEPS {
             self.step().await;
         }
@@ -80,14 +80,14 @@ async fn routes_are_the_live_subscriptions_on_every_node() {
     let cluster = Cluster::start(3).await;
     let addresses: Vec<_> = cluster.nodes.iter().map(tests::node::Node::mqtt).collect();
     let storms: Vec<_> = (0..CLIENTS)
-        .map(|number| Roamer {
+        .map(|number| RoamingClient {
             id: format!("roamer{number}"),
             addresses: addresses.clone(),
             connected: None,
             filters: BTreeSet::new(),
             rng: chance.fork(),
         })
-        .map(|roamer| tokio::spawn(roamer.storm()))
+        .map(|roamer| tokio::spawn(roamer.run_all_steps()))
         .collect();
     let mut roamers = vec![];
     for storm in storms {

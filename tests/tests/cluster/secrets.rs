@@ -98,7 +98,7 @@ async fn receive(mut client: Raw, load: Arc<Load>, at: usize) {
             Some(Packet::Publish(publish)) => {
                 let number = u32::from_be_bytes(publish.payload.clone().try_into().unwrap());
                 load.received[at].lock().unwrap().insert(number);
-                client.complete(&publish).await;
+                client.complete_delivery(&publish).await;
             }
             other => panic!("subscriber {at} got {other:?}"),
         }

@@ -18,7 +18,7 @@ async fn token(ctl: &Ctl, name: &str, role: &str) -> String {
     made["token"].as_str().unwrap().to_owned()
 }
 
-fn by_key(node: &Node, token: &str) -> Api {
+fn api_with_key(node: &Node, token: &str) -> Api {
     Api::new(node.http()).header("authorization", &format!("Basic {}", base64(token)))
 }
 
@@ -27,10 +27,10 @@ async fn token_has_its_role_until_deleted() {
     let (node, _doors) = with_identities().await;
     let ctl = node.ctl();
     let (viewer, boss) = (token(&ctl, "ci", "viewer").await, token(&ctl, "boss", "admin").await);
-    let ci = by_key(&node, &viewer);
+    let ci = api_with_key(&node, &viewer);
     assert_eq!(ci.get("/api/v5/login").await.json["role"], "viewer");
     assert_eq!(ci.call("DELETE", "/api/v5/clients/x", None).await.code(), "UNAUTHORIZED_ROLE");
-    let boss = by_key(&node, &boss);
+    let boss = api_with_key(&node, &boss);
     assert_eq!(boss.call("DELETE", "/api/v5/clients/x", None).await.code(), "CLIENTID_NOT_FOUND");
     let user = json!({ "user_id": "pump-7", "password": "hunter2" });
     let users = "/api/v5/authentication/password_based%3Abuilt_in_database/users";
@@ -81,7 +81,7 @@ async fn search_finds_bulk_changes() {
     }
     let all = ctl.run(&["audit", "list", "--filter", "action=users*"]).await.ok();
     assert_eq!(all.as_array().unwrap().len(), 1 + 1 + 2, "40 names are rotated at a time: {all}");
-    let api = by_key(&node, &token(&ctl, "boss", "admin").await);
+    let api = api_with_key(&node, &token(&ctl, "boss", "admin").await);
     let page = api.get("/api/v5/audit?subject=dev-007&limit=2").await.json;
     assert_eq!((&page["data"][0]["args"], &page["meta"]["count"]), (&json!(["dev-007"]), &json!(3)), "{page}");
     let rules = json!([{ "username": "dev-001", "rules": [] }, { "username": "dev-002", "rules": [] }]);
@@ -102,7 +102,7 @@ async fn api_keys_need_a_dashboard_login() {
     assert_eq!((&made["role"], &made["enable"]), (&json!("administrator"), &json!(true)), "{made}");
     assert_eq!(anna.call("POST", "/api/v5/api_key", Some(given)).await.status, 400, "it is there");
     let pair = format!("{}:{}", made["api_key"].as_str().unwrap(), made["api_secret"].as_str().unwrap());
-    let key = by_key(&node, &pair);
+    let key = api_with_key(&node, &pair);
     assert_eq!(key.get("/api/v5/nodes").await.status, 200);
     assert_eq!(key.get("/api/v5/api_key").await.code(), "API_KEY_NOT_ALLOW");
     let change = async |body: Value| anna.call("PUT", "/api/v5/api_key/ci", Some(body)).await.json;

@@ -16,7 +16,7 @@ use super::{Logins, api_as};
 const READINGS: usize = 5;
 
 /// How often each value of a field appears on the pages, for a script that follows `hasnext`.
-async fn read(api: &Api, path: &str, field: &str) -> BTreeMap<String, usize> {
+async fn read_all_pages(api: &Api, path: &str, field: &str) -> BTreeMap<String, usize> {
     let (mut found, mut page) = (BTreeMap::new(), 1);
     loop {
         let answer = api.get(&format!("{path}page={page}")).await.json;
@@ -30,7 +30,7 @@ async fn read(api: &Api, path: &str, field: &str) -> BTreeMap<String, usize> {
     }
 }
 
-/// Like [`read`], for a script that counts the pages first and then reads them from the last one.
+/// Like [`read_all_pages`], for a script that counts the pages first and then reads them from the last one.
 async fn read_backwards(api: &Api, path: &str, field: &str, limit: u64) -> BTreeMap<String, usize> {
     let mut found = BTreeMap::new();
     let first = api.get(&format!("{path}page=1")).await.json;
@@ -106,7 +106,7 @@ async fn clients_and_topics_appear_once_under_churn() {
             ("topics?limit=10", "topic", "steady/"),
         ] {
             let (path, when) = (format!("/api/v5/{list}&"), format!("{list}, reading {reading}"));
-            assert_once(&read(&api, &path, field).await, prefix, 120, &when);
+            assert_once(&read_all_pages(&api, &path, field).await, prefix, 120, &when);
             assert_once(&read_backwards(&api, &path, field, 10).await, prefix, 120, &when);
         }
     }
@@ -137,8 +137,8 @@ async fn bans_and_users_appear_once_under_churn() {
     });
     for reading in 0..READINGS {
         let when = format!("reading {reading}");
-        assert_once(&read(&api, "/api/v5/banned?limit=4&", "who").await, "steady-", 30, &when);
-        assert_once(&read(&api, &format!("{users}?limit=4&"), "user_id").await, "steady-", 30, &when);
+        assert_once(&read_all_pages(&api, "/api/v5/banned?limit=4&", "who").await, "steady-", 30, &when);
+        assert_once(&read_all_pages(&api, &format!("{users}?limit=4&"), "user_id").await, "steady-", 30, &when);
     }
     drop(churn);
 }
@@ -158,7 +158,7 @@ async fn moving_client_appears_once() {
         Raw::connect(places[round / 40 % 2], &kept(number)).await.disconnect().await;
     });
     for reading in 0..READINGS {
-        let found = read(&api, "/api/v5/clients?limit=5&", "clientid").await;
+        let found = read_all_pages(&api, "/api/v5/clients?limit=5&", "clientid").await;
         assert_once(&found, "steady-", 40, &format!("reading {reading}"));
     }
     drop(churn);

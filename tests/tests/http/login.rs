@@ -120,7 +120,7 @@ async fn logout_ends_one_link() {
 #[tokio::test]
 async fn http_is_off_by_default() {
     let node = Node::start(NodeOptions::single("n1")).await;
-    assert_eq!(node.reported().http, None);
+    assert_eq!(node.startup_info().http, None);
     let refused = node.ctl().run(&["dashboard"]).await;
     assert!(refused.code != 0 && refused.stderr.contains("http.listen"), "{refused:?}");
 }

@@ -7,7 +7,7 @@ use tests::api::Api;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::{MAX_WAIT, eventually, soon};
+use tests::wait::{MAX_WAIT, eventually, within_max_wait};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
@@ -46,7 +46,7 @@ impl LiveStream {
 
     async fn next(&mut self) -> Value {
         let mut line = String::new();
-        soon("a look", async {
+        within_max_wait("a look", async {
             while !line.starts_with("data: ") {
                 line.clear();
                 assert!(self.0.read_line(&mut line).await.unwrap() > 0, "the stream has ended");

@@ -69,7 +69,7 @@ async fn brokerctl_uses_tls_and_token() {
     let options = NodeOptions::single("n1").set("auth.identities", "true").set("admin.listen", "127.0.0.1:0");
     let options = options.set("admin.tls.cert_file", &file("c.pem")).set("admin.tls.key_file", &file("k.pem"));
     let node = Node::start(options).await;
-    let endpoint = format!("tls:localhost:{}", node.reported().admin_address.unwrap().port());
+    let endpoint = format!("tls:localhost:{}", node.startup_info().admin_address.unwrap().port());
     let ask = async |more: &[&str]| {
         run(binaries::brokerctl(), &[&["--endpoint", &*endpoint, "--ca-file", &file("c.pem")], more].concat()).await
     };

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use tests::node::{Node, NodeOptions};
-use tests::wait::soon;
+use tests::wait::within_max_wait;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
@@ -23,7 +23,7 @@ async fn open(address: SocketAddr, role: &str, path: &str, more: &str) -> (u16, 
 
 async fn line(stream: &mut BufReader<TcpStream>) -> String {
     let mut line = String::new();
-    soon("a line", stream.read_line(&mut line)).await.unwrap();
+    within_max_wait("a line", stream.read_line(&mut line)).await.unwrap();
     assert!(!line.is_empty(), "it has ended");
     line
 }
@@ -63,7 +63,7 @@ async fn dashboard_traces_a_user() {
         assert_eq!(status, 101);
         socket.write_all(&frame(&connect("pump-7", password))).await.unwrap();
         let mut answer = [0; 6]; // the header of the frame, and of CONNACK
-        soon("a CONNACK", socket.read_exact(&mut answer)).await.unwrap();
+        within_max_wait("a CONNACK", socket.read_exact(&mut answer)).await.unwrap();
         assert_eq!((answer[0], answer[2], answer[5]), (0x82, 0x20, code));
     }
     let (mut seen, events) = (String::new(), ["refused", "connected"]); // together, or one after the other
@@ -72,7 +72,7 @@ async fn dashboard_traces_a_user() {
             seen += &line(&mut lines).await;
         }
     };
-    soon("both events", all).await;
+    within_max_wait("both events", all).await;
 }
 
 #[tokio::test]
@@ -88,7 +88,7 @@ async fn dashboard_client_uses_reloaded_login_sources() {
         let (_, mut socket) = open(node.http(), "operator", "/mqtt", UPGRADE).await;
         socket.write_all(&frame(&connect("anna", password))).await.unwrap();
         let mut answer = [0; 6]; // the header of the frame, and of CONNACK
-        soon("a CONNACK", socket.read_exact(&mut answer)).await.unwrap();
+        within_max_wait("a CONNACK", socket.read_exact(&mut answer)).await.unwrap();
         assert_eq!(answer[5], code);
     }
 }

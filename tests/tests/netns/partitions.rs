@@ -110,7 +110,7 @@ fn one_way_link_keeps_clients_served() {
     with_hosts(3, async |network| {
         let run = Run::start_cluster(network, ClusterOptions::default(), "one way cut").await;
         run.world.record_partition(&[(0, 2)]);
-        run.cluster.network.cut(&[(0, 2)]);
+        run.cluster.network.block(&[(0, 2)]);
         run.cluster.wait_until_down(&[(0, 2)]).await;
         wait_for_alarms(&run, &[(0, 2)]).await;
         for side in [&[0, 1][..], &[1, 2], &[2, 1], &[1, 0], &[0], &[2]] {
@@ -127,7 +127,7 @@ fn one_way_link_keeps_clients_served() {
 fn link_that_carries_only_datagrams_is_closed() {
     with_hosts(2, async |network| {
         let cluster = NetnsCluster::start(network, ClusterOptions::default()).await;
-        cluster.network.cut_tcp(&[(0, 1), (1, 0)]);
+        cluster.network.block_tcp(&[(0, 1), (1, 0)]);
         cluster.wait_until_down(&[(0, 1)]).await;
         cluster.network.heal();
         cluster.wait_until_all_up().await;

@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 
 use tests::binaries;
 use tests::node::{Node, NodeOptions};
-use tests::wait::soon;
+use tests::wait::within_max_wait;
 
 /// Runs brokerd with these arguments in this directory. It must end by itself.
 async fn run(directory: &Path, arguments: &[&str]) -> Output {
@@ -18,7 +18,7 @@ async fn run(directory: &Path, arguments: &[&str]) -> Output {
     command.args(arguments).current_dir(directory).stdin(Stdio::null());
     let mut command = tokio::process::Command::from(command);
     let what = format!("brokerd {arguments:?} ends by itself");
-    soon(&what, command.kill_on_drop(true).output()).await.expect("brokerd runs")
+    within_max_wait(&what, command.kill_on_drop(true).output()).await.expect("brokerd runs")
 }
 
 /// Checks that brokerd fails with one message that contains all of `named`.
@@ -186,7 +186,7 @@ async fn invalid_environment_variable_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let mut command = tokio::process::Command::new(binaries::brokerd());
     command.arg("--check-config").env("BROKERD_NODE__WORKERS", "many").current_dir(directory.path());
-    let output = soon("an answer", command.output()).await.unwrap();
+    let output = within_max_wait("an answer", command.output()).await.unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "{said}");
     assert!(said.contains("many"), "{said}");

@@ -7,7 +7,7 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, Version};
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::wait::soon;
+use tests::wait::within_max_wait;
 
 async fn client(node: &Node, name: &str) -> Raw {
     Raw::connect(node.mqtt(), &Connect::new(Version::V5, name)).await
@@ -48,7 +48,7 @@ async fn values_are_updated_periodically() {
 async fn wait_for_value(watcher: &mut Raw, name: &str, expected: &str) {
     let topic = format!("$SYS/broker/{name}");
     watcher.subscribe(&topic, 0).await;
-    soon(&topic, async { while watcher.receive().await.payload != expected.as_bytes() {} }).await;
+    within_max_wait(&topic, async { while watcher.receive().await.payload != expected.as_bytes() {} }).await;
     watcher.unsubscribe(&topic).await;
     watcher.ping().await;
 }

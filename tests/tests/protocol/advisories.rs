@@ -10,7 +10,7 @@ use tests::packet::{self, Connect, DISCONNECT, PINGREQ, PublishOut, Version, Wil
 use tests::raw::Raw;
 use tests::read::{self, Packet};
 use tests::seed::Rng;
-use tests::wait::{MAX_WAIT, eventually, soon};
+use tests::wait::{MAX_WAIT, eventually, within_max_wait};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -116,7 +116,7 @@ async fn random_subscriptions_leak_nothing() {
 }
 
 /// One of many clients that compete for the same client id, on any node and with traffic.
-async fn contend(addresses: Vec<SocketAddr>, mut chance: Rng) {
+async fn compete_for_client_id(addresses: Vec<SocketAddr>, mut chance: Rng) {
     for round in 0..30 {
         let mut client = Raw::open(*chance.pick(&addresses), Version::V5).await;
         let mut connect = Connect::v5("wanted").will(Will::new("storm", "will"));
@@ -139,7 +139,7 @@ async fn takeover_storm_leaves_one_owner() {
     let mut chance = Rng::from_env("takeovers");
     let mut cluster = Cluster::start(2).await;
     let addresses: Vec<_> = cluster.nodes.iter().map(Node::mqtt).collect();
-    let storm = (0..8).map(|_| tokio::spawn(contend(addresses.clone(), chance.fork())));
+    let storm = (0..8).map(|_| tokio::spawn(compete_for_client_id(addresses.clone(), chance.fork())));
     for one in storm.collect::<Vec<_>>() {
         one.await.expect("a contender that is answered");
     }
@@ -182,14 +182,14 @@ async fn web_socket(address: SocketAddr) -> TcpStream {
     stream.write_all(request).await.unwrap();
     let mut answer = Vec::new();
     while !answer.ends_with(b"\r\n\r\n") {
-        answer.push(soon("an upgrade", stream.read_u8()).await.unwrap());
+        answer.push(within_max_wait("an upgrade", stream.read_u8()).await.unwrap());
     }
     stream
 }
 
 async fn until_closed(stream: &mut TcpStream) -> Vec<u8> {
     let mut all = Vec::new();
-    let _ = soon("the end of the connection", stream.read_to_end(&mut all)).await; // a reset is an end
+    let _ = within_max_wait("the end of the connection", stream.read_to_end(&mut all)).await; // a reset is an end
     let (mut rest, mut payload) = (&all[..], vec![]);
     while let [first, length, after @ ..] = rest {
         let length = usize::from(*length);
@@ -210,7 +210,7 @@ async fn wrong_packet_closes_a_websocket() {
     )
     .await;
     let mut wrong = vec![];
-    for case in malformed::after_connect() {
+    for case in malformed::cases_after_connect() {
         let mut stream = web_socket(node.listener("ws:default")).await;
         let connect = Connect::new(case.version, "rude").encode();
         let (head, tail) = case.bytes.split_at(case.bytes.len() / 2);
@@ -244,7 +244,7 @@ async fn packet_may_exceed_its_websocket_frame() {
     let connect = Connect::v311("short").encode();
     stream.write_all(&[&connect[..], &long[..20]].map(web_socket_frame).concat()).await.unwrap();
     let mut connack = [0; 6];
-    soon("a CONNACK", stream.read_exact(&mut connack)).await.unwrap();
+    within_max_wait("a CONNACK", stream.read_exact(&mut connack)).await.unwrap();
     drop(stream);
     watcher.expect_silence().await;
 }

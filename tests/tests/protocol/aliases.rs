@@ -50,8 +50,8 @@ async fn topic_alias_out_limits_aliases() {
 #[tokio::test]
 async fn no_aliases_without_client_maximum() {
     let broker = Broker::start().await;
-    let mut client = Raw::connect(broker.address(), &Connect::v5(&broker.unique("client"))).await;
-    let topic = broker.unique("topic");
+    let mut client = Raw::connect(broker.address(), &Connect::v5(&broker.unique_name("client"))).await;
+    let topic = broker.unique_name("topic");
     client.subscribe(&topic, 0).await;
     for _ in 0..2 {
         client.publish(&topic, b"x", 0).await;

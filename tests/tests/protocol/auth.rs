@@ -18,23 +18,23 @@ const METHOD: &str = "MIRROR";
 
 /// The client sends its name, is asked for the name in reverse, and is welcomed. Names that begin with `!` are
 /// commands.
-struct Mirror;
+struct ReverseNameMechanism;
 
-struct MirrorExchange {
+struct ReverseNameExchange {
     name: Option<String>,
 }
 
-impl Mechanism for Mirror {
+impl Mechanism for ReverseNameMechanism {
     fn method(&self) -> &str {
         METHOD
     }
 
     fn begin(&self) -> Box<dyn Conversation> {
-        Box::new(MirrorExchange { name: None })
+        Box::new(ReverseNameExchange { name: None })
     }
 }
 
-impl Conversation for MirrorExchange {
+impl Conversation for ReverseNameExchange {
     fn step<'a>(&'a mut self, data: Option<&'a [u8]>) -> Pin<Box<dyn Future<Output = Step> + Send + 'a>> {
         Box::pin(async move {
             let said = String::from_utf8_lossy(data.unwrap_or_default()).into_owned();
@@ -45,7 +45,7 @@ impl Conversation for MirrorExchange {
             match name.as_str() {
                 "!stall" => std::future::pending().await,
                 "!endless" => Step::Continue(Box::from(*b"more")),
-                name if said == mirrored(name) => Step::Success {
+                name if said == reversed(name) => Step::Success {
                     principal: Principal::User(name.into()),
                     data: Some(format!("welcome {name}").into_bytes().into()),
                 },
@@ -55,16 +55,16 @@ impl Conversation for MirrorExchange {
     }
 }
 
-fn mirrored(name: &str) -> String {
+fn reversed(name: &str) -> String {
     name.chars().rev().collect()
 }
 
 async fn node() -> InProcessNode {
-    InProcessNode::start(&[], mirror()).await
+    InProcessNode::start(&[], options_with_mechanism()).await
 }
 
-fn mirror() -> StartOptions {
-    StartOptions { mechanisms: vec![Arc::new(Mirror)], ..StartOptions::default() }
+fn options_with_mechanism() -> StartOptions {
+    StartOptions { mechanisms: vec![Arc::new(ReverseNameMechanism)], ..StartOptions::default() }
 }
 
 fn connect(client_id: &str, name: &str) -> Connect {
@@ -96,7 +96,7 @@ async fn expect_connack(client: &mut Raw) -> Connack {
 
 async fn authenticate(node: &InProcessNode, client_id: &str, name: &str) -> Raw {
     let mut client = start_auth(node, &connect(client_id, name)).await;
-    client.send(&auth(CONTINUE, METHOD, mirrored(name).as_bytes())).await;
+    client.send(&auth(CONTINUE, METHOD, reversed(name).as_bytes())).await;
     assert_eq!(expect_connack(&mut client).await.code, 0);
     client
 }
@@ -177,7 +177,7 @@ async fn packets_after_auth_wait_for_connack() {
 
 #[tokio::test]
 async fn connect_timeout_covers_auth_exchange() {
-    let node = InProcessNode::start(&["mqtt.connect_timeout=300ms"], mirror()).await;
+    let node = InProcessNode::start(&["mqtt.connect_timeout=300ms"], options_with_mechanism()).await;
     let begin = Instant::now();
     let mut silent = start_auth(&node, &connect("c", "anna")).await;
     assert_eq!(silent.expect_close().await, Some(0x87), "the client says no more");

@@ -9,7 +9,7 @@ use tests::read::Packet;
 
 /// Sends one invalid packet, and returns the error in the broker's reaction, if any.
 async fn try_case(broker: &Broker, case: &Case, connects_first: bool) -> Result<(), String> {
-    let connect = Connect::new(case.version, &broker.unique("rude"));
+    let connect = Connect::new(case.version, &broker.unique_name("rude"));
     let mut client = if connects_first {
         Raw::connect(broker.address(), &connect).await
     } else {
@@ -35,8 +35,8 @@ async fn try_case(broker: &Broker, case: &Case, connects_first: bool) -> Result<
 
 async fn try_all(cases: Vec<Case>, connects_first: bool) {
     let broker = Broker::start().await;
-    let topic = broker.unique("witness");
-    let mut witness = Raw::connect(broker.address(), &Connect::v311(&broker.unique("witness"))).await;
+    let topic = broker.unique_name("witness");
+    let mut witness = Raw::connect(broker.address(), &Connect::v311(&broker.unique_name("witness"))).await;
     witness.subscribe(&topic, 1).await;
     let count = cases.len();
     let mut wrong = vec![];
@@ -55,12 +55,12 @@ async fn try_all(cases: Vec<Case>, connects_first: bool) {
 
 #[tokio::test]
 async fn invalid_connect_is_refused() {
-    try_all(malformed::connect(), false).await;
+    try_all(malformed::connect_cases(), false).await;
 }
 
 #[tokio::test]
 async fn wrong_packet_closes_only_its_connection() {
-    try_all(malformed::after_connect(), true).await;
+    try_all(malformed::cases_after_connect(), true).await;
 }
 
 #[tokio::test]
@@ -71,7 +71,7 @@ async fn invalid_publish_is_not_delivered() {
     }
     let mut watcher = Raw::connect(broker.address(), &Connect::v5("watcher")).await;
     watcher.subscribe("#", 1).await;
-    for case in malformed::after_connect() {
+    for case in malformed::cases_after_connect() {
         let _ = try_case(&broker, &case, true).await;
     }
     watcher.expect_silence().await;
@@ -97,7 +97,8 @@ async fn false_length_takes_no_memory() {
 #[tokio::test]
 async fn exceeding_receive_maximum_disconnects() {
     let broker = Broker::start().await;
-    let (mut client, connack) = Raw::connect_with_ack(broker.address(), &Connect::v5(&broker.unique("eager"))).await;
+    let (mut client, connack) =
+        Raw::connect_with_ack(broker.address(), &Connect::v5(&broker.unique_name("eager"))).await;
     let maximum = connack.properties.number(0x21).unwrap_or(65_535);
     if broker.is_external() || maximum == 65_535 {
         return; // packet ids cannot exceed this limit

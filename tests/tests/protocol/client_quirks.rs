@@ -17,7 +17,7 @@ async fn unusual_connects_are_accepted() {
     let long = "x".repeat(100);
     let empty_will = Will { retain: true, ..Will::new("/devices/lamp/state", "") };
     for version in VERSIONS {
-        let id = broker.unique("device");
+        let id = broker.unique_name("device");
         let plain = || Connect::new(version, &id);
         let named = |name: &str, password: Option<&[u8]>| {
             let (username, password) = (Some(name.to_owned()), password.map(<[u8]>::to_vec));
@@ -45,7 +45,7 @@ async fn unusual_connects_are_accepted() {
 #[tokio::test]
 async fn connects_of_real_clients_are_accepted() {
     let broker = Broker::start().await;
-    let plain = || Connect::v5(&broker.unique("device"));
+    let plain = || Connect::v5(&broker.unique_name("device"));
     let all = [
         property_u32(0x11, u32::MAX),
         property_u16(0x21, u16::MAX),
@@ -82,7 +82,7 @@ async fn connects_of_real_clients_are_accepted() {
 async fn unusual_topics_match_literally() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let mut client = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("client"))).await;
+        let mut client = Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("client"))).await;
         for topic in ["/leading", "trailing/", "//", "a b/c", "küche/温度/🌡", "$aws/things/x/shadow/update", "a/$b"]
         {
             assert_eq!(client.subscribe(topic, 1).await, 1, "{version:?} {topic}");
@@ -97,8 +97,8 @@ async fn unusual_topics_match_literally() {
 async fn repeated_subscribe_delivers_once() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let topic = broker.unique("twice");
-        let mut client = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("client"))).await;
+        let topic = broker.unique_name("twice");
+        let mut client = Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("client"))).await;
         let both = subscribe(version, 7, &[(&topic, 0), (&topic, 1)]);
         client.send(&[&both[..], &both].concat()).await;
         for _ in 0..2 {
@@ -114,8 +114,8 @@ async fn repeated_subscribe_delivers_once() {
 async fn empty_retained_message_is_acked() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let topic = broker.unique("retained");
-        let mut client = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("client"))).await;
+        let topic = broker.unique_name("retained");
+        let mut client = Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("client"))).await;
         client.publish_retained(&topic, b"", 1).await;
         client.publish_retained(&topic, b"x", 1).await;
         client.publish_retained(&topic, b"", 0).await;
@@ -133,7 +133,7 @@ async fn a_disconnect_may_have_a_reason_and_properties() {
         ("with a reason alone", vec![4]),
         ("with a reason and no properties", vec![0, 0]),
     ] {
-        let connect = Connect::v5(&broker.unique("client")).persistent();
+        let connect = Connect::v5(&broker.unique_name("client")).persistent();
         let mut client = Raw::connect(broker.address(), &connect).await;
         client.send(&frame(0xe0, &body)).await;
         assert_eq!(client.expect_close().await, None, "{what}");
@@ -144,9 +144,9 @@ async fn a_disconnect_may_have_a_reason_and_properties() {
 async fn pipelining_client_is_served_in_order() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let topic = broker.unique("hasty");
+        let topic = broker.unique_name("hasty");
         let mut client = Raw::open(broker.address(), version).await;
-        let connect = Connect::new(version, &broker.unique("client")).encode();
+        let connect = Connect::new(version, &broker.unique_name("client")).encode();
         let subscribe = subscribe(version, 1, &[(&topic, 0)]);
         let publish = PublishOut::new(&topic, b"x", 1, 2).encode(version);
         client.send(&[connect, subscribe, publish].concat()).await;
@@ -164,7 +164,7 @@ async fn mosquitto_bridge_connects_without_echo() {
     }
     let state = "$SYS/broker/connection/site-7.hub/state";
     for (name, level, version) in [("MQTT", 0x84, Version::V311), ("MQIsdp", 0x83, Version::V31)] {
-        let id = broker.unique("bridge");
+        let id = broker.unique_name("bridge");
         let fields = [string(&id), string(state), binary(b"0")].concat();
         let mut bridge = Raw::open(broker.address(), version).await;
         bridge.send(&frame(0x10, &[&string(name)[..], &[level, 0x2e, 0, 60], &fields].concat())).await;
@@ -173,7 +173,7 @@ async fn mosquitto_bridge_connects_without_echo() {
         bridge.subscribe("#", 1).await;
         bridge.publish("from/here", b"x", 1).await;
         bridge.expect_silence().await;
-        let mut other = Raw::connect(broker.address(), &Connect::v311(&broker.unique("other"))).await;
+        let mut other = Raw::connect(broker.address(), &Connect::v311(&broker.unique_name("other"))).await;
         other.publish_retained("from/there", b"x", 1).await;
         let came = bridge.receive().await;
         assert_eq!((&*came.topic, came.retain), ("from/there", true), "{name}: RETAIN as it was published");

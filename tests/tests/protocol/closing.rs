@@ -6,7 +6,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PublishOut, Version, frame};
-use tests::wait::soon;
+use tests::wait::within_max_wait;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -81,11 +81,11 @@ async fn reason_reaches_a_sending_client() {
             for pieces in [apart, together] {
                 let mut stream = dial(&node, carrier, &certificate).await;
                 for piece in pieces {
-                    let sent = soon("all is taken", stream.write_all(&piece)).await;
+                    let sent = within_max_wait("all is taken", stream.write_all(&piece)).await;
                     sent.unwrap_or_else(|error| panic!("{carrier}, {what}: {error}"));
                 }
                 let mut came = Vec::new();
-                let end = soon("the end", stream.read_to_end(&mut came)).await;
+                let end = within_max_wait("the end", stream.read_to_end(&mut came)).await;
                 end.unwrap_or_else(|error| panic!("{carrier}, {what}: {error} after {came:02x?}"));
                 let is_said = came.windows(3).any(|bytes| bytes[0] == 0xe0 && bytes[2] == reason);
                 assert!(is_said, "{carrier}, {what}: no DISCONNECT {reason:#04x} in {came:02x?}");
@@ -101,11 +101,13 @@ async fn connack_arrives_despite_unread_input() {
     let more = PublishOut::new("t", &[b'x'; 1000], 0, 0).encode(Version::V311).repeat(1000);
     for carrier in ["tcp", "tls", "ws"] {
         let mut stream = dial(&node, carrier, &certificate).await;
-        soon("all is taken", stream.write_all(&framed(carrier, &[wrong.clone(), more.clone()].concat())))
+        within_max_wait("all is taken", stream.write_all(&framed(carrier, &[wrong.clone(), more.clone()].concat())))
             .await
             .unwrap();
         let mut came = Vec::new();
-        soon("the end", stream.read_to_end(&mut came)).await.unwrap_or_else(|error| panic!("{carrier}: {error}"));
+        within_max_wait("the end", stream.read_to_end(&mut came))
+            .await
+            .unwrap_or_else(|error| panic!("{carrier}: {error}"));
         assert!(came.windows(4).any(|bytes| bytes == [0x20, 2, 0, 2]), "{carrier}: {came:02x?}");
     }
 }

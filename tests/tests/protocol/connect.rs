@@ -7,7 +7,7 @@ use tests::broker::Broker;
 use tests::packet::{self, Connect, DISCONNECT, PINGREQ, PublishOut, Version, Will, property_byte, property_u32};
 use tests::raw::Raw;
 use tests::read::Packet;
-use tests::wait::soon;
+use tests::wait::within_max_wait;
 
 const VERSIONS: [Version; 3] = [Version::V31, Version::V311, Version::V5];
 
@@ -15,7 +15,7 @@ const VERSIONS: [Version; 3] = [Version::V31, Version::V311, Version::V5];
 async fn every_version_is_accepted_without_a_session() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let connect = Connect::new(version, &broker.unique("first"));
+        let connect = Connect::new(version, &broker.unique_name("first"));
         let (mut client, connack) = Raw::connect_with_ack(broker.address(), &connect).await;
         assert!(!connack.session_present, "{version:?}");
         client.expect_silence().await;
@@ -26,7 +26,7 @@ async fn every_version_is_accepted_without_a_session() {
 async fn user_name_and_password_are_ignored_without_an_authenticator() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let mut connect = Connect::new(version, &broker.unique("alice"));
+        let mut connect = Connect::new(version, &broker.unique_name("alice"));
         connect.username = Some("alice".into());
         connect.password = Some(vec![0xff, 0x00, 0xfe]); // binary data need not be UTF-8
         Raw::connect(broker.address(), &connect).await.disconnect().await;
@@ -87,7 +87,7 @@ async fn first_packet_must_be_connect() {
 async fn a_second_connect_closes_the_connection() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let connect = Connect::new(version, &broker.unique("twice"));
+        let connect = Connect::new(version, &broker.unique_name("twice"));
         let mut client = Raw::connect(broker.address(), &connect).await;
         client.send(&connect.encode()).await;
         let reason = client.expect_close().await;
@@ -98,10 +98,10 @@ async fn a_second_connect_closes_the_connection() {
 #[tokio::test]
 async fn pipelined_packets_follow_connect() {
     let broker = Broker::start().await;
-    let topic = broker.unique("early");
+    let topic = broker.unique_name("early");
     for version in VERSIONS {
         let mut client = Raw::open(broker.address(), version).await;
-        let mut bytes = Connect::new(version, &broker.unique("early")).encode();
+        let mut bytes = Connect::new(version, &broker.unique_name("early")).encode();
         bytes.extend(packet::subscribe(version, 1, &[(&topic, 0)]));
         bytes.extend(PublishOut::new(&topic, b"now", 0, 0).encode(version));
         bytes.extend(PINGREQ);
@@ -117,10 +117,10 @@ async fn pipelined_packets_follow_connect() {
 #[tokio::test]
 async fn packets_may_arrive_byte_by_byte() {
     let broker = Broker::start().await;
-    let topic = broker.unique("slow");
+    let topic = broker.unique_name("slow");
     for version in VERSIONS {
         let mut client = Raw::open(broker.address(), version).await;
-        let mut bytes = Connect::new(version, &broker.unique("slow")).encode();
+        let mut bytes = Connect::new(version, &broker.unique_name("slow")).encode();
         bytes.extend(packet::subscribe(version, 1, &[(&topic, 1)]));
         bytes.extend(PublishOut::new(&topic, b"drop by drop", 1, 7).encode(version));
         for byte in bytes {
@@ -140,7 +140,7 @@ async fn packets_may_arrive_byte_by_byte() {
 async fn takeover_disconnects_the_old_client() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let connect = Connect::new(version, &broker.unique("taken"));
+        let connect = Connect::new(version, &broker.unique_name("taken"));
         let mut first = Raw::connect(broker.address(), &connect).await;
         let mut second = Raw::connect(broker.address(), &connect).await;
         let reason = first.expect_close().await;
@@ -153,7 +153,7 @@ async fn takeover_disconnects_the_old_client() {
 async fn keep_alive_timeout_disconnects() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let connect = Connect::new(version, &broker.unique("silent")).keep_alive(1);
+        let connect = Connect::new(version, &broker.unique_name("silent")).keep_alive(1);
         let mut client = Raw::connect(broker.address(), &connect).await;
         let started = Instant::now();
         let reason = client.expect_close().await;
@@ -168,7 +168,7 @@ async fn keep_alive_timeout_disconnects() {
 #[tokio::test]
 async fn any_packet_keeps_a_connection_alive() {
     let broker = Broker::start().await;
-    let mut client = Raw::connect(broker.address(), &Connect::v311(&broker.unique("lively")).keep_alive(1)).await;
+    let mut client = Raw::connect(broker.address(), &Connect::v311(&broker.unique_name("lively")).keep_alive(1)).await;
     let started = Instant::now();
     let mut tick = tokio::time::interval(Duration::from_millis(500)); // this tests the clock itself
     while started.elapsed() < Duration::from_secs(3) {
@@ -182,10 +182,10 @@ async fn any_packet_keeps_a_connection_alive() {
 async fn a_will_is_sent_when_the_connection_breaks() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let topic = broker.unique("will");
-        let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("watcher"))).await;
+        let topic = broker.unique_name("will");
+        let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique_name("watcher"))).await;
         watcher.subscribe(&topic, 1).await;
-        let connect = Connect::new(version, &broker.unique("mortal")).will(Will::new(&topic, "gone"));
+        let connect = Connect::new(version, &broker.unique_name("mortal")).will(Will::new(&topic, "gone"));
         Raw::connect(broker.address(), &connect).await.abort();
         assert_eq!(watcher.receive().await.text(), "gone", "{version:?}");
     }
@@ -194,11 +194,11 @@ async fn a_will_is_sent_when_the_connection_breaks() {
 #[tokio::test]
 async fn a_will_is_not_sent_after_a_disconnect() {
     let broker = Broker::start().await;
-    let topic = broker.unique("will");
-    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("watcher"))).await;
+    let topic = broker.unique_name("will");
+    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique_name("watcher"))).await;
     watcher.subscribe(&topic, 1).await;
     for version in VERSIONS {
-        let connect = Connect::new(version, &broker.unique("polite")).will(Will::new(&topic, "gone"));
+        let connect = Connect::new(version, &broker.unique_name("polite")).will(Will::new(&topic, "gone"));
         Raw::connect(broker.address(), &connect).await.disconnect().await;
     }
     watcher.expect_silence().await;
@@ -207,10 +207,10 @@ async fn a_will_is_not_sent_after_a_disconnect() {
 #[tokio::test]
 async fn a_will_is_sent_after_disconnect_with_will_message() {
     let broker = Broker::start().await;
-    let topic = broker.unique("will");
-    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("watcher"))).await;
+    let topic = broker.unique_name("will");
+    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique_name("watcher"))).await;
     watcher.subscribe(&topic, 1).await;
-    let connect = Connect::v5(&broker.unique("dramatic")).will(Will::new(&topic, "wanted"));
+    let connect = Connect::v5(&broker.unique_name("dramatic")).will(Will::new(&topic, "wanted"));
     let mut client = Raw::connect(broker.address(), &connect).await;
     client.send(&[0xe0, 1, 0x04]).await;
     assert_eq!(watcher.receive().await.text(), "wanted");
@@ -219,10 +219,10 @@ async fn a_will_is_sent_after_disconnect_with_will_message() {
 #[tokio::test]
 async fn a_will_is_sent_after_a_protocol_error() {
     let broker = Broker::start().await;
-    let topic = broker.unique("will");
-    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("watcher"))).await;
+    let topic = broker.unique_name("will");
+    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique_name("watcher"))).await;
     watcher.subscribe(&topic, 1).await;
-    let connect = Connect::v5(&broker.unique("rude")).will(Will::new(&topic, "thrown out"));
+    let connect = Connect::v5(&broker.unique_name("rude")).will(Will::new(&topic, "thrown out"));
     let mut client = Raw::connect(broker.address(), &connect).await;
     client.send(&packet::frame(0x36, &packet::string("a"))).await; // QoS 3
     client.expect_close().await;
@@ -232,13 +232,13 @@ async fn a_will_is_sent_after_a_protocol_error() {
 #[tokio::test]
 async fn retained_will_reaches_late_subscribers() {
     let broker = Broker::start().await;
-    let topic = broker.unique("status");
-    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("watcher"))).await;
+    let topic = broker.unique_name("status");
+    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique_name("watcher"))).await;
     watcher.subscribe(&topic, 1).await;
     let will = Will { retain: true, ..Will::new(&topic, "offline") };
-    Raw::connect(broker.address(), &Connect::v311(&broker.unique("device")).will(will)).await.abort();
+    Raw::connect(broker.address(), &Connect::v311(&broker.unique_name("device")).will(will)).await.abort();
     assert_eq!(watcher.receive().await.text(), "offline");
-    let mut late = Raw::connect(broker.address(), &Connect::v311(&broker.unique("late"))).await;
+    let mut late = Raw::connect(broker.address(), &Connect::v311(&broker.unique_name("late"))).await;
     late.subscribe(&topic, 1).await;
     let retained = late.receive().await;
     assert!(retained.retain);
@@ -248,12 +248,12 @@ async fn retained_will_reaches_late_subscribers() {
 #[tokio::test]
 async fn reconnect_cancels_a_delayed_will() {
     let broker = Broker::start().await;
-    let topic = broker.unique("will");
-    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("watcher"))).await;
+    let topic = broker.unique_name("will");
+    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique_name("watcher"))).await;
     watcher.subscribe(&topic, 1).await;
     let mut will = Will::new(&topic, "late");
     will.properties = property_u32(0x18, 2);
-    let connect = Connect::v5(&broker.unique("delayed")).persistent().will(will);
+    let connect = Connect::v5(&broker.unique_name("delayed")).persistent().will(will);
     Raw::connect(broker.address(), &connect).await.abort();
     let broke = Instant::now();
     let (back, connack) = Raw::connect_with_ack(broker.address(), &connect).await;
@@ -271,12 +271,12 @@ async fn session_end_sends_a_delayed_will() {
     if broker.is_external() {
         return; // mosquitto 2.0.11 waits for the delay, against [MQTT-3.1.3-9]
     }
-    let topic = broker.unique("will");
-    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("watcher"))).await;
+    let topic = broker.unique_name("will");
+    let mut watcher = Raw::connect(broker.address(), &Connect::v5(&broker.unique_name("watcher"))).await;
     watcher.subscribe(&topic, 1).await;
     let mut will = Will::new(&topic, "ended");
     will.properties = property_u32(0x18, 600);
-    let connect = Connect::v5(&broker.unique("short")).will(will); // expiry 0: the session ends with the connection
+    let connect = Connect::v5(&broker.unique_name("short")).will(will); // expiry 0: the session ends with the connection
     Raw::connect(broker.address(), &connect).await.abort();
     assert_eq!(watcher.receive().await.text(), "ended");
 }
@@ -284,7 +284,7 @@ async fn session_end_sends_a_delayed_will() {
 #[tokio::test]
 async fn disconnect_cannot_raise_zero_expiry() {
     let broker = Broker::start().await;
-    let mut client = Raw::connect(broker.address(), &Connect::v5(&broker.unique("more"))).await;
+    let mut client = Raw::connect(broker.address(), &Connect::v5(&broker.unique_name("more"))).await;
     let properties = packet::with_length(&property_u32(0x11, 60));
     client.send(&packet::frame(0xe0, &[&[0][..], &properties].concat())).await;
     assert_eq!(client.expect_close().await, Some(0x82));
@@ -293,7 +293,7 @@ async fn disconnect_cannot_raise_zero_expiry() {
 #[tokio::test]
 async fn unknown_authentication_method_is_refused() {
     let broker = Broker::start().await;
-    let connect = Connect::v5(&broker.unique("method")).property(packet::property_text(0x15, "GUESS"));
+    let connect = Connect::v5(&broker.unique_name("method")).property(packet::property_text(0x15, "GUESS"));
     let (mut client, connack) = Raw::try_connect(broker.address(), &connect).await;
     assert_eq!(connack.code, 0x8c);
     client.expect_close().await;
@@ -302,7 +302,8 @@ async fn unknown_authentication_method_is_refused() {
 #[tokio::test]
 async fn request_response_information_is_accepted() {
     let broker = Broker::start().await;
-    let connect = Connect::v5(&broker.unique("info")).property(property_byte(0x19, 1)).property(property_byte(0x17, 0));
+    let connect =
+        Connect::v5(&broker.unique_name("info")).property(property_byte(0x19, 1)).property(property_byte(0x17, 0));
     Raw::connect(broker.address(), &connect).await.disconnect().await;
 }
 
@@ -327,8 +328,8 @@ async fn silent_connections_block_nobody() {
     for _ in 0..200 {
         silent.push(Raw::open(broker.address(), Version::V311).await);
     }
-    let connect = Connect::v311(&broker.unique("served"));
-    soon("another client is served", Raw::connect(broker.address(), &connect)).await.expect_silence().await;
+    let connect = Connect::v311(&broker.unique_name("served"));
+    within_max_wait("another client is served", Raw::connect(broker.address(), &connect)).await.expect_silence().await;
 }
 
 #[tokio::test]
@@ -342,6 +343,6 @@ async fn oversized_connect_is_refused_by_header() {
         stranger.send(&[&[0x10], packet::varint(length).as_slice()].concat()).await;
         assert_eq!(stranger.expect_close().await, None, "a CONNECT of {length} bytes");
     }
-    let client = Connect::v5(&broker.unique("large")).will(Will::new("w", &"x".repeat(65_000)));
+    let client = Connect::v5(&broker.unique_name("large")).will(Will::new("w", &"x".repeat(65_000)));
     Raw::connect(broker.address(), &client).await.disconnect().await;
 }

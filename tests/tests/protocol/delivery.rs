@@ -8,9 +8,9 @@ use tests::read::{Packet, Value};
 
 const VERSIONS: [Version; 3] = [Version::V31, Version::V311, Version::V5];
 
-async fn pair(broker: &Broker, version: Version) -> (Raw, Raw) {
-    let subscriber = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("subscriber"))).await;
-    let publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("publisher"))).await;
+async fn subscriber_and_publisher(broker: &Broker, version: Version) -> (Raw, Raw) {
+    let subscriber = Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("subscriber"))).await;
+    let publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("publisher"))).await;
     (subscriber, publisher)
 }
 
@@ -18,9 +18,9 @@ async fn pair(broker: &Broker, version: Version) -> (Raw, Raw) {
 async fn delivery_uses_the_lower_qos() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let (mut subscriber, mut publisher) = pair(&broker, version).await;
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, version).await;
         for granted in 0..=2 {
-            let topic = broker.unique(&format!("granted{granted}"));
+            let topic = broker.unique_name(&format!("granted{granted}"));
             assert_eq!(subscriber.subscribe(&topic, granted).await, granted);
             for published in 0..=2 {
                 publisher.publish(&topic, b"x", published).await;
@@ -36,8 +36,8 @@ async fn delivery_uses_the_lower_qos() {
 async fn messages_of_a_publisher_keep_their_order() {
     let broker = Broker::start().await;
     for qos in 0..=2 {
-        let (mut subscriber, mut publisher) = pair(&broker, Version::V311).await;
-        let topic = broker.unique(&format!("order{qos}"));
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, Version::V311).await;
+        let topic = broker.unique_name(&format!("order{qos}"));
         subscriber.subscribe(&topic, qos).await;
         for number in 0..300_u16 {
             publisher
@@ -80,7 +80,7 @@ async fn drain_answers(publisher: &mut Raw, qos: u8, count: u16) {
 #[tokio::test]
 async fn wildcards_match_as_the_specification_says() {
     let broker = Broker::start().await;
-    let root = broker.unique("w");
+    let root = broker.unique_name("w");
     let cases: [(&str, &[&str], &[&str]); 5] = [
         ("/a/+", &["/a/b", "/a/"], &["/a", "/a/b/c"]),
         ("/a/#", &["/a", "/a/b", "/a/b/c", "/a/"], &["/b", "/ab"]),
@@ -88,7 +88,7 @@ async fn wildcards_match_as_the_specification_says() {
         ("/exact", &["/exact"], &["/exact/", "/Exact", "/exac"]),
         ("//", &["//"], &["/", "///"]),
     ];
-    let (mut subscriber, mut publisher) = pair(&broker, Version::V311).await;
+    let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, Version::V311).await;
     for (filter, matching, others) in cases {
         let filter = format!("{root}{filter}");
         subscriber.subscribe(&filter, 1).await;
@@ -111,7 +111,7 @@ async fn a_leading_wildcard_does_not_match_a_dollar_topic() {
     if broker.is_external() {
         return; // brokers differ in what clients may publish below `$`
     }
-    let (mut subscriber, mut publisher) = pair(&broker, Version::V311).await;
+    let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, Version::V311).await;
     subscriber.subscribe("#", 1).await;
     subscriber.subscribe("+/hidden", 1).await;
     publisher.publish("$own/hidden", b"", 1).await;
@@ -122,8 +122,8 @@ async fn a_leading_wildcard_does_not_match_a_dollar_topic() {
 async fn nothing_comes_after_unsuback() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topic = broker.unique("left");
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, version).await;
+        let topic = broker.unique_name("left");
         subscriber.subscribe(&topic, 1).await;
         publisher.publish(&topic, b"before", 1).await;
         assert_eq!(subscriber.receive().await.text(), "before");
@@ -138,8 +138,8 @@ async fn nothing_comes_after_unsuback() {
 async fn unknown_filter_gets_unsuback() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let (mut client, _) = pair(&broker, version).await;
-        let codes = client.unsubscribe(&broker.unique("never")).await;
+        let (mut client, _) = subscriber_and_publisher(&broker, version).await;
+        let codes = client.unsubscribe(&broker.unique_name("never")).await;
         assert_eq!(codes, if version.has_properties() { vec![0x11] } else { vec![] }, "{version:?}");
     }
 }
@@ -147,7 +147,7 @@ async fn unknown_filter_gets_unsuback() {
 #[tokio::test]
 async fn a_suback_has_a_code_for_each_filter_in_order() {
     let broker = Broker::start().await;
-    let (mut client, _) = pair(&broker, Version::V5).await;
+    let (mut client, _) = subscriber_and_publisher(&broker, Version::V5).await;
     let filters = [("a/b", 2), ("c/+", 0), ("d/#", 1)];
     client.send(&packet::subscribe(Version::V5, 9, &filters)).await;
     assert_eq!(client.expect().await, Packet::Suback(9, vec![2, 0, 1]));
@@ -157,8 +157,8 @@ async fn a_suback_has_a_code_for_each_filter_in_order() {
 async fn a_repeated_subscription_replaces_the_first() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topic = broker.unique("twice");
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, version).await;
+        let topic = broker.unique_name("twice");
         subscriber.subscribe(&topic, 2).await;
         subscriber.subscribe(&topic, 0).await;
         publisher.publish(&topic, b"x", 1).await;
@@ -174,8 +174,8 @@ async fn a_repeated_subscription_replaces_the_first() {
 async fn new_subscription_gets_retained_flag() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topic = broker.unique(&format!("kept{version:?}"));
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, version).await;
+        let topic = broker.unique_name(&format!("kept{version:?}"));
         publisher.publish_retained(&topic, b"first", 1).await;
         publisher.publish_retained(&topic, b"second", 0).await;
         publisher.ping().await;
@@ -192,15 +192,15 @@ async fn new_subscription_gets_retained_flag() {
 async fn empty_retained_payload_deletes_and_is_delivered() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topic = broker.unique(&format!("deleted{version:?}"));
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, version).await;
+        let topic = broker.unique_name(&format!("deleted{version:?}"));
         publisher.publish_retained(&topic, b"x", 1).await;
         subscriber.subscribe(&topic, 1).await;
         assert_eq!(subscriber.receive().await.text(), "x");
         publisher.publish_retained(&topic, b"", 1).await;
         let deletion = subscriber.receive().await;
         assert_eq!((deletion.text(), deletion.retain), ("", false), "{version:?}");
-        let mut late = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("late"))).await;
+        let mut late = Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("late"))).await;
         late.subscribe(&topic, 1).await;
         late.expect_silence().await;
     }
@@ -209,8 +209,8 @@ async fn empty_retained_payload_deletes_and_is_delivered() {
 #[tokio::test]
 async fn retain_handling_controls_replay() {
     let broker = Broker::start().await;
-    let (mut subscriber, mut publisher) = pair(&broker, Version::V5).await;
-    let topic = broker.unique("handled");
+    let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, Version::V5).await;
+    let topic = broker.unique_name("handled");
     publisher.publish_retained(&topic, b"x", 1).await;
     subscriber.subscribe(&topic, 0x21).await; // retain handling 2: never
     subscriber.expect_silence().await;
@@ -226,8 +226,8 @@ async fn retain_handling_controls_replay() {
 #[tokio::test]
 async fn retain_as_published_keeps_the_flag() {
     let broker = Broker::start().await;
-    let (mut subscriber, mut publisher) = pair(&broker, Version::V5).await;
-    let topic = broker.unique("rap");
+    let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, Version::V5).await;
+    let topic = broker.unique_name("rap");
     subscriber.subscribe(&topic, 0x09).await;
     publisher.publish_retained(&topic, b"x", 1).await;
     assert!(subscriber.receive().await.retain);
@@ -236,8 +236,8 @@ async fn retain_as_published_keeps_the_flag() {
 #[tokio::test]
 async fn no_local_suppresses_own_messages() {
     let broker = Broker::start().await;
-    let (mut client, mut other) = pair(&broker, Version::V5).await;
-    let topic = broker.unique("echo");
+    let (mut client, mut other) = subscriber_and_publisher(&broker, Version::V5).await;
+    let topic = broker.unique_name("echo");
     client.subscribe(&topic, 0x05).await;
     client.publish(&topic, b"own", 1).await;
     client.expect_silence().await;
@@ -248,8 +248,8 @@ async fn no_local_suppresses_own_messages() {
 #[tokio::test]
 async fn properties_reach_the_subscriber_unaltered_and_in_order() {
     let broker = Broker::start().await;
-    let (mut subscriber, mut publisher) = pair(&broker, Version::V5).await;
-    let topic = broker.unique("props");
+    let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, Version::V5).await;
+    let topic = broker.unique_name("props");
     subscriber.subscribe(&topic, 1).await;
     let mut publish = PublishOut::new(&topic, b"x", 1, 9);
     publish.properties = [
@@ -275,12 +275,12 @@ async fn properties_reach_the_subscriber_unaltered_and_in_order() {
 #[tokio::test]
 async fn expired_message_is_not_delivered() {
     let broker = Broker::start().await;
-    let topic = broker.unique("expiring");
-    let connect = Connect::v5(&broker.unique("sleeper")).persistent();
+    let topic = broker.unique_name("expiring");
+    let connect = Connect::v5(&broker.unique_name("sleeper")).persistent();
     let mut sleeper = Raw::connect(broker.address(), &connect).await;
     sleeper.subscribe(&topic, 1).await;
     sleeper.disconnect().await;
-    let mut publisher = Raw::connect(broker.address(), &Connect::v5(&broker.unique("publisher"))).await;
+    let mut publisher = Raw::connect(broker.address(), &Connect::v5(&broker.unique_name("publisher"))).await;
     for (payload, expiry) in [(&b"short"[..], 1), (b"long", 100)] {
         let id = publisher.new_id();
         let mut publish = PublishOut::new(&topic, payload, 1, id);
@@ -300,8 +300,8 @@ async fn expired_message_is_not_delivered() {
 async fn a_large_payload_arrives_whole() {
     let broker = Broker::start().await;
     for qos in 0..=2 {
-        let (mut subscriber, mut publisher) = pair(&broker, Version::V5).await;
-        let topic = broker.unique(&format!("large{qos}"));
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, Version::V5).await;
+        let topic = broker.unique_name(&format!("large{qos}"));
         subscriber.subscribe(&topic, qos).await;
         let payload: Vec<u8> = (0..700_000_u32).map(|at| (at * 7 + at / 251) as u8).collect();
         publisher.publish(&topic, &payload, qos).await;
@@ -312,11 +312,11 @@ async fn a_large_payload_arrives_whole() {
 #[tokio::test]
 async fn oversized_message_is_dropped_for_one_client() {
     let broker = Broker::start().await;
-    let topic = broker.unique("sized");
-    let connect = Connect::v5(&broker.unique("small")).property(property_u32(0x27, 200));
+    let topic = broker.unique_name("sized");
+    let connect = Connect::v5(&broker.unique_name("small")).property(property_u32(0x27, 200));
     let mut small = Raw::connect(broker.address(), &connect).await;
     small.subscribe(&topic, 1).await;
-    let (mut large, mut publisher) = pair(&broker, Version::V5).await;
+    let (mut large, mut publisher) = subscriber_and_publisher(&broker, Version::V5).await;
     large.subscribe(&topic, 1).await;
     publisher.publish(&topic, &[b'x'; 400], 1).await;
     publisher.publish(&topic, b"fits", 1).await;
@@ -328,8 +328,8 @@ async fn oversized_message_is_dropped_for_one_client() {
 #[tokio::test]
 async fn burst_in_one_write_is_delivered() {
     let broker = Broker::start().await;
-    let (mut subscriber, mut publisher) = pair(&broker, Version::V311).await;
-    let topic = broker.unique("burst");
+    let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, Version::V311).await;
+    let topic = broker.unique_name("burst");
     subscriber.subscribe(&topic, 0).await;
     let burst: Vec<u8> = (0..1000_u16)
         .flat_map(|number| PublishOut::new(&topic, &number.to_be_bytes(), 0, 0).encode(Version::V311))
@@ -343,8 +343,8 @@ async fn burst_in_one_write_is_delivered() {
 #[tokio::test]
 async fn topic_alias_is_resolved_not_forwarded() {
     let broker = Broker::start().await;
-    let (mut subscriber, mut publisher) = pair(&broker, Version::V5).await;
-    let topic = broker.unique("aliased");
+    let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, Version::V5).await;
+    let topic = broker.unique_name("aliased");
     subscriber.subscribe(&topic, 1).await;
     for (name, id) in [(topic.as_str(), 1), ("", 2)] {
         let mut publish = PublishOut::new(name, b"x", 1, id);
@@ -359,8 +359,8 @@ async fn topic_alias_is_resolved_not_forwarded() {
 #[tokio::test]
 async fn delivery_has_subscription_identifier() {
     let broker = Broker::start().await;
-    let (mut subscriber, mut publisher) = pair(&broker, Version::V5).await;
-    let topic = broker.unique("identified");
+    let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, Version::V5).await;
+    let topic = broker.unique_name("identified");
     let mut body = 5_u16.to_be_bytes().to_vec();
     body.extend(packet::with_length(&[0x0b, 0x81, 0x01])); // 129
     body.extend(packet::string(&topic));

@@ -8,7 +8,7 @@ use tests::raw::Raw;
 use tests::users::AuthFiles;
 
 #[tokio::test]
-async fn both_forms_are_one_group_across_nodes() {
+async fn queue_and_share_prefixes_form_one_group() {
     let cluster = Cluster::start(3).await;
     let mut publisher = Raw::connect(cluster.nodes[2].mqtt(), &Connect::v5("publisher")).await;
     publisher.publish_retained("jobs/old", b"retained", 1).await;
@@ -30,7 +30,7 @@ async fn both_forms_are_one_group_across_nodes() {
 }
 
 #[tokio::test]
-async fn operators_see_and_use_the_short_form() {
+async fn brokerctl_shows_and_accepts_the_queue_prefix() {
     let node = Node::start(NodeOptions::single("n1")).await;
     let _client = Raw::connect(node.mqtt(), &Connect::v5("pump")).await;
     let run = async |line: &str| node.ctl().run(&line.split(' ').collect::<Vec<_>>()).await.ok();
@@ -55,7 +55,7 @@ async fn rules_apply_to_the_inner_filter() {
 }
 
 #[tokio::test]
-async fn refused_like_other_shared_subscriptions() {
+async fn invalid_queue_filters_are_refused() {
     let node = Node::start(NodeOptions::single("n1")).await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("client")).await;
     for filter in ["$queue/", "$queue/$queue/a", "$queue/$share/g/a", "$queue/$exclusive/a"] {

@@ -7,7 +7,7 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, frame};
 use tests::raw::Raw;
 use tests::users::AuthFiles;
-use tests::wait::{MAX_WAIT, eventually, soon};
+use tests::wait::{MAX_WAIT, eventually, within_max_wait};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -41,12 +41,12 @@ async fn connect_as(client: usize, address: SocketAddr) -> TcpStream {
 async fn send_and_drain(client: usize, address: SocketAddr, bytes: &[u8]) -> String {
     let mut stream = connect_as(client, address).await;
     stream.write_all(bytes).await.unwrap();
-    let _ = soon("the end", stream.read_to_end(&mut Vec::new())).await;
+    let _ = within_max_wait("the end", stream.read_to_end(&mut Vec::new())).await;
     stream.local_addr().unwrap().to_string()
 }
 
 #[tokio::test]
-async fn wrong_password_is_logged_without_it() {
+async fn wrong_password_is_logged_but_hidden() {
     let files = AuthFiles::new(&["ann"], "allow user ann all #\n");
     let node = Node::start(files.node()).await;
     for connect in [Connect::v311("gauge-1").login("ann", "hunter2"), Connect::v5("gauge-2").login("eve", "hunter2")] {

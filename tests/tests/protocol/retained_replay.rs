@@ -101,7 +101,7 @@ async fn replay_follows_the_resumed_subscription() {
         match client.expect().await {
             tests::read::Packet::Publish(publish) => {
                 lowered += usize::from(publish.qos == 0);
-                client.complete(&publish).await;
+                client.complete_delivery(&publish).await;
                 received.0.insert(publish.topic, (1, 1));
             }
             tests::read::Packet::Suback(_, codes) => assert_eq!(codes, [0]),
@@ -129,7 +129,7 @@ async fn a_replay_ends_with_the_session_or_the_subscription() {
     let window: Vec<_> = [client.expect_publish().await, client.expect_publish().await].into();
     client.unsubscribe("r/#").await;
     for publish in &window {
-        client.complete(publish).await;
+        client.complete_delivery(publish).await;
     }
     let came = client.ping().await.len();
     assert!(came <= 10, "what was on its way may come, no more: {came}");

@@ -13,7 +13,7 @@ const WITH_SESSION_PRESENT: [Version; 2] = [Version::V311, Version::V5];
 async fn session_present_tells_whether_state_was_kept() {
     let broker = Broker::start().await;
     for version in WITH_SESSION_PRESENT {
-        let id = broker.unique(&format!("kept{version:?}"));
+        let id = broker.unique_name(&format!("kept{version:?}"));
         let connect = Connect::new(version, &id).persistent();
         let (first, connack) = Raw::connect_with_ack(broker.address(), &connect).await;
         assert!(!connack.session_present, "{version:?}: new");
@@ -33,7 +33,7 @@ async fn session_present_tells_whether_state_was_kept() {
 #[tokio::test]
 async fn v5_session_without_expiry_ends_at_disconnect() {
     let broker = Broker::start().await;
-    let mut connect = Connect::v5(&broker.unique("brief"));
+    let mut connect = Connect::v5(&broker.unique_name("brief"));
     connect.clean = false;
     Raw::connect(broker.address(), &connect).await.disconnect().await;
     let (_, connack) = Raw::connect_with_ack(broker.address(), &connect).await;
@@ -43,7 +43,7 @@ async fn v5_session_without_expiry_ends_at_disconnect() {
 #[tokio::test]
 async fn disconnect_may_end_a_session_early() {
     let broker = Broker::start().await;
-    let connect = Connect::v5(&broker.unique("early")).persistent();
+    let connect = Connect::v5(&broker.unique_name("early")).persistent();
     let mut client = Raw::connect(broker.address(), &connect).await;
     let properties = packet::with_length(&property_u32(0x11, 0));
     client.send(&packet::frame(0xe0, &[&[0][..], &properties].concat())).await;
@@ -57,12 +57,12 @@ async fn offline_messages_arrive_in_order() {
     let broker = Broker::start().await;
     for version in VERSIONS {
         for qos in [1, 2] {
-            let topic = broker.unique(&format!("away{qos}"));
-            let connect = Connect::new(version, &broker.unique(&format!("away{qos}{version:?}"))).persistent();
+            let topic = broker.unique_name(&format!("away{qos}"));
+            let connect = Connect::new(version, &broker.unique_name(&format!("away{qos}{version:?}"))).persistent();
             let mut client = Raw::connect(broker.address(), &connect).await;
             assert_eq!(client.subscribe(&topic, qos).await, qos);
             client.disconnect().await;
-            let mut publisher = Raw::connect(broker.address(), &Connect::v311(&broker.unique("publisher"))).await;
+            let mut publisher = Raw::connect(broker.address(), &Connect::v311(&broker.unique_name("publisher"))).await;
             for number in 0..20 {
                 publisher.publish(&topic, number.to_string().as_bytes(), qos).await;
             }
@@ -80,13 +80,13 @@ async fn offline_messages_arrive_in_order() {
 async fn unacked_message_is_resent_with_dup() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let topic = broker.unique("again");
-        let gone = broker.unique("gone");
-        let connect = Connect::new(version, &broker.unique(&format!("again{version:?}"))).persistent();
+        let topic = broker.unique_name("again");
+        let gone = broker.unique_name("gone");
+        let connect = Connect::new(version, &broker.unique_name(&format!("again{version:?}"))).persistent();
         let connect = connect.will(Will::new(&gone, ""));
         let mut client = Raw::connect(broker.address(), &connect).await;
         client.subscribe(&topic, 1).await;
-        let mut publisher = Raw::connect(broker.address(), &Connect::v311(&broker.unique("publisher"))).await;
+        let mut publisher = Raw::connect(broker.address(), &Connect::v311(&broker.unique_name("publisher"))).await;
         publisher.publish(&topic, b"one", 1).await;
         publisher.publish(&topic, b"two", 1).await;
         let (one, two) = (client.expect_publish().await, client.expect_publish().await);
@@ -109,11 +109,11 @@ async fn unacked_message_is_resent_with_dup() {
 #[tokio::test]
 async fn pubrel_is_resent_after_reconnect() {
     let broker = Broker::start().await;
-    let topic = broker.unique("rel");
-    let connect = Connect::v5(&broker.unique("rel")).persistent();
+    let topic = broker.unique_name("rel");
+    let connect = Connect::v5(&broker.unique_name("rel")).persistent();
     let mut client = Raw::connect(broker.address(), &connect).await;
     client.subscribe(&topic, 2).await;
-    let mut publisher = Raw::connect(broker.address(), &Connect::v311(&broker.unique("publisher"))).await;
+    let mut publisher = Raw::connect(broker.address(), &Connect::v311(&broker.unique_name("publisher"))).await;
     publisher.publish(&topic, b"once", 2).await;
     let publish = client.expect_publish().await;
     client.send(&packet::acknowledge(0x50, publish.id)).await;
@@ -129,10 +129,10 @@ async fn pubrel_is_resent_after_reconnect() {
 async fn qos2_retry_after_reconnect_is_delivered_once() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let topic = broker.unique("once");
-        let mut subscriber = Raw::connect(broker.address(), &Connect::v5(&broker.unique("subscriber"))).await;
+        let topic = broker.unique_name("once");
+        let mut subscriber = Raw::connect(broker.address(), &Connect::v5(&broker.unique_name("subscriber"))).await;
         subscriber.subscribe(&topic, 2).await;
-        let connect = Connect::new(version, &broker.unique(&format!("sender{version:?}"))).persistent();
+        let connect = Connect::new(version, &broker.unique_name(&format!("sender{version:?}"))).persistent();
         let publish = PublishOut::new(&topic, b"once", 2, 77);
         let mut sender = Raw::connect(broker.address(), &connect).await;
         sender.send(&publish.encode(version)).await;
@@ -148,10 +148,10 @@ async fn qos2_retry_after_reconnect_is_delivered_once() {
 #[tokio::test]
 async fn immediate_qos2_retry_is_delivered_once() {
     let broker = Broker::start().await;
-    let topic = broker.unique("once");
-    let mut subscriber = Raw::connect(broker.address(), &Connect::v5(&broker.unique("subscriber"))).await;
+    let topic = broker.unique_name("once");
+    let mut subscriber = Raw::connect(broker.address(), &Connect::v5(&broker.unique_name("subscriber"))).await;
     subscriber.subscribe(&topic, 2).await;
-    let mut sender = Raw::connect(broker.address(), &Connect::v311(&broker.unique("sender"))).await;
+    let mut sender = Raw::connect(broker.address(), &Connect::v311(&broker.unique_name("sender"))).await;
     let publish = PublishOut::new(&topic, b"once", 2, 77);
     sender.send(&publish.encode(Version::V311)).await;
     assert!(matches!(sender.expect().await, Packet::Pubrec(77, _)));
@@ -164,7 +164,7 @@ async fn immediate_qos2_retry_is_delivered_once() {
 async fn a_pubrel_for_an_unknown_id_is_answered() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let mut client = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("unknown"))).await;
+        let mut client = Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("unknown"))).await;
         client.send(&packet::acknowledge(0x62, 4711)).await;
         let answer = client.expect().await;
         let code = if version.has_properties() { 0x92 } else { 0 };
@@ -178,14 +178,14 @@ async fn a_pubrel_for_an_unknown_id_is_answered() {
 #[tokio::test]
 async fn session_continues_after_takeover() {
     let broker = Broker::start().await;
-    let topic = broker.unique("moved");
-    let connect = Connect::v5(&broker.unique("mover")).persistent();
+    let topic = broker.unique_name("moved");
+    let connect = Connect::v5(&broker.unique_name("mover")).persistent();
     let mut first = Raw::connect(broker.address(), &connect).await;
     first.subscribe(&topic, 1).await;
     let (mut second, connack) = Raw::connect_with_ack(broker.address(), &connect).await;
     assert!(connack.session_present);
     broker.assert_reason(first.expect_close().await, Some(0x8e), "the connection that was taken over");
-    let mut publisher = Raw::connect(broker.address(), &Connect::v311(&broker.unique("publisher"))).await;
+    let mut publisher = Raw::connect(broker.address(), &Connect::v311(&broker.unique_name("publisher"))).await;
     publisher.publish(&topic, b"here", 1).await;
     assert_eq!(second.receive().await.text(), "here");
 }
@@ -193,25 +193,25 @@ async fn session_continues_after_takeover() {
 #[tokio::test]
 async fn receive_maximum_limits_in_flight() {
     let broker = Broker::start().await;
-    let topic = broker.unique("window");
-    let connect = Connect::v5(&broker.unique("narrow")).property(packet::property_u16(0x21, 2));
+    let topic = broker.unique_name("window");
+    let connect = Connect::v5(&broker.unique_name("narrow")).property(packet::property_u16(0x21, 2));
     let mut client = Raw::connect(broker.address(), &connect).await;
     client.subscribe(&topic, 1).await;
-    let mut publisher = Raw::connect(broker.address(), &Connect::v311(&broker.unique("publisher"))).await;
+    let mut publisher = Raw::connect(broker.address(), &Connect::v311(&broker.unique_name("publisher"))).await;
     for number in 0..5 {
         publisher.publish(&topic, &[b'0' + number], 1).await;
     }
     let first = client.expect_publish().await;
     let second = client.expect_publish().await;
     client.expect_silence().await;
-    client.complete(&first).await;
+    client.complete_delivery(&first).await;
     let third = client.expect_publish().await;
     if broker.is_external() {
         return; // mosquitto 2.0.11 sends one message too many from here on
     }
     client.expect_silence().await;
-    client.complete(&second).await;
-    client.complete(&third).await;
+    client.complete_delivery(&second).await;
+    client.complete_delivery(&third).await;
     for text in ["3", "4"] {
         assert_eq!(client.receive().await.text(), text);
     }
@@ -220,7 +220,7 @@ async fn receive_maximum_limits_in_flight() {
 #[tokio::test]
 async fn a_session_ends_when_it_expires() {
     let broker = Broker::start().await;
-    let mut connect = Connect::v5(&broker.unique("expiring")).property(property_u32(0x11, 1));
+    let mut connect = Connect::v5(&broker.unique_name("expiring")).property(property_u32(0x11, 1));
     connect.clean = false;
     Raw::connect(broker.address(), &connect).await.disconnect().await;
     tests::wait::eventually(tests::wait::MAX_WAIT, "the session is gone", async || {

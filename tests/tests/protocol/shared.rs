@@ -25,7 +25,7 @@ async fn check_group_delivery(members: [SocketAddr; 2], plain: SocketAddr, publi
 #[tokio::test]
 async fn group_shares_messages_on_one_node() {
     let broker = Broker::start().await;
-    let (here, topic) = (broker.address(), broker.unique("shared"));
+    let (here, topic) = (broker.address(), broker.unique_name("shared"));
     check_group_delivery([here, here], here, here, &topic).await;
 }
 

@@ -36,7 +36,7 @@ async fn rejected_client_id_gets_code_2() {
 #[tokio::test]
 async fn empty_client_ids_are_distinct_clients() {
     let broker = Broker::start().await;
-    let topic = broker.unique("nameless");
+    let topic = broker.unique_name("nameless");
     let mut first = Raw::connect(broker.address(), &Connect::v311("")).await;
     let mut second = Raw::connect(broker.address(), &Connect::v311("")).await;
     first.subscribe(&topic, 1).await;
@@ -49,14 +49,15 @@ async fn empty_client_ids_are_distinct_clients() {
 async fn session_state_is_per_client_id() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let connects = ["a", "A"].map(|id| Connect::new(version, &broker.unique(id)).persistent());
-        let topics = ["a", "A"].map(|id| broker.unique(&format!("of/{id}/{version:?}")));
+        let connects = ["a", "A"].map(|id| Connect::new(version, &broker.unique_name(id)).persistent());
+        let topics = ["a", "A"].map(|id| broker.unique_name(&format!("of/{id}/{version:?}")));
         for (connect, topic) in connects.iter().zip(&topics) {
             let mut client = Raw::connect(broker.address(), connect).await;
             client.subscribe(topic, 1).await;
             client.disconnect().await;
         }
-        let mut publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("publisher"))).await;
+        let mut publisher =
+            Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("publisher"))).await;
         for topic in &topics {
             publisher.publish(topic, topic.as_bytes(), 1).await;
         }
@@ -72,11 +73,12 @@ async fn session_state_is_per_client_id() {
 async fn clean_session_ends_the_previous_one() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let topic = broker.unique(&format!("clean{version:?}"));
-        let retained = broker.unique(&format!("retained{version:?}"));
-        let clean = Connect::new(version, &broker.unique("cleaner"));
+        let topic = broker.unique_name(&format!("clean{version:?}"));
+        let retained = broker.unique_name(&format!("retained{version:?}"));
+        let clean = Connect::new(version, &broker.unique_name("cleaner"));
         let kept = clean.clone().persistent();
-        let mut publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("publisher"))).await;
+        let mut publisher =
+            Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("publisher"))).await;
 
         let mut client = Raw::connect(broker.address(), &kept).await;
         client.subscribe(&topic, 1).await;
@@ -102,11 +104,11 @@ async fn clean_session_ends_the_previous_one() {
 #[tokio::test]
 async fn packets_after_refused_connect_are_ignored() {
     let broker = Broker::start().await;
-    let topic = broker.unique("refused");
-    let mut watcher = Raw::connect(broker.address(), &Connect::v311(&broker.unique("watcher"))).await;
+    let topic = broker.unique_name("refused");
+    let mut watcher = Raw::connect(broker.address(), &Connect::v311(&broker.unique_name("watcher"))).await;
     watcher.subscribe(&topic, 1).await;
     let publish = PublishOut::new(&topic, b"x", 0, 0).retained().encode(Version::V311);
-    let mut of_no_level = Connect::v311(&broker.unique("level")).encode();
+    let mut of_no_level = Connect::v311(&broker.unique_name("level")).encode();
     of_no_level[8] = 0;
     for (connect, code) in [(Connect::v311("").persistent().encode(), 2), (of_no_level, 1)] {
         let mut client = Raw::open(broker.address(), Version::V311).await;
@@ -124,12 +126,12 @@ async fn packets_after_refused_connect_are_ignored() {
 async fn will_keeps_qos_and_retain() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let mut watcher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("watcher"))).await;
+        let mut watcher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("watcher"))).await;
         for (qos, retain) in [(0, false), (1, false), (2, false), (0, true), (1, true), (2, true)] {
-            let topic = broker.unique(&format!("will/{version:?}/{qos}/{retain}"));
+            let topic = broker.unique_name(&format!("will/{version:?}/{qos}/{retain}"));
             watcher.subscribe(&topic, 2).await;
             let will = Will { qos, retain, ..Will::new(&topic, "gone") };
-            let mortal = Connect::new(version, &broker.unique("mortal")).persistent();
+            let mortal = Connect::new(version, &broker.unique_name("mortal")).persistent();
             Raw::connect(broker.address(), &mortal.clone().will(will)).await.abort();
             let came = watcher.receive().await;
             assert_eq!((came.text(), came.qos, came.retain), ("gone", qos, false), "{version:?}");
@@ -138,7 +140,7 @@ async fn will_keeps_qos_and_retain() {
             Raw::connect(broker.address(), &mortal).await.abort();
             Raw::connect(broker.address(), &mortal).await.disconnect().await;
             watcher.expect_silence().await;
-            let mut late = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("late"))).await;
+            let mut late = Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("late"))).await;
             late.subscribe(&topic, 2).await;
             if retain {
                 let kept = late.receive().await;
@@ -222,11 +224,12 @@ async fn close_without_will_publishes_nothing() {
 async fn pubrel_is_resent_after_reconnect() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let topic = broker.unique(&format!("release{version:?}"));
-        let connect = Connect::new(version, &broker.unique("releaser")).persistent();
+        let topic = broker.unique_name(&format!("release{version:?}"));
+        let connect = Connect::new(version, &broker.unique_name("releaser")).persistent();
         let mut client = Raw::connect(broker.address(), &connect).await;
         client.subscribe(&topic, 2).await;
-        let mut publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("publisher"))).await;
+        let mut publisher =
+            Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("publisher"))).await;
         publisher.publish(&topic, b"once", 2).await;
         let publish = client.expect_publish().await;
         client.send(&packet::acknowledge(0x50, publish.id)).await;
@@ -244,10 +247,11 @@ async fn pubrel_is_resent_after_reconnect() {
 async fn pubrels_leave_in_the_order_of_the_pubrecs() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let topic = broker.unique("order");
-        let mut client = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("slow"))).await;
+        let topic = broker.unique_name("order");
+        let mut client = Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("slow"))).await;
         client.subscribe(&topic, 2).await;
-        let mut publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("publisher"))).await;
+        let mut publisher =
+            Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("publisher"))).await;
         let mut ids = vec![];
         for _ in 0..4 {
             publisher.publish(&topic, b"x", 2).await;

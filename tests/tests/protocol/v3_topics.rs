@@ -8,9 +8,9 @@ use tests::read::Packet;
 
 const VERSIONS: [Version; 2] = [Version::V31, Version::V311];
 
-async fn pair(broker: &Broker, version: Version) -> (Raw, Raw) {
-    let subscriber = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("subscriber"))).await;
-    let publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("publisher"))).await;
+async fn subscriber_and_publisher(broker: &Broker, version: Version) -> (Raw, Raw) {
+    let subscriber = Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("subscriber"))).await;
+    let publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("publisher"))).await;
     (subscriber, publisher)
 }
 
@@ -18,8 +18,8 @@ async fn pair(broker: &Broker, version: Version) -> (Raw, Raw) {
 async fn dup_flag_is_not_forwarded() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topic = broker.unique("dup");
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, version).await;
+        let topic = broker.unique_name("dup");
         subscriber.subscribe(&topic, 2).await;
         for qos in [1, 2] {
             publisher.publish_packet(PublishOut::new(&topic, b"x", qos, 9).duplicate()).await;
@@ -33,8 +33,8 @@ async fn dup_flag_is_not_forwarded() {
 async fn packet_id_is_reusable_after_ack() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topic = broker.unique("again");
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, version).await;
+        let topic = broker.unique_name("again");
         subscriber.subscribe(&topic, 2).await;
         for qos in [1, 2] {
             publisher.publish_packet(PublishOut::new(&topic, b"one", qos, 7)).await;
@@ -51,9 +51,9 @@ async fn packet_id_is_reusable_after_ack() {
 async fn unretained_publish_keeps_the_retained_one() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let never = broker.unique(&format!("never{version:?}"));
-        let kept = broker.unique(&format!("kept{version:?}"));
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, version).await;
+        let never = broker.unique_name(&format!("never{version:?}"));
+        let kept = broker.unique_name(&format!("kept{version:?}"));
         publisher.publish_retained(&kept, b"kept", 1).await;
         for payload in [&b"live"[..], b""] {
             for topic in [&never, &kept] {
@@ -76,8 +76,8 @@ async fn unretained_publish_keeps_the_retained_one() {
 async fn retained_messages_keep_their_qos() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let root = broker.unique(&format!("stored{version:?}"));
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, version).await;
+        let root = broker.unique_name(&format!("stored{version:?}"));
         for qos in 0..=2 {
             publisher.publish_retained(&format!("{root}/{qos}"), b"old", 2).await;
             publisher.publish_retained(&format!("{root}/{qos}"), qos.to_string().as_bytes(), qos).await;
@@ -106,7 +106,7 @@ async fn overlapping_filters_deliver_once_at_highest_qos() {
         return; // a copy for each subscription is valid too
     }
     for version in VERSIONS {
-        let (mut subscriber, mut publisher) = pair(&broker, version).await;
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, version).await;
         for (filter, qos) in [("a/#", 0), ("a/+", 2), ("a/b", 1)] {
             subscriber.subscribe(filter, qos).await;
         }
@@ -122,8 +122,8 @@ async fn overlapping_filters_deliver_once_at_highest_qos() {
 async fn filters_of_one_subscribe_get_one_answer() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let [a, b, c] = ["a", "b", "c"].map(|name| broker.unique(&format!("{name}{version:?}")));
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, version).await;
+        let [a, b, c] = ["a", "b", "c"].map(|name| broker.unique_name(&format!("{name}{version:?}")));
         publisher.publish_retained(&b, b"retained", 2).await;
         subscriber.send(&packet::subscribe(version, 0xabcd, &[(&a, 0), (&b, 2), (&c, 1), (&a, 1)])).await;
         assert_eq!(subscriber.expect().await, Packet::Suback(0xabcd, vec![0, 2, 1, 1]), "{version:?}");
@@ -141,8 +141,8 @@ async fn filters_of_one_subscribe_get_one_answer() {
 async fn resubscribe_replays_retained_messages() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topic = broker.unique(&format!("again{version:?}"));
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, version).await;
+        let topic = broker.unique_name(&format!("again{version:?}"));
         publisher.publish_retained(&topic, b"x", 2).await;
         for granted in [1, 1, 0, 2] {
             assert_eq!(subscriber.subscribe(&topic, granted).await, granted);
@@ -157,10 +157,11 @@ async fn resubscribe_replays_retained_messages() {
 async fn unsubscribe_compares_filters_literally() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let [exact, wild] = ["x/b", "+/b"].map(|tail| format!("{}/{tail}", broker.unique("root")));
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, version).await;
+        let [exact, wild] = ["x/b", "+/b"].map(|tail| format!("{}/{tail}", broker.unique_name("root")));
         let topic = exact.clone();
-        let near = [exact.to_uppercase(), format!("{exact}/"), format!("{}/#", broker.unique("root")), "#".to_owned()];
+        let near =
+            [exact.to_uppercase(), format!("{exact}/"), format!("{}/#", broker.unique_name("root")), "#".to_owned()];
         subscriber.subscribe(&exact, 1).await;
         let near: Vec<&str> = near.iter().map(String::as_str).chain([wild.as_str()]).collect();
         subscriber.send(&packet::unsubscribe(version, 11, &near)).await;
@@ -180,10 +181,11 @@ async fn unsubscribe_compares_filters_literally() {
 async fn inflight_messages_complete_after_unsubscribe() {
     let broker = Broker::start().await;
     for version in VERSIONS {
-        let topic = broker.unique("flying");
-        let connect = Connect::new(version, &broker.unique("leaver")).persistent();
+        let topic = broker.unique_name("flying");
+        let connect = Connect::new(version, &broker.unique_name("leaver")).persistent();
         let mut client = Raw::connect(broker.address(), &connect).await;
-        let mut publisher = Raw::connect(broker.address(), &Connect::new(version, &broker.unique("publisher"))).await;
+        let mut publisher =
+            Raw::connect(broker.address(), &Connect::new(version, &broker.unique_name("publisher"))).await;
         client.subscribe(&topic, 2).await;
         for (text, qos) in [("one", 1), ("two", 2), ("three", 2)] {
             publisher.publish(&topic, text.as_bytes(), qos).await;
@@ -191,7 +193,7 @@ async fn inflight_messages_complete_after_unsubscribe() {
         let [one, two, three] =
             [client.expect_publish().await, client.expect_publish().await, client.expect_publish().await];
         client.unsubscribe(&topic).await;
-        client.complete(&two).await;
+        client.complete_delivery(&two).await;
         client.expect_silence().await;
         client.abort();
         let mut client = Raw::connect(broker.address(), &connect).await;
@@ -212,8 +214,8 @@ async fn topics_are_compared_byte_by_byte() {
     let names =
         ["\u{e9}", "e\u{301}", "a", "\u{feff}a", "a\u{feff}", "A", "a ", "\u{378}", "\u{e000}", "\u{3a9}", "\u{2126}"];
     for version in VERSIONS {
-        let (mut subscriber, mut publisher) = pair(&broker, version).await;
-        let topics = names.map(|name| format!("{}/{name}", broker.unique("bytes")));
+        let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, version).await;
+        let topics = names.map(|name| format!("{}/{name}", broker.unique_name("bytes")));
         for topic in &topics {
             subscriber.subscribe(topic, 1).await;
             publisher.publish(topic, topic.as_bytes(), 1).await;

@@ -37,7 +37,7 @@ async fn collect_responses(client: &mut Raw) -> Vec<Packet> {
     answers
 }
 
-fn expected() -> Vec<Packet> {
+fn expected_responses() -> Vec<Packet> {
     vec![
         Packet::Puback(1, NOT_AUTHORIZED),
         Packet::Pubrec(2, NOT_AUTHORIZED),
@@ -63,7 +63,7 @@ async fn node_with_acl() -> (AuthFiles, Node) {
 async fn answers_have_id_and_valid_code() {
     let (_files, node) = node_with_acl().await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("ann").login("ann", "ann")).await;
-    assert_eq!(collect_responses(&mut client).await, expected());
+    assert_eq!(collect_responses(&mut client).await, expected_responses());
 }
 
 #[tokio::test]
@@ -75,7 +75,7 @@ async fn answers_fit_the_clients_packet_size() {
         client.send(&connect.encode()).await;
         let Packet::Connack(connack) = client.expect().await else { panic!("CONNACK is first") };
         assert_eq!(connack.code, 0, "{limit} bytes");
-        assert_eq!(collect_responses(&mut client).await, expected(), "{limit} bytes");
+        assert_eq!(collect_responses(&mut client).await, expected_responses(), "{limit} bytes");
         client.send(&[0x36, 0]).await; // QoS 3
         assert_eq!(client.expect_close().await, Some(0x81), "{limit} bytes");
     }
@@ -87,7 +87,7 @@ async fn no_problem_information_gives_only_codes() {
     let connect = Connect::v5("ann").login("ann", "ann").property(property_byte(0x17, 0));
     // SUBACK with four codes is the longest answer, and leaves no room for a property.
     let mut client = Raw::connect(node.mqtt(), &connect).await.max_packet_size(9);
-    assert_eq!(collect_responses(&mut client).await, expected(), "[MQTT-3.1.2-29]");
+    assert_eq!(collect_responses(&mut client).await, expected_responses(), "[MQTT-3.1.2-29]");
 }
 
 #[tokio::test]

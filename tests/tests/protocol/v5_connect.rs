@@ -135,7 +135,8 @@ async fn refused_connect_takes_no_session_over() {
 async fn no_disconnect_before_connack() {
     let node = Node::start(NodeOptions::single("b1").set("mqtt.connect_timeout", "200ms")).await;
     let not_connect = [PINGREQ.to_vec(), PublishOut::new("t", b"x", 1, 1).encode(Version::V5), vec![0xe0, 0]];
-    let refused = malformed::connect().into_iter().filter(|case| case.version == Version::V5).map(|case| case.bytes);
+    let refused =
+        malformed::connect_cases().into_iter().filter(|case| case.version == Version::V5).map(|case| case.bytes);
     for bytes in refused.chain(not_connect).chain([vec![], vec![0x10]]) {
         let mut client = Raw::open(node.mqtt(), Version::V5).await;
         client.send(&bytes).await;

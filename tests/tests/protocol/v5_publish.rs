@@ -11,7 +11,7 @@ const PUBREC: u8 = 0x50;
 const PUBREL: u8 = 0x62;
 const PUBCOMP: u8 = 0x70;
 
-async fn pair(node: &Node, qos: u8) -> (Raw, Raw) {
+async fn subscriber_and_publisher(node: &Node, qos: u8) -> (Raw, Raw) {
     let mut subscriber = Raw::connect(node.mqtt(), &Connect::v5("subscriber")).await;
     subscriber.subscribe("t", qos).await;
     (subscriber, Raw::connect(node.mqtt(), &Connect::v5("publisher")).await)
@@ -47,7 +47,7 @@ async fn acks_have_the_packet_id() {
 #[tokio::test]
 async fn dup_of_the_publisher_is_not_passed_on() {
     let node = node().await;
-    let (mut subscriber, mut publisher) = pair(&node, 2).await;
+    let (mut subscriber, mut publisher) = subscriber_and_publisher(&node, 2).await;
     for qos in [1, 2] {
         publisher.publish_packet(PublishOut::new("t", b"x", qos, 9).duplicate()).await;
         assert!(!subscriber.receive().await.dup, "QoS {qos} [MQTT-3.3.1-3]");
@@ -57,7 +57,7 @@ async fn dup_of_the_publisher_is_not_passed_on() {
 #[tokio::test]
 async fn packet_id_is_reusable_after_ack() {
     let node = node().await;
-    let (mut subscriber, mut publisher) = pair(&node, 2).await;
+    let (mut subscriber, mut publisher) = subscriber_and_publisher(&node, 2).await;
     for qos in [1, 2] {
         for payload in [&b"first"[..], b"second"] {
             publisher.publish_packet(PublishOut::new("t", payload, qos, 9).duplicate()).await;
@@ -70,7 +70,7 @@ async fn packet_id_is_reusable_after_ack() {
 #[tokio::test]
 async fn unretained_message_leaves_the_retained_one() {
     let node = node().await;
-    let (mut subscriber, mut publisher) = pair(&node, 0x08).await; // retain as published
+    let (mut subscriber, mut publisher) = subscriber_and_publisher(&node, 0x08).await; // retain as published
     publisher.publish("t", b"never kept", 1).await;
     let received = subscriber.receive().await;
     assert_eq!((received.text(), received.retain), ("never kept", false), "[MQTT-3.3.1-13]");
@@ -89,7 +89,7 @@ async fn unretained_message_leaves_the_retained_one() {
 #[tokio::test]
 async fn payload_format_is_forwarded() {
     let node = node().await;
-    let (mut subscriber, mut publisher) = pair(&node, 1).await;
+    let (mut subscriber, mut publisher) = subscriber_and_publisher(&node, 1).await;
     for format in [Some(0), Some(1), None] {
         let mut publish = PublishOut::new("t", b"x", 1, 9);
         publish.properties = format.map(|format| property_byte(0x01, format)).unwrap_or_default();
@@ -145,7 +145,7 @@ async fn full_window_blocks_only_qos1_and_qos2() {
     assert_eq!(subscriber.expect().await, Packet::Pingresp);
     publisher.publish("t", b"waits", 1).await;
     subscriber.expect_silence().await;
-    subscriber.complete(&first).await;
+    subscriber.complete_delivery(&first).await;
     assert_eq!(subscriber.receive().await.text(), "waits");
 }
 

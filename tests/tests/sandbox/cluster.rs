@@ -73,7 +73,7 @@ async fn short_partition_only_delays_messages() {
         let payload = number.to_string();
         let publishing = publisher.publish("t/1", payload.as_bytes(), 1);
         if number % 100 == 50 {
-            sandbox.cut();
+            sandbox.partition_all();
             let heal = async {
                 tokio::time::sleep(PARTITION_TIME).await; // the length of the partition matters
                 sandbox.heal();
@@ -98,7 +98,7 @@ async fn both_sides_serve_in_a_partition_and_merge_after_it() {
     let mut far = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("far")).await.timeout(MAX_WAIT * 3);
     near.subscribe("t/+", 1).await;
     far.subscribe("t/+", 1).await;
-    sandbox.cut();
+    sandbox.partition_all();
     near.publish("t/near", b"in the cut", 1).await; // acknowledged once the other side is down
     far.publish("t/far", b"in the cut", 1).await;
     assert_eq!(near.receive().await.topic, "t/near");

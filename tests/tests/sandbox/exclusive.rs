@@ -16,7 +16,7 @@ async fn later_exclusive_subscription_wins_after_a_partition() {
     let (mut near, mut far) = (connect(0, "near").await, connect(1, "far").await);
     assert_eq!(near.subscribe("$exclusive/t", 1).await, 1);
     assert_eq!(far.subscribe("$exclusive/t", 1).await, 0x97);
-    sandbox.cut();
+    sandbox.partition_all();
     eventually(MAX_WAIT * 3, "the other side grants it", async || match far.subscribe("$exclusive/t", 1).await {
         1 => Ok(()),
         code => Err(format!("0x{code:02x}")),

@@ -14,11 +14,11 @@ const MEMORY: &[&str] = &["persistence.backend=memory"];
 const DEADLINE: Duration = Duration::from_secs(9);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_10_unreachable_owner_blocks_no_connect() {
+async fn unreachable_owner_blocks_no_connect() {
     let sandbox = Sandbox::start_with(2, MEMORY).await;
     let mut stale = sandbox.new_session(0, "panel").await;
     stale.subscribe("t", 1).await;
-    sandbox.cut();
+    sandbox.partition_all();
     let begun = Instant::now();
     let mut panel = sandbox.new_session(1, "panel").await;
     assert!(begun.elapsed() < DEADLINE, "a CONNECT took {:?}", begun.elapsed());
@@ -60,7 +60,7 @@ async fn ended_session_leaves_no_registrar_row() {
         sandbox.new_session(0, id).await.abort();
     }
     // The third node is the registrar of some sessions, and does not hear that they moved to the second.
-    sandbox.cut_between(1, 2);
+    sandbox.partition_between(1, 2);
     let address = sandbox.nodes[1].mqtt;
     let last = |id: String| async move {
         let (mut client, connack) = Raw::connect_with_ack(address, &Connect::v5(&id).persistent()).await;
@@ -84,7 +84,7 @@ async fn ended_session_leaves_no_registrar_row() {
 
 /// The registrar of a third of the ids is on a dead node that no other node has declared down yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_5_a_registrar_that_died_a_moment_ago_loses_no_session() {
+async fn registrar_that_died_a_moment_ago_loses_no_session() {
     let mut sandbox = Sandbox::start_with(3, MEMORY).await;
     for number in 0..20 {
         sandbox.new_session(0, &format!("c-{number}")).await.abort();
@@ -152,7 +152,7 @@ async fn outdated_sessions_of_a_returned_node_are_not_resumed() {
 
 /// In a long partition, each of two nodes imports the other's store. The sessions with the longer queues win afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sessions_that_a_pair_has_imported_in_a_partition_survive_later_failures() {
+async fn sessions_imported_by_both_nodes_survive_failures() {
     let mut sandbox = Sandbox::start_with(2, &[ON_DISK, &["cluster.pair_timeout=5s"]].concat()).await;
     let ids = ["first", "second"];
     for (node, id) in ids.into_iter().enumerate() {
@@ -161,7 +161,7 @@ async fn sessions_that_a_pair_has_imported_in_a_partition_survive_later_failures
         client.abort();
     }
     wait_for_replicas(&sandbox).await;
-    sandbox.cut_between(0, 1);
+    sandbox.partition_between(0, 1);
     for (node, id) in ids.into_iter().rev().enumerate() {
         let mut pump =
             Raw::connect(sandbox.nodes[node].mqtt, &Connect::v5(&format!("pump{node}"))).await.timeout(MAX_WAIT * 3);

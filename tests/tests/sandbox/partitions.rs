@@ -50,16 +50,16 @@ async fn isolated_node_refuses_messages_until_all_its_links_are_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn newer_session_wins_before_all_nodes_are_up_again() {
-    newer_session_wins(&[], "down").await;
+    check_newer_session_wins(&[], "down").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn newer_session_wins_before_all_links_are_open_again() {
-    newer_session_wins(&["cluster.down_after=10m"], "up").await;
+    check_newer_session_wins(&["cluster.down_after=10m"], "up").await;
 }
 
 /// The isolated node is the registrar of about a third of the ids, and knows only its own, older sessions.
-async fn newer_session_wins(settings: &[&str], state_while_isolated: &str) {
+async fn check_newer_session_wins(settings: &[&str], state_while_isolated: &str) {
     let sandbox = &Sandbox::start_with(3, settings).await;
     let ids: Vec<String> = (0..12).map(|number| format!("device-{number}")).collect();
     let mut observer = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("witness")).await.timeout(MAX_WAIT);
@@ -93,7 +93,7 @@ async fn newer_session_wins(settings: &[&str], state_while_isolated: &str) {
     }
 }
 
-async fn moved_in_partition(sandbox: &Sandbox, node: usize) -> u64 {
+async fn moved_in_partition_metric(sandbox: &Sandbox, node: usize) -> u64 {
     let mut admin = Admin::connect(&sandbox.nodes[node].admin()).await.unwrap();
     let answers = admin.query(Question::Metrics(Nothing {})).await.unwrap();
     let Some(Answer::Numbers(list)) = answers.first() else { panic!("{answers:?}") };
@@ -112,7 +112,7 @@ async fn move_waits_for_messages_behind_a_briefly_failed_link() {
     observer.subscribe("orders", 0).await;
     let mut office = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("office")).await;
 
-    sandbox.cut_between(0, 1);
+    sandbox.partition_between(0, 1);
     let moving = async {
         observer.receive().await; // the message waits for s1 alone
         let heal = async {
@@ -125,7 +125,7 @@ async fn move_waits_for_messages_behind_a_briefly_failed_link() {
     office.publish("orders", b"later", 1).await;
     assert_eq!(device.receive().await.text(), "behind the link");
     assert_eq!(device.receive().await.text(), "later");
-    assert_eq!(moved_in_partition(&sandbox, 1).await, 0);
+    assert_eq!(moved_in_partition_metric(&sandbox, 1).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -149,7 +149,7 @@ async fn move_during_partition(peers: &[usize], moves: &[usize]) {
     let mut device = sandbox.new_session(1, "device").await;
     device.subscribe("orders", 1).await;
     let mut office = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("office")).await.timeout(MAX_WAIT);
-    peers.iter().for_each(|node| sandbox.cut_between(0, *node));
+    peers.iter().for_each(|node| sandbox.partition_between(0, *node));
     office.publish("orders", b"0", 1).await;
     for node in peers {
         wait_for_member_state(&sandbox, *node, "s0", "down").await;
@@ -159,7 +159,7 @@ async fn move_during_partition(peers: &[usize], moves: &[usize]) {
         device = sandbox.resume_session(*node, "device").await.timeout(MAX_WAIT);
         office.publish("orders", format!("{number}").as_bytes(), 1).await;
     }
-    assert_eq!(moved_in_partition(&sandbox, 1).await, u64::from(peers.contains(&1)));
+    assert_eq!(moved_in_partition_metric(&sandbox, 1).await, u64::from(peers.contains(&1)));
     sandbox.heal();
     office.publish("orders", b"last", 1).await;
     for number in 0..=moves.len() {

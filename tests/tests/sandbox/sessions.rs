@@ -32,7 +32,7 @@ async fn session_moves_with_queue_and_in_flight() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_8_unreleased_qos_2_is_not_routed_again() {
+async fn unreleased_qos_2_is_not_routed_again() {
     let sandbox = Sandbox::start_shared(2, &[]).await;
     let mut panel = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("panel")).await;
     panel.subscribe("t", 2).await;
@@ -67,7 +67,7 @@ async fn qos_2_arrives_once_if_its_publisher_moves_before_pubrec() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_of_a_takeover_on_one_node_sort_by_their_order() {
+async fn takeover_events_have_ascending_order_fields() {
     let sandbox = Sandbox::start_shared(1, &["mqtt.presence=true"]).await;
     let mut panel = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("panel")).await;
     panel.subscribe("$presence/pump", 1).await;
@@ -114,8 +114,8 @@ async fn clean_start_on_another_node_deletes_the_stored_session() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn chasing_takeovers_keep_order_in_shared_store() {
-    crate::takeover::chase(&Sandbox::start_shared(3, &[]).await).await;
+async fn rapid_takeovers_keep_order_in_shared_store() {
+    crate::takeover::check_rapid_takeovers(&Sandbox::start_shared(3, &[]).await).await;
 }
 
 const FAST_DETECTION: &[&str] = &["cluster.down_after=1s"];
@@ -126,7 +126,7 @@ async fn stale_owner_cannot_write() {
     let mut stale = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("panel").persistent()).await.timeout(MAX_WAIT * 3);
     stale.subscribe("t", 1).await;
     let mut near = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("near")).await.timeout(MAX_WAIT * 3);
-    sandbox.cut();
+    sandbox.partition_all();
     let mut panel = sandbox.resume_session(1, "panel").await;
     // The store refuses the message, and the owner is not reachable yet. The message is acknowledged once the owner has
     // it.
@@ -144,7 +144,7 @@ async fn stale_owner_cannot_write() {
 
 /// The other nodes adopt the sessions of a dead node. Messages published meanwhile wait for that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_4_messages_for_a_dead_owner_arrive() {
+async fn messages_for_a_dead_owner_arrive() {
     let mut sandbox = Sandbox::start_shared(3, FAST_DETECTION).await;
     let mut panel = Raw::connect(sandbox.nodes[2].mqtt, &Connect::v5("panel").persistent()).await;
     panel.subscribe("t", 2).await;

@@ -28,7 +28,7 @@ async fn drain(client: &mut Raw) -> Vec<String> {
             return got;
         }
         for publish in publications {
-            client.complete(&publish).await;
+            client.complete_delivery(&publish).await;
             got.push(publish.text().to_owned());
         }
     }
@@ -48,7 +48,7 @@ async fn publish_from_all(sandbox: &Sandbox, numbers: std::ops::Range<u32>, qos:
     }
 }
 
-fn tally<'a>(payloads: impl IntoIterator<Item = &'a String>) -> BTreeMap<u32, u32> {
+fn count_by_number<'a>(payloads: impl IntoIterator<Item = &'a String>) -> BTreeMap<u32, u32> {
     let mut tally = BTreeMap::new();
     payloads.into_iter().for_each(|payload| *tally.entry(payload.parse().unwrap()).or_default() += 1);
     tally
@@ -90,9 +90,9 @@ async fn each_group_gets_each_of_1000_messages_once() {
         (by_worker, by_audit, by_plain)
     };
     let ((), (by_worker, by_audit, by_plain)) = tokio::join!(publishing, reading);
-    assert_eq!(tally(by_worker.iter().flatten()), once_each(1_000), "the workers");
-    assert_eq!(tally(&by_audit), once_each(1_000), "the auditors");
-    assert_eq!(tally(&by_plain), once_each(1_000), "the plain subscriber");
+    assert_eq!(count_by_number(by_worker.iter().flatten()), once_each(1_000), "the workers");
+    assert_eq!(count_by_number(&by_audit), once_each(1_000), "the auditors");
+    assert_eq!(count_by_number(&by_plain), once_each(1_000), "the plain subscriber");
     let shares: Vec<usize> = by_worker.iter().map(Vec::len).collect();
     assert!(shares.iter().all(|share| (225..=275).contains(share)), "uneven shares: {shares:?}");
 }
@@ -103,7 +103,7 @@ async fn unacked_messages_go_to_a_remote_member() {
     let mut leaver = member(&sandbox, 1, "leaver", "$share/workers/jobs/+", 1).await;
     publish_from_all(&sandbox, 0..300, 1).await;
     let taken = leaver.expect_publish().await;
-    leaver.complete(&taken).await;
+    leaver.complete_delivery(&taken).await;
     leaver.ping().await; // the acknowledgement has arrived
     let mut other = member(&sandbox, 2, "other", "$share/workers/jobs/+", 1).await;
     leaver.abort();
@@ -113,7 +113,7 @@ async fn unacked_messages_go_to_a_remote_member() {
         if got.len() >= 299 { Ok(()) } else { Err(got.len().to_string()) }
     })
     .await;
-    let mut all = tally(&got);
+    let mut all = count_by_number(&got);
     all.insert(taken.text().parse().unwrap(), 1);
     assert_eq!(all, once_each(300));
     assert_eq!(drain(&mut other).await, Vec::<String>::new());
@@ -131,7 +131,7 @@ async fn remote_online_member_is_preferred() {
     for number in 0..50_u32 {
         publisher.publish("jobs/1", number.to_string().as_bytes(), 1).await;
     }
-    assert_eq!(tally(&drain(&mut online).await), once_each(50));
+    assert_eq!(count_by_number(&drain(&mut online).await), once_each(50));
     online.disconnect().await;
     publisher.publish("jobs/1", b"50", 1).await;
     let mut back = Raw::connect(sandbox.nodes[0].mqtt, &connect).await;
@@ -179,7 +179,7 @@ async fn group_waits_for_the_members_of_a_stopped_node_with_a_shared_store() {
     let (mut worker, mut got) = (Raw::connect(sandbox.nodes[1].mqtt, &connect).await, Vec::new());
     eventually(MAX_WAIT, "the worker has every job", async || {
         got.append(&mut drain(&mut worker).await);
-        if tally(&got).len() == 100 { Ok(()) } else { Err(format!("{got:?}")) }
+        if count_by_number(&got).len() == 100 { Ok(()) } else { Err(format!("{got:?}")) }
     })
     .await;
 }
@@ -211,14 +211,14 @@ async fn members_of_killed_node_get_nothing() {
             new.extend(drain(&mut later).await);
         }
     }
-    assert_eq!(tally(old.iter().chain(&new)), once_each(300));
+    assert_eq!(count_by_number(old.iter().chain(&new)), once_each(300));
     assert!((40..=60).contains(&new.len()), "the new member's share: {}", new.len());
 }
 
 /// During a partition, the nodes are out of sync and flood. The frames name the groups that are already served
 /// (cluster-traps 14).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_14_short_partition_keeps_group_messages() {
+async fn short_partition_keeps_group_messages() {
     let sandbox = Sandbox::start(3).await;
     let mut members = Vec::new();
     for (node, id) in [(0, "w0"), (1, "w1"), (2, "w2")] {
@@ -229,7 +229,7 @@ async fn trap_14_short_partition_keeps_group_messages() {
         let payload = number.to_string();
         let publishing = publisher.publish("jobs/1", payload.as_bytes(), 1);
         if number % 100 == 50 {
-            sandbox.cut();
+            sandbox.partition_all();
             let heal = async {
                 tokio::time::sleep(Duration::from_millis(300)).await; // the length of the partition matters
                 sandbox.heal();
@@ -243,7 +243,7 @@ async fn trap_14_short_partition_keeps_group_messages() {
     for member in &mut members {
         got.append(&mut drain(member).await);
     }
-    assert_eq!(tally(&got), once_each(300));
+    assert_eq!(count_by_number(&got), once_each(300));
 }
 
 /// Jobs reach the old node of the worker until the publishers' nodes have learned that it has left there.

@@ -8,7 +8,7 @@ use tests::packet::{self, Connect, PublishOut, Version};
 use tests::raw::Raw;
 use tests::read::Packet;
 use tests::sandbox::Sandbox;
-use tests::wait::{MAX_WAIT, eventually, soon, spawn_all};
+use tests::wait::{MAX_WAIT, eventually, spawn_all, within_max_wait};
 
 const MEMORY: &[&str] = &["persistence.backend=memory"];
 const DISK: &[&str] = &["persistence.backend=disk"];
@@ -109,7 +109,7 @@ async fn a_session_with_many_long_subscriptions_follows_its_client() {
 
 /// Three nodes, and a publisher that does not wait. The client moves again and again while messages are in flight.
 /// Returns its last connection.
-pub(crate) async fn chase(sandbox: &Sandbox) -> Raw {
+pub(crate) async fn check_rapid_takeovers(sandbox: &Sandbox) -> Raw {
     const COUNT: u32 = 600;
     const WINDOW: usize = 20;
     let mut panel = sandbox.new_session(0, "panel").await;
@@ -139,7 +139,7 @@ pub(crate) async fn chase(sandbox: &Sandbox) -> Raw {
             let number: u32 = publish.text().parse().unwrap();
             assert!(number <= next, "{next} was lost, or came after {number} ({moves} moves)");
             assert!(number == next || publish.dup, "{number} came twice, though it was acknowledged ({moves} moves)");
-            panel.complete(&publish).await;
+            panel.complete_delivery(&publish).await;
             next = next.max(number + 1);
         }
         moves += 1;
@@ -151,17 +151,17 @@ pub(crate) async fn chase(sandbox: &Sandbox) -> Raw {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_3_and_11_chasing_takeovers_in_memory() {
-    chase(&Sandbox::start_with(3, MEMORY).await).await.expect_silence().await;
+async fn chasing_takeovers_in_memory() {
+    check_rapid_takeovers(&Sandbox::start_with(3, MEMORY).await).await.expect_silence().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn trap_3_and_11_chasing_takeovers_on_disk() {
-    chase(&Sandbox::start_with(3, DISK).await).await.expect_silence().await;
+async fn chasing_takeovers_on_disk() {
+    check_rapid_takeovers(&Sandbox::start_with(3, DISK).await).await.expect_silence().await;
 }
 
 /// Moves messages that were received at QoS 2 but not released, and others that were sent but not completed.
-async fn qos_2_moves(settings: &[&str]) {
+async fn check_qos_2_state_moves(settings: &[&str]) {
     let sandbox = Sandbox::start_with(2, settings).await;
     let mut panel = sandbox.new_session(0, "panel").await;
     panel.subscribe("t", 2).await;
@@ -186,12 +186,12 @@ async fn qos_2_moves(settings: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn qos_2_is_exactly_once_across_nodes() {
-    qos_2_moves(MEMORY).await;
+    check_qos_2_state_moves(MEMORY).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn qos_2_is_exactly_once_across_nodes_on_disk() {
-    qos_2_moves(DISK).await;
+    check_qos_2_state_moves(DISK).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -208,7 +208,7 @@ async fn a_clean_start_on_another_node_ends_the_session_everywhere() {
 }
 
 /// The queue is longer than a page, and one message is larger than a page.
-async fn long_queue_moves(settings: &[&str]) {
+async fn check_long_queue_moves(settings: &[&str]) {
     const COUNT: u32 = 3_000;
     let bounds = ["persistence.queue_depth=10000", "persistence.queue_bytes=100000000"];
     let settings: Vec<&str> = settings.iter().chain(&bounds).copied().collect();
@@ -241,16 +241,16 @@ async fn long_queue_moves(settings: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_queue_moves_in_pages_in_memory() {
-    long_queue_moves(MEMORY).await;
+    check_long_queue_moves(MEMORY).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn long_queue_moves_in_pages_on_disk() {
-    long_queue_moves(DISK).await;
+    check_long_queue_moves(DISK).await;
 }
 
 /// Thirty connections of one client at three nodes at once. One remains, and has the session.
-async fn storm(settings: &[&str]) {
+async fn check_connect_storm(settings: &[&str]) {
     let sandbox = Sandbox::start_with(3, settings).await;
     let mut panel = sandbox.new_session(0, "panel").await;
     panel.subscribe("t", 1).await;
@@ -267,7 +267,7 @@ async fn storm(settings: &[&str]) {
             while let Some(packet) = raw.next_packet().await {
                 if let Packet::Publish(publish) = packet {
                     let _ = text.send(publish.text().to_owned()).await;
-                    raw.complete(&publish).await;
+                    raw.complete_delivery(&publish).await;
                 }
             }
             open.fetch_sub(1, Ordering::Relaxed);
@@ -281,7 +281,7 @@ async fn storm(settings: &[&str]) {
     let mut seen = Vec::new();
     pump.publish("t", b"after the storm", 1).await;
     while seen.last().is_none_or(|last| last != "after the storm") {
-        seen.push(soon("a message", text.recv()).await.unwrap());
+        seen.push(within_max_wait("a message", text.recv()).await.unwrap());
     }
     assert_eq!(seen.iter().filter(|text| *text == "after the storm").count(), 1, "{seen:?}");
     assert!(seen.iter().any(|text| text == "queued"), "{seen:?}");
@@ -289,12 +289,12 @@ async fn storm(settings: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connect_storm_leaves_one_in_memory() {
-    storm(MEMORY).await;
+    check_connect_storm(MEMORY).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connect_storm_leaves_one_on_disk() {
-    storm(DISK).await;
+    check_connect_storm(DISK).await;
 }
 
 /// Many clients change nodes at once. `BROKERD_TEST_CLIENTS` sets their number, which is 10,000 in `tests/nightly`.

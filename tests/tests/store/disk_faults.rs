@@ -18,9 +18,9 @@ use tests::wait::{MAX_WAIT, eventually};
 use super::lost_node::{FAILOVER_TIMEOUT, assert_queued, offline_session, publish, wait_for_replicas};
 
 /// Other programs use the file system meanwhile.
-const MARGIN: u64 = 1 << 30;
+const FREE_SPACE_MARGIN: u64 = 1 << 30;
 
-fn durable() -> NodeOptions {
+fn disk_options() -> NodeOptions {
     NodeOptions::single("durable").set("persistence.backend", "disk")
 }
 
@@ -51,17 +51,17 @@ async fn full_disk_refuses_publishes_and_recovers() {
     // On a disk, because a file system in memory needs seconds for the filler, and the delayed message does not wait.
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let free = free_bytes(directory.path());
-    if free < 6 * MARGIN {
+    if free < 6 * FREE_SPACE_MARGIN {
         println!("SKIPPED: {free} bytes free, too few to use some up");
         return;
     }
-    let options = durable().set("node.data_dir", &directory.path().join("data").display().to_string());
-    let mut node = Node::start(options.set("persistence.disk.reserve", &(free - MARGIN).to_string())).await;
+    let options = disk_options().set("node.data_dir", &directory.path().join("data").display().to_string());
+    let mut node = Node::start(options.set("persistence.disk.reserve", &(free - FREE_SPACE_MARGIN).to_string())).await;
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
     queue_one_message(&node, &mut publisher).await;
     publisher.publish("$delayed/1/t", b"delayed", 1).await;
     let filler = File::create(directory.path().join("filler")).expect("a file");
-    fallocate(&filler, FallocateFlags::empty(), 0, 3 * MARGIN).expect("a file system that can");
+    fallocate(&filler, FallocateFlags::empty(), 0, 3 * FREE_SPACE_MARGIN).expect("a file system that can");
 
     publisher.publish("t", b"the last", 1).await; // the store checks after every write
     assert_eq!(publish_for_answer(&mut publisher, 1, 1).await, Some(Packet::Puback(1, 0x97)));
@@ -115,7 +115,7 @@ fn start_error(data: &Path) -> String {
 
 #[tokio::test]
 async fn second_process_on_a_data_dir_exits() {
-    let node = Node::start(durable()).await;
+    let node = Node::start(disk_options()).await;
     let said = start_error(&node.data_dir());
     assert!(said.contains(&node.data_dir().display().to_string()) && said.contains(&node.pid().to_string()), "{said}");
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("a")).await;
@@ -133,7 +133,7 @@ fn unopenable_store_fails_the_start() {
 
 #[tokio::test]
 async fn expired_queue_entries_leave_the_disk() {
-    let mut node = Node::start(durable()).await;
+    let mut node = Node::start(disk_options()).await;
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
     queue_one_message(&node, &mut publisher).await;
     let mut mortal = PublishOut::new("t", b"mortal", 1, 9);
@@ -166,7 +166,7 @@ async fn failed_write_acknowledges_nothing() {
     if !mounts_are_allowed() {
         return;
     }
-    let options = durable().set("persistence.disk.reserve", "0").set("node.workers", "1");
+    let options = disk_options().set("persistence.disk.reserve", "0").set("node.workers", "1");
     let mut node = Node::start(options.with_mounts("mount -t tmpfs -o size=96m tmpfs \"$DATA\"")).await;
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
     queue_one_message(&node, &mut publisher).await;
@@ -218,7 +218,7 @@ async fn store_recovers_after_lack_of_space() {
     if !mounts_are_allowed() {
         return;
     }
-    let options = durable().set("persistence.disk.reserve", "0").set("node.workers", "1");
+    let options = disk_options().set("persistence.disk.reserve", "0").set("node.workers", "1");
     let node = Node::start(options.with_mounts("mount -t tmpfs -o size=96m tmpfs \"$DATA\"")).await;
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
     queue_one_message(&node, &mut publisher).await;
@@ -249,9 +249,9 @@ async fn store_recovers_after_lack_of_space() {
 }
 
 /// A file system on which no write or sync completes, until this is dropped or its process ends.
-struct Frozen(Child);
+struct FrozenFileSystem(Child);
 
-impl Frozen {
+impl FrozenFileSystem {
     /// `None` if this is not allowed.
     fn freeze(directory: &Path) -> Option<Self> {
         let script = "fsfreeze -f . && echo frozen && read -r _; fsfreeze -u .";
@@ -266,7 +266,7 @@ impl Frozen {
     }
 }
 
-impl Drop for Frozen {
+impl Drop for FrozenFileSystem {
     fn drop(&mut self) {
         drop(self.0.stdin.take());
         let _ = self.0.wait();
@@ -275,7 +275,7 @@ impl Drop for Frozen {
 
 /// A script for [`NodeOptions::with_mounts`] that mounts a separate file system from a file. `None` if this is not
 /// allowed.
-fn own_file_system(image: &Path) -> Option<String> {
+fn loop_mount_script(image: &Path) -> Option<String> {
     let mount = format!("mount -o loop '{}'", image.display());
     let make = format!("truncate -s 256M '{0}' && mkfs.ext4 -q '{0}' && {mount} /mnt", image.display());
     let made = Command::new("unshare").args(["--mount", "sh", "-ec", &make]).stderr(Stdio::null()).status();
@@ -285,16 +285,16 @@ fn own_file_system(image: &Path) -> Option<String> {
 #[tokio::test]
 async fn hanging_disk_is_reported_until_it_recovers() {
     let directory = tempfile::tempdir().expect("a directory");
-    let Some(mount) = own_file_system(&directory.path().join("image")) else {
+    let Some(mount) = loop_mount_script(&directory.path().join("image")) else {
         println!("SKIPPED: no file systems of one's own here");
         return;
     };
-    let options = durable().set("persistence.disk.reserve", "0").set("node.workers", "1");
+    let options = disk_options().set("persistence.disk.reserve", "0").set("node.workers", "1");
     let node = Node::start(options.with_mounts(&mount)).await;
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
     queue_one_message(&node, &mut publisher).await;
     let mut bystander = Raw::connect(node.mqtt(), &Connect::v5("bystander")).await;
-    let Some(frozen) = Frozen::freeze(&node.mounted_data_dir()) else {
+    let Some(frozen) = FrozenFileSystem::freeze(&node.mounted_data_dir()) else {
         println!("SKIPPED: file systems cannot be frozen here");
         return;
     };
@@ -324,7 +324,7 @@ async fn read_only_directory_fails_the_start() {
     if !mounts_are_allowed() {
         return;
     }
-    let mut node = Node::start(durable()).await;
+    let mut node = Node::start(disk_options()).await;
     node.terminate().await;
     let script = "mount --bind \"$DATA/store\" \"$DATA/store\"; mount -o remount,ro,bind \"$DATA/store\"";
     node.mount(script);

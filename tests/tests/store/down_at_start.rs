@@ -82,15 +82,15 @@ async fn readyz_reports_the_missing_store() {
 
 #[tokio::test]
 async fn broker_waits_for_postgres() {
-    check_waits_for(Kind::Postgres, "postgres").await;
+    check_waits_for_sql_server(Kind::Postgres, "postgres").await;
 }
 
 #[tokio::test]
 async fn broker_waits_for_mariadb() {
-    check_waits_for(Kind::Mariadb, "mysql").await;
+    check_waits_for_sql_server(Kind::Mariadb, "mysql").await;
 }
 
-async fn check_waits_for(kind: Kind, backend: &str) {
+async fn check_waits_for_sql_server(kind: Kind, backend: &str) {
     let server = Server::start(kind);
     let mut node = Node::start(in_sql(&server, backend)).await;
     offline_session(&node).await;

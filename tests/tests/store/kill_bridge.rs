@@ -21,7 +21,7 @@ pub(super) const DEVICES: usize = 4;
 pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Publishes increasing numbers, and repeats each until it is acknowledged. Returns how many were acknowledged.
-pub(super) async fn device(name: usize, node: SocketAddr, is_over: Arc<AtomicBool>) -> usize {
+pub(super) async fn run_device(name: usize, node: SocketAddr, is_over: Arc<AtomicBool>) -> usize {
     let mut next = 0;
     while !is_over.load(Ordering::Relaxed) {
         let connect = Connect::new(Version::V5, &format!("device {name}"));
@@ -68,7 +68,8 @@ async fn bridge_outlives_kill_9_of_its_node_on_disk() {
     let mut node = Node::start(options.set("bridges.cloud.topic", "['devices/+']")).await;
     let (is_over, seen) = (Arc::new(AtomicBool::new(false)), Arc::<[AtomicUsize; DEVICES]>::default());
     let receiving = tokio::spawn(receive(cloud, Rng::new(chance.below(1 << 30) as u64), seen.clone()));
-    let devices: Vec<_> = (0..DEVICES).map(|name| tokio::spawn(device(name, node.mqtt(), is_over.clone()))).collect();
+    let devices: Vec<_> =
+        (0..DEVICES).map(|name| tokio::spawn(run_device(name, node.mqtt(), is_over.clone()))).collect();
     for _ in 0..rounds(ROUNDS) {
         let enough = seen[0].load(Ordering::Relaxed) + 100 + chance.below(1000);
         eventually(CATCH_UP_TIMEOUT, "messages arrive between two kills", async || {

@@ -52,7 +52,7 @@ async fn check_restart(options: NodeOptions, keeps_directory: bool) {
 }
 
 #[tokio::test]
-async fn delayed_on_disk_are_published_once() {
+async fn delayed_messages_on_disk_are_published_once() {
     check_restart(NodeOptions::single("n1").set("persistence.backend", "disk"), true).await;
 }
 
@@ -62,13 +62,13 @@ fn in_redis(options: NodeOptions, server: &Server) -> NodeOptions {
 }
 
 #[tokio::test]
-async fn delayed_in_redis_are_published_once() {
+async fn delayed_messages_in_redis_are_published_once() {
     let server = Server::start();
     check_restart(in_redis(NodeOptions::single("n1"), &server), false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn peer_publishes_delayed_of_dead_node_once() {
+async fn peer_publishes_dead_nodes_delayed_messages_once() {
     let server = Server::start();
     let mut cluster = Cluster::start_with(2, |options| in_redis(options, &server)).await;
     let mut watcher = watcher(&cluster.nodes[0]).await;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use tests::load::{rounds, size};
+use tests::load::{ci_or_nightly_size, rounds};
 use tests::mosquitto::Server;
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PublishOut, Version};
@@ -34,12 +34,15 @@ struct DeviceProgress {
 
 impl Default for DeviceProgress {
     fn default() -> Self {
-        Self { next: AtomicUsize::new(0), permits: Semaphore::new(size(MAX_IN_TRANSIT / 5, MAX_IN_TRANSIT)) }
+        Self {
+            next: AtomicUsize::new(0),
+            permits: Semaphore::new(ci_or_nightly_size(MAX_IN_TRANSIT / 5, MAX_IN_TRANSIT)),
+        }
     }
 }
 
 /// Publishes rising numbers until the end. Returns how many were acknowledged.
-async fn device(name: usize, node: SocketAddr, is_over: Arc<AtomicBool>, seen: AllProgress) -> usize {
+async fn run_device(name: usize, node: SocketAddr, is_over: Arc<AtomicBool>, seen: AllProgress) -> usize {
     let mut client = Raw::connect(node, &Connect::v5(&format!("device {name}"))).await.timeout(CATCH_UP_TIMEOUT);
     let (topic, mut sent, mut acknowledged) = (format!("devices/{name}"), 0, 0);
     while !is_over.load(Ordering::Relaxed) || acknowledged < sent {
@@ -93,7 +96,7 @@ async fn receive(cloud: SocketAddr, seen: AllProgress) {
                 next.store(number + 1, Ordering::Relaxed);
                 permits.add_permits(1);
             }
-            client.complete(&message).await;
+            client.complete_delivery(&message).await;
         }
     }
 }
@@ -119,10 +122,10 @@ async fn bridge_survives_disconnects_and_restarts() {
     let receiving = tokio::spawn(receive(cloud.address(), seen.clone()));
     tokio::spawn(relay(listener, cloud.address(), cut.clone()));
     let node = Node::start(options).await;
-    let publish = |name| tokio::spawn(device(name, node.mqtt(), is_over.clone(), seen.clone()));
+    let publish = |name| tokio::spawn(run_device(name, node.mqtt(), is_over.clone(), seen.clone()));
     let devices: Vec<_> = (0..DEVICES).map(publish).collect();
-    for round in 0..rounds(size(2, 4)) {
-        let enough = seen[0].next.load(Ordering::Relaxed) + 1000 + chance.below(size(1000, 10_000));
+    for round in 0..rounds(ci_or_nightly_size(2, 4)) {
+        let enough = seen[0].next.load(Ordering::Relaxed) + 1000 + chance.below(ci_or_nightly_size(1000, 10_000));
         eventually(CATCH_UP_TIMEOUT, "messages arrive between two faults", async || {
             match seen[0].next.load(Ordering::Relaxed) {
                 arrived if arrived >= enough => Ok(()),

@@ -10,7 +10,7 @@ use tests::node::{Node, NodeOptions};
 use tests::seed::Rng;
 use tests::wait::{eventually, spawn_all};
 
-use super::kill_bridge::{CATCH_UP_TIMEOUT, DEVICES, device};
+use super::kill_bridge::{CATCH_UP_TIMEOUT, DEVICES, run_device};
 
 const ROUNDS: usize = 2;
 const STATEMENT: &str = "INSERT INTO log (id, topic, payload) SELECT id, topic, payload::int FROM \
@@ -43,7 +43,8 @@ async fn kill_both_sides(feed: &[(&str, &str)]) {
         .set("bridges.log.statement", STATEMENT);
     let mut node = Node::start(feed.iter().fold(options, |options, (key, value)| options.set(key, value))).await;
     let is_over = Arc::new(AtomicBool::new(false));
-    let devices: Vec<_> = (0..DEVICES).map(|name| tokio::spawn(device(name, node.mqtt(), is_over.clone()))).collect();
+    let devices: Vec<_> =
+        (0..DEVICES).map(|name| tokio::spawn(run_device(name, node.mqtt(), is_over.clone()))).collect();
     for round in 0..rounds(ROUNDS) {
         let enough = ask("SELECT count(*) FROM log") + 100 + chance.below(1000);
         eventually(CATCH_UP_TIMEOUT, "messages arrive between two kills", async || {

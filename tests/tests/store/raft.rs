@@ -21,7 +21,7 @@ async fn wait_for_file(node: &Node, what: &str, is_wanted: impl Fn(&Value) -> bo
     .await
 }
 
-async fn wait_for_no_vote(node: &Node, is_raised: bool) {
+async fn wait_for_no_vote_alarm(node: &Node, is_raised: bool) {
     eventually(FAILOVER_TIMEOUT, "the alarm `no_vote` changes", async || {
         let alarms = node.ctl().run(&["alarms", "list"]).await.stdout;
         if alarms.contains("no_vote") == is_raised { Ok(()) } else { Err(alarms) }
@@ -71,10 +71,10 @@ async fn voter_recovers_from_write_error() {
     fs::create_dir(&spare).unwrap();
     cluster.nodes[2].kill9();
     cluster.nodes[2].restart().await;
-    wait_for_no_vote(&cluster.nodes[0], true).await;
+    wait_for_no_vote_alarm(&cluster.nodes[0], true).await;
     wait_for_replicas(&cluster, "1").await; // the other two are a majority
     fs::remove_dir(&spare).unwrap();
-    wait_for_no_vote(&cluster.nodes[0], false).await;
+    wait_for_no_vote_alarm(&cluster.nodes[0], false).await;
     assert_fails_over(cluster).await;
 }
 
@@ -96,7 +96,7 @@ async fn start_paxos_directories(count: usize) -> (tempfile::TempDir, Cluster) {
     (root, cluster)
 }
 
-async fn assert_switches(cluster: &Cluster) {
+async fn assert_switches_to_raft(cluster: &Cluster) {
     eventually(FAILOVER_TIMEOUT, "all nodes use Raft", async || {
         cluster.nodes.iter().map(Node::log).find(|log| !log.contains("views with Raft")).map_or(Ok(()), Err)
     })
@@ -107,15 +107,15 @@ async fn assert_switches(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn released_directories_switch_to_raft() {
+async fn paxos_data_directories_switch_to_raft() {
     let (_root, cluster) = start_paxos_directories(3).await;
-    assert_switches(&cluster).await;
+    assert_switches_to_raft(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn released_directories_open_without_the_third_node() {
+async fn paxos_directories_open_without_the_third_node() {
     let (_root, cluster) = start_paxos_directories(2).await;
     assert!(!cluster.nodes[0].log().contains("views with Raft"), "n3 may return with the older version");
     cluster.nodes[0].ctl().run(&["cluster", "force-leave", "n3"]).await.ok();
-    assert_switches(&cluster).await;
+    assert_switches_to_raft(&cluster).await;
 }

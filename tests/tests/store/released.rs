@@ -15,12 +15,12 @@ use tests::webhook::Webhook;
 
 const FIRST_FORMAT: &str = "026bd80";
 
-fn released(name: &str) -> PathBuf {
+fn fixture_path(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("released").join(FIRST_FORMAT).join(name)
 }
 
-fn statements(name: &str) -> String {
-    std::fs::read_to_string(released(name)).unwrap()
+fn read_fixture(name: &str) -> String {
+    std::fs::read_to_string(fixture_path(name)).unwrap()
 }
 
 fn options(backend: &str, settings: &[(&str, &str)]) -> NodeOptions {
@@ -50,7 +50,7 @@ async fn disk_store_of_first_release_opens() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().display().to_string();
     let unpacked =
-        Command::new("tar").args(["xzf", &released("disk.tar.gz").display().to_string(), "-C", &data]).status();
+        Command::new("tar").args(["xzf", &fixture_path("disk.tar.gz").display().to_string(), "-C", &data]).status();
     assert!(unpacked.unwrap().success());
     assert_complete(options("disk", &[]).set("node.data_dir", &data)).await;
 }
@@ -58,7 +58,7 @@ async fn disk_store_of_first_release_opens() {
 #[tokio::test]
 async fn redis_keys_of_first_release_open() {
     let server = redis::Server::start();
-    for command in statements("redis.txt").lines() {
+    for command in read_fixture("redis.txt").lines() {
         let answer = server.tell(command);
         assert!(!answer.starts_with('-'), "{command}: {answer}");
     }
@@ -68,18 +68,18 @@ async fn redis_keys_of_first_release_open() {
 #[tokio::test]
 async fn sql_tables_of_first_release_open() {
     let server = Server::start(Kind::Postgres);
-    assert!(server.ask(&statements("postgres.sql")));
+    assert!(server.ask(&read_fixture("postgres.sql")));
     let database = [("address", &*server.address()), ("user", "brokerd"), ("database", "postgres")];
     assert_complete(options("postgres", &database)).await;
     let server = Server::start(Kind::Mariadb);
-    assert!(server.ask(&format!("CREATE DATABASE released; USE released; {}", statements("mysql.sql"))));
+    assert!(server.ask(&format!("CREATE DATABASE released; USE released; {}", read_fixture("mysql.sql"))));
     let database = [("address", &*server.address()), ("user", "root"), ("database", "released")];
     assert_complete(options("mysql", &database)).await;
 }
 
 /// `one` and `two` wait in a bridge to an MQTT broker, and in one to a webhook.
 #[tokio::test]
-async fn queues_of_released_bridges_open() {
+async fn bridge_queues_of_an_earlier_release_open() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().display().to_string();
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/released/fe899f6/bridges.tar.gz");

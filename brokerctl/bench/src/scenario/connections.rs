@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use files::durations::duration;
 
-use super::steps::settle;
+use super::steps::wait_for_memory_to_settle;
 use crate::batch::{Batch, BatchResult, ConnectOnly};
 use crate::failure::Failure;
 use crate::fleet::Fleet;
@@ -92,18 +92,18 @@ impl Idle {
         let ids = format!("{}-warm-", place.name);
         place.batch(dials, &ids, 0, WARM_UP).run(&mut fleet, &mut ConnectOnly, &mut |_| {})?.ensure_complete()?;
         fleet.close_all();
-        settle(&mut fleet, self.rest)?;
+        wait_for_memory_to_settle(&mut fleet, self.rest)?;
         let before = memory()?;
         let (ids, all) = (format!("{}-idle-", place.name), self.connections);
         let mut tick = |done| progress.draw("connections", done as u64, all.into());
         let visits = place.batch(dials, &ids, 0, all as usize);
         let visited = visits.run(&mut fleet, &mut ConnectOnly, &mut tick)?.ensure_complete()?;
-        let mut broken = settle(&mut fleet, self.rest)?;
+        let mut broken = wait_for_memory_to_settle(&mut fleet, self.rest)?;
         let (after, cpu) = (memory()?, broker.cpu());
-        broken += settle(&mut fleet, self.rest)?;
+        broken += wait_for_memory_to_settle(&mut fleet, self.rest)?;
         let idle = broker.cpu_since(cpu).unwrap_or(0);
         fleet.close_all();
-        settle(&mut fleet, self.rest)?;
+        wait_for_memory_to_settle(&mut fleet, self.rest)?;
         let gone = memory()?;
         let each = |bytes: i64| bytes as f64 / f64::from(all);
         Ok(add_connect_stats(Report::new("idle").with("connections", all), &visited)

@@ -2,11 +2,11 @@
 
 use mqtt::Version;
 
-use crate::batch::{Next, Script};
-use crate::template::Stamp;
+use crate::batch::{Script, ScriptStatus};
+use crate::template::PayloadStamp;
 use crate::wire::{self, Packet};
 
-pub(crate) struct Draining<'a> {
+pub(crate) struct QueueDrainScript<'a> {
     version: Version,
     /// Expected messages of each session.
     expected: &'a dyn Fn(usize) -> u64,
@@ -21,19 +21,19 @@ pub(crate) struct Draining<'a> {
     pub(crate) lost_sessions: u64,
 }
 
-impl<'a> Draining<'a> {
+impl<'a> QueueDrainScript<'a> {
     pub(crate) fn new(version: Version, expected: &'a dyn Fn(usize) -> u64) -> Self {
         let (received, unreleased) = (vec![], vec![]);
         Self { version, expected, received, unreleased, delivered: 0, duplicates: 0, out_of_order: 0, lost_sessions: 0 }
     }
 
-    fn next(&self, number: usize) -> Next {
+    fn next(&self, number: usize) -> ScriptStatus {
         let has_all = self.received[number].len() as u64 >= (self.expected)(number) && self.unreleased[number] == 0;
-        if has_all { Next::Done } else { Next::More }
+        if has_all { ScriptStatus::Done } else { ScriptStatus::More }
     }
 
     fn record(&mut self, number: usize, payload: &[u8]) {
-        let Some(stamp) = Stamp::read(payload) else { return };
+        let Some(stamp) = PayloadStamp::read(payload) else { return };
         let (had, one) = (&mut self.received[number], (stamp.publisher, stamp.sequence));
         if had.contains(&one) {
             self.duplicates += 1;
@@ -46,8 +46,8 @@ impl<'a> Draining<'a> {
     }
 }
 
-impl Script for Draining<'_> {
-    fn on_connack(&mut self, number: usize, connack: Packet<'_>, _: &mut Vec<u8>) -> Next {
+impl Script for QueueDrainScript<'_> {
+    fn on_connack(&mut self, number: usize, connack: Packet<'_>, _: &mut Vec<u8>) -> ScriptStatus {
         if self.received.len() <= number {
             self.received.resize(number + 1, vec![]);
             self.unreleased.resize(number + 1, 0);
@@ -56,7 +56,7 @@ impl Script for Draining<'_> {
         self.next(number)
     }
 
-    fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> Next {
+    fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> ScriptStatus {
         match (packet.kind(), packet.publish(self.version)) {
             (3, Some(publish)) => {
                 self.record(number, publish.payload);

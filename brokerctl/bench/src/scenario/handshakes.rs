@@ -57,7 +57,7 @@ struct PaceArgs {
 }
 
 impl PaceArgs {
-    fn churn(
+    fn run_connect_cycles(
         &self,
         place: &Target,
         dials: &[Dialer],
@@ -103,7 +103,7 @@ fn report(scenario: &str, window: u32, (visited, cpu): &(BatchResult, Option<u64
 
 impl Churn {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
-        let done = self.pace.churn(place, std::slice::from_ref(&place.any), &mut Fleet::new()?)?;
+        let done = self.pace.run_connect_cycles(place, std::slice::from_ref(&place.any), &mut Fleet::new()?)?;
         Ok(report("churn", self.pace.window, &done))
     }
 }
@@ -117,7 +117,7 @@ impl Tls {
         let dial = |_| Ok(Dialer { tls: self.place.tls_options(self.resume)?, ..place.any.clone() });
         let dials = (0..self.pace.window).map(dial).collect::<Result<Vec<_>, Failure>>()?;
         let mut fleet = Fleet::new()?;
-        let done = self.pace.churn(place, &dials, &mut fleet)?;
+        let done = self.pace.run_connect_cycles(place, &dials, &mut fleet)?;
         let handshakes = fleet.handshakes();
         Ok(report("tls", self.pace.window, &done)
             .with("full_handshakes", handshakes.full)

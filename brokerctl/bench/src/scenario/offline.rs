@@ -13,11 +13,11 @@ use crate::fleet::Fleet;
 use crate::process::{Broker, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
-use crate::scenario::draining::Draining;
-use crate::subscribing::Subscribing;
+use crate::scenario::draining::QueueDrainScript;
+use crate::subscribing::SubscribeScript;
 use crate::target::{Target, TargetArgs};
 use crate::template::topic;
-use crate::traffic::{Filter, Filters, Pace, Plan, Until, run, summary};
+use crate::traffic::{Filter, Filters, Pace, Plan, StopCondition, run, summary};
 
 /// Queue messages for disconnected clients, then deliver them
 #[derive(Clone, Debug, Subcommand)]
@@ -136,7 +136,7 @@ impl Sessions {
         let prefix = self.prefix(place);
         let number_of = |session: usize| if self.fan_out { 0 } else { session as u32 };
         let filters = |session, round| (round == 0).then(|| vec![topic(&prefix, number_of(session))]);
-        let mut errand = Subscribing::new(place.any.version, self.qos, 0, &filters);
+        let mut errand = SubscribeScript::new(place.any.version, self.qos, 0, &filters);
         let visited =
             self.run_script(place, SessionMode::Persistent, &mut errand, "sessions made")?.ensure_complete()?;
         let mut report = Report::new("offline prepare")
@@ -179,7 +179,7 @@ impl Fill {
             retain: false,
             acks_only: false,
             pace: Pace::Window(if sessions.fan_out { 1 } else { self.window }),
-            until: Until::Count(self.messages),
+            until: StopCondition::Count(self.messages),
             keep: SessionMode::Clean,
             publish_to: place.publish_to.clone(),
             subscribe_at: place.subscribe_at.clone(),
@@ -205,7 +205,7 @@ impl Drain {
         let share =
             move |session: usize| if fan_out { messages } else { (messages + count - 1 - session as u64) / count };
         let all: u64 = if fan_out { messages * count } else { messages };
-        let mut errand = Draining::new(place.any.version, &share);
+        let mut errand = QueueDrainScript::new(place.any.version, &share);
         let before = broker.cpu();
         let visited = sessions.run_script(place, SessionMode::Persistent, &mut errand, "sessions drained")?;
         let cpu = broker.cpu_since(before);

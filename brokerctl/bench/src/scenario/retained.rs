@@ -3,7 +3,7 @@
 use clap::Args;
 use mqtt::Version;
 
-use crate::batch::{Batch, Next, Script};
+use crate::batch::{Batch, Script, ScriptStatus};
 use crate::dial::SessionMode;
 use crate::failure::Failure;
 use crate::fleet::Fleet;
@@ -12,8 +12,8 @@ use crate::process::{Broker, now, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::target::{Target, TargetArgs};
-use crate::template::{Stamp, topic};
-use crate::traffic::{Filter, Filters, Pace, Plan, Until, run, summary};
+use crate::template::{PayloadStamp, topic};
+use crate::traffic::{Filter, Filters, Pace, Plan, StopCondition, run, summary};
 use crate::wire::{self, Packet};
 
 /// Publish retained messages, then receive them all at once
@@ -43,7 +43,7 @@ pub struct Retained {
 }
 
 /// Receives the retained messages, and disconnects after the last.
-struct Receiving {
+struct ReceiveScript {
     version: Version,
     qos: u8,
     filter: String,
@@ -55,20 +55,20 @@ struct Receiving {
     durations: Durations,
 }
 
-impl Script for Receiving {
-    fn on_connack(&mut self, number: usize, _: Packet<'_>, out: &mut Vec<u8>) -> Next {
+impl Script for ReceiveScript {
+    fn on_connack(&mut self, number: usize, _: Packet<'_>, out: &mut Vec<u8>) -> ScriptStatus {
         wire::subscribe(out, self.version, 1, std::slice::from_ref(&self.filter), self.qos);
         let had = vec![false; self.messages as usize];
         self.received.resize(self.received.len().max(number + 1), (0, vec![], 0));
         self.received[number] = (now(), had, 0);
-        Next::More
+        ScriptStatus::More
     }
 
-    fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> Next {
+    fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> ScriptStatus {
         packet.acknowledge(self.version, out);
         let publish = packet.publish(self.version).filter(|_| packet.kind() == 3);
         let (since, had, count) = &mut self.received[number];
-        if let Some(stamp) = publish.and_then(|publish| Stamp::read(publish.payload)) {
+        if let Some(stamp) = publish.and_then(|publish| PayloadStamp::read(publish.payload)) {
             match had.get_mut(stamp.sequence as usize) {
                 Some(had) if !*had => {
                     *had = true;
@@ -79,10 +79,10 @@ impl Script for Receiving {
             }
             if *count == self.messages {
                 self.durations.record(now() - *since);
-                return Next::Done;
+                return ScriptStatus::Done;
             }
         }
-        Next::More
+        ScriptStatus::More
     }
 }
 
@@ -100,7 +100,7 @@ impl Retained {
             retain: true,
             acks_only: false,
             pace: Pace::Window(self.window),
-            until: Until::Count(self.messages.into()),
+            until: StopCondition::Count(self.messages.into()),
             keep: SessionMode::Clean,
             publish_to: place.publish_to.clone(),
             subscribe_at: place.subscribe_at.clone(),
@@ -122,7 +122,7 @@ impl Retained {
 
     fn receive(&self, place: &Target, broker: &Broker, report: Report) -> Result<Report, Failure> {
         let (messages, all) = (self.messages, u64::from(self.messages) * u64::from(self.subscribers));
-        let mut asking = Receiving {
+        let mut asking = ReceiveScript {
             version: place.any.version,
             qos: self.qos,
             filter: format!("{}/+", place.name),
@@ -154,22 +154,22 @@ impl Retained {
     fn clear(&self, place: &Target) -> Result<(), Failure> {
         let (mut fleet, ids) = (Fleet::new()?, format!("{}-clear-", place.name));
         let mut clearing =
-            Clearing { version: place.any.version, prefix: &place.name, next: 0, messages: self.messages };
+            ClearScript { version: place.any.version, prefix: &place.name, next: 0, messages: self.messages };
         let dials = std::slice::from_ref(&place.publish_to);
         let visits = Batch { disconnects: true, ..place.batch(dials, &ids, 0, 1) };
         visits.run(&mut fleet, &mut clearing, &mut |_| {})?.ensure_complete().map(drop)
     }
 }
 
-struct Clearing<'a> {
+struct ClearScript<'a> {
     version: Version,
     prefix: &'a str,
     next: u32,
     messages: u32,
 }
 
-impl Script for Clearing<'_> {
-    fn on_connack(&mut self, _: usize, _: Packet<'_>, out: &mut Vec<u8>) -> Next {
+impl Script for ClearScript<'_> {
+    fn on_connack(&mut self, _: usize, _: Packet<'_>, out: &mut Vec<u8>) -> ScriptStatus {
         /// Only the last message of a batch asks for an acknowledgement.
         const BATCH_SIZE: u32 = 500;
         let to = (self.next + BATCH_SIZE).min(self.messages);
@@ -182,14 +182,14 @@ impl Script for Clearing<'_> {
             mqtt::codec::publish(out, self.version, &packet);
         }
         self.next = to;
-        Next::More
+        ScriptStatus::More
     }
 
-    fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> Next {
+    fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> ScriptStatus {
         match packet.kind() {
-            4 if self.next == self.messages => Next::Done,
+            4 if self.next == self.messages => ScriptStatus::Done,
             4 => self.on_connack(number, packet, out),
-            _ => Next::More,
+            _ => ScriptStatus::More,
         }
     }
 }

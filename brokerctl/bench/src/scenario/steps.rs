@@ -7,7 +7,7 @@ use crate::traffic::pause;
 
 /// Gives the broker's memory `time` to settle, because no event reports that. Returns the number of connections that
 /// broke meanwhile.
-pub(super) fn settle(fleet: &mut Fleet, time: std::time::Duration) -> Result<u64, Failure> {
+pub(super) fn wait_for_memory_to_settle(fleet: &mut Fleet, time: std::time::Duration) -> Result<u64, Failure> {
     let (until, mut broken) = (now() + time.as_nanos() as u64, 0);
     while now() < until {
         let left = std::time::Duration::from_nanos(until.saturating_sub(now()));

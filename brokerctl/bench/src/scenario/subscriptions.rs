@@ -5,14 +5,14 @@ use std::time::Duration;
 use clap::Args;
 use files::durations::duration;
 
-use super::steps::settle;
+use super::steps::wait_for_memory_to_settle;
 use crate::batch::Batch;
 use crate::failure::Failure;
 use crate::fleet::{Event, Fleet};
 use crate::process::{Broker, now, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
-use crate::subscribing::Subscribing;
+use crate::subscribing::SubscribeScript;
 use crate::target::{Target, TargetArgs};
 
 /// Subscribe; measure SUBACK latency and memory per subscription
@@ -60,7 +60,7 @@ impl Sub {
         let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, Fleet::new()?, Progress::new());
         let (dials, ids) = (std::slice::from_ref(&place.subscribe_at), format!("{}-sub-", place.name));
         let filters = |number: usize, round: usize| self.filters_of(&place.name, number, round);
-        let mut errand = Subscribing::new(place.any.version, self.qos, 0, &filters);
+        let mut errand = SubscribeScript::new(place.any.version, self.qos, 0, &filters);
         let (before, all) = (broker.memory(), u64::from(self.connections));
         let visits = Batch { window: self.window as usize, ..place.batch(dials, &ids, 0, self.connections as usize) };
         let mut tick = |done| progress.draw("subscribers", done as u64, all);
@@ -73,7 +73,7 @@ impl Sub {
             .with_fault("refused_filters", errand.refused, true)
             .with_percentiles("suback", &errand.durations);
         if let Some(before) = before {
-            settle(&mut fleet, self.rest)?;
+            wait_for_memory_to_settle(&mut fleet, self.rest)?;
             let after = broker.memory().unwrap_or(before);
             let each = (after.resident - before.resident) as f64 / errand.subscribed.max(1) as f64;
             report = report.with("resident", after.resident).with_float("bytes_per_subscription", each);

@@ -1,6 +1,6 @@
 use clap::Args;
 
-use super::steps::settle;
+use super::steps::wait_for_memory_to_settle;
 use crate::batch::Batch;
 use crate::failure::Failure;
 use crate::fleet::Fleet;
@@ -8,7 +8,7 @@ use crate::process::{Broker, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::scenario::messages::P2p;
-use crate::subscribing::Subscribing;
+use crate::subscribing::SubscribeScript;
 use crate::target::Target;
 
 const BATCH_SIZE: usize = 100;
@@ -42,12 +42,12 @@ impl Wildcard {
                 (from..(from + BATCH_SIZE).min(to)).map(|at| format!("{}-held/{}/+/{at}/#", place.name, at % 1000));
             Some(each.collect())
         };
-        let mut errand = Subscribing::new(place.any.version, 0, 0, &filters);
+        let mut errand = SubscribeScript::new(place.any.version, 0, 0, &filters);
         let before = broker.memory();
         let visits = Batch { window: 50, ..place.batch(dials, &ids, 0, holders) };
         let mut tick = |done| progress.draw("holders", done as u64, holders as u64);
         let visited = visits.run(&mut fleet, &mut errand, &mut tick)?.ensure_complete()?;
-        settle(&mut fleet, std::time::Duration::from_secs(1))?;
+        wait_for_memory_to_settle(&mut fleet, std::time::Duration::from_secs(1))?;
         let after = broker.memory();
         drop(progress);
         let mut report = self.p2p.run_as("wildcard", place)?;

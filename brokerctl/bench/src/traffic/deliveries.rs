@@ -1,8 +1,8 @@
 //! Checks deliveries: each message arrives once, in its publisher's order.
 
-use super::plan::{Filters, Partition, Plan};
-use crate::seen::{Arrival, Seen};
-use crate::template::Stamp;
+use super::plan::{Filters, Plan, ThreadPartition};
+use crate::seen::{Arrival, SeenSequences};
+use crate::template::PayloadStamp;
 
 #[derive(Debug)]
 pub(crate) struct Deliveries {
@@ -10,7 +10,7 @@ pub(crate) struct Deliveries {
     publishers: usize,
     first_publisher: usize,
     /// By subscriber and publisher, or by publisher alone if each message has a single receiver.
-    seen: Vec<Seen>,
+    seen: Vec<SeenSequences>,
     /// For shared subscriptions: one above the highest number, by member and publisher.
     next: Vec<u32>,
 }
@@ -25,7 +25,7 @@ pub(crate) enum Delivery {
 }
 
 impl Deliveries {
-    pub(crate) fn new(plan: &Plan, share: &Partition) -> Self {
+    pub(crate) fn new(plan: &Plan, share: &ThreadPartition) -> Self {
         let pairs = share.subscribers * share.publishers;
         let (seen, next) = match plan.filters {
             _ if share.subscribers == 0 => (0, 0),
@@ -33,13 +33,13 @@ impl Deliveries {
             Filters::Each | Filters::All => (pairs, 0),
             Filters::Shared => (share.publishers, pairs),
         };
-        let (seen, next) = (vec![Seen::default(); seen], vec![0; next]);
+        let (seen, next) = (vec![SeenSequences::default(); seen], vec![0; next]);
         let (publishers, first_publisher) = (share.publishers, share.first_publisher);
         Self { filters: plan.filters, publishers, first_publisher, seen, next }
     }
 
     /// Records a message. Also returns the publisher's index in this partition.
-    pub(crate) fn record(&mut self, subscriber: usize, stamp: Stamp) -> (Delivery, usize) {
+    pub(crate) fn record(&mut self, subscriber: usize, stamp: PayloadStamp) -> (Delivery, usize) {
         let publisher = (stamp.publisher as usize).wrapping_sub(self.first_publisher);
         let is_paired = matches!(self.filters, Filters::Paired(_));
         let is_ours = publisher < self.publishers && (!is_paired || publisher == subscriber);

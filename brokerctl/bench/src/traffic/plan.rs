@@ -45,7 +45,7 @@ pub(crate) enum Pace {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Until {
+pub(crate) enum StopCondition {
     /// Nanoseconds of warm-up, and of the measurement that follows.
     Time { warm_up: u64, measured: u64 },
     /// Messages over all publishers, all of them measured.
@@ -67,7 +67,7 @@ pub(crate) struct Plan {
     pub(crate) pace: Pace,
     /// Whether an acknowledgement frees a place in the window even before the delivery.
     pub(crate) acks_only: bool,
-    pub(crate) until: Until,
+    pub(crate) until: StopCondition,
     /// Whether the subscribers' sessions outlive their connections.
     pub(crate) keep: SessionMode,
     pub(crate) publish_to: Dialer,
@@ -77,7 +77,7 @@ pub(crate) struct Plan {
 
 /// The part of a plan that one thread runs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Partition {
+pub(crate) struct ThreadPartition {
     pub(crate) first_publisher: usize,
     pub(crate) publishers: usize,
     pub(crate) first_subscriber: usize,
@@ -106,31 +106,31 @@ impl Plan {
     }
 
     /// Whether threads can run independent sets of publishers and subscribers.
-    pub(crate) fn is_divisible(&self) -> bool {
+    pub(crate) fn can_split_across_threads(&self) -> bool {
         self.subscribers == 0 || (matches!(self.filters, Filters::Paired(_)) && self.subscribers == self.publishers)
     }
 
     /// The send times that are measured, for a run that begins at `start`.
     pub(crate) const fn measured_range(&self, start: u64) -> Range<u64> {
         match self.until {
-            Until::Count(_) => start..u64::MAX,
-            Until::Time { warm_up, measured } => start + warm_up..start + warm_up + measured,
+            StopCondition::Count(_) => start..u64::MAX,
+            StopCondition::Time { warm_up, measured } => start + warm_up..start + warm_up + measured,
         }
     }
 
-    pub(crate) fn partition(&self, index: usize, threads: usize) -> Partition {
+    pub(crate) fn partition(&self, index: usize, threads: usize) -> ThreadPartition {
         let part = |all: usize| (all * index / threads, all * (index + 1) / threads - all * index / threads);
         let ((first_publisher, publishers), (first_subscriber, subscribers)) =
             (part(self.publishers), part(self.subscribers));
-        Partition { first_publisher, publishers, first_subscriber, subscribers }
+        ThreadPartition { first_publisher, publishers, first_subscriber, subscribers }
     }
 
     /// Messages of one publisher. If the count does not divide evenly, the first publishers send one more.
-    pub(crate) const fn messages_of(&self, publisher: usize) -> u64 {
+    pub(crate) const fn message_count_of(&self, publisher: usize) -> u64 {
         let (all, publisher) = (self.publishers as u64, publisher as u64);
         match self.until {
-            Until::Time { .. } => u64::MAX,
-            Until::Count(count) => (count + all - 1 - publisher) / all,
+            StopCondition::Time { .. } => u64::MAX,
+            StopCondition::Count(count) => (count + all - 1 - publisher) / all,
         }
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::outcome::Outcome;
-use super::plan::{Partition, Plan, Until};
+use super::plan::{Plan, StopCondition, ThreadPartition};
 use super::shard::Shard;
 use crate::batch::{Batch, ConnectOnly};
 use crate::failure::Failure;
@@ -11,7 +11,7 @@ use crate::fleet::Fleet;
 use crate::monitor::{Monitor, Sample};
 use crate::process::{Broker, now, raise_fd_limit};
 use crate::progress::Progress;
-use crate::subscribing::Subscribing;
+use crate::subscribing::SubscribeScript;
 use crate::target::Target;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -31,7 +31,7 @@ pub(crate) struct RunResult {
 
 pub(crate) fn run(plan: &Plan, place: &Target) -> Result<RunResult, Failure> {
     raise_fd_limit(plan.publishers + plan.subscribers)?;
-    let threads = if plan.is_divisible() { place.threads.clamp(1, plan.publishers) } else { 1 };
+    let threads = if plan.can_split_across_threads() { place.threads.clamp(1, plan.publishers) } else { 1 };
     let watch = Monitor::new(Broker::new(&place.pids)?, threads);
     let work = |index: usize| {
         let done = run_thread(plan, place, plan.partition(index, threads), &watch);
@@ -52,7 +52,7 @@ pub(crate) fn run(plan: &Plan, place: &Target) -> Result<RunResult, Failure> {
     })
 }
 
-fn run_thread(plan: &Plan, place: &Target, share: Partition, monitor: &Monitor) -> Result<Outcome, Failure> {
+fn run_thread(plan: &Plan, place: &Target, share: ThreadPartition, monitor: &Monitor) -> Result<Outcome, Failure> {
     let attached = Fleet::new()
         .and_then(|mut fleet| connect_all(plan, place, share, monitor, &mut fleet).map(|limits| (fleet, limits)));
     let start = monitor.wait_for_start(attached.is_ok());
@@ -68,7 +68,7 @@ fn run_thread(plan: &Plan, place: &Target, share: Partition, monitor: &Monitor) 
 fn connect_all(
     plan: &Plan,
     place: &Target,
-    share: Partition,
+    share: ThreadPartition,
     watch: &Monitor,
     fleet: &mut Fleet,
 ) -> Result<Vec<u16>, Failure> {
@@ -82,7 +82,7 @@ fn connect_all(
         }
     };
     let first = share.first_subscriber;
-    let mut errand = Subscribing::new(plan.version, plan.qos as u8, first, &filters);
+    let mut errand = SubscribeScript::new(plan.version, plan.qos as u8, first, &filters);
     let dials = std::slice::from_ref(&plan.subscribe_at);
     let ids = format!("{}-sub-", place.name);
     let visits = Batch { keep: plan.keep, ..place.batch(dials, &ids, first, share.subscribers) };
@@ -125,8 +125,10 @@ fn collect_samples(plan: &Plan, watch: &Monitor, threads: usize) -> Option<Sampl
         }
         let done = series.last().map_or(0, |last| last.sent);
         match plan.until {
-            Until::Count(count) => progress.draw("messages", done, count),
-            Until::Time { .. } => progress.draw("of the time", time.saturating_sub(start), measured.end - start),
+            StopCondition::Count(count) => progress.draw("messages", done, count),
+            StopCondition::Time { .. } => {
+                progress.draw("of the time", time.saturating_sub(start), measured.end - start)
+            }
         }
     }
     let (start, at_start) = watch.start()?;

@@ -5,14 +5,14 @@ use std::time::Duration;
 use mqtt::Qos;
 
 use super::outcome::Outcome;
-use super::plan::{Pace, Partition, Plan, Until};
+use super::plan::{Pace, Plan, StopCondition, ThreadPartition};
 use super::publisher::Publisher;
 use super::state::Traffic;
 use crate::failure::Failure;
 use crate::fleet::Fleet;
 use crate::monitor::Monitor;
 use crate::process::now;
-use crate::template::{Stamp, Template};
+use crate::template::{PayloadStamp, PublishTemplate};
 
 /// A connection with more unwritten bytes than this gets no further messages.
 const MAX_UNWRITTEN: usize = 1024 * 1024;
@@ -21,7 +21,7 @@ const LINGER: u64 = 100_000_000;
 
 pub(crate) struct Shard<'a> {
     pub(crate) plan: &'a Plan,
-    pub(crate) share: Partition,
+    pub(crate) share: ThreadPartition,
     pub(crate) timeout: Duration,
     pub(crate) monitor: &'a Monitor,
 }
@@ -31,7 +31,7 @@ impl Shard<'_> {
     pub(crate) fn run(&self, fleet: &mut Fleet, limits: &[u16], start: u64) -> Result<Outcome, Failure> {
         let plan = self.plan;
         let mut traffic = Traffic::new(plan, self.share, limits, start);
-        let mut template = Template::new(plan.version, &plan.prefix, plan.qos, plan.retain, plan.size);
+        let mut template = PublishTemplate::new(plan.version, &plan.prefix, plan.qos, plan.retain, plan.size);
         let mut told = (0, 0);
         let (mut heard, mut count) = (now(), 0);
         loop {
@@ -40,7 +40,7 @@ impl Shard<'_> {
             let is_sending = time < traffic.measured.end && !self.is_all_sent(&traffic);
             let quiet = time.saturating_sub(heard);
             let patience = if !is_sending && traffic.is_settled() { LINGER } else { self.timeout.as_nanos() as u64 };
-            if quiet > patience && (!is_sending || matches!(self.plan.until, Until::Count(_))) {
+            if quiet > patience && (!is_sending || matches!(self.plan.until, StopCondition::Count(_))) {
                 break;
             }
             traffic.clock.0 = usize::MAX;
@@ -64,8 +64,8 @@ impl Shard<'_> {
 
     fn is_all_sent(&self, traffic: &Traffic) -> bool {
         match self.plan.until {
-            Until::Time { .. } => false,
-            Until::Count(_) => {
+            StopCondition::Time { .. } => false,
+            StopCondition::Count(_) => {
                 traffic.outcome.sent >= traffic.total || traffic.publishers.iter().all(|one| !one.is_open)
             }
         }
@@ -79,7 +79,7 @@ impl Shard<'_> {
     }
 
     /// Sends due messages. Returns the nanoseconds until the next one is due.
-    fn send(&self, fleet: &mut Fleet, traffic: &mut Traffic, template: &mut Template, time: u64) -> u64 {
+    fn send(&self, fleet: &mut Fleet, traffic: &mut Traffic, template: &mut PublishTemplate, time: u64) -> u64 {
         let end = traffic.measured.end;
         if time >= end && std::mem::replace(&mut traffic.is_over, true) {
             return u64::MAX;
@@ -107,7 +107,7 @@ impl Shard<'_> {
     fn mark_due(&self, traffic: &mut Traffic, rate: u64, time: u64) -> u64 {
         let publishers = traffic.publishers.len() as u64;
         let elapsed = time.saturating_sub(traffic.start);
-        let due = self.due(rate, elapsed).min(traffic.total);
+        let due = self.due_count(rate, elapsed).min(traffic.total);
         while traffic.due < due {
             let index = (traffic.due % publishers) as usize;
             traffic.publishers[index].due += 1;
@@ -118,7 +118,7 @@ impl Shard<'_> {
     }
 
     /// Messages of this partition that are due after `elapsed` nanoseconds. [`Self::send_time`] is the inverse.
-    fn due(&self, rate: u64, elapsed: u64) -> u64 {
+    fn due_count(&self, rate: u64, elapsed: u64) -> u64 {
         let share = self.share.publishers as u128 * u128::from(rate) * u128::from(elapsed);
         (share / self.plan.publishers as u128 / 1_000_000_000) as u64 + 1
     }
@@ -128,7 +128,14 @@ impl Shard<'_> {
         (time / (u128::from(rate.max(1)) * self.share.publishers as u128)) as u64
     }
 
-    fn send_batch(&self, fleet: &mut Fleet, traffic: &mut Traffic, template: &mut Template, index: usize, time: u64) {
+    fn send_batch(
+        &self,
+        fleet: &mut Fleet,
+        traffic: &mut Traffic,
+        template: &mut PublishTemplate,
+        index: usize,
+        time: u64,
+    ) {
         let key = self.share.subscribers + index;
         let number = self.share.first_publisher + index;
         let is_answered = self.plan.qos != Qos::AtMostOnce;
@@ -141,9 +148,9 @@ impl Shard<'_> {
                 Pace::Rate(rate) => traffic.start + self.send_time(rate, publisher.sent * publishers + index as u64),
                 Pace::Window(_) => time,
             };
-            let stamp = Stamp { time: intended, publisher: number as u32, sequence: publisher.sent as u32 };
+            let stamp = PayloadStamp { time: intended, publisher: number as u32, sequence: publisher.sent as u32 };
             let topic = self.plan.topic(number, publisher.sent);
-            client.out().extend_from_slice(template.stamp(topic, Publisher::id(publisher.sent), stamp));
+            client.write_buffer().extend_from_slice(template.stamp(topic, Publisher::id(publisher.sent), stamp));
             publisher.send(intended, is_answered);
             traffic.outcome.max_send_delay = traffic.outcome.max_send_delay.max(time.saturating_sub(intended));
         }

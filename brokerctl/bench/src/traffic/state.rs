@@ -6,11 +6,11 @@ use mqtt::Qos;
 
 use super::deliveries::{Deliveries, Delivery};
 use super::outcome::Outcome;
-use super::plan::{Pace, Partition, Plan};
+use super::plan::{Pace, Plan, ThreadPartition};
 use super::publisher::Publisher;
 use crate::fleet::Event;
 use crate::process::now;
-use crate::template::Stamp;
+use crate::template::PayloadStamp;
 use crate::wire::{self, Packet};
 
 pub(super) struct Traffic {
@@ -37,11 +37,11 @@ pub(super) struct Traffic {
 
 impl Traffic {
     /// `limits` holds the Receive Maximum for each publisher.
-    pub(super) fn new(plan: &Plan, share: Partition, limits: &[u16], start: u64) -> Self {
+    pub(super) fn new(plan: &Plan, share: ThreadPartition, limits: &[u16], start: u64) -> Self {
         let mut publishers: Vec<_> = limits.iter().map(|limit| Publisher::new(*limit)).collect();
         let mut total = 0_u64;
         for (index, publisher) in publishers.iter_mut().enumerate() {
-            let due = plan.messages_of(share.first_publisher + index);
+            let due = plan.message_count_of(share.first_publisher + index);
             total = total.saturating_add(due);
             publisher.due = if matches!(plan.pace, Pace::Window(_)) { due } else { 0 };
         }
@@ -124,7 +124,7 @@ impl Traffic {
         let Some(publish) = packet.publish(self.version).filter(|_| packet.kind() == 3) else { return };
         publish.acknowledge(out);
         let time = self.time(key);
-        let Some(stamp) = Stamp::read(publish.payload) else {
+        let Some(stamp) = PayloadStamp::read(publish.payload) else {
             self.outcome.foreign += 1;
             return;
         };

@@ -1,6 +1,6 @@
 use mqtt::{Qos, Version};
 
-use super::plan::{Pace, Plan, Until};
+use super::plan::{Pace, Plan, StopCondition};
 use super::run::RunResult;
 use crate::report::Report;
 
@@ -34,8 +34,8 @@ fn settings(plan: &Plan) -> Report {
 
 fn elapsed(plan: &Plan, ran: &RunResult) -> u64 {
     match plan.until {
-        Until::Count(_) => ran.outcome.last_event.saturating_sub(ran.start),
-        Until::Time { .. } => ran.to.time - ran.from.time,
+        StopCondition::Count(_) => ran.outcome.last_event.saturating_sub(ran.start),
+        StopCondition::Time { .. } => ran.to.time - ran.from.time,
     }
 }
 

@@ -86,7 +86,7 @@ pub(crate) enum Rules {
 }
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct RulesJson<'a> {
     /// `client`, `user` or `all`
     of: &'a str,
     /// `null` for other rules.
@@ -129,9 +129,9 @@ fn rules_of(row: &Identity) -> &[String] {
     row.about.as_ref().map_or(&[], |about| &about.rules)
 }
 
-fn document<'a>(of: &'a str, row: &'a Identity) -> Document<'a> {
+fn document<'a>(of: &'a str, row: &'a Identity) -> RulesJson<'a> {
     let name = |kind| (of == kind).then_some(row.name.as_str());
-    Document { of, client_id: name(CLIENT), user: name(USER), rules: rules_of(row) }
+    RulesJson { of, client_id: name(CLIENT), user: name(USER), rules: rules_of(row) }
 }
 
 async fn show(session: &mut Session<'_>, kind: &str, name: String, tenant: String) -> Result<(), Failure> {
@@ -170,7 +170,7 @@ async fn list(session: &mut Session<'_>, tenant: &str) -> Result<(), Failure> {
     }
     let mut table = session.table(&["OF", "CLIENT ID", "RULES", "USER"]);
     for (kind, row) in &rows {
-        let Document { client_id, user, rules, .. } = document(kind, row);
+        let RulesJson { client_id, user, rules, .. } = document(kind, row);
         let name = |name: Option<&str>| name.unwrap_or_default().to_owned();
         table.push(vec![(*kind).to_owned(), name(client_id), rules.len().to_string(), name(user)])?;
     }

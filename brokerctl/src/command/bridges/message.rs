@@ -94,7 +94,7 @@ impl<'a> Printer<'a> {
             Output::Json(&mut *session.out)
         } else {
             // The other commands need the whole id.
-            Output::Table(session.table(&TABLE).keeping(&NARROW_TABLE).with_min_width("ID", UUID_LENGTH))
+            Output::Table(session.table(&TABLE).with_essential_columns(&NARROW_TABLE).with_min_width("ID", UUID_LENGTH))
         };
         Ok(Self { output, count: 0 })
     }

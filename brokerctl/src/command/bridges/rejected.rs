@@ -62,7 +62,7 @@ enum Action {
   brokerctl bridges rejected cloud retry --topic 'sensors/#'
   brokerctl bridges rejected cloud retry --all")]
     #[command(override_usage = "brokerctl bridges rejected <NAME> retry <ID...|--all|--topic <FILTER>>")]
-    Retry(Messages),
+    Retry(MessageSelection),
     /// Delete rejected messages permanently
     #[command(after_help = "Examples:
   brokerctl bridges rejected cloud drop 0198c5f2-7b1e-8c40-9d2a-5e6f70819a2b
@@ -70,7 +70,7 @@ enum Action {
     #[command(override_usage = "brokerctl bridges rejected <NAME> drop <ID...|--all|--topic <FILTER>>")]
     Drop {
         #[command(flatten)]
-        messages: Messages,
+        messages: MessageSelection,
         /// Confirm --all or --topic
         #[arg(long)]
         yes: bool,
@@ -79,7 +79,7 @@ enum Action {
 
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
-struct Messages {
+struct MessageSelection {
     /// Ids of the messages, from `list`
     #[arg(value_name = "ID", value_parser = parse_uuid)]
     ids: Vec<String>,
@@ -91,7 +91,7 @@ struct Messages {
     topic: Option<String>,
 }
 
-impl Messages {
+impl MessageSelection {
     fn into_order(self, name: String, what: What) -> RejectedOrder {
         let Self { mut ids, all, topic } = self;
         // The node counts a message once, so a repeated id would look like a missing one.
@@ -141,13 +141,13 @@ async fn ask(api: &mut Api, order: &RejectedOrder) -> Result<Vec<(String, Reject
     let mut gathered = api.ask_again(Scope::Cluster, Question::BridgeRejected(order.clone())).await?;
     let mut found = Vec::new();
     for (node, answer) in std::mem::take(&mut gathered.answers) {
-        found.extend(page_of(answer, &order.name)?.map(|page| (node, page)));
+        found.extend(page_from_answer(answer, &order.name)?.map(|page| (node, page)));
     }
     if found.is_empty() { Err(gathered.not_found(not_running(&order.name))) } else { Ok(found) }
 }
 
 /// `None` if the node does not run the bridge.
-fn page_of(answer: Answer, name: &str) -> Result<Option<RejectedMessages>, Failure> {
+fn page_from_answer(answer: Answer, name: &str) -> Result<Option<RejectedMessages>, Failure> {
     match answer {
         Answer::BridgeRejected(page) if !page.is_found => Ok(None),
         Answer::BridgeRejected(page) if page.why.is_empty() => Ok(Some(page)),
@@ -200,7 +200,7 @@ async fn print_pages(
             }
             let question = Question::BridgeRejected(RejectedOrder { after: page.next, ..order.clone() });
             let moved = || Failure::Failed(format!("the bridge `{}` has left node `{node}`: list again", order.name));
-            page = page_of(api.ask_one(&node, question).await?, &order.name)?.ok_or_else(moved)?;
+            page = page_from_answer(api.ask_one(&node, question).await?, &order.name)?.ok_or_else(moved)?;
         }
     }
     Ok(StopReason::EndOfQueue)

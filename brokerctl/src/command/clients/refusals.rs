@@ -15,7 +15,7 @@ use crate::session::Session;
 use crate::text::printable;
 
 #[derive(Serialize)]
-struct Document<'a, C> {
+struct ClientJson<'a, C> {
     #[serde(flatten)]
     client: C,
     refusals: Vec<Refusal<'a>>,
@@ -45,7 +45,7 @@ pub(super) async fn show(session: &mut Session<'_>, api: &mut Api, node: &str, c
     if session.global.output == Format::Json {
         let columns: Vec<_> = CLIENTS.columns.iter().collect();
         let client = lists::Document { columns: &columns, node, row: client };
-        return json(session.out, &Document { client, refusals: rows.iter().map(refusal).collect() });
+        return json(session.out, &ClientJson { client, refusals: rows.iter().map(refusal).collect() });
     }
     lists::show(session, &CLIENTS, node, client)?;
     writeln!(session.out, "\nRecent refusals:")?;

@@ -125,13 +125,13 @@ async fn leave(session: &mut Session<'_>, leaving: LeaveArgs) -> Result<(), Fail
 }
 
 /// How long other nodes may take over the sessions of the member: `cluster.route_grace` and a minute, by default.
-const MAX_TAKEOVER: Duration = Duration::from_secs(120);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Asks all nodes before removing the member, because one of them may still see it alive. Waits while they take over its
 /// sessions.
 async fn force_leave(session: &mut Session<'_>, node: String) -> Result<(), Failure> {
     let mut api = connect_directly(session, "force-leave").await?;
-    let until = Instant::now() + MAX_TAKEOVER;
+    let until = Instant::now() + FAILOVER_TIMEOUT;
     let mut is_waiting = false;
     while let Some(why) = forget(&mut api, &node, true).await? {
         if !why.contains("taking over its sessions") || Instant::now() > until {

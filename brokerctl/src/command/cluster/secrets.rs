@@ -29,7 +29,7 @@ pub(crate) enum Secrets {
 }
 
 #[derive(Serialize)]
-struct Row {
+struct NodeSecretsRow {
     node: String,
     secrets: String,
 }
@@ -47,7 +47,9 @@ impl Secrets {
         let (mut rows, mut failed) = (Vec::new(), Vec::new());
         for node in nodes {
             match api.ask_one(&node, Question::ReloadSecrets(Nothing {})).await? {
-                Answer::Secrets(secrets) if secrets.why.is_empty() => rows.push(Row { node, secrets: secrets.ids }),
+                Answer::Secrets(secrets) if secrets.why.is_empty() => {
+                    rows.push(NodeSecretsRow { node, secrets: secrets.ids })
+                }
                 Answer::Secrets(secrets) => failed.push(format!("`{node}`: {}", secrets.why)),
                 _ => return Err(Failure::unexpected()),
             }

@@ -8,7 +8,7 @@ use proto::admin::node_question::Question;
 use proto::admin::{Member, Members, NodeRole, Nothing, Sight};
 use serde::Serialize;
 
-use crate::api::{Api, Gathered, Scope};
+use crate::api::{Api, GatheredAnswers, Scope};
 use crate::args::Format;
 use crate::command::status::uptime;
 use crate::drain;
@@ -22,7 +22,7 @@ pub(super) async fn status(session: &mut Session<'_>) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let answer = api.ask_all(Scope::Local, Question::Members(Nothing {})).await?.into_answer()?;
     let Answer::Members(members) = answer else { return Err(Failure::unexpected()) };
-    let sights = api.gather_from_all(Question::Sight(Nothing {})).await.map(Gathered::into_sights);
+    let sights = api.gather_from_all(Question::Sight(Nothing {})).await.map(GatheredAnswers::into_node_reports);
     print(session, members, sights.unwrap_or_default())
 }
 
@@ -171,7 +171,7 @@ fn render(status: Status, format: Format, layout: Layout, out: &mut dyn Write) -
         "REASON",
     ];
     let essential = ["NAME", "STATE", "ADDRESS", "VERSION", "UPTIME", "CLIENTS", "SELF", "REASON"];
-    let mut table = table::Writer::new(out, columns, layout).keeping(&essential);
+    let mut table = table::Writer::new(out, columns, layout).with_essential_columns(&essential);
     let shown = |number: Option<u64>, unit: &str| number.map(|number| format!("{number}{unit}")).unwrap_or_default();
     for row in status.nodes {
         let is_self = if row.is_self { "*" } else { "" };

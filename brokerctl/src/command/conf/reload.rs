@@ -9,12 +9,12 @@ use proto::admin::node_question::Question;
 use proto::admin::{ConfChange, ConfReloaded, Nothing};
 use serde::Serialize;
 
-use crate::api::{Api, Gathered, Scope};
+use crate::api::{Api, GatheredAnswers, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
 use crate::session::Session;
-use crate::text::{counted, printable, wrapped};
+use crate::text::{pluralize, printable, wrapped};
 
 #[derive(Debug, Serialize)]
 struct NodeReload {
@@ -34,13 +34,14 @@ struct Change {
     needs_restart: bool,
 }
 
-type Nodes = BTreeMap<String, NodeReload>;
+type ReloadsByNode = BTreeMap<String, NodeReload>;
 
 pub(crate) async fn run(session: &mut Session<'_>, dry_run: bool) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let mut gathered = api.ask_all(Scope::Cluster, Question::ConfCheck(Nothing {})).await?;
     let mut nodes = node_results(&gathered, false)?;
-    let applies = !dry_run && gathered.silent().is_empty() && nodes.values().all(|node| node.error.is_none());
+    let applies =
+        !dry_run && gathered.unresponsive_nodes().is_empty() && nodes.values().all(|node| node.error.is_none());
     if applies {
         gathered = api.ask_again(Scope::Cluster, Question::ConfReload(Nothing {})).await?;
         nodes = node_results(&gathered, true)?;
@@ -63,12 +64,12 @@ pub(crate) async fn run(session: &mut Session<'_>, dry_run: bool) -> Result<(), 
     if failed.is_empty() && (applies || dry_run) {
         return gathered.ensure_complete();
     }
-    failed.extend(gathered.silent().iter().map(|silent| format!("`{}`: {}", silent.node, silent.reason)));
+    failed.extend(gathered.unresponsive_nodes().iter().map(|silent| format!("`{}`: {}", silent.node, silent.reason)));
     let outcome = if applies { "the reload failed on" } else { "nothing was changed, because the check failed on" };
     Err(Failure::Failed(format!("{outcome} {}", failed.join(", "))))
 }
 
-fn node_results(gathered: &Gathered, is_applied: bool) -> Result<Nodes, Failure> {
+fn node_results(gathered: &GatheredAnswers, is_applied: bool) -> Result<ReloadsByNode, Failure> {
     let set = |text: String| (!text.is_empty()).then_some(text);
     let change =
         |ConfChange { key, old, new, needs_restart }| Change { key, old: set(old), new: set(new), needs_restart };
@@ -126,7 +127,7 @@ fn strip_location(problem: &str) -> String {
 }
 
 /// Prints lines instead of a table, because keys must not be cut and values can be long.
-fn render(nodes: &Nodes, out: &mut dyn Write) -> Result<(), Failure> {
+fn render(nodes: &ReloadsByNode, out: &mut dyn Write) -> Result<(), Failure> {
     let valid = || nodes.iter().filter(|(_, node)| node.error.is_none()); // the command fails with the others
     let changes = |needs_restart: bool| {
         let all = valid().flat_map(|(name, node)| node.changes.iter().map(move |change| (name, change)));
@@ -140,7 +141,7 @@ fn render(nodes: &Nodes, out: &mut dyn Write) -> Result<(), Failure> {
             (false, false) => "would change",
             (false, true) => "would also change",
         };
-        paragraph(out, &format!("{}: {verb} {}", names.join(", "), counted(live.len(), "key")))?;
+        paragraph(out, &format!("{}: {verb} {}", names.join(", "), pluralize(live.len(), "key")))?;
         live.iter().try_for_each(|change| write_indented(out, &change.to_string()))?;
         named.extend(names);
     }
@@ -150,7 +151,7 @@ fn render(nodes: &Nodes, out: &mut dyn Write) -> Result<(), Failure> {
         paragraph(out, &format!("{}: {what}", unchanged.join(", ")))?;
     }
     for (names, pending) in changes(true) {
-        paragraph(out, &format!("{}: a restart is needed for {}", names.join(", "), counted(pending.len(), "key")))?;
+        paragraph(out, &format!("{}: a restart is needed for {}", names.join(", "), pluralize(pending.len(), "key")))?;
         pending.iter().try_for_each(|change| write_indented(out, &change.to_string()))?;
     }
     let warnings = valid().flat_map(|(name, node)| node.warnings.iter().map(move |warning| (name, warning)));

@@ -9,7 +9,7 @@ use serde::Serialize;
 use tempfile::{Builder, NamedTempFile};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::exporter::{Exporter, Written};
+use super::exporter::{ExportSummary, Exporter};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
@@ -29,7 +29,7 @@ pub(super) async fn export(session: &mut Session<'_>, path: &Path, skip_down: bo
         if *is_terminal && io::stdout().is_terminal() {
             return Err(Failure::Usage("an archive is binary: give a file name, or redirect the output".into()));
         }
-        let Written { bytes, nodes } = Exporter::new(global, skip_down, &mut **out, &mut **err).run().await?;
+        let ExportSummary { bytes, nodes } = Exporter::new(global, skip_down, &mut **out, &mut **err).run().await?;
         out.flush().map_err(|error| cannot_write(path, &error))?;
         return Ok(writeln!(err, "wrote {bytes} bytes from {}", printable(&nodes.join(", ")))?);
     }
@@ -39,7 +39,7 @@ pub(super) async fn export(session: &mut Session<'_>, path: &Path, skip_down: bo
     // An interrupted export must not leave a partial backup behind.
     let signals = catch_signals();
     let mut file = create(path).map_err(|error| cannot_write(path, &error))?;
-    let Written { bytes, nodes } = tokio::select! {
+    let ExportSummary { bytes, nodes } = tokio::select! {
         written = Exporter::new(global, skip_down, &mut file, &mut **err).run() => written?,
         () = interrupted(signals) => return Err(Failure::Failed("the export was interrupted: nothing was written".into())),
     };

@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The counter of sessions that moved to a node.
 const MOVED_IN_METRIC: &str = "session.followed";
 
-pub(super) struct Written {
+pub(super) struct ExportSummary {
     pub(super) bytes: u64,
     pub(super) nodes: Vec<String>,
 }
@@ -43,7 +43,7 @@ pub(super) struct Exporter<'a> {
 }
 
 #[derive(Default)]
-struct Part {
+struct PartProgress {
     cursor: Vec<u8>,
     is_unsettled: bool,
     lacks_data: bool,
@@ -55,7 +55,7 @@ impl<'a> Exporter<'a> {
         Self { global, skip_down, out, err, bytes: 0, parts: 0, cursors, nodes, expected_parts: 0 }
     }
 
-    pub(super) async fn run(mut self) -> Result<Written, Failure> {
+    pub(super) async fn run(mut self) -> Result<ExportSummary, Failure> {
         let one = match &self.global.node {
             Some(node) => Some(node.clone()),
             None => self.shared_store_node().await?,
@@ -65,7 +65,7 @@ impl<'a> Exporter<'a> {
             None => self.read_until_settled().await?,
         }
         self.write_identities().await?;
-        Ok(Written { bytes: self.bytes, nodes: self.cursors.into_keys().collect() })
+        Ok(ExportSummary { bytes: self.bytes, nodes: self.cursors.into_keys().collect() })
     }
 
     /// The connected node, if all nodes share one store. One node then reads everything, even if others are down.
@@ -202,13 +202,18 @@ impl<'a> Exporter<'a> {
 
     /// Writes a node's part. If the node lacks the requested data, writes its answer only if no other node is left to
     /// ask.
-    async fn write_part(&mut self, node: &str, question: ExportQuestion, is_last: bool) -> Result<Part, Failure> {
+    async fn write_part(
+        &mut self,
+        node: &str,
+        question: ExportQuestion,
+        is_last: bool,
+    ) -> Result<PartProgress, Failure> {
         let question = ExportQuestion { part: self.parts + 1, version: VERSION, ..question };
         // Ask each node separately. One unresponsive node fails the export, because an archive must be complete.
         let (node, timeout) = (Some(node.to_owned()), self.global.timeout.max(TIMEOUT));
         let mut api = Api::connect(&Global { node, timeout, ..self.global.clone() }).await?;
         let mut answers = api.ask(Scope::Cluster, Question::Export(question), 0).await?;
-        let (mut part, before) = (Part::default(), self.bytes);
+        let (mut part, before) = (PartProgress::default(), self.bytes);
         while let Some((_, answer)) = answers.next().await? {
             let Some(Answer::Piece(Piece { bytes, mark, is_unsettled, is_without })) = answer.answer else {
                 return Err(Failure::unexpected());

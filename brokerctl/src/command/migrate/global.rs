@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::lines::first_word;
 use super::log::{Level, log_dest};
-use super::report::Effect;
+use super::report::SettingEffect;
 
 /// The largest packet in MQTT, which is mosquitto's default.
 const MAX_PACKET: u64 = 268_435_460;
@@ -18,7 +18,7 @@ pub(super) const FOREVER: u64 = 4_294_967_295;
 /// brokerd's largest limits, which stand for no limit.
 pub(super) const MAX_COUNT: u64 = 1_000_000_000;
 const MAX_BYTES: u64 = 1 << 40;
-const MAX_TABLES: usize = 256;
+const MAX_TOML_TABLES: usize = 256;
 
 /// brokerd's limits that neither mosquitto nor EMQX has by default: the section, the key and its default.
 const EXTRA_LIMITS: [(&str, &str, &str); 6] = [
@@ -77,8 +77,8 @@ impl Global {
     }
 
     /// Adds all tables of a list, or none. Returns whether it added them.
-    pub(super) fn add_tables(&mut self, name: &str, tables: Option<Vec<String>>) -> bool {
-        let Some(tables) = tables.filter(|tables| tables.len() <= MAX_TABLES) else { return false };
+    pub(super) fn add_toml_tables(&mut self, name: &str, tables: Option<Vec<String>>) -> bool {
+        let Some(tables) = tables.filter(|tables| tables.len() <= MAX_TOML_TABLES) else { return false };
         self.tables.extend(tables.iter().map(|table| format!("\n[[{name}]]\n{table}")));
         true
     }
@@ -91,7 +91,7 @@ impl Global {
     }
 
     /// `None` if this is a setting of another kind.
-    pub(super) fn apply(&mut self, name: &str, value: &str) -> Option<Effect> {
+    pub(super) fn apply(&mut self, name: &str, value: &str) -> Option<SettingEffect> {
         let word = first_word(value);
         let done = match name {
             "log_dest" => return Some(log_dest(word)),
@@ -122,10 +122,10 @@ impl Global {
             }
             _ => return None,
         };
-        Some(done.map_or_else(|| invalid(name, "has an invalid value"), |()| Effect::Same))
+        Some(done.map_or_else(|| invalid(name, "has an invalid value"), |()| SettingEffect::Same))
     }
 
-    fn set_number(&mut self, name: &str, number: u64) -> Effect {
+    fn set_number(&mut self, name: &str, number: u64) -> SettingEffect {
         let or = |none: u64| if number == 0 { none } else { number };
         match name {
             "max_packet_size" | "message_size_limit" if number == 0 => {}
@@ -136,17 +136,19 @@ impl Global {
             "max_queued_bytes" => {
                 self.set("persistence", "queue_bytes", number.clamp(1024, MAX_BYTES));
                 let why = "brokerd also counts topics and its own overhead, so a queue holds fewer messages";
-                return Effect::Note(format!("`{name}`: {why}"));
+                return SettingEffect::Note(format!("`{name}`: {why}"));
             }
             "max_queued_messages" => self.set("persistence", "queue_depth", or(MAX_COUNT).min(MAX_COUNT)),
             "memory_limit" => self.set("node", "max_memory", number.min(MAX_BYTES)),
             "sys_interval" => self.set("sys", "interval", format!("\"{}s\"", number.min(86_400))),
             // These apply to one listener in mosquitto.
-            "max_qos" => return self.set_lowest(name, "max_qos", number.min(2), 2),
-            "max_topic_alias_broker" => return self.set_lowest(name, "topic_alias_out", number.min(65_535), 65_535),
-            _ => return self.set_lowest(name, "topic_alias_maximum", number.min(65_535), 65_535),
+            "max_qos" => return self.lower_mqtt_limit(name, "max_qos", number.min(2), 2),
+            "max_topic_alias_broker" => {
+                return self.lower_mqtt_limit(name, "topic_alias_out", number.min(65_535), 65_535);
+            }
+            _ => return self.lower_mqtt_limit(name, "topic_alias_maximum", number.min(65_535), 65_535),
         }
-        Effect::Same
+        SettingEffect::Same
     }
 
     /// Applies the default packet size limit. Returns a note if it differs from mosquitto's.
@@ -159,7 +161,7 @@ impl Global {
         self.packet_limit.is_none().then_some(why)
     }
 
-    fn limit_packets(&mut self, name: &str, number: u64) -> Effect {
+    fn limit_packets(&mut self, name: &str, number: u64) -> SettingEffect {
         if number < MIN_PACKET_LIMIT {
             return invalid(name, "brokerd cannot limit packets to less than 256 bytes");
         }
@@ -167,16 +169,16 @@ impl Global {
         self.packet_limit = Some(limit);
         self.set("mqtt", "max_packet_size", limit);
         if name == "max_packet_size" {
-            return Effect::Same;
+            return SettingEffect::Same;
         }
         let why = "brokerd limits the whole packet, not only its payload, and closes the connection of its sender";
-        Effect::Note(format!("`{name}`: {why}"))
+        SettingEffect::Note(format!("`{name}`: {why}"))
     }
 
-    fn set_lowest(&mut self, name: &str, key: &'static str, number: u64, most: u64) -> Effect {
+    fn lower_mqtt_limit(&mut self, name: &str, key: &'static str, number: u64, most: u64) -> SettingEffect {
         let before = self.get("mqtt", key).unwrap_or(most);
         self.set("mqtt", key, number.min(before));
-        Effect::Note(format!("`{name}`: `mqtt.{key}` applies to all listeners"))
+        SettingEffect::Note(format!("`{name}`: `mqtt.{key}` applies to all listeners"))
     }
 
     fn set_expiry(&mut self, word: &str) -> Option<()> {
@@ -221,8 +223,8 @@ pub(super) fn boolean(word: &str) -> Option<bool> {
 }
 
 /// mosquitto does not start with such a value, so its meaning is unknown.
-pub(super) fn invalid(name: &str, why: &str) -> Effect {
-    Effect::Closes(format!("`{name}`: {why}"))
+pub(super) fn invalid(name: &str, why: &str) -> SettingEffect {
+    SettingEffect::Closes(format!("`{name}`: {why}"))
 }
 
 #[cfg(test)]
@@ -242,7 +244,7 @@ mod tests {
             ("log_type", "notice # x"),
             ("log_type", "error"),
         ] {
-            assert_eq!(global.apply(name, value), Some(Effect::Same), "{name}");
+            assert_eq!(global.apply(name, value), Some(SettingEffect::Same), "{name}");
         }
         let expected = "\n[log]\nfilter = \"info\"\n\n[mqtt]\nmax_inflight = 65535\nmax_packet_size = 5000\n\
                         max_session_expiry = 5184000\nsession_expiry = 5184000\n\n[persistence]\nbackend = \"disk\"\n\
@@ -251,9 +253,9 @@ mod tests {
     }
 
     #[test]
-    fn limits_that_would_be_looser_close_the_broker() {
+    fn untranslatable_limits_close_the_listeners() {
         for (name, value) in [("max_packet_size", "100"), ("message_size_limit", "x"), ("persistence", "yes")] {
-            assert!(matches!(Global::for_mosquitto().apply(name, value), Some(Effect::Closes(_))), "{name}");
+            assert!(matches!(Global::for_mosquitto().apply(name, value), Some(SettingEffect::Closes(_))), "{name}");
         }
     }
 }

@@ -7,7 +7,7 @@ use files::pem;
 use super::global::{boolean, invalid};
 use super::lines::{FileRef, Line, first_word};
 use super::paths::Paths;
-use super::report::{Effect, Location, Remark, Report};
+use super::report::{Location, Remark, Report, SettingEffect};
 use super::security::Security;
 
 const ONLY_IPV6: &str = "mosquitto accepts only IPv6 here. brokerd would accept IPv4 too";
@@ -93,7 +93,7 @@ impl Listener {
     }
 
     /// Applies one of [`Self::SETTINGS`].
-    pub(super) fn apply(&mut self, line: &Line, paths: &Paths) -> Effect {
+    pub(super) fn apply(&mut self, line: &Line, paths: &Paths) -> SettingEffect {
         let (name, word) = (&*line.name, line.word());
         match name {
             "cafile" => self.ca = Some(FileRef::new(line, paths)),
@@ -102,10 +102,12 @@ impl Listener {
                 self.crl = Some(FileRef::new(line, paths));
                 let why = "`crlfile`: brokerd accepts the clients of a CA that has no list, and keeps using an expired \
                            list. mosquitto refuses the clients in both cases";
-                return Effect::Note(why.into());
+                return SettingEffect::Note(why.into());
             }
             "keyfile" => self.key = Some(FileRef::new(line, paths)),
-            "capath" => return Effect::Note("`capath`: brokerd reads CA certificates only from one file".into()),
+            "capath" => {
+                return SettingEffect::Note("`capath`: brokerd reads CA certificates only from one file".into());
+            }
             "listener_allow_anonymous" => match boolean(word) {
                 Some(is_on) => self.allow_anonymous = Some(is_on),
                 None => return invalid(name, "is neither true nor false"),
@@ -120,7 +122,7 @@ impl Listener {
                 "websockets" => {
                     self.is_websocket = true;
                     let why = "`protocol`: clients must use the path /mqtt. mosquitto accepts every path";
-                    return Effect::Note(why.into());
+                    return SettingEffect::Note(why.into());
                 }
                 _ => return invalid(name, "brokerd has no such protocol"),
             },
@@ -132,11 +134,11 @@ impl Listener {
                 None => return invalid(name, "is neither true nor false"),
             },
             "socket_domain" if word == "ipv4" => self.is_ipv4_only = true,
-            "socket_domain" => return Effect::Closes(ONLY_IPV6.into()),
+            "socket_domain" => return SettingEffect::Closes(ONLY_IPV6.into()),
             "tls_version" => return tls_version(word),
             _ => return invalid(name, "is unknown"),
         }
-        Effect::Same
+        SettingEffect::Same
     }
 
     /// Closes the listener if its address or its TLS files do not work.
@@ -199,10 +201,10 @@ impl Listener {
     }
 }
 
-fn tls_version(word: &str) -> Effect {
+fn tls_version(word: &str) -> SettingEffect {
     match word {
-        "tlsv1.2" => Effect::Same,
-        "tlsv1.1" | "tlsv1" => Effect::Note("`tls_version`: brokerd offers only TLS 1.2 and 1.3".into()),
+        "tlsv1.2" => SettingEffect::Same,
+        "tlsv1.1" | "tlsv1" => SettingEffect::Note("`tls_version`: brokerd offers only TLS 1.2 and 1.3".into()),
         _ => invalid("tls_version", "brokerd cannot refuse TLS 1.2"),
     }
 }

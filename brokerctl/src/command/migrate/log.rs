@@ -1,6 +1,6 @@
 //! `log_dest` and `log_type`
 
-use super::report::Effect;
+use super::report::SettingEffect;
 
 /// The levels of `log.filter`, in TOML.
 const LEVELS: [&str; 4] = ["\"error\"", "\"warn\"", "\"info\"", "\"debug\""];
@@ -10,28 +10,28 @@ const LEVELS: [&str; 4] = ["\"error\"", "\"warn\"", "\"info\"", "\"debug\""];
 pub(super) struct Level(usize);
 
 impl Level {
-    pub(super) fn add(&mut self, log_type: &str) -> (&'static str, Effect) {
+    pub(super) fn add(&mut self, log_type: &str) -> (&'static str, SettingEffect) {
         let (level, effect) = match log_type {
-            "none" | "error" => (0, Effect::Same),
-            "warning" => (1, Effect::Same),
-            "notice" | "information" => (2, Effect::Same),
-            "all" | "debug" => (3, Effect::Same),
+            "none" | "error" => (0, SettingEffect::Same),
+            "warning" => (1, SettingEffect::Same),
+            "notice" | "information" => (2, SettingEffect::Same),
+            "all" | "debug" => (3, SettingEffect::Same),
             "subscribe" | "unsubscribe" | "websockets" => {
-                (2, Effect::Note("`log_type`: brokerd logs this only at the level `debug`".into()))
+                (2, SettingEffect::Note("`log_type`: brokerd logs this only at the level `debug`".into()))
             }
-            _ => (2, Effect::Lost("`log_type`: mosquitto has no such type".into())),
+            _ => (2, SettingEffect::Lost("`log_type`: mosquitto has no such type".into())),
         };
         self.0 = self.0.max(level);
         (LEVELS[self.0], effect)
     }
 }
 
-pub(super) fn log_dest(word: &str) -> Effect {
+pub(super) fn log_dest(word: &str) -> SettingEffect {
     match word {
-        "stderr" => Effect::Same,
-        "topic" => Effect::Lost("`log_dest`: brokerd does not publish its log".into()),
-        _ => {
-            Effect::Note("`log_dest`: brokerd logs only to standard error, which the service manager can store".into())
-        }
+        "stderr" => SettingEffect::Same,
+        "topic" => SettingEffect::Lost("`log_dest`: brokerd does not publish its log".into()),
+        _ => SettingEffect::Note(
+            "`log_dest`: brokerd logs only to standard error, which the service manager can store".into(),
+        ),
     }
 }

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::directory::Directory;
 use super::passwords::Passwords;
 use super::plan::Plan;
-use super::render::{ConfigWriter, PASSWORDS, RULES, SECRET};
+use super::render::{ACL_FILE, ConfigWriter, PASSWORDS, SECRET_FILE};
 use super::report::{Location, Remark, Report};
 use super::section::Section;
 use crate::args::Format;
@@ -46,10 +46,10 @@ impl Outcome {
             directory.write(PASSWORDS, &passwords.text, 0o600)?;
         }
         if let Some((text, _)) = &self.rules {
-            directory.write(RULES, text, 0o640)?;
+            directory.write(ACL_FILE, text, 0o640)?;
         }
         if self.plan.has_cluster {
-            directory.write(SECRET, &(new_secret()? + "\n"), 0o600)?;
+            directory.write(SECRET_FILE, &(new_secret()? + "\n"), 0o600)?;
         }
         for (name, text) in self.plan.bridges.iter().chain(&self.plan.sections).flat_map(Section::secrets) {
             directory.write(&name, &text, 0o600)?;
@@ -59,10 +59,10 @@ impl Outcome {
 
         let top = Location { file: self.main.display().to_string(), line: 1 };
         self.plan.report.note(&top, self.plan.global.extra_limits_note());
-        let listeners = Listeners { open: self.plan.open_listeners().count(), all: self.plan.listeners.len() };
+        let listeners = ListenerCounts { open: self.plan.open_listeners().count(), all: self.plan.listeners.len() };
         self.files.dedup();
         let report = self.plan.report.sorted(&self.files);
-        let document = Document {
+        let document = OutcomeJson {
             directory: &directory.path,
             users: self.passwords.map(|it| it.users.len()),
             rules: self.rules.map(|(_, count)| count),
@@ -78,28 +78,28 @@ impl Outcome {
 }
 
 #[derive(Serialize)]
-struct Listeners {
+struct ListenerCounts {
     open: usize,
     all: usize,
 }
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct OutcomeJson<'a> {
     directory: &'a Path,
     users: Option<usize>,
     rules: Option<usize>,
-    listeners: Listeners,
+    listeners: ListenerCounts,
     #[serde(flatten)]
     report: &'a Report,
 }
 
-impl Document<'_> {
+impl OutcomeJson<'_> {
     fn print(&self, session: &mut Session<'_>) -> Result<(), Failure> {
         let dir = self.directory.display().to_string();
         let dir = printable(&dir);
         writeln!(session.out, "{dir}/{CONFIG}")?;
-        let Listeners { open, all } = self.listeners;
-        for (count, name, what) in [(self.users, PASSWORDS, "users"), (self.rules, RULES, "rules")] {
+        let ListenerCounts { open, all } = self.listeners;
+        for (count, name, what) in [(self.users, PASSWORDS, "users"), (self.rules, ACL_FILE, "rules")] {
             if let Some(count) = count {
                 writeln!(session.out, "{dir}/{name}: {count} {what}")?;
             }

@@ -35,7 +35,7 @@ pub(super) fn read(text: &str, file: &str, add: &str, report: &mut Report) -> Pa
         let (name, hash) = (name.trim_end(), hash.trim());
         let why = if times.get(name).is_some_and(|times| *times > 1) {
             "this user is in the file several times, so it is unclear which password is valid"
-        } else if !is_name(name) {
+        } else if !is_valid_user_name(name) {
             "brokerd does not accept this user name"
         } else if !is_hash(hash) {
             "this is not a password hash of mosquitto"
@@ -52,7 +52,7 @@ pub(super) fn read(text: &str, file: &str, add: &str, report: &mut Report) -> Pa
     found
 }
 
-fn is_name(name: &str) -> bool {
+fn is_valid_user_name(name: &str) -> bool {
     let is_quoted = ['"', '\''].iter().any(|mark| name.len() > 1 && name.starts_with(*mark) && name.ends_with(*mark));
     let is_export = name.starts_with(['{', '[']) || name.starts_with("user_id,");
     (1..=MAX_LENGTH).contains(&name.len()) && !is_quoted && !is_export && files::hidden(name).is_none()

@@ -10,7 +10,7 @@ use super::listener::Listener;
 use super::paths::Paths;
 use super::plugins::{Plugins, UsedBy};
 use super::reconcile::reconcile;
-use super::report::{Effect, Location, Remark, Report};
+use super::report::{Location, Remark, Report, SettingEffect};
 use super::section::Section;
 use super::security::Security;
 use super::unsupported::{SINCE_2_1, Scope, unsupported};
@@ -95,23 +95,23 @@ impl Reader<'_> {
         let is_known = effect.is_some();
         let (scope, effect) = effect.unwrap_or_else(|| {
             let why = "mosquitto 2.1 has no such setting, so this line may restrict any listener";
-            (Scope::Everything, Effect::Closes(why.into()))
+            (Scope::Everything, SettingEffect::Closes(why.into()))
         });
         self.record(line, scope, effect);
         is_known
     }
 
-    fn effect(&mut self, line: &Line) -> Option<(Scope, Effect)> {
+    fn effect(&mut self, line: &Line) -> Option<(Scope, SettingEffect)> {
         let (name, paths) = (&*line.name, self.paths);
         if line.value.starts_with('=') {
             return None; // `KEY = VALUE` belongs to another program
         }
         if let Some(why) = &line.unreadable {
             let why = format!("`include_dir`: {why}. It may contain restrictions");
-            return Some((Scope::Everything, Effect::Closes(why)));
+            return Some((Scope::Everything, SettingEffect::Closes(why)));
         }
         if self.bridges.apply(line, paths, &mut self.report) {
-            return Some((Scope::Everything, Effect::Same));
+            return Some((Scope::Everything, SettingEffect::Same));
         }
         if let Some(effect) = self
             .select_listener(line)
@@ -128,7 +128,7 @@ impl Reader<'_> {
     }
 
     /// Applies settings that create or choose a listener, or have no effect of their own.
-    fn select_listener(&mut self, line: &Line) -> Option<Effect> {
+    fn select_listener(&mut self, line: &Line) -> Option<SettingEffect> {
         match &*line.name {
             "listener" => {
                 self.is_local = false;
@@ -144,7 +144,7 @@ impl Reader<'_> {
                 self.default(line).address = Some(line.word().to_owned());
             }
             "include_dir" => {
-                return Some(Effect::Note("`include_dir`: mosquitto reads it only in the main file".into()));
+                return Some(SettingEffect::Note("`include_dir`: mosquitto reads it only in the main file".into()));
             }
             "max_connections" if line.word() == "-1" && !self.current.contains_key(&line.source) => {}
             "per_listener_settings" if boolean(line.word()).is_none() => {
@@ -153,10 +153,10 @@ impl Reader<'_> {
             "per_listener_settings" => {}
             _ => return None,
         }
-        Some(Effect::Same)
+        Some(SettingEffect::Same)
     }
 
-    fn apply_security(&mut self, line: &Line) -> Option<Effect> {
+    fn apply_security(&mut self, line: &Line) -> Option<SettingEffect> {
         if !Security::SETTINGS.contains(&&*line.name) {
             return None;
         }
@@ -165,7 +165,7 @@ impl Reader<'_> {
         Some(security.apply(line, paths))
     }
 
-    fn apply_plugin(&mut self, line: &Line) -> Option<Effect> {
+    fn apply_plugin(&mut self, line: &Line) -> Option<SettingEffect> {
         let users = match &*line.name {
             "auth_plugin" | "plugin" if self.per_listener => UsedBy::Some(vec![self.listener_index(line)]),
             "auth_plugin" | "plugin" | "global_plugin" => UsedBy::All,
@@ -180,7 +180,7 @@ impl Reader<'_> {
             }
         };
         self.plugins.load(line, users);
-        Some(Effect::Same)
+        Some(SettingEffect::Same)
     }
 
     fn default_index(&mut self, line: &Line) -> usize {
@@ -207,12 +207,12 @@ impl Reader<'_> {
         &mut self.listeners[at]
     }
 
-    fn record(&mut self, line: &Line, scope: Scope, effect: Effect) {
+    fn record(&mut self, line: &Line, scope: Scope, effect: SettingEffect) {
         match effect {
-            Effect::Same => {}
-            Effect::Note(why) => self.report.note(&line.place, why),
-            Effect::Lost(why) => self.report.warn(&line.place, why),
-            Effect::Closes(why) => {
+            SettingEffect::Same => {}
+            SettingEffect::Note(why) => self.report.note(&line.place, why),
+            SettingEffect::Lost(why) => self.report.warn(&line.place, why),
+            SettingEffect::Closes(why) => {
                 self.report.warn(&line.place, why.clone());
                 let remark = Remark { place: line.place.clone(), reason: why };
                 if scope == Scope::Listener || (scope == Scope::Security && self.per_listener) {

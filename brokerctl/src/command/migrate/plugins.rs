@@ -5,7 +5,7 @@ use std::path::Path;
 use super::lines::{FileRef, Line};
 use super::listener::Listener;
 use super::paths::Paths;
-use super::report::{Effect, Location, Report};
+use super::report::{Location, Report, SettingEffect};
 use super::security::Import;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,33 +58,33 @@ impl Plugins {
     }
 
     /// `plugin_use`
-    pub(super) fn attach(&mut self, line: &Line, listener: usize) -> Effect {
+    pub(super) fn attach(&mut self, line: &Line, listener: usize) -> SettingEffect {
         match self.0.iter_mut().find(|plugin| plugin.name.as_deref() == Some(line.word())) {
             Some(Plugin { used_by: UsedBy::Some(listeners), .. }) => {
                 listeners.push(listener);
-                Effect::Same
+                SettingEffect::Same
             }
-            _ => Effect::Closes("`plugin_use`: no `plugin_load` above it has this name".into()),
+            _ => SettingEffect::Closes("`plugin_use`: no `plugin_load` above it has this name".into()),
         }
     }
 
     /// An option belongs to the last plugin above it.
-    pub(super) fn configure(&mut self, option: &str, line: &Line, paths: &Paths) -> Effect {
+    pub(super) fn configure(&mut self, option: &str, line: &Line, paths: &Paths) -> SettingEffect {
         let Some(plugin) = self.0.last_mut() else {
-            return Effect::Closes("this option belongs to a plugin, but there is none above it".into());
+            return SettingEffect::Closes("this option belongs to a plugin, but there is none above it".into());
         };
         match (plugin.kind, option) {
             (Kind::AclFile, "acl_file")
             | (Kind::DynamicSecurity, "config_file")
             | (Kind::PasswordFile, "password_file") => {
                 plugin.file = Some(FileRef::new(line, paths));
-                Effect::Same
+                SettingEffect::Same
             }
             (Kind::DynamicSecurity, "password_init_file") | (Kind::Persistence, _) => {
-                Effect::Note("brokerd needs no such option".into())
+                SettingEffect::Note("brokerd needs no such option".into())
             }
-            (Kind::Unknown, _) => Effect::Lost("this option belongs to a plugin".into()),
-            _ => Effect::Closes("this option of the plugin is unknown, so it may be a restriction".into()),
+            (Kind::Unknown, _) => SettingEffect::Lost("this option belongs to a plugin".into()),
+            _ => SettingEffect::Closes("this option of the plugin is unknown, so it may be a restriction".into()),
         }
     }
 
@@ -111,19 +111,19 @@ impl Plugins {
 
 impl Plugin {
     fn apply(&self, listener: &mut Listener) -> Result<(), &'static str> {
-        const SEVERAL: &str = "the listener has several files of this kind, and brokerd reads only one";
+        const SEVERAL_FILES_ERROR: &str = "the listener has several files of this kind, and brokerd reads only one";
         let security = &mut listener.security;
         let slot = match self.kind {
             Kind::AclFile => &mut security.rules,
             Kind::PasswordFile => &mut security.passwords,
             Kind::DynamicSecurity => {
                 let import = Import { place: self.place.clone(), file: self.file.clone().map(|it| it.path) };
-                return security.import.replace(import).map_or(Ok(()), |_| Err(SEVERAL));
+                return security.import.replace(import).map_or(Ok(()), |_| Err(SEVERAL_FILES_ERROR));
             }
             Kind::Persistence => return Ok(()),
             Kind::Unknown => return Err("brokerd does not load plugins, and this one may refuse clients"),
         };
         let file = self.file.as_ref().ok_or("the option that names its file is missing")?;
-        if slot.get_or_insert_with(|| file.clone()).path == file.path { Ok(()) } else { Err(SEVERAL) }
+        if slot.get_or_insert_with(|| file.clone()).path == file.path { Ok(()) } else { Err(SEVERAL_FILES_ERROR) }
     }
 }

@@ -10,8 +10,8 @@ use crate::failure::Failure;
 
 /// The names of the files beside `brokerd.toml`.
 pub(super) const PASSWORDS: &str = "passwords";
-pub(super) const RULES: &str = "acl.conf";
-pub(super) const SECRET: &str = "cluster.secret";
+pub(super) const ACL_FILE: &str = "acl.conf";
+pub(super) const SECRET_FILE: &str = "cluster.secret";
 const MAX_SOCKET_PATH: usize = 107;
 
 pub(super) struct ConfigWriter<'a> {
@@ -45,7 +45,7 @@ impl ConfigWriter<'_> {
             auth += &format!("password_file = {}\n", toml_path(&self.dir.join(PASSWORDS))?);
         }
         if self.has_rules {
-            auth += &format!("acl_file = {}\n", toml_path(&self.dir.join(RULES))?);
+            auth += &format!("acl_file = {}\n", toml_path(&self.dir.join(ACL_FILE))?);
         }
         if plan.security.import.is_some() || plan.global.has_bans() {
             auth += "identities = true\n";
@@ -58,7 +58,7 @@ impl ConfigWriter<'_> {
         }
         let mut global = plan.global.clone();
         if plan.has_cluster {
-            global.set("cluster", "secret_file", toml_path(&self.dir.join(SECRET))?);
+            global.set("cluster", "secret_file", toml_path(&self.dir.join(SECRET_FILE))?);
         }
         text += &global.sections();
         for section in plan.bridges.iter().chain(&plan.sections) {

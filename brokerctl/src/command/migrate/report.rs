@@ -69,7 +69,7 @@ impl Report {
 
 /// The effect of a setting on the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(super) enum SettingEffect {
     /// brokerd does the same.
     Same,
     /// brokerd does nearly the same, or does not need the setting.

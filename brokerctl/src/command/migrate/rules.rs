@@ -16,12 +16,12 @@ const MAX_RULES: usize = 150_000;
 const HEADER: &str = "# Rules from mosquitto. The first matching rule decides. If none matches, access is denied.\n";
 
 #[derive(Debug, Default)]
-struct Lines {
+struct AclText {
     text: String,
     count: usize,
 }
 
-impl Lines {
+impl AclText {
     fn add(&mut self, line: &str) {
         self.text += line;
         self.text.push('\n');
@@ -50,7 +50,7 @@ impl Lines {
 pub(super) fn write(acl: &Acl, users: &[String], has_anonymous: bool, report: &mut Report) -> (String, usize) {
     let every_rule = acl.users.iter().flat_map(|(_, rules)| rules).chain(&acl.patterns).chain(&acl.anonymous);
     every_rule.for_each(|rule| report_changes(rule, report));
-    let mut lines = Lines { text: HEADER.into(), count: 0 };
+    let mut lines = AclText { text: HEADER.into(), count: 0 };
     for (name, rules) in &acl.users {
         lines.add_all(&format!("user {}", quoted(name)), rules);
     }

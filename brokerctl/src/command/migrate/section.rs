@@ -47,12 +47,12 @@ impl Section {
         self.keys.extend(text.map(|text| (key, Setting::Secret { extension, text })));
     }
 
-    fn noun(&self) -> &str {
+    fn singular_table_name(&self) -> &str {
         self.table.trim_end_matches('s')
     }
 
     fn file_name(&self, extension: &str) -> String {
-        format!("{}-{}.{extension}", self.noun(), self.name)
+        format!("{}-{}.{extension}", self.singular_table_name(), self.name)
     }
 
     /// The names and the texts of the files.
@@ -77,15 +77,15 @@ impl Section {
         if self.disabled.is_empty() {
             return Ok(format!("\n{text}"));
         }
-        Ok(commented_out(&format!("This {} is disabled", self.noun()), &self.disabled, &text))
+        Ok(commented_out(&format!("This {} is disabled", self.singular_table_name()), &self.disabled, &text))
     }
 }
 
 /// The section names in use in one table.
 #[derive(Default)]
-pub(super) struct Names(HashSet<String>);
+pub(super) struct SectionNames(HashSet<String>);
 
-impl Names {
+impl SectionNames {
     /// Returns a valid and unique name. `fallback` replaces an empty one.
     pub(super) fn reserve(&mut self, wanted: &str, fallback: &str) -> String {
         let allowed = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::global::{boolean, invalid};
 use super::lines::{FileRef, Line};
 use super::paths::{Paths, shell_word};
-use super::report::{Effect, Location, Report};
+use super::report::{Location, Report, SettingEffect};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Security {
@@ -28,7 +28,7 @@ impl Security {
     pub(super) const SETTINGS: [&str; 3] = ["acl_file", "allow_anonymous", "password_file"];
 
     /// Applies one of [`Self::SETTINGS`].
-    pub(super) fn apply(&mut self, line: &Line, paths: &Paths) -> Effect {
+    pub(super) fn apply(&mut self, line: &Line, paths: &Paths) -> SettingEffect {
         match &*line.name {
             "password_file" => self.passwords = Some(FileRef::new(line, paths)),
             "acl_file" => self.rules = Some(FileRef::new(line, paths)),
@@ -39,7 +39,7 @@ impl Security {
                 }
             }
         }
-        Effect::Same
+        SettingEffect::Same
     }
 
     pub(super) fn allows_anonymous(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Settings of mosquitto without a counterpart in brokerd, and the consequence of each.
 
 use super::lines::first_word;
-use super::report::Effect;
+use super::report::SettingEffect;
 
 /// What a setting applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,13 +59,13 @@ pub(super) const SINCE_2_1: [&str; 13] = [
 ];
 
 /// `None` if mosquitto does not have such a setting either.
-pub(super) fn unsupported(name: &str, value: &str) -> Option<(Scope, Effect)> {
+pub(super) fn unsupported(name: &str, value: &str) -> Option<(Scope, SettingEffect)> {
     let word = first_word(value);
     let (is_on, is_off) = (matches!(word, "true" | "1"), matches!(word, "false" | "0"));
-    let lost = |why: &str| (Scope::Everything, Effect::Lost(format!("`{name}`: {why}")));
-    let note = |why: &str| (Scope::Everything, Effect::Note(format!("`{name}`: {why}")));
-    let closes = |scope, why: &str| (scope, Effect::Closes(format!("`{name}`: {why}")));
-    let unless = |is_harmless, other| if is_harmless { (Scope::Everything, Effect::Same) } else { other };
+    let lost = |why: &str| (Scope::Everything, SettingEffect::Lost(format!("`{name}`: {why}")));
+    let note = |why: &str| (Scope::Everything, SettingEffect::Note(format!("`{name}`: {why}")));
+    let closes = |scope, why: &str| (scope, SettingEffect::Closes(format!("`{name}`: {why}")));
+    let unless = |is_harmless, other| if is_harmless { (Scope::Everything, SettingEffect::Same) } else { other };
     let of_listener = |why: &str| closes(Scope::Listener, why);
     Some(match name {
         _ if BRIDGE_SETTINGS.contains(&name) || name.starts_with("bridge_") => {
@@ -139,10 +139,10 @@ pub(super) fn unsupported(name: &str, value: &str) -> Option<(Scope, Effect)> {
 }
 
 #[test]
-fn harmless_values_lose_nothing() {
+fn harmless_values_are_not_reported_as_lost() {
     let effect = |name, value| unsupported(name, value).map(|(_, effect)| effect);
-    assert_eq!(effect("use_identity_as_username", "false"), Some(Effect::Same));
-    assert!(matches!(effect("use_identity_as_username", "true"), Some(Effect::Closes(_))));
-    assert!(matches!(effect("bridge_psk", "hunter2"), Some(Effect::Lost(why)) if !why.contains("hunter2")));
+    assert_eq!(effect("use_identity_as_username", "false"), Some(SettingEffect::Same));
+    assert!(matches!(effect("use_identity_as_username", "true"), Some(SettingEffect::Closes(_))));
+    assert!(matches!(effect("bridge_psk", "hunter2"), Some(SettingEffect::Lost(why)) if !why.contains("hunter2")));
     assert_eq!(effect("hunter2", ""), None);
 }

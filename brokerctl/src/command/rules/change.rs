@@ -8,7 +8,7 @@ use proto::admin::rule_order::What;
 use proto::admin::{RuleOrder, Told};
 use serde_json::{Value, json};
 
-use super::file::{self, Flags, Keys};
+use super::file::{self, RuleFields, RuleFlags};
 use super::show::{self, no_such_rule};
 use crate::api::{Api, ensure_replicated};
 use crate::args::Format;
@@ -33,7 +33,7 @@ pub(crate) struct RuleArgs {
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
     #[command(flatten)]
-    flags: Flags,
+    flags: RuleFlags,
 }
 
 impl RuleArgs {
@@ -43,7 +43,7 @@ impl RuleArgs {
         // An id has neither a dot nor a slash.
         let may_be_id = source != "-" && !source.contains(['.', '/']);
         let mut keys = if self.sql.is_some() || what == What::Update && has_keys && may_be_id {
-            let mut keys = Keys::from_iter([("id".to_owned(), source.into())]);
+            let mut keys = RuleFields::from_iter([("id".to_owned(), source.into())]);
             self.flags.apply(&mut keys);
             keys
         } else if may_be_id && !self.source.exists() {
@@ -61,7 +61,7 @@ impl RuleArgs {
     }
 }
 
-pub(super) fn encode_rule(keys: Keys) -> Result<String, Failure> {
+pub(super) fn encode_rule(keys: RuleFields) -> Result<String, Failure> {
     let text = Value::Object(keys).to_string();
     if text.len() > MAX_REQUEST {
         return Err(Failure::Usage(format!("the rule has {} bytes, more than a rule may have: split it", text.len())));

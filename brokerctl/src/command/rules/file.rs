@@ -14,11 +14,11 @@ use crate::failure::Failure;
 const MAX_BYTES: u64 = 16 << 20;
 
 /// The keys of a rule, as in the HTTP API.
-pub(super) type Keys = Map<String, Value>;
+pub(super) type RuleFields = Map<String, Value>;
 
 /// The flags that choose a rule from a file, or add to it.
 #[derive(Debug, clap::Args)]
-pub(super) struct Flags {
+pub(super) struct RuleFlags {
     /// Id of the rule: chooses a section of a TOML file, or names a rule that has no id. The
     /// default is the name of the file
     #[arg(long, value_name = "ID")]
@@ -36,7 +36,7 @@ pub(super) struct RuleFile {
     /// The name to show in error messages.
     pub(super) name: String,
     /// At least one. Only a rule from standard input can lack an id.
-    pub(super) rules: Vec<Keys>,
+    pub(super) rules: Vec<RuleFields>,
     /// The sections `[bridges.NAME]`.
     pub(super) bridges: Map<String, Value>,
 }
@@ -63,12 +63,12 @@ pub(super) fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
     read.map_err(|why| Failure::Usage(format!("`{}` {why}", path.display())))
 }
 
-impl Flags {
+impl RuleFlags {
     pub(super) const fn changes_keys(&self) -> bool {
         !self.action.is_empty() || self.on_error.is_some()
     }
 
-    pub(super) fn apply(&self, keys: &mut Keys) {
+    pub(super) fn apply(&self, keys: &mut RuleFields) {
         if !self.action.is_empty() {
             keys.insert("actions".into(), self.action.clone().into());
         }
@@ -114,7 +114,7 @@ impl RuleFile {
         self.rules.iter().filter_map(id).take(MAX_SHOWN).chain(more).collect::<Vec<_>>().join(", ")
     }
 
-    pub(super) fn single_rule(&self) -> Result<Keys, Failure> {
+    pub(super) fn single_rule(&self) -> Result<RuleFields, Failure> {
         match self.rules.as_slice() {
             [one] => Ok(one.clone()),
             all => Err(self.usage_error(format!("has {} rules: choose one of {} with --rule", all.len(), self.ids()))),
@@ -122,12 +122,12 @@ impl RuleFile {
     }
 }
 
-pub(super) fn id(keys: &Keys) -> Option<&str> {
+pub(super) fn id(keys: &RuleFields) -> Option<&str> {
     keys.get("id")?.as_str()
 }
 
 /// Checks the names and types of the keys. Missing ones have their defaults.
-pub(super) fn definition(keys: &Keys) -> Result<Definition, String> {
+pub(super) fn definition(keys: &RuleFields) -> Result<Definition, String> {
     let mut all = json!({});
     for (key, value) in keys {
         if proto::rules::is_used(key)? {
@@ -150,16 +150,16 @@ fn is_toml(path: &Path, text: &str) -> bool {
     }
 }
 
-fn parse_single(text: &str) -> Result<Keys, String> {
+fn parse_single(text: &str) -> Result<RuleFields, String> {
     if !text.trim_start().starts_with(['{', '[']) {
-        return Ok(Keys::from_iter([("sql".to_owned(), text.trim_end().into())]));
+        return Ok(RuleFields::from_iter([("sql".to_owned(), text.trim_end().into())]));
     }
     let keys = serde_json::from_str(text).map_err(|error| format!("is not one rule as a JSON object: {error}"))?;
     definition(&keys).map(|_| keys)
 }
 
 /// The rules and the bridges of a configuration. Its other keys are not checked.
-fn parse_sections(text: &str) -> Result<(Vec<Keys>, Map<String, Value>), String> {
+fn parse_sections(text: &str) -> Result<(Vec<RuleFields>, Map<String, Value>), String> {
     // The full error quotes the line, which may contain a secret.
     let mut all: Map<String, Value> = toml::from_str(text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
@@ -174,7 +174,8 @@ fn parse_sections(text: &str) -> Result<(Vec<Keys>, Map<String, Value>), String>
         let Value::Object(keys) = keys else { return Err(format!("rules.{id} is no section: write [rules.NAME]")) };
         let rule = definition(&keys).map_err(|why| format!("[rules.{id}]: {why}"))?;
         // With all keys, so that an update removes those that the section lacks.
-        let mut keys = Keys::from_iter([("on_error".to_owned(), Value::Null), ("examples".to_owned(), json!([]))]);
+        let mut keys =
+            RuleFields::from_iter([("on_error".to_owned(), Value::Null), ("examples".to_owned(), json!([]))]);
         keys.extend(json!(Definition { id, ..rule }).as_object().cloned().unwrap_or_default());
         Ok(keys)
     };

@@ -10,7 +10,7 @@ use crate::text::{escaped, printable};
 const LABEL_WIDTH: usize = 11;
 
 /// Prints each line of the text beside the label.
-pub(super) fn field(out: &mut dyn Write, label: &str, text: &str) -> Result<(), Failure> {
+pub(super) fn print_field(out: &mut dyn Write, label: &str, text: &str) -> Result<(), Failure> {
     for (number, line) in text.split('\n').enumerate() {
         writeln!(out, "{:LABEL_WIDTH$} {}", if number == 0 { label } else { "" }, printable(line))?;
     }
@@ -18,19 +18,25 @@ pub(super) fn field(out: &mut dyn Write, label: &str, text: &str) -> Result<(), 
 }
 
 pub(super) fn print(out: &mut dyn Write, report: &Report) -> Result<(), Failure> {
-    report.rows.iter().try_for_each(|row| field(out, "row", &escaped(&row.to_string())))?;
-    report.reasons.iter().try_for_each(|reason| field(out, "no row", reason))?;
+    report.rows.iter().try_for_each(|row| print_field(out, "row", &escaped(&row.to_string())))?;
+    report.reasons.iter().try_for_each(|reason| print_field(out, "no row", reason))?;
     match &report.error {
-        Some(error) => field(out, "error", error)?,
-        None if report.rows.is_empty() && report.reasons.is_empty() => field(out, "no row", "nothing was selected")?,
+        Some(error) => print_field(out, "error", error)?,
+        None if report.rows.is_empty() && report.reasons.is_empty() => {
+            print_field(out, "no row", "nothing was selected")?
+        }
         None => {}
     }
-    report.outputs.iter().try_for_each(|shown| output(out, shown))?;
-    if report.rejected { field(out, "rejected", "the message is refused, and reaches no subscriber") } else { Ok(()) }
+    report.outputs.iter().try_for_each(|shown| print_rule_output(out, shown))?;
+    if report.rejected {
+        print_field(out, "rejected", "the message is refused, and reaches no subscriber")
+    } else {
+        Ok(())
+    }
 }
 
-fn output(out: &mut dyn Write, shown: &ShownOutput) -> Result<(), Failure> {
-    field(out, "output", &shown.action)?;
+fn print_rule_output(out: &mut dyn Write, shown: &ShownOutput) -> Result<(), Failure> {
+    print_field(out, "output", &shown.action)?;
     let properties = shown.user_properties.iter().map(|(name, value)| ("  property", Some(format!("{name}: {value}"))));
     let head = [
         ("  topic", shown.topic.clone()),
@@ -41,5 +47,5 @@ fn output(out: &mut dyn Write, shown: &ShownOutput) -> Result<(), Failure> {
     ];
     let body = [("  payload", shown.payload.clone()), ("  base64", shown.payload_base64.clone())];
     let mut all = head.into_iter().chain(properties).chain(body);
-    all.try_for_each(|(label, text)| text.map_or(Ok(()), |text| field(out, label, &text)))
+    all.try_for_each(|(label, text)| text.map_or(Ok(()), |text| print_field(out, label, &text)))
 }

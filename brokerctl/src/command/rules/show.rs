@@ -9,7 +9,7 @@ use proto::rules::ClusterRule;
 use rules::Definition;
 use serde_json::{Value, json};
 
-use super::report::field;
+use super::report::print_field;
 use crate::api::{Answers, Api, Scope};
 use crate::args::Format;
 use crate::failure::Failure;
@@ -116,7 +116,7 @@ fn print_definition(session: &mut Session<'_>, rule: &ClusterRule) -> Result<(),
     let mistake = |(node, why): &(String, String)| wrapped(&format!("on {node}: {why}"), TEXT_WIDTH).join("\n");
     let mistakes = rule.mistakes.iter().map(|one| ("cannot run", mistake(one)));
     let all = head.into_iter().chain(actions).chain(on_error.map(|topic| ("on_error", topic))).chain(mistakes);
-    all.filter(|(_, text)| !text.is_empty()).try_for_each(|(label, text)| field(session.out, label, &text))
+    all.filter(|(_, text)| !text.is_empty()).try_for_each(|(label, text)| print_field(session.out, label, &text))
 }
 
 fn print_counts(session: &mut Session<'_>, rule: &ClusterRule) -> Result<(), Failure> {

@@ -12,12 +12,13 @@ pub(super) fn read(bridges: &Map<String, Value>) -> Result<Sinks, String> {
 }
 
 /// A key that takes one text or a list.
-fn texts(value: &Value) -> impl Iterator<Item = &str> {
+fn string_or_list(value: &Value) -> impl Iterator<Item = &str> {
     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().filter_map(Value::as_str)
 }
 
 fn sink(keys: &Value) -> Result<Sink, String> {
-    let address = texts(&keys["address"]).next().ok_or("address: is missing: add it, as in \"https://HOST/PATH\"")?;
+    let address =
+        string_or_list(&keys["address"]).next().ok_or("address: is missing: add it, as in \"https://HOST/PATH\"")?;
     let kind = match address.split_once("://").map(|(scheme, _)| scheme) {
         Some("http" | "https") => SinkKind::Http,
         Some("postgres" | "postgresql") => SinkKind::Postgres,
@@ -29,7 +30,7 @@ fn sink(keys: &Value) -> Result<Sink, String> {
         other => other.as_str().map(Some).ok_or_else(|| format!("{key}: is no text: put it in quotes")),
     };
     let format = |word| Format::named(word).ok_or_else(|| format!("format: `{word}` is not array, single or lines"));
-    let mut headers = texts(&keys["headers"]).filter_map(|line| line.split_once(':'));
+    let mut headers = string_or_list(&keys["headers"]).filter_map(|line| line.split_once(':'));
     let text = ShapeText {
         body: text("body")?,
         path: text("path")?,

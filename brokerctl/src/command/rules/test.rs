@@ -8,7 +8,7 @@ use rules::{Context, Event, Input, Limits, Report, Rule};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::file::{self, Flags, Keys, RuleFile};
+use super::file::{self, RuleFields, RuleFile, RuleFlags};
 use super::{report, sinks};
 use crate::args::Format;
 use crate::failure::Failure;
@@ -57,9 +57,9 @@ pub(crate) struct Test {
     event: Option<String>,
     /// Further fields as a JSON object, as in '{"reason": "keepalive_timeout"}'
     #[arg(long, value_name = "JSON", value_parser = parse_object)]
-    context: Option<Keys>,
+    context: Option<RuleFields>,
     #[command(flatten)]
-    flags: Flags,
+    flags: RuleFlags,
 }
 
 #[derive(Serialize)]
@@ -79,7 +79,7 @@ fn parse_event(name: &str) -> Result<String, String> {
     }
 }
 
-fn parse_object(text: &str) -> Result<Keys, String> {
+fn parse_object(text: &str) -> Result<RuleFields, String> {
     serde_json::from_str(text).map_err(|error| format!("is no JSON object: {error}"))
 }
 
@@ -97,7 +97,7 @@ impl Test {
             Format::Table => {
                 for (number, TestResult { id, report }) in tested.iter().enumerate() {
                     write!(session.out, "{}", if number == 0 { "" } else { "\n" })?;
-                    report::field(session.out, "rule", id)?;
+                    report::print_field(session.out, "rule", id)?;
                     report::print(session.out, report)?;
                 }
             }

@@ -13,9 +13,9 @@ use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
-use super::file::Flags;
+use super::file::RuleFlags;
 use super::{change, report};
-use crate::api::{Api, Gathered, Scope};
+use crate::api::{Api, GatheredAnswers, Scope};
 use crate::args::{Format, duration};
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
@@ -42,7 +42,7 @@ pub(crate) struct Trial {
     #[arg(long = "for", value_name = "TIME", default_value = "10s", value_parser = duration)]
     lasts: Duration,
     #[command(flatten)]
-    flags: Flags,
+    flags: RuleFlags,
 }
 
 impl Trial {
@@ -73,14 +73,14 @@ impl Trial {
     }
 }
 
-fn results(gathered: &Gathered) -> impl Iterator<Item = (&String, &TrialResult)> {
+fn results(gathered: &GatheredAnswers) -> impl Iterator<Item = (&String, &TrialResult)> {
     let all = gathered.answers.iter();
     all.filter_map(|(node, answer)| if let Answer::RuleTrial(result) = answer { Some((node, result)) } else { None })
 }
 
-fn start_error(started: &Gathered) -> Option<Failure> {
+fn start_error(started: &GatheredAnswers) -> Option<Failure> {
     if started.answers.is_empty() {
-        return crate::api::ensure_complete(started.silent().to_vec()).err();
+        return crate::api::ensure_complete(started.unresponsive_nodes().to_vec()).err();
     }
     let (node, result) = results(started).find(|(_, result)| !result.why.is_empty())?;
     let is_everywhere = results(started).all(|(_, other)| other.why == result.why);
@@ -88,7 +88,7 @@ fn start_error(started: &Gathered) -> Option<Failure> {
     Some(if result.is_mistake { Failure::Usage(why) } else { Failure::Failed(why) })
 }
 
-fn total(gathered: &Gathered) -> RuleCounts {
+fn total(gathered: &GatheredAnswers) -> RuleCounts {
     results(gathered).filter_map(|(_, result)| result.counts).sum()
 }
 
@@ -111,7 +111,7 @@ async fn wait(session: &mut Session<'_>, api: &mut Api, read: TrialOrder, lasts:
     Ok(())
 }
 
-fn print(session: &mut Session<'_>, ended: &Gathered) -> Result<(), Failure> {
+fn print(session: &mut Session<'_>, ended: &GatheredAnswers) -> Result<(), Failure> {
     let mut samples = Vec::new();
     for (node, result) in results(ended) {
         for sample in &result.samples {
@@ -129,7 +129,7 @@ fn print(session: &mut Session<'_>, ended: &Gathered) -> Result<(), Failure> {
     samples.sort_by_key(|(.., report)| kind(report));
     for same in samples.chunk_by(|(.., one), (.., other)| kind(one) == kind(other)) {
         for (node, topic, sample) in same.iter().take(MAX_SAMPLES) {
-            report::field(session.out, "sample", format!("{topic} on {node}").trim_start())?;
+            report::print_field(session.out, "sample", format!("{topic} on {node}").trim_start())?;
             report::print(session.out, sample)?;
             writeln!(session.out)?;
         }

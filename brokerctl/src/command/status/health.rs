@@ -65,8 +65,8 @@ impl Health {
                 return Self { problems: problems(&[], &[silent], info.now), ..Self::default() };
             }
         };
-        let silent = gathered.silent().to_vec();
-        let mut sights = gathered.into_sights();
+        let silent = gathered.unresponsive_nodes().to_vec();
+        let mut sights = gathered.into_node_reports();
         if sights.iter().any(|(_, sight)| sight.alarms.is_none()) {
             fetch_legacy_alarms(api, &mut sights).await;
         }
@@ -91,7 +91,7 @@ impl Health {
             writeln!(out)?;
             let Problem { severity, name, subject, since, next, nodes, statement, fields, remedy, .. } = trouble;
             let seen = if nodes.is_empty() { String::new() } else { format!(", on {}", nodes.join(", ")) };
-            let ago = time::span(now.saturating_sub(*since) / 1000);
+            let ago = time::format_rough_duration(now.saturating_sub(*since) / 1000);
             let since = time::rfc3339(*since);
             let space = if subject.is_empty() { "" } else { " " };
             let line = format!("{}: {name}{space}{subject}, since {since} ({ago}){seen}", severity.to_uppercase());
@@ -167,7 +167,7 @@ impl NodeRow {
             self.name.clone(),
             state,
             self.version.clone(),
-            self.uptime.map(time::span).unwrap_or_default(),
+            self.uptime.map(time::format_rough_duration).unwrap_or_default(),
             number(self.clients),
             self.store.clone().unwrap_or_default(),
             number(self.alarms.map(|alarms| alarms as u64)),

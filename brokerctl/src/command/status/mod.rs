@@ -48,7 +48,7 @@ impl Status {
         let whole = Health::gather(&mut api, &info).await;
         let has_copy = has_replica(&mut api, &info, &whole).await;
         match session.global.output {
-            Format::Json => json(session.out, &Document::new(&info, &whole, has_copy))?,
+            Format::Json => json(session.out, &StatusJson::new(&info, &whole, has_copy))?,
             Format::Table => {
                 render(&info, session.out)?;
                 // The alarm `no_copy` reports a missing replica, if `persistence.replicas` asks for one.
@@ -89,7 +89,7 @@ async fn has_replica(api: &mut Api, info: &NodeInfo, whole: &Health) -> Option<b
 }
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct StatusJson<'a> {
     node: &'a str,
     version: &'a str,
     status: &'a str,
@@ -106,7 +106,7 @@ struct Document<'a> {
     nodes: &'a [NodeRow],
 }
 
-impl<'a> Document<'a> {
+impl<'a> StatusJson<'a> {
     fn new(info: &'a NodeInfo, whole: &'a Health, has_copy: Option<bool>) -> Self {
         let NodeInfo { name: node, version, state: status, generation, .. } = info;
         let (generation, uptime) = (*generation, uptime(info));
@@ -249,7 +249,7 @@ Store 'disk' (commit group) is down
     #[test]
     fn status_is_one_json_object() {
         let mut out = Vec::new();
-        json(&mut out, &Document::new(&node(), &Health::default(), None)).unwrap();
+        json(&mut out, &StatusJson::new(&node(), &Health::default(), None)).unwrap();
         let expected = r#"{
   "node": "n1",
   "version": "0.1.0",

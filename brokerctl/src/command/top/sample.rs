@@ -25,7 +25,7 @@ pub(super) struct Sample {
 
 impl Sample {
     pub(super) async fn take(api: &mut Api) -> Result<Self, Failure> {
-        let sights = api.ask_again(Scope::Cluster, Question::Sight(Nothing {})).await?.into_sights();
+        let sights = api.ask_again(Scope::Cluster, Question::Sight(Nothing {})).await?.into_node_reports();
         let at = Instant::now();
         let counters = api.ask_again(Scope::Cluster, Question::Metrics(Nothing {})).await?.answers;
         // Older nodes do not know this question. Their clients are missing.

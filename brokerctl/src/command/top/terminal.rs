@@ -9,9 +9,9 @@ use tokio::sync::mpsc;
 use crate::failure::Failure;
 
 /// Switch to the alternate screen without a cursor, and back.
-const ENTER: &[u8] = b"\x1b[?1049h\x1b[?25l";
-const LEAVE: &[u8] = b"\x1b[?25h\x1b[?1049l";
-const HOME: &[u8] = b"\x1b[H";
+const ENTER_ALT_SCREEN: &[u8] = b"\x1b[?1049h\x1b[?25l";
+const LEAVE_ALT_SCREEN: &[u8] = b"\x1b[?25h\x1b[?1049l";
+const CURSOR_HOME: &[u8] = b"\x1b[H";
 /// Clear the rest of a line, and of the screen. Overwriting avoids the flicker of a cleared screen.
 const CLEAR_LINE: &[u8] = b"\x1b[K\r\n";
 const CLEAR_REST: &[u8] = b"\x1b[J";
@@ -39,14 +39,14 @@ impl<'a> Terminal<'a> {
             while reader.read(&mut key).is_ok_and(|read| read == 1) && keys_tx.blocking_send(key[0]).is_ok() {}
         });
         let terminal = Self { out, keyboard, saved_modes, keys };
-        terminal.out.write_all(ENTER)?;
+        terminal.out.write_all(ENTER_ALT_SCREEN)?;
         Ok(terminal)
     }
 
     pub(crate) fn show(&mut self, text: &[u8]) -> Result<(), Failure> {
         let size = rustix::termios::tcgetwinsize(&self.keyboard).ok().filter(|size| size.ws_row > 1);
         let (rows, columns) = size.map_or((24, 80), |size| (usize::from(size.ws_row), usize::from(size.ws_col)));
-        self.out.write_all(HOME)?;
+        self.out.write_all(CURSOR_HOME)?;
         for line in String::from_utf8_lossy(text).lines().take(rows - 1) {
             let line: String = line.chars().take(columns).collect();
             self.out.write_all(line.as_bytes())?;
@@ -63,7 +63,7 @@ impl<'a> Terminal<'a> {
 
 impl Drop for Terminal<'_> {
     fn drop(&mut self) {
-        let _ = self.out.write_all(LEAVE).and_then(|()| self.out.flush());
+        let _ = self.out.write_all(LEAVE_ALT_SCREEN).and_then(|()| self.out.flush());
         let _ = tcsetattr(&self.keyboard, OptionalActions::Flush, &self.saved_modes);
     }
 }

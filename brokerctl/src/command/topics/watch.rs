@@ -85,7 +85,7 @@ impl Totals {
         if gathered.answers.is_empty() {
             return gathered.ensure_accepted();
         }
-        for silent in gathered.silent() {
+        for silent in gathered.unresponsive_nodes() {
             self.unresponsive.retain(|known| known.node != silent.node);
             self.unresponsive.push(silent.clone());
         }
@@ -167,7 +167,7 @@ impl Totals {
 
 fn to_json(sample: &TopicSample) -> Value {
     let last = sample.last.clone().unwrap_or_default();
-    let (name, payload) = payload::field(&last.payload, last.size > last.payload.len() as u64);
+    let (name, payload) = payload::json_field(&last.payload, last.size > last.payload.len() as u64);
     json!({
         "topic": last.topic,
         "messages": sample.messages,

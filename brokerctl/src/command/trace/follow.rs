@@ -144,7 +144,7 @@ impl<'a, 's> Reader<'a, 's> {
             gathered.ensure_accepted()?;
             return Ok(round);
         }
-        self.print_unresponsive(gathered.silent())?;
+        self.print_unresponsive(gathered.unresponsive_nodes())?;
         if self.cursors.is_empty() {
             gathered.print_down_nodes(self.session.err)?;
         }

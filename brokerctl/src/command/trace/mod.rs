@@ -41,25 +41,25 @@ pub(crate) enum Trace {
   brokerctl trace client pump-7",
         alias = "clientid"
     )]
-    Client(Live),
+    Client(ForegroundTrace),
     /// Trace all clients of a user
     #[command(
         after_help = "Example:
   brokerctl trace user ann --for 1m",
         alias = "username"
     )]
-    User(Live),
+    User(ForegroundTrace),
     /// Trace messages that match a topic filter
     #[command(after_help = "Example:
   brokerctl trace topic 'plant/#' --payload")]
-    Topic(Live),
+    Topic(ForegroundTrace),
     /// Trace clients from an address or network, including refused ones
     #[command(
         after_help = "Example:
   brokerctl trace address 10.1.0.0/16 --lines 1000",
         alias = "ip_address"
     )]
-    Address(Live),
+    Address(ForegroundTrace),
     /// Start a trace in the background
     ///
     /// Each node keeps the last 4 MiB of output for an hour after the trace ends. Read it with
@@ -112,7 +112,7 @@ pub(crate) struct Destination {
 
 /// A trace in the foreground.
 #[derive(Debug, Args)]
-pub(crate) struct Live {
+pub(crate) struct ForegroundTrace {
     /// Client id, user name, topic filter or address
     value: String,
     #[command(flatten)]
@@ -176,7 +176,7 @@ impl TraceName {
     }
 }
 
-impl Live {
+impl ForegroundTrace {
     async fn run(self, kind: &str, session: &mut Session<'_>, api: &mut Api) -> Result<(), Failure> {
         let order = self.bounds.order(What::Read, kind, &self.value);
         Reader::new(session, self.to.file.as_deref())?.follow(api, order, self.bounds.lasts).await

@@ -10,7 +10,7 @@ use proto::admin::node_question::Question;
 use proto::admin::trace_order::What;
 
 use super::list::{TraceRow, merge_row};
-use crate::api::{Api, Gathered, Scope};
+use crate::api::{Api, GatheredAnswers, Scope};
 use crate::args::duration;
 use crate::failure::Failure;
 use crate::time::millis;
@@ -55,7 +55,7 @@ impl Limits {
 }
 
 /// Traces by name, and the nodes that did not answer.
-pub(super) type TraceRows = (BTreeMap<String, TraceRow>, Gathered);
+pub(super) type TraceRows = (BTreeMap<String, TraceRow>, GatheredAnswers);
 
 /// Asks all nodes and merges their traces by name.
 pub(super) async fn ask(api: &mut Api, order: TraceOrder) -> Result<TraceRows, Failure> {

@@ -13,7 +13,7 @@ use crate::session::Session;
 /// Other subjects are refused by the broker.
 const KINDS: [&str; 4] = ["client", "user", "topic", "address"];
 /// The kind with which `emqx_ctl` traces a rule. brokerd does not support it.
-const RULE: &str = "ruleid";
+const EMQX_RULE_KIND: &str = "ruleid";
 
 /// A trace in the background.
 #[derive(Debug, Args)]
@@ -50,7 +50,7 @@ impl Start {
     /// Translates `traces start NAME KIND VALUE [SECONDS] [text|json]`.
     fn normalized(mut self) -> Result<Self, Failure> {
         let is_kind = |word: &str| KINDS.contains(&canonical_kind(word));
-        if self.kind == RULE || self.value == RULE && !is_kind(&self.kind) {
+        if self.kind == EMQX_RULE_KIND || self.value == EMQX_RULE_KIND && !is_kind(&self.kind) {
             let why = "a trace cannot select a rule: use client, user, topic or address, which show their rules";
             return Err(Failure::Usage(why.into()));
         }

@@ -12,12 +12,12 @@ use proto::admin::{IdentityImport, IdentityOrder, ImportedIdentity, Told};
 use super::changes;
 use super::import::parsed::Entry;
 use super::import::upload::{BATCH_SIZE, duplicate_names, print_errors, print_truncated, upload_all};
-use super::secrets::Secrets;
+use super::secrets::SecretsPrinter;
 use crate::api::{Api, ensure_replicated};
 use crate::command::names::require_groups;
 use crate::failure::Failure;
 use crate::session::Session;
-use crate::text::counted;
+use crate::text::pluralize;
 
 /// Enough for millions of names.
 const MAX_FILE_SIZE: u64 = 64 << 20;
@@ -60,7 +60,7 @@ pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityO
     let (existing, new): (Vec<_>, Vec<_>) = (0..).zip(&users).partition(|(row, _)| checked.existing.contains(row));
     let new: Vec<&Entry> = new.into_iter().map(|(_, one)| one).collect();
     let names: Vec<&str> = existing.iter().map(|(_, one)| one.row.name.as_str()).collect();
-    let mut secrets = Secrets::begin(&mut **out, global, &names)?;
+    let mut secrets = SecretsPrinter::begin(&mut **out, global, &names)?;
     let added = add_new(api, &new, &order, &mut secrets).await;
     let ended = secrets.end();
 
@@ -68,7 +68,7 @@ pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityO
     print_truncated(&mut **err, &lines)?;
     let unchanged =
         if lines.is_empty() { String::new() } else { format!(", {} existed and are unchanged", lines.len()) };
-    writeln!(err, "{} added{unchanged}", counted(secrets.count, "user"))?;
+    writeln!(err, "{} added{unchanged}", pluralize(secrets.count, "user"))?;
     let Added { without_group, failed, unresponsive } = added?;
     ended?;
     if without_group > 0 {
@@ -142,7 +142,7 @@ async fn add_new(
     mut api: Api,
     users: &[&Entry],
     order: &IdentityOrder,
-    secrets: &mut Secrets<'_>,
+    secrets: &mut SecretsPrinter<'_>,
 ) -> Result<Added, Failure> {
     let mut added = Added::default();
     let mut interrupted = pin!(tokio::signal::ctrl_c());

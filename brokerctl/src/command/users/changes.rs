@@ -14,7 +14,7 @@ use crate::command::names::{require_groups, require_tenant, require_token_user};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::Session;
-use crate::text::{counted, non_empty, printable};
+use crate::text::{non_empty, pluralize, printable};
 
 /// The tenant of a name: see `listeners.KIND.NAME.tenant`.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -25,18 +25,18 @@ pub(crate) struct TenantArg {
 }
 
 #[derive(Serialize)]
-struct Document<'a> {
+struct ChangeJson<'a> {
     name: &'a str,
     /// Empty if the change neither created nor revoked a credential.
     #[serde(skip_serializing_if = "str::is_empty")]
     credential: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     secret: &'a str,
-    nodes: Vec<Node<'a>>,
+    nodes: Vec<NodeResultJson<'a>>,
 }
 
 #[derive(Serialize)]
-struct Node<'a> {
+struct NodeResultJson<'a> {
     node: &'a str,
     closed: u64,
     /// `None` if the node stored the change.
@@ -93,8 +93,9 @@ pub(crate) fn print_result(session: &mut Session<'_>, changed: &IdentitiesChange
     }
     if session.global.output == Format::Json {
         let nodes = changed.nodes.iter();
-        let nodes = nodes.map(|it| Node { node: &it.node, closed: it.closed, error: non_empty(&it.error) }).collect();
-        let document = Document { name: &row.name, credential: &row.credential, secret: &row.secret, nodes };
+        let nodes =
+            nodes.map(|it| NodeResultJson { node: &it.node, closed: it.closed, error: non_empty(&it.error) }).collect();
+        let document = ChangeJson { name: &row.name, credential: &row.credential, secret: &row.secret, nodes };
         json(session.out, &document)?;
         return ensure_replicated(&changed.nodes);
     }
@@ -105,7 +106,7 @@ pub(crate) fn print_result(session: &mut Session<'_>, changed: &IdentitiesChange
         for node in changed.nodes.iter().filter(|node| node.error.is_empty()) {
             let closed = match node.closed {
                 0 => String::new(),
-                closed => format!(", {} closed", counted(closed, "connection")),
+                closed => format!(", {} closed", pluralize(closed, "connection")),
             };
             writeln!(session.out, "{}: {}{closed}", printable(&node.node), printable(done))?;
         }

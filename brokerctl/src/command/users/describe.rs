@@ -2,7 +2,7 @@
 
 use proto::admin::{IdentityAbout, IdentityOrder};
 
-use crate::text::counted;
+use crate::text::pluralize;
 
 /// The properties of a user that differ, with their new values.
 pub(super) fn differences(before: &IdentityAbout, now: &IdentityAbout) -> String {
@@ -30,7 +30,7 @@ pub(super) fn rules_change(order: &IdentityOrder) -> String {
 }
 
 fn count_rules(about: &IdentityAbout) -> String {
-    if about.rules.is_empty() { "no rules".to_owned() } else { counted(about.rules.len(), "rule") }
+    if about.rules.is_empty() { "no rules".to_owned() } else { pluralize(about.rules.len(), "rule") }
 }
 
 #[test]

@@ -22,7 +22,7 @@ use crate::api::{Api, ensure_replicated};
 use crate::command::names::require_groups;
 use crate::failure::Failure;
 use crate::session::Session;
-use crate::text::{counted, printable};
+use crate::text::{pluralize, printable};
 use parsed::{Entry, Parsed};
 use upload::{duplicate_names, print_errors, upload_all};
 
@@ -68,7 +68,7 @@ enum NameKind {
 }
 
 #[derive(Serialize)]
-struct Document {
+struct ImportJson {
     imported: usize,
     /// Number of users that existed already.
     kept: usize,
@@ -166,9 +166,9 @@ impl Import {
             writeln!(session.err, "{}", printable(note))?;
         }
         let imported = found.users.len() - kept;
-        let document = Document { imported, kept, groups: found.groups.len(), dry_run: self.dry_run };
+        let document = ImportJson { imported, kept, groups: found.groups.len(), dry_run: self.dry_run };
         let would = if self.dry_run { "could be imported" } else { "imported" };
         let kept = if kept == 0 { String::new() } else { format!(", {kept} existed already and are unchanged") };
-        session.print(&document, &format!("{} {would}{kept}", counted(imported, "user")))
+        session.print(&document, &format!("{} {would}{kept}", pluralize(imported, "user")))
     }
 }

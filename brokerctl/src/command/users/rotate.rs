@@ -58,7 +58,7 @@ pub(crate) struct Rotate {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Line {
+struct SecretRecord {
     /// The id of the rotation, the same in every line.
     rotation: String,
     name: String,
@@ -94,7 +94,7 @@ impl Rotate {
         let (group, tenant) = (self.group.clone().unwrap_or_default(), self.whose.tenant.clone());
         let list = list::List { group, tenant, ..list::List::default() };
         list.require_names(&mut api).await?;
-        let (mut file, rotation, done) = self.open(path)?;
+        let (mut file, rotation, done) = self.open_secrets_file(path)?;
         let (mut after, mut count, mut failed, mut silent) = (String::new(), 0_usize, Vec::new(), BTreeMap::new());
         let each = usize::try_from((self.rate / 5).clamp(1, MAX_BATCH)).unwrap_or(1);
         let mut turn = tokio::time::interval(BATCH_INTERVAL.max(Duration::from_secs(1) / self.rate));
@@ -109,7 +109,8 @@ impl Rotate {
                 let mut lines = Vec::new();
                 for row in changed.rows.iter().filter(|row| row.why.is_empty()) {
                     let (name, credential) = (row.name.clone(), row.credential.clone());
-                    let line = Line { rotation: rotation.clone(), name, credential, secret: row.secret.clone() };
+                    let line =
+                        SecretRecord { rotation: rotation.clone(), name, credential, secret: row.secret.clone() };
                     lines.extend(serde_json::to_vec(&line)?);
                     lines.push(b'\n');
                     count += 1;
@@ -133,7 +134,7 @@ impl Rotate {
     }
 
     /// Returns the file, the id of the rotation, and the users that already have a new secret.
-    fn open(&self, path: &Path) -> Result<(File, String, HashSet<String>), Failure> {
+    fn open_secrets_file(&self, path: &Path) -> Result<(File, String, HashSet<String>), Failure> {
         if !self.resume {
             let file = OpenOptions::new().create_new(true).append(true).mode(0o600).open(path);
             let file = file.map_err(|error| match error.kind() {
@@ -149,7 +150,9 @@ impl Rotate {
             OpenOptions::new().read(true).append(true).open(path).map_err(|error| file_error(path, &error))?;
         let (mut rotation, mut done, mut text) = (String::new(), HashSet::new(), Vec::new());
         file.read_to_end(&mut text).map_err(|error| file_error(path, &error))?;
-        for line in text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Line>(line).ok()) {
+        for line in
+            text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<SecretRecord>(line).ok())
+        {
             rotation = line.rotation;
             done.insert(line.name);
         }
@@ -161,7 +164,7 @@ impl Rotate {
         }
         let unended = text.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
         // The user of an incomplete line gets another secret.
-        let mended = match serde_json::from_slice::<Line>(unended) {
+        let mended = match serde_json::from_slice::<SecretRecord>(unended) {
             Ok(_) => file.write_all(b"\n"),
             Err(_) => file.set_len((text.len() - unended.len()) as u64),
         };

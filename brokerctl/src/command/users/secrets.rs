@@ -20,13 +20,13 @@ struct User<'a> {
     credential: &'a str,
 }
 
-pub(super) struct Secrets<'a> {
+pub(super) struct SecretsPrinter<'a> {
     out: &'a mut dyn Write,
     is_json: bool,
     pub(super) count: usize,
 }
 
-impl<'a> Secrets<'a> {
+impl<'a> SecretsPrinter<'a> {
     /// Finds out whether the output can be written, before there are secrets to lose.
     pub(super) fn begin(out: &'a mut dyn Write, global: &Global, existing: &[&str]) -> Result<Self, Failure> {
         let is_json = global.output == Format::Json;

@@ -68,8 +68,8 @@ async fn unlinked_member_counts_as_missing() {
 
 #[tokio::test]
 async fn broken_pipe_exits_0() {
-    struct Head;
-    impl std::io::Write for Head {
+    struct ClosedPipe;
+    impl std::io::Write for ClosedPipe {
         fn write(&mut self, _: &[u8]) -> std::io::Result<usize> {
             Err(std::io::ErrorKind::BrokenPipe.into())
         }
@@ -81,7 +81,7 @@ async fn broken_pipe_exits_0() {
     for format in ["table", "json"] {
         let args = ["brokerctl", "--endpoint", &cluster.endpoint, "-o", format, "clients", "list"].map(Into::into);
         let mut err = Vec::new();
-        let mut streams = brokerctl::Streams { out: &mut Head, err: &mut err, is_terminal: false };
+        let mut streams = brokerctl::Streams { out: &mut ClosedPipe, err: &mut err, is_terminal: false };
         let code = brokerctl::run(args, &mut streams).await;
         assert_eq!((code, String::from_utf8_lossy(&err).as_ref()), (0, ""), "{format}");
     }

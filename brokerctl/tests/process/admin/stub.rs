@@ -79,14 +79,14 @@ impl StubNode {
     }
 }
 
-fn ready<'a, T: Send + 'a>(value: T) -> Boxed<'a, T> {
+fn ready_future<'a, T: Send + 'a>(value: T) -> Boxed<'a, T> {
     Box::pin(std::future::ready(value))
 }
 
 impl Local for StubNode {
     fn clients(&self, from: Option<Cursor>, limit: usize) -> Boxed<'_, Page<ClientView>> {
         let (rows, next) = self.page(from, limit);
-        ready((rows.into_iter().map(|number| self.view(number)).collect(), next))
+        ready_future((rows.into_iter().map(|number| self.view(number)).collect(), next))
     }
     fn client_ids(&self) -> Boxed<'_, Vec<Arc<str>>> {
         Box::pin(async {
@@ -95,25 +95,25 @@ impl Local for StubNode {
         })
     }
     fn first_client_ids(&self, count: usize) -> Boxed<'_, Vec<Arc<str>>> {
-        ready((0..self.clients.min(count)).map(|number| self.id(number)).collect())
+        ready_future((0..self.clients.min(count)).map(|number| self.id(number)).collect())
     }
     fn clients_named<'a>(&'a self, client_ids: &'a [Arc<str>]) -> Boxed<'a, Vec<IndexedRow<ClientView>>> {
         self.reads.views.fetch_add(client_ids.len(), Ordering::Relaxed);
         self.reads.max_batch.fetch_max(client_ids.len(), Ordering::Relaxed);
         let found = client_ids.iter().enumerate().filter_map(|(place, id)| Some((place, self.view(self.number(id)?))));
-        ready(found.collect())
+        ready_future(found.collect())
     }
     fn client<'a>(&'a self, client_id: &'a str) -> Boxed<'a, Option<ClientView>> {
-        ready(self.number(client_id).map(|number| self.view(number)))
+        ready_future(self.number(client_id).map(|number| self.view(number)))
     }
     fn subscriptions(&self, from: Option<Cursor>, limit: usize) -> Boxed<'_, Page<SubscriptionView>> {
         let (rows, next) = self.page(from, limit);
-        ready((rows.into_iter().map(|number| self.subscription(number)).collect(), next))
+        ready_future((rows.into_iter().map(|number| self.subscription(number)).collect(), next))
     }
     fn subscriptions_of<'a>(&'a self, client_id: &'a str) -> Boxed<'a, Option<Vec<SubscriptionView>>> {
         // The first client of each node has a session without subscriptions.
         let number = self.number(client_id);
-        ready(number.map(|number| (number > 0).then(|| self.subscription(number)).into_iter().collect()))
+        ready_future(number.map(|number| (number > 0).then(|| self.subscription(number)).into_iter().collect()))
     }
     fn subscriptions_named<'a>(
         &'a self,
@@ -129,13 +129,13 @@ impl Local for StubNode {
         let is_new = |(place, row): &IndexedRow<SubscriptionView>| {
             *place > 0 || behind.as_ref().is_none_or(|behind| *row.filter > **behind)
         };
-        ready(rows.filter(is_new).take(limit).collect())
+        ready_future(rows.filter(is_new).take(limit).collect())
     }
     fn count(&self) -> Boxed<'_, Count> {
-        ready(Count { total: self.clients as u64, connected: self.clients.div_ceil(2) as u64 })
+        ready_future(Count { total: self.clients as u64, connected: self.clients.div_ceil(2) as u64 })
     }
     fn kick<'a>(&'a self, client_id: &'a str) -> Boxed<'a, bool> {
-        ready(self.number(client_id).is_some())
+        ready_future(self.number(client_id).is_some())
     }
     fn filters(&self) -> Vec<Arc<str>> {
         (0..self.clients).rev().map(|number| self.subscription(number).filter).collect()
@@ -150,14 +150,14 @@ impl Local for StubNode {
         vec![Listener { kind: "tcp".into(), name: "default".into(), running: true, ..Listener::default() }]
     }
     fn control<'a>(&'a self, id: &'a str, order: Order) -> Boxed<'a, Result<(), ControlError>> {
-        ready(match (id, order) {
+        ready_future(match (id, order) {
             ("tcp:default", Order::Start) => Err(ControlError::AlreadyStarted),
             ("tcp:default", _) => Ok(()),
             _ => Err(ControlError::NotFound),
         })
     }
     fn reload_certificates(&self) -> Boxed<'_, Result<Vec<Certificate>, String>> {
-        ready(match self.node {
+        ready_future(match self.node {
             "b" => Err("`listeners.tls.default.key` = `/k`: is another's".into()),
             _ => Ok(self.certificates()),
         })
@@ -180,7 +180,11 @@ impl Local for StubNode {
     /// Node `bad` has an error in its files.
     fn reload_access(&self) -> Boxed<'_, Result<Vec<(&'static str, u64)>, String>> {
         let figures = vec![("users", 2), ("rules", 3), ("sessions.ended", 1), ("subscriptions.revoked", 4)];
-        ready(if self.node == "bad" { Err("`auth.acl_file` = `/x`: line 3: rubbish".into()) } else { Ok(figures) })
+        ready_future(if self.node == "bad" {
+            Err("`auth.acl_file` = `/x`: line 3: rubbish".into())
+        } else {
+            Ok(figures)
+        })
     }
     fn metrics(&self) -> Vec<(&'static str, u64)> {
         vec![("messages.received", 10)]
@@ -272,13 +276,13 @@ impl Nodes for Peers {
         })
     }
     fn join<'a>(&'a self, seed: &'a str) -> Boxed<'a, Result<(), JoinError>> {
-        ready(match seed {
+        ready_future(match seed {
             "127.0.0.1:1" => Err(JoinError::Unreachable { seed: seed.into(), why: "connection refused".into() }),
             _ => Ok(()),
         })
     }
     fn leave(&self) -> Boxed<'_, Result<(), String>> {
-        ready(Ok(()))
+        ready_future(Ok(()))
     }
 }
 

@@ -99,7 +99,7 @@ impl Policy {
     #[must_use]
     pub fn check_again(&self, check: &Check<'_>, known: CacheView<'_>) -> Verdict {
         self.decide(check, known, |decided| match decided.verdict() {
-            Verdict::Deny if self.login_may_overrule(&decided, check) => Verdict::Unknown,
+            Verdict::Deny if self.unknown_login_may_allow(&decided, check) => Verdict::Unknown,
             verdict => verdict,
         })
     }

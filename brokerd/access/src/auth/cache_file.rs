@@ -13,7 +13,7 @@ use linux_keyutils::{Key, KeyPermissionsBuilder, KeyRing, KeyRingIdentifier, Per
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 
-use super::login_cache::Tag;
+use super::login_cache::CacheTag;
 
 /// How long the kernel keeps the key after the process has ended, in seconds.
 const KEY_TTL_SECS: usize = 600;
@@ -36,7 +36,7 @@ pub(super) struct CacheFile {
 impl CacheFile {
     /// Opens the file of the previous process, if the kernel still has its key. `None` if the system gives no random
     /// numbers.
-    pub(super) fn open(directory: &Path, capacity: usize) -> Option<(Self, Vec<Tag>)> {
+    pub(super) fn open(directory: &Path, capacity: usize) -> Option<(Self, Vec<CacheTag>)> {
         let (path, old_path) = (directory.join(FILE), directory.join(OLD_FILE));
         let place = std::path::absolute(&old_path).unwrap_or_else(|_| old_path.clone());
         let hashed = digest(&SHA256, place.as_os_str().as_encoded_bytes());
@@ -47,7 +47,7 @@ impl CacheFile {
                 let _ = std::fs::copy(&old_path, &path); // without it, passwords are checked again
             }
             let bytes = std::fs::read(&path).unwrap_or_default();
-            let tags = bytes.chunks_exact(size_of::<Tag>()).filter_map(|tag| tag.try_into().ok()).collect();
+            let tags = bytes.chunks_exact(size_of::<CacheTag>()).filter_map(|tag| tag.try_into().ok()).collect();
             return Some((Self { path, key_name, key, capacity, is_in_keyring: true.into() }, tags));
         }
         let _ = std::fs::remove_file(&path); // unreadable without its key
@@ -61,7 +61,7 @@ impl CacheFile {
     }
 
     /// Appends digests. If the kernel keeps no keys, as in most containers, nothing is written.
-    pub(super) fn add(&self, tags: &[Tag]) {
+    pub(super) fn add(&self, tags: &[CacheTag]) {
         if tags.is_empty() || self.capacity == 0 || !self.is_in_keyring.load(Ordering::Relaxed) && !self.store_key() {
             return;
         }
@@ -70,9 +70,9 @@ impl CacheFile {
         }
     }
 
-    fn write(&self, tags: &[Tag]) -> io::Result<()> {
+    fn write(&self, tags: &[CacheTag]) -> io::Result<()> {
         let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(&self.path)?;
-        if file.metadata()?.len() >= (2 * self.capacity * size_of::<Tag>()) as u64 {
+        if file.metadata()?.len() >= (2 * self.capacity * size_of::<CacheTag>()) as u64 {
             file.set_len(0)?; // it fills again with digests in use
         }
         file.write_all(tags.as_flattened())

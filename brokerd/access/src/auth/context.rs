@@ -68,7 +68,7 @@ impl Policy {
     }
 
     /// Records the connection in the identity, if external sources need it. `claimed` is the user name in the CONNECT.
-    pub fn note_connection(
+    pub fn attach_connection(
         &self,
         identity: &mut Identity,
         claimed: Option<&str>,
@@ -87,13 +87,13 @@ impl Policy {
 
     /// Records that the client has no will from before the caches were last cleared, or that the sources still allow
     /// it.
-    pub fn confirm(&self, identity: &mut Identity) {
+    pub fn confirm_will_allowed(&self, identity: &mut Identity) {
         if let Some(context) = identity.context() {
             identity.set_context(LoginContext { generation: self.generation(), ..context.clone() });
         }
     }
 
-    /// Whether the caches and sources are unchanged since [`Self::confirm`].
+    /// Whether the caches and sources are unchanged since [`Self::confirm_will_allowed`].
     #[must_use]
     pub fn is_confirmed(&self, identity: &Identity) -> bool {
         identity.context().and_then(|context| context.generation) == self.generation()

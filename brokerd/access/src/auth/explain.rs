@@ -69,8 +69,10 @@ impl Policy {
     #[must_use]
     pub fn simulated_identity(&self, client_id: &str, tenant: &str, user: &str, address: IpAddr) -> Identity {
         if user.is_empty() && !tenant.is_empty() {
-            return self
-                .renewed(client_id, &Identity::proven(super::Authenticated::anonymous(&tenant.into()), address));
+            return self.with_current_rules(
+                client_id,
+                &Identity::proven(super::Authenticated::anonymous(&tenant.into()), address),
+            );
         }
         identity(&identities::full_name(tenant, user), address)
     }

@@ -25,7 +25,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
-const TRUNCATED: &str = "the hash has no salt, or is truncated";
+const TRUNCATED_ERROR: &str = "the hash has no salt, or is truncated";
 
 pub(super) enum Hash {
     Argon2id { argon2: Argon2<'static>, salt: Vec<u8>, hash: Output },
@@ -61,10 +61,10 @@ pub(super) fn verify(text: &str, password: &[u8], memory: &mut Vec<Block>) -> bo
 /// Parses `$argon2id$v=19$m=..,t=..,p=..$salt$hash`. The crate reads salts of up to 48 bytes, but mosquitto's have 64.
 fn parse_argon2id(text: &str) -> Result<Hash, String> {
     let unreadable = |_| "the hash has invalid argon2id parameters".to_owned();
-    let (head, hash) = text.rsplit_once('$').ok_or(TRUNCATED)?;
-    let (head, salt) = head.rsplit_once('$').ok_or(TRUNCATED)?;
+    let (head, hash) = text.rsplit_once('$').ok_or(TRUNCATED_ERROR)?;
+    let (head, salt) = head.rsplit_once('$').ok_or(TRUNCATED_ERROR)?;
     if salt.contains('=') {
-        return Err(TRUNCATED.into());
+        return Err(TRUNCATED_ERROR.into());
     }
     let head = PasswordHash::new(head).map_err(|_| "the hash has invalid argon2id parameters")?;
     if head.version != Some(Version::V0x13 as u32) {
@@ -79,7 +79,7 @@ fn parse_argon2id(text: &str) -> Result<Hash, String> {
     let (salt, hash) = decode(salt, hash)?;
     let hash = Output::new(&hash).map_err(|_| "the hash is too long")?;
     if salt.len() < argon2::MIN_SALT_LEN {
-        return Err(TRUNCATED.into());
+        return Err(TRUNCATED_ERROR.into());
     }
     Ok(Hash::Argon2id { argon2: Argon2::new(Algorithm::Argon2id, Version::V0x13, params), salt, hash })
 }
@@ -88,5 +88,5 @@ pub(super) fn decode(salt: &str, hash: &str) -> Result<(Vec<u8>, Vec<u8>), Strin
     let part = |text: &str| BASE64.decode(text).ok();
     let (salt, hash) = part(salt).zip(part(hash)).ok_or("the hash contains invalid characters")?;
     let is_whole = !salt.is_empty() && hash.len() >= MIN_HASH_LEN;
-    if is_whole { Ok((salt, hash)) } else { Err(TRUNCATED.into()) }
+    if is_whole { Ok((salt, hash)) } else { Err(TRUNCATED_ERROR.into()) }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use brokerd_config::{Authenticator, Network};
 
-use super::login_cache::Tag;
+use super::login_cache::CacheTag;
 use super::throttle::ThrottleKey;
 use super::verify::HashMemory;
 use super::{Access, Authenticated, Credentials, Denied, Policy, Principal, hash, users};
@@ -142,7 +142,7 @@ impl Access {
     async fn verify_throttled(
         &self,
         given: &Credentials,
-        tag: Tag,
+        tag: CacheTag,
         look: impl Fn(&mut HashMemory) -> bool + Clone + Send + 'static,
     ) -> Result<bool, Denied> {
         let (verifier, guesses, who) = (&self.0.verifier, &self.0.throttle, self.throttle_key(given));

@@ -5,31 +5,31 @@ use hashbrown::HashMap;
 use parking_lot::Mutex;
 use ring::{hmac, rand};
 
-pub(super) type Tag = [u8; 32];
+pub(super) type CacheTag = [u8; 32];
 
 /// The cache has two halves. When the younger half is full, the older one is dropped. Entries in use move to the
 /// younger half.
 pub(super) struct LoginCache<T = ()> {
     /// Random, unless a previous process left its key.
     key: hmac::Key,
-    halves: Mutex<Halves<T>>,
+    halves: Mutex<Generations<T>>,
     half_capacity: usize,
     /// How many entries a value counts as.
     weight: fn(&T) -> usize,
 }
 
-struct Halves<T> {
-    young: HashMap<Tag, T>,
+struct Generations<T> {
+    young: HashMap<CacheTag, T>,
     young_weight: usize,
-    old: HashMap<Tag, T>,
+    old: HashMap<CacheTag, T>,
 }
 
 impl LoginCache {
-    pub(super) fn contains(&self, tag: &Tag) -> bool {
+    pub(super) fn contains(&self, tag: &CacheTag) -> bool {
         self.get(tag).is_some()
     }
 
-    pub(super) fn add(&self, tag: Tag) {
+    pub(super) fn add(&self, tag: CacheTag) {
         self.put(tag, ());
     }
 }
@@ -46,21 +46,21 @@ impl<T: Clone> LoginCache<T> {
     }
 
     fn from_hmac_key(key: hmac::Key, size: usize) -> Self {
-        let halves = Mutex::new(Halves { young: HashMap::new(), young_weight: 0, old: HashMap::new() });
+        let halves = Mutex::new(Generations { young: HashMap::new(), young_weight: 0, old: HashMap::new() });
         Self { key, halves, half_capacity: size.div_ceil(2), weight: |_| 1 }
     }
 
-    pub(super) fn weighted(self, weight: fn(&T) -> usize) -> Self {
+    pub(super) fn with_weigher(self, weight: fn(&T) -> usize) -> Self {
         Self { weight, ..self }
     }
 
-    pub(super) fn tag(&self, user: &str, password: &[u8], hash: &str) -> Tag {
+    pub(super) fn tag(&self, user: &str, password: &[u8], hash: &str) -> CacheTag {
         let mut digest = hmac::Context::with_key(&self.key);
         for part in [user.as_bytes(), password, hash.as_bytes()] {
             digest.update(&(part.len() as u64).to_be_bytes()); // so that `a`, `bc` differs from `ab`, `c`
             digest.update(part);
         }
-        let mut tag = Tag::default();
+        let mut tag = CacheTag::default();
         tag.copy_from_slice(digest.sign().as_ref());
         tag
     }
@@ -71,7 +71,7 @@ impl<T: Clone> LoginCache<T> {
         digest.as_ref().iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
     }
 
-    pub(super) fn get(&self, tag: &Tag) -> Option<T> {
+    pub(super) fn get(&self, tag: &CacheTag) -> Option<T> {
         let mut halves = self.halves.lock();
         if let Some(young) = halves.young.get(tag) {
             return Some(young.clone());
@@ -81,17 +81,17 @@ impl<T: Clone> LoginCache<T> {
         Some(old)
     }
 
-    pub(super) fn put(&self, tag: Tag, beside: T) {
+    pub(super) fn put(&self, tag: CacheTag, beside: T) {
         self.insert(&mut self.halves.lock(), tag, beside);
     }
 
-    pub(super) fn remove(&self, tag: &Tag) {
+    pub(super) fn remove(&self, tag: &CacheTag) {
         let mut halves = self.halves.lock();
         halves.young_weight -= halves.young.remove(tag).as_ref().map_or(0, self.weight);
         halves.old.remove(tag);
     }
 
-    fn insert(&self, halves: &mut Halves<T>, tag: Tag, beside: T) {
+    fn insert(&self, halves: &mut Generations<T>, tag: CacheTag, beside: T) {
         if self.half_capacity == 0 {
             return;
         }
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn heavy_value_counts_as_several() {
-        let recent = LoginCache::new(100).unwrap().weighted(|weight| *weight);
+        let recent = LoginCache::new(100).unwrap().with_weigher(|weight| *weight);
         for n in [0, 1, 2, 3, 4, 4, 4, 5] {
             recent.put([n; 32], 25);
         }

@@ -7,7 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Denied;
 
-pub(super) struct Pool {
+pub(super) struct PermitPool {
     permits: Arc<Semaphore>,
     waiting: AtomicUsize,
     max_waiting: usize,
@@ -22,7 +22,7 @@ impl Drop for WaitGuard<'_> {
     }
 }
 
-impl Pool {
+impl PermitPool {
     pub(super) fn new(places: usize, max_waiting: usize) -> Self {
         Self { permits: Arc::new(Semaphore::new(places)), waiting: AtomicUsize::new(0), max_waiting }
     }

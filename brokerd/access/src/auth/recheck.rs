@@ -38,7 +38,7 @@ impl Policy {
             Decision::Unknown(source, topic) => Recheck::Ask(AuthzQuery::new(source, topic)),
             Decision::External { answer: AuthzReply::Failed(_), .. } => Recheck::Unavailable,
             Decision::External { answer: AuthzReply::Unclear(_), .. } => Recheck::Suspended,
-            _ if decided.verdict() == Verdict::Allow || self.login_may_overrule(&decided, check) => Recheck::Allow,
+            _ if decided.verdict() == Verdict::Allow || self.unknown_login_may_allow(&decided, check) => Recheck::Allow,
             _ if identity.context().is_none() && known.uses_certificate() => Recheck::Allow,
             _ if self.has_lost_acl => Recheck::Suspended,
             Decision::Unmatched { .. } if self.has_only_blank_acl(check) => Recheck::Suspended,
@@ -46,7 +46,7 @@ impl Policy {
         })
     }
 
-    /// Checks a will or a delayed message that is due. Call [`Self::renewed`] first.
+    /// Checks a will or a delayed message that is due. Call [`Self::with_current_rules`] first.
     #[must_use]
     pub fn recheck_publication(&self, check: &Check<'_>, known: CacheView<'_>) -> Recheck {
         let identity = check.identity;
@@ -80,7 +80,7 @@ impl Policy {
 
     /// A copy of the identity with the current rules of its user, groups and client id.
     #[must_use]
-    pub fn renewed(&self, client_id: &str, identity: &Identity) -> Identity {
+    pub fn with_current_rules(&self, client_id: &str, identity: &Identity) -> Identity {
         let mut identity = identity.clone();
         self.renew(&mut identity);
         self.add_client_rules(client_id, &mut identity);
@@ -141,7 +141,7 @@ impl Policy {
     }
 
     /// Whether a denial may be wrong, because this node does not know the `acl` and the groups of the client's login.
-    pub(super) fn login_may_overrule(&self, decided: &Decision<'_>, check: &Check<'_>) -> bool {
+    pub(super) fn unknown_login_may_allow(&self, decided: &Decision<'_>, check: &Check<'_>) -> bool {
         let mut first = self.permissions.order.iter().take_while(|source| !matches!(source, Source::External(_)));
         let mut may_be_granted = || match decided {
             Decision::System => false,

@@ -96,7 +96,7 @@ impl Policy {
             let of = if groups.len() == 1 { "its group" } else { "its groups" };
             return Remedy::new(
                 format!("No rule of {of} {} allows it: add one. {GROUP_REPLACE_WARNING}", format_names(&groups)),
-                with_file(&with_tenant("brokerctl groups set", tenant), first),
+                command_with_file(&with_tenant("brokerctl groups set", tenant), first),
             );
         }
         if statement.is_none() && row.is_some() && !self.is_in_file(name) {
@@ -118,7 +118,7 @@ impl Policy {
         }
         Remedy::new(
             format!("No rule for its client id or for all clients allows it: add one. {REPLACE_WARNING}"),
-            with_file("brokerctl authz rules client", client_id),
+            command_with_file("brokerctl authz rules client", client_id),
         )
     }
 }
@@ -133,24 +133,24 @@ fn change_rule_remedy(client_id: &str, identity: &Identity, whose: Option<&RuleO
     let (what, next) = match whose {
         RuleOwner::Client => (
             format!("of its client id denies it: change the rules of the client id. {REPLACE_WARNING}"),
-            with_file("brokerctl authz rules client", client_id),
+            command_with_file("brokerctl authz rules client", client_id),
         ),
         RuleOwner::UserName => (
             format!("of the user name `{user}` denies it: change the rules of the user name. {REPLACE_WARNING}"),
-            with_file(&with_tenant("brokerctl authz rules user", tenant), user),
+            command_with_file(&with_tenant("brokerctl authz rules user", tenant), user),
         ),
         RuleOwner::Everybody => {
             (format!("for all clients denies it: change those rules. {REPLACE_WARNING}"), RULES_ALL_COMMAND.into())
         }
         RuleOwner::Group(group) => (
             format!("of group `{group}` denies it: change the rules of the group. {GROUP_REPLACE_WARNING}"),
-            with_file(&with_tenant("brokerctl groups set", tenant), group),
+            command_with_file(&with_tenant("brokerctl groups set", tenant), group),
         ),
         RuleOwner::User => (
             format!(
                 "of user `{user}` denies it: change the rules of the user. {REPLACE_WARNING} `users show` lists them."
             ),
-            with_file(&with_tenant("brokerctl users rules", tenant), user),
+            command_with_file(&with_tenant("brokerctl users rules", tenant), user),
         ),
     };
     Remedy::new(format!("Rule {number} {what}"), next)
@@ -172,6 +172,6 @@ pub(super) fn with_tenant(words: &str, tenant: &str) -> String {
     }
 }
 
-fn with_file(words: &str, name: &str) -> String {
+fn command_with_file(words: &str, name: &str) -> String {
     command_with_name(words, name, &format!("{words} NAME")) + " FILE"
 }

@@ -14,12 +14,12 @@ use tokio::sync::oneshot;
 use super::Denied;
 use super::cache_file::CacheFile;
 use super::fair_queue::FairQueue;
-use super::login_cache::{LoginCache, Tag};
+use super::login_cache::{CacheTag, LoginCache};
 
 /// On a busy machine, a check gets half the CPU time of a thread that serves clients.
 const NICE_VALUE: i32 = 3;
 /// Wrong passwords are cached, so that a device that repeats an old password costs nothing.
-const WRONG_CACHE_SIZE: usize = 65_536;
+const WRONG_PASSWORD_CACHE_SIZE: usize = 65_536;
 
 /// Correct passwords to save in one batch, while more checks wait.
 const SAVE_BATCH_SIZE: usize = 64;
@@ -37,14 +37,14 @@ pub(super) struct Verifier {
     pub(super) wrong: LoginCache,
     threads: usize,
     max_waiting: usize,
-    checks: Mutex<Checks>,
+    checks: Mutex<PendingChecks>,
 }
 
 #[derive(Default)]
-struct Checks {
-    queue: FairQueue<(Tag, CheckFn)>,
+struct PendingChecks {
+    queue: FairQueue<(CacheTag, CheckFn)>,
     /// The callers that wait for each check, including the running ones.
-    waiting: HashMap<Tag, Vec<oneshot::Sender<Option<bool>>>>,
+    waiting: HashMap<CacheTag, Vec<oneshot::Sender<Option<bool>>>>,
     threads: usize,
 }
 
@@ -70,7 +70,7 @@ impl Verifier {
         Some(Arc::new(Self {
             correct,
             cache_file,
-            wrong: LoginCache::new(if remembered == 0 { 0 } else { WRONG_CACHE_SIZE })?,
+            wrong: LoginCache::new(if remembered == 0 { 0 } else { WRONG_PASSWORD_CACHE_SIZE })?,
             threads: if threads == 0 { cores() } else { threads },
             max_waiting,
             checks: Mutex::default(),
@@ -84,7 +84,7 @@ impl Verifier {
     /// Runs a check. The networks of the clients are served round-robin.
     pub(super) async fn check(
         self: &Arc<Self>,
-        tag: Tag,
+        tag: CacheTag,
         from: Network,
         work: CheckFn,
     ) -> Result<Option<bool>, Denied> {
@@ -130,11 +130,11 @@ impl Verifier {
             work();
             None
         };
-        let _ = self.spawn_thread(Tag::default(), Box::new(work)); // nobody waits for the result
+        let _ = self.spawn_thread(CacheTag::default(), Box::new(work)); // nobody waits for the result
     }
 
     /// Starts a thread that is already counted.
-    fn spawn_thread(self: &Arc<Self>, tag: Tag, work: CheckFn) -> Result<(), Denied> {
+    fn spawn_thread(self: &Arc<Self>, tag: CacheTag, work: CheckFn) -> Result<(), Denied> {
         let verifier = self.clone();
         let begun = std::thread::Builder::new().name("passwords".into()).spawn(move || verifier.run(tag, work));
         begun.map(drop).map_err(|error| {
@@ -146,11 +146,11 @@ impl Verifier {
         })
     }
 
-    fn cached_result(&self, tag: &Tag) -> Option<bool> {
+    fn cached_result(&self, tag: &CacheTag) -> Option<bool> {
         if self.correct.contains(tag) { Some(true) } else { self.wrong.contains(tag).then_some(false) }
     }
 
-    fn run(&self, mut tag: Tag, mut work: CheckFn) {
+    fn run(&self, mut tag: CacheTag, mut work: CheckFn) {
         lower_priority(NICE_VALUE);
         let (mut memory, mut right) = (HashMemory::new(), Vec::new());
         loop {
@@ -202,7 +202,7 @@ mod tests {
         (tell, Box::new(move |_| told.recv().ok().flatten()))
     }
 
-    fn tag(verifier: &Verifier, name: &str) -> Tag {
+    fn tag(verifier: &Verifier, name: &str) -> CacheTag {
         verifier.correct.tag("", name.as_bytes(), "")
     }
 

@@ -12,7 +12,7 @@ pub const MAX_CREDENTIALS: usize = 4;
 /// Lower than the limit on credentials, because each password costs a slow check.
 pub const MAX_PASSWORDS: usize = 2;
 /// The number of ended credentials to remember, so that the other side of a network partition cannot revive them.
-const ENDED_TO_KEEP: usize = 8;
+const MAX_ENDED_CREDENTIALS: usize = 8;
 /// Includes ended credentials, which cannot be dropped while an older one is valid.
 const MAX_ROW_CREDENTIALS: usize = 64;
 
@@ -224,7 +224,7 @@ fn compact(row: &mut Row, now: u64) -> Result<(), Refusal> {
     let (ended, standing): (Vec<_>, Vec<_>) = row.credentials.iter().partition(|one| is_obsolete(row, one, now));
     let oldest = standing.iter().map(|one| one.made).min();
     let below: Vec<_> = ended.iter().filter(|one| oldest.is_none_or(|oldest| one.made < oldest)).collect();
-    if let Some(last) = below.len().checked_sub(ENDED_TO_KEEP + 1) {
+    if let Some(last) = below.len().checked_sub(MAX_ENDED_CREDENTIALS + 1) {
         row.floor = row.floor.max(below[last].made);
     }
     row.credentials.retain(|one| one.made > row.floor);

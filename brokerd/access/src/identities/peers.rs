@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The bytes of rows in a request or a response.
 pub(super) const MAX_MESSAGE_BYTES: usize = 256 << 10;
 /// How often one response takes the lock. Other tasks can run in between.
-const MAX_SCANS: usize = 64;
+const MAX_SCANS_PER_RESPONSE: usize = 64;
 /// The limit for each node. The node finds further missed rows by comparing tables.
 const MAX_MISSED_ROWS: usize = 65_536;
 pub(super) const VERSION_MISMATCH: &str = "an answer of another version";
@@ -125,7 +125,7 @@ impl Identities {
             news.extend(self.merge_rows(some, now));
             tokio::task::yield_now().await;
         }
-        let (kept, closed) = tokio::join!(self.persist(&news), self.review());
+        let (kept, closed) = tokio::join!(self.persist(&news), self.close_revoked_connections());
         Kept { error: kept.err().map(|error| error.to_string()).unwrap_or_default(), closed }
     }
 
@@ -166,7 +166,7 @@ impl Identities {
 
     async fn list(&self, buckets: &Buckets, mut after: String) -> Entries {
         let (mut entries, mut size) = (Vec::new(), 0);
-        for _ in 0..MAX_SCANS {
+        for _ in 0..MAX_SCANS_PER_RESPONSE {
             let (found, next) = self.0.table.read().scan_buckets(buckets, &after, MAX_MESSAGE_BYTES - size);
             size += found.iter().map(|entry| entry.key.len() + entry.row.len()).sum::<usize>();
             entries.extend(found);

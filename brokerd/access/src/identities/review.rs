@@ -41,7 +41,7 @@ impl Identities {
     }
 
     /// Closes the connections that recent changes no longer allow. Returns their number.
-    pub(super) async fn review(&self) -> u64 {
+    pub(super) async fn close_revoked_connections(&self) -> u64 {
         if self.0.table.read().needs_review.is_empty() && self.0.reviewer.try_lock().is_ok() {
             return 0;
         }
@@ -82,7 +82,7 @@ impl Identities {
                 tracing::warn!("cannot remove expired bans from disk: {error}");
             }
             if has_ended {
-                self.review().await;
+                self.close_revoked_connections().await;
             }
         }
     }

@@ -32,8 +32,8 @@ pub fn wrap(question: &[u8]) -> Bytes {
 #[must_use]
 pub fn unwrap(question: &Bytes) -> Option<Bytes> {
     // The tag of the field `rules`. Checking it first avoids decoding a page of users.
-    const TAG: u8 = 4 << 3 | 2;
-    question.first().filter(|tag| **tag == TAG)?;
+    const RULES_FIELD_TAG: u8 = 4 << 3 | 2;
+    question.first().filter(|tag| **tag == RULES_FIELD_TAG)?;
     let ask::What::Rules(inner) = Ask::decode(question.clone()).ok()?.what? else { return None };
     Some(inner.into())
 }

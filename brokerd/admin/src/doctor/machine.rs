@@ -11,7 +11,7 @@ use super::{CHECK_CONFIG, Finding};
 /// With a lower limit, the broker runs out of descriptors before other resources.
 const MIN_FILES: u64 = 10_240;
 /// The kernel's default. A large allocation, such as a message of 128 KiB, may need its own mapping.
-const MIN_MAPS: u64 = 65_530;
+const MIN_MEMORY_MAPS: u64 = 65_530;
 const MIN_SYN_BACKLOG: u64 = 1_024;
 /// Ports for outgoing connections.
 const MIN_PORTS: u64 = 10_000;
@@ -150,7 +150,7 @@ impl Machine {
             found.push(Finding::critical("max_memory", what, &why, CHECK_CONFIG));
         }
         let Some(needed) = needs.store_memory else { return found };
-        if let Some(maps) = self.max_maps.filter(|maps| *maps < MIN_MAPS) {
+        if let Some(maps) = self.max_maps.filter(|maps| *maps < MIN_MEMORY_MAPS) {
             let what = format!("vm.max_map_count is {maps}");
             let why = "the process may run out of memory mappings and end when large messages are queued";
             found.push(Finding::warning("max_map_count", what, why, "sudo sysctl -w vm.max_map_count=262144"));
@@ -193,16 +193,19 @@ mod tests {
         }
     }
 
-    fn needs() -> Requirements {
+    fn requirements() -> Requirements {
         let place = "/var/lib/brokerd".to_owned();
         Requirements { backlog: 4_096, max_memory: Some(3 << 30), store_memory: Some(1 << 30), reserve: 1 << 30, place }
     }
 
     #[test]
     fn sufficient_or_unknown_limits_give_no_finding() {
-        assert_eq!(ample_machine().findings(&needs()), []);
-        assert_eq!(Machine::default().findings(&needs()), []);
-        assert_eq!((ample_machine().checked(&needs()).len(), Machine::default().checked(&needs()).len()), (7, 0));
+        assert_eq!(ample_machine().findings(&requirements()), []);
+        assert_eq!(Machine::default().findings(&requirements()), []);
+        assert_eq!(
+            (ample_machine().checked(&requirements()).len(), Machine::default().checked(&requirements()).len()),
+            (7, 0)
+        );
     }
 
     #[test]
@@ -219,11 +222,11 @@ mod tests {
             ("disk_room", Machine { free_disk: Some(1 << 30), ..ample_machine() }, "df -h /var/lib/brokerd"),
         ];
         for (check, machine, next) in cases {
-            let found = machine.findings(&needs());
+            let found = machine.findings(&requirements());
             let finding = found.iter().find(|finding| finding.check == check);
             assert!(finding.is_some_and(|finding| finding.next.contains(next)), "{check}: {found:?}");
         }
-        let in_memory = Requirements { store_memory: None, ..needs() };
+        let in_memory = Requirements { store_memory: None, ..requirements() };
         assert_eq!(
             Machine { max_maps: Some(1), free_disk: Some(1), ..ample_machine() }.findings(&in_memory),
             [],

@@ -113,7 +113,7 @@ impl Drain {
             parts,
             progress,
             phase_changed: Notify::new(),
-            move_permits: Arc::new(Semaphore::new(sessions::MAX_SINGLES)),
+            move_permits: Arc::new(Semaphore::new(sessions::MAX_SINGLE_TRANSFERS)),
             closed,
             task,
         }))
@@ -166,12 +166,12 @@ impl Drain {
         let drain = async {
             // This can only fail for a rebalance.
             let _ = self.start_after(self.0.parts.wait.min(quarter), Order::new(rate, 0, &[], false)).await;
-            self.drained().await;
+            self.wait_until_drained().await;
         };
-        tokio::select! { biased; () = drain => self.left_behind().await.0 == 0, () = self.stalled_after(limit) => false }
+        tokio::select! { biased; () = drain => self.left_behind().await.0 == 0, () = self.wait_until_stalled(limit) => false }
     }
 
-    async fn stalled_after(&self, limit: Duration) {
+    async fn wait_until_stalled(&self, limit: Duration) {
         let DrainParts { workers, sessions, .. } = &self.0.parts;
         let (mut deadline, mut before) = (Instant::now() + limit, workers.count().await.total);
         while Instant::now() < deadline {
@@ -249,7 +249,7 @@ impl Drain {
     }
 
     /// Completes when this node has neither clients nor sessions to transfer.
-    async fn drained(&self) {
+    async fn wait_until_drained(&self) {
         loop {
             let changed = self.0.phase_changed.notified();
             if self.progress().phase == Phase::Drained {

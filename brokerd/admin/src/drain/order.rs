@@ -6,7 +6,7 @@ use brokerd_engine::worker::Redirect;
 use mqtt::ReasonCode;
 
 /// More than the nodes of a cluster.
-const MAX_REFERENCES: usize = 64;
+const MAX_SERVER_REFERENCES: usize = 64;
 
 #[derive(Clone, Debug)]
 pub struct Order {
@@ -28,7 +28,7 @@ impl Order {
     /// Redirects MQTT 5 clients to these references. The first one varies between clients.
     #[must_use]
     pub fn new(rate: u32, clients: u64, references: &[String], is_for_good: bool) -> Self {
-        let references = &references[..references.len().min(MAX_REFERENCES)];
+        let references = &references[..references.len().min(MAX_SERVER_REFERENCES)];
         let turned = |by: usize| {
             let (head, tail) = references.split_at(by);
             [tail, head].concat().join(" ") // [5.0 section 4.11]
@@ -50,7 +50,7 @@ impl Order {
 
     #[must_use]
     pub fn sessions_to(self, members: &[String]) -> Self {
-        Self { successors: members[..members.len().min(MAX_REFERENCES)].to_vec(), ..self }
+        Self { successors: members[..members.len().min(MAX_SERVER_REFERENCES)].to_vec(), ..self }
     }
 
     /// Turns the drain into a rebalance that also moves offline sessions, by quota, and bridges to the named nodes.

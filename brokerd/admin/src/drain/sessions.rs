@@ -12,7 +12,7 @@ use super::{Drain, HandOver, Order};
 
 /// Batches and single moves in flight. A batch spends most of its time waiting for commits.
 const MAX_BATCHES: usize = 8;
-pub(super) const MAX_SINGLES: usize = 64;
+pub(super) const MAX_SINGLE_TRANSFERS: usize = 64;
 /// The pause after a pass that has left sessions behind. It doubles while nothing moves.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_FAILED_PASSES: u32 = 6;
@@ -154,7 +154,7 @@ impl Drain {
                 && let Some(from) = cursor
                 && let Some((node, quota)) = quotas.pop_front()
             {
-                let limit = if mode.uses_batches { quota } else { quota.min(4 * MAX_SINGLES as u64) };
+                let limit = if mode.uses_batches { quota } else { quota.min(4 * MAX_SINGLE_TRANSFERS as u64) };
                 let limit = mode.rate.map_or(limit, |rate| limit.min(rate.div_ceil(10).into()));
                 let mut page = self.0.parts.workers.movable(from, usize::try_from(limit).unwrap_or(usize::MAX)).await;
                 cursor = page.next;
@@ -174,7 +174,7 @@ impl Drain {
                 }
             }
             let Some(Ok(one)) = running.join_next().await else { return given };
-            quotas.retain(|(node, _)| one.moved > 0 || one.offered < MAX_SINGLES as u64 || *node != one.node);
+            quotas.retain(|(node, _)| one.moved > 0 || one.offered < MAX_SINGLE_TRANSFERS as u64 || *node != one.node);
             given.push(one);
         }
     }
@@ -190,7 +190,7 @@ impl Drain {
         if !batch.is_empty() {
             let (this, node) = (self.clone(), node.clone());
             // A task of its own, which finishes the batch even if the drain is aborted meanwhile.
-            let giving = async move { this.count_moved(this.0.parts.workers.give_batch(batch, &node).await) };
+            let giving = async move { this.count_moved(this.0.parts.workers.hand_over_batch(batch, &node).await) };
             moved += tokio::spawn(brokerd_base::boxed(giving)).await.unwrap_or(0);
         }
         for client_id in singles {

@@ -21,7 +21,7 @@ use proto::admin::{ListQuestion, NodeAnswer, NodeQuestion};
 use super::asker::Dashboard;
 use super::bridges::{self, BridgeControl};
 use super::cluster_ops::Outside;
-use super::export::Tables;
+use super::export::ExportTables;
 use super::import::Import;
 use super::local::Local;
 use super::nodes::Nodes;
@@ -97,12 +97,12 @@ impl ThisNode {
         let _ = self.reloading.set(reloading);
     }
 
-    fn reloading(&self) -> Option<Arc<dyn Reloading>> {
+    fn config_reloader(&self) -> Option<Arc<dyn Reloading>> {
         self.reloading.get()?.upgrade()
     }
 
     pub(super) fn settings(&self) -> Vec<Setting> {
-        self.reloading().map_or_else(|| self.settings.clone(), |reloading| reloading.settings())
+        self.config_reloader().map_or_else(|| self.settings.clone(), |reloading| reloading.settings())
     }
 
     #[must_use]
@@ -135,7 +135,7 @@ impl ThisNode {
         Self { outside: Some(outside), ..self }
     }
 
-    pub(super) async fn left_by_drain(&self) -> (u64, usize) {
+    pub(super) async fn left_behind_by_drain(&self) -> (u64, usize) {
         match &self.outside {
             Some(outside) => outside.drain.left_behind().await,
             None => (0, 0),
@@ -257,8 +257,8 @@ impl ThisNode {
                 let rows = self.settings().iter().map(convert::setting).collect();
                 single_page(Answer::Settings(wire::Settings { rows }))
             }
-            Question::ConfCheck(_) => reload::reply(self.reloading(), ReloadMode::DryRun).await,
-            Question::ConfReload(_) => reload::reply(self.reloading(), ReloadMode::Apply).await,
+            Question::ConfCheck(_) => reload::reply(self.config_reloader(), ReloadMode::DryRun).await,
+            Question::ConfReload(_) => reload::reply(self.config_reloader(), ReloadMode::Apply).await,
             Question::Trace(order) => match self.local.traces() {
                 Some(traces) => traces::answer(traces, &self.info.name, &order),
                 None => refusal("this node has no traces"),
@@ -298,16 +298,16 @@ impl ThisNode {
             },
             Question::Kick(client_id) => single_page(Answer::Kicked(self.local.kick(&client_id).await)),
             about_what_is_kept => match &self.stored_data {
-                Some(stored_data) => stored_data.reply(about_what_is_kept, self.tables()).await,
+                Some(stored_data) => stored_data.reply(about_what_is_kept, self.tables_to_export()).await,
                 None => refusal("this node has no store"),
             },
         }
     }
 
-    fn tables(&self) -> Tables<'_> {
+    fn tables_to_export(&self) -> ExportTables<'_> {
         let rules =
             self.rules.as_ref().map(|rules| rules.table()).filter(|table| !table.is_empty() || !table.is_whole());
-        Tables { users: self.identities.as_ref(), rules }
+        ExportTables { users: self.identities.as_ref(), rules }
     }
 
     fn member_rows(&self) -> wire::Members {
@@ -387,7 +387,11 @@ impl ThisNode {
 
     #[must_use]
     pub fn histograms(&self) -> Vec<Histogram> {
-        self.local.histograms().into_iter().chain(self.stored_data.iter().filter_map(StoredData::commits)).collect()
+        self.local
+            .histograms()
+            .into_iter()
+            .chain(self.stored_data.iter().filter_map(StoredData::commit_histogram))
+            .collect()
     }
 
     /// The names of the nodes that are up, including this one.

@@ -9,7 +9,7 @@ use super::incoming::Caller;
 use super::role::{Need, Role};
 
 #[derive(Clone, Debug)]
-pub(super) struct Guard {
+pub(super) struct CallerAuthenticator {
     /// `None` on a Unix socket, and if there is no local token.
     token: Option<String>,
     admins: Option<Identities>,
@@ -43,7 +43,7 @@ impl Principal {
     }
 }
 
-impl Guard {
+impl CallerAuthenticator {
     pub(super) fn new(token: Option<String>, admins: Option<Identities>) -> Self {
         let uid = rustix::process::geteuid().as_raw();
         Self { token, admins, uid, user: user_name(uid) }
@@ -76,7 +76,7 @@ fn user_name(uid: u32) -> String {
     users.lines().find_map(of).unwrap_or_else(|| format!("uid {uid}"))
 }
 
-impl Interceptor for Guard {
+impl Interceptor for CallerAuthenticator {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let authorization = request.metadata().get("authorization").map(|value| value.as_bytes());
         let caller = request.extensions().get::<Caller>().copied();
@@ -114,8 +114,8 @@ mod tests {
 
     use super::*;
 
-    fn guard(token: Option<&str>, admins: Option<Identities>) -> Guard {
-        Guard { token: token.map(str::to_owned), admins, uid: 1000, user: "broker".into() }
+    fn guard(token: Option<&str>, admins: Option<Identities>) -> CallerAuthenticator {
+        CallerAuthenticator { token: token.map(str::to_owned), admins, uid: 1000, user: "broker".into() }
     }
 
     const REMOTE: &str = "127.0.0.1:5";

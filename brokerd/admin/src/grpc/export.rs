@@ -32,13 +32,13 @@ const RULES_PREFIX: char = '\0';
 
 /// The tables whose rows are the last part of an archive: first the user database, then the stored rules.
 #[derive(Clone, Copy)]
-pub(super) struct Tables<'t> {
+pub(super) struct ExportTables<'t> {
     pub(super) users: Option<&'t Identities>,
     /// `None` if there never was a stored rule.
     pub(super) rules: Option<&'t Identities>,
 }
 
-impl Tables<'_> {
+impl ExportTables<'_> {
     fn backup(self, after: &str) -> (Vec<BackupRow>, Option<Box<str>>) {
         let page = |table: Option<&Identities>, after| table.map(|table| table.backup(after)).unwrap_or_default();
         if let Some(after) = after.strip_prefix(RULES_PREFIX) {
@@ -51,17 +51,17 @@ impl Tables<'_> {
 }
 
 #[derive(Debug, Default)]
-pub struct Remainders(Mutex<(u64, VecDeque<Remainder>)>);
+pub struct UnsentTails(Mutex<(u64, VecDeque<UnsentTail>)>);
 
 #[derive(Debug)]
-struct Remainder {
+struct UnsentTail {
     number: u64,
     since: Instant,
     bytes: Vec<u8>,
     next: Option<Vec<u8>>,
 }
 
-impl Remainders {
+impl UnsentTails {
     /// Truncates a chunk and buffers the remainder. Returns the next cursor.
     fn split(&self, bytes: &mut Vec<u8>, next: Option<Vec<u8>>) -> Vec<u8> {
         if bytes.len() <= MAX_CHUNK {
@@ -73,7 +73,7 @@ impl Remainders {
         if rests.len() == MAX_BUFFERED {
             rests.pop_front();
         }
-        rests.push_back(Remainder { number: *last, since: Instant::now(), bytes: bytes.split_off(MAX_CHUNK), next });
+        rests.push_back(UnsentTail { number: *last, since: Instant::now(), bytes: bytes.split_off(MAX_CHUNK), next });
         [&[BUFFER_CURSOR][..], &last.to_be_bytes()].concat()
     }
 
@@ -86,7 +86,7 @@ impl Remainders {
 }
 
 impl StoredData {
-    pub(super) async fn export(&self, question: ExportQuestion, tables: Tables<'_>) -> NodeAnswer {
+    pub(super) async fn export(&self, question: ExportQuestion, tables: ExportTables<'_>) -> NodeAnswer {
         let is_first_version = question.version < VERSION.into();
         let number = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
         let part = number(question.part);
@@ -146,7 +146,11 @@ impl StoredData {
 }
 
 /// The cursor contains the number of rows so far and the last key.
-fn export_tables(tables: Tables<'_>, wanted: &PartRequest, cursor: &[u8]) -> Result<archive::ExportChunk, String> {
+fn export_tables(
+    tables: ExportTables<'_>,
+    wanted: &PartRequest,
+    cursor: &[u8],
+) -> Result<archive::ExportChunk, String> {
     if tables.users.into_iter().chain(tables.rules).any(|table| !table.is_whole()) {
         return Err(
             "this node is still copying the user database or the rules from the others: try again in a moment".into()
@@ -183,7 +187,7 @@ mod tests {
 
     #[test]
     fn large_record_is_chunked() {
-        let (rest, whole) = (Remainders::default(), (0..=255).cycle().take(2 * MAX_CHUNK + 7).collect::<Vec<u8>>());
+        let (rest, whole) = (UnsentTails::default(), (0..=255).cycle().take(2 * MAX_CHUNK + 7).collect::<Vec<u8>>());
         let (mut bytes, mut got, mut next) = (whole.clone(), Vec::new(), Some(vec![9]));
         for answers in 1.. {
             let cursor = rest.split(&mut bytes, next);
@@ -200,7 +204,7 @@ mod tests {
 
     #[test]
     fn parallel_exports_are_limited() {
-        let rest = Remainders::default();
+        let rest = UnsentTails::default();
         let cursors: Vec<_> =
             (0..=MAX_BUFFERED).map(|one| rest.split(&mut vec![one as u8; MAX_CHUNK + 1], None)).collect();
         assert!(rest.take(&cursors[0][1..]).is_none());

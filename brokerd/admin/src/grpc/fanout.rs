@@ -102,7 +102,7 @@ impl Fanout {
             silent.extend(ended.ok().flatten());
         }
         silent.sort_unstable_by(|a: &Silent, b| a.node.cmp(&b.node));
-        let absent = if self.is_broadcast { absent(&self.this) } else { Vec::new() };
+        let absent = if self.is_broadcast { absent_members(&self.this) } else { Vec::new() };
         let summary = Part::Summary(Summary { silent, absent });
         let _ = parts.send(Ok(AskPart { node: name, part: Some(summary) })).await;
     }
@@ -112,7 +112,7 @@ fn can_answer(member: &Member) -> bool {
     matches!(member.state, MemberState::Up | MemberState::Leaving)
 }
 
-fn absent(this: &ThisNode) -> Vec<Absent> {
+fn absent_members(this: &ThisNode) -> Vec<Absent> {
     let members = this.members().into_iter().filter(|member| !member.is_self && !can_answer(member));
     members.map(|member| Absent { node: member.name, state: convert::state(member.state).to_owned() }).collect()
 }

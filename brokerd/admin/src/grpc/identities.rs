@@ -55,7 +55,7 @@ async fn execute(table: &Identities, mut order: IdentityOrder, may_be_free: bool
     let named = order.names.iter();
     let mut keys = named.map(|name| key(name).map_err(|why| wrong(name, why))).collect::<Result<Vec<Key>, _>>()?;
     if kind == Kind::Identity && what == What::Delete {
-        keys.extend(rules_of_names(table, &keys));
+        keys.extend(user_name_rule_keys(table, &keys));
     }
     let (done, told) = table
         .change_all(&keys, |key, row, stamp| apply_command(&order, what, proof.as_ref(), key, row, stamp, may_be_free))
@@ -148,7 +148,7 @@ pub(super) fn check_groups<'a>(
 
 /// The rules for the names of existing users, which end with the user. A later user of the same name must not inherit
 /// them.
-fn rules_of_names(table: &Identities, users: &[Key]) -> Vec<Key> {
+fn user_name_rule_keys(table: &Identities, users: &[Key]) -> Vec<Key> {
     let existing = users.iter().filter(|key| table.get(key).is_some());
     let rules = existing.map(|key| Key { kind: Kind::UserName, ..key.clone() });
     rules.filter(|key| table.get(key).is_some()).collect()

@@ -53,9 +53,9 @@ pub(super) async fn import(to: &Arc<dyn Import>, mut pieces: Streaming<Piece>) -
     let stalled =
         |_| Status::aborted(format!("the upload has stalled for {} s: run the import again", MAX_STALL.as_secs()));
     while let Some(Piece { bytes, .. }) = tokio::time::timeout(MAX_STALL, pieces.message()).await.map_err(stalled)?? {
-        file = blocking(move || file.write_all(&bytes).map(|()| file)).await.map_err(failed)?;
+        file = run_blocking(move || file.write_all(&bytes).map(|()| file)).await.map_err(failed)?;
     }
-    blocking(move || file.sync_all()).await.map_err(failed)?;
+    run_blocking(move || file.sync_all()).await.map_err(failed)?;
     // In a task of its own, so that a caller who hangs up does not leave half an import.
     let to = to.clone();
     let importing = tokio::spawn(brokerd_base::boxed(async move {
@@ -73,6 +73,6 @@ fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     brokerd_base::blocking(work).await.map_err(io::Error::other)?
 }

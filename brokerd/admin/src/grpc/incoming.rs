@@ -53,17 +53,17 @@ impl Incoming {
         Self { listener, tls, permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)), counters, retry: None }
     }
 
-    fn poll_accept(&self, context: &mut Context<'_>) -> Poll<io::Result<(Io, Caller)>> {
+    fn poll_accept(&self, context: &mut Context<'_>) -> Poll<io::Result<(CallerStream, Caller)>> {
         Poll::Ready(match &self.listener {
             Listener::Unix(listener) => ready!(listener.poll_accept(context)).and_then(|(stream, _)| {
                 let uid = stream.peer_cred()?.uid();
-                Ok((Io::Unix(stream), Caller::User(uid)))
+                Ok((CallerStream::Unix(stream), Caller::User(uid)))
             }),
             Listener::Tcp(sockets) => ready!(sockets.poll_accept(context)).and_then(|(stream, from)| {
                 stream.set_nodelay(true)?;
                 let io = match &self.tls {
-                    Some(tls) => Io::Handshaking(Box::new(TlsAcceptor::from(tls.config()).accept(stream))),
-                    None => Io::Tcp(stream),
+                    Some(tls) => CallerStream::Handshaking(Box::new(TlsAcceptor::from(tls.config()).accept(stream))),
+                    None => CallerStream::Tcp(stream),
                 };
                 Ok((io, Caller::Remote(from)))
             }),
@@ -92,7 +92,7 @@ impl Stream for Incoming {
     }
 }
 
-enum Io {
+enum CallerStream {
     Unix(UnixStream),
     Tcp(TcpStream),
     Handshaking(Box<Accept<TcpStream>>),
@@ -102,7 +102,7 @@ enum Io {
 trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Unpin> Duplex for S {}
 
-impl Io {
+impl CallerStream {
     /// The stream, once the TLS handshake is complete.
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut dyn Duplex>>> {
         if let Self::Handshaking(accept) = self {
@@ -118,7 +118,7 @@ impl Io {
 }
 
 pub(super) struct Connection {
-    io: Io,
+    io: CallerStream,
     caller: Caller,
     /// The missing bytes of the preface and their deadline, until it is complete.
     preface: Option<(usize, Pin<Box<Sleep>>)>,
@@ -126,7 +126,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    fn new(io: Io, caller: Caller, permit: OwnedSemaphorePermit) -> Self {
+    fn new(io: CallerStream, caller: Caller, permit: OwnedSemaphorePermit) -> Self {
         let deadline = Box::pin(tokio::time::sleep(PREFACE_TIMEOUT));
         Self { io, caller, preface: Some((PREFACE_LEN, deadline)), _permit: permit }
     }
@@ -180,7 +180,7 @@ mod tests {
     fn connection() -> (Connection, UnixStream) {
         let (ours, theirs) = UnixStream::pair().unwrap();
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        (Connection::new(Io::Unix(ours), Caller::User(0), permit), theirs)
+        (Connection::new(CallerStream::Unix(ours), Caller::User(0), permit), theirs)
     }
 
     #[tokio::test(start_paused = true)]

@@ -51,7 +51,7 @@ use brokerd_base::metrics::Counters;
 use brokerd_config as config;
 use brokerd_engine::listener::Service;
 pub use cluster_ops::{Doctor, Listing, Outside, ReloadSecrets};
-pub use export::Remainders;
+pub use export::UnsentTails;
 pub use import::{Import, Imported, Spool};
 pub use local::{Gauge, Listener, ListenersView, Local, LocalParts, Order, ReloadAccess};
 pub use nodes::Nodes;
@@ -151,7 +151,7 @@ pub async fn serve_with(parts: AdminParts, tls: Option<Arc<Service>>) -> Result<
     let service = tower::service_fn(move |request: hyper::Request<tonic::body::Body>| {
         if query::serves_path(request.uri().path()) { query.call(request) } else { admin.call(request) }
     });
-    let service = InterceptedService::new(service, caller::Guard::new(bound.token, admins));
+    let service = InterceptedService::new(service, caller::CallerAuthenticator::new(bound.token, admins));
     let stop = CancellationToken::new();
     let serving = Server::builder()
         .max_concurrent_streams(MAX_STREAMS)

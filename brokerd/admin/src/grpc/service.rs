@@ -126,7 +126,7 @@ impl Service {
 
     async fn leave_cluster(&self) -> Result<LeaveReply, Status> {
         let nodes = self.nodes.as_ref().ok_or_else(|| Status::failed_precondition("this node is not in a cluster"))?;
-        let (sessions, delayed) = self.this.left_by_drain().await;
+        let (sessions, delayed) = self.this.left_behind_by_drain().await;
         let has_others = nodes.members().iter().any(|member| !member.is_self && member.state == MemberState::Up);
         if has_others && (sessions > 0 || delayed > 0) {
             return Err(Status::failed_precondition(format!(

@@ -18,14 +18,14 @@ use super::incoming::Listener;
 /// backlog.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-const ANOTHER: &str = "choose another one, as in --set admin.listen=unix:PATH";
+const OTHER_SOCKET_HINT: &str = "choose another one, as in --set admin.listen=unix:PATH";
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("`admin.listen = \"unix:{0}\"`: another process is listening there: {ANOTHER}")]
+    #[error("`admin.listen = \"unix:{0}\"`: another process is listening there: {OTHER_SOCKET_HINT}")]
     Live(PathBuf),
     /// The path is in use by a file that is not a socket.
-    #[error("`admin.listen = \"unix:{0}\"`: this is a file, not a socket: {ANOTHER}")]
+    #[error("`admin.listen = \"unix:{0}\"`: this is a file, not a socket: {OTHER_SOCKET_HINT}")]
     NotASocket(PathBuf),
     /// Other machines could connect, without encryption.
     #[error("`admin.listen = \"{0}\"` is not a loopback address, and needs a certificate")]
@@ -39,7 +39,7 @@ pub enum StartError {
 }
 
 #[derive(Debug)]
-pub(super) struct Bound {
+pub(super) struct BoundSocket {
     pub(super) listener: Listener,
     pub(super) endpoint: Endpoint,
     /// The token that callers must present. `None` on a Unix socket.
@@ -78,7 +78,7 @@ pub(super) async fn bind(
     listen: &config::Endpoint,
     runtime_dir: &Path,
     is_encrypted: bool,
-) -> Result<Bound, StartError> {
+) -> Result<BoundSocket, StartError> {
     match listen {
         config::Endpoint::Auto => {
             let path = runtime_dir.join(endpoint::SOCKET);
@@ -102,13 +102,18 @@ fn make_parent(path: &Path) -> io::Result<()> {
     }
 }
 
-async fn unix(path: &Path) -> Result<Bound, StartError> {
+async fn unix(path: &Path) -> Result<BoundSocket, StartError> {
     remove_stale(path).await?;
     let listener = UnixListener::bind(path).map_err(|error| unix_error(path, error))?;
     let files = FileGuard::new(path.to_owned());
     // Even earlier connections are checked by their user id.
     fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(|error| unix_error(path, error))?;
-    Ok(Bound { listener: Listener::Unix(listener), endpoint: Endpoint::Unix(path.to_owned()), token: None, files })
+    Ok(BoundSocket {
+        listener: Listener::Unix(listener),
+        endpoint: Endpoint::Unix(path.to_owned()),
+        token: None,
+        files,
+    })
 }
 
 /// Removes the socket of a process that no longer runs.
@@ -131,7 +136,7 @@ async fn remove_stale(path: &Path) -> Result<(), StartError> {
     }
 }
 
-fn tcp(listen: config::Listen, runtime_dir: &Path, is_encrypted: bool) -> Result<Bound, StartError> {
+fn tcp(listen: config::Listen, runtime_dir: &Path, is_encrypted: bool) -> Result<BoundSocket, StartError> {
     let address = listen.address();
     if !address.ip().is_loopback() && !is_encrypted {
         return Err(StartError::NotLoopback(address));
@@ -147,7 +152,7 @@ fn tcp(listen: config::Listen, runtime_dir: &Path, is_encrypted: bool) -> Result
     let files = FileGuard::new(path);
     let endpoint =
         if is_encrypted { Endpoint::Tls(address.ip().to_string(), address.port()) } else { Endpoint::Tcp(address) };
-    Ok(Bound { listener: Listener::Tcp(sockets), endpoint, token: Some(token), files })
+    Ok(BoundSocket { listener: Listener::Tcp(sockets), endpoint, token: Some(token), files })
 }
 
 fn random_hex() -> io::Result<String> {
@@ -157,6 +162,6 @@ fn random_hex() -> io::Result<String> {
 }
 
 fn unix_error(path: &Path, error: io::Error) -> StartError {
-    let error = io::Error::new(error.kind(), format!("{error}: {ANOTHER}"));
+    let error = io::Error::new(error.kind(), format!("{error}: {OTHER_SOCKET_HINT}"));
     StartError::Io { endpoint: format!("unix:{}", path.display()), error }
 }

@@ -19,7 +19,7 @@ impl StoredData {
         };
         wire::Store {
             backend: store.caps().name.into(),
-            commit: commit(store).into(),
+            commit: commit_mode_name(store).into(),
             state: state.into(),
             reason: reason.into(),
             pending_ops: stats.queued_ops,
@@ -50,7 +50,7 @@ impl StoredData {
         ]
     }
 
-    pub(super) fn commits(&self) -> Option<Histogram> {
+    pub(super) fn commit_histogram(&self) -> Option<Histogram> {
         let stats = self.store.as_ref()?.stats();
         let ((name, help), counts) = (COMMIT, stats.commit_micros.to_vec());
         Some(Histogram { name, help, bounds: &SYNC_BOUNDS_MICROS, counts, micros: stats.commit_micros_sum })
@@ -69,7 +69,7 @@ impl StoredData {
     }
 }
 
-fn commit(store: &Store) -> &'static str {
+fn commit_mode_name(store: &Store) -> &'static str {
     match store.commit() {
         Commit::Group => "group",
         Commit::Every => "every",

@@ -13,7 +13,7 @@ use proto::admin::{ListQuestion, NodeAnswer};
 use store::Store;
 
 use super::answer::{command_result, refusal, single_page};
-use super::export::{Remainders, Tables};
+use super::export::{ExportTables, UnsentTails};
 use super::import::Import;
 use super::page::{INVALID_CURSOR, PageRequest, cursor_after, fitting_topics};
 
@@ -23,12 +23,12 @@ pub struct StoredData {
     pub store: Option<Arc<Store>>,
     pub time: NodeClock,
     pub node: String,
-    pub rest: Remainders,
+    pub rest: UnsentTails,
     pub import: Arc<dyn Import>,
 }
 
 impl StoredData {
-    pub(super) async fn reply(&self, question: Question, tables: Tables<'_>) -> NodeAnswer {
+    pub(super) async fn reply(&self, question: Question, tables: ExportTables<'_>) -> NodeAnswer {
         match question {
             Question::Retainer(_) => single_page(Answer::Retainer(self.retainer())),
             Question::Retained(list) => match parse_request(&list) {

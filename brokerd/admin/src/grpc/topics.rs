@@ -12,13 +12,13 @@ use super::page::fitting_topics;
 
 const CACHE_TTL: Duration = Duration::from_secs(30);
 
-type Sorted = Arc<Vec<Arc<str>>>;
+type SortedNames = Arc<Vec<Arc<str>>>;
 
 #[derive(Debug, Default)]
 pub(super) struct NameCache(Arc<Mutex<Option<Snapshot>>>);
 
 /// The owner, the time of the copy, and the sorted names.
-type Snapshot = (String, Instant, Sorted);
+type Snapshot = (String, Instant, SortedNames);
 
 pub(super) type NameFilter = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
@@ -81,14 +81,19 @@ impl NameCache {
         brokerd_base::blocking(choose).await.unwrap_or((Vec::new(), true))
     }
 
-    async fn sorted(&self, whose: &str, gathered: impl Future<Output = Vec<Arc<str>>>, after: Option<&str>) -> Sorted {
+    async fn sorted(
+        &self,
+        whose: &str,
+        gathered: impl Future<Output = Vec<Arc<str>>>,
+        after: Option<&str>,
+    ) -> SortedNames {
         match after.and_then(|_| self.cached(whose)) {
             Some(sorted) => sorted,
             None => self.sort_and_cache(whose, gathered.await).await,
         }
     }
 
-    fn cached(&self, whose: &str) -> Option<Sorted> {
+    fn cached(&self, whose: &str) -> Option<SortedNames> {
         let mut kept = self.0.lock();
         if kept.as_ref().is_some_and(|(_, taken, _)| taken.elapsed() > CACHE_TTL) {
             *kept = None;
@@ -96,7 +101,7 @@ impl NameCache {
         kept.as_ref().filter(|(of, ..)| of == whose).map(|(.., sorted)| sorted.clone())
     }
 
-    async fn sort_and_cache(&self, whose: &str, mut names: Vec<Arc<str>>) -> Sorted {
+    async fn sort_and_cache(&self, whose: &str, mut names: Vec<Arc<str>>) -> SortedNames {
         let sort = move || {
             names.sort_unstable();
             Arc::new(names)

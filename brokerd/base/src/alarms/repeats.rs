@@ -33,7 +33,7 @@ pub enum Repeated {
 
 /// For each kind: the name of the alarm, the number of occurrences that raise it, and the longest interval between
 /// them.
-const KINDS: [(&str, u32, Duration); 8] = [
+const ALARM_THRESHOLDS: [(&str, u32, Duration); 8] = [
     ("client_id", 5, QUIET_PERIOD),
     ("login", 5, QUIET_PERIOD),
     ("forbidden", 5, QUIET_PERIOD),
@@ -48,7 +48,7 @@ const KINDS: [(&str, u32, Duration); 8] = [
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub struct Repeats([Mutex<HashMap<String, Occurrences>>; KINDS.len()]);
+pub struct Repeats([Mutex<HashMap<String, Occurrences>>; ALARM_THRESHOLDS.len()]);
 
 #[derive(Debug)]
 struct Occurrences {
@@ -69,7 +69,7 @@ impl Repeats {
         now: Instant,
         told: impl FnOnce() -> (D, String),
     ) {
-        let (_, enough, apart) = KINDS[kind as usize];
+        let (_, enough, apart) = ALARM_THRESHOLDS[kind as usize];
         let mut all = self.0[kind as usize].lock();
         let has_place = all.len() < MAX_SUBJECTS || all.contains_key(subject);
         if !has_place && kind == Repeated::Takeover {
@@ -103,7 +103,7 @@ impl Repeats {
     #[must_use]
     pub fn found(&self, now: Instant) -> Vec<AlarmCause> {
         let mut found = Vec::new();
-        for ((name, enough, _), all) in KINDS.iter().zip(&self.0) {
+        for ((name, enough, _), all) in ALARM_THRESHOLDS.iter().zip(&self.0) {
             let mut all = all.lock();
             all.retain(|_, seen| now.saturating_duration_since(seen.last) < QUIET_PERIOD);
             let enough = all.iter().filter(|(_, seen)| seen.count >= *enough);

@@ -14,7 +14,7 @@ use rustix::fs::{Access, access};
 /// No file of the node is larger.
 const MAX_FILE_SIZE: u64 = 16 << 20;
 /// The size of the shortest `members` file that lists a member.
-const MIN_DISTINCT_SIZE: u64 = 11;
+const MIN_MEMBERS_FILE_SIZE: u64 = 11;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -78,7 +78,7 @@ impl Entry {
     }
 
     /// Logs what the operator should know about this entry.
-    pub(super) fn report(self, data_dir: &Path) {
+    pub(super) fn log_notices(self, data_dir: &Path) {
         let path = self.path(data_dir);
         if self.is_taken(data_dir) {
             tracing::warn!(
@@ -180,7 +180,7 @@ fn children(path: &Path) -> io::Result<Option<Vec<String>>> {
 fn content_matches(path: &Path, is_own: fn(&[u8]) -> bool) -> io::Result<bool> {
     let metadata = fs::metadata(path)?;
     // A few bytes may look right by chance. The node's files of that size are closed to other users.
-    if !metadata.is_file() || (metadata.len() < MIN_DISTINCT_SIZE && metadata.mode() & 0o007 != 0) {
+    if !metadata.is_file() || (metadata.len() < MIN_MEMBERS_FILE_SIZE && metadata.mode() & 0o007 != 0) {
         return Ok(false);
     }
     let mut bytes = Vec::new();

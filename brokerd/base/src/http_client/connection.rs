@@ -25,7 +25,7 @@ pub struct Connection {
 
 impl Connection {
     /// The connection is closed after `lifetime`, even during a request.
-    pub async fn over(
+    pub async fn from_stream(
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         lifetime: Duration,
     ) -> hyper::Result<Self> {

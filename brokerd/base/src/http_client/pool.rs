@@ -34,12 +34,13 @@ impl PooledConnection {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let connection = Connection::over(stream, MAX_LIFETIME).await.map_err(|error| describe_error(&error, keys))?;
+        let connection =
+            Connection::from_stream(stream, MAX_LIFETIME).await.map_err(|error| describe_error(&error, keys))?;
         Ok(Self { connection, keys, has_answered: false })
     }
 
     /// Sends one request. `largest` limits the response, in bytes.
-    pub(super) async fn exchange(
+    pub(super) async fn send_request(
         &mut self,
         request: Request<Full<Bytes>>,
         largest: usize,
@@ -72,14 +73,14 @@ impl HttpPool {
     }
 
     /// Sends a request on an idle connection, or else on one from `open`.
-    pub(super) async fn exchange<F: Future<Output = Result<PooledConnection, String>>>(
+    pub(super) async fn send_request<F: Future<Output = Result<PooledConnection, String>>>(
         &self,
         request: Request<Full<Bytes>>,
         largest: usize,
         open: impl Fn() -> F,
     ) -> Result<(StatusCode, Bytes), String> {
         if let Some(mut known) = self.take().await {
-            match known.exchange(request.clone(), largest).await {
+            match known.send_request(request.clone(), largest).await {
                 Ok(answer) => {
                     self.put(known);
                     return Ok(answer);
@@ -94,7 +95,7 @@ impl HttpPool {
             Err(why) => attempt.fail(why, None),
         }
         let (mut new, host) = (opened?, request.headers().get(header::HOST).cloned());
-        let answer = new.exchange(request, largest).await;
+        let answer = new.send_request(request, largest).await;
         match &answer {
             Ok(_) => self.put(new),
             Err(why) if !new.has_answered && self.unanswered.fetch_add(1, Relaxed) >= MAX_UNANSWERED => {
@@ -104,7 +105,7 @@ impl HttpPool {
                 *neutral.method_mut() = Method::OPTIONS;
                 neutral.headers_mut().extend(host.map(|host| (header::HOST, host)));
                 let mut other = open().await?;
-                let _ = other.exchange(neutral, largest).await; // any answer will do
+                let _ = other.send_request(neutral, largest).await; // any answer will do
                 if other.has_answered { self.unanswered.store(0, Relaxed) } else { self.backoff.fail(why) }
             }
             Err(_) => {}
@@ -113,7 +114,7 @@ impl HttpPool {
     }
 
     /// Ends the backoff, so that a new connection can be opened at once.
-    pub fn end_pause(&self) {
+    pub fn end_backoff(&self) {
         self.backoff.end_pause();
     }
 

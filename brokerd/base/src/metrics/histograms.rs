@@ -18,7 +18,7 @@ pub enum Span {
 }
 
 /// Names and descriptions, in the order of [`Span`].
-const SPANS: [(&str, &str); 2] = [
+const HISTOGRAM_DESCRIPTIONS: [(&str, &str); 2] = [
     (
         "worker.turn.seconds",
         "Time from receiving packets to writing the resulting responses and deliveries, sampled in one of every 64 worker iterations: all of a worker's clients wait this long",
@@ -35,7 +35,7 @@ pub(super) struct Buckets {
     micros: AtomicU64,
 }
 
-pub(super) type Spans = [Buckets; SPANS.len()];
+pub(super) type SpanHistograms = [Buckets; HISTOGRAM_DESCRIPTIONS.len()];
 
 impl Buckets {
     pub(super) fn add(&self, took: Duration) {
@@ -63,17 +63,17 @@ pub struct Histogram {
 pub const COMMIT: (&str, &str) = ("store.commit.seconds", "Time from submitting changes to the store's response");
 
 pub fn spans() -> impl Iterator<Item = (&'static str, &'static str)> {
-    SPANS.into_iter().chain([COMMIT])
+    HISTOGRAM_DESCRIPTIONS.into_iter().chain([COMMIT])
 }
 
-pub(super) fn totals<'a>(blocks: impl Iterator<Item = &'a Spans> + Clone) -> Vec<Histogram> {
+pub(super) fn totals<'a>(blocks: impl Iterator<Item = &'a SpanHistograms> + Clone) -> Vec<Histogram> {
     let histogram = |(index, (name, help)): (usize, (&'static str, &'static str))| {
         let of = || blocks.clone().map(|block| &block[index]);
         let counts =
             (0..=BUCKET_BOUNDS.len()).map(|bucket| of().map(|it| it.counts[bucket].load(Relaxed)).sum()).collect();
         Histogram { name, help, bounds: &BUCKET_BOUNDS, counts, micros: of().map(|it| it.micros.load(Relaxed)).sum() }
     };
-    SPANS.into_iter().enumerate().map(histogram).collect()
+    HISTOGRAM_DESCRIPTIONS.into_iter().enumerate().map(histogram).collect()
 }
 
 #[cfg(test)]
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn duration_buckets_include_their_bound() {
-        let (one, other) = (Spans::default(), Spans::default());
+        let (one, other) = (SpanHistograms::default(), SpanHistograms::default());
         one[Span::Forward as usize].add(Duration::from_micros(250));
         other[Span::Forward as usize].add(Duration::from_micros(251));
         other[Span::Forward as usize].add(Duration::from_secs(60));

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn corrected_clock_reports_its_excess_once() {
+    fn clock_reports_backward_correction_once() {
         let hour = 3_600_000_000;
         let clock = Clock::resume(wall_micros() + hour, Duration::from_secs(60));
         let (time, excess) = clock.take_excess().unwrap();

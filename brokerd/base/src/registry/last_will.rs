@@ -30,8 +30,8 @@ pub struct LastWill {
 pub type WillPage = (Vec<LastWill>, Option<u64>);
 
 /// These replace the worker number in a message id. No real worker has them.
-const WILL_WORKER: u16 = u16::MAX;
-const DELAYED_WORKER: u16 = u16::MAX - 1;
+const WILL_WORKER_ID: u16 = u16::MAX;
+const DELAYED_WORKER_ID: u16 = u16::MAX - 1;
 
 impl LastWill {
     /// The time from the end of the connection until the will is sent, if the client does not return.
@@ -56,35 +56,35 @@ impl LastWill {
 /// The message id of a connection's will, from the epoch of its claim.
 #[must_use]
 pub fn will_id(client_id: &str, epoch: Epoch) -> MessageId {
-    MessageId { origin: Holder::of(client_id).0, worker: WILL_WORKER, sequence: epoch.0 }
+    MessageId { origin: Holder::of(client_id).0, worker: WILL_WORKER_ID, sequence: epoch.0 }
 }
 
 /// The message id of a will that a node stores locally, because it had no peer to replicate it to.
 #[must_use]
 pub fn stored_will_id(node: &str, epoch: Epoch) -> MessageId {
-    MessageId { origin: delayed_origin(node), worker: WILL_WORKER, sequence: epoch.0 }
+    MessageId { origin: delayed_message_origin(node), worker: WILL_WORKER_ID, sequence: epoch.0 }
 }
 
 #[must_use]
 pub const fn is_will(id: MessageId) -> bool {
-    id.worker == WILL_WORKER
+    id.worker == WILL_WORKER_ID
 }
 
 #[must_use]
 pub const fn is_delayed(id: MessageId) -> bool {
-    id.worker == DELAYED_WORKER
+    id.worker == DELAYED_WORKER_ID
 }
 
 /// The id of a delayed message. It names the node that holds the message, even after a restart. `stamp` is from that
 /// node's clock, which never repeats a stamp.
 #[must_use]
 pub fn delayed_id(node: &str, stamp: u64) -> MessageId {
-    MessageId { origin: delayed_origin(node), worker: DELAYED_WORKER, sequence: stamp }
+    MessageId { origin: delayed_message_origin(node), worker: DELAYED_WORKER_ID, sequence: stamp }
 }
 
 /// The origin in the ids of a node's delayed messages.
 #[must_use]
-pub fn delayed_origin(node: &str) -> u64 {
+pub fn delayed_message_origin(node: &str) -> u64 {
     Holder::of(&format!("node/{node}")).0
 }
 
@@ -92,7 +92,7 @@ pub fn delayed_origin(node: &str) -> u64 {
 /// drops the duplicates.
 #[must_use]
 pub const fn is_sent_once(id: MessageId) -> bool {
-    id.worker >= super::presence::EVENT_WORKER
+    id.worker >= super::presence::EVENT_WORKER_ID
 }
 
 #[cfg(test)]
@@ -102,7 +102,9 @@ mod tests {
     #[test]
     fn delayed_id_identifies_its_node() {
         let id = delayed_id("n1", 9);
-        assert!(is_sent_once(id) && id.origin == delayed_origin("n1") && id.origin != delayed_origin("n2"));
+        assert!(
+            is_sent_once(id) && id.origin == delayed_message_origin("n1") && id.origin != delayed_message_origin("n2")
+        );
     }
 
     #[test]

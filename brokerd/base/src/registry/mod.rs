@@ -422,7 +422,7 @@ pub use crate::compat::in_registry::*;
 pub use hlc::Clock;
 pub use holder::Holder;
 pub use last_will::{
-    LastWill, WillPage, delayed_id, delayed_origin, is_delayed, is_sent_once, is_will, stored_will_id, will_id,
+    LastWill, WillPage, delayed_id, delayed_message_origin, is_delayed, is_sent_once, is_will, stored_will_id, will_id,
 };
 pub use presence::{ClientEvent, EventDetails, client_of, event_id, event_order, last_event_key, order_text};
 pub use recent::Recent;

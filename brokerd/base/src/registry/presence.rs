@@ -12,9 +12,9 @@ use super::{Epoch, Holder};
 const TOPIC_PREFIX: &str = "$presence/";
 /// The key prefix of an event that is replicated to another node. No client id contains it [MQTT-1.5.4-2].
 const EVENT_KEY_PREFIX: &str = "\0\0";
-pub(super) const EVENT_WORKER: u16 = MessageId::EVENTS;
+pub(super) const EVENT_WORKER_ID: u16 = MessageId::EVENTS;
 /// The number of the last event of a connection.
-const LAST_EVENT: u32 = 0xf_ffff;
+const LAST_EVENT_NUMBER: u32 = 0xf_ffff;
 
 /// The payload of an event, in JSON.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
@@ -104,8 +104,8 @@ pub fn client_of(key: &str) -> &str {
 /// wrap after a million.
 #[must_use]
 pub fn event_id(client_id: &str, epoch: Epoch, number: Option<u32>) -> MessageId {
-    let number = number.map_or(LAST_EVENT, |number| number % LAST_EVENT);
-    let worker = EVENT_WORKER + u16::try_from(number >> 12).unwrap_or(0);
+    let number = number.map_or(LAST_EVENT_NUMBER, |number| number % LAST_EVENT_NUMBER);
+    let worker = EVENT_WORKER_ID + u16::try_from(number >> 12).unwrap_or(0);
     let sequence = epoch.0 << 12 | u64::from(number & 0xfff);
     MessageId { origin: Holder::of(client_id).0, worker, sequence }
 }
@@ -120,8 +120,8 @@ pub fn order_text(epoch: Epoch, number: Option<u64>) -> String {
 /// The connection of an event, and whether the event is its last one. `None` for other messages.
 #[must_use]
 pub const fn event_order(id: MessageId) -> Option<(Epoch, bool)> {
-    let is_last = id.worker == EVENT_WORKER + 0xff && id.sequence & 0xfff == 0xfff;
-    if id.worker & 0xff00 == EVENT_WORKER { Some((Epoch(id.sequence >> 12), is_last)) } else { None }
+    let is_last = id.worker == EVENT_WORKER_ID + 0xff && id.sequence & 0xfff == 0xfff;
+    if id.worker & 0xff00 == EVENT_WORKER_ID { Some((Epoch(id.sequence >> 12), is_last)) } else { None }
 }
 
 #[cfg(test)]
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn event_id_encodes_epoch_and_last_flag() {
         let epoch = Epoch(1_797_935_789_400_000);
-        for number in [0, 1, 4096, LAST_EVENT - 1, LAST_EVENT, u32::MAX] {
+        for number in [0, 1, 4096, LAST_EVENT_NUMBER - 1, LAST_EVENT_NUMBER, u32::MAX] {
             assert_eq!(event_order(event_id("a", epoch, Some(number))), Some((epoch, false)), "{number}");
         }
         assert_eq!(event_order(event_id("a", epoch, None)), Some((epoch, true)));

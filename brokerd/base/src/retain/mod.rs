@@ -233,7 +233,7 @@ impl Retained {
     /// Removes expired messages in chunks, and passes each chunk to `tell`. `clock` is the time of the hybrid clock.
     /// Returns the number of removed messages.
     pub fn expire(&self, now: Time, clock: u64, tell: impl FnMut(Vec<Change>)) -> usize {
-        tell_chunks(|| self.inner.write().expire(now, clock, &self.deletion()), tell)
+        for_each_chunk(|| self.inner.write().expire(now, clock, &self.deletion()), tell)
     }
 
     #[must_use]
@@ -244,7 +244,7 @@ impl Retained {
 }
 
 /// Passes chunks to `tell` until one is not full, and returns the number of changes. Only `next_chunk` takes the lock.
-fn tell_chunks(next_chunk: impl Fn() -> Vec<Change>, mut tell: impl FnMut(Vec<Change>)) -> usize {
+fn for_each_chunk(next_chunk: impl Fn() -> Vec<Change>, mut tell: impl FnMut(Vec<Change>)) -> usize {
     let mut total = 0;
     loop {
         let chunk = next_chunk();

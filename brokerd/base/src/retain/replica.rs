@@ -9,7 +9,7 @@ use platform::hash::HashMap;
 
 use super::digest::{Buckets, Digests};
 use super::order::{HasTopic, RetainedEntry, cmp_by_level};
-use super::{CHUNK_SIZE, Change, Content, Full, Limits, MAX_SCAN, Retained, Stamp, tell_chunks};
+use super::{CHUNK_SIZE, Change, Content, Full, Limits, MAX_SCAN, Retained, Stamp, for_each_chunk};
 
 /// A topic and its last write, without the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,15 +35,20 @@ impl Retained {
     /// # Errors
     /// The write is later, but the limits do not allow a new topic, or a larger message for a known one.
     pub fn merge(&self, change: &Change, clock: u64) -> Result<Option<Content>, Full> {
-        self.merge_within(|limits| limits.max_bytes, change, clock)
+        self.merge_with_limit(|limits| limits.max_bytes, change, clock)
     }
 
     /// Like [`Self::merge`], for stored messages. Everything that fitted before fits again.
     pub fn restore(&self, change: &Change, clock: u64) -> Result<Option<Content>, Full> {
-        self.merge_within(Limits::with_headroom, change, clock)
+        self.merge_with_limit(Limits::with_headroom, change, clock)
     }
 
-    fn merge_within(&self, for_new: fn(Limits) -> usize, change: &Change, clock: u64) -> Result<Option<Content>, Full> {
+    fn merge_with_limit(
+        &self,
+        for_new: fn(Limits) -> usize,
+        change: &Change,
+        clock: u64,
+    ) -> Result<Option<Content>, Full> {
         let Change { topic, stamp, what } = change;
         let mut inner = self.inner.write();
         let is_deletion = !matches!(what, Content::Message(_));
@@ -176,7 +181,7 @@ impl Retained {
             let forgotten = std::iter::from_fn(|| tombstones.pop_expired(clock, life)).take(CHUNK_SIZE);
             forgotten.map(|(topic, stamp)| Change { topic, stamp, what: Content::Forgotten }).collect()
         };
-        tell_chunks(next_chunk, tell);
+        for_each_chunk(next_chunk, tell);
     }
 
     /// Lowers stamps above `time` by `excess`. This node issued them while its clock was that far ahead. Other nodes

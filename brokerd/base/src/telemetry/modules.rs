@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 /// The modules that have their log names in a crate. `clients` and `trace` are only targets: for clients that connect
 /// and disconnect, and for traces.
-const IN_CRATES: &[(&str, &str)] = &[
+const MODULES_BY_CRATE: &[(&str, &str)] = &[
     ("brokerd", "broker clients otel program sys trace"),
     ("brokerd_access", "identities"),
     ("brokerd_admin", "doctor drain health"),
@@ -14,7 +14,7 @@ const IN_CRATES: &[(&str, &str)] = &[
 ];
 
 /// The log names and paths of the others.
-const OTHERS: &[(&str, &str)] = &[
+const OTHER_MODULE_PATHS: &[(&str, &str)] = &[
     ("access", "brokerd_access::auth"),
     ("admin", "brokerd_admin::grpc"),
     ("bridges", "brokerd_connectors"),
@@ -25,8 +25,8 @@ const OTHERS: &[(&str, &str)] = &[
 ];
 
 fn path(module: &str) -> Option<String> {
-    let in_crate = IN_CRATES.iter().find(|(_, modules)| modules.split(' ').any(|name| name == module));
-    let other = || OTHERS.iter().find(|(name, _)| *name == module).map(|(_, path)| (*path).to_owned());
+    let in_crate = MODULES_BY_CRATE.iter().find(|(_, modules)| modules.split(' ').any(|name| name == module));
+    let other = || OTHER_MODULE_PATHS.iter().find(|(name, _)| *name == module).map(|(_, path)| (*path).to_owned());
     in_crate.map(|(of, _)| format!("{of}::{module}")).or_else(other)
 }
 
@@ -43,8 +43,8 @@ pub(super) fn target(module: &str) -> Result<String, String> {
         _ if path(outermost).is_some() => Ok(format!("brokerd::{module}")),
         _ if module.contains("::") => Ok(module.into()),
         _ => {
-            let mut names: Vec<&str> = IN_CRATES.iter().flat_map(|(_, modules)| modules.split(' ')).collect();
-            names.extend(OTHERS.iter().map(|(name, _)| *name));
+            let mut names: Vec<&str> = MODULES_BY_CRATE.iter().flat_map(|(_, modules)| modules.split(' ')).collect();
+            names.extend(OTHER_MODULE_PATHS.iter().map(|(name, _)| *name));
             names.sort_unstable();
             Err(format!("there is no module `{module}`: there are {}, store", names.join(", ")))
         }
@@ -66,16 +66,17 @@ pub(super) fn to_log_names(text: &str) -> Cow<'_, str> {
     if !text.contains("brokerd_") {
         return Cow::Borrowed(text);
     }
-    let text =
-        OTHERS.iter().fold(text.to_owned(), |text, (name, path)| text.replace(path, &format!("brokerd::{name}")));
-    Cow::Owned(IN_CRATES.iter().fold(text, |text, (of, _)| text.replace(&format!("{of}::"), "brokerd::")))
+    let text = OTHER_MODULE_PATHS
+        .iter()
+        .fold(text.to_owned(), |text, (name, path)| text.replace(path, &format!("brokerd::{name}")));
+    Cow::Owned(MODULES_BY_CRATE.iter().fold(text, |text, (of, _)| text.replace(&format!("{of}::"), "brokerd::")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const DECLARED: [(&str, &str); 5] = [
+    const CRATE_ROOT_SOURCES: [(&str, &str); 5] = [
         ("brokerd", include_str!("../../../src/lib.rs")),
         ("brokerd_access", include_str!("../../../access/src/lib.rs")),
         ("brokerd_admin", include_str!("../../../admin/src/lib.rs")),
@@ -86,7 +87,7 @@ mod tests {
     #[test]
     fn each_module_that_logs_can_be_named() {
         let mut paths = ["cluster", "connectors", "handoff", "http"].map(|name| format!("brokerd_{name}")).to_vec();
-        for (of, text) in DECLARED {
+        for (of, text) in CRATE_ROOT_SOURCES {
             let declared = text.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'));
             let logging = declared.filter(|module| !matches!(*module, "cli" | "metrics" | "time" | "trace"));
             paths.extend(logging.map(|module| format!("{of}::{module}")));

@@ -104,13 +104,13 @@ impl Keys {
         Some([&key.name[..], &nonce, &body].concat())
     }
 
-    pub(super) fn open(&self, profile: &TrustDigest, ticket: &[u8], now: Instant) -> Opened {
-        let Some((name, rest)) = ticket.split_first_chunk::<16>() else { return Opened::Unknown };
-        let Some((nonce, body)) = rest.split_first_chunk::<NONCE_LEN>() else { return Opened::Unknown };
+    pub(super) fn open(&self, profile: &TrustDigest, ticket: &[u8], now: Instant) -> OpenedTicket {
+        let Some((name, rest)) = ticket.split_first_chunk::<16>() else { return OpenedTicket::Unknown };
+        let Some((nonce, body)) = rest.split_first_chunk::<NONCE_LEN>() else { return OpenedTicket::Unknown };
         let own = self.own.iter().map(|key| (key, false));
         let mut live =
             own.chain(self.peer_keys.iter().map(|(_, key)| (key, true))).filter(|(key, _)| key.expires_at > now);
-        let Some((key, is_others)) = live.find(|(key, _)| key.name == *name) else { return Opened::Unknown };
+        let Some((key, is_others)) = live.find(|(key, _)| key.name == *name) else { return OpenedTicket::Unknown };
         let mut body = body.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
         let opened = key.derive_aead_key(profile).and_then(|sealing| {
@@ -118,12 +118,12 @@ impl Keys {
             body.truncate(length);
             Some(body)
         });
-        opened.map_or(Opened::Refused, |session| Opened::Session { session, is_from_peer: is_others })
+        opened.map_or(OpenedTicket::Refused, |session| OpenedTicket::Session { session, is_from_peer: is_others })
     }
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Opened {
+pub(super) enum OpenedTicket {
     Session {
         session: Vec<u8>,
         /// Whether another node issued the ticket.

@@ -19,7 +19,7 @@ use ring::digest::{SHA256, digest};
 use rustls::server::ProducesTickets;
 use tokio::time::Instant;
 
-use self::keys::{KEY_LIFETIME, Key, KeyName, Keys, Opened, Secret, TrustDigest};
+use self::keys::{KEY_LIFETIME, Key, KeyName, Keys, OpenedTicket, Secret, TrustDigest};
 pub use crate::compat::in_tickets::*;
 use crate::metrics::{Counters, Metric, Metrics};
 
@@ -149,10 +149,10 @@ impl ProducesTickets for Ticketer {
         let shared = &self.tickets.0;
         let opened = shared.keys.read().open(&self.trust_digest, cipher, Instant::now());
         let (session, metric) = match opened {
-            Opened::Session { session, is_from_peer: false } => return Some(session),
-            Opened::Session { session, is_from_peer: true } => (Some(session), Metric::TicketsOfPeers),
-            Opened::Unknown => (None, Metric::TicketsUnknown),
-            Opened::Refused => (None, Metric::TicketsRefused),
+            OpenedTicket::Session { session, is_from_peer: false } => return Some(session),
+            OpenedTicket::Session { session, is_from_peer: true } => (Some(session), Metric::TicketsOfPeers),
+            OpenedTicket::Unknown => (None, Metric::TicketsUnknown),
+            OpenedTicket::Refused => (None, Metric::TicketsRefused),
         };
         shared.counters.lock().inc(metric);
         session

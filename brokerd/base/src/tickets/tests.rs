@@ -11,12 +11,12 @@ fn seal(node: &Tickets, now: Instant) -> Vec<u8> {
     node.0.keys.read().seal(&NO_CLIENT_AUTH, b"session", now).unwrap()
 }
 
-fn open(node: &Tickets, ticket: &[u8], now: Instant) -> Opened {
+fn open(node: &Tickets, ticket: &[u8], now: Instant) -> OpenedTicket {
     node.0.keys.read().open(&NO_CLIENT_AUTH, ticket, now)
 }
 
-fn session(is_from_peer: bool) -> Opened {
-    Opened::Session { session: b"session".to_vec(), is_from_peer }
+fn session(is_from_peer: bool) -> OpenedTicket {
+    OpenedTicket::Session { session: b"session".to_vec(), is_from_peer }
 }
 
 #[test]
@@ -24,14 +24,14 @@ fn ticket_opens_on_nodes_with_the_key() {
     let (a, b, now) = (Tickets::default(), Tickets::default(), Instant::now());
     let ticket = seal(&a, now);
     assert_eq!(open(&a, &ticket, now), session(false));
-    assert_eq!(open(&b, &ticket, now), Opened::Unknown);
+    assert_eq!(open(&b, &ticket, now), OpenedTicket::Unknown);
     b.take(&"a".into(), a.give(now), now);
     assert_eq!(open(&b, &ticket, now), session(true));
     for at in 0..ticket.len() {
         let mut forged = ticket.clone();
         forged[at] ^= 1;
-        assert!(matches!(open(&b, &forged, now), Opened::Unknown | Opened::Refused));
-        assert!(matches!(open(&b, &ticket[..at], now), Opened::Unknown | Opened::Refused));
+        assert!(matches!(open(&b, &forged, now), OpenedTicket::Unknown | OpenedTicket::Refused));
+        assert!(matches!(open(&b, &ticket[..at], now), OpenedTicket::Unknown | OpenedTicket::Refused));
     }
 }
 
@@ -41,7 +41,7 @@ fn tickets_need_the_same_client_trust() {
     b.take(&"a".into(), a.give(now), now);
     let ticket = seal(&a, now);
     for node in [&a, &b] {
-        assert_eq!(node.0.keys.read().open(&WITH_CLIENT_AUTH, &ticket, now), Opened::Refused);
+        assert_eq!(node.0.keys.read().open(&WITH_CLIENT_AUTH, &ticket, now), OpenedTicket::Refused);
     }
 }
 
@@ -73,7 +73,7 @@ fn ticket_keys_expire_everywhere() {
     let last = start + KEY_LIFETIME - MINUTE;
     assert_eq!((open(&a, &ticket, last), open(&b, &ticket, last)), (session(false), session(true)));
     let over = start + KEY_LIFETIME + MINUTE;
-    assert_eq!((open(&a, &ticket, over), open(&b, &ticket, over)), (Opened::Unknown, Opened::Unknown));
+    assert_eq!((open(&a, &ticket, over), open(&b, &ticket, over)), (OpenedTicket::Unknown, OpenedTicket::Unknown));
     b.turn(over);
     assert!(b.list(over).iter().all(|key| key.node.is_none()));
     b.take(&"a".into(), [ExportedKey { name: [1; 16], secret: Secret::default(), age: KEY_LIFETIME }], over);

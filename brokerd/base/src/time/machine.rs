@@ -40,7 +40,7 @@ pub(super) fn wall() -> Duration {
         return wall;
     }
     let (mut now, mut uptime) = read_clocks();
-    if CLOCK.has_moved(micros(now), uptime) {
+    if CLOCK.has_wall_clock_stepped(micros(now), uptime) {
         (now, uptime) = read_clocks(); // the thread may have been delayed between the two clocks
     }
     CLOCK.corrected(micros(now), uptime).map_or(now, Duration::from_micros)
@@ -78,7 +78,7 @@ fn read_clocks() -> (Duration, u64) {
 }
 
 impl Clock {
-    fn has_moved(&self, now: u64, uptime: u64) -> bool {
+    fn has_wall_clock_stepped(&self, now: u64, uptime: u64) -> bool {
         now.saturating_sub(uptime).abs_diff(self.origin.load(Ordering::Relaxed)) > STEP_THRESHOLD
     }
 

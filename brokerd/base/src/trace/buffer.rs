@@ -14,7 +14,7 @@ const MAX_BUFFER_BYTES: usize = 4 << 20;
 /// A single larger line is still returned. Lines take less space when transmitted.
 const MAX_PAGE_BYTES: usize = 384 << 10;
 /// The limit for the messages that one trace follows.
-const MAX_FOLLOWED: usize = 128;
+const MAX_FOLLOWED_MESSAGES: usize = 128;
 
 pub struct Trace {
     options: TraceOptions,
@@ -123,15 +123,15 @@ impl Trace {
         self.buffer.lock().ended.map(|(at, _)| at)
     }
 
-    pub(super) fn concerns(&self, about: &EventContext<'_>) -> bool {
+    pub(super) fn matches_event(&self, about: &EventContext<'_>) -> bool {
         self.is_running()
             && (self.options.subject.matches(about)
                 || about.message != MessageId::default() && self.buffer.lock().followed.contains(&about.message))
     }
 
-    pub(super) fn follow(&self, message: MessageId) {
+    pub(super) fn follow_message(&self, message: MessageId) {
         let mut kept = self.buffer.lock();
-        if kept.followed.len() == MAX_FOLLOWED {
+        if kept.followed.len() == MAX_FOLLOWED_MESSAGES {
             kept.followed.pop_front();
         }
         kept.followed.push_back(message);

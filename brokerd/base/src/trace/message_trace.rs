@@ -77,8 +77,8 @@ impl MessageTraces {
         {
             return is_chosen.then_some(MessageTrace { id, trace, publisher_span });
         }
-        let high = mix(id.origin ^ mix(u64::from(id.worker)));
-        let low = mix(high ^ id.sequence);
+        let high = splitmix64(id.origin ^ splitmix64(u64::from(id.worker)));
+        let low = splitmix64(high ^ id.sequence);
         let trace = u128::from(high) << 64 | u128::from(low);
         low.is_multiple_of(self.one_in.get()).then_some(MessageTrace { id, trace, publisher_span: 0 })
     }
@@ -127,7 +127,7 @@ impl MessageTrace {
     #[must_use]
     pub fn delivered(&self, begun: u64, origin: u64, node: &str, fields: Vec<(&'static str, Value)>) -> MessageSpan {
         let parent = self.span_id(if self.id.origin == origin { "" } else { node });
-        self.build_span(SpanOperation::Deliver, mix(parent ^ mix(origin) ^ begun), parent, begun, fields)
+        self.build_span(SpanOperation::Deliver, splitmix64(parent ^ splitmix64(origin) ^ begun), parent, begun, fields)
     }
 
     fn build_span(
@@ -145,13 +145,13 @@ impl MessageTrace {
     /// The id of the span by which the message arrived at a node. `node` is empty for the node that got the message
     /// from its client.
     fn span_id(&self, node: &str) -> u64 {
-        let own = mix(self.id.origin ^ mix(u64::from(self.id.worker) ^ mix(self.id.sequence)));
-        node.bytes().fold(own, |hash, byte| mix(hash ^ u64::from(byte)))
+        let own = splitmix64(self.id.origin ^ splitmix64(u64::from(self.id.worker) ^ splitmix64(self.id.sequence)));
+        node.bytes().fold(own, |hash, byte| splitmix64(hash ^ u64::from(byte)))
     }
 }
 
 /// Spreads a number over all 64 bits, by the last steps of SplitMix64. Every version must compute the same.
-const fn mix(number: u64) -> u64 {
+const fn splitmix64(number: u64) -> u64 {
     let number = number.wrapping_add(0x9E37_79B9_7F4A_7C15);
     let number = (number ^ number >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     let number = (number ^ number >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);

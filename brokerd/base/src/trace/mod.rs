@@ -97,13 +97,13 @@ impl Traces {
 
     #[must_use]
     pub fn concern(&self, about: &EventContext<'_>) -> bool {
-        self.all.read().iter().any(|trace| trace.concerns(about))
+        self.all.read().iter().any(|trace| trace.matches_event(about))
     }
 
     pub fn concern_any<'a>(&self, mut clients: impl Iterator<Item = EventContext<'a>>) -> bool {
         let all = self.all.read();
         let is_about_clients = |trace: &Arc<Trace>| !matches!(trace.subject(), Subject::Topic(_)) && trace.is_running();
-        all.iter().any(is_about_clients) && clients.any(|about| all.iter().any(|trace| trace.concerns(&about)))
+        all.iter().any(is_about_clients) && clients.any(|about| all.iter().any(|trace| trace.matches_event(&about)))
     }
 
     pub fn tell(&self, about: &EventContext<'_>, event: &'static str, fill: impl Fn(&mut Fields)) {
@@ -111,7 +111,7 @@ impl Traces {
         let mut is_over = false;
         for trace in &*self.all.read() {
             is_over |= trace.is_over(now);
-            if trace.concerns(about) {
+            if trace.matches_event(about) {
                 let mut fields = Fields::new(trace.has_payload());
                 fields.text_if("client", about.client);
                 fill(&mut fields);
@@ -128,7 +128,11 @@ impl Traces {
 
     /// From now on, these traces get all events of the message on this node.
     pub fn follow(&self, about: &EventContext<'_>, message: MessageId) {
-        self.all.read().iter().filter(|trace| trace.concerns(about)).for_each(|trace| trace.follow(message));
+        self.all
+            .read()
+            .iter()
+            .filter(|trace| trace.matches_event(about))
+            .for_each(|trace| trace.follow_message(message));
     }
 
     /// Starts a trace, unless there is already one with this name. Fails if there are too many.

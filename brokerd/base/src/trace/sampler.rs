@@ -11,7 +11,7 @@ pub const MAX_PAYLOAD: usize = 2048;
 const MAX_TOPICS: usize = 1000;
 const MAX_TOPIC_LEN: usize = 1024;
 /// After this many samples, the sampling rate is halved. The work thus grows with the logarithm of the load.
-const SAMPLES_PER_STRIDE: u32 = 4096;
+const SAMPLES_PER_RATE_HALVING: u32 = 4096;
 /// A watch ends after this time without a read.
 const IDLE_TIMEOUT_MS: u64 = 6000;
 
@@ -111,7 +111,7 @@ impl Watch {
             prefix: literal.strip_suffix('/').unwrap_or(literal).into(),
             stride: 1,
             skip: 0,
-            left: SAMPLES_PER_STRIDE,
+            left: SAMPLES_PER_RATE_HALVING,
             random: id ^ now.0,
             since: now,
             samples: Samples::default(),
@@ -145,7 +145,7 @@ impl Watch {
         self.left -= 1;
         if self.left == 0 {
             (self.stride, self.left, self.samples.is_estimate) =
-                (self.stride.saturating_mul(2), SAMPLES_PER_STRIDE, true);
+                (self.stride.saturating_mul(2), SAMPLES_PER_RATE_HALVING, true);
         }
         // Knuth's linear congruential generator.
         self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

@@ -7,7 +7,7 @@ use crate::timers::{self, FIRST_PAUSE, MAX_FLAPPING_PAUSE, MAX_PAUSE, MAX_RETRY_
 use crate::{Action, Failure, Kind, LocalTerms, Note, Terms, WINDOW};
 
 /// How often the timeout doubles while nothing is accepted. A proxy with a large buffer hides the progress of a slow line.
-const MAX_DOUBLINGS: u32 = 2;
+const MAX_TIMEOUT_DOUBLINGS: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Attempts {
@@ -75,7 +75,7 @@ impl Machine {
     }
 
     fn progress_timeout(&self) -> u64 {
-        self.settings.timeout << self.attempts.timeouts.min(MAX_DOUBLINGS)
+        self.settings.timeout << self.attempts.timeouts.min(MAX_TIMEOUT_DOUBLINGS)
     }
 
     pub(super) fn timeout_at(&self) -> Option<Time> {
@@ -93,7 +93,7 @@ impl Machine {
     }
 
     fn close_queue(&mut self) {
-        self.settle();
+        self.process_outcomes();
         if !matches!(std::mem::replace(&mut self.queue, Queue::Closed), Queue::Closed) {
             self.actions.push_back(Action::CloseQueue);
         }
@@ -172,7 +172,7 @@ impl Machine {
         self.retained_seen.clear();
         self.subscriptions.connected(terms, is_known, &mut self.actions);
         self.subscriptions.drop_covered(&mut self.actions);
-        let may_cross = terms.has_session && self.subscriptions.has_two_way();
+        let may_cross = terms.has_session && self.subscriptions.has_bidirectional_filter();
         self.remote_backlog = if may_cross { RemoteBacklog::Arriving } else { RemoteBacklog::Received };
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mqtt::{Message, PacketId};
 
-use super::outgoing::NO_MATCHING_LINE;
+use super::outgoing::NO_MATCHING_TOPIC;
 use super::{Machine, Queue};
 use crate::inbox::{self, Stage, Unconfirmed};
 use crate::outbox::{Entry, Origin};
@@ -30,7 +30,7 @@ impl Machine {
         if !is_stored {
             self.dead_letters.remove_pending(id);
         }
-        self.outbox.stored(id, is_stored);
+        self.outbox.handle_dead_letter_stored(id, is_stored);
         let is_it = |open: &Unconfirmed| matches!(open.stage, Stage::Storing(_)) && open.envelope.id == id;
         let Some(mut open) = self.inbox.take(is_it) else { return };
         if is_stored {
@@ -44,7 +44,8 @@ impl Machine {
 
     pub(super) fn process_dead_letters(&mut self) {
         let Self { outbox, inbox, dead_letters, wall_clock, .. } = self;
-        outbox.offer_rejected(|envelope, why| dead_letters.try_store(envelope, Direction::Out, why, *wall_clock));
+        outbox
+            .offer_to_dead_letters(|envelope, why| dead_letters.try_store(envelope, Direction::Out, why, *wall_clock));
         // The target sends these again on the next connection.
         while inbox.take(|open| open.is_orphan && matches!(open.stage, Stage::Rejected(_))).is_some() {}
         for open in &mut inbox.unconfirmed {
@@ -69,7 +70,7 @@ impl Machine {
 
     fn begin_retry(&mut self, direction: Direction, envelope: Arc<Envelope>) -> Result<(), String> {
         let message = &envelope.message;
-        let (topic, qos) = self.settings.translate(direction, message.topic()).ok_or(NO_MATCHING_LINE)?;
+        let (topic, qos) = self.settings.translate(direction, message.topic()).ok_or(NO_MATCHING_TOPIC)?;
         if let (Direction::In, Queue::Open { terms, .. }) = (direction, self.queue) {
             let properties = self.marked_properties(message);
             inbox::encode(message, (&topic, &properties), Some(PacketId::MIN), &terms, self.now)?;
@@ -94,7 +95,7 @@ impl Machine {
 
     /// The dead letters after a sequence number, oldest first. `None` while the dead-letter queue is not open.
     pub fn letters(&self, after: u64) -> Option<impl Iterator<Item = (u64, &DeadLetter)>> {
-        self.dead_letters.is_open.then(|| self.dead_letters.after(after))
+        self.dead_letters.is_open.then(|| self.dead_letters.iter_after(after))
     }
 
     /// Sends a dead letter again. It leaves the dead-letter queue when it is accepted.

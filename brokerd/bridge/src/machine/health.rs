@@ -55,7 +55,7 @@ impl Machine {
             address: self.attempts.address,
             counters: Counters { dropped: self.counters.dropped + self.dead_letters.dropped, ..self.counters },
             rejected: self.dead_letters.len(),
-            last_rejected: self.dead_letters.after(0).next_back().map(|(_, letter)| letter),
+            last_rejected: self.dead_letters.iter_after(0).next_back().map(|(_, letter)| letter),
             is_dead_letter_queue_full: self.dead_letters.is_full,
             last_dropped: self.last_dropped.as_ref(),
         }

@@ -6,7 +6,7 @@ use mqtt::packet::AckKind;
 use mqtt::{Message, PacketId, Qos};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::outgoing::{LOOP_DETECTED, NO_MATCHING_LINE};
+use super::outgoing::{LOOP_DETECTED, NO_MATCHING_TOPIC};
 use super::{Machine, Queue, RemoteBacklog};
 use crate::envelope::topic_hash;
 use crate::inbox::{self, Stage, Unconfirmed};
@@ -14,7 +14,7 @@ use crate::timers::FETCH_WINDOW;
 use crate::{Action, Direction, Envelope, Failure, Incoming, Kind};
 
 /// Limits the fetched topics. Beyond the limit, retained messages that return count as loops.
-const MAX_FETCHED: usize = 1 << 20;
+const MAX_FETCHED_TOPICS: usize = 1 << 20;
 
 impl Machine {
     /// Reports the SUBACK.
@@ -58,10 +58,10 @@ impl Machine {
         let message = &open.envelope.message;
         let topic = match self.settings.translate(Direction::In, message.topic()) {
             _ if is_copy => Err(None),
-            None => Err(Some(NO_MATCHING_LINE)),
+            None => Err(Some(NO_MATCHING_TOPIC)),
             Some(_)
                 if self.settings.marks.is_loop(Direction::In, message, message.topic())
-                    && !self.is_fetched(message) =>
+                    && !self.is_requested_retained(message) =>
             {
                 Err(Some(LOOP_DETECTED))
             }
@@ -91,12 +91,15 @@ impl Machine {
 
     /// Whether this is the retained message that a subscription has requested. This broker may have sent and then lost
     /// it. Each topic has only one, so a loop makes at most one more round trip.
-    fn is_fetched(&mut self, message: &Message) -> bool {
+    fn is_requested_retained(&mut self, message: &Message) -> bool {
         let is_fetching = self.subscriptions.fetched_at.is_some_and(|at| self.now.since(at) < FETCH_WINDOW);
         if !is_fetching {
             self.fetched = HashSet::new();
         }
-        is_fetching && message.retain && self.fetched.len() < MAX_FETCHED && self.fetched.insert(topic_hash(message))
+        is_fetching
+            && message.retain
+            && self.fetched.len() < MAX_FETCHED_TOPICS
+            && self.fetched.insert(topic_hash(message))
     }
 
     pub(super) fn marked_properties(&self, message: &Message) -> Vec<u8> {

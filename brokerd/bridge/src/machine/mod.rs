@@ -156,7 +156,7 @@ impl Machine {
 
     pub fn poll(&mut self) -> Option<Action> {
         if self.actions.is_empty() {
-            self.settle();
+            self.process_outcomes();
             self.keep_connected();
             self.forward();
         }

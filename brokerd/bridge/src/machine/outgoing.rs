@@ -10,10 +10,10 @@ use crate::inbox::Stage;
 use crate::outbox::{Entry, Origin, Outcome};
 use crate::{Action, Delivered, Direction, Envelope, Failure, Kind};
 
-pub(super) const NO_MATCHING_LINE: &str = "no line of `topic` is about it";
+pub(super) const NO_MATCHING_TOPIC: &str = "no line of `topic` is about it";
 pub(super) const LOOP_DETECTED: &str = "it has passed this bridge before";
 /// Limits the detection of duplicates. Beyond the limit, retained messages of a backlog may be sent twice.
-const MAX_SEEN: usize = 100_000;
+const MAX_DEDUP_ENTRIES: usize = 100_000;
 
 impl Machine {
     /// Handles a message that the queue has delivered.
@@ -25,7 +25,7 @@ impl Machine {
         let Some((topic, qos)) = self.settings.translate(Direction::Out, message.topic()) else {
             // The message's topic line was removed while it waited.
             let entry = Entry::new(origin, Arc::new(envelope), "".into(), Qos::AtLeastOnce);
-            return self.outbox.push(entry.rejected(NO_MATCHING_LINE));
+            return self.outbox.push(entry.rejected(NO_MATCHING_TOPIC));
         };
         let is_loop = !self.settings.takes_batches && self.settings.marks.is_loop(Direction::Out, message, &topic);
         let is_left_out = if message.retain && !matches!(self.backlog, Backlog::Sent) {
@@ -46,7 +46,7 @@ impl Machine {
 
     fn is_seen(&mut self, envelope: &Envelope) -> bool {
         let identity = (envelope.id, envelope.topic_key(), xxh3_64(envelope.message.payload()));
-        self.retained_seen.len() < MAX_SEEN && !self.retained_seen.insert(identity)
+        self.retained_seen.len() < MAX_DEDUP_ENTRIES && !self.retained_seen.insert(identity)
     }
 
     fn dequeue(&mut self, packet_id: Option<PacketId>) {
@@ -76,20 +76,20 @@ impl Machine {
 
     /// Reports the result of [`Action::LookAhead`], with [`crate::Search::keeps_order`].
     pub fn looked_ahead(&mut self, found: Option<(Envelope, bool)>) {
-        let Some((envelope, is_first_of_topic)) = found else { return self.outbox.looked_ahead(None) };
+        let Some((envelope, is_first_of_topic)) = found else { return self.outbox.handle_look_ahead(None) };
         let route = self.settings.translate(Direction::Out, envelope.message.topic());
         let is_loop = |topic: &str| self.settings.marks.is_loop(Direction::Out, &envelope.message, topic);
         match route.filter(|(topic, _)| !is_loop(topic) && !envelope.is_expired(self.now)) {
             Some((topic, qos)) => {
                 let origin = Origin::LookAhead { is_first_of_topic };
-                self.outbox.looked_ahead(Some(Entry::new(origin, Arc::new(envelope), topic.into(), qos)));
+                self.outbox.handle_look_ahead(Some(Entry::new(origin, Arc::new(envelope), topic.into(), qos)));
             }
             None => self.outbox.exclude_from_search(&envelope),
         }
     }
 
     /// Processes the results of all events since the last call.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn process_outcomes(&mut self) {
         self.outbox.settle();
         self.process_dead_letters();
         let mut finished = std::mem::take(&mut self.outbox.finished);
@@ -125,10 +125,10 @@ impl Machine {
             }
             Outcome::Failed(_) => {}
         }
-        self.release(origin);
+        self.release_from_queue(origin);
     }
 
-    fn release(&mut self, origin: Origin) {
+    fn release_from_queue(&mut self, origin: Origin) {
         if let Origin::Queue(packet_id) | Origin::Repair(packet_id @ Some(_)) = origin {
             self.dequeue(packet_id);
         }
@@ -156,12 +156,14 @@ impl Machine {
             return;
         }
         let name = envelope.message.topic();
-        let Some((topic, qos)) = self.settings.translate(Direction::Out, name) else { return self.release(origin) };
+        let Some((topic, qos)) = self.settings.translate(Direction::Out, name) else {
+            return self.release_from_queue(origin);
+        };
         // A newer message of a local client is in the queue already, unless this one was a dead letter.
         let came_in = current.map_or(self.inbox.has_deleted_retained, |it| self.settings.marks.was_fetched(it, &topic));
         let differs = current.map_or(&[][..], Message::payload) != envelope.message.payload();
         if !differs || !came_in && origin != Origin::DeadLetter || self.outbox.holds_retained(|topic| topic == name) {
-            return self.release(origin);
+            return self.release_from_queue(origin);
         }
         let mut message = current.cloned().unwrap_or_else(|| Message::new(name, &[], &[]));
         message.retain = true;

@@ -32,7 +32,7 @@ pub(super) enum Stage {
 
 /// The steps towards a rejection. Times are ticks of the outbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Evidence {
+pub(super) enum RejectionEvidence {
     None,
     Refused {
         at: u64,
@@ -50,7 +50,7 @@ pub(crate) struct Entry {
     pub(super) qos: Qos,
     pub(super) topic_key: u64,
     pub(super) stage: Stage,
-    pub(super) evidence: Evidence,
+    pub(super) evidence: RejectionEvidence,
     /// Ambiguous failures while it was the only message in flight.
     pub(super) strikes: u8,
     /// The ticks of its last attempt and of its acceptance, or 0.
@@ -71,7 +71,7 @@ impl Entry {
             topic,
             qos: qos.min(Qos::AtLeastOnce),
             stage: Stage::Waiting,
-            evidence: Evidence::None,
+            evidence: RejectionEvidence::None,
             strikes: 0,
             sent_tick: 0,
             accepted_tick: 0,
@@ -85,12 +85,12 @@ impl Entry {
         Self { stage: Stage::Rejected, reject_reason: reject_reason.to_owned(), ..self }
     }
 
-    pub(super) fn is_fresh(&self) -> bool {
-        self.stage == Stage::Waiting && self.evidence == Evidence::None
+    pub(super) fn is_waiting_unrefused(&self) -> bool {
+        self.stage == Stage::Waiting && self.evidence == RejectionEvidence::None
     }
 
     pub(super) fn is_refused(&self) -> bool {
-        self.stage == Stage::Waiting && matches!(self.evidence, Evidence::Refused { .. })
+        self.stage == Stage::Waiting && matches!(self.evidence, RejectionEvidence::Refused { .. })
     }
 }
 

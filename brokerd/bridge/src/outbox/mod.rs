@@ -17,14 +17,14 @@ use std::sync::Arc;
 use mqtt::{PacketId, Time};
 
 pub(crate) use entry::{Entry, Origin, Outcome};
-use entry::{Evidence, Stage};
+use entry::{RejectionEvidence, Stage};
 use pacing::Pacer;
 pub use search::Search;
 
 use crate::{Envelope, Failure};
 
 /// The most ids or topics in each of the tables below. A full table only causes more attempts.
-const MAX_TRACKED: usize = 1024;
+const MAX_TRACKED_KEYS: usize = 1024;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum LookAheadState {
@@ -180,8 +180,8 @@ impl Outbox {
         }
         let mut later = 0;
         for entry in self.entries.iter_mut().rev() {
-            if matches!(entry.evidence, Evidence::Refused { at } if later > at) {
-                entry.evidence = Evidence::Overtaken;
+            if matches!(entry.evidence, RejectionEvidence::Refused { at } if later > at) {
+                entry.evidence = RejectionEvidence::Overtaken;
             }
             later = later.max(entry.accepted_tick);
         }
@@ -191,7 +191,11 @@ impl Outbox {
             let is_in_place =
                 self.in_flight.get(at).map_or(entry.stage == Stage::Waiting, |sent| *sent == entry.number);
             let is_copy = matches!(entry.origin, Origin::LookAhead { .. });
-            is_in_place && entry.evidence == Evidence::None && entry.strikes == 0 && !entry.is_stale && !is_copy
+            is_in_place
+                && entry.evidence == RejectionEvidence::None
+                && entry.strikes == 0
+                && !entry.is_stale
+                && !is_copy
         };
         self.is_slow_path = !self.entries.iter().enumerate().all(is_plain);
         self.needs_settling = false;
@@ -227,20 +231,20 @@ impl Outbox {
     }
 
     /// Offers each rejected message to the dead-letter queue. A message that does not fit gets more attempts.
-    pub(crate) fn offer_rejected(&mut self, mut takes: impl FnMut(&Arc<Envelope>, &str) -> bool) {
+    pub(crate) fn offer_to_dead_letters(&mut self, mut takes: impl FnMut(&Arc<Envelope>, &str) -> bool) {
         if !self.is_slow_path {
             return;
         }
         for entry in self.entries.iter_mut().filter(|entry| entry.stage == Stage::Rejected) {
             if takes(&entry.envelope, &entry.reject_reason) {
                 entry.stage = Stage::Storing;
-            } else if entry.evidence == Evidence::Overtaken {
-                (entry.stage, entry.evidence) = (Stage::Waiting, Evidence::Refused { at: self.tick });
+            } else if entry.evidence == RejectionEvidence::Overtaken {
+                (entry.stage, entry.evidence) = (Stage::Waiting, RejectionEvidence::Refused { at: self.tick });
             }
         }
     }
 
-    pub(crate) fn stored(&mut self, id: u128, is_stored: bool) {
+    pub(crate) fn handle_dead_letter_stored(&mut self, id: u128, is_stored: bool) {
         let is_it = |entry: &Entry| entry.stage == Stage::Storing && entry.envelope.id == id;
         let Some(at) = self.entries.iter().position(is_it) else { return };
         if is_stored {

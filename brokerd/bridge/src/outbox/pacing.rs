@@ -2,7 +2,7 @@
 
 use mqtt::Time;
 
-use crate::timers::{self, SEARCH_DURATION, SLOW_AFTER_FAILURES};
+use crate::timers::{self, FAST_SKIP_DURATION, SLOW_AFTER_FAILURES};
 
 /// The search at full speed ends after this many refusals, unless its time runs out first.
 const MAX_SEARCH_REFUSALS: u32 = 300;
@@ -47,7 +47,7 @@ impl Pacer {
         if self.search.is_none() {
             self.round = Round { other_topics: 2, same_topics: 2, look_aheads: 2, ..Round::default() };
         }
-        let (_, left) = self.search.get_or_insert((now.after_millis(SEARCH_DURATION), MAX_SEARCH_REFUSALS));
+        let (_, left) = self.search.get_or_insert((now.after_millis(FAST_SKIP_DURATION), MAX_SEARCH_REFUSALS));
         *left = left.saturating_sub(cost);
     }
 

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use mqtt::Time;
 
 use super::search::Strategy;
-use super::{Entry, Evidence, LookAheadState, MAX_TRACKED, Origin, Outbox, Outcome, Stage};
+use super::{Entry, LookAheadState, MAX_TRACKED_KEYS, Origin, Outbox, Outcome, RejectionEvidence, Stage};
 use crate::{Action, Envelope, Outgoing, Search};
 
 /// Limits the bytes of a batch. One message may exceed the limit.
@@ -32,7 +32,7 @@ impl Outbox {
         }
         let plan = match self.is_slow_path {
             false => self.plan_batch(self.in_flight.len()..self.entries.len()),
-            true => self.plan(now, has_more && self.sent_ahead.len() < MAX_TRACKED),
+            true => self.plan(now, has_more && self.sent_ahead.len() < MAX_TRACKED_KEYS),
         };
         match plan {
             Plan::Send(places) => Some(Action::Send(self.send(places, now))),
@@ -49,27 +49,27 @@ impl Outbox {
         }
     }
 
-    pub(crate) fn looked_ahead(&mut self, copy: Option<Entry>) {
+    pub(crate) fn handle_look_ahead(&mut self, copy: Option<Entry>) {
         if std::mem::replace(&mut self.look_ahead, LookAheadState::Done) != LookAheadState::Pending {
             return;
         }
         match copy {
             Some(copy)
-                if self.tried_ahead.len() < MAX_TRACKED
+                if self.tried_ahead.len() < MAX_TRACKED_KEYS
                     && self.entries.iter().all(|it| it.envelope.id != copy.envelope.id) =>
             {
                 self.push(copy)
             }
             // The next search begins with the first messages again.
-            _ if self.searched_any_topic || self.tried_ahead.len() >= MAX_TRACKED => self.tried_ahead.clear(),
+            _ if self.searched_any_topic || self.tried_ahead.len() >= MAX_TRACKED_KEYS => self.tried_ahead.clear(),
             _ => {}
         }
     }
 
     /// Lets the next search skip a message that must not be sent.
     pub(crate) fn exclude_from_search(&mut self, envelope: &Envelope) {
-        if self.tried_ahead.len() >= MAX_TRACKED {
-            return self.looked_ahead(None);
+        if self.tried_ahead.len() >= MAX_TRACKED_KEYS {
+            return self.handle_look_ahead(None);
         }
         self.tried_ahead.insert(envelope.id, (envelope.topic_key(), String::new()));
         self.look_ahead = LookAheadState::Due;
@@ -104,7 +104,7 @@ impl Outbox {
 
     /// Whether the message must be sent alone, so that a failure can be attributed to it.
     fn needs_isolation(&self, entry: &Entry) -> bool {
-        entry.strikes > 0 || self.takes_batches && entry.evidence != Evidence::None
+        entry.strikes > 0 || self.takes_batches && entry.evidence != RejectionEvidence::None
     }
 
     /// Plans to send as many of the first candidates as may be in flight together.
@@ -124,34 +124,34 @@ impl Outbox {
         if places.is_empty() { Plan::Wait } else { Plan::Send(places) }
     }
 
-    fn indexes(&self, is_it: impl Fn(&Entry) -> bool) -> impl DoubleEndedIterator<Item = usize> {
+    fn indexes_where(&self, is_it: impl Fn(&Entry) -> bool) -> impl DoubleEndedIterator<Item = usize> {
         (0..self.entries.len()).filter(move |at| is_it(&self.entries[*at]))
     }
 
     fn plan(&mut self, now: Time, has_more: bool) -> Plan {
-        let is_copy = |entry: &Entry| entry.is_fresh() && matches!(entry.origin, Origin::LookAhead { .. });
-        if let Some(copy) = self.indexes(is_copy).next() {
+        let is_copy = |entry: &Entry| entry.is_waiting_unrefused() && matches!(entry.origin, Origin::LookAhead { .. });
+        if let Some(copy) = self.indexes_where(is_copy).next() {
             return if self.in_flight.is_empty() { Plan::Send(vec![copy]) } else { Plan::Wait };
         }
-        if let Some(plan) = self.overtake(has_more) {
+        if let Some(plan) = self.plan_bypass_of_failing_topics(has_more) {
             return plan;
         }
-        let is_final = |entry: &Entry| entry.stage == Stage::Waiting && entry.evidence == Evidence::Overtaken;
-        if self.indexes(is_final).next().is_some() {
-            return self.plan_batch(self.indexes(is_final));
+        let is_final = |entry: &Entry| entry.stage == Stage::Waiting && entry.evidence == RejectionEvidence::Overtaken;
+        if self.indexes_where(is_final).next().is_some() {
+            return self.plan_batch(self.indexes_where(is_final));
         }
-        let Some(first_refused) = self.indexes(Entry::is_refused).next() else {
-            return self.plan_batch(self.indexes(Entry::is_fresh));
+        let Some(first_refused) = self.indexes_where(Entry::is_refused).next() else {
+            return self.plan_batch(self.indexes_where(Entry::is_waiting_unrefused));
         };
         // The first unfinished message of each topic.
         let mut heads: HashMap<u64, usize> = HashMap::new();
-        for at in self.indexes(|entry| matches!(entry.stage, Stage::Waiting | Stage::Sent)) {
+        for at in self.indexes_where(|entry| matches!(entry.stage, Stage::Waiting | Stage::Sent)) {
             heads.entry(self.entries[at].topic_key).or_insert(at);
         }
         if self.pacer.is_full_speed(now)
-            && let Plan::Send(places) = self.plan_batch(self.indexes(Entry::is_fresh))
+            && let Plan::Send(places) = self.plan_batch(self.indexes_where(Entry::is_waiting_unrefused))
         {
-            let outdated = places.iter().find_map(|at| self.outdated_head(&heads, *at));
+            let outdated = places.iter().find_map(|at| self.refused_predecessor_to_retry(&heads, *at));
             return outdated.map_or(Plan::Send(places), |head| self.plan_batch([head].into_iter()));
         }
         if !self.in_flight.is_empty() || self.look_ahead == LookAheadState::Pending {
@@ -168,23 +168,25 @@ impl Outbox {
     }
 
     /// The refused message that this one would overtake, if the outage may have ended since its last attempt.
-    fn outdated_head(&self, heads: &HashMap<u64, usize>, at: usize) -> Option<usize> {
+    fn refused_predecessor_to_retry(&self, heads: &HashMap<u64, usize>, at: usize) -> Option<usize> {
         let head = *heads.get(&self.entries[at].topic_key)?;
         (head != at && self.entries[head].is_refused() && self.entries[head].sent_tick <= self.idle_tick)
             .then_some(head)
     }
 
     /// Lets the messages of good topics overtake those that need many attempts to be rejected.
-    fn overtake(&self, has_more: bool) -> Option<Plan> {
+    fn plan_bypass_of_failing_topics(&self, has_more: bool) -> Option<Plan> {
         if self.good_topics.is_empty() || self.entries.iter().all(|entry| entry.strikes == 0) {
             return None;
         }
-        let has_failed = |entry: &&Entry| entry.strikes > 0 || entry.evidence != Evidence::None;
+        let has_failed = |entry: &&Entry| entry.strikes > 0 || entry.evidence != RejectionEvidence::None;
         let blocked: HashSet<u64> = self.entries.iter().filter(has_failed).map(|entry| entry.topic_key).collect();
         let is_good = |entry: &Entry| {
-            entry.is_fresh() && self.good_topics.contains(&entry.topic_key) && !blocked.contains(&entry.topic_key)
+            entry.is_waiting_unrefused()
+                && self.good_topics.contains(&entry.topic_key)
+                && !blocked.contains(&entry.topic_key)
         };
-        match self.plan_batch(self.indexes(is_good)) {
+        match self.plan_batch(self.indexes_where(is_good)) {
             Plan::Wait if self.look_ahead == LookAheadState::Pending => Some(Plan::Wait),
             Plan::Wait => (has_more && self.look_ahead == LookAheadState::Due)
                 .then(|| Plan::LookAhead(self.search(Strategy::GoodTopic))),
@@ -197,7 +199,7 @@ impl Outbox {
         self.pacer.record_refusal(now, 0);
         let mut round = self.pacer.round;
         let is_head = |at: &usize| heads.get(&self.entries[*at].topic_key) == Some(at);
-        let fresh = || self.indexes(Entry::is_fresh);
+        let fresh = || self.indexes_where(Entry::is_waiting_unrefused);
         // The second attempt of each kind takes the newest message, because a guess can be wrong in every round.
         let other_topic = match round.other_topics {
             0 => None,
@@ -213,7 +215,7 @@ impl Outbox {
             _ => fresh().find(|at| !is_head(at)),
         };
         let refused = self
-            .indexes(|entry| entry.is_refused() && entry.sent_tick <= round.start_tick)
+            .indexes_where(|entry| entry.is_refused() && entry.sent_tick <= round.start_tick)
             .min_by_key(|at| self.entries[*at].sent_tick);
         let (chosen, share) = match (other_topic, same_topic, if has_more { round.look_aheads } else { 0 }) {
             (_, _, 2) | (None, None, 1) => {
@@ -228,7 +230,7 @@ impl Outbox {
             (_, Some(at), _) => (at, &mut round.same_topics),
             _ => (refused.filter(|_| round.retries > 0)?, &mut round.retries),
         };
-        let outdated = self.outdated_head(heads, chosen);
+        let outdated = self.refused_predecessor_to_retry(heads, chosen);
         *share -= u8::from(outdated.is_none());
         self.pacer.round = round;
         Some(Plan::Send(vec![outdated.unwrap_or(chosen)]))

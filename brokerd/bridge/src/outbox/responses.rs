@@ -2,7 +2,7 @@
 
 use mqtt::Time;
 
-use super::{Evidence, LastFailure, MAX_TRACKED, Origin, Outbox, Outcome, Stage};
+use super::{LastFailure, MAX_TRACKED_KEYS, Origin, Outbox, Outcome, RejectionEvidence, Stage};
 use crate::{Failure, Kind};
 
 /// How many ambiguous failures (strikes) count as a refusal, and as the refusal that rejects a message. A target that
@@ -79,19 +79,19 @@ impl Outbox {
             }
             return;
         }
-        if self.good_topics.len() >= MAX_TRACKED {
+        if self.good_topics.len() >= MAX_TRACKED_KEYS {
             self.good_topics.clear(); // only the order of attempts depends on it
         }
         self.good_topics.insert(key);
-        let was_refused = entry.evidence != Evidence::None;
+        let was_refused = entry.evidence != RejectionEvidence::None;
         (entry.stage, entry.accepted_tick, entry.evidence, entry.strikes) =
-            (Stage::Accepted, self.tick, Evidence::None, 0);
+            (Stage::Accepted, self.tick, RejectionEvidence::None, 0);
         if matches!(entry.origin, Origin::LookAhead { .. }) {
             self.drop_lookahead(at);
         }
         if was_refused {
             // An outage has ended, so the refusals of later messages mean nothing.
-            self.entries.iter_mut().skip(at).for_each(|later| later.evidence = Evidence::None);
+            self.entries.iter_mut().skip(at).for_each(|later| later.evidence = RejectionEvidence::None);
         }
         self.enter_slow_path();
     }
@@ -141,8 +141,8 @@ impl Outbox {
         self.pacer.pause_long(now, asked);
         self.idle_tick = self.tick;
         for entry in self.entries.iter_mut().filter(|entry| entry.stage == Stage::Waiting) {
-            if entry.evidence == Evidence::Overtaken {
-                entry.evidence = Evidence::Refused { at: self.tick };
+            if entry.evidence == RejectionEvidence::Overtaken {
+                entry.evidence = RejectionEvidence::Refused { at: self.tick };
             }
         }
     }
@@ -166,27 +166,27 @@ impl Outbox {
                 self.finish(at, Outcome::Failed(failure.why.clone()));
             }
             // Only a repair makes both sides equal, so it is kept while the target fails for all messages.
-            (Origin::Repair(_), Evidence::Overtaken) if reaches(STRIKES_TO_REJECT) => {
+            (Origin::Repair(_), RejectionEvidence::Overtaken) if reaches(STRIKES_TO_REJECT) => {
                 self.finish(at, Outcome::Failed(failure.why.clone()));
             }
             (Origin::LookAhead { .. }, _) => {
                 self.tried_ahead
                     .insert(entry.envelope.id, (entry.topic_key, entry.envelope.message.topic().to_owned()));
             }
-            (Origin::Queue(_), Evidence::Overtaken) if reaches(STRIKES_TO_REJECT) => {
+            (Origin::Queue(_), RejectionEvidence::Overtaken) if reaches(STRIKES_TO_REJECT) => {
                 (entry.stage, entry.reject_reason) = (Stage::Rejected, failure.why.clone());
-                if self.bad_topics.len() < MAX_TRACKED {
+                if self.bad_topics.len() < MAX_TRACKED_KEYS {
                     self.bad_topics.insert(entry.topic_key);
                 }
                 self.last_failure = None;
                 self.pacer.record_progress();
                 self.look_ahead = self.look_ahead.restart();
             }
-            (Origin::Queue(_) | Origin::Repair(_), Evidence::None | Evidence::Refused { .. })
+            (Origin::Queue(_) | Origin::Repair(_), RejectionEvidence::None | RejectionEvidence::Refused { .. })
                 if others_are_refused || reaches(STRIKES_TO_REFUSE) =>
             {
-                if entry.evidence == Evidence::None {
-                    entry.evidence = Evidence::Refused { at: self.tick };
+                if entry.evidence == RejectionEvidence::None {
+                    entry.evidence = RejectionEvidence::Refused { at: self.tick };
                 }
                 self.has_response = true;
                 // A search at full speed must not close connections or crash a server again and again.

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use mqtt::{Message, PacketId};
 
-use super::{Evidence, Outbox};
+use super::{Outbox, RejectionEvidence};
 use crate::WINDOW;
 use crate::envelope::topic_hash;
 
@@ -35,7 +35,7 @@ impl Outbox {
         let held = || self.entries.iter();
         let ids =
             held().map(|entry| entry.envelope.id).chain(self.sent_ahead.keys().chain(self.tried_ahead.keys()).copied());
-        let failed = held().filter(|entry| entry.evidence != Evidence::None || entry.strikes > 0);
+        let failed = held().filter(|entry| entry.evidence != RejectionEvidence::None || entry.strikes > 0);
         let failed = failed
             .map(|entry| entry.envelope.message.topic_bytes())
             .chain(self.tried_ahead.values().map(|(_, topic)| topic.as_bytes()));

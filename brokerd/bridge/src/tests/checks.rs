@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use mqtt::{Message, Qos};
 
 use super::world::World;
-use super::{is_bad, number_of};
+use super::{is_poison_message, number_of};
 
 impl World {
     pub(super) fn accepted(&self) -> impl DoubleEndedIterator<Item = &Message> {
@@ -52,7 +52,7 @@ impl World {
 
     /// No message blocks the others: only bad ones may still wait.
     pub(super) fn check_delivered(&self) {
-        for message in self.published.iter().filter(|message| !is_bad(message)) {
+        for message in self.published.iter().filter(|message| !is_poison_message(message)) {
             assert!(
                 self.is_accepted(message) || self.is_dead_letter(message) || self.is_expired(message),
                 "{} is blocked",

@@ -2,7 +2,7 @@
 
 use mqtt::Qos;
 
-use super::target::{Condition, RefusalMode};
+use super::target::{RefusalMode, TargetHealth};
 use super::world::World;
 use crate::Kind;
 
@@ -51,22 +51,25 @@ fn run_history(seed: u64, is_traced: bool) {
             14 | 15 => {
                 let refusing =
                     [Kind::Refused, Kind::Unclear, Kind::Misconfigured, Kind::Later(None), Kind::Later(Some(20_000))];
-                let moods =
-                    [Condition::Unreachable, Condition::Silent, Condition::Fails(world.random.choose(&refusing))];
+                let moods = [
+                    TargetHealth::Unreachable,
+                    TargetHealth::Silent,
+                    TargetHealth::Fails(world.random.choose(&refusing)),
+                ];
                 world.target.condition =
-                    if has_refusals { world.random.choose(&moods) } else { Condition::Unreachable };
-                if world.target.condition == Condition::Unreachable {
+                    if has_refusals { world.random.choose(&moods) } else { TargetHealth::Unreachable };
+                if world.target.condition == TargetHealth::Unreachable {
                     world.break_connection();
                 }
             }
-            16 | 17 => world.target.condition = Condition::Healthy,
+            16 | 17 => world.target.condition = TargetHealth::Healthy,
             18 if is_mqtt && world.random.one_in(2) => {
                 world.break_connection();
                 world.run_for(0);
                 world.target.lose_state();
                 world.break_connection();
                 // A crash at this moment would forget that the target has lost its session.
-                world.target.condition = Condition::Healthy;
+                world.target.condition = TargetHealth::Healthy;
                 world.run_for(200_000);
             }
             19 if has_refusals && world.random.one_in(4) => {
@@ -82,11 +85,11 @@ fn run_history(seed: u64, is_traced: bool) {
             world.step();
         }
     }
-    (world.target.condition, world.local.is_full) = (Condition::Healthy, false);
+    (world.target.condition, world.local.is_full) = (TargetHealth::Healthy, false);
     world.run_for(400_000);
     // The search for good messages slows down behind a run of bad ones.
     for _ in 0..20 {
-        if world.local.queue.iter().any(|(_, envelope)| !super::is_bad(&envelope.message)) {
+        if world.local.queue.iter().any(|(_, envelope)| !super::is_poison_message(&envelope.message)) {
             world.run_for(100_000);
         }
     }

@@ -9,7 +9,7 @@ use mqtt::{Message, PacketId, Qos, Version};
 use super::number_of;
 use crate::{Envelope, Failure, LocalTerms, Machine, Note};
 
-pub(super) const TERMS: LocalTerms = LocalTerms {
+pub(super) const LOCAL_TERMS: LocalTerms = LocalTerms {
     limits: Limits {
         max_packet_size: 9000,
         max_topic_len: 99,
@@ -30,7 +30,7 @@ pub(super) enum LocalPacket {
 }
 
 #[derive(Default)]
-pub(super) struct Local {
+pub(super) struct LocalBroker {
     /// Each message has a packet identifier once it has been delivered.
     pub(super) queue: VecDeque<(Option<PacketId>, Envelope)>,
     /// The window, and how many messages are unacknowledged, while the bridge is connected.
@@ -48,7 +48,7 @@ pub(super) struct Local {
     pub(super) is_full: bool,
 }
 
-impl Local {
+impl LocalBroker {
     pub(super) fn next_id(&mut self) -> PacketId {
         self.last_id += 1;
         PacketId::new(self.last_id).unwrap()
@@ -90,7 +90,7 @@ impl Local {
     }
 
     pub(super) fn handle_publish(&mut self, packet: &[u8]) {
-        let Ok(Packet::Publish(publish)) = codec::decode(Version::V5, packet, &TERMS.limits) else {
+        let Ok(Packet::Publish(publish)) = codec::decode(Version::V5, packet, &LOCAL_TERMS.limits) else {
             panic!("{packet:?}")
         };
         let mut message = Message::new(publish.topic, publish.properties.as_bytes(), publish.payload);

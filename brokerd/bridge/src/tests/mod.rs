@@ -42,6 +42,6 @@ fn number_of(message: &Message) -> u64 {
     std::str::from_utf8(message.payload()).unwrap().trim_end_matches('!').parse().unwrap()
 }
 
-fn is_bad(message: &Message) -> bool {
+fn is_poison_message(message: &Message) -> bool {
     message.payload().ends_with(b"!")
 }

@@ -2,9 +2,9 @@
 
 use mqtt::{Message, Qos};
 
-use super::target::{Condition, RefusalMode};
+use super::target::{RefusalMode, TargetHealth};
 use super::world::World;
-use super::{is_bad, number_of};
+use super::{is_poison_message, number_of};
 use crate::{Kind, WINDOW};
 
 fn world(takes_batches: bool) -> World {
@@ -25,7 +25,7 @@ fn publish(world: &mut World, topic: &str, is_bad: bool, count: usize) {
 fn outage_causes_backoff_and_one_alarm() {
     for kind in [Kind::Refused, Kind::Unclear, Kind::Misconfigured, Kind::Later(None)] {
         let mut world = world(true);
-        world.target.condition = Condition::Fails(kind);
+        world.target.condition = TargetHealth::Fails(kind);
         publish(&mut world, "out/a", false, 1500);
         let mut requests = 0;
         for second in 0..180 {
@@ -39,7 +39,7 @@ fn outage_causes_backoff_and_one_alarm() {
             world.target.requests
         );
         assert_eq!((world.local.queue.len(), world.local.letters.len()), (1500, 0));
-        world.target.condition = Condition::Healthy;
+        world.target.condition = TargetHealth::Healthy;
         world.run_for(15_000);
         assert!(world.accepted().map(number_of).eq(1..=1500), "{kind:?}: each once, in order");
     }
@@ -59,7 +59,9 @@ fn bad_messages_beyond_window_do_not_block() {
         publish(&mut world, "out/good", false, 20);
         world.run_for(20_000);
         assert!(world.accepted().map(number_of).eq(2501..=2520), "{manner:?}: {}", world.accepted().count());
-        assert!(world.local.letters.iter().all(|(_, letter)| is_bad(letter)) && !world.local.letters.is_empty());
+        assert!(
+            world.local.letters.iter().all(|(_, letter)| is_poison_message(letter)) && !world.local.letters.is_empty()
+        );
     }
 }
 
@@ -91,7 +93,7 @@ fn many_bad_topics_delay_good_messages_briefly() {
 #[test]
 fn retry_after_is_respected() {
     let mut world = world(true);
-    world.target.condition = Condition::Fails(Kind::Later(Some(40_000)));
+    world.target.condition = TargetHealth::Fails(Kind::Later(Some(40_000)));
     publish(&mut world, "out/a", false, 1);
     world.run_for(39_000);
     assert_eq!(world.target.requests, 1);
@@ -102,7 +104,7 @@ fn retry_after_is_respected() {
 #[test]
 fn timeout_measures_the_time_without_progress() {
     let mut world = world(false);
-    world.target.condition = Condition::Silent;
+    world.target.condition = TargetHealth::Silent;
     publish(&mut world, "out/a", false, 1);
     for _ in 0..10 {
         world.run_for(29_000);
@@ -132,11 +134,11 @@ fn full_dead_letter_queue_drops_or_refuses() {
 #[test]
 fn retried_dead_letter_stays_until_accepted() {
     let mut world = world(true);
-    world.target.condition = Condition::Fails(Kind::Refused);
+    world.target.condition = TargetHealth::Fails(Kind::Refused);
     publish(&mut world, "out/a", false, 1);
     world.run_for(100);
     world.has_skipped = world.machine.skip(1).is_ok();
-    for (mood, letters) in [(Condition::Fails(Kind::Refused), 1), (Condition::Healthy, 0)] {
+    for (mood, letters) in [(TargetHealth::Fails(Kind::Refused), 1), (TargetHealth::Healthy, 0)] {
         world.run_for(100);
         world.restart();
         world.target.condition = mood;

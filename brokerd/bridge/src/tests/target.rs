@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use mqtt::packet::AckKind;
 use mqtt::{Message, PacketId, Qos, RetainHandling, topic};
 
-use super::{is_bad, number_of};
+use super::{is_poison_message, number_of};
 use crate::{Failure, Incoming, Kind, Machine};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Condition {
+pub(super) enum TargetHealth {
     #[default]
     Healthy,
     Unreachable,
@@ -46,7 +46,7 @@ enum Stage {
 
 #[derive(Default)]
 pub(super) struct Target {
-    pub(super) condition: Condition,
+    pub(super) condition: TargetHealth,
     pub(super) refusal_mode: RefusalMode,
     pub(super) is_connected: bool,
     pub(super) has_session: bool,
@@ -96,10 +96,10 @@ impl Target {
     pub(super) fn handle_request(&mut self, numbers: Vec<u64>, messages: Vec<Message>) {
         self.requests += 1;
         self.flush();
-        let result = match (self.condition, messages.iter().any(is_bad).then_some(self.refusal_mode)) {
+        let result = match (self.condition, messages.iter().any(is_poison_message).then_some(self.refusal_mode)) {
             _ if !self.is_connected => None,
-            (Condition::Fails(kind), _) => Some(Err(Failure::new(kind, "outage"))),
-            (Condition::Silent | Condition::Unreachable, _) => None,
+            (TargetHealth::Fails(kind), _) => Some(Err(Failure::new(kind, "outage"))),
+            (TargetHealth::Silent | TargetHealth::Unreachable, _) => None,
             (_, Some(RefusalMode::Answers)) => Some(Err(Failure::new(Kind::Refused, "bad"))),
             (_, Some(RefusalMode::Crashes)) => Some(Err(Failure::new(Kind::Unclear, "bad"))),
             (_, Some(RefusalMode::Closes)) => {

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use mqtt::bridge_topic::BridgeTopic;
 use mqtt::{Message, Time};
 
-use super::local::{self, Local};
-use super::target::{Condition, Target, TargetPacket};
+use super::local::{self, LocalBroker};
+use super::target::{Target, TargetHealth, TargetPacket};
 use super::{Random, message};
 use crate::{Action, Direction, Failure, Machine, Marks, Outgoing, QueueLength, Settings, Terms};
 
@@ -15,7 +15,7 @@ pub(super) struct World {
     pub(super) now: Time,
     pub(super) settings: Settings,
     pub(super) machine: Machine,
-    pub(super) local: Local,
+    pub(super) local: LocalBroker,
     pub(super) target: Target,
     pub(super) target_window: usize,
     /// Smaller than the real one, so that few messages fill it.
@@ -51,7 +51,7 @@ impl World {
             now: Time(1),
             machine: Machine::new(settings.clone(), Time(1)),
             settings,
-            local: Local::default(),
+            local: LocalBroker::default(),
             target: Target::default(),
             target_window: 8,
             queue_window: 12,
@@ -218,11 +218,11 @@ impl World {
 
     fn finish(&mut self, job: Action) {
         match job {
-            Action::Connect { .. } if self.target.condition == Condition::Unreachable => {
+            Action::Connect { .. } if self.target.condition == TargetHealth::Unreachable => {
                 self.machine.connect_failed(Failure::later("unreachable"), false);
             }
             Action::Connect { greets: true, .. }
-                if self.settings.takes_batches && self.target.condition != Condition::Healthy =>
+                if self.settings.takes_batches && self.target.condition != TargetHealth::Healthy =>
             {
                 self.machine.connect_failed(Failure::later("no greeting"), true);
             }
@@ -240,7 +240,7 @@ impl World {
             Action::OpenQueue { window } => {
                 let queue_window = self.queue_window.min(window.into());
                 self.local.connection = Some((queue_window, 0));
-                self.machine.queue_opened(crate::LocalTerms { queue_window, ..local::TERMS }, self.local.notes());
+                self.machine.queue_opened(crate::LocalTerms { queue_window, ..local::LOCAL_TERMS }, self.local.notes());
             }
             Action::LookAhead(search) => {
                 let ranked =

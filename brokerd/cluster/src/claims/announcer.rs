@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::engine::Announcement;
 use super::rows::SHARDS;
-use super::scan::{Page, ScanRequest};
-use super::wire::{PAGE_ITEMS, id_pages, to_wire};
+use super::scan::{ScanPage, ScanRequest};
+use super::wire::{PAGE_ITEMS, id_pages, owned_to_wire};
 use super::{Claims, MAX_EVENTS, RETRY_DELAYS};
 
 /// The deadline for one page. A registrar informs the previous owners before it answers.
@@ -73,9 +73,9 @@ impl Claims {
         self.scans.send(order).await.map_err(|_| Interrupted::NoResponse)?;
         loop {
             match pages_rx.recv().await.ok_or(Interrupted::Outdated)? {
-                Page::Owned(page) => self.announce_page(peer, what, page).await?,
-                Page::Wills(page) => self.announce_will_page(peer, what, &page).await?,
-                Page::End => break,
+                ScanPage::Owned(page) => self.announce_page(peer, what, page).await?,
+                ScanPage::Wills(page) => self.announce_will_page(peer, what, &page).await?,
+                ScanPage::End => break,
             }
         }
         let done = {
@@ -115,7 +115,7 @@ impl Claims {
             return Err(Interrupted::NoResponse);
         };
         if since != what.peer_since {
-            self.engine.lock().set_peer_since(peer, since);
+            self.engine.lock().set_tracked_by_peer_since(peer, since);
             // Start again at once on first contact. Pause for a peer that keeps changing, to avoid a busy loop.
             return Err(if what.peer_since == 0 { Interrupted::Outdated } else { Interrupted::NoResponse });
         }
@@ -212,7 +212,7 @@ pub(super) async fn report_events(claims: Weak<Claims>, mut news: mpsc::Receiver
             match one {
                 ClaimEvent::Released(owned) => ended.entry(view.registrar(&owned.client_id)).or_default().push(owned),
                 ClaimEvent::Withdrawn(owned) => {
-                    if let Some(executor) = view.executor(&claims.node, &owned.client_id) {
+                    if let Some(executor) = view.will_sender(&claims.node, &owned.client_id) {
                         withdrawn.entry(executor).or_default().push(owned);
                     }
                 }
@@ -221,7 +221,7 @@ pub(super) async fn report_events(claims: Weak<Claims>, mut news: mpsc::Receiver
             }
         }
         for (registrar, owned) in ended {
-            let untold = claims.release_at(registrar, owned).await;
+            let untold = claims.release_at_registrar(registrar, owned).await;
             if !untold.is_empty() {
                 let given_up = unconfirmed.push(untold);
                 claims.counters.lock().add(Metric::ClaimsLeft, given_up as u64);
@@ -229,7 +229,7 @@ pub(super) async fn report_events(claims: Weak<Claims>, mut news: mpsc::Receiver
         }
         // Report withdrawn wills first. They remain withdrawn, whatever arrives later.
         for (executor, owned) in withdrawn {
-            claims.withdraw_from(executor, owned).await;
+            claims.withdraw_wills_from(executor, owned).await;
         }
         claims.replicate_wills(waiting).await;
     }
@@ -246,7 +246,7 @@ impl Claims {
 
     /// Returns the sessions to report again. Either the registrar did not answer, or an announcement is in progress.
     /// The announcement may contain these sessions and arrive after this report.
-    async fn release_at(self: &Arc<Self>, registrar: &str, mut owned: Vec<Owned>) -> Vec<Owned> {
+    async fn release_at_registrar(self: &Arc<Self>, registrar: &str, mut owned: Vec<Owned>) -> Vec<Owned> {
         self.engine.lock().ended.record_local(&owned);
         if registrar == self.node {
             let lost = self.engine.lock().release(registrar, &owned);
@@ -256,7 +256,7 @@ impl Claims {
         let mut told = 0;
         for page in id_pages(&owned) {
             let is_last_word = !self.engine.lock().is_announcing(registrar);
-            let release = request::What::Release(Release { owned: to_wire(page.to_vec()) });
+            let release = request::What::Release(Release { owned: owned_to_wire(page.to_vec()) });
             let is_heard = self.call(registrar, release, Instant::now() + self.timeout()).await.is_some();
             if !(is_heard && is_last_word) {
                 break; // wait for a silent node once, not once per page

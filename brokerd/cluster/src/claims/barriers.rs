@@ -29,7 +29,7 @@ impl Claims {
 
     async fn run_barriers(self: Arc<Self>, node: String) {
         while let Some(moves) = self.take_waiters(&node) {
-            if !self.drain_members(&node).await {
+            if !self.run_barrier_on_members(&node).await {
                 // The later moves fail too. A failover may be waiting for them.
                 self.barriers.lock().remove(&node);
                 return;
@@ -47,7 +47,7 @@ impl Claims {
         Some(moves)
     }
 
-    async fn drain_members(self: &Arc<Self>, node: &str) -> bool {
+    async fn run_barrier_on_members(self: &Arc<Self>, node: &str) -> bool {
         let others = self.others();
         let (mut drains, until) = (JoinSet::new(), Instant::now() + self.timeout() + DRAIN_TIMEOUT);
         for member in others {

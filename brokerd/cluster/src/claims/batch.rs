@@ -10,7 +10,7 @@ use prost::Message;
 use proto::claims::{self as pb, reply};
 use tokio::time::Instant;
 
-use super::wire::{check_page, from_wire, to_wire};
+use super::wire::{check_page, owned_from_wire, owned_to_wire};
 use super::{Claims, fetching};
 
 /// No protobuf message begins with this byte, so earlier versions refuse a batch.
@@ -49,7 +49,7 @@ pub(super) struct Batch {
 
 impl Batch {
     fn new(kind: Kind, sessions: Vec<Owned>) -> Self {
-        Self { kind: kind.into(), sessions: to_wire(sessions), ..Self::default() }
+        Self { kind: kind.into(), sessions: owned_to_wire(sessions), ..Self::default() }
     }
 }
 
@@ -86,7 +86,8 @@ impl Claims {
         let epochs = sessions.iter().map(|one| one.epoch).chain(fetches.iter().map(|one| one.epoch));
         self.clock.merge(epochs.fold(hlc, u64::max)).ok()?;
         check_page(&sessions).ok().filter(|()| fetches.len() <= MAX_SESSIONS)?;
-        let (workers, sessions, mut answer) = (self.owners.get()?.batches()?, from_wire(sessions), Batch::default());
+        let (workers, sessions, mut answer) =
+            (self.owners.get()?.batches()?, owned_from_wire(sessions), Batch::default());
         match Kind::try_from(kind).ok()? {
             Kind::Offer if !self.peers.is_draining() => {
                 let code = |moved| match moved {
@@ -101,7 +102,8 @@ impl Claims {
                 answer.results = sessions.into_iter().map(grant).collect();
             }
             Kind::Fetch => {
-                answer.pages = encode_pages(workers.pages(fetches.into_iter().map(fetching::from_wire).collect()).await)
+                answer.pages =
+                    encode_pages(workers.pages(fetches.into_iter().map(fetching::decode_fetch).collect()).await)
             }
             Kind::Delete => {
                 answer.results =
@@ -170,8 +172,10 @@ impl batch::Peers for Claims {
     }
 
     fn fetch(&self, from: String, fetches: Vec<Fetch>) -> Boxed<'_, Option<Vec<Fetched>>> {
-        let request =
-            Batch { fetches: fetches.iter().map(fetching::to_wire).collect(), ..Batch::new(Kind::Fetch, Vec::new()) };
+        let request = Batch {
+            fetches: fetches.iter().map(fetching::encode_fetch).collect(),
+            ..Batch::new(Kind::Fetch, Vec::new())
+        };
         Box::pin(async move {
             let answer = self.send_batch(&from, request, STEP_TIMEOUT).await.ok()?;
             answer.pages.into_iter().map(fetching::decode_page).collect()

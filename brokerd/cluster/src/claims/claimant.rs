@@ -22,11 +22,11 @@ impl Claims {
             // session here. So this node claims again with a higher epoch: the last claim wins.
             let (fence, view) = {
                 let engine = self.engine.lock();
-                (engine.rival_epoch(&claim.client_id), engine.view())
+                (engine.competing_grant_epoch(&claim.client_id), engine.view())
             };
             if fence < grant.epoch || Instant::now() >= until {
                 if claim.clean_start {
-                    self.engine.lock().ended.record_clean(&claim.client_id, grant.epoch);
+                    self.engine.lock().ended.record_clean_start(&claim.client_id, grant.epoch);
                 }
                 // With replicas, a former member's session is on another node. Naming this node starts a search.
                 if grant.previous.take_if(|previous| !view.contains(previous)).is_some() && self.is_pinned() {
@@ -78,7 +78,7 @@ impl Claims {
         self.count(Metric::ClaimsTimedOut);
         let mut grant = self.grant_locally(claim)?;
         if claim.clean_start && self.is_pinned() {
-            self.engine.lock().ended.record_local_clean(&claim.client_id, grant.epoch);
+            self.engine.lock().ended.record_local_clean_start(&claim.client_id, grant.epoch);
         }
         // Only the registrar knew the owner. Any other node may have the session.
         let others = self.others();
@@ -87,7 +87,7 @@ impl Claims {
         let loss = Loss { epoch: grant.epoch, is_clean: claim.clean_start, is_awaited: true, is_alone: true };
         self.broadcast_loss(others, claim.client_id.clone(), loss, until).await;
         self.announce_grant(claim, grant.epoch, &registrar, until).await;
-        self.send_wills_first(&claim.client_id, loss, true).await; // this node may hold the will
+        self.send_wills_before_connect(&claim.client_id, loss, true).await; // this node may hold the will
         self.announce_again(&registrar); // last, because an announcement contains only grants that a worker has
         Ok(grant)
     }
@@ -97,7 +97,7 @@ impl Claims {
     fn accept_grant(&self, claim: &Claim, pb::Granted { epoch, mut previous, considered }: pb::Granted) -> Grant {
         if considered != 0 && claim.known == Epoch(0) {
             let view = self.engine.lock().view();
-            if considered != view.hash_without(&previous, &self.unlinked(&view)) {
+            if considered != view.hash_without(&previous, &self.unlinked_nodes(&view)) {
                 previous.clone_from(&self.node);
             }
         }

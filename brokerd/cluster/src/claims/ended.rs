@@ -28,26 +28,26 @@ pub(super) struct EndedSessions {
 impl EndedSessions {
     /// Records a clean start with this epoch. It ends the client's earlier sessions, including those on nodes that are
     /// down.
-    pub(super) fn record_clean(&mut self, client_id: &str, epoch: Epoch) {
-        let since = self.clean_since(client_id).max(epoch);
+    pub(super) fn record_clean_start(&mut self, client_id: &str, epoch: Epoch) {
+        let since = self.last_clean_start(client_id).max(epoch);
         if since > Epoch(0) {
             self.clean_since.note(self.hasher.hash_one(client_id), since);
         }
     }
 
-    pub(super) fn clean_since(&self, client_id: &str) -> Epoch {
+    pub(super) fn last_clean_start(&self, client_id: &str) -> Epoch {
         self.clean_since.get(&self.hasher.hash_one(client_id)).copied().unwrap_or_default()
     }
 
     /// Records a clean start granted without the registrar, which may have failed. Any member may import the session.
-    pub(super) fn record_local_clean(&mut self, client_id: &str, epoch: Epoch) {
-        self.record_clean(client_id, epoch);
+    pub(super) fn record_local_clean_start(&mut self, client_id: &str, epoch: Epoch) {
+        self.record_clean_start(client_id, epoch);
         self.record(client_id, epoch);
     }
 
-    /// Like [`Self::clean_since`], without grants that their claimant may never have received.
-    pub(super) fn confirmed_clean_since(&self, client_id: &str) -> Epoch {
-        self.clean_since(client_id).min(self.last_epoch(client_id))
+    /// Like [`Self::last_clean_start`], without grants that their claimant may never have received.
+    pub(super) fn last_confirmed_clean_start(&self, client_id: &str) -> Epoch {
+        self.last_clean_start(client_id).min(self.last_epoch(client_id))
     }
 
     pub(super) fn record(&mut self, client_id: &str, epoch: Epoch) {

@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Claims;
 use super::moving::DRAIN_TIMEOUT;
-use super::wire::{decode_mark, encode_mark};
+use super::wire::{decode_message_id, encode_message_id};
 
 /// The deadline for another node to take over a session.
-const GIVE_TIMEOUT: Duration = Duration::from_secs(10);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a lost link to reopen. The wait is short, because the peer may be dead.
 const LINK_WAIT: Duration = Duration::from_millis(100);
 /// The longer wait for the link to the node that has the session. The client and its will depend on that node.
@@ -26,7 +26,7 @@ impl Claims {
     pub(super) async fn fetch_from(&self, from: String, fetch: Fetch) -> Option<Fetched> {
         let (patience, reopens) =
             if fetch.is_drained { (DRAIN_TIMEOUT, DRAIN_TIMEOUT) } else { (self.timeout(), SESSION_LINK_WAIT) };
-        let what = request::What::Fetch(to_wire(&fetch));
+        let what = request::What::Fetch(encode_fetch(&fetch));
         let until = Instant::now() + patience;
         let reopened = until.min(Instant::now() + reopens);
         let Some(answer) = self.call_raw_when_linked(&from, &what, until, reopened).await else {
@@ -81,7 +81,7 @@ impl Claims {
         }
         let Some(owners) = self.owners.get() else { return encode_page(Fetched::NotHere) };
         let may_miss_messages = fetch.drained && self.peers.is_partitioned();
-        match owners.fetched(from_wire(fetch)).await {
+        match owners.fetched(decode_fetch(fetch)).await {
             Fetched::NotHere if self.may_miss_sessions() => encode_page(Fetched::Busy),
             page @ Fetched::Page(_) if may_miss_messages => {
                 self.count(Metric::MovedInPartition);
@@ -91,18 +91,18 @@ impl Claims {
         }
     }
 
-    pub(super) async fn give_to(&self, owned: Owned, session_expiry: u32, to: String) -> bool {
+    pub(super) async fn hand_session_to(&self, owned: Owned, session_expiry: u32, to: String) -> bool {
         let Owned { client_id, epoch, holder } = owned;
         let client_id = client_id.to_string();
         let take = pb::Take { client_id, holder: holder.0, epoch: epoch.0, session_expiry, orphan: false };
-        let answer = self.call(&to, request::What::Take(take), Instant::now() + GIVE_TIMEOUT).await;
+        let answer = self.call(&to, request::What::Take(take), Instant::now() + HANDOVER_TIMEOUT).await;
         matches!(answer, Some(reply::What::Done(Done { held: 1 })))
     }
 
     pub(super) async fn on_take(&self, from: &str, take: pb::Take) -> reply::What {
         let pb::Take { client_id, holder, epoch, session_expiry, orphan } = take;
         let owned = Owned { client_id: client_id.into(), epoch: Epoch(epoch), holder: Holder(holder) };
-        let until = Instant::now() + GIVE_TIMEOUT;
+        let until = Instant::now() + HANDOVER_TIMEOUT;
         let is_taken = match self.owners.get() {
             // Version 0.2 offers orphans from its replicas.
             Some(_) if orphan || self.peers.is_draining() => Ok(false),
@@ -113,7 +113,7 @@ impl Claims {
     }
 }
 
-pub(super) fn to_wire(fetch: &Fetch) -> pb::Fetch {
+pub(super) fn encode_fetch(fetch: &Fetch) -> pb::Fetch {
     pb::Fetch {
         client_id: fetch.client_id.to_string(),
         epoch: fetch.epoch.0,
@@ -124,7 +124,7 @@ pub(super) fn to_wire(fetch: &Fetch) -> pb::Fetch {
     }
 }
 
-pub(super) fn from_wire(fetch: pb::Fetch) -> Fetch {
+pub(super) fn decode_fetch(fetch: pb::Fetch) -> Fetch {
     Fetch {
         client_id: fetch.client_id.into(),
         epoch: Epoch(fetch.epoch),
@@ -158,7 +158,7 @@ pub(super) fn decode_page(page: pb::Page) -> Option<Fetched> {
         messages: page.messages.into_iter().map(message).collect::<Option<_>>()?,
         is_last: page.last,
         up_to: page.up_to,
-        marks: page.marks.into_iter().map(decode_mark).collect::<Option<_>>()?,
+        marks: page.marks.into_iter().map(decode_message_id).collect::<Option<_>>()?,
         epoch: Epoch(page.epoch),
         unfetched: page.unfetched.map(|pb::Unfetched { node, after, .. }| Unfetched { node, after }),
     })))
@@ -178,7 +178,7 @@ pub(super) fn encode_page(fetched: Fetched) -> reply::What {
             messages: page.messages.into_iter().map(encode_message).collect(),
             last: page.is_last,
             up_to: page.up_to,
-            marks: page.marks.into_iter().map(encode_mark).collect(),
+            marks: page.marks.into_iter().map(encode_message_id).collect(),
             epoch: page.epoch.0,
             unfetched: page.unfetched.map(|Unfetched { node, after }| pb::Unfetched { node, after, copied: None }),
             ..pb::Page::default()

@@ -50,11 +50,11 @@ use self::announcer::ClaimEvent;
 use self::engine::{Engine, OwnerInfo};
 use self::view::View;
 pub(super) use self::view::fnv1a;
-use self::wire::from_wire;
+use self::wire::owned_from_wire;
 use super::AskError;
 use super::log_limit::LogLimit;
 
-const MAX_BACKGROUND: usize = 1_024;
+const MAX_BACKGROUND_TASKS: usize = 1_024;
 /// Limit for concurrent claims that are broadcast because a live registrar was slow. More would delay further claims.
 const MAX_BROADCASTS: usize = 8;
 /// Limit for events of sessions and wills that wait to be reported to other nodes.
@@ -121,7 +121,7 @@ pub struct Claims {
     owners: OnceLock<Arc<dyn LocalSessions>>,
 
     engine: Mutex<Engine>,
-    windows: windows::Windows,
+    windows: windows::RequestWindows,
     barriers: Mutex<barriers::Barriers>,
     /// Held by the one claim that polls for announcements. The other claims wait behind it.
     sync_poll_lock: tokio::sync::Mutex<()>,
@@ -169,7 +169,7 @@ impl Claims {
             seen_events: Mutex::new(Recent::default()),
             wills_changed: Arc::default(),
             is_sweep_due: AtomicBool::new(false),
-            background: Arc::new(Semaphore::new(MAX_BACKGROUND)),
+            background: Arc::new(Semaphore::new(MAX_BACKGROUND_TASKS)),
             broadcasts: Arc::new(Semaphore::new(MAX_BROADCASTS)),
             refusal_log: LogLimit::default(),
             ignored_log: LogLimit::default(),
@@ -239,7 +239,7 @@ impl Claims {
     /// Whether every live node has announced its ids for the current view.
     #[must_use]
     pub fn is_in_sync(&self) -> bool {
-        self.engine.lock().is_complete()
+        self.engine.lock().has_all_announcements()
     }
 
     /// The node that takes over a session when its owner fails.
@@ -259,7 +259,7 @@ impl Claims {
     pub async fn must_begin(&self, client_id: &Arc<str>) -> bool {
         let is_its_registrar = || {
             let engine = self.engine.lock();
-            engine.is_complete() && engine.view().registrar(client_id) == self.node
+            engine.has_all_announcements() && engine.view().registrar(client_id) == self.node
         };
         if !is_its_registrar() {
             return false;
@@ -284,7 +284,7 @@ impl Claims {
         self.engine.lock().adopted.contains(node)
     }
 
-    pub(super) fn owners(&self) -> Option<Arc<dyn LocalSessions>> {
+    pub(super) fn local_sessions(&self) -> Option<Arc<dyn LocalSessions>> {
         self.owners.get().cloned()
     }
 
@@ -302,7 +302,7 @@ impl Claims {
             return claims.on_batch(from, request).await.unwrap_or_default();
         }
         let what = match self.decode_request(body) {
-            Ok(request::What::Entrust(entrust)) => self.on_entrust(from, entrust),
+            Ok(request::What::Entrust(entrust)) => self.on_replicate_wills(from, entrust),
             Ok(what) => Ok(claims.dispatch(from, what).await),
             Err(reason) => Err(reason),
         };
@@ -327,14 +327,14 @@ impl Claims {
                 let loss = Loss { epoch: Epoch(epoch), is_clean: clean, is_awaited: awaited, is_alone: alone };
                 let client_id: Arc<str> = Arc::from(client_id);
                 if alone && clean && self.is_pinned() {
-                    self.engine.lock().ended.record_local_clean(&client_id, loss.epoch);
+                    self.engine.lock().ended.record_local_clean_start(&client_id, loss.epoch);
                 }
                 if alone {
                     self.record_self_grant(from, &client_id, loss.epoch);
                 }
                 let held = self.supersede_local(&client_id, loss).await;
                 if alone && held < loss.epoch {
-                    self.send_wills_first(&client_id, loss, true).await;
+                    self.send_wills_before_connect(&client_id, loss, true).await;
                 }
                 reply::What::Done(Done { held: held.0 })
             }
@@ -355,7 +355,7 @@ impl Claims {
             }
             request::What::AnnounceDone(announced) => self.on_announce_done(from, &announced),
             request::What::Release(pb::Release { owned }) => {
-                let lost = self.engine.lock().release(from, &from_wire(owned));
+                let lost = self.engine.lock().release(from, &owned_from_wire(owned));
                 self.notify_all(lost).await;
                 done
             }
@@ -410,9 +410,9 @@ impl Claims {
     fn on_announce_done(self: &Arc<Self>, from: &str, announced: &pb::AnnounceDone) -> reply::What {
         let (is_needed, is_whole, is_complete) = {
             let mut engine = self.engine.lock();
-            let is_whole = engine.record_done(from, announced.view, announced.to);
+            let is_whole = engine.record_announcement_done(from, announced.view, announced.to);
             engine.wills.on_announced(from, announced.instance);
-            (announced.wanted && engine.on_resend_request(from), is_whole, engine.is_complete())
+            (announced.wanted && engine.on_resend_request(from), is_whole, engine.has_all_announcements())
         };
         self.wills_changed.notify_one();
         if is_needed {
@@ -498,12 +498,12 @@ impl Claims {
     }
 
     /// The nodes of a view to which this node has no link.
-    fn unlinked(&self, view: &View) -> Vec<String> {
+    fn unlinked_nodes(&self, view: &View) -> Vec<String> {
         view.names().filter(|name| *name != self.node && !self.peers.is_linked(name)).map(str::to_owned).collect()
     }
 
     /// Boxes work that needs its own handle. The result is the default if the `Claims` is being dropped.
-    fn with_handle<T, F>(&self, work: impl FnOnce(Arc<Self>) -> F) -> Boxed<'static, T>
+    fn boxed_with_self<T, F>(&self, work: impl FnOnce(Arc<Self>) -> F) -> Boxed<'static, T>
     where
         T: Default + Send + 'static,
         F: Future<Output = T> + Send + 'static,
@@ -535,7 +535,7 @@ impl ClusterRegistry for Claims {
     }
 
     fn entrust(&self, will: LastWill) -> Boxed<'_, ()> {
-        self.with_handle(|claims| claims.replicate_wills(vec![will]))
+        self.boxed_with_self(|claims| claims.replicate_wills(vec![will]))
     }
 
     fn is_alone(&self) -> bool {
@@ -554,15 +554,15 @@ impl ClusterRegistry for Claims {
     }
 
     fn is_back(&self, client_id: &Arc<str>, since: Epoch) -> Boxed<'_, bool> {
-        self.with_handle(|claims| claims.has_connected_since(client_id.clone(), since))
+        self.boxed_with_self(|claims| claims.has_connected_since(client_id.clone(), since))
     }
 
     fn is_outdated(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, Option<bool>> {
-        self.with_handle(|claims| claims.has_later_session(client_id.clone(), epoch))
+        self.boxed_with_self(|claims| claims.has_later_session(client_id.clone(), epoch))
     }
 
     fn is_first_copy(&self, id: mqtt::MessageId) -> bool {
-        self.is_new(id)
+        self.is_new_will(id)
     }
 
     fn has_seen(&self, id: mqtt::MessageId) -> bool {
@@ -573,7 +573,7 @@ impl ClusterRegistry for Claims {
     }
 
     fn clean_since(&self, client_id: &str) -> Epoch {
-        self.engine.lock().ended.confirmed_clean_since(client_id)
+        self.engine.lock().ended.last_confirmed_clean_start(client_id)
     }
 
     fn is_current(&self, id: mqtt::MessageId) -> bool {
@@ -589,15 +589,15 @@ impl ClusterRegistry for Claims {
     }
 
     fn relay(&self, relayed: Relayed) -> Boxed<'_, bool> {
-        self.with_handle(|claims| claims.relay_to_owner(relayed))
+        self.boxed_with_self(|claims| claims.relay_to_owner(relayed))
     }
 
     fn collect(&self, previous: String, client_id: Arc<str>, epoch: Epoch) -> Boxed<'_, ()> {
-        Box::pin(self.collect_from(previous, client_id, epoch))
+        Box::pin(self.request_remaining_messages(previous, client_id, epoch))
     }
 
     fn barrier(&self, node: String) -> Boxed<'_, bool> {
-        self.with_handle(|claims| claims.await_barrier(node))
+        self.boxed_with_self(|claims| claims.await_barrier(node))
     }
 
     fn last_grant(&self, client_id: Arc<str>) -> Boxed<'_, Option<Epoch>> {
@@ -606,7 +606,7 @@ impl ClusterRegistry for Claims {
     }
 
     fn ask_to_delete(&self, node: String, client_id: Arc<str>, epoch: Epoch) -> Boxed<'_, Option<Deletion>> {
-        Box::pin(self.delete_at(node, client_id, epoch))
+        Box::pin(self.delete_session_on(node, client_id, epoch))
     }
 
     fn fetch(&self, from: String, fetch: Fetch) -> Boxed<'_, Option<Fetched>> {
@@ -626,7 +626,7 @@ impl ClusterRegistry for Claims {
     }
 
     fn give(&self, owned: Owned, session_expiry: u32, to: String) -> Boxed<'_, bool> {
-        Box::pin(self.give_to(owned, session_expiry, to))
+        Box::pin(self.hand_session_to(owned, session_expiry, to))
     }
 }
 

@@ -120,7 +120,7 @@ impl Claims {
     }
 
     /// Asks the previous owner to forward everything that still arrives there.
-    pub(super) async fn collect_from(&self, previous: String, client_id: Arc<str>, epoch: Epoch) {
+    pub(super) async fn request_remaining_messages(&self, previous: String, client_id: Arc<str>, epoch: Epoch) {
         let let_go = request::What::LetGo(LetGo { client_id: client_id.to_string(), epoch: epoch.0 });
         if self.call(&previous, let_go, Instant::now() + DRAIN_TIMEOUT).await.is_none() {
             tracing::debug!(

@@ -21,7 +21,7 @@ impl Claims {
             asked
                 .spawn_on(brokerd_base::boxed(async move { claims.call_raw(&node, what, until).await }), &self.runtime);
         }
-        let mut found = self.has_later_locally(&client_id, epoch).await;
+        let mut found = self.has_later_local_session(&client_id, epoch).await;
         while let Some(answer) = asked.join_next().await {
             let later = match answer.ok().flatten() {
                 Some(reply::What::Done(Done { held })) => Some(held > 0),
@@ -39,13 +39,13 @@ impl Claims {
     }
 
     pub(super) async fn on_outdated(&self, client_id: &Arc<str>, epoch: Epoch) -> reply::What {
-        match self.has_later_locally(client_id, epoch).await {
+        match self.has_later_local_session(client_id, epoch).await {
             Some(has_later) => reply::What::Done(Done { held: has_later.into() }),
             None => reply::What::Found(pb::Found { claiming: true, ..pb::Found::default() }),
         }
     }
 
-    async fn has_later_locally(&self, client_id: &Arc<str>, epoch: Epoch) -> Option<bool> {
+    async fn has_later_local_session(&self, client_id: &Arc<str>, epoch: Epoch) -> Option<bool> {
         // Keep this order: a claim that ends in between has become a session.
         let is_claiming = self.is_claiming(client_id).await;
         let is_here = match self.owners.get() {

@@ -9,7 +9,7 @@ use proto::claims::{Done, LetGo, Refused, reply, request};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Claims;
-use super::rows::Rows;
+use super::rows::OwnerTable;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -35,7 +35,7 @@ impl Claims {
     /// This node was fenced, and misses failovers. Its rows would make sessions look outdated on their new nodes.
     pub fn forget_sessions(&self) {
         let mut engine = self.engine.lock();
-        engine.rows = Rows::new();
+        engine.rows = OwnerTable::new();
         engine.instance = self.clock.now(); // the wills of its closed connections are due, however soon it returns
     }
 
@@ -73,7 +73,7 @@ impl Claims {
         member.is_some_and(|owner| owner != self.node && owner != claimant && !self.peers.is_linked(&owner))
     }
 
-    pub(super) async fn delete_at(&self, node: String, client_id: Arc<str>, epoch: Epoch) -> Option<Deletion> {
+    pub(super) async fn delete_session_on(&self, node: String, client_id: Arc<str>, epoch: Epoch) -> Option<Deletion> {
         let let_go = request::What::LetGo(LetGo { client_id: client_id.to_string(), epoch: epoch.0 });
         match self.call_raw(&node, let_go, Instant::now() + self.timeout()).await? {
             reply::What::Done(Done { held: 0 }) => Some(Deletion::Deleted),

@@ -9,7 +9,7 @@ use brokerd_base::registry::{Claim, Epoch, Loss, Refusal};
 use proto::claims::{Done, Granted, Lookup, Superseded, reply, request};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::engine::{Decision, LostSession, OwnerInfo, Step};
+use super::engine::{Decision, DecisionStep, LostSession, OwnerInfo};
 use super::lookups::LookupResults;
 use super::send_wills::SYNC_TIMEOUT;
 use super::{Claims, RETRY_DELAYS};
@@ -32,10 +32,10 @@ impl Claims {
         let start = Instant::now();
         // Read this before the decision: a peer whose link opens meanwhile has not contributed to it.
         let view = (!claim.clean_start && !self.is_pinned()).then(|| self.engine.lock().view());
-        let unlinked = view.as_ref().map(|view| self.unlinked(view)).unwrap_or_default();
+        let unlinked = view.as_ref().map(|view| self.unlinked_nodes(view)).unwrap_or_default();
         // The owner may be a node that only the claimant sees or reaches. Naming this node makes the claimant search.
         let may_miss_owner =
-            || unlinked.iter().any(|node| node != claimant) || self.engine.lock().may_miss_nodes_of(claimant);
+            || unlinked.iter().any(|node| node != claimant) || self.engine.lock().may_miss_nodes_known_to(claimant);
         let fallback = (!claim.clean_start && claimant != self.node && may_miss_owner()).then(|| self.node.clone());
         let (decided, silent) = self.decide(claimant, claim, start, patience).await.inspect_err(|refusal| {
             if *refusal == Refusal::Held {
@@ -61,7 +61,7 @@ impl Claims {
             epoch = raised;
         }
         let loss = Loss { epoch, is_clean: claim.clean_start, ..Loss::default() };
-        self.send_wills_first(&claim.client_id, loss, is_silent).await;
+        self.send_wills_before_connect(&claim.client_id, loss, is_silent).await;
         self.count(Metric::ClaimsGranted);
         self.count_cancelled();
         let (client, previous) = (&*claim.client_id, decided.previous.as_deref());
@@ -119,18 +119,18 @@ impl Claims {
         loop {
             match step {
                 // A busy node may still have the session. The claimant will ask it, with a longer deadline.
-                Step::Decided(Decision { epoch, previous, losers }) => {
+                DecisionStep::Decided(Decision { epoch, previous, losers }) => {
                     let previous = previous.or_else(|| asked.silent.pop());
                     return Ok((Decision { epoch, previous, losers }, asked.silent));
                 }
-                Step::Query(peers) => {
+                DecisionStep::Query(peers) => {
                     let until = start + patience * 2 / 5;
                     asked = self.look_up(claimant, claim, peers, until).await;
                     if claim.is_orphan && asked.is_claimed {
                         return Err(Refusal::Held);
                     }
                 }
-                Step::Verify(rival) => {
+                DecisionStep::Verify(rival) => {
                     if self.still_owns(&rival, &claim.client_id, start + patience * 3 / 5).await {
                         return Err(Refusal::Held);
                     }
@@ -306,9 +306,9 @@ impl Claims {
             return held;
         }
         // The client may have made a clean start while this node was down, and have reconnected since.
-        loss.is_clean |= here.is_some_and(|here| self.engine.lock().ended.clean_since(client_id) > here);
+        loss.is_clean |= here.is_some_and(|here| self.engine.lock().ended.last_clean_start(client_id) > here);
 
-        self.engine.lock().record_rival(client_id, loss.epoch);
+        self.engine.lock().record_competing_grant(client_id, loss.epoch);
         if let Some(owners) = self.owners.get() {
             owners.superseded(client_id, loss).await;
         }

@@ -27,14 +27,14 @@ pub(super) struct Ownership<'a> {
 }
 
 #[derive(Default)]
-pub(super) struct Rows {
+pub(super) struct OwnerTable {
     shards: Vec<HashMap<Arc<str>, Row>>,
     hasher: platform::hash::RandomState,
     /// Names of owners. They are few and never removed.
     owners: Vec<Arc<str>>,
 }
 
-impl Rows {
+impl OwnerTable {
     pub(super) fn new() -> Self {
         let shards = std::iter::repeat_with(HashMap::default).take(SHARDS).collect();
         Self { shards, ..Self::default() }
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn only_the_owner_releases_its_row() {
         assert_eq!(size_of::<Row>(), 24);
-        let mut rows = Rows::new();
+        let mut rows = OwnerTable::new();
         let id: Arc<str> = Arc::from("pump");
         assert!(
             rows.set(&id, &Ownership { owner: "a", epoch: Epoch(5), holder: Holder(7), expiry: 60, clean_start: true })

@@ -23,26 +23,26 @@ pub(super) struct ScanRequest {
     pub(super) peer: String,
     pub(super) view: Arc<View>,
     pub(super) base: Option<Arc<View>>,
-    /// Closes before [`Page::End`] if the view changes.
-    pub(super) pages: mpsc::Sender<Page>,
+    /// Closes before [`ScanPage::End`] if the view changes.
+    pub(super) pages: mpsc::Sender<ScanPage>,
 }
 
-pub(super) enum Page {
+pub(super) enum ScanPage {
     Owned(Vec<Owned>),
     Wills(Vec<LastWill>),
     End,
 }
 
-trait Item: Sized {
+trait ScanItem: Sized {
     const PAGE_BYTES: usize;
     fn read(owners: &dyn LocalSessions, cursor: u64) -> Boxed<'_, (Vec<Self>, Option<u64>)>;
     /// The node that must know this item of `owner`.
     fn receiver<'v>(&self, view: &'v View, owner: &str) -> Option<&'v str>;
     fn bytes(&self) -> usize;
-    fn page(items: Vec<Self>) -> Page;
+    fn page(items: Vec<Self>) -> ScanPage;
 }
 
-impl Item for Owned {
+impl ScanItem for Owned {
     const PAGE_BYTES: usize = PAGE_BYTES;
     fn read(owners: &dyn LocalSessions, cursor: u64) -> Boxed<'_, (Vec<Self>, Option<u64>)> {
         owners.owned(cursor, PAGE_ITEMS)
@@ -53,24 +53,24 @@ impl Item for Owned {
     fn bytes(&self) -> usize {
         self.client_id.len()
     }
-    fn page(items: Vec<Self>) -> Page {
-        Page::Owned(items)
+    fn page(items: Vec<Self>) -> ScanPage {
+        ScanPage::Owned(items)
     }
 }
 
-impl Item for LastWill {
+impl ScanItem for LastWill {
     const PAGE_BYTES: usize = WILL_PAGE_BYTES;
     fn read(owners: &dyn LocalSessions, cursor: u64) -> Boxed<'_, (Vec<Self>, Option<u64>)> {
         owners.wills(cursor, WILLS_BATCH)
     }
     fn receiver<'v>(&self, view: &'v View, owner: &str) -> Option<&'v str> {
-        view.executor(owner, &self.client_id).filter(|_| self.size() <= MAX_WILL_BYTES)
+        view.will_sender(owner, &self.client_id).filter(|_| self.size() <= MAX_WILL_BYTES)
     }
     fn bytes(&self) -> usize {
         self.size()
     }
-    fn page(items: Vec<Self>) -> Page {
-        Page::Wills(items)
+    fn page(items: Vec<Self>) -> ScanPage {
+        ScanPage::Wills(items)
     }
 }
 
@@ -90,10 +90,10 @@ pub(super) async fn run(claims: Weak<Claims>, mut orders_rx: mpsc::Receiver<Scan
         let view = claims.engine.lock().view();
         let orders = waiting.drain(..).filter(|order| order.view == view);
         let requests = orders.map(|order| (order.peer.clone(), order)).collect();
-        let mut pass = Pass { claims: &claims, view, requests, scanned: 0 };
+        let mut pass = SessionScan { claims: &claims, view, requests, scanned: 0 };
         if pass.distribute::<Owned>().await.is_some() && pass.distribute::<LastWill>().await.is_some() {
             for order in pass.requests.values() {
-                order.pages.send(Page::End).await.ok();
+                order.pages.send(ScanPage::End).await.ok();
             }
         }
         if pass.scanned > PAGE_ITEMS {
@@ -102,7 +102,7 @@ pub(super) async fn run(claims: Weak<Claims>, mut orders_rx: mpsc::Receiver<Scan
     }
 }
 
-struct Pass<'c> {
+struct SessionScan<'c> {
     claims: &'c Claims,
     view: Arc<View>,
     requests: HashMap<String, ScanRequest>,
@@ -110,10 +110,10 @@ struct Pass<'c> {
     scanned: usize,
 }
 
-impl Pass<'_> {
+impl SessionScan<'_> {
     /// `None` if the pass is useless, because the view has changed or no peer waits any more.
-    async fn distribute<T: Item>(&mut self) -> Option<()> {
-        let (owners, node) = (self.claims.owners()?, &self.claims.node);
+    async fn distribute<T: ScanItem>(&mut self) -> Option<()> {
+        let (owners, node) = (self.claims.local_sessions()?, &self.claims.node);
         let (mut pages, mut cursor) = (HashMap::<&str, (Vec<T>, usize)>::default(), Some(0));
         while let Some(at) = cursor {
             self.requests.retain(|_, order| !order.pages.is_closed());

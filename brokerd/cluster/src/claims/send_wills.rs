@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::Claims;
 use super::scan::WILL_PAGE_BYTES;
 use super::wills::OrphanedWill;
-use super::wire::{decode_will, encode_will, from_wire, id_pages, to_wire};
+use super::wire::{decode_will, encode_will, id_pages, owned_from_wire, owned_to_wire};
 
 /// Larger wills stay on their own node.
 pub(super) const MAX_WILL_BYTES: usize = 256 << 10;
@@ -32,7 +32,7 @@ impl Claims {
     fn wills_request(&self, wills: &[LastWill], withdrawn: Vec<Owned>) -> request::What {
         let wills = wills.iter().map(encode_will).collect();
         let instance = self.engine.lock().instance;
-        let withdrawn = to_wire(withdrawn);
+        let withdrawn = owned_to_wire(withdrawn);
         request::What::Entrust(Entrust { wills, withdrawn, instance, withdraws_all: false })
     }
 
@@ -41,7 +41,7 @@ impl Claims {
         let view = self.engine.lock().view();
         let mut pages = HashMap::<&str, (Vec<LastWill>, usize)>::default();
         for will in wills {
-            let Some(executor) = view.executor(&self.node, &will.client_id) else { return };
+            let Some(executor) = view.will_sender(&self.node, &will.client_id) else { return };
             if will.size() > MAX_WILL_BYTES {
                 self.count(Metric::WillsRefused);
                 continue;
@@ -73,7 +73,7 @@ impl Claims {
         is_told
     }
 
-    pub(super) async fn withdraw_from(self: &Arc<Self>, executor: &str, mut withdrawn: Vec<Owned>) {
+    pub(super) async fn withdraw_wills_from(self: &Arc<Self>, executor: &str, mut withdrawn: Vec<Owned>) {
         self.withdraw_pages(executor, &mut withdrawn).await;
         if withdrawn.is_empty() {
             return;
@@ -132,7 +132,7 @@ impl Claims {
         self.engine.lock().wills.clear();
     }
 
-    pub(super) fn on_entrust(&self, from: &str, entrust: Entrust) -> Result<reply::What, String> {
+    pub(super) fn on_replicate_wills(&self, from: &str, entrust: Entrust) -> Result<reply::What, String> {
         let Entrust { wills, withdrawn, instance, withdraws_all } = entrust;
         let wills = wills.into_iter().map(decode_will).collect::<Result<Vec<LastWill>, String>>()?;
         let mut refused = 0;
@@ -141,7 +141,7 @@ impl Claims {
             if withdraws_all {
                 engine.wills.withdraw_all(from);
             }
-            for Owned { client_id, epoch, .. } in from_wire(withdrawn) {
+            for Owned { client_id, epoch, .. } in owned_from_wire(withdrawn) {
                 engine.wills.withdraw(from, &client_id, epoch);
             }
             for will in wills {
@@ -156,7 +156,7 @@ impl Claims {
 
     /// Whether this node has not seen the will before. Counts repeated ones. An event about a client must belong to its
     /// latest connection.
-    pub(super) fn is_new(&self, id: MessageId) -> bool {
+    pub(super) fn is_new_will(&self, id: MessageId) -> bool {
         if let Some(order) = event_order(id) {
             return self.is_latest_event(id.origin, order);
         }
@@ -189,16 +189,16 @@ impl Claims {
 
     /// Sends wills from a client's connections to failed or silent nodes, before the client is admitted. Otherwise they
     /// would overtake its next messages. Wills that still wait for their delay are void, unless the session ends.
-    pub(super) async fn send_wills_first(&self, client_id: &Arc<str>, loss: Loss, is_owner_silent: bool) {
+    pub(super) async fn send_wills_before_connect(&self, client_id: &Arc<str>, loss: Loss, is_owner_silent: bool) {
         let due = self.engine.lock().wills.take_for_client(client_id, loss, is_owner_silent);
-        let Some(owners) = self.owners().filter(|_| !due.is_empty()) else { return };
+        let Some(owners) = self.local_sessions().filter(|_| !due.is_empty()) else { return };
         for will in due {
             self.count(Metric::WillsSent);
             let _ = timeout(CONNECT_WAIT, owners.send_will(will)).await; // do not wait for slow workers
         }
     }
 
-    async fn publish_orphan(self: &Arc<Self>, orphan: OrphanedWill) {
+    async fn publish_orphaned_will(self: &Arc<Self>, orphan: OrphanedWill) {
         let OrphanedWill { will, owner, can_be_cancelled } = orphan;
         if can_be_cancelled {
             let (found, _) = self.find_owner(client_of(&will.client_id).into()).await;
@@ -211,7 +211,7 @@ impl Claims {
             node = &*owner,
             "sending the will of a client whose node has failed"
         );
-        if let Some(owners) = self.owners() {
+        if let Some(owners) = self.local_sessions() {
             self.count(Metric::WillsSent);
             owners.send_will(will).await;
         }
@@ -243,7 +243,7 @@ pub(super) async fn run(claims: Weak<Claims>, news: Arc<Notify>) {
         }
         let due = claims.engine.lock().wills.take_due();
         if let Some(orphan) = due {
-            claims.publish_orphan(orphan).await;
+            claims.publish_orphaned_will(orphan).await;
         }
     }
 }

@@ -54,7 +54,7 @@ impl View {
     }
 
     /// The node that sends a client's will or last event if `owner` fails. It is then also the registrar of the client.
-    pub(super) fn executor(&self, owner: &str, client_id: &str) -> Option<&str> {
+    pub(super) fn will_sender(&self, owner: &str, client_id: &str) -> Option<&str> {
         self.best_node(client_of(client_id), self.index_of(owner))
     }
 
@@ -114,9 +114,9 @@ mod tests {
     fn executor_becomes_registrar_when_owner_fails() {
         let (all, rest) = (view(&["a", "b", "c"]), view(&["b", "c"]));
         for id in ids() {
-            assert_eq!(all.executor("a", &id), Some(rest.registrar(&id)));
+            assert_eq!(all.will_sender("a", &id), Some(rest.registrar(&id)));
         }
-        assert_eq!(view(&["a"]).executor("a", "pump"), None);
+        assert_eq!(view(&["a"]).will_sender("a", "pump"), None);
     }
 
     #[test]

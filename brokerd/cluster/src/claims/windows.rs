@@ -25,9 +25,9 @@ enum Window {
 }
 
 #[derive(Default)]
-pub(super) struct Windows(Mutex<HashMap<String, [Arc<Semaphore>; 3]>>);
+pub(super) struct RequestWindows(Mutex<HashMap<String, [Arc<Semaphore>; 3]>>);
 
-impl Windows {
+impl RequestWindows {
     /// Waits until the request may be sent. Hold the permit until the response arrives.
     pub(super) async fn acquire(&self, node: &str, what: &What) -> Option<OwnedSemaphorePermit> {
         let window = match what {

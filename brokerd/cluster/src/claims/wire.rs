@@ -140,7 +140,7 @@ pub(crate) fn decode_request(body: Bytes, clock: &Clock, protocol: u32) -> Resul
 
 const fn min_version(what: &request::What) -> u32 {
     match what {
-        request::What::Fetch(_) | request::What::Take(_) | request::What::Entrust(_) => versions::SESSION_MOVES,
+        request::What::Fetch(_) | request::What::Take(_) | request::What::Entrust(_) => versions::SESSION_MOVES_VERSION,
         _ => versions::OLDEST,
     }
 }
@@ -158,7 +158,7 @@ pub(super) fn check_page(owned: &[pb::Owned]) -> Result<(), String> {
     owned.iter().try_for_each(|owned| check_id(&owned.client_id))
 }
 
-pub(super) fn to_wire(owned: impl IntoIterator<Item = Owned>) -> Vec<pb::Owned> {
+pub(super) fn owned_to_wire(owned: impl IntoIterator<Item = Owned>) -> Vec<pb::Owned> {
     let to_wire = |Owned { client_id, epoch, holder }: Owned| {
         let client_id = client_id.to_string();
         pb::Owned { client_id, epoch: epoch.0, holder: holder.0, clean_since: 0 }
@@ -166,7 +166,7 @@ pub(super) fn to_wire(owned: impl IntoIterator<Item = Owned>) -> Vec<pb::Owned> 
     owned.into_iter().map(to_wire).collect()
 }
 
-pub(crate) fn from_wire(owned: Vec<pb::Owned>) -> Vec<Owned> {
+pub(crate) fn owned_from_wire(owned: Vec<pb::Owned>) -> Vec<Owned> {
     let from_wire = |pb::Owned { client_id, epoch, holder, .. }| {
         let client_id = Arc::from(client_id);
         Owned { client_id, epoch: Epoch(epoch), holder: Holder(holder) }
@@ -174,11 +174,11 @@ pub(crate) fn from_wire(owned: Vec<pb::Owned>) -> Vec<Owned> {
     owned.into_iter().map(from_wire).collect()
 }
 
-pub(crate) fn encode_mark(id: MessageId) -> pb::Mark {
+pub(crate) fn encode_message_id(id: MessageId) -> pb::Mark {
     pb::Mark { origin: id.origin, worker: id.worker.into(), sequence: id.sequence }
 }
 
-pub(crate) fn decode_mark(mark: pb::Mark) -> Option<MessageId> {
+pub(crate) fn decode_message_id(mark: pb::Mark) -> Option<MessageId> {
     Some(MessageId { origin: mark.origin, worker: u16::try_from(mark.worker).ok()?, sequence: mark.sequence })
 }
 

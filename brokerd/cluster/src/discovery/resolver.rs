@@ -63,13 +63,13 @@ async fn query_server(server: SocketAddr, name: &str, record: TYPE) -> Result<Ve
     let name = Name::new(name).map_err(|_| failed("the name is not valid"))?;
     query.questions.push(Question::new(name, QTYPE::TYPE(record), QCLASS::CLASS(CLASS::IN), false));
     let question = query.build_bytes_vec().map_err(|error| failed(&error.to_string()))?;
-    let exchanged = timeout(QUERY_TIMEOUT, exchange(server, &question)).await.map_err(|_| QueryError::Timeout)?;
+    let exchanged = timeout(QUERY_TIMEOUT, send_query(server, &question)).await.map_err(|_| QueryError::Timeout)?;
     let answer = exchanged.map_err(|error| failed(&error.to_string()))?;
     parse_answer(&answer).map_err(|trouble| trouble.unwrap_or_else(|| failed("the answer is malformed")))
 }
 
 /// Uses UDP, then TCP if the answer was truncated.
-async fn exchange(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8>> {
+async fn send_query(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8>> {
     let own: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((own, 0)).await?;
     socket.connect(server).await?;
@@ -82,12 +82,12 @@ async fn exchange(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8
         let is_its = answer.len() >= question.len() && answer[..2] == question[..2] && answer[2] & 0x80 != 0;
         if is_its && answer[12..question.len()].eq_ignore_ascii_case(&question[12..]) {
             let is_cut = answer[2] & 0x02 != 0;
-            return if is_cut { exchange_tcp(server, question).await } else { Ok(answer.to_vec()) };
+            return if is_cut { send_query_tcp(server, question).await } else { Ok(answer.to_vec()) };
         }
     }
 }
 
-async fn exchange_tcp(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8>> {
+async fn send_query_tcp(server: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
     let length = u16::try_from(question.len()).map_err(std::io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), question].concat()).await?;
@@ -126,7 +126,7 @@ mod tests {
 
     use super::*;
 
-    const FOUND: Record = Record::Address(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 7)));
+    const ADDRESS_RECORD: Record = Record::Address(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 7)));
 
     fn answer(question: &[u8], code: RCODE, is_cut: bool) -> Vec<u8> {
         let mut answer = Packet::parse(question).unwrap().into_reply();
@@ -163,10 +163,10 @@ mod tests {
         let good = Some((RCODE::NoError, false));
         for answers in [Some((RCODE::ServerFailure, false)), Some((RCODE::Refused, false))] {
             let servers = [server(vec![answers]).await, server(vec![good]).await];
-            assert_eq!(resolve(&servers, "n.test", TYPE::A).await, Ok(vec![FOUND]));
+            assert_eq!(resolve(&servers, "n.test", TYPE::A).await, Ok(vec![ADDRESS_RECORD]));
         }
         let servers = [server(vec![None, good]).await];
-        assert_eq!(resolve(&servers, "n.test", TYPE::A).await, Ok(vec![FOUND]));
+        assert_eq!(resolve(&servers, "n.test", TYPE::A).await, Ok(vec![ADDRESS_RECORD]));
         let servers = [server(vec![Some((RCODE::NameError, false))]).await, server(vec![good]).await];
         assert_eq!(resolve(&servers, "n.test", TYPE::A).await, Err("the name does not exist".into()));
         let servers = [server(vec![Some((RCODE::Refused, false))]).await];
@@ -189,6 +189,6 @@ mod tests {
             let answer = answer(&question, RCODE::NoError, false);
             stream.write_all(&[&(answer.len() as u16).to_be_bytes(), &answer[..]].concat()).await.unwrap();
         });
-        assert_eq!(resolve(&[address], "n.test", TYPE::A).await, Ok(vec![FOUND]));
+        assert_eq!(resolve(&[address], "n.test", TYPE::A).await, Ok(vec![ADDRESS_RECORD]));
     }
 }

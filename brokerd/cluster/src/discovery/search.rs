@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Discovery, Found};
 
 /// The maximum time between two polls while this node is alone.
-const ALONE_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_WHILE_ALONE: Duration = Duration::from_secs(1);
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct SearchOptions {
@@ -57,7 +57,7 @@ impl Search {
         let (sights, leaving, mut tasks) = (Arc::new(sights), CancellationToken::new(), JoinSet::new());
         for (at, source) in plan.sources.into_iter().enumerate() {
             let one = Poller {
-                alone_interval: ALONE_INTERVAL.min(plan.interval * 4).min(source.period()),
+                alone_interval: POLL_INTERVAL_WHILE_ALONE.min(plan.interval * 4).min(source.period()),
                 source,
                 own: plan.own,
                 contact: plan.contact.clone(),

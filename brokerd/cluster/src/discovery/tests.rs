@@ -31,13 +31,13 @@ fn failed(why: &str) -> Found {
 }
 
 /// Returns the given results in order, and repeats the last one.
-struct Scripted {
+struct ScriptedDiscovery {
     script: Arc<Mutex<VecDeque<Found>>>,
     polled_tx: mpsc::Sender<Instant>,
     withdrawn: Arc<Mutex<bool>>,
 }
 
-impl Discovery for Scripted {
+impl Discovery for ScriptedDiscovery {
     fn name(&self) -> &'static str {
         "scripted"
     }
@@ -69,7 +69,7 @@ fn start(script: &[Found]) -> Fixture {
     let (polled_tx, polled) = mpsc::channel(64);
     let (joined_tx, is_joined) = watch::channel(false);
     let (withdrawn, contacted, metrics) = (Arc::default(), Arc::new(Mutex::default()), Metrics::default());
-    let way = Scripted {
+    let way = ScriptedDiscovery {
         script: Arc::new(Mutex::new(script.iter().cloned().collect())),
         polled_tx,
         withdrawn: Arc::clone(&withdrawn),
@@ -166,7 +166,7 @@ async fn only_leaving_withdraws_the_address() {
 }
 
 #[test]
-fn foreign_text_is_sanitized() {
+fn logged_text_is_escaped_and_truncated() {
     assert_eq!(escape_for_log("a\u{1b}[31m\n"), "a\\u{1b}[31m\\n");
     assert_eq!(escape_for_log(&"x".repeat(5_000)).len(), 200);
 }

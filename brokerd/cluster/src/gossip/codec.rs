@@ -78,7 +78,7 @@ impl Codec {
         let Some(until) = self.expected_until else {
             return Ok(None);
         };
-        let decoded = timeout_at(until, from_feeder(&mut self.chitchat, self.feeder_addr)).await;
+        let decoded = timeout_at(until, recv_decoded(&mut self.chitchat, self.feeder_addr)).await;
         match decoded {
             Ok(Some(Ok(message))) => {
                 self.expected_until = None;
@@ -96,7 +96,7 @@ impl Codec {
 }
 
 /// The next message from `feeder`. `None` if chitchat's decoder has panicked.
-async fn from_feeder(chitchat: &mut UdpSocket, feeder: SocketAddr) -> Option<anyhow::Result<ChitchatEnvelope>> {
+async fn recv_decoded(chitchat: &mut UdpSocket, feeder: SocketAddr) -> Option<anyhow::Result<ChitchatEnvelope>> {
     loop {
         match catch_panic(chitchat.recv()).await? {
             Ok(RecvOutcome { from_addr, envelope, .. }) if from_addr == feeder => return Some(Ok(envelope)),

@@ -14,7 +14,7 @@ use super::member::{self, KEY_ROUTES, Members, RouteHead};
 use super::probes::Probes;
 
 /// The interval is long, because the links report route changes sooner than gossip.
-const HEAD_INTERVAL: Duration = Duration::from_secs(1);
+const ROUTE_HEAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Each new head goes to every node, so larger clusters publish heads much less often.
 const SMALL_CLUSTER: u32 = 8;
 const PUSH_INTERVAL: Duration = Duration::from_millis(50);
@@ -27,7 +27,7 @@ pub(super) struct Driver {
     pub(super) push: Arc<Notify>,
     pub(super) head: watch::Receiver<RouteHead>,
     pub(super) members: watch::Sender<Members>,
-    pub(super) unusable: watch::Sender<member::Unusable>,
+    pub(super) unusable: watch::Sender<member::InvalidMembers>,
     pub(super) interval: Duration,
     pub(super) keys: Arc<AtomicU64>,
     pub(super) greetings: Greetings,
@@ -41,7 +41,7 @@ impl Driver {
         // chitchat reports neither deaths nor forgotten nodes, so check for them every round.
         let mut round = interval(self.interval);
         round.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut head, mut push) = (Throttle::new(HEAD_INTERVAL), Throttle::new(PUSH_INTERVAL));
+        let (mut head, mut push) = (Throttle::new(ROUTE_HEAD_INTERVAL), Throttle::new(PUSH_INTERVAL));
         let mut greeting = Throttle::new(greeting::INTERVAL);
         loop {
             if self.greetings.has_pending() {
@@ -57,14 +57,14 @@ impl Driver {
                 },
                 () = head.due() => {
                     let members = u32::try_from(self.members.borrow().len()).unwrap_or(u32::MAX);
-                    head.gap = HEAD_INTERVAL.saturating_mul((members / SMALL_CLUSTER).saturating_pow(2).max(1));
+                    head.gap = ROUTE_HEAD_INTERVAL.saturating_mul((members / SMALL_CLUSTER).saturating_pow(2).max(1));
                     head.done();
-                    self.publish_head().await;
+                    self.publish_route_head().await;
                 }
                 () = greeting.due() => {
                     greeting.done();
                     self.refresh().await; // heartbeats cause no change
-                    self.greet();
+                    self.contact_new_nodes();
                 }
                 () = push.due() => {
                     push.done();
@@ -79,7 +79,7 @@ impl Driver {
         let look = |chitchat: &mut chitchat::Chitchat| {
             let checksum = member::checksum(chitchat);
             (last_checksum.replace(checksum) != Some(checksum))
-                .then(|| (member::view(chitchat), member::key_count(chitchat)))
+                .then(|| (member::parse_members(chitchat), member::key_count(chitchat)))
         };
         let Some(((members, unusable), keys)) = self.chitchat.with_chitchat(look).await else { return };
         self.keys.store(keys, Ordering::Relaxed);
@@ -103,12 +103,12 @@ impl Driver {
         });
     }
 
-    async fn publish_head(&mut self) {
+    async fn publish_route_head(&mut self) {
         let head = *self.head.borrow_and_update();
         self.chitchat.with_chitchat(|chitchat| chitchat.self_node_state().set(KEY_ROUTES, head)).await;
     }
 
-    fn greet(&mut self) {
+    fn contact_new_nodes(&mut self) {
         let members = self.members.borrow().clone();
         for address in self.greetings.next(&members) {
             // Fails only if chitchat's task has ended, which `Gossip::failed` reports.

@@ -32,7 +32,7 @@ pub(crate) fn datagrams(bytes: &[u8]) {
 }
 
 /// A valid route head must be written exactly as it was read.
-pub(crate) fn head(text: &str) {
+pub(crate) fn check_route_head(text: &str) {
     if let Ok(head) = text.parse::<RouteHead>() {
         assert_eq!(head.to_string(), text);
     }

@@ -65,7 +65,7 @@ mod tests {
     }
 
     /// How many nodes the next rounds contact.
-    fn rounds(greetings: &mut Greetings, members: &BTreeMap<String, GossipMember>) -> Vec<usize> {
+    fn contacts_per_round(greetings: &mut Greetings, members: &BTreeMap<String, GossipMember>) -> Vec<usize> {
         greetings.update(members);
         std::iter::from_fn(|| greetings.has_pending().then(|| greetings.next(members).len())).collect()
     }
@@ -76,9 +76,9 @@ mod tests {
         let both = member_map(&[("a", 1, true), ("b", 1, false)]);
         greetings.update(&both);
         assert_eq!(greetings.next(&both).len(), 1, "only b is new");
-        assert!(rounds(&mut greetings, &member_map(&[("a", 1, true), ("b", 1, true)])).is_empty());
-        assert!(rounds(&mut greetings, &both).is_empty(), "it died, so the usual rounds look for it");
+        assert!(contacts_per_round(&mut greetings, &member_map(&[("a", 1, true), ("b", 1, true)])).is_empty());
+        assert!(contacts_per_round(&mut greetings, &both).is_empty(), "it died, so the usual rounds look for it");
         let restarted = member_map(&[("a", 1, true), ("b", 2, false)]);
-        assert_eq!(rounds(&mut greetings, &restarted), [1; MAX_GREETINGS as usize], "it never answers");
+        assert_eq!(contacts_per_round(&mut greetings, &restarted), [1; MAX_GREETINGS as usize], "it never answers");
     }
 }

@@ -97,14 +97,14 @@ pub struct GossipMember {
 pub type Members = Arc<BTreeMap<String, GossipMember>>;
 
 /// Nodes that publish invalid data, by name, with the reason.
-pub(super) type Unusable = BTreeMap<String, String>;
+pub(super) type InvalidMembers = BTreeMap<String, String>;
 
 /// chitchat lists its live nodes once a round. This is the condition for that list: two heartbeats, and no death since.
 fn is_alive(chitchat: &Chitchat, id: &ChitchatId) -> bool {
     id == chitchat.self_chitchat_id() || chitchat.failure_detection_timeout(id).is_some()
 }
 
-/// Changes whenever [`view`] does, and costs much less.
+/// Changes whenever [`parse_members`] does, and costs much less.
 pub(super) fn checksum(chitchat: &Chitchat) -> u64 {
     let mut hasher = foldhash::quality::FixedState::default().build_hasher();
     for (id, state) in chitchat.node_states() {
@@ -113,8 +113,8 @@ pub(super) fn checksum(chitchat: &Chitchat) -> u64 {
     hasher.finish()
 }
 
-pub(super) fn view(chitchat: &Chitchat) -> (BTreeMap<String, GossipMember>, Unusable) {
-    let (mut members, mut unusable) = (BTreeMap::<String, GossipMember>::new(), Unusable::new());
+pub(super) fn parse_members(chitchat: &Chitchat) -> (BTreeMap<String, GossipMember>, InvalidMembers) {
+    let (mut members, mut unusable) = (BTreeMap::<String, GossipMember>::new(), InvalidMembers::new());
     for (id, state) in chitchat.node_states() {
         if state.num_key_values() == 0 {
             continue;

@@ -74,7 +74,7 @@ pub struct Gossip {
     /// `None` on a simulated machine, which supplies the lists of members.
     chitchat: Option<Arc<ChitchatHandle>>,
     members: watch::Receiver<Members>,
-    unusable: watch::Receiver<member::Unusable>,
+    unusable: watch::Receiver<member::InvalidMembers>,
     head: watch::Sender<RouteHead>,
     seeds: watch::Sender<Vec<String>>,
     push: Arc<Notify>,
@@ -129,7 +129,7 @@ impl Gossip {
 
         let (head, head_rx) = watch::channel(head);
         let (members_tx, members) = watch::channel(Members::default());
-        let (unusable_tx, unusable) = watch::channel(member::Unusable::new());
+        let (unusable_tx, unusable) = watch::channel(member::InvalidMembers::new());
         let mut driver = driver::Driver {
             chitchat: chitchat.clone(),
             probes: probes.clone(),

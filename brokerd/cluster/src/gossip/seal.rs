@@ -20,8 +20,8 @@ use crate::secret::{KeyId, Keys, Ring};
 
 /// Sessions of version 1 were random bytes only.
 const VERSION: u8 = 2;
-const SESSION: std::ops::Range<usize> = 1..17;
-const COUNTER: std::ops::Range<usize> = 17..25;
+const SESSION_RANGE: std::ops::Range<usize> = 1..17;
+const COUNTER_RANGE: std::ops::Range<usize> = 17..25;
 const HEADER_LEN: usize = 25;
 pub(super) const OVERHEAD: usize = HEADER_LEN + 16;
 /// The longest payload of UDP over IPv4.
@@ -129,8 +129,8 @@ impl Opener {
             return Err(Rejected::Malformed);
         }
         let (header, body) = datagram.split_at_mut(HEADER_LEN);
-        let session: Session = header[SESSION].try_into().map_err(|_| Rejected::Malformed)?;
-        let counter = u64::from_be_bytes(header[COUNTER].try_into().map_err(|_| Rejected::Malformed)?);
+        let session: Session = header[SESSION_RANGE].try_into().map_err(|_| Rejected::Malformed)?;
+        let counter = u64::from_be_bytes(header[COUNTER_RANGE].try_into().map_err(|_| Rejected::Malformed)?);
         if self.own.contains(&session) {
             return Err(Rejected::Own);
         }
@@ -155,11 +155,11 @@ impl Opener {
         let plain = key.open_in_place(nonce(counter), Aad::from(&*header), body);
         let plain = plain.map_err(|_| Rejected::Forged)?;
         let (window, last_used) = (ReplayWindow::starting_at(counter), self.tick);
-        self.remember(session, Sender { key, window, last_used });
+        self.cache_session(session, Sender { key, window, last_used });
         Ok(plain)
     }
 
-    fn remember(&mut self, session: Session, sender: Sender) {
+    fn cache_session(&mut self, session: Session, sender: Sender) {
         if self.sessions.len() >= MAX_SESSIONS {
             let oldest = self.sessions.iter().min_by_key(|(_, sender)| sender.last_used).map(|(session, _)| *session);
             if let Some(oldest) = oldest {

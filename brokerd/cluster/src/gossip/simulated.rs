@@ -60,7 +60,7 @@ impl Gossip {
             interval,
             metrics,
         };
-        let (search, unusable) = (Search::start(plan), watch::channel(member::Unusable::new()).1);
+        let (search, unusable) = (Search::start(plan), watch::channel(member::InvalidMembers::new()).1);
         Ok(Self {
             chitchat: None,
             members,

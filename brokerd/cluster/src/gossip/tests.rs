@@ -88,9 +88,9 @@ impl Node {
 }
 
 /// A socket that receives what a node sends to it.
-struct Tap(UdpSocket);
+struct CaptureSocket(UdpSocket);
 
-impl Tap {
+impl CaptureSocket {
     async fn new() -> Self {
         Self(UdpSocket::bind("127.0.0.1:0").await.unwrap())
     }
@@ -170,7 +170,7 @@ async fn node_with_another_secret_stays_alone() {
     let b = start("b", 1, SECRET, &[a.address]).await;
     let stranger = start("x", 1, "another secret of it", &[a.address]).await;
     a.wait_alive(&["a", "b"]).await;
-    let tap = Tap::new().await;
+    let tap = CaptureSocket::new().await;
     let said = tap.capture(&stranger).await;
     let before = a.rejected();
     tap.0.send_to(&said, a.address).await.unwrap();
@@ -185,7 +185,7 @@ async fn a_replayed_datagram_is_dropped_and_counted() {
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 1, SECRET, &[a.address]).await;
     a.wait_alive(&["a", "b"]).await;
-    let tap = Tap::new().await;
+    let tap = CaptureSocket::new().await;
     let captured = tap.barrier(&b, &a).await;
     assert_eq!(a.rejected(), 0, "the first copy is what its sender meant");
     tap.0.send_to(&captured, a.address).await.unwrap();
@@ -198,7 +198,7 @@ async fn replay_from_any_address_or_age_is_dropped() {
     let a = start("a", 1, SECRET, &[]).await;
     let b = start("b", 1, SECRET, &[a.address]).await;
     a.wait_alive(&["a", "b"]).await;
-    let (tap, elsewhere) = (Tap::new().await, Tap::new().await);
+    let (tap, elsewhere) = (CaptureSocket::new().await, CaptureSocket::new().await);
     let captured = tap.barrier(&b, &a).await;
     elsewhere.0.send_to(&captured, a.address).await.unwrap();
     tap.barrier(&b, &a).await;
@@ -220,7 +220,7 @@ async fn forged_truncated_and_huge_datagrams_are_dropped_and_counted() {
     let b = start("b", 1, SECRET, &[a.address]).await;
     a.wait_alive(&["a", "b"]).await;
     let before = a.gossip.members().borrow().clone();
-    let tap = Tap::new().await;
+    let tap = CaptureSocket::new().await;
     let real = tap.capture(&b).await; // only the tap has received it
     let mut forged = real.clone();
     *forged.last_mut().unwrap() ^= 1;
@@ -244,7 +244,7 @@ async fn foreign_cluster_stays_separate() {
     a.gossip.set_seeds(vec![x.address.to_string()]);
     a.wait_alive(&["a", "b"]).await;
     x.wait_alive(&["x", "y"]).await;
-    let tap = Tap::new().await;
+    let tap = CaptureSocket::new().await;
     for (from, to, friend) in [(&x, &a, &b), (&a, &x, &y)] {
         let said = tap.capture(from).await;
         let before = to.dropped().1;
@@ -273,7 +273,7 @@ async fn gossip_secret_rotates_without_loss() {
     }
     assert_eq!((a.rejected(), b.rejected()), (0, 0));
     let late = start("c", 1, SECRET, &[a.address]).await;
-    let tap = Tap::new().await;
+    let tap = CaptureSocket::new().await;
     let said = tap.capture(&late).await;
     tap.0.send_to(&said, a.address).await.unwrap();
     tap.barrier(&b, &a).await;
@@ -301,7 +301,7 @@ async fn ten_thousand_random_datagrams_change_nothing() {
     let b = start("b", 1, SECRET, &[a.address]).await;
     a.wait_alive(&["a", "b"]).await;
     let before = a.gossip.members().borrow().clone();
-    let tap = Tap::new().await;
+    let tap = CaptureSocket::new().await;
     let real = tap.barrier(&b, &a).await;
     let mut random = 0x9e37_79b9_7f4a_7c15_u64;
     let mut next = || {

@@ -10,13 +10,13 @@ use tokio_util::sync::CancellationToken;
 
 #[derive(Debug, Default)]
 pub(crate) struct Fence {
-    newest: Mutex<Newest>,
+    newest: Mutex<NewestLinks>,
     control: Arc<AsyncMutex<()>>,
     messages: Arc<AsyncMutex<()>>,
 }
 
 #[derive(Debug, Default)]
-struct Newest {
+struct NewestLinks {
     generation: u64,
     session: u64,
     control: CancellationToken,
@@ -57,7 +57,7 @@ impl Fence {
         }
         newest.control.cancel();
         newest.messages.cancel();
-        *newest = Newest { generation, session, control: token.clone(), messages: CancellationToken::new() };
+        *newest = NewestLinks { generation, session, control: token.clone(), messages: CancellationToken::new() };
         Some(token)
     }
 
@@ -71,7 +71,7 @@ impl Fence {
         drop(self.messages.lock().await);
     }
 
-    pub(crate) fn close_before(&self, generation: u64) {
+    pub(crate) fn close_older_generations(&self, generation: u64) {
         let newest = self.newest.lock();
         if newest.generation < generation {
             newest.control.cancel();

@@ -84,7 +84,7 @@ impl Identity {
     }
 
     /// Completes when this node no longer accepts this secret.
-    pub(crate) async fn await_dropped(&self, id: KeyId) {
+    pub(crate) async fn await_secret_dropped(&self, id: KeyId) {
         self.await_ring(|ring| ring.find(id).is_none()).await;
     }
 
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn accepted_secret_proves_until_dropped() {
+    fn old_secret_is_accepted_until_dropped() {
         let (old, ours) = (identity(OLD, &[]), identity(NEW, &[OLD]));
         let proof = old.proof(old.ring().current(), &[1; 32], Role::Dialer, "a", 7);
         let by = ours.verify_proof(&[1; 32], Role::Dialer, "a", 7, &proof).map(|keys| keys.id());
@@ -204,7 +204,8 @@ mod tests {
     fn replaced_or_dropped_secret_is_signalled() {
         let ours = identity(OLD, &[NEW]);
         let old = ours.ring().current().id();
-        let (mut superseded, mut dropped) = (Box::pin(ours.await_superseded(old)), Box::pin(ours.await_dropped(old)));
+        let (mut superseded, mut dropped) =
+            (Box::pin(ours.await_superseded(old)), Box::pin(ours.await_secret_dropped(old)));
         let mut context = Context::from_waker(Waker::noop());
         assert!(superseded.as_mut().poll(&mut context).is_pending());
         assert!(dropped.as_mut().poll(&mut context).is_pending());

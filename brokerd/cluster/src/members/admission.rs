@@ -12,7 +12,7 @@ use super::core::{Core, PeerHello, Refusal};
 use super::liveness::PeerStatus;
 use super::peer::Peer;
 use crate::gossip::PublishedState;
-use crate::routes::Head;
+use crate::routes::TableHead;
 
 impl Core {
     /// Handles the hello of an authenticated node. This node floods it until both are in sync.
@@ -61,12 +61,12 @@ impl Core {
             !std::mem::replace(&mut status.is_authenticated, true)
         };
         if is_new {
-            let was_held = self.hot.held().contains(peer.slot);
+            let was_held = self.hot.failing_over_peers().contains(peer.slot);
             if self.parts.sessions_move && peer.remote.lock().len() > 0 {
                 self.hot.with_queue(peer.slot, |queue| queue.set_in_doubt(true));
                 peer.has_restarted.store(true, Ordering::Release);
             }
-            self.hot.set_held(peer.slot, false);
+            self.hot.set_failing_over(peer.slot, false);
             self.rejoin(&peer);
             if was_held && self.parts.sessions_move {
                 self.orphan_queue(&peer); // other nodes may have some of its sessions by now
@@ -165,7 +165,7 @@ impl Core {
             status.version.clone_from(&member.version);
             status.secrets.clone_from(&member.secrets);
         }
-        let head = Head { version: member.head.version, hash: member.head.hash };
+        let head = TableHead { version: member.head.version, hash: member.head.hash };
         if peer.is_linked() && self.needs_snapshot(&peer, member.head.generation, head, now) {
             peer.pending_requests.try_send(peer.pull_request(true));
         }

@@ -23,14 +23,14 @@ pub(crate) struct AgreedMembers {
     members: Vec<Process>,
     /// Processes whose links are refused.
     former: Vec<Process>,
-    retired: Vec<Retired>,
+    retired: Vec<RetiredPeer>,
     /// The nodes of the offline stores.
     offline: Vec<String>,
 }
 
 /// A process that has no link any more. It keeps its slot, so that its successor does not inherit anything.
 #[derive(Debug)]
-struct Retired {
+struct RetiredPeer {
     peer: Arc<Peer>,
     since: Instant,
     /// The wildcard filters and the groups of its sealed replica, until the last page has arrived.
@@ -39,7 +39,7 @@ struct Retired {
 
 impl AgreedMembers {
     /// The slot of a retired process in `held`, and the filters of its replica so far.
-    pub(super) fn sealing_state(&mut self, node: &str, held: PeerSet) -> Option<(PeerSlot, &mut HashSet<String>)> {
+    pub(super) fn sealed_filters_mut(&mut self, node: &str, held: PeerSet) -> Option<(PeerSlot, &mut HashSet<String>)> {
         let retired = self.retired.iter_mut().find(|it| *it.peer.name == *node && held.contains(it.peer.slot))?;
         Some((retired.peer.slot, &mut retired.sealed))
     }
@@ -47,7 +47,7 @@ impl AgreedMembers {
 
 impl Core {
     pub(crate) fn service(&self) -> Service {
-        let is_waiting = !self.hot.held().is_empty();
+        let is_waiting = !self.hot.failing_over_peers().is_empty();
         match self.hot.service() {
             Service::Serving | Service::Degraded if is_waiting => Service::Paused,
             service => service,
@@ -77,11 +77,11 @@ impl Core {
 
     /// Disconnects a process for good. Its queue accepts messages until [`Core::take_in_doubt`].
     pub(crate) fn retire(&self, peer: &Arc<Peer>) {
-        self.hot.set_held(peer.slot, self.hot.up().contains(peer.slot));
+        self.hot.set_failing_over(peer.slot, self.hot.up_peers().contains(peer.slot));
         self.end_lease(peer);
         peer.removed.cancel();
-        peer.fence.close_before(u64::MAX);
-        self.agreed.lock().retired.push(Retired {
+        peer.fence.close_older_generations(u64::MAX);
+        self.agreed.lock().retired.push(RetiredPeer {
             peer: peer.clone(),
             since: Instant::now(),
             sealed: HashSet::default(),
@@ -149,7 +149,7 @@ impl Core {
     fn take_queue(&self, peer: &Peer) -> Vec<Outbound> {
         let (left, is_relieved) = self.hot.with_queue(peer.slot, |queue| {
             self.hot.set_up(peer.slot, false);
-            self.hot.set_held(peer.slot, false);
+            self.hot.set_failing_over(peer.slot, false);
             Queue::take(queue)
         });
         if is_relieved {
@@ -163,7 +163,7 @@ impl Core {
         let mut agreed = self.agreed.lock();
         let slot = |node: &String| {
             let has_routes =
-                |retired: &&Retired| *retired.peer.name == **node && retired.peer.remote.lock().applied().is_some();
+                |retired: &&RetiredPeer| *retired.peer.name == **node && retired.peer.remote.lock().applied().is_some();
             agreed.retired.iter().find(has_routes).map(|retired| retired.peer.slot)
         };
         self.hot.set_offline(nodes.iter().try_fold(PeerSet::default(), |slots, node| Some(slots.with(slot(node)?))));
@@ -173,17 +173,17 @@ impl Core {
     /// Frees the slots of retired processes, once any lease that they hold has ended.
     pub(crate) fn release_retired(&self, now: Instant) {
         let longest = self.lease + self.parts.settings.down_after + MARGIN;
-        let (up, is_settled) = (self.hot.up(), self.hot.service() != Service::Paused);
-        let released: Vec<Retired> = {
+        let (up, is_settled) = (self.hot.up_peers(), self.hot.service() != Service::Paused);
+        let released: Vec<RetiredPeer> = {
             let AgreedMembers { retired, offline, .. } = &mut *self.agreed.lock();
-            let is_over = |retired: &mut Retired| {
+            let is_over = |retired: &mut RetiredPeer| {
                 let is_needed =
                     up.contains(retired.peer.slot) || offline.iter().any(|node| **node == *retired.peer.name);
                 is_settled && !is_needed && now.saturating_duration_since(retired.since) > longest
             };
             retired.extract_if(.., is_over).collect()
         };
-        for Retired { peer, .. } in released {
+        for RetiredPeer { peer, .. } in released {
             self.clear_routes(&peer);
             self.hot.writer(peer.slot).close();
             self.clear_route_acks(&peer);

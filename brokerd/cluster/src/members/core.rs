@@ -32,15 +32,15 @@ use super::stalls::StallDetector;
 use crate::gossip::{Probes, PublishedState};
 use crate::links::identity::Identity;
 use crate::log_limit::LogLimit;
-use crate::messages::held::Orphans;
-use crate::messages::hot::{HotState, SharedCounters};
+use crate::messages::held::HeldMessagesByNode;
+use crate::messages::hot::{ForwardingState, SharedCounters};
 use crate::messages::partition_log::PartitionLog;
 use crate::messages::replica::RetainedReplica;
 use crate::routes::barrier::Barrier;
 use crate::routes::lease::grant_duration;
 use crate::routes::lease_poll::LeasePoll;
 use crate::routes::peer_index::PeerIndex;
-use crate::routes::{Head, Routes};
+use crate::routes::{Routes, TableHead};
 
 #[derive(Clone, Debug)]
 pub(crate) struct LocalState {
@@ -64,7 +64,7 @@ pub(crate) struct LocalState {
     pub(crate) since: u64,
 }
 
-pub(crate) struct Parts {
+pub(crate) struct Dependencies {
     pub(crate) identity: Identity,
     pub(crate) settings: config::Cluster,
     /// The highest `mqtt.max_packet_size` since the start.
@@ -83,18 +83,18 @@ pub(crate) struct Parts {
     pub(crate) tickets: Tickets,
 }
 
-impl Parts {
+impl Dependencies {
     pub(crate) fn max_packet_size(&self) -> u32 {
         self.max_packet_size.load(std::sync::atomic::Ordering::Relaxed)
     }
 }
 
 pub(crate) struct Core {
-    pub(crate) parts: Parts,
+    pub(crate) parts: Dependencies,
     pub(crate) routes: Routes,
     /// The retained messages of all nodes.
     pub(crate) replica: RetainedReplica,
-    pub(crate) hot: HotState,
+    pub(crate) hot: ForwardingState,
     /// The duration of the leases that this node grants.
     pub(crate) lease: Duration,
     pub(crate) barrier: Mutex<Barrier>,
@@ -115,7 +115,7 @@ pub(crate) struct Core {
     /// Dangling while this node has no gossip.
     pub(crate) probes: RwLock<Weak<Probes>>,
     /// Messages for failed nodes, kept until other nodes have their sessions.
-    pub(crate) orphans: Mutex<Orphans>,
+    pub(crate) orphans: Mutex<HeldMessagesByNode>,
     pub(crate) partition_log: PartitionLog,
     /// The seeds' last answer, with the reason if one refused this node. `None` before the first answer.
     pub(crate) seed_response: Mutex<Option<Result<(), Refusal>>>,
@@ -141,7 +141,7 @@ pub(crate) struct PeerHello {
 }
 
 impl Core {
-    pub(crate) fn new(parts: Parts, replica: RetainedReplica, generation: u64, address: SocketAddr) -> Self {
+    pub(crate) fn new(parts: Dependencies, replica: RetainedReplica, generation: u64, address: SocketAddr) -> Self {
         let own = LocalState {
             generation,
             address,
@@ -157,7 +157,7 @@ impl Core {
         };
         let lease = grant_duration(parts.settings.subscribe_timeout, parts.settings.peer_timeout);
         Self {
-            hot: HotState::new(Instant::now(), parts.settings.peer_queue),
+            hot: ForwardingState::new(Instant::now(), parts.settings.peer_queue),
             barrier: Mutex::new(Barrier::new(parts.settings.subscribe_timeout, lease)),
             lease,
             parts,
@@ -212,7 +212,7 @@ impl Core {
     }
 
     /// Records a sign of life and merges the peer's clock. Logs and ignores a clock too far ahead (cluster-traps 7).
-    pub(crate) fn on_heard(&self, peer: &Peer, stamp: u64) {
+    pub(crate) fn record_heard_from(&self, peer: &Peer, stamp: u64) {
         let now = self.time().0.max(1);
         peer.last_seen.store(now, Ordering::Relaxed);
         let awake = self.stalls.running_time(now);
@@ -251,13 +251,13 @@ impl Core {
     }
 
     pub(crate) fn clear_routes(&self, peer: &Peer) {
-        partitions::record_all_withdrawn(self, peer);
+        partitions::record_all_groups_withdrawn(self, peer);
         self.end_lease(peer);
         peer.remote.lock().reset();
         self.parts.index.clear_remote(peer.slot);
     }
 
-    pub(crate) fn index_of(&self, peer: &Peer) -> PeerIndex<'_> {
+    pub(crate) fn route_index_of(&self, peer: &Peer) -> PeerIndex<'_> {
         PeerIndex { global: &self.parts.index, peer: peer.slot }
     }
 
@@ -296,7 +296,7 @@ impl Core {
         self.link_opened.notify_one();
         self.schedule_retained_sync(peer);
         if was_down {
-            self.hot.set_held(peer.slot, false);
+            self.hot.set_failing_over(peer.slot, false);
             self.rejoin(peer);
             if self.parts.has_replicas {
                 self.parts.mailboxes.uncongested(); // the pause may be over
@@ -333,7 +333,7 @@ impl Core {
 
     /// Compares the head from a lease answer or from gossip with the applied routes. Returns whether to request a
     /// snapshot. This node floods the peer until the snapshot arrives.
-    pub(crate) fn needs_snapshot(&self, peer: &Peer, generation: u64, head: Head, now: Instant) -> bool {
+    pub(crate) fn needs_snapshot(&self, peer: &Peer, generation: u64, head: TableHead, now: Instant) -> bool {
         {
             let mut status = peer.status.lock();
             if status.generation != generation {
@@ -343,7 +343,7 @@ impl Core {
         }
         let mut remote = peer.remote.lock();
         let applied = remote.head();
-        if !remote.needs_snapshot(head, now, &self.index_of(peer)) {
+        if !remote.needs_snapshot(head, now, &self.route_index_of(peer)) {
             return false;
         }
         remote.invalidate();

@@ -32,9 +32,10 @@ impl Core {
     }
 
     fn reset(&self, peer: &Peer, generation: u64, address: SocketAddr, now: Instant) {
-        let (is_up, is_unmet) = (self.hot.up().contains(peer.slot), self.hot.unknown().contains(peer.slot));
+        let (is_up, is_unmet) =
+            (self.hot.up_peers().contains(peer.slot), self.hot.peers_with_unknown_routes().contains(peer.slot));
         if self.parts.sessions_move && (is_up || peer.remote.lock().len() > 0) {
-            self.hot.set_held(peer.slot, is_up);
+            self.hot.set_failing_over(peer.slot, is_up);
             self.end_lease(peer);
             peer.remote.lock().invalidate();
             self.orphan_queue(peer);
@@ -42,13 +43,13 @@ impl Core {
             && !self.is_replicated()
             && (is_unmet || peer.remote.lock().len() > 0)
         {
-            self.set_away(peer);
+            self.start_offline_queue(peer);
             peer.remote.lock().invalidate();
         } else {
             self.drop_peer(peer);
             self.clear_routes(peer);
         }
-        peer.fence.close_before(generation);
+        peer.fence.close_older_generations(generation);
         peer.is_retained_synced.store(false, Ordering::Release);
         peer.links_token.lock().cancel();
         *peer.status.lock() = PeerStatus::new(generation, address, now);
@@ -56,12 +57,12 @@ impl Core {
     }
 
     /// Marks a peer as down but expected back. Messages for its routes are queued, and no publisher waits for it.
-    pub(crate) fn set_away(&self, peer: &Peer) {
+    pub(crate) fn start_offline_queue(&self, peer: &Peer) {
         self.end_lease(peer);
         let (released, is_relieved) = self.hot.with_queue(peer.slot, |queue| {
             self.hot.set_up(peer.slot, false);
-            self.hot.set_away(peer.slot, true);
-            queue.set_away(self.parts.settings.away_queue)
+            self.hot.set_expected_back(peer.slot, true);
+            queue.enter_offline_mode(self.parts.settings.away_queue)
         });
         self.settle_released(released);
         if is_relieved {
@@ -69,20 +70,20 @@ impl Core {
         }
     }
 
-    /// Reverses [`Self::set_away`]: publishers wait for the peer again.
+    /// Reverses [`Self::start_offline_queue`]: publishers wait for the peer again.
     pub(super) fn rejoin(&self, peer: &Peer) {
         self.hot.with_queue(peer.slot, |queue| {
             self.hot.set_up(peer.slot, true);
-            self.hot.set_away(peer.slot, false);
-            queue.end_away();
+            self.hot.set_expected_back(peer.slot, false);
+            queue.leave_offline_mode();
         });
     }
 
     /// Stops forwarding to a peer. Publishers no longer wait for it.
     pub(crate) fn drop_peer(&self, peer: &Peer) {
         self.hot.set_up(peer.slot, false);
-        self.hot.set_held(peer.slot, false);
-        self.hot.set_away(peer.slot, false);
+        self.hot.set_failing_over(peer.slot, false);
+        self.hot.set_expected_back(peer.slot, false);
         self.end_lease(peer);
         if self.parts.sessions_move {
             return self.orphan_queue(peer);
@@ -96,7 +97,7 @@ impl Core {
 
     /// Whether a peer is down and not expected back soon: nothing listens at its address, or it has been silent for
     /// `cluster.route_grace`. Always false while another node reaches it.
-    pub(crate) fn is_long_gone(&self, node: &str) -> bool {
+    pub(crate) fn is_down_long_term(&self, node: &str) -> bool {
         let Some(peer) = self.peer(node) else { return true };
         let settings = &self.parts.settings;
         let (is_silent, generation) = {
@@ -130,7 +131,7 @@ impl Core {
     pub(super) fn orphan_queue(&self, peer: &Peer) {
         let mut orphans = self.orphans.lock(); // a message is always in the queue or in `orphans`
         let (left, is_relieved) = self.hot.with_queue(peer.slot, |queue| {
-            self.hot.set_away(peer.slot, false);
+            self.hot.set_expected_back(peer.slot, false);
             queue.take()
         });
         if !left.is_empty() {
@@ -149,7 +150,7 @@ impl Core {
         peer.removed.cancel();
         self.drop_peer(peer);
         self.clear_routes(peer);
-        peer.fence.close_before(u64::MAX);
+        peer.fence.close_older_generations(u64::MAX);
         self.hot.writer(peer.slot).close(); // the next peer in this slot opens its own
         self.hot.with_queue(peer.slot, |queue| queue.set_in_doubt(false));
         self.peers.lock().remove(&peer.name);

@@ -13,7 +13,7 @@ impl Core {
 
     /// The additional time for responses. A timeout causes work for every peer, so only a large cluster needs this.
     pub(crate) fn request_grace(&self) -> Duration {
-        if coalesce::should_batch(self.hot.up().len()) { self.grace() } else { Duration::ZERO }
+        if coalesce::should_batch(self.hot.up_peers().len()) { self.grace() } else { Duration::ZERO }
     }
 
     /// The additional duration of a lease that this node grants now.
@@ -23,7 +23,7 @@ impl Core {
 
     /// Zero in a small cluster, where flooding is cheap. Also zero if the configuration asks for quick SUBACKs.
     pub(crate) fn max_lease_grace(&self) -> Duration {
-        let is_wanted = self.lease == lease::MAX_DURATION && coalesce::should_batch(self.hot.up().len());
+        let is_wanted = self.lease == lease::MAX_DURATION && coalesce::should_batch(self.hot.up_peers().len());
         if is_wanted { self.parts.settings.down_after } else { Duration::ZERO }
     }
 
@@ -38,7 +38,7 @@ impl Core {
         if !self.parts.has_replicas {
             return 0;
         }
-        let has_peers = !self.hot.up().union(self.hot.away()).is_empty();
+        let has_peers = !self.hot.up_peers().union(self.hot.peers_expected_back()).is_empty();
         let shortest = self.parts.settings.peer_timeout + self.max_lease_grace();
         self.stalls.last_pause(self.time().0, if has_peers { shortest } else { Duration::MAX })
     }

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_12_conditions_for_down() {
+    fn conditions_for_down() {
         let now = Instant::now();
         let mut peer = status(now);
         assert!(!is_lost(&peer, now + REFUSED_AFTER), "gone for a moment");

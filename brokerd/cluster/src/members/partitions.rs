@@ -66,15 +66,15 @@ pub(crate) fn start_log_if_flooding(core: &Core) {
 }
 
 /// Records groups that a peer is about to lose. Their last members may have moved to a partitioned node.
-pub(crate) fn record_withdrawn<'a>(core: &Core, groups: impl Iterator<Item = &'a str>) {
+pub(crate) fn record_withdrawn_groups<'a>(core: &Core, groups: impl Iterator<Item = &'a str>) {
     for group in groups.filter(|text| mqtt::topic::is_shared(text) && mqtt::topic::valid_filter(text)) {
         start_log_if_flooding(core);
         core.partition_log.record_withdrawn(group);
     }
 }
 
-/// Like [`record_withdrawn`], for all groups of a peer.
-pub(crate) fn record_all_withdrawn(core: &Core, peer: &Peer) {
+/// Like [`record_withdrawn_groups`], for all groups of a peer.
+pub(crate) fn record_all_groups_withdrawn(core: &Core, peer: &Peer) {
     if core.partition_log.is_on() {
         core.partition_log.record_move(Instant::now());
         let groups = peer.remote.lock().groups();

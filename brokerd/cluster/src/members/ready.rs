@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_16_joiner_misses_members_of_its_seed() {
+    fn joiner_misses_members_of_its_seed() {
         let seed = peer("seed", true, &[("seed", 1), ("third", 1), ("me", 2)]);
         assert_eq!(missing_of(std::slice::from_ref(&seed)), Some(vec!["third".to_owned()]));
         let third = peer("third", true, &[("seed", 1), ("third", 1), ("me", 2)]);
@@ -61,14 +61,14 @@ mod tests {
     }
 
     #[test]
-    fn trap_16_peer_without_this_generation_is_missing() {
+    fn peer_without_this_generation_is_missing() {
         assert_eq!(missing_of(&[peer("b", true, &[("b", 1)])]), Some(vec!["b".to_owned()]));
         assert_eq!(missing_of(&[peer("b", true, &[("b", 1), ("me", 1)])]), Some(vec!["b".to_owned()]));
         assert_eq!(missing_of(&[peer("b", false, &[("b", 1), ("me", 2)])]), Some(vec!["b".to_owned()]));
     }
 
     #[test]
-    fn trap_16_a_node_that_knows_only_itself_is_not_ready() {
+    fn node_that_knows_only_itself_is_not_ready() {
         assert_eq!(missing_of(&[]), None);
     }
 }

@@ -75,10 +75,10 @@ impl Core {
                 *peer.role.lock() = Role::HasSessions;
             }
         }
-        awaited.retain(|name, _| !is_accounted_for(name, &peers));
+        awaited.retain(|name, _| !is_confirmed_gone(name, &peers));
         let is_missing = |peer: &&Arc<Peer>| peer.has_sessions() && peer.status.lock().down_since.is_some();
-        for peer in peers.iter().filter(is_missing).filter(|peer| is_accounted_for(&peer.name, &peers)) {
-            self.release_accounted(peer);
+        for peer in peers.iter().filter(is_missing).filter(|peer| is_confirmed_gone(&peer.name, &peers)) {
+            self.release_confirmed_gone(peer);
         }
         let counted = peers.iter().filter(|peer| peer.has_sessions());
         let mut members = awaited.clone();
@@ -90,9 +90,9 @@ impl Core {
         }
     }
 
-    fn release_accounted(&self, peer: &Arc<Peer>) {
+    fn release_confirmed_gone(&self, peer: &Arc<Peer>) {
         peer.release();
-        if self.hot.unknown().contains(peer.slot) {
+        if self.hot.peers_with_unknown_routes().contains(peer.slot) {
             self.forget(peer);
         }
     }
@@ -104,11 +104,11 @@ impl Core {
         for (name, address) in awaited.filter(|_| !self.is_replicated()).unwrap_or_default() {
             let Ok(peer) = self.get_or_add_peer(&name, 0, address, now) else { continue };
             *peer.role.lock() = Role::HasSessions;
-            if !self.hot.up().contains(peer.slot) {
+            if !self.hot.up_peers().contains(peer.slot) {
                 tracing::warn!(peer = name, %address, "a former member has not answered: keeping all messages for it");
                 peer.status.lock().down_since.get_or_insert(now);
-                self.set_away(&peer);
-                self.hot.set_unknown(peer.slot);
+                self.start_offline_queue(&peer);
+                self.hot.set_routes_unknown(peer.slot);
             }
         }
         if let Some(roster) = &mut *self.roster.lock() {
@@ -118,7 +118,7 @@ impl Core {
 }
 
 /// Whether a peer confirms that a node is gone: the peer misses no node with sessions, and does not list this one.
-fn is_accounted_for(name: &str, peers: &[Arc<Peer>]) -> bool {
+fn is_confirmed_gone(name: &str, peers: &[Arc<Peer>]) -> bool {
     peers.iter().filter(|peer| peer.has_sessions()).any(|peer| {
         let status = peer.status.lock();
         let misses_nobody = status.own_row(&peer.name).is_some_and(|row| !row.misses_member);

@@ -16,16 +16,17 @@ impl Core {
     /// Adds a page of the replica's filters to the routes of `node`. That node may have confirmed subscriptions whose
     /// routes never arrived here. Pages may be repeated.
     pub(crate) fn seal_routes(&self, node: &str, mut filters: Vec<String>, is_last: bool) {
-        let slot = self.agreed.lock().sealing_state(node, self.hot.held()).map(|(slot, _)| slot);
-        let Some(slot) = slot.filter(|slot| !self.hot.sealed().contains(*slot)) else { return };
+        let slot = self.agreed.lock().sealed_filters_mut(node, self.hot.failing_over_peers()).map(|(slot, _)| slot);
+        let Some(slot) = slot.filter(|slot| !self.hot.sealed_peers().contains(*slot)) else { return };
         let index = PeerIndex { global: &self.parts.index, peer: slot };
         filters.retain(|filter| mqtt::topic::valid_filter(filter) && !is_full_queue_filter(filter));
         filters.iter().for_each(|filter| index.set(filter, Some(OFFLINE_MEMBER)));
         filters.retain(|filter| index.fingerprint(filter).is_none());
-        let sealed = self.agreed.lock().sealing_state(node, self.hot.held()).and_then(|(_, sealed)| {
-            sealed.extend(filters);
-            is_last.then(|| std::mem::take(sealed))
-        });
+        let sealed =
+            self.agreed.lock().sealed_filters_mut(node, self.hot.failing_over_peers()).and_then(|(_, sealed)| {
+                sealed.extend(filters);
+                is_last.then(|| std::mem::take(sealed))
+            });
         let Some(sealed) = sealed else { return };
         // Clean sessions have ended with their node. One subscription to `#` would hold up every publisher.
         let texts = index.global.remote_texts(slot);
@@ -40,11 +41,11 @@ impl Core {
     /// Holds a peer's will for the sealed replica too. No publisher would repeat it if that peer failed before the step
     /// Replay. Sessions drop the duplicate.
     pub(crate) fn hold_will(&self, will: &SharedMessage) {
-        for slot in self.hot.sealed().iter() {
+        for slot in self.hot.sealed_peers().iter() {
             let outbound = Outbound { message: will.clone(), ticket: None, share: None, retained_at: 0 };
-            if will.qos != Qos::AtMostOnce && is_needed(&self.parts.index, slot, &outbound) {
+            if will.qos != Qos::AtMostOnce && is_needed_for_replay(&self.parts.index, slot, &outbound) {
                 self.hot.with_queue(slot, |queue| {
-                    if self.hot.held().contains(slot) {
+                    if self.hot.failing_over_peers().contains(slot) {
                         queue.push(&mut vec![outbound]);
                     }
                 });
@@ -56,7 +57,7 @@ impl Core {
     fn release_unmatched(&self, slot: PeerSlot) {
         let (queued, _) = self.hot.with_queue(slot, Queue::take);
         let (mut held, others): (Vec<_>, Vec<_>) =
-            queued.into_iter().partition(|one| is_needed(&self.parts.index, slot, one));
+            queued.into_iter().partition(|one| is_needed_for_replay(&self.parts.index, slot, one));
         self.hot.with_queue(slot, |queue| queue.push(&mut held));
         let settled = others.iter().filter_map(|one| Some((one.ticket?, Outcome::Done))).collect();
         self.settle_released(Released { settled, ..Released::default() });
@@ -65,12 +66,12 @@ impl Core {
 }
 
 /// Whether the step Replay may deliver a message.
-fn is_needed(index: &Index, slot: PeerSlot, Outbound { message, share, .. }: &Outbound) -> bool {
+fn is_needed_for_replay(index: &Index, slot: PeerSlot, Outbound { message, share, .. }: &Outbound) -> bool {
     let mut matches = Matches::default();
     index.matches(message.topic(), &mut matches);
     let is_for_group = share.as_ref().is_some_and(|share| {
         !share.serve.is_empty()
-            || !share.flooded.is_empty() && index.groups().matches_other(message.topic(), &share.served)
+            || !share.flooded.is_empty() && index.groups().matches_unknown_group(message.topic(), &share.served)
     });
     is_for_group || matches.remote.contains(slot)
 }

@@ -10,32 +10,34 @@ use super::queue::{Queue, Released, cost};
 
 impl Queue {
     /// Switches to offline mode: publishers stop waiting. The peer's messages for shared groups go to other members.
-    pub(crate) fn set_away(&mut self, limit: usize) -> Released {
+    pub(crate) fn enter_offline_mode(&mut self, limit: usize) -> Released {
         self.away_limit = Some(limit);
         let mut released = Released::default();
         for sent in self.sent.iter_mut().filter(|sent| !sent.is_done) {
             // The peer may have delivered a sent message to a group member. QoS 2 allows no duplicate for another.
             let messages = std::mem::take(&mut sent.messages).into_iter();
-            sent.messages = messages.filter_map(|outbound| detach(outbound, Qos::AtLeastOnce, &mut released)).collect();
+            sent.messages = messages
+                .filter_map(|outbound| detach_from_publisher(outbound, Qos::AtLeastOnce, &mut released))
+                .collect();
             sent.bytes = sent.messages.iter().map(cost).sum();
             sent.is_done = sent.messages.is_empty();
         }
         while self.sent.pop_front_if(|sent| sent.is_done).is_some() {}
         self.bytes = self.sent.iter().filter(|sent| !sent.is_done).map(|sent| sent.bytes).sum();
         let mut waiting = std::mem::take(&mut self.waiting).into();
-        self.push_away(&mut waiting, &mut released);
+        self.push_while_offline(&mut waiting, &mut released);
         released
     }
 
     /// Queues messages for a peer that is down, and returns how many it keeps. All are lost if it is not expected back.
-    pub(crate) fn push_away(&mut self, batch: &mut Vec<Outbound>, released: &mut Released) -> u64 {
+    pub(crate) fn push_while_offline(&mut self, batch: &mut Vec<Outbound>, released: &mut Released) -> u64 {
         let Some(limit) = self.away_limit else {
             batch.drain(..).for_each(|outbound| released.add(outbound, Qos::ExactlyOnce));
             return 0;
         };
         let before = self.waiting.len();
         for outbound in batch.drain(..) {
-            let Some(kept) = detach(outbound, Qos::ExactlyOnce, released) else { continue };
+            let Some(kept) = detach_from_publisher(outbound, Qos::ExactlyOnce, released) else { continue };
             if self.bytes + cost(&kept) > limit {
                 released.lost += 1;
                 continue;
@@ -62,7 +64,7 @@ impl Queue {
     }
 
     /// Ends offline mode. The peer has to acknowledge the messages that were queued meanwhile.
-    pub(crate) fn end_away(&mut self) {
+    pub(crate) fn leave_offline_mode(&mut self) {
         if self.away_limit.take().is_some() {
             self.backlog_to = self.position();
         }
@@ -71,7 +73,7 @@ impl Queue {
 
 /// Separates a message from its waiting publisher. Returns the part that stays for the peer's own sessions. `most` is
 /// the highest QoS at which another member of a shared group may get the message.
-fn detach(mut outbound: Outbound, most: Qos, released: &mut Released) -> Option<Outbound> {
+fn detach_from_publisher(mut outbound: Outbound, most: Qos, released: &mut Released) -> Option<Outbound> {
     let qos = outbound.message.qos;
     if let Some(share) = outbound.share.clone().filter(|share| !share.serve.is_empty() && !share.waits && qos <= most) {
         let served = share.served.iter().chain(&share.serve).cloned().collect(); // the peer must not serve them again
@@ -115,16 +117,16 @@ mod tests {
     }
 
     #[test]
-    fn returning_peer_gets_kept_messages() {
+    fn returning_peer_gets_queued_messages() {
         let mut queue = Queue::new(1 << 20);
         queue.push(&mut vec![outbound(1, Qos::AtLeastOnce)]);
         queue.next().unwrap();
         queue.push(&mut vec![outbound(2, Qos::ExactlyOnce), outbound(3, Qos::AtMostOnce)]);
-        assert_eq!(tokens(&queue.set_away(1 << 20)), [1, 2, 3], "nobody waits");
+        assert_eq!(tokens(&queue.enter_offline_mode(1 << 20)), [1, 2, 3], "nobody waits");
         let mut released = Released::default();
-        queue.push_away(&mut vec![outbound(4, Qos::AtLeastOnce), outbound(5, Qos::AtMostOnce)], &mut released);
+        queue.push_while_offline(&mut vec![outbound(4, Qos::AtLeastOnce), outbound(5, Qos::AtMostOnce)], &mut released);
         assert_eq!((tokens(&released), released.lost), (vec![4, 5], 0));
-        queue.end_away();
+        queue.leave_offline_mode();
         queue.resume(0);
         assert_eq!(drain_frames(&mut queue), [(1, true), (2, true), (4, true)]);
         queue.on_ack(&ForwardAck { up_to: queue.number, ..ForwardAck::default() });
@@ -157,12 +159,12 @@ mod tests {
     #[test]
     fn full_away_queue_drops_newer_messages() {
         let mut queue = Queue::new(100);
-        queue.set_away(1_000);
+        queue.enter_offline_mode(1_000);
         let mut released = Released::default();
-        queue.push_away(&mut (1..=20).map(|token| outbound(token, Qos::AtLeastOnce)).collect(), &mut released);
+        queue.push_while_offline(&mut (1..=20).map(|token| outbound(token, Qos::AtLeastOnce)).collect(), &mut released);
         assert_eq!(released.settled.len(), 20);
         assert!(released.lost > 10 && !queue.is_congested());
-        queue.end_away();
+        queue.leave_offline_mode();
         assert!(queue.is_congested(), "until it has caught up");
         assert_eq!(drain_frames(&mut queue).len() as u64, 20 - released.lost);
     }
@@ -170,25 +172,25 @@ mod tests {
     #[test]
     fn a_peer_that_does_not_return_loses_everything() {
         let mut queue = Queue::new(1 << 20);
-        queue.set_away(1 << 20);
-        queue.push_away(&mut vec![outbound(1, Qos::AtLeastOnce)], &mut Released::default());
+        queue.enter_offline_mode(1 << 20);
+        queue.push_while_offline(&mut vec![outbound(1, Qos::AtLeastOnce)], &mut Released::default());
         assert_eq!(queue.release().lost, 1);
         let mut released = Released::default();
-        queue.push_away(&mut vec![outbound(2, Qos::AtLeastOnce)], &mut released);
+        queue.push_while_offline(&mut vec![outbound(2, Qos::AtLeastOnce)], &mut released);
         assert_eq!((tokens(&released), released.lost, queue.is_empty()), (vec![2], 1, true));
     }
 
     #[test]
-    fn away_peers_groups_are_served_elsewhere() {
+    fn offline_peers_group_messages_are_reassigned() {
         let mut queue = Queue::new(1 << 20);
         let shared = |token, only_groups| {
             let share = Share { serve: vec!["$share/g/t".into()], only_groups, ..Share::default() };
             Outbound { share: Some(Arc::new(share)), ..outbound(token, Qos::AtLeastOnce) }
         };
         queue.push(&mut vec![shared(1, true), shared(2, false)]);
-        let released = queue.set_away(1 << 20);
+        let released = queue.enter_offline_mode(1 << 20);
         assert_eq!((released.for_groups.len(), released.lost), (2, 0));
-        queue.end_away();
+        queue.leave_offline_mode();
         let frame = queue.next().unwrap();
         assert_eq!(frame.messages.len(), 1);
         let share = frame.messages[0].share.as_ref().unwrap();

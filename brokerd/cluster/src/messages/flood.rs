@@ -28,7 +28,7 @@ impl Flood {
         self.id_cell(slot).store(node_id(name), Ordering::Release);
     }
 
-    pub(crate) fn set_reads_ids(&self, slot: PeerSlot, is_so: bool) {
+    pub(crate) fn set_supports_node_ids(&self, slot: PeerSlot, is_so: bool) {
         self.id_readers.set(slot, is_so);
     }
 
@@ -36,7 +36,7 @@ impl Flood {
         self.id_cell(slot).load(Ordering::Acquire)
     }
 
-    pub(crate) fn reads_ids(&self, slot: PeerSlot) -> bool {
+    pub(crate) fn supports_node_ids(&self, slot: PeerSlot) -> bool {
         self.id_readers.get().contains(slot)
     }
 

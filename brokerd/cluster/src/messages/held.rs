@@ -6,7 +6,7 @@ use brokerd_base::router::Outbound;
 use platform::hash::HashMap;
 use tokio::time::Instant;
 
-pub(crate) type Orphans = HashMap<Arc<str>, HeldMessages>;
+pub(crate) type HeldMessagesByNode = HashMap<Arc<str>, HeldMessages>;
 
 pub(crate) struct HeldMessages {
     pub(crate) since: Instant,

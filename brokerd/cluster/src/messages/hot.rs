@@ -32,7 +32,7 @@ impl SharedCounters {
 }
 
 #[derive(Debug)]
-pub(crate) struct HotState {
+pub(crate) struct ForwardingState {
     started: Instant,
     up: SharedSet,
     /// Failed peers in `up` whose sessions will move to another node. Matching messages are still queued for them.
@@ -58,7 +58,7 @@ pub(crate) struct HotState {
     writers: [SharedWriter; PeerSet::CAPACITY],
 }
 
-impl HotState {
+impl ForwardingState {
     pub(crate) fn new(started: Instant, bound: usize) -> Self {
         Self {
             started,
@@ -79,7 +79,7 @@ impl HotState {
         }
     }
 
-    pub(crate) fn up(&self) -> PeerSet {
+    pub(crate) fn up_peers(&self) -> PeerSet {
         self.up.get()
     }
     pub(crate) fn set_up(&self, slot: PeerSlot, is_up: bool) {
@@ -102,17 +102,17 @@ impl HotState {
         *self.offline.lock() = offline;
     }
 
-    pub(crate) fn held(&self) -> PeerSet {
+    pub(crate) fn failing_over_peers(&self) -> PeerSet {
         self.held.get()
     }
-    pub(crate) fn set_held(&self, slot: PeerSlot, is_held: bool) {
+    pub(crate) fn set_failing_over(&self, slot: PeerSlot, is_held: bool) {
         self.held.set(slot, is_held);
         if !is_held {
             self.sealed.set(slot, false);
         }
     }
 
-    pub(crate) fn sealed(&self) -> PeerSet {
+    pub(crate) fn sealed_peers(&self) -> PeerSet {
         self.sealed.get()
     }
 
@@ -126,25 +126,25 @@ impl HotState {
 
     /// Whether routing continues during an import. A second member that is down pauses the node again.
     pub(crate) fn routes_during_import(&self) -> bool {
-        let sealed = self.sealed();
-        self.is_importing.load(Ordering::Acquire) && !sealed.is_empty() && self.held() == sealed
+        let sealed = self.sealed_peers();
+        self.is_importing.load(Ordering::Acquire) && !sealed.is_empty() && self.failing_over_peers() == sealed
     }
 
-    pub(crate) fn away(&self) -> PeerSet {
+    pub(crate) fn peers_expected_back(&self) -> PeerSet {
         self.away.get()
     }
-    pub(crate) fn set_away(&self, slot: PeerSlot, is_away: bool) {
+    pub(crate) fn set_expected_back(&self, slot: PeerSlot, is_away: bool) {
         self.away.set(slot, is_away);
         if !is_away {
             self.unknown.set(slot, false);
         }
     }
 
-    pub(crate) fn unknown(&self) -> PeerSet {
+    pub(crate) fn peers_with_unknown_routes(&self) -> PeerSet {
         self.unknown.get()
     }
     /// Lasts as long as the peer is away.
-    pub(crate) fn set_unknown(&self, slot: PeerSlot) {
+    pub(crate) fn set_routes_unknown(&self, slot: PeerSlot) {
         self.unknown.set(slot, true);
     }
 
@@ -157,7 +157,7 @@ impl HotState {
         self.leases[slot_index(slot)].load(Ordering::Acquire) > self.nanos(now)
     }
     /// The next multiple of `pause`, at most one pause from now. Tasks with the same pause then share one wake-up.
-    pub(crate) fn next_aligned(&self, now: Instant, pause: Duration) -> Instant {
+    pub(crate) fn next_aligned_wakeup(&self, now: Instant, pause: Duration) -> Instant {
         let (past, pause) = (self.nanos(now), u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX).max(1));
         now + Duration::from_nanos(pause - past % pause)
     }
@@ -166,7 +166,7 @@ impl HotState {
     }
 
     /// Wakes the task of the messages link when there may be messages for the peer.
-    pub(crate) const fn queued(&self, slot: PeerSlot) -> &Notify {
+    pub(crate) const fn queue_notify(&self, slot: PeerSlot) -> &Notify {
         &self.queued[slot.0 as usize % PeerSet::CAPACITY]
     }
     pub(crate) const fn writer(&self, slot: PeerSlot) -> &SharedWriter {
@@ -201,10 +201,14 @@ mod tests {
     #[test]
     fn tasks_with_same_pause_wake_together() {
         let (started, pause) = (Instant::now(), Duration::from_millis(200));
-        let hot = HotState::new(started, 1);
+        let hot = ForwardingState::new(started, 1);
         for millis in [0, 1, 150, 199] {
-            assert_eq!(hot.next_aligned(started + Duration::from_millis(millis), pause), started + pause, "{millis}");
+            assert_eq!(
+                hot.next_aligned_wakeup(started + Duration::from_millis(millis), pause),
+                started + pause,
+                "{millis}"
+            );
         }
-        assert_eq!(hot.next_aligned(started + pause, pause), started + 2 * pause);
+        assert_eq!(hot.next_aligned_wakeup(started + pause, pause), started + 2 * pause);
     }
 }

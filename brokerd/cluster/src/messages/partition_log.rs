@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn full_log_counts_needed_drops() {
+    fn full_log_counts_only_drops_of_needed_entries() {
         let (log, now, limit) = (PartitionLog::default(), Instant::now(), 2 * cost(&entry(0)));
         let read = || {
             let (entries, dropped) = log.read(MessageId::default(), 10, now)?;

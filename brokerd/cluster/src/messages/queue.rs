@@ -18,7 +18,7 @@ const QOS0_DROP_FACTOR: usize = 4;
 /// Memory for an entry, without its message.
 const ENTRY_BYTES: usize = 48;
 /// Additional memory for an entry with shared groups. Their names are shared.
-const SHARE_BYTES: usize = size_of::<Share>() + 48;
+const SHARED_GROUP_OVERHEAD: usize = size_of::<Share>() + 48;
 
 #[derive(Debug)]
 pub(crate) struct Batch {
@@ -105,7 +105,7 @@ impl Queue {
     pub(crate) fn position(&self) -> u64 {
         self.framed + self.waiting.len() as u64
     }
-    pub(crate) fn is_past(&self, mark: u64) -> bool {
+    pub(crate) fn is_acked_up_to(&self, mark: u64) -> bool {
         let first = self.sent.iter().find(|sent| !sent.is_done).map_or(self.framed, |sent| sent.from);
         self.is_empty() || first >= mark
     }
@@ -259,7 +259,7 @@ fn may_drop(outbound: &Outbound) -> bool {
 }
 
 pub(super) fn cost(outbound: &Outbound) -> usize {
-    outbound.message.heap_size() + ENTRY_BYTES + outbound.share.as_ref().map_or(0, |_| SHARE_BYTES)
+    outbound.message.heap_size() + ENTRY_BYTES + outbound.share.as_ref().map_or(0, |_| SHARED_GROUP_OVERHEAD)
 }
 
 /// Bytes of the group names sent with a message. They count towards the frame, because clients choose their length.
@@ -305,7 +305,7 @@ mod tests {
         let ticket = (qos != Qos::AtMostOnce).then_some(Ticket { worker: 0, token });
         Outbound { message: Arc::new(message), ticket, share: None, retained_at: 0 }
     }
-    fn up_to(number: u64) -> ForwardAck {
+    fn ack_up_to(number: u64) -> ForwardAck {
         ForwardAck { up_to: number, ..ForwardAck::default() }
     }
     fn done(token: u64) -> (Ticket, Outcome) {
@@ -343,7 +343,7 @@ mod tests {
         let frame = queue.next().unwrap();
         assert_eq!((frame.number, frame.ack, frame.messages.len()), (1, true, 21));
         assert!(queue.is_congested(), "what is not acknowledged counts");
-        assert_eq!(queue.on_ack(&up_to(1)).settled.len(), 21);
+        assert_eq!(queue.on_ack(&ack_up_to(1)).settled.len(), 21);
         assert!(queue.is_below_half());
         assert_eq!(queue.bytes, 0);
     }
@@ -376,7 +376,7 @@ mod tests {
         queue.resume(1);
         let numbers: Vec<u64> = std::iter::from_fn(|| queue.next()).map(|frame| frame.number).collect();
         assert_eq!(numbers, [2, 3, 4]);
-        assert_eq!(queue.on_ack(&up_to(4)).settled, [done(1), done(2), done(3), done(4)]);
+        assert_eq!(queue.on_ack(&ack_up_to(4)).settled, [done(1), done(2), done(3), done(4)]);
     }
 
     #[test]
@@ -388,7 +388,7 @@ mod tests {
         queue.resume(0);
         let numbers: Vec<u64> = std::iter::from_fn(|| queue.next()).map(|frame| frame.number).collect();
         assert_eq!(numbers, [1, 3]);
-        assert_eq!(queue.on_ack(&up_to(3)).settled, [done(1), done(3)]);
+        assert_eq!(queue.on_ack(&ack_up_to(3)).settled, [done(1), done(3)]);
         assert_eq!(queue.bytes, 0);
     }
 
@@ -407,13 +407,13 @@ mod tests {
         queue.set_in_doubt(false);
         queue.push(&mut vec![outbound(4, Qos::AtLeastOnce)]);
         let first = queue.next().unwrap().number;
-        let acked = queue.on_ack(&up_to(first));
+        let acked = queue.on_ack(&ack_up_to(first));
         assert!(acked.settled.is_empty() && acked.in_doubt.len() == 2, "one frame: {acked:?}");
         queue.push(&mut vec![Outbound { ticket: None, ..outbound(5, Qos::AtLeastOnce) }]);
         assert!(!queue.next().unwrap().ack, "nobody waits for it any more");
         queue.push(&mut vec![outbound(6, Qos::AtLeastOnce)]);
         let last = queue.next().unwrap().number;
-        assert_eq!(queue.on_ack(&up_to(last)).settled, [done(6)]);
+        assert_eq!(queue.on_ack(&ack_up_to(last)).settled, [done(6)]);
     }
 
     #[test]
@@ -450,7 +450,7 @@ mod tests {
     fn release_settles_tickets_and_counts_losses() {
         let mut queue = three_frames();
         queue.push(&mut vec![outbound(4, Qos::AtLeastOnce), outbound(0, Qos::AtMostOnce)]);
-        queue.on_ack(&up_to(1));
+        queue.on_ack(&ack_up_to(1));
         let released = queue.release();
         assert_eq!((released.settled, released.lost), (vec![done(2), done(3), done(4)], 3));
         assert!(released.for_groups.is_empty());

@@ -67,7 +67,7 @@ impl ReceivedFrames {
         if generation != self.generation || !self.pending.remove(&number) {
             return;
         }
-        let up_to = self.up_to();
+        let up_to = self.done_up_to();
         if number > up_to {
             self.done.insert(number);
             self.unacked.push(number);
@@ -83,7 +83,7 @@ impl ReceivedFrames {
             // acknowledgement refuses it.
             return Some(ForwardAck { up_to: self.acked_up_to, also: frames, refused });
         }
-        let up_to = self.up_to();
+        let up_to = self.done_up_to();
         let also: Vec<u64> = self.unacked.drain(..).filter(|number| *number > up_to).collect();
         let is_news = up_to > self.acked_up_to || !also.is_empty();
         self.acked_up_to = up_to;
@@ -112,7 +112,7 @@ impl ReceivedFrames {
         self.unacked_refused = self.refused.len();
     }
 
-    fn up_to(&self) -> u64 {
+    fn done_up_to(&self) -> u64 {
         self.pending.first().map_or(self.highest, |lowest| lowest - 1)
     }
 }

@@ -21,7 +21,7 @@ const WRONG_SECRET_TTL: Duration = Duration::from_secs(15);
 
 /// A member that misses more peers than this gets one alarm for all of them. A large cluster that starts on busy
 /// machines would otherwise have thousands.
-const MAX_PAIRS: usize = 4;
+const MAX_ALARMS_PER_MEMBER: usize = 4;
 
 pub(crate) struct PeerSnapshot<'a> {
     pub(crate) name: &'a str,
@@ -134,7 +134,7 @@ fn peer_alarms(peers: &[PeerSnapshot<'_>], now: Instant, patience: AlarmDelays, 
         let lacking =
             lacking.entry(status.list.hash()).or_insert_with(|| here.iter().copied().filter(lacks).collect::<Vec<_>>());
         let lacking: Vec<_> = lacking.iter().filter(|other| other.name != *name).collect();
-        if lacking.len() > MAX_PAIRS {
+        if lacking.len() > MAX_ALARMS_PER_MEMBER {
             let what = Description::new(
                 format!("`{name}` does not see several members that this node sees"),
                 format!("Check the network between `{name}` and the others."),

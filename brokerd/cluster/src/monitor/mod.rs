@@ -131,7 +131,7 @@ impl Monitor {
             self.checked_tx.send_modify(|looks| *looks += 1);
             let now = Instant::now();
             let calm = self.stability(now);
-            for _ in 0..calm.pauses(self.core.hot.up().len()) {
+            for _ in 0..calm.pauses_until_next_check(self.core.hot.up_peers().len()) {
                 let pause = pace.pause(calm == Stability::Settled, Instant::now());
                 self.core.tick(pause);
                 tokio::select! {
@@ -214,7 +214,7 @@ impl Monitor {
                 peer.removed.cancel();
                 core.drop_peer(peer);
                 core.clear_routes(peer);
-                peer.fence.close_before(u64::MAX);
+                peer.fence.close_older_generations(u64::MAX);
                 peer.status.lock().unlinked_since = Some(now);
             }
             let is_over = status.unlinked_since.is_some_and(|since| now.duration_since(since) > LEFT_MEMBER_TTL);
@@ -232,11 +232,11 @@ impl Monitor {
                 tracing::warn!(peer = %peer.name, has_stopped, "a member is down");
                 core.parts.counters.add(Metric::PeerDown, 1);
                 peer.status.lock().down_since = Some(now);
-                if (core.parts.sessions_move || is_member) && core.hot.up().contains(peer.slot) {
-                    core.hot.set_held(peer.slot, true);
+                if (core.parts.sessions_move || is_member) && core.hot.up_peers().contains(peer.slot) {
+                    core.hot.set_failing_over(peer.slot, true);
                     core.end_lease(peer);
                 } else if is_expected_back(core, peer, &status, has_stopped) {
-                    core.set_away(peer);
+                    core.start_offline_queue(peer);
                 } else {
                     core.drop_peer(peer);
                 }
@@ -246,13 +246,13 @@ impl Monitor {
             }
             return;
         };
-        let is_away = core.hot.away().contains(peer.slot);
+        let is_away = core.hot.peers_expected_back().contains(peer.slot);
         let grace = if is_away { settings.away_time.max(settings.route_grace) } else { settings.route_grace };
         if is_member || now.saturating_duration_since(down_since) < grace {
             return;
         }
         peer.release();
-        if core.hot.held().contains(peer.slot) || is_away {
+        if core.hot.failing_over_peers().contains(peer.slot) || is_away {
             core.drop_peer(peer);
             core.refuse_orphans(&peer.name);
         }
@@ -359,7 +359,7 @@ impl Monitor {
 
     /// The nodes that share the client ids: this one and those that are up.
     fn live_nodes(&self) -> Vec<String> {
-        let (up, held) = (self.core.hot.up(), self.core.hot.held());
+        let (up, held) = (self.core.hot.up_peers(), self.core.hot.failing_over_peers());
         let up = held.iter().fold(up, brokerd_base::router::PeerSet::without);
         let peers = self.core.all_peers();
         let names = peers.iter().filter(|peer| up.contains(peer.slot)).map(|peer| peer.name.to_string());
@@ -430,7 +430,7 @@ impl Core {
     }
 
     pub(super) fn is_retained_synced(&self) -> bool {
-        let up = self.hot.up();
+        let up = self.hot.up_peers();
         let peers = self.all_peers();
         peers.iter().all(|peer| !up.contains(peer.slot) || peer.is_retained_synced.load(Ordering::Acquire))
     }

@@ -30,7 +30,7 @@ pub(super) enum Stability {
 
 impl Stability {
     /// The number of pauses until the next check.
-    pub(super) fn pauses(self, peers: u32) -> u32 {
+    pub(super) fn pauses_until_next_check(self, peers: u32) -> u32 {
         if self == Self::Deciding { 1 } else { 1 + peers / PEERS_PER_PAUSE }
     }
 }
@@ -127,8 +127,11 @@ mod tests {
 
     #[test]
     fn large_stable_cluster_checks_less_often() {
-        assert_eq!([2, 15, 57].map(|peers| Stability::Settled.pauses(peers)), [1, 1, 4]);
-        assert_eq!((Stability::Waiting.pauses(57), Stability::Deciding.pauses(57)), (4, 1));
+        assert_eq!([2, 15, 57].map(|peers| Stability::Settled.pauses_until_next_check(peers)), [1, 1, 4]);
+        assert_eq!(
+            (Stability::Waiting.pauses_until_next_check(57), Stability::Deciding.pauses_until_next_check(57)),
+            (4, 1)
+        );
     }
 
     #[test]

@@ -23,7 +23,7 @@ use crate::members::core::{Core, PeerHello, Refusal};
 use crate::members::partitions;
 use crate::members::peer::Peer;
 use crate::messages::queue::Acked;
-use crate::routes::Head;
+use crate::routes::TableHead;
 
 const BACKOFF: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
 /// The longest backoff while the peer is not yet down, so that a repaired link can reopen in time.
@@ -32,7 +32,7 @@ const OUTBOX_CAPACITY: usize = 512;
 
 const MAX_WRITE_BYTES: usize = 256 << 10;
 /// The task yields after a frame with more rows. Acknowledgements share its thread, and would wait for a whole table.
-const YIELD_ROWS: usize = 512;
+const YIELD_AFTER_ROWS: usize = 512;
 
 pub(crate) async fn run(core: Arc<Core>, peer: Arc<Peer>) {
     let mut pause = *BACKOFF.start();
@@ -140,7 +140,7 @@ async fn open(core: &Core, peer: &Peer) -> Result<(Dialed, Dialed), HandshakeErr
             "it has restarted in the meantime".to_owned(),
         )));
     }
-    core.hot.flood.set_reads_ids(peer.slot, messages.welcome.takes_ids);
+    core.hot.flood.set_supports_node_ids(peer.slot, messages.welcome.takes_ids);
     core.hot.with_queue(peer.slot, |queue| queue.resume(messages.welcome.received));
     Ok((control, messages))
 }
@@ -151,10 +151,10 @@ async fn read_control(core: &Core, peer: &Peer, mut reader: Reader) -> io::Resul
         let Some(mut frame) = core.next_frame(peer, &mut reader).await? else { return Ok(()) };
         let mut has_rows = false;
         loop {
-            core.on_heard(peer, frame.hlc);
+            core.record_heard_from(peer, frame.hlc);
             match frame.body.take() {
                 Some(Body::Rows(rows)) => {
-                    let is_large = rows.rows.len() > YIELD_ROWS;
+                    let is_large = rows.rows.len() > YIELD_AFTER_ROWS;
                     apply_rows(core, peer, rows)?;
                     has_rows = true;
                     if is_large {
@@ -186,13 +186,16 @@ async fn read_control(core: &Core, peer: &Peer, mut reader: Reader) -> io::Resul
 pub(crate) fn apply_rows(core: &Core, peer: &Peer, rows: Rows) -> io::Result<()> {
     core.parts.counters.add(Metric::RowsReceived, rows.rows.len() as u64);
     if !rows.snapshot {
-        partitions::record_withdrawn(core, rows.rows.iter().filter(|row| !row.present).map(|row| row.filter.as_str()));
+        partitions::record_withdrawn_groups(
+            core,
+            rows.rows.iter().filter(|row| !row.present).map(|row| row.filter.as_str()),
+        );
     } else if rows.first {
-        partitions::record_all_withdrawn(core, peer);
+        partitions::record_all_groups_withdrawn(core, peer);
     }
     let applied = {
         let mut remote = peer.remote.lock();
-        let applied = remote.apply(rows, &core.index_of(peer));
+        let applied = remote.apply(rows, &core.route_index_of(peer));
         if applied.is_err() {
             remote.invalidate(); // the next pair of links requests a snapshot
         }
@@ -234,7 +237,7 @@ pub(crate) fn on_lease_response(core: &Core, peer: &Peer, answer: &proto::peer::
     if answer.generation != peer.status.lock().generation {
         return;
     }
-    let head = Head { version: answer.version, hash: u128::from_be_bytes(*hash) };
+    let head = TableHead { version: answer.version, hash: u128::from_be_bytes(*hash) };
     if core.needs_snapshot(peer, answer.generation, head, Instant::now()) {
         peer.pending_requests.try_send(peer.pull_request(true));
         return;
@@ -299,12 +302,12 @@ async fn write_messages(core: &Core, peer: &Peer, writer: Writer) -> io::Result<
     let _opened = outlet.open(writer);
     loop {
         outlet.send(|writer| core.write_next(peer.slot, writer).map(drop)).await?;
-        let queued = core.hot.queued(peer.slot).notified();
+        let queued = core.hot.queue_notify(peer.slot).notified();
         if !core.hot.with_queue(peer.slot, |queue| queue.batching.is_on()).0 {
             queued.await;
             continue;
         }
-        let tick = core.hot.next_aligned(Instant::now(), core.parts.settings.link_delay);
+        let tick = core.hot.next_aligned_wakeup(Instant::now(), core.parts.settings.link_delay);
         if tokio::time::timeout_at(tick, queued).await.is_err() {
             core.hot.with_queue(peer.slot, |queue| queue.batching.tick(Instant::now()));
         }

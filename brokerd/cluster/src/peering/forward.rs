@@ -36,7 +36,7 @@ impl Core {
     fn queue_for(&self, peer: PeerSlot, batch: &mut Vec<Outbound>, is_urgent: bool) {
         let delay = self.parts.settings.link_delay;
         let (count, mut may_gather) = (batch.len() as u64, self.may_batch(batch));
-        if self.parts.has_replicas && self.hot.held().contains(peer) {
+        if self.parts.has_replicas && self.hot.failing_over_peers().contains(peer) {
             // The peer's queue would fill and block the publishers of QoS 0, which need no quorum.
             batch.retain(|outbound| outbound.message.qos != mqtt::Qos::AtMostOnce || outbound.ticket.is_some());
             self.parts.counters.add(Metric::DroppedPeerDown, count - batch.len() as u64);
@@ -45,9 +45,9 @@ impl Core {
         let (mut released, mut kept) = (Released::default(), 0);
         let mut departure = SendTime::Now;
         let (dropped, _) = self.hot.with_queue(peer, |queue| {
-            let is_up = self.hot.up().contains(peer);
+            let is_up = self.hot.up_peers().contains(peer);
             if !is_up && !self.parts.sessions_move {
-                kept = queue.push_away(batch, &mut released);
+                kept = queue.push_while_offline(batch, &mut released);
             }
             let new = batch.len();
             let dropped = is_up.then(|| queue.push(batch));
@@ -78,7 +78,7 @@ impl Core {
             SendTime::FirstTick => true,
         };
         if needs_task {
-            self.hot.queued(peer).notify_one();
+            self.hot.queue_notify(peer).notify_one();
         }
     }
 
@@ -92,7 +92,7 @@ impl Core {
         let mut messages = inbound::encode(&queued, self.time());
         for (message, Outbound { share, .. }) in messages.iter_mut().zip(&queued) {
             if let Some(share) = share.as_ref().filter(|share| !share.flooded.is_empty()) {
-                self.list_flooded(peer, share.flooded, message);
+                self.encode_flooded_peers(peer, share.flooded, message);
             }
         }
         writer.push(self.parts.clock.now(), Body::Forward(proto::peer::Forward { number, ack, messages, may_wait }))?;
@@ -131,7 +131,7 @@ impl Forward for Core {
     }
 
     fn when_live(&self, version: u64, ticket: Ticket) -> bool {
-        let is_live = self.barrier.lock().when_live(version, ticket, Instant::now());
+        let is_live = self.barrier.lock().is_live_or_enqueue(version, ticket, Instant::now());
         if !is_live {
             self.barrier_changed.notify_one();
         }
@@ -139,19 +139,19 @@ impl Forward for Core {
     }
 
     fn up(&self) -> PeerSet {
-        self.hot.up()
+        self.hot.up_peers()
     }
 
     fn held(&self) -> PeerSet {
-        self.hot.held()
+        self.hot.failing_over_peers()
     }
 
     fn away(&self) -> PeerSet {
-        self.hot.away()
+        self.hot.peers_expected_back()
     }
 
     fn unmet(&self) -> PeerSet {
-        self.hot.unknown()
+        self.hot.peers_with_unknown_routes()
     }
 
     fn is_logging(&self) -> bool {
@@ -187,12 +187,12 @@ impl Forward for Core {
     }
 
     fn flood(&self) -> PeerSet {
-        let up = self.hot.up();
+        let up = self.hot.up_peers();
         if up.is_empty() {
             return up;
         }
         let now = Instant::now();
-        let up = self.hot.held().iter().fold(up, PeerSet::without);
+        let up = self.hot.failing_over_peers().iter().fold(up, PeerSet::without);
         let synced = up.iter().filter(|slot| self.hot.is_in_sync(*slot, now));
         synced.fold(up, PeerSet::without)
     }
@@ -232,8 +232,8 @@ pub(crate) async fn run(core: &Core) {
     // Rows are sent together with the lease responses. A peer needs both to renew its lease.
     let longest = core.lease.min(core.parts.settings.subscribe_timeout);
     let pause = || {
-        let (gap, now) = (coalesce::flush_interval(core.hot.up().len(), longest), Instant::now());
-        if gap.is_zero() { gap } else { core.hot.next_aligned(now, gap) - now }
+        let (gap, now) = (coalesce::flush_interval(core.hot.up_peers().len(), longest), Instant::now());
+        if gap.is_zero() { gap } else { core.hot.next_aligned_wakeup(now, gap) - now }
     };
     tokio::join!(
         core.routes.run_flusher(pause),
@@ -245,14 +245,14 @@ pub(crate) async fn run(core: &Core) {
 
 /// Settles tickets of the barrier when acknowledgements arrive or leases end.
 async fn run_barrier(core: &Core) {
-    const IDLE: Duration = Duration::from_secs(60);
+    const IDLE_WAIT: Duration = Duration::from_secs(60);
     loop {
         let now = Instant::now();
         let (settled, next) = core.barrier.lock().settle(now);
         let timed_out = settled.iter().filter(|(_, outcome)| *outcome == Outcome::TimedOut).count();
         core.parts.counters.add(Metric::SubackTimedOut, timed_out as u64);
         settle(&*core.parts.mailboxes, settled);
-        let pause = next.map_or(IDLE, |next| next.saturating_duration_since(now));
+        let pause = next.map_or(IDLE_WAIT, |next| next.saturating_duration_since(now));
         tokio::select! {
             biased;
             () = core.barrier_changed.notified() => {}

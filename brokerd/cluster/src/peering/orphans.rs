@@ -74,7 +74,7 @@ impl Core {
     }
 
     pub(crate) fn orphaned_nodes(&self) -> Vec<Arc<str>> {
-        let held = self.hot.held();
+        let held = self.hot.failing_over_peers();
         let peers = self.all_peers();
         let is_open = |peer: &&Arc<Peer>| held.contains(peer.slot) || peer.has_restarted.load(Ordering::Acquire);
         let mut names: Vec<Arc<str>> = peers.iter().filter(is_open).map(|peer| peer.name.clone()).collect();
@@ -107,7 +107,7 @@ impl Core {
     /// Delivers held messages to the nodes that now have the sessions. Messages that fail stay held, up to
     /// `cluster.route_grace`. A refusal would make the publisher send them again, as new messages.
     pub(crate) async fn rematch(&self, node: &Arc<str>) {
-        if let Some(peer) = self.peer(node).filter(|peer| self.hot.held().contains(peer.slot)) {
+        if let Some(peer) = self.peer(node).filter(|peer| self.hot.failing_over_peers().contains(peer.slot)) {
             self.drop_peer(&peer);
         }
 
@@ -129,7 +129,8 @@ impl Core {
             }
             let frame = next_frame(&mut left);
             // No link can ever carry this message to other nodes. Later messages must not wait for it.
-            let has_others = !self.hot.held().iter().fold(self.hot.up(), PeerSet::without).is_empty();
+            let has_others =
+                !self.hot.failing_over_peers().iter().fold(self.hot.up_peers(), PeerSet::without).is_empty();
             let is_too_long = has_others && frame.iter().any(|outbound| outbound.message.heap_size() > MAX_BODY);
             if self.rematch_frame(&frame).await {
                 self.settle_frame(frame);
@@ -144,7 +145,7 @@ impl Core {
             }
         }
         if let Some(peer) = returned {
-            self.complete_return(&peer).await;
+            self.complete_peer_return(&peer).await;
         }
     }
 
@@ -159,8 +160,8 @@ impl Core {
     /// Completes the return of a peer. Other nodes may have taken some of its sessions during its absence. All nodes
     /// know the new owners once every CONNECT of that time is complete. From then on, the peer gets only its own
     /// messages.
-    async fn complete_return(&self, peer: &Peer) {
-        if !self.rematch_wave(&Bytes::new(), &[]).await {
+    async fn complete_peer_return(&self, peer: &Peer) {
+        if !self.rematch_on_all_nodes(&Bytes::new(), &[]).await {
             return; // the next check tries again
         }
         // Messages matched before that time must take the same path as earlier ones.
@@ -179,11 +180,11 @@ impl Core {
     /// Completes when every CONNECT now in progress on any node has ended, or a node does not answer in time. Messages
     /// published here afterwards find the sessions of these clients.
     pub(crate) async fn await_claims(&self) {
-        self.rematch_wave(&Bytes::new(), &[]).await;
+        self.rematch_on_all_nodes(&Bytes::new(), &[]).await;
     }
 
     fn other_failed_peer(&self, node: &str) -> Option<Arc<str>> {
-        let held = self.hot.held();
+        let held = self.hot.failing_over_peers();
         let mut peers = self.all_peers().into_iter();
         peers.find(|peer| held.contains(peer.slot) && *peer.name != *node).map(|peer| peer.name.clone())
     }
@@ -210,14 +211,14 @@ impl Core {
         let own: Vec<SharedMessage> = plain.into_iter().map(|outbound| outbound.message).collect();
         // Send twice. The second wave finds a session that moved between two nodes during the first. Sessions drop
         // duplicates.
-        self.rematch_wave(&body, &own).await && self.rematch_wave(&body, &own).await
+        self.rematch_on_all_nodes(&body, &own).await && self.rematch_on_all_nodes(&body, &own).await
     }
 
-    async fn rematch_wave(&self, body: &Bytes, own: &[SharedMessage]) -> bool {
-        let held = self.hot.held();
+    async fn rematch_on_all_nodes(&self, body: &Bytes, own: &[SharedMessage]) -> bool {
+        let held = self.hot.failing_over_peers();
         let mut asked = JoinSet::new();
         for peer in self.all_peers() {
-            if self.hot.up().contains(peer.slot) && !held.contains(peer.slot) {
+            if self.hot.up_peers().contains(peer.slot) && !held.contains(peer.slot) {
                 let body = body.clone();
                 asked.spawn(brokerd_base::boxed(async move {
                     peer.pending_requests.request(&peer.name, Kind::Rematch, body, TIMEOUT).await

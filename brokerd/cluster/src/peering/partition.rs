@@ -13,7 +13,7 @@ use prost::Message;
 use proto::claims::Mark;
 use tokio::time::{Instant, sleep};
 
-use crate::claims::wire::{decode_mark, encode_mark};
+use crate::claims::wire::{decode_message_id, encode_message_id};
 use crate::links::frames::MAX_BODY;
 use crate::links::requests::Kind;
 use crate::members::core::Core;
@@ -96,13 +96,13 @@ fn log_unacknowledged(core: &Core) {
 /// Refuses until this node has the routes of the peer. Messages after the end of the log then reach it as usual.
 pub(super) fn handle_read(core: &Core, peer: &Peer, body: Bytes) -> Option<Bytes> {
     let request = Request::decode(body).ok().filter(|_| core.hot.is_in_sync(peer.slot, Instant::now()))?;
-    let (entries, next) = select(core, decode_mark(request.after?)?, &request.filters)?;
+    let (entries, next) = select(core, decode_message_id(request.after?)?, &request.filters)?;
     let outbound =
         |entry: &LogEntry| Outbound { message: entry.message.clone(), ticket: None, share: None, retained_at: 0 };
     let mut messages = inbound::encode(&entries.iter().map(outbound).collect::<Vec<_>>(), core.time());
     messages.iter_mut().zip(&entries).for_each(|(message, entry)| message.publisher_key = entry.publisher);
-    let positions = entries.iter().map(|entry| encode_mark(entry.position)).collect();
-    Some(Page { messages, positions, next: next.map(encode_mark) }.encode_to_vec().into())
+    let positions = entries.iter().map(|entry| encode_message_id(entry.position)).collect();
+    Some(Page { messages, positions, next: next.map(encode_message_id) }.encode_to_vec().into())
 }
 
 fn select(core: &Core, mut after: MessageId, filters: &[String]) -> Option<(Vec<LogEntry>, Option<MessageId>)> {
@@ -144,7 +144,7 @@ pub(super) async fn read(core: &Core, node: NodeTag, after: MessageId, filters: 
     let Some(peer) = core.all_peers().into_iter().find(|peer| NodeTag::of_name(&peer.name) == node) else {
         return LogRead::Unreachable;
     };
-    let request = Request { after: Some(encode_mark(after)), filters }.encode_to_vec().into();
+    let request = Request { after: Some(encode_message_id(after)), filters }.encode_to_vec().into();
     let answer = peer.pending_requests.request(&peer.name, Kind::PartitionLog, request, READ_TIMEOUT).await;
     match answer.ok().and_then(|body| decode(core, body, after)) {
         Some(page) => page,
@@ -156,13 +156,15 @@ pub(super) async fn read(core: &Core, node: NodeTag, after: MessageId, filters: 
 fn decode(core: &Core, body: Bytes, after: MessageId) -> Option<LogRead> {
     let page = Page::decode(body).ok()?;
     let next = match page.next {
-        Some(next) => Some(decode_mark(next).filter(|next| *next > after)?),
+        Some(next) => Some(decode_message_id(next).filter(|next| *next > after)?),
         None => None,
     };
     let mut entries = Vec::new();
     for (sent, position) in page.messages.iter().zip(page.positions) {
         match inbound::decode(sent, core.time(), core.parts.max_packet_size()) {
-            Ok(message) => entries.push(LogEntry::new(decode_mark(position)?, Arc::new(message), sent.publisher_key)),
+            Ok(message) => {
+                entries.push(LogEntry::new(decode_message_id(position)?, Arc::new(message), sent.publisher_key))
+            }
             Err(inbound::BadMessage::TooLarge(_)) => core.parts.counters.add(Metric::DeliveryDroppedTooLarge, 1),
             Err(_) => core.parts.counters.add(Metric::PublishError, 1),
         }

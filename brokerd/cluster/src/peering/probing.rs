@@ -22,7 +22,7 @@ const BATCH_DIVISOR: u32 = 20;
 pub(crate) async fn run(core: &Core) {
     loop {
         if let Some(probes) = core.probes.read().upgrade() {
-            probes.set_batch_delay(if coalesce::should_batch(core.hot.up().len()) {
+            probes.set_batch_delay(if coalesce::should_batch(core.hot.up_peers().len()) {
                 core.lease / BATCH_DIVISOR
             } else {
                 Duration::ZERO
@@ -30,7 +30,7 @@ pub(crate) async fn run(core: &Core) {
         }
         let (now, peers) = (Instant::now(), core.all_peers());
         peers.iter().for_each(|peer| core.wake_if_silent(peer));
-        let look = core.hot.next_aligned(now, silence::POLL_INTERVAL);
+        let look = core.hot.next_aligned_wakeup(now, silence::POLL_INTERVAL);
         let next = peers.iter().filter_map(|peer| core.poll_lease(peer, now)).fold(look, Instant::min);
         drop(peers);
         tokio::time::timeout_at(next, core.link_opened.notified()).await.ok();
@@ -47,7 +47,7 @@ impl Core {
         let settings = &self.parts.settings;
         let longest = settings.peer_timeout.min(settings.claim_timeout) / 4; // half of it counts as silence
         let LeaseRequest { id, is_late, pause, answer_within } = peer.lease.lock().request(now, longest);
-        let due = self.hot.next_aligned(now, pause);
+        let due = self.hot.next_aligned_wakeup(now, pause);
         let (unanswered, owes_ack) = {
             let mut asking = peer.lease_poll.lock();
             asking.due = asking.due.map(|_| due);
@@ -70,7 +70,7 @@ impl Core {
 
     /// Whether the acknowledgement of new rows is sent with the next lease request.
     pub(crate) fn defers_ack(&self, peer: &Peer) -> bool {
-        let gap = coalesce::flush_interval(self.hot.up().len(), peer.lease.lock().length());
+        let gap = coalesce::flush_interval(self.hot.up_peers().len(), peer.lease.lock().length());
         peer.lease_poll.lock().defer_ack(gap, Instant::now())
     }
 
@@ -97,7 +97,7 @@ impl Core {
         if peer.status.lock().generation != datagram.generation || self.is_fenced(&datagram.node, datagram.generation) {
             return true;
         }
-        self.on_heard(&peer, datagram.hlc);
+        self.record_heard_from(&peer, datagram.hlc);
         if let Some(head) = &datagram.head {
             dial::on_lease_response(self, &peer, head);
         }

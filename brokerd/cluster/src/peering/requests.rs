@@ -100,7 +100,7 @@ impl claims::Peers for ClaimLinks {
                 return core.service() != Service::Serving;
             }
             let is_down = |peer: &Arc<Peer>| peer.status.lock().down_since.is_some();
-            core.all_peers().iter().any(|peer| is_down(peer) && !core.is_long_gone(&peer.name))
+            core.all_peers().iter().any(|peer| is_down(peer) && !core.is_down_long_term(&peer.name))
         })
     }
 
@@ -111,7 +111,7 @@ impl claims::Peers for ClaimLinks {
         core.partition_log.record_move(Instant::now());
         Box::pin(async move {
             let mark = core.hot.with_queue(peer.slot, |queue| queue.position()).0;
-            while !core.hot.with_queue(peer.slot, |queue| queue.is_past(mark)).0 {
+            while !core.hot.with_queue(peer.slot, |queue| queue.is_acked_up_to(mark)).0 {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         })
@@ -121,7 +121,7 @@ impl claims::Peers for ClaimLinks {
 impl Core {
     /// The sessions of this node. `None` until the workers have started.
     pub(crate) fn local_sessions(&self) -> Option<Arc<dyn LocalSessions>> {
-        self.handlers.read().claims.upgrade()?.owners()
+        self.handlers.read().claims.upgrade()?.local_sessions()
     }
 
     /// Reports that a peer was silent.
@@ -132,7 +132,7 @@ impl Core {
     }
 
     /// Reports that a request arrived after its deadline.
-    pub(crate) fn record_late(&self, request: &Request) {
+    pub(crate) fn record_missed_deadline(&self, request: &Request) {
         if request.kind == Kind::Claims as u32
             && let Some(claims) = self.handlers.read().claims.upgrade()
         {

@@ -27,11 +27,11 @@ use crate::members::core::Core;
 use crate::members::peer::Peer;
 use crate::messages::inbound::{BadMessage, Incoming, LocalContext};
 use crate::messages::{inbound, replica};
-use crate::routes::Feed;
+use crate::routes::RouteFeed;
 
 const OUTBOX_CAPACITY: usize = MAX_IN_FLIGHT + 64;
 /// A request with a shorter delay is newer than anything that its sender has decided alone.
-const DELAYED_MS: u32 = 100;
+const LATE_REQUEST_MS: u32 = 100;
 /// How long a delayed request waits, so that the link is first read to its end.
 const READ_AHEAD: Duration = Duration::from_millis(5);
 /// Limit for the bytes in one write, so that a lease answer never waits behind many rows.
@@ -53,7 +53,7 @@ pub(crate) async fn serve(core: Arc<Core>, admitted: Admitted) {
         biased;
         ended = work => ended,
         () = permit.token.cancelled() => Err(io::Error::other("a newer link replaced this one")),
-        () = core.parts.identity.await_dropped(key) => Err(io::Error::other("its secret is no longer accepted")),
+        () = core.parts.identity.await_secret_dropped(key) => Err(io::Error::other("its secret is no longer accepted")),
     };
     if let Err(error) = ended {
         tracing::debug!(peer = %peer.name, ?link, "a link of this peer ended: {error}");
@@ -62,7 +62,7 @@ pub(crate) async fn serve(core: Arc<Core>, admitted: Admitted) {
 
 /// Data that the reading half of a control link passes to the writing half.
 struct ControlOutbox {
-    feed: Mutex<Option<Feed>>,
+    feed: Mutex<Option<RouteFeed>>,
     pulled: Notify,
     outbox_tx: mpsc::Sender<Body>,
 }
@@ -93,7 +93,7 @@ async fn read_control(
     core.record_silence(peer);
     loop {
         let Some(frame) = core.next_frame(peer, &mut reader).await? else { return Ok(()) };
-        core.on_heard(peer, frame.hlc);
+        core.record_heard_from(peer, frame.hlc);
         while answering.try_join_next().is_some() {}
         match frame.body {
             Some(Body::Probe(probe)) => {
@@ -101,7 +101,7 @@ async fn read_control(
                 // If the answer does not fit, the peer gets no lease and floods.
                 outbox.outbox_tx.try_send(Body::Head(grant_lease(core, peer, probe.id))).ok();
             }
-            Some(Body::Pull(pull)) => start_feed(core, peer, &pull, outbox),
+            Some(Body::Pull(pull)) => start_route_feed(core, peer, &pull, outbox),
             Some(Body::RowsAck(ack)) => on_rows_ack(core, peer, ack.version),
             Some(Body::Request(request)) => {
                 let late_ms = lateness.measure(request.sent_ms, Instant::now());
@@ -143,9 +143,9 @@ pub(crate) fn on_rows_ack(core: &Core, peer: &Peer, version: u64) {
     }
 }
 
-fn start_feed(core: &Core, peer: &Peer, pull: &Pull, outbox: &ControlOutbox) {
+fn start_route_feed(core: &Core, peer: &Peer, pull: &Pull, outbox: &ControlOutbox) {
     let feed = core.routes.feed(pull, core.generation());
-    let applied = if let Feed::Live(version) = feed { version } else { 0 };
+    let applied = if let RouteFeed::Live(version) = feed { version } else { 0 };
     core.barrier.lock().peer(peer.slot).restart(applied);
     *outbox.feed.lock() = Some(feed);
     outbox.pulled.notify_one();
@@ -165,7 +165,7 @@ fn answer_request(
     // Refuse a late claim. Its claimant has already decided alone, and the claim would evict the current owner of the
     // client id.
     if request.deadline_ms == 0 {
-        core.record_late(&request);
+        core.record_missed_deadline(&request);
     }
     if request.deadline_ms == 0 || answering.len() >= MAX_IN_FLIGHT {
         let refused = Response { id: request.id, refused: true, ..Response::default() };
@@ -176,7 +176,7 @@ fn answer_request(
     let outbox_tx = outbox.outbox_tx.clone();
     answering.spawn(brokerd_base::boxed(async move {
         // A sender also gives up before the deadline, when it closes its link. The end of the link aborts this task.
-        if late_ms >= DELAYED_MS {
+        if late_ms >= LATE_REQUEST_MS {
             tokio::time::sleep(READ_AHEAD).await;
         }
         let response = requests::dispatch(handlers, &core, &peer, request).await;
@@ -247,7 +247,7 @@ async fn write_control(
 
 async fn serve_messages(core: &Core, peer: &Arc<Peer>, generation: u64, mut reader: Reader) -> io::Result<()> {
     while let Some(frame) = reader.next().await? {
-        core.on_heard(peer, frame.hlc);
+        core.record_heard_from(peer, frame.hlc);
         let Some(Body::Forward(forward)) = frame.body else {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected frame on the messages link"));
         };
@@ -314,7 +314,7 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     core.replica.apply(retained, Some(done.clone()));
     let here =
         LocalContext { index: &core.parts.index, mailboxes: &*core.parts.mailboxes, node: &core.parts.identity.node };
-    inbound::deliver(&messages, &here, |sent| core.also_flooded(sent), &done);
+    inbound::deliver(&messages, &here, |sent| core.other_flooded_peers(sent), &done);
 }
 
 /// Whether this node has already seen a will (cluster-traps 13). The will's node may have seemed dead and sent it too.
@@ -327,6 +327,6 @@ fn is_duplicate(core: &Core, message: &mqtt::Message, sent: &proto::peer::Messag
     else {
         return false;
     };
-    claims.owners().filter(|_| core.is_replicated()).inspect(|owners| owners.repeated(message));
+    claims.local_sessions().filter(|_| core.is_replicated()).inspect(|owners| owners.repeated(message));
     true
 }

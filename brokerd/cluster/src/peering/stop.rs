@@ -36,7 +36,7 @@ impl Core {
         if let Some(claims) = claims {
             claims.await_reports().await;
         }
-        while self.hot.up().iter().any(|slot| !self.hot.with_queue(slot, |queue| queue.is_empty()).0) {
+        while self.hot.up_peers().iter().any(|slot| !self.hot.with_queue(slot, |queue| queue.is_empty()).0) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

@@ -48,7 +48,7 @@ impl Barrier {
     }
 
     /// Returns whether a version is live already. Otherwise the ticket waits.
-    pub(crate) fn when_live(&mut self, version: u64, ticket: Ticket, now: Instant) -> bool {
+    pub(crate) fn is_live_or_enqueue(&mut self, version: u64, ticket: Ticket, now: Instant) -> bool {
         if version <= self.live_version(now).0 {
             return true;
         }
@@ -111,8 +111,8 @@ mod tests {
     fn ticket_waits_for_every_peer() {
         let now = Instant::now();
         let mut barrier = barrier(now);
-        assert!(barrier.when_live(9, ticket(1), now));
-        assert!(!barrier.when_live(10, ticket(2), now));
+        assert!(barrier.is_live_or_enqueue(9, ticket(1), now));
+        assert!(!barrier.is_live_or_enqueue(10, ticket(2), now));
         barrier.peer(A).on_ack(10);
         assert_eq!(barrier.settle(now).0, []);
         barrier.peer(B).on_ack(12);
@@ -121,21 +121,21 @@ mod tests {
     }
 
     #[test]
-    fn trap_2_second_subscriber_waits_for_row() {
+    fn second_subscriber_waits_for_row() {
         let now = Instant::now();
         let mut barrier = barrier(now);
-        assert!(!barrier.when_live(10, ticket(1), now));
-        assert!(!barrier.when_live(10, ticket(2), now), "the row did not change, but no peer has it yet");
+        assert!(!barrier.is_live_or_enqueue(10, ticket(1), now));
+        assert!(!barrier.is_live_or_enqueue(10, ticket(2), now), "the row did not change, but no peer has it yet");
         barrier.peer(A).on_ack(10);
         barrier.peer(B).on_ack(10);
         assert_eq!(barrier.settle(now).0, [(ticket(1), Outcome::Done), (ticket(2), Outcome::Done)]);
     }
 
     #[test]
-    fn trap_1_silent_peer_delays_until_lease_ends() {
+    fn silent_peer_delays_until_lease_ends() {
         let now = Instant::now();
         let mut barrier = barrier(now);
-        assert!(!barrier.when_live(10, ticket(1), now));
+        assert!(!barrier.is_live_or_enqueue(10, ticket(1), now));
         barrier.peer(A).on_ack(10);
         let (none, next) = barrier.settle(now);
         assert_eq!((none, next), (Vec::new(), Some(now + Duration::from_millis(450))));
@@ -144,11 +144,11 @@ mod tests {
     }
 
     #[test]
-    fn ticket_outwaits_a_lease_with_grace() {
+    fn ticket_waits_until_lease_and_grace_end() {
         let (now, ms) = (Instant::now(), Duration::from_millis);
         let mut barrier = barrier(now);
         barrier.record_grant(A, 9, ms(3_000), now);
-        assert!(!barrier.when_live(10, ticket(1), now));
+        assert!(!barrier.is_live_or_enqueue(10, ticket(1), now));
         assert_eq!(barrier.settle(now + ms(3_449)).0, []);
         assert_eq!(barrier.settle(now + ms(3_450)).0, [(ticket(1), Outcome::Done)]);
     }
@@ -157,7 +157,7 @@ mod tests {
     fn unacknowledged_row_times_out() {
         let now = Instant::now();
         let mut barrier = barrier(now);
-        assert!(!barrier.when_live(10, ticket(1), now));
+        assert!(!barrier.is_live_or_enqueue(10, ticket(1), now));
         let later = now + Duration::from_millis(500);
         barrier.record_grant(A, 9, Duration::ZERO, later);
         assert_eq!(barrier.settle(later).0, [(ticket(1), Outcome::TimedOut)]);

@@ -149,7 +149,7 @@ mod tests {
 
     use super::*;
     use crate::routes::remote::RemoteRoutes;
-    use crate::routes::{Feed, LOG_BYTES, LocalTable};
+    use crate::routes::{LOG_BYTES, LocalTable, RouteFeed};
 
     /// A linear congruential generator. The same seed gives the same history.
     struct Rng(u64);
@@ -162,9 +162,9 @@ mod tests {
     }
 
     /// A node's route table, and its replica on another node.
-    struct Pair {
+    struct TableAndReplica {
         own: LocalTable,
-        feed: Feed,
+        feed: RouteFeed,
         remote: RemoteRoutes,
         index: Index,
         filters: Vec<(Arc<str>, Fingerprint)>,
@@ -173,7 +173,7 @@ mod tests {
         snapshots: usize,
     }
 
-    impl Pair {
+    impl TableAndReplica {
         fn new(bits: u64) -> Self {
             let (own, index) = (LocalTable::new(LOG_BYTES), Index::colliding(bits));
             let long = "x".repeat(9_000); // a snapshot of all filters has several frames
@@ -183,7 +183,15 @@ mod tests {
                 (filter, fingerprint)
             };
             let (filters, present) = ((0..24).map(named).collect(), Vec::new());
-            Self { feed: Feed::Live(0), own, remote: RemoteRoutes::default(), index, filters, present, snapshots: 0 }
+            Self {
+                feed: RouteFeed::Live(0),
+                own,
+                remote: RemoteRoutes::default(),
+                index,
+                filters,
+                present,
+                snapshots: 0,
+            }
         }
         fn change(&mut self, which: usize) {
             let (filter, fingerprint) = &self.filters[which];
@@ -197,7 +205,7 @@ mod tests {
         fn pull(&mut self) {
             self.remote.invalidate();
             self.snapshots += 1;
-            self.feed = Feed::new(&Pull { generation: 1, version: 0, snapshot: true }, 1, &self.own);
+            self.feed = RouteFeed::new(&Pull { generation: 1, version: 0, snapshot: true }, 1, &self.own);
         }
         /// Applies a frame, of which a snapshot may have several.
         fn next(&mut self) -> bool {
@@ -224,7 +232,7 @@ mod tests {
     #[test]
     fn colliding_filters_keep_their_routes() {
         for seed in 0..8 {
-            let (mut dice, mut pair) = (Rng(seed), Pair::new(0b111 << 8));
+            let (mut dice, mut pair) = (Rng(seed), TableAndReplica::new(0b111 << 8));
             for step in 0..300 {
                 match dice.below(10) {
                     0 if dice.below(4) == 0 => pair.pull(),
@@ -247,7 +255,7 @@ mod tests {
 
     #[test]
     fn counts_need_no_snapshot_after_the_first() {
-        let mut pair = Pair::new(0);
+        let mut pair = TableAndReplica::new(0);
         (0..3).for_each(|which| pair.change(which));
         pair.pull();
         while pair.next() {}

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_1_lease_counts_from_the_request() {
+    fn lease_counts_from_the_request() {
         let (mut lease, start) = (Lease::default(), Instant::now());
         let id = lease.request(start, MAX_INTERVAL).id;
         assert_eq!(lease.on_response(id, 5, MIN_DURATION, NO_GRACE, Some(5)), Some(start + MIN_DURATION));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_1_unsolicited_response_gives_no_lease() {
+    fn unsolicited_response_gives_no_lease() {
         let (mut lease, start) = (Lease::default(), Instant::now());
         assert_eq!(lease.on_response(7, 0, MIN_DURATION, NO_GRACE, Some(0)), None);
         let id = lease.request(start, MAX_INTERVAL).id;
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_1_version_is_live_after_ack_or_lease() {
+    fn version_is_live_after_ack_or_lease() {
         let (mut answers, start) = (Grants::new(MIN_DURATION), Instant::now());
         assert_eq!(answers.live_version(start), (u64::MAX, None), "it never had a lease, so it floods");
         answers.record_grant(9, NO_GRACE, start);

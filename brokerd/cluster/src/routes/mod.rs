@@ -1,5 +1,5 @@
 //! This node's own route rows, with their version, digest and log of changes. Nothing else in the cluster writes them.
-//! Sends nothing itself: each peer's `Feed` reads from here.
+//! Sends nothing itself: each peer's `RouteFeed` reads from here.
 
 pub(super) mod barrier;
 pub(super) mod coalesce;
@@ -31,7 +31,7 @@ const FRAME_BYTES: usize = 192 << 10;
 const ENTRY_BYTES: usize = 32;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct TableHead {
     pub(super) version: u64,
     pub(super) hash: u128,
 }
@@ -45,7 +45,7 @@ pub(super) fn digest(filter: &str) -> u128 {
 /// The rows and their log. Versions count changes, so the last log entry has version `head.version`.
 #[derive(Debug, Default)]
 pub(super) struct LocalTable {
-    head: Head,
+    head: TableHead,
     rows: BTreeSet<Arc<str>>,
     weights: HashMap<Arc<str>, Weight>,
     log: VecDeque<(Arc<str>, bool)>,
@@ -58,7 +58,7 @@ impl LocalTable {
         Self { log_limit, ..Self::default() }
     }
 
-    pub(super) const fn head(&self) -> Head {
+    pub(super) const fn head(&self) -> TableHead {
         self.head
     }
 
@@ -160,7 +160,7 @@ impl Routes {
         version
     }
 
-    pub(super) fn head(&self) -> Head {
+    pub(super) fn head(&self) -> TableHead {
         self.table.lock().head()
     }
 
@@ -181,18 +181,18 @@ impl Routes {
         self.flush_tx.subscribe()
     }
 
-    pub(super) fn feed(&self, pull: &Pull, generation: u64) -> Feed {
-        Feed::new(pull, generation, &self.table.lock())
+    pub(super) fn feed(&self, pull: &Pull, generation: u64) -> RouteFeed {
+        RouteFeed::new(pull, generation, &self.table.lock())
     }
 
     /// The next frame of a feed. Locks the table for one frame only.
-    pub(super) fn next(&self, feed: &mut Feed) -> Option<Rows> {
+    pub(super) fn next(&self, feed: &mut RouteFeed) -> Option<Rows> {
         feed.next(&self.table.lock())
     }
 }
 
 #[derive(Debug)]
-pub(super) enum Feed {
+pub(super) enum RouteFeed {
     /// A snapshot in the order of the set. `end` is the version at its start. The changes after `end` correct rows that
     /// change meanwhile.
     Snapshot { end: u64, after: Option<Arc<str>> },
@@ -200,7 +200,7 @@ pub(super) enum Feed {
     Live(u64),
 }
 
-impl Feed {
+impl RouteFeed {
     fn new(pull: &Pull, generation: u64, table: &LocalTable) -> Self {
         let can_replay = !pull.snapshot && pull.generation == generation && table.changes(pull.version).is_some();
         if can_replay { Self::Live(pull.version) } else { Self::snapshot(table) }
@@ -250,7 +250,7 @@ mod tests {
     fn pull(version: u64, snapshot: bool) -> Pull {
         Pull { generation: 1, version, snapshot }
     }
-    fn drain(feed: &mut Feed, table: &LocalTable, remote: &mut RemoteRoutes, index: &Index) {
+    fn drain(feed: &mut RouteFeed, table: &LocalTable, remote: &mut RemoteRoutes, index: &Index) {
         while let Some(rows) = feed.next(table) {
             let applied = remote.apply(rows, &PeerIndex { global: index, peer: PeerSlot(0) });
             applied.unwrap_or_else(|error| panic!("{error}"));
@@ -263,11 +263,11 @@ mod tests {
         for filter in ["a", "b", "c", "d"] {
             write(&mut table, filter, true);
         }
-        assert!(matches!(Feed::new(&pull(1, false), 1, &table), Feed::Live(1)));
-        assert!(matches!(Feed::new(&pull(0, false), 1, &table), Feed::Snapshot { .. }));
-        assert!(matches!(Feed::new(&pull(1, true), 1, &table), Feed::Snapshot { .. }));
-        assert!(matches!(Feed::new(&pull(1, false), 2, &table), Feed::Snapshot { .. }), "another generation");
-        assert!(matches!(Feed::new(&pull(9, false), 1, &table), Feed::Snapshot { .. }), "from the future");
+        assert!(matches!(RouteFeed::new(&pull(1, false), 1, &table), RouteFeed::Live(1)));
+        assert!(matches!(RouteFeed::new(&pull(0, false), 1, &table), RouteFeed::Snapshot { .. }));
+        assert!(matches!(RouteFeed::new(&pull(1, true), 1, &table), RouteFeed::Snapshot { .. }));
+        assert!(matches!(RouteFeed::new(&pull(1, false), 2, &table), RouteFeed::Snapshot { .. }), "another generation");
+        assert!(matches!(RouteFeed::new(&pull(9, false), 1, &table), RouteFeed::Snapshot { .. }), "from the future");
     }
 
     #[test]
@@ -277,7 +277,7 @@ mod tests {
             write(&mut table, &format!("t/{i:05}"), true);
         }
         let (mut remote, index, mut feed) =
-            (RemoteRoutes::default(), Index::default(), Feed::new(&pull(0, true), 1, &table));
+            (RemoteRoutes::default(), Index::default(), RouteFeed::new(&pull(0, true), 1, &table));
         remote.apply(feed.next(&table).unwrap_or_default(), &PeerIndex { global: &index, peer: PeerSlot(0) }).ok();
         write(&mut table, "t/00001", false); // already sent
         write(&mut table, "t/04999", false); // not yet sent
@@ -294,7 +294,7 @@ mod tests {
     fn log_is_bounded_under_churn() {
         let mut table = LocalTable::new(LOG_BYTES);
         let (mut remote, index, mut feed) =
-            (RemoteRoutes::default(), Index::default(), Feed::new(&pull(0, false), 1, &table));
+            (RemoteRoutes::default(), Index::default(), RouteFeed::new(&pull(0, false), 1, &table));
         for i in 0..2 * LOG_CHANGES {
             write(&mut table, &format!("t/{i}"), true);
         }
@@ -325,7 +325,7 @@ mod tests {
     fn feed_behind_the_log_restarts_with_snapshot() {
         let mut table = LocalTable::new(2 * (ENTRY_BYTES + 1));
         let (mut remote, index, mut feed) =
-            (RemoteRoutes::default(), Index::default(), Feed::new(&pull(0, false), 1, &table));
+            (RemoteRoutes::default(), Index::default(), RouteFeed::new(&pull(0, false), 1, &table));
         write(&mut table, "a", true);
         drain(&mut feed, &table, &mut remote, &index);
         for (filter, present) in [("a", false), ("b", true), ("c", true), ("d", true)] {

@@ -29,7 +29,7 @@ impl PeerIndex<'_> {
     }
 
     /// The filters of the peer whose text is known here or in `names`. The last line counts the others.
-    pub(crate) fn texts(&self, names: &[Arc<str>]) -> Vec<Arc<str>> {
+    pub(crate) fn describe_filters(&self, names: &[Arc<str>]) -> Vec<Arc<str>> {
         let held: HashSet<Fingerprint> = self.global.fingerprints(self.peer).into_iter().collect();
         let (mut texts, mut named) = (self.global.remote_texts(self.peer), HashSet::default());
         for name in names {

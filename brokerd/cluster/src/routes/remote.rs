@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::exact::ExactFilters;
 use super::peer_index::PeerIndex;
 use super::sum::RouteSum;
-use super::{Head, digest};
+use super::{TableHead, digest};
 
 /// A stream that is behind for longer without any new rows needs a snapshot. On busy machines, rows take seconds, and snapshots
 /// would delay them further.
@@ -50,13 +50,13 @@ pub(crate) struct RemoteRoutes {
     snapshot_id: u32,
     phase: Phase,
     /// The owner's head at a version that is not applied yet.
-    awaited: Option<Head>,
+    awaited: Option<TableHead>,
     behind_since: Option<Instant>,
 }
 
 impl RemoteRoutes {
-    pub(crate) const fn head(&self) -> Head {
-        Head { version: self.version, hash: self.hash.wrapping_add(self.exact.hash()) }
+    pub(crate) const fn head(&self) -> TableHead {
+        TableHead { version: self.version, hash: self.hash.wrapping_add(self.exact.hash()) }
     }
     pub(crate) fn len(&self) -> usize {
         self.texts.len() + self.exact.len()
@@ -102,19 +102,19 @@ impl RemoteRoutes {
             if let Some(fingerprint) = index.fingerprint(&row.filter) {
                 self.exact.add_from_snapshot(&row.filter, fingerprint, index);
             } else {
-                self.insert_text(row, index);
+                self.insert_filter(row, index);
             }
         }
         if frame.last {
             self.exact.end_snapshot(index);
-            self.remove_stale_texts(index);
+            self.remove_stale_filters(index);
             self.version = frame.version;
             self.phase = Phase::Live;
         }
         Ok(())
     }
 
-    fn remove_stale_texts(&mut self, index: &PeerIndex<'_>) {
+    fn remove_stale_filters(&mut self, index: &PeerIndex<'_>) {
         let (mark, hash) = (self.snapshot_id, &mut self.hash);
         self.texts.retain(|filter, seen| {
             let is_current = *seen == mark;
@@ -149,7 +149,7 @@ impl RemoteRoutes {
         match (index.fingerprint(&row.filter), row.present) {
             (Some(fingerprint), true) => self.exact.add(&row.filter, fingerprint, index),
             (Some(fingerprint), false) => self.exact.remove(&row.filter, fingerprint, index),
-            (None, true) => self.insert_text(row, index),
+            (None, true) => self.insert_filter(row, index),
             (None, false) if self.texts.remove(row.filter.as_str()).is_some() => {
                 self.hash = self.hash.wrapping_sub(digest(&row.filter));
                 index.set(&row.filter, None);
@@ -158,7 +158,7 @@ impl RemoteRoutes {
         }
     }
 
-    fn insert_text(&mut self, row: Row, index: &PeerIndex<'_>) {
+    fn insert_filter(&mut self, row: Row, index: &PeerIndex<'_>) {
         let online = row.online.min(row.total);
         let weight = Weight { ready: online.saturating_sub(row.behind), online, total: row.total };
         match self.texts.entry(row.filter.into_boxed_str()) {
@@ -178,7 +178,7 @@ impl RemoteRoutes {
 
     /// Compares the rows with the owner's head from a lease answer or from gossip. A snapshot is needed if the digests
     /// differ at the same version, or if the stream is stuck.
-    pub(crate) fn needs_snapshot(&mut self, theirs: Head, now: Instant, index: &PeerIndex<'_>) -> bool {
+    pub(crate) fn needs_snapshot(&mut self, theirs: TableHead, now: Instant, index: &PeerIndex<'_>) -> bool {
         if self.phase != Phase::Live || theirs.version < self.version {
             return false;
         }
@@ -192,7 +192,7 @@ impl RemoteRoutes {
     }
 
     /// Returns whether the digests are the same.
-    fn confirm(&mut self, theirs: Head, index: &PeerIndex<'_>) -> bool {
+    fn confirm(&mut self, theirs: TableHead, index: &PeerIndex<'_>) -> bool {
         let is_same = theirs.hash == self.head().hash;
         if is_same {
             self.exact.confirm(index);
@@ -201,7 +201,7 @@ impl RemoteRoutes {
     }
 
     /// The peer's filters without a wildcard, as the index has them.
-    pub(crate) fn exact_in_index(&self, index: &PeerIndex<'_>) -> RouteSum {
+    pub(crate) fn exact_filter_sum(&self, index: &PeerIndex<'_>) -> RouteSum {
         self.exact.index_sum(index)
     }
 }
@@ -260,7 +260,7 @@ mod tests {
         let beyond = Rows { after: u64::MAX, version: 1, rows: rows(&[("a", true), ("b", true)]), ..Rows::default() };
         assert_eq!(remote.apply(beyond, &index), Err(BadRows::Gap { after: u64::MAX, applied: 0 }));
         assert!(remote.apply(changes(0, &[("a", true), ("a#", true)]), &index).is_err());
-        assert_eq!((remote.len(), remote.head()), (0, Head::default()));
+        assert_eq!((remote.len(), remote.head()), (0, TableHead::default()));
         assert_eq!(whole.counts().entries, 0);
     }
 
@@ -271,8 +271,8 @@ mod tests {
         assert_eq!(remote.apply(changes(0, &[("a", true)]), &index), Ok(()));
         let same = remote.head();
         assert!(!remote.needs_snapshot(same, now, &index));
-        assert!(remote.needs_snapshot(Head { hash: 1, ..same }, now, &index));
-        let ahead = Head { version: 5, hash: 1 };
+        assert!(remote.needs_snapshot(TableHead { hash: 1, ..same }, now, &index));
+        let ahead = TableHead { version: 5, hash: 1 };
         assert!(!remote.needs_snapshot(ahead, now, &index));
         assert!(!remote.needs_snapshot(ahead, now + STALL_TIMEOUT, &index));
         assert!(remote.needs_snapshot(ahead, now + STALL_TIMEOUT * 2, &index));

@@ -124,7 +124,7 @@ impl Cluster {
         let marked = |peer: Arc<Peer>| (core.hot.with_queue(peer.slot, |queue| queue.position()).0, peer);
         for (mark, peer) in core.all_peers().into_iter().map(marked).collect::<Vec<_>>() {
             let is_flushed = || {
-                core.hot.with_queue(peer.slot, |queue| queue.is_past(mark)).0
+                core.hot.with_queue(peer.slot, |queue| queue.is_acked_up_to(mark)).0
                     && core.hot.is_in_sync(peer.slot, Instant::now())
             };
             while core.is_member(&peer) && !is_flushed() {
@@ -158,7 +158,7 @@ impl Cluster {
         let core = &self.shared.core;
         let addresses = core.all_peers().iter().map(|peer| peer.status.lock().address.to_string()).collect();
         let (seen, left) = (*core.superseded_tx.borrow(), core.take_all());
-        self.rejoin_above(seen, addresses).await;
+        self.rejoin_with_later_generation(seen, addresses).await;
         left
     }
 

@@ -26,7 +26,7 @@ use crate::{JoinError, MemberState};
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a lone node probes its seeds, and how many of them.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
-const MAX_PROBED: usize = 4;
+const MAX_PROBED_SEEDS: usize = 4;
 /// The pause before the first attempt, because gossip usually finds other nodes sooner.
 const INITIAL_DELAY: Duration = Duration::from_millis(100);
 /// The deadline for notifying peers of a leave over the links.
@@ -40,7 +40,7 @@ pub(crate) async fn restart_when_outdated(shared: Weak<Shared>, mut outlived: wa
         let seen = *outlived.borrow_and_update();
         let Some(shared) = shared.upgrade() else { return };
         if seen >= shared.core.generation() {
-            Cluster { shared }.rejoin_above(seen, Vec::new()).await;
+            Cluster { shared }.rejoin_with_later_generation(seen, Vec::new()).await;
         }
     }
 }
@@ -57,8 +57,8 @@ pub(crate) async fn probe_seeds(shared: Weak<Shared>, seeds: Vec<String>, outloo
         let mut said = Ok(());
         if cluster.shared.core.all_peers().is_empty() {
             let found = outlook.peer_addresses().into_iter().map(|address| address.to_string());
-            let found = found.filter(|address| !seeds.contains(address)).take(MAX_PROBED);
-            let asked: Vec<String> = seeds.iter().take(MAX_PROBED).cloned().chain(found).collect();
+            let found = found.filter(|address| !seeds.contains(address)).take(MAX_PROBED_SEEDS);
+            let asked: Vec<String> = seeds.iter().take(MAX_PROBED_SEEDS).cloned().chain(found).collect();
             let mut answers = JoinSet::new();
             for seed in asked {
                 let cluster = cluster.clone();
@@ -117,7 +117,7 @@ impl Cluster {
         Ok(begun)
     }
 
-    async fn is_itself(&self, seed: &str) -> bool {
+    async fn is_own_address(&self, seed: &str) -> bool {
         let own = [self.shared.core.local.lock().address, self.shared.bound];
         tokio::net::lookup_host(seed).await.is_ok_and(|mut addresses| addresses.any(|address| own.contains(&address)))
     }
@@ -137,7 +137,7 @@ impl Cluster {
 
     /// Why a reachable seed refuses this node or is refused, unless the reason is transient.
     async fn seed_refusal(&self, seed: &str) -> Option<Refusal> {
-        if self.is_itself(seed).await {
+        if self.is_own_address(seed).await {
             return None; // all nodes may have the same list of seeds
         }
         let error = self.probe(seed).await.err()?;
@@ -209,7 +209,7 @@ impl Cluster {
             }
         }
         if names.is_empty() && !(self.shared.claims.is_in_sync() && core.is_retained_synced()) {
-            names.extend(core.names(core.hot.up())); // client ids or retained messages are missing
+            names.extend(core.names(core.hot.up_peers())); // client ids or retained messages are missing
         }
         names
     }
@@ -234,7 +234,7 @@ impl Cluster {
 
     /// Rejoins with a later generation, because other nodes know a later one. This happens if the node lost its data
     /// directory and its clock was behind. Clients are not affected.
-    pub(super) async fn rejoin_above(&self, seen: u64, mut addresses: Vec<String>) {
+    pub(super) async fn rejoin_with_later_generation(&self, seen: u64, mut addresses: Vec<String>) {
         let mut membership = self.shared.membership.lock().await;
         let Some(left) = membership.take() else { return };
         tracing::warn!(

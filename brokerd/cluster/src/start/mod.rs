@@ -35,7 +35,7 @@ use super::{AskError, RequestHandler, discovery};
 use crate::links::identity::{Identity, IdentityError};
 use crate::links::port::Port;
 use crate::links::requests::Kind;
-use crate::members::core::{Core, Parts};
+use crate::members::core::{Core, Dependencies};
 use crate::messages::hot::SharedCounters;
 use crate::messages::replica::{RetainedParts, RetainedReplica};
 use crate::monitor::known_addresses::{self, KnownPeers, SaveAddresses};
@@ -128,7 +128,7 @@ impl Cluster {
         let identity = Identity::new(&inputs.node, &inputs.settings.name, key_ring(secret, &inputs.settings))?;
         let (listener, socket, bound) = open_port(inputs.settings.bind).await?;
         let address = inputs.settings.advertise.unwrap_or(bound);
-        let parts = Parts {
+        let parts = Dependencies {
             identity,
             settings: inputs.settings,
             max_packet_size: inputs.max_packet_size.into(),
@@ -286,7 +286,7 @@ impl Cluster {
     /// Whether a node is down and not expected back soon.
     #[must_use]
     pub fn is_over(&self, node: &str) -> bool {
-        self.shared.core.is_long_gone(node)
+        self.shared.core.is_down_long_term(node)
     }
 
     /// The failed nodes whose messages are held.

@@ -23,7 +23,7 @@ impl Cluster {
         if status.state(&peer.name) != MemberState::Down || status.may_be_alive() {
             return Err(ForgetError::NotDown);
         }
-        if core.hot.held().contains(peer.slot) && !core.is_member(&peer) {
+        if core.hot.failing_over_peers().contains(peer.slot) && !core.is_member(&peer) {
             return Err(ForgetError::HasSessions);
         }
         if !is_trial {
@@ -59,12 +59,12 @@ impl Cluster {
         core.peer(owner).map_or_else(RouteSum::default, |peer| core.route_sum(&peer))
     }
 
-    /// Like [`Self::held`], as unordered text. This node does not know the text of filters without a wildcard, and
+    /// Like [`Self::failing_over_peers`], as unordered text. This node does not know the text of filters without a wildcard, and
     /// takes it from `names`, the owner's own routes. The last line counts the routes that the owner does not have.
     #[must_use]
     pub fn held_routes(&self, owner: &str, names: &[Arc<str>]) -> Vec<Arc<str>> {
         let core = &self.shared.core;
-        core.peer(owner).map_or_else(Vec::new, |peer| core.index_of(&peer).texts(names))
+        core.peer(owner).map_or_else(Vec::new, |peer| core.route_index_of(&peer).describe_filters(names))
     }
 
     /// Repairs the routes held for a member, or those that this node announces. Reads the whole index, so call it on a
@@ -90,7 +90,7 @@ impl Core {
     }
 
     pub(crate) fn route_sum(&self, peer: &Peer) -> RouteSum {
-        let exact = peer.remote.lock().exact_in_index(&self.index_of(peer));
+        let exact = peer.remote.lock().exact_filter_sum(&self.route_index_of(peer));
         RouteSum::of(&self.parts.index.remote_texts(peer.slot)).plus(exact)
     }
 

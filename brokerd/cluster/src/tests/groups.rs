@@ -44,12 +44,12 @@ impl Node {
         self.core.parts.index.groups().has(GROUP, presence, PeerSet::default().with(self.slot(at)), false)
     }
 
-    fn has_online(&self, at: &Self) -> bool {
+    fn has_online_member(&self, at: &Self) -> bool {
         self.has_presence(Presence::Behind, at)
     }
 }
 
-fn texts(groups: &[&str]) -> Vec<Arc<str>> {
+fn group_names(groups: &[&str]) -> Vec<Arc<str>> {
     groups.iter().map(|group| Arc::from(*group)).collect()
 }
 
@@ -61,12 +61,12 @@ async fn peers_know_if_a_group_is_online() {
     a.until("it has the group", || a.has_presence(Presence::Ready, &b)).await;
     b.set_presence(GROUP, 1, Presence::Behind);
     a.until("the member is behind", || !a.has_presence(Presence::Ready, &b)).await;
-    assert!(a.has_online(&b));
+    assert!(a.has_online_member(&b));
     b.disconnect(GROUP, 1);
-    a.until("the member is away", || !a.has_online(&b)).await;
+    a.until("the member is away", || !a.has_online_member(&b)).await;
     assert!(a.core.parts.index.holders(GROUP).1.contains(a.slot(&b)), "it is a member still");
     b.join_group(GROUP, 2);
-    a.until("another is there", || a.has_online(&b)).await;
+    a.until("another is there", || a.has_online_member(&b)).await;
     b.core.parts.index.groups().unsubscribe(&GROUP.into(), 0, 2, |weight| b.core.group_changed(&GROUP.into(), weight));
     b.core.parts.index.groups().unsubscribe(&GROUP.into(), 1, 1, |weight| b.core.group_changed(&GROUP.into(), weight));
     a.until("the group is gone", || a.core.parts.index.holders(GROUP).1.is_empty()).await;
@@ -82,9 +82,9 @@ async fn peer_serves_only_the_named_groups() {
     b.join_group(GROUP, 1);
     b.subscribe("t", 2);
     a.send(&b, 1, None);
-    a.send(&b, 2, Some(Share { serve: texts(&[GROUP]), ..Share::default() }));
-    a.send(&b, 3, Some(Share { serve: texts(&[GROUP]), only_groups: true, ..Share::default() }));
-    a.send(&b, 4, Some(Share { serve: texts(&["$share/g/elsewhere"]), only_groups: true, ..Share::default() }));
+    a.send(&b, 2, Some(Share { serve: group_names(&[GROUP]), ..Share::default() }));
+    a.send(&b, 3, Some(Share { serve: group_names(&[GROUP]), only_groups: true, ..Share::default() }));
+    a.send(&b, 4, Some(Share { serve: group_names(&["$share/g/elsewhere"]), only_groups: true, ..Share::default() }));
     a.until("all are acknowledged", || a.settled().len() == 4).await;
     let mut got = b.mock.sequences();
     got.sort_unstable();
@@ -103,7 +103,7 @@ async fn flood_two_members(take_ids: [bool; 2]) {
     let (a, b, c) = (Node::start("a").await, Node::start("b").await, Node::start("c").await);
     connect(&[&a, &b, &c]).await;
     for (node, is_so) in [&b, &c].into_iter().zip(take_ids) {
-        a.core.hot.flood.set_reads_ids(a.slot(node), is_so);
+        a.core.hot.flood.set_supports_node_ids(a.slot(node), is_so);
     }
     b.join_group(GROUP, 1);
     c.join_group(GROUP, 1);
@@ -111,7 +111,7 @@ async fn flood_two_members(take_ids: [bool; 2]) {
     b.until("it knows of the other", || knows(&b, &c)).await;
     c.until("it knows of the other", || knows(&c, &b)).await;
     let flooded = PeerSet::default().with(a.slot(&b)).with(a.slot(&c));
-    for (sequence, served) in [(1, vec![]), (2, texts(&[GROUP])), (3, vec![])] {
+    for (sequence, served) in [(1, vec![]), (2, group_names(&[GROUP])), (3, vec![])] {
         for to in [&b, &c] {
             a.send(to, sequence, Some(Share { flooded, served: served.clone(), ..Share::default() }));
         }
@@ -130,7 +130,7 @@ async fn group_messages_of_lost_peer_reach_a_worker() {
     connect(&[&a, &b]).await;
     b.join_group(GROUP, 1);
     b.mock.is_holding.store(true, Ordering::SeqCst);
-    let share = Share { serve: texts(&[GROUP]), only_groups: true, ..Share::default() };
+    let share = Share { serve: group_names(&[GROUP]), only_groups: true, ..Share::default() };
     a.send(&b, 7, Some(share.clone()));
     b.until("it has it", || b.mock.sequences() == [7]).await;
     let slot = a.slot(&b);

@@ -25,7 +25,7 @@ impl RequestHandler for Echo {
 }
 
 #[tokio::test]
-async fn trap_12_late_request_is_ignored() {
+async fn late_request_is_ignored() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     a.core.handlers.write().admin = Some(Arc::new(Echo::default()));
     let mut link = handshake::dial(&b.core, a.address, Link::Control, 1).await.unwrap();

@@ -52,7 +52,7 @@ async fn rows_reach_every_peer_before_suback() {
 }
 
 #[tokio::test]
-async fn trap_2_second_subscriber_waits_for_first_row() {
+async fn second_subscriber_waits_for_first_row() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;
     let first = a.subscribe("x", 1);
@@ -83,7 +83,7 @@ async fn peer_is_flooded_until_its_routes_arrive() {
 }
 
 #[tokio::test]
-async fn trap_1_sync_needs_rows_of_the_lease() {
+async fn sync_needs_rows_of_the_lease() {
     let a = Node::start("a").await;
     let address = a.address;
     let visitor = |generation| PeerHello { name: "b".to_owned(), generation, address, version: String::new() };
@@ -135,7 +135,7 @@ async fn more_peers_than_slots_are_refused() {
 }
 
 #[tokio::test]
-async fn trap_1_lost_link_floods_until_lease_ends() {
+async fn lost_link_floods_until_lease_ends() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;
     b.peer(&a).removed.cancel(); // b stops asking, like a stopped process
@@ -168,7 +168,7 @@ async fn diverged_routes_are_detected_and_repaired() {
     let rows = vec![row("t/1", false), row("leaked", true)];
     let forged = proto::peer::Rows { snapshot: true, first: true, last: true, version, rows, ..Default::default() };
     let (peer, slot) = (a.peer(&b), a.slot(&b));
-    peer.remote.lock().apply(forged, &a.core.index_of(&peer)).unwrap();
+    peer.remote.lock().apply(forged, &a.core.route_index_of(&peer)).unwrap();
     a.until("it is mended", || a.peer(&b).remote.lock().head() == b.core.routes.head()).await;
     assert!(a.core.parts.index.holders("leaked").1.is_empty());
     assert!(a.core.parts.index.holders("t/1").1.contains(slot));
@@ -252,7 +252,7 @@ async fn wrong_secret_cluster_or_name_is_refused() {
 }
 
 #[tokio::test]
-async fn trap_7_joiner_with_fast_clock_is_refused() {
+async fn joiner_with_fast_clock_is_refused() {
     let a = Node::start("a").await;
     let b = Node::start_with(
         "b",
@@ -288,7 +288,7 @@ async fn garbage_on_peer_port_changes_nothing() {
 }
 
 #[tokio::test]
-async fn trap_16_joiner_waits_for_members_of_its_seed() {
+async fn joiner_waits_for_members_of_its_seed() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;
     let c = Node::start_with("c", NodeOptions { has_seeds: true, ..NodeOptions::default() }).await;
@@ -318,7 +318,7 @@ async fn silent_seeds_let_node_serve_alone() {
 }
 
 #[tokio::test]
-async fn trap_12_killed_peer_is_down_after_gossip() {
+async fn killed_peer_is_down_after_gossip() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;
     b.subscribe("x", 1);

@@ -113,7 +113,7 @@ async fn lost_acks_are_repeated() {
 }
 
 #[tokio::test]
-async fn trap_9_full_mailboxes_block_only_messages() {
+async fn full_mailboxes_block_only_messages() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;
     a.subscribe("x", 1);
@@ -155,7 +155,7 @@ async fn a_full_queue_congests_until_it_is_half_empty() {
 }
 
 #[tokio::test]
-async fn trap_18_down_peer_releases_its_tickets() {
+async fn down_peer_releases_its_tickets() {
     let settings = |settings: &mut brokerd_config::Cluster| settings.down_after = Duration::from_millis(300);
     let a = Node::start_with("a", NodeOptions { settings, ..NodeOptions::default() }).await;
     let b = Node::start("b").await;
@@ -188,7 +188,7 @@ async fn isolated_node_catches_up_in_order() {
     a.forward(&b, "x", 1..6);
     b.until("it has them", || b.mock.delivered.lock().len() == 5).await;
     let slot = a.slot(&b);
-    a.core.set_away(&a.peer(&b));
+    a.core.start_offline_queue(&a.peer(&b));
     a.peer(&b).status.lock().down_since = Some(tokio::time::Instant::now());
     a.until("nobody waits", || a.settled().len() == 5).await;
     assert!(a.core.away().contains(slot) && !a.core.up().contains(slot));

@@ -28,7 +28,7 @@ use super::super::monitor::{GossipPublisher, Monitor, Registry};
 use super::super::secret::Ring;
 use super::super::versions;
 use crate::links::identity::Identity;
-use crate::members::core::{Core, Parts};
+use crate::members::core::{Core, Dependencies};
 use crate::members::peer::Peer;
 use crate::messages::hot::SharedCounters;
 use crate::messages::replica::{RetainedParts, RetainedReplica};
@@ -204,7 +204,7 @@ impl Node {
         let (mock, metrics) = (Arc::new(MockMailboxes::default()), Metrics::default());
         let mut settings = settings(plan.cluster, plan.secret);
         (plan.settings)(&mut settings);
-        let parts = Parts {
+        let parts = Dependencies {
             sessions_move: plan.sessions_move,
             has_replicas: false,
             alarms: Arc::default(),
@@ -338,7 +338,7 @@ impl Node {
     }
 
     /// Signals every check of the members.
-    pub(super) fn checks(&self) -> watch::Receiver<u64> {
+    pub(super) fn watch_member_checks(&self) -> watch::Receiver<u64> {
         let mut looked_rx = self.checked_rx.clone();
         looked_rx.mark_unchanged();
         looked_rx

@@ -25,7 +25,7 @@ async fn differing_routes_are_fetched_again() {
     a.core.parts.index.remove_remote("x", slot);
     a.core.parts.index.add_remote("ghost", slot);
     assert_ne!(remote_sum(&a, &b), local_sum(&b), "the number is the same, the set is not");
-    let mut texts = a.core.index_of(&a.peer(&b)).texts(&b.core.parts.index.local_filters());
+    let mut texts = a.core.route_index_of(&a.peer(&b)).describe_filters(&b.core.parts.index.local_filters());
     texts.sort_unstable();
     assert_eq!(texts, ["(filters without a subscriber: 1)", "y/+", "z/#"].map(Arc::<str>::from));
     a.core.resync_routes(&a.peer(&b));

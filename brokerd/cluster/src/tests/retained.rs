@@ -75,7 +75,7 @@ async fn heal(one: &Node, other: &Node) {
 }
 
 #[tokio::test]
-async fn trap_15_retained_waits_for_every_peer() {
+async fn retained_waits_for_every_peer() {
     let (a, b, c) = (Node::start("a").await, Node::start("b").await, Node::start("c").await);
     connect(&[&a, &b, &c]).await;
     write(&a, "x", "kept", 7);
@@ -218,7 +218,7 @@ async fn deletion_during_partition_spreads_after_heal() {
 }
 
 #[tokio::test]
-async fn trap_15_long_absent_node_resurrects_nothing() {
+async fn long_absent_node_resurrects_nothing() {
     let plan = || NodeOptions { tombstone_ttl: Duration::ZERO, ..NodeOptions::default() };
     let (a, b) = (Node::start_with("a", plan()).await, Node::start_with("b", plan()).await);
     connect(&[&a, &b]).await;
@@ -241,7 +241,7 @@ async fn trap_15_long_absent_node_resurrects_nothing() {
 }
 
 #[tokio::test]
-async fn trap_15_old_disk_takes_the_others_set() {
+async fn old_disk_takes_the_others_set() {
     let a = Node::start_with("a", NodeOptions { tombstone_ttl: Duration::ZERO, ..NodeOptions::default() }).await;
     let b = Node::start("b").await;
     connect(&[&a, &b]).await;
@@ -333,7 +333,7 @@ async fn oversized_message_is_fetched_once() {
 }
 
 #[tokio::test]
-async fn trap_7_future_stamp_is_rejected() {
+async fn future_stamp_is_rejected() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;
     let mut message = Message::new("x", &[], b"of next year");

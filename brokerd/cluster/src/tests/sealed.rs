@@ -30,9 +30,9 @@ async fn only_messages_for_the_sealed_replica_wait() {
     assert_eq!(["confirmed/+", "$share/g/t", "#"].map(|it| index.holders(it).1.contains(slot)), [true, true, false]);
     assert_eq!(a.settled(), [(1, Outcome::Done)]);
 
-    a.core.hot.set_held(a.slot(&c), true);
+    a.core.hot.set_failing_over(a.slot(&c), true);
     assert!(!a.core.routes_during_import(), "nobody knows the subscriptions of a second failed node");
-    a.core.hot.set_held(a.slot(&c), false);
+    a.core.hot.set_failing_over(a.slot(&c), false);
     let in_doubt = a.core.take_in_doubt();
     assert!(in_doubt.iter().map(|(_, one)| one.message.topic()).eq(["confirmed/late"]));
     assert!(!a.core.routes_during_import());
@@ -55,7 +55,7 @@ async fn will_from_a_peer_waits_for_the_sealed_replica_too() {
         ("wills/pump", will_id("pump", Epoch(1))),
     ];
     c.core.forward(c.slot(&a), &mut sent.map(outbound).into());
-    let slot = a.core.hot.sealed().iter().next().unwrap();
+    let slot = a.core.hot.sealed_peers().iter().next().unwrap();
     a.until("it holds the will", || a.core.hot.with_queue(slot, |queue| queue.unacknowledged().count()).0 > 0).await;
     assert!(a.core.take_in_doubt().iter().map(|(_, one)| one.message.topic()).eq(["wills/pump"]));
 }

@@ -65,7 +65,7 @@ async fn killed_peer_delays_no_suback() {
 }
 
 #[tokio::test]
-async fn end_of_control_link_counts_as_hanging_up() {
+async fn closed_control_link_marks_peer_as_hung_up() {
     let (a, b) = (start_node("a", 1).await, start_node("b", 1).await);
     b.core.local.lock().has_left = true; // it opens no second link by itself
     let mut link = handshake::dial(&b.core, a.address, Link::Control, 1).await.unwrap();
@@ -85,9 +85,9 @@ async fn peer_reached_by_others_is_not_gone() {
         gone.status.lock().down_since.is_some() && listed.has("c", 1) && !listed.has("b", 1)
     })
     .await;
-    assert!(a.core.is_long_gone("b"));
+    assert!(a.core.is_down_long_term("b"));
     other.status.lock().list = list(&[("b", 1, State::Up), ("c", 1, State::Up)]);
-    assert!(!a.core.is_long_gone("b"));
+    assert!(!a.core.is_down_long_term("b"));
 }
 
 #[tokio::test]
@@ -103,7 +103,7 @@ async fn restarted_peer_is_used_again() {
     connect(&[&a, &b]).await;
     a.peer(&b).status.lock().list = last_words;
     a.core.changed.notify_one();
-    let mut looked_rx = a.checks();
+    let mut looked_rx = a.watch_member_checks();
     for _ in 0..2 {
         looked_rx.changed().await.unwrap(); // the second check began after the change
     }

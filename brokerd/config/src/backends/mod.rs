@@ -204,7 +204,7 @@ fn read_service(r: &mut Reader, role: Role, names: &[&str]) -> Option<AuthTarget
         known.into_iter().find(|method| method.as_str().eq_ignore_ascii_case(text))
     };
     let method = r.text(&key("method"), "GET, POST or PUT", method).unwrap_or(hyper::Method::POST);
-    let lines = r.list(&key("headers"), bridges::HEADERS, bridges::header);
+    let lines = r.list(&key("headers"), bridges::HEADERS_HINT, bridges::header);
     let is_form =
         lines.iter().any(|(name, value)| name == "content-type" && value.to_lowercase().starts_with(FORM_TYPE));
     let syntax = if is_form { Syntax::Form } else { Syntax::Json };

@@ -57,7 +57,7 @@ impl Reader {
         for (name, _) in environment {
             // A section is not a setting: `BROKERD_CLUSTER` belongs to another program.
             let keys = self.known.iter().filter(|(_, allowed)| !allowed.is_empty());
-            if let Some((name, key)) = layers::near_miss(name, keys.map(|(key, _)| key.as_str())) {
+            if let Some((name, key)) = layers::find_mistyped_variable(name, keys.map(|(key, _)| key.as_str())) {
                 let why =
                     format!("levels are separated by two underscores: did you mean {}?", layers::variable_name(key));
                 let source = Source::Environment(name.to_owned());
@@ -105,9 +105,10 @@ impl Reader {
     /// Warns about configured files with secrets or permissions that another user can change. Files of `auth` are
     /// checked where they are read.
     pub(crate) fn warn_unsafe_files(&mut self) {
-        const SENSITIVE: [&str; 8] =
+        const SENSITIVE_FILE_SUFFIXES: [&str; 8] =
             [".headers_file", ".secret_file", "password_file", ".token_file", ".key", ".tls_key", ".client_ca", ".crl"];
-        let is_held = |key: &str| !key.starts_with("auth.") && SENSITIVE.iter().any(|name| key.ends_with(name));
+        let is_held =
+            |key: &str| !key.starts_with("auth.") && SENSITIVE_FILE_SUFFIXES.iter().any(|name| key.ends_with(name));
         for (key, entry) in self.entries.iter().filter(|(key, _)| is_held(key) && self.known.contains_key(*key)) {
             let Some(path) = entry.text() else { continue };
             if let Some(why) = files::owner_warning(path.as_ref()) {

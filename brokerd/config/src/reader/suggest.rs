@@ -5,7 +5,7 @@ use proto::similar;
 /// A known key that differs only by typos, or that is the same key in another section.
 pub(super) fn closest_key<'k>(typed: &str, known: impl Iterator<Item = &'k str> + Clone) -> Option<&'k str> {
     let nearest = known.clone().filter_map(|known| Some((distance(typed, known)?, known))).min();
-    let moved = || known.filter(|known| is_moved(typed, known)).min_by_key(|known| known.len());
+    let moved = || known.filter(|known| is_in_wrong_section(typed, known)).min_by_key(|known| known.len());
     nearest.map(|(_, known)| known).or_else(moved)
 }
 
@@ -27,7 +27,7 @@ fn distance(typed: &str, known: &str) -> Option<usize> {
 }
 
 /// Whether only the section is wrong. A single word such as `filter` means different things in different sections.
-fn is_moved(typed: &str, known: &str) -> bool {
+fn is_in_wrong_section(typed: &str, known: &str) -> bool {
     let is_within = |short: &str, long: &str| {
         let mut levels = long.split('.');
         short.split('.').all(|level| levels.any(|other| other == level))

@@ -57,19 +57,22 @@ fn minimal_sink_bridges_are_accepted() {
 
 #[test]
 fn invalid_sink_keys_name_the_remedy() {
-    const SHOP: &str = "address = 'https://ann.example.com/x?token=hunter2'";
-    const HISTORY: &str = "address = 'postgres://db/metrics'";
+    const WEBHOOK_ADDRESS: &str = "address = 'https://ann.example.com/x?token=hunter2'";
+    const POSTGRES_ADDRESS: &str = "address = 'postgres://db/metrics'";
     for (lines, wanted) in [
-        ([SHOP, "topic = ['a', 'b in']"], "line 2: this system sends no messages: write `out`"),
-        ([SHOP, "topic = ['b both']"], "line 1: this system sends no messages"),
-        ([SHOP, "topic = ['b out 0']"], "write the QoS 1, or remove it"),
-        ([SHOP, "statement = 'SELECT $1'"], "is only for PostgreSQL"),
-        ([SHOP, "remote_clientid = 'x'"], "is only for other MQTT brokers"),
-        ([SHOP, "headers = ['Content-Length: hunter2']"], "expected a list of lines NAME: VALUE"),
+        ([WEBHOOK_ADDRESS, "topic = ['a', 'b in']"], "line 2: this system sends no messages: write `out`"),
+        ([WEBHOOK_ADDRESS, "topic = ['b both']"], "line 1: this system sends no messages"),
+        ([WEBHOOK_ADDRESS, "topic = ['b out 0']"], "write the QoS 1, or remove it"),
+        ([WEBHOOK_ADDRESS, "statement = 'SELECT $1'"], "is only for PostgreSQL"),
+        ([WEBHOOK_ADDRESS, "remote_clientid = 'x'"], "is only for other MQTT brokers"),
+        ([WEBHOOK_ADDRESS, "headers = ['Content-Length: hunter2']"], "expected a list of lines NAME: VALUE"),
         (["address = ['https://a/hunter2', 'mqtt://b']", ""], "has addresses of different kinds"),
-        ([SHOP, "remote_username = 'a:b'"], "contains a colon"),
-        ([HISTORY, "topic = ['a']"], "bridges.x.statement (default): is missing: expected an SQL statement with $1"),
-        ([HISTORY, "statement = 'SELECT 1'"], "expected an SQL statement with $1"),
+        ([WEBHOOK_ADDRESS, "remote_username = 'a:b'"], "contains a colon"),
+        (
+            [POSTGRES_ADDRESS, "topic = ['a']"],
+            "bridges.x.statement (default): is missing: expected an SQL statement with $1",
+        ),
+        ([POSTGRES_ADDRESS, "statement = 'SELECT 1'"], "expected an SQL statement with $1"),
         (["address = 'http://hub'", "tls_ca = '/run/x'"], "has no TLS, but certificates are set: write https://"),
         (["address = 'https://ann:hunter2@hub'", ""], "set remote_username and remote_password_file"),
     ] {
@@ -112,7 +115,7 @@ fn postgres_is_written_the_same_way_in_all_sections() {
     let login = &config.auth.postgres.as_ref().unwrap().backend.target;
     assert!(matches!(login, crate::AuthTarget::Sql { server, .. } if **server == *store));
 
-    let socket = load_ok(&with_set(&["persistence.postgres.address=postgres://:5433/m?host=/run/postgresql"]));
+    let socket = load_ok(&with_set_flags(&["persistence.postgres.address=postgres://:5433/m?host=/run/postgresql"]));
     assert_eq!(socket.persistence.postgres.address, "/run/postgresql/.s.PGSQL.5433");
     for (lines, wanted) in [
         (format!("[persistence.postgres]\n{server}database = 'n'"), "database = \"n\""),

@@ -42,9 +42,9 @@ fn reference_file_documents_every_key() {
     let listeners = ["tcp", "tls", "ws", "wss", "unix"].map(|kind| format!("listeners.{kind}.default.backlog=1"));
     let one_of_each: Vec<_> =
         listeners.iter().map(String::as_str).chain(["bridges.cloud.protocol=5.0", "rules.hot.enable=true"]).collect();
-    let (_, reader) = resolve(&with_set(&one_of_each));
+    let (_, reader) = resolve(&with_set_flags(&one_of_each));
     let documented = documented();
-    for (key, allowed) in reader.known().iter().filter(|(_, allowed)| !allowed.is_empty()) {
+    for (key, allowed) in reader.known_keys().iter().filter(|(_, allowed)| !allowed.is_empty()) {
         // Keys that several kinds of listeners have are documented once.
         let last = key.rsplit('.').next().unwrap_or_default();
         let elsewhere = ["tcp", "tls", "ws"].map(|kind| format!("listeners.{kind}.default.{last}"));
@@ -64,7 +64,7 @@ fn reference_file_documents_every_key() {
         assert!(comment.contains(&wanted), "{key}: the comment\n{comment}\ndoes not say\n{wanted}");
         assert!(comment.len() > wanted.len() + 10, "{key}: the comment does not say what the key does");
     }
-    let unknown = documented.keys().find(|key| !reader.known().contains_key(*key));
+    let unknown = documented.keys().find(|key| !reader.known_keys().contains_key(*key));
     assert_eq!(unknown, None, "config/brokerd.toml names a key that does not exist");
 }
 
@@ -80,9 +80,9 @@ fn reference_file_lists_restart_keys() {
     let listeners = ["tcp", "tls", "ws", "wss", "unix"].map(|kind| format!("listeners.{kind}.default.backlog=1"));
     let one_of_each: Vec<_> =
         listeners.iter().map(String::as_str).chain(["bridges.cloud.protocol=5.0", "rules.hot.enable=true"]).collect();
-    let (_, reader) = resolve(&with_set(&one_of_each));
+    let (_, reader) = resolve(&with_set_flags(&one_of_each));
     let restart = listed_keys("# These keys and sections need a restart");
-    for (key, _) in reader.known().iter().filter(|(_, allowed)| !allowed.is_empty()) {
+    for (key, _) in reader.known_keys().iter().filter(|(_, allowed)| !allowed.is_empty()) {
         let found = effect::for_key(key).unwrap_or_else(|| panic!("config/effect.rs does not classify {key}"));
         let is_listed = restart.iter().any(|name| key == name || key.starts_with(&format!("{name}.")));
         let is_exception = effect::SECRETS.contains(&key.as_str());

@@ -21,15 +21,15 @@ fn unknown_keys_get_suggestions() {
         let told = load_err(sources);
         assert!(told.contains(wanted), "{told}\ndoes not say: {wanted}");
     };
-    hint(&with_set(&["cluster.sedes=a:1"]), "did you mean cluster.seeds?");
-    hint(&with_set(&["seeds=a:1"]), "did you mean cluster.seeds?");
+    hint(&with_set_flags(&["cluster.sedes=a:1"]), "did you mean cluster.seeds?");
+    hint(&with_set_flags(&["seeds=a:1"]), "did you mean cluster.seeds?");
     hint(&with_file("[listeners.tcp.default]\nbnd = 1"), "did you mean listeners.tcp.default.bind?");
     hint(&with_variables(&[("BROKERD_CLUSTR__NAME", "x")]), "did you mean BROKERD_CLUSTER__NAME?");
     hint(&with_variables(&[("BROKERD_CLUSTER_NAME", "x")]), "did you mean BROKERD_CLUSTER__NAME?");
     hint(&with_file("[listeners.quic.default]\nbind = 1"), "the kinds of listeners are tcp, tls, ws, wss and unix");
     hint(&with_file("[cluster.discovery]\ntype = 'static'"), "as in cluster.discovery = \"dns\"");
     hint(&with_file("[empty]"), "empty (b.toml:1): unknown key");
-    assert_eq!(load_err(&with_set(&["zzz=1"])), "zzz (--set): unknown key");
+    assert_eq!(load_err(&with_set_flags(&["zzz=1"])), "zzz (--set): unknown key");
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn wrong_types_and_ranges_name_what_is_allowed() {
         ("log.filter= A\u{ba8}=", "a filter as in info"),
         ("cluster.name=", "1 to 64 characters"),
     ] {
-        let told = load_err(&with_set(&[assignment]));
+        let told = load_err(&with_set_flags(&[assignment]));
         assert!(told.contains(allowed), "{assignment}: {told}");
     }
     let quoted = load_err(&with_file("[mqtt]\nmax_inflight = '5'"));
@@ -72,16 +72,16 @@ fn wrong_types_and_ranges_name_what_is_allowed() {
 #[test]
 fn zero_is_refused_unless_documented() {
     let one_of_each = ["tcp", "tls", "ws", "wss", "unix"].map(|kind| format!("listeners.{kind}.default.backlog=1"));
-    let (_, reader) = super::super::resolve(&with_set(&one_of_each.each_ref().map(String::as_str)));
+    let (_, reader) = super::super::resolve(&with_set_flags(&one_of_each.each_ref().map(String::as_str)));
     let mut numbers = 0;
-    for (key, allowed) in reader.known() {
+    for (key, allowed) in reader.known_keys() {
         let is_number = allowed.contains("an integer") || allowed.contains("a duration") || allowed.contains("bytes");
         let zero = if allowed.contains("a duration") { "0s" } else { "0" };
         if !is_number || allowed.contains("a text") {
             continue;
         }
         numbers += 1;
-        let told = load(&with_set(&[&format!("{key}={zero}")]));
+        let told = load(&with_set_flags(&[&format!("{key}={zero}")]));
         let is_about_value =
             |problem: &crate::Problem| problem.key == *key && !problem.why.starts_with("has no effect");
         let is_refused = told.as_ref().is_err_and(|problems| problems.iter().any(is_about_value));
@@ -105,25 +105,25 @@ fn node_names_that_would_leave_the_data_directory_are_refused() {
 
 #[test]
 fn public_listener_needs_allow_anonymous() {
-    let told = load_err(&with_set(&["listeners.tcp.lan.bind=0.0.0.0:1883"]));
+    let told = load_err(&with_set_flags(&["listeners.tcp.lan.bind=0.0.0.0:1883"]));
     assert!(told.contains("listeners.tcp.lan.bind = \"0.0.0.0:1883\" (--set)"), "{told}");
     assert!(told.contains("set listeners.tcp.lan.allow_anonymous = true"), "{told}");
 }
 
 #[test]
 fn duplicate_listener_addresses_are_refused() {
-    let told = load_err(&with_set(&["listeners.tcp.a.bind=127.0.0.1:5", "listeners.tcp.b.bind=127.0.0.1:5"]));
+    let told = load_err(&with_set_flags(&["listeners.tcp.a.bind=127.0.0.1:5", "listeners.tcp.b.bind=127.0.0.1:5"]));
     assert!(told.contains("127.0.0.1:5 is also the address of listeners.tcp.a.bind"), "{told}");
-    load_ok(&with_set(&["listeners.tcp.a.bind=127.0.0.1:0", "listeners.tcp.b.bind=127.0.0.1:0"]));
-    let told = load_err(&with_set(&["health.listen=127.0.0.1:1883"]));
+    load_ok(&with_set_flags(&["listeners.tcp.a.bind=127.0.0.1:0", "listeners.tcp.b.bind=127.0.0.1:0"]));
+    let told = load_err(&with_set_flags(&["health.listen=127.0.0.1:1883"]));
     assert!(told.starts_with("health.listen = "), "{told}");
-    let told = load_err(&with_set(&["admin.listen=127.0.0.1:1883"]));
+    let told = load_err(&with_set_flags(&["admin.listen=127.0.0.1:1883"]));
     assert!(told.starts_with("admin.listen = "), "the key that was set is named, not the default: {told}");
 }
 
 #[test]
 fn expiries_that_contradict_each_other_are_refused() {
-    let told = load_err(&with_set(&["mqtt.max_session_expiry=60", "mqtt.session_expiry=61"]));
+    let told = load_err(&with_set_flags(&["mqtt.max_session_expiry=60", "mqtt.session_expiry=61"]));
     assert!(told.contains("is longer than mqtt.max_session_expiry = 60"), "{told}");
 }
 
@@ -170,7 +170,7 @@ fn an_address_at_the_wrong_key_does_not_show_its_password() {
         "cluster.secret hunter2",
         "cluster.secret:hunter2",
     ] {
-        let told = load_err(&with_set(&[set]));
+        let told = load_err(&with_set_flags(&[set]));
         assert!(!told.contains("hunter2") && told.starts_with(&set[..13]), "{set}: {told}");
     }
 }
@@ -213,7 +213,7 @@ fn too_many_listeners_are_one_problem() {
 
 #[test]
 fn values_are_shown_short_and_without_control_characters() {
-    let told = load_err(&with_set(&[&format!("log.filter=\u{1b}[31m=={}", "x".repeat(500))]));
+    let told = load_err(&with_set_flags(&[&format!("log.filter=\u{1b}[31m=={}", "x".repeat(500))]));
     assert!(told.contains("\\u{1b}[31m") && told.contains("xxx... (--set)"), "{told}");
     assert!(told.len() < 300, "{told}");
 }
@@ -249,17 +249,17 @@ fn unreadable_config_file_is_reported() {
 #[test]
 fn public_listener_needs_authentication() {
     let open = "listeners.tcp.default.bind=0.0.0.0:1883";
-    let told = load_err(&with_set(&[open]));
+    let told = load_err(&with_set_flags(&[open]));
     assert!(told.contains("set auth.password_file") && told.contains("allow_anonymous = true"), "{told}");
-    load_ok(&with_set(&[open, "listeners.tcp.default.allow_anonymous=true"]));
-    let config = load_ok(&with_set(&[open, "auth.password_file=/etc/brokerd/passwords"]));
+    load_ok(&with_set_flags(&[open, "listeners.tcp.default.allow_anonymous=true"]));
+    let config = load_ok(&with_set_flags(&[open, "auth.password_file=/etc/brokerd/passwords"]));
     assert!(config.listeners.iter().all(|(_, listener)| !listener.allow_anonymous));
-    load_err(&with_set(&[open, "auth.acl_file=/etc/brokerd/acl.conf"]));
+    load_err(&with_set_flags(&[open, "auth.acl_file=/etc/brokerd/acl.conf"]));
 }
 
 #[test]
 fn a_wrong_deny_action_is_refused_with_what_is_allowed() {
-    assert!(load_err(&with_set(&["mqtt.deny_action=shrug"])).contains("expected ignore or disconnect"));
+    assert!(load_err(&with_set_flags(&["mqtt.deny_action=shrug"])).contains("expected ignore or disconnect"));
 }
 
 #[test]
@@ -310,7 +310,7 @@ fn invalid_queue_priority_is_refused() {
         let lines = load_err(&with_file(&format!("{rule}[[queue_priority]]\n{wrong}\n")));
         assert!(lines.contains("entry 2: ") && lines.contains(why), "{wrong}:\n{lines}");
     }
-    assert!(load_err(&with_set(&["persistence.default_priority=middle"])).contains("expected lowest or highest"));
+    assert!(load_err(&with_set_flags(&["persistence.default_priority=middle"])).contains("expected lowest or highest"));
 }
 
 #[test]
@@ -355,31 +355,32 @@ fn invalid_discovery_settings_are_refused() {
             "would send the token unencrypted",
         ),
     ] {
-        let told = load_err(&with_set(&[sets, &[secret]].concat()));
+        let told = load_err(&with_set_flags(&[sets, &[secret]].concat()));
         assert!(told.contains(why), "{sets:?}: {told}");
         assert_eq!(told.lines().count(), 1, "{sets:?}: {told}");
     }
-    let told = load_err(&with_set(&["cluster.discovery=dns", "cluster.dns.name=a"]));
+    let told = load_err(&with_set_flags(&["cluster.discovery=dns", "cluster.dns.name=a"]));
     assert!(told.contains("clustering needs a secret"), "{told}");
-    let config = load_ok(&with_set(&["cluster.discovery=dns", "cluster.dns.name=_g._udp.a", secret]));
+    let config = load_ok(&with_set_flags(&["cluster.discovery=dns", "cluster.dns.name=_g._udp.a", secret]));
     let Discovery::Dns(dns) = config.cluster.discovery else { panic!("{:?}", config.cluster.discovery) };
     assert_eq!((dns.record, dns.port), (DnsRecord::Srv, 7946));
 }
 
 #[test]
 fn unconfigured_auth_source_is_refused() {
-    let told = load_err(&with_set(&["auth.sources=identities"]));
+    let told = load_err(&with_set_flags(&["auth.sources=identities"]));
     assert!(told.contains("\"identities\" is not configured: set auth.identities = true"), "{told}");
-    let told = load_err(&with_set(&["auth.identities=true", "listeners.tcp.default.sources=file"]));
+    let told = load_err(&with_set_flags(&["auth.identities=true", "listeners.tcp.default.sources=file"]));
     assert!(told.contains("listeners.tcp.default.sources") && told.contains("set auth.password_file"), "{told}");
-    let told = load_err(&with_set(&["auth.identities=true", "auth.sources=identities,identities"]));
+    let told = load_err(&with_set_flags(&["auth.identities=true", "auth.sources=identities,identities"]));
     assert!(told.contains("\"identities\" is listed twice"), "{told}");
-    assert!(load_err(&with_set(&["auth.sources=ldap"])).contains("a list of file"));
+    assert!(load_err(&with_set_flags(&["auth.sources=ldap"])).contains("a list of file"));
 }
 
 #[test]
 fn conflicting_size_limits_cause_warnings() {
-    let told = |set: &[&str]| load_ok(&with_set(set)).warnings.iter().map(ToString::to_string).collect::<Vec<_>>();
+    let told =
+        |set: &[&str]| load_ok(&with_set_flags(set)).warnings.iter().map(ToString::to_string).collect::<Vec<_>>();
     assert!(told(&[]).is_empty());
     let firmware = told(&["mqtt.max_packet_size=64MiB"]);
     assert_eq!(firmware.len(), 1, "{firmware:?}");
@@ -397,7 +398,7 @@ fn shared_remote_client_id_causes_warning() {
         let id = format!("bridges.b.remote_clientid={second}");
         let a = ["bridges.a.address=mqtt://127.0.0.1", "bridges.a.topic=['a/#']", "bridges.a.remote_clientid=one"];
         let b = ["bridges.b.address=mqtt://127.0.0.1", "bridges.b.topic=['b/#']", &id];
-        load_ok(&with_set(&[a, b].concat())).warnings.iter().map(ToString::to_string).collect::<String>()
+        load_ok(&with_set_flags(&[a, b].concat())).warnings.iter().map(ToString::to_string).collect::<String>()
     };
     assert!(warnings("one").contains("is also that of bridges.a"), "{}", warnings("one"));
     assert_eq!(warnings("two"), "");

@@ -85,7 +85,7 @@ fn new_store_password_needs_no_restart() {
 }
 
 #[test]
-fn only_turning_the_dashboard_on_is_live() {
+fn dashboard_starts_live_but_stops_by_restart() {
     let on = plan(&running(""), "http.listen = '127.0.0.1:1'\nhttp.behind_proxy = true");
     assert_eq!(changes(&on), ["http.behind_proxy false true Live", "http.listen - \"127.0.0.1:1\" Live"]);
     assert!(plan(&on.next, "").changes.iter().all(|change| change.effect == Effect::Restart));

@@ -21,13 +21,16 @@ use crate::target::{Record, Sink};
 /// Covers everything up to CONNACK. A shorter `timeout` of the bridge takes precedence.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Messages sent one per request are acknowledged only with their whole batch, so a batch has few per parallel request.
-const MESSAGES_PER_LANE: usize = 16;
+const MESSAGES_PER_REQUEST_SLOT: usize = 16;
 
 /// A batch is at most half of the window, so that the next batch arrives while this one is in flight.
-pub(super) fn sink_terms(bridge: &Bridge) -> Terms {
+pub(super) fn sink_capabilities(bridge: &Bridge) -> Terms {
     let is_single = bridge.sink.kind == SinkKind::Http && bridge.sink.shape.format == Format::Single;
-    let window =
-        (usize::from(bridge::WINDOW) / 2).min(if is_single { bridge.requests * MESSAGES_PER_LANE } else { usize::MAX });
+    let window = (usize::from(bridge::WINDOW) / 2).min(if is_single {
+        bridge.requests * MESSAGES_PER_REQUEST_SLOT
+    } else {
+        usize::MAX
+    });
     Terms { has_session: true, window, is_v5: false, has_subscription_ids: false }
 }
 
@@ -81,7 +84,7 @@ impl Driver<'_> {
                 self.machine.retained_is(delivered, current.as_deref());
             }
             (Action::LookAhead(search), ..) => {
-                self.jobs.spawn(brokerd_base::boxed(look_ahead(shared.workers.clone(), bridge.session(), search)));
+                self.jobs.spawn(brokerd_base::boxed(search_queue(shared.workers.clone(), bridge.session(), search)));
             }
 
             (Action::Store(letters), ..) => {
@@ -110,7 +113,7 @@ impl Driver<'_> {
                 let _ = closing.await; // it has its own timeout
             }
             // A CONNECT would fetch the session back from another node.
-            if !shared.is_here(&bridge).await {
+            if !shared.runs_on_this_node(&bridge).await {
                 return Completion::Queue(Err(Failure::later("another node has the session")));
             }
             Completion::Queue(Queue::open(&shared, &bridge, window).await.map(Box::new))
@@ -163,7 +166,7 @@ async fn connect(bridge: Arc<Bridge>, address: usize, greets: bool, limits: Limi
     }
 }
 
-async fn look_ahead(workers: Workers, session: String, search: Search) -> Completion {
+async fn search_queue(workers: Workers, session: String, search: Search) -> Completion {
     let keeps_order = search.keeps_order();
     let rank = Arc::new(move |in_flight, delivery: &Delivery| {
         search.rank(in_flight, Receipt::of(&delivery.subscription_ids)?.id, &delivery.message)

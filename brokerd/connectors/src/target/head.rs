@@ -17,7 +17,7 @@ pub(super) fn host(address: &BridgeAddress) -> String {
     if address.port == usual { host } else { format!("{host}:{}", address.port) }
 }
 
-pub(super) async fn exchange(
+pub(super) async fn send_request(
     stream: &mut dyn Stream,
     method: &str,
     target: &str,
@@ -30,11 +30,11 @@ pub(super) async fn exchange(
     request.extend(b"\r\n");
     stream.write_all(&request).await?;
     stream.flush().await?;
-    read_head(stream).await
+    read_response_head(stream).await
 }
 
 /// Reads single bytes, because the bytes after the head belong to the next protocol.
-async fn read_head(stream: &mut dyn Stream) -> io::Result<Response<()>> {
+async fn read_response_head(stream: &mut dyn Stream) -> io::Result<Response<()>> {
     let not_http = || io::Error::other("the answer is not HTTP: check the scheme and the port");
     let mut head = Vec::new();
     while !head.ends_with(b"\n\r\n") && !head.ends_with(b"\n\n") {

@@ -33,13 +33,13 @@ const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 pub(super) struct Kafka {
     bridge: Bridge,
-    mode: Mode,
+    mode: ProducerMode,
     /// Has no records in flight. `None` if the last producer was left in an unknown state.
     producer: Option<Producer>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Mode {
+enum ProducerMode {
     /// Kafka recognizes a request that is sent again.
     Idempotent,
     /// For servers and users that do not allow idempotence. A lost response causes duplicates.
@@ -51,8 +51,8 @@ type Outcome = Result<(), Code>;
 
 impl Kafka {
     pub(super) async fn connect(bridge: &Bridge) -> Result<Self, Failure> {
-        let producer = Producer::connect(bridge, Mode::Idempotent).await?;
-        Ok(Self { bridge: bridge.clone(), mode: Mode::Idempotent, producer: Some(producer) })
+        let producer = Producer::connect(bridge, ProducerMode::Idempotent).await?;
+        Ok(Self { bridge: bridge.clone(), mode: ProducerMode::Idempotent, producer: Some(producer) })
     }
 
     /// `Ok` means that all in-sync replicas have the record.
@@ -80,12 +80,12 @@ impl Kafka {
         let results = outcomes.iter().map(|outcome| outcome.map_err(|code| producer.explain(code))).collect();
         let fatal = producer.fatal_error().map(|(code, _)| code);
         let mut errors = outcomes.iter().filter_map(|outcome| outcome.err()).chain(fatal);
-        if self.mode == Mode::Idempotent && errors.any(forbids_idempotence) {
+        if self.mode == ProducerMode::Idempotent && errors.any(forbids_idempotence) {
             tracing::warn!(
                 bridge = self.bridge.name,
                 "Kafka does not allow idempotent writes: retries can cause duplicates"
             );
-            self.mode = Mode::AtLeastOnce;
+            self.mode = ProducerMode::AtLeastOnce;
         } else if fatal.is_none() && !outcomes.contains(&Err(Code::MessageTimedOut)) {
             self.producer = Some(producer);
         }
@@ -145,13 +145,13 @@ fn failure_kind(code: Code) -> Kind {
 /// A librdkafka producer for one topic.
 struct Producer {
     /// `None` only while it is dropped.
-    client: Option<ThreadedProducer<Events>>,
-    events: Events,
+    client: Option<ThreadedProducer<KafkaCallbacks>>,
+    events: KafkaCallbacks,
     topic: String,
 }
 
 impl Producer {
-    async fn connect(bridge: &Bridge, mode: Mode) -> Result<Self, Failure> {
+    async fn connect(bridge: &Bridge, mode: ProducerMode) -> Result<Self, Failure> {
         let password = super::password(bridge).await?;
         let bridge = bridge.clone();
         let (done_tx, done_rx) = oneshot::channel();
@@ -166,7 +166,7 @@ impl Producer {
     }
 
     /// Blocks on the disk.
-    fn create(bridge: &Bridge, mode: Mode, password: &str) -> Result<Self, Failure> {
+    fn create(bridge: &Bridge, mode: ProducerMode, password: &str) -> Result<Self, Failure> {
         let unusable = |why: &str| Failure::misconfigured(format!("Kafka client cannot start: {why}"));
         let Target::Kafka { topic, sasl } = &bridge.target else { return Err(unusable("the address is not Kafka's")) };
         if bridge.has_tls {
@@ -175,7 +175,7 @@ impl Producer {
         }
         let mut config = settings(bridge, mode);
         add_security(&mut config, bridge, *sasl, password);
-        let events = Events::default();
+        let events = KafkaCallbacks::default();
         let client = config.create_with_context(events.clone()).map_err(|error| match error {
             KafkaError::ClientCreation(why) => unusable(&escape_for_log(&why)),
             // The text of these errors contains the value, which may be the password.
@@ -190,7 +190,7 @@ impl Producer {
         for timeout in METADATA_TIMEOUTS {
             let Some(client) = &self.client else { break };
             if let Ok(metadata) = client.client().fetch_metadata(Some(&self.topic), timeout) {
-                *self.events.0.lock() = Connections::default();
+                *self.events.0.lock() = ConnectionErrors::default();
                 return match metadata.topics().first().map(|topic| topic.error().map(Code::from)) {
                     Some(None) => Ok(()),
                     Some(Some(code)) => Err(self.explain(code)),
@@ -215,7 +215,7 @@ impl Producer {
             });
         }
         if outcomes.iter().all(Result::is_ok) {
-            *self.events.0.lock() = Connections::default();
+            *self.events.0.lock() = ConnectionErrors::default();
         }
         outcomes
     }
@@ -288,7 +288,7 @@ fn code_of(error: &KafkaError) -> Code {
     error.rdkafka_error_code().unwrap_or(Code::Fail)
 }
 
-fn settings(bridge: &Bridge, mode: Mode) -> ClientConfig {
+fn settings(bridge: &Bridge, mode: ProducerMode) -> ClientConfig {
     let servers: Vec<_> = bridge.addresses.iter().map(|at| format!("{}:{}", at.bracketed_host(), at.port)).collect();
     let millis = |time: Duration| time.as_millis().to_string();
     let mut config = ClientConfig::new();
@@ -296,9 +296,9 @@ fn settings(bridge: &Bridge, mode: Mode) -> ClientConfig {
         .set("bootstrap.servers", servers.join(","))
         .set("client.id", "brokerd")
         .set("acks", "all")
-        .set("enable.idempotence", (mode == Mode::Idempotent).to_string())
+        .set("enable.idempotence", (mode == ProducerMode::Idempotent).to_string())
         // Without idempotence, a second request could overtake one that is retried.
-        .set("max.in.flight", if mode == Mode::Idempotent { "5" } else { "1" })
+        .set("max.in.flight", if mode == ProducerMode::Idempotent { "5" } else { "1" })
         // The default of librdkafka differs from that of Kafka's Java client.
         .set("partitioner", "murmur2")
         .set("allow.auto.create.topics", "false")
@@ -350,11 +350,11 @@ fn add_security(config: &mut ClientConfig, bridge: &Bridge, sasl: Sasl, password
 
 /// Receives the callbacks of librdkafka, on the producer's polling thread.
 #[derive(Clone, Default)]
-struct Events(Arc<Mutex<Connections>>);
+struct KafkaCallbacks(Arc<Mutex<ConnectionErrors>>);
 
 /// What has happened to the connections since the last success. librdkafka reconnects by itself, and reports only a timeout.
 #[derive(Default)]
-struct Connections {
+struct ConnectionErrors {
     last_error: Option<(Code, String)>,
     are_all_down: bool,
 }
@@ -370,7 +370,7 @@ fn parse_refusal(line: &str) -> Option<String> {
     Some(format!("{error}{remedy}"))
 }
 
-impl ClientContext for Events {
+impl ClientContext for KafkaCallbacks {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
         if !matches!(level, RDKafkaLogLevel::Debug) {
             tracing::info!(target: "rdkafka", facility, text, "the Kafka client reports");
@@ -392,7 +392,7 @@ impl ClientContext for Events {
     }
 }
 
-impl ProducerContext for Events {
+impl ProducerContext for KafkaCallbacks {
     type DeliveryOpaque = Box<oneshot::Sender<Outcome>>;
 
     fn delivery(&self, result: &DeliveryResult<'_>, report: Self::DeliveryOpaque) {

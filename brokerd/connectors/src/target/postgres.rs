@@ -60,7 +60,7 @@ impl Postgres {
         let insertion = Insertion::open(meter.wrap(stream), login, statement).await.map_err(failed)?;
         let session = Arc::new(Session { insertion, bridge: bridge.clone(), address: address.clone(), peer });
         cancel_on_drop(&session, session.insertion.check()).await.map_err(failed)?;
-        let binary = if reads_only_text(statement) { BinaryFormat::Hex } else { BinaryFormat::Base64 };
+        let binary = if ignores_binary_payload(statement) { BinaryFormat::Hex } else { BinaryFormat::Base64 };
         Ok(Self { session, meter, binary, is_broken: false })
     }
 
@@ -85,7 +85,7 @@ impl Postgres {
 }
 
 /// Whether the statement would store NULL for a payload in `payload_base64`.
-fn reads_only_text(statement: &str) -> bool {
+fn ignores_binary_payload(statement: &str) -> bool {
     let words = || statement.split(|c: char| !c.is_alphanumeric() && c != '_');
     let has = |wanted| words().any(|word| word.eq_ignore_ascii_case(wanted));
     has("payload") && !has("payload_base64")

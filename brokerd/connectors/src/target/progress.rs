@@ -44,7 +44,7 @@ pub(super) struct Metered {
 
 /// A server may answer and close before it has the whole request, as with HTTP 413. A write error would hide that
 /// answer. The reader gets the answer, and then reports the end of the connection.
-fn leave_reset_to_reader<T>(result: io::Result<T>) -> Poll<io::Result<T>> {
+fn pending_on_reset<T>(result: io::Result<T>) -> Poll<io::Result<T>> {
     match result {
         Err(error) if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {
             Poll::Pending
@@ -65,11 +65,11 @@ impl AsyncWrite for Metered {
         if let Ok(count) = written {
             self.meter.0.lock().0.fetch_add(count as u64, Ordering::Relaxed);
         }
-        leave_reset_to_reader(written)
+        pending_on_reset(written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        leave_reset_to_reader(ready!(Pin::new(&mut self.stream).poll_flush(cx)))
+        pending_on_reset(ready!(Pin::new(&mut self.stream).poll_flush(cx)))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -61,7 +61,7 @@ async fn tunnel(host: &str, port: u16, address: &BridgeAddress, timeout: Duratio
     let target = format!("{}:{}", address.bracketed_host(), address.port);
     let headers = header_map(&[("host", &*target), ("user-agent", AGENT_NAME)])?;
     let proxy = format!("the proxy {host} port {port}");
-    let answer = head::exchange(&mut stream, "CONNECT", &target, &headers).await;
+    let answer = head::send_request(&mut stream, "CONNECT", &target, &headers).await;
     let status = answer.map_err(|error| Failure::later(format!("{proxy}: {error}")))?.status();
     let why = format!("{proxy} answers {status} to CONNECT {target}");
     match status.as_u16() {

@@ -21,7 +21,7 @@ use super::credentials::load;
 
 /// One TLS record. A larger buffer would hide the progress of a slow connection.
 const MAX_BUFFERED: usize = 16 << 10;
-const KEYS: Keys = Keys::TLS_CA.with_certificate();
+const CONFIG_KEYS: Keys = Keys::TLS_CA.with_certificate();
 
 pub(super) struct Settings {
     /// Without it, any certificate is accepted.
@@ -70,11 +70,11 @@ pub(super) async fn handshake(
         .map_err(|_| Failure::misconfigured(format!("{place}: no certificate can have the name `{name}`")))?;
     let connecting = TlsConnector::from(trust).connect_with(name, tcp, |tls| tls.set_buffer_limit(Some(MAX_BUFFERED)));
     let error = match connecting.await {
-        Ok(stream) => return Ok(Box::new(Encrypted(stream))),
+        Ok(stream) => return Ok(Box::new(TlsConnection(stream))),
         Err(error) => error,
     };
     let can_rename = matches!(address.target, Target::Mqtt | Target::Http { .. });
-    let keys = if can_rename { KEYS.with_server_name() } else { KEYS };
+    let keys = if can_rename { CONFIG_KEYS.with_server_name() } else { CONFIG_KEYS };
     Err(match keys.explain(&error) {
         Some(why) => Failure::misconfigured(format!("{place}: {why}")),
         None => Failure::later(format!("{place}: {error}")),
@@ -83,11 +83,11 @@ pub(super) async fn handshake(
 
 /// With TLS 1.3, a server refuses a client certificate only after the handshake. The error of that read contains a
 /// [`Failure`].
-struct Encrypted(TlsStream<TcpStream>);
+struct TlsConnection(TlsStream<TcpStream>);
 
-impl AsyncRead for Encrypted {
+impl AsyncRead for TlsConnection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf).map_err(|error| match KEYS.explain_alert(&error) {
+        Pin::new(&mut self.0).poll_read(cx, buf).map_err(|error| match CONFIG_KEYS.explain_alert(&error) {
             Some(why) => io::Error::other(Failure::misconfigured(why)),
             // The text of rustls has a link to its manual.
             None if error.kind() == io::ErrorKind::UnexpectedEof => {
@@ -98,7 +98,7 @@ impl AsyncRead for Encrypted {
     }
 }
 
-impl AsyncWrite for Encrypted {
+impl AsyncWrite for TlsConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, buf)
     }

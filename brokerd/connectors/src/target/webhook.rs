@@ -19,7 +19,7 @@ use super::{Progress, Record};
 /// How long a server may refuse every device before the next address is tried.
 const FAILOVER_DELAY: Duration = Duration::from_secs(2);
 /// How many publishers a lane may postpone in one batch. If more must wait, the whole server is busy.
-const MAX_POSTPONED: usize = 2;
+const MAX_POSTPONED_PUBLISHERS: usize = 2;
 
 pub(super) struct Webhook {
     format: Format,
@@ -58,7 +58,7 @@ impl Webhook {
         };
         let mut result = self.lanes[0].post(body, None, progress).await;
         // If the server takes an empty array, the path is right.
-        let may_be_right = self.format == Format::Array || self.trusts_address();
+        let may_be_right = self.format == Format::Array || self.should_keep_address();
         if may_be_right && self.lanes[0].may_be_unknown_device() && self.probe().await.is_ok() {
             result = result.map_err(as_refusal);
         }
@@ -66,7 +66,7 @@ impl Webhook {
         vec![Answer::for_records(&batch, result)]
     }
 
-    fn trusts_address(&self) -> bool {
+    fn should_keep_address(&self) -> bool {
         !self.has_other_addresses || self.failing_since.is_none_or(|it| it.elapsed() < FAILOVER_DELAY)
     }
 
@@ -81,7 +81,7 @@ impl Webhook {
             let key = BuildHasherDefault::<DefaultHasher>::new().hash_one(publisher(&record));
             parts[(key % self.lanes.len() as u64) as usize].push(record);
         }
-        let trusts_address = self.trusts_address();
+        let trusts_address = self.should_keep_address();
         let mut sending = JoinSet::new();
         for (part, mut lane) in parts.into_iter().zip(std::mem::take(&mut self.lanes)) {
             let progress = progress.clone();
@@ -130,7 +130,8 @@ async fn send_in_order(
         let mut numbers = vec![record.number];
         if let Err(failure) = &result {
             postponed += 1;
-            let goes_on = matches!(failure.kind, Kind::Later(_)) && lane.has_response() && postponed <= MAX_POSTPONED;
+            let goes_on =
+                matches!(failure.kind, Kind::Later(_)) && lane.has_response() && postponed <= MAX_POSTPONED_PUBLISHERS;
             let mut waiting = vec![record];
             for later in std::mem::take(&mut records) {
                 let follows = |it: &Record| {

@@ -27,7 +27,7 @@ pub(super) async fn upgrade(
         ("sec-websocket-key", &key),
     ])?);
     let failed = |kind, why: &str| Failure::new(kind, format!("WebSocket to {}: {why}", address.shown()));
-    let answer = head::exchange(&mut *stream, "GET", path, &request).await;
+    let answer = head::send_request(&mut *stream, "GET", path, &request).await;
     let answer = answer.map_err(|error| failed(Kind::Later(None), &error.to_string()))?;
     let header = |name| answer.headers().get(name)?.to_str().ok();
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use brokerd_base::limits;
 use tokio::time::Instant;
 
-use super::bind::Listening;
+use super::bind::ListeningSockets;
 use super::refusal_log::RefusalLog;
 use super::{Clients, Connected, Listener, rate};
 
@@ -20,7 +20,7 @@ const ACCEPT_BATCH: usize = 16;
 
 /// Accepts forever. Connections above `max_connect_rate`, or without a TLS handshake permit, wait in the kernel's
 /// backlog. Connections above `max_connections` or the descriptor limit are closed.
-pub(super) async fn accept(socket: &Listening, listener: &Arc<Listener>, clients: &dyn Clients) {
+pub(super) async fn accept(socket: &ListeningSockets, listener: &Arc<Listener>, clients: &dyn Clients) {
     let mut rate = RateLimit::new(listener.config.max_connect_rate);
     let (mut has_waited, mut descriptors) = (false, limits::client_fd_limit());
     let mut full = RefusalLog::default();
@@ -93,7 +93,7 @@ impl RateLimit {
         }
         let now = u64::try_from(self.since.elapsed().as_nanos()).unwrap_or(u64::MAX);
         self.full_at = rate::consume(self.full_at, 1, self.per_second, now);
-        let debt = rate::debt(self.full_at, now);
+        let debt = rate::refill_delay(self.full_at, now);
         if debt.is_zero() {
             return false;
         }

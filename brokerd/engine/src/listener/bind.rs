@@ -32,7 +32,7 @@ pub struct BindError {
 }
 
 #[derive(Debug)]
-pub(super) struct Bound {
+pub(super) struct BoundSockets {
     /// Two for `localhost`.
     sockets: Vec<Socket>,
     file: Option<SocketFile>,
@@ -57,7 +57,7 @@ impl Drop for SocketFile {
 }
 
 #[derive(Debug)]
-pub(super) struct Listening(Vec<(ListenSocket, Readiness)>);
+pub(super) struct ListeningSockets(Vec<(ListenSocket, Readiness)>);
 
 #[derive(Debug)]
 enum ListenSocket {
@@ -87,7 +87,7 @@ impl ListenSocket {
     }
 }
 
-impl Listening {
+impl ListeningSockets {
     /// Changes the backlog, and the mode of a socket's file, while the socket listens.
     pub(super) fn reconfigure(&self, config: &config::Listener) -> io::Result<()> {
         let backlog = i32::try_from(config.backlog).unwrap_or(i32::MAX);
@@ -132,11 +132,11 @@ fn poll_accept(
 
 /// Binds the sockets of `to`. Also returns the bound address with its real port. Warnings name the configuration key
 /// `key`.
-pub(super) fn bind(key: &str, to: &Bind) -> io::Result<(Bound, Bind)> {
+pub(super) fn bind(key: &str, to: &Bind) -> io::Result<(BoundSockets, Bind)> {
     match to {
         Bind::Address(listen) => {
             let (sockets, bound) = sockets::bind(key, *listen, bind_tcp)?;
-            Ok((Bound { sockets, file: None }, Bind::Address(bound)))
+            Ok((BoundSockets { sockets, file: None }, Bind::Address(bound)))
         }
         Bind::Path { path, mode } => {
             remove_stale_socket(path)?;
@@ -147,7 +147,7 @@ pub(super) fn bind(key: &str, to: &Bind) -> io::Result<(Bound, Bind)> {
             let file = SocketFile { path: path.clone(), device: metadata.dev(), inode: metadata.ino() };
             // The socket does not listen yet, so nobody can connect before the mode is set.
             std::fs::set_permissions(path, std::fs::Permissions::from_mode(*mode))?;
-            Ok((Bound { sockets: vec![socket], file: Some(file) }, to.clone()))
+            Ok((BoundSockets { sockets: vec![socket], file: Some(file) }, to.clone()))
         }
     }
 }
@@ -181,8 +181,8 @@ fn remove_stale_socket(path: &Path) -> io::Result<()> {
     }
 }
 
-impl Bound {
-    pub(super) fn listen(self, backlog: u32) -> io::Result<Listening> {
+impl BoundSockets {
+    pub(super) fn listen(self, backlog: u32) -> io::Result<ListeningSockets> {
         let mut file = self.file;
         let listen = |socket: Socket| {
             socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
@@ -192,7 +192,7 @@ impl Bound {
             };
             Ok((socket, Readiness::new()))
         };
-        self.sockets.into_iter().map(listen).collect::<io::Result<_>>().map(Listening)
+        self.sockets.into_iter().map(listen).collect::<io::Result<_>>().map(ListeningSockets)
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::bind::{BindError, Bound, Listening, bind};
+use super::bind::{BindError, BoundSockets, ListeningSockets, bind};
 use super::certificate::{self, Certificate, LoadedTls};
 use super::saved_crls::SavedCrls;
 use super::tls_files::{FileError, TlsFiles};
@@ -63,10 +63,10 @@ pub(super) struct ManagedListener {
 }
 
 pub(super) enum SocketState {
-    Bound(Bound),
+    Bound(BoundSockets),
     Listening {
         /// Weak, because the accepting task must close the socket on its own thread.
-        socket: Weak<Listening>,
+        socket: Weak<ListeningSockets>,
         stop: CancellationToken,
         /// Reports the end of the task, when the address is free again.
         task_done: oneshot::Receiver<()>,
@@ -167,7 +167,7 @@ impl Listeners {
     }
 
     /// Starts the task that accepts the connections of a socket.
-    pub(super) fn accept(&self, listener: Arc<Listener>, listening: Listening) -> SocketState {
+    pub(super) fn accept(&self, listener: Arc<Listener>, listening: ListeningSockets) -> SocketState {
         let (stop, clients, listening) = (self.shutdown.child_token(), self.clients.clone(), Arc::new(listening));
         listener.set_state(State::Running);
         let (stopped, (over, task_done), socket) = (stop.clone(), oneshot::channel(), Arc::downgrade(&listening));

@@ -88,7 +88,7 @@ struct SharedState {
 }
 
 impl Listener {
-    fn revokes(&self, chain: &[impl AsRef<[u8]>]) -> bool {
+    fn is_chain_revoked(&self, chain: &[impl AsRef<[u8]>]) -> bool {
         let revocations = self.tls.as_ref().map(|loaded| loaded.read().contents.revocations.clone());
         revocations.is_some_and(|it| it.revokes(chain.iter().map(AsRef::as_ref)))
     }
@@ -304,7 +304,7 @@ impl Connected {
     /// handshake.
     #[must_use]
     pub fn is_revoked(&self, transport: &Transport) -> bool {
-        transport.has_chain(|chain| self.listener.latest().revokes(chain))
+        transport.has_chain(|chain| self.listener.latest().is_chain_revoked(chain))
     }
 
     /// The arguments of [`Listeners::revoke`], for use after the connection ends. `None` without a client certificate.
@@ -336,8 +336,8 @@ impl Listeners {
     #[must_use]
     pub fn revoke(&self, id: &str, chain: &[Vec<u8>]) -> bool {
         match self.iter().find(|listener| listener.id() == id) {
-            Some(listener) => listener.revokes(chain),
-            None => self.iter().any(|listener| listener.revokes(chain)),
+            Some(listener) => listener.is_chain_revoked(chain),
+            None => self.iter().any(|listener| listener.is_chain_revoked(chain)),
         }
     }
 }

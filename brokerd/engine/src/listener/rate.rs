@@ -21,7 +21,7 @@ pub(super) fn consume(full: Bucket, amount: u64, rate: u64, now: u64) -> Bucket 
 }
 
 /// How long the bucket remains in debt.
-pub(super) const fn debt(full: Bucket, now: u64) -> Duration {
+pub(super) const fn refill_delay(full: Bucket, now: u64) -> Duration {
     Duration::from_nanos(full.saturating_sub(now.saturating_add(SECOND)))
 }
 
@@ -88,12 +88,12 @@ impl RateLimiter {
         let mut pause = Pause::default();
         for (at, rate) in rates(self.per_client).into_iter().enumerate().filter(|(_, rate)| *rate > 0) {
             sent.0[at] = consume(sent.0[at], amounts[at], rate, now);
-            pause.own = pause.own.max(debt(sent.0[at], now));
+            pause.own = pause.own.max(refill_delay(sent.0[at], now));
         }
         for (at, rate) in rates(self.total).into_iter().enumerate().filter(|(_, rate)| *rate > 0) {
             let take = |full| Some(consume(full, amounts[at], rate, now));
             let before = self.buckets[at].fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).unwrap_or_default();
-            pause.total = pause.total.max(debt(consume(before, amounts[at], rate, now), now));
+            pause.total = pause.total.max(refill_delay(consume(before, amounts[at], rate, now), now));
         }
         pause
     }

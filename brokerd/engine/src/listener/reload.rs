@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use brokerd_config::{self as config, Bind};
 use tokio::sync::OwnedMutexGuard;
 
-use super::bind::{BindError, Listening, bind};
+use super::bind::{BindError, ListeningSockets, bind};
 use super::certificate::LoadedTls;
 use super::control::{ManagedListener, SocketState, bind_error, bind_key, close_socket, load_tls, tls_error};
 use super::{Listener, Listeners, Service, State};
@@ -38,7 +38,7 @@ enum Address {
     /// The listener keeps its socket.
     Same,
     /// A new socket, and its address with the real port.
-    Bound(Listening, Bind),
+    Bound(ListeningSockets, Bind),
     /// A socket that this reload closes still has the port, as in a change from 127.0.0.1:1883 to 0.0.0.0:1883.
     Occupied,
 }
@@ -131,7 +131,7 @@ impl NewListeners {
     /// An address is still unavailable. The old sockets then listen again.
     pub async fn rebind(self) -> Result<Rebound, BindError> {
         let mut rebound = Rebound { plan: self, closed: Vec::new() };
-        match rebound.exchange_sockets().await {
+        match rebound.replace_sockets().await {
             Ok(()) => Ok(rebound),
             Err(error) => {
                 rebound.undo();
@@ -142,7 +142,7 @@ impl NewListeners {
 }
 
 impl Rebound {
-    async fn exchange_sockets(&mut self) -> Result<(), BindError> {
+    async fn replace_sockets(&mut self) -> Result<(), BindError> {
         let NewListeners { old, new, .. } = &mut self.plan;
         for old in old.iter_mut() {
             match new.iter().find(|new| keeps_socket(&old.configured, &new.config)) {

@@ -32,9 +32,9 @@ struct Tasks {
 }
 
 /// The waiting tasks of a worker that shares its thread with others, as in the simulator.
-pub(crate) struct SharedThread(Option<Tasks>);
+pub(crate) struct SimulatedThread(Option<Tasks>);
 
-impl SharedThread {
+impl SimulatedThread {
     /// Takes over from the latest [`Sockets::new`].
     pub(crate) fn take() -> Self {
         Self(TASKS.take())
@@ -111,7 +111,7 @@ impl Sockets {
 
 /// Assigns a number to a socket, by which epoll reports it to the worker. `is_known` means that the socket is already
 /// registered.
-pub(super) fn assign_number(registry: &Registry, socket: RawFd, number: u32, is_known: bool) -> io::Result<()> {
+pub(super) fn register_with_token(registry: &Registry, socket: RawFd, number: u32, is_known: bool) -> io::Result<()> {
     register(registry, socket, Token(number as usize), Interest::READABLE, is_known)
 }
 
@@ -169,13 +169,13 @@ impl Readiness {
     }
 
     /// For a socket that the thread has registered by number.
-    pub(super) fn from_numbered(socket: RawFd) -> io::Result<Self> {
+    pub(super) fn from_worker_token(socket: RawFd) -> io::Result<Self> {
         let waits = Self::new();
         waits.register_task(socket, Interest::READABLE, true)?;
         Ok(waits)
     }
 
-    pub(super) fn is_known(&self) -> bool {
+    pub(super) fn is_registered(&self) -> bool {
         self.0.lock().slot.is_some()
     }
 
@@ -195,7 +195,7 @@ impl Readiness {
     }
 
     pub(super) fn deregister(self, socket: RawFd) -> io::Result<()> {
-        if self.is_known() {
+        if self.is_registered() {
             return with_tasks(|tasks| tasks.registry.deregister(&mut SourceFd(&socket)));
         }
         Ok(())

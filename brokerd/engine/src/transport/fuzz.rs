@@ -32,7 +32,7 @@ pub fn web_socket(bytes: &[u8], cuts: impl Iterator<Item = usize>, most: u64) ->
         }
         rest = behind;
     }
-    decoded.control = socket.control().to_vec();
+    decoded.control = socket.pending_control_frames().to_vec();
     decoded.has_ended = socket.has_ended;
     decoded
 }

@@ -22,7 +22,7 @@ impl Layers {
 
     pub(super) fn wants_write(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.wants_write())
-            || self.web_socket.as_ref().is_some_and(|web_socket| !web_socket.control().is_empty())
+            || self.web_socket.as_ref().is_some_and(|web_socket| !web_socket.pending_control_frames().is_empty())
     }
 
     pub(super) fn read(&mut self, socket: &Socket, buffer: &mut [u8]) -> io::Result<ReadOutcome> {
@@ -52,15 +52,15 @@ impl Layers {
         if web_socket.has_ended {
             return Err(ErrorKind::BrokenPipe.into()); // nothing may follow a close frame
         }
-        while !web_socket.control().is_empty() {
-            let sent = write_stream(&mut self.tls, socket, &[], web_socket.control())?;
-            web_socket.sent_control(sent);
+        while !web_socket.pending_control_frames().is_empty() {
+            let sent = write_stream(&mut self.tls, socket, &[], web_socket.pending_control_frames())?;
+            web_socket.record_control_sent(sent);
         }
         web_socket.begin_frame(bytes.len());
         loop {
-            let payload = &bytes[..bytes.len().min(web_socket.frame_left())];
+            let payload = &bytes[..bytes.len().min(web_socket.unsent_payload_len())];
             let sent = write_stream(&mut self.tls, socket, web_socket.frame_header(), payload)?;
-            match web_socket.sent(sent) {
+            match web_socket.record_sent(sent) {
                 0 if !payload.is_empty() => {}
                 count => return Ok(count),
             }
@@ -69,9 +69,9 @@ impl Layers {
 
     pub(super) fn flush(&mut self, socket: &Socket) -> io::Result<()> {
         if let Some(web_socket) = &mut self.web_socket {
-            while !web_socket.control().is_empty() {
-                let sent = write_stream(&mut self.tls, socket, &[], web_socket.control())?;
-                web_socket.sent_control(sent);
+            while !web_socket.pending_control_frames().is_empty() {
+                let sent = write_stream(&mut self.tls, socket, &[], web_socket.pending_control_frames())?;
+                web_socket.record_control_sent(sent);
             }
         }
         self.tls.as_mut().map_or(Ok(()), |tls| tls.flush(socket))
@@ -97,8 +97,8 @@ fn read_stream(tls: &mut Option<Box<Tls>>, socket: &Socket, buffer: &mut [u8]) -
 
 fn write_stream(tls: &mut Option<Box<Tls>>, socket: &Socket, first: &[u8], second: &[u8]) -> io::Result<usize> {
     match tls {
-        Some(tls) => tls.write_two(socket, first, second),
+        Some(tls) => tls.write_vectored(socket, first, second),
         None if first.is_empty() => socket.try_write(second),
-        None => socket.try_write_two(first, second),
+        None => socket.try_write_vectored(first, second),
     }
 }

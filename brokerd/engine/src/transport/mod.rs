@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 
-pub(crate) use self::epoll::{Readiness, SharedThread};
+pub(crate) use self::epoll::{Readiness, SimulatedThread};
 pub use self::epoll::{Ready, Sockets};
 use self::layers::Layers;
 use self::socket::Socket;
@@ -110,7 +110,7 @@ impl Transport {
 
     /// Gives the socket a number, by which epoll reports it to the worker instead of a task.
     pub fn name(&mut self, registry: &Registry, number: u32) -> io::Result<()> {
-        self.socket_mut().assign_number(registry, number)
+        self.socket_mut().assign_worker_token(registry, number)
     }
 
     /// Reports the connection to its worker once the kernel can take more data.
@@ -125,7 +125,7 @@ impl Transport {
 
     /// Reverts [`Self::name`]: tasks can wait for the connection again.
     pub fn unname(&mut self) -> io::Result<()> {
-        self.socket_mut().release_number()
+        self.socket_mut().release_worker_token()
     }
 
     pub const fn is_plain(&self) -> bool {
@@ -154,7 +154,7 @@ impl Transport {
 
     /// Whether the client has sent any TLS data. A socket may be reported as readable before that.
     pub fn has_begun_handshake(&self) -> bool {
-        self.with_tls(Tls::has_begun).unwrap_or(false)
+        self.with_tls(Tls::has_received_data).unwrap_or(false)
     }
 
     pub fn is_resumed(&self) -> bool {
@@ -308,7 +308,7 @@ impl Transport {
     }
 
     pub fn is_abandoned(&self) -> bool {
-        self.socket().is_abandoned()
+        self.socket().is_closed_by_peer()
     }
 
     const fn socket(&self) -> &Socket {

@@ -56,9 +56,9 @@ impl Socket {
         Ok(self.socket)
     }
 
-    pub(super) fn assign_number(&mut self, registry: &Registry, number: u32) -> io::Result<()> {
-        let is_known = self.readiness.as_ref().is_none_or(Readiness::is_known);
-        epoll::assign_number(registry, self.socket.as_raw_fd(), number, is_known)?;
+    pub(super) fn assign_worker_token(&mut self, registry: &Registry, number: u32) -> io::Result<()> {
+        let is_known = self.readiness.as_ref().is_none_or(Readiness::is_registered);
+        epoll::register_with_token(registry, self.socket.as_raw_fd(), number, is_known)?;
         self.readiness = None;
         Ok(())
     }
@@ -67,8 +67,8 @@ impl Socket {
         epoll::watch_writable(registry, self.socket.as_raw_fd(), number)
     }
 
-    pub(super) fn release_number(&mut self) -> io::Result<()> {
-        self.readiness = Some(Readiness::from_numbered(self.socket.as_raw_fd())?);
+    pub(super) fn release_worker_token(&mut self) -> io::Result<()> {
+        self.readiness = Some(Readiness::from_worker_token(self.socket.as_raw_fd())?);
         Ok(())
     }
 
@@ -95,7 +95,7 @@ impl Socket {
     }
 
     /// Whether the other side has closed the connection, even if unread data precedes the end.
-    pub(super) fn is_abandoned(&self) -> bool {
+    pub(super) fn is_closed_by_peer(&self) -> bool {
         poll(&mut [PollFd::from_borrowed_fd(self.socket.fd(), PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
     }
 
@@ -117,7 +117,7 @@ impl Socket {
         })
     }
 
-    pub(super) fn try_write_two(&self, first: &[u8], second: &[u8]) -> io::Result<usize> {
+    pub(super) fn try_write_vectored(&self, first: &[u8], second: &[u8]) -> io::Result<usize> {
         let both = [IoSlice::new(first), IoSlice::new(second)];
         self.record_write(match &self.socket {
             StdSocket::Tcp(socket) => (&*socket).write_vectored(&both),

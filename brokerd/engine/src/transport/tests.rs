@@ -67,7 +67,7 @@ async fn read_to_end(server: &Transport) -> Vec<u8> {
 }
 
 #[test]
-fn plain_transport_adds_one_word() {
+fn transport_is_one_usize_larger_than_socket() {
     let socket = size_of::<TcpStream>();
     assert!(size_of::<Transport>() <= socket + size_of::<usize>(), "{} for {socket}", size_of::<Transport>());
 }

@@ -17,13 +17,13 @@ use super::ReadOutcome;
 use super::socket::Socket;
 
 /// Maximum plaintext to encrypt at a time: four records.
-const CHUNK: usize = 64 * 1024;
+const MAX_PLAINTEXT_CHUNK: usize = 64 * 1024;
 /// An upper bound for the overhead of encrypting them.
 const OVERHEAD: usize = 1024;
 /// Bytes per read during the handshake, when the reader supplies no buffer.
 const HANDSHAKE_READ_SIZE: usize = 4096;
 /// Maximum size of an incomplete handshake message. rustls accepts 64 KiB, in records of 16 KiB.
-const MAX_PARTIAL: usize = 80 * 1024;
+const MAX_HANDSHAKE_BUFFER: usize = 80 * 1024;
 /// Maximum size of an incomplete record after the handshake: 16 KiB, encryption overhead, and header.
 const MAX_RECORD: usize = (16 << 10) + 2048 + 5;
 /// Maximum unsent protocol data, such as key updates, before the connection is closed.
@@ -83,7 +83,7 @@ impl Tls {
         self.connection.is_handshaking()
     }
 
-    pub(super) const fn has_begun(&self) -> bool {
+    pub(super) const fn has_received_data(&self) -> bool {
         self.has_begun
     }
 
@@ -147,12 +147,12 @@ impl Tls {
             _ => 0,
         };
         let room = if room == 0 { HANDSHAKE_READ_SIZE } else { room };
-        room.max(record.saturating_sub(self.partial.len())).min(CHUNK)
+        room.max(record.saturating_sub(self.partial.len())).min(MAX_PLAINTEXT_CHUNK)
     }
 
     fn read_with_scratch(&mut self, scratch: &mut Vec<u8>, socket: &Socket, out: &mut [u8]) -> io::Result<ReadOutcome> {
         let kept = self.partial.len();
-        scratch.resize((kept + CHUNK).max(scratch.len()), 0);
+        scratch.resize((kept + MAX_PLAINTEXT_CHUNK).max(scratch.len()), 0);
         scratch[..kept].copy_from_slice(&self.partial);
         let most = self.read_size(out.len());
         let read = socket.try_read(&mut scratch[kept..kept + most]);
@@ -173,11 +173,11 @@ impl Tls {
         if self.partial.is_empty() {
             self.partial = Vec::new();
         }
-        scratch.truncate(CHUNK + OVERHEAD);
-        scratch.shrink_to(CHUNK + OVERHEAD);
+        scratch.truncate(MAX_PLAINTEXT_CHUNK + OVERHEAD);
+        scratch.shrink_to(MAX_PLAINTEXT_CHUNK + OVERHEAD);
         // Ignore a failed write, so that data sent before the client disconnected is still read, as without TLS.
         let _ = self.flush(socket);
-        let most = if self.is_handshaking() { MAX_PARTIAL } else { MAX_RECORD };
+        let most = if self.is_handshaking() { MAX_HANDSHAKE_BUFFER } else { MAX_RECORD };
         if self.partial.len() > most || self.unsent.len() > MAX_UNSENT {
             return Err(ErrorKind::InvalidData.into());
         }
@@ -250,11 +250,11 @@ impl Tls {
 
     /// Encrypts two slices as one, and buffers what the kernel does not take. Buffered data must be sent before new
     /// data is accepted, so at most one chunk waits.
-    pub(super) fn write_two(&mut self, socket: &Socket, first: &[u8], second: &[u8]) -> io::Result<usize> {
+    pub(super) fn write_vectored(&mut self, socket: &Socket, first: &[u8], second: &[u8]) -> io::Result<usize> {
         self.flush(socket)?;
-        let second = &second[..second.len().min(CHUNK - first.len().min(CHUNK))];
+        let second = &second[..second.len().min(MAX_PLAINTEXT_CHUNK - first.len().min(MAX_PLAINTEXT_CHUNK))];
         SCRATCH.with_borrow_mut(|scratch| {
-            scratch.resize((CHUNK + OVERHEAD).max(scratch.len()), 0);
+            scratch.resize((MAX_PLAINTEXT_CHUNK + OVERHEAD).max(scratch.len()), 0);
             let joined;
             let plain = if first.is_empty() {
                 second

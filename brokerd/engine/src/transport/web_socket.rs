@@ -73,7 +73,7 @@ impl WebSocket {
         let (mut from, mut to) = (0, 0);
         while from < bytes.len() && !self.has_ended {
             if self.frame == Frame::Header {
-                self.header_byte(bytes[from])?;
+                self.push_header_byte(bytes[from])?;
                 from += 1;
                 continue;
             }
@@ -97,7 +97,7 @@ impl WebSocket {
         Ok(to)
     }
 
-    fn header_byte(&mut self, byte: u8) -> Result<(), FrameError> {
+    fn push_header_byte(&mut self, byte: u8) -> Result<(), FrameError> {
         self.header[usize::from(self.header_length)] = byte;
         self.header_length += 1;
         if self.header_length < 2 {
@@ -190,11 +190,11 @@ impl WebSocket {
     }
 
     /// Control frames to send now. Empty within a data frame.
-    pub(super) fn control(&self) -> &[u8] {
+    pub(super) fn pending_control_frames(&self) -> &[u8] {
         if self.out_left == 0 && self.out_header_left == 0 { &self.out_control } else { &[] }
     }
 
-    pub(super) fn sent_control(&mut self, count: usize) {
+    pub(super) fn record_control_sent(&mut self, count: usize) {
         self.out_control.drain(..count);
         if self.out_control.is_empty() {
             self.out_control = Vec::new();
@@ -220,12 +220,12 @@ impl WebSocket {
         &self.out_header[10 - usize::from(self.out_header_left)..]
     }
 
-    pub(super) const fn frame_left(&self) -> usize {
+    pub(super) const fn unsent_payload_len(&self) -> usize {
         self.out_left
     }
 
     /// Records that `count` bytes were sent, header first. Returns how many of them were payload.
-    pub(super) fn sent(&mut self, count: usize) -> usize {
+    pub(super) fn record_sent(&mut self, count: usize) -> usize {
         let of_header = count.min(usize::from(self.out_header_left));
         self.out_header_left -= u8::try_from(of_header).unwrap_or(0);
         let payload = count - of_header;
@@ -292,7 +292,7 @@ mod tests {
             let stream = decode(&mut socket, &bytes, &cuts);
             prop_assert_eq!(stream, Ok(parts.concat()));
             let pongs = (0..parts.len()).filter(|at| pings >> at & 1 == 1).count();
-            prop_assert_eq!(socket.control(), b"\x8a\x02hi".repeat(pongs));
+            prop_assert_eq!(socket.pending_control_frames(), b"\x8a\x02hi".repeat(pongs));
         }
 
         #[test]
@@ -320,7 +320,7 @@ mod tests {
             let mut socket = WebSocket::new(Vec::new(), 1000);
             assert_eq!(decode(&mut socket, &bytes, &[64]), Err(broken), "{bytes:?}");
             let code = (broken as u16).to_be_bytes();
-            assert_eq!(socket.control(), [0x88, 2, code[0], code[1]], "the client is told {broken:?}");
+            assert_eq!(socket.pending_control_frames(), [0x88, 2, code[0], code[1]], "the client is told {broken:?}");
         }
     }
 
@@ -329,15 +329,15 @@ mod tests {
         let mut socket = WebSocket::new(Vec::new(), 1000);
         let pings = frame(0x89, &[1; 125]).repeat(1000);
         decode(&mut socket, &pings, &[4096]).unwrap();
-        assert!(socket.control().len() < 1024, "{} bytes wait", socket.control().len());
+        assert!(socket.pending_control_frames().len() < 1024, "{} bytes wait", socket.pending_control_frames().len());
     }
 
     #[test]
     fn an_idle_web_socket_holds_no_buffer() {
         let mut socket = WebSocket::new(Vec::new(), 1000);
         decode(&mut socket, &[frame(0x82, b"data"), frame(0x89, b"ping")].concat(), &[3]).unwrap();
-        let waiting = socket.control().len();
-        socket.sent_control(waiting);
+        let waiting = socket.pending_control_frames().len();
+        socket.record_control_sent(waiting);
         let held = [socket.unread.capacity(), socket.control.capacity(), socket.out_control.capacity()];
         assert_eq!(held, [0; 3]);
     }

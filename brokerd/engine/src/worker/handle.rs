@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::worker::shard::Shard;
 
-const AWAKE_INVARIANT: &str = "tasks run only while their worker is awake, and has its shard";
+const SHARD_MISSING_MESSAGE: &str = "tasks run only while their worker is awake, and has its shard";
 
 /// The state of a sleeping worker. Empty while it is awake, and after it has ended.
 pub(crate) type LentShard = Mutex<Option<Box<Shard>>>;
@@ -23,7 +23,7 @@ impl Handle {
     }
 
     pub(crate) fn borrow(&self) -> Ref<'_, Shard> {
-        Ref::map(self.0.borrow(), |shard| shard.as_deref().unwrap_or_else(|| unreachable!("{AWAKE_INVARIANT}")))
+        Ref::map(self.0.borrow(), |shard| shard.as_deref().unwrap_or_else(|| unreachable!("{SHARD_MISSING_MESSAGE}")))
     }
 
     /// Also refreshes the turn's clock, because the last step may be long ago.
@@ -36,7 +36,7 @@ impl Handle {
     /// Like [`Self::borrow_mut`] without reading the clock, for cheap checks.
     pub(crate) fn borrow_no_clock(&self) -> RefMut<'_, Shard> {
         RefMut::map(self.0.borrow_mut(), |shard| {
-            shard.as_deref_mut().unwrap_or_else(|| unreachable!("{AWAKE_INVARIANT}"))
+            shard.as_deref_mut().unwrap_or_else(|| unreachable!("{SHARD_MISSING_MESSAGE}"))
         })
     }
 
@@ -54,16 +54,16 @@ impl Handle {
 }
 
 /// Lends the state like [`Handle::lend`], until this is dropped. For a worker that sleeps in an await.
-pub(crate) struct Loan<'a>(&'a Handle, &'a LentShard);
+pub(crate) struct ShardLoan<'a>(&'a Handle, &'a LentShard);
 
-impl<'a> Loan<'a> {
+impl<'a> ShardLoan<'a> {
     pub(crate) fn new(shard: &'a Handle, lent: &'a LentShard) -> Self {
         *lent.lock() = shard.0.take();
         Self(shard, lent)
     }
 }
 
-impl Drop for Loan<'_> {
+impl Drop for ShardLoan<'_> {
     fn drop(&mut self) {
         self.0.0.replace(self.1.lock().take());
     }

@@ -22,7 +22,7 @@ pub use manage::explain::{AccessRequest, Explanation};
 pub use manage::import::ImportPause;
 pub use manage::publish::Published;
 pub use manage::redirect_clients::RedirectCursor;
-pub use manage::retained::CleanedPage;
+pub use manage::retained::DeletedPage;
 pub use manage::view;
 pub use parts::delayed::delayed_topic;
 pub use parts::intake::EchoCheck;

@@ -61,7 +61,7 @@ pub(crate) struct Turn {
     /// When to check again for clients that send without a pause.
     pub(crate) next_flood_check: Time,
     /// By ticket.
-    waits: HashMap<u64, Wait>,
+    waits: HashMap<u64, PendingConfirmations>,
     last_token: u64,
 }
 
@@ -90,7 +90,7 @@ impl Stopwatch {
     }
 }
 
-struct Wait {
+struct PendingConfirmations {
     waiting: Waiting,
     /// The number of confirmations that are missing, and the worst one so far.
     remaining: u32,
@@ -131,11 +131,11 @@ impl Turn {
     /// Begins a wait for `count` confirmations.
     pub(crate) fn add_waiter(&mut self, waiting: Waiting, count: u32) -> Ticket {
         self.last_token += 1;
-        self.waits.insert(self.last_token, Wait { waiting, remaining: count, worst: Outcome::Done });
+        self.waits.insert(self.last_token, PendingConfirmations { waiting, remaining: count, worst: Outcome::Done });
         Ticket { worker: self.worker, token: self.last_token }
     }
 
-    pub(crate) fn wait_for_more(&mut self, ticket: Ticket, count: u32) {
+    pub(crate) fn expect_more_confirmations(&mut self, ticket: Ticket, count: u32) {
         if let Some(wait) = self.waits.get_mut(&ticket.token) {
             wait.remaining = wait.remaining.saturating_add(count);
         }

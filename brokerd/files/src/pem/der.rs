@@ -33,6 +33,6 @@ pub(super) fn fields(mut der: &[u8]) -> Vec<Any<'_>> {
     elements(take_tagged(&mut der, Tag::Sequence).unwrap_or_default()).take(MAX_FIELDS).collect()
 }
 
-pub(super) fn constructed(class: Class, tag: Tag, content: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn encode_constructed(class: Class, tag: Tag, content: &[u8]) -> Option<Vec<u8>> {
     Any::new(Header::new(class, true, tag, Length::Definite(content.len())), content).to_der_vec().ok()
 }

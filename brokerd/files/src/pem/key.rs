@@ -74,9 +74,10 @@ fn complete_ec_key(der: &[u8], public_key: &[u8]) -> Option<Vec<u8>> {
     };
     let private = der::fields(key).get(1).filter(|it| it.tag() == Tag::OctetString)?.to_der_vec().ok()?;
     let [algorithm, public] = &der::fields(public_key)[..] else { return None };
-    let tagged = |tag, inner: &Any<'_>| der::constructed(Class::ContextSpecific, Tag(tag), &inner.to_der_vec().ok()?);
+    let tagged =
+        |tag, inner: &Any<'_>| der::encode_constructed(Class::ContextSpecific, Tag(tag), &inner.to_der_vec().ok()?);
     let fields = [1_u8.to_der_vec().ok()?, private, tagged(0, &last_oid(algorithm.data)?)?, tagged(1, public)?];
-    der::constructed(Class::Universal, Tag::Sequence, &fields.concat())
+    der::encode_constructed(Class::Universal, Tag::Sequence, &fields.concat())
 }
 
 /// Describes the public key of a certificate (SubjectPublicKeyInfo) if TLS does not accept its type or size.

@@ -19,7 +19,7 @@ use crate::pem;
 /// # Errors
 /// Names the unusable file and the reason.
 pub fn client(ca: &Path, own: Option<(&Path, &Path)>) -> Result<ClientConfig, String> {
-    with_client_cert(pem::certificates(ca).and_then(trusting).map_err(prefix_path(ca))?, own)
+    with_client_cert(pem::certificates(ca).and_then(client_trusting).map_err(prefix_path(ca))?, own)
 }
 
 /// A special value for the CA path that selects [`unverified_client`]. The store's released settings type has no other
@@ -39,7 +39,7 @@ pub fn unverified_client(own: Option<(&Path, &Path)>) -> Result<ClientConfig, St
 ///
 /// # Errors
 /// A message to be prefixed with the file name.
-pub fn trusting(certificates: Vec<CertificateDer<'static>>) -> Result<ClientConfig, String> {
+pub fn client_trusting(certificates: Vec<CertificateDer<'static>>) -> Result<ClientConfig, String> {
     build_config(Verifier::new(Some(certificates))?)
 }
 

@@ -15,17 +15,17 @@ use crate::pem::Facts;
 #[derive(Debug)]
 pub(super) struct Verifier {
     /// `None` accepts any certificate, as PostgreSQL's `sslmode=require` does.
-    trusted: Option<Trusted>,
+    trusted: Option<TrustedCertificates>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 #[derive(Debug)]
-struct Trusted {
+struct TrustedCertificates {
     roots: RootCertStore,
     certificates: Vec<CertificateDer<'static>>,
 }
 
-impl Trusted {
+impl TrustedCertificates {
     fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, String> {
         let mut roots = RootCertStore::empty();
         // A system CA bundle may contain obsolete certificates that rustls cannot parse. They are skipped.
@@ -40,7 +40,7 @@ impl Trusted {
 impl Verifier {
     pub(super) fn new(trusted: Option<Vec<CertificateDer<'static>>>) -> Result<Self, String> {
         let algorithms = crypto::ring::default_provider().signature_verification_algorithms;
-        Ok(Self { trusted: trusted.map(Trusted::new).transpose()?, algorithms })
+        Ok(Self { trusted: trusted.map(TrustedCertificates::new).transpose()?, algorithms })
     }
 }
 
@@ -81,7 +81,7 @@ impl ServerCertVerifier for Verifier {
             Some(trusted) if trusted.certificates.iter().any(|known| known[..] == certificate[..]) => {
                 verify_pinned(certificate, name, now)?;
             }
-            Some(Trusted { roots, .. }) => {
+            Some(TrustedCertificates { roots, .. }) => {
                 let parsed = ParsedCertificate::try_from(certificate)?;
                 verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, self.algorithms.all)?;
                 verify_server_name(&parsed, name)?;

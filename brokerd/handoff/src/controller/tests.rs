@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
-use super::{PollResult, next_view, settled};
+use super::{PollResult, next_view, settled_view};
 use crate::view::{Departure, Replica, View};
 use crate::wire::Status;
 
@@ -30,7 +30,7 @@ fn decide(view: &View, statuses: &[Status]) -> Option<View> {
 /// A serving cluster in which each store has 10 commits, and a replica on the next node.
 fn cluster(names: &[&str]) -> (View, Vec<Status>) {
     let mut all = nodes(names);
-    let view = settled(&decide(&View::default(), &all).unwrap());
+    let view = settled_view(&decide(&View::default(), &all).unwrap());
     for (place, member) in view.members.iter().enumerate() {
         let holder = (place + 1) % names.len();
         all[holder].replicas.push((member.store, 10));
@@ -72,7 +72,7 @@ fn silent_member_is_awaited_until_it_is_down() {
     let after = decide(&view, &all).unwrap();
     assert_eq!(importers(&after), [("c", "a")]);
     assert_eq!(after.store(all[1].store).unwrap().replica, None);
-    assert_eq!(settled(&after).stores.len(), 2);
+    assert_eq!(settled_view(&after).stores.len(), 2);
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn store_without_replica_is_offline_until_removed() {
     let (view, mut all) = cluster(&["a", "b", "c", "d", "e"]);
     let b = fail(&mut all, "b");
     fail(&mut all, "c");
-    let after = settled(&decide(&view, &all).unwrap());
+    let after = settled_view(&decide(&view, &all).unwrap());
     assert_eq!(after.offline().map(|store| &*store.node).collect::<Vec<_>>(), ["b"]);
     all[0].replica = None;
     all[0].removed.push("b".into());
@@ -141,7 +141,7 @@ fn fenced_third_node_votes_until_it_returns_or_is_removed() {
     let voters = |view: &View| view.voters().map(|voter| voter.name.clone()).collect::<String>();
     let (view, mut all) = cluster(&["a", "b", "c"]);
     let c = fail(&mut all, "c");
-    let two = settled(&decide(&view, &all).unwrap());
+    let two = settled_view(&decide(&view, &all).unwrap());
     assert_eq!((two.members.len(), voters(&two)), (2, "abc".into()));
 
     let mut removing = all.clone();
@@ -176,13 +176,13 @@ fn place_replicas(view: &mut View, zone_of: impl Fn(&str) -> bool) -> usize {
 #[test]
 fn replicas_are_spread_in_any_order_of_joining() {
     let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
-    let founded = |names| settled(&decide(&View::default(), &nodes(names)).unwrap());
+    let founded = |names| settled_view(&decide(&View::default(), &nodes(names)).unwrap());
     assert_eq!(place_replicas(&mut founded(&names), |_| true), 1, "all at once");
     assert_eq!(place_replicas(&mut founded(&names), |name| name < "f"), 1, "two zones");
 
     let mut view = founded(&names[..1]);
     for count in 2..=names.len() {
-        let mut joined = settled(&decide(&view, &nodes(&names[..count])).unwrap());
+        let mut joined = settled_view(&decide(&view, &nodes(&names[..count])).unwrap());
         joined.stores.iter_mut().zip(&view.stores).for_each(|(store, before)| store.replica = before.replica.clone());
         view = joined;
         assert!(place_replicas(&mut view, |_| true) <= 2, "one by one: {:?}", view.stores);
@@ -193,9 +193,9 @@ fn replicas_are_spread_in_any_order_of_joining() {
 #[test]
 fn concurrent_forced_views_have_one_winner() {
     let parent = View { cluster: 7, number: 4, round: 2, served_round: 2, ..View::default() };
-    let [first, second] = [8, 9].map(|cluster| View { round: 3, ..super::forced(&parent, cluster) });
+    let [first, second] = [8, 9].map(|cluster| View { round: 3, ..super::forced_view(&parent, cluster) });
     assert!(first.follows(&second) && !second.follows(&first));
-    assert!(!first.follows(&settled(&second)), "a view that has served must merge its sessions");
+    assert!(!first.follows(&settled_view(&second)), "a view that has served must merge its sessions");
 }
 
 #[test]
@@ -206,9 +206,9 @@ fn failed_node_rejoins_after_import_and_clear() {
     let importing = decide(&view, &all).unwrap();
     restart(&mut all, failed);
     let admits = |view: &View, all: &[Status]| decide(view, all).is_some_and(|next| next.member("c").is_some());
-    assert!(!admits(&importing, &all) && admits(&settled(&importing), &all));
+    assert!(!admits(&importing, &all) && admits(&settled_view(&importing), &all));
     all[1].can_seal = false;
     assert!(admits(&importing, &all), "with an earlier version, the cluster pauses anyway");
     all[2].is_clearing = true;
-    assert!(!admits(&settled(&importing), &all));
+    assert!(!admits(&settled_view(&importing), &all));
 }

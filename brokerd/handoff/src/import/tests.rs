@@ -154,14 +154,14 @@ fn replica_is_kept_if_space_suffices() {
 }
 
 #[test]
-fn import_counts_once_source_leaves_view() {
+fn import_is_complete_once_source_leaves_view() {
     run(async {
         let (directory, _) = failed_node().await;
         let own = store(directory.path(), "own");
         import(&own, &replica(directory.path(), ENOUGH_SPACE), 1).await.unwrap();
         let heads = own.scan_sessions(None, PAGE_SESSIONS, false).await.unwrap().items;
         let whole = |stores: Vec<StoreEntry>| {
-            let is_whole = super::complete_filter(&View { cluster: 1, stores, ..View::default() });
+            let is_whole = super::complete_session_filter(&View { cluster: 1, stores, ..View::default() });
             heads.iter().filter(|head| is_whole(head)).count()
         };
         assert_eq!(whole(vec![StoreEntry { id: STORE, ..StoreEntry::default() }]), 0, "the importer has failed");

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use mqtt::Qos;
 use store::{
-    Batch, Body, Claim, Commit, Entry, Moved, Op, ReplicaStore, SessionHead, Sid, Store, StoreError, Survives,
+    Batch, Body, Claim, Commit, Entry, MovedMessages, Op, ReplicaStore, SessionHead, Sid, Store, StoreError, Survives,
 };
 use tokio::time::{Instant, sleep};
 
@@ -24,26 +24,26 @@ const ANCHOR_EPOCH: u64 = 1;
 
 /// The node name in sessions that are imported from a store. They do not count while that store is in the view. The
 /// name includes the cluster, because the store may live on in another cluster that this node joins after a partition.
-pub(super) fn import_mark(cluster: u64, store: u64) -> Box<str> {
+pub(super) fn import_owner_name(cluster: u64, store: u64) -> Box<str> {
     format!("import/{cluster:x}/{store:x}").into()
 }
 
 /// Whether a local session has the messages that a replica has released. A forced view may have renamed the cluster
 /// since.
-pub(super) fn is_moved(head: &SessionHead, store: u64, moved: Moved) -> bool {
+pub(super) fn is_moved(head: &SessionHead, store: u64, moved: MovedMessages) -> bool {
     let source = head.node.strip_prefix("import/").and_then(|rest| rest.split_once('/'));
     head.sid <= moved.target && source.is_some_and(|(_, id)| u64::from_str_radix(id, 16) == Ok(store))
 }
 
 /// No client id contains U+0000.
-pub(super) fn anchor_name(store: u64) -> Box<str> {
+pub(super) fn anchor_client_id(store: u64) -> Box<str> {
     format!("\0import/{store:x}").into()
 }
 
 pub(super) async fn moved_sessions(
     own: &Store,
     store: u64,
-    moved: Moved,
+    moved: MovedMessages,
     with_queues: bool,
 ) -> Result<Vec<SessionHead>, StoreError> {
     let (mut found, mut after) = (Vec::new(), None);
@@ -74,7 +74,7 @@ struct Target {
 }
 
 /// Claims the next page of sessions while the transfer writes the last one.
-pub(super) struct Claimer<'a> {
+pub(super) struct SessionClaimer<'a> {
     own: &'a Store,
     mark: Box<str>,
     /// The clients that an interrupted transfer has claimed.
@@ -87,7 +87,7 @@ pub(super) struct Claimed {
     sids: Vec<Sid>,
 }
 
-impl Claimer<'_> {
+impl SessionClaimer<'_> {
     pub(super) async fn claim(&self, heads: Vec<SessionHead>) -> Result<Claimed, StoreError> {
         let new = heads.iter().filter(|head| !self.resumed.contains(&head.client_id));
         let claims = new.map(|head| claim(head.client_id.clone(), head.epoch, &self.mark)).collect();
@@ -117,7 +117,7 @@ pub(super) struct Transfer<'a> {
     last_source: Sid,
     is_moving: bool,
     /// What the local store has committed, and how many bytes of that the replica still has.
-    copied: Moved,
+    copied: MovedMessages,
     unreleased: usize,
 }
 
@@ -136,7 +136,7 @@ impl<'a> Transfer<'a> {
             let sessions = moved_sessions(own, store, moved, true).await?;
             resumed.extend(sessions.into_iter().map(|head| (head.client_id.clone(), head)));
         }
-        let anchor = match resumed.remove(&anchor_name(store)) {
+        let anchor = match resumed.remove(&anchor_client_id(store)) {
             Some(head) => (head.sid, last_message(&head)),
             None if moved.is_some() && !is_stale => {
                 read_replica(replica, |held| held.set_stale()).await?;
@@ -144,13 +144,15 @@ impl<'a> Transfer<'a> {
                 return Err(StoreError::Damaged("the replica".into(), why.into()));
             }
             // Its mark names no cluster, so that it can always replace the anchor of a failed import.
-            None => (own.claim(claim(anchor_name(store), ANCHOR_EPOCH, &import_mark(0, store))).await?.sid, 0),
+            None => {
+                (own.claim(claim(anchor_client_id(store), ANCHOR_EPOCH, &import_owner_name(0, store))).await?.sid, 0)
+            }
         };
         let mut copied = moved.unwrap_or_default();
         copied.target = copied.target.max(anchor.0);
         let last_source = if is_stale { Sid::default() } else { copied.entry.0 };
         let is_moving = moved.is_some() || is_short && own.caps().survives != Survives::Nothing;
-        let mark = import_mark(cluster, store);
+        let mark = import_owner_name(cluster, store);
         Ok(Self { own, replica, mark, clock_offset, anchor, resumed, last_source, is_moving, copied, unreleased: 0 })
     }
 
@@ -206,8 +208,8 @@ impl<'a> Transfer<'a> {
         earlier.is_some() || head.sid > self.last_source
     }
 
-    pub(super) fn claimer(&self) -> Claimer<'a> {
-        Claimer { own: self.own, mark: self.mark.clone(), resumed: self.resumed.keys().cloned().collect() }
+    pub(super) fn claimer(&self) -> SessionClaimer<'a> {
+        SessionClaimer { own: self.own, mark: self.mark.clone(), resumed: self.resumed.keys().cloned().collect() }
     }
 
     /// Adds claimed sessions to `imported` under their ids in the local store. Returns what is left to write for them.
@@ -269,7 +271,7 @@ impl<'a> Transfer<'a> {
     async fn write_messages<T>(
         &mut self,
         ops: Vec<Op>,
-        copied: Moved,
+        copied: MovedMessages,
         next: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
         let bytes: usize = ops.iter().map(Op::size).sum();
@@ -298,7 +300,7 @@ impl<'a> Transfer<'a> {
 
     /// Other writers may fill the disk, and a compaction does so for a moment. The replica then has to make space.
     async fn commit(&mut self, ops: Vec<Op>) -> Result<(), StoreError> {
-        let deadline = Instant::now() + timeouts::DISK_SPACE;
+        let deadline = Instant::now() + timeouts::DISK_SPACE_TIMEOUT;
         while ops.iter().any(Op::grows) && Instant::now() < deadline {
             match commit(self.own, ops.clone()).await {
                 Err(StoreError::Full) => self.is_moving = true,

@@ -53,7 +53,7 @@ impl InstanceSlot {
 }
 
 fn config() -> Config {
-    let request = timeouts::REQUEST.as_millis() as u64;
+    let request = timeouts::REQUEST_TIMEOUT.as_millis() as u64;
     Config {
         enable_tick: false,
         enable_heartbeat: false,

@@ -24,7 +24,7 @@ impl Handoff {
         let request = wire::encode_json(wire::RAFT, &Request { group: id, directory: leader.directory, call });
         let answer = match leader.name == self.name() {
             true => self.on_raft(&request).await,
-            false => self.parts.network.ask(&leader.name, request, timeouts::REQUEST).await,
+            false => self.parts.network.ask(&leader.name, request, timeouts::REQUEST_TIMEOUT).await,
         };
         tracing::debug!(leader = leader.name, is_chosen = answer.iter().any(|it| !it.is_empty()), "submitted a view");
         wire::read_json(wire::RAFT, &answer?).filter(Decision::is_valid)
@@ -85,12 +85,12 @@ impl Instance {
     async fn await_commits(&self) -> Option<()> {
         let is_ready = |now: &RaftMetrics<Types>| {
             let has_lease = now.membership_config.voter_ids().eq([now.id])
-                || now.last_quorum_acked.is_some_and(|at| at.into_inner().elapsed() < timeouts::REQUEST);
+                || now.last_quorum_acked.is_some_and(|at| at.into_inner().elapsed() < timeouts::REQUEST_TIMEOUT);
             let is_applied =
                 |id: LogIdOf<Types>| id.leader_id == now.vote.leader_id && Some(id.index) == now.last_log_index;
             has_lease && now.last_applied.is_some_and(is_applied)
         };
-        self.raft.trigger().reset_backoff(self.peers.polled()).await.ok()?;
+        self.raft.trigger().reset_backoff(self.peers.known_node_ids()).await.ok()?;
         self.raft.trigger().heartbeat().await.ok()?;
         self.wait_for(|now| !is_leader(now) || is_ready(now)).await
     }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::instance::InstanceSlot;
 pub(super) use self::quorum::{Quorum, Report};
-pub(super) use self::storage::Stored;
+pub(super) use self::storage::PersistentState;
 use super::view::View;
 
 openraft::declare_raft_types!(Types: D = Decision, R = (), Node = String, AsyncRuntime = runtime::Runtime);

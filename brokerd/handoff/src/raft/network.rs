@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::storage::Chosen;
+use super::storage::LastDecision;
 use super::{Decision, Nodes, Types};
 use crate::node::Handoff;
 use crate::{timeouts, wire};
@@ -33,7 +33,7 @@ pub(super) struct Request {
 pub(super) enum Call {
     Vote(VoteRequest<Types>),
     Append(AppendEntriesRequest<Types>),
-    Snapshot(VoteOf<Types>, SnapshotMetaOf<Types>, Box<Chosen>),
+    Snapshot(VoteOf<Types>, SnapshotMetaOf<Types>, Box<LastDecision>),
     /// From a coordinator, with the nodes that have answered its poll.
     Submit(Box<Decision>, Nodes),
 }
@@ -113,7 +113,7 @@ impl Handoff {
             })
         };
         let answer: brokerd_base::registry::Boxed<'_, Option<Bytes>> = Box::pin(answer);
-        tokio::time::timeout(timeouts::REQUEST, answer).await.ok()?
+        tokio::time::timeout(timeouts::REQUEST_TIMEOUT, answer).await.ok()?
     }
 }
 
@@ -130,7 +130,7 @@ impl Peers {
         Self { handoff: Arc::downgrade(handoff), group, names: Arc::default() }
     }
 
-    pub(super) fn polled(&self) -> Vec<u64> {
+    pub(super) fn known_node_ids(&self) -> Vec<u64> {
         self.names.lock().keys().copied().collect()
     }
 }
@@ -156,13 +156,13 @@ impl Peer {
             wire::encode_json(wire::RAFT, &Request { group: self.peers.group, directory: self.directory, call });
         let name = self.peers.names.lock().get(&self.directory).unwrap_or(&self.name).clone();
         let handoff = self.peers.handoff.upgrade().ok_or_else(silent)?;
-        let answer = handoff.parts.network.ask(&name, request, timeouts::REQUEST).await;
+        let answer = handoff.parts.network.ask(&name, request, timeouts::REQUEST_TIMEOUT).await;
         answer.and_then(|answer| wire::read_json(wire::RAFT, &answer)).ok_or_else(silent)
     }
 }
 
 impl RaftNetworkV2<Types> for Peer {
-    type SnapshotData = Chosen;
+    type SnapshotData = LastDecision;
 
     async fn append_entries(
         &mut self,
@@ -187,7 +187,7 @@ impl RaftNetworkV2<Types> for Peer {
     async fn full_snapshot(
         &mut self,
         vote: VoteOf<Types>,
-        snapshot: SnapshotOf<Types, Chosen>,
+        snapshot: SnapshotOf<Types, LastDecision>,
         _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {

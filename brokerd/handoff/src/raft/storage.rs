@@ -25,23 +25,23 @@ use crate::node::Handoff;
 const MAX_APPLIED_ENTRIES: u64 = 32;
 
 /// The last decision of the group. `None` before its first one.
-pub(super) type Chosen = Option<Decision>;
+pub(super) type LastDecision = Option<Decision>;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Stored {
+pub(crate) struct PersistentState {
     group: Group,
     vote: Option<VoteOf<Types>>,
     purged: Option<LogIdOf<Types>>,
     log: Vec<EntryOf<Types>>,
     /// With `chosen`, this is both the state machine and its snapshot.
     applied: SnapshotMetaOf<Types>,
-    chosen: Chosen,
+    chosen: LastDecision,
     /// Names the only [`Storage`] that has access. The tasks of an earlier one may still run.
     #[serde(skip)]
     owner: Option<u64>,
 }
 
-impl Stored {
+impl PersistentState {
     /// `Raft::initialize` would refuse a node that has voted. If the first candidate then died, no founder could campaign.
     pub(crate) fn new(group: Group) -> Self {
         let first = Some(LogId::new(LeaderIdOf::<Types> { term: 0, node_id: 0 }, 0));
@@ -127,7 +127,7 @@ impl Stored {
     }
 }
 
-/// The access of one Raft instance to [`Stored`]. Only votes, new entries and received snapshots wait for the disk. Raft
+/// The access of one Raft instance to [`PersistentState`]. Only votes, new entries and received snapshots wait for the disk. Raft
 /// repeats the other changes after a crash.
 #[derive(Clone)]
 pub(super) struct Storage {
@@ -150,15 +150,15 @@ impl Storage {
     }
 
     pub(super) fn is_usable(&self) -> bool {
-        self.with(|it| it.applied.last_log_id.next_index() <= it.purged.next_index() + MAX_APPLIED_ENTRIES)
+        self.with_state(|it| it.applied.last_log_id.next_index() <= it.purged.next_index() + MAX_APPLIED_ENTRIES)
             .unwrap_or(false)
     }
 
-    pub(super) fn chosen(&self) -> Chosen {
-        self.with(|stored| stored.chosen.clone()).ok()?
+    pub(super) fn chosen(&self) -> LastDecision {
+        self.with_state(|stored| stored.chosen.clone()).ok()?
     }
 
-    fn with<T>(&self, access: impl FnOnce(&mut Stored) -> T) -> io::Result<T> {
+    fn with_state<T>(&self, access: impl FnOnce(&mut PersistentState) -> T) -> io::Result<T> {
         let handoff = self.handoff.upgrade().ok_or_else(closed)?;
         let saved = &mut handoff.state.lock().saved;
         let is_own = saved.directory == self.directory;
@@ -169,7 +169,7 @@ impl Storage {
         if !self.handoff.upgrade().ok_or_else(closed)?.save().await {
             return Err(io::Error::other("cannot save the file `view`"));
         }
-        self.with(|_| ()) // the file may have got another group instead
+        self.with_state(|_| ()) // the file may have got another group instead
     }
 }
 
@@ -182,11 +182,13 @@ impl RaftLogReader<Types> for Storage {
         &mut self,
         range: R,
     ) -> io::Result<Vec<EntryOf<Types>>> {
-        self.with(|stored| stored.log.iter().filter(|entry| range.contains(&entry.log_id.index)).cloned().collect())
+        self.with_state(|stored| {
+            stored.log.iter().filter(|entry| range.contains(&entry.log_id.index)).cloned().collect()
+        })
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<VoteOf<Types>>> {
-        self.with(|stored| stored.vote)
+        self.with_state(|stored| stored.vote)
     }
 }
 
@@ -194,7 +196,7 @@ impl RaftLogStorage<Types> for Storage {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
-        self.with(|stored| LogState { last_purged_log_id: stored.purged, last_log_id: stored.last_entry() })
+        self.with_state(|stored| LogState { last_purged_log_id: stored.purged, last_log_id: stored.last_entry() })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -203,7 +205,7 @@ impl RaftLogStorage<Types> for Storage {
 
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
         let _writing = self.writing.lock().await;
-        let before = self.with(|stored| stored.vote.replace(*vote))?;
+        let before = self.with_state(|stored| stored.vote.replace(*vote))?;
         // A candidate's victory is no new promise, so it can reach the disk with the first entry.
         if before.is_some_and(|before| before.leader_id == vote.leader_id) { Ok(()) } else { self.save().await }
     }
@@ -213,7 +215,7 @@ impl RaftLogStorage<Types> for Storage {
         I: IntoIterator<Item = EntryOf<Types>> + OptionalSend,
     {
         let (this, writing) = (self.clone(), self.writing.clone().lock_owned().await);
-        self.with(|stored| stored.log.extend(entries))?;
+        self.with_state(|stored| stored.log.extend(entries))?;
         // The leader and its followers write at the same time.
         tokio::spawn(brokerd_base::boxed(async move {
             flushed.io_completed(this.save().await);
@@ -224,28 +226,28 @@ impl RaftLogStorage<Types> for Storage {
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<Types>>) -> io::Result<()> {
         let _writing = self.writing.lock().await;
-        self.with(|stored| stored.log.retain(|entry| Some(entry.log_id.index) <= last.map(|id| id.index)))
+        self.with_state(|stored| stored.log.retain(|entry| Some(entry.log_id.index) <= last.map(|id| id.index)))
     }
 
     async fn purge(&mut self, up_to: LogIdOf<Types>) -> io::Result<()> {
-        self.with(|stored| stored.purge(Some(up_to)))
+        self.with_state(|stored| stored.purge(Some(up_to)))
     }
 }
 
 impl RaftSnapshotBuilder<Types> for Storage {
-    type SnapshotData = Chosen;
+    type SnapshotData = LastDecision;
 
-    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Chosen>> {
-        self.with(|stored| Snapshot { meta: stored.applied.clone(), snapshot: stored.chosen.clone() })
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, LastDecision>> {
+        self.with_state(|stored| Snapshot { meta: stored.applied.clone(), snapshot: stored.chosen.clone() })
     }
 }
 
 impl RaftStateMachine<Types> for Storage {
-    type SnapshotData = Chosen;
+    type SnapshotData = LastDecision;
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)> {
-        self.with(|stored| (stored.applied.last_log_id, stored.applied.last_membership.clone()))
+        self.with_state(|stored| (stored.applied.last_log_id, stored.applied.last_membership.clone()))
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
@@ -253,7 +255,7 @@ impl RaftStateMachine<Types> for Storage {
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
-            self.with(|stored| stored.apply(entry))?;
+            self.with_state(|stored| stored.apply(entry))?;
             if let Some(responder) = responder {
                 responder.send(());
             }
@@ -265,15 +267,15 @@ impl RaftStateMachine<Types> for Storage {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, chosen: Chosen) -> io::Result<()> {
-        self.with(|stored| {
+    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, chosen: LastDecision) -> io::Result<()> {
+        self.with_state(|stored| {
             (stored.applied, stored.chosen) = (meta.clone(), chosen);
             stored.purge(meta.last_log_id);
         })?;
         self.save().await
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Chosen>>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, LastDecision>>> {
         self.build_snapshot().await.map(Some)
     }
 }
@@ -285,7 +287,7 @@ mod tests {
 
     #[test]
     fn only_the_first_successor_of_a_view_is_chosen() {
-        let mut stored = Stored::new(Group { id: 1, first_view: 4, founders: vec![(1, "a".into())] });
+        let mut stored = PersistentState::new(Group { id: 1, first_view: 4, founders: vec![(1, "a".into())] });
         for (index, number) in (1..).zip([6, 5, 5, 4]) {
             let decision = Decision::first(View { number, round: index, ..View::default() }, false);
             let log_id = LogId::new(LeaderIdOf::<Types> { term: 1, node_id: 1 }, index);

@@ -65,7 +65,7 @@ impl OwnerKind {
             (Self::Everybody, None, None, None) => Ok(None),
             _ => {
                 let why = "nothing was done: use `username` for users, `clientid` for clients, and `group` for groups";
-                Err(ApiError::bad(why))
+                Err(ApiError::bad_request(why))
             }
         }
     }
@@ -98,7 +98,8 @@ impl Owner {
     /// Users that are not in the table can have rules too, because another source may know them. These rules belong to
     /// the name, and stay in force if the user is created later.
     pub(super) async fn find(node: &Node, whose: OwnerKind, name: &str) -> Result<Self, ApiError> {
-        check_name(name).map_err(|why| ApiError::bad(format!("nothing was done: `{}`: {why}", excerpt(name))))?;
+        check_name(name)
+            .map_err(|why| ApiError::bad_request(format!("nothing was done: `{}`: {why}", excerpt(name))))?;
         let find = async |kind: &str| {
             let question = IdentityQuestion { kind: kind.into(), name: name.to_owned(), ..Default::default() };
             query_users(node, question).await.map(|(mut rows, _)| rows.pop())

@@ -31,8 +31,9 @@ fn map_placeholders(topic: &str, way: fn((&'static str, &'static str)) -> (&'sta
 impl Rule {
     pub(super) fn to_line(&self) -> Result<String, ApiError> {
         let Self { topic, permission, action, only, qos, retain } = self;
-        let wrong =
-            |why: &str| Err(ApiError::bad(format!("nothing was done: the rule for `{}`: {why}", excerpt(topic))));
+        let wrong = |why: &str| {
+            Err(ApiError::bad_request(format!("nothing was done: the rule for `{}`: {why}", excerpt(topic))))
+        };
         if !matches!(permission.as_str(), "allow" | "deny") {
             return wrong("`permission` must be `allow` or `deny`");
         }

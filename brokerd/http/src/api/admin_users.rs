@@ -9,7 +9,7 @@ use proto::admin::{AdminOrder, Administrator};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::keys::{ask, execute};
+use super::keys::{execute, query_admins};
 use super::users::hash_password;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
@@ -34,7 +34,7 @@ struct UserUpdate {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Passwords {
+struct PasswordChange {
     old_pwd: String,
     new_pwd: String,
 }
@@ -45,7 +45,7 @@ fn user_json(row: &Administrator) -> Value {
 }
 
 async fn fetch_users(node: &Node, call: &Call) -> Result<Vec<Administrator>, ApiError> {
-    let mut rows = ask(node, call, Question::Admins(AdminOrder::default())).await?.rows;
+    let mut rows = query_admins(node, call, Question::Admins(AdminOrder::default())).await?.rows;
     rows.retain(|row| row.has_password);
     Ok(rows)
 }
@@ -83,7 +83,7 @@ pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError>
 
 /// Any user who knows the old password may change it.
 pub(super) async fn change_password(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    let Passwords { old_pwd, new_pwd } = call.json()?;
+    let PasswordChange { old_pwd, new_pwd } = call.json()?;
     let (people, table) = (&node.gate.dashboard_users, node.gate.asker.get());
     let logged_in = people.log_in(call.path_arg(), &old_pwd, call.from, wall_millis(), table).await;
     logged_in.map_err(|refusal| match refusal.code {

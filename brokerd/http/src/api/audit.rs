@@ -6,7 +6,7 @@ use proto::admin::{AuditRow, ListQuestion, Select};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::time::{self, Span, Timestamp};
+use super::time::{self, MillisRange, Timestamp};
 use crate::answer::{Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::list::Page;
@@ -95,8 +95,8 @@ struct Filter {
     /// A condition for the nodes, because they know all names in a bulk change.
     subject: Option<String>,
     status: Option<u32>,
-    created: Span,
-    duration: Span,
+    created: MillisRange,
+    duration: MillisRange,
 }
 
 impl Filter {
@@ -116,14 +116,14 @@ impl Filter {
         known("from", &["cli", "rest_api", "dashboard"])?;
         known("operation_result", &["success", "failure"])?;
         known("http_method", &["post", "put", "delete"])?;
-        let at = |name| time::parameter(call, name);
+        let at = |name| time::parse_time_param(call, name);
         let took = |name| call.parsed(name, "a number of milliseconds");
         Ok(Self {
             texts,
             subject: call.param("subject")?.map(condition).transpose()?,
             status: call.parsed("http_status_code", "a number")?,
-            created: Span(at("gte_created_at")?, at("lte_created_at")?),
-            duration: Span(took("gte_duration_ms")?, took("lte_duration_ms")?),
+            created: MillisRange(at("gte_created_at")?, at("lte_created_at")?),
+            duration: MillisRange(took("gte_duration_ms")?, took("lte_duration_ms")?),
         })
     }
 

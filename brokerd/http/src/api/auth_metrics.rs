@@ -14,11 +14,11 @@ use crate::call::Call;
 use crate::node::{Node, Target};
 
 /// Pairs of metric names: EMQX's and ours.
-type Names = [(&'static str, &'static str)];
+type MetricAliases = [(&'static str, &'static str)];
 
-const AUTHN_METRICS: &Names =
+const AUTHN_METRICS: &MetricAliases =
     &[("total", "client.authenticate"), ("success", "authentication.success"), ("failed", "authentication.failure")];
-const AUTHZ_METRICS: &Names =
+const AUTHZ_METRICS: &MetricAliases =
     &[("total", "client.authorize"), ("allow", "authorization.allow"), ("deny", "authorization.deny")];
 
 pub(super) async fn authn(node: &Node, call: &Call) -> Result<Answer, ApiError> {
@@ -31,7 +31,7 @@ pub(super) async fn authz(node: &Node, call: &Call) -> Result<Answer, ApiError> 
     status(node, AUTHZ_METRICS).await
 }
 
-async fn status(node: &Node, names: &Names) -> Result<Answer, ApiError> {
+async fn status(node: &Node, names: &MetricAliases) -> Result<Answer, ApiError> {
     let (mut sum, mut of_nodes, mut states) = (BTreeMap::<&str, u64>::new(), Vec::new(), Vec::new());
     for (of, said) in node.ask(Question::Metrics(Nothing {}), Target::All).await? {
         let Reply::Numbers(numbers) = said else { continue };

@@ -52,7 +52,7 @@ fn require_user_db(node: &Node) -> Result<(), ApiError> {
     if node.has_identities {
         return Ok(());
     }
-    Err(ApiError::bad("nothing was done: to create users here, set `auth.identities = true` on every node"))
+    Err(ApiError::bad_request("nothing was done: to create users here, set `auth.identities = true` on every node"))
 }
 
 /// Checks a path that names the authenticator.
@@ -74,19 +74,21 @@ pub(super) async fn create(node: &Node, call: &Call) -> Result<Answer, ApiError>
     let Authenticator { mechanism, backend, user_id_type, enable, precondition, .. } = call.json()?;
     require_user_db(node)?;
     if !precondition.is_empty() {
-        return Err(ApiError::bad(
+        return Err(ApiError::bad_request(
             "nothing was done: `precondition` is not supported: the authenticator applies to all clients",
         ));
     }
     if !enable {
-        return Err(ApiError::bad(
+        return Err(ApiError::bad_request(
             "nothing was done: it is always enabled: block a single user with `brokerctl users disable`",
         ));
     }
     if (&*mechanism, &*backend, &*user_id_type) == ("password_based", "built_in_database", "username") {
         return Ok(answer::ok(&authenticator()));
     }
-    Err(ApiError::bad("nothing was done: only `password_based`, `built_in_database` and `username` are supported"))
+    Err(ApiError::bad_request(
+        "nothing was done: only `password_based`, `built_in_database` and `username` are supported",
+    ))
 }
 
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::time::{Timestamp, parse};
-use super::users::first_change;
+use super::users::single_changed_identity;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::list::JsonRows;
@@ -51,14 +51,14 @@ struct Row<'a> {
     who: &'a str,
     reason: &'a str,
     at: Timestamp,
-    until: Until,
+    until: BanExpiry,
     #[serde(skip_serializing_if = "str::is_empty")]
     tenant: &'a str,
 }
 
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(untagged)]
-enum Until {
+enum BanExpiry {
     Then(Timestamp),
     Never(&'static str),
 }
@@ -70,7 +70,7 @@ fn row<'a>(ban: &'a Ban, tenant: &'a str) -> Row<'a> {
         _ if ban.who.contains('/') => "peerhost_net",
         _ => "peerhost",
     };
-    let until = if ban.until == 0 { Until::Never("infinity") } else { Until::Then(Timestamp(ban.until)) };
+    let until = if ban.until == 0 { BanExpiry::Never("infinity") } else { BanExpiry::Then(Timestamp(ban.until)) };
     Row { kind, who: &ban.who, reason: &ban.reason, at: Timestamp(ban.at), until, tenant }
 }
 
@@ -85,12 +85,12 @@ fn parse_until(until: Option<Value>) -> Result<u64, ApiError> {
     at.ok_or_else(|| {
         let given = until.map(|until| until.to_string()).unwrap_or_default();
         let why = "`until` must be a time as in 2027-03-01T00:00:00+00:00, seconds since 1970, or `infinity`, not";
-        ApiError::bad(format!("{why} `{}`", excerpt(&given)))
+        ApiError::bad_request(format!("{why} `{}`", excerpt(&given)))
     })
 }
 
 async fn fetch_bans(node: &Node) -> Result<Vec<Bans>, ApiError> {
-    let said = node.ask(Question::Bans(ListQuestion::default()), node.here()).await?;
+    let said = node.ask(Question::Bans(ListQuestion::default()), node.local_target()).await?;
     Ok(said.into_iter().filter_map(|(_, said)| if let Reply::Bans(bans) = said { Some(bans) } else { None }).collect())
 }
 
@@ -126,7 +126,7 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let order = BanOrder { kind, who, reason, tenant, until, is_sure: true, ..BanOrder::default() };
     let changed = execute(node, order.clone()).await?;
     if !changed.why.is_empty() {
-        return Err(ApiError::bad(changed.why));
+        return Err(ApiError::bad_request(changed.why));
     }
     let (kind, who) = changed.name.split_once(' ').unwrap_or(("", &order.who));
     let ban = Ban {
@@ -140,14 +140,14 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 }
 
 pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    let [kind, who] = &*call.parts else { return Err(ApiError::bad("a ban needs a kind and a name")) };
+    let [kind, who] = &*call.parts else { return Err(ApiError::bad_request("a ban needs a kind and a name")) };
     let (kind, who, tenant) = (kind.clone(), who.clone(), call.param("tenant")?.unwrap_or_default().to_owned());
     let order = BanOrder { kind, who: who.clone(), tenant, is_lifted: true, ..BanOrder::default() };
     let changed = execute(node, order).await?;
     match (&*changed.why, changed.is_unknown) {
         ("", _) => Ok(answer::no_content()),
         (why, true) => Err(ApiError::not_found("NOT_FOUND", format!("`{}` {why}", excerpt(&who)))),
-        (why, false) => Err(ApiError::bad(why)),
+        (why, false) => Err(ApiError::bad_request(why)),
     }
 }
 
@@ -159,7 +159,7 @@ pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, ApiEr
         let (kind, who, tenant) = (kind.to_owned(), who.to_owned(), tenant.to_owned());
         let changed = execute(node, BanOrder { kind, who, tenant, is_lifted: true, ..BanOrder::default() }).await?;
         if !changed.why.is_empty() && !changed.is_unknown {
-            return Err(ApiError::bad(changed.why));
+            return Err(ApiError::bad_request(changed.why));
         }
     }
     Ok(answer::no_content())
@@ -168,13 +168,14 @@ pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, ApiEr
 /// Sends the command to this node only, which informs the others.
 async fn execute(node: &Node, order: BanOrder) -> Result<IdentityChanged, ApiError> {
     if !node.has_identities {
-        return Err(ApiError::bad("nothing was done: bans need `auth.identities = true` on every node"));
+        return Err(ApiError::bad_request("nothing was done: bans need `auth.identities = true` on every node"));
     }
     let question = if order.tenant.is_empty() { Question::Ban } else { Question::BanOfTenant };
     // This node is running, so an error means that the command is invalid.
-    let wrong =
-        |refusal: ApiError| if refusal.code == "INTERNAL_ERROR" { ApiError::bad(refusal.message) } else { refusal };
-    first_change(node.command_here(question(order)).await.map_err(wrong)?)
+    let wrong = |refusal: ApiError| {
+        if refusal.code == "INTERNAL_ERROR" { ApiError::bad_request(refusal.message) } else { refusal }
+    };
+    single_changed_identity(node.command_here(question(order)).await.map_err(wrong)?)
 }
 
 #[cfg(test)]

@@ -121,7 +121,7 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     node.list(&asked, Question::Clients, wanted, |client: &Client, of| to_json(client, of, fields.as_deref())).await
 }
 
-pub(super) fn unknown(client_id: &str) -> ApiError {
+pub(super) fn client_not_found(client_id: &str) -> ApiError {
     ApiError::not_found("CLIENTID_NOT_FOUND", format!("no node has a client `{}`", excerpt(client_id)))
 }
 
@@ -135,7 +135,7 @@ pub(super) async fn find(node: &Node, client_id: &str) -> Result<Option<(String,
 
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let fields = fields(call)?;
-    let (of, client) = find(node, call.path_arg()).await?.ok_or_else(|| unknown(call.path_arg()))?;
+    let (of, client) = find(node, call.path_arg()).await?.ok_or_else(|| client_not_found(call.path_arg()))?;
     Ok(answer::ok(&to_json(&client, &of, fields.as_deref())))
 }
 
@@ -154,7 +154,11 @@ async fn kick_client(node: &Node, client_id: &str) -> Result<bool, ApiError> {
 }
 
 pub(super) async fn kick(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    if kick_client(node, call.path_arg()).await? { Ok(answer::no_content()) } else { Err(unknown(call.path_arg())) }
+    if kick_client(node, call.path_arg()).await? {
+        Ok(answer::no_content())
+    } else {
+        Err(client_not_found(call.path_arg()))
+    }
 }
 
 pub(super) async fn kick_many(node: &Node, call: &Call) -> Result<Answer, ApiError> {
@@ -163,7 +167,7 @@ pub(super) async fn kick_many(node: &Node, call: &Call) -> Result<Answer, ApiErr
     let ids: Vec<String> = call.json()?;
     if ids.len() > MAX_CLIENTS {
         let why = format!("the request has {} clients; at most {MAX_CLIENTS} are allowed", ids.len());
-        return Err(ApiError::bad(why));
+        return Err(ApiError::bad_request(why));
     }
     for id in ids {
         kick_client(node, &id).await?; // like EMQX, ignores unknown clients

@@ -52,7 +52,7 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 pub(super) async fn rotate(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check(node, call)?;
     if !call.body.is_empty() {
-        return Err(ApiError::bad("nothing was done: this path takes no body, and generates the secret"));
+        return Err(ApiError::bad_request("nothing was done: this path takes no body, and generates the secret"));
     }
     let user = find(node, name(call)).await?;
     let changed = execute(node, What::Rotate, &user.name, |order| {
@@ -60,7 +60,7 @@ pub(super) async fn rotate(node: &Node, call: &Call) -> Result<Answer, ApiError>
     });
     let changed = changed.await?;
     if !changed.why.is_empty() {
-        return Err(ApiError::bad(changed.why));
+        return Err(ApiError::bad_request(changed.why));
     }
     Ok(answer::json(StatusCode::CREATED, &json!({ "id": changed.credential, "password": changed.secret })))
 }

@@ -51,7 +51,7 @@ fn command(call: &Call, what: What) -> RejectedOrder {
 }
 
 /// The answer of each node that runs the bridge. During a failover, there may be two.
-async fn ask(
+async fn ask_bridge_nodes(
     node: &Node,
     order: &RejectedOrder,
     whom: Target<'_>,
@@ -82,11 +82,13 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     }
     let order =
         RejectedOrder { topic: call.param("topic")?.unwrap_or_default().to_owned(), ..command(call, What::List) };
-    let mut pages = ask(node, &order, Target::All).await?;
+    let mut pages = ask_bridge_nodes(node, &order, Target::All).await?;
     while let Some((of, page)) = pages.pop() {
         page.rows.iter().try_for_each(|message| gathering.push(row(message)))?;
         if page.next > 0 {
-            pages.extend(ask(node, &RejectedOrder { after: page.next, ..order.clone() }, Target::One(&of)).await?);
+            pages.extend(
+                ask_bridge_nodes(node, &RejectedOrder { after: page.next, ..order.clone() }, Target::One(&of)).await?,
+            );
         }
     }
     Ok(node.listings.new_page(&asked, gathering))
@@ -96,7 +98,8 @@ pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let id = call.parts.get(1).cloned().unwrap_or_default();
     let missing =
         ApiError::not_found("NOT_FOUND", format!("the message `{}` is not in the dead-letter queue", excerpt(&id)));
-    let pages = ask(node, &RejectedOrder { ids: vec![id], ..command(call, What::Show) }, Target::All).await?;
+    let pages =
+        ask_bridge_nodes(node, &RejectedOrder { ids: vec![id], ..command(call, What::Show) }, Target::All).await?;
     let message = pages.iter().find_map(|(_, page)| page.rows.first()).ok_or(missing)?;
     let mut row = row(message);
     row["payload"] = STANDARD.encode(&message.payload).into();
@@ -104,18 +107,19 @@ pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 }
 
 pub(super) async fn retry(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    change(node, call, What::Retry).await
+    apply_to_selection(node, call, What::Retry).await
 }
 
 pub(super) async fn drop(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    change(node, call, What::Drop).await
+    apply_to_selection(node, call, What::Drop).await
 }
 
-async fn change(node: &Node, call: &Call, what: What) -> Result<Answer, ApiError> {
+async fn apply_to_selection(node: &Node, call: &Call, what: What) -> Result<Answer, ApiError> {
     let Selection { ids, topic, all } = call.json()?;
     if [!ids.is_empty(), !topic.is_empty(), all].into_iter().filter(|is_given| *is_given).count() != 1 {
-        return Err(ApiError::bad("nothing was done: the body needs exactly one of `ids`, `topic` and `all`"));
+        return Err(ApiError::bad_request("nothing was done: the body needs exactly one of `ids`, `topic` and `all`"));
     }
-    let pages = ask(node, &RejectedOrder { ids, topic, is_all: all, ..command(call, what) }, Target::All).await?;
+    let pages =
+        ask_bridge_nodes(node, &RejectedOrder { ids, topic, is_all: all, ..command(call, what) }, Target::All).await?;
     Ok(answer::ok(&json!({ "count": pages.iter().map(|(_, page)| page.count).sum::<u64>() })))
 }

@@ -62,7 +62,7 @@ impl PasswordType {
 
 /// `at` counts from 1.
 fn user_error(at: usize, why: &str) -> ApiError {
-    ApiError::bad(format!("nothing was done: user {at} {why}"))
+    ApiError::bad_request(format!("nothing was done: user {at} {why}"))
 }
 
 /// Existing users get the new password, and keep their groups and rules.
@@ -71,7 +71,7 @@ pub(super) async fn import(node: &Node, call: &Call) -> Result<Answer, ApiError>
     let (secret, users) = (PasswordType::parse(call)?, file::read(call)?);
     if users.len() > MAX_USERS {
         let why = "at most 1,000 are allowed: send several requests, or run `brokerctl users import`";
-        return Err(ApiError::bad(format!("nothing was done: the request has {} users; {why}", users.len())));
+        return Err(ApiError::bad_request(format!("nothing was done: the request has {} users; {why}", users.len())));
     }
     let (mut rows, mut names) = (Vec::new(), HashSet::new());
     for (at, user) in (1..).zip(&users) {

@@ -81,7 +81,7 @@ pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 
 pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let given: KeyRequest = call.json()?;
-    let name = given.name.clone().ok_or_else(|| ApiError::bad("the body has no `name`"))?;
+    let name = given.name.clone().ok_or_else(|| ApiError::bad_request("the body has no `name`"))?;
     let first = Administrator { role: Role::Administrator.name().into(), ..Administrator::default() };
     let about = merge(given, first)?;
     let made = execute(node, call, What::Add, &name, Some(about), None).await?;
@@ -105,19 +105,19 @@ pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError>
 fn merge(given: KeyRequest, former: Administrator) -> Result<Administrator, ApiError> {
     if given.scopes.is_some() {
         let why = "nothing was done: keys have no `scopes`: set the `role` (viewer, operator, security, publisher)";
-        return Err(ApiError::bad(why));
+        return Err(ApiError::bad_request(why));
     }
     let ends = match given.expired_at {
         None => former.ends,
         Some(Value::Null) => 0,
         Some(Value::String(text)) if text == "infinity" || text == "undefined" => 0,
         Some(Value::String(text)) => parse(&text).ok_or_else(|| {
-            ApiError::bad(format!(
+            ApiError::bad_request(format!(
                 "`expired_at` must be a time as in 2027-03-01T00:00:00+00:00, not `{}`",
                 excerpt(&text)
             ))
         })?,
-        Some(_) => return Err(ApiError::bad("`expired_at` must be a text or null")),
+        Some(_) => return Err(ApiError::bad_request("`expired_at` must be a text or null")),
     };
     Ok(Administrator {
         role: given.role.unwrap_or(former.role),
@@ -129,7 +129,7 @@ fn merge(given: KeyRequest, former: Administrator) -> Result<Administrator, ApiE
 }
 
 /// Only logged-in users may manage administrators, so that a key cannot create other keys.
-pub(super) async fn ask(node: &Node, call: &Call, question: Question) -> Result<Admins, ApiError> {
+pub(super) async fn query_admins(node: &Node, call: &Call, question: Question) -> Result<Admins, ApiError> {
     if call.caller.as_ref().is_none_or(|caller| caller.auth_method == AuthMethod::Key) {
         let why = "API keys cannot manage API keys and logins: log in, and send the token with Bearer";
         return Err(ApiError::unauthorized("API_KEY_NOT_ALLOW", why));
@@ -141,7 +141,7 @@ pub(super) async fn ask(node: &Node, call: &Call, question: Question) -> Result<
 }
 
 async fn rows(node: &Node, call: &Call) -> Result<Vec<Administrator>, ApiError> {
-    let mut rows = ask(node, call, Question::Admins(AdminOrder::default())).await?.rows;
+    let mut rows = query_admins(node, call, Question::Admins(AdminOrder::default())).await?.rows;
     rows.retain(|row| !row.has_password);
     Ok(rows)
 }
@@ -165,10 +165,10 @@ pub(super) async fn execute(
         Some(hash) => Question::Login(LoginOrder { order: Some(order), hash }),
         None => Question::Admins(order),
     };
-    let done = ask(node, call, question).await?;
+    let done = query_admins(node, call, question).await?;
     match (&*done.why, done.is_unknown) {
         ("", _) => Ok(done),
         (why, true) => Err(ApiError::not_found("NOT_FOUND", why)),
-        (why, false) => Err(ApiError::bad(format!("`{}`: {why}", excerpt(name)))),
+        (why, false) => Err(ApiError::bad_request(format!("`{}`: {why}", excerpt(name)))),
     }
 }

@@ -46,10 +46,10 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let row = rows(node).await?.remove(call.path_arg());
-    row.map(|row| answer::ok(&row)).ok_or_else(|| unknown(call.path_arg()))
+    row.map(|row| answer::ok(&row)).ok_or_else(|| listener_not_found(call.path_arg()))
 }
 
-fn unknown(id: &str) -> ApiError {
+fn listener_not_found(id: &str) -> ApiError {
     ApiError::not_found("BAD_LISTENER_ID", format!("no node has a listener `{}`", excerpt(id)))
 }
 
@@ -57,12 +57,12 @@ fn unknown(id: &str) -> ApiError {
 async fn rows(node: &Node) -> Result<BTreeMap<String, Row>, ApiError> {
     let mut rows = BTreeMap::new();
     for (of, listener) in node.rows(Question::Listeners(Nothing {}), Target::All).await? {
-        add(&mut rows, of, listener);
+        add_to_rows(&mut rows, of, listener);
     }
     Ok(rows)
 }
 
-fn add(rows: &mut BTreeMap<String, Row>, node: String, listener: Listener) {
+fn add_to_rows(rows: &mut BTreeMap<String, Row>, node: String, listener: Listener) {
     let (running, max_connections, current_connections) = (listener.running, listener.max_conns, listener.current_conn);
     let status = Status { running, max_connections, current_connections };
     let id = format!("{}:{}", listener.kind, listener.name);
@@ -98,11 +98,11 @@ pub(super) async fn control(node: &Node, call: &Call) -> Result<Answer, ApiError
         let Reply::Ordered(ordered) = said else { continue };
         is_found |= ordered.is_found;
         if ordered.is_found && !ordered.why.is_empty() {
-            return Err(ApiError::bad(format!("`{of}`: {}", ordered.why)));
+            return Err(ApiError::bad_request(format!("`{of}`: {}", ordered.why)));
         }
     }
     if is_found {
         return Ok(answer::with_bytes(hyper::StatusCode::OK, "application/json", ""));
     }
-    Err(unknown(id))
+    Err(listener_not_found(id))
 }

@@ -94,7 +94,7 @@ fn set_cookie(node: &Node, call: &Call, answer: &mut Answer, token: &str, second
 /// Ends only this login. Others with the same name, by link or in another browser, continue.
 pub(super) async fn log_out(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let Some(caller) = call.caller.as_ref().filter(|caller| caller.auth_method != AuthMethod::Key) else {
-        return Err(ApiError::bad("an API key cannot log in or out"));
+        return Err(ApiError::bad_request("an API key cannot log in or out"));
     };
     // Use the time of the token if its issuer's clock is ahead.
     logins::revoke(node, &[(caller.login.clone(), wall_millis().max(caller.since))]).await;

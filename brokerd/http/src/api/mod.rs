@@ -96,7 +96,7 @@ routes! {
     GET    "/topics/{}"                          See     &[]                    => subscriptions::topic;
     GET    "/topic_samples"                      Operate &["watch", "topic", "end"] => topic_tree::samples;
 
-    POST   "/publish"                            Publish &[]                    => publish::single;
+    POST   "/publish"                            Publish &[]                    => publish::publish_single;
     POST   "/publish/bulk"                       Publish &[]                    => publish::bulk;
     GET    "/mqtt/retainer/messages"             See     retained::FILTERS      => retained::list;
     DELETE "/mqtt/retainer/messages"             Operate &[]                    => retained::remove_all;

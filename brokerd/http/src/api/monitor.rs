@@ -145,7 +145,7 @@ impl ClusterHistory {
         self.nodes.iter().filter(knows).count()
     }
 
-    fn dropped(&self, at: usize) -> Option<f64> {
+    fn dropped_messages(&self, at: usize) -> Option<f64> {
         let of = |name| self.sum(name, at);
         let lost = of("messages.dropped")? - of("messages.dropped.no_subscribers")?;
         Some(lost + of("delivery.dropped")? - of("delivery.dropped.no_local")?)
@@ -186,7 +186,7 @@ pub(super) async fn current(node: &Node, _: &Call) -> Result<Answer, ApiError> {
     let rates = [
         ("received_msg_rate", past.sum("messages.received", last)),
         ("sent_msg_rate", past.sum("messages.sent", last)),
-        ("dropped_msg_rate", past.dropped(last)),
+        ("dropped_msg_rate", past.dropped_messages(last)),
     ];
     // A new node has no rates yet, but scripts expect a number.
     said.extend(rates.map(|(name, rate)| (name.to_owned(), json!(rate.unwrap_or(0.0).round() as u64))));
@@ -205,7 +205,7 @@ pub(super) async fn monitor(node: &Node, call: &Call) -> Result<Answer, ApiError
         said.insert("time_stamp".into(), json!(past.from + at as u64 * past.step));
         said.insert("received".into(), count(Some(received)));
         said.insert("sent".into(), count(past.sum("messages.sent", at)));
-        said.insert("dropped".into(), count(past.dropped(at)));
+        said.insert("dropped".into(), count(past.dropped_messages(at)));
         rows.push(said);
     }
     Ok(answer::ok(&rows))

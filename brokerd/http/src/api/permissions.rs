@@ -84,7 +84,7 @@ fn owner_kind(node: &Node, call: &Call) -> Result<OwnerKind, ApiError> {
 
 fn to_acl_lines(rules: &[Rule]) -> Result<Vec<String>, ApiError> {
     let lines = rules.iter().map(Rule::to_line).collect::<Result<Vec<_>, _>>()?;
-    check_rules(&lines).map_err(|why| ApiError::bad(format!("nothing was done: {why}")))?;
+    check_rules(&lines).map_err(|why| ApiError::bad_request(format!("nothing was done: {why}")))?;
     Ok(lines)
 }
 
@@ -184,7 +184,7 @@ pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError>
     let (whose, name) = (owner_kind(node, call)?, call.parts.get(2).map_or("", String::as_str));
     let given: Rules = call.json()?;
     if whose.owner_name(&given)?.is_some_and(|given| !given.is_empty() && given != name) {
-        return Err(ApiError::bad("nothing was done: the names in the body and in the path differ"));
+        return Err(ApiError::bad_request("nothing was done: the names in the body and in the path differ"));
     }
     let lines = to_acl_lines(&given.rules)?;
     Owner::find(node, whose, name).await?.set_rules(node, lines).await?;

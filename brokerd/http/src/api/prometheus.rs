@@ -14,7 +14,7 @@ use crate::call::Call;
 use crate::node::Node;
 
 /// Names that EMQX uses only for Prometheus, with ours.
-const OTHER_NAMES: [(&str, &str); 3] = [
+const PROMETHEUS_ALIASES: [(&str, &str); 3] = [
     ("packets_connect", "packets.connect.received"),
     ("vm_total_memory", "memory.limit.bytes"),
     ("vm_used_memory", "memory.used.bytes"),
@@ -37,7 +37,7 @@ fn render(figures: &[Figure]) -> String {
     let mut page = String::with_capacity(figures.len() * 96);
     for figure in figures {
         let kind = if figure.is_counter { "counter" } else { "gauge" };
-        let others = OTHER_NAMES.iter().filter(|(_, own)| *own == figure.name).map(|(name, _)| *name);
+        let others = PROMETHEUS_ALIASES.iter().filter(|(_, own)| *own == figure.name).map(|(name, _)| *name);
         for name in [figure.name].into_iter().chain(aliases(figure.name)).chain(others) {
             write(&mut page, &name.replace('.', "_"), kind, figure.value);
         }
@@ -51,7 +51,8 @@ fn write(page: &mut String, name: &str, kind: &str, value: u64) {
 
 /// The expiry of the listeners' certificates, in seconds since 1970. On an error, the other metrics are still served.
 async fn write_certificates(page: &mut String, node: &Node) {
-    let rows = node.rows::<Certificate>(Question::Certificates(Nothing {}), node.here()).await.unwrap_or_default();
+    let rows =
+        node.rows::<Certificate>(Question::Certificates(Nothing {}), node.local_target()).await.unwrap_or_default();
     let mut kind = "# TYPE emqx_cert_expiry_at gauge\n";
     for (_, row) in rows.iter().filter(|(_, row)| row.expires > 0) {
         // The certificates of the API and of `admin.listen` have no kind.

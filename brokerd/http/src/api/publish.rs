@@ -86,14 +86,14 @@ fn write_string(out: &mut Vec<u8>, text: &str) {
     out.extend(text.as_bytes());
 }
 
-struct Validated {
+struct ValidatedPublish {
     client_id: String,
     message: Message,
     expires_in: Option<u32>,
 }
 
 impl PublishBody {
-    fn validate(self) -> Result<Validated, ApiError> {
+    fn validate(self) -> Result<ValidatedPublish, ApiError> {
         let topic = &self.topic;
         let last = if topic::is_delayed(topic) { delayed_topic(topic).unwrap_or_default() } else { topic };
         if !topic::valid_name(topic) || last.is_empty() || matches!(last.split('/').next(), Some("$SYS" | "$rule")) {
@@ -104,20 +104,20 @@ impl PublishBody {
             );
             return Err(ApiError::new(StatusCode::BAD_REQUEST, BAD_TOPIC, why));
         }
-        let Some(qos) = Qos::from_bits(self.qos) else { return Err(ApiError::bad("`qos` must be 0, 1 or 2")) };
+        let Some(qos) = Qos::from_bits(self.qos) else { return Err(ApiError::bad_request("`qos` must be 0, 1 or 2")) };
         let payload = match self.payload_encoding {
             Encoding::Plain => self.payload.into_bytes(),
             Encoding::Base64 => STANDARD
                 .decode(&self.payload)
-                .map_err(|error| ApiError::bad(format!("`payload` is not base64: {error}")))?,
+                .map_err(|error| ApiError::bad_request(format!("`payload` is not base64: {error}")))?,
         };
         let properties = self.properties.encode();
         if !check_forwardable(&properties) {
-            return Err(ApiError::bad("`properties` has a value that is too long, or an invalid topic"));
+            return Err(ApiError::bad_request("`properties` has a value that is too long, or an invalid topic"));
         }
         let mut message = Message::new(topic, &properties, &payload);
         (message.qos, message.retain) = (qos, self.retain);
-        Ok(Validated { client_id: self.clientid, message, expires_in: self.properties.message_expiry_interval })
+        Ok(ValidatedPublish { client_id: self.clientid, message, expires_in: self.properties.message_expiry_interval })
     }
 }
 
@@ -133,7 +133,7 @@ fn error_response(refusal: ApiError) -> Result<Answer, ApiError> {
     Ok(answer::json(StatusCode::BAD_REQUEST, &said))
 }
 
-async fn publish(node: &Node, ready: Validated) -> (StatusCode, Value) {
+async fn publish(node: &Node, ready: ValidatedPublish) -> (StatusCode, Value) {
     let publishing = node.workers.publish(&ready.client_id, ready.message, ready.expires_in);
     let refused =
         |reason: u8, why: &str| (StatusCode::SERVICE_UNAVAILABLE, json!({ "reason_code": reason, "message": why }));
@@ -162,7 +162,7 @@ async fn publish(node: &Node, ready: Validated) -> (StatusCode, Value) {
     }
 }
 
-pub(super) async fn single(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+pub(super) async fn publish_single(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let ready = match call.json::<PublishBody>()?.validate() {
         Ok(ready) => ready,
         Err(refusal) => return error_response(refusal),
@@ -175,12 +175,12 @@ pub(super) async fn single(node: &Node, call: &Call) -> Result<Answer, ApiError>
 pub(super) async fn bulk(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let wishes: Vec<PublishBody> = call.json()?;
     if wishes.len() > MAX_BULK {
-        return Err(ApiError::bad(format!(
+        return Err(ApiError::bad_request(format!(
             "the request has {} messages; at most {MAX_BULK} are allowed",
             wishes.len()
         )));
     }
-    let ready: Result<Vec<Validated>, ApiError> = wishes.into_iter().map(PublishBody::validate).collect();
+    let ready: Result<Vec<ValidatedPublish>, ApiError> = wishes.into_iter().map(PublishBody::validate).collect();
     let ready = match ready {
         Ok(ready) => ready,
         Err(refusal) => return error_response(refusal),

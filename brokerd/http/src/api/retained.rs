@@ -24,7 +24,7 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
         return Ok(page);
     }
     let question = ListQuestion { only: call.param("topic")?.map(str::to_owned), ..ListQuestion::default() };
-    let mut pages = node.pages(Question::Retained(question), node.here(), 0)?;
+    let mut pages = node.pages(Question::Retained(question), node.local_target(), 0)?;
     while let Some((_, NodeAnswer { answer, .. })) = pages.next().await? {
         for topic in answer.map(String::of).unwrap_or_default() {
             gathering.push(json!({ "topic": topic }))?;
@@ -36,7 +36,7 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 /// The message in EMQX's format, without its publisher, who is not stored.
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let topic = call.path_arg();
-    let said = node.ask(Question::RetainedMessage(topic.to_owned()), node.here()).await?.pop();
+    let said = node.ask(Question::RetainedMessage(topic.to_owned()), node.local_target()).await?.pop();
     match said {
         Some((_, Reply::RetainedMessage(found))) if !found.is_missing => Ok(answer::ok(&json!({
             "topic": topic,
@@ -44,11 +44,11 @@ pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
             "publish_at": nonzero(found.at),
             "payload": STANDARD.encode(found.payload),
         }))),
-        _ => Err(missing(topic)),
+        _ => Err(retained_not_found(topic)),
     }
 }
 
-fn missing(topic: &str) -> ApiError {
+fn retained_not_found(topic: &str) -> ApiError {
     ApiError::not_found("NOT_FOUND", format!("no message is retained for `{}`", excerpt(topic)))
 }
 
@@ -62,16 +62,16 @@ pub(super) async fn remove_all(node: &Node, _: &Call) -> Result<Answer, ApiError
 pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let topic = call.path_arg();
     if !mqtt::topic::valid_name(topic) {
-        return Err(ApiError::bad(format!(
+        return Err(ApiError::bad_request(format!(
             "`{}` is not a topic: for filters, use `brokerctl retainer clean`",
             excerpt(topic)
         )));
     }
     let question = ListQuestion { only: Some(topic.to_owned()), ..ListQuestion::default() };
-    let answers = node.command(Question::RetainerClean(question), node.here())?.all().await?;
+    let answers = node.command(Question::RetainerClean(question), node.local_target())?.all().await?;
     answers.iter().try_for_each(|(_, reply)| check_stored(reply))?;
     let removed = answers.iter().any(|(_, reply)| matches!(reply, Reply::Cleaned(cleaned) if cleaned.messages > 0));
-    if removed { Ok(answer::no_content()) } else { Err(missing(topic)) }
+    if removed { Ok(answer::no_content()) } else { Err(retained_not_found(topic)) }
 }
 
 /// A message returns at the next start if the store has not recorded its deletion.

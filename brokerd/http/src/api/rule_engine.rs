@@ -30,10 +30,10 @@ async fn fetch_rules(node: &Node, only: Option<&str>) -> Result<BTreeMap<String,
 }
 
 async fn find(node: &Node, id: &str) -> Result<ClusterRule, ApiError> {
-    fetch_rules(node, Some(id)).await?.remove(id).ok_or_else(|| unknown(id))
+    fetch_rules(node, Some(id)).await?.remove(id).ok_or_else(|| rule_not_found(id))
 }
 
-fn unknown(id: &str) -> ApiError {
+fn rule_not_found(id: &str) -> ApiError {
     ApiError::not_found("NOT_FOUND", format!("there is no rule `{}`", excerpt(id)))
 }
 
@@ -68,7 +68,7 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
         Some(Value::String(id)) if !id.is_empty() => id,
         None | Some(Value::Null | Value::String(_)) => format!("rule_{:012x}", platform::random() >> 16),
         Some(other) => {
-            return Err(ApiError::bad(format!("id: `{}` is no text: quote it", excerpt(&other.to_string()))));
+            return Err(ApiError::bad_request(format!("id: `{}` is no text: quote it", excerpt(&other.to_string()))));
         }
     };
     change(node, What::Add, &id, given, StatusCode::CREATED).await
@@ -91,12 +91,12 @@ async fn change(
     status: StatusCode,
 ) -> Result<Answer, ApiError> {
     let order = RuleOrder { what: what.into(), id: id.to_owned(), definition: Value::Object(given).to_string() };
-    let said = node.command(Question::Rule(order), node.here())?.all().await?.pop();
+    let said = node.command(Question::Rule(order), node.local_target())?.all().await?.pop();
     let Some((name, Reply::RuleChanged(changed))) = said else {
         return Err(ApiError::unsupported_answer());
     };
     if !changed.why.is_empty() {
-        return Err(if changed.is_unknown { unknown(id) } else { ApiError::bad(changed.why) });
+        return Err(if changed.is_unknown { rule_not_found(id) } else { ApiError::bad_request(changed.why) });
     }
     let failed = changed.nodes.iter().filter(|told| !told.error.is_empty());
     let failed: Vec<_> = failed.map(|told| format!("`{}`: {}", told.node, told.error)).collect();
@@ -111,7 +111,7 @@ async fn change(
         if rules.is_empty() {
             ClusterRule::gather(&mut rules, &name, changed.rule.into_iter().collect());
         }
-        answer = answer::json(status, &row(rules.get(id).ok_or_else(|| unknown(id))?));
+        answer = answer::json(status, &row(rules.get(id).ok_or_else(|| rule_not_found(id))?));
     }
     answer.extensions_mut().insert(ChangedNames(vec![id.to_owned()]));
     Ok(answer)
@@ -134,5 +134,5 @@ pub(super) async fn metrics(node: &Node, call: &Call) -> Result<Answer, ApiError
 pub(super) async fn reset(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let said = node.command(Question::RuleReset(call.path_arg().to_owned()), Target::All)?.all().await?;
     let is_found = said.iter().any(|(_, said)| matches!(said, Reply::Ordered(ordered) if ordered.is_found));
-    if is_found { Ok(answer::no_content()) } else { Err(unknown(call.path_arg())) }
+    if is_found { Ok(answer::no_content()) } else { Err(rule_not_found(call.path_arg())) }
 }

@@ -21,7 +21,7 @@ const MAX_SECONDS: u64 = 10;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Test {
+struct RuleTestRequest {
     sql: String,
     #[serde(default)]
     context: Map<String, Value>,
@@ -32,7 +32,7 @@ struct Test {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Trial {
+struct LiveTrialRequest {
     sql: String,
     #[serde(default)]
     actions: Vec<Value>,
@@ -41,7 +41,8 @@ struct Trial {
 }
 
 pub(super) async fn test(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    let (Test { sql, context: fields, actions, on_error }, has_details) = (call.json()?, call.flag("details")?);
+    let (RuleTestRequest { sql, context: fields, actions, on_error }, has_details) =
+        (call.json()?, call.flag("details")?);
     // The output for a bridge shows its templates, which may contain a token.
     let is_administrator = call.caller.as_ref().is_some_and(|caller| caller.role.may(Need::Govern));
     let is_bridge =
@@ -51,13 +52,14 @@ pub(super) async fn test(node: &Node, call: &Call) -> Result<Answer, ApiError> {
         return Err(ApiError::new(StatusCode::FORBIDDEN, "UNAUTHORIZED_ROLE", why));
     }
     let definition = Definition { id: "test".into(), sql, actions, on_error, ..Definition::default() };
-    let rule = node.workers.rulebook().compile(definition).map_err(|mistake| ApiError::bad(mistake.to_string()))?;
+    let rule =
+        node.workers.rulebook().compile(definition).map_err(|mistake| ApiError::bad_request(mistake.to_string()))?;
     let report = rule.test(Input::Context(&context(fields)?), Limits::default());
     if has_details == Some(true) {
         return Ok(answer::ok(&report));
     }
     match (&report.error, report.rows.first()) {
-        (Some(error), _) => Err(ApiError::bad(error)),
+        (Some(error), _) => Err(ApiError::bad_request(error)),
         (None, None) => {
             let why = report.reasons.first().map_or("the rule has no row for this message", String::as_str);
             Err(ApiError::new(StatusCode::PRECONDITION_FAILED, "NOT_MATCH", why))
@@ -75,7 +77,7 @@ fn context(mut fields: Map<String, Value>) -> Result<Context, ApiError> {
             other => Event::named(other).map(Event::name).ok_or_else(|| {
                 let known = Event::ALL.map(|event| event.name().replace('.', "_")).join(", ");
                 let given = excerpt(&kind.to_string());
-                ApiError::bad(format!("context.event_type: {given} is unknown: write message_publish, {known}"))
+                ApiError::bad_request(format!("context.event_type: {given} is unknown: write message_publish, {known}"))
             })?,
         };
         fields.insert("event".into(), event.into());
@@ -88,15 +90,15 @@ fn context(mut fields: Map<String, Value>) -> Result<Context, ApiError> {
 
 /// If the caller disconnects, the nodes end the trial after its time.
 pub(super) async fn try_live(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    let Trial { sql, actions, on_error, seconds } = call.json()?;
+    let LiveTrialRequest { sql, actions, on_error, seconds } = call.json()?;
     if !(1..=MAX_SECONDS).contains(&seconds) {
-        return Err(ApiError::bad(format!("`seconds` must be 1 to {MAX_SECONDS}, not {seconds}")));
+        return Err(ApiError::bad_request(format!("`seconds` must be 1 to {MAX_SECONDS}, not {seconds}")));
     }
     let definition = json!({ "sql": sql, "actions": actions, "on_error": on_error }).to_string();
     let (trial, lasts_ms) = (platform::random(), seconds * 1000);
     let started = execute(node, TrialOrder { what: What::Start.into(), trial, definition, lasts_ms }).await;
     let started = started.and_then(|results| match results.into_iter().find(|(_, result)| !result.why.is_empty()) {
-        Some((_, result)) if result.is_mistake => Err(ApiError::bad(result.why)),
+        Some((_, result)) if result.is_mistake => Err(ApiError::bad_request(result.why)),
         Some((name, result)) => Err(ApiError::unavailable("SERVICE_UNAVAILABLE", format!("`{name}`: {}", result.why))),
         None => Ok(()),
     });

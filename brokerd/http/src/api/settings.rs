@@ -22,7 +22,7 @@ struct Settings {
 
 impl Settings {
     async fn fetch(node: &Node) -> Result<Self, ApiError> {
-        let rows = node.rows::<Setting>(Question::Settings(Nothing {}), node.here()).await?;
+        let rows = node.rows::<Setting>(Question::Settings(Nothing {}), node.local_target()).await?;
         let value =
             |key: &str| rows.iter().find(|(_, row)| row.key == key).map_or("", |(_, row)| row.value.trim_matches('"'));
         let has_source = BackendKind::ALL.iter().any(|kind| !value(kind.key(BackendRole::Permissions)).is_empty());
@@ -73,7 +73,7 @@ pub(super) async fn put(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     ] {
         if let Some(other) = given.filter(|given| given != own) {
             let why = format!("nothing was done: `{name}` is `{own}`, not `{}`: {instead}", excerpt(&other));
-            return Err(ApiError::bad(why));
+            return Err(ApiError::bad_request(why));
         }
     }
     Ok(settings.answer())

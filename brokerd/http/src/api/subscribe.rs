@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use super::clients::{find, unknown};
+use super::clients::{client_not_found, find};
 use super::subscriptions::row;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::Call;
@@ -36,7 +36,7 @@ impl SubscribeBody {
         if (self.nl, self.rap, self.rh) == (0, 0, 0) {
             return Ok(());
         }
-        Err(ApiError::bad("`nl`, `rap` and `rh` must be 0 here: only the client itself can set other values"))
+        Err(ApiError::bad_request("`nl`, `rap` and `rh` must be 0 here: only the client itself can set other values"))
     }
 
     async fn execute(&self, node: &Node, client_id: &str) -> Result<Value, ApiError> {
@@ -58,7 +58,7 @@ pub(super) async fn subscribe(node: &Node, call: &Call) -> Result<Answer, ApiErr
 pub(super) async fn subscribe_many(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let wishes: Vec<SubscribeBody> = check_count(call.json()?)?;
     wishes.iter().try_for_each(SubscribeBody::check)?;
-    find(node, call.path_arg()).await?.ok_or_else(|| unknown(call.path_arg()))?;
+    find(node, call.path_arg()).await?.ok_or_else(|| client_not_found(call.path_arg()))?;
     let (mut done, mut failed) = (Vec::new(), Vec::new());
     for wish in wishes {
         match wish.execute(node, call.path_arg()).await {
@@ -76,7 +76,10 @@ fn check_count<T>(wishes: Vec<T>) -> Result<Vec<T>, ApiError> {
     if wishes.len() <= MAX_FILTERS {
         return Ok(wishes);
     }
-    Err(ApiError::bad(format!("the request has {} topic filters; at most {MAX_FILTERS} are allowed", wishes.len())))
+    Err(ApiError::bad_request(format!(
+        "the request has {} topic filters; at most {MAX_FILTERS} are allowed",
+        wishes.len()
+    )))
 }
 
 #[derive(Deserialize)]
@@ -95,7 +98,7 @@ pub(super) async fn unsubscribe(node: &Node, call: &Call) -> Result<Answer, ApiE
 
 pub(super) async fn unsubscribe_many(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let unwanted: Vec<UnsubscribeBody> = check_count(call.json()?)?;
-    find(node, call.path_arg()).await?.ok_or_else(|| unknown(call.path_arg()))?;
+    find(node, call.path_arg()).await?.ok_or_else(|| client_not_found(call.path_arg()))?;
     for UnsubscribeBody { topic, .. } in unwanted {
         unsubscribe_one(node, call.path_arg(), topic).await?;
     }
@@ -118,9 +121,9 @@ async fn execute(node: &Node, client_id: &str, question: Question) -> Result<Str
     for (of, said) in node.command(question, Target::All)?.all().await? {
         match said {
             Reply::Ordered(ordered) if ordered.is_found && ordered.why.is_empty() => return Ok(of),
-            Reply::Ordered(ordered) if ordered.is_found => return Err(ApiError::bad(ordered.why)),
+            Reply::Ordered(ordered) if ordered.is_found => return Err(ApiError::bad_request(ordered.why)),
             _ => {}
         }
     }
-    Err(unknown(client_id))
+    Err(client_not_found(client_id))
 }

@@ -7,7 +7,7 @@ use proto::admin::{ListQuestion, Subscription};
 use proto::lists::Rows;
 use serde::Serialize;
 
-use super::clients::unknown;
+use super::clients::client_not_found;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::list::{ListQuery, Predicate};
@@ -65,7 +65,7 @@ fn split_group(subscription: &str) -> (Option<&str>, &str) {
 
 /// Whether `filter` matches the text of a subscription, as for EMQX's `match_topic`. A filter with a group matches
 /// shared subscriptions of this group only, and all others.
-fn is_within(subscription: &str, filter: &str) -> bool {
+fn matches_topic_param(subscription: &str, filter: &str) -> bool {
     let ((own, text), (group, filter)) = (split_group(subscription), split_group(filter));
     (own.is_none() || group.is_none() || own == group) && topic::matches(filter, text)
 }
@@ -87,7 +87,7 @@ fn match_topic_selects_as_in_emqx() {
         ("$queue/t/1", "t/#", true),
         ("$queue/t/1", "$share/g/t/#", false),
     ] {
-        assert_eq!(is_within(subscription, filter), is_selected, "{subscription} in {filter}");
+        assert_eq!(matches_topic_param(subscription, filter), is_selected, "{subscription} in {filter}");
     }
 }
 
@@ -114,7 +114,7 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
                 filter.is_none_or(|filter| filter == row.topic || filter == pattern)
                     && group.is_none_or(|group| of_group == Some(group))
                     && qos.is_none_or(|qos| qos == row.qos)
-                    && within.is_none_or(|within| is_within(&row.topic, within))
+                    && within.is_none_or(|within| matches_topic_param(&row.topic, within))
                     && message.is_none_or(|message| topic::matches(pattern, message))
             };
             Box::new(is_wanted) as Predicate<'_, Subscription>
@@ -134,7 +134,7 @@ pub(super) async fn for_client(node: &Node, call: &Call) -> Result<Answer, ApiEr
         is_found |= matches!(&said, Reply::Subscriptions(subscriptions) if subscriptions.found);
         rows.extend(Subscription::of(said).iter().filter_map(|it| serde_json::to_value(row(it, &of)).ok()));
     }
-    if is_found { Ok(answer::ok(&rows)) } else { Err(unknown(call.path_arg())) }
+    if is_found { Ok(answer::ok(&rows)) } else { Err(client_not_found(call.path_arg())) }
 }
 
 #[derive(Serialize)]

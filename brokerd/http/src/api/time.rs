@@ -30,16 +30,16 @@ fn time_has_numeric_offset() {
 
 /// An inclusive range of times or durations, in milliseconds. Either end may be open.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Span(pub(super) Option<u64>, pub(super) Option<u64>);
+pub(super) struct MillisRange(pub(super) Option<u64>, pub(super) Option<u64>);
 
-impl Span {
+impl MillisRange {
     pub(super) fn contains(self, at: u64) -> bool {
         self.0.is_none_or(|from| from <= at) && self.1.is_none_or(|until| at <= until)
     }
 }
 
 /// A parameter with a time in RFC 3339, or in milliseconds since 1970.
-pub(super) fn parameter(call: &Call, name: &str) -> Result<Option<u64>, ApiError> {
+pub(super) fn parse_time_param(call: &Call, name: &str) -> Result<Option<u64>, ApiError> {
     let Some(text) = call.param(name)? else { return Ok(None) };
     // In a query, an unquoted `+` before the zone arrives as a space.
     let zone = text.len().checked_sub("+00:00".len()).filter(|at| text.get(*at..=*at) == Some(" "));

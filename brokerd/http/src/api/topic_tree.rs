@@ -50,7 +50,7 @@ pub(super) async fn samples(node: &Node, call: &Call) -> Result<Answer, ApiError
 pub(super) async fn retained(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let text = |name| call.param(name).map(|text| text.unwrap_or_default().to_owned());
     let question = Question::RetainedLevel(LevelQuestion { prefix: text("prefix")?, from: text("from")? });
-    let Some((_, Reply::RetainedLevel(level))) = node.ask(question, node.here()).await?.pop() else {
+    let Some((_, Reply::RetainedLevel(level))) = node.ask(question, node.local_target()).await?.pop() else {
         return Err(ApiError::unsupported_answer());
     };
     let (data, next) = (Vec::from_iter(level.messages.into_iter().map(message)), Some(level.next));

@@ -24,7 +24,7 @@ pub(super) const FILTERS: &[&str] = &["page", "limit", "_page", "_limit", "like_
 /// Limit for an MQTT password, in bytes.
 const MAX_PASSWORD_LEN: usize = 65_535;
 /// One at a time: a hash takes 19 MiB and about 25 ms.
-static HASHING: Semaphore = Semaphore::const_new(1);
+static HASH_PERMIT: Semaphore = Semaphore::const_new(1);
 
 /// Unknown fields are refused, because they might restrict a user.
 #[derive(Deserialize)]
@@ -90,10 +90,10 @@ pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check(node, call)?;
     let UserRequest { user_id, password, is_superuser, enable, groups } = call.json()?;
-    let user_id = user_id.ok_or_else(|| ApiError::bad("the body has no `user_id`"))?;
-    check_user_name(&user_id).map_err(|why| ApiError::bad(format!("`user_id`: {why}")))?;
+    let user_id = user_id.ok_or_else(|| ApiError::bad_request("the body has no `user_id`"))?;
+    check_user_name(&user_id).map_err(|why| ApiError::bad_request(format!("`user_id`: {why}")))?;
     if enable == Some(false) {
-        return Err(ApiError::bad(
+        return Err(ApiError::bad_request(
             "nothing was done: new users are enabled: create it, then set `enable` to false with PUT",
         ));
     }
@@ -107,7 +107,7 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     if find(node, &user_id).await.is_ok() {
         return Err(ApiError::new(StatusCode::CONFLICT, "ALREADY_EXISTS", changed.why));
     }
-    Err(ApiError::bad(changed.why))
+    Err(ApiError::bad_request(changed.why))
 }
 
 /// Changes the given fields: whether the user may connect, its groups, its password.
@@ -116,7 +116,7 @@ pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError>
     let UserRequest { password, is_superuser, enable, groups, .. } = call.json()?;
     let former = find(node, name(call)).await?;
     if password.is_none() && enable.is_none() && groups.is_none() {
-        return Err(ApiError::bad("nothing was done: the body needs `password`, `enable` or `groups`"));
+        return Err(ApiError::bad_request("nothing was done: the body needs `password`, `enable` or `groups`"));
     }
     // This refuses a wrong request before anything has changed.
     let hash = hash_password(password, is_superuser).await?;
@@ -136,7 +136,7 @@ pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError>
 }
 
 pub(super) fn check_result(changed: IdentityChanged) -> Result<(), ApiError> {
-    if changed.why.is_empty() { Ok(()) } else { Err(ApiError::bad(changed.why)) }
+    if changed.why.is_empty() { Ok(()) } else { Err(ApiError::bad_request(changed.why)) }
 }
 
 /// Adds the new password before it revokes the old ones, so that the user is never locked out.
@@ -151,27 +151,27 @@ async fn set_password(node: &Node, to: &Identity, hash: String) -> Result<(), Ap
 
 pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check(node, call)?;
-    check_user_name(name(call)).map_err(|_| unknown(name(call)))?;
+    check_user_name(name(call)).map_err(|_| user_not_found(name(call)))?;
     let changed = execute(node, What::Delete, name(call), |_| {}).await?;
-    if changed.why.is_empty() { Ok(answer::no_content()) } else { Err(unknown(name(call))) }
+    if changed.why.is_empty() { Ok(answer::no_content()) } else { Err(user_not_found(name(call))) }
 }
 
 pub(super) fn name(call: &Call) -> &str {
     call.parts.get(1).map_or("", String::as_str)
 }
 
-fn unknown(name: &str) -> ApiError {
+fn user_not_found(name: &str) -> ApiError {
     ApiError::not_found("NOT_FOUND", format!("there is no user `{}`", excerpt(name)))
 }
 
 pub(super) async fn find(node: &Node, name: &str) -> Result<Identity, ApiError> {
     let question = IdentityQuestion { name: name.to_owned(), ..IdentityQuestion::default() };
     let found = query_users(node, question).await?.0.pop();
-    found.filter(|found| !name.is_empty() && found.name == name).ok_or_else(|| unknown(name))
+    found.filter(|found| !name.is_empty() && found.name == name).ok_or_else(|| user_not_found(name))
 }
 
 pub(super) async fn query_users(node: &Node, question: IdentityQuestion) -> Result<(Vec<Identity>, String), ApiError> {
-    match node.ask(Question::Identities(question), node.here()).await?.pop() {
+    match node.ask(Question::Identities(question), node.local_target()).await?.pop() {
         Some((_, Reply::Identities(found))) => Ok((found.rows, found.next)),
         _ => Err(ApiError::unsupported_answer()),
     }
@@ -192,11 +192,11 @@ pub(super) async fn execute(
             return Err(ApiError::not_found("NOT_FOUND", format!("there is no group `{}`", excerpt(group))));
         }
     }
-    first_change(node.command_here(Question::Identity(order)).await?)
+    single_changed_identity(node.command_here(Question::Identity(order)).await?)
 }
 
 /// The result of a command with one name.
-pub(super) fn first_change(reply: Option<Reply>) -> Result<IdentityChanged, ApiError> {
+pub(super) fn single_changed_identity(reply: Option<Reply>) -> Result<IdentityChanged, ApiError> {
     match reply {
         Some(Reply::IdentitiesChanged(mut changed)) if !changed.rows.is_empty() => Ok(changed.rows.remove(0)),
         _ => Err(ApiError::unsupported_answer()),
@@ -206,18 +206,18 @@ pub(super) fn first_change(reply: Option<Reply>) -> Result<IdentityChanged, ApiE
 /// Returns an empty string if there is no password.
 pub(super) async fn hash_password(password: Option<String>, is_superuser: bool) -> Result<String, ApiError> {
     if is_superuser {
-        return Err(ApiError::bad(
+        return Err(ApiError::bad_request(
             "nothing was done: superusers are not supported: use a group with the rule `allow all all #`",
         ));
     }
     let Some(password) = password else { return Ok(String::new()) };
     if password.is_empty() || password.len() > MAX_PASSWORD_LEN {
-        return Err(ApiError::bad(format!("a password must have 1 to {MAX_PASSWORD_LEN} bytes")));
+        return Err(ApiError::bad_request(format!("a password must have 1 to {MAX_PASSWORD_LEN} bytes")));
     }
-    let _turn = HASHING.acquire().await;
+    let _turn = HASH_PERMIT.acquire().await;
     let hash = brokerd_base::blocking(move || {
         let hash: Result<PasswordHash, _> = argon2::Argon2::default().hash_password(password.as_bytes());
         hash.map(|hash| hash.to_string())
     });
-    hash.await.ok().and_then(Result::ok).ok_or_else(|| ApiError::bad("cannot hash the password"))
+    hash.await.ok().and_then(Result::ok).ok_or_else(|| ApiError::bad_request("cannot hash the password"))
 }

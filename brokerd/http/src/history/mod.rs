@@ -15,7 +15,7 @@ use peers::Peers;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{History as PeerHistory, HistoryQuestion, Nothing, Series};
-use ring::{Ring, Write};
+use ring::{PendingWrite, Ring};
 use series::{Snapshot, mean, names};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -51,7 +51,7 @@ impl History {
     pub(super) fn query(&self, question: &HistoryQuestion) -> PeerHistory {
         let mut told = match &*question.of {
             "" => self.own.query(question),
-            of => self.peers.with(of, |past| past.query(question)).unwrap_or_default(),
+            of => self.peers.with_history(of, |past| past.query(question)).unwrap_or_default(),
         };
         told.of.clone_from(&question.of);
         told.others = self.peers.names();
@@ -75,10 +75,10 @@ impl NodeHistory {
     }
 
     /// Adds or replaces the row of the ten seconds before `at`, and the average of its minute.
-    fn record(&self, at: u64, values: series::Values) -> Vec<Write> {
+    fn record(&self, at: u64, values: series::Values) -> Vec<PendingWrite> {
         let mut rings = self.0.lock();
         let of_row = at.saturating_sub(STEP);
-        let mut writes: Vec<Write> = rings.ten_seconds.record(of_row, values).into_iter().collect();
+        let mut writes: Vec<PendingWrite> = rings.ten_seconds.record(of_row, values).into_iter().collect();
         let minute = of_row / MINUTE * MINUTE;
         let mean = mean(rings.ten_seconds.between(minute, at));
         writes.extend(rings.minutes.record(minute, mean));
@@ -86,7 +86,7 @@ impl NodeHistory {
     }
 
     /// Adds rows from another node. Unknown values do not replace known ones.
-    fn merge(&self, told: &PeerHistory, from: u64) -> Vec<Write> {
+    fn merge(&self, told: &PeerHistory, from: u64) -> Vec<PendingWrite> {
         let mut writes = Vec::new();
         let length = told.rows.iter().map(|row| row.values.len()).max().unwrap_or(0);
         for place in 0..length {
@@ -132,7 +132,7 @@ pub(super) async fn run_recorder(node: Arc<Node>, directory: std::path::PathBuf,
         tracing::warn!(%error, "cannot store the history of the dashboard on disk: keeping it in memory");
     }
     if node.history.own.last() == 0 {
-        peers::restore_own(&node).await; // this node may have lost its directory
+        peers::restore_own_history(&node).await; // this node may have lost its directory
     }
     tokio::select! {
         () = record(&node, &stop) => {}
@@ -170,8 +170,8 @@ async fn follow_peers(node: &Arc<Node>) {
     }
 }
 
-async fn write(writes: Vec<Write>) {
-    let writing = brokerd_base::blocking(|| writes.into_iter().try_for_each(Write::run));
+async fn write(writes: Vec<PendingWrite>) {
+    let writing = brokerd_base::blocking(|| writes.into_iter().try_for_each(PendingWrite::run));
     if let Ok(Err(error)) = writing.await {
         tracing::debug!(%error, "cannot write a row of the history");
     }
@@ -180,7 +180,7 @@ async fn write(writes: Vec<Write>) {
 async fn read_metrics(node: &Node) -> Option<std::collections::HashMap<String, u64>> {
     let mut all = std::collections::HashMap::new();
     for question in [Question::Stats(Nothing {}), Question::Metrics(Nothing {})] {
-        for (_, said) in node.ask(question, node.here()).await.ok()? {
+        for (_, said) in node.ask(question, node.local_target()).await.ok()? {
             let Reply::Numbers(numbers) = said else { continue };
             all.extend(numbers.numbers.into_iter().map(|number| (number.name, number.value)));
         }

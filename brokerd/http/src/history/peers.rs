@@ -61,12 +61,12 @@ impl Peers {
         self.all.lock().iter().map(|other| other.name.clone()).collect()
     }
 
-    pub(super) fn with<T>(&self, name: &str, look: impl FnOnce(&NodeHistory) -> T) -> Option<T> {
+    pub(super) fn with_history<T>(&self, name: &str, look: impl FnOnce(&NodeHistory) -> T) -> Option<T> {
         self.all.lock().iter().find(|other| other.name == name).map(|other| look(&other.history))
     }
 
     /// The start of the missing history of another node, whose last row may be unfinished. `None` if it is not stored.
-    fn missing_from(&self, name: &str, until: u64) -> Option<u64> {
+    fn first_missing_time(&self, name: &str, until: u64) -> Option<u64> {
         let all = self.all.lock();
         let other = all.iter().find(|other| other.name == name)?;
         let known = other.history.last().max(other.fetched_until.saturating_sub(MAX_LAG));
@@ -95,7 +95,7 @@ impl Peers {
         Ok(())
     }
 
-    fn merge(&self, name: &str, told: &PeerHistory, from: u64, until: u64) -> Vec<super::Write> {
+    fn merge(&self, name: &str, told: &PeerHistory, from: u64, until: u64) -> Vec<super::PendingWrite> {
         let mut all = self.all.lock();
         let Some(other) = all.iter_mut().find(|other| other.name == name) else { return Vec::new() };
         other.fetched_until = until;
@@ -143,14 +143,14 @@ pub(super) async fn follow(node: &Arc<Node>) {
     names.sort_unstable_by_key(|name| (*name < own, *name));
     for name in names.into_iter().take(MAX_FOLLOWED) {
         let until = wall_millis().next_multiple_of(STEP);
-        if node.history.peers.missing_from(name, until).is_none() {
+        if node.history.peers.first_missing_time(name, until).is_none() {
             let (begins, name) = (node.clone(), name.to_owned());
             let begun = brokerd_base::blocking(move || begins.history.peers.add(&name)).await;
             if let Ok(Err(error)) = begun {
                 tracing::warn!(%error, "cannot store the history of removed nodes");
             }
         }
-        let Some(mut from) = node.history.peers.missing_from(name, until) else { continue };
+        let Some(mut from) = node.history.peers.first_missing_time(name, until) else { continue };
         while from < until {
             let end = until.min(from + STEP * MAX_POINTS);
             let question = HistoryQuestion { from, until: end, step_ms: STEP, ..HistoryQuestion::default() };
@@ -168,7 +168,7 @@ pub(super) async fn follow(node: &Arc<Node>) {
 }
 
 /// Asks other nodes for their copies of this node's history.
-pub(super) async fn restore_own(node: &Node) {
+pub(super) async fn restore_own_history(node: &Node) {
     let until = wall_millis() / STEP * STEP;
     let mut from = until.saturating_sub(MAX_AGE);
     while from < until {
@@ -193,10 +193,10 @@ mod tests {
     use super::*;
 
     fn record(others: &Peers, name: &str, at: u64) {
-        if others.missing_from(name, at).is_none() {
+        if others.first_missing_time(name, at).is_none() {
             others.add(name).unwrap();
         }
-        let writes = others.with(name, |past| past.record(at, [1.0; COLUMNS])).unwrap();
+        let writes = others.with_history(name, |past| past.record(at, [1.0; COLUMNS])).unwrap();
         writes.into_iter().for_each(|write| write.run().unwrap());
     }
 
@@ -217,8 +217,8 @@ mod tests {
         let mut names = open().names();
         names.sort();
         assert_eq!(names, (1..=MAX_STORED).map(|number| format!("n{number}")).collect::<Vec<_>>());
-        assert_eq!(open().with("n3", NodeHistory::last), Some(now + 2 * STEP));
-        assert_eq!(open().missing_from("n3", now + 10 * STEP), Some(now + 2 * STEP));
+        assert_eq!(open().with_history("n3", NodeHistory::last), Some(now + 2 * STEP));
+        assert_eq!(open().first_missing_time("n3", now + 10 * STEP), Some(now + 2 * STEP));
     }
 
     #[test]
@@ -236,6 +236,6 @@ mod tests {
         }
         let others = Peers::default();
         others.persist_in(directory.path()).unwrap();
-        assert_eq!(others.with("old", NodeHistory::last), Some(now));
+        assert_eq!(others.with_history("old", NodeHistory::last), Some(now));
     }
 }

@@ -32,13 +32,13 @@ pub(super) struct Ring {
 }
 
 /// A pending write, for a thread that may block.
-pub(super) struct Write {
+pub(super) struct PendingWrite {
     file: Arc<File>,
     at: u64,
     bytes: Vec<u8>,
 }
 
-impl Write {
+impl PendingWrite {
     pub(super) fn run(self) -> io::Result<()> {
         self.file.write_all_at(&self.bytes, self.at)
     }
@@ -69,13 +69,13 @@ impl Ring {
     }
 
     /// Adds a row. `at` is in milliseconds since 1970.
-    pub(super) fn record(&mut self, at: u64, values: Values) -> Option<Write> {
+    pub(super) fn record(&mut self, at: u64, values: Values) -> Option<PendingWrite> {
         let tick = at / self.step;
         let place = (tick % self.rows.len() as u64) as usize;
         let row = Row { tick, values };
         (self.rows[place], self.last) = (row, self.last.max(tick));
         let file = self.file.clone()?;
-        Some(Write { file, at: (MAGIC.len() + place * ROW_SIZE) as u64, bytes: encode(&row) })
+        Some(PendingWrite { file, at: (MAGIC.len() + place * ROW_SIZE) as u64, bytes: encode(&row) })
     }
 
     /// The start of the last row in milliseconds since 1970, or 0 without any.

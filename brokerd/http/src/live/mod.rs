@@ -23,7 +23,7 @@ const MAX_LIFETIME: Duration = Duration::from_secs(15 * 60);
 const MAX_VIEWERS: usize = 32;
 
 #[derive(Default)]
-pub(super) struct Live {
+pub(super) struct LiveFeed {
     snapshots: watch::Sender<Bytes>,
     is_running: Mutex<bool>,
 }

@@ -4,7 +4,7 @@
 use super::connect::BRIDGE_BIT;
 use super::frame;
 pub use super::frame::frame_of_server;
-use super::property::{Allowed, Section};
+use super::property::{AllowedProperties, PropertyReader};
 use super::wire::{Reader, put_binary, put_varint, varint_len};
 use super::{Limits, Violation, publish};
 use crate::packet::{Ack, Properties, Publish};
@@ -254,7 +254,7 @@ pub fn decode_of_server<'a>(
         kind @ (frame::SUBACK | frame::UNSUBACK) => {
             let id = reader.packet_id()?;
             if version == Version::V5 {
-                Section::open(&mut reader, Allowed::ACK, limits)?.check()?;
+                PropertyReader::open(&mut reader, AllowedProperties::ACK, limits)?.check()?;
             }
             Ok(if kind == frame::SUBACK { ServerPacket::SubAck(id, reader.rest()) } else { ServerPacket::UnsubAck(id) })
         }

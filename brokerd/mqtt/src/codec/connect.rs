@@ -2,7 +2,7 @@
 //! errors. Never authenticates, and never assigns a client identifier.
 
 use super::frame::{self, check_first_byte};
-use super::property::{Allowed, Property, Section};
+use super::property::{AllowedProperties, Property, PropertyReader};
 use super::wire::Reader;
 use super::{Limits, Violation};
 use crate::packet::{Connect, Properties, Will};
@@ -48,7 +48,7 @@ impl ConnectError {
 /// # Errors
 /// No version allows this CONNECT. The connection ends.
 pub fn decode_connect<'a>(packet: &'a [u8], limits: &Limits) -> Result<Connect<'a>, ConnectError> {
-    let (mut reader, minimal) = open_body(packet, limits).map_err(ConnectError::silent)?;
+    let (mut reader, minimal) = body_reader(packet, limits).map_err(ConnectError::silent)?;
     let (version, is_bridge) = read_protocol(&mut reader)?;
     if version == Version::V5 && !minimal {
         return Err(ConnectError::for_version(version, Violation::IntegerNotMinimal, None));
@@ -81,7 +81,7 @@ pub fn decode_connect<'a>(packet: &'a [u8], limits: &Limits) -> Result<Connect<'
 /// Returns the client identifier in a refused CONNECT, if it can be read, so that people can find the client by it.
 #[must_use]
 pub fn claimed_client_id<'a>(packet: &'a [u8], limits: &Limits) -> Option<&'a str> {
-    let (mut reader, _) = open_body(packet, limits).ok()?;
+    let (mut reader, _) = body_reader(packet, limits).ok()?;
     let (version, _) = read_protocol(&mut reader).ok()?;
     reader.take(3).ok()?; // flags and keep alive
     if version == Version::V5 {
@@ -91,7 +91,7 @@ pub fn claimed_client_id<'a>(packet: &'a [u8], limits: &Limits) -> Option<&'a st
     reader.text().ok()
 }
 
-fn open_body<'a>(packet: &'a [u8], limits: &Limits) -> Result<(Reader<'a>, bool), Violation> {
+fn body_reader<'a>(packet: &'a [u8], limits: &Limits) -> Result<(Reader<'a>, bool), Violation> {
     check_first_byte(*packet.first().ok_or(Violation::Truncated)?, None)?;
     let (body, minimal) = frame::body(packet, limits)?;
     Ok((Reader::new(body), minimal))
@@ -169,7 +169,7 @@ fn read_fields<'a>(mut reader: Reader<'a>, limits: &Limits, connect: &mut Connec
 
 /// Section 3.1.2.11.
 fn read_properties<'a>(reader: &mut Reader<'a>, connect: &mut Connect<'a>, limits: &Limits) -> Result<(), Violation> {
-    let mut section = Section::open(reader, Allowed::CONNECT, limits)?;
+    let mut section = PropertyReader::open(reader, AllowedProperties::CONNECT, limits)?;
     connect.properties = section.properties();
     while let Some(property) = section.next()? {
         match property {
@@ -200,7 +200,7 @@ fn read_will<'a>(
 ) -> Result<Will<'a>, Violation> {
     let (mut delay, mut expiry, mut properties) = (0, None, Properties::default());
     if version == Version::V5 {
-        let mut section = Section::open(reader, Allowed::WILL, limits)?;
+        let mut section = PropertyReader::open(reader, AllowedProperties::WILL, limits)?;
         properties = section.properties();
         while let Some(property) = section.next()? {
             match property {

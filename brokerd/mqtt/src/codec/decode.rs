@@ -1,7 +1,7 @@
 //! Decodes one packet of a client that has sent CONNECT. Never reads beyond the packet, and never accepts half of one.
 
 use super::frame::{self, check_first_byte};
-use super::property::{Allowed, Property, Section};
+use super::property::{AllowedProperties, Property, PropertyReader};
 use super::wire::Reader;
 use super::{Limits, Violation, publish, subscribe};
 use crate::packet::{Auth, Disconnect, Packet, Properties};
@@ -41,7 +41,7 @@ fn disconnect<'a>(version: Version, body: &'a [u8], limits: &Limits) -> Result<D
         disconnect.reason = disconnect_reason(reader.byte()?)?;
         // The properties after the reason code are optional (3.14.2.2.1).
         if !reader.is_empty() {
-            let mut section = Section::open(&mut reader, Allowed::DISCONNECT, limits)?;
+            let mut section = PropertyReader::open(&mut reader, AllowedProperties::DISCONNECT, limits)?;
             disconnect.properties = section.properties();
             while let Some(property) = section.next()? {
                 if let Property::SessionExpiry(seconds) = property {
@@ -79,7 +79,7 @@ fn auth<'a>(body: &'a [u8], limits: &Limits) -> Result<Auth<'a>, Violation> {
     if reader.is_empty() {
         return Err(Violation::AuthMethodMissing);
     }
-    let mut section = Section::open(&mut reader, Allowed::AUTH, limits)?;
+    let mut section = PropertyReader::open(&mut reader, AllowedProperties::AUTH, limits)?;
     let mut auth = Auth { reason, method: None, data: None, properties: section.properties() };
     while let Some(property) = section.next()? {
         match property {

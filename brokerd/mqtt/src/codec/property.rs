@@ -51,9 +51,9 @@ pub enum Property<'a> {
 
 /// The properties that a packet may have, one bit for each identifier. The second set may come only from a server.
 #[derive(Clone, Copy)]
-pub(crate) struct Allowed(u64, u64);
+pub(crate) struct AllowedProperties(u64, u64);
 
-impl Allowed {
+impl AllowedProperties {
     const fn from_ids(ids: &[u8]) -> Self {
         let mut bits = 0;
         let mut at = 0;
@@ -91,16 +91,20 @@ impl Allowed {
 
 const USER_PROPERTY: u8 = 38;
 
-pub(crate) struct Section<'a> {
+pub(crate) struct PropertyReader<'a> {
     reader: Reader<'a>,
-    allowed: Allowed,
+    allowed: AllowedProperties,
     seen: u64,
     /// How many more User Properties are allowed.
     user_properties_left: usize,
 }
 
-impl<'a> Section<'a> {
-    pub(crate) fn open(packet: &mut Reader<'a>, allowed: Allowed, limits: &Limits) -> Result<Self, Violation> {
+impl<'a> PropertyReader<'a> {
+    pub(crate) fn open(
+        packet: &mut Reader<'a>,
+        allowed: AllowedProperties,
+        limits: &Limits,
+    ) -> Result<Self, Violation> {
         let len = packet.varint()?;
         Ok(Self {
             user_properties_left: limits.max_user_properties,
@@ -109,7 +113,7 @@ impl<'a> Section<'a> {
     }
 
     /// Reads a section that the decoder or a peer has already checked.
-    const fn from_checked(bytes: &'a [u8], allowed: Allowed) -> Self {
+    const fn from_checked(bytes: &'a [u8], allowed: AllowedProperties) -> Self {
         Self { reader: Reader::new(bytes), allowed, seen: 0, user_properties_left: usize::MAX }
     }
 
@@ -124,11 +128,11 @@ impl<'a> Section<'a> {
         }
         // The identifier is a Variable Byte Integer, but all existing ones have one byte (2.2.2.2).
         let id = self.reader.byte()?;
-        if !Allowed::KNOWN.has(id) {
+        if !AllowedProperties::KNOWN.has(id) {
             return Err(Violation::PropertyUnknown);
         }
         if !self.allowed.has(id) {
-            let is_of_servers = Allowed(self.allowed.1, 0).has(id);
+            let is_of_servers = AllowedProperties(self.allowed.1, 0).has(id);
             return Err(if is_of_servers { Violation::PropertyServerOnly } else { Violation::PropertyNotAllowed });
         }
         if id != USER_PROPERTY && self.seen & (1 << id) != 0 {
@@ -195,7 +199,7 @@ fn response_topic<'a>(reader: &mut Reader<'a>) -> Result<&'a str, Violation> {
 impl<'a> Properties<'a> {
     /// The properties in the order of the packet.
     pub fn iter(self) -> impl Iterator<Item = Property<'a>> + use<'a> {
-        let mut section = Section::from_checked(self.as_bytes(), Allowed::ANY_FROM_CLIENT);
+        let mut section = PropertyReader::from_checked(self.as_bytes(), AllowedProperties::ANY_FROM_CLIENT);
         // The decoder has checked the properties. An error is impossible, and would end the iteration.
         std::iter::from_fn(move || section.next().ok().flatten())
     }
@@ -216,7 +220,7 @@ pub fn properties(encoded: &[u8]) -> impl Iterator<Item = Property<'_>> {
 
 /// Returns the encoded properties that `is_wanted` accepts.
 pub fn filter_properties(encoded: &[u8], is_wanted: impl Fn(&Property<'_>) -> bool) -> Cow<'_, [u8]> {
-    let mut section = Section::from_checked(encoded, Allowed::ANY_FROM_CLIENT);
+    let mut section = PropertyReader::from_checked(encoded, AllowedProperties::ANY_FROM_CLIENT);
     let mut kept = Cow::Borrowed(&encoded[..0]);
     let mut kept_to = 0;
     loop {
@@ -275,5 +279,5 @@ const fn is_forwarded(property: &Property<'_>) -> bool {
 /// Whether `bytes`, from another node, are a valid result of `forwardable`: complete, and without other properties.
 #[must_use]
 pub fn check_forwardable(bytes: &[u8]) -> bool {
-    Section::from_checked(bytes, Allowed::FORWARDED).check().is_ok()
+    PropertyReader::from_checked(bytes, AllowedProperties::FORWARDED).check().is_ok()
 }

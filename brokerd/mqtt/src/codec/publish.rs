@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::frame;
-use super::property::{Allowed, Property, Section, forwardable};
+use super::property::{AllowedProperties, Property, PropertyReader, forwardable};
 use super::wire::Reader;
 use super::{Limits, Violation};
 use crate::packet::{Ack, AckKind, Properties, Publish};
@@ -32,7 +32,7 @@ pub(crate) fn publish<'a>(
         payload: &[],
     };
     if version == Version::V5 {
-        let mut section = Section::open(&mut reader, Allowed::PUBLISH, limits)?;
+        let mut section = PropertyReader::open(&mut reader, AllowedProperties::PUBLISH, limits)?;
         publish.properties = section.properties();
         while let Some(property) = section.next()? {
             match property {
@@ -85,7 +85,7 @@ pub(crate) fn ack<'a>(
     }
     ack.reason = reason(kind, reader.byte()?)?;
     if !reader.is_empty() {
-        let section = Section::open(&mut reader, Allowed::ACK, limits)?;
+        let section = PropertyReader::open(&mut reader, AllowedProperties::ACK, limits)?;
         ack.properties = section.properties();
         section.check()?;
     }

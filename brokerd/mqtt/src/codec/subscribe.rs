@@ -1,6 +1,6 @@
 //! Decodes SUBSCRIBE and UNSUBSCRIBE, and reads the filters in them. Decoding never copies a filter.
 
-use super::property::{Allowed, Property, Section};
+use super::property::{AllowedProperties, Property, PropertyReader};
 use super::wire::{Reader, put_binary};
 use super::{Limits, Violation};
 use crate::packet::{Properties, Subscribe, Subscription, SubscriptionOptions, Unsubscribe};
@@ -13,7 +13,7 @@ pub(crate) fn subscribe<'a>(version: Version, body: &'a [u8], limits: &Limits) -
     let mut subscription_id = None;
     let mut properties = Properties::default();
     if version == Version::V5 {
-        let mut section = Section::open(&mut reader, Allowed::SUBSCRIBE, limits)?;
+        let mut section = PropertyReader::open(&mut reader, AllowedProperties::SUBSCRIBE, limits)?;
         properties = section.properties();
         while let Some(property) = section.next()? {
             if let Property::SubscriptionId(id) = property {
@@ -42,7 +42,7 @@ pub(crate) fn unsubscribe<'a>(version: Version, body: &'a [u8], limits: &Limits)
     let packet_id = reader.packet_id()?;
     let mut properties = Properties::default();
     if version == Version::V5 {
-        let section = Section::open(&mut reader, Allowed::UNSUBSCRIBE, limits)?;
+        let section = PropertyReader::open(&mut reader, AllowedProperties::UNSUBSCRIBE, limits)?;
         properties = section.properties();
         section.check()?;
     }

@@ -105,7 +105,7 @@ impl Connection {
     }
 
     /// Resolves the alias of a PUBLISH, or records a new one (5.0 section 3.3.2.3.4).
-    pub(super) fn resolve(&mut self, publish: &Publish<'_>) -> Result<Topic, Violation> {
+    pub(super) fn resolve_topic_alias(&mut self, publish: &Publish<'_>) -> Result<Topic, Violation> {
         let Some(alias) = publish.topic_alias else {
             return if publish.topic.is_empty() { Err(Violation::TopicAliasUnknown) } else { Ok(Topic::InPacket) };
         };

@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use super::connection::{Connection, Topic};
-use super::lazy::{Empty, Lazy};
+use super::lazy::{EmptyValue, Lazy};
 use super::sending::send_ack;
 use super::{Change, Event, Outputs};
 use crate::codec::{Recipient, Violation};
@@ -14,13 +14,13 @@ use crate::{PacketId, Qos, ReasonCode, Time, Version};
 
 #[derive(Debug, Default)]
 pub(super) struct Inbound {
-    pending: Lazy<Pending>,
+    pending: Lazy<InboundState>,
     /// Outlives `pending`, so that a late result of the router never matches a newer message.
     last_token: u64,
 }
 
 #[derive(Debug, Default)]
-struct Pending {
+struct InboundState {
     /// Pending acknowledgements, in the order of the PUBLISH packets. They leave in this order [MQTT-4.6.0-2, -3].
     acks: VecDeque<PendingAck>,
     /// QoS 2 identifiers without a PUBREL. A PUBLISH with one of them is a duplicate.
@@ -32,7 +32,7 @@ struct Pending {
     carried_over: usize,
 }
 
-impl Empty for Pending {
+impl EmptyValue for InboundState {
     const EMPTY: &'static Self =
         &Self { acks: VecDeque::new(), awaiting_release: BTreeSet::new(), qos1_count: 0, carried_over: 0 };
 
@@ -57,7 +57,7 @@ struct PendingAck {
 
 impl Inbound {
     pub(super) fn restore(received: impl IntoIterator<Item = PacketId>) -> Self {
-        let pending = Pending { awaiting_release: received.into_iter().collect(), ..Pending::default() };
+        let pending = InboundState { awaiting_release: received.into_iter().collect(), ..InboundState::default() };
         Self { pending: pending.into(), ..Self::default() }
     }
 
@@ -72,7 +72,7 @@ impl Inbound {
         now: Time,
         out: &mut Outputs,
     ) -> Result<(), Violation> {
-        let topic = connection.resolve(publish)?;
+        let topic = connection.resolve_topic_alias(publish)?;
         let Some(id) = publish.packet_id else {
             let message = build_message(publish, &topic, now, out);
             out.events.push(Event::Publish(message, None));

@@ -4,17 +4,17 @@
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 
-/// A value that reads as [`Empty::EMPTY`] until it first changes. Mutable access allocates it.
+/// A value that reads as [`EmptyValue::EMPTY`] until it first changes. Mutable access allocates it.
 pub(super) struct Lazy<T>(Option<Box<T>>);
 
-pub(super) trait Empty: Default + 'static {
+pub(super) trait EmptyValue: Default + 'static {
     const EMPTY: &'static Self;
 
     /// Whether the value can be dropped without loss.
     fn is_empty(&self) -> bool;
 }
 
-impl<T: Empty> Lazy<T> {
+impl<T: EmptyValue> Lazy<T> {
     /// The value, if it was allocated. This never allocates.
     pub(super) fn existing(&mut self) -> Option<&mut T> {
         self.0.as_deref_mut()
@@ -29,19 +29,19 @@ impl<T: Empty> Lazy<T> {
     }
 }
 
-impl<T: Empty> Default for Lazy<T> {
+impl<T: EmptyValue> Default for Lazy<T> {
     fn default() -> Self {
         Self(None)
     }
 }
 
-impl<T: Empty> From<T> for Lazy<T> {
+impl<T: EmptyValue> From<T> for Lazy<T> {
     fn from(value: T) -> Self {
         Self((!value.is_empty()).then(|| Box::new(value)))
     }
 }
 
-impl<T: Empty> Deref for Lazy<T> {
+impl<T: EmptyValue> Deref for Lazy<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -49,13 +49,13 @@ impl<T: Empty> Deref for Lazy<T> {
     }
 }
 
-impl<T: Empty> DerefMut for Lazy<T> {
+impl<T: EmptyValue> DerefMut for Lazy<T> {
     fn deref_mut(&mut self) -> &mut T {
         self.0.get_or_insert_default()
     }
 }
 
-impl<T: Empty + fmt::Debug> fmt::Debug for Lazy<T> {
+impl<T: EmptyValue + fmt::Debug> fmt::Debug for Lazy<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         (**self).fmt(f)
     }

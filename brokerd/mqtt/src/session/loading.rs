@@ -32,13 +32,13 @@ impl Outbound {
         self.entries_mut().filter(|place| place.seq <= last_seq).for_each(|place| place.age(millis));
     }
 
-    pub(super) fn missing(&self) -> impl Iterator<Item = u64> {
+    pub(super) fn seqs_without_body(&self) -> impl Iterator<Item = u64> {
         let in_flight = self.in_flight.iter().filter(|one| one.is_body_missing()).map(|one| one.entry.seq);
         in_flight.chain(self.queue.iter().filter(|place| place.body.is_none()).map(|place| place.seq))
     }
 
     /// The first message without a body after a sequence number.
-    pub(super) fn missing_after(&self, after: u64) -> Option<u64> {
+    pub(super) fn first_without_body_after(&self, after: u64) -> Option<u64> {
         let in_flight = self.in_flight.iter().filter(|one| one.is_body_missing() && one.entry.seq > after);
         in_flight.map(|one| one.entry.seq).chain(self.queue.first_without_body(after)).min()
     }
@@ -99,11 +99,11 @@ impl Outbound {
     }
 
     pub(super) fn forget_missing(&mut self, names: &RangeInclusive<u64>, out: &mut Outputs) -> usize {
-        let first = self.missing_after(names.start().saturating_sub(1));
+        let first = self.first_without_body_after(names.start().saturating_sub(1));
         if first.is_none_or(|first| !names.contains(&first)) {
             return 0; // nearly always: the scans below read the whole queue
         }
-        let lost: Vec<u64> = self.missing().filter(|seq| names.contains(seq)).collect();
+        let lost: Vec<u64> = self.seqs_without_body().filter(|seq| names.contains(seq)).collect();
         let is_lost = |place: &Entry| place.body.is_none() && names.contains(&place.seq);
         self.in_flight.retain(|one| one.is_released || !is_lost(&one.entry));
         drop(self.queue.extract(is_lost));

@@ -161,7 +161,7 @@ impl Session {
         self.set_on_hold(true);
     }
 
-    /// Pauses or resumes delivery. Messages stay in the queue meanwhile. Call [`Self::pump`] afterwards.
+    /// Pauses or resumes delivery. Messages stay in the queue meanwhile. Call [`Self::send_backlog`] afterwards.
     pub fn set_on_hold(&mut self, is_on_hold: bool) {
         if let Some(connection) = &mut self.connection {
             connection.is_on_hold = is_on_hold;
@@ -232,17 +232,17 @@ impl Session {
 
     /// Sends a message to the client, or queues it.
     pub fn deliver(&mut self, delivery: &Delivery, limits: &SessionLimits, now: Time, out: &mut Outputs) {
-        self.outbound.offer(delivery, self.connection.as_deref_mut(), limits, now, out);
+        self.outbound.send_or_queue(delivery, self.connection.as_deref_mut(), limits, now, out);
     }
 
     /// Sends waiting messages, as far as window and write buffer allow. Call this after flushing the write buffer.
     pub fn pump(&mut self, limits: &SessionLimits, now: Time, out: &mut Outputs) {
         if let Some(connection) = self.connection.as_deref_mut() {
-            self.outbound.pump(connection, limits, now, out);
+            self.outbound.send_backlog(connection, limits, now, out);
         }
     }
 
-    /// Whether [`Self::pump`] may have something to send.
+    /// Whether [`Self::send_backlog`] may have something to send.
     #[must_use]
     pub fn has_backlog(&self) -> bool {
         self.outbound.has_backlog()

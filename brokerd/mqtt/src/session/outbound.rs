@@ -101,7 +101,7 @@ impl Outbound {
     }
 
     /// Sends a message at once, or queues it. Copies only what must be kept.
-    pub(super) fn offer(
+    pub(super) fn send_or_queue(
         &mut self,
         delivery: &Delivery,
         connection: Option<&mut Connection>,
@@ -211,7 +211,13 @@ impl Outbound {
     }
 
     /// Sends messages in flight again, then queued ones, as far as window and write buffer allow.
-    pub(super) fn pump(&mut self, connection: &mut Connection, limits: &SessionLimits, now: Time, out: &mut Outputs) {
+    pub(super) fn send_backlog(
+        &mut self,
+        connection: &mut Connection,
+        limits: &SessionLimits,
+        now: Time,
+        out: &mut Outputs,
+    ) {
         let window = usize::from(connection.window);
         while out.has_capacity(limits.write_buffer) && !connection.is_on_hold {
             // The window has no holes while messages must be sent again.

@@ -124,7 +124,7 @@ impl Session {
     /// Like [`Self::missing`], for sequence numbers above `after`. Does not read the queue before them.
     pub fn missing_after(&mut self, after: u64) -> Option<u64> {
         self.outbound.holds_bodies = true;
-        self.outbound.missing_after(after)
+        self.outbound.first_without_body_after(after)
     }
 
     /// Restores the body of a message.

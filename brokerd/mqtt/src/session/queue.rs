@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::entry::Entry;
-use super::lazy::Empty;
+use super::lazy::EmptyValue;
 use crate::{Time, topic};
 
 /// The rules that let some messages leave a queue before others.
@@ -36,7 +36,7 @@ pub(super) struct Queue {
     /// Messages without a rule.
     unranked: VecDeque<Entry>,
     /// Messages with a priority, if any.
-    ranked: Option<Box<Ranked>>,
+    ranked: Option<Box<PriorityLists>>,
     bytes: usize,
     /// No message is larger than this.
     max_size: usize,
@@ -44,7 +44,7 @@ pub(super) struct Queue {
     is_max_exact: bool,
 }
 
-impl Empty for Queue {
+impl EmptyValue for Queue {
     const EMPTY: &'static Self =
         &Self { unranked: VecDeque::new(), ranked: None, bytes: 0, max_size: 0, is_max_exact: false };
 
@@ -54,7 +54,7 @@ impl Empty for Queue {
 }
 
 #[derive(Debug, Default)]
-struct Ranked {
+struct PriorityLists {
     /// No list is empty.
     lists: BTreeMap<u8, VecDeque<Entry>>,
     len: usize,

@@ -32,12 +32,12 @@ pub(super) fn send(
     if message.needs_filtering() {
         return send_filtered(delivery, packet_id, dup, connection, now, out);
     }
-    send_with(message.properties(), delivery, packet_id, dup, connection, now, out)
+    send_with_properties(message.properties(), delivery, packet_id, dup, connection, now, out)
 }
 
 // Inlined, so that the usual delivery has no additional call.
 #[inline(always)]
-fn send_with(
+fn send_with_properties(
     properties: &[u8],
     delivery: &Delivery,
     packet_id: Option<PacketId>,
@@ -88,14 +88,14 @@ fn send_filtered(
     let all = delivery.message.properties();
     let properties = if connection.gets_publishers { all } else { Publisher::split(all).1 };
     if connection.accepts_control_characters || !delivery.message.has_control_character() {
-        return send_with(properties, delivery, packet_id, dup, connection, now, out);
+        return send_with_properties(properties, delivery, packet_id, dup, connection, now, out);
     }
     if delivery.message.has_control_character_in_topic() {
         out.tally.control_character += 1;
         return false;
     }
     let properties = codec::without_control_characters(properties);
-    let is_sent = send_with(&properties, delivery, packet_id, dup, connection, now, out);
+    let is_sent = send_with_properties(&properties, delivery, packet_id, dup, connection, now, out);
     out.tally.properties_omitted += u64::from(is_sent && connection.version == Version::V5);
     is_sent
 }

@@ -169,7 +169,7 @@ impl Subscriptions {
             (known.options, known.id) = (asked.options, id);
             return Requested { outcome: Ok(known.clone()), is_new: false };
         }
-        if limits.capabilities.exclusive && self.has_other_form(asked.filter) {
+        if limits.capabilities.exclusive && self.has_exclusive_conflict(asked.filter) {
             return refused(ReasonCode::TopicFilterInvalid); // the index allows one subscription per session and filter
         }
         let most = limits.max_subscriptions;
@@ -186,7 +186,7 @@ impl Subscriptions {
     }
 
     /// Whether the session has the plain form of an exclusive filter, or the reverse.
-    fn has_other_form(&self, filter: &str) -> bool {
+    fn has_exclusive_conflict(&self, filter: &str) -> bool {
         let other = match topic::parse_exclusive(filter) {
             Some(plain) => self.table.find(plain),
             None => self.table.find(&topic::exclusive(filter)),

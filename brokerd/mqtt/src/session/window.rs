@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use super::entry::Entry;
-use super::lazy::Empty;
+use super::lazy::EmptyValue;
 use crate::PacketId;
 
 /// How many more holes than messages are allowed.
@@ -38,7 +38,7 @@ pub(super) struct Window {
     holes: usize,
 }
 
-impl Empty for Window {
+impl EmptyValue for Window {
     const EMPTY: &'static Self = &Self { list: VecDeque::new(), holes: 0 };
 
     fn is_empty(&self) -> bool {

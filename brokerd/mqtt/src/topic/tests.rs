@@ -114,7 +114,7 @@ fn filter() -> impl Strategy<Value = String> {
 proptest! {
     #[test]
     fn scan_matches_bytewise_scan(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
-        let expected = Scan {
+        let expected = TopicScan {
             nul: bytes.contains(&0),
             wildcard: bytes.iter().any(|byte| matches!(byte, b'+' | b'#')),
             separators: bytes.iter().filter(|&&byte| byte == b'/').count(),

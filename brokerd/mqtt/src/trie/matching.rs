@@ -14,7 +14,7 @@ impl<V> Trie<V> {
             let hidden = node == ROOT && topic.starts_with('$');
             if place.multi_child != NONE && !hidden {
                 // The child under `#` is a leaf, because nothing follows `#`. It also matches the parent level.
-                self.follow(place.multi_child, topic, at, &mut visit);
+                self.match_child(place.multi_child, topic, at, &mut visit);
             }
             let Some(rest) = topic.get(at..) else {
                 if let Some(entry) = self.entries.get(place.terminal as usize) {
@@ -23,19 +23,25 @@ impl<V> Trie<V> {
                 continue;
             };
             if place.plus_child != NONE && !hidden {
-                waiting.extend(self.follow(place.plus_child, topic, at, &mut visit));
+                waiting.extend(self.match_child(place.plus_child, topic, at, &mut visit));
             }
             let level = super::first_level(rest);
             // Topics contain no wildcards. If one did, it must not match the same child twice.
             if level != "+" && level != "#" {
-                next = self.child(node, level).and_then(|child| self.follow(child, topic, at, &mut visit));
+                next = self.child(node, level).and_then(|child| self.match_child(child, topic, at, &mut visit));
             }
         }
     }
 
     /// Visits a leaf if it matches the rest of the topic. For a node, returns the node and the position to continue
     /// from.
-    fn follow<'a>(&'a self, child: u32, topic: &str, at: usize, visit: &mut impl FnMut(&'a V)) -> Option<(u32, usize)> {
+    fn match_child<'a>(
+        &'a self,
+        child: u32,
+        topic: &str,
+        at: usize,
+        visit: &mut impl FnMut(&'a V),
+    ) -> Option<(u32, usize)> {
         if child & NODE_BIT == 0 {
             let entry = &self.entries[child as usize];
             let start = self.nodes[entry.parent as usize].depth as usize;

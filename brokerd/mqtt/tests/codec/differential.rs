@@ -32,13 +32,13 @@ fn differences(differs: fn(Version, &[u8], &Packet<'_>) -> Option<String>) -> Ve
 
 #[test]
 fn valid_packets_agree_with_mqttbytes() {
-    let differences = differences(oracle::differs);
+    let differences = differences(oracle::describe_difference);
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
 }
 
 #[test]
 fn valid_packets_agree_with_mqtt_proto() {
-    let differences = differences(proto_oracle::differs);
+    let differences = differences(proto_oracle::describe_difference);
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
 }
 

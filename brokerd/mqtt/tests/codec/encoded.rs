@@ -19,7 +19,7 @@ fn codes() -> impl Iterator<Item = ReasonCode> {
     (0..=255).filter_map(ReasonCode::from_byte)
 }
 
-fn written(write: impl FnOnce(&mut Vec<u8>) -> bool) -> Option<Vec<u8>> {
+fn written_bytes(write: impl FnOnce(&mut Vec<u8>) -> bool) -> Option<Vec<u8>> {
     let mut out = b"before".to_vec();
     let is_written = write(&mut out);
     let ours = out.split_off(6);
@@ -32,7 +32,7 @@ fn written(write: impl FnOnce(&mut Vec<u8>) -> bool) -> Option<Vec<u8>> {
 fn connack_3x_has_two_bytes() {
     for reason in codes() {
         for version in [Version::V31, Version::V311] {
-            let out = written(|out| connack(out, version, &ConnAck::new(reason, true), Some(2))).unwrap();
+            let out = written_bytes(|out| connack(out, version, &ConnAck::new(reason, true), Some(2))).unwrap();
             let present = u8::from(version == Version::V311 && !reason.is_error());
             assert_eq!(out, [0x20, 2, present, reason.connack_code_v3()], "{version:?} {reason:?}");
             assert!(matches!(read_v4(&out), Ok(v4::Packet::ConnAck(_))));
@@ -42,16 +42,16 @@ fn connack_3x_has_two_bytes() {
 
 #[test]
 fn v5_connack_always_has_property_length() {
-    let out = written(|out| connack(out, Version::V5, &ConnAck::new(ReasonCode::Success, true), None));
+    let out = written_bytes(|out| connack(out, Version::V5, &ConnAck::new(ReasonCode::Success, true), None));
     assert_eq!(out, Some(bytes("20 <01 00 <>>")));
-    let out = written(|out| connack(out, Version::V5, &ConnAck::new(ReasonCode::ServerBusy, true), None));
+    let out = written_bytes(|out| connack(out, Version::V5, &ConnAck::new(ReasonCode::ServerBusy, true), None));
     assert_eq!(out, Some(bytes("20 <00 89 <>>")), "[MQTT-3.2.2-6]");
 }
 
 #[test]
 fn v5_connack_uses_only_allowed_codes() {
     for reason in codes() {
-        let out = written(|out| connack(out, Version::V5, &ConnAck::new(reason, false), None)).unwrap();
+        let out = written_bytes(|out| connack(out, Version::V5, &ConnAck::new(reason, false), None)).unwrap();
         let in_table = matches!(reason as u8, 0 | 0x80..=0x8A | 0x8C | 0x90 | 0x95 | 0x97 | 0x99..=0x9D | 0x9F);
         assert_eq!(out[3], if in_table { reason as u8 } else { 0x80 }, "{reason:?}");
         assert!(matches!(read_v5(&out), Ok(v5::Packet::ConnAck(_))), "{reason:?}");
@@ -78,7 +78,7 @@ fn v5_connack_encodes_all_properties() {
         authentication_data: Some(&[0xFF, 0]),
         ..ConnAck::new(ReasonCode::Success, true)
     };
-    let out = written(|out| connack(out, Version::V5, &full, None)).unwrap();
+    let out = written_bytes(|out| connack(out, Version::V5, &full, None)).unwrap();
     let Ok(v5::Packet::ConnAck(read)) = read_v5(&out) else { panic!("{out:02x?}") };
     let expected = v5::ConnAckProperties {
         session_expiry_interval: Some(3600),
@@ -106,34 +106,34 @@ fn v5_connack_encodes_all_properties() {
 fn reason_string_is_dropped_before_packet() {
     let with = ConnAck { reason_string: Some("because"), ..ConnAck::new(ReasonCode::NotAuthorized, false) };
     let (long, short) = (bytes("20 <00 87 <1F 'because'>>"), bytes("20 <00 87 <>>"));
-    let limited = |limit| written(|out| connack(out, Version::V5, &with, Some(limit)));
+    let limited = |limit| written_bytes(|out| connack(out, Version::V5, &with, Some(limit)));
     assert_eq!(limited(15), Some(long));
     assert_eq!(limited(14), Some(short.clone()));
     assert_eq!(limited(5), Some(short.clone()));
     assert_eq!(limited(4), None);
     let served = ConnAck { reason: ReasonCode::Success, response_information: Some("r/"), ..with };
-    let limited_too = |limit| written(|out| connack(out, Version::V5, &served, Some(limit)));
+    let limited_too = |limit| written_bytes(|out| connack(out, Version::V5, &served, Some(limit)));
     assert_eq!(limited_too(10), Some(bytes("20 <00 00 <1A 'r/'>>")), "the reason string goes first");
     assert_eq!(limited_too(9), Some(bytes("20 <00 00 <>>")), "then the response information");
     let huge = "x".repeat(65_536);
     let with = ConnAck { reason_string: Some(&huge), ..with };
-    assert_eq!(written(|out| connack(out, Version::V5, &with, None)), Some(short));
+    assert_eq!(written_bytes(|out| connack(out, Version::V5, &with, None)), Some(short));
     let with = ConnAck { assigned_client_id: Some(&huge), ..with };
-    assert_eq!(written(|out| connack(out, Version::V5, &with, None)), None);
+    assert_eq!(written_bytes(|out| connack(out, Version::V5, &with, None)), None);
 
     let limited =
-        |limit| written(|out| disconnect(out, Version::V5, ReasonCode::ServerBusy, Some("busy"), Some(limit)));
+        |limit| written_bytes(|out| disconnect(out, Version::V5, ReasonCode::ServerBusy, Some("busy"), Some(limit)));
     assert_eq!(limited(11), Some(bytes("E0 <89 <1F 'busy'>>")));
     assert_eq!(limited(10), Some(bytes("E0 <89 <>>")));
     assert_eq!(limited(4), Some(bytes("E0 <89 <>>")));
     assert_eq!(limited(3), None);
-    let out = written(|out| disconnect(out, Version::V5, ReasonCode::ServerBusy, Some(&huge), None));
+    let out = written_bytes(|out| disconnect(out, Version::V5, ReasonCode::ServerBusy, Some(&huge), None));
     assert_eq!(out, Some(bytes("E0 <89 <>>")));
 }
 
 #[test]
 fn redirect_includes_server_reference_that_fits() {
-    let sent = |reference, limit| written(|out| redirect(out, ReasonCode::UseAnotherServer, reference, limit));
+    let sent = |reference, limit| written_bytes(|out| redirect(out, ReasonCode::UseAnotherServer, reference, limit));
     assert_eq!(sent(Some("b2:1883"), None), Some(bytes("E0 <9C <1C 'b2:1883'>>")));
     assert_eq!(sent(Some("b2:1883"), Some(14)), Some(bytes("E0 <9C <1C 'b2:1883'>>")));
     assert_eq!(sent(Some("b2:1883"), Some(13)), Some(bytes("E0 <9C <>>")), "the reference goes first");
@@ -145,7 +145,7 @@ fn redirect_includes_server_reference_that_fits() {
 #[test]
 fn disconnect_has_a_reason_only_in_5() {
     for reason in codes() {
-        let out = written(|out| disconnect(out, Version::V5, reason, None, None)).unwrap();
+        let out = written_bytes(|out| disconnect(out, Version::V5, reason, None, None)).unwrap();
         let from_server = !matches!(
             reason as u8,
             0x01..=0x7F | 0x84..=0x86 | 0x88 | 0x8A | 0x8C | 0x91 | 0x92
@@ -155,7 +155,7 @@ fn disconnect_has_a_reason_only_in_5() {
         let Ok(v5::Packet::Disconnect(read)) = read_v5(&out) else { panic!("{reason:?}") };
         assert_eq!((read.reason_code as u8, read.properties), (code, None));
         for version in [Version::V31, Version::V311] {
-            assert_eq!(written(|out| disconnect(out, version, reason, None, None)), None);
+            assert_eq!(written_bytes(|out| disconnect(out, version, reason, None, None)), None);
         }
     }
 }
@@ -196,13 +196,13 @@ fn pingresp_and_auth_are_written() {
     pingresp(&mut out);
     assert_eq!(out, [0xD0, 0]);
     let step = AuthOut { reason: ReasonCode::ContinueAuthentication, method: "SCRAM", data: Some(&[0xFF]) };
-    assert_eq!(written(|out| auth(out, &step, None)), Some(bytes("F0 <18 <15 'SCRAM' 16 (FF)>>")));
+    assert_eq!(written_bytes(|out| auth(out, &step, None)), Some(bytes("F0 <18 <15 'SCRAM' 16 (FF)>>")));
     let done = AuthOut { reason: ReasonCode::Success, data: None, ..step };
-    assert_eq!(written(|out| auth(out, &done, None)), Some(bytes("F0 <00 <15 'SCRAM'>>")));
+    assert_eq!(written_bytes(|out| auth(out, &done, None)), Some(bytes("F0 <00 <15 'SCRAM'>>")));
     let long = AuthOut { data: Some(&[0; 65_536]), ..step };
-    assert_eq!(written(|out| auth(out, &long, None)), None);
-    assert_eq!(written(|out| auth(out, &done, Some(12))), Some(bytes("F0 <00 <15 'SCRAM'>>")));
-    assert_eq!(written(|out| auth(out, &done, Some(11))), None, "more than the client takes");
+    assert_eq!(written_bytes(|out| auth(out, &long, None)), None);
+    assert_eq!(written_bytes(|out| auth(out, &done, Some(12))), Some(bytes("F0 <00 <15 'SCRAM'>>")));
+    assert_eq!(written_bytes(|out| auth(out, &done, Some(11))), None, "more than the client takes");
 }
 
 const fn without_reasons(version: Version) -> Recipient {
@@ -234,7 +234,7 @@ fn reason_string_respects_client_limits() {
     for (first, put) in
         [("90", suback as fn(&mut Vec<u8>, Recipient, PacketId, &[ReasonCode]) -> bool), ("B0", unsuback)]
     {
-        let put = |to: Recipient, codes: &[ReasonCode]| written(|out| put(out, to, id(258), codes));
+        let put = |to: Recipient, codes: &[ReasonCode]| written_bytes(|out| put(out, to, id(258), codes));
         let last = if first == "90" { "97" } else { "80" };
         let (long, short) = (
             bytes(&format!("{first} <0102 <1F 'not authorized'> 0087{last}>")),
@@ -297,15 +297,15 @@ fn publish_properties_depend_on_version() {
         "3B <'a/b' 0007 6869>".to_owned(),
         format!("3B <'a/b' 0007 <26 'k' 'v' {ours}> 6869>"),
     ]) {
-        let out = written(|out| publish(out, *version, &message));
+        let out = written_bytes(|out| publish(out, *version, &message));
         assert_eq!(out, Some(bytes(&expected)), "{version:?}");
         assert_eq!(publish_len(*version, &message), bytes(&expected).len());
     }
     let qos0 = PublishOut { qos: Qos::AtMostOnce, ..message };
-    let out = written(|out| publish(out, Version::V311, &qos0));
+    let out = written_bytes(|out| publish(out, Version::V311, &qos0));
     assert_eq!(out, Some(bytes("31 <'a/b' 6869>")), "no DUP and no packet id with QoS 0");
     let alias = PublishOut { topic: b"", properties: &[], expiry: None, subscription_ids: &[], ..qos0 };
-    assert_eq!(written(|out| publish(out, Version::V5, &alias)), Some(bytes("31 <'' <23 0005> 6869>")));
+    assert_eq!(written_bytes(|out| publish(out, Version::V5, &alias)), Some(bytes("31 <'' <23 0005> 6869>")));
 }
 
 #[test]
@@ -323,7 +323,7 @@ fn unencodable_publish_writes_nothing() {
         ("packet one byte too long", PublishOut { payload: &payload[1..], ..good }),
     ];
     for (what, case) in cases {
-        assert_eq!(written(|out| publish(out, Version::V5, &case)), None, "{what}");
+        assert_eq!(written_bytes(|out| publish(out, Version::V5, &case)), None, "{what}");
         assert_eq!(publish_len(Version::V5, &case), usize::MAX, "{what}");
     }
     let longest = PublishOut { payload: &payload[1..], ..good };

@@ -12,13 +12,13 @@ use proptest::option;
 use proptest::prelude::*;
 
 use crate::LIMITS;
-use crate::generated::{data, id, text, v3_connect, v3_packet, v5_acks, v5_connect, v5_others, v5_publish};
+use crate::generated::{data, id, text, v3_connect, v3_packet, v5_acks, v5_connect, v5_other_packets, v5_publish};
 use crate::proto_oracle;
 
 proptest! {
     #[test]
     fn decodes_v5_packets_from_mqtt_proto(
-        theirs in prop_oneof![v5_publish(), v5_acks(), v5_others(), v5_connect()]
+        theirs in prop_oneof![v5_publish(), v5_acks(), v5_other_packets(), v5_connect()]
     ) {
         let bytes = theirs.encode().unwrap();
         let ours = match &theirs {
@@ -92,7 +92,7 @@ proptest! {
             let mut out = Vec::new();
             ack(&mut out, Recipient { wants_reasons, ..Recipient::of(version) }, kind, id, reason);
             let packet = decode(version, &out, &LIMITS).unwrap();
-            prop_assert_eq!(proto_oracle::differs(version, &out, &packet), None);
+            prop_assert_eq!(proto_oracle::describe_difference(version, &out, &packet), None);
         }
     }
 

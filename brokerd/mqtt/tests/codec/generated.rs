@@ -128,7 +128,7 @@ fn v5_options() -> impl Strategy<Value = v5::SubscriptionOptions> {
     })
 }
 
-pub(crate) fn v5_others() -> impl Strategy<Value = v5::Packet> {
+pub(crate) fn v5_other_packets() -> impl Strategy<Value = v5::Packet> {
     let subscription_id = option::of(1..=268_435_455_u32);
     let subscribe = (pid(), subscription_id, user_props(), vec((filter(), v5_options()), 1..4)).prop_map(
         |(pid, id, user_properties, mut topics)| {

@@ -12,7 +12,7 @@ use crate::{LIMITS, notation, oracle, proto_oracle};
 
 const VERSIONS: [Option<Version>; 4] = [None, Some(Version::V31), Some(Version::V311), Some(Version::V5)];
 /// Lengths, flags, identifiers and UTF-8 bytes that often reveal faults in decoders.
-const INTERESTING: [u8; 16] = [0, 1, 2, 3, 0x0B, 0x10, 0x1F, 0x23, 0x24, 0x26, 0x2B, 0x7F, 0x80, 0xC0, 0xED, 0xFF];
+const EDGE_CASE_BYTES: [u8; 16] = [0, 1, 2, 3, 0x0B, 0x10, 0x1F, 0x23, 0x24, 0x26, 0x2B, 0x7F, 0x80, 0xC0, 0xED, 0xFF];
 
 /// xorshift64*, which creates the same mutants on every machine.
 struct Random(u64);
@@ -32,7 +32,7 @@ impl Random {
 
 fn mutate(random: &mut Random, frame: &mut Vec<u8>, other: &[u8]) {
     let at = random.below(frame.len().max(1));
-    let byte = INTERESTING[random.below(INTERESTING.len())];
+    let byte = EDGE_CASE_BYTES[random.below(EDGE_CASE_BYTES.len())];
     match random.below(8) {
         0 if !frame.is_empty() => frame[at] ^= 1 << random.below(8),
         1 if !frame.is_empty() => frame[at] = byte,
@@ -57,7 +57,7 @@ fn fix_length(frame: &mut Vec<u8>) {
     if header <= frame.len() {
         let body = frame.split_off(header);
         frame.truncate(1);
-        notation::variable(frame, body.len());
+        notation::write_varint(frame, body.len());
         frame.extend(body);
     }
 }
@@ -117,10 +117,10 @@ fn decode_and_compare(version: Option<Version>, frame: &[u8]) -> bool {
             Err(_) => return false,
         },
     };
-    if let Some(difference) = oracle::differs(version, frame, &packet) {
+    if let Some(difference) = oracle::describe_difference(version, frame, &packet) {
         panic!("{version:?} {frame:02x?}\n{difference}");
     }
-    if let Some(difference) = proto_oracle::differs(version, frame, &packet) {
+    if let Some(difference) = proto_oracle::describe_difference(version, frame, &packet) {
         panic!("{version:?} {frame:02x?}\n{difference}");
     }
     check_properties(&packet);
@@ -208,7 +208,7 @@ fn encoded_len(property: Property<'_>) -> usize {
         | Property::MaximumPacketSize(_) => 4,
         Property::SubscriptionId(id) => {
             let mut out = Vec::new();
-            notation::variable(&mut out, id as usize);
+            notation::write_varint(&mut out, id as usize);
             out.len()
         }
         Property::ContentType(text)

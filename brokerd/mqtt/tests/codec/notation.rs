@@ -9,12 +9,12 @@
 
 pub(crate) fn bytes(text: &str) -> Vec<u8> {
     let mut rest = text.as_bytes();
-    let out = group(&mut rest, None);
+    let out = parse_group(&mut rest, None);
     assert!(rest.is_empty(), "unbalanced: {text}");
     out
 }
 
-fn group(rest: &mut &[u8], end: Option<u8>) -> Vec<u8> {
+fn parse_group(rest: &mut &[u8], end: Option<u8>) -> Vec<u8> {
     let mut out = Vec::new();
     while let Some((&first, tail)) = rest.split_first() {
         if Some(first) == end {
@@ -30,12 +30,12 @@ fn group(rest: &mut &[u8], end: Option<u8>) -> Vec<u8> {
             }
             b'(' => {
                 *rest = tail;
-                two_byte_length(&mut out, &group(rest, Some(b')')));
+                two_byte_length(&mut out, &parse_group(rest, Some(b')')));
             }
             b'<' => {
                 *rest = tail;
-                let inner = group(rest, Some(b'>'));
-                variable(&mut out, inner.len());
+                let inner = parse_group(rest, Some(b'>'));
+                write_varint(&mut out, inner.len());
                 out.extend(inner);
             }
             _ => {
@@ -55,7 +55,7 @@ fn two_byte_length(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Differs from the implementation in the codec, so that both cannot have the same fault.
-pub(crate) fn variable(out: &mut Vec<u8>, value: usize) {
+pub(crate) fn write_varint(out: &mut Vec<u8>, value: usize) {
     let width = (1..=4).find(|width| value < 1 << (7 * width)).expect("at most 268,435,455");
     for at in 0..width {
         let more = if at + 1 < width { 0x80 } else { 0 };
@@ -68,8 +68,8 @@ fn the_notation_writes_lengths_and_bytes() {
     assert_eq!(bytes("30 <'a/b' 6869>"), b"\x30\x07\x00\x03a/bhi");
     assert_eq!(bytes("(61 00) <<>>"), b"\x00\x02a\x00\x01\x00");
     let mut out = Vec::new();
-    variable(&mut out, 321);
-    variable(&mut out, 127);
-    variable(&mut out, 2_097_152);
+    write_varint(&mut out, 321);
+    write_varint(&mut out, 127);
+    write_varint(&mut out, 2_097_152);
     assert_eq!(out, [0xC1, 0x02, 0x7F, 0x80, 0x80, 0x80, 0x01]);
 }

@@ -15,8 +15,8 @@ pub(crate) fn read_v5(bytes: &[u8]) -> Result<v5::Packet, Error> {
 }
 
 /// Describes how mqttbytes differs on `frame`, which we decoded as `packet`.
-pub(crate) fn differs(version: Version, frame: &[u8], packet: &Packet<'_>) -> Option<String> {
-    if is_exception(version, frame, packet) {
+pub(crate) fn describe_difference(version: Version, frame: &[u8], packet: &Packet<'_>) -> Option<String> {
+    if is_known_mismatch(version, frame, packet) {
         return None;
     }
     if version == Version::V5 {
@@ -29,7 +29,7 @@ pub(crate) fn differs(version: Version, frame: &[u8], packet: &Packet<'_>) -> Op
 }
 
 /// Valid packets that mqttbytes 0.6.0 refuses. The test fails if it accepts one, so that obsolete entries are removed.
-fn is_exception(version: Version, frame: &[u8], packet: &Packet<'_>) -> bool {
+fn is_known_mismatch(version: Version, frame: &[u8], packet: &Packet<'_>) -> bool {
     let expected = match packet {
         // mqttbytes does not know 3.1.
         Packet::Connect(connect) if connect.version == Version::V31 => Some(Error::InvalidProtocol),

@@ -26,8 +26,8 @@ use mqtt_proto::{Pid, Protocol, QoS, QosPid, TopicFilter, TopicName, v3, v5};
 
 use crate::oracle;
 
-pub(crate) fn differs(version: Version, frame: &[u8], packet: &Packet<'_>) -> Option<String> {
-    if let Some(exception) = exception(frame, packet) {
+pub(crate) fn describe_difference(version: Version, frame: &[u8], packet: &Packet<'_>) -> Option<String> {
+    if let Some(exception) = known_mismatch(frame, packet) {
         assert!(!accepts(version, frame), "no longer an exception: {exception} in {packet:?}");
         return None;
     }
@@ -49,7 +49,7 @@ pub(crate) fn accepts(version: Version, frame: &[u8]) -> bool {
 }
 
 /// The rows of the table above, which mqtt-proto refuses and we accept. The test fails if it accepts one.
-fn exception(frame: &[u8], packet: &Packet<'_>) -> Option<&'static str> {
+fn known_mismatch(frame: &[u8], packet: &Packet<'_>) -> Option<&'static str> {
     let is_not_text = |properties: Properties<'_>, payload: &[u8]| {
         oracle::payload_format(properties) == Some(1) && std::str::from_utf8(payload).is_err()
     };

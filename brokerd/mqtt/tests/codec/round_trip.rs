@@ -32,7 +32,7 @@ fn with_length(id: &[u8], parts: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-fn forwarded() -> impl Strategy<Value = Vec<Vec<u8>>> {
+fn forwarded_properties() -> impl Strategy<Value = Vec<Vec<u8>>> {
     let format = any::<bool>().prop_map(|is_text| vec![1, u8::from(is_text)]);
     let content = text().prop_map(|text| with_length(&[3], &[text.as_bytes()]));
     let response = "[a-zé/]{1,9}".prop_map(|text| with_length(&[8], &[text.as_bytes()]));
@@ -53,7 +53,7 @@ proptest! {
         version in version(),
         (qos, dup, retain) in (qos(), any::<bool>(), any::<bool>()),
         topic in "[^\0+#]{1,40}",
-        properties in forwarded(),
+        properties in forwarded_properties(),
         payload in proptest::collection::vec(any::<u8>(), 0..300),
         (id, expiry, topic_alias) in (1..=u16::MAX, any::<Option<u32>>(), proptest::option::of(1..=u16::MAX)),
     ) {
@@ -77,7 +77,7 @@ proptest! {
         prop_assert_eq!(publish_len(version, &sent), out.len());
         prop_assert_eq!(frame(&out, Some(version), &LIMITS), Ok(Framed::Packet { len: out.len() }));
         let packet = decode(version, &out, &LIMITS).unwrap();
-        prop_assert_eq!(oracle::differs(version, &out, &packet), None);
+        prop_assert_eq!(oracle::describe_difference(version, &out, &packet), None);
         let Packet::Publish(read) = packet else { panic!("{packet:?}") };
         let has_id = qos != Qos::AtMostOnce;
         prop_assert_eq!((read.qos, read.dup, read.retain), (qos, dup && has_id, retain));
@@ -92,17 +92,17 @@ proptest! {
 
     #[test]
     fn unforwarded_properties_are_stripped_anywhere(
-        mut properties in forwarded(),
+        mut properties in forwarded_properties(),
         (expiry_at, alias_at) in (any::<prop::sample::Index>(), any::<prop::sample::Index>()),
     ) {
         let expected = properties.concat();
         properties.insert(expiry_at.index(properties.len() + 1), vec![2, 0, 0, 0, 9]);
         properties.insert(alias_at.index(properties.len() + 1), vec![35, 0, 9]);
         let mut body = bytes("'t'");
-        notation::variable(&mut body, properties.concat().len());
+        notation::write_varint(&mut body, properties.concat().len());
         body.extend(properties.concat());
         let mut out = vec![0x30];
-        notation::variable(&mut out, body.len());
+        notation::write_varint(&mut out, body.len());
         out.extend(body);
         let Ok(Packet::Publish(read)) = decode(Version::V5, &out, &LIMITS) else { panic!("{out:02x?}") };
         prop_assert_eq!((read.expiry, read.topic_alias), (Some(9), Some(9)));
@@ -126,7 +126,7 @@ proptest! {
         let mut out = Vec::new();
         ack(&mut out, Recipient::of(version), kind, packet_id, reason);
         let packet = decode(version, &out, &LIMITS).unwrap();
-        prop_assert_eq!(oracle::differs(version, &out, &packet), None);
+        prop_assert_eq!(oracle::describe_difference(version, &out, &packet), None);
         let Packet::Ack(read) = packet else { panic!("{packet:?}") };
         let reason = if version == Version::V5 { reason } else { ReasonCode::Success };
         prop_assert_eq!((read.kind, read.packet_id, read.reason), (kind, packet_id, reason));

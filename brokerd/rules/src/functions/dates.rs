@@ -2,7 +2,7 @@
 
 use time::{Date, Month, OffsetDateTime, UtcOffset};
 
-use super::{Call, Function, plain};
+use super::{Call, Function, plain_function};
 use crate::error::{Failure, Result};
 use crate::value::Value;
 
@@ -25,33 +25,34 @@ const PLACEHOLDERS: [(&str, usize); 12] = [
 ];
 
 pub(super) const ALL: &[Function] = &[
-    plain("now_timestamp", 0..=1, |call| in_unit(now(call), unit(call, 0)?)),
-    plain("now_rfc3339", 0..=1, |call| rfc3339(call, now(call), unit(call, 0)?)),
-    plain("unix_ts_to_rfc3339", 1..=2, |call| {
+    plain_function("now_timestamp", 0..=1, |call| in_unit(now(call), unit(call, 0)?)),
+    plain_function("now_rfc3339", 0..=1, |call| rfc3339(call, now(call), unit(call, 0)?)),
+    plain_function("unix_ts_to_rfc3339", 1..=2, |call| {
         let unit = unit(call, 1)?;
         rfc3339(call, i128::from(call.value(0).as_int()?) * unit, unit)
     }),
-    plain("rfc3339_to_unix_ts", 1..=2, |call| {
+    plain_function("rfc3339_to_unix_ts", 1..=2, |call| {
         call.budget.step(6)?;
         in_unit(
             from_rfc3339(call.str(0)?).ok_or_else(|| Failure::new("the text is no time of RFC 3339"))?,
             unit(call, 1)?,
         )
     }),
-    plain("format_date", 3..=4, |call| {
+    plain_function("format_date", 3..=4, |call| {
         let (unit, offset, format) = (unit(call, 0)?, offset(call, 1)?, call.str(2)?);
-        let nanos = if call.has(3) { i128::from(call.value(3).as_int()?) * unit } else { now(call) / unit * unit };
+        let nanos =
+            if call.has_argument(3) { i128::from(call.value(3).as_int()?) * unit } else { now(call) / unit * unit };
         format_time(call, nanos, offset, format)
     }),
-    plain("date_to_unix_ts", 3..=4, |call| {
-        let (offset, at) = if call.has(3) { (offset(call, 1)?, 2) } else { (0, 1) };
+    plain_function("date_to_unix_ts", 3..=4, |call| {
+        let (offset, at) = if call.has_argument(3) { (offset(call, 1)?, 2) } else { (0, 1) };
         let (format, text) = (call.str(at)?, call.str(at + 1)?);
-        call.budget.visit(format.len() * 2)?;
+        call.budget.charge_elements(format.len() * 2)?;
         let nanos = parse_time(format, text, offset).map(|(nanos, _)| nanos);
         in_unit(nanos.ok_or_else(|| Failure::new("the text is no date in this format"))?, unit(call, 0)?)
     }),
-    plain("timezone_to_offset_seconds", 1..=1, |call| Ok(Value::Int(offset(call, 0)?.into()))),
-    plain("timezone_to_second", 1..=1, |call| Ok(Value::Int(offset(call, 0)?.into()))),
+    plain_function("timezone_to_offset_seconds", 1..=1, |call| Ok(Value::Int(offset(call, 0)?.into()))),
+    plain_function("timezone_to_second", 1..=1, |call| Ok(Value::Int(offset(call, 0)?.into()))),
 ];
 
 /// In nanoseconds, like all times in this module.
@@ -60,7 +61,7 @@ fn now(call: &Call<'_, '_>) -> i128 {
 }
 
 fn unit(call: &Call<'_, '_>, at: usize) -> Result<i128> {
-    let name = call.choice(at, &UNITS)?;
+    let name = call.keyword_argument(at, &UNITS)?;
     Ok(UNITS.iter().take_while(|unit| **unit != name).fold(NANOS_PER_SECOND, |nanos, _| nanos / 1000))
 }
 
@@ -103,7 +104,7 @@ fn take_offset(text: &mut &str) -> Option<i32> {
 }
 
 /// Takes a placeholder with its digits, or one other character.
-fn take_part<'f>(format: &mut &'f str) -> Option<(&'f str, usize)> {
+fn take_format_token<'f>(format: &mut &'f str) -> Option<(&'f str, usize)> {
     let known = PLACEHOLDERS.into_iter().find(|(name, _)| format.starts_with(name));
     let (part, digits) = known.unwrap_or((&format[..format.chars().next()?.len_utf8()], 0));
     *format = &format[part.len()..];
@@ -123,7 +124,7 @@ fn format_time<'a>(call: &mut Call<'_, 'a>, nanos: i128, offset: i32, mut format
     call.budget.step(format.len() / 2)?;
     let (sign, size, mut out) = (if offset < 0 { '-' } else { '+' }, offset.unsigned_abs(), String::new());
     let (hours, minutes, seconds) = (size / 3600, size / 60 % 60, size % 60);
-    while let Some((part, digits)) = take_part(&mut format) {
+    while let Some((part, digits)) = take_format_token(&mut format) {
         let padded = |number: i64| format!("{number:0digits$}");
         out += &match part {
             "%Y" => padded(at.year().into()),
@@ -148,7 +149,7 @@ fn format_time<'a>(call: &mut Call<'_, 'a>, nanos: i128, offset: i32, mut format
 /// separator matches any character, and the text may end before the fraction or the offset.
 fn parse_time<'t>(mut format: &str, mut text: &'t str, mut offset: i32) -> Option<(i128, &'t str)> {
     let (mut numbers, mut nanos) = ([1970, 1, 1, 0, 0, 0], 0);
-    while let Some((part, digits)) = take_part(&mut format) {
+    while let Some((part, digits)) = take_format_token(&mut format) {
         match PLACEHOLDERS.iter().position(|(name, _)| *name == part) {
             Some(place @ 0..6) => numbers[place] = take_digits(&mut text, digits)?,
             _ if text.is_empty() => {}

@@ -6,44 +6,45 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use md5::{Digest, Md5};
 use ring::digest::{Algorithm, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 
-use super::{Call, Function, plain};
+use super::{Call, Function, plain_function};
 use crate::error::{Failure, Result};
 use crate::json;
 use crate::value::Value;
 
 pub(super) const ALL: &[Function] = &[
-    plain("json_encode", 1..=1, |call| {
+    plain_function("json_encode", 1..=1, |call| {
         let mut out = Vec::new();
         json::write(call.value(0), &mut out, call.budget).map(|()| Value::copied(out))
     }),
-    plain("json_decode", 1..=1, |call| {
+    plain_function("json_decode", 1..=1, |call| {
         call.fields.parse(call.value(0).as_text()?, call.budget).map_err(json::ParseError::failure)
     }),
-    plain("base64_encode", 1..=3, |call| {
+    plain_function("base64_encode", 1..=3, |call| {
         let text = base64(call)?.encode(&**call.text(0)?);
         call.text_result(text)
     }),
-    plain("base64_decode", 1..=3, |call| {
-        let text: Vec<u8> = call.scanned_text(0)?.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
+    plain_function("base64_decode", 1..=3, |call| {
+        let text: Vec<u8> =
+            call.text_for_byte_scan(0)?.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
         call.text_result(base64(call)?.decode(text).map_err(|_| Failure::new("the text is not base64"))?)
     }),
-    plain("bin2hexstr", 1..=2, |call| {
-        let text = [prefix(call)?, &hex(call.scanned_text(0)?).to_ascii_uppercase()].concat();
+    plain_function("bin2hexstr", 1..=2, |call| {
+        let text = [prefix(call)?, &hex(call.text_for_byte_scan(0)?).to_ascii_uppercase()].concat();
         call.text_result(text)
     }),
-    plain("hexstr2bin", 1..=2, from_hex),
-    plain("md5", 1..=1, |call| {
+    plain_function("hexstr2bin", 1..=2, from_hex),
+    plain_function("md5", 1..=1, |call| {
         let data = digest_input(call)?;
-        call.budget.scan(data.len()).map(|()| Value::copied(hex(&Md5::digest(data))))
+        call.budget.charge_scan(data.len()).map(|()| Value::copied(hex(&Md5::digest(data))))
     }),
-    plain("sha", 1..=1, |call| sha(call, &SHA1_FOR_LEGACY_USE_ONLY)),
-    plain("sha256", 1..=1, |call| sha(call, &SHA256)),
-    plain("uuid_v4", 0..=0, |call| Ok(Value::copied(uuid(call)?))),
-    plain("uuid_v4_no_hyphen", 0..=0, |call| Ok(Value::copied(uuid(call)?.replace('-', "")))),
+    plain_function("sha", 1..=1, |call| sha(call, &SHA1_FOR_LEGACY_USE_ONLY)),
+    plain_function("sha256", 1..=1, |call| sha(call, &SHA256)),
+    plain_function("uuid_v4", 0..=0, |call| Ok(Value::copied(uuid(call)?))),
+    plain_function("uuid_v4_no_hyphen", 0..=0, |call| Ok(Value::copied(uuid(call)?.replace('-', "")))),
 ];
 
 fn base64(call: &Call<'_, '_>) -> Result<GeneralPurpose> {
-    let options = (1..call.arguments.len()).map(|at| call.choice(at, &["no_padding", "urlsafe"]));
+    let options = (1..call.arguments.len()).map(|at| call.keyword_argument(at, &["no_padding", "urlsafe"]));
     let options = options.collect::<Result<Vec<_>>>()?;
     let config = GeneralPurposeConfig::new()
         .with_encode_padding(!options.contains(&"no_padding"))
@@ -56,12 +57,12 @@ fn hex(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn prefix<'c>(call: &mut Call<'c, '_>) -> Result<&'c [u8]> {
-    if call.has(1) { call.text(1).map(|text| &**text) } else { Ok(&[]) }
+    if call.has_argument(1) { call.text(1).map(|text| &**text) } else { Ok(&[]) }
 }
 
 /// An odd number of digits gets a leading zero.
 fn from_hex<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
-    let digits = call.scanned_text(0)?.strip_prefix(prefix(call)?);
+    let digits = call.text_for_byte_scan(0)?.strip_prefix(prefix(call)?);
     let byte =
         |pair: &[u8]| pair.iter().try_fold(0, |all, digit| Some(all << 4 | char::from(*digit).to_digit(16)? as u8));
     let bytes: Option<Vec<u8>> = digits.and_then(|digits| digits.rchunks(2).rev().map(byte).collect());
@@ -70,7 +71,7 @@ fn from_hex<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
 
 fn digest_input<'c>(call: &mut Call<'c, '_>) -> Result<&'c [u8]> {
     call.budget.step(4)?;
-    call.scanned_text(0).map(|text| &**text)
+    call.text_for_byte_scan(0).map(|text| &**text)
 }
 
 fn sha<'a>(call: &mut Call<'_, 'a>, algorithm: &'static Algorithm) -> Result<Value<'a>> {

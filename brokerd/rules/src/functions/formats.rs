@@ -1,11 +1,12 @@
 //! Functions that interpret format directives or escapes in a text.
 
 use super::types::{append_text, format_fixed};
-use super::{Call, Function, plain};
+use super::{Call, Function, plain_function};
 use crate::error::{Failure, Result};
 use crate::value::Value;
 
-pub(super) const ALL: &[Function] = &[plain("sprintf", 1..=32, sprintf), plain("unescape", 1..=1, unescape)];
+pub(super) const ALL: &[Function] =
+    &[plain_function("sprintf", 1..=32, sprintf), plain_function("unescape", 1..=1, unescape)];
 
 const FORMAT_HINT: &str = "each value needs one of ~s for text, ~p or ~b for a number, and ~f or ~.2f for a float";
 
@@ -61,7 +62,7 @@ fn unescape<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     let wrong = || Failure::new("a backslash must begin an escape such as \\n, \\t, \\\\ or \\x41");
     let (mut text, mut out) = (call.str(0)?, String::new());
     while let Some((before, escape)) = text.split_once('\\') {
-        call.budget.visit(2)?;
+        call.budget.charge_elements(2)?;
         let mut rest = escape.chars();
         let character = match rest.next().ok_or_else(wrong)? {
             'x' => {

@@ -19,14 +19,14 @@ use crate::query::Expr;
 use crate::value::{Text, Value};
 pub(crate) use types::concat;
 
-type Plain = for<'c, 'a> fn(&mut Call<'c, 'a>) -> Result<Value<'a>>;
-type WithRegex = for<'c, 'a> fn(&mut Call<'c, 'a>, &Pattern) -> Result<Value<'a>>;
+type PlainFn = for<'c, 'a> fn(&mut Call<'c, 'a>) -> Result<Value<'a>>;
+type RegexFn = for<'c, 'a> fn(&mut Call<'c, 'a>, &Pattern) -> Result<Value<'a>>;
 
 #[derive(Debug)]
-pub(crate) enum Body {
-    Plain(Plain),
+pub(crate) enum Implementation {
+    Plain(PlainFn),
     /// The second argument is a pattern, which is compiled with the rule.
-    Regex(WithRegex),
+    Regex(RegexFn),
 }
 
 #[derive(Debug)]
@@ -34,11 +34,11 @@ pub(crate) struct Function {
     pub(crate) name: &'static str,
     /// The allowed number of arguments.
     pub(crate) arguments: RangeInclusive<usize>,
-    pub(crate) body: Body,
+    pub(crate) body: Implementation,
 }
 
-const fn plain(name: &'static str, arguments: RangeInclusive<usize>, body: Plain) -> Function {
-    Function { name, arguments, body: Body::Plain(body) }
+const fn plain_function(name: &'static str, arguments: RangeInclusive<usize>, body: PlainFn) -> Function {
+    Function { name, arguments, body: Implementation::Plain(body) }
 }
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Function> {
@@ -85,12 +85,12 @@ impl<'c, 'a> Call<'c, 'a> {
         self.arguments.get(at).unwrap_or(&Value::Missing)
     }
 
-    fn has(&self, at: usize) -> bool {
+    fn has_argument(&self, at: usize) -> bool {
         at < self.arguments.len()
     }
 
     /// Returns a text argument without charging for it. As in EMQX, a boolean counts as `true` or `false`.
-    fn uncharged_text(&self, at: usize) -> Result<&'c Text<'a>> {
+    fn text_without_budget(&self, at: usize) -> Result<&'c Text<'a>> {
         match self.value(at) {
             Value::Bool(true) => Ok(const { &Text::Borrowed(b"true") }),
             Value::Bool(false) => Ok(const { &Text::Borrowed(b"false") }),
@@ -100,14 +100,14 @@ impl<'c, 'a> Call<'c, 'a> {
 
     /// Returns a text argument, and charges for reading it once.
     fn text(&mut self, at: usize) -> Result<&'c Text<'a>> {
-        let text = self.uncharged_text(at)?;
-        self.budget.read(text.len()).map(|()| text)
+        let text = self.text_without_budget(at)?;
+        self.budget.charge_read(text.len()).map(|()| text)
     }
 
     /// Like [`Self::text`], for a function that handles the bytes one by one.
-    fn scanned_text(&mut self, at: usize) -> Result<&'c Text<'a>> {
+    fn text_for_byte_scan(&mut self, at: usize) -> Result<&'c Text<'a>> {
         let text = self.text(at)?;
-        self.budget.scan(text.len()).map(|()| text)
+        self.budget.charge_scan(text.len()).map(|()| text)
     }
 
     fn str(&mut self, at: usize) -> Result<&'c str> {
@@ -115,8 +115,8 @@ impl<'c, 'a> Call<'c, 'a> {
     }
 
     /// An optional argument that is one of these words. The first is the default.
-    fn choice(&self, at: usize, words: &[&'static str]) -> Result<&'static str> {
-        let given = if self.has(at) { self.value(at).as_text()? } else { words[0].as_bytes() };
+    fn keyword_argument(&self, at: usize, words: &[&'static str]) -> Result<&'static str> {
+        let given = if self.has_argument(at) { self.value(at).as_text()? } else { words[0].as_bytes() };
         let wrong = || Failure::new(format!("argument {} must be one of '{}'", at + 1, words.join("', '")));
         words.iter().copied().find(|word| word.as_bytes() == given).ok_or_else(wrong)
     }

@@ -1,42 +1,42 @@
 //! Tests of types, conversions, and defaults for missing values.
 
-use super::{Call, Function, plain};
+use super::{Call, Function, plain_function};
 use crate::budget::Budget;
 use crate::error::{Failure, Result};
 use crate::json;
 use crate::value::Value;
 
 pub(super) const ALL: &[Function] = &[
-    plain("is_null", 1..=1, |call| test_type(call, |it| it.is_missing())),
-    plain("is_not_null", 1..=1, |call| test_type(call, |it| !it.is_missing())),
-    plain("is_null_var", 1..=1, |call| test_type(call, |it| matches!(it, Value::Missing | Value::Null))),
-    plain("is_not_null_var", 1..=1, |call| test_type(call, |it| !matches!(it, Value::Missing | Value::Null))),
-    plain("is_str", 1..=1, |call| test_type(call, |it| matches!(it, Value::Text(_)))),
-    plain("is_bool", 1..=1, |call| test_type(call, |it| matches!(it, Value::Bool(_)))),
-    plain("is_int", 1..=1, |call| test_type(call, Value::is_integer)),
-    plain("is_float", 1..=1, |call| test_type(call, Value::is_float)),
-    plain("is_num", 1..=1, |call| test_type(call, Value::is_number)),
-    plain("is_map", 1..=1, |call| test_type(call, |it| matches!(it, Value::Object(_)))),
-    plain("is_array", 1..=1, |call| test_type(call, |it| matches!(it, Value::Array(_)))),
-    plain("is_json", 1..=1, is_json),
-    plain("str", 1..=1, |call| concat(call.arguments, call.budget)),
-    plain("str_utf8", 1..=1, |call| concat(call.arguments, call.budget)),
-    plain("concat", 1..=2, |call| {
-        let parts = if call.has(1) { call.arguments } else { call.value(0).as_array()? };
+    plain_function("is_null", 1..=1, |call| test_type(call, |it| it.is_missing())),
+    plain_function("is_not_null", 1..=1, |call| test_type(call, |it| !it.is_missing())),
+    plain_function("is_null_var", 1..=1, |call| test_type(call, |it| matches!(it, Value::Missing | Value::Null))),
+    plain_function("is_not_null_var", 1..=1, |call| test_type(call, |it| !matches!(it, Value::Missing | Value::Null))),
+    plain_function("is_str", 1..=1, |call| test_type(call, |it| matches!(it, Value::Text(_)))),
+    plain_function("is_bool", 1..=1, |call| test_type(call, |it| matches!(it, Value::Bool(_)))),
+    plain_function("is_int", 1..=1, |call| test_type(call, Value::is_integer)),
+    plain_function("is_float", 1..=1, |call| test_type(call, Value::is_float)),
+    plain_function("is_num", 1..=1, |call| test_type(call, Value::is_number)),
+    plain_function("is_map", 1..=1, |call| test_type(call, |it| matches!(it, Value::Object(_)))),
+    plain_function("is_array", 1..=1, |call| test_type(call, |it| matches!(it, Value::Array(_)))),
+    plain_function("is_json", 1..=1, is_json),
+    plain_function("str", 1..=1, |call| concat(call.arguments, call.budget)),
+    plain_function("str_utf8", 1..=1, |call| concat(call.arguments, call.budget)),
+    plain_function("concat", 1..=2, |call| {
+        let parts = if call.has_argument(1) { call.arguments } else { call.value(0).as_array()? };
         concat(parts, call.budget)
     }),
-    plain("bool", 1..=1, boolean),
-    plain("int", 1..=1, |call| match number(call)? {
+    plain_function("bool", 1..=1, boolean),
+    plain_function("int", 1..=1, |call| match number(call)? {
         number if number.is_float() => super::numbers::to_integer(number.as_float()?.floor()),
         whole => Ok(whole),
     }),
-    plain("float", 1..=2, float),
-    plain("float2str", 2..=2, |call| {
+    plain_function("float", 1..=2, float),
+    plain_function("float2str", 2..=2, |call| {
         format_trimmed(call.value(0).as_float()?, decimal_places(call)?, call.budget)
             .and_then(|text| call.text_result(text))
     }),
-    plain("coalesce", 1..=32, |call| first_matching(call, |it| !it.is_missing())),
-    plain("coalesce_ne", 1..=32, |call| {
+    plain_function("coalesce", 1..=32, |call| first_matching(call, |it| !it.is_missing())),
+    plain_function("coalesce_ne", 1..=32, |call| {
         first_matching(call, |it| !it.is_missing() && !matches!(it, Value::Text(it) if it.is_empty()))
     }),
 ];
@@ -64,11 +64,11 @@ pub(crate) fn concat<'v, 'a: 'v>(
 pub(super) fn append_text(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
     budget.step(1)?;
     match value {
-        Value::Missing => json::write_plain(&"undefined".into(), out, budget),
+        Value::Missing => json::write_text_or_json(&"undefined".into(), out, budget),
         _ if value.is_float() => {
-            json::write_plain(&format_trimmed(value.as_float()?, 10, budget)?.as_str().into(), out, budget)
+            json::write_text_or_json(&format_trimmed(value.as_float()?, 10, budget)?.as_str().into(), out, budget)
         }
-        _ => json::write_plain(value, out, budget),
+        _ => json::write_text_or_json(value, out, budget),
     }
 }
 
@@ -96,7 +96,7 @@ fn number<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
         number if number.is_number() => Ok(number.clone()),
         Value::Bool(value) => Ok(Value::Int((*value).into())),
         Value::Text(_) => {
-            Value::parse_number(call.scanned_text(0)?).ok_or_else(|| Failure::new("the text is no number"))
+            Value::parse_number(call.text_for_byte_scan(0)?).ok_or_else(|| Failure::new("the text is no number"))
         }
         other => Err(other.type_error("a number or text")),
     }
@@ -104,7 +104,7 @@ fn number<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
 
 fn float<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     let number = number(call)?.as_float()?;
-    Value::float(if call.has(1) {
+    Value::float(if call.has_argument(1) {
         format_trimmed(number, decimal_places(call)?, call.budget)?.parse().unwrap_or(number)
     } else {
         number
@@ -124,7 +124,7 @@ fn boolean<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
 
 /// The first of the arguments, or of a single array's elements, that passes the test. Missing if none does.
 fn first_matching<'a>(call: &mut Call<'_, 'a>, fits: fn(&Value<'a>) -> bool) -> Result<Value<'a>> {
-    let choices = if call.has(1) { call.arguments } else { call.value(0).as_array()? };
-    call.budget.visit(choices.len())?;
+    let choices = if call.has_argument(1) { call.arguments } else { call.value(0).as_array()? };
+    call.budget.charge_elements(choices.len())?;
     Ok(choices.iter().find(|choice| fits(choice)).cloned().unwrap_or_default())
 }

@@ -2,7 +2,7 @@
 
 use super::Parser;
 use crate::error::excerpt;
-use crate::functions::{self, Body};
+use crate::functions::{self, Implementation};
 use crate::operators::{Arithmetic, Comparison};
 use crate::query::{Expr, PathStep};
 use crate::scanner::{Number, Parsed};
@@ -21,18 +21,21 @@ const COMPARISONS: [(&str, Comparison); 8] = [
     ("<", Comparison::Less),
     (">", Comparison::Greater),
 ];
-const SUMS: [(&str, Arithmetic); 2] = [("+", Arithmetic::Add), ("-", Arithmetic::Subtract)];
-const PRODUCTS: [(&str, Arithmetic); 4] =
+const ADDITIVE_OPERATORS: [(&str, Arithmetic); 2] = [("+", Arithmetic::Add), ("-", Arithmetic::Subtract)];
+const MULTIPLICATIVE_OPERATORS: [(&str, Arithmetic); 4] =
     [("*", Arithmetic::Multiply), ("/", Arithmetic::Divide), ("div", Arithmetic::Div), ("mod", Arithmetic::Mod)];
 
-type Level<'t> = fn(&mut Parser<'t>) -> Parsed<Expr>;
+type ParseFn<'t> = fn(&mut Parser<'t>) -> Parsed<Expr>;
 
 impl<'t> Parser<'t> {
     pub(super) fn expression(&mut self) -> Parsed<Expr> {
-        self.nested(|parser| parser.joined("OR", Expr::Or, |parser| parser.joined("AND", Expr::And, Self::negation)))
+        self.nested(|parser| {
+            parser
+                .joined_by_keyword("OR", Expr::Or, |parser| parser.joined_by_keyword("AND", Expr::And, Self::negation))
+        })
     }
 
-    fn joined(&mut self, keyword: &str, join: fn(Vec<Expr>) -> Expr, part: Level<'t>) -> Parsed<Expr> {
+    fn joined_by_keyword(&mut self, keyword: &str, join: fn(Vec<Expr>) -> Expr, part: ParseFn<'t>) -> Parsed<Expr> {
         let mut parts = vec![part(self)?];
         while self.scanner.keyword(keyword) {
             parts.push(part(self)?);
@@ -75,10 +78,10 @@ impl<'t> Parser<'t> {
     }
 
     fn sum(&mut self) -> Parsed<Expr> {
-        self.calculation(&SUMS, |parser| parser.calculation(&PRODUCTS, Self::signed))
+        self.calculation(&ADDITIVE_OPERATORS, |parser| parser.calculation(&MULTIPLICATIVE_OPERATORS, Self::signed))
     }
 
-    fn calculation(&mut self, operators: &[(&str, Arithmetic)], part: Level<'t>) -> Parsed<Expr> {
+    fn calculation(&mut self, operators: &[(&str, Arithmetic)], part: ParseFn<'t>) -> Parsed<Expr> {
         let (begin, first, mut rest) = (self.scanner.offset(), part(self)?, Vec::new());
         while let Some((_, operator)) = operators
             .iter()
@@ -218,9 +221,11 @@ impl<'t> Parser<'t> {
         let arguments = self.list(")")?;
         function.check(&arguments).map_err(|why| self.scanner.error_at(at, why))?;
         let regex = match (&function.body, arguments.get(1)) {
-            (Body::Regex(_), Some(Expr::Text(pattern))) => Some(crate::pattern::Pattern::compile(pattern)),
-            (Body::Regex(_), _) => Some(Err("the pattern is computed: write it as a text in quotes".to_owned())),
-            (Body::Plain(_), _) => None,
+            (Implementation::Regex(_), Some(Expr::Text(pattern))) => Some(crate::pattern::Pattern::compile(pattern)),
+            (Implementation::Regex(_), _) => {
+                Some(Err("the pattern is computed: write it as a text in quotes".to_owned()))
+            }
+            (Implementation::Plain(_), _) => None,
         };
         let regex = regex.transpose().map_err(|why| self.scanner.error_at(at, why))?.map(Box::new);
         Ok(Expr::Call { function, arguments, regex, span: at..self.scanner.end })

@@ -25,7 +25,7 @@ const MIN_DFA_TEXT_LEN: usize = 1024;
 pub(crate) struct Pattern {
     nfa: NFA,
     dfa: Option<DFA>,
-    /// The groups that the user has written, beginning with the whole match, and those of [`syntax::END_MARK`].
+    /// The groups that the user has written, beginning with the whole match, and those of [`syntax::END_GROUP_PREFIX`].
     groups: Vec<usize>,
     end_marks: Vec<usize>,
     /// The bytes at which a match can begin, and those that it can contain.
@@ -44,7 +44,7 @@ impl Pattern {
         let dfa = DFA::builder().configure(DFA::config().unicode_word_boundary(true)).build_from_nfa(nfa.clone()).ok();
         let names: Vec<_> = nfa.group_info().pattern_names(PatternID::ZERO).collect();
         let (end_marks, groups) =
-            (0..names.len()).partition(|at| names[*at].is_some_and(|it| it.starts_with(syntax::END_MARK)));
+            (0..names.len()).partition(|at| names[*at].is_some_and(|it| it.starts_with(syntax::END_GROUP_PREFIX)));
         let (mut forks_before, mut forks) = (Vec::new(), 0);
         for state in nfa.states() {
             forks_before.push(forks);

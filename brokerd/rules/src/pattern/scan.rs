@@ -45,7 +45,7 @@ impl<'s> Scan<'s> {
                     break;
                 }
             }
-            budget.read(at - start)?;
+            budget.charge_read(at - start)?;
             if state.is_unknown() && self.transitions_left > 0 {
                 self.transitions_left -= 1;
                 budget.step(self.transition_cost)?;

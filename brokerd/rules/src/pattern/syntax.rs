@@ -2,7 +2,7 @@
 
 /// The name prefix of empty groups that mark where a match really ends. In PCRE, `$` also matches before a final line
 /// break. The translation has no look-ahead, so it consumes that line break after such a group.
-pub(super) const END_MARK: &str = "brokerd_end_";
+pub(super) const END_GROUP_PREFIX: &str = "brokerd_end_";
 
 pub(super) fn translate(pattern: &str) -> String {
     let (mut out, mut rest, mut is_in_class, mut previous) = (String::new(), pattern, false, "");
@@ -20,7 +20,7 @@ pub(super) fn translate(pattern: &str) -> String {
         };
         let (part, next) = rest.split_at(length);
         let is_repeated = matches!(previous, "*" | "+" | "?") || previous.starts_with('{') && previous.ends_with('}');
-        let or_line_break = |end| format!(r"(?:{end}|(?<{END_MARK}{}>)\n\z)", next.len());
+        let or_line_break = |end| format!(r"(?:{end}|(?<{END_GROUP_PREFIX}{}>)\n\z)", next.len());
         out += &match (part, is_in_class) {
             ("{", false) | ("[" | "&" | "~" | " " | "#", true) => escaped(part),
             ("-", true) if matches!(previous, r"\w" | r"\d" | r"\s" | r"\W" | r"\D" | r"\S" | "-") => escaped(part),

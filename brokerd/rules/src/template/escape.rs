@@ -29,14 +29,14 @@ pub(super) fn write(
         (EscapeContext::Topic | EscapeContext::Url, Value::Null) => {
             return Err(Failure::new("the value is null: test for it"));
         }
-        (EscapeContext::Text, _) => return json::write_plain(value, out, budget),
+        (EscapeContext::Text, _) => return json::write_text_or_json(value, out, budget),
         _ => {}
     }
     let begin = out.len();
-    json::write_plain(value, out, budget)?;
+    json::write_text_or_json(value, out, budget)?;
     let plain = out.split_off(begin);
     if !matches!(place, EscapeContext::JsonString | EscapeContext::InJsonString | EscapeContext::Line) {
-        budget.scan(plain.len())?;
+        budget.charge_scan(plain.len())?;
     }
     match place {
         EscapeContext::JsonString | EscapeContext::InJsonString => {
@@ -62,7 +62,7 @@ pub(super) fn write(
 
 /// Valid JSON goes in as it is, and other text becomes a string.
 fn write_json_text(text: &str, out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {
-    budget.read(text.len())?;
+    budget.charge_read(text.len())?;
     let bare = json::without_padding(text);
     if !json::is_valid(bare) {
         return json::write_string(text, out, budget);

@@ -1,6 +1,6 @@
 //! Finds out, from the fixed text of a template, what surrounds each placeholder.
 
-use super::{Purpose, Template};
+use super::{OutputKind, Template};
 use crate::scanner::Parsed;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,9 +25,10 @@ pub(super) enum EscapeContext {
     Number,
 }
 
-pub(super) fn assign(template: &mut Template, purpose: Purpose) -> Parsed<()> {
+pub(super) fn assign_contexts(template: &mut Template, purpose: OutputKind) -> Parsed<()> {
     let filled = template.example();
-    let may_be_json = matches!(purpose, Purpose::Body | Purpose::Line) && filled.trim().starts_with(['{', '[', '"']);
+    let may_be_json =
+        matches!(purpose, OutputKind::Body | OutputKind::Line) && filled.trim().starts_with(['{', '[', '"']);
     let is_meant = filled.trim().strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with('"'));
     match serde_json::from_str::<serde::de::IgnoredAny>(&filled) {
         Ok(_) if may_be_json => return assign_json(template, purpose),
@@ -36,22 +37,22 @@ pub(super) fn assign(template: &mut Template, purpose: Purpose) -> Parsed<()> {
         }
         _ => {}
     }
-    template.is_json = template.is_value() && template.parts[0].path.is_empty();
+    template.is_json = template.is_single_placeholder() && template.parts[0].path.is_empty();
     let place = match purpose {
-        Purpose::Line if filled.lines().all(is_line_protocol) => {
+        OutputKind::Line if filled.lines().all(is_line_protocol) => {
             assign_line_protocol(template);
             return Ok(());
         }
-        Purpose::Body => EscapeContext::Text,
-        Purpose::Line => EscapeContext::Line,
-        Purpose::Url => EscapeContext::Url,
-        Purpose::Topic => EscapeContext::Topic,
+        OutputKind::Body => EscapeContext::Text,
+        OutputKind::Line => EscapeContext::Line,
+        OutputKind::Url => EscapeContext::Url,
+        OutputKind::Topic => EscapeContext::Topic,
     };
     template.parts.iter_mut().for_each(|part| part.context = place);
     Ok(())
 }
 
-fn assign_json(template: &mut Template, purpose: Purpose) -> Parsed<()> {
+fn assign_json(template: &mut Template, purpose: OutputKind) -> Parsed<()> {
     template.is_json = true;
     let (mut is_quoted, mut has_opened) = (false, false);
     for at in 0..template.parts.len() {
@@ -76,7 +77,7 @@ fn assign_json(template: &mut Template, purpose: Purpose) -> Parsed<()> {
             (part.context, is_quoted) = (EscapeContext::JsonString, false);
         }
     }
-    if purpose == Purpose::Line {
+    if purpose == OutputKind::Line {
         for text in template.parts.iter_mut().map(|part| &mut part.before).chain([&mut template.end]) {
             *text = text.replace(['\r', '\n'], " ");
         }
@@ -86,7 +87,7 @@ fn assign_json(template: &mut Template, purpose: Purpose) -> Parsed<()> {
 
 /// The section after some fixed text of line protocol: `measurement,tag=value field=value,field="text" timestamp`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Section {
+enum LineProtocolSection {
     Measurement,
     Tags,
     FieldName,
@@ -95,18 +96,21 @@ enum Section {
     Timestamp,
 }
 
-fn section_after(mut section: Section, text: &str) -> Section {
+fn section_after(mut section: LineProtocolSection, text: &str) -> LineProtocolSection {
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
         section = match (section, c) {
             (_, '\\') => chars.next().map_or(section, |_| section),
-            (Section::FieldString, '"') | (Section::FieldName, '=') => Section::FieldValue,
-            (Section::FieldString, _) => section,
-            (_, '\n') => Section::Measurement,
-            (Section::Measurement, ',') => Section::Tags,
-            (Section::Measurement | Section::Tags, ' ') | (Section::FieldValue, ',') => Section::FieldName,
-            (Section::FieldValue, '"') => Section::FieldString,
-            (Section::FieldValue, ' ') => Section::Timestamp,
+            (LineProtocolSection::FieldString, '"') | (LineProtocolSection::FieldName, '=') => {
+                LineProtocolSection::FieldValue
+            }
+            (LineProtocolSection::FieldString, _) => section,
+            (_, '\n') => LineProtocolSection::Measurement,
+            (LineProtocolSection::Measurement, ',') => LineProtocolSection::Tags,
+            (LineProtocolSection::Measurement | LineProtocolSection::Tags, ' ')
+            | (LineProtocolSection::FieldValue, ',') => LineProtocolSection::FieldName,
+            (LineProtocolSection::FieldValue, '"') => LineProtocolSection::FieldString,
+            (LineProtocolSection::FieldValue, ' ') => LineProtocolSection::Timestamp,
             _ => section,
         };
     }
@@ -114,11 +118,14 @@ fn section_after(mut section: Section, text: &str) -> Section {
 }
 
 fn is_line_protocol(line: &str) -> bool {
-    matches!(section_after(Section::Measurement, line), Section::FieldValue | Section::Timestamp)
+    matches!(
+        section_after(LineProtocolSection::Measurement, line),
+        LineProtocolSection::FieldValue | LineProtocolSection::Timestamp
+    )
 }
 
 fn assign_line_protocol(template: &mut Template) {
-    let mut section = Section::Measurement;
+    let mut section = LineProtocolSection::Measurement;
     for at in 0..template.parts.len() {
         let (before, next) = (&template.parts[at].before, template.parts.get(at + 1));
         let after = next.map_or(&template.end, |next| &next.before);
@@ -126,11 +133,11 @@ fn assign_line_protocol(template: &mut Template) {
             before.ends_with('=') && (after.starts_with([',', ' ', '\r', '\n']) || after.is_empty() && next.is_none());
         section = section_after(section, before);
         template.parts[at].context = match section {
-            Section::Measurement => EscapeContext::Measurement,
-            Section::Tags | Section::FieldName => EscapeContext::Tag,
-            Section::FieldValue if is_whole => EscapeContext::Field,
-            Section::FieldString => EscapeContext::InFieldString,
-            Section::FieldValue | Section::Timestamp => EscapeContext::Number,
+            LineProtocolSection::Measurement => EscapeContext::Measurement,
+            LineProtocolSection::Tags | LineProtocolSection::FieldName => EscapeContext::Tag,
+            LineProtocolSection::FieldValue if is_whole => EscapeContext::Field,
+            LineProtocolSection::FieldString => EscapeContext::InFieldString,
+            LineProtocolSection::FieldValue | LineProtocolSection::Timestamp => EscapeContext::Number,
         };
     }
 }

@@ -23,7 +23,7 @@ const MAX_TEMPLATE_LEN: usize = 16 << 10;
 
 /// What the result of a template is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum OutputKind {
     /// JSON if the template is JSON, and else any text.
     Body,
     /// Like `Body`, on one line. It may also be InfluxDB's line protocol.
@@ -68,11 +68,11 @@ pub(crate) struct Scope<'s, 'a> {
 }
 
 impl Template {
-    pub(crate) fn parse(text: &str, purpose: Purpose) -> Parsed<Self> {
+    pub(crate) fn parse(text: &str, purpose: OutputKind) -> Parsed<Self> {
         if text.len() > MAX_TEMPLATE_LEN {
             return Err(format!("has {} bytes, but at most {MAX_TEMPLATE_LEN} are allowed: shorten it", text.len()));
         }
-        let text = if purpose == Purpose::Line { text.trim() } else { text };
+        let text = if purpose == OutputKind::Line { text.trim() } else { text };
         let digest = STANDARD.encode(&Md5::new().chain_update([purpose as u8]).chain_update(text).finalize()[..6]);
         let (mut template, mut at) = (Self { parts: Vec::new(), end: String::new(), is_json: false, digest }, 0);
         while let Some(begin) = text[at..].find("${").map(|found| at + found) {
@@ -88,7 +88,7 @@ impl Template {
             at = scanner.end;
         }
         template.end += &text[at..];
-        escape_context::assign(&mut template, purpose)?;
+        escape_context::assign_contexts(&mut template, purpose)?;
         Ok(template)
     }
 
@@ -107,7 +107,7 @@ impl Template {
     }
 
     /// Whether the template is one placeholder.
-    pub(crate) fn is_value(&self) -> bool {
+    pub(crate) fn is_single_placeholder(&self) -> bool {
         matches!(&self.parts[..], [part] if part.before.is_empty()) && self.end.is_empty()
     }
 
@@ -164,7 +164,7 @@ impl Template {
 
     /// Like [`Self::render`], but one placeholder keeps its type, and may be missing.
     pub(crate) fn value<'a>(&self, scope: &Scope<'_, 'a>, budget: &mut Budget) -> Result<Value<'a>> {
-        if self.is_value() {
+        if self.is_single_placeholder() {
             scope.get(&self.parts[0].path, budget)
         } else {
             self.render(scope, budget).map(Value::copied)
@@ -211,19 +211,19 @@ impl<'a> Scope<'_, 'a> {
     }
 
     fn get(&self, path: &[Key], budget: &mut Budget) -> Result<Value<'a>> {
-        budget.visit(8 + self.row.len() + path.len())?;
+        budget.charge_elements(8 + self.row.len() + path.len())?;
         let [Key::Name(name), rest @ ..] = path else { return Value::object(self.row.to_vec()) };
-        let of_row = find(self.row, name.as_bytes()).map(|value| self.follow(value.clone(), rest, budget));
+        let of_row = find(self.row, name.as_bytes()).map(|value| self.resolve_path(value.clone(), rest, budget));
         match of_row.transpose()? {
             Some(value) if !value.is_missing() || self.aliases.contains(name) => Ok(value),
             _ if &**name == "payload" && !rest.is_empty() => {
-                self.follow(self.fields.payload_json(budget)?, rest, budget)
+                self.resolve_path(self.fields.payload_json(budget)?, rest, budget)
             }
-            _ => self.follow(self.fields.get(name, budget)?, rest, budget),
+            _ => self.resolve_path(self.fields.get(name, budget)?, rest, budget),
         }
     }
 
-    fn follow(&self, value: Value<'a>, path: &[Key], budget: &mut Budget) -> Result<Value<'a>> {
+    fn resolve_path(&self, value: Value<'a>, path: &[Key], budget: &mut Budget) -> Result<Value<'a>> {
         path.iter().try_fold(value, |value, key| match key {
             Key::Name(name) => self.fields.key(&value, name.as_bytes(), budget),
             Key::Index(index) => Ok(element(&self.fields.decoded(value, budget)?, *index)),

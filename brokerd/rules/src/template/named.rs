@@ -7,7 +7,7 @@ use percent_encoding::percent_encode;
 
 use super::escape::RESERVED;
 use super::escape_context::EscapeContext;
-use super::{Key, Part, Purpose, Template};
+use super::{Key, OutputKind, Part, Template};
 use crate::error::suggestion;
 
 /// Where the result goes, which decides how values are escaped.
@@ -44,7 +44,7 @@ impl NamedTemplate {
     /// # Errors
     /// The text is invalid, or has a placeholder that is not among `names`.
     pub fn parse(text: &str, syntax: Syntax, names: &[&str]) -> Result<Self, String> {
-        let template = Template::parse(text, if syntax == Syntax::Json { Purpose::Body } else { Purpose::Url })?;
+        let template = Template::parse(text, if syntax == Syntax::Json { OutputKind::Body } else { OutputKind::Url })?;
         if let Some(part) = template.parts.iter().find(|part| !names.contains(&name(part))) {
             let remedy = suggestion(name(part), names.iter().copied(), &format!("use {}", names.join(", ")));
             return Err(format!("`{}` is no placeholder here: {remedy}", part.source));
@@ -116,7 +116,7 @@ mod tests {
 
     use super::*;
 
-    fn filled(template: &str, syntax: Syntax, text: &str) -> Option<String> {
+    fn fill_template(template: &str, syntax: Syntax, text: &str) -> Option<String> {
         let value = |name: &str| match name {
             "qos" => Filling::Literal("1".into()),
             _ => Filling::Text(text.as_bytes().into()),
@@ -129,7 +129,8 @@ mod tests {
     fn values_stay_text_in_json() {
         let template = r#"{"a":"${user}","b":${user},"c":"<${user}>","${user}":0,"d":"${qos}","e":${qos}}"#;
         for text in ["17", "true", r#"{"$ne":1}"#, "x\",\"a\":\"y", "\\", "\r\n", "${qos}", ""] {
-            let json: serde_json::Value = serde_json::from_str(&filled(template, Syntax::Json, text).unwrap()).unwrap();
+            let json: serde_json::Value =
+                serde_json::from_str(&fill_template(template, Syntax::Json, text).unwrap()).unwrap();
             let wanted = serde_json::json!({"a": text, "b": text, "c": format!("<{text}>"), text: 0, "d": "1", "e": 1});
             assert_eq!(json, wanted);
         }
@@ -137,16 +138,16 @@ mod tests {
 
     #[test]
     fn values_stay_in_their_part_of_a_url() {
-        let url = |text| filled("/u/${user}/x?q=${user}", Syntax::Url, text);
+        let url = |text| fill_template("/u/${user}/x?q=${user}", Syntax::Url, text);
         assert_eq!(url("a/b?&= #").unwrap(), "/u/a%2Fb%3F%26%3D%20%23/x?q=a%2Fb%3F%26%3D%20%23");
         assert_eq!([url(".."), url("."), url("../admin")], [None, None, None]);
-        assert_eq!(filled("/?q=${user}", Syntax::Url, "..").unwrap(), "/?q=..");
-        assert_eq!(filled("q=${user}", Syntax::Form, "..").unwrap(), "q=..");
+        assert_eq!(fill_template("/?q=${user}", Syntax::Url, "..").unwrap(), "/?q=..");
+        assert_eq!(fill_template("q=${user}", Syntax::Form, "..").unwrap(), "q=..");
     }
 
     #[test]
     fn header_refuses_unsafe_values() {
-        let header = |text| filled("${user}", Syntax::Header, text);
+        let header = |text| fill_template("${user}", Syntax::Header, text);
         assert_eq!(header("a \"b\" ü").unwrap(), "a \"b\" ü");
         assert_eq!([header("a\r\nX: y"), header("admin "), header("\0")], [None, None, None]);
     }

@@ -19,7 +19,7 @@ const MAX_LOOP_VALUE_SIZE: usize = 1024;
 /// A rule may pick a number from a large message, whose payload must not fill the queue then.
 const MAX_VALUE_SIZE: usize = 4096;
 /// A large value leaves this many bytes for the small values after it.
-const SPARE_BYTES: usize = 2048;
+const SMALL_VALUE_RESERVE: usize = 2048;
 
 /// Returns the values as JSON. Those that would exceed `room` bytes are omitted.
 pub(crate) fn save<'t>(
@@ -76,11 +76,11 @@ struct Writer<'w> {
 impl Writer<'_> {
     fn add(&mut self, name: &[u8], value: &Value<'_>, budget: &mut Budget) -> Result<()> {
         let out = &mut self.out;
-        budget.visit(4)?;
+        budget.charge_elements(4)?;
         out.extend(if out.ends_with(b"[") { &b"["[..] } else { b",[" });
         json::write_string(budget.utf8(name)?, out, budget)?;
         let (begin, left) = (out.len(), self.capacity.saturating_sub(out.len()));
-        let most = self.max_value_size.min(left - SPARE_BYTES.min(left / 2));
+        let most = self.max_value_size.min(left - SMALL_VALUE_RESERVE.min(left / 2));
         let form: &[u8] = match value {
             Value::Missing => b"]",
             Value::Text(text) if **text == *self.body => br#",null,"body"]"#,
@@ -110,13 +110,13 @@ fn write(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -> Result<&'
 }
 
 /// Names with their values. `None` is a value that was omitted.
-type List<'a> = Vec<(Text<'a>, Option<Value<'a>>)>;
+type NamedValues<'a> = Vec<(Text<'a>, Option<Value<'a>>)>;
 
 #[derive(Default)]
 pub(crate) struct SavedValues<'a> {
-    row: Option<List<'a>>,
-    fields: List<'a>,
-    placeholders: List<'a>,
+    row: Option<NamedValues<'a>>,
+    fields: NamedValues<'a>,
+    placeholders: NamedValues<'a>,
     payload: OnceCell<Option<Value<'a>>>,
 }
 
@@ -137,7 +137,7 @@ impl<'a> SavedValues<'a> {
         };
         let lists = json::parse(&Text::Borrowed(text), budget).ok()?;
         let list = |at: usize| {
-            lists.as_array().ok()?.get(at)?.as_array().ok()?.iter().map(entry).collect::<Option<List<'a>>>()
+            lists.as_array().ok()?.get(at)?.as_array().ok()?.iter().map(entry).collect::<Option<NamedValues<'a>>>()
         };
         Some(Self { row: Some(list(0)?), fields: list(1)?, placeholders: list(2)?, ..Self::default() })
     }
@@ -174,8 +174,9 @@ impl<'a> SavedValues<'a> {
 
     /// Like [`Scope::get`].
     fn get(&self, path: &[Key], scope: &Scope<'_, 'a>, budget: &mut Budget) -> Option<Value<'a>> {
-        let entry =
-            |list: &List<'a>, name: &str| list.iter().find(|it| *it.0 == *name.as_bytes()).map(|it| it.1.clone());
+        let entry = |list: &NamedValues<'a>, name: &str| {
+            list.iter().find(|it| *it.0 == *name.as_bytes()).map(|it| it.1.clone())
+        };
         let [Key::Name(name), rest @ ..] = path else { return self.row() };
         if let Some(Some(value)) = entry(&self.placeholders, &name_of(path)) {
             return Some(value);
@@ -191,7 +192,7 @@ impl<'a> SavedValues<'a> {
                 }
                 value => value,
             };
-            found = Some(scope.follow(value, rest, budget).ok()?);
+            found = Some(scope.resolve_path(value, rest, budget).ok()?);
         }
         found
     }

@@ -13,15 +13,15 @@ fn queued(fields: &str, sink: &Sink, payload: &[u8]) -> Vec<Output> {
     set.run(Input::Message(&publication(&message, "pump")), "n1", Limits::default(), &mut |_, _| {}).outputs
 }
 
-fn sent(message: &Message, sink: &Sink) -> Request {
+fn rendered_request(message: &Message, sink: &Sink) -> Request {
     assert!(mqtt::codec::check_forwardable(message.properties()));
     sink.shape.request(&Publication { topic: "t", ..publication(message, "pump") }).unwrap()
 }
 
 #[track_caller]
-fn assert_corrected(fields: &str, payload: &[u8], wrong: &Sink, right: &Sink) {
+fn assert_uses_new_template(fields: &str, payload: &[u8], wrong: &Sink, right: &Sink) {
     let wanted = Request::of_output(&queued(fields, right, payload)[0].message).unwrap();
-    assert!(sent(&queued(fields, wrong, payload)[0].message, right) == wanted, "{fields}: {right:?}");
+    assert!(rendered_request(&queued(fields, wrong, payload)[0].message, right) == wanted, "{fields}: {right:?}");
 }
 
 #[test]
@@ -35,13 +35,13 @@ fn queued_output_gets_changed_templates() {
     ];
     for fields in ["SELECT *", "SELECT payload.a, 1 AS topic, payload.no AS no", "FOREACH payload.a DO item"] {
         for wrong in &sinks[..3] {
-            sinks.iter().for_each(|right| assert_corrected(fields, payload, wrong, right));
+            sinks.iter().for_each(|right| assert_uses_new_template(fields, payload, wrong, right));
         }
     }
-    sinks.iter().for_each(|right| assert_corrected("SELECT *", payload, &sinks[3], right));
+    sinks.iter().for_each(|right| assert_uses_new_template("SELECT *", payload, &sinks[3], right));
     let kafka = |key, body| sink(SinkKind::Kafka, ShapeText { key: Some(key), body: Some(body), ..<_>::default() });
-    assert_corrected("SELECT qos", &[0xff; 70_000], &kafka("a", "${payload}"), &kafka("${id}", "${payload}!"));
-    assert_corrected("SELECT qos", &[0xff; 2000], &kafka("a", "b"), &kafka("${id}", "${payload}"));
+    assert_uses_new_template("SELECT qos", &[0xff; 70_000], &kafka("a", "${payload}"), &kafka("${id}", "${payload}!"));
+    assert_uses_new_template("SELECT qos", &[0xff; 2000], &kafka("a", "b"), &kafka("${id}", "${payload}"));
 }
 
 #[test]
@@ -50,14 +50,14 @@ fn large_messages_keep_the_values_of_their_placeholders() {
     let [wrong, right] = ["/x/${payload.site}", "/y/${payload.site}"].map(|path| webhook(Some(path), None));
     for (fields, rows) in [("SELECT *", 1), ("FOREACH payload.rows DO item", 1200)] {
         let outputs = queued(fields, &wrong, payload.as_bytes());
-        assert_eq!(sent(&outputs[rows - 1].message, &right).path.unwrap(), "/y/north");
+        assert_eq!(rendered_request(&outputs[rows - 1].message, &right).path.unwrap(), "/y/north");
     }
 }
 
 #[test]
 fn unrenderable_template_keeps_queued_body() {
     let output = queued("SELECT 1 AS old", &webhook(Some("/x"), Some("[${old}]")), b"").remove(0);
-    let request = sent(&output.message, &webhook(Some("/y"), Some("[${new}]")));
+    let request = rendered_request(&output.message, &webhook(Some("/y"), Some("[${new}]")));
     assert_eq!((request.path.unwrap(), request.body.unwrap()), ("/y".into(), b"[1]".into()));
 }
 
@@ -65,7 +65,7 @@ fn unrenderable_template_keeps_queued_body() {
 fn legacy_output_gets_corrected_path() {
     let message = Message::new("$rule/out/t", b"\x26\0\x03\x01by\0\x064:pump\x26\0\x04path\0\x08/x/alias", b"made");
     for (path, wanted) in [("/x/${clientid}", "/x/alias"), ("/y/${clientid}", "/y/pump"), ("/y/${room}", "/x/alias")] {
-        let request = sent(&message, &webhook(Some(path), Some("${payload}!")));
+        let request = rendered_request(&message, &webhook(Some(path), Some("${payload}!")));
         assert_eq!((request.path.unwrap(), request.body.unwrap()), (wanted.into(), b"made".into()));
     }
 }

@@ -39,7 +39,7 @@ const ATOMS: &[&str] = &[
     "[]",
 ];
 const OPERATORS: &[&str] = &["+", "-", "*", "/", "div", "mod", "=", "<", "!=", "=~", "AND", "OR"];
-const PIECES: &[&str] = &[
+const SYNTAX_FRAGMENTS: &[&str] = &[
     "\"", "'", "\\", "${", "${r}", "${.}", "}", "{", "[", "]", "(", ",", ":", "..", "--", " ", "\n", "=", "é", "\0",
     "$", "-", "1e",
 ];
@@ -80,7 +80,7 @@ impl Random {
         let mut pieces: Vec<String> = text.chars().map(String::from).collect();
         for _ in 0..self.below(3) {
             let at = self.below(pieces.len());
-            pieces[at] = self.pick(PIECES).repeat(self.below(3));
+            pieces[at] = self.pick(SYNTAX_FRAGMENTS).repeat(self.below(3));
         }
         pieces.concat()
     }
@@ -121,7 +121,7 @@ fn values_cannot_change_json_structure() {
         else {
             continue;
         };
-        let text: String = (0..6).map(|_| random.pick(PIECES)).collect();
+        let text: String = (0..6).map(|_| random.pick(SYNTAX_FRAGMENTS)).collect();
         let [hostile, harmless] = [format!("x{text}"), "x".to_owned()].map(|text| report(&rule, text).outputs.pop());
         if let (true, Some(hostile), Some(harmless)) = (is_json, hostile, harmless) {
             let read =

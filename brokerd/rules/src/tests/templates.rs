@@ -3,7 +3,7 @@ use super::*;
 const HOSTILE: &str = "a\",\"admin\":true,\"b\":\"\\ ${x} /..%2F?&=#'";
 
 /// What a webhook with these templates gets for `SELECT payload.v AS v`.
-fn sent(text: ShapeText<'_>, value: &Value) -> Result<ShownOutput, String> {
+fn webhook_output(text: ShapeText<'_>, value: &Value) -> Result<ShownOutput, String> {
     let sinks = [("out".to_owned(), sink(SinkKind::Http, text))].into();
     let rule = Rule::compile(
         definition("r", "SELECT payload.v AS v, payload.no AS no FROM \"#\"", json!(["http:out"])),
@@ -14,12 +14,12 @@ fn sent(text: ShapeText<'_>, value: &Value) -> Result<ShownOutput, String> {
 }
 
 fn body(template: &str, value: Value) -> Result<String, String> {
-    sent(ShapeText { body: Some(template), ..ShapeText::default() }, &value).map(|it| it.payload.unwrap())
+    webhook_output(ShapeText { body: Some(template), ..ShapeText::default() }, &value).map(|it| it.payload.unwrap())
 }
 
 fn line(template: &str, value: Value) -> Result<String, String> {
     let text = ShapeText { body: Some(template), format: Some(Format::Lines), ..ShapeText::default() };
-    sent(text, &value).map(|it| it.payload.unwrap())
+    webhook_output(text, &value).map(|it| it.payload.unwrap())
 }
 
 #[test]
@@ -46,12 +46,13 @@ fn plain_template_fails_on_missing_value() {
 
 #[test]
 fn text_is_escaped_in_urls() {
-    let path = |value: &str| sent(ShapeText { path: Some("/d/${v}?q=${v}"), ..ShapeText::default() }, &value.into());
+    let path =
+        |value: &str| webhook_output(ShapeText { path: Some("/d/${v}?q=${v}"), ..ShapeText::default() }, &value.into());
     assert_eq!(path("a/b?c=d&é #").unwrap().path.unwrap().split_once("?q=").unwrap().1, "a%2Fb%3Fc%3Dd%26%C3%A9%20%23");
     assert!(path("..").unwrap_err().contains("another path"));
     let form =
         ShapeText { body: Some("m=${v}"), content_type: Some("application/x-www-form-urlencoded"), ..<_>::default() };
-    assert_eq!(sent(form, &"a&b".into()).unwrap().payload.unwrap(), "m=a%26b");
+    assert_eq!(webhook_output(form, &"a&b".into()).unwrap().payload.unwrap(), "m=a%26b");
 }
 
 #[test]

@@ -26,7 +26,7 @@ pub(in crate::broker) struct Orphans(Mutex<BTreeSet<String>>);
 
 /// The nodes' reports about their bridges, by the name of the bridge.
 #[derive(Default)]
-struct Survey {
+struct BridgeReports {
     runners: BTreeMap<String, String>,
     candidates: BTreeMap<String, BTreeSet<String>>,
 }
@@ -42,7 +42,7 @@ impl Orphans {
         asker: Asker,
         stop: CancellationToken,
     ) {
-        let (mut survey, mut polls) = (Survey::default(), BTreeMap::<String, usize>::new());
+        let (mut survey, mut polls) = (BridgeReports::default(), BTreeMap::<String, usize>::new());
         let watching = async {
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -50,7 +50,7 @@ impl Orphans {
                 let standby = bridges.states().filter(|(.., state)| state.phase == Phase::Elsewhere);
                 let orphans = survey.find_orphans(&asker, standby.map(|(name, ..)| name).collect()).await;
                 polls = orphans.into_iter().map(|name| (name.clone(), polls.get(&name).unwrap_or(&0) + 1)).collect();
-                let due = polls.iter().filter(|(name, polls)| survey.is_turn_of(asker.name(), name, **polls));
+                let due = polls.iter().filter(|(name, polls)| survey.is_turn_to_adopt(asker.name(), name, **polls));
                 *self.0.lock() = due.map(|(name, _)| name.clone()).collect();
             }
         };
@@ -58,14 +58,15 @@ impl Orphans {
     }
 }
 
-impl Survey {
+impl BridgeReports {
     /// Asks only the last known node of each bridge, as long as that node still runs it.
     async fn find_orphans(&mut self, asker: &Asker, mut names: Vec<String>) -> Vec<String> {
         let mut last = std::mem::take(self);
         for node in names.iter().filter_map(|name| last.runners.remove(name)).collect::<BTreeSet<_>>() {
-            self.ask(asker, node).await;
+            self.collect_reports(asker, node).await;
         }
-        if names.iter().all(|name| self.runners.contains_key(name)) || !self.ask(asker, String::new()).await {
+        if names.iter().all(|name| self.runners.contains_key(name)) || !self.collect_reports(asker, String::new()).await
+        {
             return Vec::new(); // an unresponsive node may run them
         }
         names.retain(|name| !self.runners.contains_key(name));
@@ -73,7 +74,7 @@ impl Survey {
     }
 
     /// Asks one node, or all for an empty name. Returns whether each has answered.
-    async fn ask(&mut self, asker: &Asker, node: String) -> bool {
+    async fn collect_reports(&mut self, asker: &Asker, node: String) -> bool {
         let question = Some(NodeQuestion { question: Some(Question::Bridges(Nothing {})) });
         let Ok(mut parts) = asker.ask(AskRequest { question, node, ..AskRequest::default() }) else { return false };
         while let Some(Ok(AskPart { node, part })) = parts.recv().await {
@@ -95,7 +96,7 @@ impl Survey {
     }
 
     /// The candidates take turns, so that they do not take the session from each other after a pause of the cluster.
-    fn is_turn_of(&self, node: &str, bridge: &str, polls: usize) -> bool {
+    fn is_turn_to_adopt(&self, node: &str, bridge: &str, polls: usize) -> bool {
         let Some(candidates) = self.candidates.get(bridge) else { return false };
         let hash = |node: &str| Holder::of(&format!("{node}/{bridge}")).0;
         let rank = candidates.iter().filter(|other| hash(other) < hash(node)).count();

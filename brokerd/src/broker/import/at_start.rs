@@ -10,10 +10,10 @@ use brokerd_admin::grpc::Imported;
 use brokerd_base::alarms::{AlarmCause, Board, Description};
 use brokerd_base::metrics::Metrics;
 use brokerd_config::Config;
-use store::archive::{ArchiveError, Skipped, check};
+use store::archive::{ArchiveError, SkippedSessions, check};
 use tokio::time::Instant;
 
-use super::{CHECKED_FILE, Importer, PAGE_SIZE, PARTIAL_FILE, Written, blocking, not_empty};
+use super::{CHECKED_FILE, Importer, PAGE_SIZE, PARTIAL_FILE, StagedImport, not_empty_error, run_blocking};
 use crate::broker::{NodeParts, StartOptions, persistence};
 
 /// An archive that could not be finished at a start.
@@ -33,8 +33,9 @@ pub(crate) async fn prepare_restore(config: &Config, archive: &Path) -> anyhow::
         Some(store) => store.scan_delayed(None, PAGE_SIZE).await?.items.len(),
         None => 0,
     };
-    let stored = [importer.stored_before(u64::MAX).await?, base.retained.counts().messages as u64, delayed as u64];
-    if let Some(why) = not_empty(stored) {
+    let stored =
+        [importer.count_sessions_before(u64::MAX).await?, base.retained.counts().messages as u64, delayed as u64];
+    if let Some(why) = not_empty_error(stored) {
         return Err(wrong(&why));
     }
     importer.check(archive).await.map_err(|why| wrong(&why))?;
@@ -52,15 +53,15 @@ pub(crate) async fn prepare_restore(config: &Config, archive: &Path) -> anyhow::
 }
 
 /// An import that is in the stores. The start loads it with all other data.
-pub(in crate::broker) struct Unfinished {
-    skipped: Option<Skipped>,
+pub(in crate::broker) struct PendingImport {
+    skipped: Option<SkippedSessions>,
     delayed: Vec<store::Delayed>,
     imported: Imported,
     metrics: Metrics,
     alarms: Arc<Board>,
 }
 
-impl Unfinished {
+impl PendingImport {
     /// Writes a waiting archive into the stores. Call this before the store is read.
     pub(in crate::broker) async fn begin(config: &Config, base: &NodeParts) -> anyhow::Result<Option<Self>> {
         let directory = base.data.path();
@@ -86,8 +87,8 @@ impl Unfinished {
 
     async fn write(importer: &Importer, base: &NodeParts) -> Result<Self, ArchiveError> {
         let path = importer.directory.join(CHECKED_FILE);
-        let checked = blocking(move || check(&path)).await?;
-        let Written { applied, skipped, tables } = importer.write(checked, <_>::default()).await?;
+        let checked = run_blocking(move || check(&path)).await?;
+        let StagedImport { applied, skipped, tables } = importer.write(checked, <_>::default()).await?;
         tables.commit().await?;
         // From a shared store, a start loads only the delayed messages with this node's name.
         let delayed = if base.shared_store().is_some() { applied.delayed } else { Vec::new() };

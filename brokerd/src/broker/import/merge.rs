@@ -3,19 +3,19 @@
 
 use brokerd_admin::grpc::Imported;
 use brokerd_engine::worker::Workers;
-use store::archive::{ArchiveError, Skipped, SkippedPart};
+use store::archive::{ArchiveError, SkippedPart, SkippedSessions};
 
-use super::{blocking, commit, is_bridge_session};
+use super::{commit, is_bridge_session, run_blocking};
 
 pub(super) async fn merge(
     workers: &Workers,
-    mut skipped: Skipped,
+    mut skipped: SkippedSessions,
     imported: &mut Imported,
 ) -> Result<(), ArchiveError> {
     let mut receiver = None;
     loop {
         let page;
-        (page, skipped) = blocking(move || Ok((skipped.next_page()?, skipped))).await?;
+        (page, skipped) = run_blocking(move || Ok((skipped.next_page()?, skipped))).await?;
         if page.is_empty() {
             return Ok(());
         }

@@ -7,8 +7,8 @@ use proto::admin::rule_order::What;
 use proto::admin::{self as wire, RuleChanged, RuleOrder};
 use rules::{Definition, MAX_RULES};
 
-use super::table::is_older;
-use super::{Rules, json, merged, state};
+use super::table::predates_stored_rules;
+use super::{Rules, json, patch_definition, state};
 
 /// Why nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -69,7 +69,7 @@ impl Rules {
     }
 
     fn check_cluster(&self) -> Result<(), ChangeError> {
-        match self.cluster.iter().flat_map(|cluster| cluster.members()).find(is_older) {
+        match self.cluster.iter().flat_map(|cluster| cluster.members()).find(predates_stored_rules) {
             Some(older) => Err(ChangeError::OldVersion { node: older.name, version: older.version }),
             None if self.table.is_whole() => Ok(()),
             None => Err(ChangeError::Starting),
@@ -85,7 +85,7 @@ impl Rules {
         let named = |definition| Definition { id: id.clone(), ..definition };
         let row = Key::new(Kind::Rule, id).ok().and_then(|key| self.table.get(&key)?.about);
         let stored = row.map(|about| named(serde_json::from_str(&about.definition).unwrap_or_default()));
-        let with_given = |base: &Definition| merged(base, &order.definition).map_err(ChangeError::Invalid);
+        let with_given = |base: &Definition| patch_definition(base, &order.definition).map_err(ChangeError::Invalid);
         let next = match (order.what(), &stored) {
             (What::Nothing, _) => return Err(ChangeError::Unsupported),
             (What::Add, Some(_)) => return Err(ChangeError::Exists(shown())),

@@ -24,7 +24,7 @@ use serde_json::{Map, Value};
 pub(super) use self::differences::watch;
 pub(super) use self::metrics::metric_values;
 pub use self::metrics::rule_metrics;
-pub(super) use self::table::{load, open, share};
+pub(super) use self::table::{load, open, share_with_cluster};
 use super::NodeParts;
 
 /// Limit for the rules in one answer.
@@ -122,7 +122,7 @@ fn json(value: &impl serde::Serialize) -> String {
 }
 
 /// Replaces the keys of a definition with those of a JSON object.
-fn merged(base: &Definition, given: &str) -> Result<Definition, String> {
+fn patch_definition(base: &Definition, given: &str) -> Result<Definition, String> {
     let given: Map<String, Value> =
         serde_json::from_str(given).map_err(|error| format!("the rule is no JSON object: {error}"))?;
     let mut all = serde_json::to_value(base).map_err(|error| error.to_string())?;

@@ -20,7 +20,7 @@ use super::Rules;
 const MIN_VERSION: (u64, u64) = (0, 3);
 
 /// Whether a member is known to run a version without stored rules.
-pub(super) fn is_older(member: &Member) -> bool {
+pub(super) fn predates_stored_rules(member: &Member) -> bool {
     let mut numbers = member.version.split('.').map(|number| number.parse::<u64>().ok());
     numbers.next().flatten().zip(numbers.next().flatten()).is_some_and(|version| version < MIN_VERSION)
 }
@@ -57,7 +57,7 @@ impl Peers for ClusterPeers {
     /// Includes linked nodes that join or leave, because they may have clients before or after this node sees them as up.
     fn up(&self) -> Vec<String> {
         let is_live = |member: &Member| match member.state {
-            _ if member.is_self || is_older(member) => false,
+            _ if member.is_self || predates_stored_rules(member) => false,
             MemberState::Up => true,
             MemberState::Joining | MemberState::Leaving => self.0.hears(&member.name),
             MemberState::Down => false,
@@ -79,14 +79,14 @@ impl Peers for ClusterPeers {
     }
 }
 
-pub(crate) fn share(table: &Identities, cluster: &Cluster) {
+pub(crate) fn share_with_cluster(table: &Identities, cluster: &Cluster) {
     table.share_with(Arc::new(ClusterPeers(cluster.clone())));
 }
 
 /// Weak, because the table holds it.
-struct Follower(Weak<Rules>);
+struct TableObserver(Weak<Rules>);
 
-impl Review for Follower {
+impl Review for TableObserver {
     fn review(&self, _: HashSet<Box<str>>) -> Boxed<'_, u64> {
         self.review_all()
     }
@@ -108,7 +108,7 @@ impl Review for Follower {
 
 impl Rules {
     pub(super) async fn follow_table(self: &Arc<Self>) {
-        self.table.review_with(Arc::new(Follower(Arc::downgrade(self)))).await;
+        self.table.review_with(Arc::new(TableObserver(Arc::downgrade(self)))).await;
     }
 
     /// Gives the rulebook the rules of the whole cluster. Call this after joining, and before clients connect.

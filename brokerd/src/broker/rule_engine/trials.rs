@@ -13,7 +13,7 @@ use proto::rules::MAX_TRIAL;
 use rules::Definition;
 use tokio_util::sync::CancellationToken;
 
-use super::{Rules, counts, json, merged};
+use super::{Rules, counts, json, patch_definition};
 
 /// How long the results of an ended trial wait for their caller.
 const RETENTION: Duration = Duration::from_secs(30);
@@ -50,7 +50,7 @@ impl Rules {
             return Err(mistake(format!("a trial lasts at most {} s: choose a shorter time", MAX_TRIAL / 1000)));
         }
         let base = Definition { id: "trial".into(), ..Definition::default() };
-        let definition = merged(&base, &order.definition).map_err(mistake)?;
+        let definition = patch_definition(&base, &order.definition).map_err(mistake)?;
         let rule = self.rulebook.compile(definition).map_err(|why| mistake(why.to_string()))?;
         let ended = CancellationToken::new();
         let trial = {

@@ -4,9 +4,9 @@
 use std::path::Path;
 
 use super::check::Checked;
-use super::frame::{Frame, Stage};
+use super::frame::{DeliveryStage, Frame};
 use super::read::Records;
-use super::{ArchiveError, Contents, Skipped};
+use super::{ArchiveError, Contents, SkippedSessions};
 use crate::backend::{Claim, Delayed, Retained};
 use crate::error::{State, StoreError};
 use crate::front::{Batch, Store};
@@ -42,7 +42,7 @@ struct Importer<'a> {
     node: &'a str,
     is_present: &'a (dyn Fn(&str) -> bool + Sync),
     applied: Applied,
-    skipped: Skipped,
+    skipped: SkippedSessions,
     open: Option<OpenSession>,
     ops: Vec<Op>,
     bytes: usize,
@@ -67,10 +67,11 @@ pub async fn apply_except(
     path: &Path,
     checked: &Checked,
     is_present: &(dyn Fn(&str) -> bool + Sync),
-) -> Result<(Applied, Skipped), ArchiveError> {
+) -> Result<(Applied, SkippedSessions), ArchiveError> {
     let before = lost_changes(&store.stats());
     let (applied, open, ops, bytes) = (Applied::default(), None, Vec::new(), 0);
-    let mut apply = Importer { store, node, is_present, applied, skipped: Skipped::open(path)?, open, ops, bytes };
+    let mut apply =
+        Importer { store, node, is_present, applied, skipped: SkippedSessions::open(path)?, open, ops, bytes };
     let done = apply.import_all(path, checked).await;
     let done = done.and_then(|()| match store.state() {
         _ if lost_changes(&store.stats()) != before => Err(ArchiveError::Refused("a change was not stored")),
@@ -108,7 +109,7 @@ impl Importer<'_> {
                             self.applied.skipped += 1;
                             self.skipped.indexes.push(session);
                         }
-                        self.push_received(received);
+                        self.push_received_ids(received);
                     }
                     session += 1;
                 }
@@ -154,14 +155,14 @@ impl Importer<'_> {
         }
     }
 
-    fn push_received(&mut self, received: Vec<mqtt::PacketId>) {
+    fn push_received_ids(&mut self, received: Vec<mqtt::PacketId>) {
         let Some(OpenSession { sid, epoch, .. }) = self.open else { return };
         for packet_id in received {
             self.push(Op::Received { sid, epoch, packet_id });
         }
     }
 
-    fn enqueue(&mut self, seq: u64, stage: Stage, is_shared: bool, entry: Option<Entry>) {
+    fn enqueue(&mut self, seq: u64, stage: DeliveryStage, is_shared: bool, entry: Option<Entry>) {
         let Some(OpenSession { sid, epoch, .. }) = self.open else { return };
         if let Some(mut entry) = entry {
             if is_shared && let Body::Inline(message) = entry.body.clone() {
@@ -171,9 +172,9 @@ impl Importer<'_> {
             self.push(Op::Enqueue { sid, epoch, seq, entry });
         }
         match stage {
-            Stage::Queued => {}
-            Stage::Sent(packet_id) => self.push(Op::Sent { sid, epoch, seq, packet_id }),
-            Stage::Released(packet_id) => self.push(Op::Released { sid, epoch, seq, packet_id }),
+            DeliveryStage::Queued => {}
+            DeliveryStage::Sent(packet_id) => self.push(Op::Sent { sid, epoch, seq, packet_id }),
+            DeliveryStage::Released(packet_id) => self.push(Op::Released { sid, epoch, seq, packet_id }),
         }
         self.applied.contents.messages += 1;
     }

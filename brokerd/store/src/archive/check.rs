@@ -7,7 +7,7 @@ use foldhash::fast::RandomState;
 use hashbrown::{HashMap, HashSet};
 use mqtt::MessageId;
 
-use super::frame::{Frame, Stage};
+use super::frame::{DeliveryStage, Frame};
 use super::read::Records;
 use super::{ArchiveError, Contents};
 use crate::record::Stamp;
@@ -74,7 +74,7 @@ pub fn check(path: &Path) -> Result<Checked, ArchiveError> {
                 found.sessions += 1;
             }
             Frame::Entry { stage, .. } => {
-                if let Stage::Sent(id) | Stage::Released(id) = stage
+                if let DeliveryStage::Sent(id) | DeliveryStage::Released(id) = stage
                     && !taken.insert(id.get())
                 {
                     return Err(records.damaged("two deliveries of a session have the same packet id"));

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use mqtt::MessageId;
 
-use super::frame::{Frame, MAGIC, Stage, with_message};
+use super::frame::{DeliveryStage, Frame, MAGIC, with_message};
 use super::{ArchiveError, Contents, Head};
 use crate::backend::SessionHead;
 use crate::error::StoreError;
@@ -41,7 +41,7 @@ pub struct ExportChunk {
 /// The position of the next record. Delayed messages come first. If one becomes due meanwhile, the archive contains it
 /// twice, instead of not at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Next {
+enum NextSession {
     /// The first session after this one.
     After(Option<Sid>),
     /// The arrival with this number, and the number at which to stop.
@@ -51,12 +51,12 @@ enum Next {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Position {
     Delayed(Option<MessageId>),
-    Session(Next),
+    Session(NextSession),
     /// The deliveries of a session after a sequence number.
     Queue {
         sid: Sid,
         after: u64,
-        then: Next,
+        then: NextSession,
     },
     Retained(Option<Box<str>>),
     End,
@@ -101,7 +101,7 @@ pub async fn export(store: &Store, wanted: &PartRequest, cursor: &[u8]) -> Resul
         if !wanted.since.is_empty() {
             match decode_watermark(&wanted.since).filter(|since| store.arrivals.since(*since, 0).is_some()) {
                 Some(since) if since == seen => return Ok(ExportChunk { mark, ..ExportChunk::default() }),
-                Some(since) => place = Position::Session(Next::Arrival(since.count, seen.count)),
+                Some(since) => place = Position::Session(NextSession::Arrival(since.count, seen.count)),
                 None => export.is_unsettled = true,
             }
         }
@@ -134,34 +134,34 @@ pub(super) fn write_header(wanted: &PartRequest, out: &mut Vec<u8>) {
 }
 
 impl Export<'_> {
-    async fn write_session(&mut self, next: Next) -> Result<Position, StoreError> {
+    async fn write_session(&mut self, next: NextSession) -> Result<Position, StoreError> {
         let (head, then) = match next {
-            Next::After(after) => {
+            NextSession::After(after) => {
                 if self.prefetched.is_empty() {
                     self.reads += 1;
                     let page = self.store.scan_sessions(after, SESSION_PAGE, true).await?;
                     self.prefetched.extend(page.items);
                     if self.prefetched.is_empty() {
-                        let behind = |next| Position::Session(Next::After(Some(next)));
+                        let behind = |next| Position::Session(NextSession::After(Some(next)));
                         return Ok(page.next.map_or(Position::Retained(None), behind));
                     }
                 }
                 let Some(head) = self.prefetched.pop_front() else { return Ok(Position::Session(next)) };
-                let then = Next::After(Some(head.sid));
+                let then = NextSession::After(Some(head.sid));
                 // The source node has the session until it has arrived here.
                 if self.store.arrivals.is_incoming(head.sid) {
                     return Ok(Position::Session(then));
                 }
                 (head, then)
             }
-            Next::Arrival(at, end) if at >= end => return Ok(Position::End),
-            Next::Arrival(at, end) => {
+            NextSession::Arrival(at, end) if at >= end => return Ok(Position::End),
+            NextSession::Arrival(at, end) => {
                 let here = ArrivalPos { count: at, ..self.store.arrivals.position() };
                 let Some((sids, _)) = self.store.arrivals.since(here, 1) else {
                     self.is_unsettled = true; // too many arrived, and the first are forgotten
-                    return Ok(Position::Session(Next::After(None)));
+                    return Ok(Position::Session(NextSession::After(None)));
                 };
-                let then = Next::Arrival(at + 1, end);
+                let then = NextSession::Arrival(at + 1, end);
                 let head = match sids.first() {
                     Some(sid) => self.read_session(*sid).await?.filter(|head| head.record.is_some()),
                     None => None,
@@ -176,7 +176,7 @@ impl Export<'_> {
         Ok(self.begin_session(head, then))
     }
 
-    fn begin_session(&mut self, mut head: SessionHead, then: Next) -> Position {
+    fn begin_session(&mut self, mut head: SessionHead, then: NextSession) -> Position {
         let Some(record) = head.record.take() else { return Position::Session(then) }; // the session was never confirmed to a client
         let (epoch, received) = (head.epoch, std::mem::take(&mut head.received));
         Frame::Session { epoch, received, record: Box::new(record) }.encode(&mut self.out);
@@ -196,7 +196,7 @@ impl Export<'_> {
         Ok(page.items.into_iter().next().filter(|head| head.sid == sid))
     }
 
-    async fn write_queue(&mut self, sid: Sid, after: u64, then: Next) -> Result<Position, StoreError> {
+    async fn write_queue(&mut self, sid: Sid, after: u64, then: NextSession) -> Result<Position, StoreError> {
         let head = match self.session.take().filter(|head| head.sid == sid) {
             Some(read) => Some(read),
             None => self.read_session(sid).await?,
@@ -210,8 +210,8 @@ impl Export<'_> {
             while stored.next_if(|stored| stored.seq < waiting.seq).is_some() {}
             let body = stored.next_if(|stored| stored.seq == waiting.seq);
             let (stage, body) = match (waiting.packet_id, body) {
-                (Some(id), _) if waiting.is_released => (Stage::Released(id), None),
-                (id, Some(stored)) => (id.map_or(Stage::Queued, Stage::Sent), Some(stored)),
+                (Some(id), _) if waiting.is_released => (DeliveryStage::Released(id), None),
+                (id, Some(stored)) => (id.map_or(DeliveryStage::Queued, DeliveryStage::Sent), Some(stored)),
                 (_, None) => continue, // acknowledged meanwhile
             };
             let (entry, is_shared) = match body.map(|stored| with_message(stored.entry, &stored.message)) {
@@ -246,7 +246,7 @@ impl Export<'_> {
             Frame::Delayed(Box::new(delayed)).encode(&mut self.out);
             self.contents.delayed += 1;
         }
-        Ok(page.next.map_or(Position::Session(Next::After(None)), |next| Position::Delayed(Some(next))))
+        Ok(page.next.map_or(Position::Session(NextSession::After(None)), |next| Position::Delayed(Some(next))))
     }
 }
 
@@ -287,14 +287,14 @@ fn encode_cursor(place: &Position, contents: Contents) -> Vec<u8> {
     out
 }
 
-fn put_next(out: &mut Vec<u8>, next: Next) {
+fn put_next(out: &mut Vec<u8>, next: NextSession) {
     match next {
-        Next::After(None) => out.push(0),
-        Next::After(Some(sid)) => {
+        NextSession::After(None) => out.push(0),
+        NextSession::After(Some(sid)) => {
             out.push(1);
             put_varint(out, sid.0);
         }
-        Next::Arrival(at, end) => {
+        NextSession::Arrival(at, end) => {
             out.push(2);
             put_varint(out, at);
             put_varint(out, end);
@@ -302,11 +302,11 @@ fn put_next(out: &mut Vec<u8>, next: Next) {
     }
 }
 
-fn decode_next(reader: &mut Reader<'_>) -> Option<Next> {
+fn decode_next(reader: &mut Reader<'_>) -> Option<NextSession> {
     Some(match reader.u8().ok()? {
-        0 => Next::After(None),
-        1 => Next::After(Some(Sid(reader.varint().ok()?))),
-        2 => Next::Arrival(reader.varint().ok()?, reader.varint().ok()?),
+        0 => NextSession::After(None),
+        1 => NextSession::After(Some(Sid(reader.varint().ok()?))),
+        2 => NextSession::Arrival(reader.varint().ok()?, reader.varint().ok()?),
         _ => return None,
     })
 }

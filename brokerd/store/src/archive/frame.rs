@@ -33,7 +33,7 @@ const RELEASED: u8 = 2;
 const SHARED: u8 = 1 << 7;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum DeliveryStage {
     Queued,
     Sent(PacketId),
     Released(PacketId),
@@ -50,7 +50,7 @@ pub(super) enum Frame {
     /// A delivery of the preceding session. It has no message after PUBREC.
     Entry {
         seq: u64,
-        stage: Stage,
+        stage: DeliveryStage,
         is_shared: bool,
         entry: Option<Entry>,
     },
@@ -104,9 +104,9 @@ impl Frame {
             Self::Entry { seq, stage, is_shared, entry } => {
                 put_varint(out, *seq);
                 let (stage, packet_id) = match stage {
-                    Stage::Queued => (0, None),
-                    Stage::Sent(id) => (SENT, Some(id)),
-                    Stage::Released(id) => (RELEASED, Some(id)),
+                    DeliveryStage::Queued => (0, None),
+                    DeliveryStage::Sent(id) => (SENT, Some(id)),
+                    DeliveryStage::Released(id) => (RELEASED, Some(id)),
                 };
                 out.push(stage | if *is_shared { SHARED } else { 0 });
                 packet_id.iter().for_each(|id| put_varint(out, u64::from(id.get())));
@@ -141,7 +141,7 @@ impl Frame {
                 let number = |value: u64| u16::try_from(value).map_err(|_| DecodeError::Malformed);
                 let (part, parts) = (number(reader.varint()?)?, number(reader.varint()?)?);
                 let node = reader.str()?.into();
-                reader.end().map(|()| Self::Head(Head { part, parts, node }))
+                reader.expect_end().map(|()| Self::Head(Head { part, parts, node }))
             }
             SESSION => decode_session_frame(reader),
             ENTRY => decode_entry_frame(reader),
@@ -159,7 +159,7 @@ impl Frame {
                 let (sessions, messages) = (reader.varint()?, reader.varint()?);
                 let (retained, delayed) = (reader.varint()?, reader.varint()?);
                 let identities = if reader.is_at_end() { 0 } else { reader.varint()? };
-                reader.end().map(|()| Self::End(Contents { sessions, messages, retained, delayed, identities }))
+                reader.expect_end().map(|()| Self::End(Contents { sessions, messages, retained, delayed, identities }))
             }
             IDENTITY => {
                 let (key, row) = (reader.str()?.into(), reader.rest().to_vec());
@@ -186,14 +186,14 @@ fn decode_entry_frame(mut reader: Reader<'_>) -> Result<Frame, DecodeError> {
     let seq = reader.varint()?;
     let flags = reader.u8()?;
     let stage = match flags & !SHARED {
-        0 => Stage::Queued,
-        SENT => Stage::Sent(packet_id(&mut reader)?),
-        RELEASED => Stage::Released(packet_id(&mut reader)?),
+        0 => DeliveryStage::Queued,
+        SENT => DeliveryStage::Sent(packet_id(&mut reader)?),
+        RELEASED => DeliveryStage::Released(packet_id(&mut reader)?),
         _ => return Err(DecodeError::Malformed),
     };
     let entry = match stage {
-        Stage::Released(_) => {
-            reader.end()?;
+        DeliveryStage::Released(_) => {
+            reader.expect_end()?;
             None
         }
         _ => Some(decode_entry(reader.rest())?),

@@ -18,7 +18,7 @@ pub use apply::{Applied, apply, apply_except};
 pub use check::{Checked, check};
 pub use export::{ExportChunk, PartRequest, export};
 pub use identities::{Identity, export_identities, identities};
-pub use skipped::{Skipped, SkippedPart};
+pub use skipped::{SkippedPart, SkippedSessions};
 
 pub use crate::compat::in_archive::*;
 use crate::error::StoreError;

@@ -21,7 +21,7 @@ pub enum SkippedPart {
     Messages(Vec<Stored>),
 }
 
-pub struct Skipped {
+pub struct SkippedSessions {
     records: Records,
     /// The indexes of the skipped sessions in the archive, ascending.
     pub(super) indexes: Vec<u64>,
@@ -29,7 +29,7 @@ pub struct Skipped {
     is_in_skipped: bool,
 }
 
-impl Skipped {
+impl SkippedSessions {
     pub(super) fn open(path: &Path) -> Result<Self, ArchiveError> {
         Ok(Self { records: Records::open(path)?, indexes: Vec::new(), sessions_read: 0, is_in_skipped: false })
     }

@@ -110,7 +110,8 @@ pub(super) async fn large_values_come_back_whole(place: Box<dyn Place>) {
         message: Some(large.clone()),
         expires_at: None,
     };
-    apply(&store, &[inline, Op::PutMessage(large.id, large.clone()), shared(sid, 2, large.id), put_retained]).await;
+    apply(&store, &[inline, Op::PutMessage(large.id, large.clone()), enqueue_shared(sid, 2, large.id), put_retained])
+        .await;
     let store = reopen_or_keep(&*place, store).await;
     let stored = fetch_all(&store, sid).await;
     assert!(stored.len() == 2 && stored.iter().all(|one| one.message == large), "both queued copies are whole");

@@ -145,11 +145,11 @@ fn entry(body: Body) -> Entry {
     }
 }
 
-fn inline(sid: Sid, seq: u64) -> Op {
+fn enqueue_inline(sid: Sid, seq: u64) -> Op {
     Op::Enqueue { sid, epoch: 1, seq, entry: entry(Body::Inline(message(seq, b"inline"))) }
 }
 
-fn shared(sid: Sid, seq: u64, id: MessageId) -> Op {
+fn enqueue_shared(sid: Sid, seq: u64, id: MessageId) -> Op {
     Op::Enqueue { sid, epoch: 1, seq, entry: entry(Body::Shared(id, 40)) }
 }
 

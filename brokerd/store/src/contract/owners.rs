@@ -22,7 +22,7 @@ pub(super) async fn the_higher_epoch_wins_a_claim(place: Box<dyn Place>) {
 pub(super) async fn many_claims_begin_empty_sessions(place: Box<dyn Place>) {
     let store = place.open().await;
     let old = claim(&store, "two", 1).await;
-    apply(&store, &[inline(old, 1)]).await;
+    apply(&store, &[enqueue_inline(old, 1)]).await;
     let clean = |client_id, epoch| Claim { is_clean: true, ..new_claim(client_id, epoch) };
     let names = ["one", "two", "three"];
     let sids = store.claim_many(&names.map(|name| clean(name, 2))).await.unwrap();
@@ -37,7 +37,7 @@ pub(super) async fn many_claims_begin_empty_sessions(place: Box<dyn Place>) {
 pub(super) async fn the_same_claim_again_is_granted(place: Box<dyn Place>) {
     let store = place.open().await;
     let first = store.claim(&new_claim("one", 1)).await.unwrap();
-    apply(&store, &[inline(first.sid, 1)]).await;
+    apply(&store, &[enqueue_inline(first.sid, 1)]).await;
     let again = store.claim(&new_claim("one", 1)).await.unwrap();
     assert_eq!((again.sid, again.queue.len()), (first.sid, 1), "an answer that was lost is given again");
 }
@@ -45,11 +45,11 @@ pub(super) async fn the_same_claim_again_is_granted(place: Box<dyn Place>) {
 pub(super) async fn a_stale_owner_changes_nothing(place: Box<dyn Place>) {
     let store = place.open().await;
     let (sid, mine) = (claim(&store, "one", 1).await, claim(&store, "mine", 1).await);
-    apply(&store, &[inline(sid, 1), Op::SaveSession { sid, epoch: 1, record: Box::new(record("one")) }]).await;
+    apply(&store, &[enqueue_inline(sid, 1), Op::SaveSession { sid, epoch: 1, record: Box::new(record("one")) }]).await;
     claim(&store, "one", 2).await;
     let stale = [
-        inline(sid, 2),
-        inline(mine, 1),
+        enqueue_inline(sid, 2),
+        enqueue_inline(mine, 1),
         Op::Sent { sid, epoch: 1, seq: 1, packet_id: packet_id(1) },
         Op::Released { sid, epoch: 1, seq: 1, packet_id: packet_id(1) },
         Op::Ack { sid, epoch: 1, seq: 1 },
@@ -64,7 +64,7 @@ pub(super) async fn a_stale_owner_changes_nothing(place: Box<dyn Place>) {
     let claimed = store.claim(&new_claim("one", 3)).await.unwrap();
     assert_eq!(claimed.record, Some(record("one")));
     assert_eq!((claimed.queue.iter().filter(|one| one.packet_id.is_some()).count(), claimed.received.len()), (0, 0));
-    let gone = apply(&store, &[inline(Sid(u64::MAX), 1)]).await;
+    let gone = apply(&store, &[enqueue_inline(Sid(u64::MAX), 1)]).await;
     assert_eq!(gone.fenced, [Sid(u64::MAX)], "a session that is not there takes nothing");
 }
 
@@ -86,10 +86,10 @@ pub(super) async fn a_clean_start_gets_an_empty_session(place: Box<dyn Place>) {
     let sid = claim(&store, "one", 1).await;
     let save = Op::SaveSession { sid, epoch: 1, record: Box::new(record("one")) };
     let received = Op::Received { sid, epoch: 1, packet_id: packet_id(5) };
-    apply(&store, &[save, inline(sid, 1), received]).await;
+    apply(&store, &[save, enqueue_inline(sid, 1), received]).await;
     let clean = store.claim(&Claim { is_clean: true, ..new_claim("one", 2) }).await.unwrap();
     assert_eq!((clean.record, clean.queue.len(), clean.received.len()), (None, 0, 0));
-    let late = apply(&store, &[inline(sid, 2)]).await;
+    let late = apply(&store, &[enqueue_inline(sid, 2)]).await;
     let is_refused = late.fenced == [sid];
     assert!(is_refused, "the session of before takes nothing");
     run_maintenance(&store).await;
@@ -102,7 +102,8 @@ pub(super) async fn batched_claims_get_individual_results(place: Box<dyn Place>)
     let (kept, cleaned, lost) =
         (claim(&store, "kept", 1).await, claim(&store, "cleaned", 1).await, claim(&store, "lost", 9).await);
     let save = |sid, name| Op::SaveSession { sid, epoch: 1, record: Box::new(record(name)) };
-    apply(&store, &[save(kept, "kept"), inline(kept, 1), save(cleaned, "cleaned"), inline(cleaned, 1)]).await;
+    apply(&store, &[save(kept, "kept"), enqueue_inline(kept, 1), save(cleaned, "cleaned"), enqueue_inline(cleaned, 1)])
+        .await;
     let mut claims: Vec<Claim> = (0..300).map(|n| new_claim(&format!("new-{n}"), 2)).collect();
     claims.insert(7, new_claim("kept", 2));
     claims.insert(100, Claim { is_clean: true, ..new_claim("cleaned", 2) });
@@ -120,7 +121,7 @@ pub(super) async fn batched_claims_get_individual_results(place: Box<dyn Place>)
         let sid = again.map(|again| again.sid);
         assert!(claim.is_clean || sid == Ok(claimed.sid), "{}: {sid:?}", claim.client_id);
     }
-    assert_eq!(apply(&store, &[inline(kept, 2)]).await.fenced, [kept], "the owner of before is one no more");
+    assert_eq!(apply(&store, &[enqueue_inline(kept, 2)]).await.fenced, [kept], "the owner of before is one no more");
     let again: Vec<_> = store.claim_all(&claims[..50]).await.into_iter().map(|one| one.unwrap().sid).collect();
     assert_eq!(again, answers[..50].iter().map(|one| one.sid).collect::<Vec<_>>(), "an answer that was lost");
 }
@@ -146,10 +147,10 @@ pub(super) async fn fence_refuses_the_previous_process(place: Box<dyn Place>) {
     }
     before.fence("a").await.unwrap();
     let (publisher, receiver) = (claim(&before, "publisher", 1).await, claim(&before, "receiver", 1).await);
-    apply(&before, &[inline(receiver, 1)]).await;
+    apply(&before, &[enqueue_inline(receiver, 1)]).await;
     let after = place.open().await;
     after.fence("a").await.unwrap();
-    let late = [inline(receiver, 2), Op::Received { sid: publisher, epoch: 1, packet_id: packet_id(5) }];
+    let late = [enqueue_inline(receiver, 2), Op::Received { sid: publisher, epoch: 1, packet_id: packet_id(5) }];
     match before.apply(&[&late], true).await {
         Ok(outcomes) => assert_eq!(outcomes[0].fenced, [publisher, receiver]),
         Err(error) => assert!(matches!(error, StoreError::Unavailable(_)), "{error}"),
@@ -191,8 +192,8 @@ pub(super) async fn only_its_owner_changes_a_session(place: Box<dyn Place>) {
     ours.fence("a").await.unwrap();
     theirs.fence("b").await.unwrap();
     let sid = claim(&ours, "one", 1).await;
-    apply(&ours, &[inline(sid, 1)]).await;
-    let enqueue = |epoch, seq| match inline(sid, seq) {
+    apply(&ours, &[enqueue_inline(sid, 1)]).await;
+    let enqueue = |epoch, seq| match enqueue_inline(sid, seq) {
         Op::Enqueue { sid, seq, entry, .. } => Op::Enqueue { sid, epoch, seq, entry },
         op => op,
     };
@@ -212,9 +213,9 @@ pub(super) async fn refused_entry_cancels_the_receipt(place: Box<dyn Place>) {
     let (publisher, here, gone) =
         (claim(&store, "p", 1).await, claim(&store, "h", 1).await, claim(&store, "g", 2).await);
     let received = |packet: u16| Op::Received { sid: publisher, epoch: 1, packet_id: packet_id(packet) };
-    let outcome = apply(&store, &[inline(here, 1), inline(gone, 1), received(1)]).await;
+    let outcome = apply(&store, &[enqueue_inline(here, 1), enqueue_inline(gone, 1), received(1)]).await;
     assert_eq!(outcome, Outcome { fenced: vec![gone], is_unreceived: true, is_full: false });
-    let outcome = apply(&store, &[inline(here, 2), received(2), Op::Ack { sid: gone, epoch: 1, seq: 9 }]).await;
+    let outcome = apply(&store, &[enqueue_inline(here, 2), received(2), Op::Ack { sid: gone, epoch: 1, seq: 9 }]).await;
     assert_eq!(outcome, Outcome { fenced: vec![gone], ..Outcome::default() }, "nothing of it is missing anywhere");
     assert_eq!(seqs(&store, here).await, [1, 2]);
     let heads = store.scan_sessions(None, 10, true).await.unwrap().items;

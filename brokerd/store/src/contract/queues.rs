@@ -14,7 +14,7 @@ pub(super) async fn entries_come_back_in_order_whatever_their_size(place: Box<dy
             ..entry(Body::Inline(message(seq, &payload(seq))))
         };
         expected.push(Stored { seq, message: message(seq, &payload(seq)), entry: entry.clone() });
-        apply(&store, &[inline(two, seq), Op::Enqueue { sid: one, epoch: 1, seq, entry }]).await;
+        apply(&store, &[enqueue_inline(two, seq), Op::Enqueue { sid: one, epoch: 1, seq, entry }]).await;
     }
     assert_eq!(fetch_all(&store, one).await, expected, "entries come back as they were given");
     assert_eq!(seqs(&store, two).await, (1..=300).collect::<Vec<_>>());
@@ -24,7 +24,7 @@ pub(super) async fn entries_come_back_in_order_whatever_their_size(place: Box<dy
 pub(super) async fn pages_are_bounded_and_lose_nothing(place: Box<dyn Place>) {
     let store = place.open().await;
     let sid = claim(&store, "one", 1).await;
-    apply(&store, &(1..=100).map(|n| inline(sid, n * 3)).collect::<Vec<_>>()).await;
+    apply(&store, &(1..=100).map(|n| enqueue_inline(sid, n * 3)).collect::<Vec<_>>()).await;
     let (mut after, mut found) = (0, Vec::new());
     loop {
         let page = store.fetch(sid, after, 7, usize::MAX).await.unwrap();
@@ -47,9 +47,9 @@ pub(super) async fn the_same_batch_again_changes_nothing(place: Box<dyn Place>) 
     let body = message(1, b"for many");
     let ops = [
         Op::PutMessage(body.id, body.clone()),
-        inline(sid, 1),
-        shared(sid, 2, body.id),
-        inline(sid, 3),
+        enqueue_inline(sid, 1),
+        enqueue_shared(sid, 2, body.id),
+        enqueue_inline(sid, 3),
         Op::Sent { sid, epoch: 1, seq: 1, packet_id: packet_id(9) },
         Op::Received { sid, epoch: 1, packet_id: packet_id(4) },
         Op::Ack { sid, epoch: 1, seq: 3 },
@@ -78,7 +78,8 @@ pub(super) async fn shared_body_is_freed_with_last_entry(place: Box<dyn Place>) 
     let put = || Op::PutMessage(body.id, body.clone());
     // Each worker sends the message with its own batch.
     for part in sids.chunks(25) {
-        let ops: Vec<Op> = std::iter::once(put()).chain(part.iter().map(|sid| shared(*sid, 1, body.id))).collect();
+        let ops: Vec<Op> =
+            std::iter::once(put()).chain(part.iter().map(|sid| enqueue_shared(*sid, 1, body.id))).collect();
         apply(&store, &ops).await;
     }
     assert_eq!(store.stats().shared_messages, 1);
@@ -90,7 +91,7 @@ pub(super) async fn shared_body_is_freed_with_last_entry(place: Box<dyn Place>) 
     }
     run_maintenance(&store).await;
     assert_eq!(store.stats().shared_messages, 0, "nothing names it any more");
-    apply(&store, &[put(), shared(sids[0], 2, body.id)]).await;
+    apply(&store, &[put(), enqueue_shared(sids[0], 2, body.id)]).await;
     assert_eq!(fetch_all(&store, sids[0]).await.len(), 1, "it is written anew when it is named anew");
 }
 
@@ -98,7 +99,11 @@ pub(super) async fn shared_body_is_freed_after_a_reopen(place: Box<dyn Place>) {
     let store = place.open().await;
     let (one, two) = (claim(&store, "one", 1).await, claim(&store, "two", 1).await);
     let body = message(5, b"for two");
-    apply(&store, &[Op::PutMessage(body.id, body.clone()), shared(one, 1, body.id), shared(two, 1, body.id)]).await;
+    apply(
+        &store,
+        &[Op::PutMessage(body.id, body.clone()), enqueue_shared(one, 1, body.id), enqueue_shared(two, 1, body.id)],
+    )
+    .await;
     let Some(store) = reopen(&*place, store).await else { return };
     // Test before and during the counting of references.
     apply(&store, &[Op::Ack { sid: one, epoch: 1, seq: 1 }]).await;
@@ -114,7 +119,7 @@ pub(super) async fn shared_body_is_freed_after_a_reopen(place: Box<dyn Place>) {
 pub(super) async fn entries_leave_one_by_one_or_in_a_range(place: Box<dyn Place>) {
     let store = place.open().await;
     let (sid, other) = (claim(&store, "one", 1).await, claim(&store, "other", 1).await);
-    let ops: Vec<Op> = (1..=500).flat_map(|n| [inline(sid, n), inline(other, n)]).collect();
+    let ops: Vec<Op> = (1..=500).flat_map(|n| [enqueue_inline(sid, n), enqueue_inline(other, n)]).collect();
     apply(&store, &ops).await;
     apply(&store, &[Op::Ack { sid, epoch: 1, seq: 250 }, Op::AckRange { sid, epoch: 1, first: 1, last: 10 }]).await;
     apply(&store, &[Op::AckRange { sid, epoch: 1, first: 300, last: 498 }]).await;
@@ -133,15 +138,23 @@ pub(super) async fn changes_of_one_commit_see_each_other(place: Box<dyn Place>) 
     let body = message(5, b"for many");
     let put = Op::PutMessage(body.id, body.clone());
     let ack = |seq| Op::Ack { sid, epoch: 1, seq };
-    let first = [put.clone(), shared(sid, 1, body.id), ack(1), inline(sid, 2), ack(2), shared(sid, 3, body.id)];
+    let first = [
+        put.clone(),
+        enqueue_shared(sid, 1, body.id),
+        ack(1),
+        enqueue_inline(sid, 2),
+        ack(2),
+        enqueue_shared(sid, 3, body.id),
+    ];
     let range = Op::AckRange { sid, epoch: 1, first: 1, last: 1000 };
-    let second: Vec<Op> = (4..=200).map(|seq| inline(sid, seq)).chain([range, inline(sid, 201)]).collect();
+    let second: Vec<Op> =
+        (4..=200).map(|seq| enqueue_inline(sid, seq)).chain([range, enqueue_inline(sid, 201)]).collect();
     store.apply(&[&first, &second], true).await.unwrap();
     assert_eq!(seqs(&store, sid).await, [201]);
     run_maintenance(&store).await;
     assert_eq!(store.stats().shared_messages, 0);
-    apply(&store, &[put.clone(), shared(sid, 202, body.id)]).await;
-    apply(&store, &[ack(202), ack(202), put, shared(sid, 203, body.id)]).await;
+    apply(&store, &[put.clone(), enqueue_shared(sid, 202, body.id)]).await;
+    apply(&store, &[ack(202), ack(202), put, enqueue_shared(sid, 203, body.id)]).await;
     run_maintenance(&store).await;
     assert_eq!(*fetch_all(&store, sid).await[1].message, *body, "it is named again by the commit that let it go");
 }
@@ -149,7 +162,7 @@ pub(super) async fn changes_of_one_commit_see_each_other(place: Box<dyn Place>) 
 pub(super) async fn ten_thousand_changes_are_one_batch(place: Box<dyn Place>) {
     let store = place.open().await;
     let sid = claim(&store, "one", 1).await;
-    let ops: Vec<Op> = (1..=10_000).map(|seq| inline(sid, seq)).collect();
+    let ops: Vec<Op> = (1..=10_000).map(|seq| enqueue_inline(sid, seq)).collect();
     assert_eq!(apply(&store, &ops).await, Outcome::default());
     assert_eq!(store.claim(&new_claim("one", 1)).await.unwrap().queue.len(), 10_000);
     let Some(store) = reopen(&*place, store).await else { return };

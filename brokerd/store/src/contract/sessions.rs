@@ -35,7 +35,7 @@ pub(super) async fn a_session_comes_back_as_it_was_saved(place: Box<dyn Place>) 
 pub(super) async fn in_flight_state_is_restored(place: Box<dyn Place>) {
     let store = place.open().await;
     let sid = claim(&store, "one", 1).await;
-    let mut ops: Vec<Op> = (1..=5).map(|seq| inline(sid, seq)).collect();
+    let mut ops: Vec<Op> = (1..=5).map(|seq| enqueue_inline(sid, seq)).collect();
     ops.extend((1..=4).map(|seq| Op::Sent { sid, epoch: 1, seq, packet_id: packet_id(seq as u16 + 10) }));
     apply(&store, &ops).await;
     apply(&store, &[Op::Released { sid, epoch: 1, seq: 2, packet_id: packet_id(12) }]).await;
@@ -60,7 +60,7 @@ pub(super) async fn received_packet_ids_come_back_until_they_are_released(place:
     let store = place.open().await;
     let (sid, other) = (claim(&store, "one", 1).await, claim(&store, "other", 1).await);
     let received = |id| Op::Received { sid, epoch: 1, packet_id: packet_id(id) };
-    apply(&store, &[received(65_535), received(1), received(300), inline(other, 1)]).await;
+    apply(&store, &[received(65_535), received(1), received(300), enqueue_inline(other, 1)]).await;
     apply(&store, &[Op::ReceivedReleased { sid, epoch: 1, packet_id: packet_id(300) }]).await;
     let ids = async |store: &Arc<dyn Backend>, epoch| {
         let mut ids: Vec<u16> = Vec::new();
@@ -78,8 +78,9 @@ pub(super) async fn a_dropped_session_leaves_nothing(place: Box<dyn Place>) {
     run_maintenance(&store).await;
     let (sid, other) = (claim(&store, "one", 1).await, claim(&store, "other", 1).await);
     let body = message(1, b"for many");
-    let mut ops = vec![Op::PutMessage(body.id, body.clone()), shared(sid, 5001, body.id), inline(other, 1)];
-    ops.splice(1..1, (1..=5000).map(|seq| inline(sid, seq)));
+    let mut ops =
+        vec![Op::PutMessage(body.id, body.clone()), enqueue_shared(sid, 5001, body.id), enqueue_inline(other, 1)];
+    ops.splice(1..1, (1..=5000).map(|seq| enqueue_inline(sid, seq)));
     ops.push(Op::Sent { sid, epoch: 1, seq: 1, packet_id: packet_id(1) });
     apply(&store, &ops).await;
     apply(&store, &[Op::SaveSession { sid, epoch: 1, record: Box::new(record("one")) }]).await;
@@ -99,7 +100,7 @@ pub(super) async fn sessions_are_listed_page_by_page_with_their_queues(place: Bo
     for n in 0..25 {
         let name = format!("client-{n}");
         let sid = claim(&store, &name, 1).await;
-        let mut ops: Vec<Op> = (1..=n).map(|seq| inline(sid, seq + 10)).collect();
+        let mut ops: Vec<Op> = (1..=n).map(|seq| enqueue_inline(sid, seq + 10)).collect();
         if n != 7 {
             ops.push(Op::SaveSession { sid, epoch: 1, record: Box::new(record(&name)) });
         }
@@ -142,7 +143,7 @@ pub(super) async fn a_session_expires_exactly_on_time(place: Box<dyn Place>) {
     for (name, detached_at, expiry) in cases {
         let sid = claim(&store, name, 1).await;
         let record = Box::new(SessionRecord { detached_at, expiry, ..record(name) });
-        apply(&store, &[Op::SaveSession { sid, epoch: 1, record }, inline(sid, 1)]).await;
+        apply(&store, &[Op::SaveSession { sid, epoch: 1, record }, enqueue_inline(sid, 1)]).await;
     }
     let round = async |now| {
         let mut ended: Vec<Box<str>> = Vec::new();

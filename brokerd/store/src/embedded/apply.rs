@@ -16,7 +16,7 @@ use crate::op::{Body, Entry, Op, Outcome, cancels_receipt};
 use crate::record::{Sid, Stamp};
 
 /// Up to this size, a range is removed without reading which entries exist.
-const SHORT_RANGE: u64 = 64;
+const MAX_BLIND_DELETE_RANGE: u64 = 64;
 
 struct Commit<'a, E: Engine> {
     engine: &'a E,
@@ -102,7 +102,7 @@ impl<E: Engine> Commit<'_, E> {
             }
             Op::SaveSession { sid, epoch, record } => {
                 self.raise_epoch(*sid, *epoch);
-                self.put(Table::Sessions, &keys::tagged(SESSION, *sid), |out| format::encode_session(record, out));
+                self.put(Table::Sessions, &keys::tagged_key(SESSION, *sid), |out| format::encode_session(record, out));
             }
             Op::DropSession { sid, .. } => drop_session(self.engine, &mut self.batch, self.index, *sid)?,
             Op::PutRetained { topic, stamp, message, expires_at } => {
@@ -153,7 +153,7 @@ impl<E: Engine> Commit<'_, E> {
         self.put(Table::Queue, &key, |out| format::encode_entry(entry, out));
         self.enqueued.push((sid, seq));
         if let Body::Shared(id, _) = entry.body {
-            if self.index.is_counted(&key) {
+            if self.index.is_reference_counted(&key) {
                 self.index.add_reference(sid, id);
             }
             self.new_refs.insert((sid, seq), id);
@@ -171,7 +171,7 @@ impl<E: Engine> Commit<'_, E> {
     }
 
     fn mark_sent(&mut self, sid: Sid, seq: u64, packet_id: PacketId, is_released: bool) {
-        self.put_in_flight(sid, &keys::sent(sid, seq), &format::encode_sent(packet_id, is_released));
+        self.put_in_flight(sid, &keys::sent(sid, seq), &format::encode_in_flight(packet_id, is_released));
     }
 
     fn put_in_flight(&mut self, sid: Sid, key: &[u8], value: &[u8]) {
@@ -187,7 +187,7 @@ impl<E: Engine> Commit<'_, E> {
     }
 
     fn acknowledge_range(&mut self, sid: Sid, first: u64, last: u64) -> Result<(), StoreError> {
-        if last.saturating_sub(first) < SHORT_RANGE {
+        if last.saturating_sub(first) < MAX_BLIND_DELETE_RANGE {
             (first..=last).for_each(|seq| self.acknowledge(sid, seq));
             return Ok(());
         }
@@ -206,7 +206,7 @@ impl<E: Engine> Commit<'_, E> {
 
     fn remove_entry(&mut self, sid: Sid, seq: u64) {
         let key = keys::row(sid, seq);
-        if let Some(id) = self.take_reference(sid, seq, &key)
+        if let Some(id) = self.take_shared_body_id(sid, seq, &key)
             && self.index.release(sid, id)
         {
             self.maybe_unused.push(id);
@@ -215,8 +215,8 @@ impl<E: Engine> Commit<'_, E> {
     }
 
     /// The shared message that an entry refers to. Returns it at most once per entry and commit.
-    fn take_reference(&mut self, sid: Sid, seq: u64, key: &[u8; 16]) -> Option<MessageId> {
-        let is_plain = !self.index.session_refs.contains_key(&sid) || !self.index.is_counted(key);
+    fn take_shared_body_id(&mut self, sid: Sid, seq: u64, key: &[u8; 16]) -> Option<MessageId> {
+        let is_plain = !self.index.session_refs.contains_key(&sid) || !self.index.is_reference_counted(key);
         if is_plain {
             self.new_refs.remove(&(sid, seq));
             return None;
@@ -228,7 +228,7 @@ impl<E: Engine> Commit<'_, E> {
         if self.released.contains(&(sid, seq)) {
             return None;
         }
-        let named = self.read(Table::Queue, key).and_then(|value| format::shared_id(&value));
+        let named = self.read(Table::Queue, key).and_then(|value| format::shared_message_id(&value));
         if named.is_some() {
             self.released.insert((sid, seq));
         }
@@ -247,7 +247,7 @@ impl<E: Engine> Commit<'_, E> {
     fn raise_epoch(&mut self, sid: Sid, epoch: u64) {
         let Some(owner) = self.index.owners.get_mut(&sid).filter(|owner| owner.epoch < epoch) else { return };
         owner.epoch = epoch;
-        let key = keys::tagged(OWNER, sid);
+        let key = keys::tagged_key(OWNER, sid);
         let Some(row) = self.read(Table::Sessions, &key) else { return };
         let Ok((_, node, client_id)) = read::decode_owner(&row) else { return }; // any epoch can claim the session
         self.put(Table::Sessions, &key, |out| read::encode_owner(epoch, &node, &client_id, out));
@@ -291,7 +291,7 @@ pub(super) fn drop_session<E: Engine>(
     live: &mut MemIndex,
     sid: Sid,
 ) -> Result<(), StoreError> {
-    let owner = keys::tagged(OWNER, sid);
+    let owner = keys::tagged_key(OWNER, sid);
     if let Some((_, _, client_id)) =
         ignore_damage(engine.get(Table::Sessions, &owner))?.and_then(|value| read::decode_owner(&value).ok())
     {
@@ -308,10 +308,10 @@ pub(super) fn drop_session<E: Engine>(
 
 /// Like [`drop_session`], but leaves the row of the client to the caller.
 pub(super) fn discard_session<E: Engine>(engine: &E, batch: &mut E::Batch, live: &mut MemIndex, sid: Sid) {
-    engine.remove(batch, Table::Sessions, &keys::tagged(OWNER, sid));
-    engine.remove(batch, Table::Sessions, &keys::tagged(SESSION, sid));
+    engine.remove(batch, Table::Sessions, &keys::tagged_key(OWNER, sid));
+    engine.remove(batch, Table::Sessions, &keys::tagged_key(SESSION, sid));
     if live.owners.remove(&sid).is_none_or(|owner| !owner.is_unused) {
-        engine.put(batch, Table::Sessions, &keys::tagged(GARBAGE, sid), &[]);
+        engine.put(batch, Table::Sessions, &keys::tagged_key(GARBAGE, sid), &[]);
         live.garbage.push_back(sid);
     }
 }

@@ -2,7 +2,7 @@ use super::apply::discard_session;
 use super::engine::Engine;
 use super::index::{MemIndex, Owner};
 use super::keys::{self, OWNER, SESSION, Table};
-use super::unfinished::Unfinished;
+use super::unfinished::UnfinishedDeliveries;
 use super::{Embedded, read};
 use crate::backend::{Claim, Claimed};
 use crate::error::StoreError;
@@ -38,7 +38,7 @@ impl<E: Engine> Embedded<E> {
         let known = known.and_then(|value| value.try_into().ok()).map(|value| Sid(u64::from_be_bytes(value)));
         // A session without an owner is being removed.
         let Some((sid, owner)) = known.and_then(|sid| Some((sid, live.owners.get(&sid)?))) else { return Ok(None) };
-        let row = self.engine.get(Table::Sessions, &keys::tagged(OWNER, sid))?;
+        let row = self.engine.get(Table::Sessions, &keys::tagged_key(OWNER, sid))?;
         let node = row.and_then(|row| read::decode_owner(&row).ok()).map(|(_, node, _)| node).unwrap_or_default();
         if claim.is_granted(owner.epoch, &node) {
             Ok(Some(sid))
@@ -62,18 +62,19 @@ impl<E: Engine> Embedded<E> {
         };
         let mut owner = Vec::with_capacity(32 + claim.node.len() + claim.client_id.len());
         read::encode_owner(claim.epoch, &claim.node, &claim.client_id, &mut owner);
-        self.engine.put(batch, Table::Sessions, &keys::tagged(OWNER, sid), &owner);
+        self.engine.put(batch, Table::Sessions, &keys::tagged_key(OWNER, sid), &owner);
         live.owners.entry(sid).or_insert(Owner { is_unused: true, ..Owner::default() }).epoch = claim.epoch;
         sid
     }
 
     fn load_claimed(&self, sid: Sid) -> Result<Claimed, StoreError> {
-        let Unfinished { queue, received } = self.unfinished(sid, sid)?.remove(&sid).unwrap_or_default();
+        let UnfinishedDeliveries { queue, received } =
+            self.unfinished_deliveries(sid, sid)?.remove(&sid).unwrap_or_default();
         Ok(Claimed { sid, record: self.read_record(sid)?, queue, received })
     }
 
     fn read_record(&self, sid: Sid) -> Result<Option<SessionRecord>, StoreError> {
-        let key = keys::tagged(SESSION, sid);
+        let key = keys::tagged_key(SESSION, sid);
         let Some(value) = self.engine.get(Table::Sessions, &key)? else { return Ok(None) };
         let record = format::decode_session(&value).ok();
         if record.is_none() {

@@ -6,13 +6,13 @@ use platform::simulation::{self, Change, Tables};
 
 use super::disk::space::DiskSpace;
 use super::disk::{Disk, DiskSettings};
-use super::engine::{Engine, Range, Visit, remove_up_to};
+use super::engine::{Engine, Range, RowVisitor, remove_up_to};
 use super::keys::Table;
 use super::memory::is_empty;
 use crate::error::StoreError;
 
 #[derive(Debug)]
-pub(super) enum Drive {
+pub(super) enum DiskEngine {
     Real(Box<Disk>),
     Simulated(Arc<dyn Tables>),
 }
@@ -22,9 +22,9 @@ pub(super) enum Batch {
     Simulated(Vec<Change>),
 }
 
-const FOREIGN_BATCH: &str = "a batch belongs to the engine that made it";
+const WRONG_ENGINE_MESSAGE: &str = "a batch belongs to the engine that made it";
 
-impl Drive {
+impl DiskEngine {
     pub(super) fn open_replica(settings: &DiskSettings) -> Result<Self, StoreError> {
         Self::simulated(settings).unwrap_or_else(|| Ok(Self::Real(Box::new(Disk::open_replica(settings)?))))
     }
@@ -47,7 +47,7 @@ impl Drive {
     }
 }
 
-impl Engine for Drive {
+impl Engine for DiskEngine {
     type Batch = Batch;
 
     fn batch(&self) -> Batch {
@@ -61,7 +61,7 @@ impl Engine for Drive {
         match (self, batch) {
             (Self::Real(disk), Batch::Real(batch)) => disk.put(batch, table, key, value),
             (_, Batch::Simulated(changes)) => changes.push((table as usize, key.into(), Some(value.into()))),
-            _ => unreachable!("{FOREIGN_BATCH}"),
+            _ => unreachable!("{WRONG_ENGINE_MESSAGE}"),
         }
     }
 
@@ -69,7 +69,7 @@ impl Engine for Drive {
         match (self, batch) {
             (Self::Real(disk), Batch::Real(batch)) => disk.remove(batch, table, key),
             (_, Batch::Simulated(changes)) => changes.push((table as usize, key.into(), None)),
-            _ => unreachable!("{FOREIGN_BATCH}"),
+            _ => unreachable!("{WRONG_ENGINE_MESSAGE}"),
         }
     }
 
@@ -79,7 +79,7 @@ impl Engine for Drive {
             // Like the real engine, this one syncs nothing for an empty batch.
             (_, Batch::Simulated(changes)) if changes.is_empty() => {}
             (Self::Simulated(tables), Batch::Simulated(changes)) => tables.commit(changes, is_durable),
-            _ => unreachable!("{FOREIGN_BATCH}"),
+            _ => unreachable!("{WRONG_ENGINE_MESSAGE}"),
         }
         Ok(())
     }
@@ -91,7 +91,7 @@ impl Engine for Drive {
         }
     }
 
-    fn scan(&self, table: Table, range: Range<'_>, visit: Visit<'_>) -> Result<(), StoreError> {
+    fn scan(&self, table: Table, range: Range<'_>, visit: RowVisitor<'_>) -> Result<(), StoreError> {
         match self {
             Self::Real(disk) => return disk.scan(table, range, visit),
             Self::Simulated(_) if is_empty(range) => {}

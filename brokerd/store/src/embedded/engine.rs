@@ -9,7 +9,7 @@ use crate::error::StoreError;
 
 pub(crate) type Range<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 /// Receives rows in the order of their keys, until it breaks.
-pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
+pub(crate) type RowVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 pub(crate) trait Engine: std::fmt::Debug + Send + Sync + 'static {
     /// Changes for one commit. If several affect the same key, the last one counts.
@@ -21,7 +21,7 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync + 'static {
     /// Applies all changes or none. With `is_durable`, they survive a power cut once this returns.
     fn commit(&self, batch: Self::Batch, is_durable: bool) -> Result<(), StoreError>;
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
-    fn scan(&self, table: Table, range: Range<'_>, visit: Visit<'_>) -> Result<(), StoreError>;
+    fn scan(&self, table: Table, range: Range<'_>, visit: RowVisitor<'_>) -> Result<(), StoreError>;
     fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError>;
     /// Frees the space of removed rows if worthwhile. Runs after every commit, so it must usually make no system call.
     fn reclaim_space(&self);

@@ -24,11 +24,11 @@ impl<E: Engine> Embedded<E> {
 
     fn expire_sessions(&self, now: UnixMillis, limit: usize, expired: &mut Expired) -> Result<bool, StoreError> {
         let mut live = self.index.lock();
-        let from = keys::tagged(SESSION, live.session_cursor.unwrap_or_default());
-        let to = keys::tagged(SESSION, Sid(u64::MAX));
+        let from = keys::tagged_key(SESSION, live.session_cursor.unwrap_or_default());
+        let to = keys::tagged_key(SESSION, Sid(u64::MAX));
         let (mut looked_at, mut last) = (0, None);
         self.engine.scan(Table::Sessions, (Bound::Excluded(&from), Bound::Included(&to)), &mut |key, value| {
-            let sid = keys::parse_tagged(key);
+            let sid = keys::parse_tagged_key(key);
             (looked_at, last) = (looked_at + 1, Some(sid));
             match format::decode_session(value) {
                 Ok(record) if record.ends_at().is_some_and(|at| at <= now) => {

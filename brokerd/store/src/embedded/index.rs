@@ -72,13 +72,13 @@ impl MemIndex {
             Table::Sessions,
             (Bound::Included(&[GARBAGE]), Bound::Excluded(&[OWNER + 1])),
             &mut |key, value| {
-                let sid = keys::parse_tagged(key);
+                let sid = keys::parse_tagged_key(key);
                 live.next_sid = live.next_sid.max(sid.0 + 1);
                 match key.first() {
                     Some(&GARBAGE) => live.garbage.push_back(sid),
                     Some(&OWNER) => {
                         // If the owner is unreadable, any epoch can claim the session.
-                        let epoch = Reader::versioned(value).and_then(|mut reader| reader.u64()).unwrap_or(0);
+                        let epoch = Reader::after_version(value).and_then(|mut reader| reader.u64()).unwrap_or(0);
                         live.owners.insert(sid, Owner { epoch, ..Owner::default() });
                     }
                     _ => {}
@@ -94,7 +94,7 @@ impl MemIndex {
         Ok(live)
     }
 
-    pub(super) fn is_counted(&self, row: &[u8; 16]) -> bool {
+    pub(super) fn is_reference_counted(&self, row: &[u8; 16]) -> bool {
         match &self.ref_scan {
             RefScan::Below(cursor) => row < cursor,
             RefScan::Entries(_) | RefScan::All => true,

@@ -46,7 +46,7 @@ pub(crate) const GARBAGE: u8 = b'g';
 pub(crate) const BATCH: u8 = b'b';
 
 /// `u`: only in a replica. The messages that were moved to its importer.
-pub(crate) const MOVED: u8 = b'u';
+pub(crate) const MOVED_MESSAGES: u8 = b'u';
 /// `v`: replaces [`COMMITS`] in a replica with moved messages, so that earlier versions treat it as stale.
 pub(crate) const MOVED_COMMITS: u8 = b'v';
 /// `y`: the number of durable commits, if the store is replicated. Of two copies, the higher count is newer.
@@ -71,13 +71,13 @@ pub(crate) fn parse_row(key: &[u8]) -> (Sid, u64) {
     (Sid(number(0)), number(8))
 }
 
-pub(crate) fn tagged(tag: u8, sid: Sid) -> [u8; 9] {
+pub(crate) fn tagged_key(tag: u8, sid: Sid) -> [u8; 9] {
     let mut key = [tag; 9];
     key[1..].copy_from_slice(&sid.0.to_be_bytes());
     key
 }
 
-pub(crate) fn parse_tagged(key: &[u8]) -> Sid {
+pub(crate) fn parse_tagged_key(key: &[u8]) -> Sid {
     Sid(key.get(1..9).and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes))
 }
 

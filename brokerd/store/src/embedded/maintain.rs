@@ -45,9 +45,9 @@ impl<E: Engine> Embedded<E> {
         for (table, key) in suspects {
             let Some(value) = self.engine.get(table, &key)? else { continue };
             if table == Table::Queue
-                && let Some(id) = format::shared_id(&value)
+                && let Some(id) = format::shared_message_id(&value)
                 && let (sid, seq) = keys::parse_row(&key)
-                && live.is_counted(&keys::row(sid, seq))
+                && live.is_reference_counted(&keys::row(sid, seq))
             {
                 live.release(sid, id); // the message stays, because it may be the damaged part
             }
@@ -61,7 +61,7 @@ impl<E: Engine> Embedded<E> {
         let (mut looked_at, mut last) = (0, cursor);
         self.engine.scan(Table::Queue, (Bound::Included(&cursor), Bound::Unbounded), &mut |key, value| {
             let (sid, seq) = keys::parse_row(key);
-            if let Some(id) = format::shared_id(value) {
+            if let Some(id) = format::shared_message_id(value) {
                 live.add_reference(sid, id);
             }
             // The list may have the session already. A search would cost more than a second removal.
@@ -128,7 +128,7 @@ impl<E: Engine> Embedded<E> {
         self.engine.scan(table, (from, Bound::Excluded(&end)), &mut |key, value| {
             self.engine.remove(batch, table, key);
             if table == Table::Queue
-                && let Some(id) = format::shared_id(value)
+                && let Some(id) = format::shared_message_id(value)
                 && live.release(sid, id)
             {
                 self.engine.remove(batch, Table::Bodies, &format::encode_id(id));
@@ -142,7 +142,7 @@ impl<E: Engine> Embedded<E> {
         live.gc_cursor = match (table, is_done) {
             (Table::Queue, true) => (Table::Flight, [0; 17]),
             (_, true) => {
-                self.engine.remove(batch, Table::Sessions, &keys::tagged(GARBAGE, sid));
+                self.engine.remove(batch, Table::Sessions, &keys::tagged_key(GARBAGE, sid));
                 live.garbage.pop_front();
                 (Table::Queue, [0; 17])
             }

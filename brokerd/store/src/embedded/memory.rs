@@ -3,18 +3,18 @@ use std::ops::{Bound, ControlFlow};
 
 use parking_lot::RwLock;
 
-use super::engine::{Engine, Range, Visit};
+use super::engine::{Engine, Range, RowVisitor};
 use super::keys::{TABLES, Table};
 use crate::error::StoreError;
 
-type Rows = BTreeMap<Box<[u8]>, Box<[u8]>>;
+type KeyValueMap = BTreeMap<Box<[u8]>, Box<[u8]>>;
 
 /// Each table has a lock, which is held for one read, page or commit.
 #[derive(Debug, Default)]
-pub(super) struct Memory([RwLock<Rows>; TABLES.len()]);
+pub(super) struct Memory([RwLock<KeyValueMap>; TABLES.len()]);
 
 impl Memory {
-    fn rows(&self, table: Table) -> &RwLock<Rows> {
+    fn rows(&self, table: Table) -> &RwLock<KeyValueMap> {
         &self.0[table as usize]
     }
 }
@@ -49,7 +49,7 @@ impl Engine for Memory {
         Ok(self.rows(table).read().get(key).map(|value| value.to_vec()))
     }
 
-    fn scan(&self, table: Table, range: Range<'_>, visit: Visit<'_>) -> Result<(), StoreError> {
+    fn scan(&self, table: Table, range: Range<'_>, visit: RowVisitor<'_>) -> Result<(), StoreError> {
         if is_empty(range) {
             return Ok(());
         }

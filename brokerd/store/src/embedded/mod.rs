@@ -28,7 +28,7 @@ use engine::Engine;
 use index::MemIndex;
 use keys::Table;
 use memory::Memory;
-use replica::Tee;
+use replica::ReplicatingEngine;
 
 pub use disk::DiskSettings;
 
@@ -56,7 +56,7 @@ pub fn memory() -> Arc<dyn Backend> {
 #[must_use]
 pub fn copied_memory() -> Arc<dyn Backend> {
     let caps = Caps { name: "memory", survives: Survives::Nothing, is_shared: false, is_atomic: true };
-    Arc::new(Embedded::new(Tee::new(Memory::default(), Arc::default()), caps, MemIndex::default()))
+    Arc::new(Embedded::new(ReplicatingEngine::new(Memory::default(), Arc::default()), caps, MemIndex::default()))
 }
 
 /// Like [`memory()`], but several nodes of one process can share it. For tests of shared stores.

@@ -11,7 +11,7 @@ use platform::hash::HashMap;
 use super::Embedded;
 use super::engine::{Engine, Range};
 use super::keys::{self, OWNER, SESSION, Table};
-use super::unfinished::Unfinished;
+use super::unfinished::UnfinishedDeliveries;
 use crate::backend::{Delayed, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
 use crate::format::{self, DecodeError, Reader, put_bytes};
@@ -19,7 +19,7 @@ use crate::note::Note;
 use crate::op::Body;
 use crate::record::Sid;
 
-type Bodies = HashMap<MessageId, SharedMessage>;
+type SharedBodyCache = HashMap<MessageId, SharedMessage>;
 
 pub(super) fn encode_owner(epoch: u64, node: &str, client_id: &str, out: &mut Vec<u8>) {
     out.push(format::VERSION);
@@ -29,9 +29,9 @@ pub(super) fn encode_owner(epoch: u64, node: &str, client_id: &str, out: &mut Ve
 }
 
 pub(super) fn decode_owner(bytes: &[u8]) -> Result<(u64, Box<str>, Box<str>), DecodeError> {
-    let mut reader = Reader::versioned(bytes)?;
+    let mut reader = Reader::after_version(bytes)?;
     let owner = (reader.u64()?, reader.str()?.into(), reader.str()?.into());
-    reader.end().map(|()| owner)
+    reader.expect_end().map(|()| owner)
 }
 
 impl<E: Engine> Embedded<E> {
@@ -44,7 +44,7 @@ impl<E: Engine> Embedded<E> {
     ) -> Result<Vec<Stored>, StoreError> {
         let mut page = Vec::new();
         let mut bytes = 0;
-        let mut shared: Bodies = HashMap::default();
+        let mut shared: SharedBodyCache = HashMap::default();
         let (mut failed, mut unread) = (None, Vec::new());
         let (from, to) = (keys::row(sid, after), keys::row(sid, u64::MAX));
         if max_n == 0 {
@@ -74,7 +74,12 @@ impl<E: Engine> Embedded<E> {
     }
 
     /// `None` if the entry or its message is unreadable.
-    fn decode_stored(&self, key: &[u8], value: &[u8], shared: &mut Bodies) -> Result<Option<Stored>, StoreError> {
+    fn decode_stored(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        shared: &mut SharedBodyCache,
+    ) -> Result<Option<Stored>, StoreError> {
         let Ok(entry) = format::decode_entry(value) else { return Ok(None) };
         let message = match &entry.body {
             Body::Inline(message) => message.clone(),
@@ -96,12 +101,12 @@ impl<E: Engine> Embedded<E> {
         limit: usize,
         with_queues: bool,
     ) -> Result<Page<SessionHead, Sid>, StoreError> {
-        let from = keys::tagged(OWNER, after.unwrap_or_default());
-        let to = keys::tagged(OWNER, Sid(u64::MAX));
+        let from = keys::tagged_key(OWNER, after.unwrap_or_default());
+        let to = keys::tagged_key(OWNER, Sid(u64::MAX));
         let range = (Bound::Excluded(&from[..]), Bound::Included(&to[..]));
         let mut items = self.decode_rows(Table::Sessions, range, limit, |key, value| {
             let (epoch, node, client_id) = decode_owner(value)?;
-            let sid = keys::parse_tagged(key);
+            let sid = keys::parse_tagged_key(key);
             Ok(SessionHead { sid, client_id, epoch, node, record: None, queue: Vec::new(), received: Vec::new() })
         })?;
         let (Some(first), Some(last)) = (items.first().map(|one| one.sid), items.last().map(|one| one.sid)) else {
@@ -109,9 +114,9 @@ impl<E: Engine> Embedded<E> {
         };
         self.add_records(&mut items, first, last)?;
         if with_queues {
-            let mut unfinished = self.unfinished(first, last)?;
+            let mut unfinished = self.unfinished_deliveries(first, last)?;
             for item in &mut items {
-                let Unfinished { queue, received } = unfinished.remove(&item.sid).unwrap_or_default();
+                let UnfinishedDeliveries { queue, received } = unfinished.remove(&item.sid).unwrap_or_default();
                 (item.queue, item.received) = (queue, received);
             }
         }
@@ -121,9 +126,9 @@ impl<E: Engine> Embedded<E> {
 
     fn add_records(&self, items: &mut [SessionHead], first: Sid, last: Sid) -> Result<(), StoreError> {
         let mut at = items.iter_mut().peekable();
-        let (from, to) = (keys::tagged(SESSION, first), keys::tagged(SESSION, last));
+        let (from, to) = (keys::tagged_key(SESSION, first), keys::tagged_key(SESSION, last));
         self.engine.scan(Table::Sessions, (Bound::Included(&from), Bound::Included(&to)), &mut |key, value| {
-            let sid = keys::parse_tagged(key);
+            let sid = keys::parse_tagged_key(key);
             while at.next_if(|item| item.sid < sid).is_some() {}
             if let Some(item) = at.next_if(|item| item.sid == sid) {
                 item.record = format::decode_session(value).ok();
@@ -138,21 +143,23 @@ impl<E: Engine> Embedded<E> {
     /// Skips unreadable records, which [`Self::session_page`] reports.
     pub(super) fn subscription_page(&self, after: Option<Sid>, limit: usize) -> Result<Page<Granted, Sid>, StoreError> {
         let (mut page, mut read) = (Page { items: Vec::new(), next: None }, 0);
-        let (from, to) = (keys::tagged(SESSION, after.unwrap_or_default()), keys::tagged(SESSION, Sid(u64::MAX)));
+        let (from, to) =
+            (keys::tagged_key(SESSION, after.unwrap_or_default()), keys::tagged_key(SESSION, Sid(u64::MAX)));
         self.engine.scan(Table::Sessions, (Bound::Excluded(&from), Bound::Included(&to)), &mut |key, value| {
             page.items.extend(format::decode_session(value).into_iter().flat_map(|record| record.subscriptions));
             read += 1;
             if read < limit {
                 return ControlFlow::Continue(());
             }
-            page.next = Some(keys::parse_tagged(key));
+            page.next = Some(keys::parse_tagged_key(key));
             ControlFlow::Break(())
         })?;
         Ok(page)
     }
 
     pub(super) fn all_notes(&self) -> Result<Vec<Note>, StoreError> {
-        let range: Range<'_> = (Bound::Included(&[format::NOTE]), Bound::Excluded(&[format::NOTE + 1]));
+        let range: Range<'_> =
+            (Bound::Included(&[format::NOTE_KEY_PREFIX]), Bound::Excluded(&[format::NOTE_KEY_PREFIX + 1]));
         self.decode_rows(Table::Sessions, range, usize::MAX, format::decode_note)
     }
 

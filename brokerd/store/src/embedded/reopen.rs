@@ -12,9 +12,9 @@ use parking_lot::{Mutex, RwLock};
 use super::disk::DiskSettings;
 use super::disk::size::DirectorySize;
 use super::disk::space::DiskSpace;
-use super::drive::Drive;
+use super::drive::DiskEngine;
 use super::index::MemIndex;
-use super::replica::{Outgoing, Tee};
+use super::replica::{Outgoing, ReplicatingEngine};
 use super::{DISK_CAPS, Embedded};
 use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
@@ -30,7 +30,7 @@ pub(super) struct Reopening {
     size: DirectorySize,
     /// `None` if the engine failed and is not open again yet. The write lock is held while it opens, which takes as
     /// long as reading the journal.
-    store: RwLock<Option<Embedded<Tee<Drive>>>>,
+    store: RwLock<Option<Embedded<ReplicatingEngine<DiskEngine>>>>,
     /// The last metrics, so that callers do not wait for a disk.
     stats: Mutex<BackendStats>,
     outgoing: Arc<Outgoing>,
@@ -46,7 +46,10 @@ impl Reopening {
         Ok(Self { settings: settings.clone(), space, size, store, stats: Mutex::default(), outgoing })
     }
 
-    fn read<T>(&self, ask: impl FnOnce(&Embedded<Tee<Drive>>) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    fn read<T>(
+        &self,
+        ask: impl FnOnce(&Embedded<ReplicatingEngine<DiskEngine>>) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
         match &*self.store.read() {
             Some(store) if !store.engine.engine.is_dead() => ask(store).map_err(as_transient),
             _ => Err(StoreError::Unavailable("it failed and is being reopened".into())),
@@ -54,7 +57,10 @@ impl Reopening {
     }
 
     /// Changes the store. Only one caller may do so at a time. The first call after a failure reopens the engine.
-    fn write<T>(&self, ask: impl FnOnce(&Embedded<Tee<Drive>>) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    fn write<T>(
+        &self,
+        ask: impl FnOnce(&Embedded<ReplicatingEngine<DiskEngine>>) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
         let has_failed = self.store.read().as_ref().is_none_or(|store| store.engine.engine.is_dead());
         if has_failed {
             self.reopen().map_err(as_transient)?;
@@ -80,8 +86,8 @@ fn open(
     room: &Arc<DiskSpace>,
     copies: &Arc<Outgoing>,
     has_failed: bool,
-) -> Result<Embedded<Tee<Drive>>, StoreError> {
-    let engine = Tee::new(Drive::reopen(settings, room.clone(), has_failed)?, copies.clone());
+) -> Result<Embedded<ReplicatingEngine<DiskEngine>>, StoreError> {
+    let engine = ReplicatingEngine::new(DiskEngine::reopen(settings, room.clone(), has_failed)?, copies.clone());
     engine.resume_counting()?;
     let live = MemIndex::load(&engine)?; // reads the owners, but no queues
     Ok(Embedded::new(engine, DISK_CAPS, live))

@@ -92,20 +92,20 @@ fn saving_a_session_raises_its_epoch() {
     };
     let save = |epoch| Op::SaveSession { sid, epoch, record: Box::new(record.clone()) };
     store.apply_all(&[&[enqueue(sid, 1), save(7)]], true).unwrap();
-    let row = store.engine.get(Table::Sessions, &keys::tagged(keys::OWNER, sid)).unwrap().unwrap();
+    let row = store.engine.get(Table::Sessions, &keys::tagged_key(keys::OWNER, sid)).unwrap().unwrap();
     assert_eq!(read::decode_owner(&row).unwrap(), (7, "a".into(), "one".into()));
     let outcome = store.apply_all(&[&[save(6)]], true).unwrap();
     assert_eq!(outcome[0].fenced, [sid], "another node has had it since");
 }
 
 #[test]
-fn orphan_rows_are_not_inherited() {
+fn new_session_gets_no_orphan_rows() {
     let store = memory();
     let sid = claim(&store);
     store.apply_all(&[&[enqueue(sid, 1)]], true).unwrap();
     // Simulates a power cut that undid the claim.
     let mut batch = store.engine.batch();
-    store.engine.remove(&mut batch, Table::Sessions, &keys::tagged(keys::OWNER, sid));
+    store.engine.remove(&mut batch, Table::Sessions, &keys::tagged_key(keys::OWNER, sid));
     store.engine.remove(&mut batch, Table::Sessions, &keys::client("one"));
     store.engine.commit(batch, true).unwrap();
     *store.index.lock() = MemIndex::load(&store.engine).unwrap();
@@ -156,7 +156,7 @@ impl Engine for RacingEngine {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.inner.get(table, key)
     }
-    fn scan(&self, table: Table, range: engine::Range<'_>, visit: engine::Visit<'_>) -> Result<(), StoreError> {
+    fn scan(&self, table: Table, range: engine::Range<'_>, visit: engine::RowVisitor<'_>) -> Result<(), StoreError> {
         let mut rows = Vec::new();
         self.inner.scan(table, range, &mut |key, value| {
             rows.push((key.to_vec(), value.to_vec()));

@@ -14,15 +14,19 @@ use crate::format::{self, InFlight};
 use crate::record::Sid;
 
 #[derive(Debug, Default)]
-pub(super) struct Unfinished {
+pub(super) struct UnfinishedDeliveries {
     pub(super) queue: Vec<Waiting>,
     pub(super) received: Vec<PacketId>,
 }
 
 impl<E: Engine> Embedded<E> {
     /// Returns the sessions from `first` to `last` that have unfinished deliveries.
-    pub(super) fn unfinished(&self, first: Sid, last: Sid) -> Result<HashMap<Sid, Unfinished>, StoreError> {
-        let mut found: HashMap<Sid, Unfinished> = HashMap::default();
+    pub(super) fn unfinished_deliveries(
+        &self,
+        first: Sid,
+        last: Sid,
+    ) -> Result<HashMap<Sid, UnfinishedDeliveries>, StoreError> {
+        let mut found: HashMap<Sid, UnfinishedDeliveries> = HashMap::default();
         let mut sent: HashMap<(Sid, u64), (PacketId, bool)> = HashMap::default();
         let (from, to) = (keys::sent(first, 0), keys::received(last, u16::MAX));
         self.engine.scan(Table::Flight, (Bound::Included(&from), Bound::Included(&to)), &mut |key, value| {

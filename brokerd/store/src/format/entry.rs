@@ -50,7 +50,7 @@ pub fn encode_entry(entry: &Entry, out: &mut Vec<u8>) {
 /// # Errors
 /// The bytes are not a valid entry.
 pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
-    let mut reader = Reader::versioned(bytes)?;
+    let mut reader = Reader::after_version(bytes)?;
     let flags = reader.u8()?;
     let has = |bit: u8| flags & bit != 0;
     let named = if has(SHARED_BODY) { Some((decode_id(&mut reader)?, reader.varint_u32()?)) } else { None };
@@ -64,7 +64,7 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
     let qos = Qos::from_bits(flags & 0b11).ok_or(DecodeError::Malformed)?;
     let body = match named {
         Some((id, size)) => {
-            reader.end()?;
+            reader.expect_end()?;
             Body::Shared(id, size)
         }
         None => Body::Inline(Arc::new(decode_message(reader.rest())?)),
@@ -73,8 +73,8 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
 }
 
 /// The id of the message if it is shared. Does not read the rest.
-pub(crate) fn shared_id(bytes: &[u8]) -> Option<MessageId> {
-    let mut reader = Reader::versioned(bytes).ok()?;
+pub(crate) fn shared_message_id(bytes: &[u8]) -> Option<MessageId> {
+    let mut reader = Reader::after_version(bytes).ok()?;
     let is_named = reader.u8().ok()? & SHARED_BODY != 0;
     if is_named { decode_id(&mut reader).ok() } else { None }
 }
@@ -93,7 +93,7 @@ pub(crate) fn expiry(bytes: &[u8]) -> Result<Option<u64>, DecodeError> {
 
 /// The flags, the bytes of the shared or inline message, and the expiry.
 fn read_header(bytes: &[u8]) -> Result<(u8, u64, Option<u64>), DecodeError> {
-    let mut reader = Reader::versioned(bytes)?;
+    let mut reader = Reader::after_version(bytes)?;
     let flags = reader.u8()?;
     let size = if flags & SHARED_BODY != 0 {
         decode_id(&mut reader)?;

@@ -7,7 +7,7 @@ pub(crate) enum InFlight {
     Received(PacketId),
 }
 
-pub(crate) const fn encode_sent(packet_id: PacketId, is_released: bool) -> [u8; 3] {
+pub(crate) const fn encode_in_flight(packet_id: PacketId, is_released: bool) -> [u8; 3] {
     let [high, low] = packet_id.get().to_be_bytes();
     [high, low, is_released as u8]
 }

@@ -33,7 +33,7 @@ pub fn encode_message(message: &Message, out: &mut Vec<u8>) {
 /// # Errors
 /// The bytes are not a valid message.
 pub fn decode_message(bytes: &[u8]) -> Result<Message, DecodeError> {
-    let mut reader = Reader::versioned(bytes)?;
+    let mut reader = Reader::after_version(bytes)?;
     let flags = reader.u8()?;
     let id = decode_id(&mut reader)?;
     let topic = reader.str()?;

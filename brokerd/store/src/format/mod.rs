@@ -10,11 +10,11 @@ mod session;
 mod wire;
 
 pub use entry::{decode_entry, encode_entry};
-pub(crate) use entry::{entry_header, expiry, shared_id};
-pub(crate) use in_flight::{InFlight, decode_in_flight, encode_sent};
+pub(crate) use entry::{entry_header, expiry, shared_message_id};
+pub(crate) use in_flight::{InFlight, decode_in_flight, encode_in_flight};
 pub(crate) use message::{decode_id, encode_id};
 pub use message::{decode_message, encode_message};
-pub(crate) use note::{NOTE, decode_note, encode_note, encode_note_key};
+pub(crate) use note::{NOTE_KEY_PREFIX, decode_note, encode_note, encode_note_key};
 pub(crate) use retained_delayed::{decode_delayed, decode_retained, encode_delayed, encode_retained, retained_stamp};
 pub use session::{decode_session, encode_session};
 pub(crate) use wire::{Reader, put_bytes, put_varint, put_version};

@@ -9,18 +9,18 @@ use super::{DecodeError, Reader, VERSION, encode_id, encode_message, put_bytes};
 use crate::note::{Groups, Label, Missed, Note, NoteKey, Receiver, Unsettled};
 
 /// The first byte of all keys of notes.
-pub(crate) const NOTE: u8 = b'x';
+pub(crate) const NOTE_KEY_PREFIX: u8 = b'x';
 
 pub(crate) fn encode_note_key(key: NoteKey) -> Vec<u8> {
     match key {
-        NoteKey::Label => vec![NOTE, b'l'],
-        NoteKey::Outbox(id) => [&[NOTE, b'o'][..], &encode_id(id)].concat(),
+        NoteKey::Label => vec![NOTE_KEY_PREFIX, b'l'],
+        NoteKey::Outbox(id) => [&[NOTE_KEY_PREFIX, b'o'][..], &encode_id(id)].concat(),
         // These sort before the outbox, whose messages are later.
-        NoteKey::Missed(id, node) => [&[NOTE, b'm'][..], &encode_id(id), &node.to_be_bytes()].concat(),
-        NoteKey::Receipt(id, group) => [&[NOTE, b'r'][..], &encode_id(id), &group.to_be_bytes()].concat(),
+        NoteKey::Missed(id, node) => [&[NOTE_KEY_PREFIX, b'm'][..], &encode_id(id), &node.to_be_bytes()].concat(),
+        NoteKey::Receipt(id, group) => [&[NOTE_KEY_PREFIX, b'r'][..], &encode_id(id), &group.to_be_bytes()].concat(),
         NoteKey::Watermark(Receiver { tenure, count, worker: receiver }, origin, worker) => {
             let outbox = encode_id(MessageId { origin, worker, sequence: tenure });
-            [&[NOTE, b'w'][..], &outbox, &count.to_be_bytes(), &receiver.to_be_bytes()].concat()
+            [&[NOTE_KEY_PREFIX, b'w'][..], &outbox, &count.to_be_bytes(), &receiver.to_be_bytes()].concat()
         }
     }
 }
@@ -49,24 +49,24 @@ pub(crate) fn encode_note(note: &Note, out: &mut Vec<u8>) {
 }
 
 pub(crate) fn decode_note(key: &[u8], value: &[u8]) -> Result<Note, DecodeError> {
-    let (mut key, mut value) = (Reader::new(key), Reader::versioned(value)?);
+    let (mut key, mut value) = (Reader::new(key), Reader::after_version(value)?);
     let short = |key: &mut Reader<'_>| key.array().map(u16::from_be_bytes);
     match key.take(2)? {
-        [NOTE, b'l'] => Ok(Note::Label(Label { cluster: value.u64()?, store: value.u64()? })),
-        [NOTE, b'r'] => Ok(Note::Receipt(decode_id(&mut key)?, key.u64()?)),
-        [NOTE, b'w'] => {
+        [NOTE_KEY_PREFIX, b'l'] => Ok(Note::Label(Label { cluster: value.u64()?, store: value.u64()? })),
+        [NOTE_KEY_PREFIX, b'r'] => Ok(Note::Receipt(decode_id(&mut key)?, key.u64()?)),
+        [NOTE_KEY_PREFIX, b'w'] => {
             let outbox = decode_id(&mut key)?;
             let receiver = Receiver { tenure: outbox.sequence, count: short(&mut key)?, worker: short(&mut key)? };
             Ok(Note::Watermark(receiver, MessageId { sequence: value.u64()?, ..outbox }))
         }
-        [NOTE, b'o'] => {
+        [NOTE_KEY_PREFIX, b'o'] => {
             let (expires_at, retained_at, publisher) = (value.u64()?, value.u64()?, value.u64()?);
             let group = Some(value.str()?).filter(|group| !group.is_empty()).map(Into::into);
             let (message, expires_at) =
                 (Arc::new(decode_message(value.rest())?), (expires_at > 0).then_some(expires_at));
             Ok(Note::Outbox(Unsettled { message, expires_at, retained_at, publisher, group }))
         }
-        [NOTE, b'm'] => decode_missed(value).map(Note::Missed),
+        [NOTE_KEY_PREFIX, b'm'] => decode_missed(value).map(Note::Missed),
         _ => Err(DecodeError::Malformed),
     }
 }

@@ -28,13 +28,13 @@ pub(crate) fn encode_retained(
 }
 
 pub(crate) fn retained_stamp(bytes: &[u8]) -> Option<Stamp> {
-    let mut reader = Reader::versioned(bytes).ok()?;
+    let mut reader = Reader::after_version(bytes).ok()?;
     Some(Stamp { hlc: reader.u64().ok()?, node: reader.u64().ok()? })
 }
 
 pub(crate) fn decode_retained(topic: &[u8], bytes: &[u8]) -> Result<Retained, DecodeError> {
     let topic = std::str::from_utf8(topic).map_err(|_| DecodeError::Malformed)?.into();
-    let mut reader = Reader::versioned(bytes)?;
+    let mut reader = Reader::after_version(bytes)?;
     let stamp = Stamp { hlc: reader.u64()?, node: reader.u64()? };
     let flags = reader.u8()?;
     let expires_at = if flags & EXPIRES != 0 { Some(reader.varint()?) } else { None };
@@ -56,7 +56,7 @@ pub(crate) fn encode_delayed(delayed: &Delayed, out: &mut Vec<u8>) {
 
 pub(crate) fn decode_delayed(key: &[u8], bytes: &[u8]) -> Result<Delayed, DecodeError> {
     let id = decode_id(&mut Reader::new(key))?;
-    let (mut reader, ip) = Reader::with_address(bytes)?;
+    let (mut reader, ip) = Reader::after_version_and_address(bytes)?;
     let due = reader.u64()?;
     let expires_at = Some(reader.varint()?).filter(|at| *at != 0);
     let client_id = reader.str()?.into();

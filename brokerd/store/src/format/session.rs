@@ -50,7 +50,7 @@ pub fn encode_session(record: &SessionRecord, out: &mut Vec<u8>) {
 /// # Errors
 /// The bytes are not a valid session.
 pub fn decode_session(bytes: &[u8]) -> Result<SessionRecord, DecodeError> {
-    let (mut reader, ip) = Reader::with_address(bytes)?;
+    let (mut reader, ip) = Reader::after_version_and_address(bytes)?;
     let flags = reader.u8()?;
     let has = |bit: u8| flags & bit != 0;
     let client_id = reader.str()?.into();
@@ -69,7 +69,7 @@ pub fn decode_session(bytes: &[u8]) -> Result<SessionRecord, DecodeError> {
         let expiry = if has(WILL_EXPIRES) { Some(reader.varint_u32()?) } else { None };
         Some(Will { message: decode_message(reader.rest())?, delay, expiry })
     } else {
-        reader.end()?;
+        reader.expect_end()?;
         None
     };
     Ok(SessionRecord {

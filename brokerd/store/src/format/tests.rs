@@ -70,7 +70,7 @@ fn records_round_trip() {
         encode_entry(&entry, &mut bytes);
         assert_eq!(decode_entry(&bytes).as_ref(), Ok(&entry));
         let is_named = matches!(entry.body, Body::Shared(..));
-        assert_eq!(shared_id(&bytes), is_named.then(|| message().id));
+        assert_eq!(shared_message_id(&bytes), is_named.then(|| message().id));
         assert_eq!(
             entry_header(&bytes),
             Ok((entry.qos, if is_named { 77 } else { bytes.len() as u32 }, entry.expires_at))
@@ -107,7 +107,7 @@ fn corrupt_records_never_panic() {
             for flip in [0x01, 0x80, 0xFF] {
                 let mut changed = bytes.clone();
                 changed[cut] ^= flip;
-                let _ = (decode_session(&changed), decode_entry(&changed), shared_id(&changed));
+                let _ = (decode_session(&changed), decode_entry(&changed), shared_message_id(&changed));
             }
         }
     }

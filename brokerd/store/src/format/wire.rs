@@ -36,7 +36,7 @@ impl<'a> Reader<'a> {
         Self(bytes)
     }
 
-    pub(crate) fn versioned(bytes: &'a [u8]) -> Result<Self, DecodeError> {
+    pub(crate) fn after_version(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut reader = Self(bytes);
         match reader.u8()? {
             VERSION => Ok(reader),
@@ -44,9 +44,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(crate) fn with_address(bytes: &'a [u8]) -> Result<(Self, Option<IpAddr>), DecodeError> {
+    pub(crate) fn after_version_and_address(bytes: &'a [u8]) -> Result<(Self, Option<IpAddr>), DecodeError> {
         let Some((&VERSION_WITH_ADDRESS, rest)) = bytes.split_first() else {
-            return Ok((Self::versioned(bytes)?, None));
+            return Ok((Self::after_version(bytes)?, None));
         };
         let mut reader = Self(rest);
         let ip: [u8; 16] = reader.array()?;
@@ -108,7 +108,7 @@ impl<'a> Reader<'a> {
         self.0
     }
 
-    pub(crate) const fn end(self) -> Result<(), DecodeError> {
+    pub(crate) const fn expect_end(self) -> Result<(), DecodeError> {
         if self.0.is_empty() { Ok(()) } else { Err(DecodeError::Malformed) }
     }
 }

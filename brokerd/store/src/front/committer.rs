@@ -19,13 +19,13 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Claims for one request, with at most one for each client.
 #[derive(Default)]
-struct Claims {
+struct ClaimBatch {
     requests: Vec<Claim>,
     answers: Vec<ReplyTx<Claimed>>,
     clients: HashSet<Box<str>>,
 }
 
-impl Claims {
+impl ClaimBatch {
     fn can_add(&self, claim: &Claim) -> bool {
         self.requests.len() < MAX_CLAIMS && !self.clients.contains(&claim.client_id)
     }
@@ -107,7 +107,7 @@ impl Committer {
     /// Combines consecutive batches into one commit, and consecutive claims into one request. Runs other work
     /// separately.
     async fn process(&mut self, items: Vec<Item>) {
-        let (mut group, mut claims) = (Vec::new(), Claims::default());
+        let (mut group, mut claims) = (Vec::new(), ClaimBatch::default());
         for item in items {
             if !matches!(item.work, Work::Batch(_)) {
                 self.commit(std::mem::take(&mut group)).await;
@@ -123,25 +123,25 @@ impl Committer {
                 Work::Batch(batch) => group.push(batch),
                 Work::Claim(claim, answer) => claims.push(claim, answer),
                 Work::ClaimMany(many, answer) => {
-                    let result = self.call(|| self.backend.claim_many(&many)).await;
+                    let result = self.call_backend(|| self.backend.claim_many(&many)).await;
                     self.reply(result, answer);
                 }
                 Work::Fence(node, answer) => {
-                    let result = self.call(|| self.backend.fence(&node)).await;
+                    let result = self.call_backend(|| self.backend.fence(&node)).await;
                     self.reply(result, answer);
                 }
                 Work::Refill { rows, is_last, answer } => {
                     #[expect(deprecated)]
-                    let result = self.call(|| self.backend.refill(&rows, is_last)).await;
+                    let result = self.call_backend(|| self.backend.refill(&rows, is_last)).await;
                     let _ = answer.send(result); // the caller may have gone
                 }
                 Work::Expire(now, limit, answer) => {
-                    let result = self.call(|| self.backend.expire(now, limit)).await;
+                    let result = self.call_backend(|| self.backend.expire(now, limit)).await;
                     self.reply(result, answer);
                 }
                 Work::Flush(answer) => {
                     let is_durable = self.settings.commit != Commit::None;
-                    let result = self.call(|| self.backend.apply(&[&[]], is_durable)).await;
+                    let result = self.call_backend(|| self.backend.apply(&[&[]], is_durable)).await;
                     self.reply(result.map(drop), answer);
                 }
             }
@@ -150,7 +150,7 @@ impl Committer {
         self.commit(group).await;
     }
 
-    async fn claim(&mut self, claims: Claims) {
+    async fn claim(&mut self, claims: ClaimBatch) {
         if claims.requests.is_empty() {
             return;
         }
@@ -167,7 +167,7 @@ impl Committer {
     }
 
     /// Calls the backend, unless it has failed permanently.
-    async fn call<T, F>(&self, call: impl FnOnce() -> F) -> Result<T, StoreError>
+    async fn call_backend<T, F>(&self, call: impl FnOnce() -> F) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, StoreError>>,
     {

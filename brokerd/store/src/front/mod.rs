@@ -28,7 +28,7 @@ use arrivals::Arrivals;
 pub use arrivals::Coming;
 use committer::Committer;
 use queue::{Item, Queue, ReplyTx, Work};
-use reads::Reads;
+use reads::ReadExecutor;
 use watchdog::Watchdog;
 
 /// Called after a commit, or after its final failure: the store failed permanently, or was closed while its server was
@@ -89,7 +89,7 @@ impl std::fmt::Debug for Batch {
 pub struct Store {
     queue: Arc<Queue>,
     backend: Arc<dyn Backend>,
-    reads: Reads,
+    reads: ReadExecutor,
     commit: Commit,
     committer: Option<std::thread::JoinHandle<()>>,
     pub(crate) arrivals: Arc<Arrivals>,
@@ -121,7 +121,7 @@ impl Store {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().map_err(failed)?;
         let thread = std::thread::Builder::new().name("store".into());
         let committer = thread.spawn(move || runtime.block_on(committer.run())).map_err(failed)?;
-        let reads = Reads::on_a_thread().map_err(failed)?;
+        let reads = ReadExecutor::on_a_thread().map_err(failed)?;
         let watch = Watchdog::start(queue.clone()).map_err(failed)?;
         let (commit, arrivals) = (settings.commit, Arc::default());
         Ok(Self { queue, backend, reads, commit, committer: Some(committer), arrivals, _watchdog: Some(watch) })
@@ -140,7 +140,7 @@ impl Store {
         runtime: &tokio::runtime::Handle,
     ) -> Self {
         runtime.spawn(Committer::new(queue.clone(), backend.clone(), settings).run());
-        let reads = Reads::Runtime(runtime.clone());
+        let reads = ReadExecutor::Runtime(runtime.clone());
         let (commit, arrivals) = (settings.commit, Arc::default());
         Self { queue, backend, reads, commit, committer: None, arrivals, _watchdog: None }
     }
@@ -185,14 +185,14 @@ impl Store {
 
     /// Ends the wait of the batches that [`Self::submit_soon`] has queued.
     pub fn hurry(&self) {
-        self.queue.hurry();
+        self.queue.end_commit_delay();
     }
 
     /// Calls `tell` once, as soon as the committer has dequeued work, so that the queue may have capacity again. Calls
     /// it at once if the queue is empty. Use this once for each refused batch. `tell` runs on the committer, so it must
     /// only post a message and return.
     pub fn when_taken(&self, tell: impl FnOnce() + Send + 'static) {
-        self.queue.when_taken(Box::new(tell));
+        self.queue.on_next_dequeue(Box::new(tell));
     }
 
     pub async fn taken(&self) {
@@ -207,7 +207,7 @@ impl Store {
     /// for them. Repeats the call with every attempt or every second, until the backend answers. The batches are still
     /// applied in order. `tell` runs on the committer or another thread, so it must only post a message and return.
     pub fn when_late(&self, tell: impl Fn() + Send + Sync + 'static) {
-        self.queue.when_late(Box::new(tell));
+        self.queue.add_late_callback(Box::new(tell));
     }
 
     /// The outgoing replication stream, if the backend supports replicas.

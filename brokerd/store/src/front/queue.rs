@@ -19,9 +19,9 @@ const MAX_DELAY: Duration = Duration::from_secs(3600);
 
 pub(super) type ReplyTx<T> = oneshot::Sender<Result<T, StoreError>>;
 /// Called once, when the committer dequeues work.
-pub(super) type OnTaken = Box<dyn FnOnce() + Send>;
+pub(super) type DequeueCallback = Box<dyn FnOnce() + Send>;
 /// Called repeatedly while batches are late.
-type OnLate = Box<dyn Fn() + Send + Sync>;
+type LateBatchCallback = Box<dyn Fn() + Send + Sync>;
 
 #[derive(Debug)]
 pub(super) enum Work {
@@ -70,7 +70,7 @@ struct Pending {
     /// The shortest commit delay of the items since the queue was empty.
     delay: Duration,
     /// Callbacks of the callers that wait for queue capacity, each with one refused item.
-    on_taken: Vec<OnTaken>,
+    on_taken: Vec<DequeueCallback>,
 }
 
 #[derive(Default)]
@@ -83,7 +83,7 @@ pub(super) struct Queue {
     busy_since: Mutex<Option<Instant>>,
     /// The error for which a batch is being retried. Requests fail with it at once.
     retry_error: Mutex<Option<StoreError>>,
-    on_late: Mutex<Vec<OnLate>>,
+    on_late: Mutex<Vec<LateBatchCallback>>,
     settings: Settings,
     pub(super) wake: Notify,
     pub(super) counters: Counters,
@@ -131,7 +131,7 @@ impl Queue {
         Ok(())
     }
 
-    pub(super) fn hurry(&self) {
+    pub(super) fn end_commit_delay(&self) {
         self.shorten_delay(self.pending.lock(), Duration::ZERO);
     }
 
@@ -195,37 +195,37 @@ impl Queue {
     /// The reason for refusing requests, if any.
     pub(super) fn current_error(&self) -> Option<StoreError> {
         let known = self.retry_error.lock().clone();
-        known.or_else(|| self.overdue().map(StoreError::Unavailable))
+        known.or_else(|| self.overdue_reason().map(StoreError::Unavailable))
     }
 
-    fn overdue(&self) -> Option<String> {
+    fn overdue_reason(&self) -> Option<String> {
         let busy = self.busy_since.lock().map(|begun| begun.elapsed()).filter(|busy| *busy > self.settings.timeout)?;
         Some(format!("no answer for {} s", busy.as_secs()))
     }
 
     /// Notifies waiting callers if the backend blocks the committer, which cannot do so itself.
     pub(super) fn report_if_overdue(&self) {
-        if let Some(why) = self.overdue() {
+        if let Some(why) = self.overdue_reason() {
             let is_known = *self.state.lock() != State::Ok;
             if !is_known {
                 self.set_state(State::Down(why.clone()));
                 self.wake.notify_one(); // the committer may have just finished, and must then correct the state
             }
             self.refuse_requests(&StoreError::Unavailable(why));
-            self.report_late();
+            self.run_late_callbacks();
         }
     }
 
-    pub(super) fn when_late(&self, tell: OnLate) {
+    pub(super) fn add_late_callback(&self, tell: LateBatchCallback) {
         self.on_late.lock().push(tell);
     }
 
-    pub(super) fn report_late(&self) {
+    pub(super) fn run_late_callbacks(&self) {
         self.on_late.lock().iter().for_each(|tell| tell());
     }
 
     /// Calls `tell` after the next removal from the queue, or at once if it is empty.
-    pub(super) fn when_taken(&self, tell: OnTaken) {
+    pub(super) fn on_next_dequeue(&self, tell: DequeueCallback) {
         let mut waiting = self.pending.lock();
         if waiting.items.is_empty() {
             drop(waiting);
@@ -259,7 +259,7 @@ impl Queue {
 
     pub(super) fn state(&self) -> State {
         let known = self.state.lock().clone();
-        if known == State::Ok { self.overdue().map_or(State::Ok, State::Down) } else { known }
+        if known == State::Ok { self.overdue_reason().map_or(State::Ok, State::Down) } else { known }
     }
 
     /// Restarts the timer for the backend's operation, or stops it.

@@ -18,14 +18,14 @@ const MAX_WAITING: usize = 1024;
 type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 #[derive(Debug)]
-pub(super) enum Reads {
+pub(super) enum ReadExecutor {
     /// Runs reads one after the other.
     Thread(Option<mpsc::Sender<Job>>, Option<std::thread::JoinHandle<()>>),
     /// Runs reads concurrently.
     Runtime(tokio::runtime::Handle),
 }
 
-impl Reads {
+impl ReadExecutor {
     pub(super) fn on_a_thread() -> std::io::Result<Self> {
         let (sender, mut jobs) = mpsc::channel::<Job>(MAX_WAITING);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;

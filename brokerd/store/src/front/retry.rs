@@ -88,7 +88,7 @@ impl Committer {
             self.queue.counters.retries.fetch_add(1, Relaxed);
             self.queue.set_retry_error(Some(&error));
             if is_late {
-                self.queue.report_late();
+                self.queue.run_late_callbacks();
                 failures = if catch_panic(self.backend.probe()).await.flatten().is_ok() { failures + 1 } else { 0 };
                 if failures >= MAX_FAILURES {
                     self.queue.set_retry_error(None);

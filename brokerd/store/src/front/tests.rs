@@ -37,10 +37,10 @@ impl Backend for MockBackend {
         drop(self.disk.lock());
         for op in batches.iter().flat_map(|ops| ops.iter()) {
             match op {
-                Op::PutRetained { topic, .. } if &**topic == REJECTED => {
+                Op::PutRetained { topic, .. } if &**topic == REJECTED_TOPIC => {
                     return Err(StoreError::Refused("too large".into()));
                 }
-                Op::PutRetained { topic, .. } if &**topic == DISCONNECTS => return Err(unavailable()),
+                Op::PutRetained { topic, .. } if &**topic == DISCONNECTING_TOPIC => return Err(unavailable()),
                 _ => {}
             }
         }
@@ -55,7 +55,7 @@ impl Backend for MockBackend {
         if self.is_stuck {
             std::future::pending::<()>().await;
         }
-        assert_ne!(&*claim.client_id, PANICS);
+        assert_ne!(&*claim.client_id, PANICKING_CLIENT_ID);
         self.inner.claim(claim).await
     }
     async fn claim_all(&self, claims: &[Claim]) -> Vec<Result<Claimed, StoreError>> {
@@ -91,10 +91,10 @@ impl Backend for MockBackend {
 }
 
 /// The backend panics when this client claims its session.
-const PANICS: &str = "panics";
+const PANICKING_CLIENT_ID: &str = "panics";
 /// The backend rejects the first topic permanently, and closes the connection for the second.
-const REJECTED: &str = "never";
-const DISCONNECTS: &str = "somehow";
+const REJECTED_TOPIC: &str = "never";
+const DISCONNECTING_TOPIC: &str = "somehow";
 /// Settings with this limit get a backend that hangs.
 const HANGING_MAX_OPS: usize = 77;
 
@@ -341,7 +341,7 @@ async fn backend_panic_fails_all_callers() {
     let is_down = |error: &StoreError| matches!(error, StoreError::Down(why) if why.contains("panicked"));
     assert!(is_down(&store.fetch(Sid(u64::MAX), 0, 1, 1).await.unwrap_err()));
     assert_eq!(store.fetch(Sid(1), 0, 1, 1).await, Ok(Vec::new()), "a read takes nobody else along");
-    let (with_it, panics) = tokio::join!(store.claim(claim("one")), store.claim(claim(PANICS)));
+    let (with_it, panics) = tokio::join!(store.claim(claim("one")), store.claim(claim(PANICKING_CLIENT_ID)));
     assert!(is_down(&with_it.unwrap_err()) && is_down(&panics.unwrap_err()));
     assert!(is_down(&submit(&store).await.unwrap().unwrap_err()));
     assert!(matches!(store.state(), State::Down(_)));
@@ -416,7 +416,7 @@ async fn refused_caller_is_notified_on_dequeue() {
 
 #[tokio::test(start_paused = true)]
 async fn unacceptable_batch_is_refused_alone() {
-    for topic in [REJECTED, DISCONNECTS] {
+    for topic in [REJECTED_TOPIC, DISCONNECTING_TOPIC] {
         let (store, told) = store(Settings::default(), []);
         let before = submit(&store);
         let (mut refused, answer) = batch();

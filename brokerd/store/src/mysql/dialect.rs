@@ -24,20 +24,20 @@ pub(super) fn render(statement: &Statement) -> Vec<String> {
             let select = "SELECT sid, epoch, node FROM brokerd_session WHERE sid IN";
             vec![format!("{select} ({sids}) ORDER BY sid FOR UPDATE")]
         }
-        Statement::Clients(clients) => chunks(clients.len(), MAX_KEYS, |rows| {
+        Statement::Clients(clients) => render_in_chunks(clients.len(), MAX_KEYS, |rows| {
             let which = in_list("client", clients, rows);
             format!("SELECT sid, epoch, node, client FROM brokerd_session WHERE {which} ORDER BY sid FOR UPDATE")
         }),
         Statement::Touch(mids, millis) => {
             let head =
                 format!("UPDATE brokerd_message SET created_at = {NOW} WHERE created_at < {NOW} - {millis} AND ");
-            chunks(mids.len(), MAX_KEYS, |rows| format!("{head}{}", in_list("mid", mids, rows)))
+            render_in_chunks(mids.len(), MAX_KEYS, |rows| format!("{head}{}", in_list("mid", mids, rows)))
         }
         Statement::Insert(table, known, columns) => insert(table, *known, columns),
         Statement::Delete(table, columns) => match (table.key, columns.as_slice()) {
             ([key], [values]) => {
                 let head = format!("DELETE FROM {} WHERE ", table.name);
-                chunks(values.len(), MAX_KEYS, |rows| format!("{head}{}", in_list(key, values, rows)))
+                render_in_chunks(values.len(), MAX_KEYS, |rows| format!("{head}{}", in_list(key, values, rows)))
             }
             (key, columns) => delete(table.name, columns, |values| {
                 let each = key.iter().zip(values).map(|(name, value)| format!("{name}={value}"));
@@ -104,7 +104,7 @@ fn delete(table: &str, columns: &[Column], which: impl Fn(&[String]) -> String) 
         which(&columns.iter().map(value).collect::<Vec<_>>())
     };
     let count = columns.first().map_or(0, Column::len);
-    chunks(count, MAX_KEYS, |rows| {
+    render_in_chunks(count, MAX_KEYS, |rows| {
         format!("DELETE FROM {table} WHERE {}", rows.map(one).collect::<Vec<_>>().join(" OR "))
     })
 }
@@ -121,7 +121,7 @@ fn in_list(name: &str, column: &Column, rows: std::ops::Range<usize>) -> String 
     text
 }
 
-fn chunks(count: usize, most: usize, make: impl Fn(std::ops::Range<usize>) -> String) -> Vec<String> {
+fn render_in_chunks(count: usize, most: usize, make: impl Fn(std::ops::Range<usize>) -> String) -> Vec<String> {
     (0..count).step_by(most).map(|from| make(from..(from + most).min(count))).collect()
 }
 

@@ -43,7 +43,7 @@ async fn open(settings: &ServerSettings, password_file: Option<&Path>) -> Result
     let server = Mysql::new(settings).map_err(|why| StoreError::Open(settings.address.clone(), why))?;
     let server = Mysql { password: Password::new(None, password_file), ..server };
     let opened = Sql::open(server, settings).await;
-    Ok(Arc::new(opened.map_err(|fault| fault.at_start(Mysql::NAME, &settings.address))?))
+    Ok(Arc::new(opened.map_err(|fault| fault.into_startup_error(Mysql::NAME, &settings.address))?))
 }
 
 pub(crate) struct Mysql {
@@ -111,7 +111,7 @@ impl Mysql {
 impl Server for Mysql {
     type Link = MysqlLink;
     const NAME: &'static str = "mysql";
-    const IDENTIFY: &'static str =
+    const IDENTITY_QUERY: &'static str =
         "SELECT CONCAT(@@hostname, ':', @@port, ':', @@server_id), @@global.read_only IN ('0', 'OFF')";
     const RAISE_SID: &'static [&'static str] = &[
         "INSERT INTO brokerd_session (sid, client, client_id, epoch, node) VALUES \

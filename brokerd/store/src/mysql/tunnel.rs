@@ -23,7 +23,7 @@ const TLS_FLAG: u8 = CapabilityFlags::CLIENT_SSL.bits().to_le_bytes()[1];
 const OK: u8 = 0;
 const ERROR: u8 = 0xff;
 /// `caching_sha2_password` has accepted the password, and OK follows without a reply.
-const FAST_LOGIN: &[u8] = &[1, 3];
+const FAST_AUTH_SUCCESS: &[u8] = &[1, 3];
 
 struct Packet {
     sequence: u8,
@@ -59,7 +59,7 @@ pub(super) async fn connect(options: Opts, trust: Arc<ClientConfig>) -> Result<C
     let name = format!("\0brokerd-mysql-{:016x}", platform::random()); // an abstract socket needs no file
     let listener = UnixListener::bind(&name)?;
     let tunnel = async {
-        let mut driver = accept_own(&listener).await?;
+        let mut driver = accept_from_this_process(&listener).await?;
         let server = log_in(&mut driver, &options, trust).await?;
         tokio::spawn(relay(driver, server));
         Ok(())
@@ -69,7 +69,7 @@ pub(super) async fn connect(options: Opts, trust: Arc<ClientConfig>) -> Result<C
 }
 
 /// Accepts only a connection from this process, because any process can connect to an abstract socket.
-async fn accept_own(listener: &UnixListener) -> io::Result<UnixStream> {
+async fn accept_from_this_process(listener: &UnixListener) -> io::Result<UnixStream> {
     loop {
         let (stream, _) = listener.accept().await?;
         if stream.peer_cred()?.pid() == Some(std::process::id().cast_signed()) {
@@ -98,7 +98,7 @@ async fn log_in(driver: &mut UnixStream, options: &Opts, trust: Arc<ClientConfig
         answer.write(driver, -1).await?;
         match &answer.payload[..] {
             [OK | ERROR, ..] => return Ok(server), // each command starts a new sequence
-            FAST_LOGIN => {}
+            FAST_AUTH_SUCCESS => {}
             _ => Packet::read(driver).await?.write(&mut server, 1).await?,
         }
     }

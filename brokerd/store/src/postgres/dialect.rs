@@ -10,7 +10,7 @@ use crate::sql::statement::{Column, OnConflict, Statement, Table, Value};
 const NOW: &str = "(extract(epoch from clock_timestamp()) * 1000)::bigint";
 
 #[derive(Debug)]
-pub(super) struct Rendered {
+pub(super) struct RenderedStatement {
     pub(super) text: String,
     pub(super) parameters: Vec<Parameter>,
 }
@@ -33,37 +33,37 @@ impl Parameter {
         }
     }
 
-    const fn array(&self) -> &'static str {
+    const fn sql_array_type(&self) -> &'static str {
         if matches!(self, Self::Ints(_)) { "bigint[]" } else { "bytea[]" }
     }
 }
 
-pub(super) fn render(statement: &Statement) -> Vec<Rendered> {
-    let plain = |text: &str| Rendered { text: text.to_owned(), parameters: Vec::new() };
+pub(super) fn render(statement: &Statement) -> Vec<RenderedStatement> {
+    let plain = |text: &str| RenderedStatement { text: text.to_owned(), parameters: Vec::new() };
     match statement {
         Statement::Begin { is_durable: true } => vec![plain("BEGIN")],
         Statement::Begin { is_durable: false } => vec![plain("BEGIN"), plain("SET LOCAL synchronous_commit TO off")],
         Statement::Commit => vec![plain("COMMIT")],
         Statement::Rollback => vec![plain("ROLLBACK")],
         Statement::Text(text, values) => {
-            vec![Rendered { text: number_params(text), parameters: values.iter().map(scalar_param).collect() }]
+            vec![RenderedStatement { text: number_params(text), parameters: values.iter().map(scalar_param).collect() }]
         }
         Statement::Owners(sids) => {
             let sids = Parameter::Ints(sids.iter().copied().map(Some).collect());
             let text =
                 "SELECT sid, epoch, node FROM brokerd_session WHERE sid = ANY($1::bigint[]) ORDER BY sid FOR UPDATE";
-            vec![Rendered { text: text.to_owned(), parameters: vec![sids] }]
+            vec![RenderedStatement { text: text.to_owned(), parameters: vec![sids] }]
         }
         Statement::Clients(clients) => {
             let text = "SELECT sid, epoch, node, client FROM brokerd_session WHERE client = ANY($1::bytea[]) \
                         ORDER BY sid FOR UPDATE";
-            vec![Rendered { text: text.to_owned(), parameters: vec![array_param(clients)] }]
+            vec![RenderedStatement { text: text.to_owned(), parameters: vec![array_param(clients)] }]
         }
         Statement::Touch(mids, millis) => {
             let text = format!(
                 "UPDATE brokerd_message SET created_at = {NOW} WHERE mid = ANY($1::bytea[]) AND created_at < {NOW} - $2"
             );
-            vec![Rendered { text, parameters: vec![array_param(mids), Parameter::Int(Some(*millis))] }]
+            vec![RenderedStatement { text, parameters: vec![array_param(mids), Parameter::Int(Some(*millis))] }]
         }
         Statement::Insert(table, known, columns) => vec![insert(table, *known, columns)],
         Statement::Delete(table, columns) => {
@@ -79,7 +79,7 @@ pub(super) fn render(statement: &Statement) -> Vec<Rendered> {
     }
 }
 
-fn insert(table: &Table, known: OnConflict, columns: &[Column]) -> Rendered {
+fn insert(table: &Table, known: OnConflict, columns: &[Column]) -> RenderedStatement {
     let parameters: Vec<Parameter> = columns.iter().map(array_param).collect();
     let names = table.key.iter().chain(table.columns).copied().collect::<Vec<_>>().join(", ");
     let mut text = format!("INSERT INTO {} ({names}) SELECT * FROM {}", table.name, unnest(&parameters));
@@ -93,18 +93,18 @@ fn insert(table: &Table, known: OnConflict, columns: &[Column]) -> Rendered {
             write!(text, " ON CONFLICT ({key}) DO UPDATE SET {} WHERE {name}.stamp <= excluded.stamp", renew())
         }
     };
-    Rendered { text, parameters }
+    RenderedStatement { text, parameters }
 }
 
-fn delete(table: &str, columns: &[Column], on: &str) -> Rendered {
+fn delete(table: &str, columns: &[Column], on: &str) -> RenderedStatement {
     let parameters: Vec<Parameter> = columns.iter().map(array_param).collect();
     let names = (0..columns.len()).map(|n| format!("c{n}")).collect::<Vec<_>>().join(", ");
     let text = format!("DELETE FROM {table} t USING {} AS k ({names}) WHERE {on}", unnest(&parameters));
-    Rendered { text, parameters }
+    RenderedStatement { text, parameters }
 }
 
 fn unnest(parameters: &[Parameter]) -> String {
-    let arrays = parameters.iter().enumerate().map(|(n, one)| format!("${}::{}", n + 1, one.array()));
+    let arrays = parameters.iter().enumerate().map(|(n, one)| format!("${}::{}", n + 1, one.sql_array_type()));
     format!("unnest({})", arrays.collect::<Vec<_>>().join(", "))
 }
 

@@ -76,7 +76,7 @@ impl Insertion {
         let checked = if answers.iter().any(is_on) {
             Err(NotInserted::Misconfigured("the database is read-only: use the address of the primary server".into()))
         } else {
-            self.try_statement().await.map_err(NotInserted::in_statement)
+            self.try_statement().await.map_err(NotInserted::with_statement_context)
         };
         let rolled_back = self.client.batch_execute("ROLLBACK").await;
         checked.and(rolled_back.map_err(NotInserted::from))
@@ -128,7 +128,7 @@ impl Insertion {
 }
 
 impl NotInserted {
-    fn in_statement(mut self) -> Self {
+    fn with_statement_context(mut self) -> Self {
         if let Self::Refused(why) | Self::Denied(why) | Self::Misconfigured(why) = &mut self {
             why.insert_str(0, "the statement: ");
         }

@@ -9,7 +9,7 @@ use platform::hash::HashMap;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
-use super::dialect::{self, Parameter, Rendered};
+use super::dialect::{self, Parameter, RenderedStatement};
 use crate::sql::server::{Fault, Link};
 use crate::sql::statement::{Reply, Row, Statement, Value};
 
@@ -79,7 +79,11 @@ impl Link for PostgresLink {
     }
 }
 
-async fn execute(client: &Client, prepared: &tokio_postgres::Statement, words: &Rendered) -> Result<Reply, Error> {
+async fn execute(
+    client: &Client,
+    prepared: &tokio_postgres::Statement,
+    words: &RenderedStatement,
+) -> Result<Reply, Error> {
     let parameters: Vec<_> = words.parameters.iter().map(Parameter::as_sql).collect();
     if prepared.columns().is_empty() {
         return Ok(Reply { rows: Vec::new(), changed: client.execute(prepared, &parameters).await? });

@@ -144,7 +144,7 @@ impl LookupConn {
     }
 
     async fn query(&self, values: &[Option<String>]) -> Result<Rows, LookupError> {
-        let texts: Vec<Text<'_>> = values.iter().map(|value| Text(value.as_deref())).collect();
+        let texts: Vec<TextParameter<'_>> = values.iter().map(|value| TextParameter(value.as_deref())).collect();
         let types = self.types.iter().cloned().chain(std::iter::repeat(Type::UNKNOWN));
         let parameters: Vec<_> = texts.iter().map(|text| text as &(dyn ToSql + Sync)).zip(types).collect();
         let bound = self.client.query_typed_raw(&self.query, parameters).await;
@@ -190,9 +190,9 @@ impl From<Error> for LookupError {
 
 /// A parameter in text format. The server converts it to the type that the query needs, such as `inet` or `uuid`.
 #[derive(Debug)]
-struct Text<'a>(Option<&'a str>);
+struct TextParameter<'a>(Option<&'a str>);
 
-impl ToSql for Text<'_> {
+impl ToSql for TextParameter<'_> {
     fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn StdError + Sync + Send>> {
         let Some(text) = self.0 else { return Ok(IsNull::Yes) };
         out.extend_from_slice(text.as_bytes());

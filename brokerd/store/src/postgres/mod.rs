@@ -50,7 +50,7 @@ async fn open(settings: &ServerSettings, password_file: Option<&Path>) -> Result
     let password = Password::new(None, password_file);
     let server = Postgres { password, ..Postgres::new(settings).map_err(refused)? };
     let opened = Sql::open(server, settings).await;
-    Ok(Arc::new(opened.map_err(|fault| fault.at_start(Postgres::NAME, &settings.address))?))
+    Ok(Arc::new(opened.map_err(|fault| fault.into_startup_error(Postgres::NAME, &settings.address))?))
 }
 
 pub(crate) struct Postgres {
@@ -102,7 +102,7 @@ impl Postgres {
 impl Server for Postgres {
     type Link = PostgresLink;
     const NAME: &'static str = "postgres";
-    const IDENTIFY: &'static str = "SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, \
+    const IDENTITY_QUERY: &'static str = "SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, \
                                (current_setting('transaction_read_only') = 'off')::int";
     const RAISE_SID: &'static [&'static str] = &[
         "SELECT pg_advisory_xact_lock(7093864114)",

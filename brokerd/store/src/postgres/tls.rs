@@ -27,7 +27,7 @@ impl Connector {
 }
 
 impl MakeTlsConnect<Socket> for Connector {
-    type Stream = Encrypted;
+    type Stream = EncryptedStream;
     type TlsConnect = Handshake;
     type Error = io::Error;
 
@@ -43,31 +43,31 @@ pub(super) struct Handshake {
 }
 
 impl<S: Stream> TlsConnect<S> for Handshake {
-    type Stream = Encrypted;
+    type Stream = EncryptedStream;
     type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Encrypted>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = io::Result<EncryptedStream>> + Send>>;
 
     fn connect(self, socket: S) -> Self::Future {
         let socket: Box<dyn Stream> = Box::new(socket);
-        Box::pin(async move { stream::encrypt(socket, self.trust, &self.host).await.map(Encrypted) })
+        Box::pin(async move { stream::encrypt(socket, self.trust, &self.host).await.map(EncryptedStream) })
     }
 }
 
-pub(super) struct Encrypted(tokio_rustls::client::TlsStream<Box<dyn Stream>>);
+pub(super) struct EncryptedStream(tokio_rustls::client::TlsStream<Box<dyn Stream>>);
 
-impl TlsStream for Encrypted {
+impl TlsStream for EncryptedStream {
     fn channel_binding(&self) -> ChannelBinding {
         ChannelBinding::none()
     }
 }
 
-impl AsyncRead for Encrypted {
+impl AsyncRead for EncryptedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for Encrypted {
+impl AsyncWrite for EncryptedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, buf)
     }

@@ -15,39 +15,39 @@ use crate::record::Sid;
 /// and is then a separate call.
 const MAX_OPS: usize = 512;
 /// Larger batches are always divided. The server accepts about a million arguments, and a change takes three.
-const MAX_ATOMIC: usize = 250_000;
+const MAX_ATOMIC_OPS: usize = 250_000;
 const MAX_BYTES: usize = 1 << 20;
 /// Up to this size, the entries of a range are listed individually. This also removes flight records without an entry.
-const SHORT_RANGE: u64 = 64;
+const MAX_SHORT_RANGE_LEN: u64 = 64;
 
 /// The changes of one session in a batch, or those without a session.
-struct Part<'a> {
+struct SessionOps<'a> {
     batch: usize,
     owner: Option<(Sid, u64)>,
     ops: Vec<&'a Op>,
 }
 
-impl Part<'_> {
-    fn has_received(&self) -> bool {
+impl SessionOps<'_> {
+    fn has_received_op(&self) -> bool {
         self.ops.iter().any(|op| matches!(op, Op::Received { .. }))
     }
 }
 
 #[derive(Default)]
-pub(super) struct Call<'a> {
-    parts: Vec<Part<'a>>,
+pub(super) struct ScriptCall<'a> {
+    parts: Vec<SessionOps<'a>>,
     bodies: Vec<(MessageId, &'a SharedMessage)>,
     body_ids: HashSet<MessageId>,
     ops: usize,
     bytes: usize,
 }
 
-pub(super) fn split_batches<'a>(batches: &[&'a [Op]]) -> Vec<Call<'a>> {
-    let mut calls: Vec<Call<'a>> = Vec::new();
+pub(super) fn split_batches<'a>(batches: &[&'a [Op]]) -> Vec<ScriptCall<'a>> {
+    let mut calls: Vec<ScriptCall<'a>> = Vec::new();
     for (batch, ops) in batches.iter().enumerate() {
         let mut bodies: HashMap<MessageId, &SharedMessage> = HashMap::default();
         let mut places: HashMap<Option<(Sid, u64)>, usize> = HashMap::default();
-        let mut parts: Vec<Part<'a>> = Vec::new();
+        let mut parts: Vec<SessionOps<'a>> = Vec::new();
         for op in *ops {
             if let Op::PutMessage(id, message) = op {
                 bodies.insert(*id, message);
@@ -55,20 +55,20 @@ pub(super) fn split_batches<'a>(batches: &[&'a [Op]]) -> Vec<Call<'a>> {
             }
             let owner = op.owner();
             let place = *places.entry(owner).or_insert_with(|| {
-                parts.push(Part { batch, owner, ops: Vec::new() });
+                parts.push(SessionOps { batch, owner, ops: Vec::new() });
                 parts.len() - 1
             });
             parts[place].ops.push(op);
         }
         // Store a received PUBLISH together with its entries in all queues. If the batch is too large, store it after
         // them. A publisher that loses its connection in between sends the message again, and nothing is lost.
-        let is_whole = ops.len() <= MAX_ATOMIC && parts.iter().any(Part::has_received);
-        parts.sort_by_key(Part::has_received);
+        let is_whole = ops.len() <= MAX_ATOMIC_OPS && parts.iter().any(SessionOps::has_received_op);
+        parts.sort_by_key(SessionOps::has_received_op);
         for (place, part) in parts.into_iter().enumerate() {
             let more = if is_whole { ops.len() } else { part.ops.len() };
             let is_divided = !is_whole || place == 0;
             if is_divided && calls.last().is_none_or(|call| call.is_full_with(more)) {
-                calls.push(Call::default());
+                calls.push(ScriptCall::default());
             }
             if let Some(call) = calls.last_mut() {
                 call.add(part, &bodies);
@@ -78,12 +78,12 @@ pub(super) fn split_batches<'a>(batches: &[&'a [Op]]) -> Vec<Call<'a>> {
     calls
 }
 
-impl<'a> Call<'a> {
+impl<'a> ScriptCall<'a> {
     fn is_full_with(&self, ops: usize) -> bool {
         self.ops + ops > MAX_OPS || self.bytes > MAX_BYTES
     }
 
-    fn add(&mut self, part: Part<'a>, bodies: &HashMap<MessageId, &'a SharedMessage>) {
+    fn add(&mut self, part: SessionOps<'a>, bodies: &HashMap<MessageId, &'a SharedMessage>) {
         for op in &part.ops {
             self.bytes += op.size();
             let Op::Enqueue { entry: Entry { body: Body::Shared(id, _), .. }, .. } = **op else { continue };
@@ -96,7 +96,7 @@ impl<'a> Call<'a> {
         self.parts.push(part);
     }
 
-    pub(super) fn grows(&self) -> bool {
+    pub(super) fn has_additions(&self) -> bool {
         self.parts.iter().flat_map(|part| &part.ops).any(|op| op.grows())
     }
 
@@ -117,7 +117,7 @@ impl<'a> Call<'a> {
         short
     }
 
-    pub(super) fn part(&self, place: usize) -> Option<(usize, Sid)> {
+    pub(super) fn batch_and_sid_at(&self, place: usize) -> Option<(usize, Sid)> {
         let part = self.parts.get(place.checked_sub(1)?)?;
         Some((part.batch, part.owner?.0))
     }
@@ -143,13 +143,13 @@ impl<'a> Call<'a> {
 
 fn step_count(op: &Op) -> usize {
     match op {
-        Op::AckRange { first, last, .. } if is_short(*first, *last) => (*first..=*last).count(),
+        Op::AckRange { first, last, .. } if is_short_range(*first, *last) => (*first..=*last).count(),
         _ => 1,
     }
 }
 
-const fn is_short(first: u64, last: u64) -> bool {
-    last.saturating_sub(first) < SHORT_RANGE
+const fn is_short_range(first: u64, last: u64) -> bool {
+    last.saturating_sub(first) < MAX_SHORT_RANGE_LEN
 }
 
 /// Writes each change as a letter and two values: see `lua/apply.lua`.
@@ -165,10 +165,12 @@ fn write_op(op: &Op, command: &mut Cmd, scratch: &mut Vec<u8>) {
             format::encode_entry(entry, scratch);
             put("E", scratch, rows::score(entry.expires_at).as_bytes());
         }
-        Op::Sent { seq, packet_id, .. } => put("S", &seq.to_be_bytes(), &format::encode_sent(*packet_id, false)),
-        Op::Released { seq, packet_id, .. } => put("R", &seq.to_be_bytes(), &format::encode_sent(*packet_id, true)),
+        Op::Sent { seq, packet_id, .. } => put("S", &seq.to_be_bytes(), &format::encode_in_flight(*packet_id, false)),
+        Op::Released { seq, packet_id, .. } => {
+            put("R", &seq.to_be_bytes(), &format::encode_in_flight(*packet_id, true))
+        }
         Op::Ack { seq, .. } => put("A", &seq.to_be_bytes(), b""),
-        Op::AckRange { first, last, .. } if is_short(*first, *last) => {
+        Op::AckRange { first, last, .. } if is_short_range(*first, *last) => {
             (*first..=*last).for_each(|seq| put("A", &seq.to_be_bytes(), b""));
         }
         Op::AckRange { first, last, .. } => put("G", &first.to_be_bytes(), &last.to_be_bytes()),
@@ -223,10 +225,10 @@ mod tests {
         assert_eq!(sizes(&[&many[..100], &received, &many[..100]]), [100, 601, 100]);
         let few = [received[0].clone(), received[1].clone()];
         assert_eq!(sizes(&[&many[..511], &few]), [511, 2], "nor between two calls");
-        let more: Vec<Op> = received.iter().cloned().chain((0..MAX_ATOMIC as u64).map(enqueue)).collect();
+        let more: Vec<Op> = received.iter().cloned().chain((0..MAX_ATOMIC_OPS as u64).map(enqueue)).collect();
         let divided = split_batches(&[&more]);
         assert!(
-            divided.len() > 1 && divided.last().unwrap().parts.last().unwrap().has_received(),
+            divided.len() > 1 && divided.last().unwrap().parts.last().unwrap().has_received_op(),
             "too much: it comes last"
         );
     }

@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use redis::{Cmd, Value};
 
-use super::calls::{self, Call};
+use super::calls::{self, ScriptCall};
 use super::link::{Conn, Refusal};
 use super::scripts::Script;
-use super::{Process, Server, rows};
+use super::{Server, WriterIdentity, rows};
 use crate::backend::Expired;
 use crate::error::StoreError;
 use crate::op::{Op, Outcome};
@@ -17,7 +17,7 @@ use crate::record::UnixMillis;
 /// Entries of ended sessions that one call removes.
 const SWEEP_LIMIT: usize = 500;
 /// Sessions that one round trip fences.
-const FENCE_PAGE: usize = 500;
+const SESSIONS_PER_FENCE_CALL: usize = 500;
 /// Sessions and entries that one call checks.
 const EXPIRE_LIMIT: usize = 500;
 
@@ -25,7 +25,7 @@ impl Server {
     /// Creates a numbered call of a script that writes.
     pub(super) fn numbered_call(&self, open: &Conn, script: Script) -> Cmd {
         let number = self.calls.fetch_add(1, Relaxed) + 1;
-        let mut command = open.call(script, &self.prefix);
+        let mut command = open.script_command(script, &self.prefix);
         match self.process.get() {
             Some(process) => command.arg(&process.writer).arg(number).arg(&*process.node),
             None => command.arg(&self.writer).arg(number).arg(""),
@@ -69,7 +69,7 @@ impl Server {
         &self,
         open: &Conn,
         script: Script,
-        calls: &[Call<'_>],
+        calls: &[ScriptCall<'_>],
     ) -> Result<Vec<Result<Value, Refusal>>, StoreError> {
         let mut pipeline = redis::pipe();
         for call in calls {
@@ -77,7 +77,7 @@ impl Server {
             call.write(&mut command);
             pipeline.add_command(command);
         }
-        pipeline.add_command(open.call(Script::Writable, &self.prefix));
+        pipeline.add_command(open.script_command(Script::Writable, &self.prefix));
         pipeline.cmd("HLEN").arg(self.key("bodies"));
         let mut answers = self.changes.run(open, &mut pipeline).await?;
         let shared = answers.pop().unwrap_or(Ok(Value::Nil))?;
@@ -88,14 +88,14 @@ impl Server {
 
     fn record_outcomes(
         &self,
-        calls: &[Call<'_>],
+        calls: &[ScriptCall<'_>],
         answers: Vec<Result<Value, Refusal>>,
         outcomes: &mut [Outcome],
     ) -> Result<(), StoreError> {
         for (call, answer) in calls.iter().zip(answers) {
             let refused: Vec<i64> = self.changes.parse(answer?)?;
             for place in refused {
-                let part = usize::try_from(place.unsigned_abs()).ok().and_then(|at| call.part(at));
+                let part = usize::try_from(place.unsigned_abs()).ok().and_then(|at| call.batch_and_sid_at(at));
                 match part {
                     Some((batch, _)) if place < 0 => outcomes[batch].is_unreceived = true,
                     Some((batch, sid)) => outcomes[batch].fenced.push(sid),
@@ -108,8 +108,8 @@ impl Server {
 
     /// Asks the server whether it has memory again. While the store is full, callers submit no additions that would
     /// show it.
-    async fn check_memory(&self, open: &Conn, calls: &[Call<'_>]) -> Result<(), StoreError> {
-        let has_room = calls.iter().any(Call::grows) || {
+    async fn check_memory(&self, open: &Conn, calls: &[ScriptCall<'_>]) -> Result<(), StoreError> {
+        let has_room = calls.iter().any(ScriptCall::has_additions) || {
             let mut info = redis::cmd("INFO");
             info.arg("memory");
             let text: String = self.changes.query(open, info).await?;
@@ -126,14 +126,15 @@ impl Server {
     /// defeat pending claims of other nodes. Sessions that another node has claimed meanwhile stay there.
     pub(super) async fn fence_node(&self, node: &str) -> Result<(), StoreError> {
         let open = self.writer().await?;
-        let mut begin = open.call(Script::Begin, &self.prefix);
+        let mut begin = open.script_command(Script::Begin, &self.prefix);
         begin.arg(node).arg(&self.writer);
         let since: String = self.changes.query(&open, begin).await?;
         let writer = since + &self.writer;
-        let _ = self.process.set(Process { node: node.into(), writer }); // the value never changes
+        let _ = self.process.set(WriterIdentity { node: node.into(), writer }); // the value never changes
         let mut after = None;
         loop {
-            let page = self.session_page(&self.reader_on_writer(open.clone()), after, FENCE_PAGE, false).await?;
+            let page =
+                self.session_page(&self.reader_on_writer(open.clone()), after, SESSIONS_PER_FENCE_CALL, false).await?;
             let mut pipeline = redis::pipe();
             for head in page.items.iter().filter(|head| *head.node == *node) {
                 let mut command = self.numbered_call(&open, Script::Claim);
@@ -154,10 +155,10 @@ impl Server {
 
     pub(super) async fn expire_some(&self, now: UnixMillis, limit: usize) -> Result<Expired, StoreError> {
         let open = self.writer().await?;
-        let mut command = open.call(Script::Expire, &self.prefix);
+        let mut command = open.script_command(Script::Expire, &self.prefix);
         command.arg(now).arg(limit.clamp(1, EXPIRE_LIMIT));
-        type Answer = (Vec<(Vec<u8>, String)>, Vec<(Vec<u8>, Vec<u8>)>, u8);
-        let (ended, gone, is_round): Answer = self.changes.query(&open, command).await?;
+        type ExpireReply = (Vec<(Vec<u8>, String)>, Vec<(Vec<u8>, Vec<u8>)>, u8);
+        let (ended, gone, is_round): ExpireReply = self.changes.query(&open, command).await?;
         let entry =
             |(sid, seq): (Vec<u8>, Vec<u8>)| Some((rows::read_sid(&sid)?, u64::from_be_bytes(seq.try_into().ok()?)));
         if !ended.is_empty() || is_round != 0 {
@@ -176,7 +177,7 @@ impl Server {
             return Ok(false);
         }
         let open = self.writer().await?;
-        let mut command = open.call(Script::Sweep, &self.prefix);
+        let mut command = open.script_command(Script::Sweep, &self.prefix);
         command.arg(SWEEP_LIMIT);
         let (more, shared): (u8, u64) = self.changes.query(&open, command).await?;
         self.shared_messages.store(shared, Relaxed);

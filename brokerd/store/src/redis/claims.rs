@@ -40,8 +40,11 @@ impl Server {
         // Only this node may change the sessions now. Read on the same connection, because another server may not have
         // the claims yet.
         let sids: Vec<Sid> = granted.iter().filter_map(|one| one.as_ref().ok()).copied().collect();
-        let heads =
-            if sids.is_empty() { Vec::new() } else { self.heads(&self.reader_on_writer(open), &sids, true).await? };
+        let heads = if sids.is_empty() {
+            Vec::new()
+        } else {
+            self.read_session_heads(&self.reader_on_writer(open), &sids, true).await?
+        };
         let mut heads: HashMap<Sid, SessionHead> = heads.into_iter().map(|head| (head.sid, head)).collect();
         let mut claimed = |sid: Sid, claim: &Claim| match heads.remove(&sid) {
             Some(head) => Ok(Claimed { sid, record: head.record, queue: head.queue, received: head.received }),

@@ -100,27 +100,29 @@ mod tests {
     const GOOD_INFO: &str = "redis_version:7.0.15\r\nmaxmemory:0\r\nmaxmemory_policy:allkeys-lru\r\naof_enabled:1\r\n\
                         cluster_enabled:0\r\n";
 
-    fn fsync(value: &str, not_on_rewrite: &str) -> Settings {
+    fn fsync_settings(value: &str, not_on_rewrite: &str) -> Settings {
         [(FSYNC.to_owned(), value.to_owned()), (NOT_ON_REWRITE.to_owned(), not_on_rewrite.to_owned())].into()
     }
 
     #[test]
     fn durable_redis_gets_no_warning() {
-        let always = fsync("always", "no");
+        let always = fsync_settings("always", "no");
         assert_eq!((why_unsupported(GOOD_INFO), warnings(GOOD_INFO, Some(&always))), (None, Vec::new()));
     }
 
     #[test]
     fn weak_redis_setting_is_named() {
-        let always = fsync("always", "no");
+        let always = fsync_settings("always", "no");
         let evicts = GOOD_INFO.replace("maxmemory:0", "maxmemory:1000");
         assert!(warnings(&evicts, Some(&always))[0].contains("maxmemory-policy is allkeys-lru"));
         let spares = evicts.replace("allkeys-lru", "volatile-ttl");
         assert_eq!(warnings(&spares, Some(&always)), Vec::<String>::new(), "it takes only what has an end");
         let forgets = GOOD_INFO.replace("aof_enabled:1", "aof_enabled:0");
         assert!(warnings(&forgets, Some(&always))[0].contains("appendonly is no"));
-        assert!(warnings(GOOD_INFO, Some(&fsync("everysec", "no")))[0].contains("appendfsync is everysec"));
-        assert!(warnings(GOOD_INFO, Some(&fsync("always", "yes")))[0].contains("no-appendfsync-on-rewrite is yes"));
+        assert!(warnings(GOOD_INFO, Some(&fsync_settings("everysec", "no")))[0].contains("appendfsync is everysec"));
+        assert!(
+            warnings(GOOD_INFO, Some(&fsync_settings("always", "yes")))[0].contains("no-appendfsync-on-rewrite is yes")
+        );
         assert!(warnings(GOOD_INFO, None)[0].contains("is refused"));
     }
 

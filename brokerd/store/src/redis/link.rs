@@ -28,7 +28,7 @@ use crate::stream::{self, Stream};
 const WRITE_BUFFER: usize = 64 << 10;
 
 /// The connection's I/O task. Dropping it ends the task, even if the server is silent.
-pub(super) type Driver = Arc<JoinSet<()>>;
+pub(super) type IoTask = Arc<JoinSet<()>>;
 
 pub(super) struct Link {
     address: String,
@@ -53,7 +53,7 @@ impl std::fmt::Debug for Link {
 #[derive(Clone, Debug)]
 pub(super) struct Conn {
     connection: MultiplexedConnection,
-    _driver: Driver,
+    _driver: IoTask,
     /// The digests of the scripts, in the order of [`Script::ALL`].
     digests: Arc<[String]>,
     /// Counts the connections of a link, starting at 1.
@@ -64,7 +64,7 @@ pub(super) struct Conn {
 
 impl Conn {
     /// Creates a call of a script. The script's own arguments must follow.
-    pub(super) fn call(&self, script: Script, prefix: &str) -> Cmd {
+    pub(super) fn script_command(&self, script: Script, prefix: &str) -> Cmd {
         let mut call = redis::cmd("EVALSHA");
         call.arg(&self.digests[script as usize]).arg(1).arg(prefix);
         call
@@ -94,11 +94,13 @@ impl Link {
             _ if !matches!(info.addr(), ConnectionAddr::TcpTls { .. }) => {
                 settings.authorities.as_ref().map(|_| Err("tls_ca needs an address with rediss://".to_owned()))
             }
-            Some(given) => {
-                Some(pem::certificates_in(given.clone()).and_then(tls::trusting).map_err(|why| format!("tls_ca {why}")))
-            }
+            Some(given) => Some(
+                pem::certificates_in(given.clone())
+                    .and_then(tls::client_trusting)
+                    .map_err(|why| format!("tls_ca {why}")),
+            ),
             None => {
-                let trust = tls::trusting(rustls_native_certs::load_native_certs().certs);
+                let trust = tls::client_trusting(rustls_native_certs::load_native_certs().certs);
                 Some(trust.map_err(|_| "this machine has no trusted CA certificates: set tls_ca".to_owned()))
             }
         };
@@ -138,7 +140,7 @@ impl Link {
     }
 
     /// Opens and authenticates a connection, without loading the store's scripts.
-    pub(super) async fn log_in(&self, meter: Option<&Meter>) -> RedisResult<(MultiplexedConnection, Driver)> {
+    pub(super) async fn log_in(&self, meter: Option<&Meter>) -> RedisResult<(MultiplexedConnection, IoTask)> {
         let config = AsyncConnectionConfig::new()
             .set_response_timeout(Some(self.timeout))
             .set_write_backpressure_boundary(WRITE_BUFFER);
@@ -197,7 +199,7 @@ impl Link {
         let (number, run_id) =
             (self.connect_count.fetch_add(1, Relaxed) + 1, guarantees::info_field(&info, "run_id").unwrap_or_default());
         let open = Conn { connection, _driver: driver, digests: digests.into(), number, run_id: run_id.into() };
-        let mut ask = open.call(Script::Rights, &self.prefix);
+        let mut ask = open.script_command(Script::Rights, &self.prefix);
         ask.arg(Script::used_commands());
         let lacks: Vec<String> = ask.query_async(&mut open.connection.clone()).await.map_err(failed)?;
         if !lacks.is_empty() {

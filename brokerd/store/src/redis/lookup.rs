@@ -6,7 +6,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{RedisError, Value};
 
 use super::RedisSettings;
-use super::link::{Driver, Link};
+use super::link::{IoTask, Link};
 use crate::lookup::{Cell, Connect, ConnectError, Connection, Database, LookupError, Rows};
 use crate::metered::Meter;
 
@@ -15,7 +15,7 @@ pub(crate) struct Server(Link);
 struct LookupConn {
     connection: MultiplexedConnection,
     meter: Meter,
-    _driver: Driver,
+    _driver: IoTask,
 }
 
 impl Server {

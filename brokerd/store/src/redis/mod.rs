@@ -86,7 +86,7 @@ struct Server {
     /// The last server whose settings were checked.
     checked_run_id: Mutex<Arc<str>>,
     /// Set by `fence`.
-    process: OnceLock<Process>,
+    process: OnceLock<WriterIdentity>,
     /// Whether the last change that needed memory was refused.
     is_full: AtomicBool,
     /// Whether ended sessions may have left rows.
@@ -96,7 +96,7 @@ struct Server {
 }
 
 #[derive(Debug)]
-struct Process {
+struct WriterIdentity {
     node: Box<str>,
     /// The start time and the writer. A later process of the node sorts after it.
     writer: String,

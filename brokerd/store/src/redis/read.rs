@@ -20,10 +20,10 @@ use crate::record::Sid;
 const PAGE_ROWS: usize = 1000;
 /// The approximate number of message bytes in a call.
 const PAGE_BYTES: usize = 1 << 20;
-const HEADS_PER_CALL: usize = 100;
+const SESSIONS_PER_CALL: usize = 100;
 
 /// The epoch, node, client and record of a session.
-type Row = (Option<u64>, Option<String>, Option<String>, Option<Vec<u8>>);
+type SessionRow = (Option<u64>, Option<String>, Option<String>, Option<Vec<u8>>);
 
 impl Server {
     pub(super) async fn fetch_page(
@@ -36,7 +36,7 @@ impl Server {
         let (mut page, mut bytes, mut after) = (Vec::new(), 0, rows::lower_bound(&after.to_be_bytes()));
         let reader = self.reader().await?;
         while page.len() < max_n && (bytes < max_bytes || page.is_empty()) {
-            let mut command = reader.open.call(Script::Fetch, &self.prefix);
+            let mut command = reader.open.script_command(Script::Fetch, &self.prefix);
             let room = (max_bytes - bytes.min(max_bytes)).clamp(1, PAGE_BYTES);
             command.arg(rows::sid(sid)).arg(&after[..]).arg((max_n - page.len()).min(PAGE_ROWS)).arg(room);
             let (more, found): (u8, Vec<Vec<u8>>) = reader.query(command).await?;
@@ -44,7 +44,7 @@ impl Server {
                 if page.len() >= max_n || (bytes >= max_bytes && !page.is_empty()) {
                     break;
                 }
-                let Some(stored) = decode_stored(&pair[0], &pair[1]) else {
+                let Some(stored) = decode_stored_entry(&pair[0], &pair[1]) else {
                     self.report_corrupt("entry", rows::sid(sid));
                     continue;
                 };
@@ -66,18 +66,18 @@ impl Server {
         with_queues: bool,
     ) -> Result<Page<SessionHead, Sid>, StoreError> {
         let from = after.map_or_else(|| b"-".to_vec(), |sid| [b"(", rows::sid(sid).as_bytes()].concat());
-        let found: Vec<Vec<u8>> = self.range(reader, "sessions", &from, limit).await?;
+        let found: Vec<Vec<u8>> = self.read_range(reader, "sessions", &from, limit).await?;
         let sids: Vec<Sid> = found.iter().filter_map(|sid| rows::read_sid(sid)).collect();
         let next = sids.last().copied().filter(|_| found.len() >= limit);
         let mut items = Vec::with_capacity(sids.len());
-        for some in sids.chunks(HEADS_PER_CALL) {
-            items.extend(self.heads(reader, some, with_queues).await?);
+        for some in sids.chunks(SESSIONS_PER_CALL) {
+            items.extend(self.read_session_heads(reader, some, with_queues).await?);
         }
         Ok(Page { items, next })
     }
 
     /// Reads the current state of sessions. Leaves out ended ones.
-    pub(super) async fn heads(
+    pub(super) async fn read_session_heads(
         &self,
         reader: &Reader<'_>,
         sids: &[Sid],
@@ -89,7 +89,7 @@ impl Server {
             let fields = ["epoch", "node", "client", "record"];
             pipeline.cmd("HMGET").arg(self.key("session:") + &sid).arg(&fields);
             if with_queues {
-                let mut command = reader.open.call(Script::Waiting, &self.prefix);
+                let mut command = reader.open.script_command(Script::Waiting, &self.prefix);
                 command.arg(&sid).arg("-").arg(PAGE_ROWS);
                 pipeline.add_command(command);
                 pipeline.cmd("HGETALL").arg(self.key("flight:") + &sid);
@@ -98,7 +98,7 @@ impl Server {
         let mut answers = reader.query_all(&mut pipeline).await?.into_iter();
         let mut heads = Vec::with_capacity(sids.len());
         for sid in sids {
-            let head = self.parse_head(*sid, reader.parse(answers.next().unwrap_or(Value::Nil))?);
+            let head = self.parse_session_head(*sid, reader.parse(answers.next().unwrap_or(Value::Nil))?);
             let queue = if with_queues { answers.next().zip(answers.next()) } else { None };
             let Some(mut head) = head else { continue };
             if let Some((waiting, flight)) = queue {
@@ -110,7 +110,7 @@ impl Server {
         Ok(heads)
     }
 
-    fn parse_head(&self, sid: Sid, row: Row) -> Option<SessionHead> {
+    fn parse_session_head(&self, sid: Sid, row: SessionRow) -> Option<SessionHead> {
         let (Some(epoch), node, client_id, record) = row else { return None };
         let record = record.and_then(|bytes| {
             let record = format::decode_session(&bytes);
@@ -129,7 +129,7 @@ impl Server {
         let mut is_full = found.len() >= PAGE_ROWS;
         while let Some((last, _)) = found.last().filter(|_| is_full) {
             let after = rows::lower_bound(&last[..8.min(last.len())]);
-            let mut command = reader.open.call(Script::Waiting, &self.prefix);
+            let mut command = reader.open.script_command(Script::Waiting, &self.prefix);
             command.arg(rows::sid(sid)).arg(after).arg(PAGE_ROWS);
             let page: Vec<(Vec<u8>, u64)> = reader.query(command).await?;
             is_full = page.len() >= PAGE_ROWS;
@@ -151,7 +151,7 @@ impl Server {
         }
         head.received.sort_unstable();
         for (member, size) in waiting {
-            match decode_waiting(member, *size, &mut sent) {
+            match decode_waiting_entry(member, *size, &mut sent) {
                 Some(waiting) => head.queue.push(waiting),
                 None => self.report_corrupt("entry", rows::sid(head.sid)),
             }
@@ -171,7 +171,7 @@ impl Server {
     ) -> Result<Page<Retained, Box<str>>, StoreError> {
         let from = after.map_or_else(|| b"-".to_vec(), |topic| [b"(", topic.as_bytes()].concat());
         let reader = self.reader().await?;
-        let topics: Vec<Vec<u8>> = self.range(&reader, "topics", &from, limit).await?;
+        let topics: Vec<Vec<u8>> = self.read_range(&reader, "topics", &from, limit).await?;
         let Some(last) = topics.last() else { return Ok(Page { items: Vec::new(), next: None }) };
         let next = Some(String::from_utf8_lossy(last).into()).filter(|_| topics.len() >= limit);
         let mut command = redis::cmd("HMGET");
@@ -194,7 +194,7 @@ impl Server {
         limit: usize,
     ) -> Result<Page<Delayed, MessageId>, StoreError> {
         let from = after.map_or_else(|| b"-".to_vec(), |id| rows::lower_bound(&format::encode_id(id)));
-        let members: Vec<Vec<u8>> = self.range(&self.reader().await?, "delayed", &from, limit).await?;
+        let members: Vec<Vec<u8>> = self.read_range(&self.reader().await?, "delayed", &from, limit).await?;
         let mut items = Vec::with_capacity(members.len());
         for (key, record) in members.iter().filter_map(|member| member.split_at_checked(18)) {
             match format::decode_delayed(key, record) {
@@ -207,7 +207,7 @@ impl Server {
         Ok(Page { items, next })
     }
 
-    async fn range(
+    async fn read_range(
         &self,
         reader: &Reader<'_>,
         name: &str,
@@ -220,7 +220,7 @@ impl Server {
     }
 }
 
-fn decode_stored(member: &[u8], body: &[u8]) -> Option<Stored> {
+fn decode_stored_entry(member: &[u8], body: &[u8]) -> Option<Stored> {
     let (seq, entry) = member.split_at_checked(8)?;
     let entry = format::decode_entry(entry).ok()?;
     let message = match &entry.body {
@@ -230,12 +230,12 @@ fn decode_stored(member: &[u8], body: &[u8]) -> Option<Stored> {
     Some(Stored { seq: u64::from_be_bytes(seq.try_into().ok()?), entry, message })
 }
 
-fn decode_waiting(member: &[u8], size: u64, sent: &mut HashMap<u64, (PacketId, bool)>) -> Option<Waiting> {
+fn decode_waiting_entry(member: &[u8], size: u64, sent: &mut HashMap<u64, (PacketId, bool)>) -> Option<Waiting> {
     let (seq, entry) = member.split_at_checked(8)?;
     let seq = u64::from_be_bytes(seq.try_into().ok()?);
     let (qos, named, expires_at) = format::entry_header(entry).ok()?;
     let inline = || u32::try_from(size.saturating_sub(8)).unwrap_or(u32::MAX);
-    let size = if format::shared_id(entry).is_some() { named } else { inline() };
+    let size = if format::shared_message_id(entry).is_some() { named } else { inline() };
     let packet_id = sent.remove(&seq).map(|(id, _)| id);
     Some(Waiting { seq, qos, size, expires_at, packet_id, is_released: false })
 }

@@ -40,7 +40,7 @@ impl Reader<'_> {
     /// Sends several commands in one round trip. Fails if any of them fails, or if the server no longer accepts
     /// changes.
     pub(super) async fn query_all(&self, pipeline: &mut Pipeline) -> Result<Vec<Value>, StoreError> {
-        pipeline.add_command(self.open.call(Script::Writable, self.prefix));
+        pipeline.add_command(self.open.script_command(Script::Writable, self.prefix));
         let mut answers = self.link.query_all(&self.open, pipeline).await?;
         answers.pop();
         Ok(answers)

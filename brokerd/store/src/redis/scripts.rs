@@ -19,7 +19,7 @@ pub(super) enum Script {
     Rights,
 }
 
-const COMMON: &str = include_str!("lua/common.lua");
+const COMMON_LUA: &str = include_str!("lua/common.lua");
 
 impl Script {
     pub(super) const ALL: [Self; 10] = [
@@ -45,12 +45,12 @@ impl Script {
 
     pub(super) fn source(self) -> String {
         let (flags, common, text) = match self {
-            Self::Apply => ("", COMMON, include_str!("lua/apply.lua")),
-            Self::ApplyWhenFull => (" flags=allow-oom", COMMON, include_str!("lua/apply.lua")),
-            Self::Claim => (" flags=allow-oom", COMMON, include_str!("lua/claim.lua")),
+            Self::Apply => ("", COMMON_LUA, include_str!("lua/apply.lua")),
+            Self::ApplyWhenFull => (" flags=allow-oom", COMMON_LUA, include_str!("lua/apply.lua")),
+            Self::Claim => (" flags=allow-oom", COMMON_LUA, include_str!("lua/claim.lua")),
             Self::Begin => (" flags=allow-oom", "", include_str!("lua/begin.lua")),
-            Self::Expire => (" flags=allow-oom", COMMON, include_str!("lua/expire.lua")),
-            Self::Sweep => (" flags=allow-oom", COMMON, include_str!("lua/sweep.lua")),
+            Self::Expire => (" flags=allow-oom", COMMON_LUA, include_str!("lua/expire.lua")),
+            Self::Sweep => (" flags=allow-oom", COMMON_LUA, include_str!("lua/sweep.lua")),
             Self::Fetch => (" flags=no-writes", "", include_str!("lua/fetch.lua")),
             Self::Waiting => (" flags=no-writes", "", include_str!("lua/waiting.lua")),
             Self::Writable => (" flags=allow-oom", "", include_str!("lua/writable.lua")),

@@ -33,7 +33,7 @@ impl<S: Server> Sql<S> {
         let mut plan = Plan::default();
         let outcomes = batches.iter().map(|ops| plan.add(ops, &mut owners)).collect();
         let drops_any = !plan.dropped.is_empty();
-        let (mut statements, message_at) = plan.into_statements(self.half_age());
+        let (mut statements, message_at) = plan.into_statements(self.renewal_age_ms());
         if self.begin_change() {
             statements.extend(self.dummy_write());
         }

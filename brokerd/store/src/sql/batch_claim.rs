@@ -15,13 +15,13 @@ use super::{Sql, take_rows};
 use crate::backend::{Claim, Claimed};
 use crate::record::Sid;
 
-type Key = [u8; 32];
-type SessionRows = HashMap<Key, Row>;
+type SessionKey = [u8; 32];
+type SessionRows = HashMap<SessionKey, Row>;
 
-enum Decision {
+enum ClaimDecision {
     Resume(i64),
     /// A session must be created, because there was none or the old one is dropped.
-    New(Key),
+    New(SessionKey),
     Fenced(u64),
 }
 
@@ -29,19 +29,19 @@ impl<S: Server> Sql<S> {
     /// Returns `None` for sessions that must be claimed individually.
     pub(super) async fn claim_many(&self, claims: &[Claim]) -> Result<Vec<Option<Result<Claimed, Fault>>>, Fault> {
         let mut connection = self.pool.writer().await;
-        let keys: Vec<Key> = claims.iter().map(|claim| hash(&claim.client_id)).collect();
+        let keys: Vec<SessionKey> = claims.iter().map(|claim| hash(&claim.client_id)).collect();
         let all = Statement::Clients(blobs(keys.iter().map(|key| key.to_vec())));
         let mut replies = connection.run(&[Statement::Begin { is_durable: true }, all]).await?;
         let known = rows_by_key(take_rows(&mut replies, 1));
-        let fates: Vec<Decision> =
-            claims.iter().zip(&keys).map(|(claim, key)| decide(claim, *key, known.get(key))).collect();
+        let fates: Vec<ClaimDecision> =
+            claims.iter().zip(&keys).map(|(claim, key)| decide_claim(claim, *key, known.get(key))).collect();
         let made = self.apply_claims(&mut connection, claims, &fates, &known).await?;
         let mut results = Vec::with_capacity(claims.len());
         for (claim, fate) in claims.iter().zip(fates) {
             results.push(match fate {
-                Decision::Fenced(epoch) => Some(Err(Fault::Fenced(epoch))),
-                Decision::Resume(sid) => Some(Ok(self.load_claimed(&mut connection, sid).await?)),
-                Decision::New(key) => {
+                ClaimDecision::Fenced(epoch) => Some(Err(Fault::Fenced(epoch))),
+                ClaimDecision::Resume(sid) => Some(Ok(self.load_claimed(&mut connection, sid).await?)),
+                ClaimDecision::New(key) => {
                     made.get(&key).filter(|row| matches_claim(row, claim)).map(|row| Ok(new_session(row)))
                 }
             });
@@ -55,16 +55,16 @@ impl<S: Server> Sql<S> {
         &self,
         connection: &mut PooledConnection<'_, S>,
         claims: &[Claim],
-        fates: &[Decision],
+        fates: &[ClaimDecision],
         known: &SessionRows,
     ) -> Result<SessionRows, Fault> {
         let mut statements = Vec::new();
-        let mut new: Vec<(Key, &Claim)> = Vec::new();
+        let mut new: Vec<(SessionKey, &Claim)> = Vec::new();
         for (claim, fate) in claims.iter().zip(fates) {
             match fate {
-                Decision::Resume(sid) => statements.extend(set_owner(claim, *sid)),
-                Decision::New(key) => new.push((*key, claim)),
-                Decision::Fenced(_) => {}
+                ClaimDecision::Resume(sid) => statements.extend(set_owner(claim, *sid)),
+                ClaimDecision::New(key) => new.push((*key, claim)),
+                ClaimDecision::Fenced(_) => {}
             }
         }
         let old: Vec<i64> = new.iter().filter_map(|(key, _)| known.get(key)).map(sid).collect();
@@ -77,24 +77,24 @@ impl<S: Server> Sql<S> {
             connection.run(&statements).await?;
             return Ok(SessionRows::default());
         }
-        statements.extend(self.raise_sids(connection.server()));
+        statements.extend(self.raise_sid_statements(connection.server()));
         new.sort_unstable_by_key(|(key, _)| *key); // the same order at all nodes prevents deadlocks
         statements.push(insert_sessions(&new));
         let at = statements.len();
         statements.extend([Statement::Clients(blobs(new.iter().map(|(key, _)| key.to_vec()))), Statement::Commit]);
         let mut replies = connection.run(&statements).await?;
-        self.mark_raised(connection.server());
+        self.mark_sids_raised(connection.server());
         Ok(rows_by_key(take_rows(&mut replies, at)))
     }
 }
 
-fn decide(claim: &Claim, key: Key, known: Option<&Row>) -> Decision {
-    let Some(row) = known else { return Decision::New(key) };
+fn decide_claim(claim: &Claim, key: SessionKey, known: Option<&Row>) -> ClaimDecision {
+    let Some(row) = known else { return ClaimDecision::New(key) };
     let epoch = row.int(1);
     if !is_granted(row, claim) {
-        return Decision::Fenced(epoch);
+        return ClaimDecision::Fenced(epoch);
     }
-    if claim.is_clean { Decision::New(key) } else { Decision::Resume(sid(row)) }
+    if claim.is_clean { ClaimDecision::New(key) } else { ClaimDecision::Resume(sid(row)) }
 }
 
 fn rows_by_key(rows: Vec<Row>) -> SessionRows {

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::plan::hash;
 use super::pool::PooledConnection;
 use super::server::{Fault, Server};
-use super::statement::{OnConflict, Reply, Row, SESSION, Statement, Value, int, signed};
+use super::statement::{OnConflict, Reply, Row, SESSION_TABLE, Statement, Value, int, signed};
 use super::write::{blobs, drop_sessions, ints};
 use super::{Sql, take_rows};
 use crate::backend::{Claim, Claimed};
@@ -18,9 +18,9 @@ const SET_OWNER: &str = "UPDATE brokerd_session SET epoch = ?, node = ? WHERE si
 /// connection.
 const DEFER_EXPIRY: &str =
     "UPDATE brokerd_record SET ends_at = GREATEST(ends_at, {now} + 60000) WHERE sid = ? AND ends_at IS NOT NULL";
-const RECORD: &str = "SELECT sid, body FROM brokerd_record WHERE sid = ?";
+const SELECT_RECORD: &str = "SELECT sid, body FROM brokerd_record WHERE sid = ?";
 
-const FENCE: &str = "UPDATE brokerd_session SET epoch = epoch + 1 WHERE node = ?";
+const FENCE_NODE_SESSIONS: &str = "UPDATE brokerd_session SET epoch = epoch + 1 WHERE node = ?";
 
 /// Other nodes may create the same session concurrently. Each competing claim needs a higher epoch, so retries end.
 const MAX_ATTEMPTS: usize = 8;
@@ -44,7 +44,7 @@ impl<S: Server> Sql<S> {
         let mut last = Fault::Lost("the sessions of this node are locked".into());
         for _ in 0..MAX_ATTEMPTS {
             let mut connection = self.pool.writer().await;
-            let fence = Statement::Text(FENCE, vec![Value::Bytes(node.as_bytes().to_vec())]);
+            let fence = Statement::Text(FENCE_NODE_SESSIONS, vec![Value::Bytes(node.as_bytes().to_vec())]);
             match connection.run(&[Statement::Begin { is_durable: true }, fence, Statement::Commit]).await {
                 Ok(_) => {
                     connection.release();
@@ -70,7 +70,7 @@ impl<S: Server> Sql<S> {
         }
         let mut statements = Vec::new();
         if known.is_none() || claim.is_clean {
-            statements.extend(self.raise_sids(connection.server()));
+            statements.extend(self.raise_sid_statements(connection.server()));
         }
         if let Some(row) = known {
             let sid = signed(row.int(0));
@@ -87,7 +87,7 @@ impl<S: Server> Sql<S> {
         let at = statements.len();
         statements.extend([find, Statement::Commit]);
         let mut replies = connection.run(&statements).await?;
-        self.mark_raised(connection.server());
+        self.mark_sids_raised(connection.server());
         let made = take_rows(&mut replies, at).into_iter().find(|row| matches_claim(row, claim));
         Ok(made.map(|row| signed(row.int(0))))
     }
@@ -97,8 +97,8 @@ impl<S: Server> Sql<S> {
         connection: &mut PooledConnection<'_, S>,
         sid: i64,
     ) -> Result<Claimed, Fault> {
-        let record = connection.query(Statement::Text(RECORD, vec![Value::Int(sid)])).await?;
-        let mut unfinished = self.unfinished(connection, sid, sid).await?;
+        let record = connection.query(Statement::Text(SELECT_RECORD, vec![Value::Int(sid)])).await?;
+        let mut unfinished = self.unfinished_deliveries(connection, sid, sid).await?;
         let sid = Sid(sid.unsigned_abs());
         let (queue, received) = unfinished.remove(&sid).unwrap_or_default();
         Ok(Claimed { sid, record: self.first_record(&record), queue, received })
@@ -135,5 +135,5 @@ pub(super) fn insert_sessions(new: &[([u8; 32], &Claim)]) -> Statement {
         ints(new.iter().map(|(_, claim)| signed(claim.epoch))),
         blobs(new.iter().map(|(_, claim)| claim.node.as_bytes().to_vec())),
     ];
-    Statement::Insert(&SESSION, OnConflict::Keep, columns)
+    Statement::Insert(&SESSION_TABLE, OnConflict::Keep, columns)
 }

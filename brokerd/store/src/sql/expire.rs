@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::server::{Fault, Server};
-use super::statement::{QUEUE, Statement, int, signed};
+use super::statement::{QUEUE_TABLE, Statement, int, signed};
 use super::write::{drop_sessions, ints};
 use super::{Sql, take_rows};
 use crate::backend::Expired;
@@ -27,7 +27,7 @@ impl<S: Server> Sql<S> {
         drop_sessions(sessions.iter().map(|row| signed(row.int(0))), &mut statements);
         if !entries.is_empty() {
             let column = |at| ints(entries.iter().map(|row| signed(row.int(at))));
-            statements.push(Statement::Delete(&QUEUE, vec![column(0), column(1)]));
+            statements.push(Statement::Delete(&QUEUE_TABLE, vec![column(0), column(1)]));
         }
         statements.push(Statement::Commit);
         connection.run(&statements).await?;

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::Sql;
 use super::server::{Fault, Server};
-use super::statement::{FLIGHT, GARBAGE, QUEUE, Statement, Value, signed};
+use super::statement::{GARBAGE_TABLE, IN_FLIGHT_TABLE, QUEUE_TABLE, Statement, Value, signed};
 use super::write::ints;
 
 const PAGE_ROWS: u64 = 1000;
@@ -14,9 +14,9 @@ const PAGE_ROWS: u64 = 1000;
 const NEXT_GARBAGE: &str = "SELECT sid FROM brokerd_garbage ORDER BY sid LIMIT 1";
 const QUEUE_PAGE: &str = "SELECT seq FROM brokerd_queue WHERE sid = ? ORDER BY seq LIMIT ?";
 const NEXT_MESSAGES: &str = "SELECT mid FROM brokerd_message WHERE mid > ? ORDER BY mid LIMIT ?";
-const SWEEP: &str = "DELETE FROM brokerd_message WHERE mid > ? AND mid <= ? AND created_at <= {now} - ? \
+const DELETE_UNUSED_MESSAGES: &str = "DELETE FROM brokerd_message WHERE mid > ? AND mid <= ? AND created_at <= {now} - ? \
     AND NOT EXISTS (SELECT 1 FROM brokerd_queue q WHERE q.mid = brokerd_message.mid)";
-const COUNT: &str = "SELECT COUNT(*) FROM brokerd_message";
+const COUNT_MESSAGES: &str = "SELECT COUNT(*) FROM brokerd_message";
 
 #[derive(Debug, Default)]
 pub(super) struct SweepState {
@@ -54,12 +54,12 @@ impl<S: Server> Sql<S> {
                 let last = if is_last { i64::MAX } else { last };
                 let range = vec![sids.clone(), ints(std::iter::once(0)), ints(std::iter::once(last))];
                 let mut statements = vec![Statement::Begin { is_durable: false }];
-                statements.push(Statement::DeleteRanges(&QUEUE, range.clone()));
+                statements.push(Statement::DeleteRanges(&QUEUE_TABLE, range.clone()));
                 if is_last {
-                    statements.push(Statement::DeleteRanges(&FLIGHT, range));
+                    statements.push(Statement::DeleteRanges(&IN_FLIGHT_TABLE, range));
                     let received = "DELETE FROM brokerd_received WHERE sid = ?";
                     statements.push(Statement::Text(received, vec![Value::Int(sid)]));
-                    statements.push(Statement::Delete(&GARBAGE, vec![sids]));
+                    statements.push(Statement::Delete(&GARBAGE_TABLE, vec![sids]));
                 }
                 statements.push(Statement::Commit);
                 connection.run(&statements).await?;
@@ -79,7 +79,7 @@ impl<S: Server> Sql<S> {
         if let Some(last) = &last {
             let age = i64::try_from(self.min_age.as_millis()).unwrap_or(i64::MAX);
             let values = vec![Value::Bytes(after), Value::Bytes(last.clone()), Value::Int(age)];
-            connection.query(Statement::Text(SWEEP, values)).await?;
+            connection.query(Statement::Text(DELETE_UNUSED_MESSAGES, values)).await?;
         }
         connection.release();
         let is_round = (page.len() as u64) < PAGE_ROWS;
@@ -94,14 +94,14 @@ impl<S: Server> Sql<S> {
 
     pub(super) async fn count_messages(&self) -> Result<(), Fault> {
         let mut connection = self.pool.writer().await;
-        let counted = connection.query(Statement::Text(COUNT, Vec::new())).await?;
+        let counted = connection.query(Statement::Text(COUNT_MESSAGES, Vec::new())).await?;
         connection.release();
         self.shared_messages.store(counted.rows.first().map_or(0, |row| row.int(0)), Relaxed);
         Ok(())
     }
 
     /// The age in milliseconds after which a new reference renews a message.
-    pub(super) fn half_age(&self) -> i64 {
+    pub(super) fn renewal_age_ms(&self) -> i64 {
         i64::try_from(self.min_age.as_millis() / 2).unwrap_or(i64::MAX)
     }
 }

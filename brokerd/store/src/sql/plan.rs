@@ -71,7 +71,7 @@ pub(super) struct RetainedChange {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Record {
+pub(super) struct RecordRow {
     pub(super) ends_at: Option<i64>,
     pub(super) body: Vec<u8>,
 }
@@ -84,7 +84,7 @@ pub(super) struct Plan {
     pub(super) flight: BTreeMap<(i64, i64), Change<(i64, bool)>>,
     pub(super) received: BTreeMap<(i64, i64), Change<()>>,
     pub(super) messages: BTreeMap<[u8; 18], Vec<u8>>,
-    pub(super) records: BTreeMap<i64, Record>,
+    pub(super) records: BTreeMap<i64, RecordRow>,
     pub(super) retained: BTreeMap<[u8; 32], RetainedChange>,
     pub(super) delayed: BTreeMap<[u8; 18], Change<Vec<u8>>>,
 }
@@ -122,18 +122,18 @@ impl Plan {
                 self.messages.entry(format::encode_id(*id)).or_insert_with(encode);
             }
             Op::Enqueue { sid, seq, entry, .. } => {
-                self.queue.entry(row(*sid, *seq)).or_default().insert.get_or_insert_with(|| EntryRow::new(entry));
+                self.queue.entry(entry_key(*sid, *seq)).or_default().insert.get_or_insert_with(|| EntryRow::new(entry));
             }
             Op::Sent { sid, seq, packet_id, .. } => self.set_in_flight(*sid, *seq, packet_id.get(), false),
             Op::Released { sid, seq, packet_id, .. } => {
-                self.queue.entry(row(*sid, *seq)).or_default().delete();
+                self.queue.entry(entry_key(*sid, *seq)).or_default().delete();
                 self.set_in_flight(*sid, *seq, packet_id.get(), true);
             }
             Op::Ack { sid, seq, .. } => self.acknowledge(*sid, *seq),
             Op::AckRange { sid, first, last, .. } => self.acknowledge_range(*sid, *first, *last),
             Op::Received { sid, packet_id, .. } => self.received_row(*sid, packet_id.get()).insert = Some(()),
             Op::ReceivedReleased { sid, packet_id, .. } => self.received_row(*sid, packet_id.get()).delete(),
-            Op::SaveSession { sid, record, .. } => drop(self.records.insert(signed(sid.0), Record::new(record))),
+            Op::SaveSession { sid, record, .. } => drop(self.records.insert(signed(sid.0), RecordRow::new(record))),
             Op::DropSession { sid, .. } => {
                 self.records.remove(&signed(sid.0)); // its other rows are removed in the background
                 self.dropped.insert(signed(sid.0));
@@ -160,7 +160,7 @@ impl Plan {
     }
 
     fn set_in_flight(&mut self, sid: Sid, seq: u64, packet_id: u16, is_released: bool) {
-        self.flight.entry(row(sid, seq)).or_default().insert = Some((i64::from(packet_id), is_released));
+        self.flight.entry(entry_key(sid, seq)).or_default().insert = Some((i64::from(packet_id), is_released));
     }
 
     fn received_row(&mut self, sid: Sid, packet_id: u16) -> &mut Change<()> {
@@ -168,8 +168,8 @@ impl Plan {
     }
 
     fn acknowledge(&mut self, sid: Sid, seq: u64) {
-        self.queue.entry(row(sid, seq)).or_default().delete();
-        self.flight.entry(row(sid, seq)).or_default().delete();
+        self.queue.entry(entry_key(sid, seq)).or_default().delete();
+        self.flight.entry(entry_key(sid, seq)).or_default().delete();
     }
 
     fn acknowledge_range(&mut self, sid: Sid, first: u64, last: u64) {
@@ -179,7 +179,7 @@ impl Plan {
             }
             return;
         }
-        let (from, to) = (row(sid, first), row(sid, last));
+        let (from, to) = (entry_key(sid, first), entry_key(sid, last));
         self.queue.range_mut(from..=to).for_each(|(_, change)| change.delete());
         self.flight.range_mut(from..=to).for_each(|(_, change)| change.delete());
         self.ranges.insert((from.0, from.1, to.1));
@@ -191,14 +191,14 @@ impl EntryRow {
         let body = encoded(|out| format::encode_entry(entry, out));
         let size = format::entry_header(&body).map_or(0, |(_, size, _)| i64::from(size));
         let mid = match entry.body {
-            Body::Shared(id, _) => Some(mid(id)),
+            Body::Shared(id, _) => Some(message_key(id)),
             Body::Inline(_) => None,
         };
         Self { qos: entry.qos as i64, size, expires_at: entry.expires_at.map(signed), mid, body }
     }
 }
 
-impl Record {
+impl RecordRow {
     fn new(record: &SessionRecord) -> Self {
         Self { ends_at: record.ends_at().map(signed), body: encoded(|out| format::encode_session(record, out)) }
     }
@@ -210,7 +210,7 @@ fn encoded(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     out
 }
 
-fn row(sid: Sid, seq: u64) -> (i64, i64) {
+fn entry_key(sid: Sid, seq: u64) -> (i64, i64) {
     (signed(sid.0), signed(seq))
 }
 
@@ -223,7 +223,7 @@ pub(super) fn hash(text: &str) -> [u8; 32] {
 
 /// The number of leading zero bytes in the keys of names that begin with `+`. Finding a topic with such a hash is
 /// infeasible.
-const ZERO_PREFIX: usize = 16;
+const ZERO_PREFIX_LEN: usize = 16;
 
 /// The key of a retained message. Names that begin with `+`, which no topic does, sort first, and `+` itself before
 /// them. So they can be listed without scanning all topics.
@@ -231,12 +231,12 @@ pub(super) fn topic_key(topic: &str) -> [u8; 32] {
     let mut key = hash(topic);
     match topic.strip_prefix('+') {
         Some("") => key.fill(0),
-        Some(_) => key[..ZERO_PREFIX].fill(0),
+        Some(_) => key[..ZERO_PREFIX_LEN].fill(0),
         None => {}
     }
     key
 }
 
-pub(super) fn mid(id: MessageId) -> Vec<u8> {
+pub(super) fn message_key(id: MessageId) -> Vec<u8> {
     format::encode_id(id).to_vec()
 }

@@ -75,7 +75,7 @@ impl<S: Server> ConnectionPool<S> {
     /// Connects to a server that accepts changes. Any other server may have old data.
     async fn connect(&self, is_writer: bool) -> Result<Conn<S::Link>, Fault> {
         let mut link = self.server.connect().await?;
-        let asked = link.run(&[Statement::Text(S::IDENTIFY, Vec::new())]).await?;
+        let asked = link.run(&[Statement::Text(S::IDENTITY_QUERY, Vec::new())]).await?;
         let server = primary_id(&asked)?;
         let before = self.primary.lock().clone().filter(|_| is_writer);
         if is_writer && before.as_ref() != Some(&server) {
@@ -113,15 +113,15 @@ fn warnings(replies: &[Reply]) -> Vec<String> {
 }
 
 /// Runs reads, and checks afterwards that the server still accepts changes. Otherwise its data may be old.
-async fn checked_read<S: Server>(link: &mut S::Link, statements: &[Statement]) -> Result<Vec<Reply>, Fault> {
-    let who = Statement::Text(S::IDENTIFY, Vec::new());
+async fn read_on_primary<S: Server>(link: &mut S::Link, statements: &[Statement]) -> Result<Vec<Reply>, Fault> {
+    let who = Statement::Text(S::IDENTITY_QUERY, Vec::new());
     let mut replies = link.run(&[statements, &[who]].concat()).await?;
     let asked = replies.pop().unwrap_or_default();
     primary_id(&[asked]).map_err(|_| Fault::Lost("the server is read-only".into()))?;
     Ok(replies)
 }
 
-/// The identity of the server in the reply to [`Server::IDENTIFY`], if it accepts changes.
+/// The identity of the server in the reply to [`Server::IDENTITY_QUERY`], if it accepts changes.
 pub(super) fn primary_id(asked: &[Reply]) -> Result<Value, Fault> {
     let row = asked.first().and_then(|reply| reply.rows.first());
     match row {
@@ -146,7 +146,7 @@ impl<S: Server> PooledConnection<'_, S> {
             let replies = match is_writer {
                 true if statements.is_empty() => Vec::new(),
                 true => known.link.run(statements).await?,
-                false => checked_read::<S>(&mut known.link, statements).await?,
+                false => read_on_primary::<S>(&mut known.link, statements).await?,
             };
             Ok((known, replies))
         };

@@ -15,12 +15,13 @@ const DELETE_PROBE: &str = "DELETE FROM brokerd_garbage WHERE sid = ?";
 impl<S: Server> Sql<S> {
     /// Waits for earlier changes, and checks that this is still the primary, so that reads are current.
     pub(super) async fn check_primary(&self) -> Result<(), Fault> {
-        self.run_on_primary(&[Statement::Text(S::IDENTIFY, Vec::new())]).await
+        self.run_on_primary(&[Statement::Text(S::IDENTITY_QUERY, Vec::new())]).await
     }
 
     /// Tests a complete commit, because the server may be full or wait for a missing replica.
     pub(super) async fn probe_commit(&self) -> Result<(), Fault> {
-        let mut statements = vec![Statement::Text(S::IDENTIFY, Vec::new()), Statement::Begin { is_durable: true }];
+        let mut statements =
+            vec![Statement::Text(S::IDENTITY_QUERY, Vec::new()), Statement::Begin { is_durable: true }];
         statements.extend(self.dummy_write());
         statements.push(Statement::Commit);
         self.run_on_primary(&statements).await
@@ -54,13 +55,13 @@ impl<S: Server> Sql<S> {
 
     /// The statements that raise the session id sequence, unless that was done at this server. They precede new
     /// sessions.
-    pub(super) fn raise_sids(&self, server: Option<&Value>) -> impl Iterator<Item = Statement> {
+    pub(super) fn raise_sid_statements(&self, server: Option<&Value>) -> impl Iterator<Item = Statement> {
         let is_raised = self.raised_on.lock().as_ref() == server;
         S::RAISE_SID.iter().filter(move |_| !is_raised).map(|text| Statement::Text(text, Vec::new()))
     }
 
     /// Records that the sequence was raised at this server.
-    pub(super) fn mark_raised(&self, server: Option<&Value>) {
+    pub(super) fn mark_sids_raised(&self, server: Option<&Value>) {
         let mut raised = self.raised_on.lock();
         if raised.as_ref() != server {
             *raised = server.cloned();

@@ -6,7 +6,7 @@ use mqtt::message::SharedMessage;
 use mqtt::{MessageId, PacketId, Qos};
 use platform::hash::HashMap;
 
-use super::plan::{mid, topic_key};
+use super::plan::{message_key, topic_key};
 use super::pool::PooledConnection;
 use super::server::{Fault, Server};
 use super::statement::{Row, Statement, Value, int, signed};
@@ -18,24 +18,26 @@ use crate::op::Body;
 use crate::record::Sid;
 
 /// The running sum of `size` limits the result to the requested bytes and one entry.
-const FETCH: &str = "SELECT e.seq, e.body, m.mid, m.body FROM (SELECT seq, body, mid, SUM(size) OVER (ORDER BY seq) - size \
+const SELECT_ENTRIES: &str = "SELECT e.seq, e.body, m.mid, m.body FROM (SELECT seq, body, mid, SUM(size) OVER (ORDER BY seq) - size \
     AS above FROM (SELECT seq, size, body, mid FROM brokerd_queue WHERE sid = ? AND seq > ? ORDER BY seq LIMIT ?) n) e \
     LEFT JOIN brokerd_message m ON m.mid = e.mid WHERE e.above < ? ORDER BY e.seq";
-const SESSIONS: &str = "SELECT s.sid, s.client_id, s.epoch, s.node, r.body FROM brokerd_session s \
+const SELECT_SESSIONS: &str = "SELECT s.sid, s.client_id, s.epoch, s.node, r.body FROM brokerd_session s \
     LEFT JOIN brokerd_record r ON r.sid = s.sid WHERE s.sid > ? ORDER BY s.sid LIMIT ?";
-const WAITING: &str =
+const SELECT_WAITING: &str =
     "SELECT sid, seq, qos, size, expires_at FROM brokerd_queue WHERE sid BETWEEN ? AND ? ORDER BY sid, seq";
-const IN_FLIGHT: &str = "SELECT sid, seq, packet_id, released FROM brokerd_flight WHERE sid BETWEEN ? AND ?";
-const RECEIVED: &str = "SELECT sid, packet_id FROM brokerd_received WHERE sid BETWEEN ? AND ? ORDER BY sid, packet_id";
-const RETAINED: &str = "SELECT topic, body FROM brokerd_retained WHERE topic_hash > ? ORDER BY topic_hash LIMIT ?";
-const DELAYED: &str = "SELECT mid, body FROM brokerd_delayed WHERE mid > ? ORDER BY mid LIMIT ?";
+const SELECT_IN_FLIGHT: &str = "SELECT sid, seq, packet_id, released FROM brokerd_flight WHERE sid BETWEEN ? AND ?";
+const SELECT_RECEIVED: &str =
+    "SELECT sid, packet_id FROM brokerd_received WHERE sid BETWEEN ? AND ? ORDER BY sid, packet_id";
+const SELECT_RETAINED: &str =
+    "SELECT topic, body FROM brokerd_retained WHERE topic_hash > ? ORDER BY topic_hash LIMIT ?";
+const SELECT_DELAYED: &str = "SELECT mid, body FROM brokerd_delayed WHERE mid > ? ORDER BY mid LIMIT ?";
 
 const MAX_WITH_QUEUES: usize = 100;
 
 /// Deliveries of sessions, and packet identifiers without a PUBREL.
-pub(super) type Unfinished = HashMap<Sid, (Vec<Waiting>, Vec<PacketId>)>;
+pub(super) type UnfinishedDeliveries = HashMap<Sid, (Vec<Waiting>, Vec<PacketId>)>;
 
-type Bodies = HashMap<MessageId, SharedMessage>;
+type MessageBodies = HashMap<MessageId, SharedMessage>;
 
 impl<S: Server> Sql<S> {
     pub(super) async fn fetch_page(
@@ -45,16 +47,16 @@ impl<S: Server> Sql<S> {
         max_n: usize,
         max_bytes: usize,
     ) -> Result<Vec<Stored>, Fault> {
-        let (mut page, mut bytes, mut bodies) = (Vec::new(), 0, Bodies::default());
+        let (mut page, mut bytes, mut bodies) = (Vec::new(), 0, MessageBodies::default());
         let mut connection = self.pool.reader().await?;
         // A page with only unreadable records is not the end of the queue.
         while page.is_empty() && max_n > 0 {
             let values = vec![int(sid.0), int(after), int(max_n as u64), int(max_bytes.max(1) as u64)];
-            let reply = connection.query(Statement::Text(FETCH, values)).await?;
+            let reply = connection.query(Statement::Text(SELECT_ENTRIES, values)).await?;
             let Some(last) = reply.rows.last() else { break };
             after = last.int(0);
             for row in reply.rows {
-                match decode_stored(&row, &mut bodies) {
+                match decode_stored_entry(&row, &mut bodies) {
                     Some(stored) => {
                         bytes += stored.message.heap_size();
                         page.push(stored);
@@ -79,11 +81,12 @@ impl<S: Server> Sql<S> {
         let limit = if with_queues { limit.min(MAX_WITH_QUEUES) } else { limit };
         let mut connection = self.pool.reader().await?;
         let values = vec![int(after.unwrap_or_default().0), int(limit as u64)];
-        let reply = connection.query(Statement::Text(SESSIONS, values)).await?;
-        let mut items: Vec<SessionHead> = reply.rows.iter().filter_map(|row| self.parse_head(row)).collect();
+        let reply = connection.query(Statement::Text(SELECT_SESSIONS, values)).await?;
+        let mut items: Vec<SessionHead> = reply.rows.iter().filter_map(|row| self.parse_session_head(row)).collect();
         let last = reply.rows.last().map(|row| row.int(0));
         if let (Some(first), Some(last), true) = (reply.rows.first(), last, with_queues) {
-            let mut unfinished = self.unfinished(&mut connection, signed(first.int(0)), signed(last)).await?;
+            let mut unfinished =
+                self.unfinished_deliveries(&mut connection, signed(first.int(0)), signed(last)).await?;
             for item in &mut items {
                 (item.queue, item.received) = unfinished.remove(&item.sid).unwrap_or_default();
             }
@@ -92,7 +95,7 @@ impl<S: Server> Sql<S> {
         Ok(Page { items, next: last.filter(|_| reply.rows.len() >= limit).map(Sid) })
     }
 
-    fn parse_head(&self, row: &Row) -> Option<SessionHead> {
+    fn parse_session_head(&self, row: &Row) -> Option<SessionHead> {
         let (Some(client_id), Some(node)) = (row.text(1), row.text(3)) else {
             self.report_corrupt("session", row);
             return None;
@@ -106,15 +109,15 @@ impl<S: Server> Sql<S> {
     }
 
     /// Returns the sessions from `first` to `last` that have unfinished deliveries.
-    pub(super) async fn unfinished(
+    pub(super) async fn unfinished_deliveries(
         &self,
         connection: &mut PooledConnection<'_, S>,
         first: i64,
         last: i64,
-    ) -> Result<Unfinished, Fault> {
+    ) -> Result<UnfinishedDeliveries, Fault> {
         let ask = |text| Statement::Text(text, vec![Value::Int(first), Value::Int(last)]);
-        let mut replies = connection.run(&[ask(WAITING), ask(IN_FLIGHT), ask(RECEIVED)]).await?;
-        let mut found = Unfinished::default();
+        let mut replies = connection.run(&[ask(SELECT_WAITING), ask(SELECT_IN_FLIGHT), ask(SELECT_RECEIVED)]).await?;
+        let mut found = UnfinishedDeliveries::default();
         let mut sent: HashMap<(Sid, u64), (PacketId, bool)> = HashMap::default();
         for row in take_rows(&mut replies, 1) {
             if let Some(id) = packet_id(row.int(2)) {
@@ -149,7 +152,7 @@ impl<S: Server> Sql<S> {
         limit: usize,
     ) -> Result<Page<Retained, Box<str>>, Fault> {
         let after = after.map(|topic| topic_key(topic).to_vec()).unwrap_or_default();
-        let rows = self.scan(RETAINED, after, limit).await?;
+        let rows = self.scan(SELECT_RETAINED, after, limit).await?;
         let decode = |row: &Row| decode_retained(row.bytes(0)?, row.bytes(1)?).ok();
         let items = self.decode_rows("retained", &rows, decode);
         let next = rows.last().filter(|_| rows.len() >= limit).and_then(|row| row.text(0));
@@ -161,7 +164,7 @@ impl<S: Server> Sql<S> {
         after: Option<MessageId>,
         limit: usize,
     ) -> Result<Page<Delayed, MessageId>, Fault> {
-        let rows = self.scan(DELAYED, after.map(mid).unwrap_or_default(), limit).await?;
+        let rows = self.scan(SELECT_DELAYED, after.map(message_key).unwrap_or_default(), limit).await?;
         let items = self.decode_rows("delayed", &rows, |row| decode_delayed(row.bytes(0)?, row.bytes(1)?).ok());
         let id = |row: &Row| format::decode_id(&mut format::Reader::new(row.bytes(0)?)).ok();
         let next = rows.last().filter(|_| rows.len() >= limit).and_then(id);
@@ -187,7 +190,7 @@ impl<S: Server> Sql<S> {
 }
 
 /// `None` if the entry or its message is unreadable.
-fn decode_stored(row: &Row, bodies: &mut Bodies) -> Option<Stored> {
+fn decode_stored_entry(row: &Row, bodies: &mut MessageBodies) -> Option<Stored> {
     let entry = format::decode_entry(row.bytes(1)?).ok()?;
     let message = match &entry.body {
         Body::Inline(message) => message.clone(),

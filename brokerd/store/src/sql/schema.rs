@@ -15,7 +15,7 @@ impl<S: Server> Sql<S> {
         let statement = |text| Statement::Text(text, Vec::new());
         let lock: Vec<_> = S::LOCK.iter().copied().map(statement).collect();
         let is_locked = match connection.run(&lock).await {
-            Ok(lock) if is_refused(&lock) => {
+            Ok(lock) if is_lock_refused(&lock) => {
                 return Err(Fault::Late("another node is taking too long to create the tables".into()));
             }
             Ok(_) => true,
@@ -55,7 +55,7 @@ impl<S: Server> Sql<S> {
     }
 }
 
-fn is_refused(lock: &[Reply]) -> bool {
+fn is_lock_refused(lock: &[Reply]) -> bool {
     lock.iter().flat_map(|reply| &reply.rows).any(|row| row.maybe_int(0) == Some(0))
 }
 

@@ -32,7 +32,7 @@ impl From<Fault> for StoreError {
 
 impl Fault {
     /// The error for the caller that opens the store. Temporary errors let it try again.
-    pub(crate) fn at_start(self, server: &str, address: &str) -> StoreError {
+    pub(crate) fn into_startup_error(self, server: &str, address: &str) -> StoreError {
         match self {
             Self::Lost(reason) | Self::Late(reason) | Self::Deadlock(reason) => {
                 StoreError::Unavailable(format!("{server} at {address}: {reason}"))
@@ -48,7 +48,7 @@ pub(crate) trait Server: std::fmt::Debug + Send + Sync + 'static {
     type Link: Link;
     const NAME: &'static str;
     /// Returns the identity of the server, and whether it accepts changes (1) or not (0).
-    const IDENTIFY: &'static str;
+    const IDENTITY_QUERY: &'static str;
     /// Raises the next session id above the clock in microseconds, within a transaction. A new primary may not know the
     /// last ids.
     const RAISE_SID: &'static [&'static str];

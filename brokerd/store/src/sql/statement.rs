@@ -8,27 +8,27 @@ pub(crate) struct Table {
 }
 
 /// Queue entries. `size` counts for limits, and `mid` refers to a shared message.
-pub(crate) static QUEUE: Table =
+pub(crate) static QUEUE_TABLE: Table =
     Table { name: "brokerd_queue", key: &["sid", "seq"], columns: &["qos", "size", "expires_at", "mid", "body"] };
-pub(crate) static FLIGHT: Table =
+pub(crate) static IN_FLIGHT_TABLE: Table =
     Table { name: "brokerd_flight", key: &["sid", "seq"], columns: &["packet_id", "released"] };
 /// QoS 2 packet identifiers from the client without a PUBREL.
-pub(crate) static RECEIVED: Table = Table { name: "brokerd_received", key: &["sid", "packet_id"], columns: &[] };
-pub(crate) static MESSAGE: Table = Table { name: "brokerd_message", key: &["mid"], columns: &["body"] };
+pub(crate) static RECEIVED_TABLE: Table = Table { name: "brokerd_received", key: &["sid", "packet_id"], columns: &[] };
+pub(crate) static MESSAGE_TABLE: Table = Table { name: "brokerd_message", key: &["mid"], columns: &["body"] };
 /// The owners of sessions. `client` is the hash of `client_id`, which may be too long for an index. The server assigns
 /// `sid`.
-pub(crate) static SESSION: Table =
+pub(crate) static SESSION_TABLE: Table =
     Table { name: "brokerd_session", key: &["client"], columns: &["client_id", "epoch", "node"] };
 /// The same rows, with `sid` as key.
-pub(crate) static SESSION_BY_SID: Table = Table { name: "brokerd_session", key: &["sid"], columns: &[] };
+pub(crate) static SESSION_BY_SID_TABLE: Table = Table { name: "brokerd_session", key: &["sid"], columns: &[] };
 /// Saved sessions. They have their own table, so that saving one does not wait for readers of its epoch.
-pub(crate) static RECORD: Table = Table { name: "brokerd_record", key: &["sid"], columns: &["ends_at", "body"] };
+pub(crate) static RECORD_TABLE: Table = Table { name: "brokerd_record", key: &["sid"], columns: &["ends_at", "body"] };
 /// Ended sessions with remaining rows.
-pub(crate) static GARBAGE: Table = Table { name: "brokerd_garbage", key: &["sid"], columns: &[] };
+pub(crate) static GARBAGE_TABLE: Table = Table { name: "brokerd_garbage", key: &["sid"], columns: &[] };
 /// Retained messages. `topic_hash` is a hash for the same reason as `client`.
-pub(crate) static RETAINED: Table =
+pub(crate) static RETAINED_TABLE: Table =
     Table { name: "brokerd_retained", key: &["topic_hash"], columns: &["topic", "body", "stamp"] };
-pub(crate) static DELAYED: Table = Table { name: "brokerd_delayed", key: &["mid"], columns: &["body"] };
+pub(crate) static DELAYED_TABLE: Table = Table { name: "brokerd_delayed", key: &["mid"], columns: &["body"] };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Value {

@@ -2,8 +2,8 @@
 
 use super::plan::{Change, Plan};
 use super::statement::{
-    Column, DELAYED, FLIGHT, GARBAGE, MESSAGE, OnConflict, QUEUE, RECEIVED, RECORD, RETAINED, SESSION_BY_SID,
-    Statement, Table,
+    Column, DELAYED_TABLE, GARBAGE_TABLE, IN_FLIGHT_TABLE, MESSAGE_TABLE, OnConflict, QUEUE_TABLE, RECEIVED_TABLE,
+    RECORD_TABLE, RETAINED_TABLE, SESSION_BY_SID_TABLE, Statement, Table,
 };
 
 type Blob = Option<Vec<u8>>;
@@ -14,21 +14,21 @@ impl Plan {
     pub(super) fn into_statements(self, half_age: i64) -> (Vec<Statement>, Option<usize>) {
         let mut out = Vec::new();
         self.removals(&mut out);
-        let message_at = self.messages(half_age, &mut out);
+        let message_at = self.push_message_statements(half_age, &mut out);
         self.additions(&mut out);
         (out, message_at)
     }
 
     fn removals(&self, out: &mut Vec<Statement>) {
-        delete(&QUEUE, key_columns(deleted_keys(&self.queue)), out);
-        delete(&FLIGHT, key_columns(deleted_keys(&self.flight)), out);
-        delete(&RECEIVED, key_columns(deleted_keys(&self.received)), out);
-        delete(&DELAYED, vec![blobs(deleted_keys(&self.delayed).map(|mid| mid.to_vec()))], out);
+        delete(&QUEUE_TABLE, key_columns(deleted_keys(&self.queue)), out);
+        delete(&IN_FLIGHT_TABLE, key_columns(deleted_keys(&self.flight)), out);
+        delete(&RECEIVED_TABLE, key_columns(deleted_keys(&self.received)), out);
+        delete(&DELAYED_TABLE, vec![blobs(deleted_keys(&self.delayed).map(|mid| mid.to_vec()))], out);
         if !self.ranges.is_empty() {
             let column = |pick: fn(&(i64, i64, i64)) -> i64| ints(self.ranges.iter().map(pick));
             let ranges = || vec![column(|one| one.0), column(|one| one.1), column(|one| one.2)];
-            out.push(Statement::DeleteRanges(&QUEUE, ranges()));
-            out.push(Statement::DeleteRanges(&FLIGHT, ranges()));
+            out.push(Statement::DeleteRanges(&QUEUE_TABLE, ranges()));
+            out.push(Statement::DeleteRanges(&IN_FLIGHT_TABLE, ranges()));
         }
         drop_sessions(self.dropped.iter().copied(), out);
         let dropped = || self.retained.iter().filter_map(|(hash, change)| Some((hash, change.drop?)));
@@ -41,13 +41,17 @@ impl Plan {
 
     /// Renews existing messages before skipping their insertion. Otherwise, the background work could remove them as
     /// unused in between.
-    fn messages(&self, half_age: i64, out: &mut Vec<Statement>) -> Option<usize> {
+    fn push_message_statements(&self, half_age: i64, out: &mut Vec<Statement>) -> Option<usize> {
         if self.messages.is_empty() {
             return None;
         }
         let mids = || blobs(self.messages.keys().map(|mid| mid.to_vec()));
         out.push(Statement::Touch(mids(), half_age));
-        out.push(Statement::Insert(&MESSAGE, OnConflict::Keep, vec![mids(), blobs(self.messages.values().cloned())]));
+        out.push(Statement::Insert(
+            &MESSAGE_TABLE,
+            OnConflict::Keep,
+            vec![mids(), blobs(self.messages.values().cloned())],
+        ));
         Some(out.len() - 1)
     }
 
@@ -61,29 +65,29 @@ impl Plan {
             let (mids, bodies): (Vec<Blob>, Vec<Blob>) =
                 queue.into_iter().map(|(_, row)| (row.mid, Some(row.body))).unzip();
             columns.extend([Column::Blobs(mids), Column::Blobs(bodies)]);
-            insert(&QUEUE, OnConflict::Keep, columns, out);
+            insert(&QUEUE_TABLE, OnConflict::Keep, columns, out);
         }
         let flight = || self.flight.iter().filter_map(|(key, change)| Some((key, change.insert?)));
         let mut columns = key_columns(flight().map(|(key, _)| key));
         columns.push(ints(flight().map(|(_, (packet_id, _))| packet_id)));
         columns.push(ints(flight().map(|(_, (_, is_released))| i64::from(is_released))));
-        insert(&FLIGHT, OnConflict::Replace, columns, out);
+        insert(&IN_FLIGHT_TABLE, OnConflict::Replace, columns, out);
         let received = self.received.iter().filter_map(|(key, change)| change.insert.map(|()| key));
-        insert(&RECEIVED, OnConflict::Keep, key_columns(received), out);
+        insert(&RECEIVED_TABLE, OnConflict::Keep, key_columns(received), out);
         let mut columns = vec![ints(self.records.keys().copied())];
         columns.push(Column::Ints(self.records.values().map(|record| record.ends_at).collect()));
         columns.push(blobs(self.records.into_values().map(|record| record.body)));
-        insert(&RECORD, OnConflict::Replace, columns, out);
+        insert(&RECORD_TABLE, OnConflict::Replace, columns, out);
         let retained: Vec<_> = self.retained.into_iter().filter_map(|(hash, one)| Some((hash, one.put?))).collect();
         let mut columns = vec![blobs(retained.iter().map(|(hash, _)| hash.to_vec()))];
         columns.push(blobs(retained.iter().map(|(_, row)| row.topic.as_bytes().to_vec())));
         let stamps = blobs(retained.iter().map(|(_, row)| row.stamp.to_be_bytes().to_vec()));
         columns.push(blobs(retained.into_iter().map(|(_, row)| row.body)));
         columns.push(stamps);
-        insert(&RETAINED, OnConflict::KeepNewer, columns, out);
+        insert(&RETAINED_TABLE, OnConflict::KeepNewer, columns, out);
         let (mids, bodies): (Vec<Blob>, Vec<Blob>) =
             self.delayed.into_iter().filter_map(|(mid, one)| Some((Some(mid.to_vec()), Some(one.insert?)))).unzip();
-        insert(&DELAYED, OnConflict::Replace, vec![Column::Blobs(mids), Column::Blobs(bodies)], out);
+        insert(&DELAYED_TABLE, OnConflict::Replace, vec![Column::Blobs(mids), Column::Blobs(bodies)], out);
     }
 }
 
@@ -93,9 +97,9 @@ pub(super) fn drop_sessions(sids: impl Iterator<Item = i64>, out: &mut Vec<State
     if sids.len() == 0 {
         return;
     }
-    out.push(Statement::Delete(&SESSION_BY_SID, vec![sids.clone()]));
-    out.push(Statement::Delete(&RECORD, vec![sids.clone()]));
-    out.push(Statement::Insert(&GARBAGE, OnConflict::Keep, vec![sids]));
+    out.push(Statement::Delete(&SESSION_BY_SID_TABLE, vec![sids.clone()]));
+    out.push(Statement::Delete(&RECORD_TABLE, vec![sids.clone()]));
+    out.push(Statement::Insert(&GARBAGE_TABLE, OnConflict::Keep, vec![sids]));
 }
 
 fn deleted_keys<K, T>(changes: &std::collections::BTreeMap<K, Change<T>>) -> impl Iterator<Item = &K> + Clone {

@@ -7,7 +7,7 @@ use store::contract::replicas::{Mariadb, Postgres};
 use store::contract::servers::{Kind, Server};
 use store::{Backend, ServerSettings, StoreError};
 
-use crate::redis::faults::{claim, enqueue, queue};
+use crate::redis::faults::{claim, enqueue, queued_seqs};
 use crate::sql;
 
 /// The time limit for actions that the server does in the background.
@@ -28,7 +28,7 @@ pub(crate) async fn retry<T>(mut ask: impl AsyncFnMut() -> Result<T, StoreError>
 pub(crate) async fn assert_reads_follow_failover<S: Replicated>(mut pair: Pair<S>, backend: Arc<dyn Backend>) {
     let sid = backend.claim(&claim("one")).await.unwrap().sid;
     backend.apply(&[&[enqueue(sid, 1)]], true).await.unwrap();
-    assert_eq!(queue(&backend, sid).await, [1], "there is a connection for reads");
+    assert_eq!(queued_seqs(&backend, sid).await, [1], "there is a connection for reads");
     pair.fail_over(Demoted::IsCutOff);
     retry(async || backend.apply(&[&[enqueue(sid, 2)]], true).await).await;
     let found = retry(async || backend.fetch(sid, 0, 10, usize::MAX).await).await;
@@ -92,7 +92,7 @@ async fn check_read_only(kind: Kind, switch: impl Fn(&Server, bool)) {
     let settings = sql::settings(&server);
     let backend = sql::open(settings.clone()).await.unwrap();
     let sid = backend.claim(&claim("one")).await.unwrap().sid;
-    assert_eq!(queue(&backend, sid).await, [0u64; 0], "there is a connection for reads");
+    assert_eq!(queued_seqs(&backend, sid).await, [0u64; 0], "there is a connection for reads");
     let until = async |is_so: bool| {
         let asked = async { while backend.probe().await.is_ok() != is_so {} };
         assert!(tokio::time::timeout(WAIT_LIMIT, asked).await.is_ok(), "{kind:?} takes changes: {is_so}");
@@ -146,7 +146,7 @@ async fn idle_closed_connections_are_replaced() {
     // Closes the connections, as the server does after `wait_timeout`.
     let ids = server.tell(&ours.replace("COUNT(*)", "id")).unwrap();
     ids.lines().for_each(|id| assert!(server.ask(&format!("KILL {id}"))));
-    assert_eq!(queue(&backend, sid).await, [1]);
+    assert_eq!(queued_seqs(&backend, sid).await, [1]);
     backend.apply(&[&[enqueue(sid, 2)]], true).await.unwrap();
 }
 

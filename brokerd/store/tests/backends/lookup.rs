@@ -14,7 +14,7 @@ fn database(address: String, name: &str, user: Option<&str>) -> Database {
     Database { address, name, user, password: None, tls_ca: None, timeout: Duration::from_secs(60) }
 }
 
-async fn count(lookup: &Lookup, values: &[&str]) -> Result<usize, LookupError> {
+async fn count_rows(lookup: &Lookup, values: &[&str]) -> Result<usize, LookupError> {
     let values: Vec<_> = values.iter().map(|value| Some((*value).to_owned())).collect();
     lookup.run(&values).await.map(|rows| rows.rows.len())
 }
@@ -32,7 +32,7 @@ fn self_signed() -> (String, String, tempfile::NamedTempFile) {
 async fn expect_untrusted(database: &Database, query: Query) {
     let (_, _, other) = self_signed();
     let lookup = Lookup::new(&Database { tls_ca: Some(other.path().into()), ..database.clone() }, query).unwrap();
-    let why = count(&lookup, &[]).await.unwrap_err().to_string();
+    let why = count_rows(&lookup, &[]).await.unwrap_err().to_string();
     assert!(why.contains("put the certificate itself into tls_ca"), "{why}");
 }
 
@@ -43,7 +43,7 @@ async fn expect_limits(lookup: &Lookup) {
         .chain([(["1000000", "1"], true), (["1000000", "1"], true), (["100", "10000"], true)])
     {
         let wanted = if is_allowed { Ok(values[1].parse().unwrap()) } else { Err(LookupError::TooLarge) };
-        assert_eq!(count(lookup, &values).await, wanted, "{values:?}");
+        assert_eq!(count_rows(lookup, &values).await, wanted, "{values:?}");
     }
 }
 
@@ -56,12 +56,12 @@ async fn postgres_over_tls() {
     expect_untrusted(&database, Query::Postgres("SELECT 1".into())).await;
     expect_limits(&lookup("SELECT repeat('x', $1) FROM generate_series(1, $2)")).await;
     // Only the stream can count this row, because its value never becomes a cell.
-    assert_eq!(count(&lookup("SELECT to_json(repeat('x', $1))"), &["9000000"]).await, Err(LookupError::TooLarge));
+    assert_eq!(count_rows(&lookup("SELECT to_json(repeat('x', $1))"), &["9000000"]).await, Err(LookupError::TooLarge));
     assert!(server.ask("CREATE DOMAIN serial_number AS text CHECK (VALUE LIKE 'sn-%')"));
     for text in ["SELECT $1::uuid", "SELECT $1::serial_number"] {
-        assert_eq!(count(&lookup(text), &["ann"]).await, Err(LookupError::WrongType), "{text}");
+        assert_eq!(count_rows(&lookup(text), &["ann"]).await, Err(LookupError::WrongType), "{text}");
     }
-    assert!(matches!(count(&lookup("SELECT $1::text, 1 / 0"), &["ann"]).await, Err(LookupError::Query { .. })));
+    assert!(matches!(count_rows(&lookup("SELECT $1::text, 1 / 0"), &["ann"]).await, Err(LookupError::Query { .. })));
 }
 
 #[tokio::test]
@@ -76,17 +76,17 @@ async fn mysql_over_tls() {
     )));
     let wrong =
         Database { tls_ca: Some(file.path().into()), password: Some("x".into()), ..database(address, "d", Some("u")) };
-    let why = count(&Lookup::new(&wrong, Query::Mysql("SELECT 1".into())).unwrap(), &[]).await.unwrap_err();
+    let why = count_rows(&Lookup::new(&wrong, Query::Mysql("SELECT 1".into())).unwrap(), &[]).await.unwrap_err();
     assert!(why.to_string().contains("1045"), "{why}");
     let database = Database { password: Some("word".into()), ..wrong };
     let lookup = |text: &str| Lookup::new(&database, Query::Mysql(text.into())).unwrap();
     expect_untrusted(&database, Query::Mysql("SELECT 1".into())).await;
     expect_limits(&lookup("SELECT REPEAT('x', ?) FROM t a, t b WHERE a.name * 101 + b.name < ?")).await;
     let by_name = lookup("SELECT name FROM t WHERE name = ?");
-    assert_eq!(count(&by_name, &["\u{1f600}"]).await, Err(LookupError::WrongType));
-    assert_eq!(count(&by_name, &["7"]).await, Ok(1));
+    assert_eq!(count_rows(&by_name, &["\u{1f600}"]).await, Err(LookupError::WrongType));
+    assert_eq!(count_rows(&by_name, &["7"]).await, Ok(1));
     let mistaken = lookup("SELECT ? FROM t WHERE name COLLATE utf8mb3_bin = name COLLATE utf8mb3_general_ci");
-    assert!(matches!(count(&mistaken, &["\u{1f600}"]).await, Err(LookupError::Query { .. })));
+    assert!(matches!(count_rows(&mistaken, &["\u{1f600}"]).await, Err(LookupError::Query { .. })));
 }
 
 #[tokio::test]
@@ -105,8 +105,8 @@ async fn redis_over_tls() {
         Database { tls_ca: Some(file.path().into()), ..database(format!("rediss://127.0.0.1:{port}"), "0", None) };
     expect_untrusted(&database, Query::Redis).await;
     let lookup = Lookup::new(&database, Query::Redis).unwrap();
-    assert_eq!(count(&lookup, &["HGETALL", "large"]).await, Err(LookupError::TooLarge));
-    assert_eq!(count(&lookup, &["HGETALL", "small"]).await, Ok(1));
+    assert_eq!(count_rows(&lookup, &["HGETALL", "large"]).await, Err(LookupError::TooLarge));
+    assert_eq!(count_rows(&lookup, &["HGETALL", "small"]).await, Ok(1));
 }
 
 #[tokio::test]
@@ -126,7 +126,7 @@ async fn huge_redis_answer_is_not_read() {
         stream.write_all(&vec![0; 100 << 20]).await.expect_err("the client has read 100 MiB");
     };
     let lookup = Lookup::new(&database, Query::Redis).unwrap();
-    assert_eq!(tokio::join!(count(&lookup, &["HGETALL", "a"]), serve).0, Err(LookupError::TooLarge));
+    assert_eq!(tokio::join!(count_rows(&lookup, &["HGETALL", "a"]), serve).0, Err(LookupError::TooLarge));
 }
 
 #[tokio::test(start_paused = true)]

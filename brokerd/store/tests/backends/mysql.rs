@@ -17,7 +17,7 @@ fn mysql_killed_under_load_loses_nothing() {
 
 #[test]
 fn mysql_tables_are_created_concurrently() {
-    sql::start_at_once(&Server::start(Kind::Mariadb));
+    sql::open_concurrently(&Server::start(Kind::Mariadb));
 }
 
 #[test]

@@ -16,7 +16,7 @@ fn postgres_killed_under_load_loses_nothing() {
 
 #[test]
 fn postgres_tables_are_created_concurrently() {
-    sql::start_at_once(&Server::start(Kind::Postgres));
+    sql::open_concurrently(&Server::start(Kind::Postgres));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use store::contract::servers::{Kind, Server};
 use store::{Backend, Batch, Op, Outcome, ServerSettings, Settings, State, Store, StoreError};
 
-use crate::redis::faults::{claim, enqueue, queue};
+use crate::redis::faults::{claim, enqueue, queued_seqs};
 use crate::relay::{Relay, mysql_error, postgres_error};
 use crate::sql;
 
@@ -37,7 +37,7 @@ pub(crate) async fn assert_change_retries(backend: Arc<dyn Backend>, fail: impl 
     assert!(tokio::time::timeout(Duration::from_secs(20), tried).await.is_ok(), "{:?}", store.stats());
     mend();
     assert_eq!(answer.await.unwrap(), Ok(Outcome::default()));
-    assert_eq!(queue(&backend, sid).await, [1]);
+    assert_eq!(queued_seqs(&backend, sid).await, [1]);
 }
 
 #[tokio::test]
@@ -48,13 +48,13 @@ async fn postgres_pooler_errors_are_retried() {
         (postgres_error("08P01", "server login has been failing"), postgres_error("XX000", "DbHandler exited"));
     for said in [&bouncer, &supavisor] {
         let said = said.clone();
-        relay.answer(move |_| Some(said.clone()));
+        relay.intercept(move |_| Some(said.clone()));
         let opened = sql::open(settings.clone()).await.map(|_| ());
         assert!(matches!(&opened, Err(StoreError::Unavailable(_))), "a node that starts waits: {opened:?}");
     }
     relay.pass_all();
     let backend = sql::open(settings).await.unwrap();
-    assert_change_retries(backend, || relay.answer(move |_| Some(supavisor.clone())), || relay.pass_all()).await;
+    assert_change_retries(backend, || relay.intercept(move |_| Some(supavisor.clone())), || relay.pass_all()).await;
 }
 
 fn contains(text: &'static str) -> impl Fn(&[u8]) -> bool {
@@ -67,7 +67,7 @@ async fn group_replication_errors_are_retried() {
     let (relay, settings) = start_proxy(&server);
     let backend = sql::open(settings).await.unwrap();
     let said = mysql_error(3100, "Error on observer while running replication hook 'before_commit'.");
-    let fail = || relay.answer(move |asked| contains("COMMIT")(asked).then(|| said.clone()));
+    let fail = || relay.intercept(move |asked| contains("COMMIT")(asked).then(|| said.clone()));
     assert_change_retries(backend, fail, || relay.pass_all()).await;
 }
 
@@ -79,7 +79,7 @@ async fn galera_tables_are_created_concurrently() {
         (1105, "Percona-XtraDB-Cluster prohibits use of GET_LOCK with pxc_strict_mode = ENFORCING"),
         (1235, "This version of MariaDB doesn't yet support 'GET_LOCK in cluster (WSREP_ON=ON)'"),
     ] {
-        relay.answer(move |asked| contains("_LOCK(")(asked).then(|| mysql_error(code, why)));
+        relay.intercept(move |asked| contains("_LOCK(")(asked).then(|| mysql_error(code, why)));
         let settings = ServerSettings { database: server.database(), ..settings.clone() };
         let starts: Vec<_> = (0..8).map(|_| tokio::spawn(sql::open(settings.clone()))).collect();
         for start in starts {

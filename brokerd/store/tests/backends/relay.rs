@@ -10,12 +10,12 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 
 /// Returns the answer to bytes from a client, whose connection then closes. `None` passes the bytes on.
-type Rule = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send>;
+type Interceptor = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send>;
 
 pub(crate) struct Relay {
     directory: TempDir,
     name: String,
-    rule: Arc<Mutex<Rule>>,
+    rule: Arc<Mutex<Interceptor>>,
     _task: JoinSet<()>,
 }
 
@@ -24,7 +24,7 @@ impl Relay {
         let (directory, name) =
             (tempfile::tempdir().unwrap(), server.file_name().unwrap().to_str().unwrap().to_owned());
         let listener = UnixListener::bind(directory.path().join(&name)).unwrap();
-        let rule: Arc<Mutex<Rule>> = Arc::new(Mutex::new(Box::new(|_| None)));
+        let rule: Arc<Mutex<Interceptor>> = Arc::new(Mutex::new(Box::new(|_| None)));
         let (server, known, mut task) = (server.to_owned(), rule.clone(), JoinSet::new());
         task.spawn(async move {
             let mut connections = JoinSet::new();
@@ -43,16 +43,16 @@ impl Relay {
         self.directory.path().join(&self.name).display().to_string()
     }
 
-    pub(crate) fn answer(&self, rule: impl Fn(&[u8]) -> Option<Vec<u8>> + Send + 'static) {
+    pub(crate) fn intercept(&self, rule: impl Fn(&[u8]) -> Option<Vec<u8>> + Send + 'static) {
         *self.rule.lock() = Box::new(rule);
     }
 
     pub(crate) fn pass_all(&self) {
-        self.answer(|_| None);
+        self.intercept(|_| None);
     }
 }
 
-async fn forward(mut client: UnixStream, server: PathBuf, rule: Arc<Mutex<Rule>>) -> Option<()> {
+async fn forward(mut client: UnixStream, server: PathBuf, rule: Arc<Mutex<Interceptor>>) -> Option<()> {
     let mut server = UnixStream::connect(server).await.ok()?;
     let (mut asked, mut answered) = (vec![0; 64 << 10], vec![0; 64 << 10]);
     loop {

@@ -11,9 +11,9 @@ use store::{
     Backend, Batch, Body, Claim, Entry, Op, ServerSettings, Settings, Sid, State, Store, StoreError, UnixMillis,
 };
 
-pub(crate) type Opening = Pin<Box<dyn Future<Output = Result<Arc<dyn Backend>, StoreError>> + Send>>;
+pub(crate) type OpenFuture = Pin<Box<dyn Future<Output = Result<Arc<dyn Backend>, StoreError>> + Send>>;
 
-pub(crate) fn open(settings: ServerSettings) -> Opening {
+pub(crate) fn open(settings: ServerSettings) -> OpenFuture {
     Box::pin(async move {
         match settings.user.as_str() {
             "brokerd" => store::postgres(&settings).await,
@@ -48,7 +48,7 @@ fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 
-pub(crate) fn start_at_once(server: &Server) {
+pub(crate) fn open_concurrently(server: &Server) {
     let settings = settings(server);
     let runtime = runtime();
     let starts: Vec<_> = (0..8).map(|_| runtime.spawn(open(settings.clone()))).collect();

@@ -23,7 +23,7 @@ async fn claim(store: &Arc<dyn Backend>) -> Sid {
     store.claim(&claim).await.unwrap().sid
 }
 
-async fn write(store: &Arc<dyn Backend>, sid: Sid, batch: u64) {
+async fn write_batch(store: &Arc<dyn Backend>, sid: Sid, batch: u64) {
     let seqs = batch * BATCH_SIZE + 1..=(batch + 1) * BATCH_SIZE;
     let enqueue = |seq: u64| {
         let message = Arc::new(Message::new("a/b", &[], &vec![seq as u8; (seq * 911 % 4000) as usize]));
@@ -77,15 +77,15 @@ async fn seqs(directory: &Path) -> Vec<u64> {
 }
 
 /// Returns the files of a store with [`BATCHES`] batches, before and after the last one, and the path of its journal.
-async fn before_and_after() -> (BTreeMap<PathBuf, Vec<u8>>, Vec<u8>, PathBuf) {
+async fn snapshots_around_last_batch() -> (BTreeMap<PathBuf, Vec<u8>>, Vec<u8>, PathBuf) {
     let directory = tempfile::tempdir().unwrap();
     let store = open(directory.path());
     let sid = claim(&store).await;
     for batch in 0..BATCHES - 1 {
-        write(&store, sid, batch).await;
+        write_batch(&store, sid, batch).await;
     }
     let before = snapshot(directory.path());
-    write(&store, sid, BATCHES - 1).await;
+    write_batch(&store, sid, BATCHES - 1).await;
     let after = snapshot(directory.path());
     let changed: Vec<&PathBuf> = after.keys().filter(|name| before.get(*name) != after.get(*name)).collect();
     assert_eq!(changed.len(), 1, "a commit writes the journal alone: {changed:?}");
@@ -96,7 +96,7 @@ async fn before_and_after() -> (BTreeMap<PathBuf, Vec<u8>>, Vec<u8>, PathBuf) {
 
 #[tokio::test]
 async fn torn_write_is_atomic() {
-    let (before, written, journal) = before_and_after().await;
+    let (before, written, journal) = snapshots_around_last_batch().await;
     let synced = before[&journal].len();
     let mut random = 20_261_122u64;
     for cut in 0..24 {
@@ -135,7 +135,7 @@ async fn torn_write_is_atomic() {
 
 #[tokio::test]
 async fn a_write_cut_off_at_any_byte_is_dropped() {
-    let (before, written, journal) = before_and_after().await;
+    let (before, written, journal) = snapshots_around_last_batch().await;
     let synced = before[&journal].len();
     for len in (synced + 1..written.len()).step_by((written.len() - synced) / 12) {
         let mut torn = before.clone();
@@ -147,7 +147,7 @@ async fn a_write_cut_off_at_any_byte_is_dropped() {
 
 #[tokio::test]
 async fn damaged_batch_is_set_aside_alone() {
-    let (mut files, _, journal) = before_and_after().await;
+    let (mut files, _, journal) = snapshots_around_last_batch().await;
     let bytes = files.get_mut(&journal).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 0x55;
@@ -170,7 +170,7 @@ fn journal(files: &mut BTreeMap<PathBuf, Vec<u8>>) -> &mut Vec<u8> {
 }
 
 #[tokio::test]
-async fn payload_that_looks_like_a_batch_stays_payload() {
+async fn forged_batch_in_a_payload_is_not_applied() {
     let elsewhere = tempfile::tempdir().unwrap();
     retain(&open(elsewhere.path()), "admin/door", b"open").await;
     let forged = journal(&mut snapshot(elsewhere.path())).clone();

@@ -64,7 +64,7 @@ fn write_section(
             let own = own.into_iter().filter(|option| !shared.contains(option));
             let (repeated, new): (Vec<_>, Vec<_>) = own.partition(|option| described.contains(option));
             write_table(page, &new);
-            write_also_takes(page, &repeated);
+            write_repeated_flags(page, &repeated);
             described.extend(new);
         }
         write_section(page, inner, &path, of_lists, &shared, described);
@@ -72,7 +72,7 @@ fn write_section(
 }
 
 /// Lists the flags of already described options. Positional arguments are in the usage line.
-fn write_also_takes(page: &mut String, rows: &[String]) {
+fn write_repeated_flags(page: &mut String, rows: &[String]) {
     let flags = rows.iter().filter_map(|row| row.split(['`', ' ']).nth(2).filter(|name| name.starts_with("--")));
     let flags: Vec<String> = flags.map(|flag| format!("`{flag}`")).collect();
     if !flags.is_empty() {

@@ -151,7 +151,7 @@ impl Client {
     }
 
     /// The client leaves for good. Its will is due only if it is connected now.
-    pub(crate) fn vanish(&mut self) {
+    pub(crate) fn leave_permanently(&mut self) {
         self.exit = Exit::Vanishes;
         if !matches!(self.state, State::Online(Connection { is_accepted: true, .. })) {
             self.state = State::Gone;
@@ -173,11 +173,11 @@ impl Client {
     }
 
     /// What the client still waits for.
-    pub(crate) fn unfinished(&self) -> Option<String> {
+    pub(crate) fn waiting_reason(&self) -> Option<String> {
         let what = match &self.state {
             State::Gone => return None,
             State::Online(Connection { is_accepted: true, .. }) if self.exit != Exit::Never => "is still connected",
-            State::Online(Connection { is_accepted: true, .. }) => self.session.unfinished()?,
+            State::Online(Connection { is_accepted: true, .. }) => self.session.waiting_reason()?,
             State::Online(_) | State::Offline { .. } => "is not connected",
         };
         Some(format!("{} {what}", self.name))

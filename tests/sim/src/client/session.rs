@@ -17,7 +17,7 @@ const PUBREC: u8 = 0x50;
 const PUBREL: u8 = 0x62;
 const PUBCOMP: u8 = 0x70;
 const DUP_FLAG: u8 = 0x08;
-const FIRST_ERROR: u8 = 0x80;
+const MIN_ERROR_CODE: u8 = 0x80;
 
 #[derive(Default)]
 pub(super) struct Session {
@@ -27,7 +27,7 @@ pub(super) struct Session {
     pub(super) output: Vec<u8>,
     /// How often the client has connected to another node than before.
     pub(super) moves: u32,
-    subscription: Subscribing,
+    subscription: SubscriptionState,
     /// In the order of publishing.
     in_flight: Vec<InFlight>,
     /// The packet identifiers of QoS 2 messages whose PUBREL has not arrived.
@@ -35,7 +35,7 @@ pub(super) struct Session {
 }
 
 #[derive(Default, PartialEq, Eq)]
-enum Subscribing {
+enum SubscriptionState {
     #[default]
     No,
     Requested,
@@ -54,8 +54,8 @@ impl Session {
         self.in_flight.len() < WINDOW
     }
 
-    pub(super) fn unfinished(&self) -> Option<&'static str> {
-        if self.subscription == Subscribing::Requested {
+    pub(super) fn waiting_reason(&self) -> Option<&'static str> {
+        if self.subscription == SubscriptionState::Requested {
             Some("waits for SUBACK")
         } else if !self.in_flight.is_empty() {
             Some("waits for an acknowledgement")
@@ -80,8 +80,8 @@ impl Session {
             Role::GroupMember => "$share/group/m/now/+",
             Role::Publisher { .. } | Role::WillOwner { .. } => return,
         };
-        if self.subscription != Subscribing::Confirmed {
-            self.subscription = Subscribing::Requested;
+        if self.subscription != SubscriptionState::Confirmed {
+            self.subscription = SubscriptionState::Requested;
             self.output.extend(packet::subscribe(version, 1, &[(filter, 2)]));
         }
     }
@@ -108,7 +108,7 @@ impl Session {
             Packet::Suback(_, codes) if codes != [2] => return false,
             Packet::Suback(..) => {
                 tracing::debug!("has subscribed");
-                self.subscription = Subscribing::Confirmed;
+                self.subscription = SubscriptionState::Confirmed;
                 if let Role::RetainedReader { node } = role {
                     observed.retained.entry(node).or_default();
                 } else {
@@ -116,14 +116,14 @@ impl Session {
                     subscription.confirmed_at.get_or_insert(clock::now());
                 }
             }
-            Packet::Publish(publish) => self.take(&publish, role, name, observed),
+            Packet::Publish(publish) => self.handle_publish(&publish, role, name, observed),
             Packet::Pubrel(id, _) => {
                 tracing::trace!(id, "gets PUBREL");
                 self.received.remove(&id);
                 self.output.extend(acknowledge(PUBCOMP, id));
             }
-            Packet::Puback(id, code) => self.acknowledged(id, code, observed),
-            Packet::Pubrec(id, code) => self.acknowledged(id, code, observed),
+            Packet::Puback(id, code) => self.handle_ack(id, code, observed),
+            Packet::Pubrec(id, code) => self.handle_ack(id, code, observed),
             Packet::Pubcomp(id, code) => {
                 tracing::trace!(id, code, "gets PUBCOMP");
                 self.in_flight.retain(|flight| flight.id != id || flight.publish.is_some());
@@ -133,7 +133,7 @@ impl Session {
         true
     }
 
-    fn acknowledged(&mut self, id: u16, code: u8, observed: &mut Observations) {
+    fn handle_ack(&mut self, id: u16, code: u8, observed: &mut Observations) {
         let Some(index) = self.in_flight.iter().position(|flight| flight.id == id) else {
             return observed
                 .report(Guarantee::Protocol, &format!("packet {id} was acknowledged, but is not in flight"));
@@ -141,10 +141,10 @@ impl Session {
         let number = self.in_flight[index].message;
         tracing::debug!(id, code, "gets the acknowledgement of message {number}");
         let message = &mut observed.messages[number];
-        if code < FIRST_ERROR {
+        if code < MIN_ERROR_CODE {
             message.acknowledged_at.get_or_insert(clock::now());
         }
-        if code < FIRST_ERROR && message.qos == 2 {
+        if code < MIN_ERROR_CODE && message.qos == 2 {
             self.in_flight[index].publish = None;
             self.output.extend(acknowledge(PUBREL, id));
         } else {
@@ -152,7 +152,7 @@ impl Session {
         }
     }
 
-    fn take(&mut self, publish: &Publish, role: Role, name: &str, observed: &mut Observations) {
+    fn handle_publish(&mut self, publish: &Publish, role: Role, name: &str, observed: &mut Observations) {
         let Publish { id, qos, dup, retain, .. } = *publish;
         if qos == 1 && self.received.contains(&id) {
             observed.report(Guarantee::Protocol, &format!("{name} got packet {id} at QoS 1 before its PUBREL"));

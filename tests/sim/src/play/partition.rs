@@ -1,7 +1,7 @@
 //! The theme `partition`. The first node loses some or all of its links, while subscribers move among the other nodes.
 //! No client changes sides, because without replicas it would get a new session.
 
-use super::{BUSY_TIME, Play};
+use super::{BUSY_TIME, StoryRunner};
 use crate::client::{Mobility, Role};
 use crate::network::Path;
 use crate::observations::Kind;
@@ -18,7 +18,7 @@ pub(crate) fn fault(any: Fault, nodes: usize, random: &mut Random) -> Fault {
     Fault { kind, node: PARTITIONED, peer: 1 + random.index(nodes - 1), lasts, ..any }
 }
 
-pub(super) fn play(play: &mut Play, story: &Story) {
+pub(super) fn play(play: &mut StoryRunner, story: &Story) {
     if play.random.one_in(3) {
         tracing::warn!("a firewall rejects connections");
         play.world.network.enable_firewall();
@@ -32,7 +32,7 @@ pub(super) fn play(play: &mut Play, story: &Story) {
 }
 
 /// Few subscribers, so that some nodes have no route.
-fn add_clients(play: &mut Play) {
+fn add_clients(play: &mut StoryRunner) {
     let others: Vec<usize> = (1..play.world.nodes.len()).collect();
     let publisher = |qos| Role::Publisher { qos, is_persistent: true, kind: Kind::Plain };
     let mut clients = vec![
@@ -55,13 +55,13 @@ fn add_clients(play: &mut Play) {
     }
 }
 
-fn run_fault(play: &mut Play, fault: Fault) -> bool {
+fn run_fault(play: &mut StoryRunner, fault: Fault) -> bool {
     play.world.run_for(2000);
     play.set_lag(fault.lag, true);
     play.run_busy(2 * BUSY_TIME);
     tracing::warn!("fault: {fault}");
     let began = crate::clock::now();
-    play.begin(fault);
+    play.begin_fault(fault);
     let busy = fault.lasts.min(9000);
     play.run_busy(busy);
     let stopped = (fault.lasts > busy && play.random.one_in(3)).then_some(fault.peer);
@@ -80,7 +80,7 @@ fn run_fault(play: &mut Play, fault: Fault) -> bool {
 }
 
 /// All links return at once, or one by one.
-fn heal(play: &mut Play) {
+fn heal(play: &mut StoryRunner) {
     let mut peers: Vec<usize> = (1..play.world.nodes.len()).collect();
     let max = play.random.pick(&[1, 1000, 8000]);
     while !peers.is_empty() {

@@ -2,17 +2,17 @@
 
 use std::collections::HashSet;
 
-use guarantees::{Exception, matches, shared};
+use guarantees::{Exception, matches, shared_filter};
 
 use super::super::facts::{Facts, Publication, Session, Sub};
-use super::super::record::{At, Event};
+use super::super::record::{Event, EventIndex};
 
-pub(super) fn missing(facts: &Facts) -> Vec<String> {
+pub(super) fn missing_messages(facts: &Facts) -> Vec<String> {
     let mut found = vec![];
     for session in facts.sessions.iter().filter(|session| session.ended.is_none() && is_connected(facts, session)) {
         let received = messages_of(facts, session);
         for publication in facts.publications.iter().filter(|one| !one.is_empty && !received.contains(&one.number)) {
-            if is_due(facts, session, publication) {
+            if must_receive(facts, session, publication) {
                 let (Publication { number, topic, qos, node, .. }, client, home) =
                     (publication, session.client, session.node);
                 found.push(format!(
@@ -24,8 +24,8 @@ pub(super) fn missing(facts: &Facts) -> Vec<String> {
     found
 }
 
-pub(super) fn unanswered(facts: &Facts) -> Vec<String> {
-    let gone = ended(facts);
+pub(super) fn unanswered_publishes(facts: &Facts) -> Vec<String> {
+    let gone = ended_connections(facts);
     let unanswered = facts.publications.iter().filter(|one| {
         let conn = &facts.record.conns[one.conn];
         let is_dead = facts.deaths.iter().any(|(at, node)| *node == conn.node && *at > one.sent);
@@ -37,7 +37,7 @@ pub(super) fn unanswered(facts: &Facts) -> Vec<String> {
 }
 
 /// The connections that have ended.
-pub(super) fn ended(facts: &Facts) -> HashSet<usize> {
+pub(super) fn ended_connections(facts: &Facts) -> HashSet<usize> {
     let conns = facts.record.events.iter().filter_map(|(_, event)| match event {
         Event::Leaving(conn) | Event::Closed { conn, .. } => Some(*conn),
         _ => None,
@@ -46,7 +46,7 @@ pub(super) fn ended(facts: &Facts) -> HashSet<usize> {
 }
 
 pub(super) fn is_connected(facts: &Facts, session: &Session) -> bool {
-    session.conns.last().is_some_and(|last| !ended(facts).contains(last))
+    session.conns.last().is_some_and(|last| !ended_connections(facts).contains(last))
 }
 
 pub(super) fn messages_of(facts: &Facts, session: &Session) -> HashSet<usize> {
@@ -57,7 +57,7 @@ pub(super) fn messages_of(facts: &Facts, session: &Session) -> HashSet<usize> {
     received.collect()
 }
 
-fn is_due(facts: &Facts, session: &Session, publication: &Publication) -> bool {
+fn must_receive(facts: &Facts, session: &Session, publication: &Publication) -> bool {
     let Some((at, code)) = publication.acknowledged else { return false };
     let subscribed = session.subs.iter().any(|sub| {
         // A session that unsubscribes after the acknowledgement already has the message.
@@ -65,29 +65,30 @@ fn is_due(facts: &Facts, session: &Session, publication: &Publication) -> bool {
             sub.begun.is_some_and(|begun| begun < publication.sent) && sub.left.is_none_or(|left| left > at);
         let is_reached =
             was_reachable(facts, session, publication, at) || !may_miss(facts, session, sub, publication, at);
-        let is_match = shared(&sub.filter).is_none() && matches(&sub.filter, &publication.topic);
+        let is_match = shared_filter(&sub.filter).is_none() && matches(&sub.filter, &publication.topic);
         is_active && is_reached && is_match && sub.qos > 0
     });
     code < 0x80 && publication.qos > 0 && subscribed
 }
 
 /// Whether the session may miss a message from the other side of a long partition.
-fn may_miss(facts: &Facts, session: &Session, sub: &Sub, publication: &Publication, until: At) -> bool {
+fn may_miss(facts: &Facts, session: &Session, sub: &Sub, publication: &Publication, until: EventIndex) -> bool {
     let nodes = || session.conns.iter().map(|conn| facts.record.conns[*conn].node);
     if facts.has_replicas {
         let had_second_fault = nodes().any(|node| facts.had_second_fault(node, publication.sent, until));
-        return Exception::IsolatedCleanSession.when(!session.is_persistent)
-            || Exception::FencedWithoutReplica.when(facts.has_replicas_in_memory && had_second_fault);
+        return Exception::IsolatedCleanSession.applies_if(!session.is_persistent)
+            || Exception::FencedWithoutReplica.applies_if(facts.has_replicas_in_memory && had_second_fault);
     }
-    let is_on_one_side = nodes().all(|one| nodes().all(|other| facts.were_linked(one, other, sub.asked, At::MAX)));
+    let is_on_one_side =
+        nodes().all(|one| nodes().all(|other| facts.were_linked(one, other, sub.asked, EventIndex::MAX)));
     let was_announced = |until| nodes().all(|node| facts.were_linked(node, publication.node, sub.asked, until));
-    Exception::SessionOnBothSides.when(!is_on_one_side)
-        || Exception::SubscribedInPartition.when(!sub.begun.is_some_and(was_announced))
-        || Exception::Unsubscribed.when(sub.left.is_some())
-        || Exception::UncoveredFailure.when(!facts.deaths.is_empty())
+    Exception::SessionOnBothSides.applies_if(!is_on_one_side)
+        || Exception::SubscribedInPartition.applies_if(!sub.begun.is_some_and(was_announced))
+        || Exception::Unsubscribed.applies_if(sub.left.is_some())
+        || Exception::UncoveredFailure.applies_if(!facts.deaths.is_empty())
 }
 
-fn was_reachable(facts: &Facts, session: &Session, publication: &Publication, until: At) -> bool {
+fn was_reachable(facts: &Facts, session: &Session, publication: &Publication, until: EventIndex) -> bool {
     // Also excuse messages on their way to a node where the session was before.
     let mut nodes = session.conns.iter().map(|conn| facts.record.conns[*conn].node);
     session.begun < publication.sent

@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 
-use guarantees::{Arrivals, Exception, matches, shared};
+use guarantees::{Arrivals, Exception, matches, shared_filter};
 
 use super::super::facts::Facts;
 use super::super::record::Event;
 
-pub(super) fn overtaken(facts: &Facts) -> Vec<String> {
+pub(super) fn reordered_messages(facts: &Facts) -> Vec<String> {
     let published: HashMap<usize, _> = facts.publications.iter().map(|one| (one.number, one)).collect();
     let (mut arrivals, mut found) = (Arrivals::default(), vec![]);
     for (_, event) in &facts.record.events {
@@ -15,8 +15,8 @@ pub(super) fn overtaken(facts: &Facts) -> Vec<String> {
         let (Some(session), Some(publication)) = (facts.session_of.get(conn), published.get(number)) else { continue };
         let topic = publication.topic.as_str();
         let mut subs = facts.possible_subs(&facts.sessions[*session]);
-        let is_shared = subs.any(|sub| shared(&sub.filter).is_some() && matches(&sub.filter, topic));
-        if !Exception::SharedOrder.when(is_shared)
+        let is_shared = subs.any(|sub| shared_filter(&sub.filter).is_some() && matches(&sub.filter, topic));
+        if !Exception::SharedOrder.applies_if(is_shared)
             && let Some(before) = arrivals.record(*session, (publication.conn, topic, *qos), *number)
         {
             let client = facts.sessions[*session].client;

@@ -6,11 +6,11 @@ use guarantees::Exception;
 
 use super::super::facts::{Facts, SHORT_FAULT};
 use super::super::record::{Conn, Event};
-use super::loss::ended;
+use super::loss::ended_connections;
 
 /// Open connections that a later connection of the same client should have closed.
-pub(super) fn still_open(facts: &Facts) -> Vec<String> {
-    let gone = ended(facts);
+pub(super) fn stale_open_connections(facts: &Facts) -> Vec<String> {
+    let gone = ended_connections(facts);
     let open = facts.session_of.keys().filter(|conn| !gone.contains(conn)).filter(|conn| {
         let conn = &facts.record.conns[**conn];
         !is_dead(facts, conn.node, conn.restarts)
@@ -45,7 +45,11 @@ pub(super) fn wrongly_closed(facts: &Facts) -> Vec<String> {
                 let (client, node) = (facts.record.conns[*conn].client, facts.record.conns[*conn].node);
                 let is_excused = facts.has_replicas
                     && matches!(code, None | Some(0x89))
-                    && Exception::FencedNode.when(facts.was_partitioned(node, begin(facts, *conn), at));
+                    && Exception::FencedNode.applies_if(facts.was_partitioned(
+                        node,
+                        connect_position(facts, *conn),
+                        at,
+                    ));
                 if last.get(&client) == Some(conn) && !left.contains(conn) && !dead.contains(conn) && !is_excused {
                     found
                         .push(format!("c{client} was closed on n{node} (reason {code:02x?}), and no other has its id"));
@@ -80,16 +84,16 @@ pub(in super::super) fn stale_sessions(facts: &Facts, node: usize) -> BTreeSet<u
         })
     };
     let is_alone = |(number, conn): &(usize, &Conn)| {
-        let at = begin(facts, *number);
+        let at = connect_position(facts, *number);
         // A fenced node is still alone after its links have healed.
         let is_partitioned = facts.had_link_failure(conn.node, at, at) || facts.was_partitioned(conn.node, at, at);
-        Exception::IsolatedCleanStart.when(facts.has_replicas && !conn.is_persistent && is_partitioned)
+        Exception::IsolatedCleanStart.applies_if(facts.has_replicas && !conn.is_persistent && is_partitioned)
     };
     let is_unanswered = |(number, conn): &(usize, &Conn)| {
         let is_accepted = |later: &usize| later >= number && facts.record.conns[*later].client == conn.client;
         let is_refused = facts.record.events.iter().any(|(_, event)| *event == Event::Refused(*number));
         let is_answered = is_refused || facts.session_of.keys().any(is_accepted);
-        Exception::UnansweredConnect.when(facts.has_replicas && conn.is_persistent && !is_answered)
+        Exception::UnansweredConnect.applies_if(facts.has_replicas && conn.is_persistent && !is_answered)
     };
     let anywhere = facts.record.conns.iter().enumerate().filter(|one| is_alone(one) || is_unanswered(one));
     here.filter(is_stale).chain(anywhere).map(|(_, conn)| conn.client).collect()
@@ -101,19 +105,19 @@ pub(in super::super) fn stale_sessions(facts: &Facts, node: usize) -> BTreeSet<u
 fn died_unannounced(facts: &Facts, before: usize, later: usize) -> bool {
     let (one, other) = (&facts.record.conns[before], &facts.record.conns[later]);
     let Some((at, is_sudden)) = death_after(facts, later) else { return false };
-    let begun = begin(facts, later);
+    let begun = connect_position(facts, later);
     let was_alone = is_sudden && facts.had_link_failure(other.node, begun, at);
     one.node != other.node
-        && Exception::UncoveredFailure.when(was_alone || !facts.were_linked(one.node, other.node, begun, at))
+        && Exception::UncoveredFailure.applies_if(was_alone || !facts.were_linked(one.node, other.node, begun, at))
 }
 
-pub(super) fn begin(facts: &Facts, conn: usize) -> usize {
+pub(super) fn connect_position(facts: &Facts, conn: usize) -> usize {
     facts.record.events.iter().position(|(_, event)| *event == Event::Connecting(conn)).unwrap_or_default()
 }
 
 /// When the node of a connection died, and whether that was within a moment after CONNACK, or before it.
 fn death_after(facts: &Facts, conn: usize) -> Option<(usize, bool)> {
-    let (events, begun) = (&facts.record.events, begin(facts, conn));
+    let (events, begun) = (&facts.record.events, connect_position(facts, conn));
     let (at, _) = facts.deaths.iter().find(|(at, node)| *node == facts.record.conns[conn].node && *at > begun)?;
     let is_answer = |event: &Event| matches!(event, Event::Connected { conn: one, .. } if *one == conn);
     let answered = events[begun..*at].iter().find(|(_, event)| is_answer(event)).map(|(time, _)| *time);

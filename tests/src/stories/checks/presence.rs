@@ -15,7 +15,7 @@ pub(in super::super) struct PresenceEvent {
 }
 
 /// `connections` has the client and the port of each connection, in the order in which they began.
-pub(in super::super) fn overtaken(seen: &[PresenceEvent], connections: &[(usize, u16)]) -> Vec<String> {
+pub(in super::super) fn reordered_events(seen: &[PresenceEvent], connections: &[(usize, u16)]) -> Vec<String> {
     let (mut latest, mut found) = (HashMap::<usize, (usize, u8)>::new(), vec![]);
     for PresenceEvent { client, port, event, is_assumed } in seen {
         let before = latest.entry(*client).or_default();
@@ -23,7 +23,7 @@ pub(in super::super) fn overtaken(seen: &[PresenceEvent], connections: &[(usize,
         let same = || (0..connections.len()).filter(|conn| connections[*conn] == (*client, *port));
         let step = match &**event {
             "connected" => 1,
-            "disconnected" if Exception::AssumedDisconnect.when(*is_assumed) => before.1,
+            "disconnected" if Exception::AssumedDisconnect.applies_if(*is_assumed) => before.1,
             "disconnected" => 3,
             _ => 2,
         };
@@ -44,13 +44,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_events_that_follow_later_ones() {
+    fn reordered_presence_events_are_found() {
         let violations = |events: &[(u16, &str)]| {
             let seen = |(port, event): &(u16, &str)| {
                 let (is_assumed, event) = (*event == "guess", event.replace("guess", "disconnected"));
                 PresenceEvent { client: 0, port: *port, event, is_assumed }
             };
-            overtaken(&events.iter().map(seen).collect::<Vec<_>>(), &[(0, 70), (0, 60)]).len()
+            reordered_events(&events.iter().map(seen).collect::<Vec<_>>(), &[(0, 70), (0, 60)]).len()
         };
         assert_eq!(violations(&[(70, "connected"), (70, "subscribed"), (70, "subscribed"), (60, "connected")]), 0);
         assert_eq!(violations(&[(70, "connected"), (70, "guess"), (70, "subscribed"), (70, "disconnected")]), 0);

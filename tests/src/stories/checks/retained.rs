@@ -9,7 +9,7 @@ use super::super::facts::{Facts, Publication};
 /// The messages that a node gave to a new subscriber: numbers by topic.
 pub(in super::super) type RetainedSet = BTreeMap<String, usize>;
 
-pub(super) fn forbidden(facts: &Facts, retained_sets: &[RetainedSet]) -> Vec<String> {
+pub(super) fn wrong_retained_messages(facts: &Facts, retained_sets: &[RetainedSet]) -> Vec<String> {
     let mut found = vec![];
     for (node, retained_set) in retained_sets.iter().enumerate().skip(1) {
         if *retained_set != retained_sets[0] {
@@ -21,7 +21,7 @@ pub(super) fn forbidden(facts: &Facts, retained_sets: &[RetainedSet]) -> Vec<Str
         topics.entry(&publication.topic).or_default().push(publication);
     }
     for (topic, writes) in topics {
-        let Some(expected) = last(facts, &writes) else { continue };
+        let Some(expected) = last_write_if_certain(facts, &writes) else { continue };
         let actual = retained_sets[0].get(topic).copied();
         if actual != expected {
             found.push(format!("n0 retains {actual:?} for {topic}, the last write left {expected:?}"));
@@ -30,11 +30,11 @@ pub(super) fn forbidden(facts: &Facts, retained_sets: &[RetainedSet]) -> Vec<Str
     found
 }
 
-fn last(facts: &Facts, writes: &[&Publication]) -> Option<Option<usize>> {
+fn last_write_if_certain(facts: &Facts, writes: &[&Publication]) -> Option<Option<usize>> {
     let (last, before) = writes.split_last()?;
     let is_settled = |one: &&Publication| one.acknowledged.is_some_and(|(at, _)| at < last.sent);
     let is_sure = before.iter().all(is_settled) && last.acknowledged.is_some_and(|(_, code)| code < 0x80);
     // A partition may have left the message only on a node that died.
     let has_died = facts.deaths.iter().any(|(at, _)| *at > last.sent && !facts.had_all_links(last.sent, *at));
-    (is_sure && !Exception::RetainedOnDeadNode.when(has_died)).then(|| (!last.is_empty).then_some(last.number))
+    (is_sure && !Exception::RetainedOnDeadNode.applies_if(has_died)).then(|| (!last.is_empty).then_some(last.number))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::super::views::View;
 
 #[derive(Clone, Debug, Default)]
-pub(in super::super) struct Expected {
+pub(in super::super) struct ExpectedNodeState {
     pub(in super::super) filters: Option<BTreeSet<String>>,
     /// Client ids of its sessions.
     pub(in super::super) sessions: BTreeSet<String>,
@@ -15,10 +15,14 @@ pub(in super::super) struct Expected {
 
 /// Explains how the views differ from what is expected. `None` if they do not. `rows` holds the number of routes that
 /// each node has itself.
-pub(in super::super) fn disagreement(expected: &[Expected], views: &[View], rows: &[usize]) -> Option<String> {
+pub(in super::super) fn describe_mismatch(
+    expected: &[ExpectedNodeState],
+    views: &[View],
+    rows: &[usize],
+) -> Option<String> {
     let mut found = vec![];
     let names: Vec<String> = (0..views.len()).map(|node| format!("s{node}")).collect();
-    for (node, (Expected { filters, sessions, stray }, view)) in expected.iter().zip(views).enumerate() {
+    for (node, (ExpectedNodeState { filters, sessions, stray }, view)) in expected.iter().zip(views).enumerate() {
         if let Some(filters) = filters.as_ref().filter(|filters| **filters != view.filters) {
             found.push(format!("n{node} has the filters {:?}, and its sessions {filters:?}", view.filters));
         }

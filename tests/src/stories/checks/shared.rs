@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use guarantees::{Exception, matches, shared};
+use guarantees::{Exception, matches, shared_filter};
 
 use super::super::facts::{Facts, Publication, SHORT_FAULT, Session, Sub};
 use super::loss::{is_connected, messages_of};
 
 /// Acknowledged messages that no member received.
-pub(super) fn unserved(facts: &Facts) -> Vec<String> {
-    over_groups(facts, |publication, filter, count| {
+pub(super) fn lost_group_messages(facts: &Facts) -> Vec<String> {
+    check_each_group(facts, |publication, filter, count| {
         let is_acknowledged = publication.qos > 0 && publication.acknowledged.is_some_and(|(_, code)| code < 0x80);
         let is_lost = is_acknowledged && count == 0;
         is_lost
@@ -18,25 +18,25 @@ pub(super) fn unserved(facts: &Facts) -> Vec<String> {
 }
 
 /// Messages that more than one member received.
-pub(super) fn duplicated(facts: &Facts) -> Vec<String> {
-    over_groups(facts, |publication, filter, count| {
+pub(super) fn duplicated_group_messages(facts: &Facts) -> Vec<String> {
+    check_each_group(facts, |publication, filter, count| {
         let what =
             || format!("message {} to {}: {count} members of {filter} got it", publication.number, publication.topic);
         (count > 1).then(what)
     })
 }
 
-fn over_groups(facts: &Facts, check: impl Fn(&Publication, &str, usize) -> Option<String>) -> Vec<String> {
+fn check_each_group(facts: &Facts, check: impl Fn(&Publication, &str, usize) -> Option<String>) -> Vec<String> {
     let mut groups: BTreeMap<&str, Vec<(&Session, &Sub)>> = BTreeMap::new();
     for session in &facts.sessions {
-        for sub in session.subs.iter().filter(|sub| shared(&sub.filter).is_some()) {
+        for sub in session.subs.iter().filter(|sub| shared_filter(&sub.filter).is_some()) {
             groups.entry(&sub.filter).or_default().push((session, sub));
         }
     }
     let mut found = vec![];
     for (filter, members) in groups {
         for publication in facts.publications.iter().filter(|one| !one.is_empty && matches(filter, &one.topic)) {
-            if let Some(live) = stable(facts, &members, publication).filter(|live| !live.is_empty()) {
+            if let Some(live) = stable_members(facts, &members, publication).filter(|live| !live.is_empty()) {
                 let count =
                     live.iter().filter(|session| messages_of(facts, session).contains(&publication.number)).count();
                 found.extend(check(publication, filter, count));
@@ -47,7 +47,11 @@ fn over_groups(facts: &Facts, check: impl Fn(&Publication, &str, usize) -> Optio
 }
 
 /// The members, if they are known for certain, all connected and all reachable.
-fn stable<'a>(facts: &Facts, members: &[(&'a Session, &Sub)], publication: &Publication) -> Option<Vec<&'a Session>> {
+fn stable_members<'a>(
+    facts: &Facts,
+    members: &[(&'a Session, &Sub)],
+    publication: &Publication,
+) -> Option<Vec<&'a Session>> {
     let (at, _) = publication.acknowledged?;
     let mut live = vec![];
     let mut seen = HashSet::new();
@@ -55,8 +59,9 @@ fn stable<'a>(facts: &Facts, members: &[(&'a Session, &Sub)], publication: &Publ
         let time = |at: usize| facts.record.events[at].0;
         // A node may send a message to a member before it notices the end of the connection (MQTT 5.0, section 4.8.2).
         let is_qos_2 = publication.qos.min(sub.qos) == 2;
-        let may_have =
-            |ended| Exception::SentToEndedMember.when(is_qos_2 && time(publication.sent) - time(ended) <= SHORT_FAULT);
+        let may_have = |ended| {
+            Exception::SentToEndedMember.applies_if(is_qos_2 && time(publication.sent) - time(ended) <= SHORT_FAULT)
+        };
         let has_ended_before = session
             .ended
             .is_some_and(|ended| ended < publication.sent && !may_have(ended) && facts.had_all_links(ended, at));
@@ -70,7 +75,7 @@ fn stable<'a>(facts: &Facts, members: &[(&'a Session, &Sub)], publication: &Publ
             return None;
         }
         // A member may also receive the message through a plain subscription or another group.
-        if !is_only_way(session, &sub.filter, publication) {
+        if !is_only_matching_filter(session, &sub.filter, publication) {
             return None;
         }
         if seen.insert(session.begun) {
@@ -80,6 +85,6 @@ fn stable<'a>(facts: &Facts, members: &[(&'a Session, &Sub)], publication: &Publ
     facts.had_all_links(publication.sent, at).then_some(live)
 }
 
-fn is_only_way(session: &Session, filter: &str, publication: &Publication) -> bool {
+fn is_only_matching_filter(session: &Session, filter: &str, publication: &Publication) -> bool {
     !session.subs.iter().any(|sub| sub.filter != filter && matches(&sub.filter, &publication.topic))
 }

@@ -10,7 +10,10 @@ use super::super::Setup;
 use super::super::facts::Facts;
 use super::super::record::{Conn, Event, Log};
 use super::super::views::View;
-use super::{Expected, RetainedSet, disagreement, due, forbidden, of_retained, stale_sessions};
+use super::{
+    ExpectedNodeState, RetainedSet, describe_mismatch, liveness_violations, retained_violations, safety_violations,
+    stale_sessions,
+};
 
 /// A record in which each event happens a millisecond after the previous one.
 #[derive(Default)]
@@ -67,7 +70,7 @@ fn facts(trace: &Trace) -> Facts {
 
 fn violated(trace: &Trace) -> Vec<Guarantee> {
     let facts = facts(trace);
-    due(&facts).into_iter().chain(forbidden(&facts)).map(|one| one.guarantee).collect()
+    liveness_violations(&facts).into_iter().chain(safety_violations(&facts)).map(|one| one.guarantee).collect()
 }
 
 #[test]
@@ -136,7 +139,7 @@ fn node_failure_excuses_a_qos_1_duplicate() {
         trace.0.conns[0].is_persistent = true;
         trace.then(Event::Connecting(2)).then(Event::Connected { conn: 2, is_present: true }).gets(2, 1, qos, false)
     };
-    let with_replicas = |trace: &Trace| forbidden(&Facts::of(&trace.0, Setup::with_replicas("disk")));
+    let with_replicas = |trace: &Trace| safety_violations(&Facts::of(&trace.0, Setup::with_replicas("disk")));
     assert_eq!(with_replicas(&trace(0, 1)), []);
     assert_eq!(with_replicas(&trace(1, 1)).len(), 1);
     assert_eq!(with_replicas(&trace(0, 2)).len(), 1, "QoS 2 is exactly once");
@@ -207,9 +210,9 @@ fn stale_retained_message_is_a_violation() {
     };
     let facts = facts(&write(write(Trace::of(&[0]), 1), 2));
     let retained_set = |number| -> RetainedSet { BTreeMap::from([("a".to_owned(), number)]) };
-    assert_eq!(of_retained(&facts, &[retained_set(2), retained_set(2)]), []);
-    assert_eq!(of_retained(&facts, &[retained_set(2), retained_set(1)]).len(), 1);
-    assert_eq!(of_retained(&facts, &[retained_set(1), retained_set(1)]).len(), 1);
+    assert_eq!(retained_violations(&facts, &[retained_set(2), retained_set(2)]), []);
+    assert_eq!(retained_violations(&facts, &[retained_set(2), retained_set(1)]).len(), 1);
+    assert_eq!(retained_violations(&facts, &[retained_set(1), retained_set(1)]).len(), 1);
 }
 
 #[test]
@@ -219,14 +222,14 @@ fn stale_route_is_a_violation() {
         held: BTreeMap::from([(peer.to_owned(), (held, vec![]))]),
         ..View::default()
     };
-    let expected = vec![Expected::default(); 2];
-    assert_eq!(disagreement(&expected, &[view("s1", 0), view("s0", 0)], &[0, 0]), None);
-    let text = disagreement(&expected, &[view("s1", 1), view("s0", 0)], &[0, 0]).unwrap();
+    let expected = vec![ExpectedNodeState::default(); 2];
+    assert_eq!(describe_mismatch(&expected, &[view("s1", 0), view("s0", 0)], &[0, 0]), None);
+    let text = describe_mismatch(&expected, &[view("s1", 1), view("s0", 0)], &[0, 0]).unwrap();
     assert!(text.contains("n0 matches with"), "{text}");
 }
 
 /// Client 0 subscribes on n0 and leaves. A message is acknowledged. Then the client resumes on n2, which is isolated.
-fn roams(filter: &str, links: &[(usize, usize)], is_present: bool) -> Trace {
+fn roaming_trace(filter: &str, links: &[(usize, usize)], is_present: bool) -> Trace {
     let mut trace = Trace::of(&[0, 0, 2]);
     trace.0.conns[0].is_persistent = true;
     trace = trace.subscribes(0, filter).then(Event::Leaving(0)).publishes(1, 1, 1).acknowledged(1);
@@ -243,16 +246,17 @@ fn roams(filter: &str, links: &[(usize, usize)], is_present: bool) -> Trace {
 fn with_replicas_no_partition_excuses_a_lost_session() {
     let violated = |trace: Trace| {
         let facts = Facts::of(&trace.0, Setup::with_replicas("disk"));
-        let mut kinds: Vec<_> = due(&facts).into_iter().chain(forbidden(&facts)).map(|one| one.guarantee).collect();
+        let mut kinds: Vec<_> =
+            liveness_violations(&facts).into_iter().chain(safety_violations(&facts)).map(|one| one.guarantee).collect();
         kinds.dedup();
         kinds
     };
     let isolated = [(0, 2), (1, 2)];
     for filter in ["a", "$share/g/a"] {
-        assert_eq!(violated(roams(filter, &isolated, false)), [Guarantee::NoLoss, Guarantee::SessionPresent]);
-        assert_eq!(violated(roams(filter, &isolated, true)), [Guarantee::NoLoss]);
-        assert_eq!(violated(roams(filter, &isolated, true).gets(3, 1, 1, false)), []);
-        assert_eq!(violated(roams(filter, &isolated[..1], false)), [Guarantee::SessionPresent]);
+        assert_eq!(violated(roaming_trace(filter, &isolated, false)), [Guarantee::NoLoss, Guarantee::SessionPresent]);
+        assert_eq!(violated(roaming_trace(filter, &isolated, true)), [Guarantee::NoLoss]);
+        assert_eq!(violated(roaming_trace(filter, &isolated, true).gets(3, 1, 1, false)), []);
+        assert_eq!(violated(roaming_trace(filter, &isolated[..1], false)), [Guarantee::SessionPresent]);
     }
 }
 
@@ -264,7 +268,7 @@ fn only_a_second_fault_excuses_a_loss_with_replicas_in_memory() {
         let trace =
             earlier.iter().cloned().fold(trace, Trace::then).later(3000).then(Event::LinkDown(0, 1)).later(3000);
         let trace = trace.publishes(1, 1, 1).acknowledged(1).then(Event::Healed).then(Event::Settled);
-        !due(&Facts::of(&trace.0, Setup::with_replicas(backend))).is_empty()
+        !liveness_violations(&Facts::of(&trace.0, Setup::with_replicas(backend))).is_empty()
     };
     assert!(!is_missed("memory", &[Event::LinkDown(1, 2)]));
     assert!(is_missed("disk", &[Event::LinkDown(1, 2)]));
@@ -289,6 +293,6 @@ fn unanswered_connect_may_leave_a_session_on_any_node() {
 fn failover_does_not_excuse_reordering() {
     let trace = Trace::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, 1).publishes(1, 2, 1).then(Event::Killed(2));
     let trace = trace.acknowledged(1).acknowledged(2).gets(0, 2, 1, false).gets(0, 1, 1, false);
-    let found = forbidden(&Facts::of(&trace.0, Setup::with_replicas("disk")));
+    let found = safety_violations(&Facts::of(&trace.0, Setup::with_replicas("disk")));
     assert_eq!(found.iter().map(|one| one.guarantee).collect::<Vec<_>>(), [Guarantee::Order]);
 }

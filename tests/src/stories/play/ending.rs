@@ -8,12 +8,13 @@ use guarantees::Guarantee;
 use tokio::net::TcpStream;
 
 use super::super::checks::{
-    Expected, PresenceEvent, RetainedSet, disagreement, due, forbidden, of_retained, overtaken_events, stale_sessions,
+    ExpectedNodeState, PresenceEvent, RetainedSet, describe_mismatch, liveness_violations, overtaken_events,
+    retained_violations, safety_violations, stale_sessions,
 };
 use super::super::client::{Client, with_prefix};
 use super::super::facts::{Facts, Session, Sub};
 use super::super::generate::TOPICS;
-use super::super::record::{At, Conn, Event, Log, Record};
+use super::super::record::{Conn, Event, EventIndex, Log, Record};
 use super::super::views::View;
 use super::{ANSWER_TIMEOUT, POLL_INTERVAL, Run, SETTLE_TIMEOUT};
 use crate::packet::Connect;
@@ -33,10 +34,10 @@ impl Run<'_> {
         self.is_unsettled = false;
         self.reconnect_clients().await;
         self.probe().await;
-        self.until_nothing_is_due().await;
+        self.wait_for_pending_messages().await;
         self.ping_all().await;
         let facts = self.facts();
-        self.violations.extend(forbidden(&facts));
+        self.violations.extend(safety_violations(&facts));
         self.check_presence().await;
         self.check_routes(&facts).await;
         self.compare_retained(&facts).await;
@@ -46,7 +47,7 @@ impl Run<'_> {
     }
 
     fn facts(&self) -> Facts {
-        Facts::of(&self.record.so_far(), self.setup)
+        Facts::of(&self.record.lock_log(), self.setup)
     }
 
     /// Reconnects offline clients with persistent sessions, which then receive their queued messages.
@@ -70,17 +71,20 @@ impl Run<'_> {
         }
     }
 
-    async fn until_nothing_is_due(&mut self) {
+    async fn wait_for_pending_messages(&mut self) {
         let setup = self.setup;
-        let is_over = self.record.until(ANSWER_TIMEOUT, |so_far| due(&Facts::of(so_far, setup)).is_empty()).await;
+        let is_over = self
+            .record
+            .wait_until(ANSWER_TIMEOUT, |so_far| liveness_violations(&Facts::of(so_far, setup)).is_empty())
+            .await;
         if !is_over {
-            self.violations.extend(due(&self.facts()));
+            self.violations.extend(liveness_violations(&self.facts()));
         }
     }
 
     /// Waits until all messages on their way to clients have arrived.
     async fn ping_all(&mut self) {
-        let from = self.record.so_far().events.len();
+        let from = self.record.lock_log().events.len();
         for client in self.clients.values() {
             client.ping().await;
         }
@@ -92,8 +96,8 @@ impl Run<'_> {
                 _ => false,
             })
         };
-        if !self.record.until(ANSWER_TIMEOUT, |so_far| open.iter().all(|conn| is_over(so_far, *conn))).await {
-            self.unanswered("a PINGREQ had no answer".into());
+        if !self.record.wait_until(ANSWER_TIMEOUT, |so_far| open.iter().all(|conn| is_over(so_far, *conn))).await {
+            self.report_unanswered("a PINGREQ had no answer".into());
         }
     }
 
@@ -114,7 +118,7 @@ impl Run<'_> {
     }
 
     async fn check_routes(&mut self, facts: &Facts) {
-        let expected = self.expected(facts);
+        let expected = self.expected_node_states(facts);
         let (ours, group) = (format!("{}/", self.name), format!("/{}/", self.name));
         let is_ours =
             |filter: &String| filter.starts_with(&ours) || filter.starts_with("$share/") && filter.contains(&group);
@@ -126,14 +130,14 @@ impl Run<'_> {
                 sessions: view.sessions.iter().filter(|session| session.starts_with(&id)).cloned().collect(),
                 ..view.clone()
             });
-            disagreement(&expected, &own.collect::<Vec<_>>(), &all_rows).map_or(Ok(()), Err)
+            describe_mismatch(&expected, &own.collect::<Vec<_>>(), &all_rows).map_or(Ok(()), Err)
         });
         let error = agreed.await.err();
         self.violations.extend(Guarantee::Routes.violations(error));
     }
 
     /// `None` for the filters of a node if the subscriptions of one of its sessions are unknown.
-    fn expected(&self, facts: &Facts) -> Vec<Expected> {
+    fn expected_node_states(&self, facts: &Facts) -> Vec<ExpectedNodeState> {
         let here = |node: usize| facts.sessions.iter().filter(move |one| one.node == node && one.ended.is_none());
         let filters = |node: usize| -> Option<BTreeSet<String>> {
             let is_open = |sub: &Sub| sub.ended.is_none() && (sub.begun.is_none() || sub.left.is_some() && sub.qos > 0);
@@ -150,19 +154,21 @@ impl Run<'_> {
         let stray =
             |node| stale_sessions(facts, node).into_iter().map(|client| format!("{}-c{client}", self.name)).collect();
         let nodes = 0..self.sandbox.nodes.len();
-        nodes.map(|node| Expected { filters: filters(node), sessions: ids(node), stray: stray(node) }).collect()
+        nodes
+            .map(|node| ExpectedNodeState { filters: filters(node), sessions: ids(node), stray: stray(node) })
+            .collect()
     }
 
     /// Without faults, nodes must agree as soon as messages are acknowledged, not only after the comparison every 10 s.
     async fn compare_retained(&mut self, facts: &Facts) {
-        let is_faultless = facts.had_all_links(0, At::MAX) && facts.deaths.is_empty();
+        let is_faultless = facts.had_all_links(0, EventIndex::MAX) && facts.deaths.is_empty();
         let until = tokio::time::Instant::now() + if is_faultless { RETAINED_TIMEOUT } else { SETTLE_TIMEOUT };
         loop {
             let mut retained_sets = vec![];
             for node in 0..self.sandbox.nodes.len() {
                 retained_sets.push(self.retained_set(facts, node).await);
             }
-            let found = of_retained(facts, &retained_sets);
+            let found = retained_violations(facts, &retained_sets);
             if found.is_empty() || tokio::time::Instant::now() >= until {
                 return self.violations.extend(found);
             }
@@ -176,12 +182,12 @@ impl Run<'_> {
         let record = Arc::new(Record::new());
         let mut retained_set = RetainedSet::new();
         let Ok(stream) = TcpStream::connect(self.sandbox.nodes[node].mqtt).await else { return retained_set };
-        let conn = record.begin(Conn { client: 0, node, restarts: 0, is_persistent: false });
+        let conn = record.add_connection(Conn { client: 0, node, restarts: 0, is_persistent: false });
         let connect = Connect::v5(&format!("{}-looks{node}", self.name));
         let mut client = Client::connect(stream, &connect, conn, <_>::default(), record.clone()).await;
         client.subscribe(&with_prefix(&self.name, "#"), 1).await;
         let is_begun = |event: &Event| matches!(event, Event::Subscribed { .. });
-        record.until(ANSWER_TIMEOUT, |so_far| so_far.events.iter().any(|(_, event)| is_begun(event))).await;
+        record.wait_until(ANSWER_TIMEOUT, |so_far| so_far.events.iter().any(|(_, event)| is_begun(event))).await;
         let (mut pings, mut seen, mut idle_rounds) = (0, 0, 0);
         while idle_rounds < 2 {
             client.ping().await;
@@ -189,16 +195,16 @@ impl Run<'_> {
             let count = |events: &[(Duration, Event)]| {
                 events.iter().filter(|(_, event)| matches!(event, Event::Pingresp(_))).count()
             };
-            if !record.until(ANSWER_TIMEOUT, |so_far| count(&so_far.events) >= pings).await {
-                self.unanswered(format!("n{node} did not answer while it sent its retained messages"));
+            if !record.wait_until(ANSWER_TIMEOUT, |so_far| count(&so_far.events) >= pings).await {
+                self.report_unanswered(format!("n{node} did not answer while it sent its retained messages"));
                 return retained_set;
             }
             let received =
-                record.so_far().events.iter().filter(|(_, event)| matches!(event, Event::Received { .. })).count();
+                record.lock_log().events.iter().filter(|(_, event)| matches!(event, Event::Received { .. })).count();
             idle_rounds = if received == seen { idle_rounds + 1 } else { 0 };
             seen = received;
         }
-        for (_, event) in &record.so_far().events {
+        for (_, event) in &record.lock_log().events {
             if let Event::Received { number, is_retained: true, .. } = event
                 && let Some(publication) = facts.publications.iter().find(|one| one.number == *number)
             {
@@ -212,10 +218,10 @@ impl Run<'_> {
     /// Leaves nodes without data for the next story.
     async fn clean_up(&mut self, facts: &Facts) {
         for topic in TOPICS {
-            self.clear(PROBE, topic).await;
+            self.clear_retained(PROBE, topic).await;
         }
         let last = self.count;
-        self.acknowledged(PROBE, last).await;
+        self.wait_for_ack(PROBE, last).await;
         for session in facts.sessions.iter().filter(|session| session.ended.is_none()) {
             self.connect(session.client, session.node, true, false).await;
             if let Some(client) = self.clients.remove(&session.client) {

@@ -31,7 +31,7 @@ async fn wait_for_subscribers(nodes: &[Node], count: u64) {
 }
 
 /// Sends each device a command, and waits until all have acknowledged it.
-async fn command_all(nodes: &[Node], count: u64) {
+async fn send_command_to_all(nodes: &[Node], count: u64) {
     let acknowledged = async || {
         let mut sum = 0;
         for node in nodes {
@@ -59,10 +59,10 @@ async fn lose_a_node(mut cluster: Cluster, count: u64, flags: &[&str]) -> (bool,
     devices.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
     let devices = devices.spawn().unwrap();
     let pid = Pid::from_raw(devices.id().unwrap().try_into().unwrap()).unwrap();
-    command_all(&cluster.nodes, count).await;
+    send_command_to_all(&cluster.nodes, count).await;
     let (last, others) = cluster.nodes.split_last_mut().unwrap();
     last.kill9();
-    command_all(others, count).await;
+    send_command_to_all(others, count).await;
     kill_process(pid, Signal::INT).unwrap();
     let output = within(MAX_WAIT, "its report", devices.wait_with_output()).await.unwrap();
     (output.status.success(), serde_json::from_slice(&output.stdout).unwrap())

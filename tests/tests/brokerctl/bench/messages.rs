@@ -65,7 +65,7 @@ async fn a_shared_subscription_delivers_each_message_to_one_member() {
 }
 
 #[tokio::test]
-async fn held_wildcards_receive_nothing() {
+async fn unmatched_wildcards_receive_nothing() {
     let node = node().await;
     let line = "wildcard --held 1050 --holders 4 --pairs 2 --count 100 --qos 1";
     let report = bench(&node, line).await;

@@ -11,7 +11,8 @@ use tests::raw::Raw;
 use tests::webhook::{Request, Webhook};
 
 use super::{
-    DENIED, check_config, directory, is_open, lost_settings, may_publish, migrate_emqx, shell, start, written_config,
+    DENIED, check_config, directory, has_open_listeners, lost_settings, may_publish, migrate_emqx, shell, start,
+    written_config,
 };
 
 const LOGIN: &str = "mechanism = password_based, backend";
@@ -221,13 +222,13 @@ async fn unsupported_backend_closes_listeners() {
         let (dir, migrated) = migrate(&config, "{allow, all}.").await;
         let lost = lost_settings(&migrated);
         assert!(lost.len() == 2 && lost.iter().all(|it| it.contains(reason)), "{backend}: {lost:?}");
-        assert!(!is_open(dir.path()) && !dir.path().join("new/acl.conf").exists(), "{backend}");
+        assert!(!has_open_listeners(dir.path()) && !dir.path().join("new/acl.conf").exists(), "{backend}");
         assert_written(&dir, &["no_match = \"deny\"\nsources = [\"mysql\"]"]);
     }
 }
 
 #[tokio::test]
-async fn sources_after_a_gap_are_left_out() {
+async fn sources_after_an_unsupported_one_are_left_out() {
     let config = format!(
         "authentication = [{{{LOGIN} = {HTTP}}}, {{mechanism = jwt}}, {{{LOGIN} = mysql, {SQL}}}]\n\
          authorization {{ no_match = allow, sources = [{{type = mongodb}}, {{type = {HTTP}}}] }}"
@@ -235,7 +236,7 @@ async fn sources_after_a_gap_are_left_out() {
     let (dir, migrated) = migrate(&config, "").await;
     assert_eq!(lost_settings(&migrated).iter().filter(|it| it.contains("is left out")).count(), 2, "{migrated:?}");
     assert_written(&dir, &["sources = [\"http\"]", "[authz]\ntrust_login = true"]);
-    assert!(is_open(dir.path()) && !written_config(dir.path()).contains("on_down"));
+    assert!(has_open_listeners(dir.path()) && !written_config(dir.path()).contains("on_down"));
     assert!(file(&dir, "acl.conf").ends_with(".\ndeny all all \"#\" \"$SYS/#\"\n"));
 }
 

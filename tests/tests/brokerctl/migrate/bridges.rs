@@ -7,7 +7,7 @@ use tests::packet::Connect;
 use tests::ports;
 use tests::raw::Raw;
 
-use super::{check_config, directory, is_open, lost_settings, migrate, start, written_config};
+use super::{check_config, directory, has_open_listeners, lost_settings, migrate, start, written_config};
 
 #[tokio::test]
 async fn migrated_bridge_forwards_messages() {
@@ -93,7 +93,7 @@ async fn unsupported_settings_are_reported_and_the_result_is_valid() {
         assert!(matches!(&lost_settings(&migrated)[..], [only] if only.contains(reason)), "{lines}: {migrated:?}");
         assert!(!migrated.stdout.contains("hunter2"), "{lines}");
         assert_eq!(written_config(dir.path()).matches("[bridges.").count(), enabled, "{lines}");
-        assert!(is_open(dir.path()), "{lines}");
+        assert!(has_open_listeners(dir.path()), "{lines}");
         check_config(dir.path()).await;
     }
 }

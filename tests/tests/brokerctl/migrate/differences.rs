@@ -12,8 +12,8 @@ use tests::read::Packet;
 use tests::{ports, wait};
 
 use super::{
-    DENIED, check_config, directory, is_open, lost_settings, may_publish, migrate, recommended_command, shell, start,
-    written_config,
+    DENIED, check_config, directory, has_open_listeners, lost_settings, may_publish, migrate, recommended_command,
+    shell, start, written_config,
 };
 
 const ALLOW_ALL: &str = "{allow, all}.";
@@ -56,12 +56,12 @@ async fn external_variables_close_the_listeners() {
         let migrated = shell(dir.path(), &format!("{MIGRATE} --env v")).await;
         let lines: Vec<_> =
             lost_settings(&migrated).iter().map(|it| it.split(':').nth(1).unwrap().parse().unwrap()).collect();
-        assert_eq!((lines, is_open(dir.path())), (Vec::<u32>::from_iter(line), line.is_none()), "{text}");
+        assert_eq!((lines, has_open_listeners(dir.path())), (Vec::<u32>::from_iter(line), line.is_none()), "{text}");
     }
     let [v, w] = [1, 2].map(|number| format!("EMQX_MQTT__MAX_QOS_ALLOWED={number}"));
     let dir = directory(&[("etc/emqx.conf", "mqtt {}"), ("etc/acl.conf", ALLOW_ALL), ("v", &v), ("w", &w)]);
     let migrated = shell(dir.path(), &format!("{MIGRATE} --env v --env w")).await;
-    assert!(!is_open(dir.path()) && lost_settings(&migrated)[0].starts_with("w:1:"), "{migrated:?}");
+    assert!(!has_open_listeners(dir.path()) && lost_settings(&migrated)[0].starts_with("w:1:"), "{migrated:?}");
 }
 
 #[tokio::test]

@@ -9,8 +9,8 @@ use tests::raw::Raw;
 use tests::read::Packet;
 
 use super::{
-    DENIED, check_config, directory, is_open, lost_settings, may_publish, migrate_emqx, recommended_command, shell,
-    start, written_config,
+    DENIED, check_config, directory, has_open_listeners, lost_settings, may_publish, migrate_emqx, recommended_command,
+    shell, start, written_config,
 };
 
 const DATABASE: &str = "mechanism = password_based, backend = built_in_database";
@@ -119,7 +119,7 @@ async fn missing_or_strict_sources_close_the_listeners() {
     ] {
         let dir = directory(&[("etc/emqx.conf", main), ("etc/base.hocon", ""), ALLOW_ALL]);
         let migrated = shell(dir.path(), &format!("{before} {MIGRATE} {after}")).await;
-        assert!(!is_open(dir.path()) && lost_settings(&migrated).concat().contains(reason), "{migrated:?}");
+        assert!(!has_open_listeners(dir.path()) && lost_settings(&migrated).concat().contains(reason), "{migrated:?}");
     }
     let dir = directory(&[("etc/emqx.conf", "include \"emqx.conf\"")]);
     assert!(shell(dir.path(), MIGRATE).await.stderr.contains("include itself"));

@@ -10,7 +10,9 @@ use tests::packet::Connect;
 use tests::ports;
 use tests::raw::Raw;
 
-use super::{check_config, directory, is_open, lost_settings, may_publish, migrate_emqx, start, written_config};
+use super::{
+    check_config, directory, has_open_listeners, lost_settings, may_publish, migrate_emqx, start, written_config,
+};
 
 const HTTP: &str = "connectors.http.c.url = \"http://127.0.0.2\"\nactions.http.a.connector = c\n";
 const PGSQL: &str = "bridges.pgsql.a { server = \"127.0.0.2\", database = d }\n";
@@ -34,7 +36,7 @@ async fn cluster_hocon_alone_becomes_rules_and_bridges() {
     let migrated = migrate_emqx(dir.path(), &["cluster.hocon"], true).await;
     check_config(dir.path()).await;
     let config = written_config(dir.path());
-    assert!(is_open(dir.path()) && !format!("{migrated:?}{config}").contains("hunter2"), "{migrated:?}");
+    assert!(has_open_listeners(dir.path()) && !format!("{migrated:?}{config}").contains("hunter2"), "{migrated:?}");
     assert!(
         !lost_settings(&migrated).iter().any(|it| it.contains("`actions.") || it.contains("`connectors.")),
         "{migrated:?}"
@@ -98,7 +100,7 @@ async fn rule_follows_a_renamed_source() {
     let config = written_config(dir.path());
     assert!(config.contains("\"orders/#\" in 2") && config.contains("FROM \"$bridges/mqtt:a-b\""), "{config}");
     assert!(
-        is_open(dir.path()) && lost_settings(&migrated).concat().contains("also publishes fetched"),
+        has_open_listeners(dir.path()) && lost_settings(&migrated).concat().contains("also publishes fetched"),
         "{migrated:?}"
     );
 }
@@ -140,7 +142,7 @@ async fn untranslated_part_is_named_and_closes_listeners_if_active() {
             let (dir, migrated) = migrate(ports::free(), &saved).await;
             let is_lost =
                 lost_settings(&migrated).iter().any(|it| it.contains(&format!("`{part}`")) && it.contains(reason));
-            assert_eq!((is_lost, is_open(dir.path())), (is_active, !is_active), "{saved}: {migrated:?}");
+            assert_eq!((is_lost, has_open_listeners(dir.path())), (is_active, !is_active), "{saved}: {migrated:?}");
             assert!(migrated.stdout.contains(reason), "{saved}: {migrated:?}");
         }
     }
@@ -153,5 +155,5 @@ async fn unknown_setting_of_an_action_is_reported() {
         lost_settings(&migrated).concat().contains("cluster.hocon:3: `actions.http.a.fallback_actions`"),
         "{migrated:?}"
     );
-    assert!(is_open(dir.path()) && written_config(dir.path()).contains("[bridges.a]"));
+    assert!(has_open_listeners(dir.path()) && written_config(dir.path()).contains("[bridges.a]"));
 }

@@ -60,7 +60,7 @@ fn brokerd(dir: &Path) -> Command {
 }
 
 async fn check_config(dir: &Path) {
-    let output = wait::soon("the check ends", brokerd(dir).arg("--check-config").output()).await.unwrap();
+    let output = wait::within_max_wait("the check ends", brokerd(dir).arg("--check-config").output()).await.unwrap();
     let config = std::fs::read_to_string(dir.join("new/brokerd.toml")).unwrap();
     assert!(tests::binaries::has_accepted_config(&output), "{}\n{config}", String::from_utf8_lossy(&output.stderr));
 }
@@ -72,7 +72,7 @@ async fn start(dir: &Path) -> (Child, StartupInfo) {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut reported = StartupInfo::default();
     while !reported.ready {
-        let line = wait::soon("brokerd is ready", lines.next_line()).await.unwrap();
+        let line = wait::within_max_wait("brokerd is ready", lines.next_line()).await.unwrap();
         reported.parse_line(&line.unwrap_or_else(|| panic!("{}", std::fs::read_to_string(&log).unwrap())));
     }
     (child, reported)
@@ -96,7 +96,7 @@ fn written_config(dir: &Path) -> String {
     text.lines().filter(|line| !line.starts_with('#')).map(|line| format!("{line}\n")).collect()
 }
 
-fn is_open(dir: &Path) -> bool {
+fn has_open_listeners(dir: &Path) -> bool {
     !written_config(dir).contains("listeners.unix.closed")
 }
 

@@ -206,9 +206,9 @@ async fn certificates_stay_required() {
     let mut command = Command::new("mosquitto_pub");
     command.args(["-h", "localhost", "-p", &address.port().to_string(), "-t", "a", "-m", "b", "--cafile"]);
     command.arg(dir.path().join("c.pem")).stderr(Stdio::null()).kill_on_drop(true);
-    assert!(!wait::soon("a refusal", command.status()).await.unwrap().success());
+    assert!(!wait::within_max_wait("a refusal", command.status()).await.unwrap().success());
     command.arg("--cert").arg(dir.path().join("c.pem")).arg("--key").arg(dir.path().join("k.pem"));
-    assert!(wait::soon("a message", command.status()).await.unwrap().success());
+    assert!(wait::within_max_wait("a message", command.status()).await.unwrap().success());
 }
 
 #[tokio::test]
@@ -229,7 +229,7 @@ async fn revoked_certificates_stay_revoked() {
     let dir = directory(&[("m.conf", &config), ("l.crl", "")]);
     let lost = lost_settings(&migrate(dir.path()).await);
     assert!(lost.iter().any(|it| it.starts_with("m.conf:6: `crlfile`: the file contains no revocation")), "{lost:?}");
-    assert!(!super::is_open(dir.path()));
+    assert!(!super::has_open_listeners(dir.path()));
 
     let dir = directory(&[("m.conf", &config), ("l.crl", &pki.crl("ca", [3], ""))]);
     assert_eq!(migrate(dir.path()).await.ok()["lost"], serde_json::json!([]));
@@ -244,7 +244,7 @@ async fn revoked_certificates_stay_revoked() {
 }
 
 #[tokio::test]
-async fn closed_broker_listens_nowhere() {
+async fn closed_migration_result_opens_no_listener() {
     let dir = directory(&[("m.conf", "clientid_prefixes a\nallow_anonymous true")]);
     assert_eq!(migrate(dir.path()).await.code, 8);
     let (_brokerd, reported) = start(dir.path()).await;
@@ -252,7 +252,7 @@ async fn closed_broker_listens_nowhere() {
 }
 
 #[tokio::test]
-async fn other_files_are_refused() {
+async fn non_mosquitto_files_are_refused() {
     for text in ["[mqtt]\nmax_qos = 1\n", "hunter2", "<html>\n</html>"] {
         let dir = directory(&[("m.conf", text)]);
         let refused = migrate(dir.path()).await;

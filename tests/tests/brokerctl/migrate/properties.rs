@@ -10,8 +10,8 @@ use tests::raw::Raw;
 use tests::seed::Rng;
 
 use super::{
-    check_config, directory, is_open, lost_settings, may_publish, migrate, migrate_emqx, recommended_command, shell,
-    start, written_config,
+    check_config, directory, has_open_listeners, lost_settings, may_publish, migrate, migrate_emqx,
+    recommended_command, shell, start, written_config,
 };
 
 const EMQX: &str = "listeners.ws.default.enable = false\nlisteners.tcp.default.bind = \"127.0.0.1:1883\"
@@ -90,8 +90,13 @@ fn random_word(seed: &mut Rng) -> String {
 async fn assert_translated(dir: &Path, migrated: &CtlOutput, translation: Option<&str>, place: &str, case: &str) {
     let (lost, config) = (lost_settings(migrated), written_config(dir));
     match translation {
-        Some(lines) => assert!(is_open(dir) && config.contains(&format!("\n{lines}\n")), "{case}: {lost:?}\n{config}"),
-        None => assert!(!is_open(dir) && lost.iter().any(|it| it.starts_with(place)), "{case}: {lost:?}\n{config}"),
+        Some(lines) => {
+            assert!(has_open_listeners(dir) && config.contains(&format!("\n{lines}\n")), "{case}: {lost:?}\n{config}")
+        }
+        None => assert!(
+            !has_open_listeners(dir) && lost.iter().any(|it| it.starts_with(place)),
+            "{case}: {lost:?}\n{config}"
+        ),
     }
     assert!(!config.contains("allow_anonymous = true") && !migrated.stdout.contains("hunter2"), "{case}: {migrated:?}");
     check_config(dir).await;

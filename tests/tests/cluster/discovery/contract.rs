@@ -4,46 +4,46 @@ use brokerd::cluster::discovery::Discovery;
 use platform::watch;
 use tests::discovery::{DnsServer, Etcd, Kubernetes};
 
-use super::place::{Directory, at};
+use super::place::{DiscoverySource, loopback_address};
 
 async fn find_peers(way: &mut Box<dyn Discovery>) -> (Vec<SocketAddr>, Option<String>) {
     let found = way.look().await;
-    let mut others: Vec<_> = found.addresses.into_iter().filter(|address| *address != at(1)).collect();
+    let mut others: Vec<_> = found.addresses.into_iter().filter(|address| *address != loopback_address(1)).collect();
     others.sort();
     (others, found.trouble)
 }
 
-async fn late_nodes_are_found(mut place: Directory) {
-    let mut way = place.discovery(at(1));
+async fn late_nodes_are_found(mut place: DiscoverySource) {
+    let mut way = place.discovery(loopback_address(1));
     assert_eq!(find_peers(&mut way).await.0, [], "nobody is there yet");
-    place.set_nodes(&[at(2), at(3)]).await;
-    assert_eq!(find_peers(&mut way).await, (vec![at(2), at(3)], None));
+    place.set_nodes(&[loopback_address(2), loopback_address(3)]).await;
+    assert_eq!(find_peers(&mut way).await, (vec![loopback_address(2), loopback_address(3)], None));
 }
 
-async fn list_changes_are_seen(mut place: Directory) {
-    let mut way = place.discovery(at(1));
-    place.set_nodes(&[at(2), at(3)]).await;
-    assert_eq!(find_peers(&mut way).await.0, [at(2), at(3)]);
-    place.set_nodes(&[at(3), at(4)]).await;
-    assert_eq!(find_peers(&mut way).await, (vec![at(3), at(4)], None));
+async fn list_changes_are_seen(mut place: DiscoverySource) {
+    let mut way = place.discovery(loopback_address(1));
+    place.set_nodes(&[loopback_address(2), loopback_address(3)]).await;
+    assert_eq!(find_peers(&mut way).await.0, [loopback_address(2), loopback_address(3)]);
+    place.set_nodes(&[loopback_address(3), loopback_address(4)]).await;
+    assert_eq!(find_peers(&mut way).await, (vec![loopback_address(3), loopback_address(4)], None));
 }
 
-async fn listed_node_finds_itself(mut place: Directory) {
-    let mut way = place.discovery(at(1));
-    place.set_nodes(&[at(1)]).await;
+async fn listed_node_finds_itself(mut place: DiscoverySource) {
+    let mut way = place.discovery(loopback_address(1));
+    place.set_nodes(&[loopback_address(1)]).await;
     let found = way.look().await;
-    assert_eq!((found.addresses, found.trouble), (vec![at(1)], None));
+    assert_eq!((found.addresses, found.trouble), (vec![loopback_address(1)], None));
 }
 
-async fn discovery_failure_is_reported_until_fixed(mut place: Directory) {
+async fn discovery_failure_is_reported_until_fixed(mut place: DiscoverySource) {
     place.fail().await;
-    let mut way = place.discovery(at(1));
+    let mut way = place.discovery(loopback_address(1));
     let (nobody, first) = find_peers(&mut way).await;
     assert!(nobody.is_empty() && first.is_some(), "{nobody:?} {first:?}");
     assert_eq!(find_peers(&mut way).await, (nobody, first));
     place.recover().await;
-    place.set_nodes(&[at(2)]).await;
-    assert_eq!(find_peers(&mut way).await, (vec![at(2)], None));
+    place.set_nodes(&[loopback_address(2)]).await;
+    assert_eq!(find_peers(&mut way).await, (vec![loopback_address(2)], None));
 }
 
 macro_rules! contract {
@@ -66,9 +66,9 @@ macro_rules! contract {
 }
 
 contract! {
-    seeds: Directory::Seeds(watch::Sender::default());
-    dns_addresses: Directory::Addresses(DnsServer::start().await);
-    dns_services: Directory::Services(DnsServer::start().await);
-    etcd: Directory::Etcd(Box::new(Etcd::start().await), Vec::new());
-    kubernetes: Directory::Kubernetes(Kubernetes::start().await);
+    seeds: DiscoverySource::Seeds(watch::Sender::default());
+    dns_addresses: DiscoverySource::Addresses(DnsServer::start().await);
+    dns_services: DiscoverySource::Services(DnsServer::start().await);
+    etcd: DiscoverySource::Etcd(Box::new(Etcd::start().await), Vec::new());
+    kubernetes: DiscoverySource::Kubernetes(Kubernetes::start().await);
 }

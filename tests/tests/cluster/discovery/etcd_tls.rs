@@ -10,7 +10,7 @@ use tests::ports;
 use tests::wait::{MAX_WAIT, eventually};
 use tokio::process::{Child, Command};
 
-use super::place::{self, at, own};
+use super::place::{self, local_node, loopback_address};
 
 fn write_certificates(directory: &Path, names: &[&str]) {
     let mut params = rcgen::CertificateParams::default();
@@ -56,13 +56,13 @@ async fn etcd_gets_the_client_certificate() {
     write_certificates(directory, &["server", "node"]);
     let flags = ["--cert-file=server.pem", "--key-file=server.key", "--client-cert-auth", "--trusted-ca-file=ca.pem"];
     let (_etcd, url) = start(directory, "https", &flags);
-    let mut way = from_config(&settings(&url, directory, Some("node")), &own(at(1))).unwrap();
+    let mut way = from_config(&settings(&url, directory, Some("node")), &local_node(loopback_address(1))).unwrap();
     eventually(MAX_WAIT * 2, "the node finds itself", async || {
         let found = way.look().await;
-        if found.addresses == [at(1)] { Ok(()) } else { Err(format!("{found:?}")) }
+        if found.addresses == [loopback_address(1)] { Ok(()) } else { Err(format!("{found:?}")) }
     })
     .await;
-    let without = from_config(&settings(&url, directory, None), &own(at(2))).unwrap().look().await;
+    let without = from_config(&settings(&url, directory, None), &local_node(loopback_address(2))).unwrap().look().await;
     assert!(without.trouble.as_deref().is_some_and(|why| why.contains("cluster.etcd.certificate_file")), "{without:?}");
     std::fs::copy(directory.join("server.key"), directory.join("node.key")).unwrap();
     let wrong = way.look().await.trouble.expect("a trouble");
@@ -73,7 +73,7 @@ async fn etcd_gets_the_client_certificate() {
 async fn disabled_etcd_gateway_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let (_etcd, url) = start(directory.path(), "http", &["--enable-grpc-gateway=false"]);
-    let mut way = from_config(&settings(&url, directory.path(), None), &own(at(1))).unwrap();
+    let mut way = from_config(&settings(&url, directory.path(), None), &local_node(loopback_address(1))).unwrap();
     eventually(MAX_WAIT * 2, "it says so", async || {
         let trouble = way.look().await.trouble.unwrap_or_default();
         if trouble.contains("set `enable-grpc-gateway: true`") { Ok(()) } else { Err(trouble) }

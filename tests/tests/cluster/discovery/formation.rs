@@ -6,7 +6,7 @@ use tests::node::Node;
 use tests::ports;
 use tests::wait::{MAX_WAIT, eventually};
 
-use super::nodes::{addresses, by_dns, by_etcd, by_kubernetes, node, own_problem, start_all};
+use super::nodes::{addresses, by_dns, by_etcd, by_kubernetes, node, self_reported_problem, start_all};
 use super::place::SERVICE;
 
 /// How often all nodes start at once. Each time, they must form one cluster.
@@ -31,7 +31,7 @@ async fn dns_forms_one_cluster() {
         names.set_service(SERVICE, &addresses(&options));
         let cluster = start_all(options).await;
         cluster.wait_until_all_up().await;
-        assert_eq!(own_problem(&cluster.nodes[0]).await, "", "nobody was late");
+        assert_eq!(self_reported_problem(&cluster.nodes[0]).await, "", "nobody was late");
     }
 }
 
@@ -68,7 +68,7 @@ async fn lone_dns_node_raises_no_alarm() {
     let options = by_dns(node("n1"), &names).set("cluster.join_timeout", "2s");
     names.set_service(SERVICE, &[options.cluster_bind]);
     let alone = Node::start(options).await;
-    assert_eq!(own_problem(&alone).await, "");
+    assert_eq!(self_reported_problem(&alone).await, "");
 }
 
 #[tokio::test]
@@ -78,12 +78,12 @@ async fn late_dns_name_joins_the_nodes() {
         NAMES[..2].iter().map(|name| by_dns(node(name), &names).set("cluster.join_timeout", "500ms")).collect();
     let listed = addresses(&options);
     let cluster = start_all(options).await;
-    let alone = own_problem(&cluster.nodes[0]).await;
+    let alone = self_reported_problem(&cluster.nodes[0]).await;
     assert!(alone.contains("no seed answers (dns: `_gossip._udp.brokerd.test` does not resolve"), "{alone}");
     names.set_service(SERVICE, &[ports::free(), listed[0], listed[1]]);
     cluster.wait_until_all_up().await;
     for node in &cluster.nodes {
-        eventually(MAX_WAIT, "the alarm is over", async || match own_problem(node).await {
+        eventually(MAX_WAIT, "the alarm is over", async || match self_reported_problem(node).await {
             none if none.is_empty() => Ok(()),
             alarm => Err(alarm),
         })
@@ -97,7 +97,7 @@ async fn node_joins_after_dns_update() {
     names.set_service(SERVICE, &[ports::free()]); // of a node that no longer exists
     let first = Node::start(node("n1")).await;
     let second = Node::start(by_dns(node("n2"), &names).set("cluster.join_timeout", "500ms")).await;
-    assert!(own_problem(&second).await.contains("no seed answers"), "the old address is dead");
+    assert!(self_reported_problem(&second).await.contains("no seed answers"), "the old address is dead");
     names.set_service(SERVICE, &[first.cluster()]);
     Cluster { nodes: vec![first, second] }.wait_until_all_up().await;
 }
@@ -121,7 +121,7 @@ async fn dns_failure_spares_joined_nodes() {
     })
     .await;
     cluster.wait_until_all_up().await;
-    assert_eq!(own_problem(node).await, "");
+    assert_eq!(self_reported_problem(node).await, "");
     // The look-up during which the server failed reports another reason than later ones.
     let lines = node.log().matches("cannot look up peers").count();
     assert!((1..=2).contains(&lines), "logged {lines} times, not once for its reason:\n{}", node.log());
@@ -135,11 +135,11 @@ async fn foreign_seed_is_not_joined() {
     options.seeds = vec![theirs.cluster()];
     let ours = Node::start(options).await;
     // Until the seed has refused the secret, it only seems to be silent.
-    let why = own_problem(&ours).await;
+    let why = self_reported_problem(&ours).await;
     assert!(why.contains("no seed answers") || why.contains("refused the cluster secret"), "{why}");
     wait_for_members(&ours, &["n1"]).await;
     wait_for_members(&theirs, &["t1"]).await;
-    assert_eq!(own_problem(&theirs).await, "");
+    assert_eq!(self_reported_problem(&theirs).await, "");
 }
 
 #[tokio::test]
@@ -171,7 +171,7 @@ async fn nodes_join_when_etcd_returns() {
     let mut etcd = Etcd::prepare();
     let options = NAMES[..2].iter().map(|name| by_etcd(node(name), &etcd).set("cluster.join_timeout", "500ms"));
     let cluster = start_all(options.collect()).await;
-    let alone = own_problem(&cluster.nodes[0]).await;
+    let alone = self_reported_problem(&cluster.nodes[0]).await;
     assert!(alone.contains("no seed answers (etcd: "), "{alone}");
     etcd.launch().await;
     cluster.wait_until_all_up().await;

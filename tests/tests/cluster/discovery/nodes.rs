@@ -47,7 +47,7 @@ pub(crate) async fn start_all(options: Vec<NodeOptions>) -> Cluster {
 }
 
 /// The problem that the node reports about itself, or an empty text.
-pub(crate) async fn own_problem(node: &Node) -> String {
+pub(crate) async fn self_reported_problem(node: &Node) -> String {
     let status = node.ctl().run(&["cluster", "status"]).await.ok();
     let members = status["nodes"].as_array().expect("members").clone();
     let own = members.iter().find(|member| member["name"] == node.name()).expect("itself");

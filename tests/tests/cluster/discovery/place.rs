@@ -15,15 +15,15 @@ pub(crate) const SERVICE: &str = "_gossip._udp.brokerd.test";
 const INVALID_NAME: &str = "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx.test:7946";
 
 /// `127.0.0.number`. Names that list only addresses need nodes with a common port.
-pub(crate) fn at(number: u8) -> SocketAddr {
+pub(crate) fn loopback_address(number: u8) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, number], 7946))
 }
 
-pub(crate) fn own(address: SocketAddr) -> LocalNode {
+pub(crate) fn local_node(address: SocketAddr) -> LocalNode {
     LocalNode { cluster: "c".into(), node: format!("n-{}", address.ip()), address }
 }
 
-pub(crate) enum Directory {
+pub(crate) enum DiscoverySource {
     Seeds(watch::Sender<Vec<String>>),
     Addresses(DnsServer),
     Services(DnsServer),
@@ -61,7 +61,7 @@ pub(crate) fn kubernetes(api: &Kubernetes) -> config::Kubernetes {
     }
 }
 
-impl Directory {
+impl DiscoverySource {
     pub(crate) fn discovery(&self, address: SocketAddr) -> Box<dyn Discovery> {
         let settings = match self {
             Self::Seeds(seeds) => return Box::new(Seeds::new(seeds.subscribe())),
@@ -70,7 +70,7 @@ impl Directory {
             Self::Etcd(server, _) => etcd(vec![server.url()]),
             Self::Kubernetes(api) => config::Discovery::Kubernetes(kubernetes(api)),
         };
-        from_config(&settings, &own(address)).expect("a way")
+        from_config(&settings, &local_node(address)).expect("a way")
     }
 
     pub(crate) async fn set_nodes(&mut self, nodes: &[SocketAddr]) {
@@ -90,7 +90,7 @@ impl Directory {
                 listed.retain(|(address, _)| nodes.contains(address));
                 for node in nodes {
                     if !listed.iter().any(|(address, _)| address == node) {
-                        let mut way = from_config(&etcd(vec![server.url()]), &own(*node)).expect("a way");
+                        let mut way = from_config(&etcd(vec![server.url()]), &local_node(*node)).expect("a way");
                         assert_eq!(way.look().await.trouble, None);
                         listed.push((*node, way));
                     }

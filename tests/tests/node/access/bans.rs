@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// Another address of this machine.
 const OTHER_ADDRESS: &str = "127.0.0.2:0";
 
-async fn code_from(node: &Node, from: &str, connect: &Connect) -> u8 {
+async fn connack_code_from(node: &Node, from: &str, connect: &Connect) -> u8 {
     let from: SocketAddr = from.parse().unwrap();
     Raw::try_connect_from(from, node.mqtt(), connect).await.1.code
 }
@@ -25,15 +25,15 @@ async fn network_ban_expires() {
     assert!(refused.code == 1 && refused.stderr.contains("--yes"), "{}: {}", refused.code, refused.stderr);
     node.ctl().run(&["banned", "add", "ip", "127.0.0.2/31", "--reason", "scan"]).await.ok();
     let old = Connect::v311("old");
-    assert_eq!(code_from(&node, OTHER_ADDRESS, &Connect::v5("a")).await, 0x8a);
-    assert_eq!(code_from(&node, OTHER_ADDRESS, &old).await, 5);
-    assert_eq!(code_from(&node, "127.0.0.1:0", &old).await, 0);
+    assert_eq!(connack_code_from(&node, OTHER_ADDRESS, &Connect::v5("a")).await, 0x8a);
+    assert_eq!(connack_code_from(&node, OTHER_ADDRESS, &old).await, 5);
+    assert_eq!(connack_code_from(&node, "127.0.0.1:0", &old).await, 0);
 
     node.terminate().await;
     node.restart().await;
-    assert_eq!(code_from(&node, OTHER_ADDRESS, &old).await, 5, "a ban outlives the process");
+    assert_eq!(connack_code_from(&node, OTHER_ADDRESS, &old).await, 5, "a ban outlives the process");
     node.ctl().run(&["banned", "add", "ip", "127.0.0.2/31", "--for", "1s"]).await.ok();
-    eventually(MAX_WAIT, "the ban ends", async || match code_from(&node, OTHER_ADDRESS, &old).await {
+    eventually(MAX_WAIT, "the ban ends", async || match connack_code_from(&node, OTHER_ADDRESS, &old).await {
         0 => Ok(()),
         code => Err(format!("{code}")),
     })

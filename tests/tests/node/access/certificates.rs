@@ -6,7 +6,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, HandshakeKind, RootCertStore};
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
-use tests::wait::soon;
+use tests::wait::within_max_wait;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -54,7 +54,7 @@ async fn connect(
     let mut stream = TlsConnector::from(client.clone()).connect(name, stream).await.unwrap();
     stream.write_all(&connect.encode()).await.unwrap();
     let mut connack = [0; 4];
-    soon("a CONNACK", stream.read_exact(&mut connack)).await.unwrap();
+    within_max_wait("a CONNACK", stream.read_exact(&mut connack)).await.unwrap();
     let kind = stream.get_ref().1.handshake_kind().unwrap();
     (connack[3], kind, stream)
 }
@@ -85,7 +85,7 @@ async fn revoked_certificate_ends_tls_sessions() {
     let revoked = node.ctl().run(&["users", "revoke", "pump-1", id]).await.ok();
     assert_eq!(revoked["nodes"][0]["closed"], 1, "{revoked}");
     let mut rest = Vec::new();
-    let _ = soon("the end", connected.read_to_end(&mut rest)).await;
+    let _ = within_max_wait("the end", connected.read_to_end(&mut rest)).await;
     assert!(rest.windows(3).any(|it| matches!(it, [0xe0, _, 0x87])), "it is told why: {rest:x?}");
     let (code, kind, _) = connect(&node, &pump, &anybody).await;
     assert_eq!((code, kind), (0x86, HandshakeKind::Resumed), "a ticket outlives what it was given for");

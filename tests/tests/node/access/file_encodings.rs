@@ -12,12 +12,12 @@ use tests::binaries;
 use tests::users::AuthFiles;
 
 /// The meaning of a file in words, or the reason for its refusal.
-type Meaning = Result<String, String>;
+type LoadedContent = Result<String, String>;
 
 struct FileKind {
     name: &'static str,
     clean: String,
-    read: fn(&Path) -> Meaning,
+    read: fn(&Path) -> LoadedContent,
 }
 
 fn auth(passwords: Option<&Path>, rules: Option<&Path>) -> Auth {
@@ -41,13 +41,13 @@ fn load_config(file: Option<&Path>, set: &[String]) -> Result<Config, String> {
     load(&sources).map_err(|problems| problems.iter().map(told).collect::<Vec<_>>().join("\n"))
 }
 
-fn configuration(path: &Path) -> Meaning {
+fn configuration(path: &Path) -> LoadedContent {
     let config = load_config(Some(path), &[])?;
     Ok(format!("{} {} {:?}", config.mqtt.max_inflight, config.mqtt.response_information, config.rewrite))
 }
 
 /// The users who can log in. Each password is the user's name.
-fn users(path: &Path) -> Meaning {
+fn users(path: &Path) -> LoadedContent {
     let access = Access::load(&auth(Some(path), None)).map_err(|error| error.to_string())?;
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let may = |name: &&str| {
@@ -58,25 +58,25 @@ fn users(path: &Path) -> Meaning {
     Ok(["ann", "bob b", "zoë", ""].into_iter().filter(may).collect::<Vec<_>>().join(", "))
 }
 
-fn rules(path: &Path) -> Meaning {
+fn rules(path: &Path) -> LoadedContent {
     let access = Access::load(&auth(None, Some(path))).map_err(|error| error.to_string())?;
     let identity = Identity::new(Principal::Anonymous, [127, 0, 0, 1].into());
     let may = |topic: &&str| access.rules().authorize("c", &identity, Action::Subscribe(topic));
     Ok(["#", "secret/a", "secret/b", "öffentlich/a", "public/a"].into_iter().filter(may).collect::<Vec<_>>().join(", "))
 }
 
-fn cluster_secret(path: &Path) -> Meaning {
+fn cluster_secret(path: &Path) -> LoadedContent {
     let cluster = load_config(None, &[format!("cluster.secret_file={}", path.display())])?.cluster;
     Ok(cluster.secret.iter().chain(&cluster.accept_secrets).map(Secret::expose).collect::<Vec<_>>().join(", "))
 }
 
-fn store_password(path: &Path) -> Meaning {
+fn store_password(path: &Path) -> LoadedContent {
     let redis = load_config(None, &[format!("persistence.redis.password_file={}", path.display())])?.persistence.redis;
     Ok(redis.password.as_ref().map_or("", Secret::expose).to_owned())
 }
 
 /// One file for everything that a listener needs.
-fn certificate(path: &Path) -> Meaning {
+fn certificate(path: &Path) -> LoadedContent {
     let of = |key: &str| format!("listeners.tls.a.{key}={}", path.display());
     let set = ["listeners.tls.a.bind=127.0.0.1:0".into(), of("certificate"), of("key"), of("client_ca")];
     match Listeners::problems(&load_config(None, &set)?.listeners).first() {
@@ -85,7 +85,7 @@ fn certificate(path: &Path) -> Meaning {
     }
 }
 
-fn edited_users(path: &Path) -> Meaning {
+fn edited_users(path: &Path) -> LoadedContent {
     let mut passwd = Command::new(binaries::brokerctl());
     let output = passwd.args(["passwd", "--delete"]).arg(path).arg("ann").output().unwrap();
     if output.status.success() { users(path) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
@@ -122,7 +122,7 @@ fn each_line(text: &str, before: &str, behind: &str) -> Vec<u8> {
 type Rewrite = (&'static str, fn(&str) -> Vec<u8>);
 
 /// Rewrites that preserve the meaning of a file.
-const HARMLESS: [Rewrite; 12] = [
+const HARMLESS_REWRITES: [Rewrite; 12] = [
     ("a byte-order mark", |text| format!("\u{feff}{text}").into_bytes()),
     ("a byte-order mark before a comment", |text| format!("\u{feff}# mine\r\n{text}").into_bytes()),
     ("UTF-16", |text| utf_16(text, u16::to_le_bytes)),
@@ -138,7 +138,7 @@ const HARMLESS: [Rewrite; 12] = [
 ];
 
 /// Rewrites that preserve the meaning, or cause a refusal with the number of the line.
-const HARMLESS_OR_REFUSED: [Rewrite; 4] = [
+const REFUSABLE_REWRITES: [Rewrite; 4] = [
     ("a comment in each line", |text| each_line(text, "", "  # mine, (since March)")),
     ("non-breaking spaces", |text| text.replace(' ', "\u{a0}").into_bytes()),
     ("a non-breaking space behind lines", |text| each_line(text, "", "\u{a0}")),
@@ -158,7 +158,8 @@ fn saved_file_keeps_its_meaning() {
         };
         let meant = read_as(clean.as_bytes()).unwrap_or_else(|why| panic!("{name}, as it is: {why}"));
         assert!(!meant.is_empty(), "{name}");
-        let ways = HARMLESS.map(|way| (way, false)).into_iter().chain(HARMLESS_OR_REFUSED.map(|way| (way, true)));
+        let ways =
+            HARMLESS_REWRITES.map(|way| (way, false)).into_iter().chain(REFUSABLE_REWRITES.map(|way| (way, true)));
         for ((way, save), may_be_refused) in ways {
             let found = read_as(&save(&clean));
             let has_line = |why: &String| why.contains("line ") || why.contains("file:");

@@ -50,7 +50,7 @@ async fn import_keeps_passwords_or_changes_nothing() {
 }
 
 #[tokio::test]
-async fn emqx_passwords_and_rules() {
+async fn emqx_passwords_and_rules_are_imported() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(NodeOptions::single("n1").set("auth.identities", "true")).await;
     let done = import(&node, directory.path(), "user_id,password,is_superuser\nann,pw a,false\n", &[]).await.ok();

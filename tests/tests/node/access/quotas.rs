@@ -7,7 +7,7 @@ use tests::packet::{Connect, PublishOut, Version};
 use tests::raw::Raw;
 
 #[tokio::test]
-async fn group_rate_applies_until_own_rate() {
+async fn user_rate_overrides_group_rate() {
     let options = NodeOptions::single("n1").set("auth.identities", "true").set("auth.unrestricted_users", "true");
     let node = Node::start(options).await;
     node.ctl().run(&["groups", "set", "sensors", "--messages-rate", "100"]).await.ok();

@@ -34,7 +34,7 @@ async fn publish(device: &mut Raw, topic: &str, number: usize) -> u8 {
 }
 
 /// Publishes until a message is refused. Returns the number of accepted ones.
-async fn fill(device: &mut Raw, topic: &str) -> usize {
+async fn fill_queue(device: &mut Raw, topic: &str) -> usize {
     let mut accepted = 0;
     while publish(device, topic, accepted).await != QUOTA_EXCEEDED {
         accepted += 1;
@@ -43,7 +43,7 @@ async fn fill(device: &mut Raw, topic: &str) -> usize {
     accepted
 }
 
-async fn next(visit: &mut BridgeConn) -> usize {
+async fn next_number(visit: &mut BridgeConn) -> usize {
     let message = visit.message().await.expect("a message");
     visit.acknowledge(&message).await;
     message.text().parse().unwrap()
@@ -54,7 +54,7 @@ async fn full_queue_refuses_until_drained() {
     let cloud = MockBroker::start().await;
     let node = Node::start(refusing_bridge(cloud.address(), "'a/#'")).await;
     let mut device = device(&node).await;
-    let accepted = fill(&mut device, "a/b").await;
+    let accepted = fill_queue(&mut device, "a/b").await;
     let mut other = Raw::connect(node.mqtt(), &Connect::v5("other")).await;
     other.subscribe("#", 1).await;
     assert_eq!(publish(&mut device, "a/b", 99).await, QUOTA_EXCEEDED);
@@ -76,21 +76,21 @@ async fn full_queue_refuses_until_drained() {
     assert!(node.log().contains("a queue is full, and its publishers are refused"), "{}", node.log());
     let mut visit = cloud.accept(&[]).await;
     for number in 0..accepted {
-        assert_eq!(next(&mut visit).await, number);
+        assert_eq!(next_number(&mut visit).await, number);
     }
     eventually(MAX_WAIT, "publishers are accepted again", async || match publish(&mut device, "a/b", accepted).await {
         0 => Ok(()),
         code => Err(code.to_string()),
     })
     .await;
-    assert_eq!(next(&mut visit).await, accepted);
+    assert_eq!(next_number(&mut visit).await, accepted);
 }
 
 #[tokio::test]
 async fn mqtt_3_publisher_is_disconnected() {
     let cloud = MockBroker::start().await;
     let node = Node::start(refusing_bridge(cloud.address(), "'a/#'")).await;
-    fill(&mut device(&node).await, "a/b").await;
+    fill_queue(&mut device(&node).await, "a/b").await;
     let mut old = Raw::connect(node.mqtt(), &Connect::v311("old")).await;
     old.publish("b", b"1", 1).await;
     let id = old.new_id();
@@ -103,17 +103,17 @@ async fn mqtt_3_publisher_is_disconnected() {
 async fn full_queue_accepts_inbound_messages() {
     let cloud = MockBroker::start().await;
     let node = Node::start(refusing_bridge(cloud.address(), "'a/# both'")).await;
-    let accepted = fill(&mut device(&node).await, "a/b").await;
+    let accepted = fill_queue(&mut device(&node).await, "a/b").await;
     let mut visit = cloud.accept(&[]).await;
     visit.publish(PublishOut::new("a/in", b"x", 1, 7)).await;
     for number in 0..accepted {
-        assert_eq!(next(&mut visit).await, number);
+        assert_eq!(next_number(&mut visit).await, number);
     }
     super::wait_for_row(&node, "received", 1).await;
 }
 
 #[tokio::test]
-async fn client_with_its_own_queue_refuses_too() {
+async fn full_client_queue_refuses_publishers() {
     let queue = r#"[{clientid="ingest",queue_bytes="64KiB",when_full="refuse"}]"#;
     let node = Node::start(NodeOptions::single("b1").set("queue", queue).set("persistence.queue_depth", "1")).await;
     let ingest = Connect::v5("ingest").persistent();
@@ -121,7 +121,7 @@ async fn client_with_its_own_queue_refuses_too() {
     client.subscribe("a/#", 1).await;
     client.disconnect().await;
     let mut device = device(&node).await;
-    let accepted = fill(&mut device, "a/b").await;
+    let accepted = fill_queue(&mut device, "a/b").await;
     assert!(accepted > 1, "its queue has no limit in messages");
     let mut client = Raw::connect(node.mqtt(), &ingest).await;
     for number in 0..accepted {

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::soon;
+use tests::wait::within_max_wait;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
@@ -32,7 +32,7 @@ impl Kafka {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().expect("kcat is installed");
         let mut said = BufReader::new(child.stderr.take().unwrap()).lines();
-        let address = soon("kcat tells the address of its cluster", async {
+        let address = within_max_wait("kcat tells the address of its cluster", async {
             loop {
                 let line = said.next_line().await.unwrap().expect("kcat runs");
                 if let Some((_, address)) = line.split_once("replaced with ") {
@@ -48,7 +48,7 @@ impl Kafka {
 
     /// The next record: partition, key and value.
     async fn record(&mut self) -> (String, String, Value) {
-        let line = soon("kcat prints a record", self.records.next_line()).await.unwrap().expect("kcat runs");
+        let line = within_max_wait("kcat prints a record", self.records.next_line()).await.unwrap().expect("kcat runs");
         let mut words = line.splitn(3, ' ');
         let mut word = || words.next().unwrap().to_owned();
         let (partition, key) = (word(), word());

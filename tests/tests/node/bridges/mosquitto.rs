@@ -64,12 +64,12 @@ async fn check_both_directions(protocol: &str) {
 }
 
 #[tokio::test]
-async fn carries_both_ways_in_5_0() {
+async fn v5_bridge_forwards_both_ways() {
     check_both_directions("5.0").await;
 }
 
 #[tokio::test]
-async fn carries_both_ways_in_3_1_1() {
+async fn v311_bridge_forwards_both_ways() {
     check_both_directions("3.1.1").await;
 }
 

@@ -17,7 +17,7 @@ async fn wait_for_reason(node: &Node, text: &str) {
 }
 
 #[tokio::test]
-async fn carries_both_ways_in_order() {
+async fn nats_bridge_forwards_both_ways_in_order() {
     let hub = Nats::start().await;
     let options = bridged(hub.mqtt, r#"'sensors/# out 1 "" plant7/', 'orders/# in 1 "" plant7/'"#);
     let node = Node::start(options.set("bridges.cloud.protocol", "'3.1.1'")).await;
@@ -43,7 +43,7 @@ async fn carries_both_ways_in_order() {
 }
 
 #[tokio::test]
-async fn refusal_of_5_0_names_the_key() {
+async fn mqtt_5_refusal_names_the_protocol_setting() {
     let hub = Nats::start().await;
     let node = Node::start(bridged(hub.mqtt, "'sensors/#'")).await;
     wait_for_reason(&node, "set protocol =").await;
@@ -51,7 +51,7 @@ async fn refusal_of_5_0_names_the_key() {
 
 /// nats-server would send each message back.
 #[tokio::test]
-async fn both_ways_need_different_prefixes() {
+async fn two_way_topic_needs_different_prefixes() {
     let hub = Nats::start().await;
     let node = Node::start(bridged(hub.mqtt, "'chat/# both'").set("bridges.cloud.protocol", "'3.1.1'")).await;
     wait_for_reason(&node, "different prefixes").await;

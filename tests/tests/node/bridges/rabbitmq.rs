@@ -14,7 +14,7 @@ use super::{bridged, wait_for_row};
 
 #[tokio::test]
 #[ignore = "RabbitMQ starts slowly"]
-async fn carries_both_ways_in_order() {
+async fn rabbitmq_bridge_forwards_both_ways_in_order() {
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name);
     let [mqtt, names, peers] = [(); 3].map(|()| tests::ports::free());

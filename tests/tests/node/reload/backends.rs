@@ -6,7 +6,7 @@ use serde_json::json;
 use tests::http_service::{Request, Service};
 use tests::tokens::Tokens;
 use tests::users::AuthFiles;
-use tests::wait::soon;
+use tests::wait::within_max_wait;
 
 use super::*;
 
@@ -31,7 +31,7 @@ async fn example_of_the_manual_decides_logins_and_topics() {
             "POST /login HTTP/1.1" => request.body == r#"{"device": "pump-7", "key": "secret"}"#,
             _ => line == "GET /may/publish?topic=pumps%2F7 HTTP/1.1" && request.head.contains("x-device: pump-7"),
         };
-        request.result(if is_allowed { "allow" } else { "deny" });
+        request.respond_with_result(if is_allowed { "allow" } else { "deny" });
     })
     .await;
     let headers = secret_file("Authorization: Bearer first\n");
@@ -62,7 +62,7 @@ async fn example_of_the_manual_decides_logins_and_topics() {
 
 #[tokio::test]
 async fn values_are_escaped_and_passwords_hidden() {
-    let (service, mut requests) = Service::manual().await;
+    let (service, mut requests) = Service::with_manual_responses().await;
     let key = secret_file("k&y\n");
     let text = format!(
         "[auth.http]\nurl = '{}/u/${{username}}?key=${{secret}}&pw=${{password}}'\ntimeout = '1m'\nsecret_file = '{}'\n\
@@ -72,7 +72,7 @@ async fn values_are_escaped_and_passwords_hidden() {
     );
     let it = ConfiguredNode::start(&text).await;
     let answer = async {
-        let request = soon("a request", requests.recv()).await.unwrap();
+        let request = within_max_wait("a request", requests.recv()).await.unwrap();
         let path = "/u/a%22b%27%26%3D%2F%20%C3%BC%24%7Bclientid%7D%5C?key=k%26y&pw=%7B%22hunter%22%3A%0A2%7D";
         assert!(request.head.starts_with(&format!("POST {path} ")), "{}", request.head);
         assert!(request.head.lines().any(|line| line == format!("x-id: {SPECIAL_CHARACTERS}")), "{}", request.head);
@@ -178,21 +178,21 @@ async fn mistakes_are_refused_with_their_key() {
 
 #[tokio::test]
 async fn abandoned_login_publishes_without_takeover() {
-    let (service, mut requests) = Service::manual().await;
+    let (service, mut requests) = Service::with_manual_responses().await;
     let it = ConfiguredNode::start(&login(&service, "")).await;
     let mut late = Vec::new();
     for (id, message) in [("device", Vec::new()), ("sleepy", PublishOut::new("a", b"", 0, 0).encode(Version::V5))] {
         let mut client = Raw::open(it.node.mqtt(), Version::V5).await;
         client.send(&Connect::v5(id).login(id, "first").encode()).await;
-        late.push(soon("a request", requests.recv()).await.unwrap());
+        late.push(within_max_wait("a request", requests.recv()).await.unwrap());
         client.send(&message).await;
     }
     let connect = Connect::v5("device").login("device", "second");
-    let answer = async { soon("a request", requests.recv()).await.unwrap().result("allow") };
+    let answer = async { within_max_wait("a request", requests.recv()).await.unwrap().respond_with_result("allow") };
     let (mut device, ()) = tokio::join!(Raw::connect(it.node.mqtt(), &connect), answer);
     device.subscribe("a", 0).await;
     tokio::time::sleep(std::time::Duration::from_millis(100)).await; // the latency of the service
-    late.into_iter().for_each(|request| request.result("allow"));
+    late.into_iter().for_each(|request| request.respond_with_result("allow"));
     it.wait_for_log("while it waited for its login").await;
     assert_eq!(device.receive().await.topic, "a");
     device.expect_silence().await;

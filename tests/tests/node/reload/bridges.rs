@@ -11,7 +11,7 @@ use super::ConfiguredNode;
 #[tokio::test]
 async fn many_reloads_of_bridges_lose_no_message() {
     const EACH: usize = 5;
-    let reloads = tests::load::size(20, 200);
+    let reloads = tests::load::ci_or_nightly_size(20, 200);
     let hub = Node::start(NodeOptions::single("hub")).await;
     let mut office = Raw::connect(hub.mqtt(), &Connect::v5("office")).await;
     office.subscribe("a/#", 1).await;

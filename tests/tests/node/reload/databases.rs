@@ -92,17 +92,17 @@ async fn late_query_is_cancelled(
 }
 
 #[tokio::test]
-async fn postgres() {
+async fn postgres_auth_example_works() {
     try_sql(Kind::Postgres, "PostgreSQL", ("postgres", "")).await;
 }
 
 #[tokio::test]
-async fn mysql() {
+async fn mysql_auth_example_works() {
     try_sql(Kind::Mariadb, "MySQL", ("users", "USE users; ")).await;
 }
 
 #[tokio::test]
-async fn redis() {
+async fn redis_auth_example_works() {
     let mut server = store::contract::redis::Server::start();
     for command in example("Redis", "redis").lines() {
         assert_eq!(server.tell(command), ":1\r\n");

@@ -4,12 +4,12 @@ use tests::ports;
 
 use super::*;
 
-fn queue(client_id: &str, bytes: &str) -> String {
+fn queue_section(client_id: &str, bytes: &str) -> String {
     format!("[[queue]]\nclientid = '{client_id}'\nqueue_bytes = '{bytes}'\nwhen_full = 'refuse'\n")
 }
 
 /// Publishes until a message is refused. Returns the number of accepted ones.
-async fn fill(device: &mut Raw) -> usize {
+async fn fill_queue(device: &mut Raw) -> usize {
     let mut accepted = 0;
     while publish(device, "a", 10_000, false).await != QUOTA_EXCEEDED {
         accepted += 1;
@@ -26,12 +26,12 @@ async fn client_queue_limit_is_reloaded() {
     archive.subscribe("a", 1).await;
     archive.disconnect().await;
     let mut device = it.client("device").await;
-    it.reload(&queue("archive", "64KiB")).await;
-    let mut accepted = fill(&mut device).await;
-    it.reload(&(queue("first", "1GiB") + &queue("archive", "64KiB"))).await;
-    assert_eq!(fill(&mut device).await, 0, "its limits have moved to another place in the table");
-    it.reload(&queue("archive", "128KiB")).await;
-    let more = fill(&mut device).await;
+    it.reload(&queue_section("archive", "64KiB")).await;
+    let mut accepted = fill_queue(&mut device).await;
+    it.reload(&(queue_section("first", "1GiB") + &queue_section("archive", "64KiB"))).await;
+    assert_eq!(fill_queue(&mut device).await, 0, "its limits have moved to another place in the table");
+    it.reload(&queue_section("archive", "128KiB")).await;
+    let more = fill_queue(&mut device).await;
     assert!(more > 0, "a raised limit makes room");
     it.reload("").await;
     assert_eq!(publish(&mut device, "a", 1, false).await, 0);
@@ -53,9 +53,9 @@ async fn bridge_queue_limit_is_reloaded() {
     };
     let it = ConfiguredNode::start(&bridge("64KiB")).await;
     let mut device = it.client("device").await;
-    fill(&mut device).await;
+    fill_queue(&mut device).await;
     it.reload(&bridge("128KiB")).await;
-    assert!(fill(&mut device).await > 0);
+    assert!(fill_queue(&mut device).await > 0);
     it.reload("").await;
     it.wait_for_alarm("bridge_unknown", true).await;
     it.reload(&bridge("1MiB")).await;

@@ -47,7 +47,7 @@ async fn connect(address: SocketAddr, client_id: &str) -> Raw {
 }
 
 /// Sends numbers until `is_over`, and checks that each arrives once and in order. Any disconnection panics.
-async fn stream(mut writer: Raw, mut reader: Raw, topic: String, is_over: Arc<AtomicBool>) -> u32 {
+async fn send_and_check_numbers(mut writer: Raw, mut reader: Raw, topic: String, is_over: Arc<AtomicBool>) -> u32 {
     let mut sent = 0;
     while !is_over.load(Ordering::Relaxed) {
         let numbers = sent..sent + BATCH;
@@ -81,10 +81,10 @@ async fn reloads_under_load_keep_messages_and_clients() {
         let mut reader = connect(addresses[(number + 1) % addresses.len()], &format!("reader-{number}")).await;
         reader.subscribe(&topic, 1).await;
         let writer = connect(*address, &format!("writer-{number}")).await;
-        streams.push(tokio::spawn(stream(writer, reader, topic, is_over.clone())));
+        streams.push(tokio::spawn(send_and_check_numbers(writer, reader, topic, is_over.clone())));
     }
     let mut passing: Option<Raw> = None;
-    for _ in 0..tests::load::size(20, 200) {
+    for _ in 0..tests::load::ci_or_nightly_size(20, 200) {
         let has_passing = seed.below(2) == 0;
         let text = configuration(&mut seed, &logins, has_passing);
         nodes[1].write(&text);

@@ -39,7 +39,7 @@ impl Fixture {
         Self { broker, answer, service }
     }
 
-    fn answer(&self, status: u16) {
+    fn set_response_status(&self, status: u16) {
         self.answer.store(status, Relaxed);
     }
 
@@ -78,7 +78,7 @@ async fn returning_client_gets_no_denied_messages() {
         assert_eq!([guest.subscribe("door/#", 1).await, guest.subscribe("lobby", 1).await], [1, 1]);
         guest.disconnect().await;
         site.publish("door/open").await;
-        site.answer(DENY);
+        site.set_response_status(DENY);
         if is_cleared {
             site.clear_cache().await;
             wait_for_metric(&site.broker.node, "authorization.subscriptions_revoked", 1).await;
@@ -98,7 +98,7 @@ async fn denied_member_leaves_its_jobs_to_the_group() {
     guest.subscribe("$share/g/jobs/+", 1).await;
     site.publish("jobs/1").await;
     site.publish("jobs/2").await;
-    site.answer(DENY);
+    site.set_response_status(DENY);
     site.clear_cache().await;
     wait_for_metric(&site.broker.node, "authorization.subscriptions_revoked", 1).await;
     let mut other = site.reader().await;
@@ -109,7 +109,7 @@ async fn denied_member_leaves_its_jobs_to_the_group() {
 async fn outage_delays_a_returning_client_and_keeps_its_subscription() {
     let site = Fixture::start("").await;
     site.guest().await.subscribe("door", 1).await;
-    site.answer(DOWN);
+    site.set_response_status(DOWN);
     let mut guest = site.guest().await;
     assert_eq!(guest.subscribe("door", 2).await, NOT_AUTHORIZED);
     site.publish("door").await;
@@ -117,7 +117,7 @@ async fn outage_delays_a_returning_client_and_keeps_its_subscription() {
     let shown = site.broker.node.ctl().run(&["clients", "show", "guest"]).await.ok();
     let refusal = shown["refusals"].as_array().unwrap().iter().find(|it| it["action"] == "subscribe").unwrap();
     assert_eq!([&refusal["topic"], &refusal["result"]], ["door", "unavailable"]);
-    site.answer(ALLOW);
+    site.set_response_status(ALLOW);
     assert_eq!(guest.receive().await.topic, "door");
     assert_eq!(site.broker.node.ctl().run(&["subscriptions", "list"]).await.ok()[0]["qos"], 1);
 }
@@ -132,11 +132,11 @@ async fn import_during_outage_keeps_the_queue() {
     lost.publish("door").await;
     lost.broker.node.ctl().run(&["data", "export", &archive]).await.ok();
     let site = Fixture::start("").await;
-    site.answer(DOWN);
+    site.set_response_status(DOWN);
     let mut guest = site.guest().await;
     site.broker.node.ctl().run(&["data", "import", &archive]).await.ok();
     guest.expect_silence().await;
-    site.answer(ALLOW);
+    site.set_response_status(ALLOW);
     assert_eq!(guest.receive().await.topic, "door");
 }
 
@@ -144,10 +144,10 @@ async fn import_during_outage_keeps_the_queue() {
 async fn automatic_subscription_follows_after_an_outage() {
     let site = Fixture::start("[[auto_subscribe]]\ntopic = 'commands/%c'").await;
     site.broker.client("writer").await.publish_retained("commands/guest", b"1", 1).await;
-    site.answer(DOWN);
+    site.set_response_status(DOWN);
     let mut guest = site.guest().await;
     guest.expect_silence().await;
-    site.answer(ALLOW);
+    site.set_response_status(ALLOW);
     assert_eq!(guest.receive().await.topic, "commands/guest");
 }
 
@@ -157,18 +157,18 @@ async fn invalid_response_clears_cached_results() {
     let trial = ["authz", "explain", "", "publish", "b", "--client-id", "guest", "--qos", "1"];
     assert_eq!(site.broker.node.ctl().run(&trial).await.ok()["allowed"], true, "this answer is not cached");
     assert_eq!(site.guest_with_will().await.try_publish("a", b"").await, 0);
-    site.answer(DOWN);
+    site.set_response_status(DOWN);
     let mut guest = site.guest_with_will().await;
     assert_eq!([guest.try_publish("a", b"").await, guest.try_publish("b", b"").await], [0, NOT_AUTHORIZED]);
     for answer in [UNCLEAR, DOWN] {
-        site.answer(answer);
+        site.set_response_status(answer);
         assert_eq!(site.guest().await.try_publish("a", b"").await, NOT_AUTHORIZED, "{answer}");
     }
 }
 
 #[tokio::test]
 async fn will_and_delayed_message_need_their_permission_when_due() {
-    let (service, mut requests) = Service::manual().await;
+    let (service, mut requests) = Service::with_manual_responses().await;
     let it = ConfiguredNode::start(&format!(
         "authz.cache_for = '0s'\n{}",
         authz_section(&service, "body = '\"${listener} ${topic}\"'")
@@ -201,7 +201,7 @@ async fn will_and_delayed_message_need_their_permission_when_due() {
 async fn undecided_will_waits_across_restart() {
     let mut site = Fixture::start("").await;
     let (mut reader, _guest) = (site.reader().await, site.guest_with_will().await);
-    site.answer(DOWN);
+    site.set_response_status(DOWN);
     site.clear_cache().await;
     site.broker.node.ctl().run(&["clients", "kick", "guest"]).await.ok();
     reader.expect_silence().await;
@@ -209,7 +209,7 @@ async fn undecided_will_waits_across_restart() {
     let mut reader = site.reader().await;
     site.publish("door").await;
     assert_eq!(reader.receive().await.text(), "");
-    site.answer(ALLOW);
+    site.set_response_status(ALLOW);
     assert_eq!(reader.receive().await.text(), "will");
 }
 
@@ -225,7 +225,7 @@ async fn banned_client_has_no_will() {
 
 #[tokio::test]
 async fn waiting_messages_outlast_a_takeover_in_order() {
-    let (service, mut requests) = Service::manual().await;
+    let (service, mut requests) = Service::with_manual_responses().await;
     let files = AuthFiles::new(&[], "allow all all free\nallow all subscribe #\n");
     let it = ConfiguredNode::start(&format!(
         "auth.acl_file = '{}'\n{}",
@@ -242,7 +242,7 @@ async fn waiting_messages_outlast_a_takeover_in_order() {
     first.send(&[message("secret"), message("b"), packet::frame(0xE0, &[])].concat()).await;
     let mut second = it.client("d").await;
     second.send(&message("free")).await;
-    waiting.result("allow");
+    waiting.respond_with_result("allow");
     tokio::spawn(async move {
         while let Some(request) = requests.recv().await {
             let status = if request.body.contains("secret") { DENY } else { ALLOW };
@@ -286,7 +286,7 @@ async fn briefly_empty_files_delete_nothing() {
 
 #[tokio::test]
 async fn login_that_cannot_be_enforced_never_falls_back() {
-    let (service, mut requests) = Service::manual().await;
+    let (service, mut requests) = Service::with_manual_responses().await;
     let keys = "timeout = '1m'\non_down = 'cached'\nrefused_for = '0s'";
     let it = ConfiguredNode::start(&format!("[auth.http]\nurl = '{}'\n{keys}", service.url())).await;
     let mut login = async |status, answer: Value| {
@@ -352,7 +352,7 @@ async fn subscriptions_are_rechecked_when_cache_expires() {
     let site = Fixture::start("authz.cache_for = '100ms'").await;
     let mut guest = site.guest().await;
     assert_eq!([guest.subscribe("door", 1).await, guest.subscribe("lobby", 1).await], [1, 1]);
-    site.answer(DENY);
+    site.set_response_status(DENY);
     wait_for_metric(&site.broker.node, "authorization.subscriptions_revoked", 1).await;
     site.publish("door").await;
     site.publish("lobby").await;
@@ -400,7 +400,7 @@ async fn backend_gets_the_listener_of_a_will_after_a_restart() {
         Raw::connect(site.broker.node.mqtt(), &with_late_will(name)).await;
     }
     site.broker.node.restart().await;
-    site.answer(DENY);
+    site.set_response_status(DENY);
     let mut reader = site.reader().await;
     for name in ["guest", "other"] {
         site.broker.node.ctl().run(&["sessions", "delete", name]).await.ok();
@@ -428,7 +428,7 @@ async fn revoked_secret_drops_only_its_delayed_messages() {
 }
 
 #[tokio::test]
-async fn empty_acl_file_ends_no_denial() {
+async fn empty_acl_file_keeps_deny_rules() {
     let files = AuthFiles::new(&["ann"], "deny all all lock\n");
     let node = Node::start(files.node().set("authz.no_match", "allow")).await;
     let mut ann = Raw::connect(node.mqtt(), &Connect::v5("c").login("ann", "ann")).await;

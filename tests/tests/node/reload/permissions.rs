@@ -8,7 +8,7 @@ use tests::cluster::metric;
 use tests::http_service::{Request, Service};
 use tests::packet::{self, Will, property_u16};
 use tests::users::AuthFiles;
-use tests::wait::soon;
+use tests::wait::within_max_wait;
 use tokio::sync::mpsc::Receiver;
 
 use super::*;
@@ -18,25 +18,25 @@ pub(super) fn authz_section(service: &Service, keys: &str) -> String {
 }
 
 /// The last level of a topic is the answer.
-async fn by_topic() -> Service {
+async fn service_deciding_by_topic() -> Service {
     Service::with_handler(|request: Request| {
         let asked: Value = serde_json::from_str(&request.body).unwrap();
         match asked["topic"].as_str().unwrap().split_once('/') {
             Some((first, _)) if first.starts_with('$') => request.respond(500, ""),
-            _ => request.result(asked["topic"].as_str().unwrap().rsplit('/').next().unwrap()),
+            _ => request.respond_with_result(asked["topic"].as_str().unwrap().rsplit('/').next().unwrap()),
         }
     })
     .await
 }
 
-async fn by_status() -> (Service, Arc<AtomicU16>) {
+async fn service_with_settable_status() -> (Service, Arc<AtomicU16>) {
     let status = Arc::new(AtomicU16::new(204));
     let said = status.clone();
     (Service::start(move |_| (said.load(Relaxed), String::new())).await, status)
 }
 
 pub(super) async fn next(requests: &mut Receiver<Request>) -> Request {
-    soon("a request", requests.recv()).await.unwrap()
+    within_max_wait("a request", requests.recv()).await.unwrap()
 }
 
 pub(super) async fn wait_for_metric(node: &Node, name: &str, wanted: u64) {
@@ -49,7 +49,7 @@ pub(super) async fn wait_for_metric(node: &Node, name: &str, wanted: u64) {
 
 #[tokio::test]
 async fn pending_packets_keep_order_and_block_nobody() {
-    let (service, mut requests) = Service::manual().await;
+    let (service, mut requests) = Service::with_manual_responses().await;
     let files = AuthFiles::new(&[], "allow all all free\nallow all subscribe #\n");
     let it = ConfiguredNode::start(&format!(
         "auth.acl_file = '{}'\n{}",
@@ -67,8 +67,8 @@ async fn pending_packets_keep_order_and_block_nobody() {
     assert_eq!(serde_json::from_str::<Value>(&request.body).unwrap(), wanted);
     it.client("other").await.publish("free", b"other", 1).await;
     assert_eq!(reader.receive().await.payload, b"other");
-    request.result("allow");
-    next(&mut requests).await.result("deny");
+    request.respond_with_result("allow");
+    next(&mut requests).await.respond_with_result("deny");
     for topic in ["a", "free", "a"] {
         assert_eq!(reader.receive().await.topic, topic);
     }
@@ -76,7 +76,7 @@ async fn pending_packets_keep_order_and_block_nobody() {
 
 #[tokio::test]
 async fn requests_are_coalesced_and_bounded() {
-    let (service, mut requests) = Service::manual().await;
+    let (service, mut requests) = Service::with_manual_responses().await;
     let it = ConfiguredNode::start(&authz_section(&service, "body = '\"${topic}\"'\nconnections = 1\nqueue = 0")).await;
     let mut clients = Vec::new();
     for id in ["a", "b", "c"] {
@@ -87,7 +87,7 @@ async fn requests_are_coalesced_and_bounded() {
     let request = next(&mut requests).await;
     wait_for_metric(&it.node, "authorization.cache_miss", 3).await;
     assert_eq!(it.client("d").await.try_publish("other", b"").await, NOT_AUTHORIZED);
-    request.result("allow");
+    request.respond_with_result("allow");
     for client in &mut clients {
         assert_eq!(client.expect().await, Packet::Puback(1, 0));
     }
@@ -96,23 +96,23 @@ async fn requests_are_coalesced_and_bounded() {
 
 #[tokio::test]
 async fn waiting_packet_has_no_effect_after_a_takeover() {
-    let (service, mut requests) = Service::manual().await;
+    let (service, mut requests) = Service::with_manual_responses().await;
     let it = ConfiguredNode::start(&authz_section(&service, "")).await;
     let (connect, message) = (Connect::v5("d").persistent(), PublishOut::new("a", b"", 2, 7).encode(Version::V5));
     let mut first = Raw::connect(it.node.mqtt(), &connect).await;
     first.send(&packet::subscribe(Version::V5, 1, &[("secret", 1)])).await;
     let late = next(&mut requests).await;
     let mut second = Raw::connect(it.node.mqtt(), &connect).await;
-    late.result("allow");
+    late.respond_with_result("allow");
     second.send(&message).await;
-    next(&mut requests).await.result("allow");
+    next(&mut requests).await.respond_with_result("allow");
     assert_eq!(second.expect().await, Packet::Pubrec(7, 0));
     assert_eq!(second.unsubscribe("secret").await, [0x11]);
 }
 
 #[tokio::test]
 async fn service_is_asked_about_the_real_topic() {
-    let service = by_topic().await;
+    let service = service_deciding_by_topic().await;
     let more = "[[rewrite]]\naction = 'all'\nsource = 'old/#'\nregex = '^old/.*$'\ndestination = 'new/deny'\n\
                 [[auto_subscribe]]\ntopic = 'auto/allow'\n[[auto_subscribe]]\ntopic = 'auto/deny'\n";
     let keys = "mqtt.exclusive_subscription = true\nauthz.cache_size = 1\n";
@@ -140,7 +140,7 @@ async fn service_is_asked_about_the_real_topic() {
 
 #[tokio::test]
 async fn sources_decide_in_their_order() {
-    let (service, files) = (by_topic().await, AuthFiles::new(&[], "allow all all file/#\n"));
+    let (service, files) = (service_deciding_by_topic().await, AuthFiles::new(&[], "allow all all file/#\n"));
     let text =
         |keys: &str| format!("auth.acl_file = '{}'\n{keys}\n{}", files.rules().display(), authz_section(&service, ""));
     let it = ConfiguredNode::start(&text("")).await;
@@ -159,7 +159,7 @@ async fn sources_decide_in_their_order() {
 
 #[tokio::test]
 async fn cleared_cache_ends_subscriptions_on_all_nodes() {
-    let (service, status) = by_status().await;
+    let (service, status) = service_with_settable_status().await;
     let [first, second] =
         ConfiguredNode::pair(&format!("authz.cache_for = '1h'\n{}", authz_section(&service, ""))).await;
     let mut client = second.client("c").await;
@@ -173,7 +173,7 @@ async fn cleared_cache_ends_subscriptions_on_all_nodes() {
 
 #[tokio::test]
 async fn outage_denies_without_losing_data() {
-    let (service, status) = by_status().await;
+    let (service, status) = service_with_settable_status().await;
     let text =
         |on_down| format!("authz.cache_for = '0s'\nauthz.on_down = '{on_down}'\n{}", authz_section(&service, ""));
     let it = ConfiguredNode::start(&text("cached")).await;
@@ -198,7 +198,7 @@ async fn outage_denies_without_losing_data() {
 
 #[tokio::test]
 async fn one_failure_does_not_freeze_the_cache() {
-    let (service, mut requests) = Service::manual().await;
+    let (service, mut requests) = Service::with_manual_responses().await;
     let keys = "authz.cache_for = '0s'\nauthz.on_down = 'cached'\nauthz.trust_username = true\n";
     let it = ConfiguredNode::start(&(keys.to_owned() + &authz_section(&service, "connections = 1"))).await;
     let mut device = Raw::connect(it.node.mqtt(), &Connect::v5("d").login("claimed", "")).await;
@@ -206,7 +206,7 @@ async fn one_failure_does_not_freeze_the_cache() {
     let allow = async {
         let request = next(&mut requests).await;
         assert!(request.body.contains(r#""username":"claimed""#), "{}", request.body);
-        request.result("allow");
+        request.respond_with_result("allow");
     };
     assert_eq!(tokio::join!(device.try_publish("a", b""), allow).0, 0);
     // The node repeats a request once if a reused connection ends.
@@ -220,10 +220,10 @@ async fn one_failure_does_not_freeze_the_cache() {
         () = hang_up => {}
     }
     assert_eq!(device.try_publish("a", b"").await, 0, "it does not wait for a source that seems to be down");
-    next(&mut requests).await.result("deny");
+    next(&mut requests).await.respond_with_result("deny");
     tokio::spawn(async move {
         while let Some(request) = requests.recv().await {
-            request.result("deny");
+            request.respond_with_result("deny");
         }
     });
     eventually(MAX_WAIT, "the new answer", async || {
@@ -234,7 +234,7 @@ async fn one_failure_does_not_freeze_the_cache() {
 
 #[tokio::test]
 async fn silent_service_denies_after_its_timeout() {
-    let (service, _requests) = Service::manual().await;
+    let (service, _requests) = Service::with_manual_responses().await;
     let it = ConfiguredNode::start(&authz_section(&service, "").replace("'1m'", "'100ms'")).await;
     assert_eq!(it.client("c").await.subscribe("a", 0).await, NOT_AUTHORIZED);
     it.wait_for_alarm("no answer within 100ms", true).await;
@@ -242,7 +242,7 @@ async fn silent_service_denies_after_its_timeout() {
 
 #[tokio::test]
 async fn cache_clean_covers_pending_requests() {
-    let (service, mut requests) = Service::manual().await;
+    let (service, mut requests) = Service::with_manual_responses().await;
     let files = AuthFiles::new(&[], "deny all all other\n");
     let it = ConfiguredNode::start(&format!(
         "auth.acl_file = '{}'\n{}",
@@ -254,11 +254,11 @@ async fn cache_clean_covers_pending_requests() {
     client.send(&packet::subscribe(Version::V5, 1, &[("a", 0)])).await;
     let outdated = next(&mut requests).await;
     it.node.ctl().run(&["authz", "cache-clean"]).await.ok();
-    outdated.result("allow");
+    outdated.respond_with_result("allow");
     next(&mut requests).await.respond(500, "");
-    next(&mut requests).await.result("allow");
+    next(&mut requests).await.respond_with_result("allow");
     files.write_rules("a mistake\n");
     assert_eq!(it.node.ctl().run(&["authz", "cache-clean"]).await.code, 1);
-    next(&mut requests).await.result("deny");
+    next(&mut requests).await.respond_with_result("deny");
     wait_for_metric(&it.node, "authorization.subscriptions_revoked", 1).await;
 }

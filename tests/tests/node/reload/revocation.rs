@@ -12,7 +12,7 @@ use tests::cluster::metric;
 use tests::node::Node;
 use tests::packet::Connect;
 use tests::pki::Pki;
-use tests::wait::{MAX_WAIT, eventually, soon, within};
+use tests::wait::{MAX_WAIT, eventually, within, within_max_wait};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::process::Command;
@@ -56,24 +56,24 @@ fn client(pki: &Pki, chain: &[&str], version: &'static SupportedProtocolVersion)
 async fn handshake(node: &Node, listener: &str, client: &Arc<ClientConfig>) -> io::Result<Stream> {
     let stream = TcpStream::connect(node.listener(listener)).await.unwrap();
     let name = ServerName::try_from("127.0.0.1").unwrap();
-    soon("a handshake", TlsConnector::from(client.clone()).connect(name, stream)).await
+    within_max_wait("a handshake", TlsConnector::from(client.clone()).connect(name, stream)).await
 }
 
 /// Sends a short packet, and returns the type and the body of the answer.
-async fn exchange(stream: &mut Stream, packet: &[u8]) -> io::Result<(u8, Vec<u8>)> {
+async fn send_and_read_reply(stream: &mut Stream, packet: &[u8]) -> io::Result<(u8, Vec<u8>)> {
     stream.write_all(packet).await?;
     let answer = async {
         let (kind, length) = (stream.read_u8().await?, stream.read_u8().await?);
         let mut body = vec![0; length.into()];
         stream.read_exact(&mut body).await.map(|_| (kind, body))
     };
-    soon("an answer", answer).await
+    within_max_wait("an answer", answer).await
 }
 
 /// An error means that TLS has refused the client.
 async fn connect(node: &Node, client: &Arc<ClientConfig>, id: &str) -> io::Result<Stream> {
     let mut stream = handshake(node, "tls:a", client).await?;
-    let (kind, body) = exchange(&mut stream, &Connect::v5(id).encode()).await?;
+    let (kind, body) = send_and_read_reply(&mut stream, &Connect::v5(id).encode()).await?;
     assert_eq!((kind, body[1]), (0x20, 0), "{id}");
     Ok(stream)
 }
@@ -86,17 +86,17 @@ async fn connect_web_socket(node: &Node, client: &Arc<ClientConfig>, id: &str) -
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut response = Vec::new();
     while !response.ends_with(b"\r\n\r\n") {
-        response.push(soon("an upgrade", stream.read_u8()).await.unwrap());
+        response.push(within_max_wait("an upgrade", stream.read_u8()).await.unwrap());
     }
     let connect = Connect::v5(id).encode();
     let frame = [&[0x82, 0x80 | u8::try_from(connect.len()).unwrap(), 0, 0, 0, 0], &connect[..]].concat();
-    let (_, connack) = exchange(&mut stream, &frame).await.unwrap();
+    let (_, connack) = send_and_read_reply(&mut stream, &frame).await.unwrap();
     assert_eq!((connack[0], connack[3]), (0x20, 0));
     stream
 }
 
 async fn expect_open(stream: &mut Stream) {
-    assert_eq!(exchange(stream, &[0xc0, 0]).await.unwrap().0, 0xd0, "a PINGRESP");
+    assert_eq!(send_and_read_reply(stream, &[0xc0, 0]).await.unwrap().0, 0xd0, "a PINGRESP");
 }
 
 async fn expect_revoked(mut stream: Stream) {
@@ -120,7 +120,7 @@ async fn check_config(pki: &Pki, text: &str) -> (bool, String) {
     let mut command = Command::new(binaries::brokerd());
     command.args(["--check-config", "--config", &pki.file("check.toml"), "--set"]);
     command.arg(format!("node.data_dir={}", pki.file("data"))).kill_on_drop(true);
-    let output = soon("the check ends", command.output()).await.unwrap();
+    let output = within_max_wait("the check ends", command.output()).await.unwrap();
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
@@ -205,7 +205,7 @@ async fn revocation_between_handshake_and_connect() {
     expect_metric(&one.node, "listener.tls.full", 2).await;
     pki.write("lists.crl", pki.crl("ca", [3], ""));
     one.reload(&config(true)).await;
-    let (kind, body) = exchange(&mut waiting, &Connect::v5("pump").encode()).await.unwrap();
+    let (kind, body) = send_and_read_reply(&mut waiting, &Connect::v5("pump").encode()).await.unwrap();
     assert_eq!((kind, body[1]), (0x20, NOT_AUTHORIZED));
     expect_open(&mut owner).await;
 }
@@ -298,7 +298,7 @@ async fn unusable_file_is_refused_and_old_list_stays() {
 }
 
 /// The clients among `names` that can connect.
-async fn accepted(node: &Node, pki: &Pki, names: &str) -> String {
+async fn accepted_clients(node: &Node, pki: &Pki, names: &str) -> String {
     let mut accepted = Vec::new();
     for name in names.split(' ') {
         accepted.extend(connect(node, &client(pki, &[name], &TLS13), "").await.ok().map(|_| name));
@@ -330,7 +330,7 @@ async fn only_newer_crl_undoes_a_revocation() {
     ] {
         pki.write("lists.crl", list);
         reload_tls(&one.node, error).await;
-        assert_eq!(accepted(&one.node, &pki, "good stolen").await, wanted);
+        assert_eq!(accepted_clients(&one.node, &pki, "good stolen").await, wanted);
     }
 }
 
@@ -345,15 +345,15 @@ async fn newer_list_survives_reloads_and_a_restart() {
     pki.write("lists.crl", &old);
     let answer = one.try_reload(&config).await;
     assert!(format!("{answer:?}").contains("has an older list"), "{answer:?}");
-    assert_eq!(accepted(&one.node, &pki, "good stolen").await, "good");
+    assert_eq!(accepted_clients(&one.node, &pki, "good stolen").await, "good");
     one.reload(&config.replace("tls.a]", "tls.renamed]")).await;
     one.reload(&config).await;
     one.node.restart().await;
-    assert_eq!(accepted(&one.node, &pki, "good stolen").await, "good");
+    assert_eq!(accepted_clients(&one.node, &pki, "good stolen").await, "good");
     one.wait_for_alarm("has an older list", true).await;
     one.reload(&listener(&pki, "tls", false)).await;
     one.reload(&config).await;
-    assert_eq!(accepted(&one.node, &pki, "good stolen").await, "good stolen");
+    assert_eq!(accepted_clients(&one.node, &pki, "good stolen").await, "good stolen");
     one.wait_for_alarm("has an older list", false).await;
 }
 
@@ -379,7 +379,7 @@ async fn each_ca_keeps_its_own_list() {
         pki.write("trusted.pem", trusted);
         pki.write("lists.crl", lists);
         reload_tls(&one.node, error).await;
-        assert_eq!(accepted(&one.node, &pki, names).await, wanted, "{error}");
+        assert_eq!(accepted_clients(&one.node, &pki, names).await, wanted, "{error}");
     }
 }
 
@@ -391,11 +391,11 @@ async fn issuer_may_have_another_encoding() {
     pki.openssl("req -x509 -config twin.cnf -subj /CN=CA -key twin.key -out twin.pem");
     pki.write("lists.crl", pki.crl("twin", [3], ""));
     let one = ConfiguredNode::start(&listener(&pki, "tls", true)).await;
-    assert_eq!(accepted(&one.node, &pki, "good stolen").await, "good");
+    assert_eq!(accepted_clients(&one.node, &pki, "good stolen").await, "good");
 }
 
 #[tokio::test]
-async fn bad_file_blocks_no_other() {
+async fn bad_tls_file_blocks_no_revocation() {
     let pki = pki();
     let one = ConfiguredNode::start(&listener(&pki, "tls", true)).await;
     for (serial, file) in (10..).zip(["server.pem", "server.key", "trusted.pem"]) {
@@ -419,12 +419,12 @@ async fn bad_file_blocks_no_other() {
     pki.write("server.key", renewed.read("server.key"));
     pki.write("lists.crl", "");
     reload_tls(&one.node, "lists.crl").await;
-    assert_eq!(accepted(&one.node, &pki, "good next").await, "good");
+    assert_eq!(accepted_clients(&one.node, &pki, "good next").await, "good");
 }
 
 #[tokio::test]
 async fn service_identifies_a_client_by_its_certificate() {
-    let (pki, (service, mut requests)) = (pki(), tests::http_service::Service::manual().await);
+    let (pki, (service, mut requests)) = (pki(), tests::http_service::Service::with_manual_responses().await);
     let login = format!(
         "[auth.http]\nurl = '{}'\ntimeout = '1m'\nbody = '[\"${{cert_common_name}}\",\"${{cert_subject}}\",\"${{listener}}\"]'\n",
         service.url()
@@ -433,7 +433,7 @@ async fn service_identifies_a_client_by_its_certificate() {
     let answer = async {
         let request = requests.recv().await.unwrap();
         assert_eq!(request.body, r#"["good","CN=good","tls:a"]"#);
-        request.result("allow");
+        request.respond_with_result("allow");
     };
     let good = client(&pki, &["good"], &TLS13);
     tokio::join!(connect(&it.node, &good, "c"), answer).0.unwrap();
@@ -448,9 +448,9 @@ async fn revoked_certificate_has_no_will() {
     for name in ["stolen", "good"] {
         let mut stream = handshake(&it.node, "tls:a", &client(&pki, &[name], &TLS13)).await.unwrap();
         let connect = Connect::v5(name).will(tests::packet::Will::new("wills", name));
-        exchange(&mut stream, &connect.encode()).await.unwrap();
+        send_and_read_reply(&mut stream, &connect.encode()).await.unwrap();
         let delayed = super::PublishOut::new("$delayed/9999/a", b"", 1, 1).encode(super::Version::V5);
-        exchange(&mut stream, &delayed).await.unwrap();
+        send_and_read_reply(&mut stream, &delayed).await.unwrap();
         streams.push(stream);
     }
     pki.write("lists.crl", pki.crl("ca", [3], ""));
@@ -468,9 +468,9 @@ async fn revocation_covers_stored_wills_and_delayed() {
     let mut it = ConfiguredNode::start(&config).await;
     for name in ["stolen", "good"] {
         let mut stream = handshake(&it.node, "tls:a", &client(&pki, &[name], &TLS13)).await.unwrap();
-        exchange(&mut stream, &super::lost_permissions::with_late_will(name).encode()).await.unwrap();
+        send_and_read_reply(&mut stream, &super::lost_permissions::with_late_will(name).encode()).await.unwrap();
         let delayed = super::PublishOut::new("$delayed/9999/a", b"", 1, 1).encode(super::Version::V5);
-        exchange(&mut stream, &delayed).await.unwrap();
+        send_and_read_reply(&mut stream, &delayed).await.unwrap();
     }
     it.write(&config.replace("listeners.tls.a", "listeners.tls.renamed"));
     it.node.restart().await;
@@ -493,7 +493,7 @@ async fn crl_from_before_ca_restore_is_refused() {
     for (list, error) in [(pki.numbered_crl("ca", &[3], 5, 2), ""), (pki.read("lists.crl"), "has an older list")] {
         pki.write("lists.crl", list);
         reload_tls(&one.node, error).await;
-        assert_eq!(accepted(&one.node, &pki, "good stolen").await, "good");
+        assert_eq!(accepted_clients(&one.node, &pki, "good stolen").await, "good");
     }
 }
 
@@ -529,5 +529,5 @@ async fn leftover_list_does_not_keep_its_ca_trusted() {
     pki.write("trusted.pem", pki.read("next.pem"));
     pki.write("lists.crl", pki.read("lists.crl") + &pki.crl("next", [], ""));
     reload_tls(&one.node, "not among the client CAs").await;
-    assert_eq!(accepted(&one.node, &pki, "good new").await, "new");
+    assert_eq!(accepted_clients(&one.node, &pki, "good new").await, "new");
 }

@@ -10,9 +10,9 @@ use tokio::task::JoinSet;
 
 use super::*;
 
-const KINDS: [&str; 4] = ["http", "postgres", "mysql", "redis"];
+const BACKEND_KINDS: [&str; 4] = ["http", "postgres", "mysql", "redis"];
 
-fn section(role: &str, kind: &str, address: SocketAddr) -> String {
+fn backend_section(role: &str, kind: &str, address: SocketAddr) -> String {
     let keys = match (role, kind) {
         (_, "http") => format!("url = 'http://{address}/${{username}}'"),
         ("auth", "redis") => format!("address = 'redis://{address}'\nquery = 'HMGET u:${{username}} password_hash'"),
@@ -41,15 +41,15 @@ async fn connack_code(it: &ConfiguredNode, name: &str) -> u8 {
 #[tokio::test]
 async fn failed_connections_back_off() {
     let it = ConfiguredNode::start("").await;
-    for kind in KINDS {
+    for kind in BACKEND_KINDS {
         let (address, connections, _task) = closing_server().await;
-        it.reload(&section("auth", kind, address)).await;
+        it.reload(&backend_section("auth", kind, address)).await;
         for number in 0..60 {
             assert_eq!(connack_code(&it, &format!("u{number}")).await, 0x88);
         }
         let before = connections.load(Relaxed);
         assert!(before < 40, "{kind}: {before} connections");
-        it.reload(&section("auth", kind, address)).await;
+        it.reload(&backend_section("auth", kind, address)).await;
         connack_code(&it, "u").await;
         assert!(connections.load(Relaxed) > before, "{kind}: a reload ends the pause");
     }
@@ -58,7 +58,7 @@ async fn failed_connections_back_off() {
 #[tokio::test]
 async fn client_that_breaks_connections_locks_out_nobody() {
     let (listener, mut task) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), JoinSet::new());
-    let it = ConfiguredNode::start(&section("auth", "http", listener.local_addr().unwrap())).await;
+    let it = ConfiguredNode::start(&backend_section("auth", "http", listener.local_addr().unwrap())).await;
     task.spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut start = [0; 9];
@@ -79,8 +79,8 @@ async fn doctor_tries_every_backend() {
     let (address, _, _task) = closing_server().await;
     let mut text = format!("[auth.jwt]\nkeys = 'http://{address}/'\nissuer = 'i'\naudience = 'a'\n");
     let mut keys = vec!["auth.jwt.keys".to_owned()];
-    for (role, kind) in ["auth", "authz"].into_iter().flat_map(|role| KINDS.map(|kind| (role, kind))) {
-        text += &section(role, kind, address);
+    for (role, kind) in ["auth", "authz"].into_iter().flat_map(|role| BACKEND_KINDS.map(|kind| (role, kind))) {
+        text += &backend_section(role, kind, address);
         keys.push(format!("{role}.{kind}"));
     }
     let it = ConfiguredNode::start(&text).await;

@@ -145,7 +145,7 @@ async fn events_have_emqx_fields_and_order() {
 }
 
 #[tokio::test]
-async fn section_cannot_hide_a_stored_rule() {
+async fn configured_rule_cannot_hide_a_stored_rule() {
     let broker = ConfiguredNode::start("").await;
     broker.node.ctl().run(&["rules", "add", "copy", "--sql", "SELECT * FROM \"in\"", "--timeout", "30s"]).await.ok();
     let refused = broker.reload(&republish_rule("copy", "in", "out")).await;

@@ -9,7 +9,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, Version};
-use tests::wait::soon;
+use tests::wait::within_max_wait;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -44,14 +44,14 @@ async fn connect(address: SocketAddr, tls: Option<&TlsConnector>, is_web_socket:
         stream.write_all(request).await.unwrap();
         let mut answer = Vec::new();
         while !answer.ends_with(b"\r\n\r\n") {
-            answer.push(soon("an upgrade", stream.read_u8()).await.unwrap());
+            answer.push(within_max_wait("an upgrade", stream.read_u8()).await.unwrap());
         }
         packet = [&[0x82, 0x80 | u8::try_from(packet.len()).unwrap(), 0, 0, 0, 0], &packet[..]].concat();
         skip += 2;
     }
     stream.write_all(&packet).await.unwrap();
     let mut connack = vec![0; skip];
-    soon("a CONNACK", stream.read_exact(&mut connack)).await.unwrap();
+    within_max_wait("a CONNACK", stream.read_exact(&mut connack)).await.unwrap();
     assert_eq!(connack[skip - 4..], [0x20, 2, 0, 0]);
     stream
 }
@@ -85,7 +85,7 @@ async fn idle_connections_hold_no_buffers() {
         }
         let node = Node::start(options).await;
         let id = format!("{kind}:idle");
-        let address = node.reported().listeners.iter().find(|(name, _)| *name == id).unwrap().1;
+        let address = node.startup_info().listeners.iter().find(|(name, _)| *name == id).unwrap().1;
         let connector = tls.map(|version| client(directory.path(), version));
         let mut clients = Vec::new();
         for number in 0..WARM_UP {

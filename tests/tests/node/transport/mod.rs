@@ -36,7 +36,7 @@ async fn node(directory: &Path) -> Node {
 }
 
 fn address(node: &Node, id: &str) -> SocketAddr {
-    let listeners = &node.reported().listeners;
+    let listeners = &node.startup_info().listeners;
     listeners.iter().find(|(name, _)| name == id).unwrap_or_else(|| panic!("no {id} in {listeners:?}")).1
 }
 

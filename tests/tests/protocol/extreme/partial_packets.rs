@@ -71,7 +71,7 @@ async fn dropped_client_gets_quota_exceeded() {
     assert_eq!(first.expect_close().await, Some(0x97));
 }
 
-async fn half_a_connect(address: SocketAddr) -> Raw {
+async fn send_partial_connect(address: SocketAddr) -> Raw {
     let will = Will::new("w", &"x".repeat(65_000));
     let mut connect = Connect::v5("half").will(will);
     connect = connect.property(tests::packet::user_property("k", &"v".repeat(60_000)));
@@ -87,7 +87,7 @@ async fn half_connects_are_bounded_together() {
     let measured = start_node().await;
     let mut strangers = vec![];
     for _ in 0..4 * CLIENTS {
-        strangers.push(half_a_connect(measured.node.mqtt()).await);
+        strangers.push(send_partial_connect(measured.node.mqtt()).await);
     }
     // 185 KB each, in buffers of about 256 KiB, so at most 45 fit.
     wait_for_drops(&measured, 4 * CLIENTS as u64 - 45).await;

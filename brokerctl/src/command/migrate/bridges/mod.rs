@@ -14,8 +14,8 @@ pub(super) use self::bridge::{MAX_ADDRESSES, parse_address};
 pub(super) use self::tls::SYSTEM_CA_FILE;
 use super::lines::Line;
 use super::paths::Paths;
-use super::report::{Effect, Remark, Report};
-use super::section::{Names, Section};
+use super::report::{Remark, Report, SettingEffect};
+use super::section::{Section, SectionNames};
 
 /// The limit of brokerd's configuration.
 pub(super) const MAX_BRIDGES: usize = 64;
@@ -23,7 +23,7 @@ pub(super) const MAX_BRIDGES: usize = 64;
 #[derive(Default)]
 pub(super) struct Bridges {
     all: Vec<Bridge>,
-    names: Names,
+    names: SectionNames,
     /// The bridge to which the next lines of each file belong.
     current: HashMap<usize, usize>,
 }
@@ -39,10 +39,10 @@ impl Bridges {
         let Some(effect) = bridge.apply(line, paths) else { return false };
         let named = |why| format!("`{}`: {why}", line.name);
         match effect {
-            Effect::Same => {}
-            Effect::Note(why) => report.note(&line.place, named(why)),
-            Effect::Lost(why) => report.warn(&line.place, named(why)),
-            Effect::Closes(why) => bridge.disable(Remark::at(&line.place, named(why)), report),
+            SettingEffect::Same => {}
+            SettingEffect::Note(why) => report.note(&line.place, named(why)),
+            SettingEffect::Lost(why) => report.warn(&line.place, named(why)),
+            SettingEffect::Closes(why) => bridge.disable(Remark::at(&line.place, named(why)), report),
         }
         true
     }

@@ -7,7 +7,7 @@ use files::pem;
 use super::super::global::boolean;
 use super::super::lines::{FileRef, Line};
 use super::super::paths::Paths;
-use super::super::report::{Effect, Location, Remark, Report};
+use super::super::report::{Location, Remark, Report, SettingEffect};
 use super::super::section::{Section, Setting};
 use super::super::toml_text::toml_list;
 
@@ -30,9 +30,9 @@ pub(super) struct Tls {
 
 impl Tls {
     /// `None` if the setting is not about TLS.
-    pub(super) fn apply(&mut self, line: &Line, paths: &Paths) -> Option<Effect> {
-        let closes = |why: &str| Effect::Closes(why.into());
-        let if_on = |effect| with_bool(line, |is_on| if is_on { effect } else { Effect::Same });
+    pub(super) fn apply(&mut self, line: &Line, paths: &Paths) -> Option<SettingEffect> {
+        let closes = |why: &str| SettingEffect::Closes(why.into());
+        let if_on = |effect| with_bool(line, |is_on| if is_on { effect } else { SettingEffect::Same });
         match &*line.name {
             "bridge_cafile" => self.ca_file = Some(FileRef::new(line, paths)),
             "bridge_certfile" => self.certificate = Some(FileRef::new(line, paths)),
@@ -44,7 +44,7 @@ impl Tls {
             "bridge_tls_use_os_certs" => {
                 return Some(with_bool(line, |is_on| {
                     self.system_ca = is_on.then(|| line.place.clone()).or(self.system_ca.take());
-                    Effect::Same
+                    SettingEffect::Same
                 }));
             }
             "bridge_alpn" if (1..=255).contains(&line.value.len()) => self.alpn = Some(line.value.clone()),
@@ -52,7 +52,7 @@ impl Tls {
             "bridge_insecure" => {
                 let why = "brokerd always verifies the name in the certificate. If it differs from the address, set \
                            `tls_server_name`";
-                return Some(if_on(Effect::Lost(why.into())));
+                return Some(if_on(SettingEffect::Lost(why.into())));
             }
             "bridge_psk" | "bridge_identity" => {
                 self.has_psk = true;
@@ -62,12 +62,12 @@ impl Tls {
             "bridge_ciphers" | "bridge_ciphers_tls1.3" => return Some(closes("the ciphers of brokerd are fixed")),
             "bridge_tls_version" => match line.word() {
                 "tlsv1.2" => {}
-                "tlsv1.1" | "tlsv1" => return Some(Effect::Lost("brokerd offers only TLS 1.2 and 1.3".into())),
+                "tlsv1.1" | "tlsv1" => return Some(SettingEffect::Lost("brokerd offers only TLS 1.2 and 1.3".into())),
                 _ => return Some(closes("brokerd cannot refuse TLS 1.2")),
             },
             _ => return None,
         }
-        Some(Effect::Same)
+        Some(SettingEffect::Same)
     }
 
     /// In mosquitto, only CAs or a pre-shared key turn TLS on.
@@ -86,8 +86,9 @@ impl Tls {
         self.check_ca(report)?;
         match (&self.certificate, &self.key) {
             (Some(certificate), Some(key)) => {
-                let chain = pem::certificates(&certificate.path).map_err(unusable(certificate, "bridge_certfile"))?;
-                pem::certified(chain, &key.path).map(drop).map_err(unusable(key, "bridge_keyfile"))
+                let chain = pem::certificates(&certificate.path)
+                    .map_err(unusable_file_remark(certificate, "bridge_certfile"))?;
+                pem::certified(chain, &key.path).map(drop).map_err(unusable_file_remark(key, "bridge_keyfile"))
             }
             (Some(one), None) | (None, Some(one)) => {
                 Err(Remark::at(&one.place, "a client certificate needs both `bridge_certfile` and `bridge_keyfile`"))
@@ -101,7 +102,7 @@ impl Tls {
         match (&self.ca_file, &self.ca_dir, &self.system_ca) {
             (Some(file), dir, system) => {
                 dir.iter().chain(system).for_each(|place| report.warn(place, one_file));
-                pem::certificates(&file.path).map(drop).map_err(unusable(file, "bridge_cafile"))
+                pem::certificates(&file.path).map(drop).map_err(unusable_file_remark(file, "bridge_cafile"))
             }
             (None, Some(dir), _) => Err(Remark::at(dir, format!("`bridge_capath`: {one_file}"))),
             (None, None, Some(system)) => pem::certificates(Path::new(SYSTEM_CA_FILE))
@@ -122,11 +123,11 @@ impl Tls {
     }
 }
 
-fn unusable(file: &FileRef, setting: &str) -> impl FnOnce(String) -> Remark {
+fn unusable_file_remark(file: &FileRef, setting: &str) -> impl FnOnce(String) -> Remark {
     move |why| Remark::at(&file.place, format!("`{setting}`: the file {why}"))
 }
 
 /// Applies a setting that is true or false.
-pub(super) fn with_bool(line: &Line, apply: impl FnOnce(bool) -> Effect) -> Effect {
-    boolean(line.word()).map_or_else(|| Effect::Closes("is neither true nor false".into()), apply)
+pub(super) fn with_bool(line: &Line, apply: impl FnOnce(bool) -> SettingEffect) -> SettingEffect {
+    boolean(line.word()).map_or_else(|| SettingEffect::Closes("is neither true nor false".into()), apply)
 }

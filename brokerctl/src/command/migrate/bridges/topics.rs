@@ -2,7 +2,7 @@
 
 use mqtt::bridge_topic::{BridgeTopic, covers};
 
-use super::super::report::Effect;
+use super::super::report::SettingEffect;
 use super::super::toml_text::toml_string;
 
 pub(super) struct Topic {
@@ -13,7 +13,7 @@ pub(super) struct Topic {
 
 impl Topic {
     /// `None` if brokerd refuses the line.
-    pub(super) fn translate(value: &str) -> Option<(Self, Effect)> {
+    pub(super) fn translate(value: &str) -> Option<(Self, SettingEffect)> {
         let end = match value.strip_prefix('"') {
             Some(quoted) => quoted.find('"')? + 2,
             None => value.find(char::is_whitespace).unwrap_or(value.len()),
@@ -23,15 +23,15 @@ impl Topic {
         let mut words = rest.split_whitespace().take_while(|word| !word.starts_with('#'));
         let direction = words.next().unwrap_or("out").to_ascii_lowercase();
         let at_least_once =
-            || Effect::Lost("outgoing messages have QoS 1 instead of 2, so duplicates are possible".into());
+            || SettingEffect::Lost("outgoing messages have QoS 1 instead of 2, so duplicates are possible".into());
         let (qos, effect) = match (words.next(), &*direction) {
             (None, _) => {
                 let why = "the QoS is 0, mosquitto's default. QoS 1 keeps messages while the bridge is down";
-                ("0", Effect::Note(why.into()))
+                ("0", SettingEffect::Note(why.into()))
             }
             (Some("2"), "out") => ("1", at_least_once()),
             (Some("2"), "both") => ("2", at_least_once()),
-            (Some(qos), _) => (qos, Effect::Same),
+            (Some(qos), _) => (qos, SettingEffect::Same),
         };
         let text = [pattern, &direction, qos].into_iter().chain(words).collect::<Vec<_>>().join(" ");
         let parsed = BridgeTopic::parse(&text).ok().filter(|_| !pattern.is_empty())?;

@@ -31,11 +31,11 @@ impl Authentication {
     }
 
     fn add_database(&mut self, node: &Node, context: &Context<'_>, report: &mut Report) {
-        let has_user_names = node.choice("user_id_type", &["username", "clientid"]) != Some("clientid");
+        let has_user_names = node.read_one_of("user_id_type", &["username", "clientid"]) != Some("clientid");
         self.add("identities", has_user_names);
         self.import = Some(Import { place: node.place.clone(), file: None });
         report.warn(&node.place, import_hint(node, has_user_names, context.is_hardened));
-        node.choice("precondition", &[""]);
+        node.read_one_of("precondition", &[""]);
         // These only decide how users get into the database.
         ["autogenerate_password", "bootstrap_file", "bootstrap_type"].iter().for_each(|key| node.ignore(key));
         self.closed.extend(leftovers::check(node, &["authentication", "*"], report));
@@ -64,7 +64,7 @@ pub(super) fn read(config: &Node, context: &Context<'_>, report: &mut Report) ->
     // Whether an authenticator is left out that could refuse the clients of later ones.
     let mut has_gap = false;
     for node in active {
-        let backend = node.choice("mechanism", &["password_based"]).and_then(|_| node.read("backend", Some));
+        let backend = node.read_one_of("mechanism", &["password_based"]).and_then(|_| node.read("backend", Some));
         let (kind, is_database) = (backend.and_then(Kind::parse), backend == Some("built_in_database"));
         let why = match kind {
             _ if has_gap && (kind.is_some() || is_database && found.import.is_none()) => {
@@ -93,10 +93,10 @@ pub(super) fn read(config: &Node, context: &Context<'_>, report: &mut Report) ->
         };
         found.skip(node, &why, report);
         // SCRAM never checks a password in a CONNECT packet.
-        has_gap |= !found.sources.is_empty() && !node.is("mechanism", "scram");
+        has_gap |= !found.sources.is_empty() && !node.has_text_at("mechanism", "scram");
     }
     // EMQX asks the next authenticator if a backend fails.
-    if !context.is_hardened || config.is("authentication_settings.ignore_backend_failures", "true") {
+    if !context.is_hardened || config.has_text_at("authentication_settings.ignore_backend_failures", "true") {
         let followed = found.backends.iter_mut().filter(|it| found.sources.last() != Some(&&*it.name));
         followed.for_each(|section| section.set_text("on_down", "next"));
     }

@@ -74,7 +74,7 @@ pub(super) fn read(
 }
 
 fn no_match(config: &Node, context: &Context<'_>) -> Fallback {
-    match config.choice("authorization.no_match", &["allow", "deny"]) {
+    match config.read_one_of("authorization.no_match", &["allow", "deny"]) {
         Some("allow") => Fallback::Allowed(config.place_of("authorization.no_match").clone()),
         Some(_) => Fallback::Denied,
         None => match context.version {
@@ -92,7 +92,7 @@ fn sources(config: &Node) -> Vec<Source<'_>> {
     let Some(sources) = list.enabled_items("type") else { return vec![Source::Other(list)] };
     let source = |node| match Node::read(node, "type", Some) {
         // A source that applies only to some clients may hide the denials of later ones.
-        Some(FILE) if node.get("precondition").is_none() || node.choice("precondition", &[""]).is_some() => {
+        Some(FILE) if node.get("precondition").is_none() || node.read_one_of("precondition", &[""]).is_some() => {
             Source::File(&node.place, node.read("path", Some).unwrap_or(DEFAULT_FILE))
         }
         name => name.and_then(Kind::parse).map_or(Source::Other(node), |kind| Source::Backend(node, kind)),
@@ -170,8 +170,8 @@ impl Chain<'_> {
 
 fn translate_cache(config: &Node, global: &mut Global, report: &mut Report) {
     let Some(cache) = config.get("authorization.cache") else { return };
-    let excludes = cache.get("excludes").filter(|it| it.words().is_none_or(|topics| !topics.is_empty()));
-    if cache.is("enable", "false") {
+    let excludes = cache.get("excludes").filter(|it| it.string_list().is_none_or(|topics| !topics.is_empty()));
+    if cache.has_text_at("enable", "false") {
         global.set("authz", "cache_for", "\"0s\"");
     } else if let Some(excludes) = excludes {
         global.set("authz", "cache_for", "\"0s\"");

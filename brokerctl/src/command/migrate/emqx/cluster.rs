@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use super::super::global::Global;
-use super::super::render::SECRET;
+use super::super::render::SECRET_FILE;
 use super::super::report::Report;
 use super::super::toml_text::{toml_list, toml_string};
 use super::node::Node;
@@ -17,9 +17,9 @@ pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) -> b
     // Guides also write `cluster.discovery { type = static, static.nodes = [...] }`.
     let (section, key) = cluster.get("discovery").map_or((cluster, "discovery_strategy"), |it| (it, "type"));
     if key == "type" {
-        cluster.choice("discovery_strategy", &["manual"]);
+        cluster.read_one_of("discovery_strategy", &["manual"]);
     }
-    let own = config.get("node.name").and_then(Node::text).filter(|name| is_name(name));
+    let own = config.get("node.name").and_then(Node::text).filter(|name| is_valid_node_or_cluster_name(name));
     let mut port = GOSSIP_PORT;
     let joins = section.read(key, |strategy| match strategy {
         "manual" | "singleton" => Some(false),
@@ -44,7 +44,7 @@ pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) -> b
     for method in ["dns", "etcd", "k8s", "mcast", "static"] {
         [cluster, section].iter().for_each(|node| node.ignore(method));
     }
-    let name = cluster.read("name", Some).filter(|name| is_name(name));
+    let name = cluster.read("name", Some).filter(|name| is_valid_node_or_cluster_name(name));
     if joins != Some(true) {
         if joins == Some(false) {
             report.note(section.place_of(key), "brokerd runs alone. docs/clustering.md describes how to add nodes");
@@ -58,14 +58,14 @@ pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) -> b
     let bind = if address.is_some() { "" } else { ", and set `cluster.bind` to an address that they can reach" };
     report.warn(
         section.place_of(key),
-        format!("all nodes need the same secret: copy the file {SECRET} to the others{bind}"),
+        format!("all nodes need the same secret: copy the file {SECRET_FILE} to the others{bind}"),
     );
     true
 }
 
 /// Sets the seeds, and returns the port of this node. Nodes on the same host get consecutive ports.
 fn set_seeds(section: &Node, own: Option<&str>, global: &mut Global) -> Option<u16> {
-    let mut nodes = section.get("static.seeds").or_else(|| section.get("static.nodes"))?.words()?;
+    let mut nodes = section.get("static.seeds").or_else(|| section.get("static.nodes"))?.string_list()?;
     nodes.sort_unstable();
     nodes.dedup();
     let (mut hosts, mut seeds, mut own_port) = (Vec::new(), Vec::new(), GOSSIP_PORT);
@@ -93,6 +93,6 @@ fn valid_host(text: &str) -> Option<&str> {
 }
 
 /// Whether brokerd accepts this name for a node or a cluster.
-fn is_name(text: &str) -> bool {
+fn is_valid_node_or_cluster_name(text: &str) -> bool {
     (1..=64).contains(&text.len()) && text.chars().all(|c| c.is_ascii_alphanumeric() || "._@-".contains(c))
 }

@@ -31,7 +31,7 @@ pub(super) fn required<'n>(node: &'n Node, key: &str) -> Translated<&'n str> {
     text(node, key).ok_or_else(|| format!("`{key}` is missing: set it, or name the file that has it too"))
 }
 
-pub(super) fn one_line<'t>(text: &'t str, key: &str) -> Translated<&'t str> {
+pub(super) fn check_single_line<'t>(text: &'t str, key: &str) -> Translated<&'t str> {
     if text.len() > MAX_CREDENTIAL || text.contains(char::is_control) {
         return Err(format!("`{key}` has a control character or more than {MAX_CREDENTIAL} bytes: change it"));
     }
@@ -39,7 +39,7 @@ pub(super) fn one_line<'t>(text: &'t str, key: &str) -> Translated<&'t str> {
 }
 
 /// Returns `HOST:PORT`.
-pub(super) fn server(text: &str, usual_port: u16) -> Translated<String> {
+pub(super) fn host_and_port(text: &str, usual_port: u16) -> Translated<String> {
     if text.contains("${") {
         return Err("the host has a placeholder, but a bridge has a fixed host: write an action for each host".into());
     }
@@ -59,7 +59,7 @@ pub(super) fn split_url(url: &str) -> Translated<(&'static str, &str, &str)> {
         _ => return Err("`url` is not valid: begin it with http:// or https://".into()),
     };
     let (host, base) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    server(host, port)?;
+    host_and_port(host, port)?;
     if host.matches(':').count() > 1 && !host.starts_with('[') || host.contains(['[', ']']) && !is_bracketed(host) {
         return Err("the host in `url` is not valid: write an IPv6 address in brackets".into());
     }
@@ -81,7 +81,7 @@ pub(super) fn secret(node: &Node, key: &str, paths: &Paths) -> Translated<Option
         Some(file) => read_text(&resolve(file, paths)).map_err(unreadable)?.trim_end().to_owned(),
         None => value.to_owned(),
     };
-    one_line(&secret, key)?;
+    check_single_line(&secret, key)?;
     Ok(Some(secret).filter(|it| !it.is_empty()))
 }
 

@@ -8,22 +8,22 @@ use super::super::report::{Location, Remark};
 use super::environment::{PREFIX, parse_assignment};
 
 /// Parts of keys and options that name another source of variables.
-const SOURCES: [&str; 4] = ["env_file", "env-file", "envFrom", "EnvironmentFile"];
+const ENV_SOURCE_KEYWORDS: [&str; 4] = ["env_file", "env-file", "envFrom", "EnvironmentFile"];
 const REMEDY: &str = "Save the variables of one node with `docker exec emqx env`, and give that file in --env";
 
 /// A YAML key whose value is in the lines below it.
-struct Parent<'t> {
+struct YamlParent<'t> {
     line: usize,
     indent: usize,
     key: &'t str,
     has_anchor: bool,
 }
 
-pub(super) fn find_gaps(text: &str, file: &Path) -> Vec<Remark> {
+pub(super) fn find_env_import_problems(text: &str, file: &Path) -> Vec<Remark> {
     let remark =
         |line, why: &str| Remark::at(&Location { file: file.display().to_string(), line }, format!("{why}. {REMEDY}"));
     let raw: Vec<&str> = text.lines().collect();
-    let (mut parents, mut gaps) = (Vec::<Parent<'_>>::new(), Vec::new());
+    let (mut parents, mut gaps) = (Vec::<YamlParent<'_>>::new(), Vec::new());
     // The variables of each service, by the line at which it begins.
     let mut services = BTreeMap::<usize, BTreeSet<String>>::new();
     for (line, text) in files::lines(text) {
@@ -42,13 +42,13 @@ pub(super) fn find_gaps(text: &str, file: &Path) -> Vec<Remark> {
             gaps.push(remark(line, &format!("Helm makes a variable of this line, although it lacks `{PREFIX}`")));
         } else if is_alias(text) {
             gaps.push(remark(line, "YAML aliases are not followed"));
-        } else if is_source(text, key) && !matches!(value, "[]" | "{}" | "\"\"" | "''" | "null" | "~") {
+        } else if names_env_source(text, key) && !matches!(value, "[]" | "{}" | "\"\"" | "''" | "null" | "~") {
             gaps.push(remark(line, "this line takes variables from another place, which may contain restrictions"));
         } else if key == "image" && is_emqx(value) && parents.first().is_some_and(|it| it.key == "services") {
             services.entry(service).or_default();
         }
         if text.contains(':') && (value.is_empty() || value.starts_with('&')) {
-            parents.push(Parent { line, indent, key, has_anchor: !value.is_empty() });
+            parents.push(YamlParent { line, indent, key, has_anchor: !value.is_empty() });
         }
     }
     let first = services.values().next();
@@ -64,9 +64,9 @@ fn yaml_entry(text: &str) -> (&str, &str) {
     (key.trim().trim_matches(['"', '\'']), value.trim())
 }
 
-fn is_source(text: &str, key: &str) -> bool {
+fn names_env_source(text: &str, key: &str) -> bool {
     let text = text.split(" #").next().unwrap_or_default();
-    SOURCES.iter().any(|word| text.contains(word))
+    ENV_SOURCE_KEYWORDS.iter().any(|word| text.contains(word))
         || matches!(key, "extends" | "include")
         || text.split([';', '&']).any(|command| matches!(command.split_whitespace().next(), Some("source" | ".")))
 }

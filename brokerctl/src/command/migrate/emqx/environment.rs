@@ -11,7 +11,7 @@ pub(super) const PREFIX: &str = "EMQX_";
 const MAX_KEYS: usize = 32;
 /// These names without `__` are read whatever their value. Others, such as `EMQX_HOST`, are for start scripts, unless
 /// their value is an object or a list.
-const ROOTS: [&str; 7] =
+const ROOT_KEYS: [&str; 7] =
     ["authentication", "authorization", "features", "listeners", "mqtt", "security_profile", "zones"];
 
 /// Values and their places by name, because EMQX applies variables in alphabetical order.
@@ -69,7 +69,7 @@ impl Environment {
             let keys = keys(name);
             let is_setting = match &keys[..] {
                 [] => false,
-                [root] => ROOTS.contains(&&**root) || text.starts_with(['{', '[']),
+                [root] => ROOT_KEYS.contains(&&**root) || text.starts_with(['{', '[']),
                 _ => true,
             };
             is_setting.then_some((keys, node))

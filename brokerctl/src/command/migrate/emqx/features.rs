@@ -9,15 +9,15 @@ use super::values::{boolean, duration, limit, number};
 
 /// `has_users` tells whether brokerd has its built-in user database, which also stores bans.
 pub(super) fn read(config: &Node, has_users: bool, global: &mut Global, report: &mut Report) {
-    const DENY: &str = "authorization.deny_action";
-    if config.choice(DENY, &["ignore", "disconnect"]) == Some("disconnect") {
+    const DENY_ACTION_KEY: &str = "authorization.deny_action";
+    if config.read_one_of(DENY_ACTION_KEY, &["ignore", "disconnect"]) == Some("disconnect") {
         global.set("mqtt", "deny_action", "\"disconnect\"");
         let why = "brokerd disconnects only MQTT 3 publishers. Other clients get an error code";
-        report.note(config.place_of(DENY), format!("`{DENY}`: {why}"));
+        report.note(config.place_of(DENY_ACTION_KEY), format!("`{DENY_ACTION_KEY}`: {why}"));
     }
-    retainer(config, global, report);
+    translate_retainer(config, global, report);
     let delayed = config.read("delayed.max_delayed_messages", limit(MAX_COUNT));
-    global.set_some("mqtt", "max_delayed", config.choice("delayed.enable", &["false"]).map(|_| 0).or(delayed));
+    global.set_some("mqtt", "max_delayed", config.read_one_of("delayed.enable", &["false"]).map(|_| 0).or(delayed));
     let interval = |text| if text == "disabled" { Some("\"0s\"".into()) } else { duration(100..=86_400_000)(text) };
     global.set_some("sys", "interval", config.read("sys_topics.sys_msg_interval", interval));
     if config.get("sys_topics.sys_event_messages").is_some() {
@@ -25,30 +25,31 @@ pub(super) fn read(config: &Node, has_users: bool, global: &mut Global, report: 
             "`sys_topics.sys_event_messages`: brokerd publishes such events to other topics: see docs/presence.md";
         report.note(config.place_of("sys_topics.sys_event_messages"), why);
     }
-    storage(config, global, report);
-    flapping(config, has_users, global, report);
-    auto_subscribe(config, global, report);
+    translate_storage(config, global, report);
+    translate_flapping(config, has_users, global, report);
+    translate_auto_subscribe(config, global, report);
 }
 
-fn retainer(config: &Node, global: &mut Global, report: &mut Report) {
+fn translate_retainer(config: &Node, global: &mut Global, report: &mut Report) {
     let retained = config.read("retainer.backend.max_retained_messages", limit(MAX_COUNT));
     global.set_some("persistence", "max_retained", retained);
-    let Some(key) = ["retainer.enable", "retainer.backend.enable"].into_iter().find(|key| config.is(key, "false"))
+    let Some(key) =
+        ["retainer.enable", "retainer.backend.enable"].into_iter().find(|key| config.has_text_at(key, "false"))
     else {
         return;
     };
     config.ignore("retainer");
     global.set("persistence", "max_retained", 0);
     // With this switch off, both brokers refuse messages with the retain flag anyway.
-    if !config.is("mqtt.retain_available", "false") {
+    if !config.has_text_at("mqtt.retain_available", "false") {
         let why = "brokerd retains nothing, but refuses MQTT 5 messages with the retain flag and QoS 1 or 2. If clients \
                    send them, remove `persistence.max_retained = 0`";
         report.warn(config.place_of(key), format!("`{key}`: {why}"));
     }
 }
 
-fn storage(config: &Node, global: &mut Global, report: &mut Report) {
-    if config.choice("retainer.backend.storage_type", &["ram", "disc"]) == Some("disc") {
+fn translate_storage(config: &Node, global: &mut Global, report: &mut Report) {
+    if config.read_one_of("retainer.backend.storage_type", &["ram", "disc"]) == Some("disc") {
         global.set("persistence", "backend", "\"disk\"");
     }
     if let Some(sessions) = config.get("durable_sessions").filter(|it| it.is_object()) {
@@ -85,12 +86,12 @@ fn storage(config: &Node, global: &mut Global, report: &mut Report) {
     report.note(&offline.place, why);
 }
 
-fn flapping(config: &Node, has_users: bool, global: &mut Global, report: &mut Report) {
+fn translate_flapping(config: &Node, has_users: bool, global: &mut Global, report: &mut Report) {
     const SECTION: &str = "auth.flapping_detect";
     let Some(section) = config.get("flapping_detect") else { return };
     // Since EMQX 6.3, `by_clientid` replaces the other keys.
     let newer = section.get("by_clientid");
-    let has_switch = section.is("enable", "true") && !section.is("window_time", "disable");
+    let has_switch = section.has_text_at("enable", "true") && !section.has_text_at("window_time", "disable");
     let active = newer.map_or(has_switch.then_some(section), |newer| newer.is_object().then_some(newer));
     if newer.is_some() || active.is_none() {
         section.read("enable", boolean);
@@ -112,7 +113,7 @@ fn flapping(config: &Node, has_users: bool, global: &mut Global, report: &mut Re
     global.set_some(SECTION, "ban_time", active.read("ban_time", duration(1000..=365 * 86_400_000)));
 }
 
-fn auto_subscribe(config: &Node, global: &mut Global, report: &mut Report) {
+fn translate_auto_subscribe(config: &Node, global: &mut Global, report: &mut Report) {
     let Some(list) = config.get("auto_subscribe.topics") else { return };
     let table = |node: &Node| {
         let topic =
@@ -131,7 +132,7 @@ fn auto_subscribe(config: &Node, global: &mut Global, report: &mut Report) {
         ))
     };
     let tables = list.items().filter(|it| !it.is_empty()).and_then(|items| items.into_iter().map(table).collect());
-    if global.add_tables("auto_subscribe", tables) {
+    if global.add_toml_tables("auto_subscribe", tables) {
         list.consume();
         report.note(&list.place, "`auto_subscribe`: brokerd applies the access rules to these subscriptions");
     }

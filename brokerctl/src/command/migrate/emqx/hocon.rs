@@ -10,7 +10,7 @@ use super::node::{Node, Value};
 const MAX_DEPTH: usize = 32;
 const MAX_INCLUDES: usize = 256;
 /// Limits the values that substitutions copy. A few lines could otherwise exhaust the memory.
-const MAX_COPIES: usize = 20_000;
+const MAX_SUBSTITUTED_VALUES: usize = 20_000;
 
 /// The settings of several files. Later files take precedence.
 pub(super) struct Document<'p> {
@@ -33,7 +33,7 @@ impl<'p> Document<'p> {
     }
 
     pub(super) fn add(&mut self, text: &str, file: &Path) -> Result<(), Remark> {
-        Reader { rest: text, line: 1, file, depth: 0, document: self }.file(None)
+        Reader { rest: text, line: 1, file, depth: 0, document: self }.parse_file(None)
     }
 
     /// Reads a text that consists of one value.
@@ -69,12 +69,12 @@ struct Reader<'t, 'd, 'p> {
 }
 
 impl<'t> Reader<'t, '_, '_> {
-    fn place(&self) -> Location {
+    fn location(&self) -> Location {
         Location { file: self.file.display().to_string(), line: self.line }
     }
 
     fn error(&self, why: &str) -> Remark {
-        Remark::at(&self.place(), why)
+        Remark::at(&self.location(), why)
     }
 
     fn advance(&mut self, bytes: usize) -> &'t str {
@@ -108,15 +108,15 @@ impl<'t> Reader<'t, '_, '_> {
     }
 
     /// Adds the fields of a file to `object`, or else to the root.
-    fn file(&mut self, object: Option<&mut Node>) -> Result<(), Remark> {
+    fn parse_file(&mut self, object: Option<&mut Node>) -> Result<(), Remark> {
         self.skip(true);
         let has_braces = self.eat("{");
-        self.fields(has_braces, object)?;
+        self.parse_fields(has_braces, object)?;
         self.skip(true);
         if self.rest.is_empty() { Ok(()) } else { Err(self.error("unexpected text after the last brace")) }
     }
 
-    fn fields(&mut self, has_braces: bool, mut object: Option<&mut Node>) -> Result<(), Remark> {
+    fn parse_fields(&mut self, has_braces: bool, mut object: Option<&mut Node>) -> Result<(), Remark> {
         loop {
             self.skip(true);
             if has_braces && self.eat("}") {
@@ -125,7 +125,7 @@ impl<'t> Reader<'t, '_, '_> {
             if self.rest.is_empty() {
                 return if has_braces { Err(self.error("a closing brace is missing")) } else { Ok(()) };
             }
-            let place = self.place();
+            let place = self.location();
             let keys = self.keys()?;
             self.skip(true);
             if self.eat("=") || self.eat(":") || self.rest.starts_with('{') {
@@ -163,7 +163,7 @@ impl<'t> Reader<'t, '_, '_> {
         match read_text(&file) {
             Ok(text) => {
                 let depth = self.depth + 1;
-                Reader { rest: &text, line: 1, file: &file, depth, document: self.document }.file(object)
+                Reader { rest: &text, line: 1, file: &file, depth, document: self.document }.parse_file(object)
             }
             Err(why) => {
                 let missing = self.error(&format!("`include`: {} {why}. It may contain restrictions", file.display()));
@@ -226,9 +226,9 @@ impl<'t> Reader<'t, '_, '_> {
     }
 
     fn value_part(&mut self) -> Result<Node, Remark> {
-        let mut node = Node::empty(&self.place());
+        let mut node = Node::empty(&self.location());
         if self.eat("{") {
-            self.fields(true, Some(&mut node))?;
+            self.parse_fields(true, Some(&mut node))?;
         } else if self.eat("[") {
             node.value = Value::List(self.list()?);
         } else if self.eat("${") {
@@ -271,9 +271,9 @@ impl<'t> Reader<'t, '_, '_> {
         let keys = self.keys()?;
         let found = if self.eat("}") { self.document.lookup(&keys) } else { None };
         let why = "the substitution names no setting of an earlier section: write the value instead";
-        let copy = Node::new(self.place(), found.ok_or_else(|| self.error(why))?.value.clone());
+        let copy = Node::new(self.location(), found.ok_or_else(|| self.error(why))?.value.clone());
         self.document.copies += copy.size() + copy.text().map_or(0, str::len) / 64;
-        if self.document.copies > MAX_COPIES {
+        if self.document.copies > MAX_SUBSTITUTED_VALUES {
             return Err(self.error("the substitutions copy too many values"));
         }
         self.document.substitutions.push((keys, copy.clone()));
@@ -369,7 +369,7 @@ mod tests {
     fn numbered_elements_are_in_numeric_order() {
         let text: String = (1..=11).map(|number| format!("a.{number} = {number}\n")).collect();
         let node = parse(&[&text, "b.2 = x"]).unwrap();
-        assert_eq!(node.get("a").unwrap().words().unwrap()[8..], ["9", "10", "11"]);
+        assert_eq!(node.get("a").unwrap().string_list().unwrap()[8..], ["9", "10", "11"]);
         assert_eq!(node.get("a.11").unwrap().place.line, 11);
         assert!(node.get("b").unwrap().items().is_none());
     }

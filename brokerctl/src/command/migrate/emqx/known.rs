@@ -2,11 +2,11 @@
 //! below it. The defaults are those of `emqx_schema.erl` and of the schemas of EMQX's applications.
 
 /// Sections about the operation of EMQX itself.
-pub(super) const OPERATION: &[&str] =
+pub(super) const OPERATIONAL_SECTIONS: &[&str] =
     &["api_key", "dashboard", "license", "log", "node", "opentelemetry", "prometheus", "rpc", "sysmon", "telemetry"];
 
 /// Settings that cannot affect access or delivery.
-pub(super) const HARMLESS: &[&str] = &[
+pub(super) const HARMLESS_SETTINGS: &[&str] = &[
     "alarm",
     "authentication_settings.builtin_record_count_refresh_interval",
     "authentication_settings.ignore_backend_failures",
@@ -109,7 +109,7 @@ pub(super) const HARMLESS: &[&str] = &[
 ];
 
 /// Settings that affect access or delivery, with their defaults. Some defaults depend on the version.
-pub(super) const DEFAULTS: &[(&str, &[&str])] = &[
+pub(super) const CRITICAL_DEFAULTS: &[(&str, &[&str])] = &[
     ("auto_subscribe.topics", &[""]),
     ("broker.shared_dispatch_ack_enabled", &["false"]),
     ("delayed.enable", &["true"]),
@@ -183,27 +183,27 @@ pub(super) const DEFAULTS: &[(&str, &[&str])] = &[
 
 /// Timers and tuning, with their defaults. Another value is reported, but closes nothing: without it, no client gains
 /// a permission, and no client's message is lost.
-pub(super) const TUNING: &[(&str, &[&str])] = &[
+pub(super) const TUNING_DEFAULTS: &[(&str, &[&str])] = &[
     ("authorization.topic_template_allow.*", &["false"]),
     ("force_shutdown.enable", &["true"]),
     ("force_shutdown.max_heap_size", &["32MB"]),
     ("force_shutdown.max_mailbox_size", &["1000"]),
     ("force_shutdown.max_message_queue_len", &["1000"]),
-    ("listeners.*.*.bytes_burst", NO_BURST),
-    ("listeners.*.*.delivery_bytes_burst", NO_BURST),
-    ("listeners.*.*.delivery_messages_burst", NO_BURST),
-    ("listeners.*.*.max_conn_burst", NO_BURST),
-    ("listeners.*.*.messages_burst", NO_BURST),
+    ("listeners.*.*.bytes_burst", ZERO_BURST_VALUES),
+    ("listeners.*.*.delivery_bytes_burst", ZERO_BURST_VALUES),
+    ("listeners.*.*.delivery_messages_burst", ZERO_BURST_VALUES),
+    ("listeners.*.*.max_conn_burst", ZERO_BURST_VALUES),
+    ("listeners.*.*.messages_burst", ZERO_BURST_VALUES),
     ("listeners.*.*.ssl_options.ocsp.enable_ocsp_stapling", &["false"]),
-    ("listeners.*.*.subscribes_burst", NO_BURST),
+    ("listeners.*.*.subscribes_burst", ZERO_BURST_VALUES),
     ("listeners.*.*.websocket.fail_if_no_subprotocol", &["true"]),
     ("listeners.*.*.websocket.supported_subprotocols", &["mqtt,mqtt-v3,mqtt-v3.1.1,mqtt-v5"]),
     ("mqtt.await_rel_timeout", &["300s"]),
     ("mqtt.keepalive_backoff", &["0.75"]),
     ("mqtt.keepalive_multiplier", &["1.5"]),
-    ("mqtt.limiter.bytes_burst", NO_BURST),
-    ("mqtt.limiter.max_conn_burst", NO_BURST),
-    ("mqtt.limiter.messages_burst", NO_BURST),
+    ("mqtt.limiter.bytes_burst", ZERO_BURST_VALUES),
+    ("mqtt.limiter.max_conn_burst", ZERO_BURST_VALUES),
+    ("mqtt.limiter.messages_burst", ZERO_BURST_VALUES),
     ("mqtt.max_awaiting_rel", &["100"]),
     ("mqtt.retry_interval", &["infinity", "30s"]),
     ("mqtt.server_keepalive", &["disabled"]),
@@ -224,10 +224,10 @@ pub(super) const TUNING: &[(&str, &[&str])] = &[
     ("sys_topics.sys_event_messages.client_unsubscribed", &["false"]),
 ];
 
-const NO_BURST: &[&str] = &["0", "0/s", "0/0s", "0/1s"];
+const ZERO_BURST_VALUES: &[&str] = &["0", "0/s", "0/0s", "0/1s"];
 
 /// Features that can refuse, change or forward messages. Each closes the listeners unless it has `enable = false`.
-pub(super) const FEATURES: &[&str] = &[
+pub(super) const OPT_OUT_FEATURES: &[&str] = &[
     "actions.*.*",
     "bridges.*.*",
     "cluster.links.*",
@@ -240,7 +240,7 @@ pub(super) const FEATURES: &[&str] = &[
 ];
 
 /// Features that do nothing unless they have `enable = true`.
-pub(super) const OPTIONAL: &[&str] = &["file_transfer", "psk_authentication"];
+pub(super) const OPT_IN_FEATURES: &[&str] = &["file_transfer", "psk_authentication"];
 
 /// Listeners for other protocols. brokerd does not open them, and they do not affect the others.
 pub(super) const OTHER_LISTENERS: &[&str] = &["gateway.*", "listeners.quic.*"];

@@ -15,10 +15,10 @@ use super::sources::resolve;
 use super::values::{boolean, number, rate};
 
 /// EMQX has these listeners even if the configuration does not mention them.
-const KINDS: [(&str, u16); 4] = [("tcp", 1883), ("ssl", 8883), ("ws", 8083), ("wss", 8084)];
+const DEFAULT_LISTENERS: [(&str, u16); 4] = [("tcp", 1883), ("ssl", 8883), ("ws", 8083), ("wss", 8084)];
 
 /// The keys in EMQX and in brokerd, and brokerd's maximum.
-const RATES: [(&str, &str, u64); 3] = [
+const RATE_LIMIT_KEYS: [(&str, &str, u64); 3] = [
     ("max_conn_rate", "max_connect_rate", 1_000_000),
     ("messages_rate", "messages_rate", 1_000_000_000),
     ("bytes_rate", "bytes_rate", 1 << 40),
@@ -37,7 +37,7 @@ impl Reader<'_> {
     /// Returns each listener with the name of its zone.
     pub(super) fn read(&self, report: &mut Report) -> Vec<(Listener, String)> {
         let (mut all, mut implicit) = (Vec::new(), Vec::new());
-        for (kind, port) in KINDS {
+        for (kind, port) in DEFAULT_LISTENERS {
             let named = self.config.get(&format!("listeners.{kind}")).filter(|it| it.is_object());
             let named = named.map(Node::children).unwrap_or_default();
             for (name, node) in &named {
@@ -88,17 +88,17 @@ impl Reader<'_> {
         }
         let limit = |text| if text == "infinity" { Some(0) } else { number(1..=u64::MAX)(text) };
         listener.max_connections = node.read("max_connections", limit).unwrap_or_default();
-        for (from, to, max) in RATES {
+        for (from, to, max) in RATE_LIMIT_KEYS {
             listener
                 .keys
                 .extend(node.read(from, rate).filter(|rate| *rate > 0).map(|it| (to, it.min(max).to_string())));
         }
         self.set_authentication(&mut listener, node, report);
         if is_websocket {
-            websocket(&mut listener, node);
+            translate_websocket(&mut listener, node);
         }
         if matches!(kind, "ssl" | "wss") {
-            self.tls(&mut listener, node, report);
+            self.translate_tls(&mut listener, node, report);
         }
         let zone = node.read("zone", Some).unwrap_or("default").to_owned();
         let unsupported = leftovers::check(node, &["listeners", kind, name], report);
@@ -122,7 +122,7 @@ impl Reader<'_> {
 
     fn set_authentication(&self, listener: &mut Listener, node: &Node, report: &mut Report) {
         let Authentication { import, sources, backends, closed, .. } = self.authentication;
-        let mode = node.choice("enable_authn", &["true", "false", "quick_deny_anonymous"]).unwrap_or("true");
+        let mode = node.read_one_of("enable_authn", &["true", "false", "quick_deny_anonymous"]).unwrap_or("true");
         let has_authenticator = !sources.is_empty() || !closed.is_empty();
         let is_public = mode == "false" || mode == "true" && !has_authenticator && !self.context.is_hardened;
         // With backends, `auth.sources` names the built-in user database.
@@ -150,7 +150,7 @@ impl Reader<'_> {
         }
     }
 
-    fn tls(&self, listener: &mut Listener, node: &Node, report: &mut Report) {
+    fn translate_tls(&self, listener: &mut Listener, node: &Node, report: &mut Report) {
         let file = |key: &str, default: &str| {
             let key = format!("ssl_options.{key}");
             let path = resolve(node.read(&key, Some).unwrap_or(default), self.context.paths);
@@ -159,20 +159,20 @@ impl Reader<'_> {
         listener.certificate = file("certfile", "etc/certs/cert.pem");
         listener.key = file("keyfile", "etc/certs/key.pem");
         listener.ca = file("cacertfile", "etc/certs/cacert.pem");
-        if node.choice("ssl_options.verify", &["verify_none", "verify_peer"]) == Some("verify_peer") {
+        if node.read_one_of("ssl_options.verify", &["verify_none", "verify_peer"]) == Some("verify_peer") {
             listener.checks_certificate = Some(node.place_of("ssl_options.verify").clone());
             listener.requires_certificate = node.read("ssl_options.fail_if_no_peer_cert", boolean) == Some(true);
         } else {
-            node.choice("ssl_options.fail_if_no_peer_cert", &["false"]);
+            node.read_one_of("ssl_options.fail_if_no_peer_cert", &["false"]);
             node.ignore("ssl_options.depth");
         }
-        if node.choice(CRL_CHECK, &["true"]).is_some() {
+        if node.read_one_of(CRL_CHECK, &["true"]).is_some() {
             let why =
                 "brokerd does not download revocation lists. Save them in a file, and name it in the listener's `crl`";
             listener.close(report, node.place_of(CRL_CHECK), &format!("`{CRL_CHECK}`: {why}"));
         }
         // brokerd cannot refuse TLS 1.2.
-        if node.get("ssl_options.versions").and_then(Node::words).is_some_and(|all| all.contains(&"tlsv1.2")) {
+        if node.get("ssl_options.versions").and_then(Node::string_list).is_some_and(|all| all.contains(&"tlsv1.2")) {
             node.ignore("ssl_options.versions");
         }
         listener.check_tls(report);
@@ -191,7 +191,7 @@ fn parse_bind(text: &str) -> Option<(Option<IpAddr>, u16)> {
     Some((address, port.parse().ok().filter(|port| *port > 0)?))
 }
 
-fn websocket(listener: &mut Listener, node: &Node) {
+fn translate_websocket(listener: &mut Listener, node: &Node) {
     const ORIGINS: &str = "websocket.check_origins";
     let is_path =
         |path: &&str| path.starts_with('/') && path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-~".contains(c));
@@ -208,8 +208,9 @@ fn websocket(listener: &mut Listener, node: &Node) {
             !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-:[]".contains(c))
         })
     };
-    let origins =
-        node.get(ORIGINS).map_or_else(|| Some(vec!["http://localhost:18083", "http://127.0.0.1:18083"]), Node::words);
+    let origins = node
+        .get(ORIGINS)
+        .map_or_else(|| Some(vec!["http://localhost:18083", "http://127.0.0.1:18083"]), Node::string_list);
     // An empty list would allow all pages.
     if let Some(origins) = origins.filter(|origins| !origins.is_empty() && origins.iter().all(is_origin)) {
         node.ignore(ORIGINS);

@@ -112,7 +112,7 @@ impl Emqx {
         let context = Context {
             paths: &paths,
             version: if is_newer { Some(Version::Six) } else { self.emqx_version },
-            is_hardened: config.choice("security_profile", &["", "legacy", "hardened"]) == Some("hardened"),
+            is_hardened: config.read_one_of("security_profile", &["", "legacy", "hardened"]) == Some("hardened"),
         };
         let (mut plan, rules) = translate(&config, self.acl.as_deref(), &context, report);
         plan.report.lost.extend(gaps.iter().cloned());
@@ -154,6 +154,6 @@ fn translate(
     let security = Security { import: authentication.import, sources, ..Security::default() };
     (
         Plan { listeners, bridges: Vec::new(), sections, global, security, has_cluster, report },
-        has_file.then(|| rules.file()),
+        has_file.then(|| rules.acl_file_text()),
     )
 }

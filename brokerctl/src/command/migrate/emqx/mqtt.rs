@@ -9,7 +9,7 @@ use super::node::Node;
 use super::values::{boolean, bytes, duration, limit, milliseconds, number};
 
 /// Whole numbers: the keys in EMQX and in brokerd, and the allowed range.
-const NUMBERS: [(&str, &str, u64, u64); 5] = [
+const INTEGER_SETTINGS: [(&str, &str, u64, u64); 5] = [
     ("mqtt.max_clientid_len", "max_client_id_len", 23, 65_535),
     ("mqtt.max_inflight", "max_inflight", 1, 65_535),
     ("mqtt.max_qos_allowed", "max_qos", 0, 2),
@@ -18,24 +18,24 @@ const NUMBERS: [(&str, &str, u64, u64); 5] = [
 ];
 
 /// These have the same names in brokerd.
-const SWITCHES: [&str; 4] =
+const BOOLEAN_SETTINGS: [&str; 4] =
     ["exclusive_subscription", "retain_available", "shared_subscription", "wildcard_subscription"];
 
 const STRATEGIES: [&str; 7] =
     ["hash_clientid", "hash_topic", "local", "random", "round_robin", "round_robin_per_group", "sticky"];
 
 pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) {
-    for key in SWITCHES {
+    for key in BOOLEAN_SETTINGS {
         global.set_some("mqtt", key, config.read(&format!("mqtt.{key}"), boolean));
     }
-    for (from, to, min, max) in NUMBERS {
+    for (from, to, min, max) in INTEGER_SETTINGS {
         global.set_some("mqtt", to, config.read(from, number(min..=max)));
     }
     let subscriptions = config.read("mqtt.max_subscriptions", |text| limit(MAX_COUNT)(text).filter(|_| text != "0"));
     global.set_some("mqtt", "max_subscriptions", subscriptions.filter(|count| *count < MAX_COUNT));
     // EMQX 5.0 has this key in another section.
-    let older = config.choice("broker.shared_subscription_strategy", &STRATEGIES);
-    let strategy = config.choice("mqtt.shared_subscription_strategy", &STRATEGIES).or(older);
+    let older = config.read_one_of("broker.shared_subscription_strategy", &STRATEGIES);
+    let strategy = config.read_one_of("mqtt.shared_subscription_strategy", &STRATEGIES).or(older);
     global.set_some("mqtt", "shared_strategy", strategy.map(|it| toml_string(it.trim_end_matches("_per_group"))));
     let information = config.read("mqtt.response_information", |text| (text.len() <= 1024).then_some(text));
     global.set_some("mqtt", "response_information", information.filter(|it| !it.is_empty()).map(toml_string));
@@ -84,7 +84,7 @@ fn read_expiry(config: &Node, global: &mut Global, report: &mut Report) {
 fn read_queues(config: &Node, global: &mut Global, report: &mut Report) {
     global.set_some("persistence", "queue_depth", config.read("mqtt.max_mqueue_len", limit(MAX_COUNT)));
     global.set("persistence", "queue_qos0", config.read("mqtt.mqueue_store_qos0", boolean).unwrap_or(true));
-    let default = config.choice("mqtt.mqueue_default_priority", &["lowest", "highest"]);
+    let default = config.read_one_of("mqtt.mqueue_default_priority", &["lowest", "highest"]);
     global.set_some("persistence", "default_priority", default.map(toml_string));
     let Some(priorities) = config.get("mqtt.mqueue_priorities").filter(|it| it.is_object()) else { return };
     // EMQX matches exact topics here, but brokerd matches topic filters.
@@ -93,7 +93,7 @@ fn read_queues(config: &Node, global: &mut Global, report: &mut Report) {
         let priority = node.text().and_then(number(1..=255)).filter(|_| is_topic)?;
         Some(format!("topic = {}\npriority = {priority}\n", toml_string(topic)))
     };
-    if global.add_tables("queue_priority", priorities.children().iter().map(table).collect()) {
+    if global.add_toml_tables("queue_priority", priorities.children().iter().map(table).collect()) {
         priorities.consume();
         // EMQX applies the limit to each priority (`emqx_mqueue:in`). Topics that the table lacks have a further one.
         let listed: BTreeSet<_> =

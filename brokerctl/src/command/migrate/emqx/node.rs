@@ -50,7 +50,7 @@ impl Node {
         path.split('.').try_fold(self, Self::field)
     }
 
-    pub(super) fn is(&self, path: &str, text: &str) -> bool {
+    pub(super) fn has_text_at(&self, path: &str, text: &str) -> bool {
         self.get(path).and_then(Self::text) == Some(text)
     }
 
@@ -63,7 +63,7 @@ impl Node {
     }
 
     /// Consumes a setting that has one of these values.
-    pub(super) fn choice<'n>(&'n self, path: &str, values: &[&str]) -> Option<&'n str> {
+    pub(super) fn read_one_of<'n>(&'n self, path: &str, values: &[&str]) -> Option<&'n str> {
         self.read(path, |text| values.contains(&text).then_some(text))
     }
 
@@ -125,7 +125,7 @@ impl Node {
     }
 
     /// The texts of a list, or the parts of a text with commas.
-    pub(super) fn words(&self) -> Option<Vec<&str>> {
+    pub(super) fn string_list(&self) -> Option<Vec<&str>> {
         match self.text() {
             Some(text) => Some(text.split(',').map(str::trim).filter(|word| !word.is_empty()).collect()),
             None => self.items()?.into_iter().map(Self::text).collect(),

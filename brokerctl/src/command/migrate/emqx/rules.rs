@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::super::filter::{allow_filter, deny_filter, system_level};
 use super::super::report::{Location, Remark, Report};
-use super::subjects::{Facts, subjects};
+use super::subjects::{InstallationFacts, subjects};
 use super::term::{Term, atom, parse};
 use crate::rules::quoted;
 
@@ -24,7 +24,7 @@ pub(super) enum Fallback {
 }
 
 pub(super) struct Rules {
-    facts: Facts,
+    facts: InstallationFacts,
     terms: Vec<(Location, Term)>,
     /// The first levels that begin with `$` and occur in the rules.
     dollar_levels: BTreeSet<String>,
@@ -41,7 +41,8 @@ pub(super) struct Rules {
 
 impl Rules {
     pub(super) fn new(has_user_names: bool, is_hardened: bool) -> Self {
-        let (facts, dollar_levels) = (Facts { has_user_names, is_hardened }, BTreeSet::from(["$SYS".to_owned()]));
+        let (facts, dollar_levels) =
+            (InstallationFacts { has_user_names, is_hardened }, BTreeSet::from(["$SYS".to_owned()]));
         let (terms, lines, is_closed, is_decided, wide_denials) = Default::default();
         Self { facts, terms, dollar_levels, lines, is_closed, is_decided, wide_denials }
     }
@@ -68,7 +69,7 @@ impl Rules {
                 return Err(Remark::at(&place, why));
             };
             let start = self.lines.len();
-            if !self.add_guards(&rule) {
+            if !self.deny_unsafe_placeholders(&rule) {
                 let why = "EMQX's hardened profile denies a request here if the value of a placeholder contains `/`, `+` \
                            or `#`. brokerd cannot express this exactly, so it denies more";
                 report.warn(&place, why);
@@ -111,7 +112,7 @@ impl Rules {
             Fallback::Allowed(place) if !self.decides_everything() => report.note(&place, SYSTEM_TOPICS_NOTE),
             rest => self.report_denial(rest, report),
         }
-        self.lines.push(format!("{last} {}", self.with_dollar("#")));
+        self.lines.push(format!("{last} {}", self.with_dollar_filters("#")));
         self.lines.dedup();
     }
 
@@ -145,7 +146,7 @@ impl Rules {
     }
 
     /// The text of the ACL file, and the number of rules.
-    pub(super) fn file(&self) -> (String, usize) {
+    pub(super) fn acl_file_text(&self) -> (String, usize) {
         let head = "# Rules from EMQX. The first matching rule decides. If none matches, access is denied.\n";
         (self.lines.iter().fold(head.to_owned(), |text, line| text + line + "\n"), self.lines.len())
     }
@@ -164,7 +165,7 @@ impl Rules {
     }
 
     /// In EMQX's rules, a wildcard also matches a first level that begins with `$`.
-    fn with_dollar(&self, filter: &str) -> String {
+    fn with_dollar_filters(&self, filter: &str) -> String {
         let rest = if filter == "#" { Some("/#") } else { filter.strip_prefix('+') };
         let others =
             rest.into_iter().flat_map(|rest| self.dollar_levels.iter().map(move |level| format!("{level}{rest}")));
@@ -172,14 +173,14 @@ impl Rules {
     }
 
     /// Those of a rule's actions that can still be reached.
-    fn reachable(&self, actions: Option<(bool, bool)>) -> (bool, bool) {
+    fn reachable_actions(&self, actions: Option<(bool, bool)>) -> (bool, bool) {
         let (publishes, subscribes) = actions.unwrap_or((true, true));
         (publishes && !self.is_closed[0], subscribes && !self.is_closed[1])
     }
 
     /// The hardened profile denies a request at a rule whose placeholder has a value with `/`, `+` or `#`. brokerd would
     /// skip the rule, so this adds denials before it. Returns whether they mean exactly the same.
-    fn add_guards(&mut self, rule: &Rule<'_>) -> bool {
+    fn deny_unsafe_placeholders(&mut self, rule: &Rule<'_>) -> bool {
         let topics = rule.topics.unwrap_or_default().iter().filter_map(topic);
         let patterns = topics.filter(|(_, is_literal)| self.facts.is_hardened && !is_literal);
         let names: BTreeSet<_> =
@@ -195,7 +196,8 @@ impl Rules {
         };
         let known: Option<Vec<_>> = names.into_iter().map(containing).collect();
         let is_exact = is_exact && known.is_some() && of_rule == ["all"];
-        let ((publishes, subscribes), filters) = (self.reachable(rule.actions().0), self.with_dollar("#"));
+        let ((publishes, subscribes), filters) =
+            (self.reachable_actions(rule.actions().0), self.with_dollar_filters("#"));
         for who in known.unwrap_or(of_rule) {
             self.lines.extend(publishes.then(|| format!("deny {who} publish {filters}")));
             self.lines.extend(subscribes.then(|| format!("deny {who} subscribe {filters}")));
@@ -213,7 +215,7 @@ impl Rules {
             }
             is_exact = false;
         }
-        let (publishes, subscribes) = self.reachable(known);
+        let (publishes, subscribes) = self.reachable_actions(known);
         let mut filters = Vec::new();
         for topic in rule.topics.unwrap_or(&[Term::Atom("all".into())]) {
             let (publish, subscribe, is_same) =
@@ -231,7 +233,7 @@ impl Rules {
 
     fn allow_filters(&self, term: &Term) -> Filters {
         if atom(term) == Some("all") {
-            return (Some(self.with_dollar("#")), Some(("subscribe", self.with_dollar("#"))), true);
+            return (Some(self.with_dollar_filters("#")), Some(("subscribe", self.with_dollar_filters("#"))), true);
         }
         // `%c` and `%u` are plain text in EMQX 5, and so are placeholders after `eq`.
         let Some((text, is_literal)) = topic(term) else { return (None, None, false) };
@@ -255,7 +257,7 @@ impl Rules {
         // EMQX compares a subscription like a topic, so its `+` also matches `#`. `subscribe` covers that and more.
         let is_within = is_same && !filter.contains('+');
         let action = if is_within { "subscribe-within" } else { "subscribe" };
-        let filters = self.with_dollar(&filter);
+        let filters = self.with_dollar_filters(&filter);
         (Some(filters.clone()), Some((action, filters)), is_within || is_same && !subscribes)
     }
 }

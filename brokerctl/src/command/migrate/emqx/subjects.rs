@@ -9,7 +9,7 @@ const ALL: &str = "all";
 
 /// Facts about the installation that decide which clients a rule matches.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Facts {
+pub(super) struct InstallationFacts {
     /// Whether clients have the user names that they have in EMQX.
     pub(super) has_user_names: bool,
     /// Whether EMQX's security profile is `hardened`.
@@ -18,7 +18,7 @@ pub(super) struct Facts {
 
 /// The subjects of a rule in brokerd's format, and whether they are exact. Inexact subjects cover fewer clients for an
 /// allow rule, and more for a deny rule.
-pub(super) fn subjects(who: &Term, allows: bool, facts: Facts) -> (Vec<String>, bool) {
+pub(super) fn subjects(who: &Term, allows: bool, facts: InstallationFacts) -> (Vec<String>, bool) {
     let unknown = || (if allows { Vec::new() } else { vec![ALL.to_owned()] }, false);
     let Term::Tuple(parts) = who else {
         return if atom(who) == Some(ALL) { (vec![ALL.to_owned()], true) } else { unknown() };

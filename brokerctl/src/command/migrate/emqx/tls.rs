@@ -13,7 +13,7 @@ use super::node::Node;
 use super::sources::resolve;
 
 /// Ignoring these settings does not make brokerd accept a certificate that EMQX would refuse.
-const HARMLESS: [&str; 9] = [
+const HARMLESS_SETTINGS: [&str; 9] = [
     "cacerts",
     "depth",
     "hibernate_after",
@@ -33,11 +33,11 @@ pub(super) struct Options {
 }
 
 pub(super) fn is_enabled(connector: &Node) -> bool {
-    connector.is("ssl.enable", "true")
+    connector.has_text_at("ssl.enable", "true")
 }
 
-pub(super) fn verifies(connector: &Node) -> bool {
-    is_enabled(connector) && connector.is("ssl.verify", "verify_peer")
+pub(super) fn verifies_peer(connector: &Node) -> bool {
+    is_enabled(connector) && connector.has_text_at("ssl.verify", "verify_peer")
 }
 
 /// Reads the files, as brokerd does at its start. `is_on` tells whether the address has TLS. Returns what is lost.
@@ -61,7 +61,8 @@ pub(super) fn translate(
     };
     let (ca, certificate, key) = (file("cacertfile"), file("certfile"), file("keyfile"));
     // Without verification, EMQX does not need the CA. With a CA, brokerd would verify PostgreSQL's certificate.
-    let ca = ca.filter(|ca| verifies(connector) || !options.can_skip_verification && pem::certificates(ca).is_ok());
+    let ca =
+        ca.filter(|ca| verifies_peer(connector) || !options.can_skip_verification && pem::certificates(ca).is_ok());
     match ca {
         Some(ca) => {
             pem::certificates(&ca).map_err(unusable("cacertfile"))?;
@@ -83,19 +84,19 @@ pub(super) fn translate(
     }
     ssl.map_or(Ok(()), |ssl| translate_handshake(ssl, options, section))?;
     let why = "EMQX accepts any certificate here, but brokerd verifies it. For a private CA, set `tls_ca`";
-    Ok((!verifies(connector) && !options.can_skip_verification).then_some(why))
+    Ok((!verifies_peer(connector) && !options.can_skip_verification).then_some(why))
 }
 
 fn translate_handshake(ssl: &Node, options: Options, section: &mut Section) -> Translated<()> {
-    let words = |key| ssl.get(key).and_then(Node::words).filter(|words| !words.is_empty());
+    let words = |key| ssl.get(key).and_then(Node::string_list).filter(|words| !words.is_empty());
     if words("ciphers").is_some() {
         return Err("the ciphers of brokerd are fixed: remove `ssl.ciphers`".into());
     }
     if words("versions").is_some_and(|versions| !versions.contains(&"tlsv1.2")) {
         return Err("brokerd offers both TLS 1.2 and 1.3: add tlsv1.2 to `ssl.versions`".into());
     }
-    HARMLESS.iter().chain(&["ciphers", "verify", "versions"]).for_each(|key| ssl.ignore(key));
-    if ssl.choice("server_name_indication", &["auto", "disable"]).is_none()
+    HARMLESS_SETTINGS.iter().chain(&["ciphers", "verify", "versions"]).for_each(|key| ssl.ignore(key));
+    if ssl.read_one_of("server_name_indication", &["auto", "disable"]).is_none()
         && let Some(name) = ssl.read("server_name_indication", |it| {
             (options.has_server_name && ServerName::try_from(it).is_ok()).then_some(it)
         })

@@ -14,7 +14,7 @@ use std::collections::{HashMap, HashSet};
 use proto::admin::{IdentityAbout, ImportedIdentity};
 
 use super::parsed::{Entry, Parsed};
-use file::{Client, File, Group, Reference};
+use file::{Client, File, Group, PrioritizedName};
 use rules::Rules;
 
 /// The group for requests that no role decides.
@@ -50,24 +50,24 @@ pub(super) fn read(text: &str) -> Parsed {
 }
 
 /// Names by descending priority, then by name. Of duplicates, only the first counts.
-fn by_priority(named: &[Reference]) -> Vec<&str> {
+fn by_priority(named: &[PrioritizedName]) -> Vec<&str> {
     let mut seen = HashSet::new();
-    let mut named: Vec<&Reference> = named.iter().filter(|one| seen.insert(&one.name)).collect();
+    let mut named: Vec<&PrioritizedName> = named.iter().filter(|one| seen.insert(&one.name)).collect();
     named.sort_by_key(|one| (Reverse(one.priority), &one.name));
     named.into_iter().map(|one| &*one.name).collect()
 }
 
 struct Members<'f> {
     groups: HashMap<&'f str, &'f Group>,
-    by_client: HashMap<&'f str, Vec<Reference>>,
+    by_client: HashMap<&'f str, Vec<PrioritizedName>>,
 }
 
 impl<'f> Members<'f> {
     fn new(file: &'f File) -> Self {
-        let mut of: HashMap<&str, Vec<Reference>> = HashMap::new();
+        let mut of: HashMap<&str, Vec<PrioritizedName>> = HashMap::new();
         for group in &file.groups {
             for client in &group.clients {
-                let named = Reference { name: group.name.clone(), priority: client.priority };
+                let named = PrioritizedName { name: group.name.clone(), priority: client.priority };
                 of.entry(&client.name).or_default().push(named);
             }
         }

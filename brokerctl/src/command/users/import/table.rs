@@ -18,7 +18,7 @@ const IGNORED_COLUMNS: [&str; 8] = ["comment", "comments", "description", "name"
 /// Spreadsheets choose the delimiter by the language of the machine.
 const DELIMITERS: [char; 3] = [',', ';', '\t'];
 /// There may be titles above the header.
-const MAX_TITLES: usize = 10;
+const MAX_TITLE_LINES: usize = 10;
 
 /// The location of a row, and its values under EMQX's field names.
 pub(super) type Row = (String, Vec<(String, Value)>);
@@ -45,7 +45,7 @@ impl<'a> Table<'a> {
     /// `None` if no header has a column with user names.
     pub(super) fn find(text: &'a str) -> Option<Self> {
         let mut start = 0;
-        for (line, header_offset) in text.split_inclusive('\n').take(MAX_TITLES).zip(0..) {
+        for (line, header_offset) in text.split_inclusive('\n').take(MAX_TITLE_LINES).zip(0..) {
             let delimiter = DELIMITERS.into_iter().max_by_key(|mark| line.matches(*mark).count())?;
             let names: Vec<String> = line.split(delimiter).map(normalized).collect();
             if names.iter().any(|name| FIELDS[0].contains(&&**name))
@@ -75,7 +75,7 @@ impl<'a> Table<'a> {
         let (mut rows, mut is_filled, mut padded) = (Vec::new(), vec![false; fields.len()], None);
         for record in records.filter(|record| record.iter().any(|value| !value.trim().is_empty())) {
             let place = format!("line {}", self.line_of(&record));
-            if !files::is_well_quoted(self.text_from(&record), &record, self.delimiter) {
+            if !files::is_well_quoted(self.text_starting_at(&record), &record, self.delimiter) {
                 found
                     .errors
                     .push(format!("{place}: has a quote that does not end with its value: write \"a\"\"b\" for a\"b"));
@@ -116,7 +116,7 @@ impl<'a> Table<'a> {
         rows
     }
 
-    fn text_from(&self, record: &csv::StringRecord) -> &'a str {
+    fn text_starting_at(&self, record: &csv::StringRecord) -> &'a str {
         let start = record.position().and_then(|position| usize::try_from(position.byte()).ok());
         start.and_then(|start| self.text.get(start..)).unwrap_or_default()
     }
@@ -124,7 +124,7 @@ impl<'a> Table<'a> {
     /// The parser counts the empty lines before a row as its beginning.
     fn line_of(&self, record: &csv::StringRecord) -> u64 {
         let Some(position) = record.position() else { return self.header_offset };
-        let rest = self.text_from(record).bytes();
+        let rest = self.text_starting_at(record).bytes();
         let empty = rest.take_while(|byte| b"\r\n".contains(byte)).filter(|byte| *byte == b'\n').count();
         self.header_offset + position.line() + empty as u64
     }

@@ -12,7 +12,7 @@ use super::parsed::Entry;
 use crate::api::Api;
 use crate::command::users::changes::failed_nodes;
 use crate::failure::Failure;
-use crate::text::{counted, printable};
+use crate::text::{pluralize, printable};
 
 /// This many rows fit into one request even with all optional fields.
 pub(crate) const BATCH_SIZE: usize = 500;
@@ -89,5 +89,5 @@ pub(crate) fn print_truncated(err: &mut dyn Write, lines: &[String]) -> Result<(
 /// Prints the errors in a file, and returns their count as a phrase.
 pub(crate) fn print_errors(err: &mut dyn Write, mistakes: &[String]) -> Result<String, Failure> {
     print_truncated(err, mistakes)?;
-    Ok(counted(mistakes.len(), "mistake"))
+    Ok(pluralize(mistakes.len(), "mistake"))
 }

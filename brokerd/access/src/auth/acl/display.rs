@@ -9,21 +9,21 @@ impl fmt::Display for Rule {
         f.write_str(if self.allows { "allow " } else { "deny " })?;
         match &self.selector {
             Selector::All => f.write_str("all")?,
-            Selector::Client(id) => write!(f, "client {}", Word(id))?,
-            Selector::ClientContaining(set) => write!(f, "client-containing {}", Word(set))?,
-            Selector::UserContaining(set) => write!(f, "user-containing {}", Word(set))?,
+            Selector::Client(id) => write!(f, "client {}", QuotedIfNeeded(id))?,
+            Selector::ClientContaining(set) => write!(f, "client-containing {}", QuotedIfNeeded(set))?,
+            Selector::UserContaining(set) => write!(f, "user-containing {}", QuotedIfNeeded(set))?,
             Selector::Ip(network) => write!(f, "ip {network}")?,
-            Selector::User(name) => write!(f, "user {}", Word(name))?,
+            Selector::User(name) => write!(f, "user {}", QuotedIfNeeded(name))?,
         }
         write!(f, " {}", self.action.keyword())?;
-        self.patterns.iter().try_for_each(|pattern| write!(f, " {}", Word(&pattern.to_string())))
+        self.patterns.iter().try_for_each(|pattern| write!(f, " {}", QuotedIfNeeded(&pattern.to_string())))
     }
 }
 
 /// Adds quotes if the parser would otherwise read the word differently.
-struct Word<'a>(&'a str);
+struct QuotedIfNeeded<'a>(&'a str);
 
-impl fmt::Display for Word<'_> {
+impl fmt::Display for QuotedIfNeeded<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.0.is_empty() && !self.0.contains(|c: char| c.is_whitespace() || matches!(c, '"' | '\\')) {
             return f.write_str(self.0);

@@ -11,7 +11,7 @@ use super::Subject;
 const CLIENT_ID: &str = "%c";
 const USER: &str = "%u";
 /// Each placeholder stands for itself.
-const ANYBODY: Subject<'static> =
+const PLACEHOLDER_SUBJECT: Subject<'static> =
     Subject { client_id: CLIENT_ID, user: Some(USER), ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
 
 /// A topic filter whose levels may be `%c` or `%u`.
@@ -74,7 +74,7 @@ impl Pattern {
     /// itself.
     pub(in crate::auth) fn covers(&self, subject: &Subject<'_>, filter: &str) -> bool {
         // [MQTT-4.7.2-1]: a wildcard in the first level does not match topics that begin with `$`.
-        if !self.is_usable(subject) || (filter.starts_with('$') && self.begins_with_wildcard()) {
+        if !self.has_safe_placeholder_values(subject) || (filter.starts_with('$') && self.begins_with_wildcard()) {
             return false;
         }
         let mut asked = filter.split('/');
@@ -92,12 +92,13 @@ impl Pattern {
     }
 
     pub(in crate::auth) fn is_exactly(&self, subject: &Subject<'_>, filter: &str) -> bool {
-        self.is_usable(subject) && self.levels.iter().map(|level| level.text(subject)).eq(filter.split('/').map(Some))
+        self.has_safe_placeholder_values(subject)
+            && self.levels.iter().map(|level| level.text(subject)).eq(filter.split('/').map(Some))
     }
 
     /// Whether this pattern matches everything that `other` matches, for any client.
     pub(super) fn includes(&self, other: &Self) -> bool {
-        self.covers(&ANYBODY, &other.to_string())
+        self.covers(&PLACEHOLDER_SUBJECT, &other.to_string())
     }
 
     pub(in crate::auth) fn overlaps(&self, subject: &Subject<'_>, filter: &str) -> bool {
@@ -105,7 +106,7 @@ impl Pattern {
         let is_system = |level: &Level| level.value(subject).is_some_and(|value| value.starts_with('$'));
         let apart = (filter.starts_with('$') && self.begins_with_wildcard())
             || (asks_for_all && self.levels.first().is_some_and(is_system));
-        if !self.is_usable(subject) || apart {
+        if !self.has_safe_placeholder_values(subject) || apart {
             return false;
         }
         let mut asked = filter.split('/');
@@ -141,7 +142,7 @@ impl Pattern {
     /// Whether all values that this pattern needs exist, and are single levels without special meaning. Otherwise a
     /// client with the id `#` could access everything (CVE-2017-7650), and one with the id `$SYS` the broker's own
     /// topics.
-    fn is_usable(&self, subject: &Subject<'_>) -> bool {
+    fn has_safe_placeholder_values(&self, subject: &Subject<'_>) -> bool {
         if !self.has_placeholders {
             return true;
         }
@@ -157,7 +158,7 @@ impl Pattern {
 
 impl fmt::Display for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let levels = self.levels.iter().filter_map(|level| level.text(&ANYBODY));
+        let levels = self.levels.iter().filter_map(|level| level.text(&PLACEHOLDER_SUBJECT));
         levels.enumerate().try_for_each(|(at, text)| write!(f, "{}{text}", if at == 0 { "" } else { "/" }))
     }
 }

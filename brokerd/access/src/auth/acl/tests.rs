@@ -300,9 +300,9 @@ proptest! {
         rules in prop::collection::vec((any::<bool>(), 0..6_usize, filter()), 0..12),
         asked in filter(),
     ) {
-        const WHO: [&str; 6] = ["all", "user b", "user x", "client a", "client x", "ip 127.0.0.1"];
+        const SELECTORS: [&str; 6] = ["all", "user b", "user x", "client a", "client x", "ip 127.0.0.1"];
         let line = |(allows, who, pattern): &(bool, usize, String)| {
-            format!("{} {} all {pattern}\n", if *allows { "allow" } else { "deny" }, WHO[*who])
+            format!("{} {} all {pattern}\n", if *allows { "allow" } else { "deny" }, SELECTORS[*who])
         };
         let acl = acl(&rules.iter().map(line).collect::<String>());
         let concerns = |rule: &&Rule| !matches!(&rule.selector, Selector::User(name) | Selector::Client(name) if &**name == "x");
@@ -316,10 +316,10 @@ proptest! {
         rules in prop::collection::vec((any::<bool>(), 0..3_usize, 0..8_usize, filter(), filter(), any::<bool>()), 1..4 * list::MAX_UNINDEXED),
         asked in filter(),
     ) {
-        const WHO: [&str; 3] = ["all", "user b", "ip 127.0.0.0/8"];
+        const SELECTORS: [&str; 3] = ["all", "user b", "ip 127.0.0.0/8"];
         let whats: Vec<_> = "publish subscribe all receive subscribe-within subscribe-exactly subscribe-wildcards subscribe-shared".split(' ').collect();
         let lines = rules.iter().map(|(allows, who, what, first, second, by_value)| {
-            format!("{} {} {} \"{first}\" \"{}\"\n", if *allows { "allow" } else { "deny" }, WHO[*who], whats[*what], with_placeholders(second, *by_value))
+            format!("{} {} {} \"{first}\" \"{}\"\n", if *allows { "allow" } else { "deny" }, SELECTORS[*who], whats[*what], with_placeholders(second, *by_value))
         });
         let acl = acl(&lines.collect::<String>());
         let (topic, shared) = (asked.replace('+', "a").replace('#', "b"), format!("$share/g/{asked}"));

@@ -217,8 +217,8 @@ impl Driver {
 
     pub(super) fn reset_backoff(&self) {
         match &self.connections {
-            Connections::Http { idle, .. } => idle.end_pause(),
-            Connections::Database(lookup) => lookup.end_pause(),
+            Connections::Http { idle, .. } => idle.end_backoff(),
+            Connections::Database(lookup) => lookup.end_backoff(),
         }
     }
 

@@ -19,7 +19,7 @@ use self::driver::{Driver, Secrets};
 pub(super) use self::driver::{Reply, Request, column, parse_result};
 pub(super) use self::values::{Placeholders, TopicAccess};
 use super::file::AccessError;
-use super::pool::Pool;
+use super::pool::PermitPool;
 
 /// The longest wait for a connection while the backend answers other requests.
 const MAX_WAIT: Duration = Duration::from_secs(10);
@@ -44,7 +44,7 @@ type Pending = watch::Receiver<Option<Outcome>>;
 pub(super) struct Backend {
     pub(super) settings: AuthBackend,
     driver: Driver,
-    connections: Pool,
+    connections: PermitPool,
     generation: AtomicU64,
     state: Mutex<State>,
 }
@@ -72,7 +72,7 @@ impl Backend {
         let (pending, replied_at) = (HashMap::new(), Instant::now());
         Ok(Arc::new(Self {
             driver: Driver::new(settings, secrets)?,
-            connections: Pool::new(settings.connections, settings.queue),
+            connections: PermitPool::new(settings.connections, settings.queue),
             generation: generation.into(),
             state: Mutex::new(State {
                 pending,

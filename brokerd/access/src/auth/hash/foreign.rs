@@ -14,7 +14,7 @@ use std::num::NonZeroU32;
 use argon2::password_hash::phc::Output;
 use ring::{digest, pbkdf2};
 
-use super::{MIN_HASH_LEN, TRUNCATED, decode};
+use super::{MIN_HASH_LEN, TRUNCATED_ERROR, decode};
 
 /// For PBKDF2: about one second on one core.
 const MAX_ROUNDS: u32 = 1_000_000;
@@ -45,7 +45,7 @@ impl ForeignHash {
                 let (salt, hash) = decode(salt, hash)?;
                 salted_digest(&digest::SHA512, salt, false, &hash)
             }
-            ("7", _) => Err(TRUNCATED.into()),
+            ("7", _) => Err(TRUNCATED_ERROR.into()),
             _ if name.contains(':') => parse_emqx(name, rest),
             _ => Err(unsupported_error(name)),
         }
@@ -70,18 +70,18 @@ impl ForeignHash {
 
 /// Only checks the format. The crate parses the hash again for each password.
 fn parse_bcrypt(text: &str) -> Result<ForeignHash, String> {
-    let cost: u32 = text.get(4..6).and_then(|cost| cost.parse().ok()).ok_or(TRUNCATED)?;
+    let cost: u32 = text.get(4..6).and_then(|cost| cost.parse().ok()).ok_or(TRUNCATED_ERROR)?;
     if cost > MAX_COST {
         return Err(format!("the hash is more expensive than the maximum, bcrypt with cost {MAX_COST}"));
     }
     let is_of_it = |byte: u8| byte.is_ascii_alphanumeric() || b"./$".contains(&byte);
     let is_whole = text.len() == BCRYPT_LEN && text.bytes().all(is_of_it);
-    if is_whole { Ok(ForeignHash::Bcrypt(text.into())) } else { Err(TRUNCATED.into()) }
+    if is_whole { Ok(ForeignHash::Bcrypt(text.into())) } else { Err(TRUNCATED_ERROR.into()) }
 }
 
 /// `name` is the algorithm as configured in EMQX. A salt may be any text.
 fn parse_emqx(name: &str, rest: &str) -> Result<ForeignHash, String> {
-    let (salt, hash) = rest.rsplit_once('$').filter(|(salt, _)| !salt.is_empty()).ok_or(TRUNCATED)?;
+    let (salt, hash) = rest.rsplit_once('$').filter(|(salt, _)| !salt.is_empty()).ok_or(TRUNCATED_ERROR)?;
     let hash = decode_hex(hash).ok_or("the hash is not hexadecimal")?;
     let (name, salt) = match name.strip_suffix(":hex") {
         Some(name) => (name, decode_hex(salt).ok_or("the salt is not hexadecimal")?),
@@ -91,7 +91,7 @@ fn parse_emqx(name: &str, rest: &str) -> Result<ForeignHash, String> {
     match words[..] {
         ["sha256", place @ ("prefix" | "suffix")] => salted_digest(&digest::SHA256, salt, place == "prefix", &hash),
         ["sha512", place @ ("prefix" | "suffix")] => salted_digest(&digest::SHA512, salt, place == "prefix", &hash),
-        ["pbkdf2", "sha1" | "sha256" | "sha512", _] if hash.len() < MIN_HASH_LEN => Err(TRUNCATED.into()),
+        ["pbkdf2", "sha1" | "sha256" | "sha512", _] if hash.len() < MIN_HASH_LEN => Err(TRUNCATED_ERROR.into()),
         ["pbkdf2", "sha1", count] => {
             Ok(ForeignHash::Pbkdf2 { algorithm: pbkdf2::PBKDF2_HMAC_SHA1, rounds: parse_rounds(count)?, salt, hash })
         }
@@ -112,7 +112,7 @@ fn salted_digest(
     hash: &[u8],
 ) -> Result<ForeignHash, String> {
     let whole = Output::new(hash).ok().filter(|hash| hash.len() == algorithm.output_len());
-    let hash = whole.ok_or(TRUNCATED)?;
+    let hash = whole.ok_or(TRUNCATED_ERROR)?;
     Ok(ForeignHash::Digest { algorithm, salt, is_salt_first, hash })
 }
 

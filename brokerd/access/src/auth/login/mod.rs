@@ -15,7 +15,7 @@ use super::backend::{Backend, Failure, Placeholders, Request};
 use super::external_auth::ExternalLogin;
 use super::file::AccessError;
 use super::identify::LoginResult;
-use super::login_cache::{LoginCache, Tag};
+use super::login_cache::{CacheTag, LoginCache};
 use super::{Access, Credentials, Denied, Policy};
 
 const REFUSAL_CACHE_SIZE: usize = 65_536;
@@ -33,7 +33,7 @@ pub(super) struct LoginBackend {
 #[derive(Clone)]
 struct Accepted {
     at: Instant,
-    password_tag: Tag,
+    password_tag: CacheTag,
     login: ExternalLogin,
 }
 
@@ -74,7 +74,7 @@ impl LoginBackend {
     }
 
     /// Identifies a client for the caches: without and with its password.
-    fn cache_tags(&self, given: &Credentials) -> (Tag, Tag) {
+    fn cache_tags(&self, given: &Credentials) -> (CacheTag, CacheTag) {
         let (values, uses) = (Placeholders { client: given, topic: None }, |name| self.settings.backend.uses(name));
         // Devices change their address, and the default request has it whether the service needs it or not.
         let address = Some("peerhost").filter(|_| !self.is_default_request());

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{AuthzQuery, AuthzReply};
 use crate::auth::Credentials;
-use crate::auth::login_cache::{LoginCache, Tag};
+use crate::auth::login_cache::{CacheTag, LoginCache};
 
 /// The number of replies or database rows for each login that `auth.cache_size` allows.
 const ENTRIES_PER_LOGIN: usize = 16;
@@ -28,10 +28,10 @@ struct CachedReply {
 impl Fallback {
     pub(super) fn new(logins: usize) -> Option<Self> {
         let weight = |it: &CachedReply| if let AuthzReply::Rules(rules) = &it.answer { rules.len().max(1) } else { 1 };
-        LoginCache::new(logins.saturating_mul(ENTRIES_PER_LOGIN)).map(|recent| Self(recent.weighted(weight)))
+        LoginCache::new(logins.saturating_mul(ENTRIES_PER_LOGIN)).map(|recent| Self(recent.with_weigher(weight)))
     }
 
-    fn tag(&self, question: &AuthzQuery, client: &Credentials) -> Tag {
+    fn tag(&self, question: &AuthzQuery, client: &Credentials) -> CacheTag {
         let connection = client.connection.as_deref();
         let listener = connection.filter(|_| question.source.backend.settings.uses("listener")).map(|it| &it.listener);
         let who = format!("{:?}", (&client.tenant, &client.username, &client.client_id, listener, question.key()));

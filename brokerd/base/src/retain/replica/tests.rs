@@ -13,11 +13,11 @@ const TOMBSTONE_TTL: Duration = Duration::from_secs(100);
 const SECOND: u64 = 1_000_000;
 const NOW: Time = Time(1_000);
 
-fn set() -> Retained {
-    limited(1_000)
+fn empty_replica() -> Retained {
+    replica_with_limit(1_000)
 }
 
-fn limited(max_messages: usize) -> Retained {
+fn replica_with_limit(max_messages: usize) -> Retained {
     Retained::replicated(Limits { max_messages, max_bytes: 1 << 30 }, TOMBSTONE_TTL)
 }
 
@@ -40,7 +40,7 @@ fn snapshot(set: &Retained) -> (Vec<String>, Vec<Head>) {
 }
 
 fn merged(changes: &[Change]) -> Retained {
-    let set = set();
+    let set = empty_replica();
     for change in changes {
         set.merge(change, SECOND).unwrap();
     }
@@ -128,7 +128,7 @@ proptest! {
         topics in prop::collection::btree_set("[a-d](/[a-d]){0,3}", 1..60),
         limit in 1..9_usize,
     ) {
-        let set = set();
+        let set = empty_replica();
         for topic in &topics {
             set.merge(&put(topic, 1, 1), SECOND).unwrap();
         }
@@ -152,7 +152,7 @@ proptest! {
 
 #[test]
 fn deletion_blocks_older_messages_until_forgotten() {
-    let set = set();
+    let set = empty_replica();
     set.merge(&put("a", 5, 1), 5).unwrap();
     set.merge(&delete("a", 7, 2), 7).unwrap();
     assert!(set.merge(&put("a", 6, 3), 8).unwrap().is_none(), "older than the deletion");
@@ -171,7 +171,7 @@ fn deletion_blocks_older_messages_until_forgotten() {
 
 #[test]
 fn expired_message_blocks_older_ones() {
-    let set = set();
+    let set = empty_replica();
     let mut message = Message::new("a", b"", b"short");
     message.expires_at = Some(Time(5));
     let change = |hlc| Change {
@@ -188,7 +188,7 @@ fn expired_message_blocks_older_ones() {
 
 #[test]
 fn full_set_takes_only_replacements() {
-    let set = limited(2);
+    let set = replica_with_limit(2);
     for topic in ["a", "b"] {
         set.merge(&put(topic, 1, 1), 1).unwrap();
     }
@@ -201,7 +201,7 @@ fn full_set_takes_only_replacements() {
 
 #[test]
 fn deletions_are_bounded_and_counted() {
-    let set = limited(3);
+    let set = replica_with_limit(3);
     for hlc in 1..=5 {
         set.merge(&delete(&format!("t/{hlc}"), hlc, 1), hlc).unwrap();
     }
@@ -211,7 +211,7 @@ fn deletions_are_bounded_and_counted() {
 
 #[test]
 fn topic_stamps_rise_despite_slow_clock() {
-    let set = set();
+    let set = empty_replica();
     set.merge(&put("a", 500, 9), 500).unwrap();
     let mut message = Message::new("a", b"", b"mine");
     message.id.origin = 1;
@@ -222,7 +222,7 @@ fn topic_stamps_rise_despite_slow_clock() {
 
 #[test]
 fn long_deleted_message_is_removed() {
-    let set = set();
+    let set = empty_replica();
     set.merge(&put("a", 5, 1), 5).unwrap();
     let head = set.list(&Buckets::all(), None, 9, NOW).heads.remove(0);
     set.merge(&put("a", 6, 1), 6).unwrap();

@@ -60,7 +60,7 @@ impl Group {
         let key = key(&member);
         if let Some(place) = self.position(key) {
             self.members[place] = member;
-            if self.presence(place) == Presence::Away as usize {
+            if self.presence_index_at(place) == Presence::Away as usize {
                 self.set_presence(key, Presence::Ready);
             }
             return false;
@@ -100,7 +100,7 @@ impl Group {
         }
     }
 
-    fn presence(&self, place: usize) -> usize {
+    fn presence_index_at(&self, place: usize) -> usize {
         self.ends.iter().filter(|end| place >= **end).count()
     }
 
@@ -108,7 +108,7 @@ impl Group {
     pub(super) fn set_presence(&mut self, key: SessionKey, presence: Presence) {
         let Some(mut place) = self.position(key) else { return };
         loop {
-            let now = self.presence(place);
+            let now = self.presence_index_at(place);
             let next = match now.cmp(&(presence as usize)) {
                 Ordering::Equal => return,
                 Ordering::Less => {
@@ -159,7 +159,7 @@ impl Group {
 
     /// Announces the weight to peers only if that matters. Either the first member of a presence came or the last one
     /// left, or a count is off by more than an eighth. So a reconnect storm in a large group causes few announcements.
-    pub(super) fn announce(&mut self, announce: &impl Fn(Weight) -> u64) -> Option<u64> {
+    pub(super) fn announce_if_changed(&mut self, announce: &impl Fn(Weight) -> u64) -> Option<u64> {
         let (now, told) = (self.weight(), self.announced);
         let is_off = |now: u32, told: u32| (now == 0) != (told == 0) || now.abs_diff(told) > told / 8;
         if !Presence::ALL.iter().any(|presence| is_off(now.at_least(*presence), told.at_least(*presence))) {

@@ -156,7 +156,7 @@ impl Groups {
             if group.put(member) {
                 self.members.fetch_add(1, Ordering::Relaxed);
             }
-            let version = group.announce(&announce);
+            let version = group.announce_if_changed(&announce);
             if before == 0 {
                 self.local.fetch_add(1, Ordering::Relaxed);
                 group.version = version.unwrap_or(group.version);
@@ -172,7 +172,7 @@ impl Groups {
             if was_member {
                 self.members.fetch_sub(1, Ordering::Relaxed);
                 self.local.fetch_sub(usize::from(group.weight().total == 0), Ordering::Relaxed);
-                group.announce(&announce);
+                group.announce_if_changed(&announce);
             }
             was_member
         });
@@ -190,7 +190,7 @@ impl Groups {
     ) {
         self.update_group(text, false, |group| {
             group.set_presence((worker, session), presence);
-            group.announce(&announce);
+            group.announce_if_changed(&announce);
         });
     }
 
@@ -218,14 +218,14 @@ impl Groups {
     }
 
     /// Whether a group matches that is not in `known`.
-    pub fn matches_other(&self, topic: &str, known: &[Arc<str>]) -> bool {
+    pub fn matches_unknown_group(&self, topic: &str, known: &[Arc<str>]) -> bool {
         let mut is_found = false;
         self.each_match(topic, |group| is_found |= !known.contains(&group.shared_filter));
         is_found
     }
 
     /// The peers of the matching groups that have no member here or on a peer in `living`.
-    pub fn sole_peers(&self, topic: &str, living: PeerSet) -> PeerSet {
+    pub fn peers_of_orphaned_groups(&self, topic: &str, living: PeerSet) -> PeerSet {
         let mut peers = PeerSet::default();
         self.each_match(topic, |group| {
             if group.weight().total == 0 && group.peers().intersection(living).is_empty() {

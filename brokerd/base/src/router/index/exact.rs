@@ -49,7 +49,7 @@ impl<V> ExactFilters<V> {
         let position = self.find(filter, hash).unwrap_or_else(|| {
             let position = self.entries.push(Entry { filter: Arc::clone(filter), hash, value: make() });
             let Self { entries, positions, .. } = self;
-            positions.insert_unique(spread(hash), position as u32, |at| spread(entries[*at as usize].hash));
+            positions.insert_unique(widen_hash(hash), position as u32, |at| widen_hash(entries[*at as usize].hash));
             position
         });
         &mut self.entries[position].value
@@ -58,19 +58,19 @@ impl<V> ExactFilters<V> {
     pub(super) fn remove(&mut self, filter: &str) -> Option<V> {
         let hash = high_bits(self.key.hash(filter));
         let position = self.find(filter, hash)?;
-        if let Ok(found) = self.positions.find_entry(spread(hash), |at| *at as usize == position) {
+        if let Ok(found) = self.positions.find_entry(widen_hash(hash), |at| *at as usize == position) {
             found.remove();
         }
         let removed = self.entries.swap_remove(position)?;
         let last = self.entries.len();
         if let Some(moved) = self.entries.get(position)
-            && let Some(at) = self.positions.find_mut(spread(moved.hash), |at| *at as usize == last)
+            && let Some(at) = self.positions.find_mut(widen_hash(moved.hash), |at| *at as usize == last)
         {
             *at = position as u32;
         }
         if self.positions.capacity() > 4 * self.positions.len() + 64 {
             let Self { entries, positions, .. } = self;
-            positions.shrink_to(2 * positions.len(), |at| spread(entries[*at as usize].hash));
+            positions.shrink_to(2 * positions.len(), |at| widen_hash(entries[*at as usize].hash));
         }
         Some(removed.value)
     }
@@ -83,7 +83,7 @@ impl<V> ExactFilters<V> {
     #[inline]
     fn find(&self, filter: &str, hash: u32) -> Option<usize> {
         let is_it = |at: &u32| *self.entries[*at as usize].filter == *filter;
-        self.positions.find(spread(hash), is_it).map(|at| *at as usize)
+        self.positions.find(widen_hash(hash), is_it).map(|at| *at as usize)
     }
 }
 
@@ -93,6 +93,6 @@ const fn high_bits(hash: u64) -> u32 {
 }
 
 /// The table takes the bucket from the low bits of a hash and the tag from the high ones, so 32 bits serve both.
-fn spread(hash: u32) -> u64 {
+fn widen_hash(hash: u32) -> u64 {
     u64::from(hash) << 32 | u64::from(hash)
 }

@@ -13,14 +13,14 @@ use crate::router::PeerSlot;
 /// The number of rows to visit while the lock is held.
 const CHUNK_SIZE: usize = 1024;
 
-pub(super) trait Rows {
+pub(super) trait FilterTable {
     fn len(&self) -> usize;
     /// The number of rows and peer fingerprints.
     fn entries(&self) -> usize;
     fn at(&self, position: usize) -> Option<(&Arc<str>, &Row)>;
 }
 
-impl Rows for ExactFilters<Row> {
+impl FilterTable for ExactFilters<Row> {
     fn len(&self) -> usize {
         self.len()
     }
@@ -32,7 +32,7 @@ impl Rows for ExactFilters<Row> {
     }
 }
 
-impl Rows for Trie<Row> {
+impl FilterTable for Trie<Row> {
     fn len(&self) -> usize {
         self.len()
     }
@@ -54,7 +54,7 @@ pub(super) struct Shard<T> {
     pub(super) version: AtomicU64,
 }
 
-impl<T: Rows> Shard<T> {
+impl<T: FilterTable> Shard<T> {
     pub(super) fn new(rows: T) -> Self {
         Self {
             rows: RwLock::new(rows),

@@ -7,7 +7,7 @@ use brokerd_base::registry::{Epoch, Loss, Owned};
 use proto::claims as pb;
 use tokio::time::Instant;
 
-use super::super::wire::{from_wire, to_wire};
+use super::super::wire::{owned_from_wire, owned_to_wire};
 use super::{Engine, LostSession, MOVE_GRACE, OwnerInfo, Ownership, View};
 
 pub(in crate::claims) struct Announcement {
@@ -32,9 +32,9 @@ impl Engine {
 
     /// Encodes sessions, together with the clean starts that this node knows of.
     pub(in crate::claims) fn encode_owned(&self, owned: Vec<Owned>) -> Vec<pb::Owned> {
-        let mut sent = to_wire(owned);
+        let mut sent = owned_to_wire(owned);
         for owned in &mut sent {
-            owned.clean_since = self.ended.clean_since(&owned.client_id).0;
+            owned.clean_since = self.ended.last_clean_start(&owned.client_id).0;
         }
         sent
     }
@@ -43,10 +43,10 @@ impl Engine {
     pub(in crate::claims) fn decode_owned(&mut self, sent: Vec<pb::Owned>) -> Vec<Owned> {
         for pb::Owned { client_id, clean_since, .. } in &sent {
             if self.clock.merge(*clean_since).is_ok() {
-                self.ended.record_clean(client_id, Epoch(*clean_since));
+                self.ended.record_clean_start(client_id, Epoch(*clean_since));
             }
         }
-        from_wire(sent)
+        owned_from_wire(sent)
     }
 
     /// Applies announced ids. Returns those that others own with a higher epoch, and the owners that have lost theirs.
@@ -72,7 +72,7 @@ impl Engine {
                     continue;
                 }
                 if self.is_tracked(&row.owner) {
-                    let is_clean = self.ended.clean_since(&client_id) > row.epoch;
+                    let is_clean = self.ended.last_clean_start(&client_id) > row.epoch;
                     let loss = Loss { epoch, is_clean, ..Loss::default() };
                     lost.push(LostSession { owner: row.owner, client_id: client_id.clone(), loss });
                 }
@@ -101,13 +101,13 @@ impl Engine {
 
     /// Records the time since which a peer tracks this node. Earlier announcements must be repeated. Only the peer's
     /// announcer task may call this.
-    pub(in crate::claims) fn set_peer_since(&mut self, name: &str, since: u64) {
+    pub(in crate::claims) fn set_tracked_by_peer_since(&mut self, name: &str, since: u64) {
         self.peers.entry_ref(name).or_default().peer_since = since;
         let _ = self.reset_announced(name);
     }
 
     /// Records that a peer's announcement for this view is complete. Returns whether this node has received all of it.
-    pub(in crate::claims) fn record_done(&mut self, from: &str, view: u64, since: u64) -> bool {
+    pub(in crate::claims) fn record_announcement_done(&mut self, from: &str, view: u64, since: u64) -> bool {
         let peer = self.peers.entry_ref(from).or_default();
         let is_whole = peer.since != 0 && peer.since == since;
         if is_whole {
@@ -182,15 +182,15 @@ impl Engine {
 
     /// Drops wills that other nodes must hold now. Waits until every owner has announced to them.
     pub(in crate::claims) fn sweep_wills(&mut self) {
-        if self.is_complete() {
+        if self.has_all_announcements() {
             let (view, node) = (self.view.clone(), self.node.clone());
-            self.wills.sweep(|owner, id| !view.contains(owner) || view.executor(owner, id) == Some(&*node));
+            self.wills.sweep(|owner, id| !view.contains(owner) || view.will_sender(owner, id) == Some(&*node));
         }
     }
 
     /// Drops the rows of one shard that belong to other registrars. Waits until every owner has announced to them.
     pub(in crate::claims) fn sweep(&mut self, shard: usize) {
-        if self.is_complete() {
+        if self.has_all_announcements() {
             let (view, node) = (self.view.clone(), &self.node);
             self.rows.sweep(shard, |client_id| view.registrar(client_id) == node);
         }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 pub(super) use self::announcements::Announcement;
 use super::ended::EndedSessions;
-use super::rows::{Ownership, Rows};
+use super::rows::{OwnerTable, Ownership};
 use super::view::View;
 use super::wills::Wills;
 
@@ -27,7 +27,7 @@ pub(super) struct Engine {
     /// Differs at every start, because a restarted node has other clients.
     pub(super) instance: u64,
     view: Arc<View>,
-    pub(super) rows: Rows,
+    pub(super) rows: OwnerTable,
     pub(super) wills: Wills,
     /// Wills cancelled by returning clients since the last read.
     pub(super) cancelled: u64,
@@ -41,7 +41,7 @@ pub(super) struct Engine {
     pub(super) ended: EndedSessions,
     /// The nodes that are up. They form the view, unless it is pinned to the members of an agreed view.
     live: Vec<String>,
-    pinning: Pinning,
+    pinning: ViewPinning,
     /// Ids whose claims reached this node too late, and until when their claimants may own them unreported.
     late_claims: Recent<Arc<str>, Instant>,
     /// Ids that two nodes have owned, and until when the loser may keep its session for a fetch.
@@ -49,7 +49,7 @@ pub(super) struct Engine {
 }
 
 #[derive(Clone, Copy)]
-enum Pinning {
+enum ViewPinning {
     Never,
     Pinned,
     /// This node has lost its quorum. Other nodes may regain theirs first, and still use it as their registrar.
@@ -102,7 +102,7 @@ impl Decision {
     }
 }
 
-pub(super) enum Step {
+pub(super) enum DecisionStep {
     Decided(Decision),
     /// The rows are not sufficient. Query these nodes first.
     Query(Vec<String>),
@@ -123,7 +123,7 @@ impl Engine {
             node,
             instance: clock.now(),
             clock,
-            rows: Rows::new(),
+            rows: OwnerTable::new(),
             peers: HashMap::default(),
             pending: HashMap::default(),
             wills: Wills::new(max_wills_bytes),
@@ -133,7 +133,7 @@ impl Engine {
             late_claims: Recent::default(),
             contested: Recent::default(),
             live: Vec::new(),
-            pinning: Pinning::Never,
+            pinning: ViewPinning::Never,
         }
     }
 
@@ -150,7 +150,7 @@ impl Engine {
     }
 
     pub(super) fn pin(&mut self, members: Vec<String>, round: u64, announces_all: bool) -> (Vec<String>, Vec<Owned>) {
-        self.pinning = Pinning::Pinned;
+        self.pinning = ViewPinning::Pinned;
         for peer in self.peers.values_mut().filter(|_| announces_all) {
             // As a difference to an empty view, the announcements to all peers share one scan, which begins at once.
             peer.announced = peer.announced.take().map(|_| Arc::new(View::new(Vec::new())));
@@ -161,18 +161,18 @@ impl Engine {
 
     pub(super) fn unpin(&mut self) -> (Vec<String>, Vec<Owned>) {
         if self.is_pinned() {
-            self.pinning = Pinning::Lost;
+            self.pinning = ViewPinning::Lost;
             self.wills.clear();
         }
         self.set_live(self.live.clone())
     }
 
     pub(super) const fn is_pinned(&self) -> bool {
-        matches!(self.pinning, Pinning::Pinned)
+        matches!(self.pinning, ViewPinning::Pinned)
     }
 
     pub(super) const fn has_lost_pin(&self) -> bool {
-        matches!(self.pinning, Pinning::Lost)
+        matches!(self.pinning, ViewPinning::Lost)
     }
 
     fn set_view(&mut self, view: View) -> (Vec<String>, Vec<Owned>) {
@@ -207,13 +207,13 @@ impl Engine {
 
     /// Whether every live peer has announced its sessions for this view. Only then does a missing row mean that there
     /// is no owner.
-    pub(super) fn is_complete(&self) -> bool {
+    pub(super) fn has_all_announcements(&self) -> bool {
         let mut others = self.others();
         others.all(|name| self.peers.get(name).is_some_and(|peer| peer.received_view == Some(self.view.hash)))
     }
 
     /// Whether a peer may see nodes that this one has not met yet.
-    pub(super) fn may_miss_nodes_of(&self, peer: &str) -> bool {
+    pub(super) fn may_miss_nodes_known_to(&self, peer: &str) -> bool {
         !self.is_pinned() && self.peers.get(peer).is_none_or(|peer| peer.received_view != Some(self.view.hash))
     }
 
@@ -228,22 +228,22 @@ impl Engine {
         self.late_claims.note(client_id, Instant::now() + ANNOUNCE_GRACE);
     }
 
-    pub(super) fn begin_decision(&mut self, claimant: &str, claim: &Claim) -> Step {
+    pub(super) fn begin_decision(&mut self, claimant: &str, claim: &Claim) -> DecisionStep {
         let (is_known, now) = (self.rows.get(&claim.client_id).is_some(), Instant::now());
-        let asks_all = self.queries_all(claim, now);
+        let asks_all = self.must_query_all_peers(claim, now);
         let asked = self.others().filter(|name| asks_all || !self.is_up_to_date(name, is_known, now));
         let asked: Vec<String> = asked.map(str::to_owned).collect();
-        if asked.is_empty() && !asks_all { self.decide(claimant, claim, &[], &[]) } else { Step::Query(asked) }
+        if asked.is_empty() && !asks_all { self.decide(claimant, claim, &[], &[]) } else { DecisionStep::Query(asked) }
     }
 
     /// Whether a claim that begins now would ask this peer.
     pub(super) fn must_query(&self, peer: &str, claim: &Claim) -> bool {
         let (is_known, now) = (self.rows.get(&claim.client_id).is_some(), Instant::now());
-        self.queries_all(claim, now) || !self.is_up_to_date(peer, is_known, now)
+        self.must_query_all_peers(claim, now) || !self.is_up_to_date(peer, is_known, now)
     }
 
     /// An orphan's node has failed. Its client may be connecting to a node that could not reach this one.
-    fn queries_all(&self, claim: &Claim, now: Instant) -> bool {
+    fn must_query_all_peers(&self, claim: &Claim, now: Instant) -> bool {
         claim.is_orphan || self.late_claims.get(&claim.client_id).is_some_and(|until| now < *until)
     }
 
@@ -257,7 +257,13 @@ impl Engine {
 
     /// Grants an epoch above all known ones, unless another holder has the id. `gone` has the owners that were asked
     /// and no longer have it.
-    pub(super) fn decide(&mut self, claimant: &str, claim: &Claim, found: &[OwnerInfo], gone: &[OwnerInfo]) -> Step {
+    pub(super) fn decide(
+        &mut self,
+        claimant: &str,
+        claim: &Claim,
+        found: &[OwnerInfo],
+        gone: &[OwnerInfo],
+    ) -> DecisionStep {
         let row = self.owner_info(&claim.client_id);
         let mut known: Vec<&OwnerInfo> = row.iter().chain(found).collect();
         known.sort_by_key(|found| std::cmp::Reverse((found.epoch, self.view.contains(&found.owner))));
@@ -269,7 +275,7 @@ impl Engine {
             has_it && self.view.contains(&found.owner) && !gone.contains(found)
         };
         if let Some(rival) = others.find(is_rival) {
-            return Step::Verify((*rival).clone());
+            return DecisionStep::Verify((*rival).clone());
         }
         let floor = known.first().map_or(Epoch(0), |found| found.epoch).max(claim.known);
         let epoch = Epoch(self.clock.above(floor.0));
@@ -288,7 +294,7 @@ impl Engine {
             }
         }
         self.set_owner(claimant, claim, epoch);
-        Step::Decided(Decision { epoch, previous, losers })
+        DecisionStep::Decided(Decision { epoch, previous, losers })
     }
 
     /// Grants an offered id, unless another claim may have come first.
@@ -336,7 +342,7 @@ impl Engine {
     fn set_owner(&mut self, owner: &str, claim: &Claim, epoch: Epoch) {
         let (holder, expiry, clean_start) = (claim.holder, claim.session_expiry, claim.clean_start);
         if clean_start {
-            self.ended.record_clean(&claim.client_id, epoch);
+            self.ended.record_clean_start(&claim.client_id, epoch);
         }
         // The will of an orphan is not cancelled: it moves to the new owner with the session.
         self.cancelled += u64::from(self.wills.on_claim(&claim.client_id, epoch, clean_start) && !claim.is_orphan);
@@ -389,14 +395,14 @@ impl Engine {
         self.pending.contains_key(client_id)
     }
 
-    pub(super) fn record_rival(&mut self, client_id: &str, epoch: Epoch) {
+    pub(super) fn record_competing_grant(&mut self, client_id: &str, epoch: Epoch) {
         if let Some((_, fence)) = self.pending.get_mut(client_id) {
             *fence = epoch.max(*fence);
         }
     }
 
     /// The highest epoch that another node was granted during the current claim.
-    pub(super) fn rival_epoch(&self, client_id: &str) -> Epoch {
+    pub(super) fn competing_grant_epoch(&self, client_id: &str) -> Epoch {
         self.pending.get(client_id).map_or(Epoch(0), |(_, fence)| *fence)
     }
 }

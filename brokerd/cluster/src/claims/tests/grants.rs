@@ -5,7 +5,7 @@ use std::task::Poll;
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn claim_names_and_notifies_previous_owner() {
+async fn previous_owner_is_returned_and_notified() {
     let names = ["a", "b", "c"];
     let sim = Sim::start(&names).await;
     for id in (0..50).map(|n| format!("device-{n}")) {
@@ -20,7 +20,7 @@ async fn claim_names_and_notifies_previous_owner() {
         let without_session = sim.claim("b", &id).await;
         assert_eq!(without_session.previous.as_deref(), Some("b"), "it has to search");
     }
-    assert_eq!(sim.timed_out(), 0);
+    assert_eq!(sim.timed_out_claims(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -51,7 +51,7 @@ async fn slow_registrar_grants_higher_epoch() {
     sim.add("c", Duration::from_secs(30));
     sim.set_views(&names);
     let ahead = Epoch(wall_micros() + 30_000_000);
-    let id = find_id(&names, "b", &names, "b");
+    let id = id_with_registrars(&names, "b", &names, "b");
     let first = sim.claim_with_epoch("c", &id, ahead).await;
     assert!(first.epoch > ahead);
     let second = sim.claim("a", &id).await;
@@ -63,7 +63,7 @@ async fn slow_registrar_grants_higher_epoch() {
 async fn grant_is_raised_above_losers_epoch() {
     let names = ["a", "b", "c"];
     let sim = Sim::start(&names).await;
-    let id = find_id(&names, "b", &names, "b");
+    let id = id_with_registrars(&names, "b", &names, "b");
     sim.claim("c", &id).await;
     // c holds a higher epoch than the registrar's row.
     let held = Epoch(wall_micros() + 20_000_000);
@@ -83,7 +83,7 @@ async fn clock_a_year_ahead_is_refused() {
     let mut sim = Sim::start(&["a", "b"]).await;
     sim.add("c", Duration::from_secs(365 * 86_400));
     sim.set_views(&names);
-    let id = find_id(&names, "b", &names, "b");
+    let id = id_with_registrars(&names, "b", &names, "b");
     sim.claim("c", &id).await;
     sim.settle().await;
     let limit = wall_micros() + 61_000_000;
@@ -91,7 +91,7 @@ async fn clock_a_year_ahead_is_refused() {
         assert!(sim.nodes[name].clock.high_water() < limit, "the clock of {name} was poisoned");
     }
     assert_eq!(sim.row("b", &id), None);
-    assert_eq!(sim.timed_out(), 1, "c granted for itself, counted");
+    assert_eq!(sim.timed_out_claims(), 1, "c granted for itself, counted");
     // The same stamp in a request from a node with a correct clock.
     let epoch = wall_micros() + 365 * 86_400_000_000;
     let owned = vec![pb::Owned { client_id: id.clone(), epoch, holder: 0, clean_since: 0 }];
@@ -120,25 +120,25 @@ async fn refusing_owner_is_asked_once() {
     sim.set_views(&names);
     sim.settle().await;
     for (claimant, registrar) in [("a", "c"), ("c", "a")] {
-        let (id, start) = (find_id(&names, registrar, &names, registrar), Instant::now());
+        let (id, start) = (id_with_registrars(&names, registrar, &names, registrar), Instant::now());
         sim.claim(claimant, &id).await;
         assert_eq!(start.elapsed(), Duration::ZERO, "`{claimant}` waited for `{registrar}`");
     }
-    assert_eq!(sim.timed_out(), 2, "each granted for itself, counted");
+    assert_eq!(sim.timed_out_claims(), 2, "each granted for itself, counted");
 }
 
 #[tokio::test(start_paused = true)]
 async fn silent_registrar_is_bypassed_and_updated_later() {
     let names = ["a", "b", "c"];
     let sim = Sim::start(&names).await;
-    let id = find_id(&names, "b", &names, "b");
+    let id = id_with_registrars(&names, "b", &names, "b");
     let known = sim.claim("a", &id).await.epoch;
     sim.isolate("b");
     let start = Instant::now();
     let grant = sim.claim_with_epoch("a", &id, known).await;
     assert!(start.elapsed() <= TIMEOUT, "{:?}", start.elapsed());
     assert!(grant.epoch > known);
-    assert_eq!(sim.timed_out(), 1);
+    assert_eq!(sim.timed_out_claims(), 1);
     sim.net.blocked.lock().clear();
     sim.settle().await;
     assert_eq!(
@@ -154,7 +154,7 @@ async fn overloaded_node_waits_longer_for_registrar() {
     *sim.net.grace.lock() = 4 * TIMEOUT;
     sim.isolate("b");
     let start = Instant::now();
-    sim.claim("a", &find_id(&names, "b", &names, "b")).await;
+    sim.claim("a", &id_with_registrars(&names, "b", &names, "b")).await;
     assert!((4 * TIMEOUT..=5 * TIMEOUT).contains(&start.elapsed()), "{:?}", start.elapsed());
 }
 
@@ -162,14 +162,14 @@ async fn overloaded_node_waits_longer_for_registrar() {
 async fn unreachable_loser_is_notified_on_return() {
     let names = ["a", "b", "c"];
     let sim = Sim::start(&names).await;
-    let id = find_id(&names, "b", &names, "b");
+    let id = id_with_registrars(&names, "b", &names, "b");
     sim.claim("a", &id).await;
     sim.isolate("a");
     let start = Instant::now();
     let grant = sim.claim("c", &id).await;
     assert!(start.elapsed() <= TIMEOUT);
     assert_eq!(grant.previous.as_deref(), Some("a"));
-    assert_eq!(sim.timed_out(), 0, "the grant is the registrar's");
+    assert_eq!(sim.timed_out_claims(), 0, "the grant is the registrar's");
     assert_eq!(sim.owners(&id).len(), 2);
     sim.net.blocked.lock().clear();
     sim.settle().await;
@@ -180,10 +180,10 @@ async fn unreachable_loser_is_notified_on_return() {
 async fn wrong_registrar_redirects_once() {
     let names = ["a", "b", "c"];
     let sim = Sim::start(&names).await;
-    let id = find_id(&["a", "b"], "b", &names, "c");
+    let id = id_with_registrars(&["a", "b"], "b", &names, "c");
     sim.nodes["a"].claims.on_view(vec!["a".to_owned(), "b".to_owned()]);
     let grant = sim.claim("a", &id).await;
-    assert_eq!(sim.timed_out(), 0);
+    assert_eq!(sim.timed_out_claims(), 0);
     assert_eq!(
         sim.row("c", &id),
         Some(OwnerInfo { owner: "a".to_owned(), epoch: grant.epoch, holder: Holder::default() })
@@ -196,7 +196,7 @@ async fn release_with_older_epoch_keeps_row() {
     let names = ["a", "b", "c"];
     let sim = Sim::start(&names).await;
     for registrar in names {
-        let id = find_id(&names, registrar, &names, registrar);
+        let id = id_with_registrars(&names, registrar, &names, registrar);
         let grant = sim.claim("a", &id).await;
         let client_id: Arc<str> = Arc::from(id.as_str());
         sim.nodes["a"].claims.release(&client_id, Epoch(grant.epoch.0 - 1));
@@ -233,7 +233,7 @@ async fn session_end_is_reported_until_confirmed() {
 async fn late_release_keeps_newer_claim() {
     let names = ["a", "b", "c"];
     let sim = Sim::start(&names).await;
-    let id = find_id(&names, "b", &names, "b");
+    let id = id_with_registrars(&names, "b", &names, "b");
     for next in ["a", "c"] {
         sim.claim("a", &id).await;
         sim.isolate("b");
@@ -250,7 +250,7 @@ async fn late_release_keeps_newer_claim() {
 async fn late_grant_leaves_no_row() {
     let names = ["a", "b", "c"];
     let sim = Sim::start(&names).await;
-    let id = find_id(&names, "b", &names, "b");
+    let id = id_with_registrars(&names, "b", &names, "b");
     sim.net.blocked.lock().insert(("b".to_owned(), "a".to_owned()));
     sim.claim("a", &id).await;
     assert!(sim.row("b", &id).is_some(), "it has granted, and nobody knows by which epoch");
@@ -290,12 +290,12 @@ async fn garbage_requests_change_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_6_grant_exceeds_claimants_known_epoch() {
+async fn grant_exceeds_claimants_known_epoch() {
     let names = ["a", "b"];
     let sim = Sim::start(&names).await;
     for registrar in names {
         let known = Epoch(wall_micros() + 40_000_000);
-        let id = find_id(&names, registrar, &names, registrar);
+        let id = id_with_registrars(&names, registrar, &names, registrar);
         assert!(sim.claim_with_epoch("a", &id, known).await.epoch > known, "granted by {registrar}");
     }
 }
@@ -304,7 +304,7 @@ async fn trap_6_grant_exceeds_claimants_known_epoch() {
 async fn loser_is_notified_after_winner_ends() {
     let names = ["a", "b", "c"];
     let sim = Sim::start(&names).await;
-    let id = find_id(&names, "c", &names, "c");
+    let id = id_with_registrars(&names, "c", &names, "c");
     sim.claim("b", &id).await;
     sim.isolate("c");
     sim.claim("a", &id).await;
@@ -319,7 +319,7 @@ async fn clean_start_ends_session_of_returning_node() {
     let names = ["a", "b", "c"];
     for registrar in names {
         let mut sim = Sim::start(&names).await;
-        let id = find_id(&names, registrar, &names, registrar);
+        let id = id_with_registrars(&names, registrar, &names, registrar);
         let client_id: Arc<str> = Arc::from(&*id);
         let old = sim.claim("a", &id).await;
         sim.kill("a");
@@ -350,7 +350,7 @@ async fn clean_start_ends_recently_superseded_session() {
     let names = ["a", "b", "c"];
     for registrar in names {
         let sim = Sim::start(&names).await;
-        let id = find_id(&names, registrar, &names, registrar);
+        let id = id_with_registrars(&names, registrar, &names, registrar);
         let client_id: Arc<str> = Arc::from(&*id);
         let old = sim.claim("a", &id).await;
         sim.isolate("a");
@@ -377,7 +377,7 @@ async fn clean_start_ends_recently_superseded_session() {
 async fn late_announced_older_session_is_ended() {
     let names = ["a", "b", "c"];
     let sim = Sim::start(&names).await;
-    let id = find_id(&names, "c", &names, "c");
+    let id = id_with_registrars(&names, "c", &names, "c");
     sim.isolate("c");
     sim.claim("b", &id).await;
     sim.net.blocked.lock().clear();
@@ -391,7 +391,7 @@ async fn late_announced_older_session_is_ended() {
 async fn registrar_queries_peers_after_missed_claims() {
     let names = ["a", "b", "c"];
     let sim = Sim::start(&names).await;
-    let id = find_id(&names, "c", &names, "c");
+    let id = id_with_registrars(&names, "c", &names, "c");
     sim.claim("b", &id).await;
     sim.isolate("c");
     sim.claim("a", &id).await;
@@ -406,7 +406,7 @@ async fn claimant_searches_nodes_the_registrar_cannot_reach() {
     for (unlinked, previous) in [(None, "b"), (Some("a"), "d")] {
         let names = ["a", "b", "c", "d"];
         let sim = Sim::start(&names).await;
-        let id = find_id(&names, "c", &names, "c");
+        let id = id_with_registrars(&names, "c", &names, "c");
         sim.claim("d", &id).await;
         sim.net.blocked.lock().insert(("c".to_owned(), "a".to_owned()));
         sim.nodes["c"].claims.record_silence_of("a");
@@ -421,7 +421,7 @@ async fn claimant_searches_if_a_node_is_unlinked() {
         let names = ["a", "b", "c"];
         let sim = Sim::start(&names).await;
         *sim.net.unlinked.lock() = unlinked;
-        let grant = sim.claim("b", &find_id(&names, "c", &names, "c")).await;
+        let grant = sim.claim("b", &id_with_registrars(&names, "c", &names, "c")).await;
         assert_eq!(grant.previous.as_deref(), previous, "{unlinked:?}");
     }
 }
@@ -436,7 +436,7 @@ async fn loser_is_notified_despite_request_timeout() {
     for kind in 0..2 {
         let names = ["a", "b", "c"];
         let sim = Sim::start(&names).await;
-        let id = find_id(&names, "c", &names, "c");
+        let id = id_with_registrars(&names, "c", &names, "c");
         let what = later(&id, sim.claim("a", &id).await.epoch)[kind].clone();
         let registrar = &sim.nodes["c"].claims;
         let mut answer = Box::pin(registrar.dispatch("b", what));
@@ -454,7 +454,8 @@ async fn only_nodes_that_may_have_the_id_are_asked() {
     let sim = Sim::start(&names).await;
     let registrar = &sim.nodes["d"];
     let searched = || registrar.counters.get(Metric::ClaimsSearched);
-    let (id, other) = (find_id(&names, "d", &["a", "b"], "a"), find_id(&names, "d", &["a", "b"], "b"));
+    let (id, other) =
+        (id_with_registrars(&names, "d", &["a", "b"], "a"), id_with_registrars(&names, "d", &["a", "b"], "b"));
     sim.claim("a", &id).await;
     assert_eq!(searched(), 0, "all have announced their sessions");
     registrar.claims.record_silence_of("b");
@@ -477,7 +478,7 @@ async fn only_nodes_that_may_have_the_id_are_asked() {
 async fn late_decision_leaves_no_row() {
     let names = ["a", "b", "c"];
     let sim = Sim::start(&names).await;
-    let id = find_id(&names, "b", &names, "b");
+    let id = id_with_registrars(&names, "b", &names, "b");
     let registrar = &sim.nodes["b"].claims;
     let claim = Claim {
         client_id: id.as_str().into(),

@@ -5,7 +5,7 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// One id for each registrar.
 fn ids() -> Vec<String> {
-    NAMES.iter().map(|registrar| find_id(&NAMES, registrar, &NAMES, registrar)).collect()
+    NAMES.iter().map(|registrar| id_with_registrars(&NAMES, registrar, &NAMES, registrar)).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -21,7 +21,7 @@ async fn held_id_is_refused_by_every_registrar() {
         assert_eq!((second.previous.as_deref(), sim.owners(&id)), (Some("a"), vec![("b", second.epoch)]));
     }
     let refused: u64 = sim.nodes.values().map(|node| node.counters.get(Metric::ClaimsRefused)).sum();
-    assert_eq!((refused, sim.timed_out()), (6, 0));
+    assert_eq!((refused, sim.timed_out_claims()), (6, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -48,7 +48,7 @@ async fn id_is_freed_only_when_owner_is_down() {
     sim.isolate("c");
     for id in ids() {
         let refused = sim.claim_for("a", &id, "bob").await.unwrap_err();
-        let by_c = id == find_id(&NAMES, "c", &NAMES, "c");
+        let by_c = id == id_with_registrars(&NAMES, "c", &NAMES, "c");
         assert_eq!(refused, if by_c { Refusal::Silent } else { Refusal::Held }, "c is silent, and not down yet");
     }
     sim.kill("c");
@@ -64,7 +64,7 @@ async fn id_is_freed_only_when_owner_is_down() {
 async fn new_registrar_learns_holders_first() {
     for is_told in [true, false] {
         let mut sim = Sim::start(&NAMES).await;
-        let id = find_id(&NAMES, "b", &NAMES, "b");
+        let id = id_with_registrars(&NAMES, "b", &NAMES, "b");
         sim.claim_for("a", &id, "ann").await.unwrap();
         sim.kill("b");
         sim.add("b", Duration::ZERO);
@@ -92,13 +92,13 @@ async fn concurrent_holders_get_one_grant() {
         sim.settle().await;
         assert_eq!((granted.len(), sim.owners(&id).len()), (1, 1), "round {round}");
     }
-    assert_eq!(sim.timed_out(), 0);
+    assert_eq!(sim.timed_out_claims(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn higher_epoch_wins_after_partition() {
     let sim = Sim::start(&NAMES).await;
-    let id = find_id(&NAMES, "b", &NAMES, "b");
+    let id = id_with_registrars(&NAMES, "b", &NAMES, "b");
     sim.isolate("c");
     sim.nodes["c"].claims.on_view(vec!["c".to_owned()]);
     for name in ["a", "b"] {
@@ -116,7 +116,7 @@ async fn higher_epoch_wins_after_partition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn adoption_spares_returned_client() {
+async fn orphan_claim_is_refused_if_client_reconnected() {
     let mut sim = Sim::start(&NAMES).await;
     let mut before = Vec::new();
     for id in ids() {
@@ -135,7 +135,7 @@ async fn adoption_spares_returned_client() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn adoption_spares_connecting_client() {
+async fn orphan_claim_is_refused_while_client_connects() {
     let mut sim = Sim::start(&NAMES).await;
     let mut before = Vec::new();
     for id in ids() {

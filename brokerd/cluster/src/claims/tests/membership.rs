@@ -2,10 +2,10 @@
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn trap_5_registrar_death_loses_no_session() {
+async fn registrar_death_loses_no_session() {
     let (names, rest) = (["a", "b", "c", "d"], ["a", "c", "d"]);
     let mut sim = Sim::start(&names).await;
-    let id = find_id(&names, "b", &rest, "c");
+    let id = id_with_registrars(&names, "b", &rest, "c");
     let first = sim.claim("a", &id).await;
     sim.kill("b");
     // c and d know that b is dead. The owner a does not know it yet, so it announces nothing.
@@ -22,7 +22,7 @@ async fn trap_5_registrar_death_loses_no_session() {
 async fn unresponsive_owner_is_named_to_claimant() {
     let (names, rest) = (["a", "b", "c", "d"], ["a", "c", "d"]);
     let mut sim = Sim::start(&names).await;
-    let id = find_id(&names, "b", &rest, "c");
+    let id = id_with_registrars(&names, "b", &rest, "c");
     let first = sim.claim("a", &id).await;
     sim.kill("b");
     for name in ["c", "d"] {
@@ -42,7 +42,7 @@ async fn unresponsive_owner_is_named_to_claimant() {
 async fn owners_announce_the_ids_of_a_registrar_that_died() {
     let (names, rest) = (["a", "b", "c"], ["a", "c"]);
     let mut sim = Sim::start(&names).await;
-    let id = find_id(&names, "b", &rest, "c");
+    let id = id_with_registrars(&names, "b", &rest, "c");
     let first = sim.claim("a", &id).await;
     sim.kill("b");
     sim.set_views(&rest);
@@ -55,7 +55,7 @@ async fn owners_announce_the_ids_of_a_registrar_that_died() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn peers_share_passes_over_the_sessions() {
+async fn announcements_to_peers_share_session_scans() {
     let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
     let mut sim = Sim::start(&names).await;
     for n in 0..3_000 {
@@ -100,12 +100,12 @@ async fn joiner_takes_over_rows_in_pages() {
 async fn restarted_registrar_gets_full_announcements() {
     let names = ["a", "b", "c"];
     let mut sim = Sim::start(&names).await;
-    let id = find_id(&names, "b", &names, "b");
+    let id = id_with_registrars(&names, "b", &names, "b");
     let first = sim.claim("a", &id).await;
     sim.kill("b");
     sim.add("b", Duration::ZERO);
     sim.nodes["b"].claims.on_view(names.iter().map(ToString::to_string).collect());
-    assert!(!sim.nodes["b"].claims.engine.lock().is_complete());
+    assert!(!sim.nodes["b"].claims.engine.lock().has_all_announcements());
     let second = sim.claim("c", &id).await;
     assert_eq!(second.previous.as_deref(), Some("a"), "found by asking");
     sim.settle().await;
@@ -115,10 +115,10 @@ async fn restarted_registrar_gets_full_announcements() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_10_higher_epoch_wins_after_heal() {
+async fn higher_epoch_wins_after_heal() {
     let names = ["a", "b", "c"];
     let sim = Sim::start(&names).await;
-    let id = find_id(&names, "b", &["a", "b"], "b");
+    let id = id_with_registrars(&names, "b", &["a", "b"], "b");
     sim.isolate("c");
     sim.set_views(&["a", "b"]);
     sim.nodes["c"].claims.on_view(vec!["c".to_owned()]);
@@ -133,11 +133,11 @@ async fn trap_10_higher_epoch_wins_after_heal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn returned_owner_learns_its_losses() {
+async fn returned_owner_is_notified_of_lost_sessions() {
     let names = ["a", "b", "c", "d"];
     let sim = Sim::start(&names).await;
     // b is the registrar in every view.
-    let id = find_id(&names, "b", &["a", "b", "c"], "b");
+    let id = id_with_registrars(&names, "b", &["a", "b", "c"], "b");
     sim.claim("a", &id).await;
     sim.isolate("a");
     for name in ["b", "c", "d"] {
@@ -156,10 +156,10 @@ async fn returned_owner_learns_its_losses() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silent_owner_learns_its_losses() {
+async fn silent_owner_is_notified_of_lost_sessions() {
     let names = ["a", "b", "c"];
     let sim = Sim::start(&names).await;
-    let id = find_id(&names, "b", &names, "b");
+    let id = id_with_registrars(&names, "b", &names, "b");
     sim.claim("a", &id).await;
     sim.isolate("a");
     let later = sim.claim("c", &id).await;
@@ -175,7 +175,7 @@ async fn silent_owner_learns_its_losses() {
 async fn session_moves_without_the_registrar() {
     let names = ["a", "b", "c"];
     let sim = Sim::start(&names).await;
-    let id = find_id(&names, "c", &["a", "b"], "b");
+    let id = id_with_registrars(&names, "c", &["a", "b"], "b");
     sim.claim("a", &id).await;
     for (one, other) in [("a", "c"), ("c", "a")] {
         sim.net.blocked.lock().insert((one.to_owned(), other.to_owned()));
@@ -183,7 +183,7 @@ async fn session_moves_without_the_registrar() {
     }
     sim.settle().await;
     let grant = sim.claim("b", &id).await;
-    assert_eq!((grant.previous.as_deref(), sim.timed_out()), (Some("a"), 0));
+    assert_eq!((grant.previous.as_deref(), sim.timed_out_claims()), (Some("a"), 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -191,7 +191,7 @@ async fn isolated_node_learns_of_ended_session() {
     let names = ["a", "b", "c"];
     for registrar in names {
         let sim = Sim::start(&names).await;
-        let id = find_id(&names, registrar, &["b", "c"], if registrar == "b" { "b" } else { "c" });
+        let id = id_with_registrars(&names, registrar, &["b", "c"], if registrar == "b" { "b" } else { "c" });
         sim.claim("a", &id).await;
         sim.isolate("a");
         sim.nodes["a"].claims.on_view(vec!["a".to_owned()]);
@@ -224,7 +224,7 @@ async fn session_is_not_reclaimed_during_partition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn busy_node_repeats_announcements_in_shared_passes() {
+async fn busy_node_reannounces_with_fewer_scans() {
     for (strain, expected) in [(0, 4), (5, 2)] {
         let sim = Sim::start(&["a", "b", "c", "d", "e"]).await;
         let a = &sim.nodes["a"];
@@ -250,7 +250,7 @@ async fn registrar_without_a_majority_grants_no_persistent_session() {
     let pin = |name: &str| sim.nodes[name].claims.pin(names.map(str::to_owned).into(), 1, false);
     names.into_iter().for_each(pin);
     sim.settle().await;
-    let id = find_id(&names, "b", &names, "b");
+    let id = id_with_registrars(&names, "b", &names, "b");
     sim.claim_for("a", &id, "ann").await.unwrap();
     sim.nodes["b"].claims.on_view(vec!["b".to_owned()]);
     sim.nodes["b"].claims.unpin();
@@ -264,7 +264,7 @@ async fn registrar_without_a_majority_grants_no_persistent_session() {
 async fn row_of_former_member_starts_a_search() {
     let (names, rest) = (["a", "b", "c"], ["b", "c"]);
     let sim = Sim::start(&names).await;
-    let id = find_id(&names, "b", &rest, "b");
+    let id = id_with_registrars(&names, "b", &rest, "b");
     sim.claim("a", &id).await;
     for name in rest {
         sim.nodes[name].claims.pin(rest.map(str::to_owned).into(), 1, false);

@@ -354,10 +354,10 @@ impl Sim {
     }
 
     fn is_complete(&self) -> bool {
-        self.nodes.values().all(|node| node.claims.engine.lock().is_complete())
+        self.nodes.values().all(|node| node.claims.engine.lock().has_all_announcements())
     }
 
-    fn timed_out(&self) -> u64 {
+    fn timed_out_claims(&self) -> u64 {
         self.nodes.values().map(|node| node.counters.get(Metric::ClaimsTimedOut)).sum()
     }
 }
@@ -367,7 +367,7 @@ fn wall_micros() -> u64 {
 }
 
 /// An id whose registrar is `registrar` among `names`, and `next` among `then`.
-fn find_id(names: &[&str], registrar: &str, then: &[&str], next: &str) -> String {
+fn id_with_registrars(names: &[&str], registrar: &str, then: &[&str], next: &str) -> String {
     let view = |names: &[&str]| view::View::new(names.iter().map(ToString::to_string).collect());
     let (first, second) = (view(names), view(then));
     let is_it = |id: &String| first.registrar(id) == registrar && second.registrar(id) == next;

@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use super::*;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
-const DRAIN: Duration = Duration::from_millis(100);
+const DRAIN_DURATION: Duration = Duration::from_millis(100);
 
 fn claim(client_id: &str) -> Claim {
     Claim {
@@ -28,7 +28,7 @@ async fn pinned_sim() -> Sim {
 }
 
 /// The result of each barrier, and how long it took. One begins in each millisecond.
-async fn barriers(sim: &Sim, count: u64) -> Vec<(bool, Duration)> {
+async fn run_timed_barriers(sim: &Sim, count: u64) -> Vec<(bool, Duration)> {
     let mut moves = JoinSet::new();
     for number in 0..count {
         let claims = sim.nodes["a"].claims.clone();
@@ -134,9 +134,9 @@ async fn announcement_answers_waiting_lookups() {
 #[tokio::test(start_paused = true)]
 async fn moves_share_barriers_that_begin_after_them() {
     let sim = pinned_sim().await;
-    *sim.net.drain.lock() = DRAIN;
-    for (has_passed, took) in barriers(&sim, 250).await {
-        assert!(has_passed && (DRAIN..=2 * DRAIN).contains(&took), "{has_passed} after {took:?}");
+    *sim.net.drain.lock() = DRAIN_DURATION;
+    for (has_passed, took) in run_timed_barriers(&sim, 250).await {
+        assert!(has_passed && (DRAIN_DURATION..=2 * DRAIN_DURATION).contains(&took), "{has_passed} after {took:?}");
     }
     assert_eq!(sim.net.drains.load(Ordering::Relaxed), 4 * NAMES.len());
     assert!(sim.nodes["a"].claims.barriers.lock().is_empty());
@@ -146,16 +146,16 @@ async fn moves_share_barriers_that_begin_after_them() {
 async fn failed_barrier_ends_all_waiting_moves() {
     let sim = pinned_sim().await;
     sim.isolate("c");
-    for (has_passed, took) in barriers(&sim, 10).await {
+    for (has_passed, took) in run_timed_barriers(&sim, 10).await {
         assert!(!has_passed && took <= TIMEOUT + moving::DRAIN_TIMEOUT, "{has_passed} after {took:?}");
     }
     sim.net.blocked.lock().clear();
-    assert!(barriers(&sim, 1).await[0].0);
+    assert!(run_timed_barriers(&sim, 1).await[0].0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn claim_before_the_failover_leaves_the_row() {
-    let (sim, id) = (pinned_sim().await, find_id(&NAMES, "b", &NAMES, "b"));
+async fn claim_before_failover_keeps_the_old_owner() {
+    let (sim, id) = (pinned_sim().await, id_with_registrars(&NAMES, "b", &NAMES, "b"));
     sim.claim("c", &id).await;
     sim.isolate("c");
     *sim.net.unlinked.lock() = Some("c");
@@ -206,10 +206,10 @@ async fn search_waits_for_slow_linked_node() {
 #[tokio::test(start_paused = true)]
 async fn repeated_claim_does_not_hide_the_session() {
     for (sim, search_from) in [(pinned_sim().await, "a"), (Sim::start(&NAMES).await, "c")] {
-        let id = find_id(&NAMES, "b", &NAMES, "b");
+        let id = id_with_registrars(&NAMES, "b", &NAMES, "b");
         let epoch = sim.claim("c", &id).await.epoch;
         let claims = &sim.nodes["a"].claims;
-        let overtake = async { claims.engine.lock().record_rival(&id, Epoch(epoch.0 + 30_000_000)) };
+        let overtake = async { claims.engine.lock().record_competing_grant(&id, Epoch(epoch.0 + 30_000_000)) };
         let (grant, ()) = tokio::join!(biased; claims.claim(claim(&id)), overtake);
         assert_eq!(grant.unwrap().previous.as_deref(), Some(search_from));
     }
@@ -217,7 +217,7 @@ async fn repeated_claim_does_not_hide_the_session() {
 
 #[tokio::test(start_paused = true)]
 async fn last_grant_includes_claims_without_a_session() {
-    let (sim, id) = (pinned_sim().await, find_id(&NAMES, "b", &NAMES, "b"));
+    let (sim, id) = (pinned_sim().await, id_with_registrars(&NAMES, "b", &NAMES, "b"));
     for claimant in NAMES {
         let epoch = sim.nodes[claimant].claims.claim(claim(&id)).await.unwrap().epoch;
         for node in sim.nodes.values() {
@@ -231,7 +231,7 @@ async fn last_grant_includes_claims_without_a_session() {
 #[tokio::test(start_paused = true)]
 async fn clean_start_reaches_a_session_that_was_claimed_but_not_fetched() {
     for sim in [pinned_sim().await, Sim::start(&NAMES).await] {
-        let id = find_id(&NAMES, "b", &NAMES, "b");
+        let id = id_with_registrars(&NAMES, "b", &NAMES, "b");
         let epoch = sim.claim("a", &id).await.epoch;
         sim.nodes["c"].claims.claim(claim(&id)).await.unwrap();
         sim.nodes["a"].sessions.0.lock().insert(id.as_str().into(), epoch); // a real node keeps it for `c`
@@ -242,7 +242,7 @@ async fn clean_start_reaches_a_session_that_was_claimed_but_not_fetched() {
 
 #[tokio::test(start_paused = true)]
 async fn registrar_with_partial_view_triggers_search() {
-    let (mut sim, id) = (Sim::start(&["b", "c"]).await, find_id(&["b", "c"], "c", &NAMES, "a"));
+    let (mut sim, id) = (Sim::start(&["b", "c"]).await, id_with_registrars(&["b", "c"], "c", &NAMES, "a"));
     sim.claim("c", &id).await;
     sim.add("a", Duration::ZERO);
     sim.nodes["a"].claims.on_view(vec!["b".to_owned()]);

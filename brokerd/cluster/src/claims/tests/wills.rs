@@ -23,11 +23,11 @@ fn last_will(id: &str, epoch: Epoch, delay: u32) -> LastWill {
 impl Sim {
     async fn connect(&self, name: &str, id: &str, delay: u32) -> Epoch {
         let epoch = self.claim(name, id).await.epoch;
-        self.entrust(name, last_will(id, epoch, delay)).await;
+        self.replicate_will(name, last_will(id, epoch, delay)).await;
         epoch
     }
 
-    async fn entrust(&self, name: &str, will: LastWill) {
+    async fn replicate_will(&self, name: &str, will: LastWill) {
         self.nodes[name].sessions.2.local.lock().insert(will.client_id.clone(), will.clone());
         self.nodes[name].claims.entrust(will).await;
     }
@@ -58,7 +58,7 @@ impl Sim {
         self.set_views(&rest);
     }
 
-    fn sent(&self) -> Vec<String> {
+    fn sent_wills(&self) -> Vec<String> {
         let of_node = |node: &Node| node.sessions.2.sent.lock().iter().map(ToString::to_string).collect::<Vec<_>>();
         let mut sent: Vec<String> = self.nodes.values().flat_map(of_node).collect();
         sent.sort();
@@ -73,7 +73,7 @@ impl Sim {
 /// Several ids for each of the three registrars.
 fn ids() -> Vec<String> {
     let mut ids: Vec<String> = (0..24).map(|n| format!("pump-{n:02}")).collect();
-    ids.extend(NAMES.iter().map(|registrar| find_id(&NAMES, registrar, &NAMES, registrar)));
+    ids.extend(NAMES.iter().map(|registrar| id_with_registrars(&NAMES, registrar, &NAMES, registrar)));
     ids.sort();
     ids
 }
@@ -83,23 +83,23 @@ async fn sleep_secs(count: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_13_wills_of_dead_node_are_sent_once() {
+async fn wills_of_dead_node_are_sent_once() {
     let mut sim = Sim::start(&NAMES).await;
     for id in ids() {
         sim.connect("a", &id, 0).await;
     }
-    assert_eq!((sim.sent(), sim.stored_wills()), (vec![], ids().len()), "their node lives");
+    assert_eq!((sim.sent_wills(), sim.stored_wills()), (vec![], ids().len()), "their node lives");
     sim.remove_node("a");
     sim.settle().await;
-    assert_eq!(sim.sent(), ids());
+    assert_eq!(sim.sent_wills(), ids());
     sim.set_views(&["b"]);
     sim.set_views(&["b", "c"]);
     sim.settle().await;
-    assert_eq!((sim.sent().len(), sim.stored_wills()), (ids().len(), 0));
+    assert_eq!((sim.sent_wills().len(), sim.stored_wills()), (ids().len(), 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_13_will_delay_counts_from_disconnect() {
+async fn will_delay_counts_from_disconnect() {
     let mut sim = Sim::start(&NAMES).await;
     sim.connect("a", "connected", 20).await;
     let epoch = sim.connect("a", "gone", 20).await;
@@ -108,15 +108,15 @@ async fn trap_13_will_delay_counts_from_disconnect() {
     sleep_secs(10).await;
     sim.remove_node("a");
     sleep_secs(9).await;
-    assert_eq!(sim.sent(), Vec::<String>::new());
+    assert_eq!(sim.sent_wills(), Vec::<String>::new());
     sleep_secs(2).await;
-    assert_eq!(sim.sent(), ["gone"]);
+    assert_eq!(sim.sent_wills(), ["gone"]);
     sleep_secs(10).await;
-    assert_eq!(sim.sent(), ["connected", "gone"]);
+    assert_eq!(sim.sent_wills(), ["connected", "gone"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_13_returning_client_cancels_will() {
+async fn returning_client_cancels_will() {
     for node in ["b", "c"] {
         for is_down in [true, false] {
             let mut sim = Sim::start(&NAMES).await;
@@ -133,14 +133,14 @@ async fn trap_13_returning_client_cancels_will() {
             }
             sim.remove_if_running("a");
             sleep_secs(60).await;
-            assert_eq!(sim.sent(), Vec::<String>::new(), "back on {node}, a was down: {is_down}");
+            assert_eq!(sim.sent_wills(), Vec::<String>::new(), "back on {node}, a was down: {is_down}");
             assert_eq!(sim.stored_wills(), 0);
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_13_clean_start_elsewhere_sends_will() {
+async fn clean_start_elsewhere_sends_will() {
     let mut sim = Sim::start(&NAMES).await;
     for id in ids() {
         sim.connect("a", &id, 20).await;
@@ -151,13 +151,13 @@ async fn trap_13_clean_start_elsewhere_sends_will() {
         sim.claim_clean("b", &id, true).await;
     }
     sleep_secs(1).await;
-    assert_eq!(sim.sent(), ids());
+    assert_eq!(sim.sent_wills(), ids());
     sleep_secs(60).await;
-    assert_eq!(sim.sent().len(), ids().len());
+    assert_eq!(sim.sent_wills().len(), ids().len());
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_13_deleted_will_is_never_sent() {
+async fn deleted_will_is_never_sent() {
     let mut sim = Sim::start(&NAMES).await;
     for id in ids() {
         let epoch = sim.connect("a", &id, 0).await;
@@ -175,11 +175,11 @@ async fn trap_13_deleted_will_is_never_sent() {
     sim.nodes["a"].claims.entrust(last_will("late", epoch, 0)).await;
     sim.remove_node("a");
     sim.settle().await;
-    assert_eq!((sim.sent(), sim.stored_wills()), (vec![], 0));
+    assert_eq!((sim.sent_wills(), sim.stored_wills()), (vec![], 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_13_later_connection_inherits_no_will() {
+async fn later_connection_inherits_no_will() {
     let mut sim = Sim::start(&NAMES).await;
     let first = sim.connect("a", "pump", 0).await;
     let second = sim.connect("a", "pump", 0).await;
@@ -190,7 +190,7 @@ async fn trap_13_later_connection_inherits_no_will() {
     sim.settle().await;
     sim.remove_node("a");
     sim.settle().await;
-    assert_eq!(sim.sent(), Vec::<String>::new());
+    assert_eq!(sim.sent_wills(), Vec::<String>::new());
 }
 
 #[tokio::test(start_paused = true)]
@@ -206,10 +206,10 @@ async fn wills_follow_the_view() {
     assert_eq!(sim.stored_wills(), ids().len());
     sim.remove_node("b");
     sim.settle().await;
-    assert_eq!((sim.stored_wills(), sim.sent()), (ids().len(), vec![]));
+    assert_eq!((sim.stored_wills(), sim.sent_wills()), (ids().len(), vec![]));
     sim.remove_node("a");
     sim.settle().await;
-    assert_eq!(sim.sent(), ids());
+    assert_eq!(sim.sent_wills(), ids());
 }
 
 #[tokio::test(start_paused = true)]
@@ -222,10 +222,10 @@ async fn quick_restart_sends_lost_wills() {
     sim.add("a", Duration::ZERO);
     // This session was on disk. It is back, and its own node sends the will.
     let kept = &ids()[0];
-    sim.entrust("a", last_will(kept, Epoch(wall_micros()), 0)).await;
+    sim.replicate_will("a", last_will(kept, Epoch(wall_micros()), 0)).await;
     sim.nodes["a"].claims.on_view(NAMES.map(str::to_owned).to_vec());
     sim.settle().await;
-    assert_eq!(sim.sent(), ids()[1..]);
+    assert_eq!(sim.sent_wills(), ids()[1..]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -242,14 +242,14 @@ async fn leaving_node_withdraws_and_drops_wills() {
         sim.nodes[name].claims.on_view(vec!["b".to_owned(), "c".to_owned()]);
     }
     sim.settle().await;
-    assert_eq!(sim.sent(), Vec::<String>::new());
+    assert_eq!(sim.sent_wills(), Vec::<String>::new());
     sim.remove_node("b");
     sim.settle().await;
-    assert_eq!(sim.sent().len(), ids().len(), "those of b, which died");
+    assert_eq!(sim.sent_wills().len(), ids().len(), "those of b, which died");
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_13_duplicate_will_is_detected() {
+async fn duplicate_will_is_detected() {
     let sim = Sim::start(&["a"]).await;
     let claims = &sim.nodes["a"].claims;
     let id = will_id("pump", Epoch(5));

@@ -21,10 +21,10 @@ use crate::messages::inbound;
 /// An answer ends after this many bytes.
 pub(super) const MAX_ANSWER_BYTES: usize = 256 << 10;
 pub(super) const MAX_TOPICS: usize = 512;
-const MAX_HEADS: usize = 2048;
+const MAX_LISTED_TOPICS: usize = 2048;
 /// How often one answer may lock the store. The task yields in between.
 const MAX_SCANS: usize = 32;
-const HEAD_BYTES: usize = 32;
+const LIST_ENTRY_BYTES: usize = 32;
 /// Larger messages do not use the control link, whose frames are limited.
 const MAX_INLINE_BYTES: usize = 1 << 20;
 /// How long to wait for space in the peer's queue. The peer waits longer for the answer.
@@ -63,17 +63,17 @@ async fn page(core: &Core, ask: RetainedList) -> Option<RetainedPage> {
     let (mut heads, mut bytes) = (Vec::new(), 0);
     for _ in 0..MAX_SCANS {
         let List { heads: found, next } = if ask.deletions {
-            store.deletions(&buckets, after.as_deref(), MAX_HEADS)
+            store.deletions(&buckets, after.as_deref(), MAX_LISTED_TOPICS)
         } else {
-            store.list(&buckets, after.as_deref(), MAX_HEADS, core.time())
+            store.list(&buckets, after.as_deref(), MAX_LISTED_TOPICS, core.time())
         };
         after = next;
         for head in found {
-            if bytes >= MAX_ANSWER_BYTES || heads.len() >= MAX_HEADS {
+            if bytes >= MAX_ANSWER_BYTES || heads.len() >= MAX_LISTED_TOPICS {
                 let next = heads.last().map(|last: &RetainedHead| last.topic.clone());
                 return Some(RetainedPage { heads, next });
             }
-            bytes += head.topic.len() + HEAD_BYTES;
+            bytes += head.topic.len() + LIST_ENTRY_BYTES;
             heads.push(RetainedHead { topic: head.topic.to_string(), stamp: head.stamp.hlc, origin: head.stamp.node });
         }
         if after.is_none() {

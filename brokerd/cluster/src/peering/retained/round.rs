@@ -32,7 +32,7 @@ const MIN_SPACING: Duration = Duration::from_millis(2_500);
 const FAILURE_DELAY: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A full node stops a comparison after fetching this many messages of known topics that it could not store.
-const MAX_WASTED: usize = 16;
+const MAX_UNSTORED_FETCHES: usize = 16;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RoundError {
@@ -46,7 +46,7 @@ pub(crate) enum RoundError {
 pub(crate) async fn run(core: Arc<Core>) {
     let mut due: HashMap<Arc<str>, Instant> = HashMap::default();
     loop {
-        let up = core.hot.up();
+        let up = core.hot.up_peers();
         let peers: Vec<_> = core.all_peers().into_iter().filter(|peer| up.contains(peer.slot)).collect();
         due.retain(|name, _| peers.iter().any(|peer| peer.name == *name));
         for peer in peers {
@@ -125,7 +125,7 @@ struct Round<'a> {
     first_missing: u64,
     refused: usize,
     is_full: bool,
-    /// Fetched messages that did not fit into the store. See [`MAX_WASTED`].
+    /// Fetched messages that did not fit into the store. See [`MAX_UNSTORED_FETCHES`].
     wasted: usize,
 }
 
@@ -235,7 +235,7 @@ impl Round<'_> {
     async fn fetch(&mut self, wanted: Vec<String>) -> Result<(), RoundError> {
         let (core, mut wanted) = (self.core, &wanted[..]);
         while !wanted.is_empty() {
-            if self.wasted >= MAX_WASTED {
+            if self.wasted >= MAX_UNSTORED_FETCHES {
                 self.refused += wanted.len();
                 return Ok(());
             }

@@ -14,7 +14,7 @@ use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
 use crate::target::Stream;
 
 /// The maximum size of one read, and of one outgoing frame.
-const CHUNK: usize = 16 << 10;
+const CHUNK_SIZE: usize = 16 << 10;
 const MAX_CONTROL_PAYLOAD: u64 = 125;
 const NORMAL_CLOSURE: [u8; 2] = 1000_u16.to_be_bytes();
 
@@ -88,7 +88,7 @@ impl WebSocket {
     }
 
     /// Sends pongs even if nobody writes. An error is left to the next read or write.
-    fn send_for_reader(&mut self, cx: &mut Context<'_>) {
+    fn flush_during_read(&mut self, cx: &mut Context<'_>) {
         if self.poll_send(cx).is_ready()
             && let Some(writer) = self.blocked_writer.take()
         {
@@ -155,13 +155,13 @@ impl AsyncRead for WebSocket {
         let before = buf.filled().len();
         loop {
             let decoded = self.decode(buf);
-            self.send_for_reader(cx);
+            self.flush_during_read(cx);
             // An invalid frame stays in the input, so the next read reports it.
             if buf.filled().len() > before || buf.remaining() == 0 || matches!(self.reading, ReadState::Closed) {
                 return Poll::Ready(Ok(()));
             }
             decoded?;
-            let mut chunk = [std::mem::MaybeUninit::uninit(); CHUNK];
+            let mut chunk = [std::mem::MaybeUninit::uninit(); CHUNK_SIZE];
             let mut chunk = ReadBuf::uninit(&mut chunk);
             ready!(Pin::new(&mut self.stream).poll_read(cx, &mut chunk))?;
             match chunk.filled() {
@@ -175,7 +175,7 @@ impl AsyncRead for WebSocket {
 impl AsyncWrite for WebSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         ready!(self.poll_send_for_writer(cx))?;
-        let count = buf.len().min(CHUNK);
+        let count = buf.len().min(CHUNK_SIZE);
         self.queue(OpCode::Data(Data::Binary), &buf[..count])?;
         // The bytes are accepted even if the stream is full. The next write, flush or read sends the rest.
         let _ = self.poll_send(cx)?;
@@ -235,8 +235,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn full_stream_blocks_the_writer() {
         let (near, _far) = duplex(64);
-        let (mut socket, bytes) = (WebSocket::new(Box::new(near)), vec![0; 4 * CHUNK]);
-        assert_eq!(socket.write(&bytes).await.unwrap(), CHUNK);
+        let (mut socket, bytes) = (WebSocket::new(Box::new(near)), vec![0; 4 * CHUNK_SIZE]);
+        assert_eq!(socket.write(&bytes).await.unwrap(), CHUNK_SIZE);
         assert!(timeout(Duration::from_secs(1), socket.write(&bytes)).await.is_err());
     }
 }

@@ -17,7 +17,7 @@ use crate::transport::Transport;
 use crate::worker::connect::refuse::refuse;
 use crate::worker::handle::Handle;
 use crate::worker::mailbox::new_connections::{AuthenticatedClient, Handover};
-use crate::worker::parts::client_log::{ClientInfo, FOREIGN_SESSION, REVOKED};
+use crate::worker::parts::client_log::{ClientInfo, REVOKED, SESSION_OF_OTHER_USER};
 use crate::worker::parts::takeover::claims::ClaimKind;
 use crate::worker::shared::Shared;
 use crate::worker::transfer::claiming::ActiveClaim;
@@ -27,7 +27,7 @@ use crate::worker::transfer::{queue, replicated, resume, shared_store, unreplica
 /// The shortest pause between two attempts of a CONNECT.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const CLAIMED_BY_PEER: &str = "another node has claimed its client id at the same time";
-const ABANDONED: &str = "it closed its connection while it waited for its session";
+const CLOSED_WHILE_WAITING: &str = "it closed its connection while it waited for its session";
 const NEEDS_LOGIN: &str = "its listener requires a login since a reload";
 
 pub(crate) async fn attach_handover(shard: Handle, handover: Handover) {
@@ -40,7 +40,7 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Authenti
     let AuthenticatedClient { mut negotiated, unread, mut connected, identity } = client;
     let (recipient, client_id) = (negotiated.recipient(), negotiated.client_id.clone());
     let caller = || ClientInfo::new(&connected, &client_id, negotiated.username.as_deref());
-    let denied = || ClientInfo { cause: Some(FOREIGN_SESSION), ..caller() };
+    let denied = || ClientInfo { cause: Some(SESSION_OF_OTHER_USER), ..caller() };
     // Check before claiming: a refused client must not take the id from its owner.
     let unavailable = || Some((ReasonCode::ServerUnavailable, Some(shard.borrow().unavailable_cause(&connected)?)));
     let revoked = connected.is_revoked(&transport).then_some((ReasonCode::NotAuthorized, Some(REVOKED)));
@@ -80,13 +80,13 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Authenti
     }
     if connected.is_cut_off() {
         given_up();
-        return shard.borrow_mut().return_claim(&client_id, grant.epoch, is_elsewhere); // its listener was stopped meanwhile
+        return shard.borrow_mut().release_unused_claim(&client_id, grant.epoch, is_elsewhere); // its listener was stopped meanwhile
     }
     let place = match new_sid {
         Ok(place) => place,
         Err(error) => {
             given_up();
-            shard.borrow_mut().return_claim(&client_id, grant.epoch, is_elsewhere);
+            shard.borrow_mut().release_unused_claim(&client_id, grant.epoch, is_elsewhere);
             let error = error.to_string();
             let caller = ClientInfo { cause: Some(&error), ..caller() };
             return refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
@@ -99,7 +99,7 @@ pub(crate) async fn attach(shard: Handle, transport: Transport, client: Authenti
     let objection = objection.or_else(|| connected.is_revoked(&transport).then_some(REVOKED));
     if objection.is_some() {
         given_up(); // another CONNECT, a reload or a revocation came in between
-        shard.borrow_mut().return_claim(&client_id, grant.epoch, is_elsewhere);
+        shard.borrow_mut().release_unused_claim(&client_id, grant.epoch, is_elsewhere);
         let caller =
             ClientInfo { cause: objection, ..ClientInfo::new(&connected, &client_id, negotiated.username.as_deref()) };
         return refuse(&shard, transport, recipient, caller, &ReasonCode::NotAuthorized.into()).await;
@@ -147,7 +147,7 @@ async fn claim_with_retry(
         let mut in_progress = queue::admit(shard, until).await.map_err(NotAdmitted::cause)?;
         // A client that has given up may have connected elsewhere. It must not lose that connection.
         if began.elapsed() >= RETRY_DELAY && transport.is_abandoned() {
-            return Err(ABANDONED);
+            return Err(CLOSED_WHILE_WAITING);
         }
         let taken = claim_session(shard, negotiated, identity, in_progress.is_replicated).await;
         if !in_progress.is_replicated {
@@ -224,7 +224,7 @@ async fn prepare_session(
     }
     match store {
         // Clients that need nothing from the store may still connect.
-        Some(_) if negotiated.session_expiry > 0 && shard.borrow().is_far_behind() => Err(StoreError::Full),
+        Some(_) if negotiated.session_expiry > 0 && shard.borrow().is_store_far_behind() => Err(StoreError::Full),
         Some(store) if store.caps().is_shared => {
             shared_store::prepare(shard, &store, negotiated, claim, grant, claiming).await
         }

@@ -130,7 +130,10 @@ async fn receive_connect(
     };
     let mut unread = greeting.rest().to_vec();
     let has_backends = |rules: &Policy| rules.has_login_backends() || rules.has_authorizers();
-    if came.elapsed() >= SLOW_LOGIN && has_backends(shard.borrow().policy()) && has_given_up(&transport, &mut unread) {
+    if came.elapsed() >= SLOW_LOGIN
+        && has_backends(shard.borrow().policy())
+        && has_abandoned_connect(&transport, &mut unread)
+    {
         let caller = ClientInfo::new(&connected, &negotiated.client_id, negotiated.username.as_deref());
         shard.borrow().log().log_refusal(REFUSED, caller, &"it closed the connection while it waited for its login");
         return None;
@@ -140,7 +143,7 @@ async fn receive_connect(
 
 /// A client that has given up may have connected again, so its old CONNECT must not take over or clean the session. A
 /// client that has published without waiting for CONNACK has finished, and has not given up.
-fn has_given_up(transport: &Transport, rest: &mut Vec<u8>) -> bool {
+fn has_abandoned_connect(transport: &Transport, rest: &mut Vec<u8>) -> bool {
     const PUBLISH: u8 = 3;
     if !transport.is_abandoned() {
         return false;
@@ -303,8 +306,8 @@ async fn check_will(
     deadline: Instant,
 ) -> Result<Identity, Option<Refusal>> {
     let connection = || connection_info(connected, transport, negotiated.version);
-    shard.borrow().policy().note_connection(&mut identity, negotiated.username.as_deref(), connection);
-    shard.borrow().policy().confirm(&mut identity); // before the query: the cache may be cleared meanwhile
+    shard.borrow().policy().attach_connection(&mut identity, negotiated.username.as_deref(), connection);
+    shard.borrow().policy().confirm_will_allowed(&mut identity); // before the query: the cache may be cleared meanwhile
     let Some(Will { message: will, delay, .. }) = &mut negotiated.will else { return Ok(identity) };
     // Other wills are published as soon as this node fails. Storing a login with each would cost too much memory.
     if *delay > 0 || mqtt::topic::is_delayed(will.topic()) || will.has_publisher() {
@@ -327,7 +330,7 @@ async fn check_will(
         let cause = Some("a source of permissions has not answered about its will");
         return Err(Some(Refusal { cause, ..ReasonCode::ServerUnavailable.into() }));
     }
-    if !shard.count_decision(verdict == Verdict::Allow) && !shard.drop_status_will(connected, negotiated) {
+    if !shard.count_decision(verdict == Verdict::Allow) && !shard.drop_bridge_status_will(connected, negotiated) {
         return Err(Some(Refusal { reason: ReasonCode::NotAuthorized, text: WILL_DENIED.into(), cause: None }));
     }
     Ok(identity)

@@ -71,7 +71,7 @@ pub(crate) struct ReadyBatch {
 
 /// Whether the changes are only new messages below QoS 2, and deletions of messages. Any other change is a step of an
 /// exchange that continues after its commit.
-pub(crate) fn are_plain_messages(ops: &[Op]) -> bool {
+pub(crate) fn has_only_simple_message_ops(ops: &[Op]) -> bool {
     let is_plain = |(place, op): (usize, &Op)| match op {
         Op::Enqueue { entry, .. } => entry.qos != Qos::ExactlyOnce,
         // Without its `Enqueue`, the QoS is unknown.
@@ -83,7 +83,7 @@ pub(crate) fn are_plain_messages(ops: &[Op]) -> bool {
 }
 
 /// Stores the body of a message only once if several sessions wait for it.
-pub(crate) fn share_bodies(ops: &mut Vec<Op>) {
+pub(crate) fn deduplicate_bodies(ops: &mut Vec<Op>) {
     let mut copies: HashMap<MessageId, usize> = HashMap::default();
     for op in &*ops {
         if let Some(message) = shareable_id(op) {

@@ -91,7 +91,7 @@ impl WriteDelay {
     }
 
     /// Whether the batch of this turn will wait for a PUBACK.
-    pub(crate) const fn delays_turn(&self) -> bool {
+    pub(crate) const fn delays_current_batch(&self) -> bool {
         self.awaited > 0
     }
 
@@ -100,7 +100,7 @@ impl WriteDelay {
     }
 
     /// The number of the last batch that waits.
-    pub(crate) fn last(&self) -> Option<u64> {
+    pub(crate) fn last_delayed_batch(&self) -> Option<u64> {
         self.batches.back().map(|last| last.changes.number)
     }
 

@@ -74,25 +74,25 @@ impl Journal {
     }
 
     /// The batch that must be committed before output written now may leave.
-    pub(crate) fn pending(&self) -> Option<u64> {
+    pub(crate) fn pending_batch(&self) -> Option<u64> {
         (self.last > self.answered).then_some(self.last)
     }
 
-    pub(crate) const fn last(&self) -> u64 {
+    pub(crate) const fn last_batch(&self) -> u64 {
         self.last
     }
 
-    pub(crate) const fn has_answered(&self, batch: u64) -> bool {
+    pub(crate) const fn is_batch_finished(&self, batch: u64) -> bool {
         self.answered >= batch
     }
 
-    /// The current end of the changes, for [`Self::join`].
+    /// The current end of the changes, for [`Self::join_transaction`].
     pub(crate) const fn position(&self) -> usize {
         self.ops.len()
     }
 
     /// Commits the changes since `mark` together with a transaction of another worker.
-    pub(crate) fn join(&mut self, transaction: Arc<Transaction>, worker: u16, mark: usize) {
+    pub(crate) fn join_transaction(&mut self, transaction: Arc<Transaction>, worker: u16, mark: usize) {
         if let Some(transactions) = &self.transactions {
             transactions.join(&transaction, worker, transaction::extract_ops(&mut self.ops, mark, |_| true));
             self.joined.push(transaction);
@@ -132,7 +132,7 @@ impl Journal {
 
     /// Returns a receiver that fires when all current changes have reached the store, or `None` if they have.
     pub(crate) fn when_submitted(&mut self) -> Option<oneshot::Receiver<()>> {
-        let last = self.delay.last().or(self.ready.back().map(|last| last.number))?;
+        let last = self.delay.last_delayed_batch().or(self.ready.back().map(|last| last.number))?;
         let (tell, told) = oneshot::channel();
         self.submit_waiters.push((last, tell));
         Some(told)

@@ -90,7 +90,7 @@ pub(crate) fn from_record(record: SessionRecord, clock: Reading) -> (Identity, S
     (identity, kept)
 }
 
-pub(crate) fn received_ops(ops: &[Op]) -> Vec<Op> {
+pub(crate) fn qos2_receipt_ops(ops: &[Op]) -> Vec<Op> {
     ops.iter().filter(|op| matches!(op, Op::Received { .. })).cloned().collect()
 }
 

@@ -12,7 +12,7 @@ use mqtt::{MessageId, Qos};
 use parking_lot::Mutex;
 use store::{Batch, Body, Op, Outcome, Sid, StoreError};
 
-use crate::worker::journal::batches::share_bodies;
+use crate::worker::journal::batches::deduplicate_bodies;
 use crate::worker::journal::records;
 
 const OPEN: u8 = 0;
@@ -21,7 +21,7 @@ const COMMITTED: u8 = 2;
 const FAILED: u8 = 3;
 
 pub(crate) struct Transaction {
-    parts: Mutex<Parts>,
+    parts: Mutex<WorkerChanges>,
     state: AtomicU8,
     refused: OnceLock<FencedOps>,
     /// How many workers have not finished with the transaction.
@@ -37,7 +37,7 @@ pub(crate) struct FencedOps {
 }
 
 #[derive(Default)]
-struct Parts {
+struct WorkerChanges {
     ops: Vec<Op>,
     workers: Vec<u16>,
     missing: usize,
@@ -49,7 +49,7 @@ pub(crate) type CompleteBatch = (Batch, Vec<u16>);
 impl Transaction {
     /// Creates a transaction for its first worker, which must also join.
     pub(crate) fn open() -> Arc<Self> {
-        let parts = Mutex::new(Parts { missing: 1, ..Parts::default() });
+        let parts = Mutex::new(WorkerChanges { missing: 1, ..WorkerChanges::default() });
         let (state, unfinished_workers) = (AtomicU8::new(OPEN), AtomicUsize::new(0));
         Arc::new(Self { parts, state, refused: OnceLock::new(), unfinished_workers })
     }
@@ -73,9 +73,9 @@ impl Transaction {
             return false;
         }
         let (mut ops, workers) = (std::mem::take(&mut parts.ops), std::mem::take(&mut parts.workers));
-        share_bodies(&mut ops);
+        deduplicate_bodies(&mut ops);
         self.unfinished_workers.store(workers.len(), Ordering::Release);
-        let received = if is_store_shared { records::received_ops(&ops) } else { Vec::new() };
+        let received = if is_store_shared { records::qos2_receipt_ops(&ops) } else { Vec::new() };
         let transaction = self.clone();
         let done = Box::new(move |result| transaction.set_result(result, received));
         parts.complete = Some((Batch { ops, done }, workers));

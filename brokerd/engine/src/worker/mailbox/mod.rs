@@ -28,7 +28,7 @@ const MAX_INLINE_ITEMS: usize = 4;
 const MAX_INLINE_BYTES: usize = 16 << 10;
 /// After this many batches of mail in a row, a worker serves its sockets, timers and tasks. A steady sender would
 /// starve them otherwise. Short exchanges still fit into one round, and share its writes.
-const MAX_STREAK: u8 = 8;
+const MAX_CONSECUTIVE_BATCHES: u8 = 8;
 
 pub(crate) enum Mail {
     Deliver(Vec<Delivery>, Option<Arc<OnDelivered>>, Option<Arc<Transaction>>),
@@ -106,7 +106,7 @@ impl Mailbox {
 
     /// Waits for mail. `streak` counts the batches since the worker last did anything else.
     pub(crate) async fn wait(&self, streak: &mut u8) {
-        if *streak == MAX_STREAK {
+        if *streak == MAX_CONSECUTIVE_BATCHES {
             tokio::task::yield_now().await;
             *streak = 0;
         }

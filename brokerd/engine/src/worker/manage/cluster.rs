@@ -15,7 +15,7 @@ use crate::transport::StdSocket;
 use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::mailbox::new_connections::Accepted;
 use crate::worker::mailbox::{Mail, Mailbox};
-use crate::worker::parts::takeover::claims::to_owned_id;
+use crate::worker::parts::takeover::claims::ownership_of;
 use crate::worker::shard::{Shard, wills};
 use crate::worker::workers::{Cursor, POLL_INTERVAL, Workers};
 
@@ -33,7 +33,7 @@ impl Clients for Workers {
     }
 
     fn close_revoked(&self) -> Boxed<'_, u64> {
-        Box::pin(self.close_by_page(Shard::close_revoked_page))
+        Box::pin(self.close_connections_paged(Shard::close_revoked_page))
     }
 }
 
@@ -71,7 +71,7 @@ impl LocalSessions for Workers {
     fn may_have(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
         let (worker, client_id) = (self.worker_of(client_id), client_id.clone());
         let knows = move |shard: &mut Shard| {
-            shard.sessions().find(&client_id).is_some() || shard.takeovers().pending().has(&client_id)
+            shard.sessions().find(&client_id).is_some() || shard.takeovers().pending_claims().has(&client_id)
         };
         Box::pin(async move { self.call(worker, knows).await == Some(true) })
     }
@@ -105,7 +105,7 @@ impl LocalSessions for Workers {
     }
 
     fn owned(&self, cursor: u64, limit: usize) -> Boxed<'_, OwnedPage> {
-        Box::pin(self.owned_page(cursor, limit))
+        Box::pin(self.owned_ids_page(cursor, limit))
     }
 
     fn owned_one(&self, client_id: &Arc<str>) -> Boxed<'_, Option<(Epoch, Holder)>> {
@@ -114,7 +114,7 @@ impl LocalSessions for Workers {
             match exclusive_filter(&client_id) {
                 Some(_) => self.exclusives.owner(&client_id),
                 None => {
-                    let owned = self.with_entry(&client_id, |entry, _| to_owned_id(entry)).await?;
+                    let owned = self.with_entry(&client_id, |entry, _| ownership_of(entry)).await?;
                     Some((owned.epoch, owned.holder))
                 }
             }
@@ -138,7 +138,7 @@ impl LocalSessions for Workers {
     }
     fn is_awaited(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
         let (worker, client_id) = (self.mailboxes.worker_of(client_id), client_id.clone());
-        let ask = self.call(worker, move |shard| shard.takeovers().pending().has(&client_id));
+        let ask = self.call(worker, move |shard| shard.takeovers().pending_claims().has(&client_id));
         Box::pin(async { ask.await.unwrap_or(false) }) // a worker that has ended has no clients
     }
 }
@@ -171,8 +171,8 @@ impl Workers {
     /// because they may wait for the move that called this method.
     pub(crate) async fn await_outboxes(&self) {
         for worker in self.worker_ids() {
-            let last = self.call(worker, |shard| shard.outbox_mut().last()).await.unwrap_or(0);
-            let has_open = move |shard: &mut Shard| shard.outbox_mut().has_open_for_all(last);
+            let last = self.call(worker, |shard| shard.outbox_mut().last_number()).await.unwrap_or(0);
+            let has_open = move |shard: &mut Shard| shard.outbox_mut().has_open_broadcast_row(last);
             while self.call(worker, has_open).await == Some(true) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

@@ -16,7 +16,7 @@ use crate::worker::workers::{POLL_INTERVAL, Workers};
 impl Workers {
     /// Acts on a new `Service`.
     pub fn follow_service(&self) {
-        self.worker_ids().for_each(|worker| drop(self.call_paced(worker, Shard::apply_service)));
+        self.worker_ids().for_each(|worker| drop(self.call_paced(worker, Shard::apply_service_state)));
     }
 
     /// Completes when no persistent session is about to begin or move, and all routed messages are in their queues.
@@ -73,7 +73,7 @@ impl Workers {
     pub async fn candidates(&self, all: bool) -> Vec<Candidate> {
         let list = move |shard: &mut Shard| {
             let mut found = Vec::new();
-            shard.sessions().walk(0, usize::MAX, |_, entry| {
+            shard.sessions().visit_page(0, usize::MAX, |_, entry| {
                 found.extend((entry.sid().is_some() && (all || entry.is_moving())).then(|| to_candidate(entry)));
             });
             found

@@ -38,8 +38,8 @@ impl Workers {
     }
 
     /// Publishes `disconnected` for the restored sessions that had a connection, without waiting for their clients.
-    pub async fn publish_interrupted(&self) {
-        while self.call_all(Shard::publish_interrupted).await.contains(&true) {
+    pub async fn publish_missed_disconnects(&self) {
+        while self.call_all(Shard::publish_missed_disconnects).await.contains(&true) {
             self.commit().await; // limits the rate to that of the store
         }
         self.quiesce().await;

@@ -8,7 +8,7 @@ use brokerd_base::registry::OwnedPage;
 
 use crate::listener::Connected;
 use crate::worker::manage::view::{ClientView, Count, SubscriptionView};
-use crate::worker::parts::takeover::claims::to_owned_id;
+use crate::worker::parts::takeover::claims::ownership_of;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::history::{History, LastConnection};
 use crate::worker::settings::custom_queues::DEAD_LETTERS;
@@ -70,7 +70,7 @@ impl Workers {
         }
         let question = move |shard: &mut Shard| {
             let mut rows = Vec::new();
-            let next = shard.sessions().walk(place, limit, |_, entry| rows_of(entry, shard.shared(), &mut rows));
+            let next = shard.sessions().visit_page(place, limit, |_, entry| rows_of(entry, shard.shared(), &mut rows));
             (rows, next)
         };
         let (rows, next) = self.call_paced(worker, question).await.unwrap_or_default();
@@ -203,7 +203,7 @@ impl Workers {
     }
 
     /// The client ids and exclusive filters that this node owns. `cursor` is a [`Cursor`] as one number.
-    pub(crate) async fn owned_page(&self, cursor: u64, limit: usize) -> OwnedPage {
+    pub(crate) async fn owned_ids_page(&self, cursor: u64, limit: usize) -> OwnedPage {
         let Cursor { worker, place } = Cursor::from_number(cursor);
         let to_cursor = |worker: u64, place: u64| worker << 32 | place;
         let workers = self.mailboxes.iter().len();
@@ -211,11 +211,11 @@ impl Workers {
             let (rows, next) = self.exclusives.page(place as usize, limit);
             return (rows, next.map(|next| to_cursor(workers as u64, next as u64)));
         }
-        let row = |entry: &Entry, _: &Shared, rows: &mut Vec<_>| rows.push(to_owned_id(entry));
+        let row = |entry: &Entry, _: &Shared, rows: &mut Vec<_>| rows.push(ownership_of(entry));
         // A registrar must also know the CONNECTs in progress that it has not granted itself. They are read first, because each of
         // them turns into a session.
         let granted = match place {
-            0 => self.call(worker, |shard| shard.takeovers().pending().granted()).await,
+            0 => self.call(worker, |shard| shard.takeovers().pending_claims().granted()).await,
             _ => None,
         };
         let (mut rows, next) = self.session_page(Some(Cursor { worker, place }), limit, row).await;

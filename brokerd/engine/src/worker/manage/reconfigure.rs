@@ -31,6 +31,6 @@ impl Workers {
     /// Gives connected clients the current limits of their listeners. Disconnects anonymous clients that need a login
     /// now, and returns their number.
     pub async fn follow_listeners(&self) -> u64 {
-        self.close_by_page(Shard::reload_listeners).await
+        self.close_connections_paged(Shard::reload_listeners).await
     }
 }

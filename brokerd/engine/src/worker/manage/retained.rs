@@ -9,7 +9,7 @@ use crate::worker::shard::restore::Restored;
 use crate::worker::workers::Workers;
 
 #[derive(Debug, Default)]
-pub struct CleanedPage {
+pub struct DeletedPage {
     pub messages: usize,
     pub next: Option<String>,
 }
@@ -24,10 +24,10 @@ impl Workers {
         filter: Option<String>,
         after: Option<String>,
         limit: usize,
-    ) -> Result<CleanedPage, StoreError> {
+    ) -> Result<DeletedPage, StoreError> {
         let remove = move |shard: &mut Shard| shard.remove_retained(filter.as_deref(), after.as_deref(), limit);
         let Some(RemovedRetained { ops, next, store }) = self.call(0, remove).await else {
-            return Ok(CleanedPage::default()); // the node is stopping
+            return Ok(DeletedPage::default()); // the node is stopping
         };
         let messages = ops.len();
         if let Some(store) = store.filter(|_| messages > 0) {
@@ -35,7 +35,7 @@ impl Workers {
             self.hand_changes_over().await;
             commit(&store, ops).await?;
         }
-        Ok(CleanedPage { messages, next })
+        Ok(DeletedPage { messages, next })
     }
 
     pub async fn take_up(&self, restored: Vec<Restored>) {

@@ -82,7 +82,7 @@ impl Workers {
 
     /// Runs `close` for each page of sessions. It takes the first slot, and returns the next one with the number of closed
     /// connections. Returns their sum.
-    pub(crate) async fn close_by_page(&self, close: fn(&mut Shard, u32) -> (Option<u32>, u64)) -> u64 {
+    pub(crate) async fn close_connections_paged(&self, close: fn(&mut Shard, u32) -> (Option<u32>, u64)) -> u64 {
         let mut closed = 0;
         for worker in self.worker_ids() {
             let mut place = Some(0);

@@ -49,12 +49,12 @@ impl QueueState {
         Self { messages, bytes, delivered: entry.history.delivered }
     }
 
-    pub(crate) const fn reaches_quarters(self, quarters: usize, limits: &QueueLimits) -> bool {
+    pub(crate) const fn is_filled_to_quarters(self, quarters: usize, limits: &QueueLimits) -> bool {
         self.messages * 4 >= limits.depth * quarters || self.bytes * 4 >= limits.bytes * quarters
     }
 
     /// `delivered` plus half of the waiting messages: at least 1, and at most a quarter of the limit.
-    fn delivery_goal(self, limits: &QueueLimits) -> u64 {
+    fn required_deliveries(self, limits: &QueueLimits) -> u64 {
         self.delivered + (self.messages.min(limits.depth / 2) as u64).div_ceil(2).max(1)
     }
 }
@@ -169,15 +169,15 @@ impl Backpressure {
     ) -> Option<FlowChange> {
         let key = (self.worker, session.slot);
         match self.backlogs.get(&session.slot) {
-            None if queue.reaches_quarters(2, limits) && wait > 0 => {
-                let (check_at, goal) = (now.after_millis(wait), queue.delivery_goal(limits));
+            None if queue.is_filled_to_quarters(2, limits) && wait > 0 => {
+                let (check_at, goal) = (now.after_millis(wait), queue.required_deliveries(limits));
                 self.backlogs
                     .insert(key.1, Backlog { check_at, goal, written: 0, is_slow: false, receipts: Vec::new() });
                 self.checks.set(check_at, session);
                 self.all.sessions.lock().insert(key, WaitingPublishers::default());
                 self.all.count.fetch_add(1, Ordering::Relaxed);
             }
-            Some(_) if !queue.reaches_quarters(1, limits) => return self.end_backlog(session.slot),
+            Some(_) if !queue.is_filled_to_quarters(1, limits) => return self.end_backlog(session.slot),
             Some(it) if !it.is_slow && (queue.messages >= limits.depth * 2 || queue.bytes * 4 >= limits.bytes * 3) => {
                 self.all.sessions.lock().entry(key).and_modify(|waiting| waiting.are_paused = true);
             }
@@ -194,12 +194,12 @@ impl Backpressure {
         })
     }
 
-    pub(crate) fn first_check(&self) -> Option<Time> {
+    pub(crate) fn next_check_time(&self) -> Option<Time> {
         self.checks.next_due()
     }
 
     /// The next session that is due for a check, and has not kept up. `queue_of` takes a slot.
-    pub(crate) fn next_slow(
+    pub(crate) fn next_slow_session(
         &mut self,
         queue_of: impl Fn(u32) -> Option<QueueState>,
         limits: &QueueLimits,
@@ -216,7 +216,7 @@ impl Backpressure {
             backlog.check_at = now.after_millis(if keeps_up { wait } else { wait.max(SLOW_CHECK_INTERVAL) });
             self.checks.set(backlog.check_at, session);
             if keeps_up {
-                backlog.goal = queue.delivery_goal(limits);
+                backlog.goal = queue.required_deliveries(limits);
             } else if std::mem::replace(&mut backlog.is_slow, true) {
                 return Some((session.slot, FlowChange::default()));
             } else {
@@ -246,11 +246,11 @@ impl Backpressure {
     }
 
     /// The connection to pause after its current packets.
-    pub(crate) const fn to_pause(&self) -> Option<u32> {
+    pub(crate) const fn slot_to_pause(&self) -> Option<u32> {
         self.to_pause
     }
 
-    pub(crate) const fn set_to_pause(&mut self, slot: Option<u32>) {
+    pub(crate) const fn set_slot_to_pause(&mut self, slot: Option<u32>) {
         self.to_pause = slot;
     }
 
@@ -261,7 +261,7 @@ impl Backpressure {
     }
 
     /// Whether [`Self::pause_for_peers`] was called since the last call of this method.
-    pub(crate) fn take_hit_full_peer(&mut self) -> bool {
+    pub(crate) fn take_full_peer_flag(&mut self) -> bool {
         std::mem::take(&mut self.has_hit_full_peer)
     }
 
@@ -337,8 +337,8 @@ mod tests {
     #[test]
     fn slow_subscriber_releases_publishers() {
         let (mut backpressure, limits, matches) = with_backlog();
-        assert!(backpressure.next_slow(|_| Some(queue(50, 25)), &limits, 1000, Time(1000)).is_none());
-        let (_, change) = backpressure.next_slow(|_| Some(queue(50, 49)), &limits, 1000, Time(2000)).unwrap();
+        assert!(backpressure.next_slow_session(|_| Some(queue(50, 25)), &limits, 1000, Time(1000)).is_none());
+        let (_, change) = backpressure.next_slow_session(|_| Some(queue(50, 49)), &limits, 1000, Time(2000)).unwrap();
         assert_eq!((change.is_flowing, change.released.tickets.len()), (Some(false), 1));
         assert!(backpressure.awaited_receivers(&matches, None).is_empty());
         assert_eq!(backpressure.end_backlog(READER.slot).unwrap().is_flowing, Some(true));

@@ -21,7 +21,7 @@ const MAX_DELAY_SECS: u64 = 42_949_670;
 /// what fills the store.
 const MAX_STORE_WAIT: u64 = 60_000;
 /// Stands for the client id in delayed messages of operators, to whom no rules apply. No client has an empty id.
-pub(crate) const OPERATOR: &str = "";
+pub(crate) const OPERATOR_CLIENT_ID: &str = "";
 
 /// The delayed messages of all workers together.
 #[derive(Debug, Default)]
@@ -105,7 +105,7 @@ impl DelayedMessages {
 
     /// Reserves capacity for a new message. An error describes the limit that the node has reached.
     pub(crate) fn reserve(&self, size: usize, limits: DelayLimits) -> Result<(), String> {
-        let (messages, bytes) = self.charge(size);
+        let (messages, bytes) = self.add_to_budget(size);
         if messages < limits.messages && bytes.saturating_add(size) <= limits.bytes {
             return Ok(());
         }
@@ -120,7 +120,7 @@ impl DelayedMessages {
     }
 
     /// Counts a message that was accepted earlier, even beyond the limits. Returns the previous totals.
-    pub(crate) fn charge(&self, size: usize) -> (usize, usize) {
+    pub(crate) fn add_to_budget(&self, size: usize) -> (usize, usize) {
         (self.budget.messages.fetch_add(1, Relaxed), self.budget.bytes.fetch_add(size, Relaxed))
     }
 
@@ -191,7 +191,7 @@ impl DelayedMessages {
     }
 
     /// Makes the restored messages older, and calls `save` for each of them.
-    pub(crate) fn age(&mut self, millis: u64, mut save: impl FnMut(&DelayedMessage)) {
+    pub(crate) fn backdate_restored(&mut self, millis: u64, mut save: impl FnMut(&DelayedMessage)) {
         for mut held in std::mem::take(&mut self.heap) {
             if self.is_restored(held.message.id) {
                 held.due = held.due.before_millis(millis);
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn full_store_delays_due_messages_boundedly() {
+    fn due_messages_wait_limited_time_for_full_store() {
         let mut delayed = DelayedMessages::default();
         [(5, "second"), (5, "third"), (1, "first")].into_iter().for_each(|(at, topic)| push(&mut delayed, at, topic));
         for (now, expected) in [(10, &[][..]), (10 + MAX_STORE_WAIT, &["first", "second", "third"])] {

@@ -57,7 +57,7 @@ impl GroupMembers {
     }
 
     /// Takes the offline members whose bodies can be read now.
-    pub(crate) fn take_unloaded(
+    pub(crate) fn take_members_to_load(
         &mut self,
         sessions: &Sessions,
         must_wait: impl Fn(&Entry) -> bool,

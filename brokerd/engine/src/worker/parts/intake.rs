@@ -10,7 +10,7 @@ use tokio::sync::{Notify, Semaphore};
 use crate::listener::{ClientBuckets, RateLimiter};
 use crate::transport::Transport;
 use crate::worker::sessions::connection::Conn;
-use crate::worker::sessions::partials::{PartialId, PartialOwner, Partials};
+use crate::worker::sessions::partials::{PartialId, PartialOwner, PartialPacketBudget};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::sessions::timers::Timers;
 
@@ -40,7 +40,7 @@ pub(crate) struct Intake {
     /// How many connections have more input than one read takes.
     pub(crate) greedy_count: usize,
     /// Memory of incomplete packets. Behind its own lock, because holders may be dropped at any time.
-    pub(crate) partials: Arc<Mutex<Partials>>,
+    pub(crate) partials: Arc<Mutex<PartialPacketBudget>>,
     pub(crate) rate_limits: RateLimits,
     pub(crate) is_echo: Option<EchoCheck>,
 }
@@ -61,7 +61,7 @@ impl Intake {
             closed: Vec::new(),
             linger_permits: Arc::new(Semaphore::new(MAX_LINGERING as usize)),
             greedy_count: 0,
-            partials: Arc::new(Mutex::new(Partials::new(most_partial))),
+            partials: Arc::new(Mutex::new(PartialPacketBudget::new(most_partial))),
             rate_limits: RateLimits::default(),
             is_echo: None,
         }
@@ -89,7 +89,7 @@ pub type EchoCheck = std::sync::Arc<dyn Fn(&mqtt::Message) -> bool + Send + Sync
 
 /// The memory of a connection before CONNECT. Released when dropped.
 pub(crate) struct PreConnectMemory {
-    partials: Arc<Mutex<Partials>>,
+    partials: Arc<Mutex<PartialPacketBudget>>,
     evicted: Arc<Notify>,
     ticket: Option<PartialId>,
 }

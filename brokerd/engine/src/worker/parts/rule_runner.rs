@@ -46,7 +46,7 @@ impl RuleRunner {
 
     /// Returns whether the other packets of this client must wait for the next turn. `None` stands for all senders
     /// without a connection.
-    pub(crate) fn charge(&mut self, client: (Option<SessionHandle>, Time), steps: usize) -> bool {
+    pub(crate) fn spend_step_budget(&mut self, client: (Option<SessionHandle>, Time), steps: usize) -> bool {
         let steps = steps + self.spent.filter(|(last, _)| *last == client).map_or(0, |(_, steps)| steps);
         self.spent = (steps < MAX_STEPS_PER_TURN).then_some((client, steps));
         self.spent.is_none()
@@ -249,7 +249,7 @@ mod tests {
         let (pump, half) = (Some(SessionHandle { slot: 0, incarnation: 1 }), MAX_STEPS_PER_TURN / 2);
         let turns = [(pump, 1), (pump, 1), (pump, 1), (pump, 2), (None, 2), (None, 2)];
         assert_eq!(
-            turns.map(|(client, now)| runner.charge((client, Time(now)), half)),
+            turns.map(|(client, now)| runner.spend_step_budget((client, Time(now)), half)),
             [false, true, false, false, false, true]
         );
     }

@@ -21,7 +21,7 @@ impl Barriers {
         is_first
     }
 
-    pub(crate) const fn take_unbound(&mut self) -> Option<usize> {
+    pub(crate) const fn take_unbound_position(&mut self) -> Option<usize> {
         self.unbound.take()
     }
 
@@ -29,7 +29,7 @@ impl Barriers {
         self.barriers.push_back((batch, from));
     }
 
-    pub(crate) fn sendable(&self, len: usize) -> usize {
+    pub(crate) fn sendable_len(&self, len: usize) -> usize {
         let from = self.barriers.front().map(|(_, from)| *from);
         [from, self.unbound].into_iter().flatten().fold(len, usize::min)
     }
@@ -61,26 +61,26 @@ mod tests {
     #[test]
     fn output_waits_for_its_batch() {
         let mut held = Barriers::default();
-        assert_eq!(held.sendable(100), 100);
+        assert_eq!(held.sendable_len(100), 100);
         held.add(10);
         held.add(20);
-        assert_eq!(held.sendable(100), 10, "not even before it has a batch");
-        assert_eq!(held.take_unbound(), Some(10));
+        assert_eq!(held.sendable_len(100), 10, "not even before it has a batch");
+        assert_eq!(held.take_unbound_position(), Some(10));
         held.bind(7, 10);
         held.add(40);
-        let promised = held.take_unbound().unwrap_or_default();
+        let promised = held.take_unbound_position().unwrap_or_default();
         held.bind(8, promised);
-        assert_eq!(held.sendable(100), 10);
+        assert_eq!(held.sendable_len(100), 10);
         held.advance(10);
-        assert_eq!(held.sendable(90), 0);
+        assert_eq!(held.sendable_len(90), 0);
         held.release(6);
         assert!(!held.is_held_by(6) && held.is_held_by(7));
-        assert_eq!(held.sendable(90), 0);
+        assert_eq!(held.sendable_len(90), 0);
         held.release(7);
-        assert_eq!(held.sendable(90), 30, "the next promise");
+        assert_eq!(held.sendable_len(90), 30, "the next promise");
         held.advance(30);
         held.release(8);
-        assert_eq!(held.sendable(60), 60);
+        assert_eq!(held.sendable_len(60), 60);
         assert!(held.is_empty());
     }
 }

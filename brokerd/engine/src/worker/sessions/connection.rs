@@ -7,7 +7,7 @@ use crate::listener::Connected;
 use crate::transport::Transport;
 use crate::worker::sessions::access::AccessState;
 use crate::worker::sessions::barriers::Barriers;
-use crate::worker::sessions::partials::Partial;
+use crate::worker::sessions::partials::PartialPacket;
 
 pub(crate) struct Conn {
     pub(crate) transport: Transport,
@@ -20,7 +20,7 @@ pub(crate) struct Conn {
     /// Whether any bytes were written. The first bytes are the CONNACK.
     pub(crate) has_written: bool,
     pub(crate) barriers: Option<Box<Barriers>>,
-    pub(crate) partial: Option<Box<Partial>>,
+    pub(crate) partial: Option<Box<PartialPacket>>,
     pub(crate) is_dirty: bool,
     /// Whether the kernel takes no more output. Epoll reports when it does.
     pub(crate) is_blocked: bool,
@@ -86,7 +86,7 @@ impl Conn {
     }
 
     pub(crate) fn take_new_barrier(&mut self) -> Option<usize> {
-        let promised = self.barriers.as_mut()?.take_unbound();
+        let promised = self.barriers.as_mut()?.take_unbound_position();
         self.barriers.take_if(|held| held.is_empty());
         promised
     }
@@ -120,7 +120,7 @@ impl Conn {
     }
 
     pub(crate) fn sendable(&self) -> usize {
-        self.barriers.as_ref().map_or(self.wire.len(), |held| held.sendable(self.wire.len()))
+        self.barriers.as_ref().map_or(self.wire.len(), |held| held.sendable_len(self.wire.len()))
     }
 
     pub(crate) const fn is_drained(&self) -> bool {

@@ -74,12 +74,12 @@ impl Entry {
     }
 
     /// The index of the session's limits in `CustomQueues`, or 0 for the default limits.
-    pub(crate) const fn queue_tag(&self) -> u8 {
+    pub(crate) const fn queue_limits_index(&self) -> u8 {
         self.session.tag
     }
 
     pub(crate) fn is_bridge(&self) -> bool {
-        self.queue_tag() != 0 && self.identity.principal.is_bridge()
+        self.queue_limits_index() != 0 && self.identity.principal.is_bridge()
     }
 
     pub(crate) fn access_check<'a>(&'a self, action: Action<'a>, qos: Qos, retain: bool) -> Check<'a> {
@@ -95,7 +95,7 @@ impl Entry {
         client
     }
 
-    pub(crate) fn decisions(&self) -> Option<&DecisionCache> {
+    pub(crate) fn authz_cache(&self) -> Option<&DecisionCache> {
         Some(&self.conn.as_ref()?.access.as_ref()?.decisions)
     }
 
@@ -104,7 +104,7 @@ impl Entry {
     }
 
     /// The automatic subscriptions that wait for the end of an outage.
-    pub(crate) fn postponed(&self) -> &[(String, SubscriptionOptions)] {
+    pub(crate) fn postponed_subscriptions(&self) -> &[(String, SubscriptionOptions)] {
         self.conn.as_ref().and_then(|conn| conn.access.as_ref()).map_or(&[], |access| &access.postponed)
     }
 
@@ -112,7 +112,7 @@ impl Entry {
     pub(crate) fn record_connection(&mut self, rules: &Policy) {
         if let Some(conn) = self.conn.as_ref().filter(|_| rules.has_authorizers()) {
             let (claimed, version) = (self.username().map(str::to_owned), self.session.version());
-            rules.note_connection(&mut self.identity, claimed.as_deref(), || {
+            rules.attach_connection(&mut self.identity, claimed.as_deref(), || {
                 connection_info(&conn.connected, &conn.transport, version)
             });
         }
@@ -132,7 +132,7 @@ impl Entry {
 
     /// Lets the new answers of external sources expire, unless something still waits to use them.
     #[inline]
-    pub(crate) fn unpin_answers(&mut self) {
+    pub(crate) fn unpin_authz_cache(&mut self) {
         if let Some(conn) = &mut self.conn
             && let Some(access) = conn.access.as_mut().filter(|access| !conn.awaits_authz && !access.is_in_review)
         {

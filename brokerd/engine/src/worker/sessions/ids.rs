@@ -20,17 +20,17 @@ impl IdIndex {
     /// Finds the slot of a client id. `is_its` checks whether the session in a slot has this id.
     pub(crate) fn find(&self, client_id: &str, is_its: impl Fn(u32) -> bool) -> Option<u32> {
         let hash = self.hash(client_id);
-        let place = self.table.find(spread(hash), |place| place.hash == hash && is_its(place.slot))?;
+        let place = self.table.find(widen_hash(hash), |place| place.hash == hash && is_its(place.slot))?;
         Some(place.slot)
     }
 
     pub(crate) fn insert(&mut self, client_id: &str, slot: u32) {
         let hash = self.hash(client_id);
-        self.table.insert_unique(spread(hash), IndexEntry { hash, slot }, |place| spread(place.hash));
+        self.table.insert_unique(widen_hash(hash), IndexEntry { hash, slot }, |place| widen_hash(place.hash));
     }
 
     pub(crate) fn remove(&mut self, client_id: &str, slot: u32) {
-        if let Ok(place) = self.table.find_entry(spread(self.hash(client_id)), |place| place.slot == slot) {
+        if let Ok(place) = self.table.find_entry(widen_hash(self.hash(client_id)), |place| place.slot == slot) {
             place.remove();
         }
     }
@@ -40,7 +40,7 @@ impl IdIndex {
     }
 
     pub(crate) fn shrink_to_fit(&mut self) {
-        self.table.shrink_to_fit(|place| spread(place.hash));
+        self.table.shrink_to_fit(|place| widen_hash(place.hash));
     }
 
     fn hash(&self, client_id: &str) -> u32 {
@@ -50,7 +50,7 @@ impl IdIndex {
 }
 
 /// The hash table uses the low bits for the position and the high bits for the first comparison. So both must vary.
-const fn spread(hash: u32) -> u64 {
+const fn widen_hash(hash: u32) -> u64 {
     (hash as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 

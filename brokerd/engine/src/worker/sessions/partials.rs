@@ -21,28 +21,28 @@ pub(crate) enum PartialOwner {
 pub(crate) struct PartialId(NonZeroU64);
 
 #[derive(Default)]
-pub(crate) struct Partial {
+pub(crate) struct PartialPacket {
     pub(crate) bytes: Vec<u8>,
     pub(crate) id: Option<PartialId>,
     /// The packet's size when the keep alive last expired.
     pub(crate) last_len: usize,
 }
 
-impl Partial {
+impl PartialPacket {
     /// Bytes that have arrived since the last call.
-    pub(crate) fn take_progress(&mut self) -> usize {
+    pub(crate) fn take_new_byte_count(&mut self) -> usize {
         self.bytes.len().saturating_sub(std::mem::replace(&mut self.last_len, self.bytes.len()))
     }
 }
 
-pub(crate) struct Partials {
+pub(crate) struct PartialPacketBudget {
     pub(crate) max_bytes: usize,
     pub(crate) bytes: usize,
     pub(crate) by_age: BTreeMap<PartialId, (PartialOwner, usize)>,
     pub(crate) last_id: NonZeroU64,
 }
 
-impl Partials {
+impl PartialPacketBudget {
     /// `max_bytes` limits the total size. A single packet may exceed it.
     pub(crate) const fn new(max_bytes: usize) -> Self {
         Self { max_bytes, bytes: 0, by_age: BTreeMap::new(), last_id: NonZeroU64::MIN }
@@ -68,7 +68,7 @@ impl Partials {
 
     /// Removes and returns the oldest packet if the total exceeds the limit. A single packet may exceed it, because
     /// packets have their own limit.
-    pub(crate) fn pop_excess(&mut self) -> Option<PartialOwner> {
+    pub(crate) fn evict_oldest_over_limit(&mut self) -> Option<PartialOwner> {
         if self.bytes <= self.max_bytes || self.by_age.len() < 2 {
             return None;
         }
@@ -95,14 +95,14 @@ mod tests {
 
     #[test]
     fn oldest_packet_is_evicted_over_limit() {
-        let mut partials = Partials::new(100);
+        let mut partials = PartialPacketBudget::new(100);
         let first = partials.set_size(None, &session(1), 30);
         partials.set_size(None, &session(2), 30);
         partials.set_size(None, &session(3), 40);
-        assert!(partials.pop_excess().is_none(), "100 of 100");
+        assert!(partials.evict_oldest_over_limit().is_none(), "100 of 100");
         assert_eq!(partials.set_size(Some(first), &session(1), 65), first, "more of the same packet");
-        assert_eq!(slot_of(partials.pop_excess()), Some(1));
-        assert!(partials.pop_excess().is_none());
+        assert_eq!(slot_of(partials.evict_oldest_over_limit()), Some(1));
+        assert!(partials.evict_oldest_over_limit().is_none());
         assert_eq!(partials.bytes, 70);
         partials.release(first); // has no effect, because it was removed before
         assert_eq!(partials.bytes, 70);
@@ -110,11 +110,11 @@ mod tests {
 
     #[test]
     fn single_packet_may_exceed_limit() {
-        let mut partials = Partials::new(100);
+        let mut partials = PartialPacketBudget::new(100);
         let large = partials.set_size(None, &session(1), 500);
-        assert!(partials.pop_excess().is_none());
+        assert!(partials.evict_oldest_over_limit().is_none());
         partials.set_size(None, &session(2), 1);
-        assert_eq!(slot_of(partials.pop_excess()), Some(1), "{large:?}");
+        assert_eq!(slot_of(partials.evict_oldest_over_limit()), Some(1), "{large:?}");
         assert_eq!((partials.bytes, partials.by_age.len()), (1, 1));
     }
 }

@@ -149,7 +149,7 @@ impl Sessions {
     }
 
     /// Visits up to `limit` sessions from a slot on. Returns the slot to continue from, if there are more.
-    pub(crate) fn walk(&self, place: u32, limit: usize, mut look: impl FnMut(u32, &Entry)) -> Option<u32> {
+    pub(crate) fn visit_page(&self, place: u32, limit: usize, mut look: impl FnMut(u32, &Entry)) -> Option<u32> {
         let mut seen = 0;
         for at in place..self.slot_count() {
             if seen == limit.max(1) {
@@ -188,7 +188,7 @@ impl Sessions {
 
     pub(crate) fn slots_where(&self, is_wanted: impl Fn(&Entry) -> bool) -> Vec<u32> {
         let mut slots = Vec::new();
-        self.walk(0, usize::MAX, |slot, entry| slots.extend(is_wanted(entry).then_some(slot)));
+        self.visit_page(0, usize::MAX, |slot, entry| slots.extend(is_wanted(entry).then_some(slot)));
         slots
     }
 }

@@ -134,7 +134,7 @@ mod tests {
         max_topic_levels: 5,
         max_user_properties: 20,
     };
-    const ANN: ClientNames<'static> = ClientNames { client_id: "c1", username: Some("ann") };
+    const TEST_CLIENT: ClientNames<'static> = ClientNames { client_id: "c1", username: Some("ann") };
 
     fn rules(rules: &[(RewriteAction, &str, &str, &str)]) -> Rewrite {
         let rule = |(action, source, regex, destination): &(RewriteAction, &str, &str, &str)| config::Rewrite {
@@ -155,38 +155,38 @@ mod tests {
         ]);
         for (name, new) in [("y/a/z/b", Some("y/z/b")), ("x/y/2", Some("z/y/2")), ("x/1", Some("w/1s")), ("v/1", None)]
         {
-            assert_eq!(rewrite.topic(name, ANN).as_deref(), new, "{name}");
+            assert_eq!(rewrite.topic(name, TEST_CLIENT).as_deref(), new, "{name}");
         }
-        assert_eq!(rewrite.filter("x/y/+", ANN).as_deref(), Some("z/y/+"));
-        assert_eq!(rewrite.filter("$share/g/x/y/#", ANN).as_deref(), Some("$share/g/z/y/#"));
-        assert_eq!(rewrite.filter("$queue/x/y/#", ANN).as_deref(), Some("$queue/z/y/#"));
-        assert_eq!(rewrite.filter("$exclusive/x/y/1", ANN).as_deref(), Some("$exclusive/z/y/1"));
-        assert_eq!(rewrite.filter("x/+", ANN), None, "w/+s is no filter");
-        assert_eq!(rewrite.topic("", ANN), None, "an alias alone");
+        assert_eq!(rewrite.filter("x/y/+", TEST_CLIENT).as_deref(), Some("z/y/+"));
+        assert_eq!(rewrite.filter("$share/g/x/y/#", TEST_CLIENT).as_deref(), Some("$share/g/z/y/#"));
+        assert_eq!(rewrite.filter("$queue/x/y/#", TEST_CLIENT).as_deref(), Some("$queue/z/y/#"));
+        assert_eq!(rewrite.filter("$exclusive/x/y/1", TEST_CLIENT).as_deref(), Some("$exclusive/z/y/1"));
+        assert_eq!(rewrite.filter("x/+", TEST_CLIENT), None, "w/+s is no filter");
+        assert_eq!(rewrite.topic("", TEST_CLIENT), None, "an alias alone");
     }
 
     #[test]
     fn rule_applies_only_to_its_action() {
         let rewrite = rules(&[(RewriteAction::Publish, "a", "^a$", "b"), (RewriteAction::Subscribe, "c", "^c$", "d")]);
-        assert_eq!((rewrite.topic("a", ANN).as_deref(), rewrite.filter("a", ANN)), (Some("b"), None));
-        assert_eq!((rewrite.topic("c", ANN), rewrite.filter("c", ANN).as_deref()), (None, Some("d")));
+        assert_eq!((rewrite.topic("a", TEST_CLIENT).as_deref(), rewrite.filter("a", TEST_CLIENT)), (Some("b"), None));
+        assert_eq!((rewrite.topic("c", TEST_CLIENT), rewrite.filter("c", TEST_CLIENT).as_deref()), (None, Some("d")));
     }
 
     #[test]
     fn invalid_result_leaves_topic_unchanged() {
         for destination in ["a/+", "0123456789/0123456789", "1/2/3/4/5/6", ""] {
             let rewrite = rules(&[(RewriteAction::Publish, "a", "^a$", destination)]);
-            assert_eq!(rewrite.topic("a", ANN), None, "{destination}");
+            assert_eq!(rewrite.topic("a", TEST_CLIENT), None, "{destination}");
         }
     }
 
     #[test]
     fn placeholders_cannot_add_levels_or_wildcards() {
         let rewrite = rules(&[(RewriteAction::All, "a", "^a$", "%u/%c")]);
-        assert_eq!(rewrite.topic("a", ANN).as_deref(), Some("ann/c1"));
+        assert_eq!(rewrite.topic("a", TEST_CLIENT).as_deref(), Some("ann/c1"));
         for client_id in ["a/b", "+", "#", "$1", "%u"] {
-            assert_eq!(rewrite.topic("a", ClientNames { client_id, ..ANN }), None, "{client_id}");
+            assert_eq!(rewrite.topic("a", ClientNames { client_id, ..TEST_CLIENT }), None, "{client_id}");
         }
-        assert_eq!(rewrite.topic("a", ClientNames { username: None, ..ANN }), None);
+        assert_eq!(rewrite.topic("a", ClientNames { username: None, ..TEST_CLIENT }), None);
     }
 }

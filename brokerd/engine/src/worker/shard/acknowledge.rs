@@ -18,7 +18,7 @@ use crate::worker::turn::Waiting;
 impl Shard {
     /// Releases the output that waited for answered batches, or closes its connections after a failure.
     pub(super) fn finish_commits(&mut self) {
-        let unreceived = self.journal.moves.take_deferred_ops(self.journal.last() + 1);
+        let unreceived = self.journal.moves.take_deferred_ops(self.journal.last_batch() + 1);
         if !unreceived.is_empty() {
             self.journal.ops.extend(unreceived);
             self.submit();
@@ -28,7 +28,7 @@ impl Shard {
             self.journal.has_failed = failure.is_some();
             self.journal.delay.write_ends(number, self.turn.now);
             self.finish_batch(number, failure);
-            self.finish_unwritten();
+            self.finish_unwritten_batches();
         }
     }
 
@@ -42,12 +42,12 @@ impl Shard {
             }
             self.journal.notify_submitted(changes.number);
             self.journal.unwritten.push_back(changes.number);
-            self.finish_unwritten();
+            self.finish_unwritten_batches();
             self.settle_tickets(changes.tickets.into_iter().map(|ticket| (ticket.token, Outcome::Done)));
         }
     }
 
-    fn finish_unwritten(&mut self) {
+    fn finish_unwritten_batches(&mut self) {
         while let Some(number) = self.journal.unwritten.pop_front_if(|number| *number == self.journal.answered + 1) {
             self.journal.moves.take_copies(number);
             self.finish_batch(number, None);
@@ -110,7 +110,7 @@ impl Shard {
     /// Refuses a publication that was not stored. MQTT 5 clients see this in the acknowledgement. MQTT 3 has no such
     /// code, so the connection is closed without one.
     pub(super) fn refuse_unstored(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
-        self.count_unstored(1);
+        self.count_store_refusals(1);
         self.refuse_publish(session, token, reason);
     }
 
@@ -125,8 +125,8 @@ impl Shard {
     /// Acknowledges a publication that only a peer with a full disk could not store. MQTT 5 clients get an error code.
     /// MQTT 3 clients get a normal acknowledgement. Otherwise they would repeat the message to all other receivers
     /// until the disk has free space.
-    fn ack_peer_full(&mut self, session: SessionHandle, token: u64) {
-        self.count_unstored(1);
+    fn ack_despite_full_peer(&mut self, session: SessionHandle, token: u64) {
+        self.count_store_refusals(1);
         let is_v5 = self.sessions.get(session).is_some_and(|entry| entry.session.version() == Version::V5);
         self.ack_publish(session, Some(token), if is_v5 { ReasonCode::QuotaExceeded } else { ReasonCode::Success });
     }
@@ -137,14 +137,14 @@ impl Shard {
             match waiting {
                 Waiting::Routed { session, token, since } => match worst {
                     Outcome::Full => self.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded),
-                    Outcome::FullThere => self.ack_peer_full(session, token),
+                    Outcome::FullThere => self.ack_despite_full_peer(session, token),
                     _ => {
                         self.counters.took(Span::Forward, since.elapsed());
                         self.confirm_publish(session, token);
                     }
                 },
                 Waiting::Detached { id, size } => {
-                    self.count_unstored(u64::from(worst.is_refusal()));
+                    self.count_store_refusals(u64::from(worst.is_refusal()));
                     self.finish_publish_once(id, size);
                 }
                 Waiting::Suback { session, suback } => self.send_suback(session, *suback),
@@ -157,7 +157,7 @@ impl Shard {
                 }
                 Waiting::Routes(known) => drop(known.send(outcome)), // its CONNECT may have been abandoned
                 Waiting::Redispatched(Some(done)) if worst.is_refusal() => done.fail(),
-                Waiting::Redispatched(None) if worst.is_refusal() => self.count_unstored(1),
+                Waiting::Redispatched(None) if worst.is_refusal() => self.count_store_refusals(1),
                 Waiting::Redispatched(_) => {}
             }
         }

@@ -68,7 +68,7 @@ impl Shard {
             arrival.record_gaps(&fetched.page_watermarks);
         }
         if self.turn.service == Service::Degraded {
-            self.recovered.add_newcomer(session);
+            self.recovered.add_arrived_session(session);
             self.delete_watermarks();
         }
         Some((session, version))
@@ -107,7 +107,7 @@ impl Shard {
     }
 
     /// Delivers an entry of a partition log to one session that is still moving here.
-    pub(crate) fn deliver_early(&mut self, session: SessionHandle, entry: &LogEntry) {
+    pub(crate) fn deliver_to_moving_session(&mut self, session: SessionHandle, entry: &LogEntry) {
         let mut subscribers = self.local_subscribers(entry.message.topic());
         subscribers.retain(|one| self.sessions.handle(one.session) == Some(session));
         self.deliver_local(&entry.message, &subscribers, self.find_publisher(&subscribers, entry.publisher), true);
@@ -119,7 +119,7 @@ impl Shard {
         let (source, settings) = (self.arrivals.gaps().for_node(node)?, &self.shared.settings);
         let expired =
             source.sweep(settings.offline_time.max(settings.dedup_window), |it| self.sessions.get(it).is_some());
-        self.counters.add(Metric::DuplicateFilterFull, source.take_unrecorded());
+        self.counters.add(Metric::DuplicateFilterFull, source.take_overflow_count());
         if let Some(before) = filled_before {
             source.forget_filled(before).all().for_each(|id| self.arrivals.record_received(id));
         }
@@ -127,7 +127,7 @@ impl Shard {
     }
 
     /// Deletes an outdated session from the store. It still collects messages until the later session is live.
-    pub(crate) fn unstore_outdated(&mut self, client_id: &str) {
+    pub(crate) fn delete_outdated_from_store(&mut self, client_id: &str) {
         let Some(slot) = self.sessions.find_if(client_id, |entry| entry.is_departing) else { return };
         self.unstore_session(slot);
         if let Some(entry) = self.sessions.at_mut(slot) {
@@ -137,7 +137,7 @@ impl Shard {
 
     /// Whether the session here is newer than the one in the page. The other node did not learn that its session has
     /// ended.
-    pub(crate) fn is_newer_than_page(&self, client_id: &str, page: &MovingPage) -> bool {
+    pub(crate) fn is_local_session_newer(&self, client_id: &str, page: &MovingPage) -> bool {
         let entry = self.sessions.by_id(client_id);
         entry.is_some_and(|entry| page.epoch != Epoch::default() && entry.epoch > page.epoch)
     }
@@ -196,10 +196,10 @@ impl Shard {
         let Some(entry) = self.sessions.get_mut(session) else { return false };
         if is_complete {
             entry.move_state = MoveState::Complete;
-            self.end_collecting(session);
+            self.finish_late_messages(session);
             self.save_session(session.slot);
         } else {
-            self.discard_copy(session.slot);
+            self.discard_duplicate_session(session.slot);
         }
         is_complete
     }
@@ -207,7 +207,7 @@ impl Shard {
     pub(crate) fn end_move(&mut self, session: SessionHandle, deletion: Deletion) {
         self.begin_turn();
         if deletion == Deletion::Refused {
-            return self.discard_copy(session.slot);
+            return self.discard_duplicate_session(session.slot);
         }
         self.counters.inc(Metric::SessionFollowed);
         self.settle_session(session.slot);
@@ -225,7 +225,7 @@ impl Shard {
     }
 
     /// Deletes a session that another store has. The registrar is not notified, because the session has not ended.
-    pub(super) fn discard_copy(&mut self, slot: u32) {
+    pub(super) fn discard_duplicate_session(&mut self, slot: u32) {
         self.log().session_state(slot, "discarded a session that another node has");
         self.unstore_session(slot);
         if let Some((client_id, _)) = self.evict_session(slot) {
@@ -235,7 +235,7 @@ impl Shard {
 
     /// Records that `node` still has messages for a session of this node, after number `after`.
     pub(crate) fn expect_late_messages(&mut self, client_id: &Arc<str>, node: Arc<str>, after: u64) {
-        if !self.takeovers.late_mut().insert(client_id, node, after) {
+        if !self.takeovers.late_message_sources_mut().insert(client_id, node, after) {
             self.counters.inc(Metric::LateMessagesMissed);
             let limit = format!("a worker fetches late messages for at most {MAX_SESSIONS} sessions");
             self.log().node_limit("moved sessions that wait for their previous node", &limit);
@@ -244,7 +244,10 @@ impl Shard {
 
     /// Whether a linked node still has messages for a session. The session cannot move again before they arrive.
     pub(crate) fn awaits_late_messages(&self, client_id: &str) -> bool {
-        self.takeovers.late().awaited_node(client_id).is_some_and(|node| self.shared.cluster.hears(node))
+        self.takeovers
+            .late_message_sources()
+            .awaited_node(client_id)
+            .is_some_and(|node| self.shared.cluster.hears(node))
     }
 
     /// Starts the duplicate filter, because late messages may arrive twice. `None` if the session has ended or moved.

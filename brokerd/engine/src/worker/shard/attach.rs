@@ -14,8 +14,8 @@ use store::{Sid, State};
 use crate::listener;
 use crate::listener::Connected;
 use crate::transport::Transport;
-use crate::worker::parts::client_log::{ClientInfo, FOREIGN_SESSION};
-use crate::worker::parts::takeover::claims::{holder_of, plain_claim};
+use crate::worker::parts::client_log::{ClientInfo, SESSION_OF_OTHER_USER};
+use crate::worker::parts::takeover::claims::{default_claim, holder_of};
 use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::History;
 use crate::worker::shard::Shard;
@@ -46,8 +46,8 @@ impl Shard {
         // `place` was reserved in the store for a new session. A session that another CONNECT started meanwhile does
         // not have it.
         let is_new = negotiated.clean_start || place.is_some();
-        let resumed = existing.and_then(|slot| self.prepare_existing(slot, is_new));
-        self.outdate_pending_wills(&negotiated.client_id);
+        let resumed = existing.and_then(|slot| self.prepare_existing_session(slot, is_new));
+        self.mark_pending_wills_outdated(&negotiated.client_id);
         let now = wall_millis();
         let slot = match resumed {
             Some(slot) => {
@@ -107,7 +107,7 @@ impl Shard {
         if !rest.is_empty() {
             self.begin_turn();
             let used = self.handle_input(slot, rest, 0);
-            self.keep_partial(slot, &rest[used..], true);
+            self.keep_partial_packet(slot, &rest[used..], true);
         }
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let session = entry.handle(slot);
@@ -149,7 +149,7 @@ impl Shard {
     pub(crate) fn client_id_conflict(&self, client_id: &str, identity: &Identity) -> Option<&'static str> {
         let existing = self.sessions.by_id(client_id);
         if existing.is_some_and(|entry| entry.identity.principal != identity.principal) {
-            return Some(FOREIGN_SESSION);
+            return Some(SESSION_OF_OTHER_USER);
         }
         let stands = self.authorizer.policy().standing(client_id, identity) == LoginStatus::Stands;
         (!stands).then_some("its user was deleted, disabled or banned, or may not use this client id")
@@ -163,19 +163,19 @@ impl Shard {
 
     /// Returns a granted claim that the client could not use, so that the registrar and this node agree again. With
     /// `is_elsewhere`, the claim stays, because it shows the next node that a session exists.
-    pub(crate) fn return_claim(&mut self, client_id: &Arc<str>, epoch: Epoch, is_elsewhere: bool) {
+    pub(crate) fn release_unused_claim(&mut self, client_id: &Arc<str>, epoch: Epoch, is_elsewhere: bool) {
         let is_store_shared = self.journal.moves.is_store_shared;
         match self.sessions.by_id_mut(client_id) {
             Some(entry) if entry.is_departing && !is_store_shared => {} // another node may be fetching it with a lower epoch
             Some(entry) => entry.epoch = entry.epoch.max(epoch),
-            None if !is_store_shared && (is_elsewhere || self.takeovers.has_earlier(client_id, epoch)) => {}
+            None if !is_store_shared && (is_elsewhere || self.takeovers.has_earlier_transfer(client_id, epoch)) => {}
             None => self.shared.cluster.release(client_id, epoch),
         }
     }
 
     /// Drops the will if it is a bridge's status message. Returns false for any other will, whose client must be
     /// refused.
-    pub(crate) fn drop_status_will(&self, connected: &Connected, negotiated: &mut Negotiated) -> bool {
+    pub(crate) fn drop_bridge_status_will(&self, connected: &Connected, negotiated: &mut Negotiated) -> bool {
         let Some(will) = negotiated.will.take_if(|will| is_bridge_status(will.message.topic())) else { return false };
         self.counters.inc(Metric::WillsDropped);
         let caller = ClientInfo::new(connected, &negotiated.client_id, negotiated.username.as_deref());
@@ -187,6 +187,6 @@ impl Shard {
     pub(crate) fn new_claim(&self, negotiated: &Negotiated, identity: &Identity) -> Claim {
         let epoch = self.sessions.by_id(&negotiated.client_id).map(|entry| entry.epoch).unwrap_or_default();
         let owned = Owned { client_id: negotiated.client_id.clone(), epoch, holder: holder_of(&identity.principal) };
-        Claim { clean_start: negotiated.clean_start, ..plain_claim(owned, negotiated.session_expiry) }
+        Claim { clean_start: negotiated.clean_start, ..default_claim(owned, negotiated.session_expiry) }
     }
 }

@@ -7,7 +7,7 @@ use mqtt::Qos;
 use mqtt::packet::{Packet, Publish};
 
 use crate::worker::mailbox::command::{AfterAuthz, Command, QueryPurpose};
-use crate::worker::parts::authorizer::{Requester, without_exclusive};
+use crate::worker::parts::authorizer::{Requester, strip_exclusive_prefix};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::settings::rewrite::ClientNames;
@@ -31,7 +31,7 @@ impl Shard {
             Packet::Publish(_) if self.authorizer.blocks_connection(entry, slot) => {
                 let client_id = entry.session.client_id().clone();
                 self.sessions.conn_mut(slot).into_iter().for_each(|conn| conn.awaits_authz = true);
-                self.outdate_pending_wills(&client_id); // another node may have sent a will since
+                self.mark_pending_wills_outdated(&client_id); // another node may have sent a will since
                 false
             }
             Packet::Publish(publish) => self.preauthorize_publish(slot, publish),
@@ -58,7 +58,7 @@ impl Shard {
             topic => Some(topic),
         };
         let Some(question) = self.authorizer.prepare_publish(entry, topic, publish, self.turn.now) else {
-            entry.unpin_answers();
+            entry.unpin_authz_cache();
             return true;
         };
         // The client continues with an answer that has just expired, while a task refreshes it.
@@ -126,13 +126,13 @@ impl Shard {
             }
             QueryPurpose::Refresh(asker) => {
                 if self.authorizer.cache_answers(&mut self.sessions, asker, answers, now) {
-                    self.sessions.get_mut(asker.session).into_iter().for_each(Entry::unpin_answers);
+                    self.sessions.get_mut(asker.session).into_iter().for_each(Entry::unpin_authz_cache);
                     self.trim_authz_cache(asker.session);
                 }
             }
             QueryPurpose::Review(asker) => {
                 if !self.authorizer.cache_answers(&mut self.sessions, asker, answers, now) || are_outdated {
-                    self.unpin_review_answers(asker.session.slot);
+                    self.unpin_authz_answers(asker.session.slot);
                 }
                 self.run_review(asker.session.slot, DecisionCache::default());
                 self.start_reviews();
@@ -179,7 +179,7 @@ impl Shard {
         let (verb, topic, action) = match action {
             Action::Publish(topic) => ("publish", topic, action),
             Action::Subscribe(filter) | Action::Receive(filter) => {
-                ("subscribe", filter, Action::Subscribe(without_exclusive(filter)))
+                ("subscribe", filter, Action::Subscribe(strip_exclusive_prefix(filter)))
             }
         };
         let result = if verdict == Verdict::Deny { "denied" } else { "unavailable" };

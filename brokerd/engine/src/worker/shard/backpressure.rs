@@ -39,7 +39,7 @@ impl Shard {
             self.log().lost_messages(slot, lost);
         }
         let Some(entry) = self.sessions.at(slot) else { return };
-        if entry.queue_tag() != 0 {
+        if entry.queue_limits_index() != 0 {
             return self.check_custom_queue(slot);
         }
         if entry.conn.is_none() {
@@ -47,7 +47,7 @@ impl Shard {
         }
         let (queue, limits, wait) = (QueueState::new(entry), &self.limits.queue, self.shared.settings.queue_wait);
         if queue.messages > 0 {
-            self.members.check_soon(slot, queue.reaches_quarters(2, limits));
+            self.members.check_soon(slot, queue.is_filled_to_quarters(2, limits));
         }
         if let Some(change) = self.backpressure.update(entry.handle(slot), queue, limits, wait, self.turn.now) {
             self.apply_flow_change(slot, change);
@@ -66,7 +66,7 @@ impl Shard {
         loop {
             let (queue_of, wait) =
                 (|slot| self.sessions.at(slot).map(QueueState::new), self.shared.settings.queue_wait);
-            let slow = self.backpressure.next_slow(queue_of, &self.limits.queue, wait, self.turn.now);
+            let slow = self.backpressure.next_slow_session(queue_of, &self.limits.queue, wait, self.turn.now);
             let Some((slot, change)) = slow else { return };
             self.apply_flow_change(slot, change);
             self.log().report_slow_reader(slot);
@@ -92,7 +92,7 @@ impl Shard {
     pub(super) fn check_custom_queue(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let (limits, bytes) =
-            (&self.shared.settings.custom_queues.limits_at(entry.queue_tag()).queue, entry.session.depths().3);
+            (&self.shared.settings.custom_queues.limits_at(entry.queue_limits_index()).queue, entry.session.depths().3);
         let is_full = self.backpressure.is_refusing(slot);
         if is_full && bytes < limits.bytes - limits.bytes / 8 {
             self.end_refusing(slot);

@@ -18,7 +18,7 @@ impl Shard {
     /// Closes a connection. MQTT 5 clients get a DISCONNECT with the reason. Flushes the buffer once without waiting,
     /// because a client that does not read could otherwise keep its connection forever.
     pub(super) fn close(&mut self, slot: u32, closing: Closing) {
-        self.rescue_last_messages(slot, closing);
+        self.process_input_before_close(slot, closing);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -39,7 +39,7 @@ impl Shard {
             });
         }
         if self.tracer.is_on() {
-            self.tracer.last_output(&self.sessions, slot);
+            self.tracer.trace_last_output(&self.sessions, slot);
         }
         self.write_conn(slot);
         self.log().disconnected(slot, closing);
@@ -57,7 +57,7 @@ impl Shard {
         let now = self.turn.now;
         let event = self.sessions.at(slot).and_then(|entry| self.presence.event(entry, "disconnected"));
         if self.sessions.at(slot).is_some_and(|entry| entry.history.received > 0) {
-            self.hurry_to_peers();
+            self.end_link_delay();
         }
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
@@ -79,7 +79,7 @@ impl Shard {
         let had_will = entry.session.will().is_some();
         let will = entry.session.detach(closing, now).map(|message| DueWill::new(entry, message));
         let will_is_deleted = had_will && will.is_none() && entry.session.will().is_none();
-        let (is_over, has_own_queue) = (entry.session.expiry() == 0, entry.queue_tag() != 0);
+        let (is_over, has_own_queue) = (entry.session.expiry() == 0, entry.queue_limits_index() != 0);
         self.counters.inc(Metric::ClientDisconnected);
         if !entry.is_bridge() {
             self.shared.connected.remove();
@@ -178,14 +178,14 @@ impl Shard {
 
     /// Closes a connection whose client has connected again. Event rules learn whether that was a clean start.
     pub(super) fn drop_taken_over(&mut self, slot: u32, is_clean: bool) {
-        self.presence.set_discarding(is_clean);
+        self.presence.set_closing_for_clean_start(is_clean);
         self.disconnect(slot, ReasonCode::SessionTakenOver);
-        self.presence.set_discarding(false);
+        self.presence.set_closing_for_clean_start(false);
     }
 
     /// Prepares the existing session for a CONNECT. Closes its connection, and ends it for a clean start. Returns its
     /// slot if it continues.
-    pub(super) fn prepare_existing(&mut self, slot: u32, clean_start: bool) -> Option<u32> {
+    pub(super) fn prepare_existing_session(&mut self, slot: u32, clean_start: bool) -> Option<u32> {
         let entry = self.sessions.at(slot)?;
         if entry.conn.is_some() {
             self.counters.inc(Metric::SessionTakenover);
@@ -211,5 +211,7 @@ impl Shard {
 fn is_sending(entry: &mut Entry) -> bool {
     let keep_alive = entry.session.connection().map_or(0, |connection| connection.keep_alive);
     let partial = entry.conn.as_mut().and_then(|conn| conn.partial.as_mut());
-    partial.is_some_and(|partial| partial.take_progress() as u64 * 2 >= u64::from(keep_alive) * 3 * MIN_BYTES_PER_SEC)
+    partial.is_some_and(|partial| {
+        partial.take_new_byte_count() as u64 * 2 >= u64::from(keep_alive) * 3 * MIN_BYTES_PER_SEC
+    })
 }

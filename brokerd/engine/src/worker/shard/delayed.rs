@@ -14,7 +14,7 @@ use store::Op;
 
 use crate::worker::journal::records;
 use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
-use crate::worker::parts::delayed::{DelayedMessage, OPERATOR, parse_delay};
+use crate::worker::parts::delayed::{DelayedMessage, OPERATOR_CLIENT_ID, parse_delay};
 use crate::worker::parts::rule_runner::RULE_CLIENT_ID;
 use crate::worker::shard::Shard;
 use crate::worker::turn::Waiting;
@@ -81,7 +81,7 @@ impl Shard {
 
     pub(super) fn publish_due(&mut self, held: DelayedMessage) {
         let DelayedMessage { due, number, message, client_id, identity, is_allowed } = held;
-        let needs_check = !is_allowed && !matches!(&*client_id, OPERATOR | RULE_CLIENT_ID);
+        let needs_check = !is_allowed && !matches!(&*client_id, OPERATOR_CLIENT_ID | RULE_CLIENT_ID);
         if needs_check && self.authorizer.must_await_permission(&client_id, &identity, &message, true) {
             let publication = PendingPublish { kind: PendingKind::Delayed { number }, message, identity, since: due };
             return self.await_permission(&client_id, publication);
@@ -105,7 +105,7 @@ impl Shard {
         let is_awaited = is_awaited && !self.is_stopping;
         let waiting = Waiting::Detached { id, size };
         let ticket = |shard: &mut Self, count| is_awaited.then(|| shard.turn.add_waiter(waiting, count));
-        let routed = self.publish_detached(client_id, identity, message, ticket);
+        let routed = self.publish_will_or_delayed(client_id, identity, message, ticket);
         // If all receivers are local, the QoS 2 transaction reaches the store before this worker's next changes. So the
         // stored copy can be removed now.
         let is_kept_first = match routed.is_in_outbox {
@@ -117,7 +117,7 @@ impl Shard {
                 if is_will {
                     self.wills.record_sent(id, client_id);
                 }
-                self.delayed.charge(size);
+                self.delayed.add_to_budget(size);
                 return;
             }
             Some(ticket) => drop(self.turn.cancel_wait(ticket)),
@@ -149,9 +149,9 @@ impl Shard {
         }
     }
 
-    pub(super) fn age_delayed(&mut self, millis: u64) {
+    pub(super) fn backdate_delayed(&mut self, millis: u64) {
         self.begin_turn();
-        self.delayed.age(millis, |DelayedMessage { due: at, message, client_id, identity, .. }| {
+        self.delayed.backdate_restored(millis, |DelayedMessage { due: at, message, client_id, identity, .. }| {
             let put = |_| records::put_delayed(message, *at, client_id, identity, self.shared.clock());
             self.journal.ops.extend(self.shared.store.as_ref().map(put));
         });

@@ -65,7 +65,7 @@ impl Shard {
             done.fail(); // a full queue has lost messages whose publishers were already accepted
         }
         if let Some(transaction) = transaction {
-            self.journal.join(transaction, self.worker, mark);
+            self.journal.join_transaction(transaction, self.worker, mark);
             self.flush_soon();
         }
         self.confirm_after_commit(done);
@@ -156,7 +156,7 @@ impl Shard {
     }
 
     /// Sends queued messages, then retained messages, as far as the write buffer has capacity.
-    pub(super) fn refill(&mut self, slot: u32) {
+    pub(super) fn refill_output(&mut self, slot: u32) {
         self.step(slot, |session, limits, now, out| session.pump(limits, now, out));
         for _ in 0..MAX_REPLAY_PAGES {
             if !self.can_send_now(slot) {

@@ -16,7 +16,7 @@ use crate::worker::journal::records;
 use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::parts::takeover::TransferResult;
 use crate::worker::parts::takeover::arrivals::gap_marker;
-use crate::worker::parts::takeover::claims::{plain_claim, to_owned_id};
+use crate::worker::parts::takeover::claims::{default_claim, ownership_of};
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// With a shared store: how long a departed session stays if its new owner does not confirm it.
 const SHARED_DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Microseconds after which no CONNECT waits for the previous node any more.
-const LATE_LOSS_MICROS: u64 = 1_000_000;
+const STALE_TAKEOVER_MICROS: u64 = 1_000_000;
 /// How long a session stays after it moved, and how long its new owner may take to request it.
 pub(crate) const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a session stays after the last request of an unfinished transfer. Its client was refused and tries again.
@@ -57,7 +57,7 @@ impl Shard {
         let done = Arc::new(done);
         self.begin_turn();
         self.takeovers.take_unfinished(client_id); // another node finds the session now
-        let is_late = self.is_late_loss(loss);
+        let is_late = self.is_stale_takeover(loss);
         self.decide_will(client_id, !is_late);
         // With replicas, a client gets its stored session only from this node. So it has sent no newer messages yet.
         let may_stay = self.turn.service.is_replicated() && !loss.is_clean;
@@ -65,20 +65,20 @@ impl Shard {
             self.delete_will(slot);
         }
         self.release_session(client_id, loss, &done);
-        self.outdate_pending_wills(client_id);
+        self.mark_pending_wills_outdated(client_id);
         self.wills.add_waiter(client_id, &done);
     }
 
     /// Whether the client connected to another node long ago. Its will would then arrive after its newer messages.
     /// Clocks may differ, so the age alone is not enough. In addition, no node must be waiting for this node, or this
     /// node must have been out of contact.
-    fn is_late_loss(&self, loss: Loss) -> bool {
+    fn is_stale_takeover(&self, loss: Loss) -> bool {
         let age = self.shared.hybrid_clock.now().saturating_sub(loss.epoch.0);
-        age > LATE_LOSS_MICROS && (!loss.is_awaited || self.shared.forward.may_have_been_away())
+        age > STALE_TAKEOVER_MICROS && (!loss.is_awaited || self.shared.forward.may_have_been_away())
     }
 
     fn release_session(&mut self, client_id: &str, loss: Loss, done: &Arc<oneshot::Sender<()>>) {
-        self.takeovers.record_loss(client_id, loss);
+        self.takeovers.record_ownership_loss(client_id, loss);
         let found = self.sessions.find_entry(client_id).filter(|(_, entry)| entry.epoch < loss.epoch);
         let Some((slot, entry)) = found else { return };
         if entry.move_state == MoveState::Incomplete {
@@ -98,13 +98,13 @@ impl Shard {
             if is_store_shared {
                 self.flush_departed(session, done.clone(), self.turn.now);
             }
-        } else if is_kept && self.takeovers.is_confirmed(client_id) {
+        } else if is_kept && self.takeovers.is_move_confirmed(client_id) {
             self.drop_moved(slot); // its new node ends it
         } else if self.sessions.get(session).is_some() {
             self.end_session(slot, Metric::SessionDiscarded);
             if self.turn.service.is_replicated() && is_stored {
                 self.submit(); // the session must not return with a failover
-                self.journal.moves.flush_waiters.push_back((self.journal.last(), done.clone()));
+                self.journal.moves.flush_waiters.push_back((self.journal.last_batch(), done.clone()));
             }
         }
     }
@@ -118,8 +118,8 @@ impl Shard {
             return self.schedule(POLL_INTERVAL, Command::FlushDeparted(session, done, since));
         }
         self.submit();
-        let last = self.journal.last();
-        if !self.journal.has_answered(last) {
+        let last = self.journal.last_batch();
+        if !self.journal.is_batch_finished(last) {
             self.journal.moves.flush_waiters.push_back((last, done));
         }
     }
@@ -187,7 +187,7 @@ impl Shard {
     /// Keeps a session that was about to leave, unless it was live elsewhere and has ended there. Returns whether there
     /// was one.
     pub(crate) fn keep_departing_session(&mut self, client_id: &str, outcome: TransferResult) -> bool {
-        let may_keep = !self.takeovers.is_confirmed(client_id) || outcome == TransferResult::NoResponse;
+        let may_keep = !self.takeovers.is_move_confirmed(client_id) || outcome == TransferResult::NoResponse;
         may_keep && self.sessions.find(client_id).is_some_and(|slot| self.cancel_departure(slot))
     }
 
@@ -199,7 +199,7 @@ impl Shard {
             entry.session.unnumber();
         }
         let client_id = self.sessions.client_id(slot);
-        if self.takeovers.is_confirmed(&client_id) {
+        if self.takeovers.is_move_confirmed(&client_id) {
             for granted in self.groups_of(slot) {
                 self.add_to_index(slot, &granted);
             }
@@ -232,11 +232,13 @@ impl Shard {
     /// Deletes a transferred session once the store has answered for all its messages. True if it is gone.
     pub(crate) fn try_finish_departure(&mut self, client_id: &str, epoch: Epoch, last: &mut Option<u64>) -> bool {
         let is_store_shared = self.journal.moves.is_store_shared;
-        if is_store_shared && self.takeovers.has_earlier(client_id, epoch) {
+        if is_store_shared && self.takeovers.has_earlier_transfer(client_id, epoch) {
             return false; // an earlier CONNECT is about to give up
         }
         let Some((slot, entry)) = self.sessions.find_entry(client_id) else { return true };
-        if !is_store_shared && self.arrivals.at(&self.sessions, slot).is_some_and(|arrival| arrival.is_collecting()) {
+        if !is_store_shared
+            && self.arrivals.at(&self.sessions, slot).is_some_and(|arrival| arrival.is_receiving_forwards())
+        {
             return false; // it has just arrived, and still collects messages from its previous owner
         }
         if !entry.is_departing || entry.epoch >= epoch {
@@ -245,8 +247,8 @@ impl Shard {
         if last.is_none() {
             self.flush();
         }
-        let last = *last.get_or_insert(self.journal.last());
-        let is_over = self.journal.has_answered(last);
+        let last = *last.get_or_insert(self.journal.last_batch());
+        let is_over = self.journal.is_batch_finished(last);
         if is_over {
             self.drop_moved(slot);
         }
@@ -267,14 +269,14 @@ impl Shard {
             {
                 return Err(Fetched::Busy);
             }
-        } else if fetch.is_head && !self.takeovers.may_begin(fetch) {
+        } else if fetch.is_head && !self.takeovers.may_begin_fetch(fetch) {
             return Err(Fetched::NotHere);
         }
         let found = self.sessions.find_entry(&fetch.client_id).filter(|(_, entry)| entry.epoch < fetch.epoch);
         let (slot, entry) = found.ok_or(Fetched::NotHere)?;
         let (session, is_connected) = (entry.handle(slot), entry.conn.is_some());
         // The request may continue a transfer from a failed node. If none has begun here, this session is outdated.
-        let has_begun = self.takeovers.has_begun(&fetch.client_id, fetch.epoch);
+        let has_begun = self.takeovers.has_fetch_begun(&fetch.client_id, fetch.epoch);
         if !(fetch.is_head || fetch.is_drained || has_begun) {
             return Err(Fetched::NotHere);
         }
@@ -300,7 +302,7 @@ impl Shard {
         }
         let mut page = MovingPage { wall: clock.wall, ..MovingPage::default() };
         if fetch.is_head {
-            self.write_head(slot, fetch, clock, &mut page);
+            self.write_session_record(slot, fetch, clock, &mut page);
         }
         if fetch.is_head || fetch.is_drained {
             page.marks.extend(self.shared.forward.unreachable(0).into_iter().map(gap_marker));
@@ -317,7 +319,7 @@ impl Shard {
 
     /// Adds the session without its messages. The record may span several pages, because clients may have many
     /// subscriptions. The remaining data follows with its last chunk.
-    fn write_head(&mut self, slot: u32, fetch: &Fetch, clock: Reading, page: &mut MovingPage) {
+    fn write_session_record(&mut self, slot: u32, fetch: &Fetch, clock: Reading, page: &mut MovingPage) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let write = || {
             let mut record = Vec::new();
@@ -331,7 +333,7 @@ impl Shard {
             page.epoch = entry.epoch;
             page.received = entry.session.received_ids().map(mqtt::PacketId::get).collect();
             page.marks = self.watermarks_of(slot);
-            page.unfetched = self.takeovers.late().unfetched(&fetch.client_id);
+            page.unfetched = self.takeovers.late_message_sources().fetch_position(&fetch.client_id);
         }
     }
 
@@ -349,7 +351,7 @@ impl Shard {
         self.begin_turn();
         let Some(entry) = self.sessions.get(session).filter(|entry| entry.is_departing) else { return };
         let client_id = entry.session.client_id();
-        let timeout = if self.takeovers.is_confirmed(client_id) { DEPARTURE_TIMEOUT } else { UNFINISHED_TIMEOUT };
+        let timeout = if self.takeovers.is_move_confirmed(client_id) { DEPARTURE_TIMEOUT } else { UNFINISHED_TIMEOUT };
         match self.takeovers.idle_time(client_id, self.turn.now) {
             Some(silence) if silence < timeout => self.schedule(timeout - silence, Command::CheckDeparture(session)),
             _ => self.queue_unclaimed(session),
@@ -376,7 +378,7 @@ impl Shard {
         Some(Claim {
             needs_registrar: true,
             is_orphan: true,
-            ..plain_claim(to_owned_id(entry), entry.session.expiry())
+            ..default_claim(ownership_of(entry), entry.session.expiry())
         })
     }
 
@@ -396,7 +398,7 @@ impl Shard {
         let (in_flight, _, queued, _) = entry.session.depths();
         let lost = (in_flight + queued) as u64;
         let client_id = entry.session.client_id().clone();
-        if self.takeovers.is_confirmed(&client_id) {
+        if self.takeovers.is_move_confirmed(&client_id) {
             return self.drop_moved(session.slot); // the new owner has the messages, but confirmed that too late
         }
         tracing::warn!(client = &*client_id, lost, "deleted a session that another node owns and did not request");
@@ -406,14 +408,14 @@ impl Shard {
     }
 
     /// Whether another node has claimed a session without fetching it. The session would end with this node.
-    pub(crate) fn is_unfetched(&self, entry: &Entry) -> bool {
+    pub(crate) fn is_claimed_but_not_fetched(&self, entry: &Entry) -> bool {
         entry.is_departing
             && !self.turn.service.is_replicated()
-            && !self.takeovers.is_confirmed(entry.session.client_id())
+            && !self.takeovers.is_move_confirmed(entry.session.client_id())
     }
 
     /// Handles the sessions that are still here after their offer. This node takes them back if no other node has them.
-    pub(crate) fn finish_offer(&mut self, sessions: Vec<(Owned, Moved)>) {
+    pub(crate) fn finish_session_offer(&mut self, sessions: Vec<(Owned, Moved)>) {
         for (Owned { client_id, epoch, .. }, moved) in sessions {
             let is_unchanged = |(_, entry): &(u32, &Entry)| entry.epoch == epoch && entry.conn.is_none();
             let Some((slot, entry)) = self.sessions.find_entry(&client_id).filter(is_unchanged) else { continue };
@@ -429,13 +431,13 @@ impl Shard {
         }
     }
 
-    pub(crate) fn delete_offered(&mut self, Owned { client_id, epoch, .. }: &Owned) -> Deletion {
+    pub(crate) fn delete_offered_session(&mut self, Owned { client_id, epoch, .. }: &Owned) -> Deletion {
         let Some(slot) = self.sessions.find(client_id) else { return Deletion::Deleted };
         if !self.sessions.at(slot).is_some_and(|entry| entry.is_departing && entry.epoch < *epoch) {
             return Deletion::Refused;
         }
         self.delete_will(slot); // its new owner has it
-        self.discard_copy(slot);
+        self.discard_duplicate_session(slot);
         self.counters.inc(Metric::SessionMoved);
         Deletion::Deleted
     }
@@ -451,7 +453,7 @@ impl Shard {
     }
 
     /// Like [`Self::keep_departing_session`], under a new epoch that keeps earlier claims from fetching the session.
-    pub(crate) fn keep_under_epoch(&mut self, client_id: &str, outcome: TransferResult, epoch: Epoch) -> bool {
+    pub(crate) fn keep_with_new_epoch(&mut self, client_id: &str, outcome: TransferResult, epoch: Epoch) -> bool {
         let is_kept = self.keep_departing_session(client_id, outcome);
         if is_kept && let Some(entry) = self.sessions.by_id_mut(client_id) {
             entry.epoch = entry.epoch.max(epoch);

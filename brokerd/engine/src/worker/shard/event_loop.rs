@@ -35,7 +35,7 @@ impl Shard {
         }
         if self.wakeup.sweep.0 <= self.turn.now {
             self.sweep();
-            self.review_routinely();
+            self.run_periodic_reviews();
         }
         self.end_turn();
         if self.has_more_work() {
@@ -75,7 +75,7 @@ impl Shard {
         }
         if self.turn.flush_requests > 0 || self.indexing.is_behind() {
             self.flush();
-            self.index_postponed();
+            self.apply_postponed_index_changes();
         }
         // Stop the timing of a turn without output. Otherwise it would include the sleep.
         self.turn.stopwatch.cancel();
@@ -85,16 +85,16 @@ impl Shard {
     }
 
     /// Makes postponed index changes, a few for each client in turn.
-    fn index_postponed(&mut self) {
+    fn apply_postponed_index_changes(&mut self) {
         let mut left = MAX_CHANGES_PER_TURN;
         while left > 0
             && let Some(late) = self.indexing.postponed.pop_front()
         {
             let most = left.min(MAX_CHANGES_PER_CLIENT);
             let (session, done) = match late {
-                PostponedWork::Subscribe(making) => (Some(making.session), self.activate_some(*making, most)),
-                PostponedWork::Unsubscribe(ending) => (Some(ending.session), self.unsubscribe_some(ending, most)),
-                PostponedWork::Unindex(slot, gone) => (None, self.unindex_some(slot, gone, most)),
+                PostponedWork::Subscribe(making) => (Some(making.session), self.continue_subscribe(*making, most)),
+                PostponedWork::Unsubscribe(ending) => (Some(ending.session), self.continue_unsubscribe(ending, most)),
+                PostponedWork::Unindex(slot, gone) => (None, self.continue_unindex(slot, gone, most)),
                 PostponedWork::Deferred(session) => (Some(session), left),
             };
             left -= done;
@@ -108,7 +108,7 @@ impl Shard {
         if !self.wakeup.runs_timers() {
             return None;
         }
-        let others = [self.intake.rate_limits.resume_timers.next_due(), self.backpressure.first_check()];
+        let others = [self.intake.rate_limits.resume_timers.next_due(), self.backpressure.next_check_time()];
         [self.timers.next_due(), self.delayed.next_due()].into_iter().chain(others).flatten().min()
     }
 
@@ -234,7 +234,7 @@ impl Shard {
             Command::Redistribute => self.redistribute(),
             Command::Reassigned { key, count, outcome } => self.finish_reassign(key, count, outcome),
             Command::SettleGroupRow(id, outcome) => {
-                self.count_unstored(outcome.is_refusal().into());
+                self.count_store_refusals(outcome.is_refusal().into());
                 self.settle_row(id);
             }
             Command::Unpark => self.unpark(),
@@ -264,8 +264,8 @@ impl Shard {
                 self.counters.inc(Metric::DelayedAdopted);
                 self.restore_delayed(stored);
             }
-            Command::AgeDelayed(millis) => self.age_delayed(millis),
-            Command::AgeSessions(millis, sessions) => self.age_sessions(millis, &sessions),
+            Command::AgeDelayed(millis) => self.backdate_delayed(millis),
+            Command::AgeSessions(millis, sessions) => self.age_restored_sessions(millis, &sessions),
             Command::SaveAll => {
                 self.begin_turn();
                 self.sessions.slots_where(|_| true).into_iter().for_each(|slot| self.save_session(slot));

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::parts::exclusives::Reservation;
-use crate::worker::parts::takeover::claims::plain_claim;
+use crate::worker::parts::takeover::claims::default_claim;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
@@ -196,7 +196,7 @@ impl Shard {
 
 fn exclusive_claim(key: &Arc<str>, client_id: &str) -> Claim {
     let owned = Owned { client_id: key.clone(), epoch: Epoch(0), holder: Holder::of(client_id) };
-    Claim { needs_registrar: true, ..plain_claim(owned, 0) }
+    Claim { needs_registrar: true, ..default_claim(owned, 0) }
 }
 
 /// Refuses a subscription. If it replaces an earlier one, the session keeps that.

@@ -11,12 +11,12 @@ use store::{Op, Receipts, SessionHead};
 use crate::worker::mailbox::command::Command;
 use crate::worker::parts::outbox::Receivers;
 use crate::worker::parts::outbox::outbox_receipts::OutboxReceipts;
-use crate::worker::parts::takeover::recovered::Recovered;
+use crate::worker::parts::takeover::recovered::RecoveredState;
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::shard::Shard;
 
 impl Shard {
-    pub(crate) fn apply_service(&mut self) {
+    pub(crate) fn apply_service_state(&mut self) {
         self.begin_turn();
         if self.turn.service == Service::Refusing {
             let needs_majority =
@@ -167,7 +167,7 @@ impl Shard {
         self.refuse_rows(|_| true);
         self.outbox.clear();
         self.outbox_receipts = OutboxReceipts::default();
-        self.recovered = Recovered::default();
+        self.recovered = RecoveredState::default();
         self.evict_pending();
         self.delayed.clear();
     }

@@ -59,11 +59,11 @@ impl Shard {
     /// Reports whether everything that this worker has changed so far is committed, with replicas on both nodes.
     pub(crate) fn when_committed(&mut self) -> oneshot::Receiver<bool> {
         let (tell, told) = oneshot::channel();
-        if self.journal.pending().is_some() || self.journal.has_failed {
+        if self.journal.pending_batch().is_some() || self.journal.has_failed {
             self.push_noop();
         }
         self.flush();
-        match self.journal.pending() {
+        match self.journal.pending_batch() {
             Some(batch) => self.journal.commit_waiters.push_back((batch, tell)),
             None => drop(tell.send(true)),
         }
@@ -114,9 +114,9 @@ impl Shard {
             if !entry.session.has_backlog() && entry.replays.is_empty() {
                 return;
             }
-            self.refill(slot);
+            self.refill_output(slot);
             if self.tracer.is_on() {
-                self.tracer.refilled_output(&self.sessions, slot);
+                self.tracer.trace_refilled_output(&self.sessions, slot);
             }
             if self.sessions.conn(slot).is_none_or(Conn::is_drained) {
                 return;
@@ -127,7 +127,7 @@ impl Shard {
     /// Makes the output behind this turn's barriers wait until the store has answered.
     fn bind_barriers(&mut self) {
         let was_dirty = std::mem::take(&mut self.journal.has_submitted);
-        let pending = self.journal.pending();
+        let pending = self.journal.pending_batch();
         let mut is_held = false;
         let mut promised = std::mem::take(&mut self.turn.new_barriers);
         for session in promised.drain(..) {
@@ -206,7 +206,7 @@ impl Shard {
     /// Traces and writes the output of traced connections, and removes them from `dirty`.
     #[cold]
     fn flush_traced(&mut self, dirty: &mut Vec<SessionHandle>) {
-        if !self.tracer.concerns_any(&self.sessions, dirty.iter().map(|session| session.slot)) {
+        if !self.tracer.is_any_traced(&self.sessions, dirty.iter().map(|session| session.slot)) {
             return;
         }
         dirty.retain(|session| {

@@ -54,7 +54,8 @@ impl Shard {
     ) {
         for GroupTarget { group, target } in chosen {
             if let Target::Here(member) = target {
-                let for_group = GroupDelivery { group: group.clone(), key, hops: 0, floor: self.outbox.floor() };
+                let for_group =
+                    GroupDelivery { group: group.clone(), key, hops: 0, floor: self.outbox.lowest_open_number() };
                 if member.worker == self.worker {
                     self.deliver_to_member(message, Some(member), &for_group, None);
                 } else {
@@ -122,7 +123,7 @@ impl Shard {
                 };
                 let is_others = for_group.hops < MAX_SELECTIVE_HOPS
                     && better.is_some_and(|it| self.has_member(&for_group.group, it));
-                let has_left = entry.is_departing && self.takeovers.is_confirmed(entry.session.client_id());
+                let has_left = entry.is_departing && self.takeovers.is_move_confirmed(entry.session.client_id());
                 entry.session.is_subscribed(member.serial) && !is_others && !has_left
             })
         };
@@ -237,7 +238,7 @@ impl Shard {
 
 /// Tells a peer which groups to serve. `plain` are the peers with known plain subscribers. `flooded` are those that get all
 /// messages, because this node is not in sync with them.
-pub(crate) fn share_for_peer(
+pub(crate) fn group_assignment_for_peer(
     peer: PeerSlot,
     plain: PeerSet,
     flooded: PeerSet,

@@ -46,7 +46,7 @@ impl Shard {
     /// any.
     pub(super) fn set_member_offline(&mut self, slot: u32) {
         self.set_presence(slot, Presence::Away);
-        self.shed_to_members(slot, Presence::Behind, true);
+        self.reassign_to_other_members(slot, Presence::Behind, true);
         self.track_offline_member(slot, false);
     }
 
@@ -100,14 +100,14 @@ impl Shard {
             self.schedule_member_check(member);
         }
         if is_behind && queued > 0 {
-            self.shed_to_members(member.slot, Presence::Ready, false);
+            self.reassign_to_other_members(member.slot, Presence::Ready, false);
             self.check_queue(member.slot); // its publishers no longer need to wait
         }
     }
 
     /// Gives a member's waiting messages to other members. This applies to groups with another member of at least this
     /// presence. `in_flight` includes unacknowledged messages.
-    fn shed_to_members(&mut self, slot: u32, presence: Presence, in_flight: bool) {
+    fn reassign_to_other_members(&mut self, slot: u32, presence: Presence, in_flight: bool) {
         // The former node of a session that is not settled may have the same messages.
         let Some(entry) = self.sessions.at(slot).filter(|entry| entry.move_state == MoveState::Settled) else { return };
         let granted = entry.session.shared_subscriptions().filter(|granted| self.has_member(&granted.filter, presence));
@@ -181,7 +181,7 @@ impl Shard {
     /// ones.
     pub(super) fn finish_reassign(&mut self, parting: (Sid, u64), count: u64, outcome: Outcome) {
         if outcome.is_refusal() {
-            self.count_unstored(count);
+            self.count_store_refusals(count);
         }
         if let Some(gone) = self.members.end_reassign(parting)
             && let Some(slot) = self.sessions.find_by_sid(parting.0)
@@ -258,7 +258,8 @@ impl Shard {
 
     /// Starts a task that reads the message bodies of offline members from the store. Returns whether there are any.
     fn load_member_bodies(&mut self) -> bool {
-        let members = self.members.take_unloaded(&self.sessions, |entry| self.takeovers.is_unsettled(entry));
+        let members =
+            self.members.take_members_to_load(&self.sessions, |entry| self.takeovers.is_moving_or_claimed(entry));
         let has_any = !members.is_empty();
         if has_any {
             self.shared.mailboxes.get(self.worker).spawn(Task::LoadMembers(members));
@@ -285,7 +286,7 @@ impl Shard {
         while most > 0 && bytes > 0 && work < MAX_WORK_PER_TURN {
             let Some(slot) = self.members.next_offline(group, from) else { break };
             (work, from) = (work + 1, slot + 1);
-            if self.sessions.at(slot).is_some_and(|entry| self.takeovers.is_unsettled(entry)) {
+            if self.sessions.at(slot).is_some_and(|entry| self.takeovers.is_moving_or_claimed(entry)) {
                 continue;
             }
             let take = |entry: &mut Entry| {

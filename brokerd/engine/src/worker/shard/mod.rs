@@ -65,7 +65,7 @@ use crate::worker::parts::rule_runner::RuleRunner;
 use crate::worker::parts::sent_wills::SentWills;
 use crate::worker::parts::takeover::Takeovers;
 use crate::worker::parts::takeover::arrivals::Arrivals;
-use crate::worker::parts::takeover::recovered::Recovered;
+use crate::worker::parts::takeover::recovered::RecoveredState;
 use crate::worker::parts::tracer::Tracer;
 use crate::worker::sessions::buffers::BufferPool;
 use crate::worker::sessions::history::History;
@@ -112,7 +112,7 @@ pub(crate) struct Shard {
     outbox: Outbox,
     presence: PresenceEvents,
     outbox_receipts: OutboxReceipts,
-    recovered: Recovered,
+    recovered: RecoveredState,
     rule_runner: RuleRunner,
     takeovers: Takeovers,
     tracer: Tracer,
@@ -149,7 +149,7 @@ impl Shard {
             outbox: Outbox::new(shared.origin, worker),
             presence: PresenceEvents::new(shared.node.clone()),
             outbox_receipts: OutboxReceipts::default(),
-            recovered: Recovered::default(),
+            recovered: RecoveredState::default(),
             rule_runner: RuleRunner::new(worker, shared.node.clone(), counters.clone(), shared.traces.clone()),
             takeovers: Takeovers::new(workers),
             tracer: Tracer::new(&shared.traces),

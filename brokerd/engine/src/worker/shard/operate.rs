@@ -58,10 +58,10 @@ impl Shard {
     fn update_queue_tag(&mut self, slot: u32) {
         let (Some(entry), queues) = (self.sessions.at_mut(slot), &self.shared.settings.custom_queues) else { return };
         entry.session.tag = queues.tag_for(entry.session.client_id(), &entry.identity);
-        if entry.queue_tag() == 0 {
+        if entry.queue_limits_index() == 0 {
             return self.end_refusing(slot);
         }
-        if !queues.limits_at(entry.queue_tag()).queue.refuses(entry.session.depths().3) {
+        if !queues.limits_at(entry.queue_limits_index()).queue.refuses(entry.session.depths().3) {
             self.end_refusing(slot);
         }
         self.end_backlog(slot); // no publisher waits for a client with its own queue
@@ -71,7 +71,7 @@ impl Shard {
     pub(crate) fn reload_listeners(&mut self, place: u32) -> (Option<u32>, u64) {
         self.begin_turn();
         let (mut slots, mut closed) = (Vec::new(), 0);
-        let next = self.sessions.walk(place, LISTENER_PAGE_SIZE, |slot, _| slots.push(slot));
+        let next = self.sessions.visit_page(place, LISTENER_PAGE_SIZE, |slot, _| slots.push(slot));
         for slot in slots {
             if closed >= MAX_CLOSED_PER_TURN {
                 return (Some(slot), closed);
@@ -259,9 +259,9 @@ impl Shard {
             self.begin_review(slot);
             return Ok(());
         }
-        self.authorizer.set_operator_answers(decisions);
+        self.authorizer.set_operator_decisions(decisions);
         self.subscribe(slot, None, requested);
-        self.authorizer.set_operator_answers(None);
+        self.authorizer.set_operator_decisions(None);
         let refusal = "the client may not subscribe to this filter, or has too many subscriptions";
         self.find_subscription(slot, filter).map(drop).ok_or(refusal)
     }

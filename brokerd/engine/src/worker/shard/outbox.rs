@@ -25,7 +25,7 @@ impl Shard {
     fn full_peers(&self, topic: &str) -> Option<brokerd_base::router::PeerSet> {
         let mut matches = brokerd_base::router::Matches::default();
         self.shared.index.matches(topic, &mut matches);
-        let peers = matches.remote.union(self.shared.index.groups().sole_peers(topic, self.turn.alive));
+        let peers = matches.remote.union(self.shared.index.groups().peers_of_orphaned_groups(topic, self.turn.alive));
         self.shared.forward.is_any_congested(peers).then_some(peers)
     }
 
@@ -67,7 +67,7 @@ impl Shard {
         {
             self.pause_for_peers(from, peers);
         } else if self.outbox.is_full() {
-            self.backpressure.set_to_pause(from);
+            self.backpressure.set_slot_to_pause(from);
         }
         Routed { ticket, is_all_local: is_stored, is_in_outbox: is_stored }
     }
@@ -127,25 +127,25 @@ impl Shard {
     }
 
     fn store_row(&mut self, message: &SharedMessage, receivers: Receivers) -> Row {
-        let (row, put) = self.outbox.store(message, receivers, self.journal.last() + 1, self.shared.clock());
+        let (row, put) = self.outbox.store(message, receivers, self.journal.last_batch() + 1, self.shared.clock());
         self.push_op(put);
         row
     }
 
     /// Routes the messages whose commit has been answered, unless the node is paused.
     pub(super) fn route_outbox(&mut self) {
-        self.outbox.forget_deleted(|batch| self.journal.has_answered(batch));
+        self.outbox.forget_deleted(|batch| self.journal.is_batch_finished(batch));
         if !self.outbox.has_waiting() {
             return;
         }
         self.begin_turn();
-        let (was_full, to_pause) = (self.outbox.is_full(), self.backpressure.to_pause());
+        let (was_full, to_pause) = (self.outbox.is_full(), self.backpressure.slot_to_pause());
         while self.turn.may_route
-            && let Some(row) = self.outbox.pop(|batch| self.journal.has_answered(batch))
+            && let Some(row) = self.outbox.pop(|batch| self.journal.is_batch_finished(batch))
         {
             self.route_row(row);
         }
-        self.backpressure.set_to_pause(to_pause);
+        self.backpressure.set_slot_to_pause(to_pause);
         if was_full && !self.outbox.is_full() {
             self.resume_paused();
         }
@@ -166,7 +166,7 @@ impl Shard {
             }
             Receivers::Group(for_group) => {
                 let done = self.on_delivered(move |outcome| Command::SettleGroupRow(id, outcome));
-                let for_group = GroupDelivery { floor: self.outbox.floor(), ..for_group };
+                let for_group = GroupDelivery { floor: self.outbox.lowest_open_number(), ..for_group };
                 self.choose_other_member(&message, &for_group, Some(&done));
             }
             Receivers::All { retained_at, from, publisher, ticket } => {
@@ -186,7 +186,7 @@ impl Shard {
 
     /// Deletes a row after all receivers have answered.
     pub(super) fn settle_row(&mut self, id: MessageId) {
-        if let Some(deletion) = self.outbox.settle(id, self.journal.last() + 1) {
+        if let Some(deletion) = self.outbox.settle(id, self.journal.last_batch() + 1) {
             self.push_op(deletion);
         }
     }

@@ -27,9 +27,9 @@ impl Shard {
             match event {
                 Event::Publish(message, token) => self.publish(slot, message, token),
                 Event::Subscribe(packet_id, requested) => self.subscribe(slot, Some(packet_id), requested),
-                Event::SubscribeLong(long) => self.subscribe_long(slot, long),
+                Event::SubscribeLong(long) => self.handle_large_subscribe(slot, long),
                 Event::Unsubscribe(gone) => self.unsubscribe(slot, &gone),
-                Event::UnsubscribeLong(long) => self.unsubscribe_long(slot, long),
+                Event::UnsubscribeLong(long) => self.handle_large_unsubscribe(slot, long),
                 Event::Authenticate { begins, data } => self.authenticate(slot, begins, data),
                 Event::Close(Closing::Violation(violation)) => self.handle_violation(slot, violation, &[]),
                 Event::Close(closing) => self.close(slot, closing),

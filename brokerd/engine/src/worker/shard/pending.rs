@@ -28,9 +28,9 @@ const READ_BYTES: usize = 64 << 10;
 
 impl Shard {
     /// A waiting will must not arrive after the messages of the new connection.
-    pub(super) fn outdate_pending_wills(&mut self, client_id: &str) {
+    pub(super) fn mark_pending_wills_outdated(&mut self, client_id: &str) {
         if !self.authorizer.pending().is_empty() {
-            self.authorizer.pending().outdate_wills(client_id);
+            self.authorizer.pending().mark_wills_outdated(client_id);
             self.schedule(Duration::ZERO, Command::CheckPending);
         }
     }
@@ -93,8 +93,8 @@ impl Shard {
             PendingKind::Will { epoch, .. } => self.withdraw_will(client_id, epoch),
             PendingKind::Unread if is_allowed => {
                 self.assign_id(&mut message); // ids must rise in the order of routing
-                self.publish_detached(client_id, &identity, message, |_, _| None);
-                self.hurry_to_peers();
+                self.publish_will_or_delayed(client_id, &identity, message, |_, _| None);
+                self.end_link_delay();
             }
             PendingKind::Unread => {}
         }
@@ -131,7 +131,7 @@ impl Shard {
         }
     }
 
-    pub(super) fn rescue_last_messages(&mut self, slot: u32, closing: Closing) {
+    pub(super) fn process_input_before_close(&mut self, slot: u32, closing: Closing) {
         // Such a client is refused, or may have sent newer messages to another node.
         let is_unwanted = matches!(
             closing,
@@ -146,14 +146,14 @@ impl Shard {
         let mut rest = &bytes[..];
         while let Ok(Framed::Packet { len }) = codec::frame(rest, Some(version), &limits)
             && let Ok(packet) = codec::decode(version, &rest[..len], &limits)
-            && self.rescue_packet(slot, packet, &mut out)
+            && self.process_packet_before_close(slot, packet, &mut out)
         {
             rest = &rest[len..];
         }
     }
 
     /// Returns whether to continue with the next packet.
-    fn rescue_packet(&mut self, slot: u32, packet: Packet<'_>, out: &mut Outputs) -> bool {
+    fn process_packet_before_close(&mut self, slot: u32, packet: Packet<'_>, out: &mut Outputs) -> bool {
         let Some(entry) = self.sessions.at_mut(slot) else { return false };
         let (client_id, now) = (entry.session.client_id().clone(), self.turn.now);
         let publish = match packet {

@@ -12,7 +12,7 @@ use mqtt::{Message, MessageId, Qos, ReasonCode, Version, topic};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::worker::parts::delayed::OPERATOR;
+use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
 use crate::worker::parts::rule_runner::{RuleResult, Sender};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -91,11 +91,11 @@ impl Shard {
             self.step(session.slot, |session, _, _, out| session.received(token, out));
         }
         if self.is_store_behind() {
-            self.backpressure.set_to_pause(Some(session.slot));
+            self.backpressure.set_slot_to_pause(Some(session.slot));
         }
         match token.filter(|_| routed.ticket.is_none()) {
             // A held acknowledgement would block the later messages to this client, whose PUBACKs the batch may wait for.
-            Some(token) if self.journal.delay.delays_turn() => self.wait_for_batch(session, token),
+            Some(token) if self.journal.delay.delays_current_batch() => self.wait_for_batch(session, token),
             token => self.ack_publish(session, token, ReasonCode::Success),
         }
     }
@@ -124,7 +124,7 @@ impl Shard {
         let from = Some(session.slot);
         let is_v5 = self.sessions.get(session).is_some_and(|entry| entry.session.version() == Version::V5);
         if ruled.is_rejected {
-            self.route_outputs_alone(ruled, from);
+            self.route_only_outputs(ruled, from);
             if let Some(entry) = self.sessions.get_mut(session) {
                 entry.history.record_refusal("publish", message.topic(), "rejected", "a rule has rejected the message");
             }
@@ -143,7 +143,8 @@ impl Shard {
         if retained_at.is_none() && token.is_some() && is_v5 {
             return self.ack_publish(session, token, ReasonCode::QuotaExceeded);
         }
-        let ticket = token.map(|token| self.publish_ticket(session, token, 1)).or_else(|| self.detached_ticket(&ruled));
+        let ticket =
+            token.map(|token| self.publish_ticket(session, token, 1)).or_else(|| self.ticket_for_outputs(&ruled));
         let routed = self.route_with_outputs(ruled, from, ticket, |shard, ticket| {
             shard.route(message, message.topic(), retained_at.unwrap_or(0), from, None, ticket)
         });
@@ -231,7 +232,7 @@ impl Shard {
         let is_delayed = topic::is_delayed(message.topic());
         if is_delayed {
             let nobody = Identity::new(Principal::Anonymous, IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-            match self.schedule_delayed(OPERATOR.into(), nobody, &message) {
+            match self.schedule_delayed(OPERATOR_CLIENT_ID.into(), nobody, &message) {
                 ReasonCode::Success => {}
                 reason => return Err(reason),
             }
@@ -242,7 +243,7 @@ impl Shard {
         }
         let mut ruled = if is_delayed { None } else { self.run_rules(&message, message.topic(), Sender::Operator) };
         if let Some(ruled) = ruled.take_if(|ruled| ruled.is_rejected) {
-            self.route_outputs_alone(*ruled, None);
+            self.route_only_outputs(*ruled, None);
             return Err(ReasonCode::PayloadFormatInvalid);
         }
         if let Some(reason) = ruled.as_ref().and_then(|ruled| self.outputs_refusal(ruled)) {

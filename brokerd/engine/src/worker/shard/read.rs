@@ -66,13 +66,13 @@ impl Shard {
     /// Reads a socket once and processes all complete packets. Returns whether the read reached its limit, so that
     /// there may be more input.
     fn read_once(&mut self, slot: u32) -> bool {
-        let share = self.read_share();
+        let share = self.fair_read_size();
         let Some(entry) = self.sessions.at(slot) else { return false };
         let Some(conn) = &entry.conn else { return false };
         let partial = conn.partial.as_ref().map_or(&[][..], |partial| &partial.bytes);
         let kept = partial.len();
         if kept >= self.intake.buffer.len() / 2 {
-            return self.read_large(slot);
+            return self.read_large_packet(slot);
         }
         let end = kept + max_read_size(conn, &self.shared.overload, share.min(self.intake.buffer.len() - kept));
         self.intake.buffer[..kept].copy_from_slice(partial);
@@ -82,21 +82,21 @@ impl Shard {
                 self.begin_turn(); // after the read, so that leases are checked against the current time
                 let buffer = std::mem::take(&mut self.intake.buffer);
                 let used = self.handle_input(slot, &buffer[..kept + read], framing);
-                self.keep_partial(slot, &buffer[used..kept + read], used > 0);
+                self.keep_partial_packet(slot, &buffer[used..kept + read], used > 0);
                 self.intake.buffer = buffer;
-                return self.set_greedy(slot, is_full);
+                return self.set_hit_read_limit(slot, is_full);
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => self.clear_eof(slot),
             Err(error) if error.kind() == ErrorKind::Interrupted => return true,
             Err(error) => self.handle_read_error(slot, &error),
         }
-        self.set_greedy(slot, false)
+        self.set_hit_read_limit(slot, false)
     }
 
     /// Reads more of a packet that is larger than the read buffer. The memory grows with the received data, not with
     /// the length in the packet's header.
-    fn read_large(&mut self, slot: u32) -> bool {
-        let end = self.read_share();
+    fn read_large_packet(&mut self, slot: u32) -> bool {
+        let end = self.fair_read_size();
         let Some(conn) = self.sessions.conn_mut(slot) else {
             return false;
         };
@@ -105,9 +105,9 @@ impl Shard {
             match conn.transport.try_read(&mut self.intake.buffer[..end]) {
                 Ok(taken) => taken,
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
-                    self.restore_partial(slot, partial);
+                    self.restore_partial_packet(slot, partial);
                     self.clear_eof(slot);
-                    return self.set_greedy(slot, false) || error.kind() == ErrorKind::Interrupted;
+                    return self.set_hit_read_limit(slot, false) || error.kind() == ErrorKind::Interrupted;
                 }
                 Err(error) => {
                     self.handle_read_error(slot, &error);
@@ -122,10 +122,10 @@ impl Shard {
             partial.drain(..used);
             partial.shrink_to_fit();
         }
-        self.restore_partial(slot, partial);
-        self.account_partial(slot, used > 0);
+        self.restore_partial_packet(slot, partial);
+        self.update_partial_memory(slot, used > 0);
         self.after_packets(slot);
-        self.set_greedy(slot, is_full)
+        self.set_hit_read_limit(slot, is_full)
     }
 
     /// The read found nothing, not even the end of the stream. The reported end belonged to a previous socket in this
@@ -143,7 +143,7 @@ impl Shard {
         self.close(slot, Closing::Lost);
     }
 
-    pub(super) fn restore_partial(&mut self, slot: u32, partial: Vec<u8>) {
+    pub(super) fn restore_partial_packet(&mut self, slot: u32, partial: Vec<u8>) {
         if let Some(conn) = self.sessions.conn_mut(slot) {
             conn.partial.get_or_insert_default().bytes = partial;
         }
@@ -151,7 +151,7 @@ impl Shard {
 
     /// Keeps the start of an incomplete packet. An idle connection keeps no memory. `is_another` means that a complete
     /// packet preceded it.
-    pub(super) fn keep_partial(&mut self, slot: u32, rest: &[u8], is_another: bool) {
+    pub(super) fn keep_partial_packet(&mut self, slot: u32, rest: &[u8], is_another: bool) {
         if let Some(conn) = self.sessions.conn_mut(slot) {
             if !rest.is_empty() {
                 let partial = conn.partial.get_or_insert_default();
@@ -161,7 +161,7 @@ impl Shard {
                 partial.bytes = Vec::new();
             }
         }
-        self.account_partial(slot, is_another);
+        self.update_partial_memory(slot, is_another);
         self.after_packets(slot);
     }
 
@@ -266,7 +266,7 @@ impl Shard {
         let bytes = std::mem::take(&mut partial.bytes);
         self.begin_turn();
         let used = self.handle_input(session.slot, &bytes, 0);
-        self.keep_partial(session.slot, &bytes[used..], used > 0);
+        self.keep_partial_packet(session.slot, &bytes[used..], used > 0);
         self.resume_reading(session.slot);
     }
 
@@ -291,7 +291,7 @@ impl Shard {
     }
 
     /// Updates the memory of a connection's incomplete packet. `is_another` means that this packet is a new one.
-    fn account_partial(&mut self, slot: u32, is_another: bool) {
+    fn update_partial_memory(&mut self, slot: u32, is_another: bool) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -318,7 +318,7 @@ impl Shard {
     /// Closes connections with the oldest incomplete packets until the rest is within the limit.
     pub(crate) fn close_oldest_partials(&mut self) {
         loop {
-            let excess = self.intake.partials.lock().pop_excess();
+            let excess = self.intake.partials.lock().evict_oldest_over_limit();
             let Some(holder) = excess else { return };
             self.counters.inc(Metric::PartialDropped);
             match holder {
@@ -337,12 +337,12 @@ impl Shard {
     }
 
     /// The equal share per read of clients that send constantly.
-    pub(super) fn read_share(&self) -> usize {
+    pub(super) fn fair_read_size(&self) -> usize {
         (MAX_BYTES_PER_TURN / self.intake.greedy_count.max(1)).max(MIN_READ_SHARE).min(self.intake.buffer.len())
     }
 
     /// Records whether a read reached its limit, and returns the same value.
-    fn set_greedy(&mut self, slot: u32, is_greedy: bool) -> bool {
+    fn set_hit_read_limit(&mut self, slot: u32, is_greedy: bool) -> bool {
         let conn = self.sessions.conn_mut(slot);
         if let Some(conn) = conn.filter(|conn| conn.is_greedy != is_greedy) {
             conn.is_greedy = is_greedy;
@@ -428,13 +428,13 @@ impl Shard {
         if self.shared.settings.has_replicas {
             let pause = self.shared.forward.last_pause();
             if std::mem::replace(&mut self.wakeup.last_suspension, pause) != pause {
-                self.close_all_unread();
+                self.close_all_after_suspension();
             }
         }
     }
 
     #[cold]
-    fn close_all_unread(&mut self) {
+    fn close_all_after_suspension(&mut self) {
         self.begin_turn();
         let slots = self.sessions.slots_where(|entry| entry.conn.is_some());
         if !slots.is_empty() {

@@ -70,7 +70,7 @@ impl Shard {
         }
         let (was_connected, detached_at) = (record.detached_at.is_none(), record.detached_at.unwrap_or(clock.wall));
         let (identity, kept) = records::from_record(record, clock);
-        let messages = head.queue.into_iter().map(|waiting| kept_message(waiting, clock));
+        let messages = head.queue.into_iter().map(|waiting| to_message_meta(waiting, clock));
         let session = Session::restore(client_id, kept, head.received, messages, clock.now);
         self.counters.inc(Metric::SessionRestored);
         let (slot, version) =
@@ -143,9 +143,9 @@ impl Shard {
     }
 
     /// The first message after `after` without a body, if the session is still offline.
-    pub(crate) fn next_to_load(&mut self, session: SessionHandle, after: u64) -> Option<(Sid, u64)> {
+    pub(crate) fn next_unloaded_message(&mut self, session: SessionHandle, after: u64) -> Option<(Sid, u64)> {
         let entry = self.sessions.get(session).filter(|entry| entry.conn.is_none())?;
-        if self.takeovers.is_unsettled(entry) {
+        if self.takeovers.is_moving_or_claimed(entry) {
             self.track_offline_member(session.slot, true); // the move or the CONNECT may fail
             return None;
         }
@@ -169,10 +169,10 @@ impl Shard {
 
     /// Handles a session number that the store reserved after the CONNECT had been refused. The claim deleted the
     /// client's earlier stored session, so that session must end.
-    pub(crate) fn drop_late_reservation(&mut self, client_id: &str, sid: Sid, epoch: Epoch) {
+    pub(crate) fn drop_late_reserved_sid(&mut self, client_id: &str, sid: Sid, epoch: Epoch) {
         self.begin_turn();
         if let Some(slot) = self.sessions.find_if(client_id, |entry| entry.sid().is_some_and(|kept| kept < sid)) {
-            self.prepare_existing(slot, true);
+            self.prepare_existing_session(slot, true);
         }
         self.push_op(Op::DropSession { sid, epoch: epoch.0 });
     }
@@ -226,7 +226,7 @@ impl Shard {
         up_to
     }
 
-    pub(super) fn age_sessions(&mut self, millis: u64, restored_sessions: &[RestoredSession]) {
+    pub(super) fn age_restored_sessions(&mut self, millis: u64, restored_sessions: &[RestoredSession]) {
         self.begin_turn();
         for RestoredSession { sid, detached_at, last_seq } in restored_sessions {
             let Some(slot) = self.sessions.find_by_sid(*sid) else { continue };
@@ -250,13 +250,13 @@ impl Shard {
         let mut message = Arc::unwrap_or_clone(kept.message);
         message.expires_at = kept.expires_at.map(|at| clock.to_time(at));
         let identity = self.authorizer.policy().detach_login(&records::identity(kept.principal, kept.ip), &mut message);
-        self.delayed.charge(message.heap_size());
+        self.delayed.add_to_budget(message.heap_size());
         message.id = kept.id;
         self.delayed.push(clock.to_time(kept.due), message, (*kept.client_id).into(), identity);
     }
 }
 
-fn kept_message(waiting: Waiting, clock: Reading) -> MessageMeta {
+fn to_message_meta(waiting: Waiting, clock: Reading) -> MessageMeta {
     let stage = match waiting.packet_id {
         None => Stage::Queued,
         Some(id) if waiting.is_released => Stage::Released(id),

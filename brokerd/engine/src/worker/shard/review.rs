@@ -12,7 +12,7 @@ use platform::hash::HashMap;
 
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::{Command, QueryPurpose};
-use crate::worker::parts::authorizer::review::{Findings, priority};
+use crate::worker::parts::authorizer::review::{ReviewOutcome, priority};
 use crate::worker::parts::client_log::REVOKED;
 use crate::worker::parts::delayed::DelayedMessage;
 use crate::worker::sessions::entry::Entry;
@@ -65,7 +65,7 @@ impl Shard {
     }
 
     /// Reviews the next connected clients, because a backend does not announce its changes. Call it once a second.
-    pub(super) fn review_routinely(&mut self) {
+    pub(super) fn run_periodic_reviews(&mut self) {
         if self.authorizer.add_routine_reviews(&self.sessions, self.turn.now) {
             self.begin_turn();
             self.start_reviews();
@@ -113,7 +113,7 @@ impl Shard {
     }
 
     fn finish_review(&mut self, slot: u32, is_final: bool) {
-        self.unpin_review_answers(slot);
+        self.unpin_authz_answers(slot);
         match self.sessions.at(slot).filter(|_| !is_final) {
             Some(entry) => self.authorizer.reviews().fail(slot, priority(entry)),
             None => self.authorizer.reviews().succeed(slot),
@@ -121,16 +121,16 @@ impl Shard {
     }
 
     /// Lets the answers of a review expire.
-    pub(super) fn unpin_review_answers(&mut self, slot: u32) {
+    pub(super) fn unpin_authz_answers(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let session = entry.handle(slot);
         entry.access_mut().into_iter().for_each(|access| access.is_in_review = false);
-        entry.unpin_answers();
+        entry.unpin_authz_cache();
         self.trim_authz_cache(session);
     }
 
     /// Applies the policy and the cached answers to a session.
-    fn apply_permissions(&mut self, slot: u32, offline: Option<&DecisionCache>) -> Findings {
+    fn apply_permissions(&mut self, slot: u32, offline: Option<&DecisionCache>) -> ReviewOutcome {
         let mut findings = self.revoke_denied(slot, offline);
         if findings.are_final() || findings.is_suspended {
             self.set_on_hold(slot, findings.is_suspended);
@@ -151,8 +151,10 @@ impl Shard {
             self.save_session(slot);
             self.counters.inc(Metric::PublishAuthError);
         }
-        let split =
-            self.sessions.at(slot).map(|entry| self.authorizer.decide_postponed(entry, max_qos, now, &mut findings));
+        let split = self
+            .sessions
+            .at(slot)
+            .map(|entry| self.authorizer.split_postponed_subscriptions(entry, max_qos, now, &mut findings));
         if let Some((decided, postponed)) = split.filter(|(decided, _)| !decided.is_empty()) {
             self.add_auto_subscriptions(slot, &decided, postponed);
         }
@@ -165,12 +167,12 @@ impl Shard {
         entry.session.set_on_hold(is_on_hold);
         if !is_on_hold {
             self.set_member_online(slot);
-            self.refill(slot);
+            self.refill_output(slot);
         }
     }
 
-    fn revoke_denied(&mut self, slot: u32, offline: Option<&DecisionCache>) -> Findings {
-        let mut findings = Findings::default();
+    fn revoke_denied(&mut self, slot: u32, offline: Option<&DecisionCache>) -> ReviewOutcome {
+        let mut findings = ReviewOutcome::default();
         let Some(entry) = self.sessions.at_mut(slot).filter(|_| self.authorizer.policy().restricts_subscribers())
         else {
             return findings;
@@ -193,7 +195,7 @@ impl Shard {
         slot: u32,
         offline: Option<&DecisionCache>,
         denied: &[Granted],
-        findings: &mut Findings,
+        findings: &mut ReviewOutcome,
     ) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let forbidden = self.authorizer.forbidden_topics(entry, offline, denied, self.turn.now, findings);
@@ -211,7 +213,7 @@ impl Shard {
     pub(super) fn clean_up_revoked(&mut self, slot: u32, denied: &[Granted]) {
         let left = self.take_undelivered(slot, denied.iter().cloned(), true);
         self.reassign(slot, left);
-        self.drop_denied_messages(slot, None, denied, &mut Findings::default());
+        self.drop_denied_messages(slot, None, denied, &mut ReviewOutcome::default());
         self.counters.add(Metric::AuthorizationRevoked, denied.len() as u64);
     }
 
@@ -222,7 +224,7 @@ impl Shard {
     pub(crate) fn review_page(&mut self, place: u32) -> (Option<u32>, ReviewCounts) {
         self.begin_turn();
         let mut slots = Vec::new();
-        let mut next = self.sessions.walk(place, REVIEW_PAGE_SIZE, |slot, _| slots.push(slot));
+        let mut next = self.sessions.visit_page(place, REVIEW_PAGE_SIZE, |slot, _| slots.push(slot));
         let (mut reviewed, mut looked_at) = (ReviewCounts::default(), 0);
         for slot in slots {
             if looked_at >= REVIEW_PAGE_SIZE {
@@ -242,7 +244,7 @@ impl Shard {
             self.drop_revoked_delayed(is_meant);
         }
         let (mut slots, mut reviewed, rules) = (Vec::new(), ReviewCounts::default(), self.authorizer.policy().clone());
-        let next = self.sessions.walk(place, LOGIN_PAGE_SIZE, |slot, entry| {
+        let next = self.sessions.visit_page(place, LOGIN_PAGE_SIZE, |slot, entry| {
             if is_meant(&rules, entry.session.client_id(), &entry.identity) {
                 slots.push(slot);
             }
@@ -288,7 +290,7 @@ impl Shard {
     pub(crate) fn close_revoked_page(&mut self, place: u32) -> (Option<u32>, u64) {
         self.begin_turn();
         let (mut slots, mut closed) = (Vec::new(), 0);
-        let next = self.sessions.walk(place, REVOCATION_PAGE_SIZE, |slot, _| slots.push(slot));
+        let next = self.sessions.visit_page(place, REVOCATION_PAGE_SIZE, |slot, _| slots.push(slot));
         for slot in slots {
             if closed >= MAX_CLOSED_PER_TURN {
                 return (Some(slot), closed);

@@ -18,10 +18,10 @@ use mqtt::publisher::Publisher;
 use mqtt::{Message, MessageId, Qos, topic};
 
 use crate::worker::parts::client_log::limit_texts;
-use crate::worker::parts::delayed::OPERATOR;
+use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, Sender};
 use crate::worker::shard::Shard;
-use crate::worker::shard::groups::share_for_peer;
+use crate::worker::shard::groups::group_assignment_for_peer;
 
 #[derive(Default)]
 pub(crate) struct Routed {
@@ -42,7 +42,7 @@ impl Shard {
 
     /// Publishes a will or a delayed message, if the client still has the permission. That was last checked when the
     /// client sent the message, possibly long ago. The message already has its id. For `ticket`, see [`Self::route`].
-    pub(super) fn publish_detached(
+    pub(super) fn publish_will_or_delayed(
         &mut self,
         client_id: &str,
         identity: &Identity,
@@ -55,7 +55,7 @@ impl Shard {
             matches!(result, Recheck::Allow | Recheck::Ask(_))
         };
         let sender = match client_id {
-            OPERATOR => Some(Sender::Operator),
+            OPERATOR_CLIENT_ID => Some(Sender::Operator),
             RULE_CLIENT_ID => None,
             _ => Some(Sender::Offline(client_id, identity)),
         };
@@ -70,7 +70,7 @@ impl Shard {
         }
         let ruled = match sender.and_then(|sender| self.run_rules(&message, message.topic(), sender)) {
             Some(ruled) if ruled.is_rejected => {
-                self.route_outputs_alone(*ruled, None);
+                self.route_only_outputs(*ruled, None);
                 return Routed::default();
             }
             ruled => ruled,
@@ -80,19 +80,19 @@ impl Shard {
         let retained_at = if message.retain { self.retain(&message).unwrap_or(0) } else { 0 };
         // For No Local: the client's session may be on another node by now.
         let (own, publisher) = (self.sessions.find(client_id), Some(publisher_key(client_id)));
-        let to_pause = self.backpressure.to_pause();
+        let to_pause = self.backpressure.slot_to_pause();
         let routed = match ruled {
             None => self.route(&message, message.topic(), retained_at, own, publisher, ticket),
             Some(ruled) => {
                 let awaited = ticket(self, 1);
-                let ticket = awaited.or_else(|| self.detached_ticket(&ruled));
+                let ticket = awaited.or_else(|| self.ticket_for_outputs(&ruled));
                 let routed = self.route_with_outputs(*ruled, None, ticket, |shard, ticket| {
                     shard.route(&message, message.topic(), retained_at, own, publisher, ticket)
                 });
                 Routed { ticket: routed.ticket.and(awaited), ..routed }
             }
         };
-        self.backpressure.set_to_pause(to_pause); // the publisher is gone, so it cannot be paused
+        self.backpressure.set_slot_to_pause(to_pause); // the publisher is gone, so it cannot be paused
         routed
     }
 
@@ -245,9 +245,9 @@ impl Shard {
         self.deliver_to_groups(message, &matches.shared, key, from, ticket);
         if !peers.is_empty() {
             let told = publisher.map(|key| Arc::new(Share { key, ..Share::default() }));
-            let floor = self.outbox.floor();
+            let floor = self.outbox.lowest_open_number();
             let share = |peer, flooded| {
-                share_for_peer(peer, plain, flooded, &matches.shared, (key, floor)).or_else(|| told.clone())
+                group_assignment_for_peer(peer, plain, flooded, &matches.shared, (key, floor)).or_else(|| told.clone())
             };
             self.send_to_peers(message, retained_at, peers, ticket, from, share);
         }
@@ -316,7 +316,7 @@ impl Shard {
         ticket: Option<Ticket>,
     ) {
         if self.shared.mailboxes.is_full(worker) {
-            self.backpressure.set_to_pause(from);
+            self.backpressure.set_slot_to_pause(from);
         }
         let (message, subscribers) = (message.clone(), subscribers.into());
         let delivery = router::Delivery { message, subscribers, shared, publisher: 0 };
@@ -390,7 +390,7 @@ impl Shard {
     }
 
     /// Ends the link delay when a publisher disconnects. Its next messages may come through another node, and would overtake.
-    pub(super) fn hurry_to_peers(&mut self) {
+    pub(super) fn end_link_delay(&mut self) {
         let peers = self.turn.delayed_peers.intersection(self.turn.up).union(self.turn.peers_waiting);
         if !peers.is_empty() {
             (self.turn.peers_waiting, self.turn.urgent_peers) = (peers, peers);
@@ -398,7 +398,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn count_unstored(&self, messages: u64) {
+    pub(crate) fn count_store_refusals(&self, messages: u64) {
         self.counters.add(Metric::MessagesDropped, messages);
         self.counters.add(Metric::StoreRefused, messages);
     }

@@ -43,13 +43,13 @@ impl Shard {
 
         if let Sender::Connected(slot) = sender
             && let Some(session) = self.sessions.handle(slot)
-            && self.rule_runner.charge((Some(session), self.turn.now), steps)
+            && self.rule_runner.spend_step_budget((Some(session), self.turn.now), steps)
         {
             self.counters.inc(Metric::RulesDeferred);
             self.indexing.postpone(PostponedWork::Deferred(session));
             self.flush_soon();
         }
-        if matches!(sender, Sender::Offline(..)) && self.rule_runner.charge((None, self.turn.now), steps) {
+        if matches!(sender, Sender::Offline(..)) && self.rule_runner.spend_step_budget((None, self.turn.now), steps) {
             // One client can make many delayed messages due at once. The pause lasts about as long as the work.
             const STEPS_PER_MILLISECOND: u64 = 4000;
             let pause = 1 + steps as u64 / STEPS_PER_MILLISECOND;
@@ -91,15 +91,15 @@ impl Shard {
     }
 
     /// A ticket for outputs without a waiting publisher. Peers must confirm them, so that they survive a broken link.
-    pub(super) fn detached_ticket(&mut self, ruled: &RuleResult) -> Option<Ticket> {
+    pub(super) fn ticket_for_outputs(&mut self, ruled: &RuleResult) -> Option<Ticket> {
         let is_needed = ruled.outputs.iter().any(|output| output.message.qos != Qos::AtMostOnce);
         is_needed.then(|| self.turn.add_waiter(Waiting::Redispatched(None), 1))
     }
 
     /// Routes the outputs of a rule that has rejected the original.
-    pub(super) fn route_outputs_alone(&mut self, mut ruled: RuleResult, from: Option<u32>) {
+    pub(super) fn route_only_outputs(&mut self, mut ruled: RuleResult, from: Option<u32>) {
         self.drop_refused_outputs(&mut ruled);
-        let ticket = self.detached_ticket(&ruled);
+        let ticket = self.ticket_for_outputs(&ruled);
         self.route_with_outputs(ruled, from, ticket, |_, _| Routed::default());
     }
 
@@ -112,10 +112,11 @@ impl Shard {
         ticket: Option<Ticket>,
         route: impl FnOnce(&mut Self, &mut dyn FnMut(&mut Self, u32) -> Option<Ticket>) -> Routed,
     ) -> Routed {
-        self.backpressure.take_hit_full_peer();
-        let mut share = |shard: &mut Self, count| ticket.inspect(|ticket| shard.turn.wait_for_more(*ticket, count));
+        self.backpressure.take_full_peer_flag();
+        let mut share =
+            |shard: &mut Self, count| ticket.inspect(|ticket| shard.turn.expect_more_confirmations(*ticket, count));
         let mut routed = route(self, &mut share);
-        let (is_in_outbox, to_pause) = (routed.is_in_outbox, self.backpressure.to_pause());
+        let (is_in_outbox, to_pause) = (routed.is_in_outbox, self.backpressure.slot_to_pause());
         for output in ruled.outputs {
             let Some((message, retained_at)) = self.prepare_output(&ruled.active, output) else { continue };
             // The original is not routed again after a crash, so its outputs belong into the same commit.
@@ -130,7 +131,7 @@ impl Shard {
             routed.ticket = routed.ticket.or(of_output.ticket);
         }
         let to_pause = if self.is_congested() { from } else { to_pause };
-        self.backpressure.set_to_pause(to_pause);
+        self.backpressure.set_slot_to_pause(to_pause);
         let Some(ticket) = ticket else { return routed };
         if self.shared.store.is_some() {
             self.confirm_with_batch(Some(ticket));
@@ -146,7 +147,7 @@ impl Shard {
     pub(super) fn is_congested(&mut self) -> bool {
         let mailboxes = &self.shared.mailboxes;
         self.outbox.is_full()
-            || self.backpressure.take_hit_full_peer()
+            || self.backpressure.take_full_peer_flag()
             || (0..mailboxes.iter().len()).any(|it| mailboxes.is_full(it as u16))
     }
 

@@ -23,12 +23,12 @@ impl Shard {
     /// Whether this client has no session here, and is not connecting.
     pub(crate) fn lacks_session(&self, client_id: &str) -> bool {
         let entry = self.sessions.by_id(client_id);
-        entry.is_none_or(|entry| entry.is_departing) && !self.takeovers.pending().has(client_id)
+        entry.is_none_or(|entry| entry.is_departing) && !self.takeovers.pending_claims().has(client_id)
     }
 
     /// A CONNECT that has lost the client id must leave the session alone.
-    pub(crate) fn check_latest(&self, client_id: &str, epoch: Epoch) -> Result<(), StoreError> {
-        if self.takeovers.pending().is_superseded(client_id, epoch) {
+    pub(crate) fn check_not_superseded(&self, client_id: &str, epoch: Epoch) -> Result<(), StoreError> {
+        if self.takeovers.pending_claims().is_superseded(client_id, epoch) {
             return Err(StoreError::Unavailable("a later CONNECT takes the session".into()));
         }
         Ok(())
@@ -60,7 +60,7 @@ impl Shard {
     pub(crate) fn drop_fenced_copy(&mut self, client_id: &str, epoch: Epoch) {
         let entry = self.sessions.by_id(client_id).filter(|entry| entry.epoch <= epoch);
         if let Some(sid) = entry.and_then(|entry| entry.sid()) {
-            self.release_fenced(sid);
+            self.release_fenced_session(sid);
         }
     }
 
@@ -93,7 +93,7 @@ impl Shard {
         self.drop_outdated_session(client_id);
         let Claimed { sid, record, queue, received } = claimed;
         self.submit();
-        let last = self.journal.last();
+        let last = self.journal.last_batch();
         self.journal.moves.record_arrival(sid, last);
         let head = SessionHead {
             sid,
@@ -116,7 +116,7 @@ impl Shard {
 
     /// Sorts the queue after loading. A node that was killed while it collected messages may have stored late ones out
     /// of order.
-    pub(crate) fn sort_loaded(&mut self, client_id: &str) {
+    pub(crate) fn sort_loaded_queue(&mut self, client_id: &str) {
         self.begin_turn();
         if let Some(slot) = self.sessions.find_if(client_id, |entry| entry.conn.is_none() && !entry.is_departing) {
             self.step(slot, |session, limits, _, out| session.arrange(0, limits, out));
@@ -124,7 +124,7 @@ impl Shard {
     }
 
     /// All messages from the previous owner have arrived. Sorts them for each publisher, and removes duplicates.
-    pub(crate) fn end_collecting(&mut self, session: SessionHandle) {
+    pub(crate) fn finish_late_messages(&mut self, session: SessionHandle) {
         self.begin_turn();
         if self.sessions.get_mut(session).is_none() {
             return; // another session may have its slot
@@ -136,7 +136,7 @@ impl Shard {
 
     /// Handles sessions that another node owns, according to the store. Releases them here, and forwards their messages
     /// of this batch. Returns how many forwards are pending.
-    fn relay_fenced(&mut self, batch: u64, fenced: &[Sid]) -> usize {
+    fn relay_to_new_owners(&mut self, batch: u64, fenced: &[Sid]) -> usize {
         if !self.journal.moves.is_store_shared {
             return 0;
         }
@@ -152,7 +152,7 @@ impl Shard {
         }
         for sid in fenced {
             if !self.journal.moves.arrived_after(*sid, batch) {
-                self.release_fenced(*sid);
+                self.release_fenced_session(*sid);
             }
         }
         let count = relays.len();
@@ -166,7 +166,7 @@ impl Shard {
 
     /// Releases a session that turned out to belong to another node. This node was not notified, because it was
     /// disconnected or suspended.
-    fn release_fenced(&mut self, sid: Sid) {
+    fn release_fenced_session(&mut self, sid: Sid) {
         let Some(slot) = self.sessions.find_by_sid(sid) else { return };
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_departing) else { return };
         let session = entry.handle(slot);
@@ -185,9 +185,9 @@ impl Shard {
     }
 
     /// Accepts messages that another node had for a session of this one. `done` is dropped when they are stored.
-    pub(crate) fn take_relayed(&mut self, relayed: &Relayed, done: Arc<OnDelivered>) -> Option<RelayResult> {
+    pub(crate) fn accept_relayed(&mut self, relayed: &Relayed, done: Arc<OnDelivered>) -> Option<RelayResult> {
         self.begin_turn();
-        let is_claimed = self.takeovers.pending().has(&relayed.client_id);
+        let is_claimed = self.takeovers.pending_claims().has(&relayed.client_id);
         let Some((slot, entry)) = self.sessions.find_entry(&relayed.client_id) else {
             return Some(RelayResult::NotHere);
         };
@@ -214,7 +214,7 @@ impl Shard {
 
     /// Recently arrived sessions that match these messages, and whose queued messages have not been read for comparison
     /// yet.
-    pub(crate) fn unseen_queues(&mut self, messages: &[SharedMessage]) -> Vec<(SessionHandle, Sid)> {
+    pub(crate) fn queues_to_compare(&mut self, messages: &[SharedMessage]) -> Vec<(SessionHandle, Sid)> {
         let mut slots: Vec<u32> =
             messages.iter().flat_map(|it| self.local_subscribers(it.topic())).map(|it| it.session).collect();
         slots.sort_unstable();
@@ -228,7 +228,7 @@ impl Shard {
     }
 
     /// Delivers these messages to recently arrived sessions that lack them.
-    pub(crate) fn rematch(&mut self, messages: &[SharedMessage], done: Arc<OnDelivered>) {
+    pub(crate) fn deliver_to_arrived_sessions(&mut self, messages: &[SharedMessage], done: Arc<OnDelivered>) {
         self.begin_turn();
 
         for message in messages {
@@ -257,7 +257,7 @@ impl Shard {
             Err(_) => Some(ReasonCode::ImplementationSpecificError),
         };
         let fenced = result.map(|outcome| outcome.fenced).unwrap_or_default();
-        let relays = self.relay_fenced(number, &fenced);
+        let relays = self.relay_to_new_owners(number, &fenced);
         self.journal.moves.push_result(PendingResult {
             number,
             failure,

@@ -33,7 +33,7 @@ impl Shard {
         }
         let (before, published, dropped) = (out.wire.len(), out.tally.all_published(), out.tally.all_dropped());
         let acked = out.tally.acked;
-        let limits = match entry.queue_tag() {
+        let limits = match entry.queue_limits_index() {
             0 => &self.limits,
             own => self.shared.settings.custom_queues.limits_at(own),
         };

@@ -11,7 +11,7 @@ use store::{Batch, Done, Op, Outcome, State, Store, StoreError};
 use tokio::sync::oneshot;
 
 use crate::worker::journal::batches::{
-    Changes, CommitResult, ReadyBatch, UnreplicatedReceipts, are_plain_messages, share_bodies,
+    Changes, CommitResult, ReadyBatch, UnreplicatedReceipts, deduplicate_bodies, has_only_simple_message_ops,
 };
 use crate::worker::journal::records;
 use crate::worker::journal::transaction::Transaction;
@@ -66,7 +66,7 @@ impl Shard {
             transactions: std::mem::take(&mut journal.joined),
             is_urgent: self.turn.is_urgent,
         };
-        let is_delayed = journal.delay.delays_turn() || !journal.delay.is_empty();
+        let is_delayed = journal.delay.delays_current_batch() || !journal.delay.is_empty();
         if !is_delayed {
             journal.delay.remove_acked_ops(&mut changes.ops);
         }
@@ -89,7 +89,7 @@ impl Shard {
 
     pub(super) fn hand_to_store(&mut self, changes: Changes) {
         let Changes { number, mut ops, tickets, mut receipts, transactions, is_urgent } = changes;
-        let may_wait = !is_urgent && transactions.is_empty() && are_plain_messages(&ops);
+        let may_wait = !is_urgent && transactions.is_empty() && has_only_simple_message_ops(&ops);
         if !tickets.is_empty() {
             receipts.push(self.shared.mailboxes.new_receipt(tickets));
         }
@@ -98,8 +98,8 @@ impl Shard {
         if !receipts.is_empty() {
             journal.open_receipts.push_back((number, receipts.iter().map(Arc::downgrade).collect()));
         }
-        share_bodies(&mut ops);
-        let received = if journal.moves.is_store_shared { records::received_ops(&ops) } else { Vec::new() };
+        deduplicate_bodies(&mut ops);
+        let received = if journal.moves.is_store_shared { records::qos2_receipt_ops(&ops) } else { Vec::new() };
         let done = self.commit_callback(number, receipts, transactions.clone(), received);
         self.journal.ready.push_back(ReadyBatch { number, batch: Batch { ops, done }, transactions, may_wait });
         self.submit_ready();
@@ -226,12 +226,12 @@ impl Shard {
     /// Pauses the client of a changed session while earlier changes wait for the store.
     pub(super) const fn pause_if_store_full(&mut self, slot: u32) {
         if self.journal.is_refused {
-            self.backpressure.set_to_pause(Some(slot));
+            self.backpressure.set_slot_to_pause(Some(slot));
         }
     }
 
     /// Whether so many batches wait that clients needing the store are refused.
-    pub(crate) fn is_far_behind(&self) -> bool {
+    pub(crate) fn is_store_far_behind(&self) -> bool {
         self.journal.is_refused && self.journal.ready.len() >= MAX_WAITING_BATCHES
     }
 

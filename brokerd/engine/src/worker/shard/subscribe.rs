@@ -15,8 +15,8 @@ use mqtt::{PacketId, ReasonCode, RetainHandling, topic};
 use platform::hash::HashSet;
 
 use crate::worker::mailbox::command::AfterAuthz;
-use crate::worker::parts::authorizer::review::AutoFilter;
-use crate::worker::parts::authorizer::without_exclusive;
+use crate::worker::parts::authorizer::review::AutoSubscribeFilter;
+use crate::worker::parts::authorizer::strip_exclusive_prefix;
 use crate::worker::parts::indexing::{
     MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, PendingSuback, PostponedWork, SubscribeProgress, UnsubscribeProgress,
 };
@@ -47,21 +47,24 @@ impl Shard {
         let session = entry.handle(slot);
         let making =
             SubscribeProgress { session, requested: requested.into_iter(), remainder: None, suback, version: 0 };
-        self.activate_some(making, most);
+        self.continue_subscribe(making, most);
     }
 
     /// Handles a SUBSCRIBE that is too large for one step.
-    pub(super) fn subscribe_long(&mut self, slot: u32, long: Box<FilterBatch>) {
+    pub(super) fn handle_large_subscribe(&mut self, slot: u32, long: Box<FilterBatch>) {
         self.counters.inc(Metric::SubscribeReceived);
         let Some(entry) = self.sessions.at(slot) else { return };
         let suback = PendingSuback::new(Some(long.packet_id), entry.epoch, 0, HashSet::default());
         let (session, requested) = (entry.handle(slot), Vec::new().into_iter());
         let most = self.indexing.reserve(MAX_CHANGES_PER_TURN);
-        self.activate_some(SubscribeProgress { session, requested, remainder: Some(long), suback, version: 0 }, most);
+        self.continue_subscribe(
+            SubscribeProgress { session, requested, remainder: Some(long), suback, version: 0 },
+            most,
+        );
     }
 
     /// Activates up to `most` subscriptions, and postpones the rest. Returns how many were processed.
-    pub(super) fn activate_some(&mut self, mut making: SubscribeProgress, most: usize) -> usize {
+    pub(super) fn continue_subscribe(&mut self, mut making: SubscribeProgress, most: usize) -> usize {
         let (session, slot) = (making.session, making.session.slot);
         self.end_refusing(slot);
         let mut count = 0;
@@ -210,7 +213,7 @@ impl Shard {
         if !is_waiting {
             self.resume_reading(session.slot);
             // The requesting connection has ended, but the session keeps the subscription.
-            return self.refill(session.slot);
+            return self.refill_output(session.slot);
         }
         let filters = answer.filters.iter().map(|(filter, qos)| (filter, *qos));
         self.publish_subscriptions(session.slot, "subscribed", filters);
@@ -220,7 +223,7 @@ impl Shard {
             self.step(session.slot, |session, _, _, out| session.suback(packet_id, &answer.codes, out));
         }
         self.resume_reading(session.slot);
-        self.refill(session.slot);
+        self.refill_output(session.slot);
     }
 
     pub(super) fn unsubscribe(&mut self, slot: u32, gone: &[Granted]) {
@@ -240,14 +243,14 @@ impl Shard {
     }
 
     /// Handles an UNSUBSCRIBE that is too large for one step.
-    pub(super) fn unsubscribe_long(&mut self, slot: u32, remainder: Box<FilterBatch>) {
+    pub(super) fn handle_large_unsubscribe(&mut self, slot: u32, remainder: Box<FilterBatch>) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let (session, epoch) = (entry.handle(slot), entry.epoch);
-        self.unsubscribe_some(UnsubscribeProgress { session, epoch, remainder }, MAX_CHANGES_PER_CLIENT);
+        self.continue_unsubscribe(UnsubscribeProgress { session, epoch, remainder }, MAX_CHANGES_PER_CLIENT);
     }
 
     /// Ends up to `most` subscriptions, and postpones the rest. Returns how many were processed.
-    pub(super) fn unsubscribe_some(&mut self, mut ending: UnsubscribeProgress, most: usize) -> usize {
+    pub(super) fn continue_unsubscribe(&mut self, mut ending: UnsubscribeProgress, most: usize) -> usize {
         let UnsubscribeProgress { session, epoch, .. } = ending;
         // The requesting connection has ended. The client got no UNSUBACK, so it will repeat the request.
         if !self.sessions.get(session).is_some_and(|entry| entry.conn.is_some() && entry.epoch == epoch) {
@@ -287,7 +290,7 @@ impl Shard {
             self.unindex(slot, &granted.filter);
         }
         let room = self.indexing.reserve(MAX_CHANGES_PER_TURN);
-        let taken = self.unindex_some(slot, gone, room);
+        let taken = self.continue_unindex(slot, gone, room);
         self.indexing.changes -= room - taken;
         if self.indexing.is_behind() {
             self.flush_soon();
@@ -295,7 +298,7 @@ impl Shard {
     }
 
     /// Removes up to `most` subscriptions, and postpones the rest. Returns how many it has visited.
-    pub(super) fn unindex_some(&mut self, slot: u32, mut gone: Ended, most: usize) -> usize {
+    pub(super) fn continue_unindex(&mut self, slot: u32, mut gone: Ended, most: usize) -> usize {
         for count in 0..most {
             let Some(granted) = gone.next() else { return count.max(1) };
             if !granted.concerns_others() {
@@ -340,7 +343,7 @@ impl Shard {
         let (postponed, decided): (Vec<_>, _) = filters.into_iter().partition(|(filter, options)| {
             let qos = options.qos.min(self.limits.capabilities.max_qos);
             self.authorizer.policy().has_authorizers()
-                && self.authorizer.check_subscription(self.sessions.at(slot), without_exclusive(filter), qos)
+                && self.authorizer.check_subscription(self.sessions.at(slot), strip_exclusive_prefix(filter), qos)
                     == Verdict::Failed
         });
         let needs_review = !postponed.is_empty();
@@ -350,7 +353,12 @@ impl Shard {
         }
     }
 
-    pub(super) fn add_auto_subscriptions(&mut self, slot: u32, decided: &[AutoFilter], postponed: Vec<AutoFilter>) {
+    pub(super) fn add_auto_subscriptions(
+        &mut self,
+        slot: u32,
+        decided: &[AutoSubscribeFilter],
+        postponed: Vec<AutoSubscribeFilter>,
+    ) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         if let Some(access) = entry.access_mut() {
             access.postponed = postponed.into();

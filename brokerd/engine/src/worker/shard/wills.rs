@@ -222,10 +222,10 @@ impl Shard {
         self.counters.inc(Metric::PresenceEvents);
         // No publisher waits for an event, but peers must confirm it, so that it survives a broken link.
         let ticket = |shard: &mut Self, count| Some(shard.turn.add_waiter(Waiting::Redispatched(done), count));
-        let to_pause = self.backpressure.to_pause();
+        let to_pause = self.backpressure.slot_to_pause();
         let message = Arc::new(message);
         self.route(&message, message.topic(), 0, None, None, ticket);
-        self.backpressure.set_to_pause(to_pause);
+        self.backpressure.set_slot_to_pause(to_pause);
     }
 
     /// Delays the events, so that clients that reconnect soon get no `disconnected` event, as in a cluster.
@@ -257,7 +257,8 @@ impl Shard {
     pub(super) fn redeliver_will(&mut self, will: &SharedMessage) {
         self.begin_turn();
         let mut subscribers = self.local_subscribers(will.topic());
-        subscribers.retain(|one| self.sessions.handle(one.session).is_some_and(|it| self.recovered.is_recent(it)));
+        subscribers
+            .retain(|one| self.sessions.handle(one.session).is_some_and(|it| self.recovered.is_recently_recovered(it)));
         self.deliver_local(will, &subscribers, None, true);
     }
 
@@ -287,7 +288,7 @@ impl Shard {
             });
         } else if let Some(ruled) = self.run_rules(&message, message.topic(), Sender::Offline(&client_id, &identity)) {
             // The will has arrived here, but its outputs may not have left its node.
-            self.route_outputs_alone(*ruled, None);
+            self.route_only_outputs(*ruled, None);
         }
         self.wills.add_waiter(&client_id, &Arc::new(done));
     }
@@ -295,14 +296,14 @@ impl Shard {
     /// The wills and last events of up to `limit` sessions, and the slot to continue from.
     pub(crate) fn wills_to_replicate(&self, from: u32, limit: usize) -> (Vec<LastWill>, Option<u32>) {
         let mut wills = Vec::new();
-        let next = self.sessions.walk(from, limit, |_, entry| {
+        let next = self.sessions.visit_page(from, limit, |_, entry| {
             wills.extend(self.replicated_will(entry).into_iter().chain(self.presence.last_will(entry)));
         });
         (wills, next)
     }
 
     /// Publishes `disconnected` for some restored sessions that had a connection. Returns whether more are left.
-    pub(crate) fn publish_interrupted(&mut self) -> bool {
+    pub(crate) fn publish_missed_disconnects(&mut self) -> bool {
         let (interrupted, has_more) = self.presence.take_interrupted(MAX_EVENTS_PER_TURN);
         interrupted.into_iter().for_each(|(client_id, epoch)| self.publish_failure_event(&client_id, epoch));
         has_more

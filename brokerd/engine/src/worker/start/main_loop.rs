@@ -10,7 +10,7 @@ use tokio::task::LocalSet;
 
 use crate::transport::Sockets;
 use crate::worker::connect::linger::linger;
-use crate::worker::handle::{Handle, Loan};
+use crate::worker::handle::{Handle, ShardLoan};
 use crate::worker::mailbox::Mailbox;
 
 pub(crate) fn run(shard: &Handle, mailbox: &Mailbox, sockets: &mut Sockets, life: impl Future<Output = ()>) {
@@ -55,7 +55,7 @@ pub(crate) async fn run_as_task(
             continue;
         }
         let is_stopping = shard.borrow_no_clock().is_stopping();
-        let loan = (!is_stopping).then(|| Loan::new(shard, &mailbox.lent_shard));
+        let loan = (!is_stopping).then(|| ShardLoan::new(shard, &mailbox.lent_shard));
         let _ = tokio::time::timeout(rest, wake.notified()).await;
         drop(loan);
         sockets.wait(Duration::ZERO);

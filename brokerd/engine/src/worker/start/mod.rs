@@ -22,7 +22,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio_util::sync::CancellationToken;
 
-use crate::transport::{SharedThread, Sockets};
+use crate::transport::{SimulatedThread, Sockets};
 use crate::worker::connect::{attach, handshake, linger};
 use crate::worker::handle::Handle;
 use crate::worker::journal::transactions::Transactions;
@@ -183,7 +183,7 @@ fn start_task(
     ready: oneshot::Sender<std::io::Result<()>>,
 ) -> std::io::Result<()> {
     let mut sockets = Sockets::new()?;
-    let (registry, mut thread, wake) = (sockets.registry()?, SharedThread::take(), Arc::new(Notify::new()));
+    let (registry, mut thread, wake) = (sockets.registry()?, SimulatedThread::take(), Arc::new(Notify::new()));
     simulation::with(|machine| machine.watch_clients(wake.clone()));
     let mut work = Box::pin(async move {
         let shard = restore(worker, &shared, counters, restored, registry);
@@ -261,7 +261,7 @@ fn spawn_task(shard: Handle, task: Task) {
         Task::Attach(handover) => spawn_local(attach::attach_handover(shard, *handover)),
         Task::Rematch(messages, done) => spawn_local(relay::rematch(shard, messages, done)),
         Task::ResolveUnclaimed => spawn_local(unclaimed::resolve_all(shard)),
-        Task::LoadMembers(members) => spawn_local(resume::load_members(shard, members)),
+        Task::LoadMembers(members) => spawn_local(resume::load_group_member_queues(shard, members)),
         Task::Adopt(head, done) => spawn_with_reply(shared_store::adopt(shard, *head), done),
         Task::Fetch(fetch, done) => spawn_with_reply(serve::serve_page(shard, *fetch), done),
         Task::Take(owned, expiry, from, done) => {

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::worker::handle::Handle;
 use crate::worker::journal::records;
-use crate::worker::parts::takeover::arrivals::watermarks_among;
+use crate::worker::parts::takeover::arrivals::leading_watermarks;
 use crate::worker::parts::takeover::seen::DuplicateFilter;
 use crate::worker::parts::takeover::watermarks::Watermarks;
 use crate::worker::sessions::table::SessionHandle;
@@ -68,7 +68,7 @@ impl<'a> SessionBuilder<'a> {
             }
             let record = std::mem::take(&mut self.chunk);
             let mut begun = self.begin(&record, &page.received, None, clock, &mut ops).await?;
-            watermarks_among(&page.marks).for_each(|id| begun.fetched.watermarks.advance(id));
+            leading_watermarks(&page.marks).for_each(|id| begun.fetched.watermarks.advance(id));
             begun.fetched.page_watermarks = page.marks;
             begun.fetched.unfetched =
                 page.unfetched.filter(|earlier| *earlier.node != *self.shard.borrow().shared().node);
@@ -127,7 +127,7 @@ impl<'a> SessionBuilder<'a> {
         let received: Vec<PacketId> = received.iter().filter_map(|id| PacketId::new(*id)).collect();
         let mut session = Session::restore(self.client_id.clone(), kept, received.iter().copied(), [], clock.now);
         session.number();
-        self.shard.borrow_mut().unstore_outdated(&self.client_id);
+        self.shard.borrow_mut().delete_outdated_from_store(&self.client_id);
         let mut incoming = None;
         let sid = match &self.store {
             Some(store) => {

@@ -30,7 +30,7 @@ const LOG_START_DELAY: Duration = Duration::from_secs(2);
 
 /// Reads logs while the previous node waits for a failed link. The session gets newer messages meanwhile, which would
 /// overtake older ones if the link to this node failed too. Runs until it is dropped.
-pub(crate) async fn read_early<T>(shard: &Handle, session: SessionHandle) -> T {
+pub(crate) async fn read_logs_early<T>(shard: &Handle, session: SessionHandle) -> T {
     for (delay, nodes) in [
         (BUSY_RETRY_DELAY, Arrival::unreachable as fn(&Arrival) -> BTreeSet<NodeTag>),
         (LOG_START_DELAY, Arrival::senders),
@@ -56,7 +56,7 @@ async fn read_for_session(handle: &Handle, session: SessionHandle, node: NodeTag
         entries
             .iter()
             .filter(|entry| !is_sent_once(entry.message.id))
-            .for_each(|entry| shard.deliver_early(session, entry));
+            .for_each(|entry| shard.deliver_to_moving_session(session, entry));
     }
 }
 
@@ -124,7 +124,7 @@ impl LogReader {
             } else {
                 sleep(POLL_INTERVAL).await;
             }
-            self.sweep();
+            self.expire_gaps();
         }
     }
 
@@ -156,7 +156,7 @@ impl LogReader {
                         stalled_since = Instant::now();
                     }
                     sleep(POLL_INTERVAL).await;
-                    self.sweep();
+                    self.expire_gaps();
                 }
             }
         }
@@ -203,12 +203,12 @@ impl LogReader {
         async move {
             tokio::task::yield_now().await;
             if matches!(timeout(PAGE_TIMEOUT, done_rx).await, Ok(Ok(outcome)) if outcome.is_refusal()) {
-                self.shard.borrow().count_unstored(count);
+                self.shard.borrow().count_store_refusals(count);
             }
         }
     }
 
-    fn sweep(&mut self) {
+    fn expire_gaps(&mut self) {
         let shared = self.shard.borrow().shared().clone();
         self.was_unreachable = self.was_unreachable || shared.forward.unreachable(0).contains(&self.node);
         if self.swept_at.elapsed() < shared.settings.dedup_window {

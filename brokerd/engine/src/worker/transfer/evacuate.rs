@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use crate::worker::handle::Handle;
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
-use crate::worker::parts::takeover::claims::{ClaimKind, holder_of, plain_claim, to_owned_id};
+use crate::worker::parts::takeover::claims::{ClaimKind, default_claim, holder_of, ownership_of};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
@@ -19,12 +19,12 @@ use crate::worker::workers::{Cursor, Page, Workers};
 
 pub(crate) async fn accept_offer(shard: Handle, owned: Owned, session_expiry: u32, from: String) -> bool {
     let client_id = owned.client_id.clone();
-    if !shard.borrow().lacks_session(&client_id) || shard.borrow().takeovers().adopting().has(&client_id) {
+    if !shard.borrow().lacks_session(&client_id) || shard.borrow().takeovers().adoption_claims().has(&client_id) {
         return false; // or an earlier request is still trying
     }
     let until = tokio::time::Instant::now() + shard.borrow().shared().settings.connect_timeout;
     let Ok(in_progress) = queue::admit(&shard, until).await else { return false };
-    let claim = Claim { needs_registrar: true, ..plain_claim(owned, session_expiry) };
+    let claim = Claim { needs_registrar: true, ..default_claim(owned, session_expiry) };
     let (claiming, granted) = ActiveClaim::request(&shard, claim, ClaimKind::Client).await;
     if let Ok(grant) = &granted {
         // Without the session, this node answers that it has not taken it.
@@ -64,9 +64,9 @@ impl Workers {
         let offline = move |shard: &mut Shard| {
             let entry = shard.sessions().by_id(&id)?;
             let is_free = (entry.conn.is_none() || entry.is_bridge())
-                && (!entry.is_moving() || shard.is_unfetched(entry))
-                && !shard.takeovers().pending().has(&id);
-            is_free.then(|| (to_owned_id(entry), entry.session.expiry(), shard.shared().cluster.clone()))
+                && (!entry.is_moving() || shard.is_claimed_but_not_fetched(entry))
+                && !shard.takeovers().pending_claims().has(&id);
+            is_free.then(|| (ownership_of(entry), entry.session.expiry(), shard.shared().cluster.clone()))
         };
         match self.call(worker, offline).await.flatten() {
             Some((owned, session_expiry, elsewhere)) => elsewhere.give(owned, session_expiry, to.to_owned()).await,
@@ -76,8 +76,10 @@ impl Workers {
 
     /// Whether a session is about to begin or arrive on this node.
     pub async fn has_arriving(&self) -> bool {
-        self.any_worker(|shard| !shard.takeovers().pending().is_empty() || !shard.takeovers().adopting().is_empty())
-            .await
+        self.any_worker(|shard| {
+            !shard.takeovers().pending_claims().is_empty() || !shard.takeovers().adoption_claims().is_empty()
+        })
+        .await
     }
 
     /// Whether this node still stores a session that another node has claimed.

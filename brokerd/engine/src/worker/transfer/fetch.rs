@@ -55,7 +55,7 @@ impl Fetcher {
     ) -> Result<SessionBuilder<'_>, TransferResult> {
         let mut building = SessionBuilder::new(&self.shard, self.store.clone(), self.client_id.clone(), self.epoch);
         let mut fetched_epoch = self.epoch;
-        let has_ended = |epoch| self.shard.borrow().takeovers().pending().has_ended(&self.client_id, epoch);
+        let has_ended = |epoch| self.shard.borrow().takeovers().pending_claims().has_ended(&self.client_id, epoch);
         let outcome = loop {
             let page = match self.fetch_page(node, building.next_fetch(), *until).await {
                 Ok(page) => page,
@@ -64,7 +64,7 @@ impl Fetcher {
             if page.epoch != Epoch::default() {
                 fetched_epoch = page.epoch; // only one page states it
             }
-            if has_ended(fetched_epoch) || self.shard.borrow().is_newer_than_page(&self.client_id, &page) {
+            if has_ended(fetched_epoch) || self.shard.borrow().is_local_session_newer(&self.client_id, &page) {
                 break TransferResult::NotFound;
             }
             *until = (*until).max(Instant::now() + PAGE_TIMEOUT);
@@ -91,12 +91,13 @@ impl Fetcher {
     }
 
     pub(crate) fn is_superseded(&self) -> bool {
-        self.shard.borrow().takeovers().pending().is_superseded(&self.client_id, self.epoch)
+        self.shard.borrow().takeovers().pending_claims().is_superseded(&self.client_id, self.epoch)
     }
 
     /// A node that was only slow to answer may still have messages for the session.
     fn fetch_late(&self) {
-        if let Some(unfetched) = self.shard.borrow().takeovers().late().unfetched(&self.client_id) {
+        if let Some(unfetched) = self.shard.borrow().takeovers().late_message_sources().fetch_position(&self.client_id)
+        {
             drop(tokio::task::spawn_local(fetch_all_late(self.shard.clone(), unfetched.node.into())));
         }
     }

@@ -26,7 +26,7 @@ impl Fetcher {
         // Newer messages are in the queue already. They can be sorted only before the client gets them.
         let rest = async {
             loop {
-                match self.deliver_rest(node, session, &mut after, true, until).await {
+                match self.deliver_remaining_messages(node, session, &mut after, true, until).await {
                     Err(TransferResult::Unfinished) if Instant::now() < until && cluster.hears(node) => {
                         sleep(BUSY_RETRY_DELAY).await
                     }
@@ -37,7 +37,7 @@ impl Fetcher {
         let result = tokio::select! {
             biased;
             result = rest => result,
-            never = catch_up::read_early(&self.shard, session) => never,
+            never = catch_up::read_logs_early(&self.shard, session) => never,
         };
         catch_up::begin_catch_up(&self.shard, session, unreachable).await;
         let mut shard = self.shard.borrow_mut();
@@ -50,16 +50,16 @@ impl Fetcher {
             );
             shard.expect_late_messages(&self.client_id, node.into(), after);
         }
-        shard.end_collecting(session);
+        shard.finish_late_messages(session);
         shard.complete_transfer(session);
         result.is_ok()
     }
 
     /// Asks the previous node again. False if it does not answer. `after` becomes the number of the last message.
     pub(crate) async fn retry_late(&self, node: &str, session: SessionHandle, after: &mut u64, until: Instant) -> bool {
-        match self.deliver_rest(node, session, after, true, until).await {
+        match self.deliver_remaining_messages(node, session, after, true, until).await {
             Ok(()) => {
-                self.shard.borrow_mut().sort_loaded(&self.client_id);
+                self.shard.borrow_mut().sort_loaded_queue(&self.client_id);
                 self.release_source(node, None).await;
             }
             Err(outcome) => return outcome == TransferResult::NotFound, // that node no longer has the session
@@ -68,7 +68,7 @@ impl Fetcher {
     }
 
     /// Delivers the messages of `node` after number `after`, and advances `after`. See [`Fetch::is_drained`].
-    pub(crate) async fn deliver_rest(
+    pub(crate) async fn deliver_remaining_messages(
         &self,
         node: &str,
         session: SessionHandle,

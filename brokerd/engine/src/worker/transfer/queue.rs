@@ -66,7 +66,7 @@ pub(crate) async fn admit(shard: &Handle, until: Instant) -> Result<ConnectPermi
 }
 
 async fn await_permit(shard: &Handle) -> Result<ConnectPermit, NotAdmitted> {
-    let (head, attempt_ended) = shard.borrow_no_clock().takeovers_mut().connect_queue().signals();
+    let (head, attempt_ended) = shard.borrow_no_clock().takeovers_mut().connect_queue().head_lock_and_notify();
     let _first = head.lock().await;
     loop {
         match current_service(shard) {

@@ -16,18 +16,18 @@ use crate::worker::workers::{POLL_INTERVAL, Workers};
 /// the sessions that are arriving here right now, because no other node has them.
 pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: oneshot::Sender<bool>) {
     let store = shard.borrow().shared().store.clone();
-    let connecting = shard.borrow().takeovers().pending().last();
-    let adopted = shard.borrow().takeovers().adopting().last();
+    let connecting = shard.borrow().takeovers().pending_claims().last_number();
+    let adopted = shard.borrow().takeovers().adoption_claims().last_number();
     // Later claims do not count, or a client that reconnects constantly would delay all messages.
     let is_arriving = || {
         let shard = shard.borrow();
         let claims = shard.takeovers();
-        claims.pending().has_earlier(connecting) || claims.adopting().has_earlier(adopted)
+        claims.pending_claims().has_pending_up_to(connecting) || claims.adoption_claims().has_pending_up_to(adopted)
     };
     while is_arriving() {
         tokio::time::sleep(POLL_INTERVAL).await; // the caller has its own deadline
     }
-    let unread = shard.borrow_mut().unseen_queues(&messages);
+    let unread = shard.borrow_mut().queues_to_compare(&messages);
     for (session, sid) in unread {
         let Some(store) = &store else { return }; // only stored sessions are unread
         let Ok(known) = queued_ids(store, sid).await else { return };
@@ -44,7 +44,7 @@ pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: o
     let done = OnDelivered::new(move |outcome| {
         let _ = kept.send(outcome == Outcome::Done); // the caller may have given up
     });
-    shard.borrow_mut().rematch(&messages, done);
+    shard.borrow_mut().deliver_to_arrived_sessions(&messages, done);
 }
 
 pub(super) async fn queued_ids(store: &Store, sid: Sid) -> Result<Vec<CopyId>, StoreError> {
@@ -80,7 +80,7 @@ impl Workers {
         let handle = OnDelivered::new(move |outcome| {
             let _ = done_tx.send(outcome); // a worker that has ended has already answered
         });
-        match self.call(worker, move |shard| shard.take_relayed(&relayed, handle)).await {
+        match self.call(worker, move |shard| shard.accept_relayed(&relayed, handle)).await {
             Some(Some(reception)) => reception,
             Some(None) if done.await == Ok(Outcome::Done) => RelayResult::Kept,
             _ => RelayResult::NotHere, // the sender tries again, or refuses the message

@@ -76,7 +76,7 @@ impl Fetcher {
             } else if must_search && !(is_own && self.local_state() == Some((MoveState::Settled, false))) {
                 match self.find_latest().await {
                     SearchResult::Found(node) => source = Some(node),
-                    SearchResult::Busy(node) => self.await_answer(node, until).await,
+                    SearchResult::Busy(node) => self.await_slow_node(node, until).await,
                     SearchResult::Nowhere if self.is_last_claim().await => must_search = false,
                     SearchResult::Nowhere => sleep(RETRY_DELAY).await,
                 }
@@ -104,7 +104,7 @@ impl Fetcher {
     }
 
     /// Waits for the node that has held up a search. Repeating the search meanwhile would keep all members busy.
-    async fn await_answer(&self, node: String, until: Instant) {
+    async fn await_slow_node(&self, node: String, until: Instant) {
         let (cluster, began) = (self.shard.borrow().shared().cluster.clone(), Instant::now());
         let head = Fetch { is_head: true, ..self.new_fetch(Fetch::NO_MESSAGE) };
         loop {
@@ -156,7 +156,7 @@ impl Fetcher {
         await_routes(&self.shard, version).await.then_some(())?;
         barrier().await?;
         let mut last = after;
-        self.deliver_rest(node, session, &mut last, false, until).await.ok()?;
+        self.deliver_remaining_messages(node, session, &mut last, false, until).await.ok()?;
         if last > after {
             // The watermarks of this node do not cover these messages, so no outbox may route them again.
             barrier().await?;

@@ -75,18 +75,19 @@ pub(crate) async fn load_all(shard: &Handle, store: &Store, negotiated: &Negotia
 
 /// Reads the messages of offline group members, a page at a time. The messages of shared subscriptions stay in memory,
 /// so that other members can get them.
-pub(crate) async fn load_members(shard: Handle, members: Vec<SessionHandle>) {
+pub(crate) async fn load_group_member_queues(shard: Handle, members: Vec<SessionHandle>) {
     let Some(store) = shard.borrow().shared().store.clone() else { return };
     for session in members {
         let mut after = 0;
         loop {
-            let Some((sid, first)) = shard.borrow_mut().next_to_load(session, after) else { break };
+            let Some((sid, first)) = shard.borrow_mut().next_unloaded_message(session, after) else { break };
             let loaded = load_page(&shard, &store, session, sid, first).await;
             let mut shard = shard.borrow_mut();
             if shard.sessions().get(session).is_none_or(|entry| entry.conn.is_some()) {
                 break;
             }
-            let is_unsettled = shard.sessions().get(session).is_some_and(|entry| shard.takeovers().is_unsettled(entry));
+            let is_unsettled =
+                shard.sessions().get(session).is_some_and(|entry| shard.takeovers().is_moving_or_claimed(entry));
             let last = loaded.ok().filter(|_| !is_unsettled);
             shard.track_offline_member(session.slot, last.is_none());
             let Some(last) = last else { break };
@@ -113,7 +114,7 @@ pub(crate) async fn reserve_sid(
     let (shard, client_id) = (shard.clone(), client_id.clone());
     drop(tokio::task::spawn_local(async move {
         if let Ok(claimed) = claiming.await {
-            shard.borrow_mut().drop_late_reservation(&client_id, claimed.sid, epoch);
+            shard.borrow_mut().drop_late_reserved_sid(&client_id, claimed.sid, epoch);
         }
     }));
     Err(late)

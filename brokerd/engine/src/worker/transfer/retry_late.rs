@@ -20,9 +20,9 @@ pub(crate) async fn fetch_all_late(shard: Handle, node: Arc<str>) {
     let cluster = shard.borrow().shared().cluster.clone();
     loop {
         if !cluster.hears(&node) {
-            return shard.borrow_mut().takeovers_mut().late_mut().forget(&node);
+            return shard.borrow_mut().takeovers_mut().late_message_sources_mut().forget(&node);
         }
-        let apart = shard.borrow_mut().takeovers_mut().late_mut().begin_requests(&node);
+        let apart = shard.borrow_mut().takeovers_mut().late_message_sources_mut().begin_requests(&node);
         if apart.is_empty() {
             return;
         }
@@ -47,5 +47,5 @@ async fn fetch_late(shard: Handle, node: Arc<str>, client_id: Arc<str>, mut afte
         }
         None => true,
     };
-    shard.borrow_mut().takeovers_mut().late_mut().end_request(&node, &client_id, after, is_over);
+    shard.borrow_mut().takeovers_mut().late_message_sources_mut().end_request(&node, &client_id, after, is_over);
 }

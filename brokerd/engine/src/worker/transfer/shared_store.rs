@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::worker::handle::Handle;
 use crate::worker::mailbox::command::Task;
-use crate::worker::parts::takeover::claims::{ClaimKind, plain_claim};
+use crate::worker::parts::takeover::claims::{ClaimKind, default_claim};
 use crate::worker::transfer::claiming::ActiveClaim;
 use crate::worker::transfer::resume;
 use crate::worker::workers::Workers;
@@ -63,7 +63,7 @@ pub(crate) async fn prepare(
         return Ok(is_kept.then_some(sid));
     }
     // A copy that departed during the claim may have stored messages since. `claimed` would reuse their numbers.
-    let check_latest = || shard.borrow().check_latest(&negotiated.client_id, grant.epoch);
+    let check_latest = || shard.borrow().check_not_superseded(&negotiated.client_id, grant.epoch);
     check_latest()?;
     let came = shard.borrow_mut().restore_claimed(&negotiated.client_id, claimed, grant.epoch, true);
     if let Some((session, version)) = came {
@@ -73,10 +73,10 @@ pub(crate) async fn prepare(
         }
         check_latest()?;
         resume::load_all(shard, store, negotiated).await?;
-        shard.borrow_mut().end_collecting(session);
+        shard.borrow_mut().finish_late_messages(session);
     }
     resume::load_all(shard, store, negotiated).await?;
-    shard.borrow_mut().sort_loaded(&negotiated.client_id);
+    shard.borrow_mut().sort_loaded_queue(&negotiated.client_id);
     Ok(None)
 }
 
@@ -103,7 +103,7 @@ async fn claim_in_store(
     let mut is_clean = negotiated.clean_start;
     let mut fenced = StoreError::Full;
     for _ in 0..MAX_ATTEMPTS {
-        shard.borrow().check_latest(&negotiated.client_id, grant.epoch)?;
+        shard.borrow().check_not_superseded(&negotiated.client_id, grant.epoch)?;
         let step = shard.borrow_mut().begin_store_claim(&negotiated.client_id, grant.epoch, is_clean);
         let Some(step) = step else { return Ok(None) };
         resume::await_submitted(shard).await; // earlier changes must reach the store first
@@ -114,7 +114,7 @@ async fn claim_in_store(
             Err(StoreError::Fenced { stored }) => {
                 fenced = StoreError::Fenced { stored };
                 shard.borrow_mut().drop_fenced_copy(&negotiated.client_id, grant.epoch);
-                shard.borrow().check_latest(&negotiated.client_id, grant.epoch)?;
+                shard.borrow().check_not_superseded(&negotiated.client_id, grant.epoch)?;
                 claim.known = claim.known.max(Epoch(stored));
                 let cluster = shard.borrow().shared().cluster.clone();
                 let again = cluster.claim(claim.clone()).await.map_err(|_| fenced.clone())?;
@@ -155,7 +155,7 @@ pub(crate) async fn adopt(shard: Handle, head: SessionHead) -> bool {
         OrphanState::Taken => return true,
     }
     let owned = Owned { client_id: client_id.clone(), epoch: Epoch(head.epoch), holder: Workers::holder(record) };
-    let claim = Claim { is_orphan: true, ..plain_claim(owned, record.expiry) };
+    let claim = Claim { is_orphan: true, ..default_claim(owned, record.expiry) };
     let (claiming, granted) = ActiveClaim::request(&shard, claim, ClaimKind::Adoption).await;
     let granted = granted.ok().map(|grant| grant.epoch);
     let is_settled = match granted {

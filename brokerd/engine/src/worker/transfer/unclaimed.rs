@@ -39,7 +39,7 @@ async fn resolve(shard: Handle, session: SessionHandle) {
             shard.borrow_mut().drop_unclaimed(session);
             true
         }
-        Some(false) => take_back(&shard, session, claim).await,
+        Some(false) => reclaim_session(&shard, session, claim).await,
         None => false,
     };
     if !is_settled {
@@ -47,7 +47,7 @@ async fn resolve(shard: Handle, session: SessionHandle) {
     }
 }
 
-async fn take_back(shard: &Handle, session: SessionHandle, claim: Claim) -> bool {
+async fn reclaim_session(shard: &Handle, session: SessionHandle, claim: Claim) -> bool {
     let (claiming, granted) = ActiveClaim::request(shard, claim, ClaimKind::Adoption).await;
     let epoch = granted.ok().map(|grant| grant.epoch);
     let ended = claiming.end(epoch);

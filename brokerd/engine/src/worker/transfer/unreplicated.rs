@@ -63,7 +63,7 @@ pub(crate) async fn prepare_store(
     };
     if !negotiated.clean_start && has_arrived(&shard.borrow()) {
         resume::load_all(shard, store, negotiated).await?;
-        shard.borrow_mut().sort_loaded(&negotiated.client_id);
+        shard.borrow_mut().sort_loaded_queue(&negotiated.client_id);
     }
     Ok(place)
 }
@@ -91,7 +91,7 @@ impl Fetcher {
     /// Registers this transfer, and waits for those of earlier CONNECTs.
     pub(crate) async fn begin(&self, until: Instant) -> Result<TransferGuard, StoreError> {
         let transfer = TransferGuard::register(&self.shard, &self.client_id, self.epoch);
-        self.wait_for_earlier(until).await.map(|()| transfer)
+        self.await_earlier_transfer(until).await.map(|()| transfer)
     }
 
     /// `previous` names this node if the session was here, or if an earlier claim of this node did not get it.
@@ -130,10 +130,13 @@ impl Fetcher {
         if found.is_none() && self.keep_local(if source.is_some() { outcome } else { TransferResult::NoResponse }) {
             return Ok(());
         }
-        self.conclude(found.unwrap_or(outcome), UnfinishedMove { node: source.unwrap_or(&own).to_owned(), since })
+        self.handle_transfer_result(
+            found.unwrap_or(outcome),
+            UnfinishedMove { node: source.unwrap_or(&own).to_owned(), since },
+        )
     }
 
-    fn conclude(&self, outcome: TransferResult, transfer: UnfinishedMove) -> Result<(), StoreError> {
+    fn handle_transfer_result(&self, outcome: TransferResult, transfer: UnfinishedMove) -> Result<(), StoreError> {
         match outcome {
             TransferResult::Arrived => {}
             TransferResult::NotFound => self.shard.borrow_mut().drop_departing(&self.client_id),
@@ -155,13 +158,13 @@ impl Fetcher {
 
     /// Keeps a session that was about to leave this node.
     fn keep_local(&self, outcome: TransferResult) -> bool {
-        self.shard.borrow_mut().keep_under_epoch(&self.client_id, outcome, self.epoch)
+        self.shard.borrow_mut().keep_with_new_epoch(&self.client_id, outcome, self.epoch)
     }
 
     /// Waits for the transfer that an earlier CONNECT has started.
-    async fn wait_for_earlier(&self, until: Instant) -> Result<(), StoreError> {
-        let last = self.shard.borrow().takeovers().pending().last();
-        let has_earlier = || self.shard.borrow().takeovers().has_earlier(&self.client_id, self.epoch);
+    async fn await_earlier_transfer(&self, until: Instant) -> Result<(), StoreError> {
+        let last = self.shard.borrow().takeovers().pending_claims().last_number();
+        let has_earlier = || self.shard.borrow().takeovers().has_earlier_transfer(&self.client_id, self.epoch);
         let is_claiming = || self.shard.borrow().takeovers().is_claiming(&self.client_id, last);
         while Instant::now() < until && (is_claiming() || has_earlier()) {
             sleep(BUSY_RETRY_DELAY).await;

@@ -11,13 +11,13 @@ use x509_parser::revocation_list::RevokedCertificate;
 use x509_parser::time::ASN1Time;
 use x509_parser::x509::X509Name;
 
-use super::signed::Signed;
+use super::signed::SignedData;
 use super::{Ca, CrlError};
 use crate::pem::facts::common_name;
 use crate::pem::subject::CanonicalName;
 use crate::pem::{FIT_KEYS, der, key};
 
-pub(super) struct List {
+pub(super) struct RevocationList {
     pub(super) ca: Ca,
     /// The common name of the CA, safe to print.
     pub(super) name: String,
@@ -32,7 +32,7 @@ pub(super) struct List {
 
 /// The fields of a list (RFC 5280, 5.1). The entries are parsed one by one, because `CertificateRevocationList` would
 /// hold all of them in memory, each with its extensions.
-struct Fields<'a> {
+struct CrlFields<'a> {
     issuer: X509Name<'a>,
     this_update: ASN1Time,
     next_update: Option<ASN1Time>,
@@ -40,7 +40,7 @@ struct Fields<'a> {
     extensions: &'a [u8],
 }
 
-impl<'a> Fields<'a> {
+impl<'a> CrlFields<'a> {
     fn parse(mut signed: &'a [u8]) -> Option<Self> {
         let rest = &mut der::take_tagged(&mut signed, Tag::Sequence)?;
         let _version = der::take_tagged(rest, Tag::Integer); // absent in version 1
@@ -55,10 +55,10 @@ impl<'a> Fields<'a> {
     }
 }
 
-impl List {
+impl RevocationList {
     pub(super) fn parse(der: Vec<u8>, trusted: &[Ca]) -> Result<Self, CrlError> {
-        let signed = Signed::parse(&der).ok_or(CrlError::Damaged)?;
-        let mut fields = Fields::parse(signed.data).ok_or(CrlError::Damaged)?;
+        let signed = SignedData::parse(&der).ok_or(CrlError::Damaged)?;
+        let mut fields = CrlFields::parse(signed.data).ok_or(CrlError::Damaged)?;
         let ca = find_signer(&signed, fields.issuer.as_raw(), trusted)?.clone();
         let name = common_name(fields.issuer.as_raw());
         let (mut number, mut scope, mut serials) = (None, None, HashSet::new());
@@ -119,7 +119,7 @@ impl List {
     }
 }
 
-fn find_signer<'c>(signed: &Signed<'_>, issuer: &[u8], trusted: &'c [Ca]) -> Result<&'c Ca, CrlError> {
+fn find_signer<'c>(signed: &SignedData<'_>, issuer: &[u8], trusted: &'c [Ca]) -> Result<&'c Ca, CrlError> {
     let (name, issuer) = (common_name(issuer), CanonicalName::new(issuer).ok_or(CrlError::Damaged)?);
     let named = || trusted.iter().filter(|ca| ca.name == issuer);
     named().find(|ca| signed.is_signed_by(&ca.key)).ok_or_else(|| {

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
 
-use self::list::List;
-use self::signed::Signed;
+use self::list::RevocationList;
+use self::signed::SignedData;
 use super::blocks::{Kind, parse_blocks};
 use super::facts::Facts;
 use super::subject::CanonicalName;
@@ -69,7 +69,7 @@ impl Ca {
 pub struct Revocations {
     /// The lists by CA name. The list of a CA that is no longer trusted stays: the CA may be trusted again, or its
     /// clients may send it as an intermediate CA.
-    lists: BTreeMap<CanonicalName, Vec<Arc<List>>>,
+    lists: BTreeMap<CanonicalName, Vec<Arc<RevocationList>>>,
     trusted: BTreeSet<Ca>,
     /// The public keys of the trusted root CAs.
     roots: BTreeSet<Vec<u8>>,
@@ -106,7 +106,7 @@ impl Revocations {
         let (cas, mut lists) = (Ca::parse_all(trusted).collect::<Vec<_>>(), Vec::new());
         // Some tools write the certificate of the CA beside its list. Any other block may be a damaged list.
         for block in blocks.into_iter().filter(|block| block.kind != Kind::Certificate) {
-            match List::parse(block.der, &cas) {
+            match RevocationList::parse(block.der, &cas) {
                 Ok(list) => lists.push(Arc::new(list)),
                 Err(why) => error = error.or(Some(why)),
             }
@@ -126,7 +126,7 @@ impl Revocations {
     /// returns a warning, to be prefixed with the file name.
     #[must_use]
     pub fn updated(&self, file: &Self, trusted: &[CertificateDer<'_>]) -> (Self, Option<String>) {
-        let is_kept = |old: &&Arc<List>| !file.lists_by_name(&old.ca.name).any(|new| new.replaces(old));
+        let is_kept = |old: &&Arc<RevocationList>| !file.lists_by_name(&old.ca.name).any(|new| new.replaces(old));
         let kept: Vec<_> = self.all_lists().filter(is_kept).collect();
         let taken = file.all_lists().filter(|new| !kept.iter().any(|old| new.is_outdated_by(old)));
         let mut next = Self::new(taken.chain(kept.iter().copied()).cloned().collect(), trusted);
@@ -142,7 +142,7 @@ impl Revocations {
         (next, why)
     }
 
-    fn new(lists: Vec<Arc<List>>, trusted: &[CertificateDer<'_>]) -> Self {
+    fn new(lists: Vec<Arc<RevocationList>>, trusted: &[CertificateDer<'_>]) -> Self {
         let mut valid: Vec<_> = trusted.iter().filter_map(|ca| Facts::of(ca)).collect();
         let roots = valid.iter().filter(|ca| ca.issuer == ca.subject).map(|ca| ca.public_key.to_vec()).collect();
         let mut all = Self { roots, trusted: Ca::parse_all(trusted).collect(), ..Self::default() };
@@ -195,15 +195,15 @@ impl Revocations {
         certificates.chain(lists.map(|list| super::write_block("X509 CRL", &list.der))).collect()
     }
 
-    fn all_lists(&self) -> impl Iterator<Item = &Arc<List>> {
+    fn all_lists(&self) -> impl Iterator<Item = &Arc<RevocationList>> {
         self.lists.values().flatten()
     }
 
-    fn trusted_lists(&self) -> impl Iterator<Item = &Arc<List>> {
+    fn trusted_lists(&self) -> impl Iterator<Item = &Arc<RevocationList>> {
         self.all_lists().filter(|list| self.trusted.contains(&list.ca))
     }
 
-    fn lists_by_name(&self, name: &CanonicalName) -> std::slice::Iter<'_, Arc<List>> {
+    fn lists_by_name(&self, name: &CanonicalName) -> std::slice::Iter<'_, Arc<RevocationList>> {
         self.lists.get(name).map(|lists| lists.iter()).unwrap_or_default()
     }
 
@@ -213,8 +213,8 @@ impl Revocations {
     }
 
     fn is_revoked(&self, it: &Facts<'_>) -> bool {
-        let Some((issuer, signed)) = CanonicalName::new(it.issuer).zip(Signed::parse(it.der)) else { return true };
-        let is_own = |list: &Arc<List>| signed.is_signed_by(&list.ca.key);
+        let Some((issuer, signed)) = CanonicalName::new(it.issuer).zip(SignedData::parse(it.der)) else { return true };
+        let is_own = |list: &Arc<RevocationList>| signed.is_signed_by(&list.ca.key);
         // A CA that has changed its key may list the certificates of both keys in one list.
         let applies =
             |list| is_own(list) || self.trusted.contains(&list.ca) && !self.lists_by_name(&issuer).any(is_own);

@@ -6,13 +6,13 @@ use x509_parser::asn1_rs::{BitString, Tag};
 
 use crate::pem::der;
 
-pub(super) struct Signed<'a> {
+pub(super) struct SignedData<'a> {
     pub(super) data: &'a [u8],
     algorithm: &'a [u8],
     signature: BitString<'a>,
 }
 
-impl<'a> Signed<'a> {
+impl<'a> SignedData<'a> {
     pub(super) fn parse(mut der: &'a [u8]) -> Option<Self> {
         let (data, mut rest) = der::split(der::take_tagged(&mut der, Tag::Sequence)?)?;
         let (algorithm, signature) = algorithm_and_bits(&mut rest)?;

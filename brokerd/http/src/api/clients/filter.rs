@@ -3,7 +3,7 @@
 use proto::admin::Client;
 
 use crate::answer::ApiError;
-use crate::api::time::{self, Span};
+use crate::api::time::{self, MillisRange};
 use crate::call::{Call, excerpt};
 
 pub(in crate::api) const FILTERS: &[&str] = &[
@@ -37,15 +37,15 @@ pub(super) struct Filter {
     connected: Option<bool>,
     clean_start: Option<bool>,
     version: Option<u32>,
-    created: Span,
-    connected_at: Span,
+    created: MillisRange,
+    connected_at: MillisRange,
 }
 
 impl Filter {
     pub(super) fn parse(call: &Call) -> Result<Self, ApiError> {
         let all = |key| call.params(key).filter(|value| !value.is_empty()).map(str::to_owned).collect();
         let text = |key| call.param(key).map(|value| value.map(str::to_owned));
-        let at = |key| time::parameter(call, key);
+        let at = |key| time::parse_time_param(call, key);
         let address = call.parsed::<std::net::IpAddr>("ip_address", "an IP address")?;
         Ok(Self {
             ids: all("clientid"),
@@ -64,8 +64,8 @@ impl Filter {
             },
             clean_start: call.flag("clean_start")?,
             version: call.parsed("proto_ver", "3, 4 or 5")?,
-            created: Span(at("gte_created_at")?, at("lte_created_at")?),
-            connected_at: Span(at("gte_connected_at")?, at("lte_connected_at")?),
+            created: MillisRange(at("gte_created_at")?, at("lte_created_at")?),
+            connected_at: MillisRange(at("gte_connected_at")?, at("lte_connected_at")?),
         })
     }
 

@@ -38,7 +38,7 @@ impl User {
 }
 
 pub(super) fn read(call: &Call) -> Result<Vec<User>, ApiError> {
-    let text = std::str::from_utf8(&call.body).map_err(|_| ApiError::bad("the body is not UTF-8"))?;
+    let text = std::str::from_utf8(&call.body).map_err(|_| ApiError::bad_request("the body is not UTF-8"))?;
     let kind = call.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let boundary = kind.strip_prefix("multipart/form-data").and_then(|rest| rest.split_once("boundary="));
     let text = match boundary.and_then(|(_, rest)| rest.split(';').next()) {
@@ -48,7 +48,7 @@ pub(super) fn read(call: &Call) -> Result<Vec<User>, ApiError> {
     let text = text.trim_start_matches('\u{feff}');
     let rows = if text.trim_start().starts_with(['[', '{']) { json(text) } else { csv(text) };
     let user = |(at, fields)| User::from_fields(fields).map_err(|why| user_error(at, &why));
-    (1..).zip(rows.map_err(ApiError::bad)?).map(user).collect()
+    (1..).zip(rows.map_err(ApiError::bad_request)?).map(user).collect()
 }
 
 /// The file in a form (RFC 7578). Its field is `filename`, and must be the only one.
@@ -59,17 +59,17 @@ fn form_file<'a>(body: &'a str, boundary: &str) -> Result<&'a str, ApiError> {
     let is_last = parts.next().is_some_and(|rest| rest.starts_with("--"));
     match part {
         Some((head, text)) if is_last && head.contains("; name=\"filename\"") => Ok(text),
-        _ => Err(ApiError::bad("the form must have a file in the field `filename`, and no other field")),
+        _ => Err(ApiError::bad_request("the form must have a file in the field `filename`, and no other field")),
     }
 }
 
-type Rows = Result<Vec<Map<String, Value>>, String>;
+type ParsedRecords = Result<Vec<Map<String, Value>>, String>;
 
-fn json(text: &str) -> Rows {
+fn json(text: &str) -> ParsedRecords {
     serde_json::from_str(text).map_err(|error| format!("line {} is not a list of users in JSON", error.line()))
 }
 
-fn csv(text: &str) -> Rows {
+fn csv(text: &str) -> ParsedRecords {
     let mut reader = csv::ReaderBuilder::new().flexible(true).from_reader(text.as_bytes());
     let names = reader.headers().map_err(|_| "the first line is not a header in CSV")?.clone();
     // Otherwise a space belongs to the password.

@@ -3,13 +3,13 @@
 use super::packets::*;
 use super::*;
 
-fn with_alias_maximum(maximum: u16) -> Pair {
-    let mut pair = Pair::new(Version::V5);
-    pair.attach(Connect::kept(Version::V5).property(34, &maximum.to_be_bytes()));
+fn with_alias_maximum(maximum: u16) -> SessionFixture {
+    let mut pair = SessionFixture::new(Version::V5);
+    pair.attach(Connect::persistent(Version::V5).property(34, &maximum.to_be_bytes()));
     pair
 }
 
-fn deliver_to(pair: &mut Pair, topic: &str, payload: &str) -> Vec<String> {
+fn deliver_to(pair: &mut SessionFixture, topic: &str, payload: &str) -> Vec<String> {
     pair.deliver_message(Q0, Message::new(topic, &[], payload.as_bytes()));
     pair.sent()
 }
@@ -36,7 +36,7 @@ fn client_alias_maximum_is_respected() {
 
 #[test]
 fn no_aliases_without_client_support() {
-    for mut pair in [Pair::v311(), Pair::v5()] {
+    for mut pair in [SessionFixture::v311(), SessionFixture::v5()] {
         for _ in 0..2 {
             assert_eq!(deliver_to(&mut pair, "plant/a", "1"), ["PUBLISH plant/a=1 q0"]);
         }
@@ -61,17 +61,17 @@ fn aliases_end_with_the_connection() {
     pair.deliver_message(Q1, Message::new("plant/a", &[], b"2"));
     assert_eq!(pair.sent(), ["PUBLISH plant/a=1 q1 #1 alias=1", "PUBLISH =2 q1 #2 alias=1"]);
     let _ = pair.drop_connection();
-    pair.attach(Connect::kept(Version::V5).property(34, &[0, 2]));
+    pair.attach(Connect::persistent(Version::V5).property(34, &[0, 2]));
     assert_eq!(pair.sent(), ["PUBLISH plant/a=1 q1 #1 dup alias=1", "PUBLISH =2 q1 #2 dup alias=1"]);
     let _ = pair.drop_connection();
-    pair.attach(Connect::kept(Version::V5));
+    pair.attach(Connect::persistent(Version::V5));
     assert_eq!(pair.sent(), ["PUBLISH plant/a=1 q1 #1 dup", "PUBLISH plant/a=2 q1 #2 dup"]);
 }
 
 #[test]
 fn aliases_respect_maximum_packet_size() {
-    let mut pair = Pair::new(Version::V5);
-    pair.attach(Connect::kept(Version::V5).property(34, &[0, 2]).maximum_packet_size(20));
+    let mut pair = SessionFixture::new(Version::V5);
+    pair.attach(Connect::persistent(Version::V5).property(34, &[0, 2]).maximum_packet_size(20));
     // Two bytes of header, nine of topic and one of property length leave eight bytes, or five with an alias.
     assert_eq!(deliver_to(&mut pair, "plant/a", "12345678"), ["PUBLISH plant/a=12345678 q0"], "as if there were none");
     assert_eq!(deliver_to(&mut pair, "plant/a", "12345"), ["PUBLISH plant/a=12345 q0 alias=1"]);

@@ -4,9 +4,9 @@ use super::packets::auth;
 use super::*;
 use crate::packet;
 
-fn pair() -> Pair {
-    let mut pair = Pair::new(Version::V5);
-    pair.attach(Connect::kept(Version::V5).property(21, &[0, 1, b'm']));
+fn pair() -> SessionFixture {
+    let mut pair = SessionFixture::new(Version::V5);
+    pair.attach(Connect::persistent(Version::V5).property(21, &[0, 1, b'm']));
     pair
 }
 
@@ -14,7 +14,7 @@ fn challenge(data: &str) -> Verdict {
     Verdict::Continue(data.as_bytes().into())
 }
 
-impl Pair {
+impl SessionFixture {
     fn verdict(&mut self, verdict: Verdict) -> &mut Self {
         self.session.authenticated(verdict, &mut self.out);
         self
@@ -50,7 +50,7 @@ fn traffic_continues_during_reauthentication() {
 #[test]
 fn unexpected_auth_closes_connection() {
     let unexpected = ["close Violation(UnexpectedAuth)"];
-    let mut no_method = Pair::v5();
+    let mut no_method = SessionFixture::v5();
     no_method.feed(auth(0x19, "m", ""));
     assert_eq!(no_method.events(), unexpected, "CONNECT named no method");
     let mut not_begun = pair();
@@ -104,7 +104,7 @@ fn auth_data_size_is_limited() {
 
 #[test]
 fn oversized_auth_closes_connection() {
-    let mut pair = Pair::new(Version::V5);
+    let mut pair = SessionFixture::new(Version::V5);
     pair.attach(Connect::new(Version::V5).property(21, &[0, 1, b'm']).maximum_packet_size(30));
     pair.feed(auth(0x19, "m", "")).events();
     pair.verdict(challenge(&"x".repeat(30)));
@@ -117,10 +117,10 @@ fn slow_reauthentication_times_out() {
     assert_eq!(pair.session.next_timeout(), None);
     pair.feed(auth(0x19, "m", ""));
     assert_eq!(pair.session.next_timeout(), Some(pair.now.after_millis(5000)));
-    assert_eq!(pair.advance(4999).due(), "nothing");
-    assert_eq!(pair.advance(1).due(), "unauthenticated");
+    assert_eq!(pair.advance(4999).due_timer(), "nothing");
+    assert_eq!(pair.advance(1).due_timer(), "unauthenticated");
     pair.verdict(Verdict::Success(None));
-    assert_eq!((pair.due(), pair.session.next_timeout()), ("nothing".into(), None));
+    assert_eq!((pair.due_timer(), pair.session.next_timeout()), ("nothing".into(), None));
 }
 
 #[test]

@@ -95,7 +95,7 @@ struct Client {
 }
 
 struct World {
-    pair: Pair,
+    pair: SessionFixture,
     store: Store,
     client: Client,
     /// Messages that the server has accepted for delivery, and the number of all attempts.
@@ -109,7 +109,7 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let mut pair = Pair::new(Version::V5);
+        let mut pair = SessionFixture::new(Version::V5);
         pair.limits.queue.depth = 1000;
         pair.session.keep(true);
         let store = Store { snapshot: Some(pair.session.kept()), ..Store::default() };
@@ -154,7 +154,7 @@ impl World {
         while let Some(seq) = self.pair.session.missing() {
             self.pair.session.load(seq, self.store.messages[&seq].0.clone());
         }
-        self.pair.attach(Connect::kept(Version::V5));
+        self.pair.attach(Connect::persistent(Version::V5));
         if !self.commit() {
             return; // the process died during this step and restarted
         }

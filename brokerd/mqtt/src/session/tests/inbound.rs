@@ -3,7 +3,7 @@ use super::*;
 
 #[test]
 fn qos_0_is_routed_without_ack() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(publish(Version::V5, Q0, 0, "x"));
     assert_eq!(pair.events(), ["publish t=x q0"]);
     assert_eq!(pair.sent(), Vec::<String>::new());
@@ -11,7 +11,7 @@ fn qos_0_is_routed_without_ack() {
 
 #[test]
 fn ack_waits_for_routing() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(publish(Version::V5, Q1, 7, "x")).feed(publish(Version::V5, Q2, 8, "y"));
     assert_eq!(pair.events(), ["publish t=x q1 token 1", "publish t=y q2 token 2"]);
     assert_eq!(pair.sent(), Vec::<String>::new());
@@ -21,7 +21,7 @@ fn ack_waits_for_routing() {
 
 #[test]
 fn acks_leave_in_publish_order() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     for id in 1..=4 {
         pair.feed(publish(Version::V5, if id % 2 == 0 { Q2 } else { Q1 }, id, "x"));
     }
@@ -33,7 +33,7 @@ fn acks_leave_in_publish_order() {
 
 #[test]
 fn qos_2_receipt_is_recorded_once() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.session.keep(true);
     for id in 1..=3 {
         pair.feed(publish(Version::V5, Q2, id, "x"));
@@ -41,7 +41,7 @@ fn qos_2_receipt_is_recorded_once() {
     pair.session.received(1, &mut pair.out);
     pair.session.received(1, &mut pair.out);
     pair.session.received(3, &mut pair.out);
-    let said = |pair: &mut Pair| format!("{:?}", std::mem::take(&mut pair.out.changes));
+    let said = |pair: &mut SessionFixture| format!("{:?}", std::mem::take(&mut pair.out.changes));
     assert_eq!(said(&mut pair), "[Received(1), Received(3)]");
     pair.routed(1, ReasonCode::Success).routed(2, ReasonCode::Success);
     assert_eq!(said(&mut pair), "[Received(2)]");
@@ -51,7 +51,7 @@ fn qos_2_receipt_is_recorded_once() {
 
 #[test]
 fn pubcomps_follow_pubrel_order() {
-    let mut pair = Pair::v311();
+    let mut pair = SessionFixture::v311();
     pair.feed(publish(Version::V311, Q2, 1, "x")).feed(publish(Version::V311, Q2, 2, "y")).route_all();
     pair.feed(pubrel(2)).feed(pubrel(1));
     assert_eq!(pair.sent(), ["PUBREC #1", "PUBREC #2", "PUBCOMP #2", "PUBCOMP #1"]);
@@ -59,7 +59,7 @@ fn pubcomps_follow_pubrel_order() {
 
 #[test]
 fn repeated_qos_2_publish_is_not_routed_again() {
-    let mut pair = Pair::v311();
+    let mut pair = SessionFixture::v311();
     pair.feed(publish(Version::V311, Q2, 1, "x")).route_all().sent();
     pair.feed(publish_dup(Version::V311, Q2, 1, "x")).feed(publish(Version::V311, Q2, 1, "x"));
     assert_eq!(pair.events(), Vec::<String>::new(), "[MQTT-4.3.3-10]");
@@ -68,7 +68,7 @@ fn repeated_qos_2_publish_is_not_routed_again() {
 
 #[test]
 fn duplicate_during_routing_gets_one_pubrec() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(publish(Version::V5, Q2, 1, "x")).feed(publish_dup(Version::V5, Q2, 1, "x"));
     assert_eq!(pair.events(), ["publish t=x q2 token 1"]);
     pair.routed(1, ReasonCode::Success);
@@ -77,7 +77,7 @@ fn duplicate_during_routing_gets_one_pubrec() {
 
 #[test]
 fn qos_2_duplicate_is_detected_after_reconnect() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(publish(Version::V5, Q2, 1, "x")).route_all();
     pair.reconnect();
     pair.feed(publish_dup(Version::V5, Q2, 1, "x"));
@@ -90,7 +90,7 @@ fn qos_2_duplicate_is_detected_after_reconnect() {
 
 #[test]
 fn pending_pubrec_survives_reconnect() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(publish(Version::V5, Q2, 1, "x")).events();
     pair.reconnect();
     pair.feed(publish_dup(Version::V5, Q2, 1, "x"));
@@ -101,7 +101,7 @@ fn pending_pubrec_survives_reconnect() {
 
 #[test]
 fn old_connection_acks_are_not_sent() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(publish(Version::V5, Q1, 1, "x")).feed(publish(Version::V5, Q2, 2, "y")).events();
     pair.reconnect();
     pair.routed(1, ReasonCode::Success).routed(2, ReasonCode::Success);
@@ -112,10 +112,10 @@ fn old_connection_acks_are_not_sent() {
 
 #[test]
 fn a_pubrel_of_an_unknown_id_is_answered() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(pubrel(9));
     assert_eq!(pair.sent(), ["PUBCOMP #9 0x92"]);
-    let mut pair = Pair::v311();
+    let mut pair = SessionFixture::v311();
     pair.feed(pubrel(9));
     assert_eq!(pair.sent(), ["PUBCOMP #9"]);
     assert_eq!(pair.tally().acks_missed, [0, 0, 1, 0]);
@@ -123,7 +123,7 @@ fn a_pubrel_of_an_unknown_id_is_answered() {
 
 #[test]
 fn a_refused_qos_2_message_frees_its_id() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(publish(Version::V5, Q2, 1, "x")).routed(1, ReasonCode::QuotaExceeded).events();
     assert_eq!(pair.sent(), ["PUBREC #1 0x97"]);
     pair.feed(publish(Version::V5, Q2, 1, "y"));
@@ -132,14 +132,14 @@ fn a_refused_qos_2_message_frees_its_id() {
 
 #[test]
 fn v3_puback_hides_refusal() {
-    let mut pair = Pair::v311();
+    let mut pair = SessionFixture::v311();
     pair.feed(publish(Version::V311, Q1, 1, "x")).routed(1, ReasonCode::NotAuthorized);
     assert_eq!(pair.sent(), ["PUBACK #1"]);
 }
 
 #[test]
 fn expired_qos_2_exchange_is_completed() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(publish_with(Version::V5, Q2, 1, false, "t", &[2, 0, 0, 0, 1], "x")).advance(5000).route_all();
     assert_eq!(pair.sent(), ["PUBREC #1"]);
     pair.advance(5000).feed(publish_with(Version::V5, Q2, 1, true, "t", &[2, 0, 0, 0, 1], "x"));
@@ -151,7 +151,7 @@ const TOO_MANY: &str = "close Violation(ReceiveMaximumExceeded)";
 
 #[test]
 fn qos_1_above_receive_maximum_is_a_violation() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     for id in 1..=4 {
         pair.feed(publish(Version::V5, Q1, id, "x"));
     }
@@ -162,7 +162,7 @@ fn qos_1_above_receive_maximum_is_a_violation() {
 
 #[test]
 fn qos_2_up_to_receive_maximum_is_accepted() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     for id in 1..=4 {
         pair.feed(publish(Version::V5, Q2, id, "x"));
     }
@@ -174,7 +174,7 @@ fn qos_2_up_to_receive_maximum_is_accepted() {
 
 #[test]
 fn a_qos_2_message_counts_until_pubcomp() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     for id in 1..=4 {
         pair.feed(publish(Version::V5, Q2, id, "x")).route_all();
     }
@@ -186,7 +186,7 @@ fn a_qos_2_message_counts_until_pubcomp() {
 
 #[test]
 fn qos_0_and_repetitions_do_not_count_against_receive_maximum() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     for id in 1..=4 {
         pair.feed(publish(Version::V5, Q2, id, "x"));
     }
@@ -197,7 +197,7 @@ fn qos_0_and_repetitions_do_not_count_against_receive_maximum() {
 
 #[test]
 fn receive_quota_resets_on_reconnect() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     for id in 1..=4 {
         pair.feed(publish(Version::V5, Q2, id, "x")).route_all();
     }
@@ -208,7 +208,7 @@ fn receive_quota_resets_on_reconnect() {
 
 #[test]
 fn v3_client_is_paused_at_receive_maximum() {
-    let mut pair = Pair::v311();
+    let mut pair = SessionFixture::v311();
     for id in 1..=3 {
         pair.feed(publish(Version::V311, Q1, id, "x"));
     }
@@ -222,7 +222,7 @@ fn v3_client_is_paused_at_receive_maximum() {
 
 #[test]
 fn pending_subacks_pause_reading() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     for id in 1..=4 {
         pair.feed(subscribe(Version::V5, id, 0, &[("a", 0)]));
     }
@@ -233,7 +233,7 @@ fn pending_subacks_pause_reading() {
 
 #[test]
 fn client_alias_lasts_for_one_connection() {
-    let (mut pair, alias) = (Pair::v5(), [35, 0, 2]);
+    let (mut pair, alias) = (SessionFixture::v5(), [35, 0, 2]);
     pair.feed(publish_with(Version::V5, Q0, 0, false, "long/topic", &alias, "x"));
     pair.feed(publish_with(Version::V5, Q0, 0, false, "", &alias, "y"));
     assert_eq!(pair.events(), ["publish long/topic=x q0", "publish long/topic=y q0"]);
@@ -247,14 +247,14 @@ fn client_alias_lasts_for_one_connection() {
 
 #[test]
 fn an_alias_above_the_maximum_is_a_violation() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(publish_with(Version::V5, Q0, 0, false, "t", &[35, 0, 3], "x"));
     assert_eq!(pair.events(), ["close Violation(TopicAliasTooLarge)"]);
 }
 
 #[test]
 fn alias_and_expiry_properties_are_stripped() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     let properties = [&[35, 0, 1][..], &[1, 1], &[2, 0, 0, 0, 9], &[3, 0, 1, b'c'], &[38, 0, 1, b'k', 0, 1, b'v']];
     pair.feed(publish_with(Version::V5, Q0, 0, false, "t", &properties.concat(), "x"));
     let Some(Event::Publish(message, None)) = pair.out.events.pop() else { panic!("a PUBLISH is routed") };
@@ -269,14 +269,14 @@ fn a_second_connect_is_a_protocol_error() {
 
 #[test]
 fn a_ping_is_answered_with_a_pong() {
-    let mut pair = Pair::v311();
+    let mut pair = SessionFixture::v311();
     pair.feed(pingreq());
     assert_eq!(pair.sent(), ["PINGRESP"]);
 }
 
 #[test]
 fn detached_session_ignores_packets() {
-    let mut pair = Pair::new(Version::V5);
+    let mut pair = SessionFixture::new(Version::V5);
     pair.feed(publish(Version::V5, Q1, 1, "x")).feed(pingreq());
     assert_eq!((pair.events(), pair.sent()), (vec![], vec![]));
 }

@@ -74,7 +74,7 @@ const DECODE_LIMITS: Limits = Limits {
 };
 
 /// A client and its session. The clock moves only when a test advances it.
-struct Pair {
+struct SessionFixture {
     session: Session,
     version: Version,
     limits: SessionLimits,
@@ -83,7 +83,7 @@ struct Pair {
     out: Outputs,
 }
 
-impl Pair {
+impl SessionFixture {
     fn new(version: Version) -> Self {
         let (now, out) = (Time(1_000_000), Outputs::default());
         let session = Session::new(Arc::from("client"), version, 1, now);
@@ -93,7 +93,7 @@ impl Pair {
     /// Connected, with a session expiry of 100 seconds and no pending output.
     fn connected(version: Version) -> Self {
         let mut pair = Self::new(version);
-        pair.attach(Connect::kept(version));
+        pair.attach(Connect::persistent(version));
         assert_eq!(pair.sent(), Vec::<String>::new());
         pair
     }
@@ -128,7 +128,7 @@ impl Pair {
 
     fn reconnect(&mut self) {
         let _ = self.drop_connection();
-        self.attach(Connect::kept(self.version));
+        self.attach(Connect::persistent(self.version));
     }
 
     fn feed(&mut self, bytes: impl AsRef<[u8]>) -> &mut Self {
@@ -200,7 +200,7 @@ impl Pair {
         self
     }
 
-    fn due(&mut self) -> String {
+    fn due_timer(&mut self) -> String {
         match self.session.due(self.now) {
             Due::Nothing => "nothing".into(),
             Due::KeepAlive => "keep alive".into(),

@@ -75,7 +75,7 @@ struct Unacked {
 }
 
 struct World {
-    pair: Pair,
+    pair: SessionFixture,
     is_attached: bool,
     window: usize,
     wire_offset: usize,
@@ -95,7 +95,7 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let mut pair = Pair::v5();
+        let mut pair = SessionFixture::v5();
         pair.limits.write_buffer = 60;
         pair.limits.queue.depth = 4;
         pair.limits.queue.bytes = 600;
@@ -228,7 +228,7 @@ impl World {
         let id = ids[which % ids.len()];
         let held = self.in_flight.get_mut(&id).unwrap();
         let refuses = is_refused && self.pair.version == Version::V5;
-        let code = |ack: Vec<u8>| if refuses { refused(ack, 0x97) } else { ack };
+        let code = |ack: Vec<u8>| if refuses { with_reason_code(ack, 0x97) } else { ack };
         let (packet, is_over) = match (held.qos, held.is_received) {
             (Q1, _) => (code(puback(id)), true),
             (_, false) => (code(pubrec(id)), refuses),
@@ -254,7 +254,7 @@ impl World {
 
     fn attach(&mut self, is_v5: bool, window: u16) {
         let connect =
-            if is_v5 { Connect::kept(Version::V5).receive_maximum(window) } else { Connect::new(Version::V311) };
+            if is_v5 { Connect::persistent(Version::V5).receive_maximum(window) } else { Connect::new(Version::V311) };
         (self.is_attached, self.last_resent, self.carried_over) = (true, None, self.exchanges.len());
         self.window = if is_v5 { window.into() } else { 3 };
         self.in_flight.values_mut().for_each(|held| (held.is_sent, held.is_counted) = (false, false));

@@ -24,7 +24,7 @@ fn connack_states_non_default_values() {
 
 #[test]
 fn connack_omits_unchanged_values() {
-    let connect = Connect { keep_alive: 50, ..Connect::kept(Version::V5) };
+    let connect = Connect { keep_alive: 50, ..Connect::persistent(Version::V5) };
     let server = ServerLimits { max_keep_alive: 60, receive_maximum: u16::MAX, topic_alias_maximum: 0, ..server() };
     let terms = negotiate_with(&connect, &server).unwrap();
     let connack = terms.connack(false);

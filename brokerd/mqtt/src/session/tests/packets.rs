@@ -22,7 +22,7 @@ fn text(text: &str) -> Vec<u8> {
     [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
 }
 
-fn section(version: Version, properties: &[u8]) -> Vec<u8> {
+fn property_section(version: Version, properties: &[u8]) -> Vec<u8> {
     if version == Version::V5 { [&[properties.len() as u8], properties].concat() } else { Vec::new() }
 }
 
@@ -43,7 +43,7 @@ impl Connect {
     }
 
     /// A session expiry of 100 seconds.
-    pub(super) fn kept(version: Version) -> Self {
+    pub(super) fn persistent(version: Version) -> Self {
         Self::new(version).expiry(100)
     }
 
@@ -92,10 +92,10 @@ impl Connect {
             flags |= 0b0000_1100 | u8::from(*retain) << 5;
         }
         let mut body = [text(name), vec![level, flags], self.keep_alive.to_be_bytes().to_vec()].concat();
-        body.extend(section(self.version, &self.properties));
+        body.extend(property_section(self.version, &self.properties));
         body.extend(text(self.client_id));
         if let Some((properties, payload, _)) = &self.will {
-            body.extend(section(self.version, properties));
+            body.extend(property_section(self.version, properties));
             body.extend(text("will"));
             body.extend(text(payload));
         }
@@ -125,7 +125,7 @@ pub(super) fn publish_with(
     if qos != Qos::AtMostOnce {
         body.extend(id.to_be_bytes());
     }
-    body.extend(section(version, properties));
+    body.extend(property_section(version, properties));
     body.extend(payload.as_bytes());
     packet(0x30 | u8::from(dup) << 3 | (qos as u8) << 1, &body)
 }
@@ -146,7 +146,7 @@ pub(super) fn pubcomp(id: u16) -> Vec<u8> {
     packet(0x70, &id.to_be_bytes())
 }
 
-pub(super) fn refused(mut ack: Vec<u8>, reason: u8) -> Vec<u8> {
+pub(super) fn with_reason_code(mut ack: Vec<u8>, reason: u8) -> Vec<u8> {
     ack[1] += 1;
     ack.push(reason);
     ack
@@ -154,7 +154,7 @@ pub(super) fn refused(mut ack: Vec<u8>, reason: u8) -> Vec<u8> {
 
 pub(super) fn subscribe(version: Version, id: u16, subscription_id: u8, filters: &[(&str, u8)]) -> Vec<u8> {
     let properties = if subscription_id == 0 { vec![] } else { vec![11, subscription_id] };
-    let mut body = [id.to_be_bytes().to_vec(), section(version, &properties)].concat();
+    let mut body = [id.to_be_bytes().to_vec(), property_section(version, &properties)].concat();
     for (filter, options) in filters {
         body.extend(text(filter));
         body.push(*options);
@@ -163,7 +163,7 @@ pub(super) fn subscribe(version: Version, id: u16, subscription_id: u8, filters:
 }
 
 pub(super) fn unsubscribe(version: Version, id: u16, filters: &[&str]) -> Vec<u8> {
-    let mut body = [id.to_be_bytes().to_vec(), section(version, &[])].concat();
+    let mut body = [id.to_be_bytes().to_vec(), property_section(version, &[])].concat();
     filters.iter().for_each(|filter| body.extend(text(filter)));
     packet(0xA2, &body)
 }
@@ -185,5 +185,5 @@ pub(super) fn auth(reason: u8, method: &str, data: &str) -> Vec<u8> {
     if !data.is_empty() {
         properties.extend([&[22][..], &text(data)].concat());
     }
-    packet(0xF0, &[&[reason][..], &section(Version::V5, &properties)].concat())
+    packet(0xF0, &[&[reason][..], &property_section(Version::V5, &properties)].concat())
 }

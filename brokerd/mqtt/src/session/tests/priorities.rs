@@ -12,7 +12,7 @@ fn priorities(others_first: bool) -> Priorities {
     Priorities::new(rules.map(|(filter, priority)| (filter.into(), priority)), others_first)
 }
 
-fn order(topic: &str, others_first: bool) -> u16 {
+fn expected_priority(topic: &str, others_first: bool) -> u16 {
     match topic {
         "alarm/fire" => 200,
         "alarm/door" => 100,
@@ -22,25 +22,25 @@ fn order(topic: &str, others_first: bool) -> u16 {
     }
 }
 
-fn payloads(pair: &mut Pair) -> Vec<String> {
+fn payloads(pair: &mut SessionFixture) -> Vec<String> {
     let payload = |line: &String| line.split_once('=')?.1.split(' ').next().map(str::to_owned);
     pair.sent().iter().filter_map(payload).collect()
 }
 
-fn offer(pair: &mut Pair, topic: &str, payload: &str) {
+fn offer(pair: &mut SessionFixture, topic: &str, payload: &str) {
     pair.deliver_message(Q1, Message::new(topic, &[], payload.as_bytes()));
 }
 
-fn offline(others_first: bool) -> Pair {
-    let mut pair = Pair::v5();
+fn offline(others_first: bool) -> SessionFixture {
+    let mut pair = SessionFixture::v5();
     pair.limits.queue.priorities = priorities(others_first);
     let _ = pair.drop_connection();
     pair
 }
 
-fn reconnect(pair: &mut Pair) -> Vec<String> {
+fn reconnect(pair: &mut SessionFixture) -> Vec<String> {
     pair.server.max_inflight = 100;
-    pair.attach(Connect::kept(Version::V5));
+    pair.attach(Connect::persistent(Version::V5));
     payloads(pair)
 }
 
@@ -72,13 +72,13 @@ fn full_queue_drops_lowest_priority_first() {
 
 /// A model of the queue as an unsorted list.
 #[derive(Default)]
-struct Naive {
+struct QueueModel {
     queue: Vec<(u16, String)>,
     wire: Vec<String>,
     dropped: u64,
 }
 
-impl Naive {
+impl QueueModel {
     fn offer(&mut self, order: u16, payload: &str) {
         if self.queue.is_empty() && self.wire.is_empty() {
             return self.wire.push(payload.to_owned());
@@ -113,15 +113,15 @@ proptest! {
         others_first: bool,
         steps in prop::collection::vec(prop::option::weighted(0.7, 0..TOPICS.len()), 1..150),
     ) {
-        let mut pair = Pair::v5();
+        let mut pair = SessionFixture::v5();
         pair.limits.queue.priorities = priorities(others_first);
         pair.limits.write_buffer = 1;
-        let mut naive = Naive::default();
+        let mut naive = QueueModel::default();
         for (number, step) in steps.iter().enumerate() {
             if let Some(topic) = step.map(|topic| TOPICS[topic]) {
                 let payload = number.to_string();
                 pair.deliver_message(Q0, Message::new(topic, &[], payload.as_bytes()));
-                naive.offer(order(topic, others_first), &payload);
+                naive.offer(expected_priority(topic, others_first), &payload);
             } else {
                 prop_assert_eq!(payloads(&mut pair), naive.flush(), "at step {}", number);
                 pair.pump();

@@ -1,15 +1,15 @@
 use super::packets::*;
 use super::*;
 
-fn offline() -> Pair {
-    let mut pair = Pair::v5();
+fn offline() -> SessionFixture {
+    let mut pair = SessionFixture::v5();
     let _ = pair.drop_connection();
     pair
 }
 
-fn reconnect(pair: &mut Pair) -> Vec<String> {
+fn reconnect(pair: &mut SessionFixture) -> Vec<String> {
     pair.server.max_inflight = 100;
-    pair.attach(Connect::kept(Version::V5));
+    pair.attach(Connect::persistent(Version::V5));
     pair.sent().iter().map(|line| lines::payload_of(line).unwrap().to_owned()).collect()
 }
 
@@ -64,7 +64,7 @@ fn queue_accepts_one_oversized_message() {
 
 #[test]
 fn backpressure_raises_the_queue_limit() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.limits.write_buffer = 1;
     (pair.limits.queue.bytes, pair.limits.queue.flowing_bytes) = (700, 4000);
     for _ in 0..10 {
@@ -134,7 +134,7 @@ fn full_queue_drops_expired_messages_first() {
 
 #[test]
 fn full_write_buffer_queues_until_flush() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.limits.write_buffer = 1;
     for payload in ["a", "b", "c", "d", "e", "f", "g"] {
         pair.deliver(Q0, payload);

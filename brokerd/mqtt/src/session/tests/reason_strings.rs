@@ -5,7 +5,7 @@ use super::*;
 use crate::PacketId;
 
 fn refusal_bytes(connect: Connect) -> Vec<u8> {
-    let mut pair = Pair::new(Version::V5);
+    let mut pair = SessionFixture::new(Version::V5);
     pair.attach(connect);
     pair.feed(publish(Version::V5, Q1, 1, "x")).routed(1, ReasonCode::NotAuthorized);
     std::mem::take(&mut pair.out.wire)
@@ -23,7 +23,7 @@ fn refused_publish_has_reason_if_wanted() {
 
 #[test]
 fn error_acks_carry_reason_strings() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(subscribe(Version::V5, 1, 0, &[("a", 0)]));
     pair.session.suback(PacketId::MIN, &[ReasonCode::QuotaExceeded], &mut pair.out);
     assert!(pair.out.wire.ends_with(b"quota exceeded\x97"), "{:02x?}", pair.out.wire);
@@ -39,7 +39,7 @@ fn error_acks_carry_reason_strings() {
 fn oversized_suback_closes_connection() {
     let filters: Vec<String> = (0..10).map(|number| format!("f/{number}")).collect();
     let asked: Vec<(&str, u8)> = filters.iter().map(|filter| (filter.as_str(), 0)).collect();
-    let mut pair = Pair::new(Version::V5);
+    let mut pair = SessionFixture::new(Version::V5);
     pair.attach(Connect::new(Version::V5).maximum_packet_size(15)); // 5 bytes and a code for each filter
     pair.feed(subscribe(Version::V5, 1, 0, &asked));
     assert!(pair.events()[0].starts_with("subscribe"), "15 bytes fit");

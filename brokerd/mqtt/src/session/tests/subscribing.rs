@@ -2,13 +2,13 @@ use super::packets::*;
 use super::*;
 use crate::packet::SubscriptionOptions;
 
-fn granted(pair: &Pair, filter: &str) -> Granted {
+fn granted(pair: &SessionFixture, filter: &str) -> Granted {
     pair.session.subscriptions().find(|granted| &*granted.filter == filter).cloned().unwrap()
 }
 
 #[test]
 fn filters_are_answered_in_order() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.limits.capabilities.shared = false;
     pair.feed(subscribe(Version::V5, 1, 0, &[("a", 0), ("$share/g/b", 1), ("c/#", 2)]));
     assert_eq!(pair.events(), ["subscribe #1 a new, 0x9e, c/# new"]);
@@ -20,7 +20,7 @@ fn filters_are_answered_in_order() {
 
 #[test]
 fn version_3_1_1_has_one_code_for_a_refusal() {
-    let mut pair = Pair::v311();
+    let mut pair = SessionFixture::v311();
     pair.feed(subscribe(Version::V311, 1, 0, &[("a", 1)]));
     pair.session.suback(PacketId::MIN, &[ReasonCode::QuotaExceeded, ReasonCode::GrantedQos1], &mut pair.out);
     assert_eq!(pair.sent(), ["SUBACK #1 [80, 01]"]);
@@ -28,7 +28,7 @@ fn version_3_1_1_has_one_code_for_a_refusal() {
 
 #[test]
 fn a_repeated_filter_replaces_options_and_identifier() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(subscribe(Version::V5, 1, 7, &[("a", 0)])).feed(subscribe(Version::V5, 2, 9, &[("a", 0b10_11_10)]));
     assert_eq!(pair.events(), ["subscribe #1 a new", "subscribe #2 a"]);
     let one = granted(&pair, "a");
@@ -38,7 +38,7 @@ fn a_repeated_filter_replaces_options_and_identifier() {
 
 #[test]
 fn v3_bridge_gets_no_local_and_retain_options() {
-    let mut pair = Pair::new(Version::V311);
+    let mut pair = SessionFixture::new(Version::V311);
     let mut connect = Connect::new(Version::V311).bytes();
     connect[8] |= 0x80;
     pair.attach_bytes(&connect);
@@ -46,14 +46,14 @@ fn v3_bridge_gets_no_local_and_retain_options() {
     let options = |filter| granted(&pair, filter).options;
     assert_eq!((options("a").qos, options("a").no_local, options("a").retain_as_published), (Q1, true, true));
     assert!(!options("$share/g/a").no_local, "[MQTT-3.8.3-4]");
-    let mut other = Pair::v311();
+    let mut other = SessionFixture::v311();
     other.feed(subscribe(Version::V311, 1, 0, &[("a", 1)]));
     assert_eq!(granted(&other, "a").options, SubscriptionOptions { qos: Q1, ..SubscriptionOptions::default() });
 }
 
 #[test]
 fn replaced_subscription_keeps_earlier_matches() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(subscribe(Version::V5, 1, 0, &[("a", 0)]));
     let before = granted(&pair, "a").serial;
     pair.feed(subscribe(Version::V5, 2, 0, &[("a", 1)]));
@@ -62,7 +62,7 @@ fn replaced_subscription_keeps_earlier_matches() {
 
 #[test]
 fn resubscribing_gets_a_new_serial() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(subscribe(Version::V5, 1, 0, &[("a", 0)]));
     let before = granted(&pair, "a").serial;
     pair.feed(unsubscribe(Version::V5, 2, &["a"])).feed(subscribe(Version::V5, 3, 0, &[("a", 0)]));
@@ -72,9 +72,9 @@ fn resubscribing_gets_a_new_serial() {
 #[test]
 fn successive_sessions_have_distinct_serials() {
     let serials = |incarnation| {
-        let mut pair = Pair::v5();
+        let mut pair = SessionFixture::v5();
         pair.session = Session::new("c".into(), Version::V5, incarnation, pair.now);
-        pair.attach(Connect::kept(Version::V5));
+        pair.attach(Connect::persistent(Version::V5));
         pair.feed(subscribe(Version::V5, 1, 0, &[("a", 0), ("b", 0)]));
         let serials: Vec<u32> = pair.session.subscriptions().map(|granted| granted.serial).collect();
         serials
@@ -87,11 +87,11 @@ fn successive_sessions_have_distinct_serials() {
 
 #[test]
 fn serials_may_wrap_within_a_session() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     // The incarnation whose serials begin closest to the wrap.
     let nearest = (0..1_000_000_u32).max_by_key(|incarnation| incarnation.wrapping_mul(0x9E37_79B1)).unwrap();
     pair.session = Session::new("c".into(), Version::V5, nearest, pair.now);
-    pair.attach(Connect::kept(Version::V5));
+    pair.attach(Connect::persistent(Version::V5));
     let filters: Vec<String> = (0..20_000).map(|number| format!("f/{number}")).collect();
     for filter in &filters {
         pair.feed(subscribe(Version::V5, 1, 0, &[(filter, 0)]));
@@ -108,18 +108,18 @@ fn serials_may_wrap_within_a_session() {
 
 #[test]
 fn unsuback_has_codes_only_in_v5() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(subscribe(Version::V5, 1, 0, &[("a", 0)])).events();
     pair.feed(unsubscribe(Version::V5, 2, &["b", "a", "a"]));
     assert_eq!((pair.sent(), pair.events()), (vec!["UNSUBACK #2 [11, 00, 11]".into()], vec!["unsubscribe a".into()]));
-    let mut pair = Pair::v311();
+    let mut pair = SessionFixture::v311();
     pair.feed(unsubscribe(Version::V311, 2, &["b"]));
     assert_eq!((pair.sent(), pair.events()), (vec!["UNSUBACK #2 []".into()], vec![]));
 }
 
 #[test]
 fn subscription_limit_allows_replacements() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.limits.max_subscriptions = 1;
     pair.feed(subscribe(Version::V5, 1, 0, &[("a", 0), ("b", 0), ("a", 1)]));
     assert_eq!(pair.events(), ["subscribe #1 a new, 0x97, a"]);
@@ -129,7 +129,7 @@ fn subscription_limit_allows_replacements() {
 
 #[test]
 fn subscription_byte_limit_counts_filter_length() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.limits.max_subscription_bytes = 40 * 150;
     let long = |number: u32| format!("{number:0>72}");
     let short = |number: u32| format!("{number:0>22}");
@@ -146,7 +146,7 @@ fn subscription_byte_limit_counts_filter_length() {
 
 #[test]
 fn subscriptions_outlive_the_connection() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(subscribe(Version::V5, 1, 5, &[("a", 0)]));
     pair.reconnect();
     assert_eq!(granted(&pair, "a").id, 5);
@@ -156,7 +156,7 @@ fn subscriptions_outlive_the_connection() {
 
 #[test]
 fn many_subscriptions_are_replaced_and_removed() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     for round in [5, 16, 17, 40, 3, 60] {
         let filters: Vec<String> = (0..round).map(|number| format!("f/{number}")).collect();
         for filter in &filters {
@@ -175,7 +175,7 @@ fn many_subscriptions_are_replaced_and_removed() {
 
 #[test]
 fn missing_features_downgrade_or_refuse_filters() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.limits.capabilities = Capabilities { max_qos: Q1, wildcards: false, ..Capabilities::default() };
     pair.feed(subscribe(Version::V5, 1, 0, &[("a", 2), ("b/#", 0), ("+/c", 0), ("d", 0)]));
     assert_eq!(pair.events(), ["subscribe #1 a new, 0xa2, 0xa2, d new"]);
@@ -187,14 +187,14 @@ fn missing_features_downgrade_or_refuse_filters() {
 
 #[test]
 fn unsupported_exclusive_filter_is_refused() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(subscribe(Version::V5, 1, 0, &[("$exclusive/a", 0), ("a", 0)]));
     assert_eq!(pair.events(), ["subscribe #1 0x8f, a new"]);
 }
 
 #[test]
 fn exclusive_needs_a_plain_filter() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.limits.capabilities.exclusive = true;
     let filters = ["$exclusive/a", "$exclusive/", "$exclusive/$share/g/a", "$exclusive/$exclusive/a", "$exclusive/b/#"];
     for filter in filters.iter().chain(&["$share/g/$exclusive/a"]) {
@@ -207,8 +207,8 @@ fn exclusive_needs_a_plain_filter() {
 }
 
 #[test]
-fn filter_is_plain_or_exclusive() {
-    let mut pair = Pair::v5();
+fn plain_and_exclusive_forms_conflict() {
+    let mut pair = SessionFixture::v5();
     pair.limits.capabilities.exclusive = true;
     pair.feed(subscribe(Version::V5, 1, 0, &[("$exclusive/a", 0), ("a", 0), ("b", 0), ("$exclusive/b", 0)]));
     assert_eq!(pair.events(), ["subscribe #1 $exclusive/a new, 0x8f, b new, 0x8f"]);

@@ -1,9 +1,9 @@
 use super::packets::*;
 use super::*;
 
-fn keep_alive(seconds: u16) -> Pair {
-    let mut pair = Pair::new(Version::V5);
-    let mut connect = Connect::kept(Version::V5);
+fn keep_alive(seconds: u16) -> SessionFixture {
+    let mut pair = SessionFixture::new(Version::V5);
+    let mut connect = Connect::persistent(Version::V5);
     connect.keep_alive = seconds;
     pair.attach(connect);
     pair
@@ -12,8 +12,8 @@ fn keep_alive(seconds: u16) -> Pair {
 #[test]
 fn keep_alive_expires_after_1_5_intervals() {
     let mut pair = keep_alive(10);
-    assert_eq!(pair.advance(14_999).due(), "nothing");
-    assert_eq!(pair.advance(1).due(), "keep alive", "[MQTT-3.1.2-22]");
+    assert_eq!(pair.advance(14_999).due_timer(), "nothing");
+    assert_eq!(pair.advance(1).due_timer(), "keep alive", "[MQTT-3.1.2-22]");
 }
 
 #[test]
@@ -22,8 +22,8 @@ fn any_packet_resets_keep_alive() {
     for packet in all {
         let mut pair = keep_alive(10);
         pair.advance(14_000).feed(&packet);
-        assert_eq!(pair.advance(14_999).due(), "nothing", "{packet:02x?}");
-        assert_eq!(pair.advance(1).due(), "keep alive");
+        assert_eq!(pair.advance(14_999).due_timer(), "nothing", "{packet:02x?}");
+        assert_eq!(pair.advance(1).due_timer(), "keep alive");
     }
 }
 
@@ -31,7 +31,7 @@ fn any_packet_resets_keep_alive() {
 fn outgoing_packets_do_not_reset_keep_alive() {
     let mut pair = keep_alive(10);
     pair.advance(14_999).deliver(Q0, "x").advance(1);
-    assert_eq!(pair.due(), "keep alive");
+    assert_eq!(pair.due_timer(), "keep alive");
 }
 
 #[test]
@@ -39,14 +39,14 @@ fn caller_can_reset_keep_alive() {
     let mut pair = keep_alive(10);
     let now = pair.advance(15_000).now;
     pair.session.heard(now);
-    assert_eq!(pair.due(), "nothing");
+    assert_eq!(pair.due_timer(), "nothing");
 }
 
 #[test]
 fn keep_alive_0_disables_timeout() {
     let mut pair = keep_alive(0);
     assert_eq!(pair.session.next_timeout(), None);
-    assert_eq!(pair.advance(u64::MAX / 2).due(), "nothing");
+    assert_eq!(pair.advance(u64::MAX / 2).due_timer(), "nothing");
 }
 
 #[test]
@@ -59,48 +59,48 @@ fn keep_alive_deadline_does_not_overflow() {
 
 #[test]
 fn session_expiry_starts_at_disconnect() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     let _ = pair.advance(5000).drop_connection();
     assert_eq!(pair.session.next_timeout(), Some(pair.now.after_secs(100)));
-    assert_eq!(pair.advance(99_999).due(), "nothing");
-    assert_eq!(pair.advance(1).due(), "expired");
+    assert_eq!(pair.advance(99_999).due_timer(), "nothing");
+    assert_eq!(pair.advance(1).due_timer(), "expired");
 }
 
 #[test]
 fn connected_session_does_not_expire() {
     for expiry in [0, 1] {
-        let mut pair = Pair::new(Version::V5);
+        let mut pair = SessionFixture::new(Version::V5);
         pair.attach(Connect::new(Version::V5).expiry(expiry));
         assert_eq!(pair.session.next_timeout(), None);
-        assert_eq!(pair.advance(10_000_000).due(), "nothing", "[MQTT-4.1.0-1]");
+        assert_eq!(pair.advance(10_000_000).due_timer(), "nothing", "[MQTT-4.1.0-1]");
     }
 }
 
 #[test]
 fn maximum_expiry_never_expires() {
-    let mut pair = Pair::new(Version::V5);
+    let mut pair = SessionFixture::new(Version::V5);
     pair.server.max_session_expiry = u32::MAX;
     pair.attach(Connect::new(Version::V5).expiry(u32::MAX));
     let _ = pair.drop_connection();
-    assert_eq!((pair.session.next_timeout(), pair.advance(u64::MAX / 2).due()), (None, "nothing".into()));
+    assert_eq!((pair.session.next_timeout(), pair.advance(u64::MAX / 2).due_timer()), (None, "nothing".into()));
 }
 
 #[test]
 fn disconnect_may_change_the_expiry() {
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(disconnect(0, Some(7)));
     assert_eq!((pair.events(), pair.session.expiry()), (vec!["close Normal".into()], 7));
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(disconnect(0, Some(u32::MAX)));
     assert_eq!(pair.session.expiry(), 1000, "within what the server allows");
-    let mut pair = Pair::v5();
+    let mut pair = SessionFixture::v5();
     pair.feed(disconnect(0, Some(0)));
     assert_eq!(pair.session.expiry(), 0);
 }
 
 #[test]
 fn disconnect_may_not_raise_an_expiry_of_0() {
-    let mut pair = Pair::new(Version::V5);
+    let mut pair = SessionFixture::new(Version::V5);
     pair.attach(Connect::new(Version::V5));
     pair.feed(disconnect(0, Some(7)));
     assert_eq!(pair.events(), ["close Violation(SessionExpiryRaised)"], "[MQTT-3.14.2-2]");
@@ -112,7 +112,7 @@ fn disconnect_may_not_raise_an_expiry_of_0() {
 #[test]
 fn v3_session_expires_by_server_setting() {
     for (clean, expiry) in [(false, 100), (true, 0)] {
-        let mut pair = Pair::new(Version::V311);
+        let mut pair = SessionFixture::new(Version::V311);
         pair.attach(Connect { clean, ..Connect::new(Version::V311) });
         assert_eq!(pair.session.expiry(), expiry);
     }

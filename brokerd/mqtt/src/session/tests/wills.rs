@@ -3,8 +3,8 @@ use super::*;
 
 const WILL: &str = "will=w q1";
 
-fn with_will(delay: u32, expiry: u32) -> Pair {
-    let mut pair = Pair::new(Version::V5);
+fn with_will(delay: u32, expiry: u32) -> SessionFixture {
+    let mut pair = SessionFixture::new(Version::V5);
     pair.attach(Connect::new(Version::V5).expiry(expiry).will(delay));
     pair
 }
@@ -29,7 +29,7 @@ fn will_is_sent_on_abnormal_disconnect() {
 fn will_is_sent_once() {
     let mut pair = with_will(0, 100);
     assert_eq!(pair.drop_connection().as_deref(), Some(WILL));
-    assert_eq!(pair.advance(100_000).due(), "expired");
+    assert_eq!(pair.advance(100_000).due_timer(), "expired");
     assert_eq!(pair.session.take_will(pair.now), None);
 }
 
@@ -38,9 +38,9 @@ fn will_waits_for_its_delay() {
     let mut pair = with_will(10, 100);
     assert_eq!(pair.drop_connection(), None);
     assert_eq!(pair.session.next_timeout(), Some(pair.now.after_secs(10)));
-    assert_eq!(pair.advance(9_999).due(), "nothing");
-    assert_eq!(pair.advance(1).due(), WILL);
-    assert_eq!(pair.due(), "nothing");
+    assert_eq!(pair.advance(9_999).due_timer(), "nothing");
+    assert_eq!(pair.advance(1).due_timer(), WILL);
+    assert_eq!(pair.due_timer(), "nothing");
     assert_eq!(pair.session.next_timeout(), Some(pair.now.after_secs(90)), "then the session's own end");
 }
 
@@ -48,7 +48,7 @@ fn will_waits_for_its_delay() {
 fn session_expiry_shortens_will_delay() {
     let mut pair = with_will(100, 10);
     assert_eq!(pair.drop_connection(), None);
-    assert_eq!(pair.advance(10_000).due(), "expired");
+    assert_eq!(pair.advance(10_000).due_timer(), "expired");
     assert!(pair.session.take_will(pair.now).is_some(), "it is sent with the end");
 }
 
@@ -63,7 +63,7 @@ fn a_session_that_never_ends_still_sends_its_will() {
     pair.server.max_session_expiry = u32::MAX;
     pair.attach(Connect::new(Version::V5).expiry(u32::MAX).will(10));
     assert_eq!(pair.drop_connection(), None);
-    assert_eq!(pair.advance(10_000).due(), WILL);
+    assert_eq!(pair.advance(10_000).due_timer(), WILL);
     assert_eq!(pair.session.next_timeout(), None);
 }
 
@@ -72,8 +72,8 @@ fn reconnect_cancels_delayed_will() {
     let mut pair = with_will(10, 100);
     assert_eq!(pair.drop_connection(), None);
     pair.session.cancel_will();
-    pair.attach(Connect::kept(Version::V5));
-    assert_eq!(pair.advance(20_000).due(), "nothing");
+    pair.attach(Connect::persistent(Version::V5));
+    assert_eq!(pair.advance(20_000).due_timer(), "nothing");
     assert_eq!(pair.drop_connection(), None, "the new connection has none");
 }
 
@@ -82,7 +82,7 @@ fn normal_disconnect_deletes_delayed_will() {
     let mut pair = with_will(10, 100);
     assert_eq!(pair.feed(disconnect(0, None)).events(), ["close Normal"]);
     assert_eq!(pair.detach(Closing::Normal), None);
-    assert_eq!(pair.advance(10_000).due(), "nothing");
+    assert_eq!(pair.advance(10_000).due_timer(), "nothing");
 }
 
 #[test]
@@ -94,21 +94,21 @@ fn non_zero_disconnect_reason_keeps_will() {
 
 #[test]
 fn will_expiry_starts_at_publication() {
-    let mut pair = Pair::new(Version::V5);
-    pair.attach(Connect::kept(Version::V5).will(10).will_expiry(60));
+    let mut pair = SessionFixture::new(Version::V5);
+    pair.attach(Connect::persistent(Version::V5).will(10).will_expiry(60));
     assert_eq!(pair.advance(500_000).drop_connection(), None);
-    assert_eq!(pair.advance(10_000).due(), "will=w q1 expiry=60", "5.0 section 3.1.3.2.4");
-    pair.attach(Connect::kept(Version::V5).will(0).will_expiry(60));
+    assert_eq!(pair.advance(10_000).due_timer(), "will=w q1 expiry=60", "5.0 section 3.1.3.2.4");
+    pair.attach(Connect::persistent(Version::V5).will(0).will_expiry(60));
     assert_eq!(pair.drop_connection().as_deref(), Some("will=w q1 expiry=60"));
 }
 
 #[test]
 fn will_keeps_retain_flag_and_properties() {
-    let mut connect = Connect::kept(Version::V5).will(5);
+    let mut connect = Connect::persistent(Version::V5).will(5);
     let (properties, _, retain) = connect.will.as_mut().unwrap();
     properties.extend([1, 1]);
     *retain = true;
-    let mut pair = Pair::new(Version::V5);
+    let mut pair = SessionFixture::new(Version::V5);
     pair.attach(connect);
     let will = pair.session.take_will(pair.now).unwrap();
     assert_eq!((will.properties(), will.retain, will.qos), (&[1, 1][..], true, Q1));
@@ -119,7 +119,7 @@ fn version_3_has_wills_without_delay() {
     let mut connect = Connect::new(Version::V311);
     connect.will = Some((Vec::new(), "w", false));
     for (closing, will) in [(Closing::Lost, Some(WILL)), (Closing::Normal, None)] {
-        let mut pair = Pair::new(Version::V311);
+        let mut pair = SessionFixture::new(Version::V311);
         pair.attach(connect.clone());
         assert_eq!(pair.detach(closing).as_deref(), will);
     }

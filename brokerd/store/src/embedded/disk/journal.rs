@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::mark::{Mark, Position};
+use super::mark::{DirectoryMark, Position};
 use crate::format::Reader;
 
 const START: u8 = 1;
@@ -33,7 +33,7 @@ const SECTOR: usize = 512;
 const QUARANTINE_DIR: &str = "broken";
 
 /// Returns whether a durable batch is lost.
-pub(super) fn repair(directory: &Path, mark: &Mark) -> Result<bool> {
+pub(super) fn repair(directory: &Path, mark: &DirectoryMark) -> Result<bool> {
     let mut journals = Vec::new();
     for file in std::fs::read_dir(directory)? {
         let path = file?.path();
@@ -50,7 +50,7 @@ pub(super) fn repair(directory: &Path, mark: &Mark) -> Result<bool> {
     Ok(has_gap)
 }
 
-fn repair_file(directory: &Path, path: &Path, mark: &Mark, is_newest: bool) -> Result<bool> {
+fn repair_file(directory: &Path, path: &Path, mark: &DirectoryMark, is_newest: bool) -> Result<bool> {
     let bytes = read(path)?;
     let (broken, end) = find_damage(&bytes, mark, is_newest);
     if broken.is_empty() {
@@ -117,7 +117,7 @@ pub(super) fn replace(directory: &Path, path: &Path, bytes: &[u8], mode: u32) ->
 }
 
 /// Returns the broken parts, and the end of the written data.
-fn find_damage(bytes: &[u8], mark: &Mark, is_newest: bool) -> (Vec<Range<usize>>, usize) {
+fn find_damage(bytes: &[u8], mark: &DirectoryMark, is_newest: bool) -> (Vec<Range<usize>>, usize) {
     let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let (mut parts, mut at): (Vec<Range<usize>>, usize) = (Vec::new(), 0);
     // The last batch before the first broken part, and whether a later one may have been confirmed.
@@ -134,8 +134,8 @@ fn find_damage(bytes: &[u8], mark: &Mark, is_newest: bool) -> (Vec<Range<usize>>
             at += len;
             continue;
         }
-        let next =
-            (at + 1..end).find(|from| is_marked(&bytes[*from..], mark) && intact_batch_len(&bytes[*from..]).is_some());
+        let next = (at + 1..end)
+            .find(|from| starts_own_batch(&bytes[*from..], mark) && intact_batch_len(&bytes[*from..]).is_some());
         let next = next.unwrap_or(end);
         parts.push(at..next);
         at = next;
@@ -155,13 +155,13 @@ fn has_unwritten_sector(bytes: &[u8], part: &Range<usize>) -> bool {
     ends.any(|end| bytes[(end - SECTOR).max(part.start)..end].iter().all(|byte| *byte == 0))
 }
 
-fn position(batch: &[u8], mark: &Mark) -> Option<Position> {
+fn position(batch: &[u8], mark: &DirectoryMark) -> Option<Position> {
     let len = from_le(batch.get(HEADER_LEN + ITEM_HEADER - 4..HEADER_LEN + ITEM_HEADER)?);
-    Position::decode(batch.get(MARK_OFFSET..MARK_OFFSET + len).filter(|_| is_marked(batch, mark))?)
+    Position::decode(batch.get(MARK_OFFSET..MARK_OFFSET + len).filter(|_| starts_own_batch(batch, mark))?)
 }
 
 /// Whether a batch of this directory begins here, complete or not.
-fn is_marked(bytes: &[u8], mark: &Mark) -> bool {
+fn starts_own_batch(bytes: &[u8], mark: &DirectoryMark) -> bool {
     bytes.first() == Some(&START) && bytes.get(MARK_OFFSET..).is_some_and(|bytes| bytes.starts_with(mark))
 }
 
@@ -211,7 +211,7 @@ mod tests {
 
     /// Writes a batch for each letter: `d` is durable, and `b` only buffered. Then overwrites a sector of the second
     /// batch. Returns the surviving batches, and whether the store is marked stale.
-    fn after_damage(batches: &str, filling: u8) -> (Vec<u8>, bool) {
+    fn recover_damaged_journal(batches: &str, filling: u8) -> (Vec<u8>, bool) {
         let directory = tempfile::tempdir().unwrap();
         let settings = DiskSettings { reserve: 0, ..DiskSettings::new(directory.path().to_owned()) };
         let disk = Disk::open(&settings).unwrap();
@@ -237,14 +237,14 @@ mod tests {
 
     #[test]
     fn gap_after_the_last_sync_only_ends_the_journal() {
-        assert_eq!(after_damage("dbb", 0), (vec![1], false));
-        assert_eq!(after_damage("dbbd", 0), (vec![1], false), "the power failed during the last sync");
+        assert_eq!(recover_damaged_journal("dbb", 0), (vec![1], false));
+        assert_eq!(recover_damaged_journal("dbbd", 0), (vec![1], false), "the power failed during the last sync");
     }
 
     #[test]
     fn gap_in_synced_batches_makes_the_copy_stale() {
-        assert_eq!(after_damage("ddb", 0), (vec![1, 3], true));
-        assert_eq!(after_damage("dbdb", 0), (vec![1, 3, 4], true));
-        assert_eq!(after_damage("dbd", 0x55), (vec![1, 3], true), "no power cut writes such bytes");
+        assert_eq!(recover_damaged_journal("ddb", 0), (vec![1, 3], true));
+        assert_eq!(recover_damaged_journal("dbdb", 0), (vec![1, 3, 4], true));
+        assert_eq!(recover_damaged_journal("dbd", 0x55), (vec![1, 3], true), "no power cut writes such bytes");
     }
 }

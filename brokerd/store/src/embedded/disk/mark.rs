@@ -7,11 +7,11 @@ use std::path::Path;
 use ring::rand::{SecureRandom, SystemRandom};
 
 /// Long enough to be unguessable.
-pub(super) type Mark = [u8; 16];
+pub(super) type DirectoryMark = [u8; 16];
 
 const FILE: &str = "journal.mark";
 
-pub(super) fn load_or_create(directory: &Path) -> Result<Mark> {
+pub(super) fn load_or_create(directory: &Path) -> Result<DirectoryMark> {
     let path = directory.join(FILE);
     let known = match std::fs::read(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
@@ -20,7 +20,7 @@ pub(super) fn load_or_create(directory: &Path) -> Result<Mark> {
     if let Ok(mark) = known.try_into() {
         return Ok(mark);
     }
-    let mut mark = Mark::default();
+    let mut mark = DirectoryMark::default();
     SystemRandom::new().fill(&mut mark).map_err(|_| Error::other("the system provides no random bytes"))?;
     const OWNER_ONLY: u32 = 0o600;
     super::journal::replace(directory, &path, &mark, OWNER_ONLY)?;
@@ -40,7 +40,7 @@ const MODULUS: u64 = 1 << 24;
 
 impl Position {
     /// The engine needs no allocation for a value of up to 20 bytes.
-    pub(super) const ROW_LEN: usize = size_of::<Mark>() + 4;
+    pub(super) const ROW_LEN: usize = size_of::<DirectoryMark>() + 4;
 
     pub(super) fn new(number: u64, synced: u64) -> Self {
         Self { number: number % MODULUS, unsynced: u8::try_from(number.saturating_sub(synced)).unwrap_or(u8::MAX) }
@@ -51,7 +51,7 @@ impl Position {
         (1..=u64::from(self.unsynced)).contains(&(self.number.wrapping_sub(earlier.number) % MODULUS))
     }
 
-    pub(super) fn encode(self, mark: &Mark) -> [u8; Self::ROW_LEN] {
+    pub(super) fn encode(self, mark: &DirectoryMark) -> [u8; Self::ROW_LEN] {
         let mut row = [0; Self::ROW_LEN];
         row[..16].copy_from_slice(mark);
         row[16..19].copy_from_slice(&self.number.to_be_bytes()[5..]);
@@ -61,7 +61,7 @@ impl Position {
 
     /// `None` for the row of an earlier version, which has only the mark.
     pub(super) fn decode(row: &[u8]) -> Option<Self> {
-        let &[high, middle, low, unsynced] = row.get(size_of::<Mark>()..)? else { return None };
+        let &[high, middle, low, unsynced] = row.get(size_of::<DirectoryMark>()..)? else { return None };
         Some(Self { number: u32::from_be_bytes([0, high, middle, low]).into(), unsynced })
     }
 }

@@ -19,12 +19,12 @@ use std::time::{Duration, Instant};
 use fjall::{AbstractTree, Database, Keyspace, OwnedWriteBatch as WriteBatch, PersistMode};
 use parking_lot::Mutex;
 
-use super::engine::{Engine, Range, Visit};
+use super::engine::{Engine, Range, RowVisitor};
 use super::keys::{BATCH, TABLES, Table};
 use super::memory::is_empty;
 use crate::error::StoreError;
 use compact::Compaction;
-use mark::{Mark, Position};
+use mark::{DirectoryMark, Position};
 use space::DiskSpace;
 
 /// The journals of a store, which take space beside its tables.
@@ -58,7 +58,7 @@ pub(super) struct Disk {
     compaction: Compaction,
     database: Database,
     tables: [Keyspace; TABLES.len()],
-    mark: Mark,
+    mark: DirectoryMark,
     /// The numbers of the last batch, and of the last durable one.
     written: AtomicU64,
     synced: AtomicU64,
@@ -104,7 +104,7 @@ impl Disk {
     }
 
     /// Deletes the files that no table uses any more. The engine does so only when it flushes a later change.
-    fn sweep(&self, changed: Table) -> Result<(), StoreError> {
+    fn delete_unused_files(&self, changed: Table) -> Result<(), StoreError> {
         const UNUSED_KEY: &[u8] = &[u8::MAX];
         let mut batch = self.batch();
         self.remove(&mut batch, changed, UNUSED_KEY);
@@ -113,7 +113,7 @@ impl Disk {
     }
 
     /// A full store writes too little for the engine to delete the input of its last compaction.
-    fn sweep_if_full(&self) {
+    fn delete_unused_files_if_full(&self) {
         let has_old_files = |table| self.table(table).tree.version_free_list_len() > 0;
         if self.space.is_available() || !(has_old_files(Table::Queue) || has_old_files(Table::Bodies)) {
             return;
@@ -122,7 +122,7 @@ impl Disk {
         let fits = || self.space.compaction_budget() > self.table(Table::Sessions).tree.active_memtable().size();
         if swept_at.is_none_or(|at| at.elapsed() >= SWEEP_INTERVAL) && fits() {
             *swept_at = Some(Instant::now());
-            let _ = self.sweep(Table::Sessions); // `mark_dead` has logged any failure
+            let _ = self.delete_unused_files(Table::Sessions); // `mark_dead` has logged any failure
         }
     }
 
@@ -179,7 +179,7 @@ impl Engine for Disk {
         Ok(value.map(|value| value.to_vec()))
     }
 
-    fn scan(&self, table: Table, range: Range<'_>, visit: Visit<'_>) -> Result<(), StoreError> {
+    fn scan(&self, table: Table, range: Range<'_>, visit: RowVisitor<'_>) -> Result<(), StoreError> {
         self.check_alive()?;
         if is_empty(range) {
             return Ok(());
@@ -203,7 +203,7 @@ impl Engine for Disk {
     fn reclaim_space(&self) {
         self.compaction.start_if_due(self.table(Table::Queue), self.table(Table::Sessions), &self.space);
         self.release_journals();
-        self.sweep_if_full();
+        self.delete_unused_files_if_full();
     }
 
     fn is_short_of_space(&self) -> bool {
@@ -213,7 +213,7 @@ impl Engine for Disk {
     fn discard(&self, table: Table, last: &[u8]) -> Result<(), StoreError> {
         self.check_alive()?;
         self.table(table).tree.drop_range::<&[u8], _>(..=last).map_err(|error| self.mark_dead(&error.into()))?;
-        self.sweep(Table::Quarantine) // it is empty in a replica, so its compactions cost nothing
+        self.delete_unused_files(Table::Quarantine) // it is empty in a replica, so its compactions cost nothing
     }
 
     fn has_space(&self) -> bool {

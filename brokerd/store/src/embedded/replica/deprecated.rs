@@ -43,13 +43,13 @@ impl Outgoing {
     /// Waits until a complete replica has everything that was committed so far. It cannot report an error, so it also
     /// waits while replication is suspended.
     #[deprecated(note = "`Store::write` waits for the replica, and fails while replication is suspended")]
-    pub async fn copied(&self) {
+    pub async fn wait_until_replicated(&self) {
         loop {
             let (answer, answered) = tokio::sync::oneshot::channel();
             let reply = move |is_copied| {
                 let _ = answer.send(is_copied); // the caller may have given up
             };
-            self.when_replicated(Box::new(reply), || !self.is_on());
+            self.when_replicated(Box::new(reply), || !self.is_replicating());
             if answered.await == Ok(true) {
                 return;
             }

@@ -9,14 +9,14 @@ use mqtt::message::SharedMessage;
 use mqtt::session::Granted;
 use parking_lot::Mutex;
 
-use super::moved::Moved;
+use super::moved::MovedMessages;
 use super::outgoing::{Next, RowChunk};
 use super::rows;
 use crate::backend::{Delayed, Page, SessionHead, Stored};
-use crate::embedded::drive::Drive;
+use crate::embedded::drive::DiskEngine;
 use crate::embedded::engine::Engine;
 use crate::embedded::index::MemIndex;
-use crate::embedded::keys::{self, COMMITS, COMPLETE, MOVED, MOVED_COMMITS, Table};
+use crate::embedded::keys::{self, COMMITS, COMPLETE, MOVED_COMMITS, MOVED_MESSAGES, Table};
 use crate::embedded::{DISK_CAPS, DiskSettings, Embedded};
 use crate::error::StoreError;
 use crate::format;
@@ -83,11 +83,11 @@ pub trait ReplicaStore: std::fmt::Debug + Send + Sync {
         false
     }
     /// Lets a sealed replica delete the messages that the importer has stored durably. All other data stays.
-    fn release(&self, _moved: Moved) -> Result<(), StoreError> {
+    fn release(&self, _moved: MovedMessages) -> Result<(), StoreError> {
         Ok(())
     }
     /// The messages that the replica has released. Reads of sessions and queues omit them.
-    fn moved(&self) -> Option<Moved> {
+    fn moved(&self) -> Option<MovedMessages> {
         None
     }
     /// Resets the commit count to 0, because the importer has lost the released messages.
@@ -127,7 +127,7 @@ impl Replicas for DiskReplicas {
 
     fn open(&self, name: &str) -> Result<Box<dyn ReplicaStore>, StoreError> {
         let directory = self.settings.directory.join(name);
-        let engine = Drive::open_replica(&DiskSettings { directory: directory.clone(), ..self.settings.clone() })?;
+        let engine = DiskEngine::open_replica(&DiskSettings { directory: directory.clone(), ..self.settings.clone() })?;
         Ok(Box::new(Replica::open(engine, directory, self.is_durable)?))
     }
 
@@ -150,13 +150,13 @@ pub(in crate::embedded) struct Replica<E> {
     pub(super) store: Embedded<E>,
     directory: PathBuf,
     is_durable: bool,
-    stream: Mutex<Stream>,
+    stream: Mutex<ReceiveState>,
     commits: AtomicU64,
-    moved: Mutex<Option<Moved>>,
+    moved: Mutex<Option<MovedMessages>>,
 }
 
 #[derive(Debug, Default)]
-struct Stream {
+struct ReceiveState {
     received: u64,
     /// The position up to which rows are written. The sender's acknowledgements rely on it.
     written: u64,
@@ -168,7 +168,7 @@ struct Stream {
 impl<E: Engine> Replica<E> {
     /// A replica that was complete before is sealed, because the position in its stream is unknown.
     pub(in crate::embedded) fn open(engine: E, place: PathBuf, is_durable: bool) -> Result<Self, StoreError> {
-        let moved = engine.get(Table::Sessions, &[MOVED])?.map(|row| Moved::decode(&row)).transpose();
+        let moved = engine.get(Table::Sessions, &[MOVED_MESSAGES])?.map(|row| MovedMessages::decode(&row)).transpose();
         let moved = moved.map_err(|error| StoreError::Damaged(place.display().to_string(), error.to_string()))?;
         let store = Embedded::new(engine, DISK_CAPS, MemIndex::default());
         let tables = Self {
@@ -280,11 +280,11 @@ impl<E: Engine> ReplicaStore for Replica<E> {
         self.store.engine.is_short_of_space()
     }
 
-    fn release(&self, moved: Moved) -> Result<(), StoreError> {
+    fn release(&self, moved: MovedMessages) -> Result<(), StoreError> {
         let (engine, _writing) = (&self.store.engine, self.stream.lock());
         *self.moved.lock() = Some(moved); // a failed commit may have reached the disk
         let mut batch = engine.batch();
-        engine.put(&mut batch, Table::Sessions, &[MOVED], &moved.encode());
+        engine.put(&mut batch, Table::Sessions, &[MOVED_MESSAGES], &moved.encode());
         engine.put(&mut batch, Table::Sessions, &[MOVED_COMMITS], &self.commits().unwrap_or(0).to_be_bytes());
         engine.remove(&mut batch, Table::Sessions, &[COMMITS]);
         engine.commit(batch, true)?;
@@ -294,7 +294,7 @@ impl<E: Engine> ReplicaStore for Replica<E> {
         engine.discard(Table::Queue, &keys::row(moved.entry.0, moved.entry.1))
     }
 
-    fn moved(&self) -> Option<Moved> {
+    fn moved(&self) -> Option<MovedMessages> {
         *self.moved.lock()
     }
 

@@ -13,6 +13,6 @@ mod rows;
 mod tests;
 
 pub use held::{ChunkAck, DiskReplicas, ReplicaStore, Replicas};
-pub use moved::Moved;
+pub use moved::MovedMessages;
 pub use outgoing::{Next, Outgoing, Progress, RowChunk};
-pub(super) use replicated::Tee;
+pub(super) use replicated::ReplicatingEngine;

@@ -18,7 +18,7 @@ use crate::record::Sid;
 /// The messages that were moved from a replica into the importer's store, and now exist only there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Moved {
+pub struct MovedMessages {
     /// The last shared message.
     pub body: Option<MessageId>,
     /// The session and the sequence number of the last moved queue entry.
@@ -27,7 +27,7 @@ pub struct Moved {
     pub target: Sid,
 }
 
-impl Moved {
+impl MovedMessages {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut row = vec![format::VERSION];
         row.extend(keys::row(self.entry.0, self.entry.1));
@@ -37,10 +37,10 @@ impl Moved {
     }
 
     pub(super) fn decode(row: &[u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::versioned(row)?;
+        let mut reader = Reader::after_version(row)?;
         let (entry, target) = ((Sid(reader.u64()?), reader.u64()?), Sid(reader.u64()?));
         let body = if reader.is_at_end() { None } else { Some(format::decode_id(&mut reader)?) };
-        reader.end().map(|()| Self { body, entry, target })
+        reader.expect_end().map(|()| Self { body, entry, target })
     }
 }
 
@@ -58,7 +58,7 @@ impl<E: Engine> Embedded<E> {
         self.decode_page(Table::Bodies, (from, Bound::Unbounded), max_bytes, |key, value| {
             let mut key = Reader::new(key);
             let id = format::decode_id(&mut key)?;
-            key.end()?;
+            key.expect_end()?;
             Ok((id, Arc::new(format::decode_message(value)?)))
         })
     }

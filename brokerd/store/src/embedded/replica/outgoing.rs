@@ -148,7 +148,7 @@ impl Outgoing {
         self.commits.load(Relaxed)
     }
 
-    pub(super) fn is_counting(&self) -> bool {
+    pub(super) fn is_counting_commits(&self) -> bool {
         self.is_counting.load(Relaxed)
     }
 
@@ -267,7 +267,7 @@ impl Outgoing {
         }
     }
 
-    pub(super) fn is_on(&self) -> bool {
+    pub(super) fn is_replicating(&self) -> bool {
         self.is_on.load(Relaxed)
     }
 

@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use super::outgoing::Outgoing;
 use super::rows;
-use crate::embedded::engine::{Engine, Range, Visit};
+use crate::embedded::engine::{Engine, Range, RowVisitor};
 use crate::embedded::keys::{COMMITS, Table};
 use crate::error::StoreError;
 
 #[derive(Debug)]
-pub(in crate::embedded) struct Tee<E> {
+pub(in crate::embedded) struct ReplicatingEngine<E> {
     pub(in crate::embedded) engine: E,
     outgoing: Arc<Outgoing>,
 }
 
-pub(in crate::embedded) struct TeeBatch<B> {
+pub(in crate::embedded) struct ReplicatingBatch<B> {
     local: B,
     /// The rows for the replica, if there is one.
     rows: Option<Vec<u8>>,
@@ -23,7 +23,7 @@ pub(in crate::embedded) struct TeeBatch<B> {
     has_rows: bool,
 }
 
-impl<B> TeeBatch<B> {
+impl<B> ReplicatingBatch<B> {
     fn add(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
         if rows::is_replicated(table, key) {
             self.has_rows = true;
@@ -34,7 +34,7 @@ impl<B> TeeBatch<B> {
     }
 }
 
-impl<E: Engine> Tee<E> {
+impl<E: Engine> ReplicatingEngine<E> {
     pub(in crate::embedded) const fn new(engine: E, outgoing: Arc<Outgoing>) -> Self {
         Self { engine, outgoing }
     }
@@ -46,11 +46,15 @@ impl<E: Engine> Tee<E> {
     }
 }
 
-impl<E: Engine> Engine for Tee<E> {
-    type Batch = TeeBatch<E::Batch>;
+impl<E: Engine> Engine for ReplicatingEngine<E> {
+    type Batch = ReplicatingBatch<E::Batch>;
 
     fn batch(&self) -> Self::Batch {
-        TeeBatch { local: self.engine.batch(), rows: self.outgoing.is_on().then(Vec::new), has_rows: false }
+        ReplicatingBatch {
+            local: self.engine.batch(),
+            rows: self.outgoing.is_replicating().then(Vec::new),
+            has_rows: false,
+        }
     }
 
     fn put(&self, batch: &mut Self::Batch, table: Table, key: &[u8], value: &[u8]) {
@@ -65,7 +69,7 @@ impl<E: Engine> Engine for Tee<E> {
 
     fn commit(&self, mut batch: Self::Batch, is_durable: bool) -> Result<(), StoreError> {
         let commits = self.outgoing.commits() + 1;
-        let is_counted = is_durable && batch.has_rows && self.outgoing.is_counting();
+        let is_counted = is_durable && batch.has_rows && self.outgoing.is_counting_commits();
         if is_counted {
             self.put(&mut batch, Table::Sessions, &[COMMITS], &commits.to_be_bytes());
         }
@@ -85,7 +89,7 @@ impl<E: Engine> Engine for Tee<E> {
         self.engine.get(table, key)
     }
 
-    fn scan(&self, table: Table, range: Range<'_>, visit: Visit<'_>) -> Result<(), StoreError> {
+    fn scan(&self, table: Table, range: Range<'_>, visit: RowVisitor<'_>) -> Result<(), StoreError> {
         self.engine.scan(table, range, visit)
     }
 

@@ -9,7 +9,7 @@ use mqtt::{Message, MessageId, Qos};
 
 use super::held::{ChunkAck, Replica, ReplicaStore};
 use super::outgoing::{Outgoing, Progress, RowChunk};
-use super::replicated::Tee;
+use super::replicated::ReplicatingEngine;
 use super::rows::is_replicated;
 use crate::backend::Claim;
 use crate::embedded::disk::Disk;
@@ -21,9 +21,9 @@ use crate::embedded::{DISK_CAPS, DiskSettings, Embedded};
 use crate::op::{Body, Entry, Op};
 use crate::record::Sid;
 
-type Rows = Vec<(u8, Vec<u8>, Vec<u8>)>;
+type ReplicatedRows = Vec<(u8, Vec<u8>, Vec<u8>)>;
 
-fn rows<E: Engine>(engine: &E) -> Rows {
+fn replicated_rows<E: Engine>(engine: &E) -> ReplicatedRows {
     let mut rows = Vec::new();
     for (table, _) in TABLES {
         let visit = &mut |key: &[u8], value: &[u8]| {
@@ -37,11 +37,11 @@ fn rows<E: Engine>(engine: &E) -> Rows {
     rows
 }
 
-fn store(copies: &Arc<Outgoing>) -> Embedded<Tee<Memory>> {
-    Embedded::new(Tee::new(Memory::default(), copies.clone()), DISK_CAPS, MemIndex::default())
+fn store(copies: &Arc<Outgoing>) -> Embedded<ReplicatingEngine<Memory>> {
+    Embedded::new(ReplicatingEngine::new(Memory::default(), copies.clone()), DISK_CAPS, MemIndex::default())
 }
 
-fn claim(store: &Embedded<Tee<Memory>>, client: u64) -> Sid {
+fn claim(store: &Embedded<ReplicatingEngine<Memory>>, client: u64) -> Sid {
     let claim =
         Claim { client_id: format!("c{client}").into(), epoch: 1, node: "a".into(), is_clean: false, held: None };
     store.claim_session(&claim).unwrap().sid
@@ -144,7 +144,7 @@ async fn assert_converges<E: Engine>(seeds: std::ops::Range<u64>, empty: impl Fn
             let ChunkAck::UpTo(up_to) = taken else { panic!("seed {seed}: a piece is missing") };
             copies.acked(up_to);
         }
-        assert!(rows(&store.engine) == rows(&held.store.engine), "seed {seed}");
+        assert!(replicated_rows(&store.engine) == replicated_rows(&held.store.engine), "seed {seed}");
     }
 }
 
@@ -221,7 +221,7 @@ mod deprecated {
     }
 
     /// Replicates the sessions `c0` to `c99`, each with one message.
-    async fn fill(held: &dyn ReplicaStore) {
+    async fn fill_replica(held: &dyn ReplicaStore) {
         let copies = Arc::<Outgoing>::default();
         let store = store(&copies);
         for client in 0..100 {
@@ -252,7 +252,7 @@ mod deprecated {
     async fn a_replica_finds_a_session_by_client_id() {
         let held = empty_replica();
         assert!(!held.is_whole());
-        fill(&*held).await;
+        fill_replica(&*held).await;
         assert!(held.is_whole());
         for client_id in ["c0", "c99"] {
             let head = held.find(client_id).unwrap().unwrap();
@@ -264,7 +264,7 @@ mod deprecated {
     #[tokio::test]
     async fn refill_restores_a_store_from_its_replica() {
         let (held, directory) = (empty_replica(), tempfile::tempdir().unwrap());
-        fill(&*held).await;
+        fill_replica(&*held).await;
         let sid = held.find("c7").unwrap().unwrap().sid;
         let on_disk = DiskSettings { reserve: 0, ..DiskSettings::new(directory.path().join("store")) };
         for backend in [crate::copied_memory(), crate::disk(&on_disk).unwrap()] {
@@ -282,14 +282,14 @@ mod deprecated {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn copied_waits_for_the_replica_even_while_suspended() {
+    async fn replication_wait_needs_an_ack_even_if_suspended() {
         let (copies, limit) = (Arc::<Outgoing>::default(), Duration::from_secs(1));
         let store = store(&copies);
-        assert!(poll_once(copies.copied()).await.is_some(), "there is no replica");
+        assert!(poll_once(copies.wait_until_replicated()).await.is_some(), "there is no replica");
         copies.start();
         while store.maintain_some().unwrap() {}
         claim(&store, 1);
-        let mut copied = std::pin::pin!(copies.copied());
+        let mut copied = std::pin::pin!(copies.wait_until_replicated());
         for is_suspended in [false, true, false] {
             copies.suspend(is_suspended);
             assert!(timeout(limit, &mut copied).await.is_err());

@@ -5,7 +5,7 @@ use store::contract::redis::Server;
 use store::contract::sentinel::Watched;
 use store::{Backend, RedisSettings, StoreError};
 
-use super::faults::{claim, enqueue, queue};
+use super::faults::{claim, enqueue, queued_seqs};
 use crate::failover::{self, retry};
 
 async fn backend<S: Replicated>(pair: &Pair<S>) -> Arc<dyn Backend> {
@@ -50,7 +50,7 @@ async fn emptied_redis_reuses_no_session_number() {
     let other = backend.claim(&claim("other")).await.unwrap().sid;
     assert!(other > before, "{other:?} after {before:?}");
     backend.apply(&[&[enqueue(before, 3)]], true).await.unwrap();
-    assert_eq!(queue(&backend, other).await, [0u64; 0], "what was for the session of before is not another's");
+    assert_eq!(queued_seqs(&backend, other).await, [0u64; 0], "what was for the session of before is not another's");
 }
 
 #[tokio::test]

@@ -48,9 +48,9 @@ pub(crate) fn enqueue(sid: Sid, seq: u64) -> Op {
     Op::Enqueue { sid, epoch: 1, seq, entry }
 }
 
-type Answer = oneshot::Receiver<Result<Outcome, StoreError>>;
+type OutcomeReceiver = oneshot::Receiver<Result<Outcome, StoreError>>;
 
-fn submit(store: &Store, ops: Vec<Op>) -> Result<Answer, Batch> {
+fn submit(store: &Store, ops: Vec<Op>) -> Result<OutcomeReceiver, Batch> {
     let (answer, answered) = oneshot::channel();
     let done = Box::new(move |result| {
         let _ = answer.send(result);
@@ -68,7 +68,7 @@ async fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     assert!(waited.await.is_ok(), "waited 20 s for: {what}");
 }
 
-pub(crate) async fn queue(backend: &Arc<dyn Backend>, sid: Sid) -> Vec<u64> {
+pub(crate) async fn queued_seqs(backend: &Arc<dyn Backend>, sid: Sid) -> Vec<u64> {
     let stored = backend.fetch(sid, 0, usize::MAX, usize::MAX).await.unwrap();
     for one in &stored {
         assert_eq!(one.message.payload(), one.seq.to_be_bytes(), "the message is its own");
@@ -77,7 +77,7 @@ pub(crate) async fn queue(backend: &Arc<dyn Backend>, sid: Sid) -> Vec<u64> {
 }
 
 /// Submits one entry after the other, and records the acknowledged ones in `acked`.
-async fn load(store: Arc<Store>, sid: Sid, acked: Arc<Mutex<BTreeSet<u64>>>, ended: oneshot::Receiver<()>) {
+async fn submit_load(store: Arc<Store>, sid: Sid, acked: Arc<Mutex<BTreeSet<u64>>>, ended: oneshot::Receiver<()>) {
     let work = async {
         for seq in 1.. {
             let acked = acked.clone();
@@ -105,7 +105,7 @@ async fn redis_killed_under_load_loses_nothing() {
     let sid = store.claim(claim("one")).await.unwrap().sid;
     let acked = Arc::new(Mutex::new(BTreeSet::new()));
     let (end, ended) = oneshot::channel();
-    let writer = tokio::spawn(load(store.clone(), sid, acked.clone(), ended));
+    let writer = tokio::spawn(submit_load(store.clone(), sid, acked.clone(), ended));
     for round in 1..=4 {
         let enough = acked.lock().len() + 500;
         wait_until("acknowledgements", || acked.lock().len() >= enough).await;
@@ -119,7 +119,7 @@ async fn redis_killed_under_load_loses_nothing() {
     writer.await.unwrap();
     wait_until("the queue is carried out", || store.stats().queued_ops == 0).await;
     store.flush().await.unwrap();
-    let kept: Vec<u64> = queue(&backend, sid).await;
+    let kept: Vec<u64> = queued_seqs(&backend, sid).await;
     assert!(kept.is_sorted_by(|a, b| a < b), "each once, in order");
     let kept: BTreeSet<u64> = kept.into_iter().collect();
     let missing: Vec<u64> = acked.lock().difference(&kept).copied().collect();
@@ -164,7 +164,7 @@ async fn stopped_redis_delays_without_loss() {
     for answer in answers {
         assert_eq!(answer.await.unwrap(), Ok(Outcome::default()), "it was tried until it was done");
     }
-    assert_eq!(queue(&backend, sid).await, (1..seq).collect::<Vec<_>>(), "each once, though some came twice");
+    assert_eq!(queued_seqs(&backend, sid).await, (1..seq).collect::<Vec<_>>(), "each once, though some came twice");
     assert!(!store.is_full() && store.state() == State::Ok);
 }
 
@@ -183,7 +183,7 @@ async fn late_call_of_lost_connection_is_refused() {
     assert!(matches!(&late, Err(StoreError::Unavailable(why)) if why.contains("LATE")), "{late:?}");
     let late = backend.claim(&Claim { is_clean: true, ..claim("one") }).await;
     assert!(late.is_err());
-    assert_eq!(queue(&backend, sid).await, [0u64; 0]);
+    assert_eq!(queued_seqs(&backend, sid).await, [0u64; 0]);
     server.tell(&format!("SET {writer} 2"));
     assert_eq!(backend.apply(&[&[enqueue(sid, 1)]], true).await.unwrap(), [Outcome::default()]);
 }
@@ -251,7 +251,7 @@ async fn full_redis_lets_queues_drain() {
     assert_eq!((claimed.sid, claimed.queue.len()), (sid, 1));
     backend.claim(&claim("new")).await.unwrap();
     assert_eq!(backend.apply(&[&[Op::Ack { sid, epoch: 3, seq: 1 }]], true).await.unwrap(), [Outcome::default()]);
-    assert_eq!(queue(&backend, sid).await, [0u64; 0]);
+    assert_eq!(queued_seqs(&backend, sid).await, [0u64; 0]);
 }
 
 #[tokio::test]
@@ -290,10 +290,10 @@ async fn first_request_after_restart_succeeds() {
     let backend = backend(&server).await;
     let sid = backend.claim(&claim("one")).await.unwrap().sid;
     backend.apply(&[&[enqueue(sid, 1)]], true).await.unwrap();
-    assert_eq!(queue(&backend, sid).await, [1]);
+    assert_eq!(queued_seqs(&backend, sid).await, [1]);
     server.kill();
     server.start_again();
-    assert_eq!(queue(&backend, sid).await, [1], "a read");
+    assert_eq!(queued_seqs(&backend, sid).await, [1], "a read");
     assert_eq!(backend.claim(&claim("one")).await.unwrap().sid, sid, "and a claim, on the other connection");
 }
 
@@ -339,5 +339,5 @@ async fn wrong_key_type_fails_only_its_batch() {
     let [refused, kept] = answers.map(async |answer| answer.await.unwrap().unwrap());
     assert_eq!(refused.await, Outcome { is_full: true, ..Outcome::default() });
     assert_eq!(kept.await, Outcome::default());
-    assert_eq!((queue(&backend, two).await, store.state()), (vec![1], State::Ok));
+    assert_eq!((queued_seqs(&backend, two).await, store.state()), (vec![1], State::Ok));
 }

@@ -10,10 +10,10 @@ use super::{InRedis, settings};
 use crate::proxies::assert_change_retries;
 use crate::relay::Relay;
 
-const REFERENCE: &str = include_str!("../../../../../config/brokerd.toml");
+const REFERENCE_CONFIG: &str = include_str!("../../../../../config/brokerd.toml");
 
 fn documented_acl() -> &'static str {
-    let mut rights = REFERENCE.lines().filter_map(|line| line.strip_prefix("#   ~{brokerd}:*"));
+    let mut rights = REFERENCE_CONFIG.lines().filter_map(|line| line.strip_prefix("#   ~{brokerd}:*"));
     rights.next_back().expect("the reference names the rights")
 }
 
@@ -58,7 +58,7 @@ async fn proxy_upstream_failure_is_retried() {
     };
     server.tell("CONFIG SET requirepass word");
     let fail = || {
-        relay.answer({
+        relay.intercept({
             let said = said.clone();
             move |_| Some(said.clone().into_bytes())
         })

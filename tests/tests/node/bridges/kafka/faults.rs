@@ -185,7 +185,7 @@ async fn refused_large_record_causes_no_duplicates() {
 
 /// librdkafka ends a request at 512 KiB, or after a millisecond. It sends the next one although Kafka has refused the first.
 #[tokio::test]
-async fn records_behind_a_refused_request_end_in_order() {
+async fn records_keep_final_order_after_a_refused_request() {
     let kafka = FakeKafka::start(None).await;
     kafka.state().max_batch_bytes = 400_000;
     let mut accepted = numbers(6);

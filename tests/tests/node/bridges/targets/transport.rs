@@ -7,7 +7,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::wait::soon;
+use tests::wait::within_max_wait;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -18,7 +18,7 @@ use super::super::wait_for_row;
 use super::{device, file, options, path, self_signed};
 
 /// The other broker, and a subscriber there.
-async fn hub(options: NodeOptions) -> (Node, Raw) {
+async fn start_remote_broker(options: NodeOptions) -> (Node, Raw) {
     let hub = Node::start(options).await;
     let mut subscriber = Raw::connect(hub.mqtt(), &Connect::v5("subscriber")).await;
     subscriber.subscribe("sensors/#", 1).await;
@@ -74,7 +74,7 @@ impl TlsTerminator {
 #[tokio::test]
 async fn self_signed_certificate_needs_tls_ca() {
     for names in [&["127.0.0.1"][..], &[]] {
-        let (hub, mut subscriber) = hub(NodeOptions::single("hub")).await;
+        let (hub, mut subscriber) = start_remote_broker(NodeOptions::single("hub")).await;
         let front = TlsTerminator::start(names, hub.mqtt()).await;
         let other = file(&self_signed(names).0.pem());
         let node = Node::start(options(&front.address).set("bridges.cloud.tls_ca", path(&other))).await;
@@ -85,7 +85,7 @@ async fn self_signed_certificate_needs_tls_ca() {
 
 #[tokio::test]
 async fn server_name_and_alpn_are_sent() {
-    let (hub, mut subscriber) = hub(NodeOptions::single("hub")).await;
+    let (hub, mut subscriber) = start_remote_broker(NodeOptions::single("hub")).await;
     let mut front = TlsTerminator::start(&["hub.test"], hub.mqtt()).await;
     wait_for_error(
         &Node::start(front.trusting_options()).await,
@@ -97,7 +97,7 @@ async fn server_name_and_alpn_are_sent() {
     };
     wait_for_error(&Node::start(named("['other']")).await, "check tls_alpn").await;
     assert_forwards(&Node::start(named("['x-mqtt']")).await, &mut subscriber).await;
-    let handshake = soon("a handshake", front.handshakes.recv()).await.unwrap();
+    let handshake = within_max_wait("a handshake", front.handshakes.recv()).await.unwrap();
     assert_eq!(handshake, (Some("hub.test".to_owned()), Some(b"x-mqtt".to_vec())));
 }
 
@@ -112,7 +112,7 @@ async fn websocket_carries_large_messages_both_ways() {
             .set("listeners.wss.default.bind", "127.0.0.1:0")
             .set("listeners.wss.default.certificate", path(&certificate))
             .set("listeners.wss.default.key", path(&key));
-        let (hub, mut subscriber) = hub(listeners).await;
+        let (hub, mut subscriber) = start_remote_broker(listeners).await;
         let at = |url_path: &str| {
             let address = format!("{scheme}://{}{url_path}", hub.listener(&format!("{scheme}:default")));
             let options = NodeOptions::single("b1")
@@ -134,7 +134,7 @@ async fn websocket_carries_large_messages_both_ways() {
 
 /// Returns a connection to the proxy, and its request.
 async fn accept_connect(proxy: &TcpListener) -> (TcpStream, String) {
-    soon("a request to the proxy", async {
+    within_max_wait("a request to the proxy", async {
         let (mut stream, mut head) = (proxy.accept().await.unwrap().0, String::new());
         while !head.ends_with("\r\n\r\n") {
             head.push(stream.read_u8().await.unwrap().into());
@@ -146,7 +146,7 @@ async fn accept_connect(proxy: &TcpListener) -> (TcpStream, String) {
 
 #[tokio::test]
 async fn proxy_opens_the_connection() {
-    let (hub, mut subscriber) = hub(NodeOptions::single("hub")).await;
+    let (hub, mut subscriber) = start_remote_broker(NodeOptions::single("hub")).await;
     // Nothing listens at the address, so only the proxy can lead to the hub.
     let (proxy, address) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tests::ports::free());
     let url = format!("http://{}", proxy.local_addr().unwrap());

@@ -1,15 +1,15 @@
 //! Users and rules in PostgreSQL, MySQL and Redis.
 
-use super::super::connection::{Translated, one_line, password, required, server, text};
+use super::super::connection::{Translated, check_single_line, host_and_port, password, required, text};
 use super::super::node::Node;
 use super::super::tls;
 use super::super::values::number;
-use super::draft::{Draft, Kind, Purpose};
-use super::template::parts;
+use super::draft::{BackendDraft, Kind, Purpose};
+use super::template::split_at_placeholders;
 
-const HASH: &str = "password_hash_algorithm";
+const HASH_ALGORITHM_KEY: &str = "password_hash_algorithm";
 
-pub(super) fn translate_sql(draft: &mut Draft<'_>) -> Translated<()> {
+pub(super) fn translate_sql(draft: &mut BackendDraft<'_>) -> Translated<()> {
     let (node, is_mysql) = (draft.node, draft.kind == Kind::Mysql);
     let query = required(node, "query")?.trim();
     if has_placeholder_in_text(query) {
@@ -26,7 +26,7 @@ pub(super) fn translate_sql(draft: &mut Draft<'_>) -> Translated<()> {
         draft.section.set_text(to, name);
     }
     draft.section.set_text("tls", if tls::is_enabled(node) { "on" } else { "off" });
-    if is_mysql && node.is("disable_prepared_statements", "true") {
+    if is_mysql && node.has_text_at("disable_prepared_statements", "true") {
         draft
             .lost
             .push("`disable_prepared_statements`: if a proxy needs this, let brokerd connect to the database itself");
@@ -34,12 +34,12 @@ pub(super) fn translate_sql(draft: &mut Draft<'_>) -> Translated<()> {
     set_connection(draft, &address)
 }
 
-pub(super) fn translate_redis(draft: &mut Draft<'_>) -> Translated<()> {
+pub(super) fn translate_redis(draft: &mut BackendDraft<'_>) -> Translated<()> {
     let node = draft.node;
     if text(node, "redis_type").is_some_and(|it| it != "single") {
         return Err("brokerd asks a single Redis server, without Sentinel or Cluster: name one in `server`".into());
     }
-    node.choice("compatibility_mode", &["disabled"]);
+    node.read_one_of("compatibility_mode", &["disabled"]);
     let command = redis_command(required(node, "cmd")?, draft.purpose)?;
     set_query(draft, "cmd", &command)?;
     let (address, scheme) = (address(node, 6379)?, if tls::is_enabled(node) { "rediss" } else { "redis" });
@@ -48,17 +48,17 @@ pub(super) fn translate_redis(draft: &mut Draft<'_>) -> Translated<()> {
         draft.section.set("database", database);
     }
     if let Some(user) = text(node, "username") {
-        draft.section.set_text("user", one_line(user, "username")?);
+        draft.section.set_text("user", check_single_line(user, "username")?);
     }
     set_connection(draft, &address)
 }
 
 fn address(node: &Node, usual_port: u16) -> Translated<String> {
     let address = required(node, "server")?.trim();
-    server(address, usual_port).map_err(|_| "`server` is not a fixed address: write HOST:PORT".into())
+    host_and_port(address, usual_port).map_err(|_| "`server` is not a fixed address: write HOST:PORT".into())
 }
 
-fn set_connection(draft: &mut Draft<'_>, address: &str) -> Translated<()> {
+fn set_connection(draft: &mut BackendDraft<'_>, address: &str) -> Translated<()> {
     draft.section.set_secret("password_file", "password", password(draft.node, draft.paths)?);
     draft.set_timeout("query_timeout", "5s");
     if let Some(size) = draft.node.read("pool_size", number(1..=10_000)) {
@@ -67,32 +67,36 @@ fn set_connection(draft: &mut Draft<'_>, address: &str) -> Translated<()> {
     draft.set_tls(tls::is_enabled(draft.node), address)
 }
 
-fn set_query(draft: &mut Draft<'_>, key: &str, query: &str) -> Translated<()> {
-    draft.scan(query, key)?;
+fn set_query(draft: &mut BackendDraft<'_>, key: &str, query: &str) -> Translated<()> {
+    draft.record_placeholders(query, key)?;
     draft.set_template("query", query)?;
     if draft.purpose == Purpose::Topics {
         return Ok(());
     }
-    let unknown = || format!("brokerd does not have this `{HASH}`: store the passwords with another one");
+    let unknown = || format!("brokerd does not have this `{HASH_ALGORITHM_KEY}`: store the passwords with another one");
     let format = hash_format(draft.node).ok_or_else(unknown)?;
-    if format == "plain" && query.contains("salt") && !draft.node.is(&format!("{HASH}.salt_position"), "disable") {
+    if format == "plain"
+        && query.contains("salt")
+        && !draft.node.has_text_at(&format!("{HASH_ALGORITHM_KEY}.salt_position"), "disable")
+    {
         draft.lost.push("brokerd adds no salt to a plain password, so it refuses the users that have a salt");
     }
-    draft.node.ignore(HASH);
+    draft.node.ignore(HASH_ALGORITHM_KEY);
     draft.section.set_text("password_hash", &format);
     Ok(())
 }
 
 /// The value for `password_hash`.
 fn hash_format(node: &Node) -> Option<String> {
-    let text = |key, default| node.get(HASH).and_then(|it| it.field(key)).map_or(Some(default), Node::text);
+    let text =
+        |key, default| node.get(HASH_ALGORITHM_KEY).and_then(|it| it.field(key)).map_or(Some(default), Node::text);
     let digest = |name| match name {
         "sha" => Some("sha1"),
         "md5" | "sha256" | "sha512" => Some(name),
         _ => None,
     };
     // EMQX's default applies only if the whole setting is missing.
-    match text("name", if node.get(HASH).is_none() { "sha256" } else { "" })? {
+    match text("name", if node.get(HASH_ALGORITHM_KEY).is_none() { "sha256" } else { "" })? {
         "bcrypt" => Some("auto".to_owned()),
         "plain" => Some("plain".to_owned()),
         "pbkdf2" => {
@@ -110,7 +114,7 @@ fn hash_format(node: &Node) -> Option<String> {
 /// Whether a placeholder is only a part of a quoted text, as in `'dev-${clientid}'`. It cannot be a parameter there.
 fn has_placeholder_in_text(query: &str) -> bool {
     let mut texts = ['\'', '"'].into_iter().flat_map(|quote| query.split(quote).skip(1).step_by(2));
-    texts.any(|quoted| quoted.contains("${") && parts(quoted).next() != Some(("", quoted)))
+    texts.any(|quoted| quoted.contains("${") && split_at_placeholders(quoted).next() != Some(("", quoted)))
 }
 
 /// Checks a command for Redis, and removes the quotes around its words.

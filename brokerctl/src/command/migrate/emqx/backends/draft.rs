@@ -19,7 +19,7 @@ const CONNECTION_VARS: [&str; 4] = ["mountpoint", "peerport", "proto_name", "zon
 const ACTION_VARS: [&str; 5] = ["access", "action", "qos", "retain", "topic"];
 
 /// Settings that only tune connections. `allowed_hosts` applies to a host with a placeholder, which is refused.
-const TUNING: [&str; 13] = [
+const TUNING_KEYS: [&str; 13] = [
     "allowed_hosts",
     "application_name",
     "auto_reconnect",
@@ -72,7 +72,7 @@ pub(crate) enum Purpose {
     Topics,
 }
 
-pub(super) struct Draft<'a> {
+pub(super) struct BackendDraft<'a> {
     pub(super) node: &'a Node,
     pub(super) kind: Kind,
     pub(super) purpose: Purpose,
@@ -84,15 +84,15 @@ pub(super) struct Draft<'a> {
     pub(super) lost: Vec<&'static str>,
 }
 
-impl<'a> Draft<'a> {
+impl<'a> BackendDraft<'a> {
     pub(super) fn new(node: &'a Node, kind: Kind, purpose: Purpose, paths: &'a Paths) -> Self {
         let section = Section::new(if purpose == Purpose::Login { "auth" } else { "authz" }, kind.name().to_owned());
         Self { node, kind, purpose, paths, section, placeholders: BTreeSet::new(), lost: Vec::new() }
     }
 
     /// Checks and records the placeholders in a text of the setting `key`.
-    pub(super) fn scan(&mut self, text: &str, key: &str) -> Translated<()> {
-        for name in template::names(text) {
+    pub(super) fn record_placeholders(&mut self, text: &str, key: &str) -> Translated<()> {
+        for name in template::placeholder_names(text) {
             let is_for_purpose = match self.purpose {
                 Purpose::Login => name == "password",
                 Purpose::Topics => self.kind == Kind::Http && ACTION_VARS.contains(&name),
@@ -129,8 +129,8 @@ impl<'a> Draft<'a> {
 
     /// `address` is the host, with or without a port.
     pub(super) fn set_tls(&mut self, is_on: bool, address: &str) -> Translated<()> {
-        self.node.choice("ssl.enable", &["true", "false"]);
-        self.node.choice("ssl.server_name_indication", &[address.split(':').next().unwrap_or(address)]);
+        self.node.read_one_of("ssl.enable", &["true", "false"]);
+        self.node.read_one_of("ssl.server_name_indication", &[address.split(':').next().unwrap_or(address)]);
         self.lost.extend(tls::translate(self.node, is_on, Options::default(), self.paths, &mut self.section)?);
         if self.kind != Kind::Http && self.section.keys.iter().any(|(key, _)| *key == "tls_certificate") {
             return Err("brokerd sends no client certificate to a database: use a password".into());
@@ -147,16 +147,16 @@ impl<'a> Draft<'a> {
         if has_zones && self.placeholders.contains("zone") {
             return Err("`${zone}` is always `default` in brokerd: remove it".into());
         }
-        TUNING.iter().for_each(|key| self.node.ignore(key));
-        leftover(self.node)
+        TUNING_KEYS.iter().for_each(|key| self.node.ignore(key));
+        first_unused_setting(self.node)
             .map_or(Ok(()), |key| Err(format!("brokerd does not support `{key}`, or not with this value")))
     }
 }
 
 /// The path of a setting that is neither consumed nor empty.
-fn leftover(node: &Node) -> Option<String> {
+fn first_unused_setting(node: &Node) -> Option<String> {
     node.children().into_iter().filter(|(_, child)| !child.is_consumed()).find_map(|(key, child)| match child.text() {
         Some(text) => (!text.is_empty()).then_some(key),
-        None => leftover(child).map(|below| format!("{key}.{below}")),
+        None => first_unused_setting(child).map(|below| format!("{key}.{below}")),
     })
 }

@@ -7,8 +7,8 @@ use super::super::connection::{
     split_url, text,
 };
 use super::super::node::Node;
-use super::draft::{Draft, Purpose};
-use super::template::{constant, form_encoded, parts};
+use super::draft::{BackendDraft, Purpose};
+use super::template::{form_encoded, literal_value, split_at_placeholders};
 
 const JSON: &str = "application/json";
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -32,7 +32,7 @@ const SECRET_ENDINGS: [&str; 12] = [
 
 type Fields = BTreeMap<String, String>;
 
-pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
+pub(super) fn translate(draft: &mut BackendDraft<'_>) -> Translated<()> {
     let node = draft.node;
     let url = required(node, "url")?.trim();
     if url.split('/').nth(2).is_some_and(|host| host.split('?').next().is_some_and(|host| host.contains("${"))) {
@@ -50,7 +50,7 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
     let mut headers: Fields =
         fields(node, "headers")?.into_iter().map(|it| (it.0.to_ascii_lowercase(), it.1)).collect();
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    draft.scan(path, "url")?;
+    draft.record_placeholders(path, "url")?;
     let mut secret = None;
     let mut query = hide_secret(draft, "url", form_urlencoded::parse(query.as_bytes()).into_owned(), &mut secret)?;
     let mut body = hide_secret(draft, "body", fields(node, "body")?, &mut secret)?;
@@ -71,7 +71,7 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
     draft.section.set_secret("secret_file", "secret", secret);
     write_headers(draft, &headers)?;
     draft.set_timeout("request_timeout", if draft.purpose == Purpose::Login { "5s" } else { "30s" });
-    if !node.is("oauth2.enable", "true") {
+    if !node.has_text_at("oauth2.enable", "true") {
         node.ignore("oauth2");
     }
     draft.set_tls(scheme == "https", host)
@@ -91,14 +91,14 @@ fn fields(node: &Node, key: &str) -> Translated<Fields> {
 
 /// Checks the fields of the setting `key`, and replaces a fixed secret with `${secret}`.
 fn hide_secret(
-    draft: &mut Draft<'_>,
+    draft: &mut BackendDraft<'_>,
     key: &str,
     fields: impl IntoIterator<Item = (String, String)>,
     secret: &mut Option<String>,
 ) -> Translated<Vec<(String, String)>> {
     let hide = |(name, value): (String, String)| {
         check_field(draft, key, &name, &value)?;
-        let Some(found) = constant(&value).filter(|it| !it.is_empty() && is_secret(&name)) else {
+        let Some(found) = literal_value(&value).filter(|it| !it.is_empty() && is_secret(&name)) else {
             return Ok((name, value));
         };
         if !fits_secret_file(&found) {
@@ -116,14 +116,14 @@ fn hide_secret(
     fields.into_iter().map(hide).collect()
 }
 
-fn check_field(draft: &mut Draft<'_>, key: &str, name: &str, value: &str) -> Translated<()> {
+fn check_field(draft: &mut BackendDraft<'_>, key: &str, name: &str, value: &str) -> Translated<()> {
     if name.contains("${") {
         return Err(format!("a name in `{key}` has a placeholder: write a fixed name"));
     }
-    draft.scan(value, key)?;
+    draft.record_placeholders(value, key)?;
     // A short word beside a placeholder is a label, as in `Bearer ${password}`.
-    let mut words = parts(value).flat_map(|(fixed, _)| fixed.split([' ', ':', '=', '/']));
-    if is_secret(name) && constant(value).is_none() && words.any(|word| word.len() > "Bearer".len()) {
+    let mut words = split_at_placeholders(value).flat_map(|(fixed, _)| fixed.split([' ', ':', '=', '/']));
+    if is_secret(name) && literal_value(value).is_none() && words.any(|word| word.len() > "Bearer".len()) {
         return Err(format!("a value in `{key}` has both a secret and a placeholder: send them in two fields"));
     }
     Ok(())
@@ -148,7 +148,7 @@ fn encode(body: Vec<(String, String)>, content_type: &str) -> Translated<String>
     }
 }
 
-fn write_headers(draft: &mut Draft<'_>, headers: &Fields) -> Translated<()> {
+fn write_headers(draft: &mut BackendDraft<'_>, headers: &Fields) -> Translated<()> {
     let (mut public, mut secret) = (Vec::new(), Vec::new());
     for (name, value) in headers.iter().map(|(name, value)| (name.as_str(), value.trim())) {
         if CONNECTION_HEADERS.contains(&name) || DEFAULT_HEADERS.contains(&(name, value)) {
@@ -162,7 +162,7 @@ fn write_headers(draft: &mut Draft<'_>, headers: &Fields) -> Translated<()> {
         if RESERVED_HEADERS.contains(&name) {
             return Err(format!("the header `{name}` is set by brokerd itself: remove it"));
         }
-        match constant(value).filter(|_| !PUBLIC_HEADERS.contains(&name)) {
+        match literal_value(value).filter(|_| !PUBLIC_HEADERS.contains(&name)) {
             Some(value) => secret.push(format!("{name}: {value}")),
             None => public.push(format!("{name}: {value}")),
         }

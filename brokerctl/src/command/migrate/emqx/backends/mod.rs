@@ -7,7 +7,7 @@ mod draft;
 mod http;
 mod template;
 
-use self::draft::Draft;
+use self::draft::BackendDraft;
 pub(super) use self::draft::{Kind, Purpose};
 use super::super::report::Report;
 use super::super::section::Section;
@@ -31,7 +31,7 @@ impl Backend {
         context: &Context<'_>,
         report: &mut Report,
     ) -> Translated<Self> {
-        let mut draft = Draft::new(node, kind, purpose, context.paths);
+        let mut draft = BackendDraft::new(node, kind, purpose, context.paths);
         let translated = match kind {
             Kind::Http => http::translate(&mut draft),
             Kind::Mysql | Kind::Postgres => database::translate_sql(&mut draft),

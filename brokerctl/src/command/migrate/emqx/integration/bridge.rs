@@ -2,7 +2,7 @@
 
 use super::super::connection::Translated;
 use super::channel::{Channel, Role, canonical_type};
-use super::draft::{Draft, Translate};
+use super::draft::{BridgeDraft, Translate};
 use super::origin::Origin;
 use super::translator::{Target, Translator};
 use super::{http, influxdb, kafka, mqtt, postgres};
@@ -34,7 +34,7 @@ impl Translator<'_> {
         let translated = if self.sinks.len() == MAX_BRIDGES {
             Err(format!("brokerd allows {MAX_BRIDGES} bridges: let several rules share an action"))
         } else {
-            translator_for(channel).and_then(|translate| Draft::new(channel, name.clone(), self.paths, translate))
+            translator_for(channel).and_then(|translate| BridgeDraft::new(channel, name.clone(), self.paths, translate))
         };
         let mut target = if origin.is_active { Target::NotTranslated } else { Target::Disabled };
         let mut implied = Vec::new();

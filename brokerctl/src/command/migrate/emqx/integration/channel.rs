@@ -1,7 +1,7 @@
 //! Finds EMQX's actions, sources and older bridges. Each becomes one bridge.
 
 use super::super::node::Node;
-use super::origin::{Origin, objects};
+use super::origin::{Origin, child_objects};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
@@ -55,8 +55,8 @@ pub(super) fn canonical_type(kind: &str) -> &str {
 pub(super) fn find_all(config: &Node) -> Vec<Channel<'_>> {
     let mut channels = Vec::new();
     for (table, role) in [("sources", Role::Source), ("actions", Role::Action), ("bridges", Role::Bridge)] {
-        for (kind, nodes) in objects(config.get(table)) {
-            for (name, node) in objects(Some(nodes)) {
+        for (kind, nodes) in child_objects(config.get(table)) {
+            for (name, node) in child_objects(Some(nodes)) {
                 let label = format!("{table}.{kind}.{name}");
                 let (connector, connector_label) = if role == Role::Bridge {
                     (Some(node), label.clone())
@@ -65,7 +65,7 @@ pub(super) fn find_all(config: &Node) -> Vec<Channel<'_>> {
                     let find = |kind| config.get("connectors")?.field(kind)?.field(name);
                     (find(&kind).or_else(|| find(canonical_type(&kind))), format!("connectors.{kind}.{name}"))
                 };
-                let is_active = !connector.into_iter().chain([node]).any(|it| it.is("enable", "false"));
+                let is_active = !connector.into_iter().chain([node]).any(|it| it.has_text_at("enable", "false"));
                 let origin = Origin { label, place: node.place.clone(), is_active };
                 let channel = Channel { origin, role, kind: kind.clone(), name, node, connector, connector_label };
                 let halves = channel.split_directions();

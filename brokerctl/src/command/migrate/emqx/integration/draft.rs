@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rules::{Definition, Shape, ShapeText, Sink, SinkKind};
 use serde_json::Value as Json;
 
-use super::super::connection::{Translated, one_line, password, text};
+use super::super::connection::{Translated, check_single_line, password, text};
 use super::super::node::Node;
 use super::super::tls::{self, Options};
 use super::channel::Channel;
@@ -14,7 +14,7 @@ use crate::command::migrate::report::Report;
 use crate::command::migrate::section::Section;
 
 /// Settings that only describe a connection, or tune its pool, buffers and timers.
-const TUNING: &[&str] = &[
+const TUNING_KEYS: &[&str] = &[
     "buffer",
     "compression",
     "connect_timeout",
@@ -51,9 +51,9 @@ const TUNING: &[&str] = &[
 ];
 
 /// The steps of one type of bridge.
-pub(super) type Translate = fn(&mut Draft<'_>) -> Translated<()>;
+pub(super) type Translate = fn(&mut BridgeDraft<'_>) -> Translated<()>;
 
-pub(super) struct Draft<'a> {
+pub(super) struct BridgeDraft<'a> {
     pub(super) channel: &'a Channel<'a>,
     pub(super) connector: &'a Node,
     /// The settings of the action or source.
@@ -70,7 +70,7 @@ pub(super) struct Draft<'a> {
     pub(super) report: Report,
 }
 
-impl<'a> Draft<'a> {
+impl<'a> BridgeDraft<'a> {
     pub(super) fn new(
         channel: &'a Channel<'a>,
         name: String,
@@ -132,7 +132,7 @@ impl<'a> Draft<'a> {
         let Some(user) = user else {
             return password.map_or(Ok(()), |_| Err("the password has no user name: set `username`".into()));
         };
-        self.section.set_text("remote_username", one_line(user, "username")?);
+        self.section.set_text("remote_username", check_single_line(user, "username")?);
         self.section.set_secret("remote_password_file", "password", password);
         Ok(())
     }
@@ -153,7 +153,7 @@ impl<'a> Draft<'a> {
             let label = format!("{label}.{key}");
             // Each half of an older MQTT bridge reports its own settings.
             let is_half = matches!(&*key, "ingress" | "egress") && child.get("remote").is_some();
-            if child.is_consumed() || is_half || TUNING.contains(&&*key) {
+            if child.is_consumed() || is_half || TUNING_KEYS.contains(&&*key) {
                 continue;
             }
             if child.is_object() {

@@ -7,9 +7,9 @@ use rules::{Format, ShapeText, SinkKind};
 use super::super::connection::{
     CONNECTION_HEADERS, PUBLIC_HEADERS, RESERVED_HEADERS, Translated, required, set_headers, split_url, text,
 };
-use super::draft::Draft;
+use super::draft::BridgeDraft;
 
-pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
+pub(super) fn translate(draft: &mut BridgeDraft<'_>) -> Translated<()> {
     let (url, parameters) = (required(draft.connector, "url")?.trim(), draft.parameters);
     let (scheme, host, base) = split_url(url)?;
     let path = join_paths(base, text(parameters, "path").unwrap_or_default());
@@ -54,7 +54,7 @@ fn join_paths(base: &str, more: &str) -> String {
 }
 
 /// The headers of the action override those of the connector.
-fn headers<'a>(draft: &Draft<'a>) -> Translated<BTreeMap<String, &'a str>> {
+fn headers<'a>(draft: &BridgeDraft<'a>) -> Translated<BTreeMap<String, &'a str>> {
     let mut headers = BTreeMap::new();
     for node in [draft.connector, draft.parameters].into_iter().filter_map(|it| it.get("headers")) {
         for (name, value) in node.children() {
@@ -70,7 +70,7 @@ fn headers<'a>(draft: &Draft<'a>) -> Translated<BTreeMap<String, &'a str>> {
     Ok(headers)
 }
 
-pub(super) fn write_headers(draft: &mut Draft<'_>, headers: &BTreeMap<String, &str>) -> Translated<()> {
+pub(super) fn write_headers(draft: &mut BridgeDraft<'_>, headers: &BTreeMap<String, &str>) -> Translated<()> {
     let (mut public, mut secret) = (Vec::new(), Vec::new());
     for (name, value) in headers {
         if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {

@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 
 use rules::{Format, ShapeText, SinkKind};
 
-use super::super::connection::{Translated, required, secret, server, text};
+use super::super::connection::{Translated, host_and_port, required, secret, text};
 use super::super::tls;
-use super::draft::Draft;
+use super::draft::BridgeDraft;
 use super::http;
 
 const MESSAGE_TIME: &str = "${timestamp}";
 
-pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
+pub(super) fn translate(draft: &mut BridgeDraft<'_>) -> Translated<()> {
     let connector = draft.connector;
     let api = connector.get("parameters").unwrap_or(connector);
     let (body, precision) = line_template(draft)?;
     let address = text(connector, "server").unwrap_or("127.0.0.1").trim_end_matches('/');
     let has_tls = tls::is_enabled(connector) || address.starts_with("https://");
-    let server = server(address.trim_start_matches("https://").trim_start_matches("http://"), 8086)?;
+    let server = host_and_port(address.trim_start_matches("https://").trim_start_matches("http://"), 8086)?;
     let origin = format!("http{}://{server}", if has_tls { "s" } else { "" });
     let value = |key| required(api, key).map(percent_encode);
     match text(api, "influxdb_type").unwrap_or(&draft.channel.kind) {
@@ -57,7 +57,7 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
 
 /// Returns the template, and the unit of its timestamps. As in EMQX, the default is the time of the message. InfluxDB
 /// would otherwise take the time at which a line leaves the queue.
-fn line_template<'a>(draft: &mut Draft<'a>) -> Translated<(String, &'a str)> {
+fn line_template<'a>(draft: &mut BridgeDraft<'a>) -> Translated<(String, &'a str)> {
     let precision = text(draft.parameters, "precision").unwrap_or("ms");
     if !["ns", "us", "ms", "s"].contains(&precision) {
         return Err("`precision` is not valid: write ns, us, ms or s".into());
@@ -65,12 +65,15 @@ fn line_template<'a>(draft: &mut Draft<'a>) -> Translated<(String, &'a str)> {
     let invalid = "`write_syntax` is not line protocol: write MEASUREMENT,TAG=VALUE FIELD=VALUE TIMESTAMP";
     let (mut lines, mut units) = (Vec::new(), Vec::new());
     for line in required(draft.parameters, "write_syntax")?.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        let (series, fields, time) = match split(line, ' ')[..] {
+        let (series, fields, time) = match split_unquoted(line, ' ')[..] {
             [series, fields] => (series, fields, MESSAGE_TIME),
             [series, fields, time] => (series, fields, time),
             _ => return Err(invalid.into()),
         };
-        if !split(fields, ',').into_iter().all(|field| matches!(split(field, '=')[..], [_, value] if is_value(value))) {
+        if !split_unquoted(fields, ',')
+            .into_iter()
+            .all(|field| matches!(split_unquoted(field, '=')[..], [_, value] if is_valid_field_value(value)))
+        {
             return Err("a field in `write_syntax` is not valid: write NAME=VALUE, with a text in quotes".into());
         }
         lines.push(format!("{series} {fields} {time}"));
@@ -90,7 +93,7 @@ fn line_template<'a>(draft: &mut Draft<'a>) -> Translated<(String, &'a str)> {
 }
 
 /// EMQX also accepts a text without quotes, but InfluxDB does not.
-fn is_value(value: &str) -> bool {
+fn is_valid_field_value(value: &str) -> bool {
     let number = value.strip_suffix(['i', 'u']).unwrap_or(value);
     let is_placeholder =
         number.strip_prefix("${").and_then(|it| it.strip_suffix('}')).is_some_and(|it| !it.contains('}'));
@@ -100,7 +103,7 @@ fn is_value(value: &str) -> bool {
 }
 
 /// Splits at separators that are neither escaped nor in quotes, and drops empty parts.
-fn split(text: &str, separator: char) -> Vec<&str> {
+fn split_unquoted(text: &str, separator: char) -> Vec<&str> {
     let (mut is_quoted, mut is_escaped) = (false, false);
     let separates = |c: char| {
         let is_plain = !std::mem::take(&mut is_escaped);

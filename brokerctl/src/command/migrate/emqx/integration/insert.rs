@@ -4,7 +4,7 @@
 //! its column from `json_populate_record`. One in an expression is translated only if its type is evident.
 
 use super::super::connection::Translated;
-use super::sql_text::{items, parentheses, strip_keywords, unquoted};
+use super::sql_text::{split_at_commas, split_at_parentheses, strip_keywords, unquoted_chars};
 
 const BAD_SYNTAX: &str =
     "is not translated: write INSERT INTO TABLE(COLUMNS) VALUES (...), with one row and no comments";
@@ -24,16 +24,16 @@ impl Insert {
                 || c == '$' && !sql[at..].starts_with("${")
                 || ["--", "/*"].iter().any(|it| sql[at..].starts_with(it))
         };
-        if sql.contains(['\\', '\0']) || unquoted(sql).any(is_obscure) {
+        if sql.contains(['\\', '\0']) || unquoted_chars(sql).any(is_obscure) {
             return Err(BAD_SYNTAX.into());
         }
-        if sql.matches("${").count() != unquoted(sql).filter(|(_, c, _)| *c == '$').count() {
+        if sql.matches("${").count() != unquoted_chars(sql).filter(|(_, c, _)| *c == '$').count() {
             return Err("has a placeholder in quotes: remove the quotes".into());
         }
         let (table, columns, rest) =
-            strip_keywords(sql, &["insert", "into"]).and_then(parentheses).ok_or(BAD_SYNTAX)?;
-        let (between, values, tail) = parentheses(rest).ok_or(BAD_SYNTAX)?;
-        let (columns, values) = (items(columns), items(values));
+            strip_keywords(sql, &["insert", "into"]).and_then(split_at_parentheses).ok_or(BAD_SYNTAX)?;
+        let (between, values, tail) = split_at_parentheses(rest).ok_or(BAD_SYNTAX)?;
+        let (columns, values) = (split_at_commas(columns), split_at_commas(values));
         let has_known_tail = tail.is_empty() || strip_keywords(tail, &["on", "conflict"]).is_some();
         let is_table = table.split('.').all(|part| identifier(part).is_some());
         if !(is_table && between.eq_ignore_ascii_case("values") && has_known_tail && columns.len() == values.len()) {

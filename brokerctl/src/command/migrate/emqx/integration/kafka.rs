@@ -2,20 +2,20 @@
 
 use rules::{ShapeText, SinkKind};
 
-use super::super::connection::{Translated, required, server, text};
+use super::super::connection::{Translated, host_and_port, required, text};
 use super::super::node::Node;
 use super::super::tls;
-use super::draft::Draft;
+use super::draft::BridgeDraft;
 use crate::command::migrate::bridges::MAX_ADDRESSES;
 use crate::command::migrate::toml_text::toml_list;
 
-pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
+pub(super) fn translate(draft: &mut BridgeDraft<'_>) -> Translated<()> {
     let (connector, parameters) = (draft.connector, draft.parameters);
     let topic = required(parameters, "topic")?;
     if topic.len() > 249 || !topic.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)) {
         return Err("`topic` is not the name of one Kafka topic: write an action for each topic".into());
     }
-    connector.choice("authentication", &["none"]);
+    connector.read_one_of("authentication", &["none"]);
     let login = connector.get("authentication").filter(|it| it.text() != Some("none"));
     let query = match login.map(|login| text(login, "mechanism")) {
         None | Some(Some("plain")) => "",
@@ -23,21 +23,21 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
         Some(Some("scram_sha_512")) => "?sasl=scram-sha-512",
         Some(_) => return Err("brokerd does not have this `authentication`: use SASL/PLAIN or SCRAM".into()),
     };
-    let hosts = connector.get("bootstrap_hosts").and_then(Node::words).unwrap_or_default();
+    let hosts = connector.get("bootstrap_hosts").and_then(Node::string_list).unwrap_or_default();
     if !(1..=MAX_ADDRESSES).contains(&hosts.len()) {
         return Err(format!("`bootstrap_hosts` is not valid: write 1 to {MAX_ADDRESSES} servers"));
     }
     connector.ignore("bootstrap_hosts");
     let has_tls = tls::is_enabled(connector);
     let scheme = if has_tls { "kafkas" } else { "kafka" };
-    let url = |host| server(host, 9092).map(|server| format!("{scheme}://{server}/{topic}{query}"));
+    let url = |host| host_and_port(host, 9092).map(|server| format!("{scheme}://{server}/{topic}{query}"));
     draft.section.set("address", toml_list(&hosts.into_iter().map(url).collect::<Translated<Vec<_>>>()?));
 
     let key = Some(parameters.read("message.key", Some).unwrap_or("${.clientid}")).filter(|key| !key.is_empty());
     let body = text(parameters, "message.value").or(Some("${.}"));
     draft.set_templates(SinkKind::Kafka, ShapeText { body, key, ..ShapeText::default() })?;
-    parameters.choice("message.timestamp", &["${.timestamp}", "${timestamp}"]);
-    parameters.choice("partitions_limit", &["all_partitions"]);
+    parameters.read_one_of("message.timestamp", &["${.timestamp}", "${timestamp}"]);
+    parameters.read_one_of("partitions_limit", &["all_partitions"]);
     if key.is_none() {
         draft.note("the key is empty in EMQX. In brokerd, it is the MQTT topic");
     }

@@ -17,7 +17,7 @@ mod rule;
 mod sql_text;
 mod translator;
 
-use self::origin::objects;
+use self::origin::child_objects;
 pub(super) use self::translator::Integration;
 use self::translator::Translator;
 use super::super::paths::Paths;
@@ -30,15 +30,15 @@ pub(super) fn read(config: &Node, paths: &Paths, report: &mut Report) -> Integra
         Translator { paths, report, result, bridge_names, rule_names, sinks, targets, sources, rule_count };
     let channels = channel::find_all(config);
     let implied: Vec<_> = channels.iter().flat_map(|channel| translator.add_bridge(channel)).collect();
-    for (id, node) in objects(config.get("rule_engine.rules")) {
+    for (id, node) in child_objects(config.get("rule_engine.rules")) {
         translator.add_emqx_rule(&id, node);
         node.consume();
     }
     for (origin, definition) in implied {
         translator.add_rule(&origin, definition, None);
     }
-    for (kind, connectors) in objects(config.get("connectors")) {
-        for (name, node) in objects(Some(connectors)) {
+    for (kind, connectors) in child_objects(config.get("connectors")) {
+        for (name, node) in child_objects(Some(connectors)) {
             if !channels.iter().any(|it| it.connector.is_some_and(|used| std::ptr::eq(used, node))) {
                 let why = format!("`connectors.{kind}.{name}`: no action or source uses it, so it is left out");
                 translator.report.note(&node.place, why);

@@ -4,23 +4,23 @@ use mqtt::bridge_topic::BridgeTopic;
 use rules::{ShapeText, SinkKind};
 use serde_json::json;
 
-use super::super::connection::{Translated, one_line, required, server, text};
+use super::super::connection::{Translated, check_single_line, host_and_port, required, text};
 use super::super::node::Node;
 use super::super::tls;
 use super::super::values::{boolean, milliseconds, number};
 use super::channel::Role;
-use super::draft::Draft;
+use super::draft::BridgeDraft;
 use crate::command::migrate::toml_text::toml_text;
 
 /// Rules republish a bridge's outgoing messages below this level. `#` does not match it, and the migrated access rules
 /// do not allow it.
-const OUTGOING: &str = "$egress";
+const EGRESS_TOPIC_PREFIX: &str = "$egress";
 
-pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
+pub(super) fn translate(draft: &mut BridgeDraft<'_>) -> Translated<()> {
     let (connector, node, parameters) = (draft.connector, draft.channel.node, draft.parameters);
     let address = required(connector, "server")?;
     let has_tls = tls::is_enabled(connector) || address.starts_with("mqtts://");
-    let server = server(address.trim_start_matches("mqtts://").trim_start_matches("mqtt://"), 1883)?;
+    let server = host_and_port(address.trim_start_matches("mqtts://").trim_start_matches("mqtt://"), 1883)?;
     draft.section.set_text("address", &format!("mqtt{}://{server}", if has_tls { "s" } else { "" }));
     draft.set_templates(SinkKind::Mqtt, ShapeText::default())?;
     let line = match draft.channel.role {
@@ -36,10 +36,10 @@ pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
 }
 
 /// Returns the line for `topic`.
-fn ingress(draft: &mut Draft<'_>, remote: &Node, local: Option<&Node>) -> Translated<String> {
+fn ingress(draft: &mut BridgeDraft<'_>, remote: &Node, local: Option<&Node>) -> Translated<String> {
     let (filter, qos) = (required(remote, "topic")?, remote.read("qos", number(0..=2)).unwrap_or(1));
     let line = format!("\"{filter}\" in {qos}");
-    if filter.contains('"') || filter.contains(OUTGOING) || BridgeTopic::parse(&line).is_err() {
+    if filter.contains('"') || filter.contains(EGRESS_TOPIC_PREFIX) || BridgeTopic::parse(&line).is_err() {
         return Err("a bridge cannot subscribe to the remote `topic`: write a plain or shared topic filter".into());
     }
     remote.read("no_local", boolean);
@@ -64,7 +64,7 @@ fn ingress(draft: &mut Draft<'_>, remote: &Node, local: Option<&Node>) -> Transl
 }
 
 /// Returns the line for `topic`.
-fn egress(draft: &mut Draft<'_>, remote: &Node) -> Translated<String> {
+fn egress(draft: &mut BridgeDraft<'_>, remote: &Node) -> Translated<String> {
     let qos = match text(remote, "qos").unwrap_or("1") {
         "0" => 0,
         "1" => 1,
@@ -77,7 +77,7 @@ fn egress(draft: &mut Draft<'_>, remote: &Node) -> Translated<String> {
             1
         }
     };
-    let prefix = format!("{OUTGOING}/{}/", draft.section.name);
+    let prefix = format!("{EGRESS_TOPIC_PREFIX}/{}/", draft.section.name);
     let args = json!({
         "topic": format!("{prefix}{}", required(remote, "topic")?),
         "payload": text(remote, "payload").unwrap_or("${.}"),
@@ -91,11 +91,11 @@ fn egress(draft: &mut Draft<'_>, remote: &Node) -> Translated<String> {
 }
 
 /// Writes EMQX's defaults out where those of brokerd differ.
-fn set_session_options(draft: &mut Draft<'_>) -> Translated<()> {
+fn set_session_options(draft: &mut BridgeDraft<'_>) -> Translated<()> {
     let connector = draft.connector;
-    let version = connector.choice("proto_ver", &["v4", "v5"]);
+    let version = connector.read_one_of("proto_ver", &["v4", "v5"]);
     draft.section.set_text("protocol", if version == Some("v5") { "5.0" } else { "3.1.1" });
-    let prefix = one_line(text(connector, "clientid_prefix").unwrap_or("brokerd"), "clientid_prefix")?;
+    let prefix = check_single_line(text(connector, "clientid_prefix").unwrap_or("brokerd"), "clientid_prefix")?;
     draft.section.set_text("remote_clientid", &format!("{prefix}:{}", draft.section.name));
     draft.note(
         "the bridge has a new client id. Check that the remote broker allows it, and that no other client has it",

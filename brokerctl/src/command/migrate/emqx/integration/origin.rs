@@ -18,6 +18,6 @@ impl Origin {
 }
 
 /// The fields that are objects. The module `leftovers` checks the others.
-pub(super) fn objects(node: Option<&Node>) -> impl Iterator<Item = (String, &Node)> {
+pub(super) fn child_objects(node: Option<&Node>) -> impl Iterator<Item = (String, &Node)> {
     node.filter(|it| it.is_object()).into_iter().flat_map(Node::children).filter(|(_, node)| node.is_object())
 }

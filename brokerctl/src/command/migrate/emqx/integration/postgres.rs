@@ -2,22 +2,22 @@
 
 use rules::{ShapeText, SinkKind};
 
-use super::super::connection::{Translated, required, server, text};
+use super::super::connection::{Translated, host_and_port, required, text};
 use super::super::tls;
-use super::draft::Draft;
+use super::draft::BridgeDraft;
 use super::insert::Insert;
 
 /// EMQX's statement for an action without `sql`.
 const DEFAULT_SQL: &str = "INSERT INTO t_mqtt_msg(msgid, topic, qos, payload, arrived) \
                        VALUES (${id}, ${topic}, ${qos}, ${payload}, TO_TIMESTAMP((${timestamp} :: bigint)/1000))";
 
-pub(super) fn translate(draft: &mut Draft<'_>) -> Translated<()> {
+pub(super) fn translate(draft: &mut BridgeDraft<'_>) -> Translated<()> {
     let connector = draft.connector;
-    let (server, database) = (server(required(connector, "server")?, 5432)?, required(connector, "database")?);
+    let (server, database) = (host_and_port(required(connector, "server")?, 5432)?, required(connector, "database")?);
     if !database.bytes().all(|byte| byte.is_ascii_graphic() && !b"/%?#".contains(&byte)) {
         return Err("the name in `database` does not fit into brokerd's address: use one without special signs".into());
     }
-    let mode = match (tls::is_enabled(connector), tls::verifies(connector)) {
+    let mode = match (tls::is_enabled(connector), tls::verifies_peer(connector)) {
         (false, _) => "disable",
         (true, false) => "require",
         (true, true) => "verify-full",

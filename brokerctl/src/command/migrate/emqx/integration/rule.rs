@@ -16,7 +16,7 @@ const KEYS: [&str; 6] = ["actions", "description", "enable", "metadata", "name",
 
 impl Translator<'_> {
     pub(super) fn add_emqx_rule(&mut self, id: &str, node: &Node) {
-        let (label, is_active) = (format!("rule_engine.rules.{id}"), !node.is("enable", "false"));
+        let (label, is_active) = (format!("rule_engine.rules.{id}"), !node.has_text_at("enable", "false"));
         let origin = Origin { label, place: node.place.clone(), is_active };
         let sql = self.rename_sources(text(node, "sql").unwrap_or_default().trim());
         for (key, _) in node.children().iter().filter(|(key, _)| !KEYS.contains(&&**key)) {

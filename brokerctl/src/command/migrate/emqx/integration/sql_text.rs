@@ -1,7 +1,7 @@
 //! Takes a statement for PostgreSQL apart, without understanding its expressions.
 
 /// The characters outside quotes, with their positions and the number of open brackets around them.
-pub(super) fn unquoted(text: &str) -> impl Iterator<Item = (usize, char, usize)> {
+pub(super) fn unquoted_chars(text: &str) -> impl Iterator<Item = (usize, char, usize)> {
     let (mut quote, mut depth) = (None, 0_usize);
     text.char_indices().filter_map(move |(at, c)| {
         match (quote, c) {
@@ -21,15 +21,15 @@ pub(super) fn unquoted(text: &str) -> impl Iterator<Item = (usize, char, usize)>
 }
 
 /// The texts before, inside and after the first pair of parentheses.
-pub(super) fn parentheses(text: &str) -> Option<(&str, &str, &str)> {
-    let find = |wanted| unquoted(text).find(|(_, c, depth)| (*c, *depth) == (wanted, 0)).map(|(at, ..)| at);
+pub(super) fn split_at_parentheses(text: &str) -> Option<(&str, &str, &str)> {
+    let find = |wanted| unquoted_chars(text).find(|(_, c, depth)| (*c, *depth) == (wanted, 0)).map(|(at, ..)| at);
     let (open, close) = (find('(')?, find(')')?);
     Some((text[..open].trim(), text.get(open + 1..close)?, text[close + 1..].trim()))
 }
 
 /// The items of a list with commas.
-pub(super) fn items(text: &str) -> Vec<&str> {
-    let commas = unquoted(text).filter(|(_, c, depth)| (*c, *depth) == (',', 0)).map(|(at, ..)| at);
+pub(super) fn split_at_commas(text: &str) -> Vec<&str> {
+    let commas = unquoted_chars(text).filter(|(_, c, depth)| (*c, *depth) == (',', 0)).map(|(at, ..)| at);
     let mut begin = 0;
     commas.chain([text.len()]).map(|end| text[std::mem::replace(&mut begin, end + 1)..end].trim()).collect()
 }

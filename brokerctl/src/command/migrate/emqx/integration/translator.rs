@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use super::origin::Origin;
 use crate::command::migrate::paths::Paths;
 use crate::command::migrate::report::{Remark, Report};
-use crate::command::migrate::section::{Names, Section};
+use crate::command::migrate::section::{Section, SectionNames};
 
 #[derive(Default)]
 pub(crate) struct Integration {
@@ -30,8 +30,8 @@ pub(super) struct Translator<'a> {
     pub(super) paths: &'a Paths,
     pub(super) report: &'a mut Report,
     pub(super) result: Integration,
-    pub(super) bridge_names: Names,
-    pub(super) rule_names: Names,
+    pub(super) bridge_names: SectionNames,
+    pub(super) rule_names: SectionNames,
     /// The bridges that are not commented out.
     pub(super) sinks: Sinks,
     /// By the type and the name in EMQX.

@@ -47,7 +47,7 @@ pub(super) struct Client {
     #[serde(rename = "textname")]
     pub(super) label: String,
     pub(super) disabled: bool,
-    pub(super) roles: Vec<Reference>,
+    pub(super) roles: Vec<PrioritizedName>,
     /// Since 2.1, in the format of a password file.
     pub(super) encoded_password: String,
     /// In 2.0, the hash is separate from its salt and iterations.
@@ -63,8 +63,8 @@ pub(super) struct Client {
 pub(super) struct Group {
     #[serde(rename = "groupname")]
     pub(super) name: String,
-    pub(super) roles: Vec<Reference>,
-    pub(super) clients: Vec<Reference>,
+    pub(super) roles: Vec<PrioritizedName>,
+    pub(super) clients: Vec<PrioritizedName>,
     #[serde(rename = "textname")]
     _label: IgnoredAny,
     #[serde(rename = "textdescription")]
@@ -73,14 +73,14 @@ pub(super) struct Group {
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Reference {
+pub(super) struct PrioritizedName {
     #[serde(alias = "rolename", alias = "username")]
     pub(super) name: String,
-    #[serde(default = "lowest")]
+    #[serde(default = "lowest_priority")]
     pub(super) priority: i64,
 }
 
-const fn lowest() -> i64 {
+const fn lowest_priority() -> i64 {
     -1
 }
 

@@ -62,7 +62,7 @@ impl<'f> Rules<'f> {
                 _ => return Err(format!("`{}` is an unknown `acltype`", acl.kind)),
             };
             if let Some(rest) = topic.strip_prefix("$share/") {
-                lines.extend(self.shared(role, rest, allows, action));
+                lines.extend(self.shared_subscription_rule(role, rest, allows, action));
                 continue;
             }
             let has_names = topic.split('/').any(|level| matches!(level, "%u" | "%c"));
@@ -76,7 +76,7 @@ impl<'f> Rules<'f> {
     }
 
     /// A rule for `$share/REST`. brokerd's rules cannot name the group of a shared subscription.
-    fn shared(&mut self, role: &Role, rest: &str, allows: bool, action: &str) -> Option<String> {
+    fn shared_subscription_rule(&mut self, role: &Role, rest: &str, allows: bool, action: &str) -> Option<String> {
         if !action.starts_with("subscribe") {
             return None; // no rule of the import allows a topic below `$share`
         }

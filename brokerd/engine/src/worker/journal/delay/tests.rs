@@ -52,7 +52,7 @@ fn batch_waits_for_puback_or_timeout() {
 
 /// A crash may follow any batch. The session has only four packet identifiers, so it soon reuses them.
 #[test]
-fn only_acknowledged_messages_are_unwritten() {
+fn only_acknowledged_messages_skip_the_store() {
     let (mut saved, mut written) = (0, 0);
     for seed in 1..=500_u64 {
         let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);

@@ -140,7 +140,7 @@ impl PendingQueues {
         }
     }
 
-    pub(crate) fn outdate_wills(&mut self, client_id: &str) {
+    pub(crate) fn mark_wills_outdated(&mut self, client_id: &str) {
         let key = (client_id.into(), false);
         let Some(queue) = self.queues.get_mut(&key) else { return };
         for publication in &mut queue.publications {
@@ -184,7 +184,7 @@ impl Authorizer {
         if is_sent_once(message.id) && self.policy.had_revoked_token(identity, message.id.sequence) {
             return Recheck::Deny;
         }
-        let identity = self.policy.renewed(client_id, identity);
+        let identity = self.policy.with_current_rules(client_id, identity);
         let check = Check::new(client_id, &identity, Action::Publish(message.topic()));
         self.policy.recheck_publication(&Check { qos: message.qos as u8, retain: message.retain, ..check }, known)
     }

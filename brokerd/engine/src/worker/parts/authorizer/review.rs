@@ -8,12 +8,12 @@ use mqtt::{Qos, Time, topic};
 use platform::hash::HashSet;
 
 use crate::worker::parts::authorizer::review_queue::Priority;
-use crate::worker::parts::authorizer::{Authorizer, MAX_FILTERS, without_exclusive};
+use crate::worker::parts::authorizer::{Authorizer, MAX_FILTERS, strip_exclusive_prefix};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Sessions;
 
 #[derive(Default)]
-pub(crate) struct Findings {
+pub(crate) struct ReviewOutcome {
     /// The numbers of ended subscriptions and dropped messages.
     pub(crate) subscriptions: u64,
     pub(crate) messages: u64,
@@ -22,7 +22,7 @@ pub(crate) struct Findings {
     pub(crate) is_suspended: bool,
 }
 
-impl Findings {
+impl ReviewOutcome {
     /// Records a result that is still undecided. Returns whether the result is a denial.
     fn record(&mut self, result: Recheck) -> bool {
         match result {
@@ -59,31 +59,32 @@ impl Filters {
 }
 
 /// Limits per worker and second for routine reviews: checked subscriptions, and scanned slots.
-const ROUTINE_QUERIES: usize = 100;
-const ROUTINE_SLOTS: u32 = 4096;
+const PERIODIC_QUERIES_PER_SEC: usize = 100;
+const PERIODIC_SLOTS_PER_SEC: u32 = 4096;
 
 pub(crate) fn priority(entry: &Entry) -> Priority {
     match entry.conn {
         None => Priority::Offline,
-        Some(_) if entry.session.is_on_hold() || !entry.postponed().is_empty() => Priority::Waiting,
+        Some(_) if entry.session.is_on_hold() || !entry.postponed_subscriptions().is_empty() => Priority::Waiting,
         Some(_) => Priority::Connected,
     }
 }
 
 /// `offline` has the answers about a session without a connection.
 fn cached_answers<'a>(entry: &'a Entry, offline: Option<&'a DecisionCache>, now: Time) -> CacheView<'a> {
-    offline.map_or_else(|| CacheView::at(entry.decisions(), now), CacheView::any)
+    offline.map_or_else(|| CacheView::at(entry.authz_cache(), now), CacheView::any)
 }
 
 impl Authorizer {
     /// Schedules the next connected clients, because a backend does not announce its changes. Call it once a second.
     /// Returns false if no routine review is due.
     pub(crate) fn add_routine_reviews(&mut self, sessions: &Sessions, now: Time) -> bool {
-        let Some(from) = self.policy.review_interval().and_then(|it| self.reviews.routine_slot(now, it)) else {
+        let Some(from) = self.policy.review_interval().and_then(|it| self.reviews.periodic_review_cursor(now, it))
+        else {
             return false;
         };
         let (mut slot, mut questions) = (from, 0);
-        while slot < sessions.slot_count().min(from + ROUTINE_SLOTS) && questions < ROUTINE_QUERIES {
+        while slot < sessions.slot_count().min(from + PERIODIC_SLOTS_PER_SEC) && questions < PERIODIC_QUERIES_PER_SEC {
             let is_due = |entry: &&Entry| entry.conn.is_some() && !self.policy.has_fresh_answers(&entry.identity);
             let subscriptions = sessions.at(slot).filter(is_due).map_or(0, |it| it.session.subscriptions().count());
             if subscriptions > 0 {
@@ -91,7 +92,7 @@ impl Authorizer {
             }
             (slot, questions) = (slot + 1, questions + subscriptions);
         }
-        self.reviews.continue_routine_at((slot < sessions.slot_count()).then_some(slot));
+        self.reviews.set_periodic_review_cursor((slot < sessions.slot_count()).then_some(slot));
         true
     }
 
@@ -101,7 +102,7 @@ impl Authorizer {
         entry: &mut Entry,
         offline: Option<&DecisionCache>,
         now: Time,
-        findings: &mut Findings,
+        findings: &mut ReviewOutcome,
     ) -> Vec<Granted> {
         // Only the store knows which unloaded messages belong to a group. The other members must get them, so a shared
         // subscription ends only when its client returns.
@@ -130,7 +131,7 @@ impl Authorizer {
         offline: Option<&DecisionCache>,
         denied: &[Granted],
         now: Time,
-        findings: &mut Findings,
+        findings: &mut ReviewOutcome,
     ) -> HashSet<Box<str>> {
         let queued = entry.session.waiting(0).filter(|(_, id, _)| id.is_none());
         let topics: HashSet<&str> = queued.filter_map(|(.., body)| Some(body?.message.topic())).collect();
@@ -155,7 +156,7 @@ impl Authorizer {
         entry: &mut Entry,
         offline: Option<&DecisionCache>,
         now: Time,
-        findings: &mut Findings,
+        findings: &mut ReviewOutcome,
     ) -> bool {
         let is_open = self.policy.has_authorizers() && !self.policy.is_confirmed(&entry.identity);
         if !is_open && !entry.identity.is_external() {
@@ -168,26 +169,26 @@ impl Authorizer {
             )
         });
         if is_open && matches!(result, Recheck::Allow) {
-            self.policy.confirm(&mut entry.identity);
+            self.policy.confirm_will_allowed(&mut entry.identity);
         }
         (is_open || matches!(result, Recheck::Deny)) && findings.record(result)
     }
 
     /// Splits the postponed automatic subscriptions into those that the sources have decided, and the others.
-    pub(crate) fn decide_postponed(
+    pub(crate) fn split_postponed_subscriptions(
         &self,
         entry: &Entry,
         max_qos: Qos,
         now: Time,
-        findings: &mut Findings,
-    ) -> (Vec<AutoFilter>, Vec<AutoFilter>) {
-        entry.postponed().iter().cloned().partition(|(filter, options)| {
+        findings: &mut ReviewOutcome,
+    ) -> (Vec<AutoSubscribeFilter>, Vec<AutoSubscribeFilter>) {
+        entry.postponed_subscriptions().iter().cloned().partition(|(filter, options)| {
             let check =
-                entry.access_check(Action::Subscribe(without_exclusive(filter)), options.qos.min(max_qos), false);
+                entry.access_check(Action::Subscribe(strip_exclusive_prefix(filter)), options.qos.min(max_qos), false);
             let result = self.policy.recheck(&check, cached_answers(entry, None, now));
             matches!(result, Recheck::Allow) || findings.record(result)
         })
     }
 }
 
-pub(crate) type AutoFilter = (String, SubscriptionOptions);
+pub(crate) type AutoSubscribeFilter = (String, SubscriptionOptions);

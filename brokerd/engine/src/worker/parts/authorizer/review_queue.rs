@@ -42,14 +42,14 @@ impl ReviewQueue {
     }
 
     /// The slot at which routine reviews continue now. They pause while many other reviews wait, as during an outage.
-    pub(crate) fn routine_slot(&mut self, now: Time, interval: Duration) -> Option<u32> {
+    pub(crate) fn periodic_review_cursor(&mut self, now: Time, interval: Duration) -> Option<u32> {
         if self.next_routine.is_none() && Duration::from_millis(now.since(self.routine_began)) >= interval {
             (self.next_routine, self.routine_began) = (Some(0), now);
         }
         self.next_routine.filter(|_| self.due.len() + self.failed.len() < MAX_BACKLOG)
     }
 
-    pub(super) const fn continue_routine_at(&mut self, slot: Option<u32>) {
+    pub(super) const fn set_periodic_review_cursor(&mut self, slot: Option<u32>) {
         self.next_routine = slot;
     }
 
@@ -114,12 +114,12 @@ mod tests {
     #[test]
     fn routine_review_waits_for_interval_and_backlog() {
         let (mut reviews, interval) = (ReviewQueue::default(), Duration::from_secs(60));
-        assert_eq!([59_000, 60_000].map(|now| reviews.routine_slot(Time(now), interval)), [None, Some(0)]);
+        assert_eq!([59_000, 60_000].map(|now| reviews.periodic_review_cursor(Time(now), interval)), [None, Some(0)]);
         reviews.next_routine = Some(7);
         reviews.fail(0, Priority::Connected);
-        assert_eq!(reviews.routine_slot(Time(200_000), interval), Some(7));
+        assert_eq!(reviews.periodic_review_cursor(Time(200_000), interval), Some(7));
         (0..2000).for_each(|slot| reviews.fail(slot, Priority::Connected));
-        assert_eq!(reviews.routine_slot(Time(201_000), interval), None);
+        assert_eq!(reviews.periodic_review_cursor(Time(201_000), interval), None);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use brokerd_base::alarms::{Description, Repeated, command_with_name};
 use tokio::time::Instant;
 
 use crate::listener::Connected;
-use crate::worker::parts::client_log::{ClientInfo, ClientLog, FOREIGN_SESSION, WILL_DENIED};
+use crate::worker::parts::client_log::{ClientInfo, ClientLog, SESSION_OF_OTHER_USER, WILL_DENIED};
 use crate::worker::sessions::table::SessionHandle;
 
 const MAX_NAME_CHARS: usize = 100;
@@ -31,7 +31,7 @@ impl ClientLog<'_> {
                 None => "clients without a user name".to_owned(),
             };
             let (mend, next) = match reason {
-                FOREIGN_SESSION => ("Give each client its own id.".to_owned(), show_command(client)),
+                SESSION_OF_OTHER_USER => ("Give each client its own id.".to_owned(), show_command(client)),
                 WILL_DENIED => (
                     "Change the topic of its will, or allow it to publish there.".to_owned(),
                     command_with_name("brokerctl trace client", client, "brokerctl clients list"),
@@ -90,7 +90,7 @@ impl ClientLog<'_> {
                 Action::Subscribe(filter) | Action::Receive(filter) => ("subscribe", filter),
             };
             let user = entry.username().map_or_else(String::new, |user| format!(" (user `{}`)", truncate(user)));
-            let known = entry.decisions().map_or_else(CacheView::default, CacheView::any);
+            let known = entry.authz_cache().map_or_else(CacheView::default, CacheView::any);
             let Remedy { what, next } = self.policy.remedy_for(&entry.access_check(action, qos, retain), known);
             let statement = format!(
                 "client `{}`{user} repeatedly tries to {verb} to `{}` without permission",

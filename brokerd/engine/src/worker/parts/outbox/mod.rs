@@ -157,7 +157,7 @@ impl Outbox {
         }
     }
 
-    pub(crate) const fn last(&self) -> u64 {
+    pub(crate) const fn last_number(&self) -> u64 {
         self.last
     }
 
@@ -166,12 +166,12 @@ impl Outbox {
     }
 
     /// Whether a row for all subscribers is open, with a number up to `last`.
-    pub(crate) fn has_open_for_all(&self, last: u64) -> bool {
+    pub(crate) fn has_open_broadcast_row(&self, last: u64) -> bool {
         self.stored.range(..=last).any(|(_, is_for_all)| *is_for_all)
     }
 
     /// No message below this number is ever routed again.
-    pub(crate) fn floor(&self) -> u64 {
+    pub(crate) fn lowest_open_number(&self) -> u64 {
         self.stored.first_key_value().map_or(self.last + 1, |(first, _)| *first)
     }
 
@@ -244,9 +244,12 @@ mod tests {
             store(&mut outbox, Receivers::Group(GroupDelivery { group: "g".into(), key: 0, hops: 0, floor: 0 }));
         assert!(outbox.settle(first, 5).is_some());
         outbox.forget_deleted(|batch| batch < 5);
-        assert_eq!((outbox.floor(), outbox.has_open_for_all(second.sequence)), (first.sequence, true));
+        assert_eq!(
+            (outbox.lowest_open_number(), outbox.has_open_broadcast_row(second.sequence)),
+            (first.sequence, true)
+        );
         outbox.forget_deleted(|_| true);
-        assert_eq!((outbox.open_rows(), outbox.has_open_for_all(second.sequence)), (vec![second], false));
+        assert_eq!((outbox.open_rows(), outbox.has_open_broadcast_row(second.sequence)), (vec![second], false));
         outbox.clear();
         assert!(outbox.settle(second, 6).is_none() && store(&mut outbox, Receivers::Peers) > second);
     }

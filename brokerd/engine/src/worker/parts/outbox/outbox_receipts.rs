@@ -7,16 +7,16 @@ use mqtt::MessageId;
 use store::{Note, NoteKey, Op, Receiver};
 
 /// The origin and the worker in the identities of one outbox.
-type Stream = (u64, u16);
+type OutboxKey = (u64, u16);
 
 #[derive(Default)]
 pub(crate) struct OutboxReceipts {
     /// The last message from each outbox, if the store does not have that watermark yet.
-    unsaved: BTreeMap<Stream, u64>,
+    unsaved: BTreeMap<OutboxKey, u64>,
     /// The outboxes for which the store has a watermark.
-    saved: BTreeSet<Stream>,
+    saved: BTreeSet<OutboxKey>,
     /// The numbers of QoS 2 messages that members of shared groups have received here, with the hashes of the groups.
-    receipts: BTreeSet<(Stream, u64, u64)>,
+    receipts: BTreeSet<(OutboxKey, u64, u64)>,
     /// See [`Receiver::tenure`].
     tenure: u64,
 }
@@ -56,13 +56,13 @@ impl OutboxReceipts {
     /// Adds a receipt, and deletes those below the `floor` of its outbox.
     pub(crate) fn add_receipt(&mut self, id: MessageId, group: u64, floor: u64, ops: &mut Vec<Op>) {
         let stream = (id.origin, id.worker);
-        ops.extend(self.receipts.extract_if((stream, 0, 0)..(stream, floor, 0), |_| true).map(deletion));
+        ops.extend(self.receipts.extract_if((stream, 0, 0)..(stream, floor, 0), |_| true).map(delete_receipt_op));
         self.receipts.insert((stream, id.sequence, group));
         ops.push(Op::PutNote(Box::new(Note::Receipt(id, group))));
     }
 
     pub(crate) fn retain_receipts(&mut self, origins: &[u64], ops: &mut Vec<Op>) {
-        ops.extend(self.receipts.extract_if(.., |((origin, _), ..)| !origins.contains(origin)).map(deletion));
+        ops.extend(self.receipts.extract_if(.., |((origin, _), ..)| !origins.contains(origin)).map(delete_receipt_op));
     }
 
     /// The hashes of the groups that have received a message here.
@@ -72,6 +72,6 @@ impl OutboxReceipts {
     }
 }
 
-const fn deletion(((origin, worker), sequence, group): (Stream, u64, u64)) -> Op {
+const fn delete_receipt_op(((origin, worker), sequence, group): (OutboxKey, u64, u64)) -> Op {
     Op::DropNote(NoteKey::Receipt(MessageId { origin, worker, sequence }, group))
 }

@@ -82,7 +82,7 @@ impl PresenceEvents {
         self.is_on |= is_needed;
     }
 
-    pub(crate) const fn set_discarding(&mut self, is_discarding: bool) {
+    pub(crate) const fn set_closing_for_clean_start(&mut self, is_discarding: bool) {
         self.is_discarding = is_discarding;
     }
 
@@ -234,7 +234,7 @@ mod tests {
     fn clean_start_has_cause_discarded() {
         let (mut presence, closing) = (PresenceEvents::new("n1".into()), Closing::Server(ReasonCode::SessionTakenOver));
         let causes = [false, true].map(|is_discarding| {
-            presence.set_discarding(is_discarding);
+            presence.set_closing_for_clean_start(is_discarding);
             presence.disconnected(ClientEvent::default(), closing).details.cause.unwrap()
         });
         assert_eq!(causes, ["takenover", "discarded"]);

@@ -27,7 +27,7 @@ fn is_gap_marker(id: &MessageId) -> bool {
 }
 
 /// The watermarks of a page. Gap markers and single ids may follow them.
-pub(crate) fn watermarks_among(marks: &[MessageId]) -> impl Iterator<Item = MessageId> {
+pub(crate) fn leading_watermarks(marks: &[MessageId]) -> impl Iterator<Item = MessageId> {
     marks.iter().copied().take_while(|id| !is_gap_marker(id))
 }
 
@@ -60,7 +60,7 @@ impl Arrivals {
     /// repeat these messages after the next move. By now, this worker has all earlier messages of the reachable nodes.
     pub(crate) fn merge_watermarks(&mut self, session: SessionHandle, unreachable: &[NodeTag]) {
         let Some(arrival) = self.recent.get(&session) else { return };
-        for id in arrival.watermarks.all().chain(arrival.seen.plain_ranges().map(|(_, last)| last)) {
+        for id in arrival.watermarks.all().chain(arrival.seen.non_shared_ranges().map(|(_, last)| last)) {
             let node = NodeTag::of_message(id);
             if !unreachable.contains(&node) && !self.gaps.has(node, session) {
                 self.received.advance(id);
@@ -98,7 +98,7 @@ impl Arrivals {
         let (arrival, open) = (self.get(session), self.gaps.open_nodes(session).collect::<Vec<_>>());
         let mut late = Watermarks::default();
         if let Some(arrival) = arrival.filter(|_| is_unreplicated) {
-            arrival.seen.plain_ranges().for_each(|(_, last)| late.advance(last));
+            arrival.seen.non_shared_ranges().for_each(|(_, last)| late.advance(last));
         }
         let before = arrival.into_iter().flat_map(|arrival| arrival.watermarks.all());
         let all = self.received.all().chain(before).chain(late.all()).chain([own]);
@@ -206,7 +206,11 @@ impl Arrival {
 
     /// The nodes from which the session has received messages during its move.
     pub(crate) fn senders(&self) -> BTreeSet<NodeTag> {
-        self.seen.plain_ranges().filter(|(_, id)| !is_sent_once(*id)).map(|(_, id)| NodeTag::of_message(id)).collect()
+        self.seen
+            .non_shared_ranges()
+            .filter(|(_, id)| !is_sent_once(*id))
+            .map(|(_, id)| NodeTag::of_message(id))
+            .collect()
     }
 
     /// The messages of a node's partition log that the session has received: watermarks, and single ids beyond them.
@@ -218,11 +222,11 @@ impl Arrival {
     }
 
     fn ids(&self, is_wanted: impl Fn(MessageId) -> bool) -> impl Iterator<Item = MessageId> {
-        let ranges = self.seen.plain_ranges().filter(move |(_, last)| is_wanted(*last));
+        let ranges = self.seen.non_shared_ranges().filter(move |(_, last)| is_wanted(*last));
         ranges.flat_map(|(first, last)| (first..=last.sequence).map(move |sequence| MessageId { sequence, ..last }))
     }
 
-    pub(crate) const fn is_collecting(&self) -> bool {
+    pub(crate) const fn is_receiving_forwards(&self) -> bool {
         self.is_collecting
     }
 

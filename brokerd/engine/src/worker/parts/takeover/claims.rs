@@ -12,7 +12,7 @@ use crate::worker::sessions::entry::Entry;
 
 #[derive(Debug, Default)]
 pub(crate) struct PendingClaims {
-    ids: HashMap<Arc<str>, IdClaims>,
+    ids: HashMap<Arc<str>, ClientIdClaims>,
     /// The numbers of these claims, in order.
     open: VecDeque<u64>,
     last: u64,
@@ -21,7 +21,7 @@ pub(crate) struct PendingClaims {
 }
 
 #[derive(Debug, Default)]
-struct IdClaims {
+struct ClientIdClaims {
     claims: usize,
     /// The highest epoch under which another node got the id meanwhile.
     superseded: Epoch,
@@ -90,12 +90,12 @@ impl PendingClaims {
         self.ids.get(client_id).is_some_and(|pending| pending.clean_since > epoch)
     }
 
-    pub(crate) const fn last(&self) -> u64 {
+    pub(crate) const fn last_number(&self) -> u64 {
         self.last
     }
 
     /// Whether a claim with a number up to `last` is pending.
-    pub(crate) fn has_earlier(&self, last: u64) -> bool {
+    pub(crate) fn has_pending_up_to(&self, last: u64) -> bool {
         self.open.front().is_some_and(|first| *first <= last)
     }
 
@@ -115,13 +115,13 @@ pub(crate) fn holder_of(principal: &Principal) -> Holder {
     }
 }
 
-pub(crate) fn to_owned_id(entry: &Entry) -> Owned {
+pub(crate) fn ownership_of(entry: &Entry) -> Owned {
     let holder = holder_of(&entry.identity.principal);
     Owned { client_id: entry.session.client_id().clone(), epoch: entry.epoch, holder }
 }
 
 /// A claim with none of its flags set. `epoch` is the highest one of the id that this node knows.
-pub(crate) fn plain_claim(Owned { client_id, epoch, holder }: Owned, session_expiry: u32) -> Claim {
+pub(crate) fn default_claim(Owned { client_id, epoch, holder }: Owned, session_expiry: u32) -> Claim {
     Claim {
         client_id,
         holder,

@@ -38,7 +38,7 @@ impl ConnectQueue {
     }
 
     /// The lock of the first task in the queue, and the notification that wakes it.
-    pub(crate) fn signals(&self) -> (Arc<Mutex<()>>, Arc<Notify>) {
+    pub(crate) fn head_lock_and_notify(&self) -> (Arc<Mutex<()>>, Arc<Notify>) {
         (self.head.clone(), self.attempt_ended.clone())
     }
 

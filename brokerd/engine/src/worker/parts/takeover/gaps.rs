@@ -119,7 +119,7 @@ impl Gaps {
             return false; // partition logs do not contain these
         }
         if is_sent_once(id) {
-            return self.is_repeated(session, id);
+            return self.record_and_check_duplicate(session, id);
         }
         let Some(source) = self.for_node(NodeTag::of_message(id)) else { return false };
         let Some(gap) = source.gaps.get(&session) else { return false };
@@ -136,7 +136,7 @@ impl Gaps {
     }
 
     /// Records a will or a delayed message. Returns true for a duplicate. Its id does not show which logs have it.
-    fn is_repeated(&mut self, session: SessionHandle, id: MessageId) -> bool {
+    fn record_and_check_duplicate(&mut self, session: SessionHandle, id: MessageId) -> bool {
         let is_repeated = self.for_session(session).any(|gap| gap.received.contains(&id));
         for source in self.0.values_mut() {
             match source.gaps.get_mut(&session) {
@@ -163,7 +163,7 @@ impl Gaps {
         let gap = source.and_then(|source| source.gaps.get_mut(&session));
         let Some(gap) = gap.filter(|gap| !gap.watermarks.covers(position)) else { return false };
         gap.watermarks.advance(position);
-        if is_sent_once(id) { !self.is_repeated(session, id) } else { !gap.received.remove(&id) }
+        if is_sent_once(id) { !self.record_and_check_duplicate(session, id) } else { !gap.received.remove(&id) }
     }
 }
 
@@ -241,7 +241,7 @@ impl NodeGaps {
     }
 
     /// How many messages have not fitted into the duplicate filters since the last call.
-    pub(crate) fn take_unrecorded(&mut self) -> u64 {
+    pub(crate) fn take_overflow_count(&mut self) -> u64 {
         std::mem::take(&mut self.unrecorded)
     }
 }

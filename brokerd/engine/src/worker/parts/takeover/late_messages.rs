@@ -62,7 +62,7 @@ impl LateMessages {
     }
 
     /// What this node, or the next node of the session, has to fetch.
-    pub(crate) fn unfetched(&self, client_id: &str) -> Option<Unfetched> {
+    pub(crate) fn fetch_position(&self, client_id: &str) -> Option<Unfetched> {
         self.0.get(client_id).map(|one| Unfetched { node: one.node.to_string(), after: one.after })
     }
 }

@@ -85,11 +85,11 @@ impl Takeovers {
         &mut self.connect_queue
     }
 
-    pub(crate) const fn late(&self) -> &LateMessages {
+    pub(crate) const fn late_message_sources(&self) -> &LateMessages {
         &self.late
     }
 
-    pub(crate) const fn late_mut(&mut self) -> &mut LateMessages {
+    pub(crate) const fn late_message_sources_mut(&mut self) -> &mut LateMessages {
         &mut self.late
     }
 
@@ -126,7 +126,7 @@ impl Takeovers {
     }
 
     /// Whether an earlier owner on this node is still fetching the session.
-    pub(crate) fn has_earlier(&self, client_id: &str, epoch: Epoch) -> bool {
+    pub(crate) fn has_earlier_transfer(&self, client_id: &str, epoch: Epoch) -> bool {
         self.incoming.get(client_id).is_some_and(|epochs| epochs.iter().any(|one| *one < epoch))
     }
 
@@ -137,7 +137,7 @@ impl Takeovers {
 
     /// Whether an earlier owner on this node is fetching the session, or may be about to.
     pub(crate) fn is_busy(&self, client_id: &str, epoch: Epoch) -> bool {
-        self.has_earlier(client_id, epoch) || self.unanswered.contains_key(client_id)
+        self.has_earlier_transfer(client_id, epoch) || self.unanswered.contains_key(client_id)
     }
 
     pub(crate) fn begin_transfer(&mut self, client_id: &Arc<str>, epoch: Epoch) {
@@ -182,7 +182,7 @@ impl Takeovers {
 
     /// Whether a request may begin a transfer. A second fetcher must search first, or the session could fork. A search
     /// waits for the earlier fetchers, and finds their copies.
-    pub(crate) fn may_begin(&self, fetch: &Fetch) -> bool {
+    pub(crate) fn may_begin_fetch(&self, fetch: &Fetch) -> bool {
         let has_searched =
             self.departures.get(&fetch.client_id).is_some_and(|leaving| leaving.search_epoch == fetch.epoch);
         self.last_fetcher(&fetch.client_id).is_none_or(|taker| {
@@ -191,7 +191,7 @@ impl Takeovers {
     }
 
     /// Whether a node has begun to fetch the session under this epoch.
-    pub(crate) fn has_begun(&self, client_id: &str, epoch: Epoch) -> bool {
+    pub(crate) fn has_fetch_begun(&self, client_id: &str, epoch: Epoch) -> bool {
         self.departures.get(client_id).is_some_and(|leaving| leaving.fetchers.contains(&epoch))
     }
 
@@ -223,7 +223,7 @@ impl Takeovers {
     }
 
     /// Whether the session is live on its new owner.
-    pub(crate) fn is_confirmed(&self, client_id: &str) -> bool {
+    pub(crate) fn is_move_confirmed(&self, client_id: &str) -> bool {
         self.departures.get(client_id).is_some_and(|leaving| leaving.is_confirmed)
     }
 
@@ -264,16 +264,16 @@ impl Takeovers {
         }
     }
 
-    pub(crate) const fn pending(&self) -> &PendingClaims {
+    pub(crate) const fn pending_claims(&self) -> &PendingClaims {
         &self.pending
     }
 
-    pub(crate) const fn adopting(&self) -> &PendingClaims {
+    pub(crate) const fn adoption_claims(&self) -> &PendingClaims {
         &self.adopting
     }
 
     /// Whether a session is about to get a connection, or another node may have its messages too.
-    pub(crate) fn is_unsettled(&self, entry: &Entry) -> bool {
+    pub(crate) fn is_moving_or_claimed(&self, entry: &Entry) -> bool {
         entry.is_moving() || self.pending.has(entry.session.client_id())
     }
 
@@ -287,7 +287,7 @@ impl Takeovers {
     }
 
     /// Records that another node owns the client id now.
-    pub(crate) fn record_loss(&mut self, client_id: &str, loss: Loss) {
+    pub(crate) fn record_ownership_loss(&mut self, client_id: &str, loss: Loss) {
         self.supersede(client_id, loss.epoch);
         self.adopting.supersede(client_id, loss.epoch);
         if loss.is_clean {
@@ -320,13 +320,13 @@ mod tests {
         let search = |epoch| Fetch { after: Fetch::NO_MESSAGE, ..take(epoch) };
         takeovers.begin_departure(&client_id, now);
         takeovers.record_fetch(&search(4), now);
-        assert!(takeovers.may_begin(&take(3)) && takeovers.may_begin(&take(5)), "a search takes nothing");
+        assert!(takeovers.may_begin_fetch(&take(3)) && takeovers.may_begin_fetch(&take(5)), "a search takes nothing");
         takeovers.record_fetch(&take(5), now);
-        assert!(takeovers.may_begin(&take(5)), "a record may have several pages");
-        assert!(!takeovers.may_begin(&take(4)) && !takeovers.may_begin(&search(4)));
-        assert!(!takeovers.may_begin(&take(6)) && takeovers.may_begin(&search(6)));
+        assert!(takeovers.may_begin_fetch(&take(5)), "a record may have several pages");
+        assert!(!takeovers.may_begin_fetch(&take(4)) && !takeovers.may_begin_fetch(&search(4)));
+        assert!(!takeovers.may_begin_fetch(&take(6)) && takeovers.may_begin_fetch(&search(6)));
         takeovers.record_fetch(&search(6), now);
-        assert!(takeovers.may_begin(&take(6)) && !takeovers.may_begin(&take(7)));
+        assert!(takeovers.may_begin_fetch(&take(6)) && !takeovers.may_begin_fetch(&take(7)));
     }
 
     #[test]
@@ -336,9 +336,9 @@ mod tests {
             [ClaimKind::Client, ClaimKind::Adoption].map(|by| takeovers.begin_claim(&client_id, by));
         assert!(takeovers.is_busy("pump", Epoch(1)));
         takeovers.answer_claim("pump", client, None);
-        assert!(!takeovers.is_busy("pump", Epoch(1)) && takeovers.pending().has("pump"));
-        takeovers.record_loss("pump", Loss { epoch: Epoch(7), is_clean: true, ..Loss::default() });
-        assert!(takeovers.pending().has_ended("pump", Epoch(6)));
+        assert!(!takeovers.is_busy("pump", Epoch(1)) && takeovers.pending_claims().has("pump"));
+        takeovers.record_ownership_loss("pump", Loss { epoch: Epoch(7), is_clean: true, ..Loss::default() });
+        assert!(takeovers.pending_claims().has_ended("pump", Epoch(6)));
         assert!(takeovers.end_claim(&client_id, ClaimKind::Client, client, Some(Epoch(8))).is_ok());
         assert!(
             takeovers

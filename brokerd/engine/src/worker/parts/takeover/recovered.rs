@@ -12,16 +12,16 @@ use crate::worker::sessions::ids::worker_for_id;
 use crate::worker::sessions::table::SessionHandle;
 
 /// The clients that were connected when their node failed.
-type Connected = Vec<(Arc<str>, Epoch)>;
+type ConnectedAtFailure = Vec<(Arc<str>, Epoch)>;
 
 #[derive(Default)]
-pub(crate) struct Recovered {
+pub(crate) struct RecoveredState {
     sessions: HashMap<u32, RecoveredSession>,
     /// The sessions that have come to this worker since a store went offline. The worker's watermarks do not show which
     /// messages of that store's outbox they have received.
     newcomers: HashMap<u32, RecoveredSession>,
     delayed: Vec<Delayed>,
-    connected: Connected,
+    connected: ConnectedAtFailure,
     /// The sessions of the last view change, while other nodes send the wills of the failed node.
     recent: HashMap<u32, SessionHandle>,
     view_changes: u64,
@@ -35,12 +35,12 @@ struct RecoveredSession {
     replayed: Option<Box<DuplicateFilter>>,
 }
 
-impl Recovered {
+impl RecoveredState {
     pub(crate) fn add_session(&mut self, handle: SessionHandle, receipts: Arc<Receipts>) {
         self.sessions.insert(handle.slot, RecoveredSession { handle, receipts, replayed: None });
     }
 
-    pub(crate) fn add_newcomer(&mut self, handle: SessionHandle) {
+    pub(crate) fn add_arrived_session(&mut self, handle: SessionHandle) {
         self.newcomers.insert(handle.slot, RecoveredSession { handle, receipts: Arc::default(), replayed: None });
     }
 
@@ -68,7 +68,7 @@ impl Recovered {
         Some(!is_stored && session.replayed.get_or_insert_default().insert((id, None)) != InsertResult::Duplicate)
     }
 
-    pub(crate) fn is_recent(&self, handle: SessionHandle) -> bool {
+    pub(crate) fn is_recently_recovered(&self, handle: SessionHandle) -> bool {
         self.recent.get(&handle.slot) == Some(&handle)
             || self.sessions.get(&handle.slot).is_some_and(|one| one.handle == handle)
     }
@@ -85,7 +85,7 @@ impl Recovered {
     }
 
     /// Ends the view change. Returns the delayed messages and the interrupted clients that waited for its end.
-    pub(crate) fn finish(&mut self, has_offline_store: bool) -> (Vec<Delayed>, Connected) {
+    pub(crate) fn finish(&mut self, has_offline_store: bool) -> (Vec<Delayed>, ConnectedAtFailure) {
         let Self { sessions, newcomers, delayed, connected, mut recent, view_changes } = std::mem::take(self);
         recent.extend(sessions.iter().map(|(slot, one)| (*slot, one.handle)));
         (self.recent, self.view_changes) = (recent, view_changes + 1);

@@ -10,7 +10,7 @@ use mqtt::session::CopyId;
 const MAX_RANGES: usize = 1 << 20;
 
 /// The node and worker that numbered a message, and the shared subscription that it came through.
-type Stream = (u64, u16, Option<NonZeroU32>);
+type SourceKey = (u64, u16, Option<NonZeroU32>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InsertResult {
@@ -22,7 +22,7 @@ pub(crate) enum InsertResult {
 
 /// The last number of each range, by its stream and its first number.
 #[derive(Debug, Default)]
-pub(crate) struct DuplicateFilter(BTreeMap<(Stream, u64), u64>);
+pub(crate) struct DuplicateFilter(BTreeMap<(SourceKey, u64), u64>);
 
 impl DuplicateFilter {
     pub(crate) fn insert(&mut self, copy: CopyId) -> InsertResult {
@@ -30,7 +30,7 @@ impl DuplicateFilter {
     }
 
     /// The ranges that came through plain subscriptions: the first number, and the last message.
-    pub(crate) fn plain_ranges(&self) -> impl Iterator<Item = (u64, mqtt::MessageId)> {
+    pub(crate) fn non_shared_ranges(&self) -> impl Iterator<Item = (u64, mqtt::MessageId)> {
         let plain = self.0.iter().filter(|(((_, _, shared), _), _)| shared.is_none());
         plain.map(|(&((origin, worker, _), first), &sequence)| (first, mqtt::MessageId { origin, worker, sequence }))
     }

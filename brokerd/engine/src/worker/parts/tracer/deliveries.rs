@@ -172,14 +172,14 @@ impl Tracer {
 
     /// Traces a buffer that was refilled after it had been empty.
     #[cold]
-    pub(crate) fn refilled_output(&mut self, sessions: &Sessions, slot: u32) {
+    pub(crate) fn trace_refilled_output(&mut self, sessions: &Sessions, slot: u32) {
         self.positions.remove(&slot);
         self.trace_output(sessions, slot);
     }
 
     /// Traces the last output of a connection, and forgets its position for the next one.
     #[cold]
-    pub(crate) fn last_output(&mut self, sessions: &Sessions, slot: u32) {
+    pub(crate) fn trace_last_output(&mut self, sessions: &Sessions, slot: u32) {
         self.trace_output(sessions, slot);
         self.positions.remove(&slot);
     }
@@ -233,8 +233,8 @@ impl Tracer {
         message: &Message,
         subscribers: &[Subscriber],
     ) -> Option<DeliverySummary> {
-        let is_followed = self.traces.concern(&about_message(message));
-        let is_traced = is_followed || self.concerns_any(sessions, subscribers.iter().map(|one| one.session));
+        let is_followed = self.traces.concern(&message_context(message));
+        let is_traced = is_followed || self.is_any_traced(sessions, subscribers.iter().map(|one| one.session));
         is_traced.then(|| DeliverySummary { is_followed, ..DeliverySummary::default() })
     }
 
@@ -257,7 +257,7 @@ impl Tracer {
 
     pub(crate) fn end_delivery(&self, message: &Message, outcomes: &DeliverySummary, group: Option<&str>) {
         if outcomes.is_followed {
-            self.traces.tell(&about_message(message), "delivered", |fields| {
+            self.traces.tell(&message_context(message), "delivered", |fields| {
                 fields.text("topic", message.topic());
                 fields.text_if("group", group);
                 outcomes.describe(fields);
@@ -265,11 +265,11 @@ impl Tracer {
         }
     }
 
-    pub(crate) fn concerns_any(&self, sessions: &Sessions, slots: impl Iterator<Item = u32>) -> bool {
+    pub(crate) fn is_any_traced(&self, sessions: &Sessions, slots: impl Iterator<Item = u32>) -> bool {
         self.traces.concern_any(slots.map(|slot| event_context(sessions, slot)))
     }
 }
 
-fn about_message(message: &Message) -> EventContext<'_> {
+fn message_context(message: &Message) -> EventContext<'_> {
     EventContext { topic: Some(message.topic()), message: message.id, ..EventContext::default() }
 }

@@ -56,7 +56,7 @@ impl ClusterRegistry for SupersedingRegistry {
 fn session_moved_during_adoption_departs() {
     let store = Arc::new(Store::embedded(store::shared_memory(), Settings::default()).unwrap());
     let chased = Arc::new(SupersedingRegistry::default());
-    let node = Node::with(&[], |_| Arc::new(StandaloneForward), chased.clone(), Some(store.clone()));
+    let node = Node::with_dependencies(&[], |_| Arc::new(StandaloneForward), chased.clone(), Some(store.clone()));
     assert!(chased.0.set(node.workers.clone()).is_ok());
     let (_, head) = node.runtime.block_on(restarted_node_session(&store));
     assert!(node.runtime.block_on(node.workers.adopt(head)), "it is not its old node's");
@@ -66,9 +66,9 @@ fn session_moved_during_adoption_departs() {
 
 /// Names a node whose CONNECT has lost as the previous owner. Records which nodes are asked for their messages.
 #[derive(Default)]
-struct LoserRegistry(parking_lot::Mutex<std::collections::BTreeSet<String>>);
+struct LostClaimRegistry(parking_lot::Mutex<std::collections::BTreeSet<String>>);
 
-impl ClusterRegistry for LoserRegistry {
+impl ClusterRegistry for LostClaimRegistry {
     fn claim(&self, _: WireClaim) -> Boxed<'_, Result<Grant, Refusal>> {
         Box::pin(async { Ok(Grant { epoch: Epoch(9), previous: Some("loser".into()) }) })
     }
@@ -84,9 +84,9 @@ impl ClusterRegistry for LoserRegistry {
 #[test]
 fn connack_waits_for_all_former_owners() {
     let store = Arc::new(Store::embedded(store::shared_memory(), Settings::default()).unwrap());
-    let cluster = Arc::new(LoserRegistry::default());
-    let node = Node::with(&[], |_| Arc::new(StandaloneForward), cluster.clone(), Some(store.clone()));
+    let cluster = Arc::new(LostClaimRegistry::default());
+    let node = Node::with_dependencies(&[], |_| Arc::new(StandaloneForward), cluster.clone(), Some(store.clone()));
     node.runtime.block_on(restarted_node_session(&store));
-    node.client(Connect { client_id: "panel", ..Connect::kept(V5) });
+    node.client(Connect { client_id: "panel", ..Connect::persistent(V5) });
     assert!(cluster.0.lock().iter().eq(["gone", "loser"]));
 }

@@ -25,7 +25,7 @@ fn publish_fast(publisher: &mut Client, messages: u64) {
 fn fast_publisher_waits_for_slow_receiver() {
     let node = Node::new(&["persistence.queue_depth=50", "persistence.queue_wait=1m"]);
     for (here, there) in [(0, 0), (0, 1)] {
-        let mut subscriber = node.connect_as(node.id_on(there, "subscriber"));
+        let mut subscriber = node.connect_as(node.client_id_on_worker(there, "subscriber"));
         subscriber.subscribe("t", 1);
         let taking = std::thread::spawn(move || {
             for number in 0..MESSAGES {
@@ -34,7 +34,7 @@ fn fast_publisher_waits_for_slow_receiver() {
                 subscriber.send(puback(line.rsplit('#').next().unwrap().parse().unwrap()));
             }
         });
-        publish_fast(&mut node.connect_as(node.id_on(here, "publisher")), MESSAGES);
+        publish_fast(&mut node.connect_as(node.client_id_on_worker(here, "publisher")), MESSAGES);
         taking.join().unwrap();
     }
     assert_eq!(node.metric(Metric::DeliveryDropped), 0);
@@ -63,7 +63,7 @@ fn stuck_receiver_delays_publishers_once() {
 #[test]
 fn disconnect_releases_waiting_publishers() {
     let node = Node::new(&["persistence.queue_depth=50", "persistence.queue_wait=1m"]);
-    let mut leaves = node.client(Connect { client_id: "leaves", ..Connect::kept(V5) }.receive_maximum(1));
+    let mut leaves = node.client(Connect { client_id: "leaves", ..Connect::persistent(V5) }.receive_maximum(1));
     leaves.subscribe("t", 1);
     let mut publisher = node.connect_as("publisher");
     for id in 1..=100 {
@@ -122,7 +122,8 @@ fn concurrent_large_messages_all_arrive() {
                 }
             }
         });
-        let ids = (0..PUBLISHERS).map(|number| node.id_on(number as u16 % 2, &format!("camera{number}-")));
+        let ids =
+            (0..PUBLISHERS).map(|number| node.client_id_on_worker(number as u16 % 2, &format!("camera{number}-")));
         let publishers: Vec<_> = ids.map(|id| node.connect_as(id)).collect();
         let send = |mut publisher: Client| {
             std::thread::spawn(move || {

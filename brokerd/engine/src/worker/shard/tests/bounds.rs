@@ -44,7 +44,7 @@ fn stuck_client_is_kicked_at_once() {
         node.with_entry("slow", |entry| entry.conn.as_ref().is_some_and(|conn| conn.is_blocked)) == Some(true)
     });
     assert!(node.runtime.block_on(node.workers.kick("slow")));
-    assert_eq!(node.count(), (1, 1));
+    assert_eq!(node.session_counts(), (1, 1));
 }
 
 #[test]

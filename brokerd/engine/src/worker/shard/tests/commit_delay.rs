@@ -22,16 +22,16 @@ impl Fixture {
         for worker in 0..2 {
             node.call(worker, |shard| Arc::make_mut(&mut shard.shared).settings.commit_delay = Duration::MAX);
         }
-        let id = node.id_on(worker, "offline");
-        node.client(Connect { client_id: id, ..Connect::kept(V5) }).subscribe("t", 2);
-        let publisher = node.connect_as(node.id_on(0, "p"));
+        let id = node.client_id_on_worker(worker, "offline");
+        node.client(Connect { client_id: id, ..Connect::persistent(V5) }).subscribe("t", 2);
+        let publisher = node.connect_as(node.client_id_on_worker(0, "p"));
         node.wait_until("it is offline", || node.with_entry(id, |entry| entry.conn.is_none()) == Some(true));
         Self { node, store, publisher, before: (0, 0) }
     }
 
     /// Publishes within one turn, so that the time since the publisher's last PUBACK is exact.
     fn publish(&self, millis_after_puback: u8) {
-        let id = self.node.id_on(0, "p");
+        let id = self.node.client_id_on_worker(0, "p");
         self.node.call(0, move |shard| {
             shard.begin_turn();
             let slot = shard.sessions.find(id).unwrap();
@@ -55,7 +55,7 @@ impl Fixture {
 
     /// The numbers of commits and batches, once nothing waits.
     fn await_commits(&self) -> (u64, u64) {
-        let is_done = |shard: &mut Shard| shard.turn.flush_requests == 0 && shard.journal.pending().is_none();
+        let is_done = |shard: &mut Shard| shard.turn.flush_requests == 0 && shard.journal.pending_batch().is_none();
         self.node.wait_until("all is committed", || (0..2).all(|worker| self.node.call(worker, is_done)));
         let stats = self.store.stats();
         (stats.commits - self.before.0, stats.batches - self.before.1)
@@ -84,7 +84,7 @@ fn qos_2_ends_the_delay() {
 #[test]
 fn session_change_ends_the_delay() {
     let mut scene = Fixture::new(0);
-    let mut client = scene.node.client(Connect { client_id: "other", ..Connect::kept(V5) });
+    let mut client = scene.node.client(Connect { client_id: "other", ..Connect::persistent(V5) });
     scene.queue_three();
     client.subscribe("u", 1);
     assert_eq!(scene.await_commits(), (1, 4));

@@ -11,10 +11,10 @@ use crate::worker::journal::records;
 use crate::worker::sessions::entry::NEVER;
 
 #[test]
-fn unfinished_transfer_keeps_what_arrived() {
+fn unfinished_transfer_keeps_received_messages() {
     let node = Node::new(&[]);
-    node.client(Connect { client_id: "panel", ..Connect::kept(V5) }).subscribe("t", 1);
-    node.wait_until("away", || node.count() == (1, 0));
+    node.client(Connect { client_id: "panel", ..Connect::persistent(V5) }).subscribe("t", 1);
+    node.wait_until("away", || node.session_counts() == (1, 0));
     let epoch = Epoch(node.with_entry("panel", |entry| entry.epoch.0).unwrap() + 1);
     let lose = move |shard: &mut Shard| {
         shard.handle_superseded("panel", Loss { epoch, ..Loss::default() }, tokio::sync::oneshot::channel().0);
@@ -40,8 +40,8 @@ fn unfinished_transfer_keeps_what_arrived() {
 #[test]
 fn departing_session_sets_no_stale_timer() {
     let node = Node::new(&[]);
-    drop(node.client(Connect { client_id: "panel", ..Connect::kept(V5) }));
-    node.wait_until("away", || node.count() == (1, 0));
+    drop(node.client(Connect { client_id: "panel", ..Connect::persistent(V5) }));
+    node.wait_until("away", || node.session_counts() == (1, 0));
     let armed = node.call(node.worker_of("panel"), |shard| {
         let slot = shard.sessions.find("panel").unwrap();
         let epoch = Epoch(shard.sessions.at(slot).unwrap().epoch.0 + 1);
@@ -90,10 +90,10 @@ fn superseded_connect_overwrites_no_stored_message() {
     let backend = SlowBackend { inner: store::shared_memory(), ..SlowBackend::new(may.clone()) };
     let store = Arc::new(store::Store::embedded(Arc::new(backend), store::Settings::default()).unwrap());
     let node = Node::with_store(store.clone());
-    let panel = || Connect { client_id: "panel", ..Connect::kept(V5) };
+    let panel = || Connect { client_id: "panel", ..Connect::persistent(V5) };
     node.client(panel()).subscribe("t", 1);
-    node.wait_until("away", || node.count() == (1, 0));
-    let mut pump = node.connect_as(node.id_on(node.worker_of("panel"), "pump"));
+    node.wait_until("away", || node.session_counts() == (1, 0));
+    let mut pump = node.connect_as(node.client_id_on_worker(node.worker_of("panel"), "pump"));
     let epoch = || node.with_entry("panel", |entry| entry.epoch.0).unwrap();
     let mut enqueue = |number: u16| {
         pump.send(publish(V5, Q1, number, "x"));

@@ -39,7 +39,7 @@ fn connect_waits_in_queue_until_timeout() {
     let view = Arc::new(MockService(Mutex::new(Service::Serving)));
     let set = ["node.workers=1", "mqtt.connect_timeout=1s", REPLICAS[0], REPLICAS[1]];
     let node = Node::with_forward(&set, |_| view.clone());
-    let head = node.call(0, |shard| shard.takeovers.connect_queue().signals().0);
+    let head = node.call(0, |shard| shard.takeovers.connect_queue().head_lock_and_notify().0);
     let refused =
         || node.call(0, |shard| [Metric::BusyRefused, Metric::NoQuorumRefused].map(|it| shard.counters.get(it)));
     let connect = || {

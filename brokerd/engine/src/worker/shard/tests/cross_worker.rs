@@ -4,7 +4,10 @@ use super::packets::*;
 use super::*;
 
 fn cross_worker_pair(node: &Node) -> (Client, Client) {
-    (node.connect_as(node.id_on(0, "publisher")), node.connect_as(node.id_on(1, "subscriber")))
+    (
+        node.connect_as(node.client_id_on_worker(0, "publisher")),
+        node.connect_as(node.client_id_on_worker(1, "subscriber")),
+    )
 }
 
 #[test]
@@ -129,7 +132,7 @@ fn resubscribing_repeats_retained_messages() {
 #[test]
 fn no_local_applies_to_will() {
     let node = Node::new(&["persistence.queue_qos0=true"]);
-    let connect = Connect { client_id: "a", ..Connect::kept(V5) };
+    let connect = Connect { client_id: "a", ..Connect::persistent(V5) };
     let mut client = node.client(connect.clone().will(0));
     client.subscribe("will", 0b100);
     client.send(disconnect(4, None));

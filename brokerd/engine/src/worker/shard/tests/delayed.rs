@@ -21,10 +21,10 @@ fn stored_counts(node: &Node, store: &Store) -> (usize, usize) {
 fn killed_worker_leaves_due_message_stored() {
     let store = Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap());
     let node = Node::with_store(store.clone());
-    let away = node.id_on(0, "away");
-    node.client(Connect { client_id: away, ..Connect::kept(V5) }).subscribe("t", 1);
+    let away = node.client_id_on_worker(0, "away");
+    node.client(Connect { client_id: away, ..Connect::persistent(V5) }).subscribe("t", 1);
     node.wait_until("it is away", || node.with_entry(away, |entry| entry.conn.is_none()) == Some(true));
-    let mut publisher = node.connect_as(node.id_on(1, "publisher"));
+    let mut publisher = node.connect_as(node.client_id_on_worker(1, "publisher"));
     let held = node.block_worker(0);
     publisher.send(publish_with(V5, Q1, 1, false, "$delayed/0/t", &[], "x"));
     assert!(publisher.line().starts_with("PUBACK"));

@@ -6,9 +6,9 @@ use super::*;
 use crate::worker::mailbox::Mail;
 
 /// Keeps mail in the worker's mailbox for as long as `flood` exists.
-fn repost(shard: &Shard, flood: Weak<()>) {
+fn flood_mailbox(shard: &Shard, flood: Weak<()>) {
     if flood.strong_count() > 0 {
-        shard.shared.mailboxes.get(shard.worker).post(Mail::Call(Box::new(|shard| repost(shard, flood))));
+        shard.shared.mailboxes.get(shard.worker).post(Mail::Call(Box::new(|shard| flood_mailbox(shard, flood))));
     }
 }
 
@@ -18,7 +18,7 @@ fn endless_mail_does_not_starve_clients() {
     let mut client = node.connect_as("device");
     let flood = Arc::new(());
     let weak = Arc::downgrade(&flood);
-    node.call(node.worker_of("device"), |shard| repost(shard, weak));
+    node.call(node.worker_of("device"), |shard| flood_mailbox(shard, weak));
     client.send(packets::pingreq());
     assert_eq!(client.line(), "PINGRESP");
     // A CONNECT also needs a task of the worker.

@@ -10,7 +10,7 @@ use super::*;
 const Q2: Qos = Qos::ExactlyOnce;
 
 fn persistent_client(node: &Node, id: &'static str) -> Client {
-    node.client(Connect { client_id: id, ..Connect::kept(V5) })
+    node.client(Connect { client_id: id, ..Connect::persistent(V5) })
 }
 
 /// The payloads that a client has received. Does not acknowledge them.
@@ -35,11 +35,11 @@ fn numbers(to: u32) -> Vec<String> {
 fn group_members_share_evenly() {
     let node = Node::new(&["persistence.queue_depth=100000", "mqtt.write_buffer=16MB"]);
     let names = [(0, "a"), (0, "b"), (1, "c"), (1, "d")];
-    let mut members = names.map(|(worker, name)| node.connect_as(node.id_on(worker, name)));
+    let mut members = names.map(|(worker, name)| node.connect_as(node.client_id_on_worker(worker, name)));
     for member in &mut members {
         member.subscribe("$share/g/t", 0);
     }
-    let mut publishers = [0, 1].map(|worker| node.connect_as(node.id_on(worker, "publisher")));
+    let mut publishers = [0, 1].map(|worker| node.connect_as(node.client_id_on_worker(worker, "publisher")));
     for turn in 0..50 {
         for (part, publisher) in (0..).zip(&mut publishers) {
             send(publisher, Q0, (0..100).map(|number| turn * 200 + part * 100 + number));
@@ -58,11 +58,11 @@ fn group_members_share_evenly() {
 #[test]
 fn groups_and_subscribers_get_their_own_qos() {
     let node = Node::new(&[]);
-    let mut both = node.connect_as(node.id_on(1, "both"));
+    let mut both = node.connect_as(node.client_id_on_worker(1, "both"));
     for (id, filter, qos) in [(1, "t", 0), (2, "$share/g/t", 1), (3, "$share/h/t", 2), (4, "$share/g/+", 1)] {
         both.send(subscribe(V5, 1, id, &[(filter, qos)])).line();
     }
-    let mut publisher = node.connect_as(node.id_on(0, "publisher"));
+    let mut publisher = node.connect_as(node.client_id_on_worker(0, "publisher"));
     publisher.send(publish(V5, Q2, 1, "x")).until_pong();
     let mut lines = both.until_pong();
     lines.sort_unstable();
@@ -80,11 +80,11 @@ fn groups_and_subscribers_get_their_own_qos() {
 #[test]
 fn shared_subscription_gets_nothing_retained() {
     let node = Node::new(&[]);
-    let mut publisher = node.connect_as(node.id_on(0, "publisher"));
+    let mut publisher = node.connect_as(node.client_id_on_worker(0, "publisher"));
     let mut retained = publish(V5, Q0, 0, "kept");
     retained[0] |= 1;
     publisher.send(retained).until_pong();
-    let mut member = node.connect_as(node.id_on(1, "member"));
+    let mut member = node.connect_as(node.client_id_on_worker(1, "member"));
     member.subscribe("$share/g/t", 0);
     assert_eq!(member.until_pong(), Vec::<String>::new());
     member.send(unsubscribe(V5, 2, &["t", "$share/g/t"]));
@@ -105,12 +105,12 @@ fn disabled_shared_subscription_is_refused() {
 #[test]
 fn offline_group_queues_at_one_member() {
     let node = Node::new(&[]);
-    let (away, here) = (node.id_on(0, "away"), node.id_on(1, "here"));
-    let mut publisher = node.connect_as(node.id_on(0, "publisher"));
+    let (away, here) = (node.client_id_on_worker(0, "away"), node.client_id_on_worker(1, "here"));
+    let mut publisher = node.connect_as(node.client_id_on_worker(0, "publisher"));
     for id in [away, here] {
         persistent_client(&node, id).subscribe("$share/g/t", 1);
     }
-    node.wait_until("both away", || node.count().1 == 1);
+    node.wait_until("both away", || node.session_counts().1 == 1);
     let mut member = persistent_client(&node, here);
     send(&mut publisher, Q1, 0..20);
     assert_eq!(payloads(&mut member), numbers(20));
@@ -119,7 +119,7 @@ fn offline_group_queues_at_one_member() {
     }
     member.until_pong();
     drop(member);
-    node.wait_until("both away", || node.count().1 == 1);
+    node.wait_until("both away", || node.session_counts().1 == 1);
     send(&mut publisher, Q1, 0..20);
     let mut all: Vec<u32> = [away, here]
         .iter()
@@ -135,13 +135,13 @@ fn offline_group_queues_at_one_member() {
 fn unacked_qos_1_goes_to_another_member() {
     for is_kept in [false, true] {
         let node = Node::new(&["mqtt.max_inflight=5", "persistence.queue_wait=1m"]);
-        let id = node.id_on(1, "leaver");
+        let id = node.client_id_on_worker(1, "leaver");
         let mut leaver = if is_kept { persistent_client(&node, id) } else { node.connect_as(id) };
         leaver.subscribe("$share/g/t", 1);
-        let mut publisher = node.connect_as(node.id_on(0, "publisher"));
+        let mut publisher = node.connect_as(node.client_id_on_worker(0, "publisher"));
         send(&mut publisher, Q1, 0..20);
         assert_eq!(payloads(&mut leaver), numbers(5), "5 in flight, 15 queued");
-        let mut other = node.connect_as(node.id_on(0, "other"));
+        let mut other = node.connect_as(node.client_id_on_worker(0, "other"));
         other.subscribe("$share/g/t", 1);
         drop(leaver);
         let mut got = Vec::new();
@@ -180,11 +180,11 @@ fn consume(node: &Node, member: &mut Client, count: usize) -> Vec<u32> {
 fn stuck_member_keeps_only_in_flight_messages() {
     for (worker, waiting) in [(0, 20), (1, 20), (0, 200), (1, 200)] {
         let node = Node::new(&["mqtt.max_inflight=5", "persistence.queue_depth=150", "persistence.queue_wait=50ms"]);
-        let mut hung = node.connect_as(node.id_on(1, "hung"));
+        let mut hung = node.connect_as(node.client_id_on_worker(1, "hung"));
         hung.subscribe("$share/g/t", 1);
-        let mut well = node.connect_as(node.id_on(worker, "well"));
+        let mut well = node.connect_as(node.client_id_on_worker(worker, "well"));
         well.subscribe("$share/g/t", 1);
-        let mut publisher = node.connect_as(node.id_on(0, "publisher"));
+        let mut publisher = node.connect_as(node.client_id_on_worker(0, "publisher"));
         send(&mut publisher, Q1, 0..waiting);
         let working = consume(&node, &mut well, waiting as usize - 5);
         let kept: Vec<u32> = payloads(&mut hung).iter().map(|payload| payload.parse().unwrap()).collect();
@@ -198,13 +198,13 @@ fn stuck_member_keeps_only_in_flight_messages() {
 #[test]
 fn sent_qos_2_stays_with_its_member() {
     let node = Node::new(&["mqtt.max_inflight=5"]);
-    let id = node.id_on(1, "leaver");
+    let id = node.client_id_on_worker(1, "leaver");
     let mut leaver = persistent_client(&node, id);
     leaver.subscribe("$share/g/t", 2);
-    let mut publisher = node.connect_as(node.id_on(0, "publisher"));
+    let mut publisher = node.connect_as(node.client_id_on_worker(0, "publisher"));
     send(&mut publisher, Q2, 0..8);
     assert_eq!(payloads(&mut leaver), numbers(5));
-    let mut other = node.connect_as(node.id_on(0, "other"));
+    let mut other = node.connect_as(node.client_id_on_worker(0, "other"));
     other.subscribe("$share/g/t", 2);
     drop(leaver);
     let mut got = Vec::new();
@@ -219,12 +219,12 @@ fn sent_qos_2_stays_with_its_member() {
 #[test]
 fn unsubscribe_reassigns_queued_messages() {
     let node = Node::new(&["mqtt.max_inflight=5"]);
-    let mut leaver = node.connect_as(node.id_on(1, "leaver"));
+    let mut leaver = node.connect_as(node.client_id_on_worker(1, "leaver"));
     leaver.subscribe("$share/g/t", 1);
-    let mut publisher = node.connect_as(node.id_on(0, "publisher"));
+    let mut publisher = node.connect_as(node.client_id_on_worker(0, "publisher"));
     send(&mut publisher, Q1, 0..8);
     assert_eq!(payloads(&mut leaver), numbers(5));
-    let mut other = node.connect_as(node.id_on(0, "other"));
+    let mut other = node.connect_as(node.client_id_on_worker(0, "other"));
     other.subscribe("$share/g/t", 1);
     leaver.send(unsubscribe(V5, 2, &["$share/g/t"]));
     assert_eq!(leaver.line(), "UNSUBACK #2 [00]");

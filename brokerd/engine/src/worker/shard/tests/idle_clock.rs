@@ -14,7 +14,7 @@ fn will_and_expiry_count_from_disconnect() {
     watcher.subscribe("will", 0);
     let begun = partial_large_packet();
     for (id, sent) in [("idle", &[][..]), ("in the middle of a packet", &begun)] {
-        let mut client = node.client(Connect { client_id: id, ..Connect::kept(V5).will(50) });
+        let mut client = node.client(Connect { client_id: id, ..Connect::persistent(V5).will(50) });
         client.send(sent);
         node.wait_until("read", || {
             node.with_entry(id, |entry| entry.conn.as_ref().is_some_and(|c| !c.transport.has_unread())) == Some(true)
@@ -40,7 +40,7 @@ fn partial_large_packet() -> Vec<u8> {
 #[test]
 fn suspension_keeps_clients_that_pinged() {
     let node = Node::new(&[]);
-    let connect = |id| Connect { client_id: id, keep_alive: 10, ..Connect::kept(V5) };
+    let connect = |id| Connect { client_id: id, keep_alive: 10, ..Connect::persistent(V5) };
     let (mut alive, mut silent) = (node.client(connect("alive")), node.client(connect("silent")));
     for (id, client, expected) in
         [("alive", &mut alive, Some("PINGRESP")), ("silent", &mut silent, Some("DISCONNECT 0x8d"))]

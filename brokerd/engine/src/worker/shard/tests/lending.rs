@@ -32,7 +32,7 @@ fn sender_handles_small_mail_for_sleeping_worker() {
 }
 
 #[test]
-fn awake_worker_lends_nothing() {
+fn awake_worker_handles_its_own_mail() {
     let node = Node::new(&[]);
     let mailbox = node.workers.mailboxes.get(1);
     let ((go_on, wait), (busy, is_busy)) = (sync_channel::<()>(1), sync_channel(1));
@@ -51,8 +51,10 @@ fn awake_worker_lends_nothing() {
 #[test]
 fn sleeping_workers_keep_message_order() {
     let node = Node::new(&[]);
-    let (mut reader, mut publisher) =
-        (node.connect_as(node.id_on(1, "reader")), node.connect_as(node.id_on(0, "publisher")));
+    let (mut reader, mut publisher) = (
+        node.connect_as(node.client_id_on_worker(1, "reader")),
+        node.connect_as(node.client_id_on_worker(0, "publisher")),
+    );
     reader.subscribe("t", 1);
     // A single message, a few, and more than another thread handles for a sleeping worker.
     for (round, count) in [1, 1, 3, 20, 1, 4, 5, 1].into_iter().cycle().take(200).enumerate() {

@@ -12,7 +12,12 @@ fn filters(node: &Node, ids: &[Arc<str>], behind: Option<&str>, limit: usize) ->
 #[test]
 fn lookup_by_id_keeps_request_order() {
     let node = Node::new(&[]);
-    let names: [&'static str; 4] = [node.id_on(0, "a"), node.id_on(1, "b"), node.id_on(0, "c"), node.id_on(1, "d")];
+    let names: [&'static str; 4] = [
+        node.client_id_on_worker(0, "a"),
+        node.client_id_on_worker(1, "b"),
+        node.client_id_on_worker(0, "c"),
+        node.client_id_on_worker(1, "d"),
+    ];
     let _clients = names.map(|name| {
         let mut client = node.connect_as(name);
         client.subscribe("2", 0).subscribe("3", 0).subscribe("1", 0);

@@ -12,7 +12,7 @@ use super::slow_store::SlowBackend;
 use super::*;
 
 fn persistent(id: &'static str) -> Connect {
-    Connect { client_id: id, ..Connect::kept(V5) }
+    Connect { client_id: id, ..Connect::persistent(V5) }
 }
 
 #[test]
@@ -23,7 +23,7 @@ fn short_connection_loses_no_queue() {
     let node = Node::with_store(Arc::new(Store::embedded(Arc::new(backend), Settings::default()).unwrap()));
     let worker = node.worker_of("panel");
     node.client(persistent("panel")).subscribe("t", 1);
-    node.wait_until("away", || node.count() == (1, 0));
+    node.wait_until("away", || node.session_counts() == (1, 0));
     let mut pump = node.connect_as("pump");
     for id in 1..=MESSAGES {
         pump.send(publish(V5, Q1, id, &id.to_string()));
@@ -63,7 +63,7 @@ fn lost_queue_is_detected_by_pages() {
     let store = Arc::new(Store::embedded(Arc::new(backend), Settings::default()).unwrap());
     let node = Node::with_store(store.clone());
     node.client(persistent("panel")).subscribe("t", 1);
-    node.wait_until("away", || node.count() == (1, 0));
+    node.wait_until("away", || node.session_counts() == (1, 0));
     let mut pump = node.connect_as("pump");
     for id in 1..=MESSAGES {
         pump.send(publish(V5, Q1, id, &id.to_string())).line();
@@ -87,13 +87,13 @@ fn lost_queue_is_detected_by_pages() {
 }
 
 /// A second node, which accepts wills only with a permit.
-struct WillHolder {
+struct BlockingWillRegistry {
     inner: Arc<dyn ClusterRegistry>,
     is_asked: AtomicBool,
     permits: Semaphore,
 }
 
-impl ClusterRegistry for WillHolder {
+impl ClusterRegistry for BlockingWillRegistry {
     fn claim(&self, claim: Claim) -> Boxed<'_, Result<Grant, Refusal>> {
         self.inner.claim(claim)
     }
@@ -107,10 +107,13 @@ impl ClusterRegistry for WillHolder {
 /// Ends the first connection of a client by `leave`, and returns the next one. Meanwhile, the first has an
 /// unacknowledged message, and the will of the next is on its way to another node.
 fn disconnect_during_takeover(leave: impl FnOnce(Client)) -> (Node, Client) {
-    let keeper =
-        Arc::new(WillHolder { inner: standalone(), is_asked: AtomicBool::new(false), permits: Semaphore::new(0) });
+    let keeper = Arc::new(BlockingWillRegistry {
+        inner: standalone(),
+        is_asked: AtomicBool::new(false),
+        permits: Semaphore::new(0),
+    });
     let store = Store::embedded(store::memory(), Settings::default()).unwrap();
-    let node = Node::with(&[], |_| Arc::new(StandaloneForward), keeper.clone(), Some(Arc::new(store)));
+    let node = Node::with_dependencies(&[], |_| Arc::new(StandaloneForward), keeper.clone(), Some(Arc::new(store)));
     let mut old = node.client(persistent("panel"));
     old.subscribe("t", 1);
     node.connect_as("pump").send(publish(V5, Q1, 1, "x")).line();
@@ -143,10 +146,14 @@ fn hanging_disk_refuses_connect_in_time() {
     let may = Arc::new(Semaphore::new(1));
     let store = Store::embedded(Arc::new(SlowBackend::new(may.clone())), Settings::default()).unwrap();
     let store = Arc::new(store);
-    let node =
-        Node::with(&["mqtt.connect_timeout=1s"], |_| Arc::new(StandaloneForward), standalone(), Some(store.clone()));
+    let node = Node::with_dependencies(
+        &["mqtt.connect_timeout=1s"],
+        |_| Arc::new(StandaloneForward),
+        standalone(),
+        Some(store.clone()),
+    );
     node.client(persistent("panel")).subscribe("t", 1);
-    node.wait_until("away", || node.count() == (1, 0));
+    node.wait_until("away", || node.session_counts() == (1, 0));
     let mut pump = node.connect_as("pump");
     pump.send(publish(V5, Q1, 1, "x")).line();
 
@@ -169,7 +176,7 @@ fn hanging_disk_refuses_connect_in_time() {
 
     drop(hangs);
     assert_eq!(pump.line(), "PUBACK #2");
-    node.wait_until("the session is over, as its client had asked", || node.count() == (1, 1));
+    node.wait_until("the session is over, as its client had asked", || node.session_counts() == (1, 1));
     let kept_sessions = || {
         node.runtime.block_on(async {
             store.flush().await.unwrap();

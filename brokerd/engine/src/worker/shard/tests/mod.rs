@@ -100,14 +100,14 @@ impl Node {
     }
 
     fn with_forward(set: &[&str], forward: impl FnOnce(&Workers) -> Arc<dyn Forward>) -> Self {
-        Self::with(set, forward, standalone(), None)
+        Self::with_dependencies(set, forward, standalone(), None)
     }
 
     fn with_store(store: Arc<store::Store>) -> Self {
-        Self::with(&[], |_| Arc::new(StandaloneForward), standalone(), Some(store))
+        Self::with_dependencies(&[], |_| Arc::new(StandaloneForward), standalone(), Some(store))
     }
 
-    fn with(
+    fn with_dependencies(
         set: &[&str],
         forward: impl FnOnce(&Workers) -> Arc<dyn Forward>,
         elsewhere: Arc<dyn ClusterRegistry>,
@@ -196,12 +196,12 @@ impl Node {
         self.workers.mailboxes.worker_of(id)
     }
 
-    fn id_on(&self, worker: u16, prefix: &str) -> &'static str {
+    fn client_id_on_worker(&self, worker: u16, prefix: &str) -> &'static str {
         let id = (0..).map(|number| format!("{prefix}{number}")).find(|id| self.worker_of(id) == worker).unwrap();
         Box::leak(id.into_boxed_str())
     }
 
-    fn count(&self) -> (u64, u64) {
+    fn session_counts(&self) -> (u64, u64) {
         let count = self.runtime.block_on(self.workers.count());
         (count.total, count.connected)
     }

@@ -25,16 +25,16 @@ fn node() -> (Node, Arc<AtomicU8>, Arc<Store>) {
 }
 
 fn persistent(version: Version, id: &'static str) -> Connect {
-    Connect { client_id: id, ..Connect::kept(version) }
+    Connect { client_id: id, ..Connect::persistent(version) }
 }
 
 /// Publishes a QoS 2 message during an outage, which may prevent its commit. The publisher gets no answer or an error,
 /// and repeats the message.
 fn assert_exactly_once(version: Version, receiver_at: u16, trouble: u8) {
     let (node, link, _) = node();
-    let receiver = node.id_on(receiver_at, "receiver");
+    let receiver = node.client_id_on_worker(receiver_at, "receiver");
     node.client(persistent(V5, receiver)).subscribe("t", 2);
-    let publisher = persistent(version, node.id_on(0, "publisher"));
+    let publisher = persistent(version, node.client_id_on_worker(0, "publisher"));
     let mut first = node.client(publisher.clone());
 
     link.store(trouble, Ordering::Release);
@@ -80,10 +80,10 @@ fn outage_delivers_once_across_workers() {
 fn outage_delays_message_without_duplicate() {
     for trouble in [DROPS_REQUESTS, DROPS_RESPONSES] {
         let (node, link, store) = node();
-        let receiver = persistent(V5, node.id_on(0, "receiver"));
+        let receiver = persistent(V5, node.client_id_on_worker(0, "receiver"));
         let mut there = node.client(receiver.clone());
         there.subscribe("t", 2);
-        let mut publisher = node.client(persistent(V311, node.id_on(0, "publisher")));
+        let mut publisher = node.client(persistent(V311, node.client_id_on_worker(0, "publisher")));
         link.store(trouble, Ordering::Release);
         publisher.send(publish(V311, Q2, 1, "x"));
         assert_eq!(publisher.next(), None);

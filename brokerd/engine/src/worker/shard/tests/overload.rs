@@ -67,9 +67,9 @@ fn paused_client_is_not_closed_for_silence() {
 #[test]
 fn low_memory_admits_only_known_clients() {
     let node = Node::new(&[]);
-    let kept = Connect { client_id: "kept", ..Connect::kept(V5) };
-    drop(node.client(kept.clone()));
-    node.wait_until("away", || node.count() == (1, 0));
+    let persistent = Connect { client_id: "persistent", ..Connect::persistent(V5) };
+    drop(node.client(persistent.clone()));
+    node.wait_until("away", || node.session_counts() == (1, 0));
     node.overload.told(80);
     for (version, answer) in [(V5, "CONNACK 0x89"), (Version::V311, "CONNACK 0x03")] {
         let mut new = node.unconnected_client(version);
@@ -77,7 +77,7 @@ fn low_memory_admits_only_known_clients() {
         assert!(new.line().starts_with(answer));
         assert_eq!(new.next(), None);
     }
-    node.client(kept);
+    node.client(persistent);
     assert_eq!(node.metric(Metric::ClientsShed), 2);
     node.overload.told(69);
     node.connect_as("new");

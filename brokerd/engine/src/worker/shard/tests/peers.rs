@@ -86,7 +86,7 @@ fn suback_waits_for_peers() {
 #[test]
 fn suback_of_previous_connection_is_dropped() {
     let (node, peer, boxes) = node_with_peer();
-    let connect = Connect { client_id: "a", ..Connect::kept(V5) };
+    let connect = Connect { client_id: "a", ..Connect::persistent(V5) };
     let mut client = node.client(connect.clone());
     client.send(subscribe(V5, 7, 0, &[("t", 0)]));
     client.until_pong();
@@ -99,7 +99,7 @@ fn suback_of_previous_connection_is_dropped() {
 fn retained_follow_late_suback_after_reconnect() {
     const ONLY_IF_NEW: u8 = 0x10;
     let (node, peer, boxes) = node_with_peer();
-    let connect = Connect { client_id: "a", ..Connect::kept(V5) };
+    let connect = Connect { client_id: "a", ..Connect::persistent(V5) };
     let mut client = node.client(connect.clone());
     let mut retained = publish(V5, Q0, 0, "x");
     retained[0] |= 1;

@@ -80,7 +80,7 @@ fn packets_after_disconnect_are_ignored() {
     client.send([publish(V5, Q0, 0, "before"), disconnect(0, None), publish(V5, Q0, 0, "behind")].concat());
     assert_eq!(client.next(), None);
     node.wait_until("gone, and its message there", || {
-        node.count() == (1, 1) && node.metric(brokerd_base::metrics::Metric::MessagesSent) > 0
+        node.session_counts() == (1, 1) && node.metric(brokerd_base::metrics::Metric::MessagesSent) > 0
     });
     assert_eq!(watcher.until_pong(), ["PUBLISH t=before q0"]);
 }

@@ -51,10 +51,10 @@ fn queued(node: &Node, store: &Store, worker: u16) -> usize {
 
 /// A member on worker 1 with a stored session, to which messages were sent.
 fn member(node: &Node, messages: u16) -> Client {
-    let connect = Connect { client_id: node.id_on(1, "leaver"), ..Connect::kept(V5) };
+    let connect = Connect { client_id: node.client_id_on_worker(1, "leaver"), ..Connect::persistent(V5) };
     let mut member = node.client(connect);
     member.subscribe(GROUP, 1);
-    let mut publisher = node.connect_as(node.id_on(1, "publisher"));
+    let mut publisher = node.connect_as(node.client_id_on_worker(1, "publisher"));
     for id in 1..=messages {
         publisher.send(publish(V5, Q1, id, "x"));
         assert!(publisher.line().starts_with("PUBACK"));
@@ -67,7 +67,7 @@ fn killed_worker_leaves_reassigned_messages_stored() {
     let store = memory();
     let node = Node::with_store(store.clone());
     let leaver = member(&node, 20);
-    let mut other = node.client(Connect { client_id: node.id_on(0, "other"), ..Connect::kept(V5) });
+    let mut other = node.client(Connect { client_id: node.client_id_on_worker(0, "other"), ..Connect::persistent(V5) });
     other.subscribe(GROUP, 1);
     let held = node.block_worker(0);
     drop(leaver);
@@ -90,7 +90,7 @@ fn killed_worker_leaves_reassigned_messages_stored() {
 #[test]
 fn reassigned_messages_stay_until_peer_answers() {
     let (store, peer) = (memory(), Arc::new(SilentPeer::default()));
-    let node = Node::with(&[], |_| peer.clone(), standalone(), Some(store.clone()));
+    let node = Node::with_dependencies(&[], |_| peer.clone(), standalone(), Some(store.clone()));
     let leaver = member(&node, 3);
     node.call(1, |shard| {
         shard.shared.index.groups().set_remote(GROUP, PeerSlot(0), Weight { ready: 1, online: 1, total: 1 });

@@ -9,7 +9,7 @@ use super::*;
 const FAILED_NODE: u64 = 7;
 
 fn persistent(id: &'static str) -> Connect {
-    Connect { client_id: id, ..Connect::kept(V5) }
+    Connect { client_id: id, ..Connect::persistent(V5) }
 }
 
 /// Replays these rows of the failed node's outbox. The payload of each is its number.

@@ -32,8 +32,8 @@ impl AclFile {
 
 /// Applies new rules while twenty messages wait for an offline client, and for a client with Receive Maximum 1.
 fn revoke(rules: &AclFile, store: Option<Arc<Store>>) {
-    let node = Node::with(&[&rules.setting()], |_| Arc::new(StandaloneForward), standalone(), store);
-    let connect = |id| Connect { client_id: id, ..Connect::kept(V5) }.receive_maximum(1);
+    let node = Node::with_dependencies(&[&rules.setting()], |_| Arc::new(StandaloneForward), standalone(), store);
+    let connect = |id| Connect { client_id: id, ..Connect::persistent(V5) }.receive_maximum(1);
     node.client(connect("away")).subscribe("secret/#", 1).subscribe("open", 1);
     node.wait_until("it is away", || node.with_entry("away", |entry| entry.conn.is_none()) == Some(true));
     let mut slow = node.client(connect("slow"));

@@ -31,17 +31,17 @@ async fn enqueue_on_other_node(store: &Store, text: &[u8], sequence: u64) {
 fn session_resumes_from_the_shared_store() {
     let store = Arc::new(Store::embedded(store::shared_memory(), Settings::default()).unwrap());
     let node = Node::with_store(store.clone());
-    let kept = || Connect { client_id: "panel", ..Connect::kept(V5) };
+    let persistent = || Connect { client_id: "panel", ..Connect::persistent(V5) };
     let mut pump = node.connect_as("pump");
     let mut say = |id: u16, text: &str| {
         pump.send(publish(V5, Q1, id, text));
         assert!(pump.line().starts_with(&format!("PUBACK #{id}")));
     };
-    node.client(kept()).subscribe("t", 1);
-    node.wait_until("away", || node.count() == (2, 1));
+    node.client(persistent()).subscribe("t", 1);
+    node.wait_until("away", || node.session_counts() == (2, 1));
     say(1, "here");
     node.runtime.block_on(enqueue_on_other_node(&store, b"there", 1));
-    let mut panel = node.client(kept());
+    let mut panel = node.client(persistent());
     say(2, "again");
     let came = panel.lines_without_ids();
     assert_eq!(node.metric(Metric::SessionFenced), 1, "what was here was not gone on with");
@@ -52,11 +52,11 @@ fn session_resumes_from_the_shared_store() {
 fn queue_of_killed_node_is_sorted_on_connect() {
     let store = Arc::new(Store::embedded(store::shared_memory(), Settings::default()).unwrap());
     let node = Node::with_store(store.clone());
-    let kept = || Connect { client_id: "panel", ..Connect::kept(V5) };
-    node.client(kept()).subscribe("t", 1);
-    node.wait_until("away", || node.count() == (1, 0));
+    let persistent = || Connect { client_id: "panel", ..Connect::persistent(V5) };
+    node.client(persistent()).subscribe("t", 1);
+    node.wait_until("away", || node.session_counts() == (1, 0));
     // The later message arrived directly, and the earlier one was forwarded after it.
     node.runtime.block_on(enqueue_on_other_node(&store, b"later", 2));
     node.runtime.block_on(enqueue_on_other_node(&store, b"earlier", 1));
-    assert_eq!(node.client(kept()).lines_without_ids(), ["PUBLISH t=earlier q1", "PUBLISH t=later q1"]);
+    assert_eq!(node.client(persistent()).lines_without_ids(), ["PUBLISH t=earlier q1", "PUBLISH t=later q1"]);
 }

@@ -95,24 +95,24 @@ fn slow_store_with(max_ops: usize, commit: Commit) -> (Node, Arc<Store>, Arc<Sem
 }
 
 fn persistent(id: &'static str) -> Connect {
-    Connect { client_id: id, ..Connect::kept(V5) }
+    Connect { client_id: id, ..Connect::persistent(V5) }
 }
 
 /// The number of the last batch, how many batches the store has not accepted, and the last answered one.
-fn batches(node: &Node) -> (u64, usize, u64) {
-    node.call(0, |shard| (shard.journal.last(), shard.journal.ready.len(), shard.journal.answered))
+fn batch_counters(node: &Node) -> (u64, usize, u64) {
+    node.call(0, |shard| (shard.journal.last_batch(), shard.journal.ready.len(), shard.journal.answered))
 }
 
 fn publish_in_batch(node: &Node, publisher: &mut Client, text: &str) {
-    let (before, ..) = batches(node);
+    let (before, ..) = batch_counters(node);
     publisher.send(publish(V5, Q1, 1, text));
-    node.wait_until("the publication is in a batch", || batches(node).0 > before);
+    node.wait_until("the publication is in a batch", || batch_counters(node).0 > before);
 }
 
 #[test]
 fn full_store_keeps_changes_in_order() {
     let (node, store, may) = slow_store(1);
-    let (away, gone) = (node.id_on(0, "away"), node.id_on(0, "gone"));
+    let (away, gone) = (node.client_id_on_worker(0, "away"), node.client_id_on_worker(0, "gone"));
     // Connect both first, because a full store refuses CONNECTs.
     let clients = [(away, "t"), (gone, "other")].map(|(id, filter)| {
         let mut client = node.client(persistent(id));
@@ -123,9 +123,12 @@ fn full_store_keeps_changes_in_order() {
     node.wait_until("both are away", || {
         [away, gone].iter().all(|id| node.with_entry(id, |entry| entry.conn.is_none()) == Some(true))
     });
-    let mut publishers: Vec<Client> = (0..3).map(|n| node.connect_as(node.id_on(0, ["p", "q", "r"][n]))).collect();
-    node.wait_until("all that was begun is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
-    let (begun, ..) = batches(&node);
+    let mut publishers: Vec<Client> =
+        (0..3).map(|n| node.connect_as(node.client_id_on_worker(0, ["p", "q", "r"][n]))).collect();
+    node.wait_until("all that was begun is kept", || {
+        batch_counters(&node) == (batch_counters(&node).0, 0, batch_counters(&node).0)
+    });
+    let (begun, ..) = batch_counters(&node);
 
     let held = node.runtime.block_on(may.acquire()).unwrap();
     for (n, publisher) in publishers.iter_mut().enumerate() {
@@ -133,8 +136,8 @@ fn full_store_keeps_changes_in_order() {
     }
     let mut anew = node.unconnected_client(V5);
     anew.send(Connect { clean: true, properties: Vec::new(), ..persistent(gone) }.bytes());
-    node.wait_until("its end is in a batch", || batches(&node).0 >= begun + 4);
-    let (_, waiting, answered) = batches(&node);
+    node.wait_until("its end is in a batch", || batch_counters(&node).0 >= begun + 4);
+    let (_, waiting, answered) = batch_counters(&node);
     assert!(waiting >= 2, "{waiting}: one is at the store, one in its queue");
     assert_eq!(answered, begun, "what was refused is not answered before what was taken");
     assert!(store.stats().refused > 0);
@@ -144,7 +147,7 @@ fn full_store_keeps_changes_in_order() {
         assert_eq!(publisher.line(), "PUBACK #1");
     }
     assert_eq!(anew.line(), "CONNACK 0x00");
-    node.wait_until("all is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
+    node.wait_until("all is kept", || batch_counters(&node) == (batch_counters(&node).0, 0, batch_counters(&node).0));
     node.runtime.block_on(async {
         store.flush().await.unwrap();
         let sessions = store.scan_sessions(None, 10, true).await.unwrap().items;
@@ -159,13 +162,15 @@ fn full_store_keeps_changes_in_order() {
 #[test]
 fn full_store_pauses_subscribing_client() {
     let (node, store, may) = slow_store(1);
-    let mut client = node.client(persistent(node.id_on(0, "client")));
-    node.wait_until("all that was begun is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
+    let mut client = node.client(persistent(node.client_id_on_worker(0, "client")));
+    node.wait_until("all that was begun is kept", || {
+        batch_counters(&node) == (batch_counters(&node).0, 0, batch_counters(&node).0)
+    });
     let held = node.runtime.block_on(may.acquire()).unwrap();
     // If the store took its first batch later, its queue would have capacity again.
-    let (begun, ..) = batches(&node);
+    let (begun, ..) = batch_counters(&node);
     client.send(subscribe(V5, 1, 0, &[("t", 1)]));
-    node.wait_until("the store is busy", || batches(&node).0 > begun && store.stats().queued_ops == 0);
+    node.wait_until("the store is busy", || batch_counters(&node).0 > begun && store.stats().queued_ops == 0);
     // Do not wait for answers: each SUBSCRIBE is a change for the store.
     let mut asked = 1;
     let is_paused = || node.call(0, |shard| shard.backpressure.paused_count() > 0);
@@ -178,12 +183,12 @@ fn full_store_pauses_subscribing_client() {
     });
     let settle = || (0..50).for_each(|_| node.call(0, |_| ())); // finish the current turns
     settle();
-    let (_, waiting, _) = batches(&node);
+    let (_, waiting, _) = batch_counters(&node);
     for id in asked + 1..=asked + 100 {
         client.send(subscribe(V5, id, 0, &[("t", 1)]));
     }
     settle();
-    assert_eq!(batches(&node).1, waiting, "what it sends then stays in its socket");
+    assert_eq!(batch_counters(&node).1, waiting, "what it sends then stays in its socket");
     assert!(node.metric(brokerd_base::metrics::Metric::StorePaused) > 0);
     drop(held);
     for id in 1..=asked + 100 {
@@ -197,9 +202,13 @@ fn held_responses_pause_the_client() {
     const PINGS: usize = 100_000;
     let may = Arc::new(Semaphore::new(1));
     let store = Store::embedded(Arc::new(SlowBackend::new(may.clone())), Settings::default()).unwrap();
-    let node =
-        Node::with(&["mqtt.write_buffer=1KiB"], |_| Arc::new(StandaloneForward), standalone(), Some(Arc::new(store)));
-    let id = node.id_on(0, "client");
+    let node = Node::with_dependencies(
+        &["mqtt.write_buffer=1KiB"],
+        |_| Arc::new(StandaloneForward),
+        standalone(),
+        Some(Arc::new(store)),
+    );
+    let id = node.client_id_on_worker(0, "client");
     let mut client = node.client(Connect { keep_alive: 60, ..persistent(id) });
     let hangs = node.runtime.block_on(may.acquire()).unwrap();
     client.send(subscribe(V5, 1, 0, &[("t", 1)])).send(pingreq().repeat(PINGS));
@@ -227,23 +236,25 @@ fn held_responses_pause_the_client() {
 #[test]
 fn full_store_refuses_connects_that_need_it() {
     let (node, _store, may) = slow_store(1);
-    let away = node.id_on(0, "away");
+    let away = node.client_id_on_worker(0, "away");
     node.client(persistent(away)).subscribe("t", 1);
-    node.wait_until("all that was begun is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
+    node.wait_until("all that was begun is kept", || {
+        batch_counters(&node) == (batch_counters(&node).0, 0, batch_counters(&node).0)
+    });
     let held = node.runtime.block_on(may.acquire()).unwrap();
     // Each publication is a separate turn, and the last one that the worker reads from its client.
-    let is_far = || node.call(0, |shard| shard.is_far_behind());
+    let is_far = || node.call(0, |shard| shard.is_store_far_behind());
     while !is_far() {
-        let mut publisher = node.connect_as(node.id_on(0, "publisher"));
+        let mut publisher = node.connect_as(node.client_id_on_worker(0, "publisher"));
         publish_in_batch(&node, &mut publisher, "x");
     }
     let mut late = node.unconnected_client(V5);
     late.send(persistent(away).bytes());
     let line = late.line();
     assert!(line.starts_with("CONNACK 0x88"), "{line}");
-    node.connect_as(node.id_on(0, "transient"));
+    node.connect_as(node.client_id_on_worker(0, "transient"));
     drop(held);
-    node.wait_until("all is kept", || batches(&node) == (batches(&node).0, 0, batches(&node).0));
+    node.wait_until("all is kept", || batch_counters(&node) == (batch_counters(&node).0, 0, batch_counters(&node).0));
     assert!(node.client(persistent(away)).line().starts_with("PUBLISH"), "and it gets what waited");
 }
 
@@ -256,10 +267,10 @@ fn publishers_resume_when_store_catches_up() {
 
 fn assert_publishers_resume(commit: Commit) {
     let (node, _store, may) = slow_store_with(1, commit);
-    let away = node.id_on(1, "away");
+    let away = node.client_id_on_worker(1, "away");
     node.client(persistent(away)).subscribe("t", 1);
-    let mut near = node.connect_as(node.id_on(1, "near"));
-    let mut far = node.connect_as(node.id_on(0, "far"));
+    let mut near = node.connect_as(node.client_id_on_worker(1, "near"));
+    let mut far = node.connect_as(node.client_id_on_worker(0, "far"));
     let held = node.runtime.block_on(may.acquire()).unwrap();
     let is_paused = |worker| node.call(worker, |shard| shard.backpressure.paused_count() > 0);
     let mut publishers = [(1, &mut near, 0), (0, &mut far, 0)];

@@ -5,7 +5,7 @@ use super::*;
 use crate::worker::workers::Cursor;
 
 fn persistent(id: &'static str) -> Connect {
-    Connect { client_id: id, ..Connect::kept(V5) }
+    Connect { client_id: id, ..Connect::persistent(V5) }
 }
 
 #[test]
@@ -33,20 +33,20 @@ fn session_count_stays_exact() {
         let connect = Connect { clean: round % 3 == 1, ..persistent("a") };
         let connect = if round % 4 == 3 { Connect { properties: Vec::new(), ..connect } } else { connect };
         clients.push(node.client(connect));
-        assert_eq!(node.count(), (1, 1), "round {round}");
+        assert_eq!(node.session_counts(), (1, 1), "round {round}");
     }
     clients.clear();
-    node.wait_until("gone: the last had expiry 0", || node.count() == (0, 0));
+    node.wait_until("gone: the last had expiry 0", || node.session_counts() == (0, 0));
     drop(node.client(persistent("a")));
-    node.wait_until("away", || node.count() == (1, 0));
+    node.wait_until("away", || node.session_counts() == (1, 0));
     let back = node.client(persistent("a"));
-    assert_eq!(node.count(), (1, 1));
+    assert_eq!(node.session_counts(), (1, 1));
     drop(back);
-    node.wait_until("away again", || node.count() == (1, 0));
+    node.wait_until("away again", || node.session_counts() == (1, 0));
     let _clean = node.client(Connect { clean: true, ..persistent("a") });
-    assert_eq!(node.count(), (1, 1));
+    assert_eq!(node.session_counts(), (1, 1));
     assert!(node.runtime.block_on(node.workers.kick("a")));
-    assert_eq!(node.count(), (0, 0));
+    assert_eq!(node.session_counts(), (0, 0));
 }
 
 #[test]
@@ -58,18 +58,18 @@ fn takeover_ignores_offline_session_limit() {
     new.send(publish(V5, Q0, 0, "x"));
     assert_eq!(new.line(), "PUBLISH t=x q0");
     drop(new);
-    node.wait_until("ended", || node.count() == (0, 0));
+    node.wait_until("ended", || node.session_counts() == (0, 0));
 }
 
 #[test]
 fn offline_sessions_are_limited_per_node() {
     let node = Node::new(&["persistence.max_offline_sessions=1"]);
-    let clients = [0, 1].map(|worker| node.client(persistent(node.id_on(worker, "away"))));
+    let clients = [0, 1].map(|worker| node.client(persistent(node.client_id_on_worker(worker, "away"))));
     drop(clients);
-    node.wait_until("one is kept", || node.count() == (1, 0));
-    let id = node.id_on(u16::from(node.call(0, |shard| shard.sessions.len() == 0)), "away");
+    node.wait_until("one is kept", || node.session_counts() == (1, 0));
+    let id = node.client_id_on_worker(u16::from(node.call(0, |shard| shard.sessions.len() == 0)), "away");
     drop(node.client(persistent(id)));
-    node.wait_until("it is kept again", || node.count() == (1, 0));
+    node.wait_until("it is kept again", || node.session_counts() == (1, 0));
 }
 
 #[test]
@@ -153,10 +153,10 @@ fn kick_ends_session_with_reason() {
     assert!(node.runtime.block_on(node.workers.kick("a")));
     assert_eq!((client.line(), client.next()), ("DISCONNECT 0x98".into(), None));
     drop(node.client(persistent("a")));
-    node.wait_until("away", || node.count() == (1, 0));
+    node.wait_until("away", || node.session_counts() == (1, 0));
     assert!(node.runtime.block_on(node.workers.kick("a")));
     assert!(!node.runtime.block_on(node.workers.kick("a")));
-    assert_eq!(node.count(), (0, 0));
+    assert_eq!(node.session_counts(), (0, 0));
 }
 
 #[test]

@@ -37,21 +37,21 @@ fn many_subscriptions_move_in_pages() {
     let there = Node::new(&[]);
     let clock = Clock::new(0, Duration::from_secs(60));
     let beside = Arc::new(PeerRegistry { other: there.workers.clone(), clock, max_page_bytes: AtomicUsize::new(0) });
-    let here = Node::with(&[], |_| Arc::new(StandaloneForward), beside.clone(), None);
-    let kept = || Connect { client_id: "panel", ..Connect::kept(V5) };
-    let mut panel = there.client(kept());
+    let here = Node::with_dependencies(&[], |_| Arc::new(StandaloneForward), beside.clone(), None);
+    let persistent = || Connect { client_id: "panel", ..Connect::persistent(V5) };
+    let mut panel = there.client(persistent());
     for number in 0..20 {
         panel.subscribe(&format!("{number}/{}", "x".repeat(60_000)), 1);
     }
     panel.subscribe("t", 1);
     drop(panel);
-    there.wait_until("away", || there.count() == (1, 0));
+    there.wait_until("away", || there.session_counts() == (1, 0));
     let mut pump = there.connect_as("pump");
     for (id, text) in [(1, "small".to_owned()), (2, "y".repeat(300_000))] {
         pump.send(publish(V5, Q1, id, &text));
         assert!(pump.line().starts_with(&format!("PUBACK #{id}")));
     }
-    let mut panel = here.client(kept());
+    let mut panel = here.client(persistent());
     let came: Vec<usize> = panel.lines_without_ids().iter().map(String::len).collect();
     assert_eq!(came, ["PUBLISH t=small q1".len(), "PUBLISH t= q1".len() + 300_000]);
     assert_eq!(here.with_entry("panel", |entry| entry.session.subscriptions().count()), Some(21));
@@ -77,7 +77,7 @@ impl ClusterRegistry for SlowWillRegistry {
 #[test]
 fn connect_in_progress_is_announced() {
     let elsewhere = Arc::new(SlowWillRegistry(tokio::sync::Semaphore::new(0), AtomicUsize::new(0)));
-    let node = Node::with(&["node.workers=1"], |_| Arc::new(StandaloneForward), elsewhere.clone(), None);
+    let node = Node::with_dependencies(&["node.workers=1"], |_| Arc::new(StandaloneForward), elsewhere.clone(), None);
     let announced = || {
         let (rows, _) = node.runtime.block_on(node.workers.owned(0, 100));
         rows.into_iter().map(|row| (row.client_id.to_string(), row.epoch, row.holder)).collect::<Vec<_>>()

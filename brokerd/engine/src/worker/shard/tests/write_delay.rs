@@ -36,13 +36,16 @@ impl Fixture {
 
     /// A subscriber of `t` that has acknowledged its first message, which is always written.
     fn subscriber(&self, worker: u16) -> Client {
-        let mut client = self.node.client(Connect { client_id: self.node.id_on(worker, "s"), ..Connect::kept(V5) });
+        let mut client = self
+            .node
+            .client(Connect { client_id: self.node.client_id_on_worker(worker, "s"), ..Connect::persistent(V5) });
         client.subscribe("t", 2);
         let mut publisher = self.node.connect_as("first");
         assert_eq!(publisher.send(publish(V5, Q1, 1, "first")).line(), "PUBACK #1");
         assert!(client.line().contains("first"));
         client.send(puback(1)).until_pong();
-        self.node.wait_until("all is stored", || self.node.call(worker, |shard| shard.journal.pending().is_none()));
+        self.node
+            .wait_until("all is stored", || self.node.call(worker, |shard| shard.journal.pending_batch().is_none()));
         client
     }
 }
@@ -60,7 +63,7 @@ fn subscribers_puback_replaces_the_write() {
     for worker in 0..2 {
         let scene = Fixture::new();
         let (mut subscriber, mut publisher) =
-            (scene.subscriber(worker), scene.node.connect_as(scene.node.id_on(0, "p")));
+            (scene.subscriber(worker), scene.node.connect_as(scene.node.client_id_on_worker(0, "p")));
         let (no_commits, changes) = (scene.permits.try_acquire().unwrap(), scene.store.stats().ops);
         publisher.send(publish(V5, Q1, 7, "second"));
         assert!(subscriber.line().contains("second"));
@@ -77,11 +80,12 @@ fn subscribers_puback_replaces_the_write() {
 fn unacknowledged_message_is_written_before_puback() {
     for worker in 0..2 {
         let scene = Fixture::new();
-        let (_silent, mut publisher) = (scene.subscriber(worker), scene.node.connect_as(scene.node.id_on(0, "p")));
+        let (_silent, mut publisher) =
+            (scene.subscriber(worker), scene.node.connect_as(scene.node.client_id_on_worker(0, "p")));
         scene.set_delay(3);
         let no_commits = scene.permits.try_acquire().unwrap();
         publisher.send(publish(V5, Q1, 7, "second"));
-        let is_at_store = |shard: &mut Shard| shard.journal.pending().is_some() && shard.journal.delay.is_empty();
+        let is_at_store = |shard: &mut Shard| shard.journal.pending_batch().is_some() && shard.journal.delay.is_empty();
         scene.node.wait_until("the delay is over", || scene.node.call(worker, is_at_store));
         assert_eq!(publisher.until_pong(), [""; 0]);
         drop(no_commits);
@@ -94,10 +98,10 @@ fn unacknowledged_message_is_written_before_puback() {
 fn offline_subscriber_keeps_its_copy() {
     let scene = Fixture::new();
     let mut subscriber = scene.subscriber(0);
-    let id = scene.node.id_on(0, "offline");
-    scene.node.client(Connect { client_id: id, ..Connect::kept(V5) }).subscribe("t", 1);
+    let id = scene.node.client_id_on_worker(0, "offline");
+    scene.node.client(Connect { client_id: id, ..Connect::persistent(V5) }).subscribe("t", 1);
     scene.node.wait_until("it is offline", || scene.node.with_entry(id, |entry| entry.conn.is_none()) == Some(true));
-    let mut publisher = scene.node.connect_as(scene.node.id_on(0, "p"));
+    let mut publisher = scene.node.connect_as(scene.node.client_id_on_worker(0, "p"));
     publisher.send(publish(V5, Q1, 7, "second"));
     subscriber.line();
     subscriber.send(puback(2));
@@ -119,7 +123,8 @@ fn client_can_acknowledge_its_own_messages() {
 #[test]
 fn qos_2_is_written_at_once() {
     let scene = Fixture::new();
-    let (mut subscriber, mut publisher) = (scene.subscriber(0), scene.node.connect_as(scene.node.id_on(0, "p")));
+    let (mut subscriber, mut publisher) =
+        (scene.subscriber(0), scene.node.connect_as(scene.node.client_id_on_worker(0, "p")));
     assert_eq!(publisher.send(publish(V5, Qos::ExactlyOnce, 7, "second")).line(), "PUBREC #7");
     assert!(subscriber.line().contains("second"));
     assert_eq!(stored_count(&scene.store), 1);
@@ -128,7 +133,8 @@ fn qos_2_is_written_at_once() {
 #[test]
 fn stopping_worker_writes_its_delayed_batches() {
     let scene = Fixture::new();
-    let (mut subscriber, mut publisher) = (scene.subscriber(0), scene.node.connect_as(scene.node.id_on(0, "p")));
+    let (mut subscriber, mut publisher) =
+        (scene.subscriber(0), scene.node.connect_as(scene.node.client_id_on_worker(0, "p")));
     publisher.send(publish(V5, Q1, 7, "second"));
     subscriber.line();
     assert_eq!(stored_count(&scene.store), 0);
@@ -141,7 +147,7 @@ fn stopping_worker_writes_its_delayed_batches() {
 fn restored_sessions_skip_packet_ids() {
     let scene = Fixture::new();
     drop(scene.subscriber(0));
-    let (id, Fixture { node, store, .. }) = (scene.node.id_on(0, "s"), scene);
+    let (id, Fixture { node, store, .. }) = (scene.node.client_id_on_worker(0, "s"), scene);
     drop(node);
     let first_message = || {
         // The store outlives its node here. A message whose deletion is pending would be restored with its identifier.
@@ -150,7 +156,7 @@ fn restored_sessions_skip_packet_ids() {
         let sessions = runtime.block_on(store.scan_sessions(None, 10, true)).unwrap().items;
         let node = Node::with_store(store.clone());
         node.call(0, |shard| shard.restore(crate::worker::shard::restore::Restored { sessions, delayed: Vec::new() }));
-        let mut subscriber = node.client(Connect { client_id: id, ..Connect::kept(V5) });
+        let mut subscriber = node.client(Connect { client_id: id, ..Connect::persistent(V5) });
         node.connect_as("p").send(publish(V5, Q1, 1, "new")).line();
         let line = subscriber.line();
         let number = line.split('#').nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();

@@ -10,7 +10,7 @@ use brokerd_base::registry::{Boxed, Deletion, Fetch, Fetched, Owned, exclusive_f
 use tokio::sync::oneshot;
 
 use crate::worker::mailbox::command::Task;
-use crate::worker::parts::takeover::claims::to_owned_id;
+use crate::worker::parts::takeover::claims::ownership_of;
 use crate::worker::shard::Shard;
 use crate::worker::workers::Workers;
 
@@ -72,7 +72,7 @@ impl Workers {
         let mut found: Vec<Owned> =
             ids.extract_if(.., |id| exclusive_filter(id).is_some()).filter_map(exclusive).collect();
         let find = |shard: &mut Shard, ids: Vec<Arc<str>>| -> Vec<Owned> {
-            ids.iter().filter_map(|id| shard.sessions().by_id(id)).map(to_owned_id).collect()
+            ids.iter().filter_map(|id| shard.sessions().by_id(id)).map(ownership_of).collect()
         };
         if !ids.is_empty() {
             found.extend(self.call_sharded(ids, |id| id, find).await.into_iter().flatten());

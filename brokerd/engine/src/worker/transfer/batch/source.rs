@@ -6,7 +6,7 @@ use brokerd_base::registry::batch::{MAX_SESSIONS, Moved};
 use brokerd_base::registry::{Deletion, MovingPage, Owned};
 
 use crate::worker::handle::Handle;
-use crate::worker::parts::takeover::claims::to_owned_id;
+use crate::worker::parts::takeover::claims::ownership_of;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
 use crate::worker::transfer::serve;
@@ -23,7 +23,7 @@ const ITEM_OVERHEAD: usize = 256;
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Movable {
-    /// For [`Workers::give_batch`].
+    /// For [`Workers::hand_over_batch`].
     pub batch: Vec<Owned>,
     /// For [`Workers::give`]: large sessions, members of shared groups, and holders of exclusive filters.
     pub singles: Vec<Arc<str>>,
@@ -56,12 +56,12 @@ fn list_movable(shard: &Shard, mut place: u32, limit: usize) -> Movable {
         if let Some(entry) = shard.sessions().at(place).filter(|entry| entry.conn.is_none()) {
             // Gaps travel with the watermarks, which a batch lacks.
             match size_in_batch(entry).filter(|_| !shard.arrivals().has_open_gap(entry.handle(place))) {
-                _ if shard.is_unfetched(entry) => found.claimed.push(entry.session.client_id().clone()),
+                _ if shard.is_claimed_but_not_fetched(entry) => found.claimed.push(entry.session.client_id().clone()),
                 _ if entry.is_moving() => {}
                 _ if entry.identity.principal.is_bridge() => found.bridges.push(entry.session.client_id().clone()),
                 Some(size) => {
                     bytes += size;
-                    found.batch.push(to_owned_id(entry));
+                    found.batch.push(ownership_of(entry));
                 }
                 None => found.singles.push(entry.session.client_id().clone()),
             }
@@ -87,7 +87,7 @@ pub(crate) async fn delete_moved(shard: Handle, sessions: Vec<Owned>) -> Vec<Opt
         if !shard.service().is_serving() || shard.is_stopping() {
             return Vec::new();
         }
-        sessions.iter().map(|one| Some(shard.delete_offered(one))).collect()
+        sessions.iter().map(|one| Some(shard.delete_offered_session(one))).collect()
     };
     if serve::await_commit(&shard).await { deletions } else { Vec::new() }
 }
@@ -102,7 +102,7 @@ impl Workers {
     }
 
     /// Like [`Self::give`], for many sessions. Returns how many have moved. Do not cancel this.
-    pub async fn give_batch(&self, sessions: Vec<Owned>, to: &str) -> u64 {
+    pub async fn hand_over_batch(&self, sessions: Vec<Owned>, to: &str) -> u64 {
         let cluster =
             self.call(0, |shard| shard.reaches_all_peers().then(|| shard.shared().cluster.clone())).await.flatten();
         let Some(peers) = cluster.as_ref().and_then(|elsewhere| elsewhere.batches()) else { return 0 };
@@ -110,7 +110,7 @@ impl Workers {
         self.call_sharded(
             sessions.into_iter().zip(results.clone()).collect(),
             |(one, _): &(Owned, Moved)| &one.client_id,
-            Shard::finish_offer,
+            Shard::finish_session_offer,
         )
         .await;
         results.iter().filter(|moved| **moved == Moved::Yes).count() as u64

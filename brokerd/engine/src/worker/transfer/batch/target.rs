@@ -76,8 +76,8 @@ pub(crate) async fn take_batch(shard: Handle, from: String, offered: Vec<Owned>)
 
 fn is_unknown(shard: &Shard, client_id: &str) -> bool {
     shard.sessions().find(client_id).is_none()
-        && !shard.takeovers().pending().has(client_id)
-        && !shard.takeovers().adopting().has(client_id)
+        && !shard.takeovers().pending_claims().has(client_id)
+        && !shard.takeovers().adoption_claims().has(client_id)
 }
 
 fn new_fetch(Owned { client_id, epoch, .. }: &Owned, after: u64, is_head: bool) -> Fetch {
@@ -111,7 +111,7 @@ impl BatchMove {
 
     fn is_latest(&self, Owned { client_id, epoch, .. }: &Owned) -> bool {
         let shard = self.shard.borrow();
-        let pending = shard.takeovers().pending();
+        let pending = shard.takeovers().pending_claims();
         !pending.is_superseded(client_id, *epoch) && !pending.has_ended(client_id, *epoch)
     }
 
@@ -139,10 +139,10 @@ impl BatchMove {
             _ => None,
         };
         let pages = granted.into_iter().zip(fetched).filter_map(whole).collect();
-        let version = self.build(pages).await?;
+        let version = self.build_sessions(pages).await?;
         await_routes(&self.shard, version).await.then_some(())?;
         self.barrier(&self.from).await?;
-        if self.fetch_rest(peers).await? {
+        if self.fetch_new_messages(peers).await? {
             // The watermarks of this node do not cover these messages, so no outbox may route them again.
             self.barrier(&self.from).await?;
         }
@@ -150,7 +150,7 @@ impl BatchMove {
     }
 
     /// Stores the sessions without their records, and subscribes them. Returns the version of their routes.
-    async fn build(&mut self, pages: Vec<(Owned, MovingPage)>) -> Option<u64> {
+    async fn build_sessions(&mut self, pages: Vec<(Owned, MovingPage)>) -> Option<u64> {
         let (shard, shared) = (self.shard.clone(), self.shard.borrow().shared().clone());
         let claim = |(one, _): &(Owned, MovingPage)| shared.store_claim(&one.client_id, one.epoch, true);
         let sids: Vec<Sid> = match &shared.store {
@@ -182,7 +182,7 @@ impl BatchMove {
     }
 
     /// Fetches what the former node has received since the first page. Returns whether there was anything.
-    async fn fetch_rest(&mut self, peers: &dyn Peers) -> Option<bool> {
+    async fn fetch_new_messages(&mut self, peers: &dyn Peers) -> Option<bool> {
         let fetches = self.arrived.iter().map(|one| new_fetch(&one.owned, one.last_seq, false)).collect();
         let (pages, until, mut has_any) =
             (peers.fetch(self.from.clone(), fetches).await?, Instant::now() + PAGE_TIMEOUT, false);
@@ -196,7 +196,10 @@ impl BatchMove {
                 _ => {
                     let taking = Fetcher::new(&self.shard, &one.owned.client_id, one.owned.epoch);
                     if !self.is_latest(&one.owned)
-                        || taking.deliver_rest(&self.from, one.session, &mut last, false, until).await.is_err()
+                        || taking
+                            .deliver_remaining_messages(&self.from, one.session, &mut last, false, until)
+                            .await
+                            .is_err()
                     {
                         self.shard.borrow_mut().end_fetch(one.session, false);
                     }

@@ -8,7 +8,7 @@ use super::super::peers::{MockPeer, confirm_tickets as answer};
 use super::super::slow_store::SlowBackend;
 use super::*;
 
-fn early_and_late() -> RemoteSession {
+fn session_with_late_message() -> RemoteSession {
     RemoteSession { queue: vec![message(1, "early")], late: vec![message(2, "late")], ..RemoteSession::default() }
 }
 
@@ -22,21 +22,21 @@ fn previous_owner(old: RemoteSession) -> MockCluster {
 #[test]
 fn late_messages_need_a_subscription() {
     let late = vec![message_to("u", 2, "unwanted"), message(3, "late")];
-    let others = Arc::new(previous_owner(RemoteSession { late, ..early_and_late() }));
-    assert_eq!(texts(&node_in(&others, None)), ["early", "late"]);
+    let others = Arc::new(previous_owner(RemoteSession { late, ..session_with_late_message() }));
+    assert_eq!(texts(&node_in_cluster(&others, None)), ["early", "late"]);
 }
 
 #[test]
 fn busy_owner_keeps_late_messages() {
-    let (old, was_asked) = (early_and_late(), AtomicBool::new(false));
+    let (old, was_asked) = (session_with_late_message(), AtomicBool::new(false));
     let answers = move |node: &str, fetch: &Fetch| match node {
         "old" if fetch.is_drained && !was_asked.swap(true, Ordering::Relaxed) => None,
         "old" => old.page(fetch),
         _ => Some(Fetched::NotHere),
     };
     let others = Arc::new(MockCluster::new(Some("old"), &["old"], answers));
-    let node = node_in(&others, None);
-    let mut client = node.client(panel());
+    let node = node_in_cluster(&others, None);
+    let mut client = node.client(persistent_connect());
     assert_eq!(
         node.call(node.worker_of("panel"), |shard| shard.counters.get(brokerd_base::metrics::Metric::TakeoverFailed)),
         0,
@@ -52,10 +52,10 @@ fn busy_owner_keeps_late_messages() {
 /// Messages that are published before all nodes know the new route still reach the old owner.
 #[test]
 fn late_fetch_waits_for_routes() {
-    let (others, peer) = (Arc::new(previous_owner(early_and_late())), Arc::new(MockPeer::default()));
-    let node = Node::with(&[], |_| peer.clone(), others.clone(), None);
+    let (others, peer) = (Arc::new(previous_owner(session_with_late_message())), Arc::new(MockPeer::default()));
+    let node = Node::with_dependencies(&[], |_| peer.clone(), others.clone(), None);
     let mut client = node.unconnected_client(V5);
-    client.send(panel().bytes());
+    client.send(persistent_connect().bytes());
     node.wait_until("the route is on its way", || !peer.suback_tickets.lock().is_empty());
     run_until_idle(&node);
     assert_eq!(others.count("old late"), 0);
@@ -67,7 +67,7 @@ fn late_fetch_waits_for_routes() {
 #[test]
 fn old_owner_deletes_only_after_commit() {
     let may = Arc::new(Semaphore::new(1));
-    let (old, hangs, has_hung) = (early_and_late(), may.clone(), AtomicBool::new(false));
+    let (old, hangs, has_hung) = (session_with_late_message(), may.clone(), AtomicBool::new(false));
     let answers = move |node: &str, fetch: &Fetch| {
         if fetch.is_drained && !has_hung.swap(true, Ordering::Relaxed) {
             while hangs.try_acquire().map(SemaphorePermit::forget).is_err() {}
@@ -76,9 +76,9 @@ fn old_owner_deletes_only_after_commit() {
     };
     let others = Arc::new(MockCluster::new(Some("old"), &["old"], answers));
     let store = Store::embedded(Arc::new(SlowBackend::new(may.clone())), Settings::default()).unwrap();
-    let node = node_in(&others, Some(Arc::new(store)));
+    let node = node_in_cluster(&others, Some(Arc::new(store)));
     let mut client = node.unconnected_client(V5);
-    client.send(panel().bytes());
+    client.send(persistent_connect().bytes());
     node.wait_until("the late messages are here", || others.count("old late") > 0);
     run_until_idle(&node);
     let deleted = others.count("old may delete");
@@ -90,7 +90,7 @@ fn old_owner_deletes_only_after_commit() {
 /// An owner that is busy until the test sets the flag.
 pub(super) fn busy_owner(is_busy: fn(&Fetch) -> bool) -> (Arc<MockCluster>, Arc<AtomicBool>) {
     let goes_on = Arc::new(AtomicBool::new(false));
-    let (old, may_go_on) = (early_and_late(), goes_on.clone());
+    let (old, may_go_on) = (session_with_late_message(), goes_on.clone());
     let answers = move |node: &str, fetch: &Fetch| match node {
         "old" if is_busy(fetch) && !may_go_on.load(Ordering::Relaxed) => Some(Fetched::Busy),
         "old" => old.page(fetch),
@@ -102,9 +102,9 @@ pub(super) fn busy_owner(is_busy: fn(&Fetch) -> bool) -> (Arc<MockCluster>, Arc<
 #[test]
 fn missing_late_messages_block_next_move() {
     let (others, goes_on) = busy_owner(|fetch| fetch.is_drained);
-    let node = node_in(&others, None);
+    let node = node_in_cluster(&others, None);
     let mut client = node.unconnected_client(V5);
-    client.send(panel().bytes());
+    client.send(persistent_connect().bytes());
     node.wait_until("only the late messages are missing", || others.count("old late") > 0);
     let epoch = others.clock.above(0);
     assert_eq!(fetch_page(&node, head_fetch(epoch)), Fetched::Busy);
@@ -120,12 +120,12 @@ fn missing_late_messages_block_next_move() {
 #[test]
 fn second_connect_waits_for_transfer() {
     let (others, goes_on) = busy_owner(|_| true);
-    let node = node_in(&others, None);
+    let node = node_in_cluster(&others, None);
     let [mut first, mut second] = [(), ()].map(|()| node.unconnected_client(V5));
-    first.send(panel().bytes());
+    first.send(persistent_connect().bytes());
     node.wait_until("the session is under way", || others.count("old head") > 0);
     *others.owner.lock() = None;
-    second.send(panel().bytes());
+    second.send(persistent_connect().bytes());
     run_until_idle(&node);
     goes_on.store(true, Ordering::Relaxed);
     assert_eq!(second.line(), "CONNACK 0x00");
@@ -137,8 +137,8 @@ fn second_connect_waits_for_transfer() {
 fn old_owners_messages_are_not_repeated() {
     let others =
         Arc::new(previous_owner(RemoteSession { watermarks: vec![message(5, "").id], ..RemoteSession::default() }));
-    let node = node_in(&others, None);
-    let mut client = node.client(panel());
+    let node = node_in_cluster(&others, None);
+    let mut client = node.client(persistent_connect());
     for (number, text) in [(5, "known"), (6, "new")] {
         node.call(node.worker_of("panel"), move |shard| {
             shard.begin_turn();
@@ -153,8 +153,8 @@ fn old_owners_messages_are_not_repeated() {
 
 #[test]
 fn event_of_earlier_connection_is_dropped() {
-    let node = node_in(&Arc::new(previous_owner(RemoteSession::default())), None);
-    let mut client = node.client(panel());
+    let node = node_in_cluster(&Arc::new(previous_owner(RemoteSession::default())), None);
+    let mut client = node.client(persistent_connect());
     for (epoch, number, text) in [(2, Some(1), "connected"), (1, None, "late"), (2, None, "disconnected")] {
         node.call(node.worker_of("panel"), move |shard| {
             shard.begin_turn();

@@ -13,9 +13,9 @@ use crate::worker::sessions::entry::MoveState;
 fn node_with_session(is_outdated: bool) -> (Node, Arc<MockCluster>) {
     let nobody = |_: &str, _: &Fetch| Some(Fetched::NotHere);
     let others = Arc::new(MockCluster { is_outdated, ..MockCluster::new(None, &["old"], nobody) });
-    let node = node_in(&others, None);
-    node.client(panel()).subscribe("t", 1);
-    node.wait_until("away", || node.count() == (1, 0));
+    let node = node_in_cluster(&others, None);
+    node.client(persistent_connect()).subscribe("t", 1);
+    node.wait_until("away", || node.session_counts() == (1, 0));
     (node, others)
 }
 
@@ -44,8 +44,8 @@ fn move_waits_for_qos_2_routing() {
     let (others, peer) =
         (Arc::new(MockCluster::new(None, &["old"], |_, _| Some(Fetched::NotHere))), Arc::new(MockPeer::default()));
     peer.is_up.store(true, Ordering::Relaxed);
-    let node = Node::with(&[], |_| peer.clone(), others.clone(), None);
-    let mut client = node.client(panel());
+    let node = Node::with_dependencies(&[], |_| peer.clone(), others.clone(), None);
+    let mut client = node.client(persistent_connect());
     client.send(packets::publish(V5, Qos::ExactlyOnce, 7, "x"));
     node.wait_until("it is on its way", || !peer.publish_tickets.lock().is_empty());
     let epoch = others.clock.above(0);
@@ -74,7 +74,7 @@ fn unclaimed_session_ends_only_if_outdated() {
             shard.queue_unclaimed(shard.sessions.handle(slot).unwrap());
         });
         node.wait_until("it is decided", || node.with_entry("panel", |entry| entry.is_departing) != Some(true));
-        assert_eq!(node.count().0, left);
+        assert_eq!(node.session_counts().0, left);
     }
 }
 
@@ -108,11 +108,11 @@ fn unclaimed_session_survives_reconnect_during_query() {
         shard.queue_unclaimed(shard.sessions.handle(slot).unwrap());
     });
     node.wait_until("the others are asked", || others.count("is outdated") == 1);
-    drop(node.client(panel()));
+    drop(node.client(persistent_connect()));
     depart();
     drop(answer);
     node.wait_until("it is decided", || !node.call(node.worker_of("panel"), |shard| shard.takeovers.is_resolving()));
-    assert_eq!(node.count().0, 1);
+    assert_eq!(node.session_counts().0, 1);
 }
 
 /// The later claim may have moved the session to a node that had already answered.
@@ -122,20 +122,29 @@ fn later_claim_invalidates_empty_search() {
         let nobody = MockCluster::new(Some("old"), &["old", "new"], |_, _| Some(Fetched::NotHere));
         let store = Arc::new(Store::embedded(store::memory(), <_>::default()).unwrap());
         let view = Arc::new(MockService(Mutex::new(Service::Serving)));
-        let node = Node::with(&REPLICAS, |_| view, Arc::new(MockCluster { has_later_claim, ..nobody }), Some(store));
-        node.client(panel());
-        assert_eq!(node.count().0, sessions);
+        let node = Node::with_dependencies(
+            &REPLICAS,
+            |_| view,
+            Arc::new(MockCluster { has_later_claim, ..nobody }),
+            Some(store),
+        );
+        node.client(persistent_connect());
+        assert_eq!(node.session_counts().0, sessions);
     }
 }
 
 #[test]
 fn late_claim_publishes_replicated_will() {
     let store = Arc::new(Store::embedded(store::memory(), <_>::default()).unwrap());
-    let node =
-        Node::with(&REPLICAS, |_| Arc::new(MockService(Mutex::new(Service::Serving))), standalone(), Some(store));
+    let node = Node::with_dependencies(
+        &REPLICAS,
+        |_| Arc::new(MockService(Mutex::new(Service::Serving))),
+        standalone(),
+        Some(store),
+    );
     let mut watcher = node.connect_as("watcher");
     watcher.subscribe("will", 0);
-    let _panel = node.client(panel().will(0));
+    let _panel = node.client(persistent_connect().will(0));
     let epoch = Epoch(node.with_entry("panel", |entry| entry.epoch.0).unwrap() + 1);
     node.call(0, move |shard| shard.shared.hybrid_clock.above(epoch.0 + 5_000_000));
     node.runtime.block_on(node.workers.superseded(&"panel".into(), Loss { epoch, ..Loss::default() }));
@@ -148,9 +157,13 @@ fn group_member_moves_only_after_commit() {
     let store = Arc::new(
         Store::embedded(Arc::new(super::super::slow_store::SlowBackend::new(may.clone())), <_>::default()).unwrap(),
     );
-    let node =
-        Node::with(&REPLICAS, |_| Arc::new(MockService(Mutex::new(Service::Serving))), standalone(), Some(store));
-    let mut member = node.client(panel());
+    let node = Node::with_dependencies(
+        &REPLICAS,
+        |_| Arc::new(MockService(Mutex::new(Service::Serving))),
+        standalone(),
+        Some(store),
+    );
+    let mut member = node.client(persistent_connect());
     member.subscribe("$share/g/t", 1);
     let (held, epoch) =
         (node.runtime.block_on(may.acquire()), node.with_entry("panel", |entry| entry.epoch.0).unwrap());
@@ -174,7 +187,7 @@ fn rematch_ignores_later_claims() {
         let first = begin().await.unwrap();
         // Polled here and first, so that the worker gets this request before the later ones.
         let mut rematched = workers.rematched(Vec::new());
-        // Each answer takes a batch of mail, so the worker starts the request's task within `MAX_STREAK` answers.
+        // Each answer takes a batch of mail, so the worker starts the request's task within `MAX_CONSECUTIVE_BATCHES` answers.
         for _ in 0..50 {
             tokio::select! {
                 biased;

@@ -177,17 +177,17 @@ fn subscribed(client_id: &str) -> SessionRecord {
 }
 
 /// A node whose queues hold three messages.
-fn node_in(others: &Arc<MockCluster>, store: Option<Arc<Store>>) -> Node {
-    Node::with(&["persistence.queue_depth=3"], |_| Arc::new(StandaloneForward), others.clone(), store)
+fn node_in_cluster(others: &Arc<MockCluster>, store: Option<Arc<Store>>) -> Node {
+    Node::with_dependencies(&["persistence.queue_depth=3"], |_| Arc::new(StandaloneForward), others.clone(), store)
 }
 
-fn panel() -> Connect {
-    Connect { client_id: "panel", ..Connect::kept(V5) }
+fn persistent_connect() -> Connect {
+    Connect { client_id: "panel", ..Connect::persistent(V5) }
 }
 
 /// The texts that the client of the session gets on this node.
 fn texts(node: &Node) -> Vec<String> {
-    node.client(panel()).until_pong().iter().map(|line| text(line)).collect()
+    node.client(persistent_connect()).until_pong().iter().map(|line| text(line)).collect()
 }
 
 fn text(line: &str) -> String {
