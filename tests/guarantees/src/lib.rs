@@ -58,7 +58,7 @@ pub enum Exception {
     UnconfirmedSubscription,
     /// delivery.md: "the subscriber receives no further messages for that filter"
     Unsubscribed,
-    /// delivery.md: "Subscriptions from during the partition may miss the latter."
+    /// delivery.md: "A subscription made during the partition may miss the other side's messages."
     SubscribedInPartition,
     /// delivery.md: "If a client has a session on both sides, the newer session wins."
     SessionOnBothSides,
@@ -73,12 +73,13 @@ pub enum Exception {
     SentToEndedMember,
     /// delivery.md: "A PUBACK for a retained message means that every live node has it."
     RetainedOnDeadNode,
-    /// delivery.md: "The will is lost if both nodes die, or lose the majority, within a few seconds of each other"
+    /// delivery.md: "The will is lost if the client's node and the node that holds the will both die, or both lose the
+    /// majority, within a few seconds"
     BothWillNodesFailed,
-    /// delivery.md: "With replicas, the will of a clean session can arrive twice at a session whose node is failing, or
-    /// miss it."
+    /// delivery.md: "With replicas, a subscriber whose node is failing can get the will of a clean session twice, or
+    /// not at all."
     CleanWillMissed,
-    /// delivery.md: "So may the will of a clean session."
+    /// delivery.md: "In these cases, the will of a clean session may arrive twice too."
     CleanWillRepeated,
     /// delivery.md: "brokerd delivers at least once at QoS 1"
     AtLeastOnce,
@@ -105,15 +106,17 @@ pub enum Exception {
     PublisherMoved,
     /// delivery.md: "After a client moves to another node, redelivered messages may arrive after newer ones."
     Redelivered,
-    /// delivery.md: "With a shared database, so may messages that waited for a dead or stopped node."
+    /// delivery.md: "With a shared database, messages that were queued for a dead or stopped node may also arrive after
+    /// newer ones."
     WaitedForDeadNode,
     /// delivery.md: "each side considers the other side down, and serves all clients alone"
     IndependentSides,
     /// delivery.md: "A fenced node that is still running closes all connections"
     FencedNode,
-    /// delivery.md: "a clean start there does not end the client's stored session"
+    /// delivery.md: "a clean start on that node does not end the client's stored session"
     IsolatedCleanStart,
-    /// delivery.md: "A CONNECT that ends without a CONNACK may have started or moved its session all the same."
+    /// delivery.md: "Even if a client gets no CONNACK, its CONNECT may have created a session or moved one to another
+    /// node."
     UnansweredConnect,
     /// presence.md: "each side assumes the other has failed, and can publish `disconnected` for clients still connected there"
     AssumedDisconnect,
