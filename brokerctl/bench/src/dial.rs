@@ -61,19 +61,15 @@ impl Dialer {
         let mut first = Vec::with_capacity(64);
         let login = self.login.as_ref().map(|(name, password)| (name.as_str(), password.as_slice()));
         let (clean, keep) = (keep == SessionMode::Clean, keep == SessionMode::Persistent);
-        wire::connect(
-            &mut first,
-            wire::Connect { version: self.version, id, clean, keep, keep_alive: self.keep_alive, login },
-        );
+        let connect = wire::Connect { version: self.version, id, clean, keep, keep_alive: self.keep_alive, login };
+        wire::connect(&mut first, connect);
         let stream = socket.into();
         let link = match &self.tls {
             None => Link::Plain(stream),
             Some(TlsOptions { config, name }) => {
                 let session = rustls::ClientConnection::new(Arc::clone(config), name.clone());
-                Link::Tls(Box::new(Tls {
-                    stream,
-                    session: session.map_err(|error| Failure::Failed(error.to_string()))?,
-                }))
+                let session = session.map_err(|error| Failure::Failed(error.to_string()))?;
+                Link::Tls(Box::new(Tls { stream, session }))
             }
         };
         Ok(Client::new(link, first))

@@ -37,14 +37,8 @@ impl Fleet {
     pub(crate) fn new() -> Result<Self, Failure> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(epoll_failed)?;
         let scratch = vec![0; 256 * 1024];
-        Ok(Self {
-            epoll,
-            clients: vec![],
-            open: 0,
-            handshakes: Handshakes::default(),
-            events: Vec::with_capacity(512),
-            scratch,
-        })
+        let events = Vec::with_capacity(512);
+        Ok(Self { epoll, clients: vec![], open: 0, handshakes: Handshakes::default(), events, scratch })
     }
 
     pub(crate) fn add(&mut self, number: usize, client: Client) -> Result<(), Failure> {

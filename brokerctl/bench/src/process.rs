@@ -59,10 +59,8 @@ impl Broker {
 fn cpu_of(pid: u32) -> u64 {
     let of_task = |path: PathBuf| read_to_string(path.join("schedstat")).ok();
     let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten();
-    tasks
-        .filter_map(|task| of_task(task.ok()?.path()))
-        .filter_map(|line| line.split_whitespace().next()?.parse::<u64>().ok())
-        .sum()
+    let lines = tasks.filter_map(|task| of_task(task.ok()?.path()));
+    lines.filter_map(|line| line.split_whitespace().next()?.parse::<u64>().ok()).sum()
 }
 
 /// In bytes.

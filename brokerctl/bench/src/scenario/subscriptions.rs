@@ -105,10 +105,8 @@ impl Sub {
                 Event::Closed(_) => broken += 1,
                 Event::Packet(packet) => {
                     messages += u64::from(packet.kind() == 3);
-                    bytes += packet
-                        .publish(version)
-                        .filter(|_| packet.kind() == 3)
-                        .map_or(0, |one| one.payload.len() as u64);
+                    let publish = packet.publish(version).filter(|_| packet.kind() == 3);
+                    bytes += publish.map_or(0, |one| one.payload.len() as u64);
                     packet.acknowledge(version, out);
                 }
             })?;
