@@ -62,18 +62,13 @@ impl Api {
             None => default_endpoint()?,
         };
         let deadline = Instant::now() + global.timeout;
-        let within = |error| unreachable(&endpoint, error);
         let (place, ca) = (endpoint.clone(), global.ca_file.clone());
         let dialing = async {
-            background_runtime()?
-                .spawn(async move { dial(&place, ca.as_deref()).await })
-                .await
-                .map_err(io::Error::other)?
+            let task = background_runtime()?.spawn(async move { dial(&place, ca.as_deref()).await });
+            task.await.map_err(io::Error::other)?
         };
-        let channel = match timeout_at(deadline, dialing).await {
-            Ok(channel) => channel.map_err(within)?,
-            Err(_) => return Err(timed_out(&endpoint, global.timeout)),
-        };
+        let dialed = timeout_at(deadline, dialing).await.map_err(|_| timed_out(&endpoint, global.timeout))?;
+        let channel = dialed.map_err(|error| unreachable(&endpoint, error))?;
         let token = load_token(&endpoint, global)?;
         Ok(Self {
             queries: QueryClient::new(channel.clone()),
@@ -99,13 +94,9 @@ impl Api {
             timeout_ms: u32::try_from(patience.as_millis()).unwrap_or(u32::MAX).max(1),
         };
         let request = self.with_token(request);
-        match timeout_at(self.deadline, self.client.ask(request)).await {
-            Ok(response) => {
-                let (stream, endpoint) = (response?.into_inner(), self.endpoint.clone());
-                Ok(Answers { stream, endpoint, timeout: self.timeout, summary: None })
-            }
-            Err(_) => Err(timed_out(&self.endpoint, self.timeout)),
-        }
+        let response = timeout_at(self.deadline, self.client.ask(request)).await;
+        let stream = response.map_err(|_| timed_out(&self.endpoint, self.timeout))??.into_inner();
+        Ok(Answers { stream, endpoint: self.endpoint.clone(), timeout: self.timeout, summary: None })
     }
 
     /// Queries `node`, else the node of `--node`, else the connected one. `None` if its version does not support the
@@ -306,9 +297,8 @@ impl Answers {
                 Some(_) => {}
                 None if self.summary.is_some() => return Ok(None),
                 None => {
-                    return Err(Failure::Unreachable(
-                        "the broker closed the connection before the end of its answer".into(),
-                    ));
+                    let why = "the broker closed the connection before the end of its answer";
+                    return Err(Failure::Unreachable(why.into()));
                 }
             }
         }

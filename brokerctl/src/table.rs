@@ -49,21 +49,18 @@ pub(crate) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub(crate) fn new(out: &'a mut dyn Write, columns: &[&str], Layout { has_header, width, is_csv }: Layout) -> Self {
-        let (widths, min_widths) =
-            (vec![0; columns.len()], columns.iter().map(|name| name.len().max(MIN_WIDTH)).collect());
-        let columns: Vec<String> = columns.iter().map(|name| (*name).to_owned()).collect();
-        let (essential, rows) = (columns.clone(), Vec::new());
+        let names: Vec<String> = columns.iter().map(|name| (*name).to_owned()).collect();
         Self {
             out,
-            columns,
+            columns: names.clone(),
             header_is_due: has_header,
             is_csv,
             width,
-            essential,
+            essential: names,
             shown: None,
-            widths,
-            min_widths,
-            rows,
+            widths: vec![0; columns.len()],
+            min_widths: columns.iter().map(|name| name.len().max(MIN_WIDTH)).collect(),
+            rows: Vec::new(),
         }
     }
 
@@ -202,15 +199,12 @@ fn shortened(text: &str, width: usize) -> String {
     let head = if is_sentence { width.saturating_sub(1) } else { width / 2 };
     let tail = width.saturating_sub(1) - head;
     let taken = |room: usize, chars: &mut dyn Iterator<Item = char>| -> String {
-        let mut left = room;
-        chars
-            .take_while(|c| {
-                c.width().unwrap_or(0) <= left && {
-                    left -= c.width().unwrap_or(0);
-                    true
-                }
-            })
-            .collect()
+        let mut used = 0;
+        let fits = |c: &char| {
+            used += c.width().unwrap_or(0);
+            used <= room
+        };
+        chars.take_while(fits).collect()
     };
     let end: String = taken(tail, &mut text.chars().rev());
     format!("{}…{}", taken(head, &mut text.chars()), end.chars().rev().collect::<String>())

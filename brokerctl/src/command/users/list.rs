@@ -71,26 +71,20 @@ impl<'a> User<'a> {
             Some(about) => (&*about.label, &*about.groups, &*about.rules, &*about.client_ids),
             None => Default::default(),
         };
-        let (messages_rate, bytes_rate) =
-            one.about.as_ref().map_or((0, 0), |about| (about.messages_rate, about.bytes_rate));
-        let credentials = one.credentials.iter().map(Credential::new).collect();
-        let (name, tenant, disabled, made) = (&*one.name, &*one.tenant, one.is_disabled, one.made);
-        let unrestricted = one.is_unrestricted;
-        let tokens_before = (one.tokens_before != 0).then_some(one.tokens_before);
         Self {
-            name,
-            tenant,
-            disabled,
-            unrestricted,
+            name: &one.name,
+            tenant: &one.tenant,
+            disabled: one.is_disabled,
+            unrestricted: one.is_unrestricted,
             label,
             groups,
             rules,
             client_ids,
-            messages_rate,
-            bytes_rate,
-            made,
-            tokens_before,
-            credentials,
+            messages_rate: one.about.as_ref().map_or(0, |about| about.messages_rate),
+            bytes_rate: one.about.as_ref().map_or(0, |about| about.bytes_rate),
+            made: one.made,
+            tokens_before: (one.tokens_before != 0).then_some(one.tokens_before),
+            credentials: one.credentials.iter().map(Credential::new).collect(),
         }
     }
 
