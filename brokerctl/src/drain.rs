@@ -21,11 +21,8 @@ const POLLS_PER_LINE: u32 = 10;
 pub(crate) fn parse_rate(text: &str) -> Result<u32, String> {
     let number = text.strip_suffix("/s").unwrap_or(text);
     let rate = number.parse().map_err(|_| "a rate is a number of clients per second, as in 500/s")?;
-    if (1..=1_000_000).contains(&rate) {
-        Ok(rate)
-    } else {
-        Err("a rate must be from 1 to 1000000 clients per second".into())
-    }
+    let why = "a rate must be from 1 to 1000000 clients per second";
+    if (1..=1_000_000).contains(&rate) { Ok(rate) } else { Err(why.into()) }
 }
 
 #[derive(Default)]

@@ -226,12 +226,8 @@ async fn apply_change(session: &mut Session<'_>, name: String, question: Questio
         return Err(if changed.is_unknown { Failure::NotFound(why) } else { Failure::Failed(why) });
     }
     if session.global.output == Format::Json {
-        let nodes = changed
-            .nodes
-            .iter()
-            .map(|told| NodeResultJson { node: &told.node, error: non_empty(&told.error) })
-            .collect();
-        json(session.out, &ChangeJson { name: &name, token: &changed.token, nodes })?;
+        let nodes = changed.nodes.iter().map(|it| NodeResultJson { node: &it.node, error: non_empty(&it.error) });
+        json(session.out, &ChangeJson { name: &name, token: &changed.token, nodes: nodes.collect() })?;
     } else if changed.token.is_empty() {
         for told in changed.nodes.iter().filter(|told| told.error.is_empty()) {
             writeln!(session.out, "{}: {done}", printable(&told.node))?;

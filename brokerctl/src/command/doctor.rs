@@ -58,12 +58,8 @@ impl Doctor {
         let begun = Instant::now();
         let mut gathered = api.ask_again(Scope::Cluster, Question::Doctor(Nothing {})).await?;
         let took = millis(begun.elapsed());
-        let found = |(node, answer)| match answer {
-            Answer::Findings(findings) => Some((node, findings)),
-            _ => None,
-        };
-        let nodes: Vec<(String, Findings)> =
-            std::mem::take(&mut gathered.answers).into_iter().filter_map(found).collect();
+        let found = |(node, answer)| if let Answer::Findings(found) = answer { Some((node, found)) } else { None };
+        let nodes: Vec<_> = std::mem::take(&mut gathered.answers).into_iter().filter_map(found).collect();
         let mut rows = merge_findings(&nodes);
         rows.extend(check_clocks(&nodes, took));
         let mut checked = check_names(&nodes);

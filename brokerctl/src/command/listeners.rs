@@ -130,9 +130,8 @@ async fn send_order(
         return gathered.ensure_complete().and(Err(Failure::unexpected()));
     };
     if !ordered.is_found {
-        return Err(Failure::NotFound(format!(
-            "Invalid listener: {id}: `brokerctl listeners list` shows all listeners"
-        )));
+        let why = format!("Invalid listener: {id}: `brokerctl listeners list` shows all listeners");
+        return Err(Failure::NotFound(why));
     }
     let so = is_so.filter(|(why, _)| *why == ordered.why).map(|(_, said)| said);
     if !ordered.why.is_empty() && so.is_none() {

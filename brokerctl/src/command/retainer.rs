@@ -157,10 +157,8 @@ async fn show(session: &mut Session<'_>, topic: String, is_raw: bool) -> Result<
     } else if session.global.output == Format::Json {
         let (name, payload) = payload::json_field(&message.payload, false);
         let (qos, at) = (message.qos, message.at);
-        return json(
-            session.out,
-            &serde_json::json!({ "topic": topic, "qos": qos, "at": at, "size": size, name: payload }),
-        );
+        let document = serde_json::json!({ "topic": topic, "qos": qos, "at": at, "size": size, name: payload });
+        return json(session.out, &document);
     }
     let at = crate::time::rfc3339(message.at);
     pairs(session.out, [("topic", topic), ("qos", message.qos.to_string()), ("at", at), ("size", size.to_string())])?;

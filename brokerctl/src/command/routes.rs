@@ -106,13 +106,8 @@ async fn check(session: &mut Session<'_>, fix: bool) -> Result<(), Failure> {
     let (all, silent) = fetch_checksums(&mut api).await?;
     let silent = silent_at_first.and(silent);
     let routes = all.values().filter_map(|sums| sums.live.as_ref()).map(|live| live.routes).sum();
-    let report = Report {
-        nodes: all.len(),
-        routes,
-        differences: differences.into_iter().collect(),
-        fixed,
-        complete: silent.is_ok(),
-    };
+    let differences = differences.into_iter().collect();
+    let report = Report { nodes: all.len(), routes, differences, fixed, complete: silent.is_ok() };
     print(session, &report)?;
     silent?;
     match report.differences.len() {
@@ -142,11 +137,9 @@ type Checksums = BTreeMap<String, RouteSums>;
 
 async fn fetch_checksums(api: &mut Api) -> Result<(Checksums, Result<(), Failure>), Failure> {
     let mut gathered = api.ask_again(Scope::Cluster, Question::RouteSums(Nothing {})).await?;
-    let sums = std::mem::take(&mut gathered.answers).into_iter().filter_map(|(node, answer)| match answer {
-        Answer::RouteSums(sums) => Some((node, sums)),
-        _ => None,
-    });
-    Ok((sums.collect(), gathered.ensure_complete()))
+    let of_node = |(node, answer)| if let Answer::RouteSums(sums) = answer { Some((node, sums)) } else { None };
+    let sums = std::mem::take(&mut gathered.answers).into_iter().filter_map(of_node).collect();
+    Ok((sums, gathered.ensure_complete()))
 }
 
 fn mismatches(all: &Checksums) -> BTreeSet<(String, String)> {
@@ -190,12 +183,8 @@ async fn diff_routes(api: &mut Api, suspects: &BTreeSet<(String, String)>) -> Re
 
 async fn fetch_routes(api: &mut Api, node: &str, owner: &str) -> Result<BTreeSet<String>, Failure> {
     let question = Question::RoutesOf(ListQuestion { only: Some(owner.to_owned()), ..ListQuestion::default() });
-    let rows = api.ask_all_pages(node, question).await?;
-    let rows = rows.into_iter().filter_map(|answer| match answer {
-        Answer::Topics(topics) => Some(topics.rows),
-        _ => None,
-    });
-    Ok(rows.flatten().collect())
+    let topics = |answer| if let Answer::Topics(topics) = answer { topics.rows } else { Vec::new() };
+    Ok(api.ask_all_pages(node, question).await?.into_iter().flat_map(topics).collect())
 }
 
 fn print(session: &mut Session<'_>, report: &Report) -> Result<(), Failure> {

@@ -252,10 +252,8 @@ fn parse_cutoff(text: &str) -> Result<u64, String> {
     if text == "now" {
         return Ok(0);
     }
-    date(text)
-        .ok()
-        .filter(|time| *time != 0)
-        .ok_or_else(|| "`now`, or a date or a time in UTC, as in 2030-01-31 or 2030-01-31T18:00Z".to_owned())
+    let expected = "`now`, or a date or a time in UTC, as in 2030-01-31 or 2030-01-31T18:00Z";
+    date(text).ok().filter(|time| *time != 0).ok_or_else(|| expected.to_owned())
 }
 
 #[test]

@@ -157,10 +157,8 @@ async fn forget(api: &mut Api, node: &str, is_trial: bool) -> Result<Option<Stri
         let Answer::Ordered(ordered) = answer else { return Err(Failure::unexpected()) };
         is_known |= ordered.is_found;
         if ordered.is_found && !ordered.why.is_empty() {
-            return Ok(Some(format!(
-                "Failed to remove the node from cluster: `{by}` says of `{node}`: {}",
-                ordered.why
-            )));
+            let why = ordered.why;
+            return Ok(Some(format!("Failed to remove the node from cluster: `{by}` says of `{node}`: {why}")));
         }
     }
     gathered.ensure_complete()?;
@@ -182,8 +180,7 @@ fn keygen(session: &mut Session<'_>) -> Result<(), Failure> {
 /// A value for `cluster.secret`.
 pub(super) fn new_secret() -> Result<String, Failure> {
     let mut bytes = [0; 32];
-    SystemRandom::new()
-        .fill(&mut bytes)
-        .map_err(|_| Failure::Failed("cannot get random bytes from the system".into()))?;
+    let filled = SystemRandom::new().fill(&mut bytes);
+    filled.map_err(|_| Failure::Failed("cannot get random bytes from the system".into()))?;
     Ok(hex(&bytes, ""))
 }

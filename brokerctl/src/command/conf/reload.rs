@@ -55,9 +55,8 @@ pub(crate) async fn run(session: &mut Session<'_>, dry_run: bool) -> Result<(), 
         .iter()
         .flat_map(|(name, node)| node.error.iter().flat_map(|it| split_problems(it)).map(move |it| (name, it)));
     for (names, problems) in group_by_nodes(errors, |problem| strip_location(problem)) {
-        problems
-            .iter()
-            .try_for_each(|problem| writeln!(session.err, "{}: {}", names.join(", "), printable(problem)))?;
+        let names = names.join(", ");
+        problems.iter().try_for_each(|problem| writeln!(session.err, "{names}: {}", printable(problem)))?;
     }
     let failed = nodes.iter().filter(|(_, node)| node.error.is_some()).map(|(name, _)| format!("`{name}`"));
     let mut failed: Vec<String> = failed.collect();

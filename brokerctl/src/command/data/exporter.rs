@@ -96,11 +96,8 @@ impl<'a> Exporter<'a> {
         let (there, absent): (Vec<_>, Vec<_>) = self.members().await?.into_iter().partition(is_there);
         let (empty, absent): (Vec<_>, Vec<_>) = absent.into_iter().partition(|member| member.is_empty);
         for member in empty.iter().filter(|_| is_first) {
-            writeln!(
-                self.err,
-                "left out {}, which was stopped without sessions or has failed over",
-                printable(&member.name)
-            )?;
+            let name = printable(&member.name);
+            writeln!(self.err, "left out {name}, which was stopped without sessions or has failed over")?;
         }
         if !absent.is_empty() && !self.skip_down {
             let silent = absent.into_iter().map(|member| Silent {

@@ -50,10 +50,7 @@ impl Acl {
                 }
                 "topic" | "pattern" => {
                     let is_pattern = word == "pattern";
-                    let (access, topic) = match parse_access(rest) {
-                        Ok(found) => found,
-                        Err(why) => return Err((place, why)),
-                    };
+                    let (access, topic) = parse_access(rest).map_err(|why| (place.clone(), why))?;
                     let rule = Rule { place, access, topic: topic.to_owned(), is_pattern };
                     match user.and_then(|user: usize| acl.users.get_mut(user)) {
                         _ if is_pattern => acl.patterns.push(rule),

@@ -84,13 +84,8 @@ pub(super) fn read(main: &Path, paths: &Paths) -> Result<Vec<Line>, Failure> {
 fn parse_lines(text: &str, path: &Path, source: usize) -> Vec<Line> {
     let line = |(line, text): (usize, &str)| {
         let (name, value) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
-        Line {
-            place: Location { file: path.display().to_string(), line },
-            source,
-            name: name.to_owned(),
-            value: value.trim().to_owned(),
-            unreadable: None,
-        }
+        let place = Location { file: path.display().to_string(), line };
+        Line { place, source, name: name.to_owned(), value: value.trim().to_owned(), unreadable: None }
     };
     files::lines(text).map(line).collect()
 }

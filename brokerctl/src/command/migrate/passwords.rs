@@ -44,10 +44,8 @@ pub(super) fn read(text: &str, file: &str, add: &str, report: &mut Report) -> Pa
             found.users.push(name.to_owned());
             continue;
         };
-        report.warn(
-            &Location { file: file.to_owned(), line },
-            format!("{why}. The user was left out: add it with {add}"),
-        );
+        let place = Location { file: file.to_owned(), line };
+        report.warn(&place, format!("{why}. The user was left out: add it with {add}"));
     }
     found
 }

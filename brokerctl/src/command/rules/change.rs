@@ -47,9 +47,8 @@ impl RuleArgs {
             self.flags.apply(&mut keys);
             keys
         } else if may_be_id && !self.source.exists() {
-            return Err(Failure::Usage(format!(
-                "there is no file `{source}`: name a file, or give the rule with --sql"
-            )));
+            let why = format!("there is no file `{source}`: name a file, or give the rule with --sql");
+            return Err(Failure::Usage(why));
         } else {
             self.flags.read(&self.source)?.single_rule()?
         };

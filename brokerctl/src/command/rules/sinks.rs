@@ -31,14 +31,13 @@ fn sink(keys: &Value) -> Result<Sink, String> {
     };
     let format = |word| Format::named(word).ok_or_else(|| format!("format: `{word}` is not array, single or lines"));
     let mut headers = string_or_list(&keys["headers"]).filter_map(|line| line.split_once(':'));
+    let content_type = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
     let text = ShapeText {
         body: text("body")?,
         path: text("path")?,
         key: text("key")?,
         format: text("format")?.map(format).transpose()?,
-        content_type: headers
-            .find(|(name, _)| name.eq_ignore_ascii_case("content-type"))
-            .map(|(_, value)| value.trim()),
+        content_type: content_type.map(|(_, value)| value.trim()),
     };
     Ok(Sink { kind, shape: Arc::new(Shape::new(kind, text).map_err(|mistake| mistake.to_string())?) })
 }

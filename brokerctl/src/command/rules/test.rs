@@ -147,11 +147,8 @@ fn compile(session: &mut Session<'_>, file: &RuleFile) -> Result<Vec<Rule>, Fail
         }
         let place = if file.rules.len() > 1 { format!("[rules.{}]: ", definition.id) } else { String::new() };
         for name in sinks::add_missing(&mut sinks, &definition) {
-            writeln!(
-                session.err,
-                "the file has no [bridges.{}]: its outputs have the default shape",
-                printable(&name)
-            )?;
+            let name = printable(&name);
+            writeln!(session.err, "the file has no [bridges.{name}]: its outputs have the default shape")?;
         }
         rules.push(Rule::compile(definition, &sinks).map_err(|mistake| file.usage_error(format!("{place}{mistake}")))?);
     }

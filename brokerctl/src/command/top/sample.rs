@@ -39,11 +39,7 @@ impl Sample {
             let Answer::Clients(clients) = answer else { continue };
             named.extend(clients.rows.into_iter().map(|client| ((node.clone(), client.client_id.clone()), client)));
         }
-        Ok(Self {
-            at,
-            reports: sights.into_iter().collect(),
-            counters: counters.into_iter().filter_map(numbers).collect(),
-            clients: named,
-        })
+        let counters = counters.into_iter().filter_map(numbers).collect();
+        Ok(Self { at, reports: sights.into_iter().collect(), counters, clients: named })
     }
 }

@@ -135,13 +135,8 @@ impl Screen {
         nodes.flush()?;
         for alarm in self.alarms.iter().take(MAX_ALARMS) {
             let (severity, next) = (alarm.severity.to_uppercase(), suggested_command(&alarm.next, &alarm.nodes));
-            writeln!(
-                out,
-                "{severity}: {} {} -> {}",
-                printable(&alarm.name),
-                printable(truncate_id(&alarm.subject)),
-                printable(&next)
-            )?;
+            let subject = printable(truncate_id(&alarm.subject));
+            writeln!(out, "{severity}: {} {subject} -> {}", printable(&alarm.name), printable(&next))?;
         }
         if self.alarms.len() > MAX_ALARMS {
             writeln!(out, "{} more: brokerctl status", self.alarms.len() - MAX_ALARMS)?;

@@ -152,10 +152,8 @@ impl Totals {
     fn print(&self, session: &mut Session<'_>) -> Result<(), Failure> {
         if session.global.output == Format::Json {
             let topics = Vec::from_iter(self.topics.values().map(to_json));
-            return json(
-                session.out,
-                &json!({ "topics": topics, "omitted": self.omitted, "estimated": self.is_estimate }),
-            );
+            let document = json!({ "topics": topics, "omitted": self.omitted, "estimated": self.is_estimate });
+            return json(session.out, &document);
         }
         print_table(self.topics.values(), session.layout(), session.out)?;
         if self.topics.is_empty() {

@@ -55,15 +55,8 @@ impl<'a, 's> Reader<'a, 's> {
             opened.map_err(|error| Failure::Failed(format!("cannot write to `{}`: {error}", path.display())))
         };
         let file = file.map(open).transpose()?;
-        Ok(Self {
-            session,
-            file,
-            cursors: HashMap::new(),
-            pending: Vec::new(),
-            printed: 0,
-            lost: 0,
-            unresponsive: Vec::new(),
-        })
+        let cursors = HashMap::new();
+        Ok(Self { session, file, cursors, pending: Vec::new(), printed: 0, lost: 0, unresponsive: Vec::new() })
     }
 
     pub(super) async fn show(&mut self, api: &mut Api, name: String) -> Result<(), Failure> {
@@ -190,12 +183,8 @@ impl<'a, 's> Reader<'a, 's> {
     ) -> Result<(), Failure> {
         let (kind, value) = (&order.kind, printable(&order.value));
         let nodes = nodes.join(", ");
-        writeln!(
-            self.session.err,
-            "tracing {kind} {value} on {} for {}: Ctrl-C ends it",
-            printable(&nodes),
-            format_duration(lasts)
-        )?;
+        let lasts = format_duration(lasts);
+        writeln!(self.session.err, "tracing {kind} {value} on {} for {lasts}: Ctrl-C ends it", printable(&nodes))?;
         if kind != "client" {
             return Ok(());
         }

@@ -73,10 +73,8 @@ pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityO
     ended?;
     if without_group > 0 {
         let next = "brokerctl users edit --group GROUP NAME";
-        writeln!(
-            err,
-            "{without_group} users have no group: only rules for their names or for all clients apply. Run: {next}"
-        )?;
+        let what = "no group: only rules for their names or for all clients apply";
+        writeln!(err, "{without_group} users have {what}. Run: {next}")?;
     }
     if !failed.is_empty() {
         return Err(Failure::Failed(failed.join("; ")));
@@ -160,10 +158,8 @@ async fn add_new(
         let changed = asked.and_then(|changed| secrets.push(&changed.rows).map(|()| changed));
         let changed = changed.map_err(|failure| {
             let next = "Run `brokerctl users rotate` for these users, then repeat this command";
-            Failure::Failed(format!(
-                "{}: the secrets from {first} to {last} may be lost. {next}",
-                failure_text(&failure)
-            ))
+            let why = failure_text(&failure);
+            Failure::Failed(format!("{why}: the secrets from {first} to {last} may be lost. {next}"))
         })?;
         added.without_group += changed.rows.iter().filter(|row| !row.note.is_empty()).count();
         let refused = changed.rows.iter().filter(|row| !row.why.is_empty());

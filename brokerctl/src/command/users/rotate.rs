@@ -150,17 +150,14 @@ impl Rotate {
             OpenOptions::new().read(true).append(true).open(path).map_err(|error| file_error(path, &error))?;
         let (mut rotation, mut done, mut text) = (String::new(), HashSet::new(), Vec::new());
         file.read_to_end(&mut text).map_err(|error| file_error(path, &error))?;
-        for line in
-            text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<SecretRecord>(line).ok())
-        {
+        let lines = text.split(|byte| *byte == b'\n');
+        for line in lines.filter_map(|line| serde_json::from_slice::<SecretRecord>(line).ok()) {
             rotation = line.rotation;
             done.insert(line.name);
         }
         if rotation.is_empty() {
-            return Err(Failure::Usage(format!(
-                "{} contains no secrets: start without --resume, with a new file",
-                path.display()
-            )));
+            let why = format!("{} contains no secrets: start without --resume, with a new file", path.display());
+            return Err(Failure::Usage(why));
         }
         let unended = text.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
         // The user of an incomplete line gets another secret.

@@ -69,9 +69,8 @@ impl Bridge {
         if self.addresses.len() < 2 {
             return SettingEffect::Same;
         }
-        SettingEffect::Note(
-            "each new connection goes to the first address that works, and stays there until it fails".into(),
-        )
+        let why = "each new connection goes to the first address that works, and stays there until it fails";
+        SettingEffect::Note(why.into())
     }
 
     fn set_password(&mut self, line: &Line) -> SettingEffect {

@@ -56,10 +56,8 @@ pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) -> b
     let address = own.and_then(|name| name.split_once('@')?.1.parse::<IpAddr>().ok()).filter(|it| !it.is_unspecified());
     global.set_some("cluster", "bind", address.map(|it| toml_string(&SocketAddr::new(it, port).to_string())));
     let bind = if address.is_some() { "" } else { ", and set `cluster.bind` to an address that they can reach" };
-    report.warn(
-        section.place_of(key),
-        format!("all nodes need the same secret: copy the file {SECRET_FILE} to the others{bind}"),
-    );
+    let advice = format!("all nodes need the same secret: copy the file {SECRET_FILE} to the others{bind}");
+    report.warn(section.place_of(key), advice);
     true
 }
 

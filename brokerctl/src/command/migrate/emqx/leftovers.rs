@@ -61,11 +61,8 @@ fn matches_prefix(pattern: &str, path: &[&str]) -> bool {
 /// Whether known settings are below this path, so that it may be empty.
 fn is_section(path: &[&str]) -> bool {
     let with_defaults = CRITICAL_DEFAULTS.iter().chain(TUNING_DEFAULTS).map(|(pattern, _)| pattern);
-    let mut patterns = with_defaults
-        .chain(HARMLESS_SETTINGS)
-        .chain(OPT_OUT_FEATURES)
-        .chain(OTHER_LISTENERS)
-        .chain(&TRANSLATED_SECTIONS);
+    let settings = with_defaults.chain(HARMLESS_SETTINGS).chain(OPT_OUT_FEATURES);
+    let mut patterns = settings.chain(OTHER_LISTENERS).chain(&TRANSLATED_SECTIONS);
     patterns.any(|pattern| pattern.split('.').count() > path.len() && matches_prefix(pattern, path))
 }
 

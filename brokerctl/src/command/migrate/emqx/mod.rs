@@ -152,8 +152,6 @@ fn translate(
     let sources = if authentication.backends.is_empty() { Vec::new() } else { authentication.sources };
     let sections = authentication.backends.into_iter().chain(backends).chain(sections).collect();
     let security = Security { import: authentication.import, sources, ..Security::default() };
-    (
-        Plan { listeners, bridges: Vec::new(), sections, global, security, has_cluster, report },
-        has_file.then(|| rules.acl_file_text()),
-    )
+    let plan = Plan { listeners, bridges: Vec::new(), sections, global, security, has_cluster, report };
+    (plan, has_file.then(|| rules.acl_file_text()))
 }

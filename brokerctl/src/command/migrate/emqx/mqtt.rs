@@ -52,11 +52,8 @@ fn read_packet_limits(config: &Node, global: &mut Global) {
     let packet = config.read("mqtt.max_packet_size", size);
     global.set_some("mqtt", "max_packet_size", packet);
     let packet = packet.unwrap_or(1 << 20);
-    global.set_some(
-        "mqtt",
-        "max_connect_size",
-        config.read("mqtt.max_connect_packet_size", size).map(|it| it.min(packet)),
-    );
+    let max_connect_size = config.read("mqtt.max_connect_packet_size", size).map(|it| it.min(packet));
+    global.set_some("mqtt", "max_connect_size", max_connect_size);
     // No payload is larger than its packet.
     config.read("retainer.max_payload_size", |text| bytes(text).filter(|size| *size == 0 || *size >= packet));
 }

@@ -137,9 +137,7 @@ fn import_rules(mut acls: Vec<Acl>, found: &mut Parsed) {
             "pub" => vec!["publish"],
             "sub" => vec![subscribe],
             "pubsub" => vec!["publish", subscribe],
-            _ => {
-                return found.errors.push("`acl_mnesia`: the action of a rule is not pub, sub or pubsub".into());
-            }
+            _ => return found.errors.push("`acl_mnesia`: the action of a rule is not pub, sub or pubsub".into()),
         };
         let verdict = if allows { "allow" } else { "deny" };
         let lines = actions.into_iter().map(|action| format!("{verdict} all {action} {topic}"));
@@ -164,11 +162,9 @@ fn import_rules(mut acls: Vec<Acl>, found: &mut Parsed) {
         let count = of_users.len();
         found.notes.push(format!("rules of {count} users were left out: the file does not have these users"));
     }
-    found.notes.push(
-        "if no rule of `acl_mnesia` matches, EMQX checks its `acl.conf`, and then `acl_nomatch`. Here access is \
-         denied to clients that have rules"
-            .into(),
-    );
+    let note = "if no rule of `acl_mnesia` matches, EMQX checks its `acl.conf`, and then `acl_nomatch`. Here access is \
+                denied to clients that have rules";
+    found.notes.push(note.into());
 }
 
 #[cfg(test)]

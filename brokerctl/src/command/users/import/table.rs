@@ -76,9 +76,8 @@ impl<'a> Table<'a> {
         for record in records.filter(|record| record.iter().any(|value| !value.trim().is_empty())) {
             let place = format!("line {}", self.line_of(&record));
             if !files::is_well_quoted(self.text_starting_at(&record), &record, self.delimiter) {
-                found
-                    .errors
-                    .push(format!("{place}: has a quote that does not end with its value: write \"a\"\"b\" for a\"b"));
+                let why = "has a quote that does not end with its value: write \"a\"\"b\" for a\"b";
+                found.errors.push(format!("{place}: {why}"));
                 continue;
             }
             if record.len() != header.len() {
@@ -86,9 +85,8 @@ impl<'a> Table<'a> {
                 continue;
             }
             if is_spaced && record.iter().any(|value| value.starts_with(" \"")) {
-                found
-                    .errors
-                    .push(format!("{place}: has a space before a quote: remove the spaces between the columns"));
+                let why = "has a space before a quote: remove the spaces between the columns";
+                found.errors.push(format!("{place}: {why}"));
                 continue;
             }
             let mut values = Vec::new();

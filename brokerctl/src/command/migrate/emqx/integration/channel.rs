@@ -33,11 +33,8 @@ impl Channel<'_> {
             Some(Self { origin, role, node, ..self.clone() })
         };
         let has_halves = self.role == Role::Bridge && self.kind == "mqtt";
-        [("ingress", Role::Source), ("egress", Role::Action)]
-            .into_iter()
-            .filter(|_| has_halves)
-            .filter_map(half)
-            .collect()
+        let halves = [("ingress", Role::Source), ("egress", Role::Action)];
+        halves.into_iter().filter(|_| has_halves).filter_map(half).collect()
     }
 }
 

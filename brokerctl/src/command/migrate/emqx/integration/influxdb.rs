@@ -44,10 +44,8 @@ pub(super) fn translate(draft: &mut BridgeDraft<'_>) -> Translated<()> {
         _ => return Err("`influxdb_type` is not translated: write influxdb_api_v1 or influxdb_api_v2".into()),
     }
     draft.section.set_text("format", "lines");
-    draft.set_templates(
-        SinkKind::Http,
-        ShapeText { body: Some(&body), format: Some(Format::Lines), ..ShapeText::default() },
-    )?;
+    let shape = ShapeText { body: Some(&body), format: Some(Format::Lines), ..ShapeText::default() };
+    draft.set_templates(SinkKind::Http, shape)?;
     draft.note(
         "a missing or null value fails the rule for that message, where EMQX omits the field. If devices leave out \
          values, use coalesce or test for them in WHERE",
