@@ -56,12 +56,8 @@ fn correction(store: &str, address: &str, name: &str, value: &str) -> Option<(&'
             };
             let why =
                 "Run the command as a superuser of the server. A setting of the database or the user overrides it";
-            (
-                why,
-                format!(
-                    "psql {server} -U postgres -c 'ALTER SYSTEM SET {name} = {value}' -c 'SELECT pg_reload_conf()'"
-                ),
-            )
+            let change = format!("ALTER SYSTEM SET {name} = {value}");
+            (why, format!("psql {server} -U postgres -c '{change}' -c 'SELECT pg_reload_conf()'"))
         }
         _ => {
             let server =

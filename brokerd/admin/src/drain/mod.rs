@@ -109,14 +109,8 @@ impl Drain {
     #[must_use]
     pub fn new(parts: DrainParts) -> Self {
         let (progress, closed, task) = (Mutex::default(), Mutex::default(), AsyncMutex::default());
-        Self(Arc::new(Inner {
-            parts,
-            progress,
-            phase_changed: Notify::new(),
-            move_permits: Arc::new(Semaphore::new(sessions::MAX_SINGLE_TRANSFERS)),
-            closed,
-            task,
-        }))
+        let move_permits = Arc::new(Semaphore::new(sessions::MAX_SINGLE_TRANSFERS));
+        Self(Arc::new(Inner { parts, progress, phase_changed: Notify::new(), move_permits, closed, task }))
     }
 
     #[must_use]

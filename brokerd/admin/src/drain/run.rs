@@ -70,11 +70,8 @@ impl Drain {
         if let Some(peers) = &self.0.parts.sessions {
             for (session, node) in &order.bridges {
                 if self.count_moved(peers.hand_over(session.clone(), node.clone()).await.into()) == 0 {
-                    tracing::warn!(
-                        session = &**session,
-                        node,
-                        "a bridge stays on this node, because the other one did not take it"
-                    );
+                    let session = &**session;
+                    tracing::warn!(session, node, "a bridge stays on this node, because the other one did not take it");
                 }
             }
         }

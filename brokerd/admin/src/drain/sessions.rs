@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_engine::worker::Cursor;
+use brokerd_engine::worker::{Cursor, Movable};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -179,12 +179,7 @@ impl Drain {
         }
     }
 
-    async fn transfer_page(
-        self,
-        peers: Arc<dyn HandOver>,
-        page: brokerd_engine::worker::Movable,
-        node: String,
-    ) -> Transfer {
+    async fn transfer_page(self, peers: Arc<dyn HandOver>, page: Movable, node: String) -> Transfer {
         let (offered, mut moved) = ((page.batch.len() + page.singles.len()) as u64, 0);
         let (batch, singles, mut running) = (page.batch, page.singles, JoinSet::new());
         if !batch.is_empty() {

@@ -387,11 +387,8 @@ impl ThisNode {
 
     #[must_use]
     pub fn histograms(&self) -> Vec<Histogram> {
-        self.local
-            .histograms()
-            .into_iter()
-            .chain(self.stored_data.iter().filter_map(StoredData::commit_histogram))
-            .collect()
+        let of_store = self.stored_data.iter().filter_map(StoredData::commit_histogram);
+        self.local.histograms().into_iter().chain(of_store).collect()
     }
 
     /// The names of the nodes that are up, including this one.
@@ -429,11 +426,8 @@ impl ThisNode {
         let Some(wanted) = PageRequest::parse(list) else { return refusal(INVALID_CURSOR) };
         let page = self.topics.page(&self.local, wanted.cursor.after.as_deref(), wanted.rows).await;
         let total = if list.total { page.total as u64 } else { 0 };
-        NodeAnswer {
-            next: cursor_after(page.next),
-            total,
-            ..single_page(Answer::Topics(wire::Topics { rows: page.rows }))
-        }
+        let topics = Answer::Topics(wire::Topics { rows: page.rows });
+        NodeAnswer { next: cursor_after(page.next), total, ..single_page(topics) }
     }
 
     fn certificates(&self, result: Result<Vec<Certificate>, String>) -> Answer {

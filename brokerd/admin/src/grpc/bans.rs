@@ -39,14 +39,8 @@ async fn execute(table: Option<&Identities>, order: BanOrder) -> Result<NodeAnsw
     });
     let (row, nodes) = match changed.await {
         Ok(((), nodes)) => {
-            let lifted = order.is_lifted;
-            tracing::info!(
-                ban = name,
-                tenant = order.tenant,
-                lifted,
-                reason = order.reason,
-                "an operator changed the bans"
-            );
+            let BanOrder { tenant, is_lifted: lifted, reason, .. } = &order;
+            tracing::info!(ban = name, tenant, lifted, reason, "an operator changed the bans");
             (wire::IdentityChanged { name, ..Default::default() }, nodes)
         }
         Err(why) => {

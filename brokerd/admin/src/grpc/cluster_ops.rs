@@ -139,10 +139,9 @@ impl Outside {
                 let done = cluster.force_forget(&forget.node, forget.is_trial);
                 // A node that has just started knows an absent member only from its view.
                 let is_absent = matches!(done, Ok(()) | Err(ForgetError::Unknown));
-                let is_in_view = self
-                    .handoff
-                    .as_ref()
-                    .is_some_and(|handoff| is_absent && handoff.remove(&forget.node, forget.is_trial));
+                let handoff = self.handoff.as_ref();
+                let is_in_view =
+                    is_absent && handoff.is_some_and(|handoff| handoff.remove(&forget.node, forget.is_trial));
                 if is_in_view { Ok(()) } else { done }
             }
             None => Err(ForgetError::Unknown),

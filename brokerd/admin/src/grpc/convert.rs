@@ -121,10 +121,8 @@ pub(super) fn roles(view: &View) -> Vec<wire::NodeRole> {
         wire::NodeRole { name: name.into(), role: role.into(), replica, zone: zone.into() }
     };
     let offline = view.offline().map(|store| row(&store.node, "offline", Some(store), ""));
-    let members = view
-        .members
-        .iter()
-        .map(|it| row(&it.name, if it.is_voter { "voter" } else { "member" }, view.store(it.store), &it.zone));
+    let role = |is_voter| if is_voter { "voter" } else { "member" };
+    let members = view.members.iter().map(|it| row(&it.name, role(it.is_voter), view.store(it.store), &it.zone));
     let former = view.former.iter().filter_map(|it| match it.departure {
         Departure::Fenced => Some(row(&it.name, "fenced", None, "")),
         Departure::Stopped { .. } => Some(row(&it.name, "stopped", None, "")),

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use proto::admin as wire;
 use proto::admin::node_answer::Answer;
 use proto::admin::{ExportQuestion, NodeAnswer, Piece};
-use store::archive::{self, Head, PartRequest, VERSION, export, export_identities};
+use store::archive::{ExportChunk, Head, PartRequest, VERSION, export, export_identities};
 use tokio::time::Instant;
 
 use super::answer::{refusal, single_page};
@@ -99,7 +99,7 @@ impl StoredData {
         let wanted = PartRequest { version, head, since: question.since };
         let piece = match question.cursor.split_first() {
             Some((&BUFFER_CURSOR, number)) => match self.rest.take(number) {
-                Some((bytes, next)) => Ok(archive::ExportChunk { bytes, next, ..archive::ExportChunk::default() }),
+                Some((bytes, next)) => Ok(ExportChunk { bytes, next, ..ExportChunk::default() }),
                 None => Err(format!("more than {MAX_BUFFERED} exports are running: try again later")),
             },
             cursor => {
@@ -124,19 +124,14 @@ impl StoredData {
         }
     }
 
-    async fn export_store(
-        &self,
-        wanted: &PartRequest,
-        cursor: &[u8],
-        has_table: bool,
-    ) -> Result<archive::ExportChunk, String> {
+    async fn export_store(&self, wanted: &PartRequest, cursor: &[u8], has_table: bool) -> Result<ExportChunk, String> {
         let Some(store) = &self.store else {
             if wanted.version == 1 || !has_table {
                 return Err("`persistence.backend = memory` stores nothing to export".into());
             }
             let is_again = !wanted.since.is_empty();
             let bytes = if is_again { Vec::new() } else { export_identities(wanted, None, Vec::new(), true) };
-            return Ok(archive::ExportChunk { bytes, mark: NO_STORE.into(), ..archive::ExportChunk::default() });
+            return Ok(ExportChunk { bytes, mark: NO_STORE.into(), ..ExportChunk::default() });
         };
         if cursor.is_empty() {
             self.workers.hand_changes_over().await; // include all changes already confirmed to clients
@@ -146,11 +141,7 @@ impl StoredData {
 }
 
 /// The cursor contains the number of rows so far and the last key.
-fn export_tables(
-    tables: ExportTables<'_>,
-    wanted: &PartRequest,
-    cursor: &[u8],
-) -> Result<archive::ExportChunk, String> {
+fn export_tables(tables: ExportTables<'_>, wanted: &PartRequest, cursor: &[u8]) -> Result<ExportChunk, String> {
     if tables.users.into_iter().chain(tables.rules).any(|table| !table.is_whole()) {
         return Err(
             "this node is still copying the user database or the rules from the others: try again in a moment".into()
@@ -167,7 +158,7 @@ fn export_tables(
     let so_far = count.unwrap_or_default() + rows.len() as u64;
     let bytes = export_identities(wanted, count, rows, next.is_none());
     let next = next.map(|next| [&so_far.to_be_bytes()[..], next.as_bytes()].concat());
-    Ok(archive::ExportChunk { bytes, next, ..archive::ExportChunk::default() })
+    Ok(ExportChunk { bytes, next, ..ExportChunk::default() })
 }
 
 pub(super) const fn contents(of: store::archive::Contents) -> wire::Contents {

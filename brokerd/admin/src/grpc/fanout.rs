@@ -161,10 +161,8 @@ impl Pager {
     fn set_limit(&self, question: &mut NodeQuestion, is_first: bool) {
         if let Some(list) = question.question.as_mut().and_then(list_params) {
             list.total = is_first && self.rows_left.is_some();
-            list.limit = self
-                .rows_left
-                .map_or(MAX_PAGE_ROWS, |left| usize::try_from(left).unwrap_or(MAX_PAGE_ROWS).min(MAX_PAGE_ROWS))
-                as u32;
+            let left = self.rows_left.and_then(|left| usize::try_from(left).ok());
+            list.limit = left.unwrap_or(MAX_PAGE_ROWS).min(MAX_PAGE_ROWS) as u32;
         }
     }
 

@@ -153,15 +153,12 @@ pub async fn serve_with(parts: AdminParts, tls: Option<Arc<Service>>) -> Result<
     });
     let service = InterceptedService::new(service, caller::CallerAuthenticator::new(bound.token, admins));
     let stop = CancellationToken::new();
+    let incoming = incoming::Incoming::new(bound.listener, tls, parts.counters);
     let serving = Server::builder()
         .max_concurrent_streams(MAX_STREAMS)
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(KEEPALIVE))
-        .serve_with_incoming_shutdown(
-            service,
-            incoming::Incoming::new(bound.listener, tls, parts.counters),
-            stop.clone().cancelled_owned(),
-        );
+        .serve_with_incoming_shutdown(service, incoming, stop.clone().cancelled_owned());
     let task = tokio::spawn(brokerd_base::boxed(async move {
         if let Err(error) = serving.await {
             tracing::error!(%error, "the management API ended");

@@ -98,10 +98,9 @@ async fn rebalance(this: &ThisNode, part: &proto::admin::QueryRebalance) -> Resu
         return Err("each move needs the name of another member");
     }
     let quotas = part.moves.iter().filter(|one| one.sessions > 0).map(|one| (one.to.clone(), one.sessions));
-    let bridges = part
-        .moves
-        .iter()
-        .flat_map(|one| one.bridges.iter().map(|name| (format!("$bridge/{name}").into(), one.to.clone())));
+    let moves = part.moves.iter();
+    let bridges =
+        moves.flat_map(|one| one.bridges.iter().map(|name| (format!("$bridge/{name}").into(), one.to.clone())));
     let order = crate::drain::Order::new(part.rate, part.clients, &part.references, false)
         .with_moves(quotas.collect(), bridges.collect());
     match &this.outside {

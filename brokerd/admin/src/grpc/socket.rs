@@ -108,12 +108,8 @@ async fn unix(path: &Path) -> Result<BoundSocket, StartError> {
     let files = FileGuard::new(path.to_owned());
     // Even earlier connections are checked by their user id.
     fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(|error| unix_error(path, error))?;
-    Ok(BoundSocket {
-        listener: Listener::Unix(listener),
-        endpoint: Endpoint::Unix(path.to_owned()),
-        token: None,
-        files,
-    })
+    let endpoint = Endpoint::Unix(path.to_owned());
+    Ok(BoundSocket { listener: Listener::Unix(listener), endpoint, token: None, files })
 }
 
 /// Removes the socket of a process that no longer runs.
