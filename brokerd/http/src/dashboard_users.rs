@@ -147,11 +147,8 @@ impl DashboardUsers {
         name: &str,
         password: &str,
     ) -> Result<Option<(String, Role)>, LoginQueueFull> {
-        let given = Credentials {
-            username: Some(name.into()),
-            password: Some(password.as_bytes().into()),
-            ..Default::default()
-        };
+        let password = Some(password.as_bytes().into());
+        let given = Credentials { username: Some(name.into()), password, ..Default::default() };
         match access.authenticate(given).await {
             Ok(Principal::User(_)) => {
                 Ok(Some((name.to_owned(), self.roles.get(name).copied().unwrap_or(Role::Administrator))))

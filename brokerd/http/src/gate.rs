@@ -51,13 +51,9 @@ const fn key_caller(name: String, role: Role) -> Caller {
 impl Gate {
     pub(super) fn new(config: &config::Http, secret: Option<&str>) -> Result<Self, String> {
         let keys = RwLock::new(Keys::load(config.api_key_file.as_deref())?);
-        Ok(Self {
-            keys,
-            dashboard_users: DashboardUsers::load(config)?,
-            tokens: Tokens::new(secret)?,
-            config: config.clone(),
-            asker: OnceLock::new(),
-        })
+        let dashboard_users = DashboardUsers::load(config)?;
+        let tokens = Tokens::new(secret)?;
+        Ok(Self { keys, dashboard_users, tokens, config: config.clone(), asker: OnceLock::new() })
     }
 
     /// The caller of a request. `None` without credentials.

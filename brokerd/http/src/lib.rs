@@ -187,10 +187,8 @@ impl Http {
                 trace_permits: Arc::new(Semaphore::new(traces::MAX_TRACES)),
                 tryout: self.tryout.clone(),
             });
-            node.asker.shows(Arc::new(DashboardHandle {
-                address: browser_address(self.address()),
-                node: Arc::downgrade(&node),
-            }));
+            let address = browser_address(self.address());
+            node.asker.shows(Arc::new(DashboardHandle { address, node: Arc::downgrade(&node) }));
             self.runtime.spawn(brokerd_base::boxed(logins::run_sync(node.clone(), self.stop.clone())));
             let directory = self.directory.clone();
             self.runtime.spawn(brokerd_base::boxed(history::run_recorder(node.clone(), directory, self.stop.clone())));

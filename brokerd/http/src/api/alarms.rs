@@ -64,11 +64,8 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     if let Some(page) = node.listings.cached_page(&asked) {
         return Ok(page);
     }
-    let question = if call.flag("activated")?.unwrap_or(true) {
-        Question::Alarms(Nothing {})
-    } else {
-        Question::PastAlarms(Nothing {})
-    };
+    let is_active = call.flag("activated")?.unwrap_or(true);
+    let question = if is_active { Question::Alarms(Nothing {}) } else { Question::PastAlarms(Nothing {}) };
     let mut gathering = JsonRows::default();
     for (of, alarm) in node.rows(question, Target::All).await? {
         gathering.push(row(&of, &alarm, wall_millis()))?;

@@ -168,9 +168,8 @@ fn condition(subject: &str) -> Result<String, ApiError> {
 pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let (page, filter) = (Page::parse(call)?, Filter::parse(call)?);
     if page.end() > MAX_ROWS {
-        return Err(ApiError::bad_param(format!(
-            "`page` must end within {MAX_ROWS} rows: find older ones with `lte_created_at`"
-        )));
+        let why = format!("`page` must end within {MAX_ROWS} rows: find older ones with `lte_created_at`");
+        return Err(ApiError::bad_param(why));
     }
     let first = if filter.runs_on_nodes() { page.end() } else { 0 };
     let select = Select { list: "audit".into(), filters: filter.select(), sort: "-at".into(), first };

@@ -74,21 +74,18 @@ pub(super) async fn create(node: &Node, call: &Call) -> Result<Answer, ApiError>
     let Authenticator { mechanism, backend, user_id_type, enable, precondition, .. } = call.json()?;
     require_user_db(node)?;
     if !precondition.is_empty() {
-        return Err(ApiError::bad_request(
-            "nothing was done: `precondition` is not supported: the authenticator applies to all clients",
-        ));
+        let why = "nothing was done: `precondition` is not supported: the authenticator applies to all clients";
+        return Err(ApiError::bad_request(why));
     }
     if !enable {
-        return Err(ApiError::bad_request(
-            "nothing was done: it is always enabled: block a single user with `brokerctl users disable`",
-        ));
+        let why = "nothing was done: it is always enabled: block a single user with `brokerctl users disable`";
+        return Err(ApiError::bad_request(why));
     }
     if (&*mechanism, &*backend, &*user_id_type) == ("password_based", "built_in_database", "username") {
         return Ok(answer::ok(&authenticator()));
     }
-    Err(ApiError::bad_request(
-        "nothing was done: only `password_based`, `built_in_database` and `username` are supported",
-    ))
+    let why = "nothing was done: only `password_based`, `built_in_database` and `username` are supported";
+    Err(ApiError::bad_request(why))
 }
 
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {

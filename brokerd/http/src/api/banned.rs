@@ -129,13 +129,8 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
         return Err(ApiError::bad_request(changed.why));
     }
     let (kind, who) = changed.name.split_once(' ').unwrap_or(("", &order.who));
-    let ban = Ban {
-        kind: kind.to_owned(),
-        who: who.to_owned(),
-        reason: order.reason,
-        at: brokerd_base::time::wall_millis(),
-        until,
-    };
+    let at = brokerd_base::time::wall_millis();
+    let ban = Ban { kind: kind.to_owned(), who: who.to_owned(), reason: order.reason, at, until };
     Ok(answer::ok(&row(&ban, &order.tenant)))
 }
 

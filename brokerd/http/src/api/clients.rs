@@ -154,11 +154,8 @@ async fn kick_client(node: &Node, client_id: &str) -> Result<bool, ApiError> {
 }
 
 pub(super) async fn kick(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    if kick_client(node, call.path_arg()).await? {
-        Ok(answer::no_content())
-    } else {
-        Err(client_not_found(call.path_arg()))
-    }
+    let is_found = kick_client(node, call.path_arg()).await?;
+    if is_found { Ok(answer::no_content()) } else { Err(client_not_found(call.path_arg())) }
 }
 
 pub(super) async fn kick_many(node: &Node, call: &Call) -> Result<Answer, ApiError> {

@@ -86,9 +86,8 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     while let Some((of, page)) = pages.pop() {
         page.rows.iter().try_for_each(|message| gathering.push(row(message)))?;
         if page.next > 0 {
-            pages.extend(
-                ask_bridge_nodes(node, &RejectedOrder { after: page.next, ..order.clone() }, Target::One(&of)).await?,
-            );
+            let rest = RejectedOrder { after: page.next, ..order.clone() };
+            pages.extend(ask_bridge_nodes(node, &rest, Target::One(&of)).await?);
         }
     }
     Ok(node.listings.new_page(&asked, gathering))

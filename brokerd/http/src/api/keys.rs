@@ -112,10 +112,8 @@ fn merge(given: KeyRequest, former: Administrator) -> Result<Administrator, ApiE
         Some(Value::Null) => 0,
         Some(Value::String(text)) if text == "infinity" || text == "undefined" => 0,
         Some(Value::String(text)) => parse(&text).ok_or_else(|| {
-            ApiError::bad_request(format!(
-                "`expired_at` must be a time as in 2027-03-01T00:00:00+00:00, not `{}`",
-                excerpt(&text)
-            ))
+            let why = format!("`expired_at` must be a time as in 2027-03-01T00:00:00+00:00, not `{}`", excerpt(&text));
+            ApiError::bad_request(why)
         })?,
         Some(_) => return Err(ApiError::bad_request("`expired_at` must be a text or null")),
     };

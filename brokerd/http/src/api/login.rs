@@ -69,10 +69,8 @@ fn start_login(node: &Node, call: &Call, who: &str, role: Role) -> Result<Answer
 /// Renews the cookie of a page that stays open, so that its user is not logged out.
 pub(crate) fn renew(node: &Node, call: &Call, answer: &mut Answer) {
     let now = wall_millis();
-    let old = call
-        .caller
-        .as_ref()
-        .filter(|it| it.auth_method == AuthMethod::Cookie && now.saturating_sub(it.since) > TTL_MS / 4);
+    let with_cookie = call.caller.as_ref().filter(|it| it.auth_method == AuthMethod::Cookie);
+    let old = with_cookie.filter(|it| now.saturating_sub(it.since) > TTL_MS / 4);
     if let Some(caller) = old {
         let token = node.gate.tokens.issue(&caller.login, caller.role, now.max(caller.since));
         set_cookie(node, call, answer, &token, TTL_MS / 1000);

@@ -82,10 +82,8 @@ fn merge_from_peers(node: String, said: Vec<(String, Reply)>, step: u64) -> Opti
     let mut series: BTreeMap<String, Series> = BTreeMap::new();
     // Earlier versions answer with their own history instead.
     let is_it = |said: &Reply| matches!(said, Reply::History(past) if past.of == node);
-    let lines = said
-        .into_iter()
-        .filter(|(_, said)| is_it(said))
-        .filter_map(|(_, said)| parse_history(node.clone(), said, step));
+    let of_node = said.into_iter().filter(|(_, said)| is_it(said));
+    let lines = of_node.filter_map(|(_, said)| parse_history(node.clone(), said, step));
     for (name, line) in lines.flat_map(|of| of.series) {
         let known = series.entry(name).or_default();
         known.resize(line.len().max(known.len()), None);

@@ -41,10 +41,8 @@ struct Row {
 fn format_size(bytes: u64) -> String {
     let units = [(30, "G"), (20, "M"), (10, "K")];
     let unit = units.into_iter().find(|(bits, _)| bytes >> bits > 0);
-    unit.map_or_else(
-        || bytes.to_string(),
-        |(bits, unit)| format!("{:.2}{unit}", bytes as f64 / f64::from(1_u32 << bits)),
-    )
+    let Some((bits, unit)) = unit else { return bytes.to_string() };
+    format!("{:.2}{unit}", bytes as f64 / f64::from(1_u32 << bits))
 }
 
 pub(super) fn is_running(member: &Member) -> bool {

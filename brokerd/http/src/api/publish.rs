@@ -175,10 +175,8 @@ pub(super) async fn publish_single(node: &Node, call: &Call) -> Result<Answer, A
 pub(super) async fn bulk(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let wishes: Vec<PublishBody> = call.json()?;
     if wishes.len() > MAX_BULK {
-        return Err(ApiError::bad_request(format!(
-            "the request has {} messages; at most {MAX_BULK} are allowed",
-            wishes.len()
-        )));
+        let why = format!("the request has {} messages; at most {MAX_BULK} are allowed", wishes.len());
+        return Err(ApiError::bad_request(why));
     }
     let ready: Result<Vec<ValidatedPublish>, ApiError> = wishes.into_iter().map(PublishBody::validate).collect();
     let ready = match ready {

@@ -62,10 +62,8 @@ pub(super) async fn remove_all(node: &Node, _: &Call) -> Result<Answer, ApiError
 pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let topic = call.path_arg();
     if !mqtt::topic::valid_name(topic) {
-        return Err(ApiError::bad_request(format!(
-            "`{}` is not a topic: for filters, use `brokerctl retainer clean`",
-            excerpt(topic)
-        )));
+        let why = format!("`{}` is not a topic: for filters, use `brokerctl retainer clean`", excerpt(topic));
+        return Err(ApiError::bad_request(why));
     }
     let question = ListQuestion { only: Some(topic.to_owned()), ..ListQuestion::default() };
     let answers = node.command(Question::RetainerClean(question), node.local_target())?.all().await?;

@@ -76,10 +76,8 @@ fn check_count<T>(wishes: Vec<T>) -> Result<Vec<T>, ApiError> {
     if wishes.len() <= MAX_FILTERS {
         return Ok(wishes);
     }
-    Err(ApiError::bad_request(format!(
-        "the request has {} topic filters; at most {MAX_FILTERS} are allowed",
-        wishes.len()
-    )))
+    let why = format!("the request has {} topic filters; at most {MAX_FILTERS} are allowed", wishes.len());
+    Err(ApiError::bad_request(why))
 }
 
 #[derive(Deserialize)]

@@ -120,10 +120,8 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
             Box::new(is_wanted) as Predicate<'_, Subscription>
         }),
     };
-    node.list(&asked, Question::Subscriptions, wanted, |row_: &Subscription, of| {
-        serde_json::to_value(row(row_, of)).unwrap_or_default()
-    })
-    .await
+    let show = |found: &Subscription, of: &str| serde_json::to_value(row(found, of)).unwrap_or_default();
+    node.list(&asked, Question::Subscriptions, wanted, show).await
 }
 
 /// Returns a bare array like EMQX, and 404 only if the client does not exist.

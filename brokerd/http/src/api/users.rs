@@ -93,9 +93,8 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let user_id = user_id.ok_or_else(|| ApiError::bad_request("the body has no `user_id`"))?;
     check_user_name(&user_id).map_err(|why| ApiError::bad_request(format!("`user_id`: {why}")))?;
     if enable == Some(false) {
-        return Err(ApiError::bad_request(
-            "nothing was done: new users are enabled: create it, then set `enable` to false with PUT",
-        ));
+        let why = "nothing was done: new users are enabled: create it, then set `enable` to false with PUT";
+        return Err(ApiError::bad_request(why));
     }
     let hash = hash_password(password, is_superuser).await?;
     let about = groups.map(|groups| IdentityAbout { groups, ..IdentityAbout::default() });
@@ -206,9 +205,8 @@ pub(super) fn single_changed_identity(reply: Option<Reply>) -> Result<IdentityCh
 /// Returns an empty string if there is no password.
 pub(super) async fn hash_password(password: Option<String>, is_superuser: bool) -> Result<String, ApiError> {
     if is_superuser {
-        return Err(ApiError::bad_request(
-            "nothing was done: superusers are not supported: use a group with the rule `allow all all #`",
-        ));
+        let why = "nothing was done: superusers are not supported: use a group with the rule `allow all all #`";
+        return Err(ApiError::bad_request(why));
     }
     let Some(password) = password else { return Ok(String::new()) };
     if password.is_empty() || password.len() > MAX_PASSWORD_LEN {
