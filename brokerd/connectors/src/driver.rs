@@ -182,10 +182,8 @@ impl<'r> Driver<'r> {
     fn feed_packets(&mut self) -> bool {
         let (now, mut has_news) = (self.now, false);
         if let Target::Ready(Connection::Broker(remote)) = &mut self.target {
-            has_news |= remote
-                .feed_packets(&mut self.machine, now)
-                .map_err(|failure| self.on_target_lost(failure))
-                .unwrap_or(true);
+            let reported = remote.feed_packets(&mut self.machine, now);
+            has_news |= reported.map_err(|failure| self.on_target_lost(failure)).unwrap_or(true);
         }
         if let LocalLink::Open(queue) = &mut self.queue {
             let reported = queue.feed_packets(&mut self.machine, &self.runner.shared, now);

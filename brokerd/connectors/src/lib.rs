@@ -157,10 +157,8 @@ impl Bridges {
 
     async fn reconcile(&self, wanted: impl Iterator<Item = &Bridge>, configured: &[Bridge]) {
         let wanted: Vec<_> = wanted.map(|bridge| (bridge, loop_markers(bridge, configured))).collect();
-        let (same, ended): (Vec<_>, Vec<_>) = self
-            .all()
-            .into_iter()
-            .partition(|running| wanted.contains(&(&running.bridge, running.settings.marks.clone())));
+        let is_same = |it: &Arc<RunningBridge>| wanted.contains(&(&it.bridge, it.settings.marks.clone()));
+        let (same, ended): (Vec<_>, Vec<_>) = self.all().into_iter().partition(is_same);
         stop_all(&ended).await;
         let (mut all, mut preparing) = (Vec::new(), Vec::new());
         for (bridge, marks) in wanted {
@@ -285,11 +283,8 @@ async fn stop_all(bridges: &[Arc<RunningBridge>]) {
 }
 
 fn digest(text: &str) -> u64 {
-    ring::digest::digest(&SHA256, text.as_bytes())
-        .as_ref()
-        .iter()
-        .take(8)
-        .fold(0, |all, byte| all << 8 | u64::from(*byte))
+    let hash = ring::digest::digest(&SHA256, text.as_bytes());
+    hash.as_ref().iter().take(8).fold(0, |all, byte| all << 8 | u64::from(*byte))
 }
 
 /// Address and client id together identify a bridge at the other broker. The digest hides them from subscribers.

@@ -246,10 +246,8 @@ fn disconnect_failure(peer_name: &str, code: u8, text: Option<&str>) -> Failure 
         0x00 | 0x80 | 0x83 | 0x8F | 0x9E | 0xA1 | 0xA2 => Kind::Unclear,
         _ => Kind::Later(None),
     };
-    Failure::new(
-        kind,
-        format!("{peer_name} closed the connection: {}", text.map_or_else(|| reason.text().to_owned(), escape_for_log)),
-    )
+    let text = text.map_or_else(|| reason.text().to_owned(), escape_for_log);
+    Failure::new(kind, format!("{peer_name} closed the connection: {text}"))
 }
 
 fn connack_error(peer_name: &str, version: Version, connected: &Connected<'_>) -> ConnectError {

@@ -208,12 +208,8 @@ impl Queue {
             client::unsubscribe(&mut packet, Version::V5, NOTE_PACKET_ID, &[filter]);
         } else {
             let (qos, retained, identifier) = (Qos::AtMostOnce, RetainHandling::Never, note.fingerprint);
-            client::subscribe_one(
-                &mut packet,
-                Version::V5,
-                NOTE_PACKET_ID,
-                &SubscribeOut { filter, qos, retained, identifier },
-            );
+            let subscription = SubscribeOut { filter, qos, retained, identifier };
+            client::subscribe_one(&mut packet, Version::V5, NOTE_PACKET_ID, &subscription);
         }
         // Without the note of a very long filter, its retained messages come again after a restart.
         if codec::decode(Version::V5, &packet, &self.limits.decode).is_ok() {

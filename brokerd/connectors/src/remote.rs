@@ -183,10 +183,8 @@ impl Remote {
         let most = terms.maximum_packet_size.unwrap_or(u32::MAX).min(bridge.max_packet_size);
         let length = codec::publish_len(version, &publish);
         if length > most as usize {
-            return Err(Failure::new(
-                Kind::Refused,
-                format!("it has {length} bytes, and the other broker accepts {most}"),
-            ));
+            let why = format!("it has {length} bytes, and the other broker accepts {most}");
+            return Err(Failure::new(Kind::Refused, why));
         }
         if !codec::publish(&mut self.link.output, version, &publish) {
             return Err(Failure::new(Kind::Refused, "its topic is too long with the prefix"));

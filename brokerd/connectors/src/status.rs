@@ -102,11 +102,8 @@ impl Status {
         if has_refused || state.rejected != health.rejected as u64 {
             let last = health.last_rejected.map(|letter| {
                 let way = if letter.direction == Direction::Out { "outgoing" } else { "incoming" };
-                format!(
-                    "an {way} message with the topic `{}`: {}",
-                    escape_for_log(letter.envelope.message.topic()),
-                    letter.why
-                )
+                let topic = escape_for_log(letter.envelope.message.topic());
+                format!("an {way} message with the topic `{topic}`: {}", letter.why)
             });
             state.last_rejected = last.unwrap_or_default();
         }

@@ -30,11 +30,9 @@ pub(super) async fn run(bridges: Arc<Bridges>, alarms: Arc<Board>, stop: Cancell
                 *at = Some(now);
             }
             let has_dropped = at.is_some_and(|at| now - at < DROP_ALARM_TIME);
-            found.extend(
-                [down_alarm(bridge, &state), full_alarm(bridge, &state, has_dropped), refused_alarm(bridge, &state)]
-                    .into_iter()
-                    .flatten(),
-            );
+            let causes =
+                [down_alarm(bridge, &state), full_alarm(bridge, &state, has_dropped), refused_alarm(bridge, &state)];
+            found.extend(causes.into_iter().flatten());
         }
         alarms.report("bridges", found, now);
     }
@@ -67,12 +65,8 @@ fn full_alarm(bridge: &Bridge, state: &State, has_dropped: bool) -> Option<Alarm
     } else {
         return None;
     };
-    Some(AlarmCause::warning(
-        "bridge_full",
-        name,
-        what.field("queued_messages", state.waiting).field("queue_percent", percent),
-        LIST_COMMAND,
-    ))
+    let what = what.field("queued_messages", state.waiting).field("queue_percent", percent);
+    Some(AlarmCause::warning("bridge_full", name, what, LIST_COMMAND))
 }
 
 fn refused_alarm(bridge: &Bridge, state: &State) -> Option<AlarmCause> {
@@ -84,12 +78,8 @@ fn refused_alarm(bridge: &Bridge, state: &State) -> Option<AlarmCause> {
             "Fix the publisher or the receiving side. Then retry the messages, or drop them.",
         );
         let next = format!("brokerctl bridges rejected {name}");
-        return Some(AlarmCause::warning(
-            "bridge_refused",
-            name,
-            what.field("rejected_messages", state.rejected),
-            next,
-        ));
+        let what = what.field("rejected_messages", state.rejected);
+        return Some(AlarmCause::warning("bridge_refused", name, what, next));
     }
     let (what, _) = state.refusal.as_ref().filter(|(_, at)| at.elapsed() < DROP_ALARM_TIME)?;
     let what = Description::new(

@@ -26,11 +26,8 @@ const MESSAGES_PER_REQUEST_SLOT: usize = 16;
 /// A batch is at most half of the window, so that the next batch arrives while this one is in flight.
 pub(super) fn sink_capabilities(bridge: &Bridge) -> Terms {
     let is_single = bridge.sink.kind == SinkKind::Http && bridge.sink.shape.format == Format::Single;
-    let window = (usize::from(bridge::WINDOW) / 2).min(if is_single {
-        bridge.requests * MESSAGES_PER_REQUEST_SLOT
-    } else {
-        usize::MAX
-    });
+    let limit = if is_single { bridge.requests * MESSAGES_PER_REQUEST_SLOT } else { usize::MAX };
+    let window = (usize::from(bridge::WINDOW) / 2).min(limit);
     Terms { has_session: true, window, is_v5: false, has_subscription_ids: false }
 }
 

@@ -13,10 +13,8 @@ pub(super) const AGENT_NAME: &str = concat!("brokerd/", env!("CARGO_PKG_VERSION"
 pub(super) async fn load<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, Failure> {
-    brokerd_base::blocking(read)
-        .await
-        .map_err(|error| Failure::later(error.to_string()))?
-        .map_err(Failure::misconfigured)
+    let loaded = brokerd_base::blocking(read).await.map_err(|error| Failure::later(error.to_string()))?;
+    loaded.map_err(Failure::misconfigured)
 }
 
 pub(crate) async fn password(bridge: &Bridge) -> Result<Option<String>, Failure> {

@@ -51,10 +51,6 @@ async fn read_response_head(stream: &mut dyn Stream) -> io::Result<Response<()>>
     parser.allow_multiple_spaces_in_response_status_delimiters(true).ignore_invalid_headers_in_responses(true);
     parser.parse_response(&mut parsed, &head).map_err(|_| not_http())?;
     let response = Response::builder().status(parsed.code.unwrap_or_default());
-    parsed
-        .headers
-        .iter()
-        .fold(response, |it, header| it.header(header.name, header.value))
-        .body(())
-        .map_err(|_| not_http())
+    let response = parsed.headers.iter().fold(response, |it, header| it.header(header.name, header.value));
+    response.body(()).map_err(|_| not_http())
 }

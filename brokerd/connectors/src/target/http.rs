@@ -127,11 +127,8 @@ impl Connection {
         let stream = open_stream(bridge, address).await.map_err(|failure| no_response(address, &failure))?;
         let meter = Meter::default();
         let opened = http_client::Connection::from_stream(meter.wrap(stream), Duration::MAX).await;
-        Ok(Self {
-            http: opened.map_err(|error| no_response(address, &Failure::later(error.to_string())))?,
-            headers,
-            meter,
-        })
+        let http = opened.map_err(|error| no_response(address, &Failure::later(error.to_string())))?;
+        Ok(Self { http, headers, meter })
     }
 
     async fn send(

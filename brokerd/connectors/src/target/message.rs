@@ -69,20 +69,9 @@ impl Record {
         let Envelope { id, at, ref message } = *envelope;
         let publisher = Publisher::split(message.properties()).0;
         let (ip, port, bridge, expires_in) = (None, None, None, None);
-        let request = shape.request(&Publication {
-            message,
-            topic: &topic,
-            id,
-            publisher,
-            ip,
-            port,
-            bridge,
-            at,
-            expires_in,
-            node,
-        });
-        let request =
-            request.map_err(|why| Failure::new(Kind::Refused, format!("it does not fit the template: {why}")))?;
+        let publication = Publication { message, topic: &topic, id, publisher, ip, port, bridge, at, expires_in, node };
+        let refused = |why| Failure::new(Kind::Refused, format!("it does not fit the template: {why}"));
+        let request = shape.request(&publication).map_err(refused)?;
         Ok(Self { envelope, topic, number, request })
     }
 
@@ -128,12 +117,8 @@ fn text(payload: &[u8]) -> Option<&str> {
 fn hex(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(2 + 2 * bytes.len());
     text.push_str("\\x");
-    text.extend(
-        bytes
-            .iter()
-            .flat_map(|byte| [byte >> 4, byte & 15])
-            .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])),
-    );
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    text.extend(digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])));
     text
 }
 

@@ -49,9 +49,8 @@ pub(super) async fn connect(host: &str, port: u16, timeout: Duration) -> Result<
         let _ = socket.set_tcp_notsent_lowat(MAX_UNSENT);
         Ok(stream)
     };
-    connecting
-        .await
-        .map_err(|error: io::Error| Failure::later(format!("cannot connect to {host} port {port}: {error}")))
+    let failed = |error: io::Error| Failure::later(format!("cannot connect to {host} port {port}: {error}"));
+    connecting.await.map_err(failed)
 }
 
 /// The proxy resolves the name of the address, because this machine may be unable to.

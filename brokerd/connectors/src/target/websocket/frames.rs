@@ -46,15 +46,8 @@ fn invalid(why: &str) -> io::Error {
 impl WebSocket {
     pub(super) fn new(stream: Box<dyn Stream>) -> Self {
         let (input, output) = (BytesMut::new(), BytesMut::new());
-        Self {
-            stream,
-            input,
-            reading: ReadState::Header,
-            output,
-            pong: None,
-            blocked_writer: None,
-            has_sent_close: false,
-        }
+        let reading = ReadState::Header;
+        Self { stream, input, reading, output, pong: None, blocked_writer: None, has_sent_close: false }
     }
 
     fn queue(&mut self, opcode: OpCode, payload: &[u8]) -> io::Result<()> {
