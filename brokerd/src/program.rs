@@ -54,10 +54,8 @@ fn restore(cli: &Cli, config: &Config, archive: &Path) -> anyhow::Result<()> {
     telemetry::open(&config.log.filter, cli.verbose, config.log.format)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(broker::prepare_restore(config, archive))?;
-    print_line(format_args!(
-        "{} imports the archive at its next start: start it before the other nodes",
-        config.node.name
-    ));
+    let node = &config.node.name;
+    print_line(format_args!("{node} imports the archive at its next start: start it before the other nodes"));
     Ok(())
 }
 

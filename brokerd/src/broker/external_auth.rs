@@ -38,10 +38,8 @@ fn alarm(silent: &FailingSource) -> AlarmCause {
     let FailingSource { key, place, why } = silent;
     let (name, what) = if key.starts_with("authz.") || *key == "auth.acl_file" {
         let statement = format!("permissions cannot be checked with `{key}`: {why}");
-        (
-            "authorizer",
-            Description::new(statement, "Clients may be denied access. Check the file, the service or the database."),
-        )
+        let remedy = "Clients may be denied access. Check the file, the service or the database.";
+        ("authorizer", Description::new(statement, remedy))
     } else {
         let statement = format!("logins cannot be checked with `{key}`: {why}");
         ("authenticator", Description::new(statement, "Clients may be refused. Check the file or the service."))

@@ -104,11 +104,8 @@ impl Importer {
 
     /// Counts the sessions of clients, and the retained and delayed messages.
     async fn count_loaded(&self) -> [u64; 3] {
-        [
-            self.workers.count_clients().await.total,
-            self.retained.counts().messages as u64,
-            self.workers.delayed() as u64,
-        ]
+        let sessions = self.workers.count_clients().await.total;
+        [sessions, self.retained.counts().messages as u64, self.workers.delayed() as u64]
     }
 
     /// `latest_stamp` is that of the archive, or 0 before its upload.
@@ -159,9 +156,8 @@ impl Importer {
             return Some(NO_STORE.into());
         }
         if rules > 0 && !self.tables.rules.is_empty() {
-            return Some(
-                "this node is not empty: it has, or had, stored rules: start it with an empty `node.data_dir`".into(),
-            );
+            let why = "this node is not empty: it has, or had, stored rules: start it with an empty `node.data_dir`";
+            return Some(why.into());
         }
         match &self.tables.users {
             _ if identities == rules => None,

@@ -235,9 +235,8 @@ impl Broker {
         let reloader = origin.map(|origin| Reloader::new(origin, &base, reached));
         reloader.iter().for_each(|reloader| this_node.reloads_with(Arc::<Reloader>::downgrade(reloader)));
         cluster.iter().for_each(|cluster| cluster.answer_with(this_node.clone()));
-        let nodes = cluster
-            .clone()
-            .map(|cluster| Arc::new(glue::Membership { cluster, handoff: handoff.clone() }) as Arc<dyn Nodes>);
+        let membership = cluster.clone().map(|cluster| glue::Membership { cluster, handoff: handoff.clone() });
+        let nodes = membership.map(|membership| Arc::new(membership) as Arc<dyn Nodes>);
         let admin = base.serve_admin(config, admin_tls, nodes.clone(), &this_node).await?;
         let asker = Asker::new(this_node.clone(), nodes);
         let watched = Arc::new(ready::NodeStatus::new(

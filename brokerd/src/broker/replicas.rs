@@ -124,13 +124,8 @@ fn on_disk(config: &Config) -> DiskReplicas {
         datadir::delete_replicas(&config.node.data_dir); // they were not synced, and may be incomplete
     }
     let reserve = persistence.disk.reserve.unwrap_or_else(|| limits::default_disk_reserve(&config.node.data_dir));
-    DiskReplicas {
-        settings: DiskSettings {
-            reserve: reserve.saturating_add(reserve.min(DISK_MARGIN)),
-            ..DiskSettings::new(directory)
-        },
-        is_durable,
-    }
+    let reserve = reserve.saturating_add(reserve.min(DISK_MARGIN));
+    DiskReplicas { settings: DiskSettings { reserve, ..DiskSettings::new(directory) }, is_durable }
 }
 
 /// Weak, because `Handoff` holds the cluster.

@@ -33,9 +33,8 @@ pub(super) async fn run(settings: config::Kubernetes, asker: Asker, stop: Cancel
                 );
             }
             last_error = replicas.clone().err();
-            for node in
-                absent.into_iter().filter(|name| is_scaled_away(name, statefulset, replicas.clone().unwrap_or(0)))
-            {
+            let replicas = replicas.unwrap_or(0);
+            for node in absent.into_iter().filter(|name| is_scaled_away(name, statefulset, replicas)) {
                 let forget = Question::Forget(ForgetQuestion { node: node.to_owned(), is_trial: false });
                 let is_done =
                     matches!(ask_local_node(&asker, forget).await, Some(Answer::Ordered(done)) if done.why.is_empty());

@@ -22,9 +22,8 @@ impl Broker {
             );
         }
         if let Some(handoff) = handoff {
-            handoff
-                .await_turn_to_stop(|| async { self.workers.count().await.total > 0 || self.workers.delayed() > 0 })
-                .await;
+            let has_data = || async { self.workers.count().await.total > 0 || self.workers.delayed() > 0 };
+            handoff.await_turn_to_stop(has_data).await;
         }
     }
 

@@ -47,13 +47,8 @@ pub(super) fn start_monitors(
 ) {
     tasks.spawn(boxed(watch::monitor_memory(base.overload.clone(), taken, base.alarms.clone(), stop.clone())));
     let (counters, name) = (base.metrics.block(), base.name.clone());
-    tasks.spawn(boxed(watch::monitor_descriptors(
-        listeners.clone(),
-        counters,
-        base.alarms.clone(),
-        name,
-        stop.clone(),
-    )));
+    let descriptors = watch::monitor_descriptors(listeners.clone(), counters, base.alarms.clone(), name, stop.clone());
+    tasks.spawn(boxed(descriptors));
     tasks.spawn(boxed(watch::monitor_clients(base.repeats.clone(), base.alarms.clone(), stop.clone())));
     tasks.spawn(boxed(watch::monitor_certificates(listeners.clone(), base.alarms.clone(), stop.clone())));
     tasks.spawn(boxed(watch::monitor_queues(base.workers.clone(), base.alarms.clone(), stop.clone())));

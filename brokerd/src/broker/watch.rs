@@ -43,10 +43,8 @@ fn store_alarm(store: &Store, place: &Path) -> Option<AlarmCause> {
                 (cure.to_owned(), SHOW_STORE_COMMAND.to_owned())
             } else {
                 let place = place.display().to_string();
-                (
-                    format!("Free more than `persistence.disk.reserve` on the file system of {place}"),
-                    command_with_name("df -h", &place, "df -h"),
-                )
+                let cure = format!("Free more than `persistence.disk.reserve` on the file system of {place}");
+                (cure, command_with_name("df -h", &place, "df -h"))
             };
             let what = Description::new(
                 format!("the store {name} is full: QoS 1 and 2 messages for persistent sessions are refused"),

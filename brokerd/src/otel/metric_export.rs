@@ -28,11 +28,8 @@ pub(super) fn request(
 
 fn counter_or_gauge(figure: &Figure, began: u64, now: u64) -> Metric {
     let as_int = i64::try_from(figure.value).unwrap_or(i64::MAX);
-    let point = NumberDataPoint {
-        start_time_unix_nano: if figure.is_counter { began } else { 0 },
-        time_unix_nano: now,
-        as_int,
-    };
+    let start_time_unix_nano = if figure.is_counter { began } else { 0 };
+    let point = NumberDataPoint { start_time_unix_nano, time_unix_nano: now, as_int };
     let data_points = vec![point];
     let (name, data) = if figure.is_counter {
         let sum = Sum { data_points, aggregation_temporality: CUMULATIVE, is_monotonic: true };
@@ -53,14 +50,9 @@ fn histogram(histogram: &metrics::Histogram, began: u64, now: u64) -> Metric {
         bucket_counts: histogram.counts.clone(),
         explicit_bounds: histogram.bounds.iter().map(|bound| seconds(*bound)).collect(),
     };
-    let data = Histogram { data_points: vec![point], aggregation_temporality: CUMULATIVE };
+    let data = Data::Histogram(Histogram { data_points: vec![point], aggregation_temporality: CUMULATIVE });
     let name = histogram.name.strip_suffix(".seconds").unwrap_or(histogram.name);
-    Metric {
-        name: format!("brokerd.{name}"),
-        description: histogram.help.into(),
-        unit: "s".into(),
-        data: Some(Data::Histogram(data)),
-    }
+    Metric { name: format!("brokerd.{name}"), description: histogram.help.into(), unit: "s".into(), data: Some(data) }
 }
 
 #[cfg(test)]

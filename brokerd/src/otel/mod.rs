@@ -122,12 +122,8 @@ impl Parts {
                 let reason = (!is_whole).then_some(refused.error_message);
                 if let Some(reason) = reason.as_deref().filter(|_| reason != fate.last_logged) {
                     let reason = escape_for_log(reason);
-                    tracing::warn!(
-                        endpoint = to.base,
-                        rejected,
-                        reason,
-                        "OpenTelemetry refuses a part of what it takes"
-                    );
+                    let endpoint = &to.base;
+                    tracing::warn!(endpoint, rejected, reason, "OpenTelemetry refuses a part of what it takes");
                 }
                 (fate.error, fate.last_logged) = (None, reason);
             }

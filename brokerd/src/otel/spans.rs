@@ -25,6 +25,7 @@ fn span(step: MessageSpan) -> Span {
         Value::Flag(flag) => Any::BoolValue(flag),
     };
     let system = [attribute("messaging.system", text("mqtt"))];
+    let fields = step.fields.into_iter().map(|(key, one)| attribute(key, value(one)));
     Span {
         trace_id: step.trace.to_be_bytes().into(),
         span_id: step.span.to_be_bytes().into(),
@@ -33,9 +34,6 @@ fn span(step: MessageSpan) -> Span {
         kind: kind.into(),
         start_time_unix_nano: step.begun,
         end_time_unix_nano: step.ended,
-        attributes: system
-            .into_iter()
-            .chain(step.fields.into_iter().map(|(key, one)| attribute(key, value(one))))
-            .collect(),
+        attributes: system.into_iter().chain(fields).collect(),
     }
 }

@@ -108,11 +108,8 @@ fn versions(paths: impl IntoIterator<Item = PathBuf>) -> FileVersions {
 
 fn version(path: &Path) -> Option<FileVersion> {
     let file = path.metadata().ok()?;
-    Some(FileVersion {
-        identity: (file.ino(), file.created().ok()),
-        size: file.len(),
-        changed: (file.ctime(), file.ctime_nsec()),
-    })
+    let identity = (file.ino(), file.created().ok());
+    Some(FileVersion { identity, size: file.len(), changed: (file.ctime(), file.ctime_nsec()) })
 }
 
 #[cfg(test)]
