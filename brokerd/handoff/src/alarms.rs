@@ -5,6 +5,7 @@ use brokerd_base::registry::Service;
 
 use super::node::{Handoff, Role, State};
 use super::timeouts;
+use super::view::{Replica, StoreEntry};
 
 const STATUS_COMMAND: &str = "brokerctl cluster status";
 /// More names would make an alarm unreadable. `cluster status` lists them all.
@@ -37,26 +38,20 @@ impl Handoff {
         let mut state = self.state.lock();
         state.lost.retain(|(_, since)| since.elapsed() < timeouts::LOSS_ALARM_DURATION);
         let mut found: Vec<AlarmCause> = self.no_quorum(&state).into_iter().chain(self.no_replica()).collect();
-        for store in
-            state.saved.view.iter().filter(|_| state.service == Service::Degraded).flat_map(|view| view.offline())
-        {
-            let holder = store
-                .replica
-                .as_ref()
-                .map(|replica| format!(", or start `{}` and give it disk space", replica.node))
-                .unwrap_or_default();
-            let removal = removal_command(&store.node);
+        let degraded = state.saved.view.iter().filter(|_| state.service == Service::Degraded);
+        for StoreEntry { node, replica, .. } in degraded.flat_map(|view| view.offline()) {
+            let hint = |replica: &Replica| format!(", or start `{}` and give it disk space", replica.node);
+            let holder = replica.as_ref().map(hint).unwrap_or_default();
+            let removal = removal_command(node);
             let what = Description::new(
                 format!(
-                    "no node has the sessions of `{}`: messages for them are refused, and so are unknown persistent sessions",
-                    store.node
+                    "no node has the sessions of `{node}`: messages for them are refused, and so are unknown persistent sessions"
                 ),
                 format!(
-                    "Start `{}`{holder}. Only if its data is gone for good, run `{removal}`, which gives up these sessions.",
-                    store.node
+                    "Start `{node}`{holder}. Only if its data is gone for good, run `{removal}`, which gives up these sessions."
                 ),
             );
-            found.push(AlarmCause::critical("store_offline", &store.node, what, STATUS_COMMAND));
+            found.push(AlarmCause::critical("store_offline", node, what, STATUS_COMMAND));
         }
         for (node, _) in &state.lost {
             let what = Description::new(
@@ -97,11 +92,8 @@ impl Handoff {
     }
 
     fn no_quorum(&self, state: &State) -> Option<AlarmCause> {
-        let view = state
-            .saved
-            .view
-            .as_ref()
-            .filter(|_| state.service == Service::Refusing && matches!(state.role, Role::Member | Role::Joining))?;
+        let is_refusing = state.service == Service::Refusing && matches!(state.role, Role::Member | Role::Joining);
+        let view = state.saved.view.as_ref().filter(|_| is_refusing)?;
         let is_missing = |name: &&str| *name != self.name() && state.links.0.iter().all(|(linked, _)| linked != name);
         let missing: Vec<&str> =
             view.members.iter().chain(&view.witnesses).map(|member| &*member.name).filter(is_missing).collect();

@@ -43,9 +43,8 @@ pub(super) fn next_view(view: &View, survey: &PollResult<'_>) -> Option<View> {
 
 /// Whether the round has the steps before `Flush`.
 pub(super) fn imports_before_flush(view: &View, survey: &PollResult<'_>) -> bool {
-    let commits = view
-        .simple_failover_store()
-        .and_then(|store| replica_commits(store, survey.by_name(store.importer.as_ref()?)?));
+    let failed = view.simple_failover_store();
+    let commits = failed.and_then(|store| replica_commits(store, survey.by_name(store.importer.as_ref()?)?));
     commits.is_some()
         && view.members.iter().all(|member| survey.status_of(member).is_some_and(|status| status.can_seal))
 }
@@ -132,10 +131,8 @@ fn worst_connected(view: &View, survey: &PollResult<'_>) -> Option<String> {
             |(other, of_other): &&(&Member, Option<&Status>)| says_down(*status, other) || says_down(*of_other, member);
         // After a power failure, no member is left to report a broken link.
         let is_linked = || {
-            statuses
-                .iter()
-                .filter_map(|(_, status)| *status)
-                .any(|status| is_linked(status, &member.name, member.generation))
+            let mut answers = statuses.iter().filter_map(|(_, status)| *status);
+            answers.any(|status| is_linked(status, &member.name, member.generation))
         };
         let is_absent =
             status.is_none() && !is_linked() && survey.statuses.iter().any(|status| says_down(Some(status), member));
@@ -203,13 +200,8 @@ fn assign_stores(view: &mut View, joiners: &[&Status], survey: &PollResult<'_>) 
         let best = own.chain(replicas).max();
         let is_back = |name: &String| present.iter().any(|status| status.name == *name) || survey.is_removed(name);
         let is_hopeless = store.replica.as_ref().is_none_or(|replica| is_back(&replica.node)) && is_back(&store.node);
-        let is_gone = store.is_new || !store.is_durable || is_hopeless || survey.is_removed(&store.node);
-        if is_hopeless
-            && store.is_durable
-            && !store.is_new
-            && !survey.is_removed(&store.node)
-            && best.is_none_or(|best| best.0 < store.commits)
-        {
+        let is_expendable = store.is_new || !store.is_durable || survey.is_removed(&store.node);
+        if is_hopeless && !is_expendable && best.is_none_or(|best| best.0 < store.commits) {
             view.lost.push(store.node.clone());
         }
         match best.filter(|best| best.0 >= store.commits || is_hopeless) {
@@ -221,7 +213,7 @@ fn assign_stores(view: &mut View, joiners: &[&Status], survey: &PollResult<'_>) 
                 has_moved = true;
                 view.stores.push(StoreEntry { importer: Some(name.clone()), ..store });
             }
-            None if is_gone => {
+            None if is_expendable || is_hopeless => {
                 has_moved = true;
                 view.abandoned.push(store.id);
             }
@@ -248,16 +240,8 @@ fn admit(view: &mut View, status: &Status, store: Option<u64>) {
         view.abandoned.extend(&merged.stores);
     }
     view.is_merge |= status.brings_sessions;
-    view.members.push(Member {
-        name,
-        generation,
-        directory,
-        origin,
-        zone,
-        is_voter: false,
-        store,
-        joined: view.round + 1,
-    });
+    let joined = view.round + 1;
+    view.members.push(Member { name, generation, directory, origin, zone, is_voter: false, store, joined });
     view.members.sort_by(|one, next| one.name.cmp(&next.name));
 }
 

@@ -176,9 +176,8 @@ impl Handoff {
                 progress.step.1 =
                     if controller::imports_before_flush(view, &survey) { step } else { step.max(Step::Flush) };
                 // The next poll waits for the step, unless a member is leaving and takes no more steps.
-                !statuses
-                    .iter()
-                    .any(|it| it.departure.is_some() && view.find_process(&it.name, it.generation).is_some())
+                let mut departing = statuses.iter().filter(|it| it.departure.is_some());
+                !departing.any(|it| view.find_process(&it.name, it.generation).is_some())
             }
         }
     }
@@ -282,9 +281,8 @@ fn is_participant(contact: &Contact) -> bool {
 /// Whether one of two nodes has restarted, and the other has not answered.
 fn awaits_partner(view: &View, statuses: &[Status]) -> bool {
     let has_answered = |member: &Member| {
-        statuses
-            .iter()
-            .any(|it| it.name == member.name || it.directory == member.directory || it.removed.contains(&member.name))
+        let Member { name, directory, .. } = member;
+        statuses.iter().any(|it| it.name == *name || it.directory == *directory || it.removed.contains(name))
     };
     let has_survivor = statuses.iter().any(|status| view.find_process(&status.name, status.generation).is_some());
     view.members.len() == 2 && !has_survivor && !view.members.iter().all(has_answered)

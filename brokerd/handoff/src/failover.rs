@@ -155,11 +155,8 @@ impl Handoff {
         let has_removed = !self.removed_registrars(view).is_empty();
         let round = &mut self.state.lock().round;
         round.pinned = Some((view.round, view.members.clone()));
-        self.parts.network.pin(
-            names(&view.members),
-            view.round,
-            has_removed || !round.loaded.is_empty() || view.is_merge,
-        );
+        let announces_all = has_removed || !round.loaded.is_empty() || view.is_merge;
+        self.parts.network.pin(names(&view.members), view.round, announces_all);
     }
 
     /// Resolves sessions that are in two stores, because a move was interrupted or two clusters have merged.
@@ -190,18 +187,14 @@ impl Handoff {
         pipelined(requests, contest).await
     }
 
-    pub(super) async fn on_duplicate_check(
-        &self,
-        DuplicateCheck { round, node, sessions }: DuplicateCheck,
-    ) -> Option<DuplicateCheck> {
+    pub(super) async fn on_duplicate_check(&self, request: DuplicateCheck) -> Option<DuplicateCheck> {
+        let DuplicateCheck { round, node, sessions } = request;
         let is_merge =
             self.state.lock().saved.view.as_ref().filter(|view| view.round == round && !view.is_settled())?.is_merge;
         let theirs = sessions.into_iter().map(from_wire).collect();
         let losers = self.parts.host.contest(theirs, self.name() < &*node, is_merge).await;
-        self.unless_stopping(Some(DuplicateCheck {
-            sessions: losers.iter().map(to_wire).collect(),
-            ..DuplicateCheck::default()
-        }))
+        let sessions = losers.iter().map(to_wire).collect();
+        self.unless_stopping(Some(DuplicateCheck { sessions, ..DuplicateCheck::default() }))
     }
 
     /// Ends a round: the loaded sessions belong to this node, and the replayed messages are acknowledged.

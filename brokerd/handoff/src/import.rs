@@ -144,11 +144,8 @@ async fn import_delayed_and_notes(
     loop {
         let (page, mut ops) = (read_replica(held, move |held| held.delayed(after, PAGE_SESSIONS)).await?, Vec::new());
         for one in page.items {
-            let one = Delayed {
-                due: transfer.local_time(one.due),
-                expires_at: one.expires_at.map(|at| transfer.local_time(at)),
-                ..one
-            };
+            let expires_at = one.expires_at.map(|at| transfer.local_time(at));
+            let one = Delayed { due: transfer.local_time(one.due), expires_at, ..one };
             contents.delayed.push(one.clone());
             ops.push(Op::PutDelayed(Box::new(one)));
         }

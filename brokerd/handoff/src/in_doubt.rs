@@ -78,10 +78,8 @@ impl Handoff {
                     Some(group) => (Audience::Nobody, Groups::Only(vec![group.into()])),
                     None => (Audience::Everybody, Groups::AllBut(Vec::new())),
                 };
-                Some(InDoubt::new(
-                    replayed(row.message, row.expires_at, row.publisher, row.retained_at, audience),
-                    groups,
-                ))
+                let message = replayed(row.message, row.expires_at, row.publisher, row.retained_at, audience);
+                Some(InDoubt::new(message, groups))
             }
             Note::Missed(Missed { message, expires_at, publisher, is_only_for_groups, groups, node }) => {
                 // The store that lacks the message may have returned before the one that has kept it.

@@ -33,10 +33,8 @@ impl Handoff {
     /// Loads what the view assigns to this node. Another round does not interrupt this: it would need the same work.
     pub(super) async fn load(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
         if self.state.lock().label.is_none_or(|label| label.store != own.store) || !self.state.lock().is_loaded {
-            self.load_local(view, own)
-                .await
-                .inspect_err(|error| tracing::error!(%error, "cannot load the sessions of this node"))
-                .ok()?;
+            let loaded = self.load_local(view, own).await;
+            loaded.inspect_err(|error| tracing::error!(%error, "cannot load the sessions of this node")).ok()?;
         }
         let is_own = |store: &&StoreEntry| store.importer.as_ref() == Some(&own.name);
         let (early, mut outbox) = (self.state.lock().round.imported.take(), Vec::new());
@@ -176,10 +174,8 @@ impl Handoff {
         delayed: &[Delayed],
         more: impl Iterator<Item = Op>,
     ) -> Result<(), StoreError> {
-        let sessions = sessions
-            .iter()
-            .filter(|head| !self.set_aside_for_replica(head))
-            .map(|head| Op::DropSession { sid: head.sid, epoch: head.epoch });
+        let sessions = sessions.iter().filter(|head| !self.set_aside_for_replica(head));
+        let sessions = sessions.map(|head| Op::DropSession { sid: head.sid, epoch: head.epoch });
         let ops: Vec<Op> = sessions.chain(delayed.iter().map(|one| Op::DropDelayed(one.id))).chain(more).collect();
         for ops in ops.chunks(PAGE_SIZE) {
             self.write_local(ops.to_vec()).await?;
@@ -212,12 +208,8 @@ impl Handoff {
         }
     }
 
-    async fn hand_to_workers(
-        &self,
-        store: u64,
-        is_own: bool,
-        StoreContents { sessions, delayed, notes }: StoreContents,
-    ) {
+    async fn hand_to_workers(&self, store: u64, is_own: bool, contents: StoreContents) {
+        let StoreContents { sessions, delayed, notes } = contents;
         let (receipts, mut sessions) = (Arc::new(Receipts::of(&notes)), sessions.into_iter());
         let pages = std::iter::from_fn(|| {
             Some(sessions.by_ref().take(PAGE_SIZE).collect::<Vec<_>>()).filter(|page| !page.is_empty())

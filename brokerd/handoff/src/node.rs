@@ -267,11 +267,8 @@ impl Handoff {
                     members = view.members.len(),
                     "this node has met another cluster, and joins it with its sessions"
                 );
-                state.saved.merged = Some(MergedCluster {
-                    cluster: own.cluster,
-                    round: own.round,
-                    stores: own.stores.iter().map(|store| store.id).collect(),
-                });
+                let stores = own.stores.iter().map(|store| store.id).collect();
+                state.saved.merged = Some(MergedCluster { cluster: own.cluster, round: own.round, stores });
                 // Other members would continue with this node's replica.
                 state.role = if own.members.len() == 1 && own.is_settled() { Role::Joining } else { Role::Fenced };
                 (state.since, state.round.pinned, state.round.served) = (Instant::now(), None, 0);
@@ -326,11 +323,8 @@ impl Handoff {
     fn service(&self, state: &State) -> Service {
         let limits = &self.parts.timeouts;
         let paused_for = |limit| {
-            if state.service.is_serving() || state.since.elapsed() < limit {
-                Service::Paused
-            } else {
-                Service::Refusing
-            }
+            let is_brief = state.service.is_serving() || state.since.elapsed() < limit;
+            if is_brief { Service::Paused } else { Service::Refusing }
         };
         let view = match (state.role, &state.saved.view) {
             (Role::Unreplicated, _) => return Service::Unreplicated,
@@ -411,10 +405,9 @@ impl Handoff {
 
     /// Whether the local store is an outdated copy of sessions that other members of this cluster have.
     pub(super) fn is_superseded(state: &State, view: &View) -> bool {
-        let is_merged = |label: Label| state.saved.merged.is_some() || view.abandoned.contains(&label.store);
-        state
-            .label
-            .is_some_and(|label| view.is_or_descends_from(label.cluster) && !is_merged(label) || label.store == 0)
+        let Some(label) = state.label else { return false };
+        let is_merged = state.saved.merged.is_some() || view.abandoned.contains(&label.store);
+        view.is_or_descends_from(label.cluster) && !is_merged || label.store == 0
     }
 
     pub(super) fn status(&self) -> Option<Status> {
@@ -465,11 +458,8 @@ impl Handoff {
 }
 
 pub(super) fn linked_peers(contacts: &[Contact]) -> Vec<(String, u64)> {
-    contacts
-        .iter()
-        .filter(|contact| contact.is_linked)
-        .map(|contact| (contact.name.clone(), contact.generation))
-        .collect()
+    let linked = contacts.iter().filter(|contact| contact.is_linked);
+    linked.map(|contact| (contact.name.clone(), contact.generation)).collect()
 }
 
 pub(super) fn names(members: &[Member]) -> Vec<String> {

@@ -49,10 +49,8 @@ impl Handoff {
         let next = Decision { group: switches.then(|| Group::new(&next)), view: next };
         let ballot = Ballot(*attempt, new_id(self.name(), self.parts.network.generation(), format_args!("ballot")));
         let has_voted = |answers: &[Answer], voter: &Member| {
-            answers
-                .iter()
-                .filter_map(|answer| answer.vote.as_ref())
-                .any(|vote| vote.directory == voter.directory && vote.promised == ballot)
+            let mut votes = answers.iter().filter_map(|answer| answer.vote.as_ref());
+            votes.any(|vote| vote.directory == voter.directory && vote.promised == ballot)
         };
         let is_majority = |answers: &[Answer]| view.is_majority(|voter| has_voted(answers, voter));
         // A directory may have a new name.

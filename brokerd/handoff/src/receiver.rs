@@ -48,9 +48,8 @@ impl Opened {
         let open = move || {
             let open_one = |name: String| {
                 let (store, id) = parse_name(&name)?;
-                let opened = replicas
-                    .open(&name)
-                    .inspect_err(|error| tracing::error!(%error, "cannot read a replica: deleting it"));
+                let opened = replicas.open(&name);
+                let opened = opened.inspect_err(|error| tracing::error!(%error, "cannot read a replica: deleting it"));
                 let held = opened.ok().filter(|held| held.commits().is_some());
                 if held.is_none() {
                     let _ = replicas.remove(&name); // the next start tries again

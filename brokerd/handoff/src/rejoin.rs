@@ -38,10 +38,8 @@ impl Handoff {
     pub(super) async fn clear_before_joining(self: &Arc<Self>, view: &View) -> Option<()> {
         // A saved view may be older than the store.
         (self.poll_members(view).await.len() == view.members.len()).then_some(())?;
-        self.clear(view)
-            .await
-            .inspect_err(|error| tracing::debug!(%error, "cannot delete the outdated sessions yet"))
-            .ok()?;
+        let cleared = self.clear(view).await;
+        cleared.inspect_err(|error| tracing::debug!(%error, "cannot delete the outdated sessions yet")).ok()?;
         self.update(|state| (state.is_loaded, state.has_sessions, state.is_nudged) = (true, false, true));
         Some(())
     }

@@ -73,24 +73,15 @@ impl Handoff {
             let mut message = Vec::new();
             store::encode_message(&replayed.message, &mut message);
             let expires_in = replayed.message.expires_at.map(|at| at.since(now));
-            Message {
-                message,
-                expires_in,
-                publisher: replayed.publisher,
-                retained_at: replayed.retained_at,
-                audience: replayed.audience as u32,
-            }
+            let Replayed { publisher, retained_at, audience, .. } = *replayed;
+            Message { message, expires_in, publisher, retained_at, audience: audience as u32 }
         };
-        let request = wire::encode_protobuf(
-            wire::REPLAY,
-            &Replay { round: view.round, messages: page.iter().map(encode).collect() },
-        );
+        let messages = page.iter().map(encode).collect();
+        let request = wire::encode_protobuf(wire::REPLAY, &Replay { round: view.round, messages });
         let (mut served, mut is_stored) = (BTreeSet::new(), request.len() <= MAX_BYTES || view.members.len() == 1);
         // The held queues can be long, and only the importer has sessions for them.
-        let importer = view
-            .simple_failover_store()
-            .filter(|_| page.iter().all(InDoubt::is_only_for_recovered))
-            .and_then(|store| store.importer.as_deref());
+        let failed = view.simple_failover_store().filter(|_| page.iter().all(InDoubt::is_only_for_recovered));
+        let importer = failed.and_then(|store| store.importer.as_deref());
         let is_asked =
             move |name: &str| if is_stored { importer.is_none_or(|it| it == name) } else { name == self.name() };
         for answer in self.request_members(view, is_asked, request).await? {
@@ -131,12 +122,8 @@ impl Handoff {
             message.expires_at = sent.expires_in.map(|millis| now.after_millis(millis));
             let audience = *AUDIENCES.get(sent.audience as usize)?;
             let is_valid = mqtt::codec::check_forwardable(message.properties());
-            is_valid.then(|| Replayed {
-                message: Arc::new(message),
-                publisher: sent.publisher,
-                retained_at: sent.retained_at,
-                audience,
-            })
+            let Message { publisher, retained_at, .. } = sent;
+            is_valid.then(|| Replayed { message: Arc::new(message), publisher, retained_at, audience })
         };
         let messages: Arc<[Replayed]> = messages.into_iter().map(decode).collect::<Option<_>>()?;
         for one in messages.iter().filter(|one| one.retained_at != 0) {
@@ -144,9 +131,8 @@ impl Handoff {
         }
         let mut served = self.parts.host.replay(messages.clone()).await;
         for (place, one) in messages.iter().enumerate() {
-            served.extend(
-                receipts.iter().flat_map(|receipts| receipts.groups(one.message.id)).map(|group| (place, group)),
-            );
+            let groups = receipts.iter().flat_map(|receipts| receipts.groups(one.message.id));
+            served.extend(groups.map(|group| (place, group)));
         }
         let (indexes, groups) = served.into_iter().map(|(place, group)| (place as u64, group)).unzip();
         let has_failed = !self.parts.host.commit().await;

@@ -7,7 +7,7 @@ use brokerd_base::registry::Service;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
-use super::node::{Handoff, Role};
+use super::node::{Handoff, Role, State};
 use super::raft::Decision;
 use super::timeouts;
 use super::view::View;
@@ -132,9 +132,7 @@ impl Handoff {
     }
 
     async fn request_and_await_step(&self, step: Step) {
-        let round = |state: &super::node::State| {
-            state.saved.view.as_ref().filter(|view| !view.is_settled()).map(|view| view.round)
-        };
+        let round = |state: &State| state.saved.view.as_ref().filter(|view| !view.is_settled()).map(|view| view.round);
         let current = {
             let state = self.state.lock();
             round(&state).filter(|_| state.role == Role::Member && state.round.done < step)

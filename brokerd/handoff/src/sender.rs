@@ -43,10 +43,8 @@ impl Handoff {
             };
             let Ok((own, target)) = timeout(*timeouts::BACKOFF.start(), self.wait_for(choose)).await else { continue };
             count += 1;
-            let replica = Replica {
-                node: target.name.clone(),
-                id: new_id(&own.name, own.generation, format_args!("replica/{count}")),
-            };
+            let id = new_id(&own.name, own.generation, format_args!("replica/{count}"));
+            let replica = Replica { node: target.name.clone(), id };
             tracing::info!(holder = target.name, "copying the sessions of this node to their replica");
             self.outgoing.start();
             self.state.lock().is_copying = !unfit.contains_key(&target.name);
@@ -129,16 +127,8 @@ impl Handoff {
     async fn send_chunk(&self, own: &Member, replica: &Replica, piece: &RowChunk) -> Result<u64, DropReason> {
         let RowChunk { at, rows, ends, is_whole } = piece.clone();
         let wall = self.parts.time.read().wall;
-        let request = ChunkRequest {
-            store: own.store,
-            replica: replica.id,
-            generation: own.generation,
-            at,
-            rows,
-            ends,
-            is_whole,
-            wall,
-        };
+        let Member { store, generation, .. } = *own;
+        let request = ChunkRequest { store, replica: replica.id, generation, at, rows, ends, is_whole, wall };
         let request = wire::encode_protobuf(wire::CHUNK, &request);
         loop {
             let answer = self.parts.network.ask(&replica.node, request.clone(), timeouts::REQUEST_TIMEOUT).await;

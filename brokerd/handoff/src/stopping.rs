@@ -48,9 +48,8 @@ impl Handoff {
             self.state.lock().intent = if is_ready { StopIntent::Stops } else { StopIntent::Drains };
             let statuses = self.poll_members(&view).await;
             // If all members stop, their stores wait for them on their disks.
-            stopping.extend(
-                statuses.iter().filter(|it| it.intent != StopIntent::Stays).map(|it| (it.name.clone(), it.generation)),
-            );
+            let leavers = statuses.iter().filter(|it| it.intent != StopIntent::Stays);
+            stopping.extend(leavers.map(|it| (it.name.clone(), it.generation)));
             let contacts = self.parts.network.contacts();
             let stays = |member: &Member| {
                 !stopping.contains(&(member.name.clone(), member.generation))

@@ -213,11 +213,8 @@ impl<'a> Transfer<'a> {
     }
 
     /// Adds claimed sessions to `imported` under their ids in the local store. Returns what is left to write for them.
-    pub(super) fn plan(
-        &mut self,
-        Claimed { heads, sids }: Claimed,
-        imported: &mut Vec<SessionHead>,
-    ) -> Result<Plan, StoreError> {
+    pub(super) fn plan(&mut self, claimed: Claimed, imported: &mut Vec<SessionHead>) -> Result<Plan, StoreError> {
+        let Claimed { heads, sids } = claimed;
         let mut sids = sids.into_iter();
         let (mut states, mut records, mut targets) = (Vec::new(), Vec::with_capacity(heads.len()), BTreeMap::new());
         for head in heads {

@@ -54,11 +54,8 @@ impl Instance {
             let changed = self.raft.change_membership(change, false).await;
             changed.inspect_err(|error| tracing::debug!(%error, "cannot change the voters")).ok()?;
         }
-        self.raft
-            .client_write(next)
-            .await
-            .inspect_err(|error| tracing::debug!(%error, "cannot write the view"))
-            .ok()?;
+        let written = self.raft.client_write(next).await;
+        written.inspect_err(|error| tracing::debug!(%error, "cannot write the view")).ok()?;
         chosen()
     }
 
@@ -68,12 +65,10 @@ impl Instance {
             return Some(());
         }
         self.raft.trigger().elect(false).await.ok()?; // the coordinator's poll was the pre-vote
-        let ended = timeout(
-            *limit,
-            self.wait_for(|now| {
-                now.vote != before.vote && (now.vote.committed || now.vote.leader_id.node_id != now.id)
-            }),
-        );
+        let has_ended = |now: &RaftMetrics<Types>| {
+            now.vote != before.vote && (now.vote.committed || now.vote.leader_id.node_id != now.id)
+        };
+        let ended = timeout(*limit, self.wait_for(has_ended));
         *limit = (*limit * 2).min(*timeouts::ELECTION.end());
         ended.await.ok()??;
         *limit = *timeouts::ELECTION.start();
