@@ -78,11 +78,8 @@ impl Claims {
         is_valid.then_some(answer).ok_or(Moved::Unknown)
     }
 
-    pub(super) async fn on_batch(
-        &self,
-        from: &str,
-        Batch { hlc, kind, sessions, fetches, .. }: Batch,
-    ) -> Option<Bytes> {
+    pub(super) async fn on_batch(&self, from: &str, request: Batch) -> Option<Bytes> {
+        let Batch { hlc, kind, sessions, fetches, .. } = request;
         let epochs = sessions.iter().map(|one| one.epoch).chain(fetches.iter().map(|one| one.epoch));
         self.clock.merge(epochs.fold(hlc, u64::max)).ok()?;
         check_page(&sessions).ok().filter(|()| fetches.len() <= MAX_SESSIONS)?;
@@ -172,10 +169,8 @@ impl batch::Peers for Claims {
     }
 
     fn fetch(&self, from: String, fetches: Vec<Fetch>) -> Boxed<'_, Option<Vec<Fetched>>> {
-        let request = Batch {
-            fetches: fetches.iter().map(fetching::encode_fetch).collect(),
-            ..Batch::new(Kind::Fetch, Vec::new())
-        };
+        let encoded = fetches.iter().map(fetching::encode_fetch).collect();
+        let request = Batch { fetches: encoded, ..Batch::new(Kind::Fetch, Vec::new()) };
         Box::pin(async move {
             let answer = self.send_batch(&from, request, STEP_TIMEOUT).await.ok()?;
             answer.pages.into_iter().map(fetching::decode_page).collect()

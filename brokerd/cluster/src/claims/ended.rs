@@ -74,11 +74,8 @@ impl EndedSessions {
         if self.departed.len() == count {
             return Vec::new();
         }
-        let owned = |(id, epoch): (&Arc<str>, &Epoch)| Owned {
-            client_id: id.clone(),
-            epoch: *epoch,
-            holder: Holder::default(),
-        };
+        let holder = Holder::default();
+        let owned = |(id, epoch): (&Arc<str>, &Epoch)| Owned { client_id: id.clone(), epoch: *epoch, holder };
         let again = self.to_resend.iter().map(owned).collect();
         if self.departed.is_empty() {
             self.to_resend = Recent::default();

@@ -463,9 +463,8 @@ impl Claims {
         let Some(owners) = self.owners.get() else { return };
         let mut unknown: Vec<_> = announced.iter().map(|one| one.client_id.clone()).collect();
         unknown.retain(|client_id| self.engine.lock().rows.get(client_id).is_none());
-        for Owned { client_id, epoch, holder } in
-            timeout(self.timeout(), owners.owned_among(unknown)).await.unwrap_or_default()
-        {
+        let local = timeout(self.timeout(), owners.owned_among(unknown)).await.unwrap_or_default();
+        for Owned { client_id, epoch, holder } in local {
             let mut engine = self.engine.lock();
             if engine.rows.get(&client_id).is_none() {
                 engine.record_local(&client_id, &OwnerInfo { owner: self.node.clone(), epoch, holder });

@@ -195,11 +195,8 @@ impl Claims {
         let until = Instant::now() + SYNC_TIMEOUT;
         let view = self.engine.lock().view();
         let registrar = view.registrar(&client_id);
-        let asked = if *registrar == self.node {
-            view.names().filter(|name| *name != registrar).collect()
-        } else {
-            vec![registrar]
-        };
+        let others = view.names().filter(|name| *name != registrar);
+        let asked = if *registrar == self.node { others.collect() } else { vec![registrar] };
         for node in asked {
             let lookup = request::What::Lookup(Lookup { client_id: client_id.to_string() });
             let answer = self.call_when_linked(node, &lookup, until, until).await;
@@ -237,14 +234,8 @@ impl Claims {
         if lost.owner == self.node {
             return timeout_at(until, self.supersede_local(&lost.client_id, lost.loss)).await.ok();
         }
-        let Loss { epoch, is_clean, is_awaited, is_alone } = lost.loss;
-        let superseded = Superseded {
-            client_id: lost.client_id.to_string(),
-            epoch: epoch.0,
-            clean: is_clean,
-            awaited: is_awaited,
-            alone: is_alone,
-        };
+        let Loss { epoch, is_clean: clean, is_awaited: awaited, is_alone: alone } = lost.loss;
+        let superseded = Superseded { client_id: lost.client_id.to_string(), epoch: epoch.0, clean, awaited, alone };
         match self.call_retrying(&lost.owner, &request::What::Superseded(superseded), until).await {
             Some(reply::What::Done(Done { held })) if self.clock.merge(held).is_ok() => Some(Epoch(held)),
             _ => None,

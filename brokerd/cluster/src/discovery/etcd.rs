@@ -115,10 +115,8 @@ impl Etcd {
         let Some((user, password_file)) = &self.settings.login else { return Ok(None) };
         let body = json!({ "name": user, "password": http::read(password_file).await? });
         let answer = self.call(at, &None, "/v3/auth/authenticate", body).await?;
-        answer["token"]
-            .as_str()
-            .map(|token| Some(token.to_owned()))
-            .ok_or_else(|| "its answer contains no token".to_owned())
+        let token = answer["token"].as_str().ok_or("its answer contains no token")?;
+        Ok(Some(token.to_owned()))
     }
 
     async fn renew_lease(&mut self, at: usize, token: &Option<String>) -> Result<bool, String> {

@@ -102,12 +102,11 @@ impl SearchStatus {
     /// Why this node is alone. `None` if the polls succeeded and found no other node.
     pub(crate) fn alarm(&self) -> Option<String> {
         let sights = self.0.borrow();
-        let troubles: Vec<String> = sights
-            .iter()
-            .filter_map(
-                |(way, sight)| if let PollResult::Failed(why) = sight { Some(format!("{way}: {why}")) } else { None },
-            )
-            .collect();
+        let failure = |(way, sight): &(&str, PollResult)| match sight {
+            PollResult::Failed(why) => Some(format!("{way}: {why}")),
+            _ => None,
+        };
+        let troubles: Vec<String> = sights.iter().filter_map(failure).collect();
         let is_expected = sights.iter().all(|(_, sight)| matches!(sight, PollResult::OnlySelf | PollResult::Empty));
         if is_expected {
             return None;

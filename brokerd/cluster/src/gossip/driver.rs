@@ -90,10 +90,8 @@ impl Driver {
             self.unusable.send_replace(unusable);
         }
         self.greetings.update(&members);
-        self.probes
-            .suppressor
-            .lock()
-            .set_alive(members.values().filter(|member| member.alive).map(|member| member.address));
+        let alive = members.values().filter(|member| member.alive).map(|member| member.address);
+        self.probes.suppressor.lock().set_alive(alive);
         self.members.send_if_modified(|known| {
             let is_changed = **known != members;
             if is_changed {

@@ -40,18 +40,14 @@ impl Core {
             peer = self.on_restart(peer, visitor.generation, visitor.address, now)?;
         }
         if self.is_fenced(&visitor.name, visitor.generation) {
-            return Err(Refusal(
-                Reason::OldGeneration,
-                "it is no longer in the view, and has to join again".to_owned(),
-            ));
+            let why = "it is no longer in the view, and has to join again";
+            return Err(Refusal(Reason::OldGeneration, why.to_owned()));
         }
         let is_new = {
             let mut status = peer.status.lock();
             if status.is_leaving(&peer.name) {
-                return Err(Refusal(
-                    Reason::Left,
-                    "it has left the cluster; it can rejoin with a new generation".to_owned(),
-                ));
+                let why = "it has left the cluster; it can rejoin with a new generation";
+                return Err(Refusal(Reason::Left, why.to_owned()));
             }
             status.address = visitor.address;
             status.version.clone_from(&visitor.version);

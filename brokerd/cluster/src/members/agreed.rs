@@ -91,9 +91,8 @@ impl Core {
     }
 
     pub(crate) fn set_members(&self, members: Vec<Process>, former: &[(Process, Departure)]) {
-        for (process, departure) in
-            former.iter().filter(|(process, _)| !self.is_fenced(&process.name, process.generation))
-        {
+        let unfenced = former.iter().filter(|(process, _)| !self.is_fenced(&process.name, process.generation));
+        for (process, departure) in unfenced {
             let peer = self.peer(&process.name).filter(|peer| peer.status.lock().generation == process.generation);
             peer.inspect(|peer| self.fence(peer, *departure));
         }

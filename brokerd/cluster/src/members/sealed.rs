@@ -30,10 +30,8 @@ impl Core {
         let Some(sealed) = sealed else { return };
         // Clean sessions have ended with their node. One subscription to `#` would hold up every publisher.
         let texts = index.global.remote_texts(slot);
-        texts
-            .iter()
-            .filter(|it| !sealed.contains(&***it) && !is_full_queue_filter(it))
-            .for_each(|it| index.set(it, None));
+        let outdated = texts.iter().filter(|it| !sealed.contains(&***it) && !is_full_queue_filter(it));
+        outdated.for_each(|it| index.set(it, None));
         self.release_unmatched(slot);
         self.hot.set_sealed(slot);
     }

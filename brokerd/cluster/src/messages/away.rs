@@ -16,9 +16,8 @@ impl Queue {
         for sent in self.sent.iter_mut().filter(|sent| !sent.is_done) {
             // The peer may have delivered a sent message to a group member. QoS 2 allows no duplicate for another.
             let messages = std::mem::take(&mut sent.messages).into_iter();
-            sent.messages = messages
-                .filter_map(|outbound| detach_from_publisher(outbound, Qos::AtLeastOnce, &mut released))
-                .collect();
+            let detach = |outbound| detach_from_publisher(outbound, Qos::AtLeastOnce, &mut released);
+            sent.messages = messages.filter_map(detach).collect();
             sent.bytes = sent.messages.iter().map(cost).sum();
             sent.is_done = sent.messages.is_empty();
         }

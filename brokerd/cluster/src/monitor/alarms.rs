@@ -34,15 +34,11 @@ impl Core {
         let own = self.local.lock().clone();
         let peers = self.all_peers();
         let standings: Vec<PeerStatus> = peers.iter().map(|peer| peer.status.lock().clone()).collect();
-        let seen: Vec<PeerSnapshot<'_>> = peers
-            .iter()
-            .zip(&standings)
-            .map(|(peer, status)| PeerSnapshot {
-                name: &peer.name,
-                status,
-                is_clock_ahead: peer.is_clock_ahead.load(Ordering::Relaxed),
-            })
-            .collect();
+        let mut seen = Vec::with_capacity(peers.len());
+        for (peer, status) in peers.iter().zip(&standings) {
+            let is_clock_ahead = peer.is_clock_ahead.load(Ordering::Relaxed);
+            seen.push(PeerSnapshot { name: &peer.name, status, is_clock_ahead });
+        }
         let settings = &self.parts.settings;
         let detection = settings.down_after.max(gossip::detection_time(settings.gossip_interval, peers.len() + 1));
         let patience = AlarmDelays { relink: settings.peer_timeout, detection };
@@ -121,10 +117,8 @@ fn peer_alarms(peers: &[PeerSnapshot<'_>], now: Instant, patience: AlarmDelays, 
             continue;
         }
         if *is_clock_ahead {
-            let what = Description::new(
-                format!("the clock of `{name}` differs: {}", status.error),
-                "Correct the wrong clock.",
-            );
+            let problem = format!("the clock of `{name}` differs: {}", status.error);
+            let what = Description::new(problem, "Correct the wrong clock.");
             found.push(AlarmCause::warning("clock", name, what, "brokerctl doctor"));
         }
         if status.list.is_empty() {
@@ -144,10 +138,8 @@ fn peer_alarms(peers: &[PeerSnapshot<'_>], now: Instant, patience: AlarmDelays, 
             continue;
         }
         for other in lacking {
-            let what = Description::new(
-                format!("`{name}` does not see `{}`, but this node sees both", other.name),
-                "Check the network between those two.",
-            );
+            let problem = format!("`{name}` does not see `{}`, but this node sees both", other.name);
+            let what = Description::new(problem, "Check the network between those two.");
             let subject = format!("{name}-{}", other.name);
             found.push(AlarmCause::critical("partition", &subject, what, STATUS_COMMAND).after(dispute));
         }

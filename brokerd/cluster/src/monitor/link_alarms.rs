@@ -57,10 +57,8 @@ pub(super) fn alarm(
 
 fn stopped_alarm(name: &str, status: &PeerStatus) -> AlarmCause {
     let (address, removal) = (status.address.ip(), removal_hint(name));
-    let what = Description::new(
-        format!("`{name}` was stopped and has not returned"),
-        format!("Start it on {address}.{removal}"),
-    );
+    let problem = format!("`{name}` was stopped and has not returned");
+    let what = Description::new(problem, format!("Start it on {address}.{removal}"));
     AlarmCause::critical("member_down", name, what, STATUS_COMMAND).after(STOPPED_DELAY)
 }
 

@@ -126,19 +126,13 @@ async fn open(core: &Core, peer: &Peer) -> Result<(Dialed, Dialed), HandshakeErr
     if *welcome.node != *peer.name {
         return Err(HandshakeError::Io(io::Error::other(format!("`{}` answers at {address}", welcome.node))));
     }
-    let visitor = PeerHello {
-        name: welcome.node.clone(),
-        generation: welcome.generation,
-        address,
-        version: welcome.version.clone(),
-    };
+    let version = welcome.version.clone();
+    let visitor = PeerHello { name: welcome.node.clone(), generation: welcome.generation, address, version };
     core.on_hello(&visitor, Instant::now()).map_err(HandshakeError::Rejected)?;
     let messages = handshake::dial_node(core, (&peer.name, address), Link::Messages, session).await?;
     if messages.welcome.generation != welcome.generation || messages.welcome.node != welcome.node {
-        return Err(HandshakeError::Rejected(Refusal(
-            Default::default(),
-            "it has restarted in the meantime".to_owned(),
-        )));
+        let refusal = Refusal(Default::default(), "it has restarted in the meantime".to_owned());
+        return Err(HandshakeError::Rejected(refusal));
     }
     core.hot.flood.set_supports_node_ids(peer.slot, messages.welcome.takes_ids);
     core.hot.with_queue(peer.slot, |queue| queue.resume(messages.welcome.received));
@@ -186,10 +180,8 @@ async fn read_control(core: &Core, peer: &Peer, mut reader: Reader) -> io::Resul
 pub(crate) fn apply_rows(core: &Core, peer: &Peer, rows: Rows) -> io::Result<()> {
     core.parts.counters.add(Metric::RowsReceived, rows.rows.len() as u64);
     if !rows.snapshot {
-        partitions::record_withdrawn_groups(
-            core,
-            rows.rows.iter().filter(|row| !row.present).map(|row| row.filter.as_str()),
-        );
+        let withdrawn = rows.rows.iter().filter(|row| !row.present).map(|row| row.filter.as_str());
+        partitions::record_withdrawn_groups(core, withdrawn);
     } else if rows.first {
         partitions::record_all_groups_withdrawn(core, peer);
     }

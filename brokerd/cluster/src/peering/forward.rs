@@ -14,6 +14,7 @@ use brokerd_base::router::{
 use proto::peer::frame::Body;
 use tokio::time::Instant;
 
+use super::{partition, probing};
 use crate::links::Writer;
 use crate::members::core::Core;
 use crate::members::partitions;
@@ -171,7 +172,7 @@ impl Forward for Core {
     }
 
     fn read_log(&self, node: NodeTag, after: mqtt::MessageId, filters: Vec<String>) -> Boxed<'_, LogRead> {
-        Box::pin(super::partition::read(self, node, after, filters))
+        Box::pin(partition::read(self, node, after, filters))
     }
 
     fn service(&self) -> Service {
@@ -235,12 +236,7 @@ pub(crate) async fn run(core: &Core) {
         let (gap, now) = (coalesce::flush_interval(core.hot.up_peers().len(), longest), Instant::now());
         if gap.is_zero() { gap } else { core.hot.next_aligned_wakeup(now, gap) - now }
     };
-    tokio::join!(
-        core.routes.run_flusher(pause),
-        run_barrier(core),
-        super::probing::run(core),
-        super::partition::run(core)
-    );
+    tokio::join!(core.routes.run_flusher(pause), run_barrier(core), probing::run(core), partition::run(core));
 }
 
 /// Settles tickets of the barrier when acknowledgements arrive or leases end.

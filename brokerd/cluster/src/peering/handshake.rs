@@ -3,6 +3,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use platform::simulation;
@@ -76,7 +77,7 @@ pub(crate) struct Dialed {
 }
 
 pub(crate) struct Admitted {
-    pub(crate) peer: std::sync::Arc<Peer>,
+    pub(crate) peer: Arc<Peer>,
     pub(crate) link: Link,
     pub(crate) generation: u64,
     /// The secret that the peer has proven.
@@ -270,23 +271,15 @@ fn authenticate(core: &Core, hello: &Hello, exporter: &[u8; 32], stamp: u64) -> 
     Ok(by)
 }
 
-async fn register_link(
-    core: &Core,
-    hello: &Hello,
-    from: IpAddr,
-) -> Result<Option<(std::sync::Arc<Peer>, LinkPermit)>, Refusal> {
+async fn register_link(core: &Core, hello: &Hello, from: IpAddr) -> Result<Option<(Arc<Peer>, LinkPermit)>, Refusal> {
     core.refuse_own_name(&hello.node)?;
     if !hello.to.is_empty() && hello.to != core.parts.identity.node {
         return Ok(None);
     }
     core.check_active()?;
     let address = address_of(hello, from)?;
-    let visitor = PeerHello {
-        name: hello.node.clone(),
-        generation: hello.generation,
-        address,
-        version: hello.version.chars().take(MAX_NAME).collect(),
-    };
+    let version = hello.version.chars().take(MAX_NAME).collect();
+    let visitor = PeerHello { name: hello.node.clone(), generation: hello.generation, address, version };
     if hello.link() == Link::Probe {
         core.refuse_same_name(&visitor, Instant::now())?;
         return Ok(None);

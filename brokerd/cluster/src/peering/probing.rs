@@ -22,11 +22,8 @@ const BATCH_DIVISOR: u32 = 20;
 pub(crate) async fn run(core: &Core) {
     loop {
         if let Some(probes) = core.probes.read().upgrade() {
-            probes.set_batch_delay(if coalesce::should_batch(core.hot.up_peers().len()) {
-                core.lease / BATCH_DIVISOR
-            } else {
-                Duration::ZERO
-            });
+            let is_batching = coalesce::should_batch(core.hot.up_peers().len());
+            probes.set_batch_delay(if is_batching { core.lease / BATCH_DIVISOR } else { Duration::ZERO });
         }
         let (now, peers) = (Instant::now(), core.all_peers());
         peers.iter().for_each(|peer| core.wake_if_silent(peer));
@@ -101,9 +98,8 @@ impl Core {
         if let Some(head) = &datagram.head {
             dial::on_lease_response(self, &peer, head);
         }
-        if let Some(Applied { version, .. }) =
-            datagram.applied.filter(|applied| applied.generation == self.generation())
-        {
+        let applied = datagram.applied.filter(|applied| applied.generation == self.generation());
+        if let Some(Applied { version, .. }) = applied {
             peer.lease_poll.lock().accepts_acks = true;
             serve::on_rows_ack(self, &peer, version);
         }

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use brokerd_base::metrics::Metric;
+use brokerd_base::registry::{ClusterRegistry, is_sent_once, is_will};
 use brokerd_base::router::OnDelivered;
 use parking_lot::Mutex;
 use proto::peer::forward_refused::Why;
@@ -273,7 +274,7 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
             Ok(message) if is_duplicate(core, &message, sent) => {}
             Ok(message) => {
                 let message = Arc::new(message);
-                if brokerd_base::registry::is_will(message.id) && !sent.only_groups && sent.hops == 0 {
+                if is_will(message.id) && !sent.only_groups && sent.hops == 0 {
                     core.hold_will(&message);
                 }
                 messages.push(Incoming { message, sent });
@@ -320,13 +321,9 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
 /// Whether this node has already seen a will (cluster-traps 13). The will's node may have seemed dead and sent it too.
 /// Deliveries for members of shared groups do not count.
 fn is_duplicate(core: &Core, message: &mqtt::Message, sent: &proto::peer::Message) -> bool {
-    let is_whole = brokerd_base::registry::is_sent_once(message.id) && !sent.only_groups && sent.hops == 0;
+    let is_whole = is_sent_once(message.id) && !sent.only_groups && sent.hops == 0;
     let claims = if is_whole { core.handlers.read().claims.upgrade() } else { None };
-    let Some(claims) =
-        claims.filter(|claims| !brokerd_base::registry::ClusterRegistry::is_first_copy(&**claims, message.id))
-    else {
-        return false;
-    };
+    let Some(claims) = claims.filter(|claims| !claims.is_first_copy(message.id)) else { return false };
     claims.local_sessions().filter(|_| core.is_replicated()).inspect(|owners| owners.repeated(message));
     true
 }

@@ -139,11 +139,8 @@ pub(super) struct Routes {
 
 impl Routes {
     pub(super) fn new() -> Self {
-        Self {
-            table: Mutex::new(LocalTable::new(LOG_BYTES)),
-            changed: Notify::new(),
-            flush_tx: watch::Sender::default(),
-        }
+        let table = Mutex::new(LocalTable::new(LOG_BYTES));
+        Self { table, changed: Notify::new(), flush_tx: watch::Sender::default() }
     }
 
     pub(super) fn change(&self, filter: &Arc<str>, present: bool) -> u64 {

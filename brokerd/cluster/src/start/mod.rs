@@ -28,6 +28,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::claims::{ClaimSettings, Claims};
+use super::discovery::LocalNode;
 use super::gossip::{Gossip, GossipError, GossipSettings};
 use super::monitor::{GossipPublisher, Monitor, Registry};
 use super::secret::Ring;
@@ -146,17 +147,15 @@ impl Cluster {
         let tally = SharedCounters::new(inputs.metrics.block());
         let replica = RetainedReplica::new(inputs.retained, parts.clock.clone(), tally);
         let core = Arc::new(Core::new(parts, replica, inputs.generation, address));
-        let claims = Claims::new(
-            ClaimSettings {
-                node: core.parts.identity.node.clone(),
-                claim_timeout: core.parts.settings.claim_timeout,
-                protocol: core.parts.settings.protocol,
-                clock: core.parts.clock.clone(),
-                counters: inputs.metrics.block(),
-                max_wills_bytes: core.parts.settings.max_wills_bytes,
-            },
-            Arc::new(ClaimLinks(Arc::downgrade(&core))),
-        );
+        let claim_settings = ClaimSettings {
+            node: core.parts.identity.node.clone(),
+            claim_timeout: core.parts.settings.claim_timeout,
+            protocol: core.parts.settings.protocol,
+            clock: core.parts.clock.clone(),
+            counters: inputs.metrics.block(),
+            max_wills_bytes: core.parts.settings.max_wills_bytes,
+        };
+        let claims = Claims::new(claim_settings, Arc::new(ClaimLinks(Arc::downgrade(&core))));
         core.handlers.write().claims = Arc::downgrade(&claims);
         let shared = Arc::new(Shared {
             core: core.clone(),
@@ -180,10 +179,9 @@ impl Cluster {
         tasks.spawn(brokerd_base::boxed(retained::run(core.clone())));
         if !core.parts.has_replicas {
             // With replicas, the node has to give up its sessions first.
-            tasks.spawn(brokerd_base::boxed(join_and_leave::restart_when_outdated(
-                Arc::downgrade(&shared),
-                core.superseded_tx.subscribe(),
-            )));
+            let restarts =
+                join_and_leave::restart_when_outdated(Arc::downgrade(&shared), core.superseded_tx.subscribe());
+            tasks.spawn(brokerd_base::boxed(restarts));
         }
         tasks.spawn(brokerd_base::boxed(async move { forward::run(&core).await }));
         drop(tasks);
@@ -387,39 +385,33 @@ impl Shared {
         let core = &self.core;
         let own = core.local.lock().clone();
         let identity = &core.parts.identity;
-        let found_as = discovery::LocalNode {
-            cluster: identity.cluster.clone(),
-            node: identity.node.clone(),
-            address: own.address,
-        };
+        let found_as =
+            LocalNode { cluster: identity.cluster.clone(), node: identity.node.clone(), address: own.address };
         let discovery = discovery::from_config(&core.parts.settings.discovery, &found_as);
         // A node whose only seed is itself has no peer to wait for.
         let looked_for = [&seeds[..], peers].concat();
         let has_seeds = discovery.is_some() || looked_for.iter().any(|seed| *seed != own.address.to_string());
-        let gossip = Arc::new(
-            Gossip::start(GossipSettings {
-                cluster: core.parts.identity.cluster.clone(),
-                node: core.parts.identity.node.clone(),
-                generation: own.generation,
-                advertise: own.address,
-                seeds: looked_for.clone(),
-                discovery,
-                interval: core.parts.settings.gossip_interval,
-                ring: core.parts.identity.watch_ring(),
-                protocol: core.parts.settings.protocol,
-                socket,
-                version: core.parts.version.clone(),
-                counters: self.metrics.block(),
-                metrics: self.metrics.clone(),
-                keys: self.gossip_keys.clone(),
-            })
-            .await?,
-        );
+        let settings = GossipSettings {
+            cluster: core.parts.identity.cluster.clone(),
+            node: core.parts.identity.node.clone(),
+            generation: own.generation,
+            advertise: own.address,
+            seeds: looked_for.clone(),
+            discovery,
+            interval: core.parts.settings.gossip_interval,
+            ring: core.parts.identity.watch_ring(),
+            protocol: core.parts.settings.protocol,
+            socket,
+            version: core.parts.version.clone(),
+            counters: self.metrics.block(),
+            metrics: self.metrics.clone(),
+            keys: self.gossip_keys.clone(),
+        };
+        let gossip = Arc::new(Gossip::start(settings).await?);
         *core.probes.write() = Arc::downgrade(gossip.probes());
         let probed = Arc::downgrade(core);
-        gossip
-            .probes()
-            .set_handler(Box::new(move |bytes| probed.upgrade().is_none_or(|core| core.receive_probe(bytes))));
+        let on_probe = move |bytes: &[u8]| probed.upgrade().is_none_or(|core| core.receive_probe(bytes));
+        gossip.probes().set_handler(Box::new(on_probe));
         let (known_peers, known_peers_rx) = KnownPeers::new();
         let monitor = Monitor {
             core: core.clone(),
@@ -441,11 +433,8 @@ impl Shared {
         let remember = self.remember_peers.clone();
         tasks.spawn(brokerd_base::boxed(known_addresses::persist(known_peers_rx, move |peers| remember(peers))));
         tasks.spawn(brokerd_base::boxed(monitor.run()));
-        tasks.spawn(brokerd_base::boxed(join_and_leave::probe_seeds(
-            Arc::downgrade(self),
-            looked_for,
-            gossip.search_status(),
-        )));
+        let probing = join_and_leave::probe_seeds(Arc::downgrade(self), looked_for, gossip.search_status());
+        tasks.spawn(brokerd_base::boxed(probing));
         let (watched, failed_tx) = (gossip.clone(), self.failed_tx.clone());
         tasks.spawn(brokerd_base::boxed(async move {
             let why = watched.failed().await;

@@ -298,11 +298,8 @@ impl Engine {
     }
 
     /// Grants an offered id, unless another claim may have come first.
-    pub(super) fn reassign(
-        &mut self,
-        claimant: &str,
-        Owned { client_id, epoch: known, holder }: Owned,
-    ) -> Option<Epoch> {
+    pub(super) fn reassign(&mut self, claimant: &str, owned: Owned) -> Option<Epoch> {
+        let Owned { client_id, epoch: known, holder } = owned;
         let last =
             self.rows.get(&client_id).map_or(Epoch(0), |(_, row)| row.epoch).max(self.ended.last_epoch(&client_id));
         let claim = Claim {

@@ -92,16 +92,8 @@ pub(crate) async fn round(core: &Core, peer: &Peer) -> Result<(), RoundError> {
         BUCKETS => own.differing(&state.buckets),
         _ => return Err(RoundError::Invalid),
     };
-    let mut round = Round {
-        core,
-        peer,
-        replica,
-        state: &state,
-        first_missing: serial.saturating_add(1),
-        refused: 0,
-        is_full: false,
-        wasted: 0,
-    };
+    let first_missing = serial.saturating_add(1);
+    let mut round = Round { core, peer, replica, state: &state, first_missing, refused: 0, is_full: false, wasted: 0 };
     // On first contact, fetch all deletions. Another node may still send an older message.
     let deletions = if is_first { Buckets::all() } else { differing.clone() };
     round.sync_deletions(&deletions).await?;
