@@ -68,8 +68,8 @@ pub enum Exception {
     FencedWithoutReplica,
     /// topics.md: "The message survives a restart unless `persistence.backend` is `memory`."
     DelayedInMemory,
-    /// topics.md: "QoS 2 messages that were already sent stay with the member, to avoid duplicates. They are lost if its
-    /// session ends."
+    /// topics.md: "QoS 2 messages that were already sent stay with the member, to avoid duplicates. These QoS 2
+    /// messages are lost if the member's session ends."
     SentToEndedMember,
     /// delivery.md: "A PUBACK for a retained message means that every live node has it."
     RetainedOnDeadNode,
