@@ -64,7 +64,7 @@ pub enum Exception {
     SessionOnBothSides,
     /// delivery.md: "Its clean sessions miss the messages of the majority."
     IsolatedCleanSession,
-    /// delivery.md: "With `memory`, a node is fenced while it has no replica"
+    /// delivery.md: "The majority removes a node whose sessions are in memory and have no replica"
     FencedWithoutReplica,
     /// topics.md: "The message survives a restart unless `persistence.backend` is `memory`."
     DelayedInMemory,
@@ -102,7 +102,8 @@ pub enum Exception {
     RestoredInFlight,
     /// delivery.md: "Shared subscriptions have no order guarantee"
     SharedOrder,
-    /// delivery.md: "A publisher that changes nodes keeps this order for sure only if it waits for its acknowledgements first."
+    /// delivery.md: "If a publisher changes nodes, this order is guaranteed only if it waits for all
+    /// acknowledgements before it reconnects."
     PublisherMoved,
     /// delivery.md: "After a client moves to another node, redelivered messages may arrive after newer ones."
     Redelivered,
