@@ -102,7 +102,7 @@ async fn dashboard_link_logs_in_once() {
 }
 
 #[tokio::test]
-async fn logout_ends_one_link() {
+async fn logout_ends_only_its_own_session() {
     let (node, _) = single_node().await;
     let open = async || {
         let printed = node.ctl().run(&["dashboard"]).await.ok();

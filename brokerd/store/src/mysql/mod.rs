@@ -113,7 +113,7 @@ impl Server for Mysql {
     const NAME: &'static str = "mysql";
     const IDENTITY_QUERY: &'static str =
         "SELECT CONCAT(@@hostname, ':', @@port, ':', @@server_id), @@global.read_only IN ('0', 'OFF')";
-    const RAISE_SID: &'static [&'static str] = &[
+    const ADVANCE_LAST_SID: &'static [&'static str] = &[
         "INSERT INTO brokerd_session (sid, client, client_id, epoch, node) VALUES \
          ({now} * 1000, UNHEX(REPEAT('00', 32)), '', 0, '')",
         "DELETE FROM brokerd_session WHERE client = UNHEX(REPEAT('00', 32))",

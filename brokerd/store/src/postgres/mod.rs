@@ -104,7 +104,7 @@ impl Server for Postgres {
     const NAME: &'static str = "postgres";
     const IDENTITY_QUERY: &'static str = "SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, \
                                (current_setting('transaction_read_only') = 'off')::int";
-    const RAISE_SID: &'static [&'static str] = &[
+    const ADVANCE_LAST_SID: &'static [&'static str] = &[
         "SELECT pg_advisory_xact_lock(7093864114)",
         "SELECT CASE WHEN has_sequence_privilege(number, 'UPDATE') THEN \
          setval(number, GREATEST(nextval(number), (extract(epoch FROM clock_timestamp()) * 1000000)::bigint)) END \

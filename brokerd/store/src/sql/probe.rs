@@ -57,7 +57,7 @@ impl<S: Server> Sql<S> {
     /// sessions.
     pub(super) fn raise_sid_statements(&self, server: Option<&Value>) -> impl Iterator<Item = Statement> {
         let is_raised = self.raised_on.lock().as_ref() == server;
-        S::RAISE_SID.iter().filter(move |_| !is_raised).map(|text| Statement::Text(text, Vec::new()))
+        S::ADVANCE_LAST_SID.iter().filter(move |_| !is_raised).map(|text| Statement::Text(text, Vec::new()))
     }
 
     /// Records that the sequence was raised at this server.

@@ -51,7 +51,7 @@ pub(crate) trait Server: std::fmt::Debug + Send + Sync + 'static {
     const IDENTITY_QUERY: &'static str;
     /// Raises the next session id above the clock in microseconds, within a transaction. A new primary may not know the
     /// last ids.
-    const RAISE_SID: &'static [&'static str];
+    const ADVANCE_LAST_SID: &'static [&'static str];
     /// Returns a row for each setting that may cause the loss of acknowledged changes.
     const UNSAFE_SETTINGS: &'static str;
     /// Waits until no other node is creating tables.

@@ -151,6 +151,6 @@ impl Workers {
     pub async fn evict(&self) {
         self.call_all(Shard::close_all).await;
         self.quiesce().await;
-        self.call_all(Shard::evict).await;
+        self.call_all(Shard::evict_sessions).await;
     }
 }

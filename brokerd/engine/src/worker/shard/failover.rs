@@ -144,7 +144,7 @@ impl Shard {
         self.schedule_failure_events(connected);
         let Some(origins) = origins else { return };
         self.outbox_receipts.retain_watermarks(origins, self.receiver_id(), &mut self.journal.ops);
-        self.outbox_receipts.retain_receipts(origins, &mut self.journal.ops);
+        self.outbox_receipts.prune_by_origin(origins, &mut self.journal.ops);
         self.flush_soon();
     }
 
@@ -154,7 +154,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn evict(&mut self) {
+    pub(crate) fn evict_sessions(&mut self) {
         self.submit();
         for slot in self.sessions.slots_where(|entry| entry.sid().is_some()) {
             if let Some((client_id, _)) = self.evict_session(slot) {

@@ -61,7 +61,7 @@ impl OutboxReceipts {
         ops.push(Op::PutNote(Box::new(Note::Receipt(id, group))));
     }
 
-    pub(crate) fn retain_receipts(&mut self, origins: &[u64], ops: &mut Vec<Op>) {
+    pub(crate) fn prune_by_origin(&mut self, origins: &[u64], ops: &mut Vec<Op>) {
         ops.extend(self.receipts.extract_if(.., |((origin, _), ..)| !origins.contains(origin)).map(delete_receipt_op));
     }
 
