@@ -7,11 +7,11 @@ use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use serde::Serialize;
 
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::args::{Format, duration};
 use crate::failure::Failure;
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 use crate::time::{millis, rfc3339};
 
@@ -68,7 +68,7 @@ pub(crate) struct LogLevel {
 #[derive(Debug, Args)]
 #[group(id = "whose", multiple = false)]
 pub(crate) struct LogTarget {
-    /// Log one module, such as cluster or worker::connect (see docs/contributing/modules.md).
+    /// Log one module, such as cluster or worker::transfer (see docs/contributing/modules.md).
     /// The module `clients` logs connects and disconnects
     #[arg(long = "module", alias = "room", value_name = "MODULE", requires = "level")]
     room: Option<String>,
@@ -84,7 +84,7 @@ pub(crate) struct LogTarget {
 }
 
 impl Log {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let filter = match self {
             Self::Level | Self::PrimaryLevel { level: None } => String::new(),
             Self::SetLevel { level } | Self::PrimaryLevel { level: Some(level) } if level.trim().is_empty() => {
@@ -154,7 +154,7 @@ fn overrides(answers: &[(String, Answer)]) -> BTreeSet<(String, String)> {
 }
 
 impl LogLevel {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let LogTarget { room, client, user, address } = self.whose;
         let of = [("client", client), ("user", user), ("address", address)];
         let of = of.into_iter().find_map(|(kind, value)| Some((kind, value?))).unwrap_or_default();
@@ -170,11 +170,11 @@ impl LogLevel {
         let subject = format!("{} `{}`", order.kind, order.value);
         // Nodes answer with what they still log, so only a comparison shows whether `off` has ended anything.
         let before = if order.level == "off" && !order.kind.is_empty() {
-            Some(overrides(&api.ask_all(Scope::Cluster, Question::LogMore(LogOrder::default())).await?.answers))
+            Some(overrides(&api.ask_all(QueryScope::Cluster, Question::LogMore(LogOrder::default())).await?.answers))
         } else {
             None
         };
-        let mut gathered = api.ask_all(Scope::Cluster, Question::LogMore(order)).await?;
+        let mut gathered = api.ask_all(QueryScope::Cluster, Question::LogMore(order)).await?;
         if gathered.unresponsive_nodes().is_empty()
             && before.is_some_and(|before| before.is_subset(&overrides(&gathered.answers)))
         {
