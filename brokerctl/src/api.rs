@@ -25,7 +25,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 use tower::service_fn;
 
-use crate::args::Global;
+use crate::args::GlobalArgs;
 use crate::encrypted;
 use crate::failure::Failure;
 use crate::text::printable;
@@ -49,14 +49,14 @@ pub(crate) struct Api {
 
 /// The nodes that answer a question, unless `--node` names one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scope {
+pub(crate) enum QueryScope {
     Cluster,
     /// The node we are connected to.
     Local,
 }
 
 impl Api {
-    pub(crate) async fn connect(global: &Global) -> Result<Self, Failure> {
+    pub(crate) async fn connect(global: &GlobalArgs) -> Result<Self, Failure> {
         let endpoint = match &global.endpoint {
             Some(endpoint) => endpoint.clone(),
             None => default_endpoint()?,
@@ -82,13 +82,18 @@ impl Api {
     }
 
     /// Asks a question. `limit` applies to lists; 0 means no limit.
-    pub(crate) async fn ask(&mut self, scope: Scope, question: Question, limit: u64) -> Result<Answers, Failure> {
+    pub(crate) async fn ask(
+        &mut self,
+        scope: QueryScope,
+        question: Question,
+        limit: u64,
+    ) -> Result<AnswerStream, Failure> {
         let node = self.node.clone().unwrap_or_default();
         // The broker must report an unresponsive node before our own timeout ends.
         let patience = self.timeout.mul_f32(0.8);
         let request = AskRequest {
             question: Some(NodeQuestion { question: Some(question) }),
-            here: node.is_empty() && scope == Scope::Local,
+            here: node.is_empty() && scope == QueryScope::Local,
             node,
             limit,
             timeout_ms: u32::try_from(patience.as_millis()).unwrap_or(u32::MAX).max(1),
@@ -96,7 +101,7 @@ impl Api {
         let request = self.with_token(request);
         let response = timeout_at(self.deadline, self.client.ask(request)).await;
         let stream = response.map_err(|_| timed_out(&self.endpoint, self.timeout))??.into_inner();
-        Ok(Answers { stream, endpoint: self.endpoint.clone(), timeout: self.timeout, summary: None })
+        Ok(AnswerStream { stream, endpoint: self.endpoint.clone(), timeout: self.timeout, summary: None })
     }
 
     /// Queries `node`, else the node of `--node`, else the connected one. `None` if its version does not support the
@@ -119,7 +124,7 @@ impl Api {
     }
 
     /// Collects all answers to a question. Use it for small answers only.
-    pub(crate) async fn ask_all(&mut self, scope: Scope, question: Question) -> Result<GatheredAnswers, Failure> {
+    pub(crate) async fn ask_all(&mut self, scope: QueryScope, question: Question) -> Result<GatheredAnswers, Failure> {
         let mut answers = self.ask(scope, question, 0).await?;
         let mut gathered = Vec::new();
         while let Some((node, answer)) = answers.next().await? {
@@ -130,27 +135,31 @@ impl Api {
     }
 
     /// Like [`Self::ask_all`], with the full timeout again.
-    pub(crate) async fn ask_again(&mut self, scope: Scope, question: Question) -> Result<GatheredAnswers, Failure> {
+    pub(crate) async fn ask_all_with_new_timeout(
+        &mut self,
+        scope: QueryScope,
+        question: Question,
+    ) -> Result<GatheredAnswers, Failure> {
         self.deadline = Instant::now() + self.timeout;
         self.ask_all(scope, question).await
     }
 
-    /// Like [`Self::ask_again`], with `node` in the place of `--node`.
+    /// Like [`Self::ask_all_with_new_timeout`], with `node` in the place of `--node`.
     pub(crate) async fn ask_with_target_node(
         &mut self,
         node: Option<String>,
-        scope: Scope,
+        scope: QueryScope,
         question: Question,
     ) -> Result<GatheredAnswers, Failure> {
         let named = self.set_target_node(node);
-        let gathered = self.ask_again(scope, question).await;
+        let gathered = self.ask_all_with_new_timeout(scope, question).await;
         self.set_target_node(named);
         gathered
     }
 
     /// Asks one node, with the full timeout again, and returns all pages of its answer.
     pub(crate) async fn ask_all_pages(&mut self, node: &str, question: Question) -> Result<Vec<Answer>, Failure> {
-        let mut gathered = self.ask_with_target_node(Some(node.to_owned()), Scope::Local, question).await?;
+        let mut gathered = self.ask_with_target_node(Some(node.to_owned()), QueryScope::Local, question).await?;
         let answers = std::mem::take(&mut gathered.answers);
         gathered.ensure_complete()?;
         Ok(answers.into_iter().map(|(_, answer)| answer).collect())
@@ -162,7 +171,7 @@ impl Api {
 
     /// Asks the connected node, regardless of `--node`.
     pub(crate) async fn ask_local(&mut self, question: Question) -> Result<Answer, Failure> {
-        self.ask_with_target_node(None, Scope::Local, question).await?.into_answer()
+        self.ask_with_target_node(None, QueryScope::Local, question).await?.into_answer()
     }
 
     pub(crate) fn lower_timeout(&mut self, patience: Duration) {
@@ -281,14 +290,14 @@ fn print_down_nodes(summary: &Summary, err: &mut dyn Write) -> Result<(), Failur
     }
 }
 
-pub(crate) struct Answers {
+pub(crate) struct AnswerStream {
     stream: Streaming<AskPart>,
     endpoint: Endpoint,
     timeout: Duration,
     summary: Option<Summary>,
 }
 
-impl Answers {
+impl AnswerStream {
     pub(crate) async fn next(&mut self) -> Result<Option<(String, NodeAnswer)>, Failure> {
         loop {
             match with_timeout(&self.endpoint, self.timeout, self.stream.message()).await?? {
@@ -407,7 +416,7 @@ async fn open_channel(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'stat
 
 /// The token for a TCP endpoint. If no file was named and the default one does not exist, the broker decides whether it
 /// needs a token.
-fn load_token(endpoint: &Endpoint, global: &Global) -> Result<Option<MetadataValue<Ascii>>, Failure> {
+fn load_token(endpoint: &Endpoint, global: &GlobalArgs) -> Result<Option<MetadataValue<Ascii>>, Failure> {
     let port = match endpoint {
         Endpoint::Unix(_) => return Ok(None),
         Endpoint::Tcp(address) => address.port(),

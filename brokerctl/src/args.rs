@@ -10,7 +10,7 @@ use proto::endpoint::Endpoint;
 /// The options of every command. They can stand before or after it.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "General options")]
-pub(crate) struct Global {
+pub(crate) struct GlobalArgs {
     /// Address of the broker [default: the current user's local broker]
     #[arg(long, global = true, env = "BROKERCTL_ENDPOINT", value_name = "unix:PATH|HOST:PORT|tls:HOST:PORT", value_parser = parse_endpoint)]
     pub(crate) endpoint: Option<Endpoint>,
@@ -46,7 +46,7 @@ pub(crate) struct Global {
     pub(crate) ca_file: Option<PathBuf>,
 }
 
-impl Global {
+impl GlobalArgs {
     /// Applies flags that stand for others, such as `--json`.
     pub(crate) fn normalized(self) -> Self {
         let output = if self.json || self.asked == Output::Json { Format::Json } else { Format::Table };

@@ -9,9 +9,9 @@ use proto::admin::node_question::Question;
 use proto::admin::{Drain, DrainOrder, Nothing, Sight, Silent};
 use serde::Serialize;
 
-use crate::api::{self, Api, GatheredAnswers, Scope};
+use crate::api::{self, Api, GatheredAnswers, QueryScope};
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Polls between two lines of progress.
@@ -45,7 +45,7 @@ impl NodeReports {
     }
 
     /// Nodes other than `from` that accept clients. Only those named in `to`, if there are any.
-    pub(crate) fn others(&self, from: &str, to: &[String]) -> Result<Vec<&(String, Sight)>, Failure> {
+    pub(crate) fn target_nodes(&self, from: &str, to: &[String]) -> Result<Vec<&(String, Sight)>, Failure> {
         let takes = |(name, sight): &&(String, Sight)| name != from && accepts_clients(sight);
         if to.is_empty() {
             return Ok(self.nodes.iter().filter(takes).collect());
@@ -141,7 +141,7 @@ pub(crate) async fn send_order(api: &mut Api, node: &str, order: DrainOrder) -> 
 }
 
 /// Prints the progress until a node has no clients. If the wait is interrupted, the node continues its drain.
-pub(crate) async fn wait(session: &mut Session<'_>, api: &mut Api, node: &str) -> Result<Drain, Failure> {
+pub(crate) async fn wait(session: &mut CommandContext<'_>, api: &mut Api, node: &str) -> Result<Drain, Failure> {
     let status = || DrainOrder { what: What::Status.into(), ..DrainOrder::default() };
     let mut looks = 0_u32;
     loop {
@@ -164,7 +164,7 @@ pub(crate) async fn wait(session: &mut Session<'_>, api: &mut Api, node: &str) -
     }
 }
 
-pub(crate) fn target_node(session: &Session<'_>, sights: &NodeReports) -> String {
+pub(crate) fn target_node(session: &CommandContext<'_>, sights: &NodeReports) -> String {
     session.global.node.clone().unwrap_or_else(|| sights.local.clone())
 }
 
@@ -178,7 +178,7 @@ impl Api {
 
     /// Asks all members, regardless of `--node`.
     pub(crate) async fn gather_from_all(&mut self, question: Question) -> Result<GatheredAnswers, Failure> {
-        self.ask_with_target_node(None, Scope::Cluster, question).await
+        self.ask_with_target_node(None, QueryScope::Cluster, question).await
     }
 }
 

@@ -29,7 +29,7 @@ use clap::CommandFactory;
 
 use command::Args;
 use failure::Failure;
-use session::Session;
+use session::CommandContext;
 
 pub struct Streams<'a> {
     /// Data.
@@ -73,7 +73,7 @@ async fn run_command(args: Vec<OsString>, streams: &mut Streams<'_>) -> u8 {
     };
     let is_terminal = streams.is_terminal;
     let global = global.normalized();
-    let mut session = Session { global, out: &mut *streams.out, err: &mut *streams.err, is_terminal };
+    let mut session = CommandContext { global, out: &mut *streams.out, err: &mut *streams.err, is_terminal };
     let done = if session.global.csv && !command.has_rows() {
         Err(Failure::Usage("`-o csv` is for lists only: use `-o json`".into()))
     } else {

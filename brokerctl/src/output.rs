@@ -16,7 +16,7 @@ pub(crate) fn paragraph(out: &mut dyn Write, text: &str) -> Result<(), Failure> 
     Ok(wrapped(&printable(text), 80).into_iter().try_for_each(|line| writeln!(out, "{line}"))?)
 }
 
-pub(crate) fn pairs<'a>(
+pub(crate) fn print_key_values<'a>(
     out: &mut dyn Write,
     pairs: impl IntoIterator<Item = (&'a str, String)>,
 ) -> Result<(), Failure> {

@@ -3,16 +3,16 @@ use std::io::Write;
 use proto::admin::node_question::Question;
 use serde::Serialize;
 
-use crate::api::{Api, GatheredAnswers, Scope};
-use crate::args::{Format, Global};
+use crate::api::{Api, GatheredAnswers, QueryScope};
+use crate::args::{Format, GlobalArgs};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::table::{self, Layout};
 use crate::terminal;
 
 /// What every command gets: the general options, and where its output goes.
-pub(crate) struct Session<'a> {
-    pub(crate) global: Global,
+pub(crate) struct CommandContext<'a> {
+    pub(crate) global: GlobalArgs,
     /// Data.
     pub(crate) out: &'a mut dyn Write,
     /// Messages.
@@ -20,10 +20,10 @@ pub(crate) struct Session<'a> {
     pub(crate) is_terminal: bool,
 }
 
-impl Session<'_> {
+impl CommandContext<'_> {
     /// Connects and asks all nodes, or the one of `--node`. For commands with a single, small question.
     pub(crate) async fn ask_cluster(&self, question: Question) -> Result<GatheredAnswers, Failure> {
-        Api::connect(&self.global).await?.ask_all(Scope::Cluster, question).await
+        Api::connect(&self.global).await?.ask_all(QueryScope::Cluster, question).await
     }
 
     /// Fails with this message if `--node` is given.

@@ -4,7 +4,7 @@ pub(crate) use proto::time::rfc3339;
 
 /// Parses a date or time in UTC, such as 2030-01-31, 2030-01-31T18:00Z or 2030-01-31T18:00:00Z. Returns milliseconds
 /// since 1970.
-pub(crate) fn date(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_date(text: &str) -> Result<u64, String> {
     let (day, time) = text.split_once('T').unwrap_or((text, "00:00Z"));
     let time = time.strip_suffix('Z').map(|time| if time.len() == 5 { format!("{time}:00") } else { time.to_owned() });
     let whole = time.map(|time| format!("{day}T{time}.000Z")).unwrap_or_default();
@@ -60,13 +60,13 @@ mod tests {
 
     #[test]
     fn invalid_dates_are_rejected() {
-        assert_eq!(date("2000-03-01"), Ok(951_868_800_000));
-        assert_eq!(date("2023-05-22T06:20Z"), Ok(1_684_736_400_000));
-        assert_eq!(date("2023-05-22T06:20:35Z"), Ok(1_684_736_435_000));
+        assert_eq!(parse_date("2000-03-01"), Ok(951_868_800_000));
+        assert_eq!(parse_date("2023-05-22T06:20Z"), Ok(1_684_736_400_000));
+        assert_eq!(parse_date("2023-05-22T06:20:35Z"), Ok(1_684_736_435_000));
         for wrong in
             ["", "2023-02-29", "2023-5-22", "2023-05-22T06:20", "2023-05-22T24:00Z", "tomorrow", "1969-12-31", "9999"]
         {
-            assert!(date(wrong).is_err(), "{wrong}");
+            assert!(parse_date(wrong).is_err(), "{wrong}");
         }
     }
 

@@ -121,7 +121,7 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
         // The drain ends by itself when it stalls.
         tokio::select! {
             () = broker.drain_before_stop(config.node.drain_on_stop) => {}
-            () = manager.extend_stop(async || format!("stopping: {} sessions left", broker.workers().count().await.total)) => {}
+            () = manager.extend_stop_timeout(async || format!("stopping: {} sessions left", broker.workers().count().await.total)) => {}
         }
     }
     broker.stop().await;
@@ -131,7 +131,7 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
 async fn reload_on_trigger(broker: &Broker, mut triggers: Triggers, manager: &Manager) {
     let mut failures = 0_u32;
     loop {
-        triggers.next(failures, || broker.running().map(|it| it.reloaded_files()).unwrap_or_default()).await;
+        triggers.next(failures, || broker.running_config().map(|it| it.reloaded_files()).unwrap_or_default()).await;
         manager.reloading();
         let is_reloaded = broker.reload().await.is_ok();
         failures = if is_reloaded { 0 } else { failures.saturating_add(1) };
@@ -144,7 +144,7 @@ async fn reload_on_trigger(broker: &Broker, mut triggers: Triggers, manager: &Ma
 
 async fn watch_secret_files(broker: &Broker, mut files: WatchedFiles) {
     loop {
-        files.changed(|| broker.running().map(|it| it.secret_files()).unwrap_or_default()).await;
+        files.changed(|| broker.running_config().map(|it| it.secret_files()).unwrap_or_default()).await;
         broker.reload_secret_files().await;
     }
 }
@@ -167,7 +167,7 @@ fn print_startup_lines(config: &Config, broker: &Broker) {
     let (version, node) = (broker::VERSION, &config.node);
     print_line(format_args!("brokerd {version} is node {}, data in {}", node.name, node.data_dir.display()));
     print_line(format_args!("admin listening on {}", broker.admin_endpoint()));
-    for (name, listen) in ["health", "http"].into_iter().zip(broker.http_listens()) {
+    for (name, listen) in ["health", "http"].into_iter().zip(broker.http_addresses()) {
         if let Some(listen) = listen {
             print_line(format_args!("{name} listening on {}", listen.in_full()));
         }

@@ -1,8 +1,8 @@
 //! Packets that a broker must refuse, with the expected reason codes. Tests the codec's validation from outside.
 
 use crate::packet::{
-    self, Connect, Version, acknowledge, binary, frame, property_byte, property_text, property_u16, property_u32,
-    string, user_property, with_length,
+    self, Connect, Version, acknowledge, binary, frame, length_prefixed, property_byte, property_text, property_u16,
+    property_u32, string, user_property,
 };
 
 #[derive(Clone, Debug)]
@@ -214,7 +214,7 @@ fn add_utf8_cases(table: &mut Cases) {
 }
 
 fn add_publish_property_cases(table: &mut Cases) {
-    let publish = |properties: &[u8]| frame(0x30, &[&string("a")[..], &with_length(properties), b"x"].concat());
+    let publish = |properties: &[u8]| frame(0x30, &[&string("a")[..], &length_prefixed(properties), b"x"].concat());
     let twice = |property: Vec<u8>| publish(&property.repeat(2));
     let cases: Vec<(&str, Vec<u8>, &[u8])> = vec![
         ("payload format 2", publish(&property_byte(0x01, 2)), MALFORMED_OR_PROTOCOL_ERROR),
@@ -247,13 +247,13 @@ fn add_publish_property_cases(table: &mut Cases) {
     for (what, bytes, reasons) in cases {
         table.add(&format!("PUBLISH with {what}"), bytes, reasons);
     }
-    let unknown_alias = [&string("")[..], &with_length(&property_u16(0x23, 3))].concat();
+    let unknown_alias = [&string("")[..], &length_prefixed(&property_u16(0x23, 3))].concat();
     table.add("PUBLISH with an alias never set", frame(0x30, &unknown_alias), MALFORMED_OR_PROTOCOL_ERROR);
 }
 
 fn add_other_property_cases(table: &mut Cases) {
     let subscribe =
-        |properties: &[u8]| frame(0x82, &[&[0, 1][..], &with_length(properties), &[0, 1, b'a', 0]].concat());
+        |properties: &[u8]| frame(0x82, &[&[0, 1][..], &length_prefixed(properties), &[0, 1, b'a', 0]].concat());
     table.add("SUBSCRIBE with subscription identifier 0", subscribe(&[0x0b, 0]), MALFORMED_OR_PROTOCOL_ERROR);
     table.add(
         "SUBSCRIBE with two subscription identifiers",
@@ -261,7 +261,7 @@ fn add_other_property_cases(table: &mut Cases) {
         MALFORMED_OR_PROTOCOL_ERROR,
     );
     table.add("SUBSCRIBE with a property of PUBLISH", subscribe(&property_byte(0x01, 1)), MALFORMED_OR_PROTOCOL_ERROR);
-    let disconnect = |properties: &[u8]| frame(0xe0, &[&[0][..], &with_length(properties)].concat());
+    let disconnect = |properties: &[u8]| frame(0xe0, &[&[0][..], &length_prefixed(properties)].concat());
     table.add(
         "DISCONNECT with session expiry twice",
         disconnect(&property_u32(0x11, 0).repeat(2)),
@@ -273,7 +273,7 @@ fn add_other_property_cases(table: &mut Cases) {
 }
 
 fn auth(code: u8) -> Vec<u8> {
-    frame(0xf0, &[&[code][..], &with_length(&property_text(0x15, "m"))].concat())
+    frame(0xf0, &[&[code][..], &length_prefixed(&property_text(0x15, "m"))].concat())
 }
 
 fn add_reason_code_cases(table: &mut Cases) {

@@ -45,7 +45,7 @@ impl MockBroker {
     /// Waits for the next CONNECT, and answers it with a CONNACK of 5.0 with these properties.
     pub async fn accept(&self, properties: &[u8]) -> BridgeConn {
         let mut visit = self.read_connect().await;
-        visit.send(&packet::frame(0x20, &[&[0, 0][..], &packet::with_length(properties)].concat())).await;
+        visit.send(&packet::frame(0x20, &[&[0, 0][..], &packet::length_prefixed(properties)].concat())).await;
         visit
     }
 

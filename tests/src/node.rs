@@ -77,7 +77,7 @@ impl NodeOptions {
 
     /// Makes the node use this wall clock instead of the machine's.
     #[must_use]
-    pub fn clock(mut self, clock: &Clock) -> Self {
+    pub fn with_clock(mut self, clock: &Clock) -> Self {
         self.environment.extend(clock.environment());
         self
     }
@@ -313,16 +313,16 @@ impl Node {
 
     #[must_use]
     pub fn rss(&self) -> usize {
-        self.memory("VmRSS:")
+        self.proc_status_bytes("VmRSS:")
     }
 
     /// Resident bytes without file-backed pages, which the kernel maps and evicts unpredictably.
     #[must_use]
     pub fn anon_rss(&self) -> usize {
-        self.memory("RssAnon:")
+        self.proc_status_bytes("RssAnon:")
     }
 
-    fn memory(&self, field: &str) -> usize {
+    fn proc_status_bytes(&self, field: &str) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("a running node");
         let line = status.lines().find(|line| line.starts_with(field)).expect(field);
         let kibibytes = line.split_whitespace().nth(1).and_then(|number| number.parse::<usize>().ok());

@@ -11,7 +11,7 @@ use crate::wait::within;
 
 /// Runs `tests/npm/<script>`, and prints its output if it fails.
 pub async fn run(script: &str, arguments: &[&str]) {
-    run_within(Duration::from_secs(60), script, arguments).await;
+    run_with_timeout(Duration::from_secs(60), script, arguments).await;
 }
 
 /// Like [`run`], for a script that drives Chromium. Each step has its own timeout, so the limit here only ends a hung
@@ -20,10 +20,10 @@ pub async fn run_browser(script: &str, arguments: &[&str]) {
     if !Path::new(&std::env::var("CHROMIUM").unwrap_or_else(|_| "/usr/bin/chromium".to_owned())).exists() {
         return println!("SKIPPED: Chromium is missing");
     }
-    run_within(Duration::from_secs(600), script, arguments).await;
+    run_with_timeout(Duration::from_secs(600), script, arguments).await;
 }
 
-async fn run_within(patience: Duration, script: &str, arguments: &[&str]) {
+async fn run_with_timeout(patience: Duration, script: &str, arguments: &[&str]) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("npm").join(script);
     // `tests/run` installs the packages here, outside the script's ancestors, so Node.js needs `NODE_PATH`.
     let modules = binaries::directory().join("../tests-npm/node_modules");

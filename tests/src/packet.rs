@@ -119,12 +119,12 @@ impl Connect {
         body.extend([level, self.flags()]);
         body.extend(self.keep_alive.to_be_bytes());
         if self.version.has_properties() {
-            body.extend(with_length(&self.properties));
+            body.extend(length_prefixed(&self.properties));
         }
         body.extend(string(&self.client_id));
         if let Some(will) = &self.will {
             if self.version.has_properties() {
-                body.extend(with_length(&will.properties));
+                body.extend(length_prefixed(&will.properties));
             }
             body.extend(string(&will.topic));
             body.extend(binary(&will.payload));
@@ -181,7 +181,7 @@ impl<'a> PublishOut<'a> {
             body.extend(self.id.to_be_bytes());
         }
         if version.has_properties() {
-            body.extend(with_length(&self.properties));
+            body.extend(length_prefixed(&self.properties));
         }
         body.extend_from_slice(self.payload);
         frame(0x30 | u8::from(self.dup) << 3 | self.qos << 1 | u8::from(self.retain), &body)
@@ -217,12 +217,12 @@ pub fn acknowledge(first: u8, id: u16) -> Vec<u8> {
 /// AUTH (5.0) with this reason code, method and data. Omits empty data.
 #[must_use]
 pub fn auth(code: u8, method: &str, data: &[u8]) -> Vec<u8> {
-    frame(0xf0, &[vec![code], with_length(&authentication(method, data))].concat())
+    frame(0xf0, &[vec![code], length_prefixed(&auth_properties(method, data))].concat())
 }
 
 /// The properties Authentication Method and Authentication Data. Omits empty data.
 #[must_use]
-pub fn authentication(method: &str, data: &[u8]) -> Vec<u8> {
+pub fn auth_properties(method: &str, data: &[u8]) -> Vec<u8> {
     let mut properties = property_text(0x15, method);
     if !data.is_empty() {
         properties.extend([&[0x16][..], &binary(data)].concat());
@@ -236,13 +236,13 @@ pub const DISCONNECT: &[u8] = &[0xe0, 0];
 #[must_use]
 pub fn frame(first: u8, body: &[u8]) -> Vec<u8> {
     let mut packet = vec![first];
-    packet.extend(with_length(body));
+    packet.extend(length_prefixed(body));
     packet
 }
 
 /// Prefixes the bytes with their length, as a variable byte integer.
 #[must_use]
-pub fn with_length(bytes: &[u8]) -> Vec<u8> {
+pub fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
     let mut out = varint(bytes.len());
     out.extend_from_slice(bytes);
     out

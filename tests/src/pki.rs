@@ -3,7 +3,7 @@
 use std::process::Command;
 
 /// The configuration of `openssl ca`. Without `crlnumber` and extensions, it writes version 1 CRLs.
-const CONFIG: &str = "[ca]
+const OPENSSL_CONFIG: &str = "[ca]
 default_ca = own
 [own]
 database = index.txt
@@ -39,7 +39,7 @@ impl Pki {
         let server = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).unwrap();
         pki.write("server.pem", server.cert.pem());
         pki.write("server.key", server.signing_key.serialize_pem());
-        pki.write("ca.cnf", CONFIG);
+        pki.write("ca.cnf", OPENSSL_CONFIG);
         pki
     }
 

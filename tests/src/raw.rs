@@ -168,13 +168,13 @@ impl Raw {
         }
     }
 
-    pub const fn new_id(&mut self) -> u16 {
+    pub const fn next_packet_id(&mut self) -> u16 {
         self.last_id = if self.last_id == u16::MAX { 1 } else { self.last_id + 1 };
         self.last_id
     }
 
     pub async fn subscribe(&mut self, filter: &str, options: u8) -> u8 {
-        let id = self.new_id();
+        let id = self.next_packet_id();
         self.send(&packet::subscribe(self.version, id, &[(filter, options)])).await;
         match self.wait_for("SUBACK", |packet| matches!(packet, Packet::Suback(found, _) if *found == id)).await {
             Packet::Suback(_, codes) if codes.len() == 1 => codes[0],
@@ -183,7 +183,7 @@ impl Raw {
     }
 
     pub async fn unsubscribe(&mut self, filter: &str) -> Vec<u8> {
-        let id = self.new_id();
+        let id = self.next_packet_id();
         self.send(&packet::unsubscribe(self.version, id, &[filter])).await;
         match self.wait_for("UNSUBACK", |packet| matches!(packet, Packet::Unsuback(found, _) if *found == id)).await {
             Packet::Unsuback(_, codes) => codes,
@@ -192,13 +192,13 @@ impl Raw {
     }
 
     pub async fn publish(&mut self, topic: &str, payload: &[u8], qos: u8) {
-        let id = self.new_id();
+        let id = self.next_packet_id();
         self.publish_packet(PublishOut::new(topic, payload, qos, id)).await;
     }
 
     /// Publishes at QoS 1, and returns the reason code of the PUBACK.
     pub async fn try_publish(&mut self, topic: &str, payload: &[u8]) -> u8 {
-        let id = self.new_id();
+        let id = self.next_packet_id();
         self.send(&PublishOut::new(topic, payload, 1, id).encode(self.version)).await;
         match self.wait_for("PUBACK", |packet| matches!(packet, Packet::Puback(found, _) if *found == id)).await {
             Packet::Puback(_, code) => code,
@@ -211,7 +211,7 @@ impl Raw {
         for some in numbers.collect::<Vec<_>>().chunks(25) {
             let (mut ids, mut bytes) = (Vec::new(), Vec::new());
             for number in some {
-                let id = self.new_id();
+                let id = self.next_packet_id();
                 bytes.extend(PublishOut::new(topic, number.to_string().as_bytes(), 1, id).encode(self.version));
                 ids.push(id);
             }
@@ -223,7 +223,7 @@ impl Raw {
     }
 
     pub async fn publish_retained(&mut self, topic: &str, payload: &[u8], qos: u8) {
-        let id = self.new_id();
+        let id = self.next_packet_id();
         self.publish_packet(PublishOut::new(topic, payload, qos, id).retained()).await;
     }
 

@@ -8,9 +8,9 @@ use argon2::{Algorithm, Argon2, Params, PasswordHasher, Version};
 use crate::node::NodeOptions;
 
 /// Argon2 memory in KiB and passes, for a fast password check.
-const FAST_PARAMS: (u32, u32) = (8, 1);
+const FAST_ARGON2_PARAMS: (u32, u32) = (8, 1);
 /// Argon2 parameters for a password check that takes about a second of CPU time.
-const SLOW_PARAMS: (u32, u32) = (64 * 1024, 16);
+const SLOW_ARGON2_PARAMS: (u32, u32) = (64 * 1024, 16);
 
 #[derive(Debug)]
 pub struct AuthFiles {
@@ -28,12 +28,13 @@ impl AuthFiles {
     }
 
     pub fn write_users(&self, users: &[&str]) {
-        self.write_password_file(&users.iter().map(|name| password_line(name, FAST_PARAMS)).collect::<String>());
+        self.write_password_file(&users.iter().map(|name| password_line(name, FAST_ARGON2_PARAMS)).collect::<String>());
     }
 
     /// Adds a user whose password takes about a second to check.
     pub fn add_slow_user(&self, name: &str) {
-        let text = std::fs::read_to_string(self.passwords()).expect("a file") + &password_line(name, SLOW_PARAMS);
+        let text =
+            std::fs::read_to_string(self.passwords()).expect("a file") + &password_line(name, SLOW_ARGON2_PARAMS);
         self.write_password_file(&text);
     }
 

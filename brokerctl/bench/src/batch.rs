@@ -5,7 +5,7 @@ use std::time::Duration;
 use mqtt::Version;
 
 use super::dial::{Dialer, SessionMode};
-use super::fleet::{Event, Fleet};
+use super::fleet::{ClientPool, Event};
 use super::histogram::Durations;
 use super::process::now;
 use super::wire::{DISCONNECT, Packet};
@@ -19,7 +19,7 @@ pub(crate) enum ScriptStatus {
 }
 
 /// The work of a connection after CONNACK.
-pub(crate) trait Script {
+pub(crate) trait ClientScript {
     fn on_connack(&mut self, number: usize, connack: Packet<'_>, out: &mut Vec<u8>) -> ScriptStatus;
     fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> ScriptStatus;
 }
@@ -28,7 +28,7 @@ pub(crate) trait Script {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectOnly;
 
-impl Script for ConnectOnly {
+impl ClientScript for ConnectOnly {
     fn on_connack(&mut self, _: usize, _: Packet<'_>, _: &mut Vec<u8>) -> ScriptStatus {
         ScriptStatus::Done
     }
@@ -39,7 +39,7 @@ impl Script for ConnectOnly {
 }
 
 #[derive(Debug)]
-pub(crate) struct Batch<'a> {
+pub(crate) struct ConnectBatch<'a> {
     /// Selected by the slot in the window.
     pub(crate) dialers: &'a [Dialer],
     /// Prefix of the client ids. The number follows.
@@ -110,8 +110,8 @@ struct ConnectionSlot {
 }
 
 struct Runner<'a, 'b> {
-    batch: &'a Batch<'b>,
-    script: &'a mut dyn Script,
+    batch: &'a ConnectBatch<'b>,
+    script: &'a mut dyn ClientScript,
     slots: Vec<ConnectionSlot>,
     free: Vec<usize>,
     to_retry: Vec<usize>,
@@ -121,12 +121,12 @@ struct Runner<'a, 'b> {
     failure: Option<Failure>,
 }
 
-impl Batch<'_> {
+impl ConnectBatch<'_> {
     /// Opens all connections and waits until each is done. Passes the number of finished ones to `tick`.
     pub(crate) fn run(
         &self,
-        fleet: &mut Fleet,
-        errand: &mut dyn Script,
+        fleet: &mut ClientPool,
+        errand: &mut dyn ClientScript,
         tick: &mut dyn FnMut(usize),
     ) -> Result<BatchResult, Failure> {
         let mut round = Runner::new(self, errand);
@@ -157,7 +157,7 @@ impl Batch<'_> {
 }
 
 impl<'a, 'b> Runner<'a, 'b> {
-    fn new(batch: &'a Batch<'b>, script: &'a mut dyn Script) -> Self {
+    fn new(batch: &'a ConnectBatch<'b>, script: &'a mut dyn ClientScript) -> Self {
         let from = now();
         let receive_max = if batch.disconnects { vec![] } else { vec![u16::MAX; batch.count] };
         let result = BatchResult { from, to: from, p99_done_at: from, receive_max, ..BatchResult::default() };
@@ -165,7 +165,7 @@ impl<'a, 'b> Runner<'a, 'b> {
         Self { batch, script, slots, free, to_retry, opened: 0, active: 0, result, failure: None }
     }
 
-    fn close_timed_out(&mut self, fleet: &mut Fleet, time: u64) {
+    fn close_timed_out(&mut self, fleet: &mut ClientPool, time: u64) {
         for (at, slot) in self.slots.iter_mut().enumerate() {
             let waits = matches!(slot.phase, Phase::Opening | Phase::Busy | Phase::Closing);
             if waits && time.saturating_sub(slot.last_seen) > self.batch.timeout.as_nanos() as u64 {
@@ -186,7 +186,7 @@ impl<'a, 'b> Runner<'a, 'b> {
     }
 
     /// Opens connections as the window and the rate allow. Returns the nanoseconds until the rate allows another.
-    fn open(&mut self, fleet: &mut Fleet) -> Result<u64, Failure> {
+    fn open(&mut self, fleet: &mut ClientPool) -> Result<u64, Failure> {
         while self.active < self.batch.window && !self.is_done_opening() {
             let (number, since) = match self.to_retry.pop() {
                 Some(number) => (number, now()),
@@ -206,7 +206,7 @@ impl<'a, 'b> Runner<'a, 'b> {
         Ok(u64::MAX)
     }
 
-    fn open_one(&mut self, fleet: &mut Fleet, number: usize, since: u64) -> Result<(), Failure> {
+    fn open_one(&mut self, fleet: &mut ClientPool, number: usize, since: u64) -> Result<(), Failure> {
         let slot = match self.free.pop() {
             Some(slot) => slot,
             None if self.batch.disconnects => self.slots.len(),

@@ -4,7 +4,7 @@ use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
 use super::dial::{Dialer, SessionMode};
-use super::fleet::{Event, Fleet};
+use super::fleet::{ClientPool, Event};
 use super::histogram::Durations;
 use super::process::now;
 use super::target::Target;
@@ -106,7 +106,7 @@ impl Devices {
     }
 
     /// Connects offline devices, and handles received packets.
-    pub(crate) fn turn(&mut self, fleet: &mut Fleet) -> Result<(), Failure> {
+    pub(crate) fn turn(&mut self, fleet: &mut ClientPool) -> Result<(), Failure> {
         let time = now();
         // Devices of a node that has failed all return at the same time.
         let most = if self.all_ready_at.is_some() { usize::MAX } else { self.window }
@@ -127,7 +127,7 @@ impl Devices {
         Ok(())
     }
 
-    fn open(&mut self, fleet: &mut Fleet, at: usize) -> Result<(), Failure> {
+    fn open(&mut self, fleet: &mut ClientPool, at: usize) -> Result<(), Failure> {
         let (targets, number) = (self.dial.targets.len(), self.range.device_number(at));
         let device = &mut self.devices[at];
         // Devices of one target go to different ones after it has failed.
@@ -204,7 +204,7 @@ impl Devices {
         device.phase = Phase::Offline;
     }
 
-    fn close_timed_out(&mut self, fleet: &mut Fleet, time: u64) {
+    fn close_timed_out(&mut self, fleet: &mut ClientPool, time: u64) {
         for at in 0..self.devices.len() {
             let device = self.devices[at];
             let waits = matches!(device.phase, Phase::Connecting | Phase::Subscribing);

@@ -19,26 +19,26 @@ pub(crate) enum Event<'a> {
 
 /// TLS handshakes of closed connections.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Handshakes {
+pub(crate) struct HandshakeCounts {
     pub(crate) full: u64,
     pub(crate) resumed: u64,
 }
 
-pub(crate) struct Fleet {
+pub(crate) struct ClientPool {
     epoll: OwnedFd,
     clients: Vec<Option<Client>>,
     open: usize,
-    handshakes: Handshakes,
+    handshakes: HandshakeCounts,
     events: Vec<epoll::Event>,
     scratch: Vec<u8>,
 }
 
-impl Fleet {
+impl ClientPool {
     pub(crate) fn new() -> Result<Self, Failure> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(epoll_failed)?;
         let scratch = vec![0; 256 * 1024];
         let events = Vec::with_capacity(512);
-        Ok(Self { epoll, clients: vec![], open: 0, handshakes: Handshakes::default(), events, scratch })
+        Ok(Self { epoll, clients: vec![], open: 0, handshakes: HandshakeCounts::default(), events, scratch })
     }
 
     pub(crate) fn add(&mut self, number: usize, client: Client) -> Result<(), Failure> {
@@ -77,7 +77,7 @@ impl Fleet {
         self.clients.clear();
     }
 
-    pub(crate) const fn handshakes(&self) -> Handshakes {
+    pub(crate) const fn handshakes(&self) -> HandshakeCounts {
         self.handshakes
     }
 

@@ -8,7 +8,7 @@ use mqtt::Qos;
 
 use super::dial::SessionMode;
 use super::target::Target;
-use super::traffic::{Filters, Pace, Plan, StopCondition};
+use super::traffic::{FilterLayout, Pace, StopCondition, TrafficPlan};
 
 /// The messages of a scenario, and their rate.
 #[derive(Args, Clone, Debug)]
@@ -47,11 +47,11 @@ impl LoadArgs {
         &self,
         scenario: &'static str,
         place: &Target,
-        (publishers, subscribers, filters): (u32, u32, Filters),
-    ) -> Plan {
+        (publishers, subscribers, filters): (u32, u32, FilterLayout),
+    ) -> TrafficPlan {
         let nanoseconds = |time: Duration| time.as_nanos() as u64;
         let (warm_up, measured) = (nanoseconds(self.warm_up), nanoseconds(self.duration));
-        Plan {
+        TrafficPlan {
             scenario,
             publishers: publishers as usize,
             subscribers: subscribers as usize,

@@ -4,11 +4,11 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Barrier, OnceLock};
 
-use super::process::{Broker, Memory, now, own_cpu};
+use super::process::{BrokerProcesses, Memory, now, own_cpu};
 
 #[derive(Debug)]
 pub(crate) struct Monitor {
-    broker: Broker,
+    broker: BrokerProcesses,
     barrier: Barrier,
     connected: AtomicUsize,
     is_failed: AtomicBool,
@@ -30,7 +30,7 @@ pub(crate) struct Sample {
 }
 
 impl Monitor {
-    pub(crate) fn new(broker: Broker, threads: usize) -> Self {
+    pub(crate) fn new(broker: BrokerProcesses, threads: usize) -> Self {
         Self {
             broker,
             barrier: Barrier::new(threads),

@@ -23,11 +23,11 @@ fn nanoseconds(clock: ClockId) -> u64 {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Broker {
+pub(crate) struct BrokerProcesses {
     pids: Vec<u32>,
 }
 
-impl Broker {
+impl BrokerProcesses {
     pub(crate) fn new(pids: &[u32]) -> Result<Self, Failure> {
         for pid in pids {
             if read_to_string(format!("/proc/{pid}/stat")).is_err() {

@@ -2,18 +2,18 @@
 
 use mqtt::Version;
 
-use super::batch::{Script, ScriptStatus};
+use super::batch::{ClientScript, ScriptStatus};
 use super::histogram::Durations;
 use super::process::now;
 use super::wire::{self, Packet};
 
 /// Filters of a client's n-th SUBSCRIBE, or `None` after the last.
-pub(crate) type Filters<'a> = dyn Fn(usize, usize) -> Option<Vec<String>> + 'a;
+pub(crate) type FilterSource<'a> = dyn Fn(usize, usize) -> Option<Vec<String>> + 'a;
 
 pub(crate) struct SubscribeScript<'a> {
     version: Version,
     qos: u8,
-    filters: &'a Filters<'a>,
+    filters: &'a FilterSource<'a>,
     /// The number of the first client.
     first: usize,
     /// By client: the number of SUBSCRIBE packets so far, and the time of the last.
@@ -26,7 +26,7 @@ pub(crate) struct SubscribeScript<'a> {
 }
 
 impl<'a> SubscribeScript<'a> {
-    pub(crate) fn new(version: Version, qos: u8, first: usize, filters: &'a Filters<'a>) -> Self {
+    pub(crate) fn new(version: Version, qos: u8, first: usize, filters: &'a FilterSource<'a>) -> Self {
         let durations = Durations::default();
         Self { version, qos, filters, first, requests: vec![], durations, subscribed: 0, refused: 0 }
     }
@@ -49,7 +49,7 @@ impl<'a> SubscribeScript<'a> {
     }
 }
 
-impl Script for SubscribeScript<'_> {
+impl ClientScript for SubscribeScript<'_> {
     fn on_connack(&mut self, number: usize, _: Packet<'_>, out: &mut Vec<u8>) -> ScriptStatus {
         self.subscribe_next(number, out)
     }

@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use files::durations::time;
 use mqtt::Version;
 
-use super::batch::Batch;
+use super::batch::ConnectBatch;
 use super::dial::{Dialer, SessionMode, resolve, tls_options};
 use crate::failure::Failure;
 
@@ -134,8 +134,14 @@ impl TargetArgs {
 }
 
 impl Target {
-    pub(crate) const fn batch<'a>(&self, dialers: &'a [Dialer], ids: &'a str, first: usize, count: usize) -> Batch<'a> {
-        Batch {
+    pub(crate) const fn batch<'a>(
+        &self,
+        dialers: &'a [Dialer],
+        ids: &'a str,
+        first: usize,
+        count: usize,
+    ) -> ConnectBatch<'a> {
+        ConnectBatch {
             dialers,
             ids,
             keep: SessionMode::Clean,

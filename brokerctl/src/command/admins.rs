@@ -15,9 +15,9 @@ use super::passwd;
 use crate::api::{Api, ensure_replicated};
 use crate::args::{Format, lasting};
 use crate::failure::Failure;
-use crate::lists::{self, ListQuery, Selection};
+use crate::lists::{self, ListOptions, ListQuery};
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::{non_empty, printable};
 use crate::time::{millis, since_epoch};
 
@@ -70,7 +70,7 @@ pub(crate) enum Admins {
     #[command(after_help = lists::help(&ADMINS, "Examples:
   brokerctl admins list
   brokerctl admins list --filter role=administrator"))]
-    List(Selection),
+    List(ListOptions),
     /// Delete an administrator and revoke the token or password, on all nodes
     #[command(
         after_help = "Example:
@@ -166,7 +166,7 @@ struct NodeResultJson<'a> {
 }
 
 impl Admins {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         match self {
             Self::List(selection) => {
                 // All nodes have the same table, so one answer is enough.
@@ -189,7 +189,7 @@ impl Admins {
 }
 
 impl Add {
-    async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let Self { name, secret, description, with_role, role, password, stdin, ends, label } = self;
         let ends = ends.map_or(0, |ends| millis(since_epoch() + ends));
         let role = role.or(with_role).unwrap_or(Role::Admin).name().into();
@@ -216,7 +216,12 @@ fn hash_password(name: &str, given: Option<String>, stdin: bool, err: &mut dyn W
     passwd::hash(given.as_bytes())
 }
 
-async fn apply_change(session: &mut Session<'_>, name: String, question: Question, done: &str) -> Result<(), Failure> {
+async fn apply_change(
+    session: &mut CommandContext<'_>,
+    name: String,
+    question: Question,
+    done: &str,
+) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let Answer::Admins(changed) = api.ask_local(question).await? else {
         return Err(Failure::unexpected());

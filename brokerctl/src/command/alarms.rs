@@ -4,8 +4,8 @@ use proto::admin::node_question::Question;
 use proto::lists::{ALARMS, PAST_ALARMS};
 
 use crate::failure::Failure;
-use crate::lists::{self, ListQuery, Selection};
-use crate::session::Session;
+use crate::lists::{self, ListOptions, ListQuery};
+use crate::session::CommandContext;
 
 /// Show current and past alarms
 #[derive(Debug, clap::Args)]
@@ -18,7 +18,7 @@ use crate::session::Session;
 )]
 pub(crate) struct Alarms {
     #[command(flatten)]
-    selection: Selection,
+    selection: ListOptions,
     #[command(subcommand)]
     what: Option<Action>,
 }
@@ -82,7 +82,7 @@ enum Action {
   brokerctl alarms list
   brokerctl alarms list --filter severity=critical
   brokerctl alarms list --columns node,what,next"))]
-    List(Selection),
+    List(ListOptions),
     /// List past alarms, with their start and end times
     ///
     /// Each node keeps its last 256 past alarms, also over a restart. An alarm that was active
@@ -91,11 +91,11 @@ enum Action {
   brokerctl alarms history
   brokerctl alarms history --filter 'name=member_down' --sort -lasted
   brokerctl -o csv alarms history --node n1"))]
-    History(Selection),
+    History(ListOptions),
 }
 
 impl Alarms {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let selection = match self.what {
             None => self.selection,
             Some(Action::List(selection)) => selection,

@@ -6,8 +6,8 @@ use proto::lists::AUDIT;
 
 use crate::args::lasting;
 use crate::failure::Failure;
-use crate::lists::{self, ListQuery, Selection};
-use crate::session::Session;
+use crate::lists::{self, ListOptions, ListQuery};
+use crate::session::CommandContext;
 use crate::time::{millis, rfc3339, since_epoch};
 
 /// Show who changed what, and from where
@@ -35,12 +35,12 @@ pub(crate) enum Audit {
         #[arg(long, value_name = "TIME", value_parser = lasting, help_heading = "List options")]
         since: Option<Duration>,
         #[command(flatten)]
-        selection: Box<Selection>,
+        selection: Box<ListOptions>,
     },
 }
 
 impl Audit {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let Self::List { since, selection } = self;
         let mut selection = selection.or_sort_by("-at");
         if let Some(since) = since {

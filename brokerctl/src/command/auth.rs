@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 
 /// Reload users and access rules from their files
@@ -34,7 +34,7 @@ pub(crate) enum Auth {
 }
 
 impl Auth {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let Self::Reload = self;
         let gathered = session.ask_cluster(Question::AuthReload(Nothing {})).await?;
         let mut nodes = BTreeMap::new();

@@ -12,11 +12,11 @@ use serde::Serialize;
 
 use super::auth::Auth;
 use super::caches::NodeSelector;
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::{non_empty, printable};
 
 /// Explain and change the access rules for topics
@@ -90,7 +90,7 @@ impl Explain {
 }
 
 async fn ask_older_node(api: &mut Api, question: AuthzQuestion) -> Result<QueryDecision, Failure> {
-    let mut gathered = api.ask_again(Scope::Local, Question::Authz(question)).await?;
+    let mut gathered = api.ask_all_with_new_timeout(QueryScope::Local, Question::Authz(question)).await?;
     let Some((_, Answer::Authz(explained))) = gathered.answers.pop() else {
         return gathered.ensure_complete().and(Err(Failure::unexpected()));
     };
@@ -131,7 +131,7 @@ struct DecisionJson<'a> {
 }
 
 impl Authz {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let explain = match self {
             Self::Explain(explain) => explain,
             Self::Rules(rules) => return rules.run(session).await,

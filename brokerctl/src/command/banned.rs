@@ -13,9 +13,9 @@ use super::users::changes;
 use crate::api::Api;
 use crate::args::lasting;
 use crate::failure::Failure;
-use crate::lists::{self, ListQuery, Selection};
-use crate::session::Session;
-use crate::time::{date, millis};
+use crate::lists::{self, ListOptions, ListQuery};
+use crate::session::CommandContext;
+use crate::time::{millis, parse_date};
 
 /// Ban addresses, users and client ids on all nodes
 ///
@@ -40,7 +40,7 @@ pub(crate) enum Banned {
     #[command(after_help = lists::help(&BANS, "Examples:
   brokerctl banned list --filter kind=ip --sort until
   brokerctl -o json banned list --filter 'who=203.0.113.*'"))]
-    List(Selection),
+    List(ListOptions),
     /// Lift a ban
     #[command(after_help = "Example:
   brokerctl banned delete ip 203.0.113.0/24")]
@@ -55,7 +55,7 @@ pub(crate) struct Add {
     #[arg(long = "for", value_name = "TIME", value_parser = nonzero_duration, conflicts_with = "until")]
     lasts: Option<Duration>,
     /// End of the ban: a date (meaning 00:00 UTC) or a timestamp, such as 2030-01-31T18:00Z
-    #[arg(long, value_name = "DATE", value_parser = date)]
+    #[arg(long, value_name = "DATE", value_parser = parse_date)]
     until: Option<u64>,
     /// Reason, shown in the list
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
@@ -100,7 +100,7 @@ impl Subject {
 }
 
 impl Banned {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let (order, done) = match self {
             Self::List(selection) => {
                 // All nodes have the same bans, so one answer is enough.

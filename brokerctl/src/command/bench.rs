@@ -7,16 +7,16 @@ use serde_json::{Map, Value};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// Fails if the broker violated a guarantee.
-pub(super) fn run(bench: &Bench, session: &mut Session<'_>) -> Result<(), Failure> {
+pub(super) fn run(bench: &Bench, session: &mut CommandContext<'_>) -> Result<(), Failure> {
     let Report { rows, broken, .. } = bench.run(session.global.timeout)?;
     match session.global.output {
         Format::Json => output::json(session.out, &Map::from_iter(rows))?,
         Format::Table => {
             let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            output::pairs(session.out, rows.iter().map(|(name, value)| (name.as_str(), text(value))))?;
+            output::print_key_values(session.out, rows.iter().map(|(name, value)| (name.as_str(), text(value))))?;
         }
     }
     if broken.is_empty() { Ok(()) } else { Err(Failure::Failed(broken.join(", "))) }

@@ -9,8 +9,8 @@ use proto::lists::BRIDGES;
 use serde_json::json;
 
 use crate::failure::Failure;
-use crate::lists::{self, ListQuery, Selection};
-use crate::session::Session;
+use crate::lists::{self, ListOptions, ListQuery};
+use crate::session::CommandContext;
 use crate::text::printable;
 
 /// Show, test and repair the bridges to other brokers, webhooks, databases and Kafka
@@ -29,7 +29,7 @@ pub(crate) enum Bridges {
     /// queried nodes runs it.
     #[command(after_help = lists::help(&BRIDGES, "Example:
   brokerctl bridges list --columns name,state,waiting,why"))]
-    List(Selection),
+    List(ListOptions),
     /// Connect to a bridge's remote endpoint and report any problems
     ///
     /// The node that runs the bridge connects and logs in, but transfers no messages. It tries the
@@ -55,7 +55,7 @@ pub(crate) enum Bridges {
 }
 
 impl Bridges {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         match self {
             Self::List(selection) => {
                 let all = ListQuery::all(&BRIDGES, |_| Question::Bridges(Nothing {}));
@@ -85,7 +85,11 @@ fn without_standbys(mut rows: Vec<(String, Bridge)>) -> Vec<(String, Bridge)> {
 }
 
 /// Returns the name of the node that runs the bridge, and its error message.
-async fn ask_bridge_node(session: &Session<'_>, name: &str, question: Question) -> Result<(String, String), Failure> {
+async fn ask_bridge_node(
+    session: &CommandContext<'_>,
+    name: &str,
+    question: Question,
+) -> Result<(String, String), Failure> {
     let gathered = session.ask_cluster(question).await?;
     let found = gathered.answers.iter().find_map(|(node, answer)| match answer {
         Answer::Ordered(Ordered { is_found: true, why }) => Some((node.clone(), why.clone())),
@@ -94,7 +98,7 @@ async fn ask_bridge_node(session: &Session<'_>, name: &str, question: Question) 
     found.ok_or_else(|| gathered.not_found(rejected::not_running(name)))
 }
 
-async fn test(session: &mut Session<'_>, name: &str) -> Result<(), Failure> {
+async fn test(session: &mut CommandContext<'_>, name: &str) -> Result<(), Failure> {
     let (node, why) = ask_bridge_node(session, name, Question::BridgeTest(name.to_owned())).await?;
     if !why.is_empty() {
         return Err(Failure::Failed(format!("the bridge `{name}` does not work: {why}")));
@@ -103,7 +107,7 @@ async fn test(session: &mut Session<'_>, name: &str) -> Result<(), Failure> {
     session.print(&json!({ "name": name, "node": node, "works": true }), &line)
 }
 
-async fn skip(session: &mut Session<'_>, name: &str) -> Result<(), Failure> {
+async fn skip(session: &mut CommandContext<'_>, name: &str) -> Result<(), Failure> {
     let (node, why) = ask_bridge_node(session, name, Question::BridgeSkip(name.to_owned())).await?;
     if !why.is_empty() {
         return Err(Failure::Failed(format!("nothing was skipped in the bridge `{name}`: {why}")));

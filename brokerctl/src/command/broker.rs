@@ -10,8 +10,8 @@ use serde::Serialize;
 use super::status::{info, uptime};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::output::{json, pairs};
-use crate::session::Session;
+use crate::output::{json, print_key_values};
+use crate::session::CommandContext;
 use crate::time;
 
 /// Show a node's version and uptime, or cluster metrics
@@ -43,7 +43,7 @@ enum Action {
 }
 
 impl Broker {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let question = match self.what {
             None => return render(&info(session).await?, session.global.output, session.out),
             Some(Action::Stats) => Question::Stats(Nothing {}),
@@ -91,7 +91,7 @@ fn render(info: &NodeInfo, format: Format, out: &mut dyn Write) -> Result<(), Fa
         ("uptime", time::uptime(uptime(info))),
         ("node", info.name.clone()),
     ];
-    pairs(out, lines)
+    print_key_values(out, lines)
 }
 
 /// Prefixes of metrics that must not be summed: replicated data, and each node's view of the cluster.
@@ -117,7 +117,7 @@ fn sum_metrics<'a>(answers: impl Iterator<Item = &'a Answer>) -> Result<BTreeMap
 fn render_numbers(sums: &BTreeMap<String, u64>, format: Format, out: &mut dyn Write) -> Result<(), Failure> {
     match format {
         Format::Json => json(out, sums),
-        Format::Table => pairs(out, sums.iter().map(|(name, value)| (name.as_str(), value.to_string()))),
+        Format::Table => print_key_values(out, sums.iter().map(|(name, value)| (name.as_str(), value.to_string()))),
     }
 }
 

@@ -4,7 +4,7 @@ use clap::Subcommand;
 
 use super::tls::Tls;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// Same as `tls reload`, for users of `emqx_ctl`
 #[derive(Debug, Subcommand)]
@@ -28,7 +28,7 @@ pub(crate) struct NodeSelector {
 }
 
 impl NodeSelector {
-    pub(super) fn apply(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(super) fn apply(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         match (self.which.as_str(), self.name) {
             ("all", None) => Ok(()),
             ("node", Some(name)) => {
@@ -43,7 +43,7 @@ impl NodeSelector {
 }
 
 impl PemCache {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let Self::Clean(of) = self;
         of.apply(session)?;
         Tls::Reload.run(session).await

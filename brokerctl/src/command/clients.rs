@@ -10,12 +10,12 @@ use proto::admin::{Client, Count, ListQuestion, Nothing};
 use proto::lists::{CLIENTS, Rows};
 use serde::Serialize;
 
-use crate::api::{Api, GatheredAnswers, Scope};
+use crate::api::{Api, GatheredAnswers, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::lists::{self, ListQuery, Selection};
+use crate::lists::{self, ListOptions, ListQuery};
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::table::{self, Layout};
 use crate::text::printable;
 
@@ -32,7 +32,7 @@ pub(crate) enum Clients {
   brokerctl clients list --filter 'enqueued_msgs>0' --sort -enqueued_msgs
   brokerctl clients list --filter 'clientid=a* && connected=false' --watch
   brokerctl -o csv clients list --node n1"))]
-    List(Selection),
+    List(ListOptions),
     /// Show all details of a client
     #[command(after_help = "Example:
   brokerctl clients show sensor-17")]
@@ -55,7 +55,7 @@ pub(crate) enum Clients {
 }
 
 impl Clients {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         match self {
             Self::List(selection) => {
                 lists::list(session, ListQuery::all(&CLIENTS, Question::Clients), &selection).await
@@ -67,7 +67,7 @@ impl Clients {
     }
 }
 
-async fn show(session: &mut Session<'_>, client_id: String) -> Result<(), Failure> {
+async fn show(session: &mut CommandContext<'_>, client_id: String) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let (owner, gathered) = find_owner(&mut api, &client_id).await?;
     let Some((node, client)) = owner else {
@@ -82,7 +82,7 @@ pub(super) async fn find_owner(
     client_id: &str,
 ) -> Result<(Option<(String, Client)>, GatheredAnswers), Failure> {
     let only = ListQuestion { only: Some(client_id.to_owned()), ..ListQuestion::default() };
-    let mut gathered = api.ask_all(Scope::Cluster, Question::Clients(only)).await?;
+    let mut gathered = api.ask_all(QueryScope::Cluster, Question::Clients(only)).await?;
     let answers = std::mem::take(&mut gathered.answers).into_iter();
     let rows = answers.flat_map(|(node, answer)| Client::of(answer).into_iter().map(move |row| (node.clone(), row)));
     // For a moment after a takeover, two nodes have the client. The higher epoch is the owner.
@@ -93,7 +93,7 @@ pub(super) fn no_client(client_id: &str) -> String {
     format!("there is no client `{client_id}`: search with `brokerctl clients list --filter 'clientid=*PART*'`")
 }
 
-async fn kick(session: &mut Session<'_>, client_id: String) -> Result<(), Failure> {
+async fn kick(session: &mut CommandContext<'_>, client_id: String) -> Result<(), Failure> {
     let gathered = session.ask_cluster(Question::Kick(client_id.clone())).await?;
     let had_it = gathered.answers.iter().filter(|(_, answer)| *answer == Answer::Kicked(true));
     let nodes: Vec<&str> = had_it.map(|(node, _)| node.as_str()).collect();
@@ -106,7 +106,7 @@ async fn kick(session: &mut Session<'_>, client_id: String) -> Result<(), Failur
 }
 
 #[derive(Debug, Default, Serialize)]
-struct Counts {
+struct ClientCounts {
     total: u64,
     connected: u64,
     nodes: BTreeMap<String, NodeCount>,
@@ -118,9 +118,9 @@ struct NodeCount {
     connected: u64,
 }
 
-async fn count(session: &mut Session<'_>) -> Result<(), Failure> {
+async fn count(session: &mut CommandContext<'_>) -> Result<(), Failure> {
     let gathered = session.ask_cluster(Question::Count(Nothing {})).await?;
-    let mut counts = Counts::default();
+    let mut counts = ClientCounts::default();
     for (node, answer) in &gathered.answers {
         let Answer::Count(Count { total, connected }) = *answer else {
             return Err(Failure::unexpected());
@@ -133,7 +133,7 @@ async fn count(session: &mut Session<'_>) -> Result<(), Failure> {
     gathered.ensure_complete()
 }
 
-fn render_counts(counts: &Counts, format: Format, layout: Layout, out: &mut dyn Write) -> Result<(), Failure> {
+fn render_counts(counts: &ClientCounts, format: Format, layout: Layout, out: &mut dyn Write) -> Result<(), Failure> {
     if format == Format::Json {
         return json(out, counts);
     }

@@ -1,7 +1,7 @@
 use clap_complete::Shell;
 
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// Print the completion script for a shell
 ///
@@ -21,7 +21,7 @@ pub(crate) struct Completions {
 
 impl Completions {
     /// `line` is the whole command line.
-    pub(crate) fn run(self, session: &mut Session<'_>, mut line: clap::Command) -> Result<(), Failure> {
+    pub(crate) fn run(self, session: &mut CommandContext<'_>, mut line: clap::Command) -> Result<(), Failure> {
         let mut script = Vec::new(); // the generator would panic on a closed pipe
         clap_complete::generate(self.shell, &mut line, "brokerctl", &mut script);
         Ok(session.out.write_all(&script)?)

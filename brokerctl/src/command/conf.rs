@@ -10,12 +10,12 @@ use proto::lists::SETTINGS;
 use proto::renamed;
 use serde::Serialize;
 
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::lists::{self, ListQuery, Selection};
+use crate::lists::{self, ListOptions, ListQuery};
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// Show, compare and reload the configuration of running nodes
 ///
@@ -36,7 +36,7 @@ pub(crate) enum Conf {
         /// Show only this section or key [default: all]
         section: Option<String>,
         #[command(flatten)]
-        selection: Selection,
+        selection: ListOptions,
     },
     /// Show the value of a key on every node
     #[command(after_help = "Example:
@@ -68,7 +68,7 @@ pub(crate) enum Conf {
 }
 
 impl Conf {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let all = ListQuery::all(&SETTINGS, |_| Question::Settings(Nothing {}));
         session.global.limit.get_or_insert(0);
         match self {
@@ -86,7 +86,7 @@ impl Conf {
             }
             Self::Get { key } => {
                 let missing = Some(format!("no node has the key `{key}`: `brokerctl conf show` lists all keys"));
-                let selection = Selection::default().and(&format!("key='{key}'"));
+                let selection = ListOptions::default().and(&format!("key='{key}'"));
                 lists::list(session, ListQuery { missing, ..all }, &selection).await
             }
             Self::Diff => diff(session).await,
@@ -96,12 +96,12 @@ impl Conf {
 }
 
 /// The old names that a table omits, because the node also reports the new ones. Scripts get both.
-async fn hidden_keys(session: &Session<'_>) -> Result<Vec<&'static str>, Failure> {
+async fn hidden_keys(session: &CommandContext<'_>) -> Result<Vec<&'static str>, Failure> {
     if session.global.output != Format::Table || session.global.csv {
         return Ok(Vec::new());
     }
     let mut api = Api::connect(&session.global).await?;
-    let gathered = api.ask_all(Scope::Local, Question::Settings(Nothing {})).await?;
+    let gathered = api.ask_all(QueryScope::Local, Question::Settings(Nothing {})).await?;
     let Some((_, Answer::Settings(settings))) = gathered.answers.first() else { return Ok(Vec::new()) };
     let is_reported = |new: &str| settings.rows.iter().any(|setting| setting.key == new);
     Ok(renamed::KEYS.into_iter().filter(|(_, new)| is_reported(new)).map(|(old, _)| old).collect())
@@ -134,7 +134,7 @@ fn differences(nodes: &BTreeMap<String, BTreeMap<String, String>>) -> Vec<Differ
     rows.collect()
 }
 
-async fn diff(session: &mut Session<'_>) -> Result<(), Failure> {
+async fn diff(session: &mut CommandContext<'_>) -> Result<(), Failure> {
     let gathered = session.ask_cluster(Question::Settings(Nothing {})).await?;
     let mut nodes = BTreeMap::new();
     for (node, answer) in &gathered.answers {

@@ -5,9 +5,9 @@ use proto::admin::Nothing;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// Print a link that opens the dashboard without a password
 ///
@@ -21,9 +21,9 @@ use crate::session::Session;
 pub(crate) struct Dashboard {}
 
 impl Dashboard {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let mut api = Api::connect(&session.global).await?;
-        let mut gathered = api.ask_all(Scope::Local, Question::Dashboard(Nothing {})).await?;
+        let mut gathered = api.ask_all(QueryScope::Local, Question::Dashboard(Nothing {})).await?;
         let Some((_, answer)) = gathered.answers.pop() else { return gathered.ensure_complete() };
         let Answer::Dashboard(url) = answer else { return Err(Failure::unexpected()) };
         session.print(&serde_json::json!({ "url": url }), &url)

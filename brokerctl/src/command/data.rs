@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// Back up and restore all persistent data
 #[derive(Debug, Subcommand)]
@@ -57,7 +57,7 @@ pub(crate) enum Data {
 }
 
 impl Data {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         match self {
             Self::Export { file, skip_down } => export::export(session, &file, skip_down).await,
             Self::Import { file } => import::import(session, &file).await,

@@ -12,11 +12,11 @@ use tokio::time::Instant;
 
 use super::routes;
 use super::status::suggested_command;
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::{pluralize, printable, wrapped};
 use crate::time::millis;
 
@@ -53,10 +53,10 @@ struct FindingRow {
 }
 
 impl Doctor {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let mut api = Api::connect(&session.global).await?;
         let begun = Instant::now();
-        let mut gathered = api.ask_again(Scope::Cluster, Question::Doctor(Nothing {})).await?;
+        let mut gathered = api.ask_all_with_new_timeout(QueryScope::Cluster, Question::Doctor(Nothing {})).await?;
         let took = millis(begun.elapsed());
         let found = |(node, answer)| if let Answer::Findings(found) = answer { Some((node, found)) } else { None };
         let nodes: Vec<_> = std::mem::take(&mut gathered.answers).into_iter().filter_map(found).collect();

@@ -7,10 +7,10 @@ use proto::admin::{ListQuestion, Select, SubscribeOrder, Subscription};
 use proto::lists::{Rows, SUBSCRIPTIONS};
 
 use super::subscriptions;
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::failure::Failure;
-use crate::lists::{self, ListQuery, Selection};
-use crate::session::Session;
+use crate::lists::{self, ListOptions, ListQuery};
+use crate::session::CommandContext;
 
 const PREFIX: &str = "$exclusive/";
 const TOPIC_CONDITION: &str = "topic=$exclusive/*";
@@ -26,7 +26,7 @@ pub(crate) enum Exclusive {
     /// List exclusive subscriptions and their clients
     #[command(after_help = lists::help(&SUBSCRIPTIONS, "Example:
   brokerctl exclusive list --columns topic,clientid"))]
-    List(Selection),
+    List(ListOptions),
     /// Remove an exclusive subscription so that another client can subscribe
     #[command(after_help = "Example:
   brokerctl exclusive delete plant/door")]
@@ -37,7 +37,7 @@ pub(crate) enum Exclusive {
 }
 
 impl Exclusive {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         match self {
             Self::List(selection) => {
                 let all = ListQuery::all(&SUBSCRIPTIONS, Question::Subscriptions);
@@ -49,11 +49,11 @@ impl Exclusive {
     }
 }
 
-async fn delete(session: &mut Session<'_>, topic: String) -> Result<(), Failure> {
+async fn delete(session: &mut CommandContext<'_>, topic: String) -> Result<(), Failure> {
     let topic = if topic.starts_with(PREFIX) { topic } else { format!("{PREFIX}{topic}") };
     let select = Select { list: SUBSCRIPTIONS.name.into(), filters: vec![TOPIC_CONDITION.into()], ..Select::default() };
     let question = Question::Subscriptions(ListQuestion { select: Some(select), ..ListQuestion::default() });
-    let mut answers = Api::connect(&session.global).await?.ask(Scope::Cluster, question, 0).await?;
+    let mut answers = Api::connect(&session.global).await?.ask(QueryScope::Cluster, question, 0).await?;
     let mut owner = None;
     while let Some((_, answer)) = answers.next().await? {
         let mut rows = answer.answer.map(Subscription::of).unwrap_or_default().into_iter();
@@ -65,5 +65,5 @@ async fn delete(session: &mut Session<'_>, topic: String) -> Result<(), Failure>
     };
     let order = SubscribeOrder { client_id, topic, qos: 0 };
     let question = Question::Unsubscribe(order.clone());
-    subscriptions::change(session, &order, question, ("unsubscribed", "from"), missing).await
+    subscriptions::send_change(session, &order, question, ("unsubscribed", "from"), missing).await
 }

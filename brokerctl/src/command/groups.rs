@@ -13,7 +13,7 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
 use crate::rules;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// Manage groups of users and their access rules
 #[derive(Debug, Subcommand)]
@@ -85,7 +85,7 @@ struct Group {
 }
 
 impl Groups {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let order = |what: What, name, whose: TenantArg| IdentityOrder {
             what: what.into(),
             tenant: whose.tenant,
@@ -113,7 +113,7 @@ impl From<Identity> for Group {
     }
 }
 
-async fn list(session: &mut Session<'_>, tenant: String) -> Result<(), Failure> {
+async fn list(session: &mut CommandContext<'_>, tenant: String) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let groups: Vec<Group> = identities::all(&mut api, "group", &tenant).await?.into_iter().map(Group::from).collect();
     if groups.is_empty() {
@@ -129,7 +129,7 @@ async fn list(session: &mut Session<'_>, tenant: String) -> Result<(), Failure> 
     session.table(&["NAME", "RULES", "LABEL"]).print(groups.into_iter().map(cells))
 }
 
-async fn show(session: &mut Session<'_>, name: String, tenant: String) -> Result<(), Failure> {
+async fn show(session: &mut CommandContext<'_>, name: String, tenant: String) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let found = identities::find(&mut api, "group", &tenant, &name).await?.map(Group::from);
     let Some(group) = found else { return Err(names::unknown_group(&mut api, &tenant, &name).await) };

@@ -8,7 +8,7 @@ use crate::api::Api;
 use crate::failure::Failure;
 
 /// Asks for the first page of one kind of rows.
-pub(super) fn question(kind: &str, tenant: &str) -> IdentityQuestion {
+pub(super) fn first_page_query(kind: &str, tenant: &str) -> IdentityQuestion {
     IdentityQuestion { kind: kind.into(), tenant: tenant.into(), ..IdentityQuestion::default() }
 }
 
@@ -20,14 +20,18 @@ pub(super) async fn page(api: &mut Api, question: IdentityQuestion) -> Result<Id
 }
 
 pub(super) async fn find(api: &mut Api, kind: &str, tenant: &str, name: &str) -> Result<Option<Identity>, Failure> {
-    Ok(page(api, IdentityQuestion { name: name.into(), ..question(kind, tenant) }).await?.rows.into_iter().next())
+    Ok(page(api, IdentityQuestion { name: name.into(), ..first_page_query(kind, tenant) })
+        .await?
+        .rows
+        .into_iter()
+        .next())
 }
 
 /// The rows of all pages.
 pub(super) async fn all(api: &mut Api, kind: &str, tenant: &str) -> Result<Vec<Identity>, Failure> {
     let (mut rows, mut after) = (Vec::new(), String::new());
     loop {
-        let page = page(api, IdentityQuestion { after, ..question(kind, tenant) }).await?;
+        let page = page(api, IdentityQuestion { after, ..first_page_query(kind, tenant) }).await?;
         rows.extend(page.rows);
         if page.next.is_empty() {
             return Ok(rows);

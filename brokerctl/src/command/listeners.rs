@@ -5,10 +5,10 @@ use proto::admin::node_question::Question;
 use proto::admin::{ListenerOrder, Nothing};
 use proto::lists::LISTENERS;
 
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::failure::Failure;
-use crate::lists::{self, ListQuery, Selection};
-use crate::session::Session;
+use crate::lists::{self, ListOptions, ListQuery};
+use crate::session::CommandContext;
 
 /// List, start, stop and drain listeners
 ///
@@ -21,7 +21,7 @@ use crate::session::Session;
   brokerctl -o json listeners --node n1"))]
 pub(crate) struct Listeners {
     #[command(flatten)]
-    selection: Selection,
+    selection: ListOptions,
     #[command(subcommand)]
     what: Option<Action>,
 }
@@ -31,7 +31,7 @@ enum Action {
     /// List the listeners; same as `listeners`
     #[command(after_help = lists::help(&LISTENERS, "Example:
   brokerctl listeners list --sort -current_conn"))]
-    List(Selection),
+    List(ListOptions),
     /// Let a listener accept connections again
     #[command(after_help = "Example:
   brokerctl listeners start tcp:default")]
@@ -75,7 +75,7 @@ struct ListenerIdArg {
 }
 
 impl Listeners {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         match self.what {
             None => list(session, &self.selection).await,
             Some(Action::List(selection)) => list(session, &selection).await,
@@ -93,12 +93,12 @@ impl Listeners {
     }
 }
 
-async fn list(session: &mut Session<'_>, selection: &Selection) -> Result<(), Failure> {
+async fn list(session: &mut CommandContext<'_>, selection: &ListOptions) -> Result<(), Failure> {
     lists::list(session, ListQuery::all(&LISTENERS, |_| Question::Listeners(Nothing {})), selection).await
 }
 
 /// Also prints how long the change lasts, because `emqx_ctl` makes it permanent.
-async fn enable(session: &mut Session<'_>, id: ListenerIdArg, yes: bool) -> Result<(), Failure> {
+async fn enable(session: &mut CommandContext<'_>, id: ListenerIdArg, yes: bool) -> Result<(), Failure> {
     // `start` and `stop` fail if the listener is already in that state, as in `emqx_ctl`: scripts rely on it. `enable`
     // succeeds.
     let (what, is_so, said) = match yes {
@@ -111,7 +111,7 @@ async fn enable(session: &mut Session<'_>, id: ListenerIdArg, yes: bool) -> Resu
 
 /// Prints the messages of `emqx_ctl`. `is_so` holds the refusal that counts as success, and its message.
 async fn send_order(
-    session: &mut Session<'_>,
+    session: &mut CommandContext<'_>,
     ListenerIdArg { id }: ListenerIdArg,
     what: ListenerAction,
     is_so: Option<(&str, &str)>,
@@ -125,7 +125,7 @@ async fn send_order(
     };
     let mut api = Api::connect(&session.global).await?;
     let question = Question::Listener(ListenerOrder { id: id.clone(), what: what.into() });
-    let gathered = api.ask_all(Scope::Local, question).await?;
+    let gathered = api.ask_all(QueryScope::Local, question).await?;
     let Some((_, Answer::Ordered(ordered))) = gathered.answers.first() else {
         return gathered.ensure_complete().and(Err(Failure::unexpected()));
     };

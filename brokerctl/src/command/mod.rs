@@ -42,9 +42,9 @@ mod users;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use crate::args::Global;
+use crate::args::GlobalArgs;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// Administer brokerd, a clustered MQTT broker
 ///
@@ -67,7 +67,7 @@ use crate::session::Session;
 )]
 pub(crate) struct Args {
     #[command(flatten)]
-    pub(crate) global: Global,
+    pub(crate) global: GlobalArgs,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
@@ -141,7 +141,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         match self {
             Self::Status(status) => status.run(session).await,
             Self::Doctor(doctor) => doctor.run(session).await,

@@ -21,7 +21,7 @@ pub(super) async fn require_groups(api: &mut Api, tenant: &str, groups: &[String
 
 /// The error for a group that does not exist. Looks for a similar name among the first thousand groups.
 pub(super) async fn unknown_group(api: &mut Api, tenant: &str, name: &str) -> Failure {
-    let groups = identities::page(api, identities::question("group", tenant)).await.unwrap_or_default().rows;
+    let groups = identities::page(api, identities::first_page_query("group", tenant)).await.unwrap_or_default().rows;
     let of_tenant = if tenant.is_empty() { String::new() } else { format!(" in the tenant `{tenant}`") };
     let advice = match similar::nearest(name, groups.iter().map(|group| group.name.as_str())) {
         Some(guess) => format!("did you mean `{guess}`?"),
@@ -51,7 +51,7 @@ pub(super) async fn require_tenant(api: &mut Api, tenant: &str) -> Result<(), Fa
         return Ok(());
     }
     for kind in ["identity", "group", "user"] {
-        if !identities::page(api, identities::question(kind, tenant)).await?.rows.is_empty() {
+        if !identities::page(api, identities::first_page_query(kind, tenant)).await?.rows.is_empty() {
             return Ok(());
         }
     }

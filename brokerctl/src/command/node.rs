@@ -8,7 +8,7 @@ use crate::args::Format;
 use crate::drain::{self, DrainRow, NodeReports};
 use crate::failure::Failure;
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 
 /// Drain a node for maintenance, or raise the log level
@@ -73,7 +73,7 @@ pub(crate) struct MoveArgs {
 }
 
 impl Node {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         if let Self::LogLevel(log_level) = self {
             return log_level.run(session).await; // asks all nodes, like `log`
         }
@@ -96,14 +96,14 @@ impl Node {
 }
 
 pub(crate) async fn drain(
-    session: &mut Session<'_>,
+    session: &mut CommandContext<'_>,
     api: &mut Api,
     sights: &NodeReports,
     away: &MoveArgs,
     is_for_good: bool,
 ) -> Result<Drain, Failure> {
     let node = drain::target_node(session, sights);
-    let others = sights.others(&node, &away.to)?;
+    let others = sights.target_nodes(&node, &away.to)?;
     if others.is_empty() {
         writeln!(session.err, "no other member accepts clients: those of {} cannot move", printable(&node))?;
     }
@@ -123,7 +123,7 @@ pub(crate) async fn drain(
     Ok(begun)
 }
 
-fn print(session: &mut Session<'_>, node: &str, drain: Drain) -> Result<(), Failure> {
+fn print(session: &mut CommandContext<'_>, node: &str, drain: Drain) -> Result<(), Failure> {
     let row = DrainRow::new(node, drain);
     if session.global.output == Format::Json {
         return json(session.out, &row);

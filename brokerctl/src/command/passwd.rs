@@ -12,7 +12,7 @@ use argon2::password_hash::phc::PasswordHash;
 use serde::Serialize;
 
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 use file::Change;
 use input::MAX_LENGTH;
@@ -46,7 +46,7 @@ struct ChangeJson<'a> {
 }
 
 impl Passwd {
-    pub(crate) fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         check_name(&self.user)?;
         let line = if self.delete { None } else { Some(self.line(session.err)?) };
         let change = file::edit(&self.file, &self.user, line.as_deref())?;

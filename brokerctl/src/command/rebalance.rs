@@ -16,10 +16,10 @@ use crate::args::Format;
 use crate::drain::{self, DrainRow, NodeReports};
 use crate::failure::Failure;
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 pub(super) use plan::overloaded_node;
-use plan::{Move, Thresholds, Transfer, split_names};
+use plan::{ClientMove, SessionTransfer, Thresholds, split_names};
 
 /// Spread clients, sessions and bridges over the nodes
 #[derive(Debug, Subcommand)]
@@ -71,7 +71,7 @@ pub(crate) enum Rebalance {
 }
 
 impl Rebalance {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         if let Self::Start { evacuation: true, to, rate, .. } = self {
             return Node::Drain(DrainArgs::without_waiting(MoveArgs { rate, to: split_names(&to) })).run(session).await;
         }
@@ -80,7 +80,7 @@ impl Rebalance {
         let sights = NodeReports::gather(&mut api).await?;
         match self {
             Self::Plan(thresholds) => {
-                Plan::new(&mut api, &sights, &thresholds).await?.print(session)?;
+                RebalancePlan::new(&mut api, &sights, &thresholds).await?.print(session)?;
                 sights.ensure_complete()
             }
             Self::Start { thresholds, rate, .. } => start(session, &mut api, &sights, &thresholds, rate).await,
@@ -94,14 +94,14 @@ impl Rebalance {
 }
 
 #[derive(Serialize)]
-struct Plan {
-    moves: Vec<Move>,
+struct RebalancePlan {
+    moves: Vec<ClientMove>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    transfers: Vec<Transfer>,
+    transfers: Vec<SessionTransfer>,
     started: bool,
 }
 
-impl Plan {
+impl RebalancePlan {
     async fn new(api: &mut Api, sights: &NodeReports, thresholds: &Thresholds) -> Result<Self, Failure> {
         let moves = thresholds.plan(sights)?;
         let rows =
@@ -111,7 +111,7 @@ impl Plan {
         Ok(Self { moves, transfers: thresholds.transfers(sights, &bridges)?, started: false })
     }
 
-    fn print(&self, session: &mut Session<'_>) -> Result<(), Failure> {
+    fn print(&self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         if session.global.output == Format::Json {
             return json(session.out, self);
         }
@@ -126,7 +126,7 @@ impl Plan {
             return Ok(());
         }
         writeln!(session.out)?;
-        let cells = |one: &Transfer| {
+        let cells = |one: &SessionTransfer| {
             vec![one.from.clone(), one.to.clone(), one.sessions.to_string(), one.bridges.len().to_string()]
         };
         session.table(&["FROM", "TO", "OFFLINE SESSIONS", "BRIDGES"]).print(self.transfers.iter().map(cells))
@@ -137,7 +137,7 @@ impl Plan {
         let own = || self.moves.iter().filter(|one| one.from == from);
         let to: Vec<String> = own().map(|one| one.to.clone()).collect();
         let (references, clients) =
-            (drain::server_references(&sights.others(from, &to)?), own().map(|one| one.clients).sum());
+            (drain::server_references(&sights.target_nodes(from, &to)?), own().map(|one| one.clients).sum());
         let mut part = QueryRebalance::default();
         (part.rate, part.references, part.clients) = (rate, references.clone(), clients);
         for transfer in self.transfers.iter().filter(|one| one.from == from) {
@@ -160,7 +160,7 @@ impl Plan {
 }
 
 async fn start(
-    session: &mut Session<'_>,
+    session: &mut CommandContext<'_>,
     api: &mut Api,
     sights: &NodeReports,
     thresholds: &Thresholds,
@@ -170,7 +170,7 @@ async fn start(
         return Err(Failure::Failed("Rebalance is already enabled".into()));
     }
     sights.ensure_complete()?; // an unresponsive node may have too many clients, or already be moving some
-    let mut plan = Plan::new(api, sights, thresholds).await?;
+    let mut plan = RebalancePlan::new(api, sights, thresholds).await?;
     if session.global.output == Format::Table {
         plan.print(session)?;
     }
@@ -204,7 +204,7 @@ fn is_shedding(sight: &Sight) -> bool {
     sight.drain.as_ref().is_some_and(|drain| drain.state == "shedding")
 }
 
-fn status(session: &mut Session<'_>, sights: &NodeReports) -> Result<(), Failure> {
+fn status(session: &mut CommandContext<'_>, sights: &NodeReports) -> Result<(), Failure> {
     let row = |(name, sight): &(String, Sight)| DrainRow::new(name, sight.drain.clone().unwrap_or_default());
     let rows: Vec<DrainRow> = sights.nodes.iter().map(row).collect();
     if session.global.output == Format::Json {
@@ -213,7 +213,7 @@ fn status(session: &mut Session<'_>, sights: &NodeReports) -> Result<(), Failure
     session.table(DrainRow::COLUMNS).print(rows.iter().map(DrainRow::cells))
 }
 
-async fn stop(session: &mut Session<'_>, api: &mut Api, sights: &NodeReports) -> Result<(), Failure> {
+async fn stop(session: &mut CommandContext<'_>, api: &mut Api, sights: &NodeReports) -> Result<(), Failure> {
     let shedding: Vec<&str> =
         sights.nodes.iter().filter(|(_, sight)| is_shedding(sight)).map(|(name, _)| name.as_str()).collect();
     if shedding.is_empty() {

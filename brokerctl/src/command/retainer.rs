@@ -8,13 +8,13 @@ use proto::admin::{Cleaned, ListQuestion, Nothing};
 use proto::lists::RETAINED;
 use serde::Serialize;
 
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::lists::{self, ListQuery, Selection};
-use crate::output::{json, pairs};
+use crate::lists::{self, ListOptions, ListQuery};
+use crate::output::{json, print_key_values};
 use crate::payload;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::table::{self, Layout};
 use crate::text::pluralize;
 
@@ -47,7 +47,7 @@ pub(crate) enum Retainer {
         #[arg(value_name = "SIZE", value_parser = clap::value_parser!(u64).range(1..))]
         size: Option<u64>,
         #[command(flatten)]
-        selection: Selection,
+        selection: ListOptions,
     },
     /// Show the retained message of a topic
     ///
@@ -76,7 +76,7 @@ pub(crate) enum Retainer {
 }
 
 impl Retainer {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         match self {
             Self::Info => info(session).await,
             Self::Topics { topic_filter, size, selection } => {
@@ -108,7 +108,7 @@ struct InfoRow {
     refused: u64,
 }
 
-async fn info(session: &mut Session<'_>) -> Result<(), Failure> {
+async fn info(session: &mut CommandContext<'_>) -> Result<(), Failure> {
     let gathered = session.ask_cluster(Question::Retainer(Nothing {})).await?;
     let mut rows = Vec::new();
     for (node, answer) in &gathered.answers {
@@ -139,12 +139,12 @@ fn render_info(rows: &[InfoRow], format: Format, layout: Layout, out: &mut dyn W
     table.flush()
 }
 
-async fn show(session: &mut Session<'_>, topic: String, is_raw: bool) -> Result<(), Failure> {
+async fn show(session: &mut CommandContext<'_>, topic: String, is_raw: bool) -> Result<(), Failure> {
     if !mqtt::topic::valid_name(&topic) {
         return Err(Failure::Usage(format!("`{topic}` is not a topic: list filters with `brokerctl retainer topics`")));
     }
     let mut api = Api::connect(&session.global).await?;
-    let mut gathered = api.ask_all(Scope::Local, Question::RetainedMessage(topic.clone())).await?;
+    let mut gathered = api.ask_all(QueryScope::Local, Question::RetainedMessage(topic.clone())).await?;
     let message = match gathered.answers.pop() {
         Some((_, Answer::RetainedMessage(message))) if !message.is_missing => message,
         _ => return Err(gathered.not_found(not_retained(&topic))),
@@ -161,7 +161,10 @@ async fn show(session: &mut Session<'_>, topic: String, is_raw: bool) -> Result<
         return json(session.out, &document);
     }
     let at = crate::time::rfc3339(message.at);
-    pairs(session.out, [("topic", topic), ("qos", message.qos.to_string()), ("at", at), ("size", size.to_string())])?;
+    print_key_values(
+        session.out,
+        [("topic", topic), ("qos", message.qos.to_string()), ("at", at), ("size", size.to_string())],
+    )?;
     Ok(writeln!(session.out, "\n{}", payload::lines(&message.payload).join("\n"))?)
 }
 
@@ -175,7 +178,7 @@ struct CleanedDocument {
     nodes: BTreeMap<String, u64>,
 }
 
-async fn clean(session: &mut Session<'_>, filter: Option<String>) -> Result<(), Failure> {
+async fn clean(session: &mut CommandContext<'_>, filter: Option<String>) -> Result<(), Failure> {
     // The other nodes would copy the deletions within moments.
     session.refuse_node_flag("`retainer clean` always applies to all nodes: leave out --node")?;
     let topic = filter.clone().filter(|filter| mqtt::topic::valid_name(filter));

@@ -11,12 +11,12 @@ use proto::lists::TOPICS;
 use serde::Serialize;
 
 use super::topics::Topics;
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::lists::{self, Selection};
+use crate::lists::{self, ListOptions};
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::pluralize;
 
 /// Route changes arrive within this time. A difference that lasts longer is an error.
@@ -31,7 +31,7 @@ pub(crate) enum Routes {
     /// Same as `topics list`
     #[command(after_help = lists::help(&TOPICS, "Example:
   brokerctl routes list --node n1"))]
-    List(Selection),
+    List(ListOptions),
     /// Same as `topics show`
     #[command(after_help = "Example:
   brokerctl routes show 'sensors/+'")]
@@ -53,7 +53,7 @@ pub(crate) enum Routes {
 }
 
 impl Routes {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         match self {
             Self::List(selection) => Topics::List(selection).run(session).await,
             Self::Show { topic } => Topics::Show { filter: topic }.run(session).await,
@@ -64,7 +64,7 @@ impl Routes {
 
 /// A route that a node lacks, or holds although the owner does not have it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-struct Difference {
+struct RouteDifference {
     /// The node with the subscribers.
     owner: String,
     /// The node that is wrong. This is the owner itself if it announces other routes than it has.
@@ -78,13 +78,13 @@ struct Difference {
 struct Report {
     nodes: usize,
     routes: u64,
-    differences: Vec<Difference>,
+    differences: Vec<RouteDifference>,
     fixed: bool,
     /// Whether every running node answered. `nodes` does not count the others.
     complete: bool,
 }
 
-async fn check(session: &mut Session<'_>, fix: bool) -> Result<(), Failure> {
+async fn check(session: &mut CommandContext<'_>, fix: bool) -> Result<(), Failure> {
     session.refuse_node_flag("`routes check` compares all nodes: leave out --node")?;
     let mut api = Api::connect(&session.global).await?;
     let (all, silent_at_first) = fetch_checksums(&mut api).await?;
@@ -136,7 +136,7 @@ async fn lasting_mismatches(api: &mut Api, first: &Checksums) -> Result<BTreeSet
 type Checksums = BTreeMap<String, RouteSums>;
 
 async fn fetch_checksums(api: &mut Api) -> Result<(Checksums, Result<(), Failure>), Failure> {
-    let mut gathered = api.ask_again(Scope::Cluster, Question::RouteSums(Nothing {})).await?;
+    let mut gathered = api.ask_all_with_new_timeout(QueryScope::Cluster, Question::RouteSums(Nothing {})).await?;
     let of_node = |(node, answer)| if let Answer::RouteSums(sums) = answer { Some((node, sums)) } else { None };
     let sums = std::mem::take(&mut gathered.answers).into_iter().filter_map(of_node).collect();
     Ok((sums, gathered.ensure_complete()))
@@ -160,7 +160,10 @@ fn mismatches(all: &Checksums) -> BTreeSet<(String, String)> {
     suspects
 }
 
-async fn diff_routes(api: &mut Api, suspects: &BTreeSet<(String, String)>) -> Result<BTreeSet<Difference>, Failure> {
+async fn diff_routes(
+    api: &mut Api,
+    suspects: &BTreeSet<(String, String)>,
+) -> Result<BTreeSet<RouteDifference>, Failure> {
     let mut differences = BTreeSet::new();
     let mut live: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for (owner, node) in suspects {
@@ -169,12 +172,16 @@ async fn diff_routes(api: &mut Api, suspects: &BTreeSet<(String, String)>) -> Re
         }
         if owner == node {
             let topic = "(what it announces)".to_owned();
-            differences.insert(Difference { owner: owner.clone(), node: node.clone(), topic, what: "stale" });
+            differences.insert(RouteDifference { owner: owner.clone(), node: node.clone(), topic, what: "stale" });
             continue;
         }
         let (held, wanted) = (fetch_routes(api, node, owner).await?, &live[owner.as_str()]);
-        let one =
-            |topic: &String, what| Difference { owner: owner.clone(), node: node.clone(), topic: topic.clone(), what };
+        let one = |topic: &String, what| RouteDifference {
+            owner: owner.clone(),
+            node: node.clone(),
+            topic: topic.clone(),
+            what,
+        };
         differences.extend(wanted.difference(&held).map(|topic| one(topic, "missing")));
         differences.extend(held.difference(wanted).map(|topic| one(topic, "stale")));
     }
@@ -187,14 +194,15 @@ async fn fetch_routes(api: &mut Api, node: &str, owner: &str) -> Result<BTreeSet
     Ok(api.ask_all_pages(node, question).await?.into_iter().flat_map(topics).collect())
 }
 
-fn print(session: &mut Session<'_>, report: &Report) -> Result<(), Failure> {
+fn print(session: &mut CommandContext<'_>, report: &Report) -> Result<(), Failure> {
     if session.global.output == Format::Json {
         return json(session.out, report);
     }
     if report.differences.is_empty() {
         return Ok(writeln!(session.out, "{}", agreement_text(report))?);
     }
-    let cells = |one: &Difference| vec![one.owner.clone(), one.node.clone(), one.what.to_owned(), one.topic.clone()];
+    let cells =
+        |one: &RouteDifference| vec![one.owner.clone(), one.node.clone(), one.what.to_owned(), one.topic.clone()];
     session.table(&["OWNER", "NODE", "WHAT", "TOPIC"]).print(report.differences.iter().map(cells))?;
     if report.fixed {
         writeln!(session.err, "announced again")?;

@@ -5,8 +5,8 @@ use proto::lists::SESSIONS;
 use super::clients;
 use crate::api::Api;
 use crate::failure::Failure;
-use crate::lists::{self, ListQuery, Selection};
-use crate::session::Session;
+use crate::lists::{self, ListOptions, ListQuery};
+use crate::session::CommandContext;
 use crate::text::printable;
 
 /// List, show and delete sessions
@@ -21,7 +21,7 @@ pub(crate) enum Sessions {
   brokerctl sessions list --limit 20
   brokerctl sessions list --filter connected=false --sort -queued_bytes
   brokerctl -o json sessions list --node n1"))]
-    List(Selection),
+    List(ListOptions),
     /// Show all details of a session
     #[command(after_help = "Example:
   brokerctl sessions show sensor-17")]
@@ -41,7 +41,7 @@ pub(crate) enum Sessions {
 }
 
 impl Sessions {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         match self {
             Self::List(selection) => {
                 lists::list(session, ListQuery::all(&SESSIONS, Question::Clients), &selection).await
@@ -52,7 +52,7 @@ impl Sessions {
     }
 }
 
-async fn show(session: &mut Session<'_>, client_id: String) -> Result<(), Failure> {
+async fn show(session: &mut CommandContext<'_>, client_id: String) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let (owner, gathered) = clients::find_owner(&mut api, &client_id).await?;
     let Some((node, row)) = owner else {
@@ -66,7 +66,7 @@ fn no_session(client_id: &str) -> String {
     format!("there is no session of `{client_id}`: search with `brokerctl sessions list --filter 'clientid=*PART*'`")
 }
 
-async fn delete(session: &mut Session<'_>, client_id: String) -> Result<(), Failure> {
+async fn delete(session: &mut CommandContext<'_>, client_id: String) -> Result<(), Failure> {
     let gathered = session.ask_cluster(Question::SessionDelete(client_id.clone())).await?;
     let nodes = gathered.changed_nodes()?;
     if nodes.is_empty() {

@@ -5,8 +5,8 @@ use proto::lists::SUBSCRIPTIONS;
 
 use super::clients::no_client;
 use crate::failure::Failure;
-use crate::lists::{self, ListQuery, Selection};
-use crate::session::Session;
+use crate::lists::{self, ListOptions, ListQuery};
+use crate::session::CommandContext;
 use crate::text::printable;
 
 /// List, add and remove subscriptions
@@ -19,7 +19,7 @@ pub(crate) enum Subscriptions {
     #[command(after_help = lists::help(&SUBSCRIPTIONS, "Examples:
   brokerctl subscriptions list --node n1
   brokerctl subscriptions list --filter 'topic=plant/* && qos>0'"))]
-    List(Selection),
+    List(ListOptions),
     /// Subscribe a client to a topic filter, on any node
     ///
     /// This works as if the client had subscribed itself: access rules apply, and the client can
@@ -54,31 +54,32 @@ pub(crate) enum Subscriptions {
 }
 
 impl Subscriptions {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let all = ListQuery::all(&SUBSCRIPTIONS, Question::Subscriptions);
         match self {
             Self::List(selection) => lists::list(session, all, &selection).await,
             Self::Show { client_id } => {
                 let missing = Some(no_client(&client_id));
-                lists::list(session, ListQuery { only: Some(client_id), missing, ..all }, &Selection::default()).await
+                lists::list(session, ListQuery { only: Some(client_id), missing, ..all }, &ListOptions::default()).await
             }
             Self::Add { client_id, topic, qos } => {
                 let order = SubscribeOrder { client_id, topic, qos };
                 let missing = no_client(&order.client_id);
-                change(session, &order, Question::Subscribe(order.clone()), ("subscribed", "to"), missing).await
+                send_change(session, &order, Question::Subscribe(order.clone()), ("subscribed", "to"), missing).await
             }
             Self::Del { client_id, topic } => {
                 let order = SubscribeOrder { client_id, topic, qos: 0 };
                 let missing = format!("`{}` is not subscribed to `{}`", order.client_id, order.topic);
-                change(session, &order, Question::Unsubscribe(order.clone()), ("unsubscribed", "from"), missing).await
+                send_change(session, &order, Question::Unsubscribe(order.clone()), ("unsubscribed", "from"), missing)
+                    .await
             }
         }
     }
 }
 
 /// `done` holds the words for the message: what happened, and the preposition before the topic.
-pub(super) async fn change(
-    session: &mut Session<'_>,
+pub(super) async fn send_change(
+    session: &mut CommandContext<'_>,
     order: &SubscribeOrder,
     question: Question,
     done: (&str, &str),

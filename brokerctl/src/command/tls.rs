@@ -7,8 +7,8 @@ use proto::admin::node_question::Question;
 use proto::lists::{CERTIFICATES, TICKET_KEYS};
 
 use crate::failure::Failure;
-use crate::lists::{self, ListQuery, Selection};
-use crate::session::Session;
+use crate::lists::{self, ListOptions, ListQuery};
+use crate::session::CommandContext;
 
 /// List and reload certificates, list session ticket keys
 #[derive(Debug, Subcommand)]
@@ -21,7 +21,7 @@ pub(crate) enum Tls {
     #[command(after_help = lists::help(&CERTIFICATES, "Examples:
   brokerctl tls list --sort expires
   brokerctl tls list --filter 'expires<2027-03'"))]
-    List(Selection),
+    List(ListOptions),
     /// Reload certificates, keys, CA certificates and revocation lists from their files
     ///
     /// Clients stay connected, unless they are revoked. If a file has an error, its former content
@@ -38,11 +38,11 @@ pub(crate) enum Tls {
     #[command(after_help = lists::help(&TICKET_KEYS, "Examples:
   brokerctl tls tickets --node n1
   brokerctl tls tickets --filter used=true"))]
-    Tickets(Selection),
+    Tickets(ListOptions),
 }
 
 impl Tls {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let question = |_| Question::Certificates(Nothing {});
         let selection = match self {
             Self::Tickets(selection) => {
@@ -51,14 +51,14 @@ impl Tls {
             Self::List(selection) => selection,
             Self::Reload => {
                 reload(session).await?;
-                Selection::default()
+                ListOptions::default()
             }
         };
         lists::list(session, ListQuery::all(&CERTIFICATES, question), &selection).await
     }
 }
 
-async fn reload(session: &mut Session<'_>) -> Result<(), Failure> {
+async fn reload(session: &mut CommandContext<'_>) -> Result<(), Failure> {
     let gathered = session.ask_cluster(Question::ReloadTls(Nothing {})).await?;
     gathered.print_down_nodes(session.err)?;
     let failed = gathered.answers.iter().filter_map(|(node, answer)| match answer {

@@ -5,8 +5,8 @@ use proto::admin::node_question::Question;
 use proto::lists::TOPICS;
 
 use crate::failure::Failure;
-use crate::lists::{self, ListQuery, Selection};
-use crate::session::Session;
+use crate::lists::{self, ListOptions, ListQuery};
+use crate::session::CommandContext;
 
 /// List subscribed topic filters, or watch the topics that are published
 #[derive(Debug, Subcommand)]
@@ -19,7 +19,7 @@ pub(crate) enum Topics {
     #[command(after_help = lists::help(&TOPICS, "Examples:
   brokerctl -o json topics list
   brokerctl topics list --filter 'topic=plant/*'"))]
-    List(Selection),
+    List(ListOptions),
     /// List the nodes that have subscribers for exactly this filter
     #[command(after_help = "Example:
   brokerctl topics show 'plant/+/temp'")]
@@ -39,7 +39,7 @@ pub(crate) enum Topics {
 }
 
 impl Topics {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let all = ListQuery::all(&TOPICS, Question::Topics);
         match self {
             Self::List(selection) => lists::list(session, all, &selection).await,
@@ -47,7 +47,7 @@ impl Topics {
                 let missing = Some(format!(
                     "no client is subscribed to `{filter}`: search with `brokerctl topics list --filter 'topic=*PART*'`"
                 ));
-                lists::list(session, ListQuery { only: Some(filter), missing, ..all }, &Selection::default()).await
+                lists::list(session, ListQuery { only: Some(filter), missing, ..all }, &ListOptions::default()).await
             }
             Self::Watch(watch) => watch.run(session).await,
         }

@@ -22,8 +22,8 @@ use proto::admin::{IdentityAbout, IdentityOrder};
 
 use crate::failure::Failure;
 use crate::rules;
-use crate::session::Session;
-use crate::time::date;
+use crate::session::CommandContext;
+use crate::time::parse_date;
 use changes::{TenantArg, new_order};
 
 /// Manage users and their credentials
@@ -211,7 +211,7 @@ impl Users {
         matches!(self, Self::List(_)) || matches!(self, Self::Add(add) if add.has_rows())
     }
 
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let (what, name, credential, whose) = match self {
             Self::List(list) => return list.run(session).await,
             Self::Add(add) => return add.run(session).await,
@@ -253,7 +253,7 @@ fn parse_cutoff(text: &str) -> Result<u64, String> {
         return Ok(0);
     }
     let expected = "`now`, or a date or a time in UTC, as in 2030-01-31 or 2030-01-31T18:00Z";
-    date(text).ok().filter(|time| *time != 0).ok_or_else(|| expected.to_owned())
+    parse_date(text).ok().filter(|time| *time != 0).ok_or_else(|| expected.to_owned())
 }
 
 #[test]

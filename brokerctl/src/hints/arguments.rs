@@ -9,7 +9,7 @@ const NO_PURGE: &str = "does not exist here: delete single sessions with `broker
 const FULL_ARCHIVE: &str = "does not exist here: an archive always contains all data, and no configuration";
 const RELOAD_HINT: &str = "is not needed: `brokerctl conf reload` always applies the whole file";
 
-const ARGUMENTS: &[(&str, &str, &str)] = &[
+const ARGUMENT_HINTS: &[(&str, &str, &str)] = &[
     ("conf reload", "--merge", RELOAD_HINT),
     ("conf reload", "--replace", RELOAD_HINT),
     ("conf show", "--namespace", "does not exist here: all tenants have the same configuration"),
@@ -38,11 +38,11 @@ pub(super) fn replacement_hint(before: &[&str], unknown: &str) -> Option<String>
         let words: Vec<&str> = command.split(' ').collect();
         *argument == unknown && before.windows(words.len()).any(|part| part == words)
     };
-    let (command, argument, said) = ARGUMENTS.iter().find(is_meant)?;
+    let (command, argument, said) = ARGUMENT_HINTS.iter().find(is_meant)?;
     Some(format!("`{command} {argument}` of emqx_ctl {said}"))
 }
 
 #[cfg(test)]
 pub(super) fn all_hints() -> impl Iterator<Item = (String, &'static str)> {
-    ARGUMENTS.iter().map(|(command, flag, said)| (format!("{command} {flag} 1"), *said))
+    ARGUMENT_HINTS.iter().map(|(command, flag, said)| (format!("{command} {flag} 1"), *said))
 }

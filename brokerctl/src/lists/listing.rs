@@ -9,20 +9,20 @@ use proto::admin::NodeAnswer;
 use proto::admin::node_answer::Answer;
 use proto::lists::{List, Rows};
 
-use super::selection::Plan;
+use super::selection::ListPlan;
 use super::sink::Sink;
 use super::sorted::{Row, Sorter};
-use crate::api::Answers;
+use crate::api::AnswerStream;
 use crate::failure::Failure;
 
 /// Reduces the rows of all nodes, each with the name of its node, to those that are listed.
-pub(crate) type Merge<R> = fn(Vec<(String, R)>) -> Vec<(String, R)>;
+pub(crate) type MergeRowsFn<R> = fn(Vec<(String, R)>) -> Vec<(String, R)>;
 
 /// Lists up to this length are sorted by node and name before they are printed.
 const MAX_SORTED: u64 = 10_000;
 
 pub(super) struct Listing<'a, R: 'static> {
-    plan: &'a Plan<R>,
+    plan: &'a ListPlan<R>,
     limit: u64,
     /// Whether the rows arrive in the order in which they are printed.
     is_ordered: bool,
@@ -40,7 +40,12 @@ pub(super) struct Listing<'a, R: 'static> {
 
 impl<'a, R: Rows> Listing<'a, R> {
     /// `page` is the number of rows before the page, in the order of the one node that is asked.
-    pub(super) const fn new(plan: &'a Plan<R>, limit: u64, page: Option<u64>, listed: Option<HashSet<u64>>) -> Self {
+    pub(super) const fn new(
+        plan: &'a ListPlan<R>,
+        limit: u64,
+        page: Option<u64>,
+        listed: Option<HashSet<u64>>,
+    ) -> Self {
         let is_ordered = page.is_some() && !plan.is_sorted;
         let skip = if let Some(skip) = page { skip } else { 0 };
         Self { plan, limit, is_ordered, skip, skipped: 0, total: 0, seen: 0, printed: 0, exists: false, listed }
@@ -66,7 +71,7 @@ impl<'a, R: Rows> Listing<'a, R> {
     }
 
     /// Prints rows up to the limit. Sorts them, unless the list is too long for that and no order was requested.
-    pub(super) async fn run(&mut self, answers: &mut Answers, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
+    pub(super) async fn run(&mut self, answers: &mut AnswerStream, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
         let kept = self.limit.saturating_add(self.skip);
         let is_short = self.limit > 0 && kept <= MAX_SORTED;
         if self.plan.is_sorted && !is_short {
@@ -97,8 +102,8 @@ impl<'a, R: Rows> Listing<'a, R> {
     /// Like [`Self::run`], but merges the rows of all nodes first.
     pub(super) async fn run_merged(
         &mut self,
-        answers: &mut Answers,
-        merge: Merge<R>,
+        answers: &mut AnswerStream,
+        merge: MergeRowsFn<R>,
         sink: &mut Sink<'_, R>,
     ) -> Result<(), Failure> {
         let mut all = Vec::new();
@@ -122,7 +127,7 @@ impl<'a, R: Rows> Listing<'a, R> {
     /// Runs again, for clients that were moving between nodes during the first run.
     pub(super) async fn rerun_for_moved_clients(
         &mut self,
-        answers: &mut Answers,
+        answers: &mut AnswerStream,
         sink: &mut Sink<'_, R>,
     ) -> Result<(), Failure> {
         let (total, skipped, printed) = (self.total, self.skipped, self.printed);
@@ -133,7 +138,7 @@ impl<'a, R: Rows> Listing<'a, R> {
     }
 
     /// Like [`Self::run`], for a requested order and more rows than fit into memory.
-    async fn run_external_sort(&mut self, answers: &mut Answers, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
+    async fn run_external_sort(&mut self, answers: &mut AnswerStream, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
         let mut sorter = Sorter::new(&self.plan.order);
         let ended = loop {
             match answers.next().await {

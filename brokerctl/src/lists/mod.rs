@@ -10,19 +10,19 @@ mod watch;
 use proto::lists::Rows;
 
 pub(crate) use once::{ListQuery, limit};
-pub(crate) use selection::{Selection, help};
-pub(crate) use sink::{Document, show};
+pub(crate) use selection::{ListOptions, help};
+pub(crate) use sink::{RowJson, show};
 
-use self::selection::Plan;
+use self::selection::ListPlan;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 pub(crate) async fn list<R: Rows>(
-    session: &mut Session<'_>,
+    session: &mut CommandContext<'_>,
     wanted: ListQuery<R>,
-    selection: &Selection,
+    selection: &ListOptions,
 ) -> Result<(), Failure> {
-    let plan = Plan::new(wanted.list, selection)?;
+    let plan = ListPlan::new(wanted.list, selection)?;
     match selection.watch {
         Some(every) => watch::watch(session, &wanted, &plan, every).await,
         None => once::print(session, &wanted, &plan, once::limit(session)).await,

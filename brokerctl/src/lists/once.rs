@@ -7,12 +7,12 @@ use proto::admin::node_question::Question;
 use proto::admin::{ListQuestion, Nothing};
 use proto::lists::{List, Rows};
 
-use super::listing::{Listing, Merge};
-use super::selection::Plan;
+use super::listing::{Listing, MergeRowsFn};
+use super::selection::ListPlan;
 use super::sink::Sink;
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// Rows on a terminal without `--limit`.
 const TERMINAL_ROWS: u64 = 100;
@@ -31,7 +31,7 @@ pub(crate) struct ListQuery<R: 'static> {
     /// Whether every node has the same rows, so that only one is asked.
     pub(crate) is_replicated: bool,
     /// For a short list whose rows depend on those of other nodes. Runs before filters.
-    pub(crate) merge: Option<Merge<R>>,
+    pub(crate) merge: Option<MergeRowsFn<R>>,
 }
 
 impl<R> ListQuery<R> {
@@ -50,14 +50,14 @@ impl<R> ListQuery<R> {
 }
 
 /// 0 means no limit.
-pub(crate) fn limit(session: &Session<'_>) -> u64 {
+pub(crate) fn limit(session: &CommandContext<'_>) -> u64 {
     session.global.limit.unwrap_or(if session.is_terminal { TERMINAL_ROWS } else { 0 })
 }
 
 pub(super) async fn print<R: Rows>(
-    session: &mut Session<'_>,
+    session: &mut CommandContext<'_>,
     wanted: &ListQuery<R>,
-    plan: &Plan<R>,
+    plan: &ListPlan<R>,
     limit: u64,
 ) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
@@ -69,9 +69,9 @@ pub(super) async fn print<R: Rows>(
     // A node of an earlier version does not filter, so the wanted rows may be its last.
     let asked = if select.is_some() { 0 } else { asked };
     let question = (wanted.question)(ListQuestion { only: wanted.only.clone(), select, ..ListQuestion::default() });
-    let scope = if wanted.page.is_some() || wanted.is_replicated { Scope::Local } else { Scope::Cluster };
+    let scope = if wanted.page.is_some() || wanted.is_replicated { QueryScope::Local } else { QueryScope::Cluster };
     let has_clients = plan.list.columns.iter().any(|column| column.name == "clientid");
-    let moves = if has_clients && scope == Scope::Cluster { count_session_moves(&mut api).await? } else { None };
+    let moves = if has_clients && scope == QueryScope::Cluster { count_session_moves(&mut api).await? } else { None };
     let mut answers = api.ask(scope, question.clone(), asked).await?;
     let global = session.global.clone();
     let mut sink = Sink::new(session, plan.list, &plan.columns)?;
@@ -103,7 +103,7 @@ async fn count_session_moves(api: &mut Api) -> Result<Option<u64>, Failure> {
     if api.has_target_node() {
         return Ok(None);
     }
-    let gathered = api.ask_again(Scope::Cluster, Question::Metrics(Nothing {})).await?;
+    let gathered = api.ask_all_with_new_timeout(QueryScope::Cluster, Question::Metrics(Nothing {})).await?;
     let count = |answer: &Answer| match answer {
         Answer::Numbers(numbers) => {
             let moves = numbers.numbers.iter().filter(|it| matches!(&*it.name, "session.moved" | "session.followed"));

@@ -8,7 +8,7 @@ use crate::failure::Failure;
 
 /// The options of every list.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct Selection {
+pub(crate) struct ListOptions {
     /// Show only matching rows: a column, then =, !=, <, <=, > or >=, then a value. * matches any
     /// text; && combines conditions
     #[arg(long, value_name = "CONDITION", help_heading = "List options")]
@@ -26,7 +26,7 @@ pub(crate) struct Selection {
     pub(super) watch: Option<Duration>,
 }
 
-impl Selection {
+impl ListOptions {
     pub(crate) fn and(mut self, condition: &str) -> Self {
         self.filter.push(condition.to_owned());
         self
@@ -42,7 +42,7 @@ impl Selection {
     }
 }
 
-pub(super) struct Plan<R: 'static> {
+pub(super) struct ListPlan<R: 'static> {
     pub(super) list: &'static List<R>,
     /// The requested columns. Empty for the list's default.
     pub(super) columns: Vec<&'static Column<R>>,
@@ -53,8 +53,8 @@ pub(super) struct Plan<R: 'static> {
     select: Select,
 }
 
-impl<R> Plan<R> {
-    pub(super) fn new(list: &'static List<R>, selection: &Selection) -> Result<Self, Failure> {
+impl<R> ListPlan<R> {
+    pub(super) fn new(list: &'static List<R>, selection: &ListOptions) -> Result<Self, Failure> {
         let sort = selection.sort.clone().unwrap_or_default();
         let columns = selection.columns.iter().map(|name| list.column(name.trim())).collect::<Result<_, _>>();
         Ok(Self {

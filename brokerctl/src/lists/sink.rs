@@ -9,8 +9,8 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 use crate::args::Format;
 use crate::csv;
 use crate::failure::Failure;
-use crate::output::{json, pairs};
-use crate::session::Session;
+use crate::output::{json, print_key_values};
+use crate::session::CommandContext;
 use crate::table::{self, Layout};
 use crate::text::escaped;
 
@@ -28,7 +28,7 @@ enum Output<'a> {
 impl<'a, R> Sink<'a, R> {
     /// `chosen` holds the requested columns, if any.
     pub(super) fn new(
-        session: &'a mut Session<'_>,
+        session: &'a mut CommandContext<'_>,
         list: &'static List<R>,
         chosen: &[&'static Column<R>],
     ) -> Result<Self, Failure> {
@@ -62,7 +62,7 @@ impl<'a, R> Sink<'a, R> {
             }
             Output::Json { out, is_first } => {
                 out.write_all(if std::mem::take(is_first) { b"[\n" } else { b",\n" })?;
-                Ok(out.write_all(escaped(&serde_json::to_string(&Document { columns, node, row })?).as_bytes())?)
+                Ok(out.write_all(escaped(&serde_json::to_string(&RowJson { columns, node, row })?).as_bytes())?)
             }
             Output::Csv { out, header_is_due } => {
                 write_csv_header(*out, columns, std::mem::take(header_is_due))?;
@@ -90,7 +90,12 @@ fn columns_by_name<R>(list: &'static List<R>, names: &[&str]) -> Vec<&'static Co
 }
 
 /// Prints one row with all columns.
-pub(crate) fn show<R>(session: &mut Session<'_>, list: &'static List<R>, node: &str, row: &R) -> Result<(), Failure> {
+pub(crate) fn show<R>(
+    session: &mut CommandContext<'_>,
+    list: &'static List<R>,
+    node: &str,
+    row: &R,
+) -> Result<(), Failure> {
     if session.global.csv {
         let mut sink = Sink::new(session, list, &[])?;
         sink.push(node, row)?;
@@ -98,20 +103,20 @@ pub(crate) fn show<R>(session: &mut Session<'_>, list: &'static List<R>, node: &
     }
     let columns: Vec<_> = list.columns.iter().collect();
     if session.global.output == Format::Json {
-        return json(session.out, &Document { columns: &columns, node, row });
+        return json(session.out, &RowJson { columns: &columns, node, row });
     }
     let values = columns.iter().map(|column| (column.name, column.read(row, node)));
     let there = values.filter(|(_, value)| *value != Value::LeftOut);
-    pairs(session.out, there.map(|(name, value)| (name, value.text().into_owned())))
+    print_key_values(session.out, there.map(|(name, value)| (name, value.text().into_owned())))
 }
 
-pub(crate) struct Document<'a, R: 'static> {
+pub(crate) struct RowJson<'a, R: 'static> {
     pub(crate) columns: &'a [&'static Column<R>],
     pub(crate) node: &'a str,
     pub(crate) row: &'a R,
 }
 
-impl<R> Serialize for Document<'_, R> {
+impl<R> Serialize for RowJson<'_, R> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         for column in self.columns {

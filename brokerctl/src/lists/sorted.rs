@@ -58,24 +58,24 @@ impl<'a, R: Rows> Sorter<'a, R> {
         Ok(())
     }
 
-    pub(super) fn sorted(mut self) -> io::Result<Merged<'a, R>> {
+    pub(super) fn sorted(mut self) -> io::Result<MergedRuns<'a, R>> {
         self.sort();
         let Self { order, rows, nodes, runs, .. } = self;
-        let mut merged = Merged { order, heads: Vec::new(), runs: Vec::new() };
-        merged.runs.push(Run::Memory(rows.into_iter()));
+        let mut merged = MergedRuns { order, heads: Vec::new(), runs: Vec::new() };
+        merged.runs.push(SortedRun::Memory(rows.into_iter()));
         let nodes: Rc<[Rc<str>]> = nodes.into();
-        merged.runs.extend(runs.into_iter().map(|run| Run::Disk(BufReader::new(run), nodes.clone())));
+        merged.runs.extend(runs.into_iter().map(|run| SortedRun::Disk(BufReader::new(run), nodes.clone())));
         (0..merged.runs.len()).try_for_each(|run| merged.advance(run))?;
         Ok(merged)
     }
 }
 
-enum Run<R> {
+enum SortedRun<R> {
     Memory(std::vec::IntoIter<Row<R>>),
     Disk(BufReader<File>, Rc<[Rc<str>]>),
 }
 
-impl<R: Rows> Run<R> {
+impl<R: Rows> SortedRun<R> {
     fn next(&mut self) -> io::Result<Option<Row<R>>> {
         let (from, nodes) = match self {
             Self::Memory(rows) => return Ok(rows.next()),
@@ -95,14 +95,14 @@ impl<R: Rows> Run<R> {
     }
 }
 
-pub(super) struct Merged<'a, R: 'static> {
+pub(super) struct MergedRuns<'a, R: 'static> {
     order: &'a Order<R>,
     /// The next row of each run, with the index of the run. Sorted in reverse, so the next row to return is last.
     heads: Vec<(Row<R>, usize)>,
-    runs: Vec<Run<R>>,
+    runs: Vec<SortedRun<R>>,
 }
 
-impl<R: Rows> Merged<'_, R> {
+impl<R: Rows> MergedRuns<'_, R> {
     fn advance(&mut self, run: usize) -> io::Result<()> {
         if let Some((node, row)) = self.runs[run].next()? {
             let is_later =
@@ -114,7 +114,7 @@ impl<R: Rows> Merged<'_, R> {
     }
 }
 
-impl<R: Rows> Iterator for Merged<'_, R> {
+impl<R: Rows> Iterator for MergedRuns<'_, R> {
     type Item = io::Result<Row<R>>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -10,7 +10,7 @@ use crate::command::Args;
 pub(crate) fn render<R: Rows>(list: &'static List<R>, rows: &[(&str, R)], output: &str) -> String {
     let global = Args::try_parse_from(["brokerctl", "clients", "count", "-o", output]).unwrap().global.normalized();
     let (mut out, mut err) = (Vec::new(), Vec::new());
-    let mut session = Session { global, out: &mut out, err: &mut err, is_terminal: false };
+    let mut session = CommandContext { global, out: &mut out, err: &mut err, is_terminal: false };
     let mut sink = Sink::new(&mut session, list, &[]).unwrap();
     rows.iter().try_for_each(|(node, row)| sink.push(node, row)).unwrap();
     sink.finish().unwrap();
@@ -20,7 +20,7 @@ pub(crate) fn render<R: Rows>(list: &'static List<R>, rows: &[(&str, R)], output
 pub(crate) fn render_one<R: Rows>(list: &'static List<R>, (node, row): (&str, &R), output: &str) -> String {
     let global = Args::try_parse_from(["brokerctl", "clients", "count", "-o", output]).unwrap().global.normalized();
     let (mut out, mut err) = (Vec::new(), Vec::new());
-    let mut session = Session { global, out: &mut out, err: &mut err, is_terminal: false };
+    let mut session = CommandContext { global, out: &mut out, err: &mut err, is_terminal: false };
     show(&mut session, list, node, row).unwrap();
     String::from_utf8(out).unwrap()
 }
@@ -28,9 +28,9 @@ pub(crate) fn render_one<R: Rows>(list: &'static List<R>, (node, row): (&str, &R
 #[test]
 fn watch_interval_is_optional() {
     let watch = |line: &str| {
-        let command = <Selection as clap::Args>::augment_args(clap::Command::new("list"));
+        let command = <ListOptions as clap::Args>::augment_args(clap::Command::new("list"));
         let matches = command.try_get_matches_from(line.split(' ')).unwrap();
-        let every = <Selection as clap::FromArgMatches>::from_arg_matches(&matches).unwrap().watch;
+        let every = <ListOptions as clap::FromArgMatches>::from_arg_matches(&matches).unwrap().watch;
         every.map(|every| every.as_secs())
     };
     let seconds = ["list", "list --watch", "list --watch 5s", "list --watch=1m"].map(watch);

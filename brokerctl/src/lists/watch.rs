@@ -5,18 +5,18 @@ use std::time::Duration;
 use proto::lists::Rows;
 
 use super::once::{ListQuery, limit, print};
-use super::selection::Plan;
+use super::selection::ListPlan;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::terminal;
 
 /// Moves to the first position and clears the rest of the screen.
 const CLEAR: &[u8] = b"\x1b[H\x1b[J";
 
 pub(super) async fn watch<R: Rows>(
-    session: &mut Session<'_>,
+    session: &mut CommandContext<'_>,
     wanted: &ListQuery<R>,
-    plan: &Plan<R>,
+    plan: &ListPlan<R>,
     every: Duration,
 ) -> Result<(), Failure> {
     // Show only as many rows as fit on the screen.
@@ -24,8 +24,12 @@ pub(super) async fn watch<R: Rows>(
     loop {
         // Write the whole screen at once to avoid flicker.
         let (mut out, mut err) = (Vec::new(), Vec::new());
-        let mut look =
-            Session { global: session.global.clone(), out: &mut out, err: &mut err, is_terminal: session.is_terminal };
+        let mut look = CommandContext {
+            global: session.global.clone(),
+            out: &mut out,
+            err: &mut err,
+            is_terminal: session.is_terminal,
+        };
         let looked = print(&mut look, wanted, plan, limit).await;
         if session.is_terminal {
             session.out.write_all(CLEAR)?;

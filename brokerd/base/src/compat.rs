@@ -38,7 +38,7 @@ pub(crate) mod in_retain {
 
 pub(crate) mod in_router {
     pub use crate::router::{
-        GroupDelivery as ForGroup, GroupTarget as Chosen, Selection as Terms, StandaloneForward as Alone,
+        GroupDelivery as ForGroup, GroupTarget as Chosen, SelectionInput as Terms, StandaloneForward as Alone,
         is_full_queue_filter as is_of_full_queues,
     };
 }

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_limit_of_all_groups_counts() {
+    fn lowest_cgroup_limit_applies() {
         let root = tempfile::tempdir().unwrap();
         let limit = |file: &str, text: &str| {
             let file = root.path().join(file);

@@ -61,7 +61,7 @@ impl Manager {
     }
 
     /// Asks for more time to stop while this is polled, as long as `status` returns.
-    pub async fn extend_stop(&self, status: impl AsyncFn() -> String) {
+    pub async fn extend_stop_timeout(&self, status: impl AsyncFn() -> String) {
         loop {
             tokio::time::sleep(STOP_EXTENSION / 30).await;
             let status = status().await;

@@ -28,9 +28,9 @@ pub(crate) const SUBSCRIBE_WAIT: u64 = 1000;
 pub(crate) const BACKLOG_WAIT: u64 = 30_000;
 /// How long outgoing retained messages wait for the incoming backlog, so that the bridge sees which of them cross.
 /// Steady traffic looks like a backlog, and holds them up for all this time.
-pub(crate) const INCOMING_WAIT: u64 = 2000;
+pub(crate) const INCOMING_BACKLOG_WAIT: u64 = 2000;
 /// How long after a subscription its retained messages may arrive.
-pub(crate) const FETCH_WINDOW: u64 = 300_000;
+pub(crate) const RETAINED_FETCH_WINDOW: u64 = 300_000;
 
 /// The pause after `failures` failures in a row. It begins at 100 ms, and doubles with every second failure.
 pub(crate) fn backoff(failures: u32) -> u64 {

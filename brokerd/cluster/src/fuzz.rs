@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::claims::wire;
 use super::{RouteSum, gossip, versions};
-use crate::links::frames::{FrameReader, FrameWriter, MAX_CONTROL};
+use crate::links::frames::{FrameReader, FrameWriter, MAX_CONTROL_FRAME};
 use crate::messages::inbound;
 use crate::peering::{handshake, ticket_keys};
 use crate::routes::peer_index::PeerIndex;
@@ -38,7 +38,7 @@ pub fn peer_link(bytes: &[u8]) {
 
 async fn read_frames(bytes: &[u8]) {
     let mut reader = FrameReader::new(bytes);
-    reader.set_limit(MAX_CONTROL);
+    reader.set_limit(MAX_CONTROL_FRAME);
     let mut routes = Routes::default();
     while let Ok(Some(frame)) = reader.next().await {
         let again = Frame::decode(frame.encode_to_vec().as_slice());

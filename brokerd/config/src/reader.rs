@@ -152,7 +152,7 @@ impl Reader {
         let rows = self.read(key, allowed, |entry| {
             let Value::List(items) = &entry.value else { return None };
             let row = |item: &Value| if let Value::Table(fields) = item { Some(fields.clone()) } else { None };
-            items.iter().map(row).collect::<Option<Vec<_>>>().filter(|rows| rows.len() <= rows::MAX_ROWS)
+            items.iter().map(row).collect::<Option<Vec<_>>>().filter(|rows| rows.len() <= rows::MAX_INLINE_TABLES)
         });
         let mut taken = Vec::new();
         for (at, fields) in rows.unwrap_or_default().iter().enumerate() {

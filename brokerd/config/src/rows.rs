@@ -8,7 +8,7 @@ use super::notation::{format_size, has_foreign_value, is_topic_filter, parse_siz
 use super::value::Value;
 
 /// The maximum number of tables in a list. Each table is matched against many packets.
-pub(super) const MAX_ROWS: usize = 256;
+pub(super) const MAX_INLINE_TABLES: usize = 256;
 
 const PLACEHOLDER_HINT: &str = "client id and user name are %c and %u";
 

@@ -18,7 +18,7 @@ use super::link::{Link, message_of};
 use super::queue::{self, Queue};
 use super::remote::Remote;
 use super::runner::Runner;
-use super::target::{Answer, Progress, Sink};
+use super::target::{Progress, Sink, SinkResponse};
 
 /// How often the queue is counted, in milliseconds: normally, and while the state machine waits for a count.
 const TICK: u64 = 1000;
@@ -29,7 +29,7 @@ enum Connection {
     Sink(Box<Sink>),
 }
 
-enum Target {
+enum TargetState {
     None,
     /// A connection attempt or a batch for the sink is in progress.
     Busy(Boxed<'static, Completion>),
@@ -41,7 +41,7 @@ enum Completion {
     Connected(Connection),
     /// The flag says whether the target has answered.
     NotConnected(Failure, bool),
-    Put(Box<Sink>, Vec<Answer>),
+    Put(Box<Sink>, Vec<SinkResponse>),
     Queue(Result<Box<(Queue, Vec<Note>)>, Failure>),
     DeadLetters(Result<Box<Link>, Failure>),
     Stored(Vec<u128>, bool),
@@ -60,7 +60,7 @@ pub(super) struct Driver<'r> {
     machine: Machine,
     now: Time,
     ticked_at: Time,
-    target: Target,
+    target: TargetState,
     /// Whether the other broker has refused a bridge's CONNECT before.
     is_plain: bool,
     /// The bytes that a sink has written, and their number at the last tick.
@@ -80,7 +80,7 @@ impl<'r> Driver<'r> {
             runner,
             now,
             ticked_at: now,
-            target: Target::None,
+            target: TargetState::None,
             is_plain: false,
             progress: <_>::default(),
             queue: LocalLink::Closed,
@@ -138,8 +138,8 @@ impl<'r> Driver<'r> {
     async fn wait(&mut self, timer: impl Future<Output = ()>) {
         let target = async {
             match &mut self.target {
-                Target::Busy(work) => Ok(Some(work.await)),
-                Target::Ready(Connection::Broker(remote)) => remote.link.read_or_write().await.map(|()| None),
+                TargetState::Busy(work) => Ok(Some(work.await)),
+                TargetState::Ready(Connection::Broker(remote)) => remote.link.read_or_write().await.map(|()| None),
                 _ => std::future::pending().await,
             }
         };
@@ -162,7 +162,7 @@ impl<'r> Driver<'r> {
     }
 
     fn on_target_lost(&mut self, failure: Failure) {
-        self.target = Target::None;
+        self.target = TargetState::None;
         self.machine.disconnected(failure);
     }
 
@@ -181,7 +181,7 @@ impl<'r> Driver<'r> {
     /// Passes received packets to the state machine. Returns whether there were any.
     fn feed_packets(&mut self) -> bool {
         let (now, mut has_news) = (self.now, false);
-        if let Target::Ready(Connection::Broker(remote)) = &mut self.target {
+        if let TargetState::Ready(Connection::Broker(remote)) = &mut self.target {
             let reported = remote.feed_packets(&mut self.machine, now);
             has_news |= reported.map_err(|failure| self.on_target_lost(failure)).unwrap_or(true);
         }
@@ -215,11 +215,11 @@ impl<'r> Driver<'r> {
                     }
                     Connection::Sink(_) => perform::sink_capabilities(bridge),
                 };
-                self.target = Target::Ready(connection);
+                self.target = TargetState::Ready(connection);
                 self.machine.connected(terms);
             }
             Completion::NotConnected(failure, is_answer) => {
-                self.target = Target::None;
+                self.target = TargetState::None;
                 self.machine.connect_failed(failure, is_answer);
             }
             Completion::Put(sink, answers) => self.finish_batch(sink, answers),
@@ -245,10 +245,10 @@ impl<'r> Driver<'r> {
         }
     }
 
-    fn finish_batch(&mut self, sink: Box<Sink>, answers: Vec<Answer>) {
+    fn finish_batch(&mut self, sink: Box<Sink>, answers: Vec<SinkResponse>) {
         let broken = answers.iter().find_map(|answer| answer.result.clone().err()).filter(|_| sink.is_broken());
-        self.target = Target::Ready(Connection::Sink(sink));
-        for Answer { numbers, result } in answers {
+        self.target = TargetState::Ready(Connection::Sink(sink));
+        for SinkResponse { numbers, result } in answers {
             self.machine.answered(&numbers, result);
         }
         if let Some(failure) = broken.filter(|_| self.machine.is_connected()) {
@@ -293,8 +293,8 @@ impl<'r> Driver<'r> {
             self.machine.progressed();
         }
         let alive = match &mut self.target {
-            Target::Ready(Connection::Broker(remote)) => remote.keep_alive(bridge.timeout),
-            Target::Ready(Connection::Sink(sink)) if sink.is_broken() => {
+            TargetState::Ready(Connection::Broker(remote)) => remote.keep_alive(bridge.timeout),
+            TargetState::Ready(Connection::Sink(sink)) if sink.is_broken() => {
                 Err(Failure::later("the server closed the connection"))
             }
             _ => Ok(()),
@@ -306,7 +306,7 @@ impl<'r> Driver<'r> {
     /// Sends the last acknowledgements, so that fewer messages are redelivered.
     async fn close(mut self) {
         let mut closing: JoinSet<()> = JoinSet::new();
-        if let Target::Ready(Connection::Broker(mut remote)) = self.target {
+        if let TargetState::Ready(Connection::Broker(mut remote)) = self.target {
             remote.publish_state(&self.runner.bridge, b"0");
             closing.spawn(brokerd_base::boxed(remote.link.close()));
         }

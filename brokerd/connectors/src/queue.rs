@@ -77,7 +77,7 @@ pub(super) async fn connect(shared: &Shared, session: &str, window: u16) -> Resu
     Ok(link.map_err(|_| Failure::later("this broker is silent"))??)
 }
 
-struct Mapping {
+struct SubscriptionState {
     qos: Qos,
     /// The identifier once the retained messages are queued.
     complete_id: u32,
@@ -88,7 +88,7 @@ struct Mapping {
 
 /// The configured subscriptions, and the session's other subscriptions.
 struct Subscriptions {
-    mappings: BTreeMap<String, Mapping>,
+    mappings: BTreeMap<String, SubscriptionState>,
     obsolete: Vec<Arc<str>>,
     notes: Vec<Note>,
 }
@@ -96,13 +96,17 @@ struct Subscriptions {
 impl Subscriptions {
     /// Also returns whether the session is on this node.
     async fn read(shared: &Shared, bridge: &Bridge) -> (Self, bool) {
-        let mut mappings: BTreeMap<String, Mapping> = BTreeMap::new();
+        let mut mappings: BTreeMap<String, SubscriptionState> = BTreeMap::new();
         for line in bridge.lines().iter().filter(|line| line.goes_out) {
             // Other targets have no retained messages that a new address or prefix could lack.
             let digest = super::digest(&format!("{} {}", super::target_id(bridge), line.there.filter)) as u32;
             let complete_id = if bridge.target == Target::Mqtt { digest >> 5 | 1 << 27 } else { 1 };
-            let wanted =
-                Mapping { qos: line.qos.min(Qos::AtLeastOnce), complete_id, identifier: 0, is_replaying: false };
+            let wanted = SubscriptionState {
+                qos: line.qos.min(Qos::AtLeastOnce),
+                complete_id,
+                identifier: 0,
+                is_replaying: false,
+            };
             mappings.entry(line.here.filter.clone()).or_insert(wanted);
         }
         let present = shared.workers.subscriptions_of(&bridge.session()).await;
@@ -123,7 +127,7 @@ impl Subscriptions {
 
 pub(super) struct Queue {
     pub(super) link: Link,
-    mappings: BTreeMap<String, Mapping>,
+    mappings: BTreeMap<String, SubscriptionState>,
     /// The filters that wait for their SUBACK.
     pending: VecDeque<String>,
     pub(super) limits: Limits,
@@ -177,7 +181,7 @@ impl Queue {
     }
 
     /// Subscribes again to each mapping for which `identifier` returns a value.
-    fn subscribe(&mut self, retained: RetainHandling, identifier: impl Fn(&Mapping) -> Option<u32>) {
+    fn subscribe(&mut self, retained: RetainHandling, identifier: impl Fn(&SubscriptionState) -> Option<u32>) {
         for (filter, line) in &mut self.mappings {
             let Some(identifier) = identifier(line) else { continue };
             (line.identifier, line.is_replaying) = (identifier, retained == RetainHandling::Always);
@@ -188,7 +192,7 @@ impl Queue {
     }
 
     pub(super) fn resend_retained(&mut self, of_all: bool) {
-        let is_due = |line: &Mapping| of_all || line.identifier != line.complete_id && !line.is_replaying;
+        let is_due = |line: &SubscriptionState| of_all || line.identifier != line.complete_id && !line.is_replaying;
         self.subscribe(RetainHandling::Always, |line| is_due(line).then_some(RETAINED_PENDING_ID));
     }
 

@@ -37,7 +37,7 @@ impl Runner {
             drop(prepared.take());
             if is_ready {
                 Driver::new(&mut self).run().await;
-                self.status.restart_counting();
+                self.status.carry_over_counters();
             } else {
                 while self.commands.try_recv().is_ok() {} // their senders learn that no machine runs here
                 let _ = timeout(STANDBY_INTERVAL, stop.cancelled()).await;

@@ -120,7 +120,7 @@ impl Status {
     }
 
     /// Keeps the counters of a machine that has ended.
-    pub(super) fn restart_counting(&self) {
+    pub(super) fn carry_over_counters(&self) {
         let Inner { earlier, current, .. } = &mut *self.0.lock();
         *earlier = sum(earlier, &std::mem::take(current));
     }

@@ -10,14 +10,14 @@ use tokio::time::{Instant, sleep, timeout};
 use super::controller::{self, PollResult};
 use super::node::{Handoff, Replication, Role, State};
 use super::ports::Contact;
-use super::raft::{Decision, Quorum};
+use super::raft::{Quorum, ViewDecision};
 use super::timeouts;
 use super::view::{Member, View, new_id};
 use super::wire::{Command, Status, Step};
 
 /// What a coordinator remembers between two attempts.
 #[derive(Default)]
-struct Progress {
+struct RoundProgress {
     /// The round, and the step that the members are to take.
     step: (u64, Step),
     attempt: u64,
@@ -26,7 +26,7 @@ struct Progress {
 impl Handoff {
     pub(super) async fn coordinate(self: Arc<Self>) {
         let (mut changes, mut progress, mut pause) =
-            (self.changed.subscribe(), Progress::default(), *timeouts::RETRY.start());
+            (self.changed.subscribe(), RoundProgress::default(), *timeouts::RETRY.start());
         let mut links = self.parts.network.changes();
         loop {
             let contacts = self.parts.network.contacts();
@@ -107,13 +107,13 @@ impl Handoff {
     }
 
     /// This node and all peers with replicas.
-    fn reachable(&self, contacts: &[Contact]) -> Vec<String> {
+    fn participant_names(&self, contacts: &[Contact]) -> Vec<String> {
         let peers = contacts.iter().filter(|contact| is_participant(contact)).map(|contact| contact.name.clone());
         peers.chain([self.name().to_owned()]).collect()
     }
 
     async fn poll(self: &Arc<Self>, view: Option<&View>, contacts: &[Contact], step: Step) -> Vec<Status> {
-        let answers = self.request_all(self.reachable(contacts), view, Command::Poll(step), |_| false).await;
+        let answers = self.request_all(self.participant_names(contacts), view, Command::Poll(step), |_| false).await;
         let mut statuses: Vec<Status> = answers.into_iter().filter_map(|answer| answer.status).collect();
         statuses.sort_by(|one, next| one.name.cmp(&next.name));
         statuses
@@ -140,7 +140,7 @@ impl Handoff {
         let empty = View { cluster, founded: wall_millis(), ..View::default() };
         let first = controller::next_view(&empty, &PollResult { statuses: &statuses, awaits_links: false })
             .filter(|_| may_found);
-        let first = first.map(|first| Decision::first(first, statuses.iter().all(|status| status.allows_raft)));
+        let first = first.map(|first| ViewDecision::first(first, statuses.iter().all(|status| status.allows_raft)));
         first.map(|first| self.update(|state| self.install_view(state, first))).is_some()
     }
 
@@ -149,7 +149,7 @@ impl Handoff {
         self: &Arc<Self>,
         view: &View,
         contacts: &[Contact],
-        progress: &mut Progress,
+        progress: &mut RoundProgress,
     ) -> bool {
         if progress.step.0 != view.round || progress.step.1 == Step::None {
             // A member of an earlier version could not read the steps before `Flush`.
@@ -232,7 +232,7 @@ impl Handoff {
         drop(state);
         let Some(next) = next.flatten().filter(|_| self.has_view(Some(view))) else { return false };
         tracing::warn!("most voters are gone for good, or one of two nodes: going on with a forced view");
-        self.update(|state| self.install_view(state, Decision::first(next, uses_raft)));
+        self.update(|state| self.install_view(state, ViewDecision::first(next, uses_raft)));
         true
     }
 
@@ -243,7 +243,7 @@ impl Handoff {
         contacts: &[Contact],
         statuses: &[Status],
         next: View,
-        progress: &mut Progress,
+        progress: &mut RoundProgress,
     ) -> bool {
         progress.attempt += 1;
         let Some(own) = self.state.lock().saved.decision().filter(|own| own.view == *view) else { return false };
@@ -253,14 +253,14 @@ impl Handoff {
         };
         let Some(chosen) = chosen else { return false };
         // Notify the peers first, because this node may drop its links when it learns that it is no longer a member.
-        let peers = self.reachable(contacts).into_iter().filter(|name| name != self.name()).collect();
+        let peers = self.participant_names(contacts).into_iter().filter(|name| name != self.name()).collect();
         let is_member = self.own_member(&chosen.view).is_some();
         if is_member {
             self.learn_view(&chosen, false);
         }
         let (this, told) = (self.clone(), chosen.clone());
         let telling = tokio::spawn(brokerd_base::boxed(async move {
-            drop(this.request_with(peers, Some(&told), Command::Poll(Step::None), |_| false).await)
+            drop(this.request_with_decision(peers, Some(&told), Command::Poll(Step::None), |_| false).await)
         }));
         if !is_member {
             let _ = timeout(timeouts::STEP_TIMEOUT, telling).await;

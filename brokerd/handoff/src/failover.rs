@@ -62,7 +62,7 @@ impl Handoff {
     }
 
     fn next_work(&self, state: &State) -> Option<(RoundWork, View)> {
-        if state.role == Role::Joining && super::rejoin::must_clear(state, &self.parts.network.contacts()) {
+        if state.role == Role::Joining && super::rejoin::must_clear_store(state, &self.parts.network.contacts()) {
             return Some((RoundWork::Clear, state.saved.view.clone()?));
         }
         let view = state.saved.view.as_ref().filter(|_| state.role == Role::Member)?;
@@ -124,7 +124,7 @@ impl Handoff {
                 self.unless_round_ends(view, network.flush_members()).await
             }
             Step::Load => {
-                self.load(view, own).await?;
+                self.load_stores(view, own).await?;
                 // This also waits until the leases of fenced nodes have ended.
                 self.unless_round_ends(view, host.await_routes()).await?.then_some(())
             }

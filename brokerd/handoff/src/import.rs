@@ -11,7 +11,7 @@ use brokerd_base::registry::{Candidate, Epoch};
 use store::{Delayed, Missed, MovedMessages, Note, Op, ReplicaStore, SessionHead, StoreError, Unsettled};
 use tokio::time::Instant;
 pub(super) use transfer::read_replica;
-use transfer::{PAGE_SESSIONS, Plan, Transfer, anchor_client_id, import_owner_name, is_moved, moved_sessions};
+use transfer::{PAGE_SESSIONS, PendingWrites, Transfer, anchor_client_id, import_owner_name, is_moved, moved_sessions};
 
 use super::load::StoreContents;
 use super::node::{Handoff, State};
@@ -56,7 +56,8 @@ impl Handoff {
         view: &View,
         imported: &mut Vec<SessionHead>,
     ) -> Result<(), StoreError> {
-        let (is_whole, claimer, mut plan) = (complete_session_filter(view), transfer.claimer(), Plan::default());
+        let (is_whole, claimer, mut plan) =
+            (complete_session_filter(view), transfer.claimer(), PendingWrites::default());
         let mut next = Some(read_replica(held, |held| held.sessions(None, PAGE_SESSIONS)).await?);
         while let Some(store::Page { mut items, next: after }) = next {
             items.retain_mut(|head| is_whole(head) && transfer.prepare(head));
@@ -92,9 +93,9 @@ impl Handoff {
         let _ = self.delete(&contents.sessions, &contents.delayed, std::iter::empty()).await; // else the next load does
         self.update(|state| {
             if let Some(held) = store.replica.as_ref().and_then(|replica| state.replicas.get_mut(&replica.id)) {
-                let pause = held
-                    .backoff
-                    .map_or(*timeouts::BACKOFF.start() * 5, |(_, pause)| (pause * 2).min(*timeouts::BACKOFF.end()));
+                let pause = held.backoff.map_or(*timeouts::REPLICA_BACKOFF.start() * 5, |(_, pause)| {
+                    (pause * 2).min(*timeouts::REPLICA_BACKOFF.end())
+                });
                 held.backoff = Some((Instant::now() + pause, pause));
             }
         });

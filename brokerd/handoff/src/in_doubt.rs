@@ -135,7 +135,7 @@ impl Handoff {
             kept.push(one);
         }
         self.state.lock().round.in_doubt = kept;
-        self.count(Metric::DroppedPeerDown, dropped);
+        self.add_to_metric(Metric::DroppedPeerDown, dropped);
         self.parts.host.settle_tickets(tickets);
         deletions
     }

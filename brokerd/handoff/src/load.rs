@@ -24,14 +24,14 @@ pub(super) struct StoreContents {
 }
 
 /// A replica that was copied into the local store.
-pub(super) struct Imported {
+pub(super) struct ImportedReplica {
     store: StoreEntry,
     contents: StoreContents,
 }
 
 impl Handoff {
     /// Loads what the view assigns to this node. Another round does not interrupt this: it would need the same work.
-    pub(super) async fn load(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
+    pub(super) async fn load_stores(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
         if self.state.lock().label.is_none_or(|label| label.store != own.store) || !self.state.lock().is_loaded {
             let loaded = self.load_local(view, own).await;
             loaded.inspect_err(|error| tracing::error!(%error, "cannot load the sessions of this node")).ok()?;
@@ -44,7 +44,7 @@ impl Handoff {
                 self.adopt(imported).await;
             }
             // The store has another owner now. After a failure here, the next load deletes the rest.
-            Some(Imported { contents, .. }) => {
+            Some(ImportedReplica { contents, .. }) => {
                 drop(self.delete(&contents.sessions, &contents.delayed, std::iter::empty()).await)
             }
             None => {}
@@ -75,7 +75,7 @@ impl Handoff {
         held.is_offered().then(|| held.data.clone())
     }
 
-    async fn copy_replica(&self, store: &StoreEntry, view: &View) -> Option<Imported> {
+    async fn copy_replica(&self, store: &StoreEntry, view: &View) -> Option<ImportedReplica> {
         let (held, began, mut contents) = (self.replica_of(store)?, Instant::now(), StoreContents::default());
         if let Err(error) = self.import(store, &held, view, &mut contents).await {
             tracing::error!(%error, node = store.node, "cannot import the replica of a failed node");
@@ -83,12 +83,12 @@ impl Handoff {
             return None;
         }
         tracing::info!(node = store.node, sessions = contents.sessions.len(), took = ?began.elapsed(), "imported the replica of a failed node");
-        Some(Imported { store: store.clone(), contents })
+        Some(ImportedReplica { store: store.clone(), contents })
     }
 
-    async fn adopt(&self, Imported { store, contents }: Imported) {
-        self.count(Metric::SessionAdopted, contents.sessions.len() as u64);
-        self.count(Metric::DelayedAdopted, contents.delayed.len() as u64);
+    async fn adopt(&self, ImportedReplica { store, contents }: ImportedReplica) {
+        self.add_to_metric(Metric::SessionAdopted, contents.sessions.len() as u64);
+        self.add_to_metric(Metric::DelayedAdopted, contents.delayed.len() as u64);
         self.hand_to_workers(store.id, false, contents).await;
     }
 
@@ -120,7 +120,7 @@ impl Handoff {
         self.outgoing.count_commits();
         self.parts.host.begin_tenure(own.generation).await;
         if is_superseded && !is_loaded {
-            self.clear(view).await?;
+            self.clear_local_store(view).await?;
         }
         let contents = if is_loaded { None } else { Some(self.read_local(view).await?) };
         self.set_label(Label { cluster: view.cluster, store: own.store }).await?;
@@ -156,7 +156,7 @@ impl Handoff {
     }
 
     /// Deletes the sessions that other nodes have taken over from the replica.
-    pub(super) async fn clear(&self, view: &View) -> Result<(), StoreError> {
+    pub(super) async fn clear_local_store(&self, view: &View) -> Result<(), StoreError> {
         self.set_label(Label { cluster: view.cluster, store: 0 }).await?; // half a store must not count as a copy
         let StoreContents { sessions, delayed, notes } = self.read_local(view).await?;
         tracing::info!(

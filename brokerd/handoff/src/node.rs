@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::in_doubt::InDoubt;
 use super::ports::{Contact, Parts};
-use super::raft::{self, Decision};
+use super::raft::{self, ViewDecision};
 use super::saved::ViewFile;
 use super::timeouts;
 use super::view::{Departure, Member, Replica, StoreEntry, View};
@@ -77,7 +77,7 @@ pub(super) struct State {
 }
 
 impl State {
-    pub(super) fn raft_report(&self) -> Option<raft::Report> {
+    pub(super) fn raft_report(&self) -> Option<raft::LogReport> {
         Some(self.saved.raft.as_ref()?.report(self.saved.directory, self.save_error.is_none()))
     }
 
@@ -148,7 +148,7 @@ pub(super) struct Round {
     /// The receipts of earlier rounds, kept while an offline store may have an outbox. Each failover adds one entry.
     pub(super) old_receipts: Vec<Arc<Receipts>>,
     /// A replica that is in the local store, but not with the workers yet.
-    pub(super) imported: Option<super::load::Imported>,
+    pub(super) imported: Option<super::load::ImportedReplica>,
     /// The notes of the local store's last owner.
     pub(super) old_notes: Vec<NoteKey>,
     /// Messages for an offline store stay here until it is back.
@@ -176,7 +176,7 @@ impl Handoff {
         view.store(self.own_member(view)?.store)
     }
 
-    pub(super) fn count(&self, metric: Metric, count: u64) {
+    pub(super) fn add_to_metric(&self, metric: Metric, count: u64) {
         let _one_thread = self.state.lock();
         self.parts.counters.add(metric, count);
     }
@@ -234,7 +234,7 @@ impl Handoff {
     }
 
     /// Adopts a peer's view if it follows the local view, or if this node's cluster has to merge into the peer's.
-    pub(super) fn learn_view(&self, decision: &Decision, is_serving: bool) {
+    pub(super) fn learn_view(&self, decision: &ViewDecision, is_serving: bool) {
         let view = &decision.view;
         let gives_way = {
             let mut state = self.state.lock();
@@ -255,8 +255,8 @@ impl Handoff {
                     }
                     false
                 }
-                Some(own) if view.follows(own) => false,
-                Some(own) if own.cluster == view.cluster || own.follows(view) => return,
+                Some(own) if view.supersedes(own) => false,
+                Some(own) if own.cluster == view.cluster || own.supersedes(view) => return,
                 Some(own) if is_serving && state.role == Role::Member && view.outranks(own) => true,
                 Some(_) => return,
             }
@@ -279,7 +279,7 @@ impl Handoff {
         });
     }
 
-    pub(super) fn install_view(&self, state: &mut State, Decision { view, group }: Decision) {
+    pub(super) fn install_view(&self, state: &mut State, ViewDecision { view, group }: ViewDecision) {
         if group.is_some() && state.saved.raft.is_none() {
             tracing::info!(view = view.number, "the cluster agrees on its views with Raft");
         }
@@ -298,8 +298,8 @@ impl Handoff {
         };
         let is_new = |node: &&String| before.as_ref().is_none_or(|before| !before.lost.contains(node));
         state.lost.extend(view.lost.iter().filter(is_new).map(|node| (node.clone(), Instant::now())));
-        state.removed.retain(|name| view.knows(name));
-        state.saved.set_decision(Decision { view, group });
+        state.removed.retain(|name| view.has_vote_or_store(name));
+        state.saved.set_decision(ViewDecision { view, group });
         self.update_service(state); // the workers pause before any route or queue goes
         if let Some(view) = &state.saved.view {
             let members = if is_member { &view.members[..] } else { &[] };
@@ -444,7 +444,7 @@ impl Handoff {
             needs_view,
             step: state.round.done,
             can_seal: true,
-            is_clearing: super::rejoin::must_clear(&state, &contacts),
+            is_clearing: super::rejoin::must_clear_store(&state, &contacts),
             intent: state.intent,
             departure: match state.role {
                 Role::Leaving(departure) => Some(departure),

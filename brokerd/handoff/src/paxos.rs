@@ -8,10 +8,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::node::{Handoff, State};
-use super::raft::{Decision, Group};
+use super::raft::{Group, ViewDecision};
 use super::timeouts;
 use super::view::{Member, View, new_id};
-use super::wire::{Answer, Command, Status, Vote};
+use super::wire::{Command, ControlResponse, Status, Vote};
 
 impl Handoff {
     /// One poll for each view is enough, because a node changes its version only with a restart.
@@ -44,15 +44,15 @@ impl Handoff {
         statuses: &[Status],
         next: View,
         attempt: &mut u64,
-    ) -> Option<Decision> {
+    ) -> Option<ViewDecision> {
         let switches = next.round == view.round && self.check_switch_to_raft(view, statuses);
-        let next = Decision { group: switches.then(|| Group::new(&next)), view: next };
+        let next = ViewDecision { group: switches.then(|| Group::new(&next)), view: next };
         let ballot = Ballot(*attempt, new_id(self.name(), self.parts.network.generation(), format_args!("ballot")));
-        let has_voted = |answers: &[Answer], voter: &Member| {
+        let has_voted = |answers: &[ControlResponse], voter: &Member| {
             let mut votes = answers.iter().filter_map(|answer| answer.vote.as_ref());
             votes.any(|vote| vote.directory == voter.directory && vote.promised == ballot)
         };
-        let is_majority = |answers: &[Answer]| view.is_majority(|voter| has_voted(answers, voter));
+        let is_majority = |answers: &[ControlResponse]| view.is_majority(|voter| has_voted(answers, voter));
         // A directory may have a new name.
         let is_voter = |status: &&Status| view.voters().any(|voter| voter.directory == status.directory);
         let voters: Vec<String> = statuses.iter().filter(is_voter).map(|status| status.name.clone()).collect();
@@ -69,7 +69,7 @@ impl Handoff {
     }
 
     /// Answers `Prepare`, or `Accept` with its value.
-    pub(super) async fn paxos_vote(self: &Arc<Self>, ballot: Ballot, next: Option<Decision>) -> Option<Vote> {
+    pub(super) async fn paxos_vote(self: &Arc<Self>, ballot: Ballot, next: Option<ViewDecision>) -> Option<Vote> {
         let vote = {
             let saved = &mut self.state.lock().saved;
             let number = saved.view.as_ref().filter(|_| saved.raft.is_none())?.number;
@@ -89,7 +89,7 @@ impl Handoff {
 fn is_stable(state: &State, view: &View) -> bool {
     let has_replicas = view.members.len() == 1 || view.stores.iter().all(|store| store.replica.is_some());
     let has_waited = view.members.iter().any(|member| member.joined == view.round)
-        || state.since.elapsed() >= timeouts::SWITCH_DELAY;
+        || state.since.elapsed() >= timeouts::RAFT_SWITCH_DELAY;
     view.is_settled() && view.witnesses.is_empty() && view.offline().next().is_none() && has_replicas && has_waited
 }
 

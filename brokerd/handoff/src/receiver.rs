@@ -101,7 +101,7 @@ impl Handoff {
             Ok(Ok(Some(ChunkAck::Missing) | None)) => ChunkResponse { is_missing: true, ..ChunkResponse::default() },
             Ok(Err(error)) => {
                 tracing::error!(%error, "cannot store a replica of another node's sessions");
-                self.count(Metric::CopiesDropped, 1);
+                self.add_to_metric(Metric::CopiesDropped, 1);
                 self.update(|state| state.replicas.get_mut(&replica).into_iter().for_each(|held| held.sender = None));
                 ChunkResponse { has_failed: true, ..ChunkResponse::default() }
             }

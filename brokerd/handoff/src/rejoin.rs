@@ -15,7 +15,7 @@ pub(super) fn reaches_all(view: &View, contacts: &[Contact]) -> bool {
 }
 
 /// False unless all members are linked: the cluster may need this node at once. The step Load then deletes the store.
-pub(super) fn must_clear(state: &State, contacts: &[Contact]) -> bool {
+pub(super) fn must_clear_store(state: &State, contacts: &[Contact]) -> bool {
     let (Role::Joining, false, Some(view), Some(label)) = (state.role, state.is_loaded, &state.saved.view, state.label)
     else {
         return false;
@@ -38,7 +38,7 @@ impl Handoff {
     pub(super) async fn clear_before_joining(self: &Arc<Self>, view: &View) -> Option<()> {
         // A saved view may be older than the store.
         (self.poll_members(view).await.len() == view.members.len()).then_some(())?;
-        let cleared = self.clear(view).await;
+        let cleared = self.clear_local_store(view).await;
         cleared.inspect_err(|error| tracing::debug!(%error, "cannot delete the outdated sessions yet")).ok()?;
         self.update(|state| (state.is_loaded, state.has_sessions, state.is_nudged) = (true, false, true));
         Some(())

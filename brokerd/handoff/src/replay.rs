@@ -85,7 +85,7 @@ impl Handoff {
         let is_asked =
             move |name: &str| if is_stored { importer.is_none_or(|it| it == name) } else { name == self.name() };
         for answer in self.request_members(view, is_asked, request).await? {
-            let answer: wire::Replayed = wire::read_protobuf(wire::REPLAY, &answer)?;
+            let answer: wire::ReplayResponse = wire::read_protobuf(wire::REPLAY, &answer)?;
             is_stored &= !answer.has_failed;
             served.extend(answer.indexes.into_iter().zip(answer.groups));
         }
@@ -109,7 +109,7 @@ impl Handoff {
         Some(is_stored)
     }
 
-    pub(super) async fn on_replay(&self, Replay { round, messages }: Replay) -> Option<wire::Replayed> {
+    pub(super) async fn on_replay(&self, Replay { round, messages }: Replay) -> Option<wire::ReplayResponse> {
         let receipts: Vec<Arc<store::Receipts>> = {
             let state = self.state.lock();
             state.saved.view.as_ref().filter(|view| view.round == round && !view.is_settled())?;
@@ -136,7 +136,7 @@ impl Handoff {
         }
         let (indexes, groups) = served.into_iter().map(|(place, group)| (place as u64, group)).unzip();
         let has_failed = !self.parts.host.commit().await;
-        self.unless_stopping(Some(wire::Replayed { indexes, groups, has_failed }))
+        self.unless_stopping(Some(wire::ReplayResponse { indexes, groups, has_failed }))
     }
 }
 

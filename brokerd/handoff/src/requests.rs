@@ -8,10 +8,12 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use super::node::{Handoff, Role, State};
-use super::raft::Decision;
+use super::raft::ViewDecision;
 use super::timeouts;
 use super::view::View;
-use super::wire::{self, Answer, Command, Control, Step, encode_json, encode_protobuf, read_json, read_protobuf};
+use super::wire::{
+    self, Command, ControlRequest, ControlResponse, Step, encode_json, encode_protobuf, read_json, read_protobuf,
+};
 
 impl Handoff {
     /// Answers another node. The answer is empty if the request is invalid, or if the sender has to try again.
@@ -57,31 +59,31 @@ impl Handoff {
         nodes: Vec<String>,
         view: Option<&View>,
         ask: Command,
-        enough: impl Fn(&[Answer]) -> bool,
-    ) -> Vec<Answer> {
+        enough: impl Fn(&[ControlResponse]) -> bool,
+    ) -> Vec<ControlResponse> {
         let decision = self.state.lock().saved.decision();
         if decision.as_ref().map(|it| &it.view) != view {
             return Vec::new(); // the group of an earlier view is not known any more
         }
-        self.request_with(nodes, decision.as_ref(), ask, enough).await
+        self.request_with_decision(nodes, decision.as_ref(), ask, enough).await
     }
 
     /// Like [`Self::request_all`], with a decision that this node need not have learned.
-    pub(super) async fn request_with(
+    pub(super) async fn request_with_decision(
         self: &Arc<Self>,
         nodes: Vec<String>,
-        decision: Option<&Decision>,
+        decision: Option<&ViewDecision>,
         ask: Command,
-        enough: impl Fn(&[Answer]) -> bool,
-    ) -> Vec<Answer> {
-        let control = Control { view: decision.cloned(), knows_raft: true, is_serving: self.is_serving(), ask };
+        enough: impl Fn(&[ControlResponse]) -> bool,
+    ) -> Vec<ControlResponse> {
+        let control = ControlRequest { view: decision.cloned(), knows_raft: true, is_serving: self.is_serving(), ask };
         let (request, view) = (encode_json(wire::CONTROL, &control), decision.map(|it| &it.view));
         let mut asked = JoinSet::new();
         for node in nodes {
             let (this, request) = (self.clone(), request.clone());
             asked.spawn(brokerd_base::boxed(async move {
                 let answer = this.ask(&node, request, timeouts::REQUEST_TIMEOUT).await?;
-                Some((node, read_json::<Answer>(wire::CONTROL, &answer)?))
+                Some((node, read_json::<ControlResponse>(wire::CONTROL, &answer)?))
             }));
         }
         let (mut answers, mut unrelated) = (Vec::new(), Vec::new());
@@ -89,7 +91,7 @@ impl Handoff {
             && let Some(answer) = asked.join_next().await
         {
             match answer.ok().flatten().filter(|(_, answer)| answer.knows_raft || self.accepts_older_nodes()) {
-                Some((node, Answer { view: Some(theirs), is_serving, .. })) => {
+                Some((node, ControlResponse { view: Some(theirs), is_serving, .. })) => {
                     let is_related = |own: &View| {
                         own.is_or_descends_from(theirs.view.cluster) || theirs.view.is_or_descends_from(own.cluster)
                     };
@@ -105,15 +107,18 @@ impl Handoff {
     }
 
     /// Like [`Self::has_view`], and with the same group.
-    fn has_decision(&self, decision: Option<&Decision>) -> bool {
+    fn has_decision(&self, decision: Option<&ViewDecision>) -> bool {
         self.has_view(decision.map(|it| &it.view))
             && self.state.lock().saved.group() == decision.and_then(|it| it.group.as_ref())
     }
 
-    async fn on_control(self: &Arc<Self>, Control { view, knows_raft, is_serving, ask }: Control) -> Answer {
+    async fn on_control(
+        self: &Arc<Self>,
+        ControlRequest { view, knows_raft, is_serving, ask }: ControlRequest,
+    ) -> ControlResponse {
         let is_heard = knows_raft || self.accepts_older_nodes();
         view.iter().filter(|_| is_heard).for_each(|view| self.learn_view(view, is_serving));
-        let mut answer = Answer { knows_raft: true, ..Answer::default() };
+        let mut answer = ControlResponse { knows_raft: true, ..ControlResponse::default() };
         match ask {
             _ if !is_heard || !self.has_decision(view.as_ref()) => {}
             Command::Nudge => self.update(|state| state.is_nudged = true),
@@ -128,7 +133,7 @@ impl Handoff {
             return answer;
         }
         let view = self.state.lock().saved.decision();
-        Answer { view, knows_raft: true, is_serving: self.is_serving(), ..Answer::default() }
+        ControlResponse { view, knows_raft: true, is_serving: self.is_serving(), ..ControlResponse::default() }
     }
 
     async fn request_and_await_step(&self, step: Step) {

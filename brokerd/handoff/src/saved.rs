@@ -4,7 +4,7 @@ use brokerd_base::registry::Holder;
 use serde::{Deserialize, Serialize};
 
 use super::paxos::Acceptor;
-use super::raft::{Decision, Group, PersistentState};
+use super::raft::{Group, PersistentState, ViewDecision};
 use super::view::View;
 use super::wire::MergedCluster;
 
@@ -18,7 +18,7 @@ pub(super) struct ViewFile {
     pub(super) directory: u64,
     pub(super) view: Option<View>,
     /// For the view after `view`, until the switch to Raft.
-    pub(super) acceptor: Acceptor<Decision>,
+    pub(super) acceptor: Acceptor<ViewDecision>,
     /// The cluster that this node has left for the one of `view`, until it is a member there.
     pub(super) merged: Option<MergedCluster>,
     #[serde(serialize_with = "PersistentState::serialize_purged")]
@@ -51,11 +51,11 @@ impl ViewFile {
         self.raft.as_ref().map(PersistentState::group)
     }
 
-    pub(super) fn decision(&self) -> Option<Decision> {
-        Some(Decision { view: self.view.clone()?, group: self.group().cloned() })
+    pub(super) fn decision(&self) -> Option<ViewDecision> {
+        Some(ViewDecision { view: self.view.clone()?, group: self.group().cloned() })
     }
 
-    pub(super) fn set_decision(&mut self, Decision { view, group }: Decision) {
+    pub(super) fn set_decision(&mut self, ViewDecision { view, group }: ViewDecision) {
         if self.group() != group.as_ref() {
             self.raft = group.map(PersistentState::new);
         }
@@ -63,9 +63,9 @@ impl ViewFile {
     }
 
     /// Whether a node has a vote or a store, so that an operator can remove it.
-    pub(super) fn knows(&self, node: &str) -> bool {
+    pub(super) fn knows_node(&self, node: &str) -> bool {
         let has_vote = |view: &View| self.raft.as_ref().is_some_and(|raft| raft.has_voter(node, view.number));
-        self.view.as_ref().is_some_and(|view| view.knows(node) || has_vote(view))
+        self.view.as_ref().is_some_and(|view| view.has_vote_or_store(node) || has_vote(view))
     }
 }
 
@@ -78,7 +78,7 @@ mod tests {
     fn every_changed_byte_is_noticed() {
         let members = vec![Member { is_voter: true, ..Member::default() }];
         let mut saved = ViewFile::default();
-        saved.set_decision(Decision::first(
+        saved.set_decision(ViewDecision::first(
             View { members, stores: vec![StoreEntry::default()], ..View::default() },
             true,
         ));

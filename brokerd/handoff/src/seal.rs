@@ -13,7 +13,7 @@ use super::in_doubt::InDoubt;
 use super::node::{Handoff, Role, State};
 use super::replay::{first_page, restore_order};
 use super::view::{StoreEntry, View};
-use super::wire::{self, Filters, Step};
+use super::wire::{self, FilterPage, Step};
 
 /// The sessions that are read at a time, and the bytes of filters in a request.
 const PAGE_SESSIONS: usize = 4096;
@@ -82,7 +82,7 @@ impl Handoff {
 
     async fn send_filters(self: &Arc<Self>, view: &View, mut filters: Vec<String>, mut is_end_due: bool) -> Option<()> {
         while !filters.is_empty() || is_end_due {
-            let (mut page, mut bytes) = (Filters { round: view.round, ..Filters::default() }, 0);
+            let (mut page, mut bytes) = (FilterPage { round: view.round, ..FilterPage::default() }, 0);
             while bytes < PAGE_BYTES
                 && let Some(filter) = filters.pop()
             {
@@ -95,7 +95,7 @@ impl Handoff {
         Some(())
     }
 
-    pub(super) fn on_filters(&self, Filters { round, filters, is_last }: Filters) -> Option<()> {
+    pub(super) fn on_filters(&self, FilterPage { round, filters, is_last }: FilterPage) -> Option<()> {
         let view = self.view().filter(|view| view.round == round)?;
         self.parts.network.seal_routes(&view.simple_failover_store()?.node, filters, is_last);
         Some(())
@@ -118,7 +118,7 @@ impl Handoff {
         let contacts = self.parts.network.contacts();
         let is_working = match state.role {
             Role::Joining if view.simple_failover_store().is_some() => super::rejoin::reaches_all(view, &contacts),
-            Role::Joining => state.store_down_since.is_none() && super::rejoin::must_clear(state, &contacts),
+            Role::Joining => state.store_down_since.is_none() && super::rejoin::must_clear_store(state, &contacts),
             _ => state.is_importing && self.down_members(state, view, &contacts).is_empty(),
         };
         if is_working {

@@ -41,7 +41,9 @@ impl Handoff {
                 self.outgoing.explain(self.why_no_replica(state, &unfit));
                 choice
             };
-            let Ok((own, target)) = timeout(*timeouts::BACKOFF.start(), self.wait_for(choose)).await else { continue };
+            let Ok((own, target)) = timeout(*timeouts::REPLICA_BACKOFF.start(), self.wait_for(choose)).await else {
+                continue;
+            };
             count += 1;
             let id = new_id(&own.name, own.generation, format_args!("replica/{count}"));
             let replica = Replica { node: target.name.clone(), id };
@@ -58,12 +60,12 @@ impl Handoff {
             };
             self.state.lock().is_copying = false;
             self.drop_replica(&own, &replica).await;
-            unfit.retain(|_, (until, _)| Instant::now() < *until + *timeouts::BACKOFF.end());
+            unfit.retain(|_, (until, _)| Instant::now() < *until + *timeouts::REPLICA_BACKOFF.end());
             if ended == DropReason::Failed {
                 tracing::warn!(holder = target.name, "a node accepts no replica of this node's sessions");
-                let pause = unfit
-                    .get(&target.name)
-                    .map_or(*timeouts::BACKOFF.start(), |(_, pause)| (*pause * 2).min(*timeouts::BACKOFF.end()));
+                let pause = unfit.get(&target.name).map_or(*timeouts::REPLICA_BACKOFF.start(), |(_, pause)| {
+                    (*pause * 2).min(*timeouts::REPLICA_BACKOFF.end())
+                });
                 unfit.insert(target.name, (Instant::now() + pause, pause));
             }
         }

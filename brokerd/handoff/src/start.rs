@@ -113,7 +113,8 @@ impl Handoff {
         let tasks = async {
             let work =
                 [brokerd_base::boxed(self.clone().coordinate()), brokerd_base::boxed(self.clone().run_round_steps())];
-            let upkeep = [brokerd_base::boxed(self.clone().replicate()), brokerd_base::boxed(self.clone().watch())];
+            let upkeep =
+                [brokerd_base::boxed(self.clone().replicate()), brokerd_base::boxed(self.clone().watch_links())];
             work.into_iter().chain(upkeep).collect::<tokio::task::JoinSet<()>>().join_all().await;
         };
         stop.run_until_cancelled(tasks).await;
@@ -160,7 +161,7 @@ impl Handoff {
         let deletions = self.fail_in_doubt(unacknowledged);
         if let lost @ 1.. = deletions.len() {
             tracing::warn!(lost, "dropped the messages that waited on this node for an offline store");
-            self.count(brokerd_base::metrics::Metric::DroppedPeerDown, lost as u64);
+            self.add_to_metric(brokerd_base::metrics::Metric::DroppedPeerDown, lost as u64);
             let _ = self.parts.store.write(deletions).await; // else the next load replays them
         }
         self.update(|state| {
@@ -176,7 +177,7 @@ impl Handoff {
     /// Removes an absent node on request of an operator. Returns whether the view has a vote or a store of it.
     pub fn remove(&self, node: &str, is_trial: bool) -> bool {
         self.update(|state| {
-            let is_known = state.saved.knows(node);
+            let is_known = state.saved.knows_node(node);
             if is_known && !is_trial && !state.removed.iter().any(|removed| removed == node) {
                 state.removed.push(node.to_owned());
             }
@@ -185,7 +186,7 @@ impl Handoff {
     }
 
     /// Watches the links and the deadlines.
-    async fn watch(self: Arc<Self>) {
+    async fn watch_links(self: Arc<Self>) {
         let (mut links, mut changes) = (self.parts.network.changes(), self.changed.subscribe());
         loop {
             self.check_links();

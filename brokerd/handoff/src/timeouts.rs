@@ -51,7 +51,7 @@ pub(super) const BATCH_DELAY: Duration = Duration::from_millis(1);
 
 /// How long a node without space for a replica is skipped, and how long a replica that could not be imported is not
 /// offered. Both grow, because each attempt copies a whole store.
-pub(super) const BACKOFF: std::ops::RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(60);
+pub(super) const REPLICA_BACKOFF: std::ops::RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(60);
 
 /// An import waits this long for disk space. A compaction uses extra space for a few seconds.
 pub(super) const DISK_SPACE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -60,7 +60,7 @@ pub(super) const DISK_SPACE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const STORE_DOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A node that has left may only be restarting with its older version. The switch to Raft would lock it out.
-pub(super) const SWITCH_DELAY: Duration = Duration::from_secs(600);
+pub(super) const RAFT_SWITCH_DELAY: Duration = Duration::from_secs(600);
 
 /// A new replica takes a while, so a missing replica raises an alarm only after this time.
 pub(super) const NO_REPLICA_ALARM_DELAY: Duration = Duration::from_secs(30);

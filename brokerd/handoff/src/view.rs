@@ -126,7 +126,7 @@ impl View {
     }
 
     /// Whether the view has a vote or a store of this node, so that an operator can remove it.
-    pub(super) fn knows(&self, node: &str) -> bool {
+    pub(super) fn has_vote_or_store(&self, node: &str) -> bool {
         self.members.iter().chain(&self.witnesses).any(|member| member.name == node)
             || self.offline().any(|store| store.node == node)
     }
@@ -175,7 +175,7 @@ impl View {
     }
 
     /// Whether this view succeeds `other`, which has served nothing since they diverged.
-    pub(super) fn follows(&self, other: &Self) -> bool {
+    pub(super) fn supersedes(&self, other: &Self) -> bool {
         if self.cluster == other.cluster {
             return self.number > other.number;
         }

@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::paxos::Ballot;
-use super::raft::{Decision, Report};
+use super::raft::{LogReport, ViewDecision};
 use super::view::{Departure, Replica};
 
 pub(super) const CONTROL: u8 = 1;
@@ -18,8 +18,8 @@ pub(super) const RAFT: u8 = 16;
 
 /// Every request carries the view of its sender, so a node that lags catches up first.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Control {
-    pub(super) view: Option<Decision>,
+pub(super) struct ControlRequest {
+    pub(super) view: Option<ViewDecision>,
     #[serde(default)]
     pub(super) knows_raft: bool,
     pub(super) is_serving: bool,
@@ -33,7 +33,7 @@ pub(super) enum Command {
     /// Asks for the status. A member first works towards this step of the round.
     Poll(Step),
     Prepare(Ballot),
-    Accept(Ballot, Box<Decision>),
+    Accept(Ballot, Box<ViewDecision>),
 }
 
 /// The steps of a round. Each begins when all members have finished the one before.
@@ -73,9 +73,9 @@ impl Step {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Answer {
+pub(super) struct ControlResponse {
     /// The view of the answering node, if it differs. Nothing else is valid then.
-    pub(super) view: Option<Decision>,
+    pub(super) view: Option<ViewDecision>,
     #[serde(default)]
     pub(super) knows_raft: bool,
     pub(super) is_serving: bool,
@@ -87,7 +87,7 @@ pub(super) struct Answer {
 pub(super) struct Vote {
     pub(super) directory: u64,
     pub(super) promised: Ballot,
-    pub(super) accepted: Option<(Ballot, Decision)>,
+    pub(super) accepted: Option<(Ballot, ViewDecision)>,
 }
 
 /// The progress of a member's stop.
@@ -111,7 +111,7 @@ pub(super) struct Status {
     /// Whether its version and its configuration permit the switch to Raft.
     #[serde(default)]
     pub(super) allows_raft: bool,
-    pub(super) raft: Option<Report>,
+    pub(super) raft: Option<LogReport>,
     pub(super) linked: Vec<(String, u64)>,
     /// The members that it considers down.
     pub(super) down: Vec<String>,
@@ -185,7 +185,7 @@ pub(super) struct ChunkResponse {
 
 /// A page of the filters in a sealed replica.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Filters {
+pub(super) struct FilterPage {
     #[prost(uint64, tag = "1")]
     pub(super) round: u64,
     #[prost(string, repeated, tag = "2")]
@@ -241,7 +241,7 @@ pub(super) struct Message {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Replayed {
+pub(super) struct ReplayResponse {
     /// The indexes of messages that a group has received, and the hashes of these groups.
     #[prost(uint64, repeated, tag = "1")]
     pub(super) indexes: Vec<u64>,

@@ -34,7 +34,7 @@ impl PendingAuditEntry {
     pub(super) fn new(route: &Route, call: &Call) -> Option<Self> {
         (route.method != Method::GET && route.need != Need::See).then(|| {
             let body = serde_json::from_slice(&call.body).unwrap_or_default();
-            let (subject, names, detail) = (subject(call, &body), changed_names(call, &body), groups(&body));
+            let (subject, names, detail) = (subject(call, &body), changed_names(call, &body), format_groups(&body));
             Self { subject, names, detail, started: Instant::now() }
         })
     }
@@ -90,7 +90,7 @@ fn changed_names(call: &Call, body: &Value) -> Vec<String> {
     }
 }
 
-fn groups(body: &Value) -> String {
+fn format_groups(body: &Value) -> String {
     let groups = body["groups"].as_array().into_iter().flatten().filter_map(Value::as_str);
     groups.map(|name| format!("group {name}")).collect::<Vec<_>>().join(", ")
 }

@@ -42,14 +42,14 @@ impl Call {
         }
     }
 
-    pub(super) fn parsed<T: FromStr>(&self, key: &str, allowed: &str) -> Result<Option<T>, ApiError> {
+    pub(super) fn parse_param<T: FromStr>(&self, key: &str, allowed: &str) -> Result<Option<T>, ApiError> {
         let Some(text) = self.param(key)? else { return Ok(None) };
         let wrong = |_| ApiError::bad_param(format!("`{key}` must be {allowed}, not `{}`", excerpt(text)));
         text.parse().map(Some).map_err(wrong)
     }
 
     pub(super) fn flag(&self, key: &str) -> Result<Option<bool>, ApiError> {
-        self.parsed(key, "true or false")
+        self.parse_param(key, "true or false")
     }
 
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
@@ -101,8 +101,11 @@ mod tests {
         let call = call("clientid=a%2Bb&clientid=c+d&limit=10&page=x&empty=");
         assert_eq!(call.params("clientid").collect::<Vec<_>>(), ["a+b", "c d"]);
         assert_eq!(call.param("clientid").unwrap_err().message, "`clientid` is given twice");
-        assert_eq!(call.parsed::<u32>("limit", "a number").unwrap(), Some(10));
-        assert_eq!(call.parsed::<u32>("page", "a number").unwrap_err().message, "`page` must be a number, not `x`");
+        assert_eq!(call.parse_param::<u32>("limit", "a number").unwrap(), Some(10));
+        assert_eq!(
+            call.parse_param::<u32>("page", "a number").unwrap_err().message,
+            "`page` must be a number, not `x`"
+        );
         assert_eq!(call.param("empty"), Ok(None));
         assert!(parse_query(Some("a=%ff")).is_err());
         assert_eq!(decode_segment("a%252Fb+%20").as_deref(), Some("a%2Fb+ "));

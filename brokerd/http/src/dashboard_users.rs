@@ -18,10 +18,10 @@ use super::token::SEPARATOR;
 /// locks nobody out.
 const ATTEMPTS_BEFORE_DELAY: usize = 5;
 /// The first wait in milliseconds. Each further one is twice as long.
-const FIRST_WAIT: u64 = 60_000;
-const MAX_WAIT: u64 = 3_600_000;
+const FIRST_LOCKOUT_MS: u64 = 60_000;
+const MAX_LOCKOUT_MS: u64 = 3_600_000;
 /// Limit for tracked pairs of name and address. The pair whose wait ends first is evicted.
-const MAX_TRACKED: usize = 10_000;
+const MAX_TRACKED_LOGINS: usize = 10_000;
 /// Limit for the file, in bytes.
 const MAX_FILE_SIZE: u64 = 16 << 20;
 const MAX_QUEUED: usize = 16;
@@ -192,11 +192,11 @@ fn record_failure(
     password: u64,
     now: u64,
 ) {
-    if failed_logins.len() >= MAX_TRACKED && !failed_logins.contains_key(&who) {
+    if failed_logins.len() >= MAX_TRACKED_LOGINS && !failed_logins.contains_key(&who) {
         failed_logins.retain(|_, failed_logins| now < failed_logins.until);
         let first =
             failed_logins.iter().min_by_key(|(_, failed_logins)| failed_logins.until).map(|(who, _)| who.clone());
-        if let Some(first) = first.filter(|_| failed_logins.len() >= MAX_TRACKED) {
+        if let Some(first) = first.filter(|_| failed_logins.len() >= MAX_TRACKED_LOGINS) {
             failed_logins.remove(&first);
         }
     }
@@ -205,7 +205,7 @@ fn record_failure(
         return;
     }
     if let Some(more) = failed_logins.wrong.len().checked_sub(ATTEMPTS_BEFORE_DELAY) {
-        failed_logins.until = now + (FIRST_WAIT << more.min(6)).min(MAX_WAIT);
+        failed_logins.until = now + (FIRST_LOCKOUT_MS << more.min(6)).min(MAX_LOCKOUT_MS);
     }
 }
 
@@ -232,9 +232,9 @@ mod tests {
     #[test]
     fn failed_login_table_is_bounded() {
         let mut failed_logins = HashMap::new();
-        for number in 0..MAX_TRACKED + 10 {
+        for number in 0..MAX_TRACKED_LOGINS + 10 {
             record_failure(&mut failed_logins, (number.to_string(), IpAddr::from([10, 0, 0, 1])), 1, 1000);
         }
-        assert!(failed_logins.len() <= MAX_TRACKED);
+        assert!(failed_logins.len() <= MAX_TRACKED_LOGINS);
     }
 }

@@ -35,7 +35,7 @@ pub(super) struct Caller {
     pub(super) since: u64,
 }
 
-pub(super) struct Gate {
+pub(super) struct AccessControl {
     pub(super) keys: RwLock<Keys>,
     pub(super) dashboard_users: DashboardUsers,
     pub(super) tokens: Tokens,
@@ -48,7 +48,7 @@ const fn key_caller(name: String, role: Role) -> Caller {
     Caller { name, login: String::new(), role, auth_method: AuthMethod::Key, since: 0 }
 }
 
-impl Gate {
+impl AccessControl {
     pub(super) fn new(config: &config::Http, secret: Option<&str>) -> Result<Self, String> {
         let keys = RwLock::new(Keys::load(config.api_key_file.as_deref())?);
         let dashboard_users = DashboardUsers::load(config)?;
@@ -175,8 +175,8 @@ mod tests {
 
     const NOW: u64 = 1_800_000_000_000;
 
-    fn gate() -> Gate {
-        Gate {
+    fn gate() -> AccessControl {
+        AccessControl {
             keys: RwLock::new(Keys::load(None).unwrap()),
             dashboard_users: DashboardUsers::none(),
             tokens: Tokens::new(None).unwrap(),

@@ -38,7 +38,7 @@ use brokerd_config::{self as config, Listen};
 use brokerd_engine::listener::Service;
 use brokerd_engine::worker::Workers;
 use dashboard_users::DashboardUsers;
-use gate::Gate;
+use gate::AccessControl;
 use history::History;
 use keys::Keys;
 use links::LoginLinks;
@@ -58,7 +58,7 @@ type NodeCell = OnceLock<Arc<Node>>;
 pub struct Http {
     bound: Listen,
     cell: Arc<NodeCell>,
-    gate: Mutex<Option<Gate>>,
+    gate: Mutex<Option<AccessControl>>,
     has_identities: bool,
     tryout: test_client::TestListener,
     directory: PathBuf,
@@ -70,7 +70,7 @@ pub struct Http {
 /// The sockets and files of an API that does not answer yet.
 #[doc(hidden)]
 pub struct BoundApi {
-    gate: Gate,
+    gate: AccessControl,
     tls: Option<Arc<Service>>,
     listeners: Vec<TcpListener>,
     bound: Listen,
@@ -94,7 +94,7 @@ impl Http {
     pub fn bind(all: &config::Config) -> Result<Option<BoundApi>, String> {
         let (config, secret) = (&all.http, all.cluster.secret.as_ref());
         let Some(listen) = config.listen else { return Ok(None) };
-        let gate = Gate::new(config, secret.map(config::Secret::expose))?;
+        let gate = AccessControl::new(config, secret.map(config::Secret::expose))?;
         let tls = certificate(config)?;
         let (listeners, bound) =
             sockets::std_listeners("http.listen", listen).map_err(|it| unavailable(listen, &it))?;

@@ -35,9 +35,9 @@ impl Page {
     pub(super) fn parse(call: &Call) -> Result<Self, ApiError> {
         let number = |key: &str, older: &str, default: u64, most: u64| {
             let allowed = format!("a number from 1 to {most}");
-            let given = match call.parsed(key, &allowed)? {
+            let given = match call.parse_param(key, &allowed)? {
                 Some(given) => Some(given),
-                None => call.parsed(older, &allowed)?,
+                None => call.parse_param(older, &allowed)?,
             };
             let number = given.unwrap_or(default);
             if (1..=most).contains(&number) {

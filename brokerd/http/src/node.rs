@@ -18,7 +18,7 @@ use tonic::Code;
 
 use super::answer::ApiError;
 use super::call::excerpt;
-use super::gate::Gate;
+use super::gate::AccessControl;
 use super::history::History;
 use super::links::LoginLinks;
 use super::listings::Listings;
@@ -30,7 +30,7 @@ pub(super) struct Node {
     pub(super) asker: Asker,
     pub(super) has_identities: bool,
     pub(super) subject: Arc<dyn Subject>,
-    pub(super) gate: Gate,
+    pub(super) gate: AccessControl,
     pub(super) links: LoginLinks,
     pub(super) workers: Workers,
     pub(super) live: LiveFeed,
@@ -48,9 +48,9 @@ pub(super) enum Target<'a> {
     One(&'a str),
 }
 
-pub(super) struct Pages(Parts);
+pub(super) struct AnswerPages(Parts);
 
-impl Pages {
+impl AnswerPages {
     /// The next page, with the name of its node.
     pub(super) async fn next(&mut self) -> Result<Option<(String, NodeAnswer)>, ApiError> {
         let part = self.0.recv().await.ok_or_else(|| ApiError::internal("the answer was interrupted"))?;
@@ -95,8 +95,8 @@ impl Node {
     }
 
     /// Requests up to `limit` rows of each node. 0 means all.
-    pub(super) fn pages(&self, question: Question, whom: Target<'_>, limit: u64) -> Result<Pages, ApiError> {
-        self.asker.ask(request(question, whom, limit)).map(Pages).map_err(|status| from_status(&status))
+    pub(super) fn pages(&self, question: Question, whom: Target<'_>, limit: u64) -> Result<AnswerPages, ApiError> {
+        self.asker.ask(request(question, whom, limit)).map(AnswerPages).map_err(|status| from_status(&status))
     }
 
     pub(super) async fn ask(&self, question: Question, whom: Target<'_>) -> Result<Vec<(String, Reply)>, ApiError> {
@@ -118,8 +118,8 @@ impl Node {
     }
 
     /// Sends a request that changes something.
-    pub(super) fn command(&self, question: Question, whom: Target<'_>) -> Result<Pages, ApiError> {
-        self.asker.order(request(question, whom, 0)).map(Pages).map_err(|status| from_status(&status))
+    pub(super) fn command(&self, question: Question, whom: Target<'_>) -> Result<AnswerPages, ApiError> {
+        self.asker.order(request(question, whom, 0)).map(AnswerPages).map_err(|status| from_status(&status))
     }
 }
 

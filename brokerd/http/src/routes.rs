@@ -58,7 +58,7 @@ fn matches(pattern: &str, path: &str) -> Option<Vec<String>> {
 
 impl Route {
     /// Refuses unknown keys. They may be filters, and must not be ignored.
-    pub(super) fn check(&self, query: &[(String, String)]) -> Result<(), ApiError> {
+    pub(super) fn check_params(&self, query: &[(String, String)]) -> Result<(), ApiError> {
         let Some((unknown, _)) = query.iter().find(|(name, _)| !self.takes.contains(&name.as_str())) else {
             return Ok(());
         };

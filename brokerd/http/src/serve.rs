@@ -132,7 +132,7 @@ async fn handle(request: Request<Incoming>, from: SocketAddr, node: &Arc<Node>) 
         _ => Some(authorize(route.need, node.gate.caller(&head.method, &head.headers, wall_millis())?)?),
     };
     let query = call::parse_query(head.uri.query())?;
-    route.check(&query)?;
+    route.check_params(&query)?;
     let body = read_body(body).await?;
     let from = client_ip(from, &head.headers, node.gate.config.behind_proxy);
     let call = Call { parts, query, headers: head.headers, body, caller, from };

@@ -53,11 +53,11 @@ impl Message {
     #[must_use]
     pub fn new(topic: &str, properties: &[u8], payload: &[u8]) -> Self {
         let mut message = Self::default();
-        message.fill(topic, properties, payload);
+        message.set_contents(topic, properties, payload);
         message
     }
 
-    pub(crate) fn fill(&mut self, topic: &str, properties: &[u8], payload: &[u8]) {
+    pub(crate) fn set_contents(&mut self, topic: &str, properties: &[u8], payload: &[u8]) {
         let topic_len = u16::try_from(topic.len()).unwrap_or(0);
         let mut bytes = std::mem::take(&mut self.bytes);
         bytes.clear();

@@ -30,7 +30,7 @@ impl Pool {
     ) -> SharedMessage {
         let mut message = self.take_unused(topic.len() + properties.len() + payload.len()).unwrap_or_default();
         if let Some(own) = Arc::get_mut(&mut message) {
-            own.fill(topic, properties, payload);
+            own.set_contents(topic, properties, payload);
             set(own);
         }
         message

@@ -8,8 +8,8 @@ use crate::{MessageId, Qos};
 /// Data bits in each identifier. The bit above them is always set, because 0 is not a valid Subscription Identifier.
 const BITS_PER_ID: u32 = 27;
 const ID_DATA_MASK: u128 = (1 << BITS_PER_ID) - 1;
-const ID_PARTS: u32 = 5;
-const TIME_AND_QOS_PARTS: u32 = 2;
+const SUB_IDS_FOR_UUID: u32 = 5;
+const SUB_IDS_FOR_TIME_AND_QOS: u32 = 2;
 
 /// The id, queue time and original QoS of a message in a bridge's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,8 +40,8 @@ impl Receipt {
     /// Decodes a receipt. `None` if these are ordinary Subscription Identifiers.
     #[must_use]
     pub fn of(identifiers: &[u32]) -> Option<Self> {
-        let (id, rest) = identifiers.split_at_checked(ID_PARTS as usize)?;
-        if rest.len() != TIME_AND_QOS_PARTS as usize {
+        let (id, rest) = identifiers.split_at_checked(SUB_IDS_FOR_UUID as usize)?;
+        if rest.len() != SUB_IDS_FOR_TIME_AND_QOS as usize {
             return None;
         }
         let joined = |parts: &[u32]| {
@@ -54,7 +54,10 @@ impl Receipt {
     fn identifiers(self) -> Box<[u32]> {
         let part = |value: u128, at: u32| 1 << BITS_PER_ID | (value >> (at * BITS_PER_ID) & ID_DATA_MASK) as u32;
         let rest = u128::from(self.at) << 2 | self.qos as u128;
-        (0..ID_PARTS).map(|at| part(self.id, at)).chain((0..TIME_AND_QOS_PARTS).map(|at| part(rest, at))).collect()
+        (0..SUB_IDS_FOR_UUID)
+            .map(|at| part(self.id, at))
+            .chain((0..SUB_IDS_FOR_TIME_AND_QOS).map(|at| part(rest, at)))
+            .collect()
     }
 }
 

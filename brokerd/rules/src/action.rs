@@ -10,7 +10,7 @@ use crate::budget::{Budget, Limits};
 use crate::error::{Failure, Result, excerpt, suggestion};
 use crate::json;
 use crate::query::Query;
-use crate::scanner::Parsed;
+use crate::scanner::ParseResult;
 use crate::sink::{Shape, SinkKind, Sinks};
 use crate::template::{OutputKind, Scope, Template};
 use crate::value::{Value, utf8};
@@ -60,7 +60,7 @@ pub(crate) struct Republished {
 }
 
 impl Action {
-    pub(crate) fn parse(action: &Json, query: &Query, sinks: &Sinks) -> Parsed<Self> {
+    pub(crate) fn parse(action: &Json, query: &Query, sinks: &Sinks) -> ParseResult<Self> {
         let (function, arguments) = match action {
             Json::String(text) => (text, None),
             Json::Object(fields) => {
@@ -85,7 +85,7 @@ impl Action {
         }
     }
 
-    fn parse_bridge(kind: &str, name: &str, query: &Query, sinks: &Sinks) -> Parsed<Self> {
+    fn parse_bridge(kind: &str, name: &str, query: &Query, sinks: &Sinks) -> ParseResult<Self> {
         let sink = sinks.get(name).ok_or_else(|| unknown_bridge(name, sinks))?;
         if sink.kind == SinkKind::Mqtt {
             return Err(format!("`{name}` is a bridge to an MQTT broker: republish to a topic that it sends"));
@@ -109,7 +109,7 @@ pub(crate) fn unknown_bridge(name: &str, sinks: &Sinks) -> String {
 }
 
 /// Numbers and booleans are read as their text. An empty text stands for the default, as in EMQX.
-fn template(arguments: &Map<String, Json>, name: &str, purpose: OutputKind) -> Parsed<Option<Template>> {
+fn template(arguments: &Map<String, Json>, name: &str, purpose: OutputKind) -> ParseResult<Option<Template>> {
     let text = match arguments.get(name) {
         None | Some(Json::Null) => return Ok(None),
         Some(Json::String(text)) if text.is_empty() && name == "payload" => "${.}".to_owned(),
@@ -122,7 +122,7 @@ fn template(arguments: &Map<String, Json>, name: &str, purpose: OutputKind) -> P
 }
 
 impl Republish {
-    fn parse(arguments: &Map<String, Json>, query: &Query) -> Parsed<Self> {
+    fn parse(arguments: &Map<String, Json>, query: &Query) -> ParseResult<Self> {
         let unknown =
             |given: &Map<String, Json>, known: &[&str]| match given.keys().find(|it| !known.contains(&it.as_str())) {
                 Some(key) => Err(format!("`{}` is unknown: write one of {}", excerpt(key), known.join(", "))),
@@ -148,7 +148,7 @@ impl Republish {
         republish.check(query).map(|()| republish)
     }
 
-    fn check(&self, query: &Query) -> Parsed<()> {
+    fn check(&self, query: &Query) -> ParseResult<()> {
         self.topic.check_names(Some(query)).map_err(|why| format!("topic: {why}"))?;
         self.payload.iter().try_for_each(|it| it.check_names(Some(query))).map_err(|why| format!("payload: {why}"))?;
         let example = self.topic.example();

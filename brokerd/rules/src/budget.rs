@@ -173,7 +173,7 @@ impl Budget {
 
     /// Charges for searching `entries` entries for a key. Call this beforehand.
     #[inline]
-    pub(crate) fn look_up(&mut self, key: &[u8], entries: usize) -> Result<()> {
+    pub(crate) fn charge_lookup(&mut self, key: &[u8], entries: usize) -> Result<()> {
         self.charge_elements(entries.saturating_mul(1 + key.len() / BYTES_PER_STEP))
     }
 

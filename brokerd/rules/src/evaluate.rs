@@ -42,8 +42,8 @@ impl<'e, 'a> Evaluation<'e, 'a> {
             return Ok(());
         }
         let Some(each) = &query.each else { return take(Ok(self.row()?), self.budget) };
-        let array = self.slot(each.array)?;
-        let array = self.fields.decoded(array, self.budget)?;
+        let array = self.slot_value(each.array)?;
+        let array = self.fields.parse_if_text(array, self.budget)?;
         let items = array.as_array().unwrap_or_default();
         if items.is_empty() {
             self.add_reason(|_| format!("FOREACH has no element, because its value is {}", preview(&array)));
@@ -82,7 +82,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
                     }
                 }
                 Column::Slot { path, slot } => {
-                    let value = self.slot(*slot)?;
+                    let value = self.slot_value(*slot)?;
                     put(&mut row, keys(path), value, self.budget)?;
                 }
             }
@@ -90,7 +90,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         Ok(row)
     }
 
-    fn slot(&mut self, slot: usize) -> Result<Value<'a>> {
+    fn slot_value(&mut self, slot: usize) -> Result<Value<'a>> {
         if let Some(value) = &self.slots[slot] {
             return Ok(value.clone());
         }
@@ -119,7 +119,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
             Expr::Text(text) => Ok(Value::from(&**text)),
             Expr::Field(name) => self.fields.get(name, self.budget),
             Expr::Payload => self.fields.payload_json(self.budget),
-            Expr::Slot(slot) => self.slot(*slot),
+            Expr::Slot(slot) => self.slot_value(*slot),
             Expr::Path(base, steps, span) => self.path(base, steps, span),
             Expr::Array(items) => self.values(items).and_then(Value::array),
             Expr::Sequence(first, last) => self.integer_sequence(*first, *last),
@@ -156,10 +156,10 @@ impl<'e, 'a> Evaluation<'e, 'a> {
         self.budget.charge_elements(steps.len())?;
         for step in steps {
             value = match step {
-                PathStep::Key(key) => self.fields.key(&value, key.as_bytes(), self.budget),
+                PathStep::Key(key) => self.fields.value_at_key(&value, key.as_bytes(), self.budget),
                 PathStep::Index(index) => {
                     let index = self.value(index)?.as_int();
-                    index.and_then(|index| Ok(element(&self.fields.decoded(value, self.budget)?, index)))
+                    index.and_then(|index| Ok(element(&self.fields.parse_if_text(value, self.budget)?, index)))
                 }
                 PathStep::Range(first, last) => self.range(value, *first, *last),
             }
@@ -169,7 +169,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
     }
 
     fn range(&mut self, value: Value<'a>, first: i64, last: i64) -> Result<Value<'a>> {
-        let value = self.fields.decoded(value, self.budget)?;
+        let value = self.fields.parse_if_text(value, self.budget)?;
         let items = value.as_array()?;
         let (first, last) = (to_index(items.len(), first), to_index(items.len(), last));
         let range = first.zip(last).filter(|(first, last)| first <= last);
@@ -185,7 +185,7 @@ impl<'e, 'a> Evaluation<'e, 'a> {
     }
 
     fn put_at_path(&mut self, object: &'a Expr, path: &'a [Box<str>], slot: usize) -> Result<Value<'a>> {
-        let (object, value) = (self.value(object)?, self.slot(slot)?);
+        let (object, value) = (self.value(object)?, self.slot_value(slot)?);
         let mut entries = entries_of(&object, self.budget)?;
         put(&mut entries, keys(path), value, self.budget)?;
         Value::object(entries)

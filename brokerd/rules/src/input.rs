@@ -290,19 +290,19 @@ impl<'a> Fields<'a> {
     }
 
     /// One step into an object, or into JSON text with one. All other values have no keys.
-    pub(crate) fn key(&self, value: &Value<'a>, key: &[u8], budget: &mut Budget) -> Result<Value<'a>> {
+    pub(crate) fn value_at_key(&self, value: &Value<'a>, key: &[u8], budget: &mut Budget) -> Result<Value<'a>> {
         match value {
             Value::Object(entries) => {
-                budget.look_up(key, entries.len())?;
+                budget.charge_lookup(key, entries.len())?;
                 Ok(find(entries, key).cloned().unwrap_or_default())
             }
             Value::Text(text) if let Some(ShallowJson::Object(members)) = self.shallow_json(text, budget)? => {
-                budget.look_up(key, members.len())?;
+                budget.charge_lookup(key, members.len())?;
                 let member = members.iter().rfind(|(name, _)| name.as_bytes() == key);
                 member.map_or(Ok(Value::Missing), |(_, member)| member.value(budget).map_err(ParseError::failure))
             }
             Value::Text(text) => match json::missing_if_malformed(self.parse(text, budget))? {
-                object @ Value::Object(_) => self.key(&object, key, budget),
+                object @ Value::Object(_) => self.value_at_key(&object, key, budget),
                 _ => Ok(Value::Missing),
             },
             _ => Ok(Value::Missing),
@@ -310,7 +310,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Parses text as JSON, with a missing value for invalid JSON. Returns other values unchanged.
-    pub(crate) fn decoded(&self, value: Value<'a>, budget: &mut Budget) -> Result<Value<'a>> {
+    pub(crate) fn parse_if_text(&self, value: Value<'a>, budget: &mut Budget) -> Result<Value<'a>> {
         if let Value::Text(text) = &value { json::missing_if_malformed(self.parse(text, budget)) } else { Ok(value) }
     }
 }
@@ -326,12 +326,12 @@ fn message_field<'a>(publication: &Publication<'a>, name: &str, budget: &mut Bud
         ("username", _) => text(publisher.and_then(|it| it.username)),
         ("timestamp" | "publish_received_at", _) => time(),
         ("qos", _) => Value::Int(message.qos as i64),
-        ("id", _) => Value::copied(format!("{:032X}", publication.id)),
+        ("id", _) => Value::copy_text(format!("{:032X}", publication.id)),
         ("node", _) => publication.node.into(),
-        ("peerhost", Some(ip)) => Value::copied(ip.to_string()),
-        ("peername", Some(ip)) => Value::copied(port.map_or_else(|| ip.to_string(), |port| format!("{ip}:{port}"))),
+        ("peerhost", Some(ip)) => Value::copy_text(ip.to_string()),
+        ("peername", Some(ip)) => Value::copy_text(port.map_or_else(|| ip.to_string(), |port| format!("{ip}:{port}"))),
         ("event", _) => match bridge {
-            Some(bridge) => Value::copied(format!("{}{bridge}", crate::source::BRIDGE_PREFIX)),
+            Some(bridge) => Value::copy_text(format!("{}{bridge}", crate::source::BRIDGE_PREFIX)),
             None => "message.publish".into(),
         },
         ("flags", _) => {

@@ -158,7 +158,7 @@ impl<'de, 'a> Visitor<'de> for ValueVisitor<'_, '_, 'de, 'a> {
     }
 
     fn visit_str<E: de::Error>(mut self, text: &str) -> Result<Value<'a>, E> {
-        self.charge(4 + text.len() / 4).map(|()| Value::copied(text))
+        self.charge(4 + text.len() / 4).map(|()| Value::copy_text(text))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut access: A) -> Result<Value<'a>, A::Error> {

@@ -80,7 +80,7 @@ pub(crate) fn are_equal(left: &Value<'_>, right: &Value<'_>, budget: &mut Budget
             left.iter().zip(right.iter()).try_fold(true, |all, (one, other)| Ok(all && are_equal(one, other, budget)?))
         }
         (Object(left), Object(right)) if left.len() == right.len() => left.iter().try_fold(true, |all, (key, one)| {
-            budget.look_up(key, 8 + right.len())?;
+            budget.charge_lookup(key, 8 + right.len())?;
             Ok(all && find(right, key).map_or(Ok(false), |other| are_equal(one, other, budget))?)
         }),
         _ => Ok(false),

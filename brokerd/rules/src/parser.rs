@@ -5,7 +5,7 @@ mod expression;
 use crate::error::{excerpt, suggestion};
 use crate::input::field_names;
 use crate::query::{Column, Expr, ForEach, PathStep, Query};
-use crate::scanner::{Parsed, Scanner};
+use crate::scanner::{ParseResult, Scanner};
 use crate::source::Source;
 
 const MAX_SQL_LEN: usize = 16 << 10;
@@ -35,7 +35,7 @@ struct Field {
     root: Option<Box<str>>,
 }
 
-pub(crate) fn parse(text: &str) -> Parsed<Query> {
+pub(crate) fn parse(text: &str) -> ParseResult<Query> {
     if text.len() > MAX_SQL_LEN {
         return Err(format!("has {} bytes, but at most {MAX_SQL_LEN} are allowed: split the rule", text.len()));
     }
@@ -75,11 +75,11 @@ impl Parser<'_> {
         self.scanner.expected(what) + remedy
     }
 
-    fn condition(&mut self, keyword: &str) -> Parsed<Option<Expr>> {
+    fn condition(&mut self, keyword: &str) -> ParseResult<Option<Expr>> {
         self.scanner.keyword(keyword).then(|| self.expression()).transpose()
     }
 
-    fn sources(&mut self) -> Parsed<Vec<Source>> {
+    fn sources(&mut self) -> ParseResult<Vec<Source>> {
         if !self.scanner.keyword("FROM") {
             return Err(self.unexpected("a comma, AS or FROM"));
         }
@@ -94,7 +94,7 @@ impl Parser<'_> {
         }
     }
 
-    fn field(&mut self) -> Parsed<Field> {
+    fn field(&mut self) -> ParseResult<Field> {
         self.height = 0;
         let (at, root) = (self.scanner.offset(), self.scanner.clone().key().ok());
         let expr = self.expression()?;
@@ -127,7 +127,7 @@ impl Parser<'_> {
         let Some([name, path @ ..]) = alias else { return slot };
         let mut named = slot;
         if !path.is_empty() {
-            let object = self.find(name).unwrap_or(Expr::Missing);
+            let object = self.find_name(name).unwrap_or(Expr::Missing);
             let height = self.height.max(if let Expr::Slot(earlier) = object { self.heights[earlier] } else { 0 });
             named = self.add_slot(Expr::Put { object: Box::new(object), path: path.to_vec(), slot }, height + 1);
         }
@@ -136,7 +136,7 @@ impl Parser<'_> {
     }
 
     /// The fields after SELECT or DO.
-    fn columns(&mut self, query: &mut Query) -> Parsed<()> {
+    fn columns(&mut self, query: &mut Query) -> ParseResult<()> {
         loop {
             if self.scanner.symbol("*") {
                 self.all_columns(query)?;
@@ -155,7 +155,7 @@ impl Parser<'_> {
     }
 
     /// The fields of the message, and the names that hide them.
-    fn all_columns(&mut self, query: &mut Query) -> Parsed<()> {
+    fn all_columns(&mut self, query: &mut Query) -> ParseResult<()> {
         let at = self.scanner.end;
         if query.columns.iter().any(|column| matches!(column, Column::All)) {
             return Err(self.scanner.error_at(at - 1, "`*` is here twice: remove one"));
@@ -173,7 +173,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn foreach(&mut self, query: &mut Query) -> Parsed<()> {
+    fn foreach(&mut self, query: &mut Query) -> ParseResult<()> {
         let mut last = self.field()?;
         while self.scanner.symbol(",") {
             self.bind(last.expr, last.alias.as_deref());
@@ -195,13 +195,13 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn find(&self, name: &str) -> Option<Expr> {
+    fn find_name(&self, name: &str) -> Option<Expr> {
         let slot = self.scope.iter().rfind(|(known, _)| **known == *name).map(|(_, slot)| Expr::Slot(*slot));
         slot.or_else(|| field_names().find(|known| *known == name).map(Expr::Field))
     }
 
-    fn resolve(&mut self, name: &str, at: usize, remedy: &str) -> Parsed<Expr> {
-        let Some(found) = self.find(name) else {
+    fn resolve(&mut self, name: &str, at: usize, remedy: &str) -> ParseResult<Expr> {
+        let Some(found) = self.find_name(name) else {
             if let Some(why) = crate::input::emqx_only_field(name) {
                 return Err(self.scanner.error_at(at, why));
             }
@@ -217,7 +217,7 @@ impl Parser<'_> {
         if self.height > MAX_HEIGHT { Err(self.too_deep(at)) } else { Ok(found) }
     }
 
-    fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
+    fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> ParseResult<T>) -> ParseResult<T> {
         if self.nesting == MAX_NESTING {
             return Err(self.too_deep(self.scanner.offset()));
         }

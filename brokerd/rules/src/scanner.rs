@@ -3,7 +3,7 @@
 use crate::error::{excerpt, position};
 
 /// The error has the position, the reason and the remedy.
-pub(crate) type Parsed<T> = Result<T, String>;
+pub(crate) type ParseResult<T> = Result<T, String>;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Scanner<'t> {
@@ -75,7 +75,7 @@ impl<'t> Scanner<'t> {
         is_next
     }
 
-    pub(crate) fn expect(&mut self, sign: &str) -> Parsed<()> {
+    pub(crate) fn expect(&mut self, sign: &str) -> ParseResult<()> {
         if self.symbol(sign) { Ok(()) } else { Err(self.expected(&format!("`{sign}`"))) }
     }
 
@@ -93,7 +93,7 @@ impl<'t> Scanner<'t> {
     }
 
     /// Text in these quotes. It has no escapes, but two quotes stand for one.
-    pub(crate) fn quoted(&mut self, quote: char) -> Parsed<Option<String>> {
+    pub(crate) fn quoted(&mut self, quote: char) -> ParseResult<Option<String>> {
         let (begin, mut text) = (self.offset(), String::new());
         let Some(mut rest) = self.rest().strip_prefix(quote) else { return Ok(None) };
         loop {
@@ -110,12 +110,12 @@ impl<'t> Scanner<'t> {
     }
 
     /// Text in either kind of quotes.
-    pub(crate) fn any_quoted(&mut self) -> Parsed<Option<String>> {
+    pub(crate) fn any_quoted(&mut self) -> ParseResult<Option<String>> {
         self.quoted('\'')?.map_or_else(|| self.quoted('"'), |text| Ok(Some(text)))
     }
 
     /// A key of an object: a word, or any text in quotes.
-    pub(crate) fn key(&mut self) -> Parsed<Box<str>> {
+    pub(crate) fn key(&mut self) -> ParseResult<Box<str>> {
         let key = self.any_quoted()?.map(Box::from).or_else(|| self.word().map(Box::from));
         key.ok_or_else(|| self.expected("a name"))
     }
@@ -126,7 +126,7 @@ impl<'t> Scanner<'t> {
     }
 
     /// A number, with its minus sign.
-    pub(crate) fn number(&mut self) -> Parsed<Option<Number>> {
+    pub(crate) fn number(&mut self) -> ParseResult<Option<Number>> {
         let (begin, rest) = (self.offset(), self.rest());
         let digits = |from: usize| from + rest[from..].bytes().take_while(u8::is_ascii_digit).count();
         let after = |end: usize, prefix: &str| {

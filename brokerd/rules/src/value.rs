@@ -22,20 +22,20 @@ pub(crate) enum Value<'a> {
     Float(f64),
     Exact(Rc<ExactNumber<'a>>),
     Text(Text<'a>),
-    Array(Rc<Node<Self>>),
-    Object(Rc<Node<Entry<'a>>>),
+    Array(Rc<Collection<Self>>),
+    Object(Rc<Collection<Entry<'a>>>),
 }
 
 /// The keys of an object are unique.
 pub(crate) type Entry<'a> = (Text<'a>, Value<'a>);
 
 #[derive(Debug)]
-pub(crate) struct Node<T> {
+pub(crate) struct Collection<T> {
     depth: u8,
     items: Vec<T>,
 }
 
-impl<T> Deref for Node<T> {
+impl<T> Deref for Collection<T> {
     type Target = [T];
 
     fn deref(&self) -> &[T] {
@@ -83,16 +83,16 @@ impl<'a> From<&'a str> for Value<'a> {
     }
 }
 
-fn node<T>(items: Vec<T>, depth: impl Fn(&T) -> u8) -> Result<Rc<Node<T>>> {
+fn node<T>(items: Vec<T>, depth: impl Fn(&T) -> u8) -> Result<Rc<Collection<T>>> {
     let depth = items.iter().map(depth).max().unwrap_or(0) + 1;
     if depth > MAX_DEPTH {
         return Err(Failure::new(format!("a value is nested more than {MAX_DEPTH} levels deep")));
     }
-    Ok(Rc::new(Node { depth, items }))
+    Ok(Rc::new(Collection { depth, items }))
 }
 
 impl<'a> Value<'a> {
-    pub(crate) fn copied(bytes: impl AsRef<[u8]>) -> Self {
+    pub(crate) fn copy_text(bytes: impl AsRef<[u8]>) -> Self {
         Self::Text(Text::Shared(bytes.as_ref().into()))
     }
 
@@ -197,7 +197,7 @@ pub(crate) fn put<'a>(
         return Err(Failure::new(format!("a path has more than {MAX_DEPTH} keys")));
     }
     let Some(key) = path.next() else { return Ok(()) };
-    budget.look_up(&key, entries.len())?;
+    budget.charge_lookup(&key, entries.len())?;
     let place = entries.iter().position(|(name, _)| **name == *key);
     let value = if path.len() == 0 {
         value

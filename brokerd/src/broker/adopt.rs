@@ -64,7 +64,7 @@ impl Adopter {
                     }
                 };
             }
-            self.release().await;
+            self.release_messages().await;
         }
     }
 
@@ -155,7 +155,7 @@ impl Adopter {
     }
 
     /// Releases messages held for a failed node once all its sessions have new owners.
-    async fn release(&self) {
+    async fn release_messages(&self) {
         let up = self.cluster.members().into_iter().filter(|member| member.state == MemberState::Up);
         let up: BTreeSet<String> = up.map(|member| member.name).collect();
         for node in self.cluster.orphaned() {

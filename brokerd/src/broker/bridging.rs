@@ -52,10 +52,10 @@ fn may_be_fenced(cluster: &Cluster, survived_pause: &AtomicU64) -> bool {
     pause != survived_pause.load(Ordering::Relaxed)
 }
 
-type Getter = fn(&State) -> u64;
+type MetricGetter = fn(&State) -> u64;
 
 /// Only the node that runs a bridge reports these, so that a standby node does not look like a broken bridge.
-const METRICS: [(&str, &str, Getter); 8] = [
+const METRICS: [(&str, &str, MetricGetter); 8] = [
     (
         "brokerd_bridge_up",
         "Whether the bridge is connected, has all its subscriptions, and its messages move",
@@ -94,7 +94,7 @@ pub(super) fn metric_values(bridges: &Bridges) -> Vec<Named> {
         values,
     };
     let here = || states.iter().filter(|(.., state)| state.phase != Phase::Elsewhere);
-    let values = |read: Getter| here().map(|(name, _, state)| (name.clone(), read(state))).collect();
+    let values = |read: MetricGetter| here().map(|(name, _, state)| (name.clone(), read(state))).collect();
     let configured = named(CONFIGURED_METRIC, states.iter().map(|(name, ..)| (name.clone(), 1)).collect());
     let all = std::iter::once(configured)
         .chain(METRICS.into_iter().map(|(name, help, read)| named((name, help), values(read))));

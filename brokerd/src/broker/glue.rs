@@ -180,12 +180,12 @@ pub(super) fn stored_data(base: &NodeParts, import: Arc<Importer>) -> StoredData
 }
 
 /// The other nodes, which take over sessions without a connection.
-struct Peers {
+struct PeerHandOver {
     workers: Workers,
     cluster: Cluster,
 }
 
-impl HandOver for Peers {
+impl HandOver for PeerHandOver {
     fn others(&self) -> Vec<String> {
         self.cluster.successors()
     }
@@ -206,7 +206,8 @@ impl HandOver for Peers {
 /// they stay, and others take them over once this node is gone.
 pub(super) fn drain(config: &Config, base: &NodeParts, cluster: Option<&Cluster>, listeners: &Arc<Listeners>) -> Drain {
     let peers = cluster.filter(|_| base.shared_store().is_none()).cloned();
-    let sessions = peers.map(|cluster| Arc::new(Peers { workers: base.workers.clone(), cluster }) as Arc<dyn HandOver>);
+    let sessions =
+        peers.map(|cluster| Arc::new(PeerHandOver { workers: base.workers.clone(), cluster }) as Arc<dyn HandOver>);
     Drain::new(DrainParts {
         workers: base.workers.clone(),
         listeners: listeners.clone(),
@@ -244,7 +245,7 @@ pub(super) fn outside(
     }
 }
 
-pub(super) fn sys(base: &NodeParts, this_node: Arc<ThisNode>, listeners: &Arc<Listeners>) -> Sys {
+pub(super) fn sys_publisher(base: &NodeParts, this_node: Arc<ThisNode>, listeners: &Arc<Listeners>) -> Sys {
     let (workers, retained, listeners) = (base.workers.clone(), base.retained.clone(), listeners.clone());
     let gather = move || -> Boxed<'static, Figures> {
         let (this_node, workers) = (this_node.clone(), workers.clone());

@@ -248,7 +248,7 @@ impl Broker {
             importer.clone(),
             bridges.clone(),
         ));
-        let sys = glue::sys(&base, this_node, &listeners);
+        let sys = glue::sys_publisher(&base, this_node, &listeners);
         let tasks = TaskTracker::new();
         if let Some(identities) = base.identities.clone() {
             user_db::set_reviewer(&identities, &base.workers).await;
@@ -389,7 +389,7 @@ impl Broker {
     }
 
     /// The health and HTTP addresses as printed at the start, with the second address of `localhost`.
-    pub(crate) fn http_listens(&self) -> [Option<config::Listen>; 2] {
+    pub(crate) fn http_addresses(&self) -> [Option<config::Listen>; 2] {
         [self.health.as_ref().map(Health::bound), self.http.get().map(Http::bound)]
     }
 
@@ -422,8 +422,8 @@ impl Broker {
     }
 
     /// The effective configuration, if the node can reload it.
-    pub(crate) fn running(&self) -> Option<Arc<config::Running>> {
-        self.reloader.as_ref().map(|reloader| reloader.running())
+    pub(crate) fn running_config(&self) -> Option<Arc<config::Running>> {
+        self.reloader.as_ref().map(|reloader| reloader.running_config())
     }
 
     /// Reads the files of [`config::Running::secret_files`] again, and reports the result.

@@ -106,7 +106,7 @@ impl Reloader {
         self.served.get_or_init(|| (asker, subject));
     }
 
-    pub(super) fn running(&self) -> Arc<Running> {
+    pub(super) fn running_config(&self) -> Arc<Running> {
         self.running.lock().clone()
     }
 
@@ -133,7 +133,7 @@ impl Reloader {
     /// Reads and checks all files. Blocks on the disk.
     fn prepare(&self) -> Result<PreparedReload, ReloadError> {
         let sources = (self.read)().map_err(|problem| ReloadError::Invalid(vec![problem]))?;
-        let plan = self.running().plan(&sources).map_err(ReloadError::Invalid)?;
+        let plan = self.running_config().plan(&sources).map_err(ReloadError::Invalid)?;
         let (next, later) = (plan.next.config(), &plan.after_restart);
         // As `--check-config` does, also check the files that only the next start uses.
         let mut problems = Http::problems(&later.http);
@@ -219,7 +219,7 @@ impl Reloader {
         if let Some(why) = error {
             tracing::error!(%why, "cannot reload the configuration: keeping the old one");
         }
-        let alarm = error.filter(|_| self.running().config().node.reload_on_change).map(|why| {
+        let alarm = error.filter(|_| self.running_config().config().node.reload_on_change).map(|why| {
             let remedy = "The old values stay in force, but a restart would fail. Correct the configuration.";
             let what = Description::new(format!("the changed configuration is not in force: {why}"), remedy);
             AlarmCause::warning("reload_failed", "", what, "brokerctl conf reload --dry-run")
@@ -256,7 +256,7 @@ fn restart_pending(keys: &str) -> AlarmCause {
 
 impl Reloading for Reloader {
     fn settings(&self) -> Vec<Setting> {
-        self.running().settings()
+        self.running_config().settings()
     }
 
     fn reload(self: Arc<Self>, mode: ReloadMode) -> Boxed<'static, Result<Reloaded, String>> {

@@ -113,7 +113,7 @@ pub(super) async fn start(
         counters: base.metrics.block(),
     };
     let handoff = Handoff::with_replicas(parts, saved, opened).await?;
-    cluster.answer_handoff_with(Arc::new(Responder(Arc::downgrade(&handoff))));
+    cluster.answer_handoff_with(Arc::new(HandoffResponder(Arc::downgrade(&handoff))));
     Ok(Some(handoff))
 }
 
@@ -129,9 +129,9 @@ fn on_disk(config: &Config) -> DiskReplicas {
 }
 
 /// Weak, because `Handoff` holds the cluster.
-struct Responder(Weak<Handoff>);
+struct HandoffResponder(Weak<Handoff>);
 
-impl RequestHandler for Responder {
+impl RequestHandler for HandoffResponder {
     fn answer(&self, question: Bytes) -> Boxed<'_, Bytes> {
         match self.0.upgrade() {
             Some(handoff) => Box::pin(handoff.answer(question)),

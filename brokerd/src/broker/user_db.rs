@@ -52,12 +52,12 @@ impl Peers for ClusterPeers {
     }
 }
 
-struct Responder {
+struct TableResponder {
     users: Option<Identities>,
     rules: Identities,
 }
 
-impl RequestHandler for Responder {
+impl RequestHandler for TableResponder {
     fn answer(&self, question: Bytes) -> Boxed<'_, Bytes> {
         Box::pin(async move {
             if let Some(question) = identities::rules::unwrap(&question) {
@@ -78,7 +78,7 @@ pub(super) fn share_with_cluster(
     cluster: &Cluster,
 ) -> Option<Arc<dyn Peers>> {
     super::rule_engine::share_with_cluster(rules, cluster);
-    cluster.answer_identities_with(Arc::new(Responder { users: identities.cloned(), rules: rules.clone() }));
+    cluster.answer_identities_with(Arc::new(TableResponder { users: identities.cloned(), rules: rules.clone() }));
     let peers: Arc<dyn Peers> = Arc::new(ClusterPeers(cluster.clone()));
     identities?.share_with(peers.clone());
     Some(peers)

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn every_change_of_a_secret_counts() {
+    async fn every_change_of_a_secret_file_is_detected() {
         let file = tempfile::NamedTempFile::new().unwrap();
         write(file.path(), "old");
         let mut watched = WatchedFiles::for_secrets(vec![file.path().to_owned()]);

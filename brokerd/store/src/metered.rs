@@ -13,13 +13,13 @@ use crate::stream::Stream;
 
 /// The bytes read since the start of the last query.
 #[derive(Clone, Default)]
-pub(crate) struct Meter(Arc<AtomicUsize>);
+pub(crate) struct ReadMeter(Arc<AtomicUsize>);
 
-pub(crate) struct Metered(Box<dyn Stream>, Meter);
+pub(crate) struct MeteredStream(Box<dyn Stream>, ReadMeter);
 
-impl Meter {
-    pub(crate) fn wrap(&self, stream: Box<dyn Stream>) -> Metered {
-        Metered(stream, self.clone())
+impl ReadMeter {
+    pub(crate) fn wrap(&self, stream: Box<dyn Stream>) -> MeteredStream {
+        MeteredStream(stream, self.clone())
     }
 
     /// Runs a query on the wrapped stream. The connection is unusable after [`LookupError::TooLarge`].
@@ -37,7 +37,7 @@ impl Meter {
     }
 }
 
-impl AsyncRead for Metered {
+impl AsyncRead for MeteredStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let (Self(stream, meter), before) = (self.get_mut(), buf.filled().len());
         if meter.is_exceeded() {
@@ -49,7 +49,7 @@ impl AsyncRead for Metered {
     }
 }
 
-impl AsyncWrite for Metered {
+impl AsyncWrite for MeteredStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, buf)
     }

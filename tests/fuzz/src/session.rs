@@ -62,9 +62,9 @@ fn session_limits() -> SessionLimits {
 }
 
 /// The input as a series of choices. After its end, all choices are 0.
-struct Choices<'a>(&'a [u8]);
+struct FuzzInput<'a>(&'a [u8]);
 
-impl<'a> Choices<'a> {
+impl<'a> FuzzInput<'a> {
     fn byte(&mut self) -> u8 {
         let Some((&byte, rest)) = self.0.split_first() else { return 0 };
         self.0 = rest;
@@ -85,7 +85,7 @@ impl<'a> Choices<'a> {
 
 struct Harness<'a> {
     session: Session,
-    choices: Choices<'a>,
+    choices: FuzzInput<'a>,
     limits: SessionLimits,
     now: Time,
     out: Outputs,
@@ -104,7 +104,7 @@ pub(crate) fn target(bytes: &[u8]) {
     let now = Time(1_000_000);
     let mut world = Harness {
         session: Session::new(Arc::from("client"), Version::V311, 1, now),
-        choices: Choices(bytes),
+        choices: FuzzInput(bytes),
         limits: session_limits(),
         now,
         out: Outputs::default(),
@@ -144,7 +144,7 @@ impl Harness<'_> {
                 self.now = self.now.after_millis(u64::from(self.choices.byte()) * 100);
                 let _ = (self.session.next_timeout(), self.session.due(self.now));
             }
-            _ => self.reclaim(),
+            _ => self.reclaim_shared(),
         }
     }
 
@@ -262,7 +262,7 @@ impl Harness<'_> {
         }
     }
 
-    fn reclaim(&mut self) {
+    fn reclaim_shared(&mut self) {
         let serial = self.session.shared_subscriptions().next().map(|granted| granted.serial);
         if let Some(serial) = serial {
             let in_flight = self.choices.byte() & 1 == 0 && self.session.connection().is_none();

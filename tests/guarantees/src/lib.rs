@@ -133,12 +133,12 @@ impl Exception {
 
 /// Checks [`Guarantee::Order`] for messages that are numbered in the order of publishing.
 #[derive(Debug, Default)]
-pub struct Arrivals<Stream> {
+pub struct OrderChecker<Stream> {
     seen: BTreeSet<(usize, usize)>,
     newest: BTreeMap<(usize, Stream), usize>,
 }
 
-impl<Stream: Ord> Arrivals<Stream> {
+impl<Stream: Ord> OrderChecker<Stream> {
     /// Returns the newest message of the stream that has overtaken this one. Only a message's first arrival counts.
     pub fn record(&mut self, session: usize, stream: Stream, number: usize) -> Option<usize> {
         if !self.seen.insert((session, number)) {

@@ -188,7 +188,7 @@ fn methods_of_a_shard_call_only_downwards() {
 }
 
 #[test]
-fn only_the_folder_shard_has_methods_of_the_shard() {
+fn shard_methods_are_only_in_the_shard_folder() {
     let mut outside = crate::files(&folder_of("worker"), "rs");
     outside.retain(|file| !file.starts_with(folder_of("shard")) && production_code(file).contains("impl Shard"));
     assert!(outside.is_empty(), "give the new state to a part instead: {outside:?}");
@@ -201,7 +201,7 @@ fn a_grouped_import_is_seen() {
 }
 
 #[test]
-fn the_table_has_no_cycle() {
+fn allowed_imports_have_no_cycle() {
     let mut left: Vec<_> = may_import().into_iter().collect();
     while !left.is_empty() {
         let names: BTreeSet<&str> = left.iter().map(|(module, _)| *module).collect();

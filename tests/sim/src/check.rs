@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use guarantees::{Arrivals, Exception, Guarantee, Violation};
+use guarantees::{Exception, Guarantee, OrderChecker, Violation};
 
 use crate::clock::{Millis, seconds};
 use crate::observations::{Arrival, GROUP, Kind, Message, Observations, Subscription};
@@ -95,7 +95,7 @@ fn meets_double_fault(observed: &Observations, message: &Message, first: &Arriva
 
 /// Each publisher has one topic.
 fn check_order(observed: &Observations, name: &str, subscription: &Subscription, found: &mut Vec<Violation>) {
-    let mut arrivals = Arrivals::default();
+    let mut arrivals = OrderChecker::default();
     for arrival in &subscription.arrivals {
         let message = &observed.messages[arrival.message];
         // A new subscription may miss a message, and still get it when its publisher resends it.

@@ -13,7 +13,7 @@ use crate::clock::{self, Millis};
 use crate::random::Random;
 
 /// The file in a store's directory with the number of its tables.
-const NUMBER_FILE: &str = "tables";
+const VOLUME_ID_FILE: &str = "tables";
 
 type TableRows = BTreeMap<Box<[u8]>, Box<[u8]>>;
 
@@ -74,7 +74,7 @@ impl Disk {
     }
 
     pub(crate) fn open(&mut self, directory: &Path) -> io::Result<Arc<dyn Tables>> {
-        let file = directory.join(NUMBER_FILE);
+        let file = directory.join(VOLUME_ID_FILE);
         let number = match fs::read_to_string(&file) {
             Ok(text) => text.parse().map_err(io::Error::other)?,
             Err(_) => {

@@ -32,4 +32,4 @@ pub mod packet;
 pub mod read;
 
 pub use seeds::{Outcome, run, run_all};
-pub use story::Theme;
+pub use story::StoryFamily;

@@ -6,7 +6,7 @@ use std::process::{Command, ExitCode};
 
 use guarantees::Guarantee;
 use parking_lot::Mutex;
-use sim::{Outcome, Theme};
+use sim::{Outcome, StoryFamily};
 
 const USAGE: &str = "\
 usage: sim [THEME] SEED                   prints the story and its log; RUST_LOG filters it (default: info)
@@ -17,8 +17,8 @@ const SEEDS_PER_PROCESS: u64 = 500;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let named = Theme::ALL.into_iter().find(|(name, _)| arguments.first().is_some_and(|first| first == name));
-    let theme = named.unwrap_or(Theme::ALL[0]);
+    let named = StoryFamily::ALL.into_iter().find(|(name, _)| arguments.first().is_some_and(|first| first == name));
+    let theme = named.unwrap_or(StoryFamily::ALL[0]);
     let has_passed = match &arguments[usize::from(named.is_some())..] {
         [seed] if !seed.contains("..") => seed.parse().ok().map(|seed| run_one(theme.1, seed)),
         [seeds] => range(seeds).map(|seeds| run_many(theme, seeds, 1)),
@@ -39,7 +39,7 @@ fn range(text: &str) -> Option<Range<u64>> {
     Some(first.parse().ok()?..end.parse().ok()?)
 }
 
-fn run_one(theme: Theme, seed: u64) -> bool {
+fn run_one(theme: StoryFamily, seed: u64) -> bool {
     let outcome = sim::run(theme, seed, Some(&std::env::var("RUST_LOG").unwrap_or_else(|_| "info".to_owned())));
     let violations =
         outcome.violations.iter().map(|violation| format!("{:?}: {}", violation.guarantee, violation.text));
@@ -49,7 +49,7 @@ fn run_one(theme: Theme, seed: u64) -> bool {
     outcome.violations.is_empty()
 }
 
-fn run_many((name, theme): (&str, Theme), seeds: Range<u64>, threads: usize) -> bool {
+fn run_many((name, theme): (&str, StoryFamily), seeds: Range<u64>, threads: usize) -> bool {
     if seeds.end.saturating_sub(seeds.start) > SEEDS_PER_PROCESS {
         let play = |first: u64| {
             let part = format!("{first}..{}", seeds.end.min(first.saturating_add(SEEDS_PER_PROCESS)));

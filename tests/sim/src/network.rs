@@ -122,7 +122,7 @@ impl Network {
         (host.is_off, host.listener, host.datagrams) = (crash == Crash::Machine, None, None);
         for id in state.connections.keys().copied().collect::<Vec<_>>() {
             for side in 0..2 {
-                match (state.end(id, side).filter(|end| end.node == node), crash) {
+                match (state.connection_end(id, side).filter(|end| end.node == node), crash) {
                     (Some(_), Crash::Process) => state.close(id, side),
                     (Some(end), Crash::Machine) => *end = ConnectionEnd { node, ..ConnectionEnd::default() },
                     (None, _) => {}
@@ -176,7 +176,7 @@ impl Network {
     /// The node that gets the segments of one end, or their rejection.
     pub(crate) fn receiver(&self, id: u64, side: usize) -> Option<usize> {
         let mut state = self.0.lock();
-        let (from, to) = (state.end(id, side)?.node, state.end(id, 1 - side)?.node);
+        let (from, to) = (state.connection_end(id, side)?.node, state.connection_end(id, 1 - side)?.node);
         Some(if state.firewall_rejects(from, to) { from } else { to })
     }
 
@@ -187,20 +187,22 @@ impl Network {
         let (from, to) = (connection.ends[side].node, connection.ends[1 - side].node);
         let Some((_, first)) = connection.ends[side].sent.front() else { return };
         if state.firewall_rejects(from, to) {
-            state.end(id, side).expect("it was just found").sent.clear();
+            state.connection_end(id, side).expect("it was just found").sent.clear();
             return state.receive(id, side, Segment::Reset);
         }
         if !state.can_reach(from, to) || (matches!(first, Segment::Syn) && !state.can_reach(to, from)) {
             let retransmission = now + state.random.within(200..1200);
             return state.queue.add(retransmission, Event::Segments { connection: id, side });
         }
-        while let Some((_, segment)) = state.end(id, side).and_then(|end| end.sent.pop_front_if(|(at, _)| *at <= now)) {
+        while let Some((_, segment)) =
+            state.connection_end(id, side).and_then(|end| end.sent.pop_front_if(|(at, _)| *at <= now))
+        {
             match segment {
                 Segment::Syn => state.accept(id, self),
                 segment => state.receive(id, 1 - side, segment),
             }
         }
-        if let Some(at) = state.end(id, side).and_then(|end| Some(end.sent.front()?.0)) {
+        if let Some(at) = state.connection_end(id, side).and_then(|end| Some(end.sent.front()?.0)) {
             state.queue.add(at, Event::Segments { connection: id, side });
         }
     }
@@ -229,7 +231,7 @@ impl Network {
     }
 
     pub(crate) fn fail(&self, id: u64, error: ErrorKind) {
-        if let Some(end) = self.0.lock().end(id, DIALER_SIDE) {
+        if let Some(end) = self.0.lock().connection_end(id, DIALER_SIDE) {
             end.sent.clear();
             end.ending = Some(Err(error));
             end.reader.take().into_iter().for_each(Waker::wake);
@@ -250,7 +252,7 @@ impl State {
         clock::now() + self.hosts[from].paths[to].delay + self.random.within(1..4)
     }
 
-    fn end(&mut self, id: u64, side: usize) -> Option<&mut ConnectionEnd> {
+    fn connection_end(&mut self, id: u64, side: usize) -> Option<&mut ConnectionEnd> {
         Some(&mut self.connections.get_mut(&id)?.ends[side])
     }
 
@@ -261,7 +263,7 @@ impl State {
         if is_first {
             self.queue.add(at, Event::Segments { connection: id, side });
         }
-        self.end(id, side).expect("it was just found").sent.push_back((at, segment));
+        self.connection_end(id, side).expect("it was just found").sent.push_back((at, segment));
     }
 
     fn accept(&mut self, id: u64, network: &Network) {
@@ -282,7 +284,7 @@ impl State {
     }
 
     fn receive(&mut self, id: u64, side: usize, segment: Segment) {
-        let Some(end) = self.end(id, side) else { return };
+        let Some(end) = self.connection_end(id, side) else { return };
         match segment {
             Segment::Data(_) if !end.is_owned => return self.send(id, side, Segment::Reset),
             Segment::Data(_) if end.ending.is_some() => {}
@@ -298,7 +300,7 @@ impl State {
     }
 
     fn close(&mut self, id: u64, side: usize) {
-        let Some(end) = self.end(id, side).filter(|end| end.is_owned) else { return };
+        let Some(end) = self.connection_end(id, side).filter(|end| end.is_owned) else { return };
         end.is_owned = false;
         // A kernel that has given up says nothing more.
         if !matches!(end.ending, Some(Err(_))) {
@@ -328,7 +330,9 @@ impl Stream {
         check: impl FnOnce(&mut ConnectionEnd) -> Option<Result<(), ErrorKind>>,
     ) -> Poll<io::Result<()>> {
         let mut state = self.network.0.lock();
-        let Some(end) = state.end(self.id, self.side) else { return Poll::Ready(Err(ErrorKind::NotConnected.into())) };
+        let Some(end) = state.connection_end(self.id, self.side) else {
+            return Poll::Ready(Err(ErrorKind::NotConnected.into()));
+        };
         let Some(result) = check(end) else {
             end.reader = Some(context.waker().clone());
             return Poll::Pending;
@@ -342,7 +346,10 @@ impl Stream {
 
     fn send(&self, segment: Segment) -> io::Result<()> {
         let mut state = self.network.0.lock();
-        if state.end(self.id, self.side).is_none_or(|end| !end.is_owned || matches!(end.ending, Some(Err(_)))) {
+        if state
+            .connection_end(self.id, self.side)
+            .is_none_or(|end| !end.is_owned || matches!(end.ending, Some(Err(_))))
+        {
             return Err(ErrorKind::BrokenPipe.into());
         }
         state.send(self.id, self.side, segment);

@@ -62,7 +62,7 @@ pub(crate) struct Process {
     tasks: LocalSet,
     runtime: Runtime,
     machine: Rc<Machine>,
-    control: Rc<Control>,
+    control: Rc<ProcessControl>,
     time: Millis,
     /// When it runs next. `None` during a pause.
     due: Option<Millis>,
@@ -70,7 +70,7 @@ pub(crate) struct Process {
 }
 
 #[derive(Default)]
-struct Control {
+struct ProcessControl {
     terminate: CancellationToken,
     check: Notify,
     /// The answer to the last check: the node's number of sessions if it has recovered, or why it has not.
@@ -86,7 +86,7 @@ impl Process {
         let runtime = Builder::new_current_thread().enable_all().start_paused(true).build().expect("a runtime");
         let time = clock::now();
         let machine = Rc::new(machine((runtime.block_on(async { Instant::now() }), time)));
-        let (tasks, control) = (LocalSet::new(), Rc::new(Control::default()));
+        let (tasks, control) = (LocalSet::new(), Rc::new(ProcessControl::default()));
         let own = control.clone();
         tasks.spawn_local(async move { own.exit.replace(Some(Box::pin(serve(&config, &own)).await)) });
         Self { tasks, runtime, machine, control, time, due: Some(time + 1), step: 1 }
@@ -152,7 +152,7 @@ impl Process {
         self.control.health.borrow().clone()
     }
 
-    pub(crate) fn unwritten(&self) -> u64 {
+    pub(crate) fn skipped_writes(&self) -> u64 {
         self.control.unwritten.get()
     }
 
@@ -176,7 +176,7 @@ impl Process {
 }
 
 /// What `brokerd::program` does.
-async fn serve(config: &Config, control: &Control) -> Result<(), String> {
+async fn serve(config: &Config, control: &ProcessControl) -> Result<(), String> {
     let given = StartOptions { memory: Some(Box::new(|| None)), ..StartOptions::default() };
     let broker = tokio::select! {
         biased;

@@ -7,14 +7,14 @@ use std::path::Path;
 use guarantees::{Exception, Guarantee};
 
 use crate::check;
-use crate::client::{Client, Mobility, Pace, Role};
+use crate::client::{ActivityLevel, Client, Mobility, Role};
 use crate::clock::{self, Millis};
 use crate::disk::{Crash, Image};
 use crate::network::Path as NetworkPath;
 use crate::node::Process;
 use crate::observations::{Kind, Observations};
 use crate::random::Random;
-use crate::story::{Fault, FaultKind, Lag, Story, Theme};
+use crate::story::{Fault, FaultKind, Lag, Story, StoryFamily};
 use crate::world::World;
 
 /// From the end of a fault. Twice the default of `cluster.route_grace`, the longest wait of a node.
@@ -31,26 +31,26 @@ const REJOIN_TIME: Millis = 2000;
 const DRAIN_WAIT: Millis = 1250;
 
 struct StoryRunner {
-    theme: Theme,
+    theme: StoryFamily,
     world: World,
     random: Random,
 }
 
 pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> Observations {
     let mut play = StoryRunner { theme: story.theme, world: World::new(story, root, random.fork()), random };
-    if story.theme == Theme::Firewall {
+    if story.theme == StoryFamily::Firewall {
         play.world.network.enable_firewall();
     }
     play.world.observed.stops_node_in_memory =
-        story.theme == Theme::Drain && story.storage == crate::story::Storage::Memory;
+        story.theme == StoryFamily::Drain && story.storage == crate::story::Storage::Memory;
 
-    if story.theme == Theme::Upgrade {
+    if story.theme == StoryFamily::Upgrade {
         crate::upgrade::start_with_paxos(&mut play.world);
     } else {
         play.start_all(1000);
     }
 
-    if story.theme == Theme::Partition {
+    if story.theme == StoryFamily::Partition {
         partition::play(&mut play, story);
     } else if play.recover() {
         play.add_clients();
@@ -63,7 +63,7 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> Observatio
         }
     }
     let processes = play.world.nodes.iter().filter_map(|node| node.process.as_ref());
-    play.world.observed.unwritten += processes.map(Process::unwritten).sum::<u64>();
+    play.world.observed.unwritten += processes.map(Process::skipped_writes).sum::<u64>();
     std::mem::take(&mut play.world.observed)
 }
 
@@ -93,10 +93,13 @@ impl StoryRunner {
         ] {
             self.world.add_client(name, role);
         }
-        for number in (0..6).filter(|_| self.theme == Theme::Drain) {
+        for number in (0..6).filter(|_| self.theme == StoryFamily::Drain) {
             self.world.add_client(&format!("sleeper{number}"), Role::Subscriber { is_often_offline: true });
         }
-        if matches!(self.theme, Theme::Import | Theme::Offline | Theme::Rejoin | Theme::Shutdown) {
+        if matches!(
+            self.theme,
+            StoryFamily::Import | StoryFamily::Offline | StoryFamily::Rejoin | StoryFamily::Shutdown
+        ) {
             // These themes need QoS 2 messages in flight and a group member, whichever node fails.
             for number in 0..self.world.nodes.len() {
                 let role = Role::Publisher { qos: 2, is_persistent: true, kind: Kind::Plain };
@@ -123,13 +126,13 @@ impl StoryRunner {
         self.world.clients[roamer].mobility = Mobility::Reconnects;
         self.set_lag(fault.lag, true);
         let time = self.random.within(BUSY_TIME..3 * BUSY_TIME);
-        self.run_busy(time);
+        self.run_with_busy_clients(time);
         if self.random.one_in(4) {
             self.world.add_client(&format!("late{number}"), Role::Subscriber { is_often_offline: false });
         }
 
-        if self.theme == Theme::Upgrade {
-            crate::upgrade::begin_switch(&mut self.world, &mut self.random);
+        if self.theme == StoryFamily::Upgrade {
+            crate::upgrade::begin_raft_switch(&mut self.world, &mut self.random);
         }
         tracing::warn!("fault: {fault}");
         let began = clock::now();
@@ -148,20 +151,24 @@ impl StoryRunner {
         self.excuse_clean_session_will(clean_client, fault);
         self.world.clients[clean_client].leave_permanently();
         let busy = BUSY_TIME.min(fault.lasts);
-        self.run_busy(busy);
+        self.run_with_busy_clients(busy);
         match self.theme {
-            Theme::Faults | Theme::Rejoin | Theme::Shutdown | Theme::Firewall => self.world.run_for(fault.lasts - busy),
-            Theme::Import | Theme::Drain | Theme::Offline | Theme::Partition => self.run_busy(fault.lasts - busy),
-            Theme::Overlap => self.pause_repeatedly(fault),
-            Theme::Upgrade => self.world.run_for(fault.lasts - busy),
+            StoryFamily::Faults | StoryFamily::Rejoin | StoryFamily::Shutdown | StoryFamily::Firewall => {
+                self.world.run_for(fault.lasts - busy)
+            }
+            StoryFamily::Import | StoryFamily::Drain | StoryFamily::Offline | StoryFamily::Partition => {
+                self.run_with_busy_clients(fault.lasts - busy)
+            }
+            StoryFamily::Overlap => self.pause_repeatedly(fault),
+            StoryFamily::Upgrade => self.world.run_for(fault.lasts - busy),
         }
         tracing::warn!("the fault ends");
         self.end_fault(fault, snapshot);
-        if self.theme == Theme::Rejoin {
+        if self.theme == StoryFamily::Rejoin {
             self.world.run_for(REJOIN_TIME);
         }
         self.set_lag(fault.lag, false);
-        self.run_busy(BUSY_TIME);
+        self.run_with_busy_clients(BUSY_TIME);
         self.recover()
     }
 
@@ -188,7 +195,7 @@ impl StoryRunner {
 
     fn pause_repeatedly(&mut self, Fault { node, lasts, .. }: Fault) {
         let until = clock::now() + lasts;
-        self.world.pace = Pace::Impatient;
+        self.world.pace = ActivityLevel::Impatient;
         while clock::now() < until {
             self.world.with_process(node, Process::pause);
             self.world.run_for(self.random.within(200..1500));
@@ -208,10 +215,10 @@ impl StoryRunner {
         }
     }
 
-    fn run_busy(&mut self, time: Millis) {
-        self.world.pace = Pace::Busy;
+    fn run_with_busy_clients(&mut self, time: Millis) {
+        self.world.pace = ActivityLevel::Busy;
         self.world.run_for(time);
-        self.world.pace = Pace::Calm;
+        self.world.pace = ActivityLevel::Calm;
     }
 
     fn begin_fault(&mut self, fault: Fault) {
@@ -233,10 +240,10 @@ impl StoryRunner {
                 for node in (node..node + count).map(|node| node % count) {
                     self.world.with_process(node, Process::terminate);
                     let time = self.random.within(0..max);
-                    self.run_busy(time);
+                    self.run_with_busy_clients(time);
                 }
                 // Messages are in flight until the last node has stopped.
-                self.world.pace = Pace::Busy;
+                self.world.pace = ActivityLevel::Busy;
                 (0..count).for_each(|node| self.await_stop(node));
             }
             FaultKind::TwoStops => {
@@ -245,17 +252,17 @@ impl StoryRunner {
             FaultKind::KillInImport => {
                 world.crash(node, Crash::Process);
                 let time = self.random.within(2000..4500);
-                self.run_busy(time);
+                self.run_with_busy_clients(time);
                 self.world.crash(peer, Crash::Process);
             }
             FaultKind::InterruptedStop | FaultKind::KillInDrain => {
                 world.with_process(node, Process::terminate);
-                if self.theme == Theme::Drain {
-                    self.run_busy(DRAIN_WAIT);
+                if self.theme == StoryFamily::Drain {
+                    self.run_with_busy_clients(DRAIN_WAIT);
                 }
                 let max = self.random.pick(&[100, 400, 1500]);
                 let time = self.random.within(0..max);
-                self.run_busy(time);
+                self.run_with_busy_clients(time);
                 self.world.crash(if kind == FaultKind::KillInDrain { peer } else { node }, Crash::Process);
             }
             FaultKind::Isolation | FaultKind::MovingIsolation => {
@@ -379,7 +386,7 @@ impl StoryRunner {
     fn finish(&mut self) {
         let unfinished = |world: &mut World| world.clients.iter().find_map(|client| client.waiting_reason());
         self.world.run_for(1000);
-        self.world.pace = Pace::Ending;
+        self.world.pace = ActivityLevel::Ending;
         let deadline = clock::now() + FINISH_TIMEOUT;
         while clock::now() < deadline
             && (unfinished(&mut self.world).is_some() || !check::missing_messages(&self.world.observed).is_empty())

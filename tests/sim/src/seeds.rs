@@ -12,7 +12,7 @@ use guarantees::{Guarantee, Violation};
 use crate::clock;
 use crate::observations::Observations;
 use crate::random::Random;
-use crate::story::{Story, Theme};
+use crate::story::{Story, StoryFamily};
 use crate::{check, log, play};
 
 /// In real time. A task that never waits stops virtual time, and so would never let its story end.
@@ -40,7 +40,7 @@ pub struct Outcome {
 
 /// Plays the story of a seed. With `log_filter`, in the syntax of `RUST_LOG`, the outcome has a log.
 #[must_use]
-pub fn run(theme: Theme, seed: u64, log_filter: Option<&str>) -> Outcome {
+pub fn run(theme: StoryFamily, seed: u64, log_filter: Option<&str>) -> Outcome {
     let _alone = log_filter.map(|_| LOGGING.write());
     let _not_beside_a_log = log_filter.is_none().then(|| LOGGING.read());
     let mut random = Random::new(seed);
@@ -58,7 +58,7 @@ pub fn run(theme: Theme, seed: u64, log_filter: Option<&str>) -> Outcome {
 }
 
 /// Plays many seeds on some threads, and reports each outcome at once.
-pub fn run_all(theme: Theme, seeds: Range<u64>, threads: usize, report: impl Fn(Outcome) + Sync) {
+pub fn run_all(theme: StoryFamily, seeds: Range<u64>, threads: usize, report: impl Fn(Outcome) + Sync) {
     let next = AtomicU64::new(seeds.start);
     let take = || Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| seeds.contains(seed));
     std::thread::scope(|scope| {

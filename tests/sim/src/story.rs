@@ -11,7 +11,7 @@ const MAX_FAULT_TIME: Millis = 30_000;
 
 /// A family of stories. All but the first repeat a situation that random faults rarely cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Theme {
+pub enum StoryFamily {
     Faults,
     /// One node is slow, and clients try other nodes without waiting for CONNACK. Most clusters have no replicas.
     Overlap,
@@ -33,7 +33,7 @@ pub enum Theme {
     Partition,
 }
 
-impl Theme {
+impl StoryFamily {
     pub const ALL: [(&str, Self); 10] = [
         ("faults", Self::Faults),
         ("overlap", Self::Overlap),
@@ -57,7 +57,7 @@ pub(crate) enum Storage {
 
 #[derive(Debug)]
 pub(crate) struct Story {
-    pub(crate) theme: Theme,
+    pub(crate) theme: StoryFamily,
     pub(crate) storage: Storage,
     pub(crate) nodes: usize,
     pub(crate) faults: Vec<Fault>,
@@ -146,16 +146,23 @@ impl FaultKind {
 }
 
 impl Story {
-    pub(crate) fn new(theme: Theme, mut random: Random) -> Self {
+    pub(crate) fn new(theme: StoryFamily, mut random: Random) -> Self {
         let nodes = match theme {
-            Theme::Faults | Theme::Overlap | Theme::Firewall => random.pick(&[2, 3, 3, 5]),
-            Theme::Import | Theme::Drain => random.pick(&[3, 5]),
-            Theme::Offline => 5,
-            Theme::Rejoin => 3,
-            Theme::Upgrade => random.pick(&[2, 3, 3, 5]),
-            Theme::Shutdown | Theme::Partition => random.pick(&[3, 3, 5]),
+            StoryFamily::Faults | StoryFamily::Overlap | StoryFamily::Firewall => random.pick(&[2, 3, 3, 5]),
+            StoryFamily::Import | StoryFamily::Drain => random.pick(&[3, 5]),
+            StoryFamily::Offline => 5,
+            StoryFamily::Rejoin => 3,
+            StoryFamily::Upgrade => random.pick(&[2, 3, 3, 5]),
+            StoryFamily::Shutdown | StoryFamily::Partition => random.pick(&[3, 3, 5]),
         };
-        let count = if matches!(theme, Theme::Offline | Theme::Rejoin | Theme::Import | Theme::Drain | Theme::Upgrade) {
+        let count = if matches!(
+            theme,
+            StoryFamily::Offline
+                | StoryFamily::Rejoin
+                | StoryFamily::Import
+                | StoryFamily::Drain
+                | StoryFamily::Upgrade
+        ) {
             1
         } else {
             random.within(1..4)
@@ -163,9 +170,9 @@ impl Story {
         let faults: Vec<Fault> = (0..count).map(|_| Fault::of_theme(theme, nodes, &mut random)).collect();
         let any = random.pick(&[Storage::Memory, Storage::Disk, Storage::Replicas]);
         let storage = match theme {
-            Theme::Overlap => any,
-            Theme::Drain if faults[0].kind == FaultKind::Sigterm => any,
-            Theme::Partition => random.pick(&[Storage::Memory, Storage::Disk]),
+            StoryFamily::Overlap => any,
+            StoryFamily::Drain if faults[0].kind == FaultKind::Sigterm => any,
+            StoryFamily::Partition => random.pick(&[Storage::Memory, Storage::Disk]),
             _ => Storage::Replicas,
         };
         Self { theme, storage, nodes, faults, commit_delay: random.pick(&[1, 1, 40]) }
@@ -173,13 +180,13 @@ impl Story {
 }
 
 impl Fault {
-    fn of_theme(theme: Theme, nodes: usize, random: &mut Random) -> Self {
+    fn of_theme(theme: StoryFamily, nodes: usize, random: &mut Random) -> Self {
         let any = Self::new(nodes, random);
         let Self { node, .. } = any;
         let (lasts, delay) = (5000 + any.lasts % 4000, 100 + any.lasts % 300);
         match theme {
-            Theme::Faults => any,
-            Theme::Import => {
+            StoryFamily::Faults => any,
+            StoryFamily::Import => {
                 let second = if nodes == 5 { FaultKind::KillInImport } else { FaultKind::Kill };
                 let kind = random.pick(&[FaultKind::Kill, FaultKind::Isolation, FaultKind::OneWayLoss, second]);
                 let lasts = if matches!(kind, FaultKind::Isolation | FaultKind::OneWayLoss) {
@@ -189,7 +196,7 @@ impl Fault {
                 };
                 Self { kind, lasts, lag: Some(Lag::Disk { node: (node + 1) % nodes, delay: 2 * delay }), ..any }
             }
-            Theme::Drain => {
+            StoryFamily::Drain => {
                 let second = if nodes == 5 { FaultKind::TwoStops } else { FaultKind::Sigterm };
                 Self {
                     kind: random.pick(&[
@@ -202,16 +209,16 @@ impl Fault {
                     ..any
                 }
             }
-            Theme::Upgrade => crate::upgrade::fault(any, random),
-            Theme::Partition => crate::play::partition::fault(any, nodes, random),
-            Theme::Overlap => Self { kind: FaultKind::Stutter, lasts, ..any },
-            Theme::Shutdown => Self { kind: FaultKind::StopAll, lasts: 100 + any.lasts % 4000, ..any },
-            Theme::Firewall => {
+            StoryFamily::Upgrade => crate::upgrade::fault(any, random),
+            StoryFamily::Partition => crate::play::partition::fault(any, nodes, random),
+            StoryFamily::Overlap => Self { kind: FaultKind::Stutter, lasts, ..any },
+            StoryFamily::Shutdown => Self { kind: FaultKind::StopAll, lasts: 100 + any.lasts % 4000, ..any },
+            StoryFamily::Firewall => {
                 use FaultKind::*;
                 let kind = random.pick(&[Isolation, MovingIsolation, MovingIsolation, BrokenLink, Blackout]);
                 Self { kind: if nodes == 2 { BrokenLink } else { kind }, lasts: lasts + 5000, ..any }
             }
-            Theme::Offline => {
+            StoryFamily::Offline => {
                 let peer = (node + 1) % nodes; // it has the replica at first
                 Self {
                     kind: FaultKind::DoubleKill,
@@ -222,7 +229,7 @@ impl Fault {
                 }
             }
             // The node dials again after 7 s, and learns of its fence.
-            Theme::Rejoin => {
+            StoryFamily::Rejoin => {
                 Self { kind: FaultKind::HeldTraffic, lasts: 6500 + delay, lag: Some(Lag::Disk { node, delay }), ..any }
             }
         }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use guarantees::Guarantee;
 
-use crate::client::Pace;
+use crate::client::ActivityLevel;
 use crate::clock::{self, Millis};
 use crate::disk::Crash;
 use crate::random::Random;
@@ -32,7 +32,7 @@ pub(crate) fn start_with_paxos(world: &mut World) {
 }
 
 /// Returns shortly after the first voter has accepted the switch.
-pub(crate) fn begin_switch(world: &mut World, random: &mut Random) {
+pub(crate) fn begin_raft_switch(world: &mut World, random: &mut Random) {
     let has_begun = |world: &World| world.nodes.iter().any(|node| view_file_contains(node, r#""group":{"#));
     if has_begun(world) {
         world.observed.report(Guarantee::NoCrash, "the cluster has switched to Raft in spite of cluster.protocol");
@@ -40,7 +40,7 @@ pub(crate) fn begin_switch(world: &mut World, random: &mut Random) {
     world.crash(0, Crash::Process);
     Rc::make_mut(&mut world.nodes[0].config).cluster.protocol = RAFT_PROTOCOL;
     world.start(0);
-    world.pace = Pace::Busy;
+    world.pace = ActivityLevel::Busy;
     let deadline = clock::now() + TIMEOUT;
     while !has_begun(world) && clock::now() < deadline {
         world.run_for(2);

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use brokerd::config::Config;
 use guarantees::Guarantee;
 
-use crate::client::{Client, Context, Pace, Role};
+use crate::client::{ActivityLevel, Client, Context, Role};
 use crate::clock::{self, Millis};
 use crate::disk::{Crash, Disk};
 use crate::events::{Event, EventQueue};
@@ -25,7 +25,7 @@ pub(crate) struct World {
     pub(crate) clients: Vec<Client>,
     pub(crate) network: Network,
     pub(crate) observed: Observations,
-    pub(crate) pace: Pace,
+    pub(crate) pace: ActivityLevel,
     queue: EventQueue,
     random: Random,
     gossip: Rc<RefCell<Gossip>>,
@@ -54,7 +54,7 @@ impl World {
             clients: Vec::new(),
             network: Network::new(nodes, queue.clone(), random.fork()),
             observed: Observations { lacks_replicas: story.storage != Storage::Replicas, ..Observations::default() },
-            pace: Pace::Calm,
+            pace: ActivityLevel::Calm,
             gossip: Rc::new(RefCell::new(Gossip::new(nodes, queue.clone(), random.fork()))),
             sockets: Sockets::new(queue.clone(), random.fork()),
             queue,
@@ -97,7 +97,7 @@ impl World {
         let Node { disk, process, listener, .. } = &mut self.nodes[node];
         let Some(process) = process.take() else { return };
         let image = disk.borrow().image(crash);
-        self.observed.unwritten += process.unwritten();
+        self.observed.unwritten += process.skipped_writes();
         process.end();
         let _ = std::fs::remove_file(listener); // a task may have removed it
         disk.borrow_mut().restore(image);

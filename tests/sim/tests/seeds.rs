@@ -3,10 +3,10 @@
 use std::ops::Range;
 
 use parking_lot::Mutex;
-use sim::{Outcome, Theme};
+use sim::{Outcome, StoryFamily};
 
 /// Returns how many deliveries needed no write.
-fn assert_guarantees(theme: Theme, seeds: Range<u64>) -> usize {
+fn assert_guarantees(theme: StoryFamily, seeds: Range<u64>) -> usize {
     let (outcomes, count) = (Mutex::new(Vec::new()), seeds.clone().count());
     sim::run_all(theme, seeds, 2, |outcome| outcomes.lock().push(outcome));
     let outcomes = outcomes.into_inner();
@@ -22,73 +22,73 @@ fn assert_guarantees(theme: Theme, seeds: Range<u64>) -> usize {
 
 #[test]
 fn first_seeds_keep_all_guarantees() {
-    assert!(assert_guarantees(Theme::Faults, 0..20) > 200, "the write delay hardly saved any writes");
+    assert!(assert_guarantees(StoryFamily::Faults, 0..20) > 200, "the write delay hardly saved any writes");
 }
 
 #[test]
 fn overlapping_connects_keep_their_session() {
-    assert_guarantees(Theme::Overlap, 0..10);
+    assert_guarantees(StoryFamily::Overlap, 0..10);
 }
 
 #[test]
 fn moved_sessions_get_the_last_messages_of_an_offline_store() {
-    assert_guarantees(Theme::Offline, 30..34);
+    assert_guarantees(StoryFamily::Offline, 30..34);
 }
 
 #[test]
 fn fenced_node_passes_no_late_message_to_a_group() {
-    assert_guarantees(Theme::Rejoin, 0..6);
+    assert_guarantees(StoryFamily::Rejoin, 0..6);
 }
 
 #[test]
 fn two_failed_nodes_keep_the_order_of_messages() {
-    assert_guarantees(Theme::Offline, 365..366);
+    assert_guarantees(StoryFamily::Offline, 365..366);
 }
 
 #[test]
 fn message_published_on_a_rejoining_node_arrives_once() {
-    assert_guarantees(Theme::Rejoin, 383..384);
+    assert_guarantees(StoryFamily::Rejoin, 383..384);
 }
 
 #[test]
 fn messages_during_an_import_arrive_once_and_in_order() {
-    assert_guarantees(Theme::Import, 0..6);
+    assert_guarantees(StoryFamily::Import, 0..6);
 }
 
 #[test]
 fn will_survives_the_failure_of_its_replica_node_during_a_failover() {
-    assert_guarantees(Theme::Faults, 1694..1695);
+    assert_guarantees(StoryFamily::Faults, 1694..1695);
 }
 
 #[test]
 fn batches_of_sessions_lose_nothing() {
-    assert_guarantees(Theme::Drain, 0..6);
+    assert_guarantees(StoryFamily::Drain, 0..6);
 }
 
 #[test]
 fn switch_to_raft_survives_a_kill() {
-    assert_guarantees(Theme::Upgrade, 0..6);
+    assert_guarantees(StoryFamily::Upgrade, 0..6);
 }
 
 #[test]
 fn stop_of_all_nodes_loses_nothing() {
-    assert_guarantees(Theme::Shutdown, 0..10);
+    assert_guarantees(StoryFamily::Shutdown, 0..10);
 }
 
 #[test]
 fn rejecting_firewall_splits_no_cluster() {
-    assert_guarantees(Theme::Firewall, 0..4);
+    assert_guarantees(StoryFamily::Firewall, 0..4);
 }
 
 #[test]
 fn sessions_that_move_in_a_partition_lose_nothing() {
-    assert_guarantees(Theme::Partition, 0..10);
+    assert_guarantees(StoryFamily::Partition, 0..10);
 }
 
 #[test]
 fn a_seed_gives_the_same_log_twice() {
     for seed in 0..2 {
-        let [first, second] = [seed; 2].map(|seed| sim::run(Theme::Faults, seed, Some("trace")).log);
+        let [first, second] = [seed; 2].map(|seed| sim::run(StoryFamily::Faults, seed, Some("trace")).log);
         assert!(first.iter().any(|line| line.contains(" n1 ")), "seed {seed}: the log has no line of a node");
         let difference = first.iter().zip(&second).find(|(first, second)| first != second);
         assert_eq!(difference, None, "seed {seed}");

@@ -77,11 +77,11 @@ impl DnsServer {
         self.zone.lock().unwrap().is_silent = is_silent;
     }
 
-    pub fn drop_v6(&self) {
+    pub fn drop_aaaa_queries(&self) {
         self.zone.lock().unwrap().drops_v6 = true;
     }
 
-    pub fn drop_name(&self, name: &str) {
+    pub fn drop_queries_for(&self, name: &str) {
         self.zone.lock().unwrap().dropped_names.push(name.to_owned());
     }
 

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 
 pub use publisher::Publisher;
 pub use subscriber::{Behavior, Subscriber};
-pub use world::{Phase, World};
+pub use world::{LoadContext, Phase};
 
 use crate::load_checker::Checker;
 use crate::packet::{Connect, Version};
@@ -44,7 +44,7 @@ pub struct Load {
 impl Load {
     /// Starts six publishers and six subscribers. Subscribers come first, so that every SUBACK arrives before the first
     /// message.
-    pub async fn start(world: &World, chance: &mut Rng) -> Self {
+    pub async fn start(world: &LoadContext, chance: &mut Rng) -> Self {
         let (mut publishers, mut subscribers) = (vec![], vec![]);
         let version = |number: usize| if number.is_multiple_of(2) { Version::V5 } else { Version::V311 };
         let habits = [
@@ -70,7 +70,7 @@ impl Load {
     }
 
     /// Stops the publishers, waits until all clients have received their messages, and checks the guarantees.
-    pub async fn finish(self, world: &World, checker: Checker) {
+    pub async fn finish(self, world: &LoadContext, checker: Checker) {
         world.set_phase(Phase::Drain);
         for publisher in self.publishers {
             within(LOAD_TIMEOUT, "a publisher's exchanges are finished", publisher).await.expect("a publisher's end");
@@ -85,7 +85,7 @@ impl Load {
     }
 }
 
-enum Attempt {
+enum ConnectOutcome {
     /// With the value of Session Present.
     Accepted(Box<Raw>, bool),
     Refused(u8),
@@ -93,16 +93,16 @@ enum Attempt {
     Lost,
 }
 
-async fn try_connect(address: std::net::SocketAddr, connect: &Connect) -> Attempt {
-    let Some(client) = Raw::try_open(address, connect.version).await else { return Attempt::Lost };
+async fn try_connect(address: std::net::SocketAddr, connect: &Connect) -> ConnectOutcome {
+    let Some(client) = Raw::try_open(address, connect.version).await else { return ConnectOutcome::Lost };
     let mut client = client.timeout(6 * MAX_WAIT);
     client.send(&connect.encode()).await;
     match client.next_packet().await {
-        None => Attempt::Lost,
+        None => ConnectOutcome::Lost,
         Some(Packet::Connack(connack)) if connack.code == 0 => {
-            Attempt::Accepted(Box::new(client), connack.session_present)
+            ConnectOutcome::Accepted(Box::new(client), connack.session_present)
         }
-        Some(Packet::Connack(connack)) => Attempt::Refused(connack.code),
+        Some(Packet::Connack(connack)) => ConnectOutcome::Refused(connack.code),
         other => panic!("{}: the first packet is {other:?} [MQTT-3.2.0-1]", connect.client_id),
     }
 }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use tokio::sync::watch;
 
 use super::world::RunState;
-use super::{Attempt, Phase, World, try_connect};
+use super::{ConnectOutcome, LoadContext, Phase, try_connect};
 use crate::load_checker::{Message, Publication};
 use crate::packet::{Connect, PublishOut, Version, acknowledge};
 use crate::raw::Raw;
@@ -35,7 +35,7 @@ pub struct Publisher {
     version: Version,
     qos: u8,
     is_persistent: bool,
-    world: World,
+    world: LoadContext,
     inflight: VecDeque<Inflight>,
     next_number: u32,
     next_id: u16,
@@ -43,7 +43,7 @@ pub struct Publisher {
 
 impl Publisher {
     #[must_use]
-    pub fn new(number: u16, version: Version, qos: u8, is_persistent: bool, world: World) -> Self {
+    pub fn new(number: u16, version: Version, qos: u8, is_persistent: bool, world: LoadContext) -> Self {
         let name = format!("publisher-{number}");
         let inflight = VecDeque::new();
         Self { number, name, version, qos, is_persistent, world, inflight, next_number: 0, next_id: 0 }
@@ -59,17 +59,17 @@ impl Publisher {
             let connect = Connect::new(self.version, &self.name);
             let connect = if self.is_persistent { connect.persistent() } else { connect };
             let client = match try_connect(address, &connect).await {
-                Attempt::Accepted(client, is_present) => {
+                ConnectOutcome::Accepted(client, is_present) => {
                     self.world.record_connect(&self.name, address, is_present, expected);
                     expected = Some(self.is_persistent);
                     client
                 }
-                Attempt::Refused(code) => {
+                ConnectOutcome::Refused(code) => {
                     self.world.record_refusal("CONNACK", code);
                     self.world.back_off().await;
                     continue;
                 }
-                Attempt::Lost => {
+                ConnectOutcome::Lost => {
                     expected = if expected == Some(true) || !self.is_persistent { expected } else { None };
                     self.world.back_off().await;
                     continue;
@@ -157,11 +157,11 @@ impl Publisher {
         let publish = PublishOut::new(&open.topic, &open.payload, self.qos, open.id);
         let publish = if is_again { publish.duplicate() } else { publish };
         // Each topic of this publisher ends up with its last message retained.
-        let publish = if self.retains() { publish.retained() } else { publish };
+        let publish = if self.publishes_retained() { publish.retained() } else { publish };
         publish.encode(self.version)
     }
 
-    const fn retains(&self) -> bool {
+    const fn publishes_retained(&self) -> bool {
         self.number == 0
     }
 

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::publisher::CHURN_TOPICS;
 use super::world::RunState;
-use super::{Attempt, LOAD_TIMEOUT, Phase, World, try_connect};
+use super::{ConnectOutcome, LOAD_TIMEOUT, LoadContext, Phase, try_connect};
 use crate::load_checker::{Delivery, Message, Receiver, Subscription};
 use crate::packet::{Connect, PINGREQ, Version, acknowledge, subscribe, unsubscribe};
 use crate::raw::Raw;
@@ -29,7 +29,7 @@ pub struct Subscriber {
     version: Version,
     qos: u8,
     behavior: Behavior,
-    world: World,
+    world: LoadContext,
     rng: Rng,
     state: watch::Receiver<RunState>,
     client: Option<Raw>,
@@ -51,7 +51,7 @@ enum CloseReason {
 
 impl Subscriber {
     #[must_use]
-    pub fn new(name: String, version: Version, qos: u8, behavior: Behavior, world: World, rng: Rng) -> Self {
+    pub fn new(name: String, version: Version, qos: u8, behavior: Behavior, world: LoadContext, rng: Rng) -> Self {
         let index = world.with_history(|history| {
             history.receivers.push(Receiver { name: name.clone(), ..Receiver::default() });
             history.receivers.len() - 1
@@ -120,12 +120,12 @@ impl Subscriber {
         let Some(address) = self.world.pick_node(self.index, &mut self.rng).await else { return CloseReason::Done };
         let connect = Connect::new(self.version, &self.name).persistent();
         let (client, is_present) = match try_connect(address, &connect).await {
-            Attempt::Accepted(client, is_present) => (client, is_present),
-            Attempt::Refused(code) => {
+            ConnectOutcome::Accepted(client, is_present) => (client, is_present),
+            ConnectOutcome::Refused(code) => {
                 self.world.record_refusal("CONNACK", code);
                 return CloseReason::Lost;
             }
-            Attempt::Lost => return CloseReason::Lost,
+            ConnectOutcome::Lost => return CloseReason::Lost,
         };
         self.world.record_connect(&self.name, address, is_present, Some(true));
         if !is_present {

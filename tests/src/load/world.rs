@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
-use crate::load_checker::{Connection, Fault, History, Moment, NetworkPartition};
+use crate::load_checker::{Connection, Fault, History, NetworkPartition, TimeSinceStart};
 use crate::node::Node;
 use crate::seed::Rng;
 use crate::wait::within;
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Time between two messages of a throttled publisher, see [`World::throttle`].
+/// Time between two messages of a throttled publisher, see [`LoadContext::throttle`].
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub enum Phase {
 }
 
 #[derive(Clone, Debug)]
-pub struct World(Arc<Shared>);
+pub struct LoadContext(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
@@ -50,7 +50,7 @@ pub(super) struct RunState {
     pub(super) phase: Phase,
 }
 
-impl World {
+impl LoadContext {
     #[must_use]
     pub fn new(places: &[SocketAddr]) -> Self {
         Self::create(places, false)
@@ -80,7 +80,7 @@ impl World {
     }
 
     #[must_use]
-    pub fn elapsed(&self) -> Moment {
+    pub fn elapsed(&self) -> TimeSinceStart {
         self.0.started_at.elapsed()
     }
 
@@ -102,7 +102,7 @@ impl World {
     }
 
     /// Records a fault that was caused between `before` and now.
-    pub fn record_fault(&self, before: Moment) {
+    pub fn record_fault(&self, before: TimeSinceStart) {
         let fault = Fault { struck: (before, self.elapsed()), mended: None };
         self.with_history(|history| history.faults.push(fault));
     }
@@ -143,7 +143,7 @@ impl World {
         }
     }
 
-    /// Records that these nodes cannot reach each other until [`World::record_heal`].
+    /// Records that these nodes cannot reach each other until [`LoadContext::record_heal`].
     pub fn record_partition(&self, pairs: &[(usize, usize)]) {
         let begun = self.elapsed();
         let pairs = pairs.iter().flat_map(|(one, other)| [(*one, *other), (*other, *one)]).collect();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use guarantees::{Exception, Guarantee, Violation, matches};
 
-use super::{Delivery, Fault, History, Message, Moment, Publication, Receiver, Subscription};
+use super::{Delivery, Fault, History, Message, Publication, Receiver, Subscription, TimeSinceStart};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Checker {
@@ -76,12 +76,12 @@ impl Checker {
     }
 
     fn duplicates(self, history: &History, receiver: &Receiver) -> Vec<String> {
-        let mut counts: BTreeMap<(u32, Message), Vec<Moment>> = BTreeMap::new();
+        let mut counts: BTreeMap<(u32, Message), Vec<TimeSinceStart>> = BTreeMap::new();
         for delivery in receiver.deliveries.iter().filter(|delivery| delivery.qos == 2) {
             counts.entry((delivery.session, delivery.message)).or_default().push(delivery.at);
         }
-        let is_excused = |message: &Message, times: &[Moment]| {
-            let has_moved = |pair: &[Moment]| history.has_moved_during_fault(&receiver.name, pair[0], pair[1]);
+        let is_excused = |message: &Message, times: &[TimeSinceStart]| {
+            let has_moved = |pair: &[TimeSinceStart]| history.has_moved_during_fault(&receiver.name, pair[0], pair[1]);
             history.publications.get(message).is_some_and(|published| self.may_arrive_twice(history, published))
                 || self.storage == Storage::SharedDatabase
                     && Exception::MovedWithDatabase.applies_if(times.windows(2).all(has_moved))
@@ -149,11 +149,11 @@ impl History {
     /// How many messages of each publisher each receiver lacks, from the first to the last.
     #[must_use]
     pub fn gaps(&self) -> String {
-        let mut gaps: BTreeMap<(&str, u16), Vec<(u32, Moment)>> = BTreeMap::new();
+        let mut gaps: BTreeMap<(&str, u16), Vec<(u32, TimeSinceStart)>> = BTreeMap::new();
         for (receiver, message, published) in self.losses() {
             gaps.entry((receiver, message.publisher)).or_default().push((message.number, published.sent));
         }
-        let line = |((receiver, publisher), mut lost): ((&str, u16), Vec<(u32, Moment)>)| {
+        let line = |((receiver, publisher), mut lost): ((&str, u16), Vec<(u32, TimeSinceStart)>)| {
             lost.sort_unstable();
             let (count, first, last) = (lost.len(), lost[0], lost[lost.len() - 1]);
             format!("{receiver} lacks {count} messages of publisher-{publisher}, {first:?} to {last:?}\n")
@@ -175,7 +175,7 @@ impl History {
 
     /// Whether the message was in flight during a partition, and the publisher's node could not know the subscription.
     fn was_subscription_unknown(&self, publisher: usize, receiver: usize, published: &Publication) -> bool {
-        let end = published.acknowledged.unwrap_or(Moment::MAX);
+        let end = published.acknowledged.unwrap_or(TimeSinceStart::MAX);
         self.homes > 0
             && self.severances.iter().any(|one| {
                 let is_between = one.pairs.contains(&(publisher % self.homes, receiver % self.homes));
@@ -185,10 +185,10 @@ impl History {
             })
     }
 
-    fn has_moved_during_fault(&self, client: &str, from: Moment, until: Moment) -> bool {
+    fn has_moved_during_fault(&self, client: &str, from: TimeSinceStart, until: TimeSinceStart) -> bool {
         let connections: Vec<_> = self.connections.iter().filter(|one| one.client == client).collect();
         let mut moves = connections.windows(2).filter(|pair| pair[0].node != pair[1].node).map(|pair| pair[1].at);
-        let is_during = |fault: &Fault, at| (fault.struck.0..fault.mended.unwrap_or(Moment::MAX)).contains(&at);
+        let is_during = |fault: &Fault, at| (fault.struck.0..fault.mended.unwrap_or(TimeSinceStart::MAX)).contains(&at);
         moves.any(|at| (from..until).contains(&at) && self.faults.iter().any(|fault| is_during(fault, at)))
     }
 
@@ -203,8 +203,8 @@ impl History {
         let (Some(early), Some(late)) = (self.publications.get(&early), self.publications.get(&late)) else {
             return false;
         };
-        let end = early.acknowledged.unwrap_or(Moment::MAX);
-        let is_during = |until: Option<Moment>| until.is_none_or(|until| early.sent <= until);
+        let end = early.acknowledged.unwrap_or(TimeSinceStart::MAX);
+        let is_during = |until: Option<TimeSinceStart>| until.is_none_or(|until| early.sent <= until);
         let was_down = self.faults.iter().any(|fault| fault.struck.0 <= end && is_during(fault.mended));
         Exception::WaitedForDeadNode.applies_if(late.sent <= end && was_down)
     }
@@ -226,7 +226,7 @@ impl Receiver {
         self.has_subscribed(published, published.sent)
     }
 
-    fn has_subscribed(&self, published: &Publication, before: Moment) -> bool {
+    fn has_subscribed(&self, published: &Publication, before: TimeSinceStart) -> bool {
         self.subscriptions.iter().any(|subscription| {
             let is_active = subscription.begun.is_some_and(|begun| begun < before) && subscription.left.is_none();
             is_active && matches(&subscription.filter, &published.topic)
@@ -255,7 +255,7 @@ impl Receiver {
     }
 
     /// Messages queued before UNSUBACK may still arrive [MQTT-3.10.4-2]. Those published after it may not.
-    fn may_get(&self, delivery: &Delivery, sent: Moment) -> bool {
+    fn may_get(&self, delivery: &Delivery, sent: TimeSinceStart) -> bool {
         let covers = |subscription: &Subscription| {
             subscription.asked <= delivery.at && subscription.ended.is_none_or(|ended| sent <= ended)
         };

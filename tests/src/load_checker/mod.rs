@@ -11,7 +11,7 @@ use std::time::Duration;
 pub use check::Checker;
 
 /// Time since the start of the run.
-pub type Moment = Duration;
+pub type TimeSinceStart = Duration;
 
 /// Identifies a message by the content of its payload. A publisher never reuses a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -42,29 +42,29 @@ pub struct Publication {
     pub topic: String,
     pub qos: u8,
     /// Before its first byte was written.
-    pub sent: Moment,
+    pub sent: TimeSinceStart,
     /// Whether the PUBLISH was repeated on another connection.
     pub is_resent: bool,
     /// When a successful PUBACK or PUBREC arrived.
-    pub acknowledged: Option<Moment>,
+    pub acknowledged: Option<TimeSinceStart>,
 }
 
 #[derive(Clone, Debug)]
 pub struct Subscription {
     pub filter: String,
     /// Before SUBSCRIBE was written.
-    pub asked: Moment,
-    pub begun: Option<Moment>,
+    pub asked: TimeSinceStart,
+    pub begun: Option<TimeSinceStart>,
     /// Before UNSUBSCRIBE was written.
-    pub left: Option<Moment>,
-    pub ended: Option<Moment>,
+    pub left: Option<TimeSinceStart>,
+    pub ended: Option<TimeSinceStart>,
 }
 
 /// A PUBLISH that arrived. At QoS 2, without the repetitions that a receiver recognizes by their identifier, as MQTT
 /// requires.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    pub at: Moment,
+    pub at: TimeSinceStart,
     /// The number of the client's session that received it.
     pub session: u32,
     pub message: Message,
@@ -79,7 +79,7 @@ pub struct Connection {
     pub client: String,
     /// The number of the node, from 1.
     pub node: usize,
-    pub at: Moment,
+    pub at: TimeSinceStart,
     pub is_present: bool,
     /// The expected value of Session Present, or `None` if both are allowed.
     pub expected: Option<bool>,
@@ -96,17 +96,17 @@ pub struct Receiver {
 #[derive(Clone, Copy, Debug)]
 pub struct Fault {
     /// The times before and after the signal.
-    pub struck: (Moment, Moment),
+    pub struck: (TimeSinceStart, TimeSinceStart),
     /// When everything worked again, or `None` if the run ended first.
-    pub mended: Option<Moment>,
+    pub mended: Option<TimeSinceStart>,
 }
 
 /// Nodes that could not reach each other for longer than the peer timeout.
 #[derive(Clone, Debug)]
 pub struct NetworkPartition {
-    pub begun: Moment,
+    pub begun: TimeSinceStart,
     /// When all nodes reached each other again, or `None` if the run ended first.
-    pub ended: Option<Moment>,
+    pub ended: Option<TimeSinceStart>,
     pub pairs: BTreeSet<(usize, usize)>,
 }
 

@@ -4,8 +4,8 @@ use guarantees::Guarantee;
 
 use super::*;
 
-fn at(millis: u64) -> Moment {
-    Moment::from_millis(millis)
+fn at(millis: u64) -> TimeSinceStart {
+    TimeSinceStart::from_millis(millis)
 }
 
 const fn message(number: u32) -> Message {
@@ -208,7 +208,7 @@ fn payload_round_trips() {
 }
 
 #[test]
-fn one_kill_excuses_nothing_with_replicas() {
+fn one_kill_with_replicas_permits_no_violation() {
     let (mut history, checker) = (history(2), Checker::of_many_nodes().with_replicas());
     history.publications.get_mut(&message(1)).unwrap().acknowledged = Some(at(30));
     [2, 1, 1].into_iter().for_each(|number| add_delivery(&mut history, 100, number));

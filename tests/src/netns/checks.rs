@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::NetnsCluster;
-use crate::load::World;
+use crate::load::LoadContext;
 use crate::node::Node;
 use crate::packet::Connect;
 use crate::raw::Raw;
@@ -55,7 +55,7 @@ pub async fn assert_serving(cluster: &NetnsCluster, group: &[usize]) {
 }
 
 /// Checks that all nodes soon agree: routes match subscriptions, no alarm is left, and each client id has one session.
-pub async fn assert_converged(cluster: &NetnsCluster, world: &World) {
+pub async fn assert_converged(cluster: &NetnsCluster, world: &LoadContext) {
     let begun = world.elapsed();
     for node in &cluster.nodes {
         let name = node.name();

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::links::{self, Direction, HostNetwork};
+use super::links::{self, DirectedLink, HostNetwork};
 use super::relay::Relay;
 use crate::cluster::{member_states, wait_for_states};
-use crate::load::World;
+use crate::load::LoadContext;
 use crate::node::{Node, NodeOptions};
 
 #[derive(Debug)]
@@ -73,8 +73,8 @@ impl NetnsCluster {
 
     /// The shared state for a load test in which each client is pinned to one node.
     #[must_use]
-    pub fn world(&self) -> World {
-        World::pinned(&self.nodes.iter().map(Node::mqtt).collect::<Vec<_>>())
+    pub fn world(&self) -> LoadContext {
+        LoadContext::pinned(&self.nodes.iter().map(Node::mqtt).collect::<Vec<_>>())
     }
 
     pub async fn wait_until_all_up(&self) {
@@ -85,7 +85,7 @@ impl NetnsCluster {
     }
 
     /// Waits until both nodes of each pair see each other as down.
-    pub async fn wait_until_down(&self, ways: &[Direction]) {
+    pub async fn wait_until_down(&self, ways: &[DirectedLink]) {
         for (one, other) in ways {
             wait_for_states(&self.nodes[*one], &[(&node_name(*other), "down")]).await;
             wait_for_states(&self.nodes[*other], &[(&node_name(*one), "down")]).await;
@@ -93,16 +93,16 @@ impl NetnsCluster {
     }
 
     /// Cuts these links in both directions, and waits until both ends see each other as down.
-    pub async fn cut(&self, world: &World, pairs: &[Direction]) {
+    pub async fn partition(&self, world: &LoadContext, pairs: &[DirectedLink]) {
         println!("{:?}: cut {pairs:?}", world.elapsed());
         world.record_partition(pairs);
-        let ways: Vec<Direction> = pairs.iter().flat_map(|(one, other)| [(*one, *other), (*other, *one)]).collect();
+        let ways: Vec<DirectedLink> = pairs.iter().flat_map(|(one, other)| [(*one, *other), (*other, *one)]).collect();
         self.network.block(&ways);
         self.wait_until_down(pairs).await;
         println!("{:?}: both ends know", world.elapsed());
     }
 
-    pub async fn heal(&self, world: &World) {
+    pub async fn heal(&self, world: &LoadContext) {
         println!("{:?}: heal", world.elapsed());
         self.network.heal();
         self.wait_until_all_up().await;

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use super::namespace::{Namespace, run_command};
 
 /// A directed link, as the indexes of the source host and the destination host.
-pub type Direction = (usize, usize);
+pub type DirectedLink = (usize, usize);
 
 /// The bridge's address, which clients and relays use.
 const BRIDGE_IP: Ipv4Addr = Ipv4Addr::new(10, 66, 0, 254);
@@ -26,8 +26,8 @@ pub struct HostNetwork {
 
 #[derive(Debug, Default)]
 struct Faults {
-    cut: BTreeSet<Direction>,
-    tcp_cut: BTreeSet<Direction>,
+    cut: BTreeSet<DirectedLink>,
+    tcp_cut: BTreeSet<DirectedLink>,
     loss_percent: u8,
 }
 
@@ -60,12 +60,12 @@ impl HostNetwork {
     }
 
     /// Silently drops packets in these directions.
-    pub fn block(&self, ways: &[Direction]) {
+    pub fn block(&self, ways: &[DirectedLink]) {
         self.update_faults(|faults| faults.cut.extend(ways));
     }
 
     /// Like [`Self::block`], but datagrams still pass.
-    pub fn block_tcp(&self, ways: &[Direction]) {
+    pub fn block_tcp(&self, ways: &[DirectedLink]) {
         self.update_faults(|faults| faults.tcp_cut.extend(ways));
     }
 
@@ -132,7 +132,7 @@ pub(super) fn relay_addr(number: usize) -> SocketAddr {
 
 /// All pairs of nodes from different groups.
 #[must_use]
-pub fn pairs_between(groups: &[&[usize]]) -> Vec<Direction> {
+pub fn pairs_between(groups: &[&[usize]]) -> Vec<DirectedLink> {
     let mut pairs = vec![];
     for (at, group) in groups.iter().enumerate() {
         for other in &groups[at + 1..] {
@@ -144,6 +144,6 @@ pub fn pairs_between(groups: &[&[usize]]) -> Vec<Direction> {
 
 /// All pairs that include this node.
 #[must_use]
-pub fn pairs_with(node: usize, of: usize) -> Vec<Direction> {
+pub fn pairs_with(node: usize, of: usize) -> Vec<DirectedLink> {
     (0..of).filter(|other| *other != node).map(|other| (node, other)).collect()
 }

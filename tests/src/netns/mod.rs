@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 
 pub use checks::{Incarnations, alarms, assert_converged, assert_same_retained, assert_serving};
 pub use cluster::{ClusterOptions, NetnsCluster};
-pub use links::{Direction, HostNetwork, pairs_between, pairs_with};
+pub use links::{DirectedLink, HostNetwork, pairs_between, pairs_with};
 
 /// Runs a test in a namespace with a bridge to this many hosts. Without root, runs the test again in a process that is
 /// root of a user namespace. If neither works, reports the test as skipped.

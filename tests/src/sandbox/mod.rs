@@ -89,17 +89,17 @@ impl Sandbox {
 
     /// Restarts a killed node at the same address. It keeps nothing but its name.
     pub async fn restart(&mut self, number: usize) {
-        self.restart_in(number, None).await;
+        self.restart_from_dir(number, None).await;
     }
 
     /// Restarts a killed node with its data directory. Parts of the old node may still run in this process and hold the
     /// directory, so the new node gets a copy.
     pub async fn restart_with_disk(&mut self, number: usize) {
         let directory = self.nodes[number].directory.take();
-        self.restart_in(number, directory).await;
+        self.restart_from_dir(number, directory).await;
     }
 
-    async fn restart_in(&mut self, number: usize, old: Option<TempDir>) {
+    async fn restart_from_dir(&mut self, number: usize, old: Option<TempDir>) {
         let relay = self.nodes.remove(number).into_relay().await;
         self.links.set(&self.links_of(number), LinkState::Open);
         let directory = new_directory();
@@ -139,7 +139,7 @@ impl Sandbox {
     }
 
     /// Stops messages from the first node to the second, but not in the other direction. Connections stay open.
-    pub fn silence(&self, from: usize, to: usize) {
+    pub fn block_one_way(&self, from: usize, to: usize) {
         self.links.set(&[(from, to)], LinkState::Silent);
     }
 

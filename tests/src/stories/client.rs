@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::task::AbortHandle;
 
-use super::record::{Event, Record};
+use super::record::{Event, EventRecorder};
 use super::unreleased::UnreleasedPacketIds;
 use crate::packet::{self, Connect, DISCONNECT, PINGREQ, PublishOut, Version};
 use crate::read::{self, Packet, Publish};
@@ -23,25 +23,25 @@ pub(super) struct SessionState {
     last_id: Arc<AtomicU16>,
 }
 
-enum Request {
+enum PendingRequest {
     Subscribe(String),
     Unsubscribe(String),
     Publish(usize),
 }
 
 #[derive(Clone)]
-struct Shared {
+struct ConnectionState {
     conn: usize,
     version: Version,
-    record: Arc<Record>,
+    record: Arc<EventRecorder>,
     writer: Arc<tokio::sync::Mutex<OwnedWriteHalf>>,
-    request: Arc<Mutex<HashMap<u16, Request>>>,
+    request: Arc<Mutex<HashMap<u16, PendingRequest>>>,
     state: SessionState,
 }
 
 pub(super) struct Client {
     pub(super) conn: usize,
-    shared: Shared,
+    shared: ConnectionState,
     reader: AbortHandle,
 }
 
@@ -51,36 +51,36 @@ impl Client {
         connect: &Connect,
         conn: usize,
         state: SessionState,
-        record: Arc<Record>,
+        record: Arc<EventRecorder>,
     ) -> Self {
         let _ = stream.set_nodelay(true);
         let (input, writer) = stream.into_split();
         let writer = Arc::new(tokio::sync::Mutex::new(writer));
         let version = connect.version;
-        let shared = Shared { conn, version, record, writer, request: Arc::default(), state };
+        let shared = ConnectionState { conn, version, record, writer, request: Arc::default(), state };
         shared.write(&connect.encode()).await;
         let reader = tokio::spawn(shared.clone().read(input)).abort_handle();
         Self { conn, shared, reader }
     }
 
-    fn allocate_packet_id(&self, request: Request) -> u16 {
+    fn allocate_packet_id(&self, request: PendingRequest) -> u16 {
         let id = self.shared.state.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         self.shared.request.lock().expect("the lock is not poisoned").insert(id, request);
         id
     }
 
     pub(super) async fn subscribe(&mut self, filter: &str, qos: u8) {
-        let id = self.allocate_packet_id(Request::Subscribe(filter.into()));
+        let id = self.allocate_packet_id(PendingRequest::Subscribe(filter.into()));
         self.shared.write(&packet::subscribe(self.shared.version, id, &[(filter, qos)])).await;
     }
 
     pub(super) async fn unsubscribe(&mut self, filter: &str) {
-        let id = self.allocate_packet_id(Request::Unsubscribe(filter.into()));
+        let id = self.allocate_packet_id(PendingRequest::Unsubscribe(filter.into()));
         self.shared.write(&packet::unsubscribe(self.shared.version, id, &[filter])).await;
     }
 
     pub(super) async fn publish(&mut self, topic: &str, number: usize, qos: u8, is_retained: bool, is_empty: bool) {
-        let id = self.allocate_packet_id(Request::Publish(number));
+        let id = self.allocate_packet_id(PendingRequest::Publish(number));
         let payload = if is_empty { String::new() } else { number.to_string() };
         let mut publish = PublishOut::new(topic, payload.as_bytes(), qos, id);
         publish.retain = is_retained;
@@ -104,7 +104,7 @@ impl Client {
     }
 }
 
-impl Shared {
+impl ConnectionState {
     fn unreleased(&self) -> std::sync::MutexGuard<'_, UnreleasedPacketIds> {
         self.state.received.lock().expect("the lock is not poisoned")
     }
@@ -149,18 +149,18 @@ impl Shared {
             Packet::Connack(connack) if matches!(connack.code, 3 | 0x88) => self.record.push(Event::Refused(conn)),
             Packet::Publish(publish) => self.publication(&publish).await,
             Packet::Suback(id, codes) => {
-                if let (Some(Request::Subscribe(filter)), [code]) = (request(id), codes.as_slice()) {
+                if let (Some(PendingRequest::Subscribe(filter)), [code]) = (request(id), codes.as_slice()) {
                     self.record.push(Event::Subscribed { conn, filter: without_prefix(&filter), code: *code });
                 }
             }
             Packet::Unsuback(id, _) => {
-                if let Some(Request::Unsubscribe(filter)) = request(id) {
+                if let Some(PendingRequest::Unsubscribe(filter)) = request(id) {
                     self.record.push(Event::Unsubscribed { conn, filter: without_prefix(&filter) });
                 }
             }
             Packet::Puback(id, code) | Packet::Pubrec(id, code) => {
                 let needs_pubrel = matches!(packet, Packet::Pubrec(..)) && code < 0x80;
-                if let Some(Request::Publish(number)) = request(id) {
+                if let Some(PendingRequest::Publish(number)) = request(id) {
                     self.record.push(Event::Acknowledged { number, code });
                 }
                 if needs_pubrel {

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use guarantees::Exception;
 
-use super::Setup;
-use super::record::{Event, EventIndex, Log};
+use super::ClusterSetup;
+use super::record::{Event, EventIndex, EventLog};
 
 /// A shorter fault cannot have made a node declare another one down.
 pub(super) const SHORT_FAULT: Duration = Duration::from_millis(600);
-const SAME_FAULT: Duration = Duration::from_millis(100);
+const SAME_FAULT_WINDOW: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug)]
-pub(super) struct Sub {
+pub(super) struct Subscription {
     pub(super) filter: String,
     pub(super) qos: u8,
     pub(super) asked: EventIndex,
@@ -34,7 +34,7 @@ pub(super) struct Session {
     pub(super) is_persistent: bool,
     /// The client resumed a session that the record cannot identify, so its subscriptions are unknown.
     pub(super) is_uncertain: bool,
-    pub(super) subs: Vec<Sub>,
+    pub(super) subs: Vec<Subscription>,
 }
 
 #[derive(Clone, Debug)]
@@ -60,7 +60,7 @@ struct Partition {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
-    pub(super) record: Log,
+    pub(super) record: EventLog,
     pub(super) sessions: Vec<Session>,
     pub(super) publications: Vec<Publication>,
     pub(super) session_of: HashMap<usize, usize>,
@@ -73,7 +73,7 @@ pub(super) struct Facts {
 }
 
 impl Facts {
-    pub(super) fn of(record: &Log, setup: Setup) -> Self {
+    pub(super) fn of(record: &EventLog, setup: ClusterSetup) -> Self {
         let mut facts =
             Self { record: record.clone(), has_replicas: setup.replica_backend.is_some(), ..Self::default() };
         facts.has_replicas_in_memory = setup.replica_backend == Some("memory");
@@ -143,7 +143,7 @@ impl Facts {
     }
 
     /// The subscriptions of a session. If it is unknown which of a client's sessions was resumed, those of all of them.
-    pub(super) fn possible_subs<'s>(&'s self, session: &'s Session) -> impl Iterator<Item = &'s Sub> {
+    pub(super) fn possible_subs<'s>(&'s self, session: &'s Session) -> impl Iterator<Item = &'s Subscription> {
         let is_candidate =
             move |one: &&Session| std::ptr::eq(*one, session) || session.is_uncertain && one.client == session.client;
         self.sessions.iter().filter(is_candidate).flat_map(|one| &one.subs)
@@ -157,7 +157,7 @@ impl Facts {
             let is_isolated = |node| together.iter().all(|other| other.pair.0 == node || other.pair.1 == node);
             // The steps of a story fail all links of an isolated node at once.
             let is_sudden =
-                together.iter().all(|other| self.time(other.from).abs_diff(self.time(one.from)) < SAME_FAULT);
+                together.iter().all(|other| self.time(other.from).abs_diff(self.time(one.from)) < SAME_FAULT_WINDOW);
             let has_death = self.deaths.iter().any(|(at, _)| *at < one.until);
             together.len() + 1 == nodes && (0..nodes).any(is_isolated) && is_sudden && !has_death
         })
@@ -236,7 +236,7 @@ impl Facts {
                 if qos == 0 {
                     same.for_each(|sub| sub.left = sub.left.or(Some(at)));
                 }
-                subs.push(Sub { filter, qos, asked: at, begun: None, left: None, ended: None });
+                subs.push(Subscription { filter, qos, asked: at, begun: None, left: None, ended: None });
             }
             Event::Subscribed { code, .. } => {
                 if let Some(sub) = same.find(|sub| sub.begun.is_none()) {

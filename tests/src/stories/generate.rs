@@ -8,7 +8,7 @@ const FILTERS: [&str; 10] = ["a", "a/b", "a/+", "a/#", "#", "+/b", "b", "$share/
 const CLIENTS: usize = 5;
 
 /// The state of the story so far, so that the next step makes sense.
-struct State {
+struct GeneratorState {
     nodes: usize,
     fault_level: FaultLevel,
     connected: [bool; CLIENTS],
@@ -34,9 +34,9 @@ pub fn generate(seed: u64, nodes: usize, fault_level: FaultLevel) -> Story {
     if fault_level == FaultLevel::Roaming {
         return Story { seed, nodes, steps: roaming_steps(&mut random, nodes) };
     }
-    let mut state = State { nodes, fault_level, connected: [false; CLIENTS], dead: None, fault_steps: 0 };
+    let mut state = GeneratorState { nodes, fault_level, connected: [false; CLIENTS], dead: None, fault_steps: 0 };
     let count = 12 + random.below(20);
-    let (mut steps, epilogue) = rare_cases(&mut Rng::new(!seed), nodes);
+    let (mut steps, epilogue) = rare_case_steps(&mut Rng::new(!seed), nodes);
     let total = steps.len() + count;
     steps.extend((0..3).map(|client| connect(&mut state, &mut random, client)));
     while steps.len() < total {
@@ -48,7 +48,7 @@ pub fn generate(seed: u64, nodes: usize, fault_level: FaultLevel) -> Story {
 
 /// Three clients move before, during and after a partition. A publisher on each node stays there.
 fn roaming_steps(random: &mut Rng, nodes: usize) -> Vec<Step> {
-    const ROAMERS: usize = 3;
+    const ROAMING_CLIENTS: usize = 3;
     let resume = |random: &mut Rng, client| Step::Connect {
         client,
         node: random.below(nodes),
@@ -56,7 +56,7 @@ fn roaming_steps(random: &mut Rng, nodes: usize) -> Vec<Step> {
         is_persistent: true,
     };
     let roam = |random: &mut Rng| {
-        let (roamer, client) = (random.below(ROAMERS), ROAMERS + random.below(nodes));
+        let (roamer, client) = (random.below(ROAMING_CLIENTS), ROAMING_CLIENTS + random.below(nodes));
         let (topic, qos) = ((*random.pick(&TOPICS)).into(), 1 + random.below(2) as u8);
         match random.below(10) {
             0..=2 => resume(random, roamer),
@@ -64,9 +64,9 @@ fn roaming_steps(random: &mut Rng, nodes: usize) -> Vec<Step> {
             _ => Step::Publish { client, topic, qos, is_retained: false, is_awaited: true },
         }
     };
-    let publisher = |node| Step::Connect { client: ROAMERS + node, node, is_v5: true, is_persistent: false };
+    let publisher = |node| Step::Connect { client: ROAMING_CLIENTS + node, node, is_v5: true, is_persistent: false };
     let mut steps: Vec<Step> = (0..nodes).map(publisher).collect();
-    for client in 0..ROAMERS {
+    for client in 0..ROAMING_CLIENTS {
         let filter = *random.pick(&["#", "a/#", "$share/g/#"]);
         steps.extend([resume(random, client), Step::Subscribe(client, filter.into(), 1 + random.below(2) as u8)]);
     }
@@ -85,7 +85,7 @@ fn roaming_steps(random: &mut Rng, nodes: usize) -> Vec<Step> {
 /// leaves a node. A node dies right after an acknowledgement.
 ///
 /// Returns the first and the last steps of the story.
-fn rare_cases(random: &mut Rng, nodes: usize) -> (Vec<Step>, Vec<Step>) {
+fn rare_case_steps(random: &mut Rng, nodes: usize) -> (Vec<Step>, Vec<Step>) {
     let (one, other, third) = (CLIENTS, CLIENTS + 1, CLIENTS + 2);
     let here = random.below(nodes);
     let there = (here + 1 + random.below(nodes - 1)) % nodes;
@@ -114,7 +114,7 @@ fn rare_cases(random: &mut Rng, nodes: usize) -> (Vec<Step>, Vec<Step>) {
     }
 }
 
-fn next(state: &mut State, random: &mut Rng) -> Step {
+fn next(state: &mut GeneratorState, random: &mut Rng) -> Step {
     if state.fault_steps > 0 {
         state.fault_steps += 1;
         if state.fault_steps > 5 {
@@ -140,7 +140,7 @@ fn next(state: &mut State, random: &mut Rng) -> Step {
     }
 }
 
-fn connect(state: &mut State, random: &mut Rng, client: usize) -> Step {
+fn connect(state: &mut GeneratorState, random: &mut Rng, client: usize) -> Step {
     state.connected[client] = true;
     let node = random.below(state.nodes);
     Step::Connect { client, node, is_v5: random.below(3) > 0, is_persistent: random.below(2) == 0 }
@@ -151,7 +151,7 @@ fn publish(random: &mut Rng, client: usize) -> Step {
     Step::Publish { client, topic: (*random.pick(&TOPICS)).into(), qos, is_retained, is_awaited }
 }
 
-fn fault(state: &mut State, random: &mut Rng) -> Step {
+fn fault(state: &mut GeneratorState, random: &mut Rng) -> Step {
     if let Some(node) = state.dead
         && state.fault_steps == 0
     {

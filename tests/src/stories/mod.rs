@@ -22,14 +22,14 @@ pub use step::{Step, Story};
 
 /// How the nodes of a story are configured.
 #[derive(Clone, Copy, Debug)]
-pub struct Setup {
+pub struct ClusterSetup {
     /// `disk` or `memory`, if persistent sessions have a replica and so outlive their node.
     pub replica_backend: Option<&'static str>,
     /// Whether nodes publish events about their clients.
     pub has_presence: bool,
 }
 
-impl Setup {
+impl ClusterSetup {
     pub const DEFAULT: Self = Self { replica_backend: None, has_presence: false };
 
     #[must_use]

@@ -12,13 +12,13 @@ use crate::packet::Connect;
 use crate::raw::Raw;
 use crate::read::Packet;
 
-pub(super) struct Observer {
+pub(super) struct PresenceObserver {
     pub(super) node: usize,
     pub(super) seen: watch::Receiver<Vec<PresenceEvent>>,
     reader: AbortHandle,
 }
 
-impl Observer {
+impl PresenceObserver {
     /// Records until the node dies.
     pub(super) async fn start(story: &str, node: usize, address: SocketAddr) -> Self {
         let client = Raw::connect(address, &Connect::v5(&format!("witness{node}-{story}"))).await;
@@ -28,21 +28,21 @@ impl Observer {
         let reading = async move {
             while let Some(packet) = client.next_packet().await {
                 let Packet::Publish(message) = packet else { continue };
-                seen_tx.send_modify(|seen| seen.extend(read(message.text(), &prefix)));
+                seen_tx.send_modify(|seen| seen.extend(parse_event(message.text(), &prefix)));
             }
         };
         Self { node, seen, reader: tokio::spawn(reading).abort_handle() }
     }
 }
 
-impl Drop for Observer {
+impl Drop for PresenceObserver {
     fn drop(&mut self) {
         self.reader.abort();
     }
 }
 
 /// `None` for the clients of other stories.
-fn read(text: &str, prefix: &str) -> Option<PresenceEvent> {
+fn parse_event(text: &str, prefix: &str) -> Option<PresenceEvent> {
     let event: Value = serde_json::from_str(text).expect("JSON");
     let field = |name: &str| event[name].as_str().expect("a text");
     let client = field("client").strip_prefix(prefix)?.parse().ok()?;

@@ -10,12 +10,12 @@ use std::time::Duration;
 use guarantees::{Guarantee, Violation};
 use tokio::net::TcpStream;
 
-use super::Setup;
+use super::ClusterSetup;
 use super::client::{Client, SessionState, with_prefix};
-use super::observer::Observer;
-use super::record::{Conn, Event, Log, Record};
+use super::observer::PresenceObserver;
+use super::record::{Conn, Event, EventLog, EventRecorder};
 use super::step::{Step, Story};
-use super::views::View;
+use super::views::NodeSnapshot;
 use crate::packet::{Connect, Version};
 use crate::sandbox::Sandbox;
 
@@ -38,12 +38,12 @@ pub struct StoryRunner {
     sandbox: Sandbox,
 }
 
-pub async fn replay(story: &Story, setup: Setup) -> Vec<Violation> {
+pub async fn replay(story: &Story, setup: ClusterSetup) -> Vec<Violation> {
     StoryRunner::open(story.nodes, setup).await.play(story, setup).await
 }
 
 impl StoryRunner {
-    pub async fn open(nodes: usize, setup: Setup) -> Self {
+    pub async fn open(nodes: usize, setup: ClusterSetup) -> Self {
         let backend = setup.replica_backend.map(|backend| format!("persistence.backend={backend}"));
         let replica_backend =
             backend.iter().flat_map(|backend| [backend.as_str(), "persistence.copies=1", "mqtt.connect_timeout=3s"]);
@@ -53,13 +53,13 @@ impl StoryRunner {
     }
 
     /// Returns the violations. If there are any, these nodes must not play another story.
-    pub async fn play(&mut self, story: &Story, setup: Setup) -> Vec<Violation> {
+    pub async fn play(&mut self, story: &Story, setup: ClusterSetup) -> Vec<Violation> {
         let name = format!("h{}", story.seed);
-        let mut run = Run {
+        let mut run = StoryRun {
             sandbox: &mut self.sandbox,
             name,
             setup,
-            record: Arc::new(Record::new()),
+            record: Arc::new(EventRecorder::new()),
             clients: HashMap::new(),
             replaced: vec![],
             states: HashMap::new(),
@@ -73,7 +73,7 @@ impl StoryRunner {
             violations: vec![],
         };
         for node in 0..run.sandbox.nodes.len() {
-            run.observe(node).await;
+            run.start_observer(node).await;
         }
         for step in &story.steps {
             run.execute(step).await;
@@ -92,11 +92,11 @@ impl StoryRunner {
     }
 }
 
-struct Run<'a> {
+struct StoryRun<'a> {
     sandbox: &'a mut Sandbox,
     name: String,
-    setup: Setup,
-    record: Arc<Record>,
+    setup: ClusterSetup,
+    record: Arc<EventRecorder>,
     clients: HashMap<usize, Client>,
     /// Connections whose client has connected again. The broker has to close them.
     replaced: Vec<Client>,
@@ -110,11 +110,11 @@ struct Run<'a> {
     /// The client and its port, for each connection.
     ports: Vec<(usize, u16)>,
     /// One for each start of each node.
-    observers: Vec<Observer>,
+    observers: Vec<PresenceObserver>,
     violations: Vec<Violation>,
 }
 
-impl Run<'_> {
+impl StoryRun<'_> {
     /// Forgets the clients that a node has disconnected. The checks decide later whether that was right.
     fn drop_closed(&mut self) {
         for (_, event) in &self.record.lock_log().events {
@@ -150,7 +150,7 @@ impl Run<'_> {
             }
             Step::Clear(client, topic) => self.clear_retained(*client, topic).await,
             Step::AwaitDown => self.await_down().await,
-            Step::Settle => self.settle().await,
+            Step::Settle => self.heal_and_converge().await,
             Step::Restart(node) => self.restart(*node).await,
             Step::Kill(_) if self.setup.replica_backend.is_some() && !self.is_replicated().await => {} // two faults at a time
             _ => self.fault(step),
@@ -166,7 +166,7 @@ impl Run<'_> {
             }
             Step::Silence(from, to) if from != to && from < nodes && to < nodes => {
                 self.fail_link(from, to);
-                self.sandbox.silence(from, to);
+                self.sandbox.block_one_way(from, to);
             }
             Step::Slow(one, other, by) => self.sandbox.slow_down(one, other, Duration::from_millis(by.min(100))),
             Step::Stall(node) if node < nodes => {
@@ -205,7 +205,7 @@ impl Run<'_> {
 
     /// Whether the loss of any node would lose no session. Waits for new replicas.
     async fn is_replicated(&self) -> bool {
-        let are_replicated = |_: &Self, views: &[View]| {
+        let are_replicated = |_: &Self, views: &[NodeSnapshot]| {
             views.iter().all(|view| view.is_replicated).then_some(()).ok_or_else(|| "no replica".to_owned())
         };
         self.failed_links.is_empty()
@@ -326,7 +326,8 @@ impl Run<'_> {
     /// Waits for the answer or the end of the connection. The checks decide later whether that end was right.
     async fn wait(&mut self, conn: usize, what: &str, is_done: impl Fn(&[(Duration, Event)]) -> bool) {
         let is_closed = |event: &Event| matches!(event, Event::Closed { conn: found, .. } if *found == conn);
-        let is_over = |so_far: &Log| is_done(&so_far.events) || so_far.events.iter().any(|(_, event)| is_closed(event));
+        let is_over =
+            |so_far: &EventLog| is_done(&so_far.events) || so_far.events.iter().any(|(_, event)| is_closed(event));
         if !self.record.wait_until(ANSWER_TIMEOUT, is_over).await {
             self.report_unanswered(format!("{what} had no answer within {ANSWER_TIMEOUT:?}"));
         }
@@ -344,13 +345,13 @@ impl Run<'_> {
             } else {
                 self.sandbox.restart(node).await;
             }
-            self.observe(node).await;
+            self.start_observer(node).await;
         }
     }
 
-    async fn observe(&mut self, node: usize) {
+    async fn start_observer(&mut self, node: usize) {
         if self.setup.has_presence {
-            self.observers.push(Observer::start(&self.name, node, self.sandbox.nodes[node].mqtt).await);
+            self.observers.push(PresenceObserver::start(&self.name, node, self.sandbox.nodes[node].mqtt).await);
         }
     }
 
@@ -358,10 +359,10 @@ impl Run<'_> {
         (0..self.sandbox.nodes.len()).filter(|node| !self.dead.contains(node)).collect()
     }
 
-    async fn views(&self) -> Result<Vec<View>, String> {
+    async fn views(&self) -> Result<Vec<NodeSnapshot>, String> {
         let mut views = vec![];
         for node in self.live_nodes() {
-            views.push(View::of(&self.sandbox.nodes[node].admin()).await?);
+            views.push(NodeSnapshot::of(&self.sandbox.nodes[node].admin()).await?);
         }
         Ok(views)
     }
@@ -384,12 +385,12 @@ impl Run<'_> {
         .unwrap_or_default();
     }
 
-    async fn settle(&mut self) {
+    async fn heal_and_converge(&mut self) {
         self.heal();
         let settled = self.poll_views(SETTLE_TIMEOUT, |run, views| {
             let live = run.live_nodes();
             // A node that has just lost its links is listed as up until it is declared down.
-            let reaches = |view: &View, name: &str| {
+            let reaches = |view: &NodeSnapshot, name: &str| {
                 view.linked.contains(name) && view.members.get(name).is_some_and(|(state, _)| state == "up")
             };
             let mut pairs =
@@ -414,7 +415,7 @@ impl Run<'_> {
     async fn poll_views(
         &self,
         deadline: Duration,
-        check: impl Fn(&Self, &[View]) -> Result<(), String>,
+        check: impl Fn(&Self, &[NodeSnapshot]) -> Result<(), String>,
     ) -> Result<(), String> {
         let until = tokio::time::Instant::now() + deadline;
         loop {

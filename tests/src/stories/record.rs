@@ -84,24 +84,24 @@ pub(super) enum Event {
 }
 
 #[derive(Debug)]
-pub(super) struct Record {
-    log: Mutex<Log>,
+pub(super) struct EventRecorder {
+    log: Mutex<EventLog>,
     length: watch::Sender<usize>,
     began: Instant,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Log {
+pub(super) struct EventLog {
     pub(super) conns: Vec<Conn>,
     pub(super) events: Vec<(Duration, Event)>,
 }
 
-impl Record {
+impl EventRecorder {
     pub(super) fn new() -> Self {
         Self { log: Mutex::default(), length: watch::Sender::new(0), began: Instant::now() }
     }
 
-    pub(super) fn lock_log(&self) -> MutexGuard<'_, Log> {
+    pub(super) fn lock_log(&self) -> MutexGuard<'_, EventLog> {
         self.log.lock().expect("the lock is not poisoned")
     }
 
@@ -123,7 +123,7 @@ impl Record {
     }
 
     /// Waits until the record satisfies `condition`. Returns `false` after the deadline.
-    pub(super) async fn wait_until(&self, deadline: Duration, condition: impl Fn(&Log) -> bool) -> bool {
+    pub(super) async fn wait_until(&self, deadline: Duration, condition: impl Fn(&EventLog) -> bool) -> bool {
         let mut length = self.length.subscribe();
         let waiting = async {
             loop {

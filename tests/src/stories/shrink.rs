@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use guarantees::{Guarantee, Violation};
 
-use super::Setup;
+use super::ClusterSetup;
 use super::play::replay;
 use super::step::Story;
 
@@ -12,7 +12,7 @@ pub async fn shrink(
     story: &Story,
     violations: &[Violation],
     time_limit: Duration,
-    setup: Setup,
+    setup: ClusterSetup,
 ) -> (Story, Vec<Violation>) {
     let until = Instant::now() + time_limit;
     let (mut best, mut best_violations) = (story.clone(), violations.to_vec());

@@ -4,17 +4,17 @@
 //! packet identifiers for different messages. A real client has only one connection, so these do not hide each other.
 
 #[derive(Debug, Default)]
-pub(super) struct UnreleasedPacketIds(Vec<Received>);
+pub(super) struct UnreleasedPacketIds(Vec<UnreleasedPublish>);
 
 #[derive(Debug)]
-struct Received {
+struct UnreleasedPublish {
     id: u16,
     payload: String,
     /// `None` once that connection has ended.
     conn: Option<usize>,
 }
 
-impl Received {
+impl UnreleasedPublish {
     fn applies_to(&self, conn: usize) -> bool {
         self.conn.is_none_or(|own| own == conn)
     }
@@ -28,7 +28,7 @@ impl UnreleasedPacketIds {
             known.conn = Some(conn);
             return false;
         }
-        self.0.push(Received { id, payload: payload.to_owned(), conn: Some(conn) });
+        self.0.push(UnreleasedPublish { id, payload: payload.to_owned(), conn: Some(conn) });
         true
     }
 

@@ -11,7 +11,7 @@ use proto::admin::{ListQuestion, Nothing, RouteSum};
 use crate::admin::Admin;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct View {
+pub(super) struct NodeSnapshot {
     pub(super) filters: BTreeSet<String>,
     /// State and number of held routes, by name.
     pub(super) members: BTreeMap<String, (String, u64)>,
@@ -19,17 +19,17 @@ pub(super) struct View {
     /// Members with open links to this node.
     pub(super) linked: BTreeSet<String>,
     /// Digests of the subscriptions on this node, and of the routes that it announces.
-    pub(super) own: [Digest; 2],
+    pub(super) own: [RouteDigest; 2],
     /// Digests of the routes with which this node matches messages for others, by name.
-    pub(super) held: BTreeMap<String, Digest>,
+    pub(super) held: BTreeMap<String, RouteDigest>,
     /// Whether another node has a replica of the sessions.
     pub(super) is_replicated: bool,
 }
 
 /// The number of routes, and their digest.
-pub(super) type Digest = (u64, Vec<u8>);
+pub(super) type RouteDigest = (u64, Vec<u8>);
 
-impl View {
+impl NodeSnapshot {
     pub(super) async fn of(admin: &Path) -> Result<Self, String> {
         let mut admin = Admin::connect(admin).await?;
         let mut view = Self::default();

@@ -224,7 +224,7 @@ async fn archive_goes_through_pipes() {
 }
 
 #[tokio::test]
-async fn parallel_exports_to_one_file() {
+async fn only_one_parallel_export_to_a_file_succeeds() {
     let node = Node::start(options("n1", &[])).await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("pump").persistent()).await;
     client.subscribe("t", 1).await;

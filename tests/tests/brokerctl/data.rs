@@ -75,7 +75,7 @@ async fn assert_is_empty(node: &Node, when: &str) {
 
 /// A client that stops in the middle of its exchanges. Two messages are in flight, one of them released, and one more
 /// is queued. The client's own QoS 2 message is received but not released.
-async fn interrupt_exchanges(node: &Node) {
+async fn leave_messages_in_flight(node: &Node) {
     let mut client = Raw::connect(node.mqtt(), &persistent_connect("middle")).await;
     client.subscribe("m/+", 2).await;
     client.subscribe("late", 1).await;
@@ -100,7 +100,7 @@ async fn interrupt_exchanges(node: &Node) {
 #[tokio::test]
 async fn clients_continue_after_import() {
     let old = on_disk("old").await;
-    interrupt_exchanges(&old).await;
+    leave_messages_in_flight(&old).await;
     fill_queue(&old, "plain", 20).await;
     let archive = Archive::export_from(&old).await;
     drop(old);

@@ -6,7 +6,7 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
 
-async fn table(node: &Node, line: &str) -> CtlOutput {
+async fn run_as_table(node: &Node, line: &str) -> CtlOutput {
     node.ctl().table(&line.split(' ').collect::<Vec<_>>()).await
 }
 
@@ -97,13 +97,13 @@ async fn unknown_names_give_exit_code_4() {
     let known =
         ["users revoke ann --tokens-before now", "node log-level debug --client c", "node log-level off --client c"];
     for line in ["groups set sensors", "users add ann"].into_iter().chain(known) {
-        let done = table(node, line).await;
+        let done = run_as_table(node, line).await;
         assert_eq!(done.code, 0, "{done:?}");
     }
     let _pump = Raw::connect(node.mqtt(), &Connect::v5("pump")).await;
     let mut wrong = Vec::new();
     for line in COMMANDS.lines() {
-        let CtlOutput { code, stdout, stderr, .. } = table(node, &line.replace("DIR", &path)).await;
+        let CtlOutput { code, stdout, stderr, .. } = run_as_table(node, &line.replace("DIR", &path)).await;
         if code != 4 || !stderr.contains("nosuch") || stderr.contains("did you mean") {
             wrong.push(format!("{line}: {code}: {stdout}{stderr}"));
         }
@@ -115,15 +115,21 @@ async fn unknown_names_give_exit_code_4() {
 #[tokio::test]
 async fn mistyped_group_gets_a_suggestion() {
     let node = Node::start(with_users(NodeOptions::single("n1")).set("listeners.tcp.default.tenant", "acme")).await;
-    assert_eq!(table(&node, "groups set sensors").await.stdout, "n1: group sensors has no rules now\n");
-    let typo = table(&node, "users add ann --group sensros").await.stderr;
+    assert_eq!(run_as_table(&node, "groups set sensors").await.stdout, "n1: group sensors has no rules now\n");
+    let typo = run_as_table(&node, "users add ann --group sensros").await.stderr;
     assert_eq!(typo, "brokerctl: there is no group `sensros`: did you mean `sensors`?\n");
     for line in ["users list --group sensors", "users list --tenant acme", "users add ann"] {
-        assert_eq!(table(&node, line).await.code, 0, "{line}");
+        assert_eq!(run_as_table(&node, line).await.code, 0, "{line}");
     }
-    assert_eq!(table(&node, "users edit ann --group sensors").await.stdout, "n1: user ann: groups are now sensors\n");
-    assert_eq!(table(&node, "groups delete sensors").await.code, 0);
-    assert!(table(&node, "users list --group sensors").await.stdout.contains("ann"), "members outlive their group");
+    assert_eq!(
+        run_as_table(&node, "users edit ann --group sensors").await.stdout,
+        "n1: user ann: groups are now sensors\n"
+    );
+    assert_eq!(run_as_table(&node, "groups delete sensors").await.code, 0);
+    assert!(
+        run_as_table(&node, "users list --group sensors").await.stdout.contains("ann"),
+        "members outlive their group"
+    );
     let all = node.ctl().table(&["users", "rotate", "--group", "", "--secrets", "/nonexistent/s"]).await;
     assert_eq!(all.code, 2, "an empty name must not select everybody: {all:?}");
 }
@@ -134,12 +140,12 @@ async fn replicated_data_is_listed_once() {
     let node = &cluster.nodes[0];
     Raw::connect(node.mqtt(), &Connect::v5("device")).await.publish_retained("status/1", b"on", 1).await;
     for line in ["users add ann", "groups set g", "banned add client c", "admins add ci --role viewer"] {
-        assert_eq!(table(node, line).await.code, 0, "{line}");
+        assert_eq!(run_as_table(node, line).await.code, 0, "{line}");
     }
     let lists =
         ["retainer topics", "retainer topics status/+", "retainer topics --node n2", "retainer topics --sort topic"];
     for list in lists.into_iter().chain(["users list", "groups list", "banned list", "admins list"]) {
-        let rows = table(node, &format!("{list} --no-headers")).await.stdout;
+        let rows = run_as_table(node, &format!("{list} --no-headers")).await.stdout;
         assert_eq!(rows.lines().count(), 1, "{list}: {rows}");
     }
 }

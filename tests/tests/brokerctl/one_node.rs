@@ -12,7 +12,7 @@ async fn node() -> Node {
 }
 
 /// Repeats the command until it returns `expected`, because the broker may not have noticed a closed connection yet.
-async fn assert_becomes(node: &Node, arguments: &[&str], expected: &Value) {
+async fn wait_for_output(node: &Node, arguments: &[&str], expected: &Value) {
     eventually(MAX_WAIT, &format!("{arguments:?} is {expected}"), async || {
         let answer = node.ctl().run(arguments).await.ok();
         if answer == *expected { Ok(()) } else { Err(answer.to_string()) }
@@ -41,7 +41,7 @@ async fn status_shows_name_and_state() {
 #[tokio::test]
 async fn client_count_includes_offline_sessions() {
     let node = node().await;
-    assert_becomes(
+    wait_for_output(
         &node,
         &["clients", "count"],
         &json!({"total": 0, "connected": 0, "nodes": {"n1": {"total": 0, "connected": 0}}}),
@@ -50,7 +50,7 @@ async fn client_count_includes_offline_sessions() {
     let _one = Raw::connect(node.mqtt(), &Connect::v5("one")).await;
     Raw::connect(node.mqtt(), &Connect::v311("two").persistent()).await.disconnect().await;
     Raw::connect(node.mqtt(), &Connect::v311("three")).await.disconnect().await;
-    assert_becomes(
+    wait_for_output(
         &node,
         &["clients", "count"],
         &json!({"total": 2, "connected": 1, "nodes": {"n1": {"total": 2, "connected": 1}}}),
@@ -90,7 +90,7 @@ async fn kicked_client_gets_disconnect() {
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("kicked")).await;
     node.ctl().run(&["clients", "kick", "kicked"]).await.ok();
     assert_eq!(client.expect_close().await, Some(0x98)); // Administrative action
-    assert_becomes(&node, &["clients", "list"], &json!([])).await;
+    wait_for_output(&node, &["clients", "list"], &json!([])).await;
 }
 
 #[tokio::test]

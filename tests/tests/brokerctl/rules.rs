@@ -8,11 +8,11 @@ use tests::packet::Connect;
 use tests::raw::Raw;
 use tests::wait::{MAX_WAIT, eventually};
 
-const HOT_RULE: &str = "SELECT payload.temp AS temp, clientid FROM \"sensors/#\" WHERE payload.temp > 30";
+const HIGH_TEMP_SQL: &str = "SELECT payload.temp AS temp, clientid FROM \"sensors/#\" WHERE payload.temp > 30";
 
-struct Files(TempDir);
+struct TempFiles(TempDir);
 
-impl Files {
+impl TempFiles {
     fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
@@ -30,8 +30,8 @@ impl Files {
 
 #[tokio::test]
 async fn test_shows_rows_reasons_and_errors_without_a_broker() {
-    let files = Files::new();
-    let (ctl, hot) = (files.no_broker(), files.write("hot.sql", HOT_RULE));
+    let files = TempFiles::new();
+    let (ctl, hot) = (files.no_broker(), files.write("hot.sql", HIGH_TEMP_SQL));
     let test = async |payload: &str| {
         let action = "republish:alerts/${clientid}";
         ctl.table(&["rules", "test", &hot, "--topic", "sensors/7", "--payload", payload, "--action", action]).await
@@ -52,7 +52,7 @@ async fn test_shows_rows_reasons_and_errors_without_a_broker() {
 
 #[tokio::test]
 async fn test_reports_errors_with_location() {
-    let files = Files::new();
+    let files = TempFiles::new();
     for (name, text, why) in [
         ("a.sql", "SELECT FROM", "sql: line 1, column"),
         ("b.json", r#"{"sql": "SELECT * FROM \"t\"", "action": []}"#, "`action` is no key"),
@@ -69,7 +69,7 @@ async fn test_reports_errors_with_location() {
 
 #[tokio::test]
 async fn test_uses_the_bridges_of_a_configuration() {
-    let files = Files::new();
+    let files = TempFiles::new();
     let text = r#"
 [bridges.chat]
 address = "http://127.0.0.1:1/hook"
@@ -95,8 +95,8 @@ actions = ["kafka:log"]
 
 #[tokio::test]
 async fn try_shows_samples_and_sends_nothing() {
-    let (node, files) = (Node::start(NodeOptions::single("n1")).await, Files::new());
-    let (ctl, hot) = (node.ctl(), files.write("hot.sql", HOT_RULE));
+    let (node, files) = (Node::start(NodeOptions::single("n1")).await, TempFiles::new());
+    let (ctl, hot) = (node.ctl(), files.write("hot.sql", HIGH_TEMP_SQL));
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("pump")).await;
     client.subscribe("alerts", 1).await;
     // The test cannot see when a trial begins, so it publishes all the time, and tries until a trial has seen that.
@@ -121,8 +121,8 @@ async fn try_shows_samples_and_sends_nothing() {
 
 #[tokio::test]
 async fn changes_are_checked_and_audited() {
-    let (node, files) = (Node::start(NodeOptions::single("n1")).await, Files::new());
-    let (ctl, hot) = (node.ctl(), files.write("hot.sql", HOT_RULE));
+    let (node, files) = (Node::start(NodeOptions::single("n1")).await, TempFiles::new());
+    let (ctl, hot) = (node.ctl(), files.write("hot.sql", HIGH_TEMP_SQL));
     ctl.run(&["rules", "add", &hot, "--on-error", "errors"]).await.ok();
     assert_eq!(ctl.run(&["rules", "add", &hot]).await.code, 1);
     assert_eq!(ctl.run(&["rules", "update", "hot", "--sql", "SELECT"]).await.code, 2);
@@ -130,7 +130,7 @@ async fn changes_are_checked_and_audited() {
 
     Raw::connect(node.mqtt(), &Connect::v5("pump")).await.publish("sensors/7", b"junk", 1).await;
     let shown = ctl.table(&["rules", "show", "hot"]).await.stdout;
-    assert!(shown.contains(HOT_RULE) && shown.contains("n1 sensors/7: "), "{shown}");
+    assert!(shown.contains(HIGH_TEMP_SQL) && shown.contains("n1 sensors/7: "), "{shown}");
     let listed = ctl.table(&["rules", "list"]).await.stdout;
     let row: Vec<_> = listed.lines().nth(1).unwrap().split_whitespace().collect();
     assert_eq!(row, ["hot", "running", "cluster", "1", "0", "1", "sensors/#"]);

@@ -22,7 +22,7 @@ pub(crate) async fn on_terminal(node: &Node, line: &str) -> String {
     text
 }
 
-const TABLES: [&str; 24] = [
+const TABLE_COMMANDS: [&str; 24] = [
     "admins list",
     "alarms",
     "audit list",
@@ -73,7 +73,7 @@ async fn tables_fit_without_cutting_timestamps() {
     cluster.nodes[2].kill9();
     wait_for_states(&cluster.nodes[0], &[("n3", "down")]).await;
     wait_for_states(&cluster.nodes[1], &[("n3", "down")]).await;
-    for line in TABLES {
+    for line in TABLE_COMMANDS {
         let text = on_terminal(&cluster.nodes[0], line).await;
         // Commands and the values of `show` stay on one line, so that they can be pasted.
         let is_whole = |line: &str| line.starts_with("  -> ") || line.contains(" : ");

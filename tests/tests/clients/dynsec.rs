@@ -20,9 +20,9 @@ use tokio::process::{Child, Command};
 const HASH: &str = "yO0tzqjcTRrlQahrxsqo7j5I32iPOhT3JtilDbc3CozB1C072KISuRug97kWoMl3mINaVavxWU7gPAZ1c3lKqQ==";
 const SALT: &str = "q7lheROugXDTmB+5";
 
-const NAMES: [&str; 5] = ["a", "a/x", "a/y", "b", "b/x"];
+const TOPIC_NAMES: [&str; 5] = ["a", "a/x", "a/y", "b", "b/x"];
 const FILTERS: [&str; 9] = ["#", "+", "a/#", "a/+", "+/x", "+/#", "b/#", "a/x", "b"];
-const KINDS: [&str; 4] = ["publishClientSend", "publishClientReceive", "subscribeLiteral", "subscribePattern"];
+const ACL_TYPES: [&str; 4] = ["publishClientSend", "publishClientReceive", "subscribeLiteral", "subscribePattern"];
 
 struct Mosquitto {
     _process: Child,
@@ -63,13 +63,13 @@ fn client(name: &str, roles: &Value) -> Value {
 
 /// Four roles with random rules. `ann` has some of them directly and some through groups. `hub` may do everything.
 fn random_config(chance: &mut Rng) -> Value {
-    let everything = KINDS.map(|kind| json!({ "acltype": kind, "topic": "#", "priority": 0, "allow": true }));
+    let everything = ACL_TYPES.map(|kind| json!({ "acltype": kind, "topic": "#", "priority": 0, "allow": true }));
     let mut roles = vec![json!({ "rolename": "hub", "acls": everything })];
     for name in ["r1", "r2", "r3", "r4"] {
         let mut seen = BTreeSet::new();
         let acls: Vec<Value> = (0..chance.below(6))
             .filter_map(|_| {
-                let (kind, topic) = (*chance.pick(&KINDS), *chance.pick(&FILTERS));
+                let (kind, topic) = (*chance.pick(&ACL_TYPES), *chance.pick(&FILTERS));
                 let acl = json!({ "acltype": kind, "topic": topic, "priority": chance.below(3), "allow": chance.below(2) == 0 });
                 seen.insert((kind, topic)).then_some(acl)
             })
@@ -98,7 +98,7 @@ async fn probe_permissions(broker: SocketAddr) -> (Vec<bool>, Vec<Option<BTreeSe
     let connect = async |name: &str| Raw::connect(broker, &Connect::v5(name).login(name, "right")).await;
     let (mut ann, mut hub) = (connect("ann").await, connect("hub").await);
     let mut publishes = Vec::new();
-    for (id, name) in (1..).zip(NAMES) {
+    for (id, name) in (1..).zip(TOPIC_NAMES) {
         ann.send(&PublishOut::new(name, b"", 1, id).encode(Version::V5)).await;
         let Packet::Puback(_, code) = ann.expect().await else { panic!("a PUBACK was expected") };
         publishes.push(code < 0x80);
@@ -106,7 +106,7 @@ async fn probe_permissions(broker: SocketAddr) -> (Vec<bool>, Vec<Option<BTreeSe
     let mut brings = Vec::new();
     for filter in FILTERS {
         let is_granted = ann.subscribe(filter, 0).await < 0x80;
-        for name in NAMES {
+        for name in TOPIC_NAMES {
             hub.publish(name, b"m", 1).await;
         }
         let topic = |packet| if let Packet::Publish(publish) = packet { Some(publish.topic) } else { None };

@@ -59,7 +59,7 @@ async fn haproxy_avoids_a_draining_node() {
     wait_for_log(&haproxy, "Server brokerd/b1 is UP").await;
 }
 
-async fn accepted(node: &Node) -> u64 {
+async fn accepted_count(node: &Node) -> u64 {
     let rows = node.ctl().run(&["listeners", "--node", node.name()]).await.ok();
     let row = rows.as_array().unwrap().iter().find(|row| row["id"] == LB_LISTENER).unwrap().clone();
     row["accepted"].as_u64().unwrap_or_else(|| panic!("no `accepted` in {row}"))
@@ -72,7 +72,7 @@ async fn health_checks_are_not_counted_or_logged() {
     let before = node.log();
     let haproxy = Balancer::haproxy_without_readyz(&behind.cluster.nodes).await;
     eventually(MAX_WAIT, "ten checks came", async || {
-        let accepted = accepted(node).await;
+        let accepted = accepted_count(node).await;
         if accepted >= 10 { Ok(()) } else { Err(format!("{accepted} connections")) }
     })
     .await;

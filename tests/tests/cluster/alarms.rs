@@ -155,7 +155,7 @@ async fn nodes_with_problems_are_named() {
             .set("persistence.disk.reserve", "1TiB")
             .set("health.listen", "127.0.0.1:0"),
         "n3" => options
-            .clock(&late)
+            .with_clock(&late)
             .set("listeners.tls.default.bind", "127.0.0.1:0")
             .set("listeners.tls.default.certificate", &certificate)
             .set("listeners.tls.default.key", &key),

@@ -19,7 +19,7 @@ const CLIENTS: usize = 60;
 const MAX_GROWTH: usize = 24 << 20;
 
 /// The counts of `broker stats` on a node, and its open descriptors.
-async fn counts(node: &Node) -> BTreeMap<String, u64> {
+async fn resource_counts(node: &Node) -> BTreeMap<String, u64> {
     let answer = node.ctl().run(&["broker", "stats", "--node", node.name()]).await.ok();
     let stats = answer.as_object().expect("an object").iter();
     // Ignores highest values, times, and deletions, which nodes remember for a week. They do not count what exists.
@@ -36,7 +36,7 @@ async fn counts(node: &Node) -> BTreeMap<String, u64> {
 async fn all_counts(cluster: &Cluster) -> Vec<BTreeMap<String, u64>> {
     let mut all = vec![];
     for node in &cluster.nodes {
-        all.push(counts(node).await);
+        all.push(resource_counts(node).await);
     }
     all
 }

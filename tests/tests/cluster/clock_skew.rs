@@ -12,7 +12,7 @@ use tests::wait::{MAX_WAIT, eventually};
 async fn rebuilt_node_rejoins_after_clock_fix() {
     let clock = Clock::with_offset(0);
     let a = Node::start(NodeOptions::clustered("a", &[])).await;
-    let mut b = Node::start(NodeOptions::clustered("b", &[a.cluster()]).clock(&clock)).await;
+    let mut b = Node::start(NodeOptions::clustered("b", &[a.cluster()]).with_clock(&clock)).await;
     wait_for_states(&a, &[("a", "up"), ("b", "up")]).await;
     b.kill9();
     std::fs::remove_dir_all(b.data_dir()).unwrap();
@@ -28,7 +28,7 @@ async fn rebuilt_node_rejoins_after_clock_fix() {
 async fn fast_node_joins_after_clock_fix() {
     let clock = Clock::with_offset(3600);
     let a = Node::start(NodeOptions::clustered("a", &[])).await;
-    let b = Node::start(NodeOptions::clustered("b", &[a.cluster()]).clock(&clock)).await;
+    let b = Node::start(NodeOptions::clustered("b", &[a.cluster()]).with_clock(&clock)).await;
     clock.set(0);
     for node in [&a, &b] {
         wait_for_states(node, &[("a", "up"), ("b", "up")]).await;
@@ -48,7 +48,7 @@ async fn fast_clock_does_not_replace_newer_retained() {
         let strict =
             |options: NodeOptions| options.set("cluster.max_clock_skew", "1s").set("cluster.join_timeout", "1s");
         let a = Node::start(strict(NodeOptions::clustered("a", &[]))).await;
-        let b = Node::start(strict(NodeOptions::clustered("b", &[a.cluster()])).clock(&clock)).await;
+        let b = Node::start(strict(NodeOptions::clustered("b", &[a.cluster()])).with_clock(&clock)).await;
         if !starts_ahead {
             wait_for_states(&a, &[("a", "up"), ("b", "up")]).await;
             clock.set(6);
@@ -72,7 +72,7 @@ async fn member_with_slow_clock_is_named() {
     let clock = Clock::with_offset(0);
     let a = Node::start(NodeOptions::clustered("a", &[])).await;
     let options = NodeOptions::clustered("b", &[a.cluster()]).set("health.listen", "127.0.0.1:0");
-    let mut b = Node::start(options.clock(&clock)).await;
+    let mut b = Node::start(options.with_clock(&clock)).await;
     wait_for_states(&a, &[("a", "up"), ("b", "up")]).await;
     b.kill9();
     clock.set(-3600);

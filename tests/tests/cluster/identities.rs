@@ -12,7 +12,7 @@ async fn start() -> Cluster {
     Cluster::start_with(3, |options| options.set("auth.identities", "true")).await
 }
 
-fn text(value: &Value, name: &str) -> String {
+fn string_field(value: &Value, name: &str) -> String {
     value[name].as_str().unwrap_or_else(|| panic!("no {name} in {value}")).to_owned()
 }
 
@@ -26,7 +26,7 @@ async fn user_and_revocation_apply_on_every_node() {
     let [first, second, third] = &cluster.nodes[..] else { panic!("three nodes") };
     let added = first.ctl().run(&["users", "add", "pump"]).await.ok();
     assert_eq!(added["nodes"].as_array().unwrap().len(), 3, "{added}");
-    let secret = text(&added, "secret");
+    let secret = string_field(&added, "secret");
     let mut client = Raw::connect(second.mqtt(), &Connect::v5("pump").login("pump", &secret)).await;
     let revoked = third.ctl().run(&["users", "revoke", "pump", "--all"]).await.ok();
     let closed: u64 = revoked["nodes"].as_array().unwrap().iter().filter_map(|node| node["closed"].as_u64()).sum();
@@ -66,13 +66,13 @@ async fn check_catch_up(devices: usize) {
     let cluster = start().await;
     let [first, _, third] = &cluster.nodes[..] else { panic!("three nodes") };
     first.ctl().run(&["groups", "set", "sensors"]).await.ok();
-    let thief = text(&first.ctl().run(&["users", "add", "thief"]).await.ok(), "secret");
+    let thief = string_field(&first.ctl().run(&["users", "add", "thief"]).await.ok(), "secret");
     let names: Vec<String> = (0..devices).map(|number| format!("s{number:03}")).collect();
     // The thread of the user database has a low priority. A crowd of brokerctl processes would starve it.
     for some in names.chunks(3) {
         let add = |name: &String| {
             let (ctl, name) = (first.ctl(), name.clone());
-            async move { text(&ctl.run(&["users", "add", &name, "--group", "sensors"]).await.ok(), "secret") }
+            async move { string_field(&ctl.run(&["users", "add", &name, "--group", "sensors"]).await.ok(), "secret") }
         };
         tests::wait::spawn_all(some.iter().map(add)).await;
     }
@@ -80,7 +80,7 @@ async fn check_catch_up(devices: usize) {
     let secrets = |file: &str| -> Vec<(String, String)> {
         let text_of = std::fs::read_to_string(directory.path().join(file)).unwrap();
         let lines = text_of.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        lines.map(|line| (text(&line, "name"), text(&line, "secret"))).collect()
+        lines.map(|line| (string_field(&line, "name"), string_field(&line, "secret"))).collect()
     };
     let rotate = async |file: &str| {
         let path = directory.path().join(file).display().to_string();

@@ -59,18 +59,18 @@ async fn wills_of_killed_node_are_sent_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wills_of_killed_node_in_a_shared_store() {
+async fn killed_node_wills_are_sent_once_with_shared_store() {
     check_kill(Some(&Server::start())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paused_node_sends_no_second_will() {
-    check_stop(None).await;
+    check_paused_node(None).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_second_will_after_adoption() {
-    check_stop(Some(&Server::start())).await;
+async fn paused_node_sends_no_second_will_with_shared_store() {
+    check_paused_node(Some(&Server::start())).await;
 }
 
 async fn check_kill(server: Option<&Server>) {
@@ -125,7 +125,7 @@ async fn check_kill(server: Option<&Server>) {
     }
 }
 
-async fn check_stop(server: Option<&Server>) {
+async fn check_paused_node(server: Option<&Server>) {
     let cluster = cluster(server).await;
     let stopped = &cluster.nodes[2];
     let mut watchers = [watcher(&cluster, 0).await, watcher(&cluster, 1).await];

@@ -102,7 +102,7 @@ async fn read_request(stream: TcpStream) -> Option<(String, Vec<u8>)> {
     Some((path, body))
 }
 
-fn text(attributes: &[KeyValue], key: &str) -> String {
+fn attribute_text(attributes: &[KeyValue], key: &str) -> String {
     let found = attributes.iter().find(|attribute| attribute.key == key);
     match found.and_then(|attribute| attribute.value.clone()?.value) {
         Some(Value::StringValue(text)) => text,
@@ -113,8 +113,8 @@ fn text(attributes: &[KeyValue], key: &str) -> String {
 
 fn node(resource: Option<&Resource>) -> String {
     let attributes = &resource.unwrap().attributes;
-    assert_eq!(text(attributes, "service.name"), "brokerd");
-    text(attributes, "service.instance.id")
+    assert_eq!(attribute_text(attributes, "service.name"), "brokerd");
+    attribute_text(attributes, "service.instance.id")
 }
 
 #[tokio::test]
@@ -148,10 +148,10 @@ async fn collector_sees_message_trace_and_metrics() {
     assert_eq!((here.as_str(), there.as_str()), ("n1", "n2"));
     assert_eq!(receive.parent_span_id, 0xb7ad_6b71_6920_3331_u64.to_be_bytes());
     assert_eq!((&forward.parent_span_id, &deliver.parent_span_id), (&receive.span_id, &forward.span_id));
-    assert_eq!(text(&receive.attributes, "messaging.client.id"), "press");
-    assert_eq!(text(&receive.attributes, "mqtt.nodes"), "n2");
-    assert_eq!(text(&deliver.attributes, "messaging.destination.name"), "plant/1");
-    assert_eq!(text(&deliver.attributes, "mqtt.sent"), "1");
+    assert_eq!(attribute_text(&receive.attributes, "messaging.client.id"), "press");
+    assert_eq!(attribute_text(&receive.attributes, "mqtt.nodes"), "n2");
+    assert_eq!(attribute_text(&deliver.attributes, "messaging.destination.name"), "plant/1");
+    assert_eq!(attribute_text(&deliver.attributes, "mqtt.sent"), "1");
 
     eventually(MAX_WAIT, "figures of both", async || {
         let received = collector.counter("brokerd.packets.publish.received");

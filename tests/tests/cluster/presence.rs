@@ -20,7 +20,7 @@ async fn watcher(cluster: &Cluster, node: usize) -> Raw {
     watcher
 }
 
-async fn next(watcher: &mut Raw) -> Value {
+async fn next_event(watcher: &mut Raw) -> Value {
     serde_json::from_str(watcher.receive().await.text()).unwrap()
 }
 
@@ -44,7 +44,7 @@ async fn client_that_changes_nodes_stays_connected() {
     for watcher in &mut watchers {
         let (mut last, mut markers) = (Value::Null, 0);
         while markers < 3 {
-            let event = next(watcher).await;
+            let event = next_event(watcher).await;
             if event["client"] == "rover" {
                 last = event;
             } else if event["client"].as_str().unwrap().starts_with("marker") {
@@ -70,8 +70,8 @@ async fn clients_of_killed_node_are_disconnected_once() {
     // The node has reported all its clients before it answers this one.
     Raw::connect(cluster.nodes[2].mqtt(), &Connect::v5("last")).await.disconnect().await;
     for watcher in &mut watchers {
-        while next(watcher).await["client"] != "last" {}
-        assert_eq!(next(watcher).await["event"], "disconnected");
+        while next_event(watcher).await["client"] != "last" {}
+        assert_eq!(next_event(watcher).await["event"], "disconnected");
     }
     cluster.nodes[2].kill9();
     for number in 0..CLIENTS {
@@ -81,7 +81,7 @@ async fn clients_of_killed_node_are_disconnected_once() {
     for watcher in &mut watchers {
         let mut ended = BTreeMap::new();
         while ended.len() < CLIENTS {
-            let event = next(watcher).await;
+            let event = next_event(watcher).await;
             let client = event["client"].as_str().unwrap().to_owned();
             if event["event"] == "disconnected" {
                 assert!(client.starts_with("lost"), "{event}");

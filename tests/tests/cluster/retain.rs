@@ -33,7 +33,7 @@ async fn retained(address: SocketAddr, filter: &str) -> Vec<String> {
     found
 }
 
-async fn wait_for(addresses: &[SocketAddr], filter: &str, expected: &[&str]) {
+async fn wait_for_retained(addresses: &[SocketAddr], filter: &str, expected: &[&str]) {
     for address in addresses {
         eventually(MAX_WAIT * 3, &format!("{address} retains {expected:?}"), async || {
             let found = retained(*address, filter).await;
@@ -71,7 +71,7 @@ async fn retained_changes_reach_all_nodes_before_ack() {
     }
     // At QoS 0, no acknowledgement shows when the message is there.
     publishers[2].publish_retained("plant/2/temp", b"last", 0).await;
-    wait_for(&nodes, "plant/#", &["plant/2/temp=last"]).await;
+    wait_for_retained(&nodes, "plant/#", &["plant/2/temp=last"]).await;
 }
 
 #[tokio::test]
@@ -86,21 +86,21 @@ async fn retained_keep_properties_across_nodes() {
     let mut expiring = PublishOut::new("with/expiry", b"x", 0, 0).retained();
     expiring.properties = property_u32(2, 60);
     publisher.send(&expiring.encode(Version::V5)).await;
-    wait_for(&[cluster.nodes[1].mqtt()], "with/expiry", &["with/expiry=x"]).await;
+    wait_for_retained(&[cluster.nodes[1].mqtt()], "with/expiry", &["with/expiry=x"]).await;
 }
 
 #[tokio::test]
 async fn retain_handling_covers_other_nodes() {
-    const IF_NEW: u8 = 1 << 4;
-    const NEVER: u8 = 2 << 4;
+    const RETAINED_IF_NEW: u8 = 1 << 4;
+    const RETAINED_NEVER: u8 = 2 << 4;
     let cluster = Cluster::start(2).await;
     let mut publisher = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("publisher")).await;
     publisher.publish_retained("h/1", b"kept", 1).await;
     let mut subscriber = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("subscriber")).await;
-    subscriber.subscribe("h/1", NEVER | 1).await;
+    subscriber.subscribe("h/1", RETAINED_NEVER | 1).await;
     subscriber.expect_silence().await;
     subscriber.unsubscribe("h/1").await;
-    for (options, comes) in [(IF_NEW | 1, true), (IF_NEW | 1, false), (1, true), (1, true)] {
+    for (options, comes) in [(RETAINED_IF_NEW | 1, true), (RETAINED_IF_NEW | 1, false), (1, true), (1, true)] {
         subscriber.subscribe("h/1", options).await;
         if comes {
             let got = subscriber.receive().await;
@@ -119,7 +119,7 @@ async fn retained_wills_and_delayed_reach_all_nodes() {
     client.abort();
     let mut publisher = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("publisher")).await;
     publisher.publish_retained("$delayed/1/will/2", b"late", 1).await;
-    wait_for(&addresses(&cluster.nodes), "will/#", &["will/1=gone", "will/2=late"]).await;
+    wait_for_retained(&addresses(&cluster.nodes), "will/#", &["will/1=gone", "will/2=late"]).await;
 }
 
 #[tokio::test]
@@ -193,5 +193,5 @@ async fn retained_sets_converge_after_partition() {
     near.publish_retained("c/near", b"new", 1).await;
     assert_eq!(retained(nodes[0], "c/#").await.len(), 4, "a side serves what it knows");
     sandbox.heal();
-    wait_for(&nodes, "c/#", &["c/both=near, last", "c/far=new", "c/near=new", "c/stays=before"]).await;
+    wait_for_retained(&nodes, "c/#", &["c/both=near, last", "c/far=new", "c/near=new", "c/stays=before"]).await;
 }

@@ -45,10 +45,10 @@ async fn connect(nodes: &[SocketAddr], from: usize, connect: &Connect, seen: &St
     }
 }
 
-const NAMES: [&str; 3] = ["one", "other", "away"];
+const SUBSCRIBERS: [&str; 3] = ["one", "other", "away"];
 
 async fn subscribe(node: SocketAddr, who: usize) {
-    let mut client = Raw::connect(node, &Connect::v5(NAMES[who]).persistent()).await;
+    let mut client = Raw::connect(node, &Connect::v5(SUBSCRIBERS[who]).persistent()).await;
     client.subscribe("load", 1).await;
     client.disconnect().await;
 }
@@ -56,7 +56,7 @@ async fn subscribe(node: SocketAddr, who: usize) {
 /// Receives the messages of its session on any node, and never subscribes again.
 async fn receive(nodes: Vec<SocketAddr>, who: usize, seen: Arc<Stats>) {
     loop {
-        let (mut client, connack) = connect(&nodes, 0, &Connect::v5(NAMES[who]).persistent(), &seen).await;
+        let (mut client, connack) = connect(&nodes, 0, &Connect::v5(SUBSCRIBERS[who]).persistent(), &seen).await;
         let count = if connack.session_present { &seen.resumed } else { &seen.lost_sessions };
         count.fetch_add(1, Ordering::SeqCst);
         while let Some(packet) = client.next_packet().await {
@@ -184,7 +184,7 @@ async fn check_rolling_restart(backend: &str, copies: &str) {
     seen.is_over.store(true, Ordering::SeqCst);
     tasks.push(tokio::spawn(receive(nodes, 2, seen.clone())));
     for (who, received) in seen.received.iter().enumerate() {
-        eventually(MAX_WAIT, &format!("`{}` has all that was acknowledged", NAMES[who]), async || {
+        eventually(MAX_WAIT, &format!("`{}` has all that was acknowledged", SUBSCRIBERS[who]), async || {
             let (acked, received) = (seen.acked.lock().unwrap(), received.lock().unwrap());
             let lost: Vec<_> = acked.difference(&received).collect();
             if lost.is_empty() { Ok(()) } else { Err(format!("{} of {} lost: {lost:?}", lost.len(), acked.len())) }

@@ -14,11 +14,11 @@ async fn run(node: &Node, words: &[&str]) -> Value {
 
 /// Adds a rule that copies `in` to `out/ID`.
 async fn add(node: &Node, id: &str) -> Value {
-    add_with(node, id, &format!("republish:out/{id}")).await.ok()
+    add_with_action(node, id, &format!("republish:out/{id}")).await.ok()
 }
 
 /// The first rule creates a store on each node. On a busy disk, a node may confirm that too late.
-async fn add_with(node: &Node, id: &str, action: &str) -> CtlOutput {
+async fn add_with_action(node: &Node, id: &str, action: &str) -> CtlOutput {
     let words = ["rules", "add", id, "--sql", "SELECT * FROM \"in\"", "--action", action, "--timeout", "30s"];
     let added = node.ctl().run(&words).await;
     if added.code != 3 {
@@ -163,7 +163,7 @@ async fn configured_rules_are_read_only_and_compared() {
     let refused = first.ctl().run(&["rules", "delete", "own"]).await;
     assert!(refused.code == 1 && refused.stderr.contains("[rules.own]"), "{refused:?}");
 
-    let added = add_with(&first, "a", "http:shop").await;
+    let added = add_with_action(&first, "a", "http:shop").await;
     assert!(added.code == 0 && added.stderr.contains("does not run on n2"), "{added:?}");
     let mut device = Raw::connect(second.mqtt(), &Connect::v5("device")).await;
     assert_eq!(device.try_publish("in", b"{}").await, 0x83, "n2 cannot make the output");

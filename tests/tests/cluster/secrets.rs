@@ -73,13 +73,13 @@ async fn wait_for_secrets(cluster: &Cluster, ids: &str) {
 }
 
 #[derive(Default)]
-struct Load {
+struct TrafficState {
     acked: Mutex<BTreeSet<u32>>,
     received: [Mutex<BTreeSet<u32>>; 2],
     is_over: AtomicBool,
 }
 
-async fn publish(mut client: Raw, load: Arc<Load>) {
+async fn publish(mut client: Raw, load: Arc<TrafficState>) {
     for number in 0_u32.. {
         if load.is_over.load(Ordering::SeqCst) {
             return;
@@ -92,7 +92,7 @@ async fn publish(mut client: Raw, load: Arc<Load>) {
     }
 }
 
-async fn receive(mut client: Raw, load: Arc<Load>, at: usize) {
+async fn receive(mut client: Raw, load: Arc<TrafficState>, at: usize) {
     loop {
         match client.next_packet().await {
             Some(Packet::Publish(publish)) => {
@@ -105,7 +105,7 @@ async fn receive(mut client: Raw, load: Arc<Load>, at: usize) {
     }
 }
 
-async fn wait_for_traffic(load: &Load) {
+async fn wait_for_traffic(load: &TrafficState) {
     let before = load.acked.lock().unwrap().len();
     eventually(MAX_WAIT, "messages go through", async || match load.acked.lock().unwrap().len() {
         now if now > before + 20 => Ok(()),
@@ -114,7 +114,7 @@ async fn wait_for_traffic(load: &Load) {
     .await;
 }
 
-async fn all_received(load: &Load) {
+async fn all_received(load: &TrafficState) {
     eventually(MAX_WAIT, "all that was acknowledged has come to both", async || {
         let acked = load.acked.lock().unwrap();
         for received in &load.received {
@@ -146,7 +146,7 @@ async fn start(directory: &Path) -> (Cluster, Vec<PathBuf>) {
 async fn secret_rotates_under_load() {
     let directory = tempfile::tempdir().unwrap();
     let (cluster, files) = start(directory.path()).await;
-    let load = Arc::new(Load::default());
+    let load = Arc::new(TrafficState::default());
     let mut tasks = Vec::new();
     for (at, node) in [0, 2].into_iter().enumerate() {
         let mut client =

@@ -11,7 +11,7 @@ use tests::raw::Raw;
 use super::{Logins, api_as, single_node};
 
 #[tokio::test]
-async fn bulk_subscriptions() {
+async fn bulk_subscribe_reports_each_filter() {
     let (node, api) = single_node().await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("one")).await;
     let post = async |path: &str, body: Value| api.call("POST", &format!("/api/v5/clients/{path}"), Some(body)).await;

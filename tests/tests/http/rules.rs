@@ -8,27 +8,27 @@ use tests::wait::{MAX_WAIT, eventually};
 
 use super::{Logins, api_as, single_node};
 
-const HOT_RULE: &str = "SELECT payload.temp AS temp FROM \"t/#\" WHERE payload.temp > 30";
+const HIGH_TEMP_SQL: &str = "SELECT payload.temp AS temp FROM \"t/#\" WHERE payload.temp > 30";
 
 #[tokio::test]
 async fn rule_is_added_counted_changed_and_deleted() {
     let doors = Logins::new();
     let node = Node::start(doors.enable_http(NodeOptions::single("n1")).set("health.listen", "127.0.0.1:0")).await;
     let api = api_as(&node, "administrator");
-    let given = json!({ "id": "hot", "sql": HOT_RULE, "actions": [{ "function": "console" }], "metadata": {} });
+    let given = json!({ "id": "hot", "sql": HIGH_TEMP_SQL, "actions": [{ "function": "console" }], "metadata": {} });
     let added = api.call("POST", "/api/v5/rules", Some(given.clone())).await;
     let wanted = json!({
-        "id": "hot", "name": "", "description": "", "sql": HOT_RULE, "actions": given["actions"], "enable": true,
+        "id": "hot", "name": "", "description": "", "sql": HIGH_TEMP_SQL, "actions": given["actions"], "enable": true,
         "from": ["t/#"], "origin": "cluster", "error": null,
     });
     assert_eq!((added.status, &added.json), (201, &wanted));
     for (wrong, why) in [
         (given, "already exists"),
         (json!({ "sql": "SELECT FROM" }), "sql: line 1, column"),
-        (json!({ "sql": HOT_RULE, "action": [] }), "`action` is no key"),
-        (json!({ "sql": HOT_RULE, "enable": "yes" }), "enable: "),
-        (json!({ "sql": HOT_RULE, "id": "a b" }), "id: "),
-        (json!({ "sql": HOT_RULE, "actions": ["http:shop"] }), "there is no bridge `shop`"),
+        (json!({ "sql": HIGH_TEMP_SQL, "action": [] }), "`action` is no key"),
+        (json!({ "sql": HIGH_TEMP_SQL, "enable": "yes" }), "enable: "),
+        (json!({ "sql": HIGH_TEMP_SQL, "id": "a b" }), "id: "),
+        (json!({ "sql": HIGH_TEMP_SQL, "actions": ["http:shop"] }), "there is no bridge `shop`"),
     ] {
         let refused = api.call("POST", "/api/v5/rules", Some(wrong)).await;
         assert!(refused.code() == "BAD_REQUEST" && refused.text.contains(why), "{refused:?}");
@@ -51,8 +51,8 @@ async fn rule_is_added_counted_changed_and_deleted() {
 
     assert_eq!(api.call("PUT", "/api/v5/rules/hot", Some(wanted)).await.status, 200, "an answer can be sent back");
     let changed = api.call("PUT", "/api/v5/rules/hot", Some(json!({ "enable": false }))).await.json;
-    assert_eq!((&changed["enable"], &changed["sql"]), (&json!(false), &json!(HOT_RULE)));
-    let unnamed = api.call("POST", "/api/v5/rules", Some(json!({ "sql": HOT_RULE }))).await.json;
+    assert_eq!((&changed["enable"], &changed["sql"]), (&json!(false), &json!(HIGH_TEMP_SQL)));
+    let unnamed = api.call("POST", "/api/v5/rules", Some(json!({ "sql": HIGH_TEMP_SQL }))).await.json;
     assert_eq!(api.get("/api/v5/rules?enable=true").await.json["data"][0]["id"], unnamed["id"]);
     let listed = api.get("/api/v5/rules?like_id=ho").await.json;
     assert_eq!((&listed["meta"]["count"], &listed["data"][0]["metrics"]["matched"]), (&json!(1), &json!(0)));
@@ -70,7 +70,7 @@ async fn rule_is_added_counted_changed_and_deleted() {
 async fn many_large_rules_are_listed_completely() {
     let (_node, api) = single_node().await;
     for number in 0..12 {
-        let rule = json!({ "id": format!("r{number}"), "sql": HOT_RULE, "description": "x".repeat(60_000) });
+        let rule = json!({ "id": format!("r{number}"), "sql": HIGH_TEMP_SQL, "description": "x".repeat(60_000) });
         assert_eq!(api.call("POST", "/api/v5/rules", Some(rule)).await.status, 201);
     }
     let meta = &api.get("/api/v5/rules?limit=5&page=2").await.json["meta"];
@@ -85,20 +85,24 @@ async fn rule_test_answers_as_emqx_does() {
         (reply.status, if reply.status == 200 { reply.json } else { json!(reply.code()) })
     };
     let message = |payload: &str| json!({ "event_type": "message_publish", "topic": "t/1", "payload": payload });
-    assert_eq!(test(HOT_RULE, message(r#"{"temp": 31}"#)).await, (200, json!({ "temp": 31 })));
-    assert_eq!(test(HOT_RULE, message(r#"{"temp": 3}"#)).await, (412, json!("NOT_MATCH")));
-    assert_eq!(test(HOT_RULE, message("junk")).await, (400, json!("BAD_REQUEST")));
-    assert_eq!(test(HOT_RULE, json!({ "event_type": "other" })).await.0, 400);
+    assert_eq!(test(HIGH_TEMP_SQL, message(r#"{"temp": 31}"#)).await, (200, json!({ "temp": 31 })));
+    assert_eq!(test(HIGH_TEMP_SQL, message(r#"{"temp": 3}"#)).await, (412, json!("NOT_MATCH")));
+    assert_eq!(test(HIGH_TEMP_SQL, message("junk")).await, (400, json!("BAD_REQUEST")));
+    assert_eq!(test(HIGH_TEMP_SQL, json!({ "event_type": "other" })).await.0, 400);
     let each = "FOREACH payload.all DO item AS n FROM \"t/#\"";
     assert_eq!(test(each, message(r#"{"all": [1]}"#)).await, (200, json!([{ "n": 1 }])));
     let event = json!({ "event_type": "client_connected", "clientid": "pump" });
     assert_eq!(test("SELECT clientid FROM \"$events/client_connected\"", event).await.1, json!({ "clientid": "pump" }));
 
     let (viewer, path) = (api_as(&node, "viewer"), "/api/v5/rule_test?details=true");
-    let failed =
-        viewer.call("POST", path, Some(json!({ "sql": HOT_RULE, "context": message("x"), "on_error": "e" }))).await;
+    let failed = viewer
+        .call("POST", path, Some(json!({ "sql": HIGH_TEMP_SQL, "context": message("x"), "on_error": "e" })))
+        .await;
     assert_eq!((failed.status, &failed.json["outputs"][0]["topic"]), (200, &json!("e")));
-    assert_eq!(viewer.call("POST", path, Some(json!({ "sql": HOT_RULE, "actions": ["http:shop"] }))).await.status, 403);
+    assert_eq!(
+        viewer.call("POST", path, Some(json!({ "sql": HIGH_TEMP_SQL, "actions": ["http:shop"] }))).await.status,
+        403
+    );
     assert_eq!(node.ctl().run(&["audit", "list", "--since", "1h"]).await.ok(), json!([]), "a test changes nothing");
 }
 
@@ -108,9 +112,9 @@ async fn rule_try_has_samples_of_live_traffic() {
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("pump")).await;
     let trial =
         |sql: &str, seconds: u32| api.call("POST", "/api/v5/rule_try", Some(json!({ "sql": sql, "seconds": seconds })));
-    assert_eq!((trial(HOT_RULE, 11).await.status, trial("SELECT", 1).await.status), (400, 400));
+    assert_eq!((trial(HIGH_TEMP_SQL, 11).await.status, trial("SELECT", 1).await.status), (400, 400));
     let tried = eventually(3 * MAX_WAIT, "a trial with samples", async || {
-        let mut trying = std::pin::pin!(trial(HOT_RULE, 1));
+        let mut trying = std::pin::pin!(trial(HIGH_TEMP_SQL, 1));
         loop {
             client.publish("t/1", br#"{"temp": 31}"#, 1).await;
             tokio::select! {
@@ -131,7 +135,7 @@ async fn rejected_publication_is_a_bad_request() {
     let node = Node::start(doors.enable_http(NodeOptions::single("n1"))).await;
     let api = api_as(&node, "administrator");
     assert_eq!(
-        api.call("POST", "/api/v5/rules", Some(json!({ "sql": HOT_RULE, "actions": ["reject"] }))).await.status,
+        api.call("POST", "/api/v5/rules", Some(json!({ "sql": HIGH_TEMP_SQL, "actions": ["reject"] }))).await.status,
         201
     );
     let refused =

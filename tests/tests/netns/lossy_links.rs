@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use tests::netns::{ClusterOptions, assert_serving, with_hosts};
 
-use crate::Run;
+use crate::LoadTestRun;
 
 /// Enough messages for every kind of frame to be lost or delayed.
 const MANY_ACKS: u64 = 1000;
@@ -11,7 +11,7 @@ const MANY_ACKS: u64 = 1000;
 #[ignore = "long: tests/nightly runs it"]
 fn packet_loss_loses_no_messages() {
     with_hosts(3, async |network| {
-        let run = Run::start_cluster(network, ClusterOptions::default(), "loss of 5 %").await;
+        let run = LoadTestRun::start_cluster(network, ClusterOptions::default(), "loss of 5 %").await;
         run.cluster.network.set_loss(5);
         run.world.wait_for_acks(MANY_ACKS).await;
         assert_serving(&run.cluster, &[0, 1, 2]).await;
@@ -25,7 +25,7 @@ fn packet_loss_loses_no_messages() {
 fn high_latency_keeps_guarantees() {
     with_hosts(3, async |network| {
         let making = ClusterOptions { delay: Some(Duration::from_millis(100)), ..ClusterOptions::default() };
-        let run = Run::start_cluster(network, making, "100 ms each way").await;
+        let run = LoadTestRun::start_cluster(network, making, "100 ms each way").await;
         run.world.wait_for_acks(MANY_ACKS).await;
         assert_serving(&run.cluster, &[0, 1, 2]).await;
         run.end().await;
@@ -37,7 +37,7 @@ fn high_latency_keeps_guarantees() {
 fn latency_with_loss_keeps_guarantees() {
     with_hosts(3, async |network| {
         let making = ClusterOptions { delay: Some(Duration::from_millis(100)), ..ClusterOptions::default() };
-        let run = Run::start_cluster(network, making, "100 ms each way and loss of 5 %").await;
+        let run = LoadTestRun::start_cluster(network, making, "100 ms each way and loss of 5 %").await;
         run.cluster.network.set_loss(5);
         run.world.wait_for_acks(MANY_ACKS).await;
         run.cluster.heal(&run.world).await;

@@ -6,21 +6,21 @@ mod lossy_links;
 mod nodes;
 mod partitions;
 
-use tests::load::{Load, World};
+use tests::load::{Load, LoadContext};
 use tests::load_checker::Checker;
 use tests::netns::{ClusterOptions, Incarnations, NetnsCluster, assert_converged, assert_same_retained};
 use tests::seed::Rng;
 
-pub(crate) struct Run {
+pub(crate) struct LoadTestRun {
     pub(crate) cluster: NetnsCluster,
-    pub(crate) world: World,
+    pub(crate) world: LoadContext,
     load: Load,
     initial: Incarnations,
 }
 
 pub(crate) const ACKS_PER_PHASE: u64 = 150;
 
-impl Run {
+impl LoadTestRun {
     pub(crate) async fn begin(cluster: NetnsCluster, name: &str) -> Self {
         let mut chance = Rng::from_env(name);
         let world = cluster.world();

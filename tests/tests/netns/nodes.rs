@@ -4,13 +4,13 @@ use tests::cluster::wait_for_states;
 use tests::netns::{ClusterOptions, NetnsCluster, assert_converged, assert_serving, pairs_with, with_hosts};
 use tests::seed::Rng;
 
-use crate::{ACKS_PER_PHASE, Run};
+use crate::{ACKS_PER_PHASE, LoadTestRun};
 
 #[test]
 #[ignore = "long: tests/nightly runs it"]
 fn paused_node_resumes_after_detection() {
     with_hosts(3, async |network| {
-        let run = Run::start_cluster(network, ClusterOptions::default(), "stop and continue").await;
+        let run = LoadTestRun::start_cluster(network, ClusterOptions::default(), "stop and continue").await;
         run.world.record_partition(&pairs_with(1, 3));
         run.cluster.nodes[1].pause();
         for other in [0, 2] {
@@ -29,7 +29,7 @@ fn paused_node_resumes_after_detection() {
 #[ignore = "long: tests/nightly runs it"]
 fn slow_node_keeps_guarantees() {
     with_hosts(3, async |network| {
-        let run = Run::start_cluster(network, ClusterOptions::default(), "slow node").await;
+        let run = LoadTestRun::start_cluster(network, ClusterOptions::default(), "slow node").await;
         for _ in 0..30 {
             run.cluster.nodes[2].pause();
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -49,7 +49,7 @@ fn on_disk() -> ClusterOptions {
 #[ignore = "long: tests/nightly runs it"]
 fn killed_node_keeps_acked_messages() {
     with_hosts(3, async |network| {
-        let mut run = Run::start_cluster(network, on_disk(), "kill -9 and restart").await;
+        let mut run = LoadTestRun::start_cluster(network, on_disk(), "kill -9 and restart").await;
         run.world.record_partition(&pairs_with(2, 3));
         run.world.kill(2, &mut run.cluster.nodes[2]);
         for other in [0, 1] {
@@ -68,7 +68,7 @@ fn killed_node_keeps_acked_messages() {
 #[ignore = "long: tests/nightly runs it"]
 fn full_restart_in_other_order_keeps_data() {
     with_hosts(3, async |network| {
-        let mut run = Run::start_cluster(network, on_disk(), "full restart").await;
+        let mut run = LoadTestRun::start_cluster(network, on_disk(), "full restart").await;
         run.world.record_partition(&[(0, 1), (0, 2), (1, 2)]);
         let mut order = [0, 1, 2];
         for number in order {

@@ -5,9 +5,9 @@ use tests::packet::Connect;
 use tests::raw::Raw;
 use tests::wait::{MAX_WAIT, eventually};
 
-use crate::{ACKS_PER_PHASE, Run};
+use crate::{ACKS_PER_PHASE, LoadTestRun};
 
-async fn wait_for_alarms(run: &Run, pairs: &[(usize, usize)]) {
+async fn wait_for_alarms(run: &LoadTestRun, pairs: &[(usize, usize)]) {
     for (one, other) in pairs.iter().flat_map(|(one, other)| [(*one, *other), (*other, *one)]) {
         let (node, subject) = (&run.cluster.nodes[one], format!("n{}", other + 1));
         eventually(MAX_WAIT, &format!("{} says that {subject} is not reached", node.name()), async || {
@@ -30,11 +30,11 @@ async fn wait_for_alarms(run: &Run, pairs: &[(usize, usize)]) {
 /// Separates groups of nodes twice. Each group still serves its clients.
 fn partition(hosts: usize, sides: &'static [&'static [usize]], name: &'static str) {
     with_hosts(hosts, async move |network| {
-        let run = Run::start_cluster(network, ClusterOptions::default(), name).await;
+        let run = LoadTestRun::start_cluster(network, ClusterOptions::default(), name).await;
         let pairs = pairs_between(sides);
         for round in 0..2 {
             let mut early = Raw::connect(run.cluster.nodes[sides[0][0]].mqtt(), &Connect::v5("both")).await;
-            run.cluster.cut(&run.world, &pairs).await;
+            run.cluster.partition(&run.world, &pairs).await;
             wait_for_alarms(&run, &pairs).await;
             for side in sides {
                 assert_serving(&run.cluster, side).await;
@@ -54,7 +54,7 @@ fn partition(hosts: usize, sides: &'static [&'static [usize]], name: &'static st
 }
 
 /// Retains a topic that every group writes, and one that the first group writes and the last deletes.
-async fn retain(run: &Run, sides: &[&[usize]], round: u8) {
+async fn retain(run: &LoadTestRun, sides: &[&[usize]], round: u8) {
     for (at, side) in sides.iter().enumerate() {
         let name = format!("writer-{at}");
         let mut writer = Raw::connect(run.cluster.nodes[side[0]].mqtt(), &Connect::v5(&name)).await;
@@ -92,8 +92,8 @@ fn five_node_partition_heals_twice() {
 #[ignore = "long: tests/nightly runs it"]
 fn partial_partition_keeps_clients_served() {
     with_hosts(3, async |network| {
-        let run = Run::start_cluster(network, ClusterOptions::default(), "cut of one link of three").await;
-        run.cluster.cut(&run.world, &[(0, 2)]).await;
+        let run = LoadTestRun::start_cluster(network, ClusterOptions::default(), "cut of one link of three").await;
+        run.cluster.partition(&run.world, &[(0, 2)]).await;
         wait_for_alarms(&run, &[(0, 2)]).await;
         assert_serving(&run.cluster, &[0, 1]).await;
         assert_serving(&run.cluster, &[1, 2]).await;
@@ -108,7 +108,7 @@ fn partial_partition_keeps_clients_served() {
 #[ignore = "long: tests/nightly runs it"]
 fn one_way_link_keeps_clients_served() {
     with_hosts(3, async |network| {
-        let run = Run::start_cluster(network, ClusterOptions::default(), "one way cut").await;
+        let run = LoadTestRun::start_cluster(network, ClusterOptions::default(), "one way cut").await;
         run.world.record_partition(&[(0, 2)]);
         run.cluster.network.block(&[(0, 2)]);
         run.cluster.wait_until_down(&[(0, 2)]).await;
@@ -152,7 +152,7 @@ fn isolated_node_refuses_messages_and_its_sessions_fail_over() {
         })
         .await;
         let world = cluster.world();
-        cluster.cut(&world, &pairs_with(0, 3)).await;
+        cluster.partition(&world, &pairs_with(0, 3)).await;
         for (node, text, code) in [(1, "new side", 0), (0, "former side", 0x83)] {
             let publisher = Raw::connect(cluster.nodes[node].mqtt(), &Connect::v5(text)).await;
             assert_eq!(publisher.timeout(Duration::from_secs(30)).try_publish("t", text.as_bytes()).await, code);

@@ -16,7 +16,7 @@ const DAY: i64 = 86_400;
 async fn stored_times_ignore_clock_changes() {
     for (steps, is_restarted) in [([-DAY, 0], false), ([-DAY, 0], true), ([0, -DAY], true)] {
         let clock = Clock::with_offset(steps[0]);
-        let options = NodeOptions::single("b1").set("persistence.backend", "disk").clock(&clock);
+        let options = NodeOptions::single("b1").set("persistence.backend", "disk").with_clock(&clock);
         let mut node = Node::start(options).await;
         let connect = Connect::v5("away").persistent(); // for an hour
         let mut away = Raw::connect(node.mqtt(), &connect).await;
@@ -46,7 +46,7 @@ async fn stored_times_ignore_clock_changes() {
 #[tokio::test]
 async fn late_clock_at_start_delays_no_expiry() {
     let clock = Clock::with_offset(0);
-    let options = NodeOptions::single("b1").set("persistence.backend", "disk").clock(&clock);
+    let options = NodeOptions::single("b1").set("persistence.backend", "disk").with_clock(&clock);
     let mut node = Node::start(options).await;
     let an_hour = Connect::v5("an hour").persistent();
     let half_an_hour = Connect { properties: property_u32(17, 1800), ..Connect::v5("half an hour").persistent() };
@@ -84,7 +84,7 @@ async fn late_clock_at_start_delays_no_expiry() {
 #[tokio::test]
 async fn uptime_ignores_clock_changes() {
     let clock = Clock::with_offset(-DAY);
-    let node = Node::start(NodeOptions::single("b1").set("sys.interval", "100ms").clock(&clock)).await;
+    let node = Node::start(NodeOptions::single("b1").set("sys.interval", "100ms").with_clock(&clock)).await;
     clock.set(DAY);
     let mut watcher = Raw::connect(node.mqtt(), &Connect::v5("watcher")).await;
     for (topic, most) in [("$SYS/broker/uptime", 60), ("$SYS/brokers/+/uptime", 60_000)] {

@@ -187,7 +187,7 @@ async fn web_socket(address: SocketAddr) -> TcpStream {
     stream
 }
 
-async fn until_closed(stream: &mut TcpStream) -> Vec<u8> {
+async fn read_until_closed(stream: &mut TcpStream) -> Vec<u8> {
     let mut all = Vec::new();
     let _ = within_max_wait("the end of the connection", stream.read_to_end(&mut all)).await; // a reset is an end
     let (mut rest, mut payload) = (&all[..], vec![]);
@@ -216,7 +216,7 @@ async fn wrong_packet_closes_a_websocket() {
         let (head, tail) = case.bytes.split_at(case.bytes.len() / 2);
         let frames = [&connect, head, tail, PINGREQ].map(web_socket_frame).concat();
         let _ = stream.write_all(&frames).await;
-        let came = until_closed(&mut stream).await;
+        let came = read_until_closed(&mut stream).await;
         let (mut at, mut reason) = (0, None);
         while let Some((packet, length)) = read::packet(&came[at..], case.version).expect("packets") {
             match packet {

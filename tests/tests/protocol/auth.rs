@@ -68,7 +68,7 @@ fn options_with_mechanism() -> StartOptions {
 }
 
 fn connect(client_id: &str, name: &str) -> Connect {
-    Connect::v5(client_id).property(packet::authentication(METHOD, name.as_bytes()))
+    Connect::v5(client_id).property(packet::auth_properties(METHOD, name.as_bytes()))
 }
 
 async fn start_auth(node: &InProcessNode, connect: &Connect) -> Raw {
@@ -122,7 +122,7 @@ async fn wrong_auth_exchange_is_refused() {
     client.send(&auth(CONTINUE, METHOD, b"bob?")).await;
     assert_eq!(client.expect_close().await, Some(0x87));
     assert_eq!(client.reason_string.as_deref(), Some("not authorized"));
-    let other = Connect::v5("c").property(packet::authentication("mirror", b"bob"));
+    let other = Connect::v5("c").property(packet::auth_properties("mirror", b"bob"));
     let (mut client, connack) = Raw::try_connect(node.mqtt, &other).await;
     assert_eq!((connack.code, connack.properties.get(0x15)), (0x8c, None), "methods are compared as they are");
     assert_eq!(client.expect_close().await, None);

@@ -13,7 +13,7 @@ async fn node(key: &str, value: &str) -> Node {
 }
 
 #[tokio::test]
-async fn server_without_qos_2_grants_less() {
+async fn max_qos_1_downgrades_subscriptions() {
     let node = node("mqtt.max_qos", "1").await;
     let (mut client, connack) = Raw::connect_with_ack(node.mqtt(), &Connect::v5("c")).await;
     assert_eq!(connack.properties.number(0x24), Some(1), "Maximum QoS");

@@ -3,8 +3,8 @@
 
 use tests::broker::Broker;
 use tests::packet::{
-    Connect, PublishOut, Version, Will, binary, frame, property_byte, property_text, property_u16, property_u32,
-    string, subscribe, user_property, with_length,
+    Connect, PublishOut, Version, Will, binary, frame, length_prefixed, property_byte, property_text, property_u16,
+    property_u32, string, subscribe, user_property,
 };
 use tests::raw::Raw;
 use tests::read::Packet;
@@ -129,7 +129,7 @@ async fn a_disconnect_may_have_a_reason_and_properties() {
     let broker = Broker::start().await;
     let properties = [property_u32(0x11, 0), property_text(0x1f, "bye"), user_property("a", "b")].concat();
     for (what, body) in [
-        ("with properties", [&[0][..], &with_length(&properties)].concat()),
+        ("with properties", [&[0][..], &length_prefixed(&properties)].concat()),
         ("with a reason alone", vec![4]),
         ("with a reason and no properties", vec![0, 0]),
     ] {

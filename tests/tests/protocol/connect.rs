@@ -285,7 +285,7 @@ async fn session_end_sends_a_delayed_will() {
 async fn disconnect_cannot_raise_zero_expiry() {
     let broker = Broker::start().await;
     let mut client = Raw::connect(broker.address(), &Connect::v5(&broker.unique_name("more"))).await;
-    let properties = packet::with_length(&property_u32(0x11, 60));
+    let properties = packet::length_prefixed(&property_u32(0x11, 60));
     client.send(&packet::frame(0xe0, &[&[0][..], &properties].concat())).await;
     assert_eq!(client.expect_close().await, Some(0x82));
 }

@@ -13,7 +13,7 @@ async fn client(node: &Node, name: &str) -> Raw {
 }
 
 async fn puback_code(client: &mut Raw, topic: &str) -> u8 {
-    let id = client.new_id();
+    let id = client.next_packet_id();
     client.send(&PublishOut::new(topic, b"x", 1, id).encode(Version::V5)).await;
     match client.expect().await {
         Packet::Puback(found, code) if found == id => code,

@@ -282,7 +282,7 @@ async fn expired_message_is_not_delivered() {
     sleeper.disconnect().await;
     let mut publisher = Raw::connect(broker.address(), &Connect::v5(&broker.unique_name("publisher"))).await;
     for (payload, expiry) in [(&b"short"[..], 1), (b"long", 100)] {
-        let id = publisher.new_id();
+        let id = publisher.next_packet_id();
         let mut publish = PublishOut::new(&topic, payload, 1, id);
         publish.properties = property_u32(0x02, expiry);
         publisher.publish_packet(publish).await;
@@ -362,7 +362,7 @@ async fn delivery_has_subscription_identifier() {
     let (mut subscriber, mut publisher) = subscriber_and_publisher(&broker, Version::V5).await;
     let topic = broker.unique_name("identified");
     let mut body = 5_u16.to_be_bytes().to_vec();
-    body.extend(packet::with_length(&[0x0b, 0x81, 0x01])); // 129
+    body.extend(packet::length_prefixed(&[0x0b, 0x81, 0x01])); // 129
     body.extend(packet::string(&topic));
     body.push(1);
     subscriber.send(&packet::frame(0x82, &body)).await;

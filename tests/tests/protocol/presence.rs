@@ -16,7 +16,7 @@ async fn watcher(node: &Node, filter: &str) -> Raw {
     watcher
 }
 
-async fn next(watcher: &mut Raw) -> (String, Value) {
+async fn next_event(watcher: &mut Raw) -> (String, Value) {
     let event = watcher.receive().await;
     (event.topic.clone(), serde_json::from_str(event.text()).unwrap())
 }
@@ -38,7 +38,7 @@ async fn events_of_a_client_come_in_order() {
     ];
     let (mut order, mut connected_at) = (String::new(), None::<Value>);
     for (event, more) in events {
-        let (_, came) = next(&mut watcher).await;
+        let (_, came) = next_event(&mut watcher).await;
         let before = std::mem::replace(&mut order, came["order"].as_str().unwrap().to_owned());
         assert!(before < order, "{before} {order}");
         let mut wanted =
@@ -61,7 +61,7 @@ async fn takeover_events_keep_their_order() {
     let _first = Raw::connect(node.mqtt(), &Connect::v5("twin")).await;
     let _second = Raw::connect(node.mqtt(), &Connect::v5("twin")).await;
     for event in ["connected", "disconnected", "connected"] {
-        assert_eq!(next(&mut watcher).await.1["event"], event);
+        assert_eq!(next_event(&mut watcher).await.1["event"], event);
     }
     watcher.expect_silence().await;
 }
@@ -112,10 +112,10 @@ async fn restart_reports_clients_of_killed_node() {
     let mut clients = Vec::new();
     for name in ["back", "gone", "left"] {
         clients.push(Raw::connect(node.mqtt(), &persistent(name)).await);
-        assert_eq!(next(&mut watcher).await.1["client"], name);
+        assert_eq!(next_event(&mut watcher).await.1["client"], name);
     }
     clients.pop().unwrap().disconnect().await;
-    assert_eq!(next(&mut watcher).await.1["event"], "disconnected");
+    assert_eq!(next_event(&mut watcher).await.1["event"], "disconnected");
     clients[0].publish("fence", b"", 1).await; // once it is acknowledged, the store has what came before
     node.kill9();
     node.restart().await;
@@ -123,7 +123,7 @@ async fn restart_reports_clients_of_killed_node() {
     let _back = Raw::connect(node.mqtt(), &persistent("back")).await;
     let mut events = Vec::new();
     while events.last().is_none_or(|event: &Value| event["client"] != "gone") {
-        events.push(next(&mut watcher).await.1);
+        events.push(next_event(&mut watcher).await.1);
     }
     let last = events.pop().unwrap();
     let wanted = json!({

@@ -4,11 +4,11 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
 
-const ALARMS: &str = r#"[{topic="alarm/#",priority=200},{topic="log/+",priority=1}]"#;
+const PRIORITY_RULES: &str = r#"[{topic="alarm/#",priority=200},{topic="log/+",priority=1}]"#;
 
 /// What an offline client receives of six messages, with a queue of four.
 async fn queued_payloads(options: NodeOptions) -> Vec<String> {
-    let options = options.set("queue_priority", ALARMS).set("persistence.queue_depth", "4");
+    let options = options.set("queue_priority", PRIORITY_RULES).set("persistence.queue_depth", "4");
     let node = Node::start(options).await;
     let away = Connect::v5("away").persistent();
     let mut client = Raw::connect(node.mqtt(), &away).await;

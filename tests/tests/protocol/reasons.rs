@@ -38,7 +38,7 @@ async fn error_responses(node: &Node, connect: &Connect) -> Vec<(Packet, Option<
 }
 
 /// The answers without their reason strings.
-fn codes() -> [Packet; 6] {
+fn bare_responses() -> [Packet; 6] {
     [
         Packet::Puback(1, 0x97),
         Packet::Pubrec(2, 0x97),
@@ -53,7 +53,7 @@ fn codes() -> [Packet; 6] {
 async fn errors_have_reason_strings() {
     let node = node().await;
     let (answers, reasons): (Vec<_>, Vec<_>) = error_responses(&node, &Connect::v5("c")).await.into_iter().unzip();
-    assert_eq!(answers, codes());
+    assert_eq!(answers, bare_responses());
     let (quota, unknown) = ("quota exceeded", "packet identifier not found");
     let wildcard = "wildcard subscriptions not supported";
     let reasons: Vec<_> = reasons.iter().map(|reason| reason.as_deref().unwrap_or("nothing")).collect();
@@ -66,7 +66,7 @@ async fn no_problem_information_omits_ack_reasons() {
     let node = node().await;
     let connect = Connect::v5("c").property(property_byte(0x17, 0));
     let (answers, reasons): (Vec<_>, Vec<_>) = error_responses(&node, &connect).await.into_iter().unzip();
-    assert_eq!(answers, codes());
+    assert_eq!(answers, bare_responses());
     assert_eq!(reasons[..5], [const { None }; 5]);
     assert!(reasons[5].is_some(), "DISCONNECT may say why all the same");
 }
@@ -76,7 +76,7 @@ async fn small_packet_limit_omits_reason_strings() {
     let node = node().await;
     let connect = Connect::v5("c").property(property_u32(0x27, 22));
     let (answers, reasons): (Vec<_>, Vec<_>) = error_responses(&node, &connect).await.into_iter().unzip();
-    assert_eq!(answers, codes());
+    assert_eq!(answers, bare_responses());
     assert_eq!(reasons[2..], [const { None }; 4], "their reasons are longer");
 }
 

@@ -94,7 +94,7 @@ async fn replay_follows_the_resumed_subscription() {
     client.abort();
     let mut client = Raw::connect(broker.address(), &reader(10)).await;
     const QOS_0_AND_NO_RETAINED: u8 = 0x20;
-    let id = client.new_id();
+    let id = client.next_packet_id();
     client.send(&packet::subscribe(Version::V5, id, &[("r/#", QOS_0_AND_NO_RETAINED)])).await;
     let mut lowered = 0;
     while received.0.len() < 100 {

@@ -45,7 +45,7 @@ async fn disconnect_may_end_a_session_early() {
     let broker = Broker::start().await;
     let connect = Connect::v5(&broker.unique_name("early")).persistent();
     let mut client = Raw::connect(broker.address(), &connect).await;
-    let properties = packet::with_length(&property_u32(0x11, 0));
+    let properties = packet::length_prefixed(&property_u32(0x11, 0));
     client.send(&packet::frame(0xe0, &[&[0][..], &properties].concat())).await;
     client.expect_close().await;
     let (_, connack) = Raw::connect_with_ack(broker.address(), &connect).await;

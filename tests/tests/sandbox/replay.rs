@@ -20,7 +20,7 @@ async fn replayed_to_new_subscription(qos: u8) -> Vec<String> {
     early.subscribe("t", qos).await;
     let mut publisher = Raw::connect(sandbox.nodes[2].mqtt, &Connect::v5("publisher")).await.timeout(MAX_WAIT * 3);
     let publish = |text: &str, id| PublishOut::new("t", text.as_bytes(), qos, id).encode(Version::V5);
-    sandbox.silence(1, 2);
+    sandbox.block_one_way(1, 2);
     publisher.send(&publish("first", 1)).await;
     assert_eq!(early.receive().await.text(), "first");
     late.subscribe("t", qos).await;

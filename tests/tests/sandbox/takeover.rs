@@ -151,12 +151,12 @@ pub(crate) async fn check_rapid_takeovers(sandbox: &Sandbox) -> Raw {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn chasing_takeovers_in_memory() {
+async fn rapid_takeovers_lose_nothing_in_memory() {
     check_rapid_takeovers(&Sandbox::start_with(3, MEMORY).await).await.expect_silence().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn chasing_takeovers_on_disk() {
+async fn rapid_takeovers_lose_nothing_on_disk() {
     check_rapid_takeovers(&Sandbox::start_with(3, DISK).await).await.expect_silence().await;
 }
 

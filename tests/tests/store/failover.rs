@@ -9,7 +9,7 @@ use store::contract::servers::{Kind, Server};
 use tests::cluster::Cluster;
 use tests::failover::ReplicatedStore;
 use tests::http::get;
-use tests::load::{LOAD_TIMEOUT, Load, World, rounds};
+use tests::load::{LOAD_TIMEOUT, Load, LoadContext, rounds};
 use tests::load_checker::Checker;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
@@ -37,7 +37,7 @@ async fn one_round(mut store: ReplicatedStore, chance: &mut Rng) {
     let options = store.options(NodeOptions::single("n1")).set("health.listen", &health.to_string());
     let options = options.set("persistence.queue_depth", "1000000").set("persistence.queue_bytes", "1000000000");
     let node = Node::start(options.set("node.workers", "2")).await;
-    let world = World::new(&[node.mqtt()]);
+    let world = LoadContext::new(&[node.mqtt()]);
     let load = Load::start(&world, chance).await;
     // Each night, some rounds fail over a second time, to a new replica.
     let more = if rounds(ROUNDS) > ROUNDS { chance.below(2) } else { 0 };
@@ -106,7 +106,7 @@ async fn all_nodes_follow_the_promoted_replica() {
         };
         let cluster = Cluster::start_with(3, options).await;
         let places: Vec<_> = cluster.nodes.iter().map(Node::mqtt).collect();
-        let world = World::new(&places);
+        let world = LoadContext::new(&places);
         let load = Load::start(&world, &mut chance).await;
         world.wait_for_acks(200 + chance.below(400) as u64).await;
         let before = world.elapsed();

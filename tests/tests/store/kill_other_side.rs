@@ -50,19 +50,21 @@ async fn run_device(name: usize, node: SocketAddr, is_over: Arc<AtomicBool>, see
         while !is_over.load(Ordering::Relaxed) && sent - acknowledged < WINDOW {
             seen[name].permits.acquire().await.unwrap().forget();
             let payload = format!("{sent}");
-            packets.extend(PublishOut::new(&topic, payload.as_bytes(), 1, id(sent)).encode(Version::V5));
+            packets.extend(PublishOut::new(&topic, payload.as_bytes(), 1, packet_id(sent)).encode(Version::V5));
             sent += 1;
         }
         client.send(&packets).await;
         if acknowledged < sent {
-            assert!(matches!(client.expect().await, Packet::Puback(number, 0 | 0x10) if number == id(acknowledged)));
+            assert!(
+                matches!(client.expect().await, Packet::Puback(number, 0 | 0x10) if number == packet_id(acknowledged))
+            );
             acknowledged += 1;
         }
     }
     sent
 }
 
-fn id(number: usize) -> u16 {
+fn packet_id(number: usize) -> u16 {
     u16::try_from(number % 60_000).unwrap() + 1
 }
 

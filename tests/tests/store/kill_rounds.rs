@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use tests::load::{LOAD_TIMEOUT, Load, World, rounds};
+use tests::load::{LOAD_TIMEOUT, Load, LoadContext, rounds};
 use tests::load_checker::{Checker, Message};
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, Version};
@@ -23,7 +23,7 @@ async fn run_rounds(backend: Backend) {
     let mut chance = Rng::from_env(&format!("kill a node on {backend:?}"));
     let server = StoreServer::start(backend);
     let mut node = Node::start(node(&server)).await;
-    let world = World::new(&[node.mqtt()]);
+    let world = LoadContext::new(&[node.mqtt()]);
     let load = Load::start(&world, &mut chance).await;
     for round in 0..rounds(ROUNDS) {
         world.wait_for_acks(50 + chance.below(800) as u64).await;
@@ -42,7 +42,7 @@ async fn run_rounds(backend: Backend) {
     check_retained(&world, &node).await;
 }
 
-async fn check_retained(world: &World, node: &Node) {
+async fn check_retained(world: &LoadContext, node: &Node) {
     let mut client = Raw::connect(node.mqtt(), &Connect::new(Version::V5, "late")).await.timeout(LOAD_TIMEOUT);
     let mut last = std::collections::BTreeMap::new();
     world.with_history(|history| {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tests::cluster::{Cluster, metric};
-use tests::load::{LOAD_TIMEOUT, Load, World, rounds};
+use tests::load::{LOAD_TIMEOUT, Load, LoadContext, rounds};
 use tests::load_checker::Checker;
 use tests::node::NodeOptions;
 use tests::seed::Rng;
@@ -39,7 +39,7 @@ async fn run_rounds(backend: Backend) {
     let server = StoreServer::start(backend);
     let mut cluster = Cluster::start_with(NODES, |options| node(&server, options)).await;
     let places: Vec<_> = cluster.nodes.iter().map(tests::node::Node::mqtt).collect();
-    let world = World::new(&places);
+    let world = LoadContext::new(&places);
     let load = Load::start(&world, &mut chance).await;
     if !server.is_shared() {
         wait_for_replicas(&cluster).await;

@@ -1,7 +1,7 @@
 //! The store server is stopped, continued, killed and started under load. Publishers are refused or wait, memory stays
 //! bounded, and the node reports the state. Then it recovers by itself, and no acknowledged message is missing.
 
-use tests::load::{LOAD_TIMEOUT, Load, World};
+use tests::load::{LOAD_TIMEOUT, Load, LoadContext};
 use tests::load_checker::Checker;
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PublishOut, Version};
@@ -80,7 +80,7 @@ async fn check_outages(backend: Backend) {
     let options = options.set("persistence.queue_depth", "1000000").set("persistence.queue_bytes", "1000000000");
     let timeout = format!("persistence.{}.timeout", server.name());
     let node = Node::start(options.set(&timeout, "1s")).await;
-    let world = World::new(&[node.mqtt()]);
+    let world = LoadContext::new(&[node.mqtt()]);
     let load = Load::start(&world, &mut chance).await;
     world.wait_for_acks(500).await;
     let resident = node.rss();

@@ -6,10 +6,10 @@ use clap::Args;
 use files::durations::duration;
 
 use super::steps::wait_for_memory_to_settle;
-use crate::batch::{Batch, BatchResult, ConnectOnly};
+use crate::batch::{BatchResult, ConnectBatch, ConnectOnly};
 use crate::failure::Failure;
-use crate::fleet::Fleet;
-use crate::process::{Broker, raise_fd_limit};
+use crate::fleet::ClientPool;
+use crate::process::{BrokerProcesses, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::target::{Target, TargetArgs};
@@ -66,10 +66,11 @@ fn add_connect_stats(report: Report, visited: &BatchResult) -> Report {
 impl Conn {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         raise_fd_limit(self.connections as usize)?;
-        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, Fleet::new()?, Progress::new());
+        let (broker, mut fleet, mut progress) =
+            (BrokerProcesses::new(&place.pids)?, ClientPool::new()?, Progress::new());
         let (dials, ids, all) = (std::slice::from_ref(&place.any), format!("{}-", place.name), self.connections);
         let visits =
-            Batch { rate: self.rate, window: self.window as usize, ..place.batch(dials, &ids, 0, all as usize) };
+            ConnectBatch { rate: self.rate, window: self.window as usize, ..place.batch(dials, &ids, 0, all as usize) };
         let before = broker.cpu();
         let mut tick = |done| progress.draw("connections", done as u64, all.into());
         let visited = visits.run(&mut fleet, &mut ConnectOnly, &mut tick)?.ensure_complete()?;
@@ -84,7 +85,8 @@ impl Idle {
         /// Connections opened before measuring, so that the broker's one-time allocations do not count.
         const WARM_UP: usize = 100;
         raise_fd_limit(self.connections as usize)?;
-        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, Fleet::new()?, Progress::new());
+        let (broker, mut fleet, mut progress) =
+            (BrokerProcesses::new(&place.pids)?, ClientPool::new()?, Progress::new());
         let dials = std::slice::from_ref(&place.any);
         let memory =
             || broker.memory().ok_or_else(|| Failure::Usage("give --pid to measure the broker's memory".into()));
@@ -121,7 +123,8 @@ impl Storm {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         // The old connections are closed before the new ones open, so the limit need not cover both.
         raise_fd_limit(self.connections as usize)?;
-        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, Fleet::new()?, Progress::new());
+        let (broker, mut fleet, mut progress) =
+            (BrokerProcesses::new(&place.pids)?, ClientPool::new()?, Progress::new());
         let (dials, ids, all) = (std::slice::from_ref(&place.any), format!("{}-", place.name), self.connections);
         let mut tick = |done| progress.draw("connections", done as u64, all.into());
         let visits = place.batch(dials, &ids, 0, all as usize);
@@ -129,7 +132,7 @@ impl Storm {
         fleet.close_all();
         let before = broker.cpu();
         let mut tick = |done| progress.draw("back", done as u64, all.into());
-        let visits = Batch { window: all as usize, retries: true, ..visits };
+        let visits = ConnectBatch { window: all as usize, retries: true, ..visits };
         let visited = visits.run(&mut fleet, &mut ConnectOnly, &mut tick)?;
         let cpu = broker.cpu_since(before);
         let nearly_all = (visited.p99_done_at - visited.from) as f64 / 1e6;

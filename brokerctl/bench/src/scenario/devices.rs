@@ -11,7 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::devices::{DeviceRange, Devices as DeviceSet};
 use crate::dial::SessionMode;
 use crate::failure::Failure;
-use crate::fleet::Fleet;
+use crate::fleet::ClientPool;
 use crate::process::{now, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
@@ -52,7 +52,7 @@ pub struct Devices {
 impl Devices {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         raise_fd_limit(self.devices as usize)?;
-        let (mut fleet, mut progress, is_over) = (Fleet::new()?, Progress::new(), stop_flag()?);
+        let (mut fleet, mut progress, is_over) = (ClientPool::new()?, Progress::new(), stop_flag()?);
         let which = DeviceRange { first: self.first, step: self.step, count: self.devices as usize };
         let keep = if self.persistent { SessionMode::Persistent } else { SessionMode::Clean };
         let mut crowd = DeviceSet::new(place, which, keep, self.window as usize);

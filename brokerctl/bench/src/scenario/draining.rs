@@ -2,7 +2,7 @@
 
 use mqtt::Version;
 
-use crate::batch::{Script, ScriptStatus};
+use crate::batch::{ClientScript, ScriptStatus};
 use crate::template::PayloadStamp;
 use crate::wire::{self, Packet};
 
@@ -27,7 +27,7 @@ impl<'a> QueueDrainScript<'a> {
         Self { version, expected, received, unreleased, delivered: 0, duplicates: 0, out_of_order: 0, lost_sessions: 0 }
     }
 
-    fn next(&self, number: usize) -> ScriptStatus {
+    fn status_of(&self, number: usize) -> ScriptStatus {
         let has_all = self.received[number].len() as u64 >= (self.expected)(number) && self.unreleased[number] == 0;
         if has_all { ScriptStatus::Done } else { ScriptStatus::More }
     }
@@ -46,14 +46,14 @@ impl<'a> QueueDrainScript<'a> {
     }
 }
 
-impl Script for QueueDrainScript<'_> {
+impl ClientScript for QueueDrainScript<'_> {
     fn on_connack(&mut self, number: usize, connack: Packet<'_>, _: &mut Vec<u8>) -> ScriptStatus {
         if self.received.len() <= number {
             self.received.resize(number + 1, vec![]);
             self.unreleased.resize(number + 1, 0);
         }
         self.lost_sessions += u64::from(!connack.has_session());
-        self.next(number)
+        self.status_of(number)
     }
 
     fn on_packet(&mut self, number: usize, packet: Packet<'_>, out: &mut Vec<u8>) -> ScriptStatus {
@@ -69,6 +69,6 @@ impl Script for QueueDrainScript<'_> {
             }
             _ => {}
         }
-        self.next(number)
+        self.status_of(number)
     }
 }

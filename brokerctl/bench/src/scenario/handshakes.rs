@@ -5,11 +5,11 @@ use std::time::Duration;
 use clap::Args;
 use files::durations::duration;
 
-use crate::batch::{Batch, BatchResult, ConnectOnly};
+use crate::batch::{BatchResult, ConnectBatch, ConnectOnly};
 use crate::dial::Dialer;
 use crate::failure::Failure;
-use crate::fleet::Fleet;
-use crate::process::{Broker, now, raise_fd_limit};
+use crate::fleet::ClientPool;
+use crate::process::{BrokerProcesses, now, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::target::{Target, TargetArgs};
@@ -61,12 +61,13 @@ impl PaceArgs {
         &self,
         place: &Target,
         dials: &[Dialer],
-        fleet: &mut Fleet,
+        fleet: &mut ClientPool,
     ) -> Result<(BatchResult, Option<u64>), Failure> {
         raise_fd_limit(self.window as usize)?;
-        let (broker, mut progress, ids) = (Broker::new(&place.pids)?, Progress::new(), format!("{}-", place.name));
+        let (broker, mut progress, ids) =
+            (BrokerProcesses::new(&place.pids)?, Progress::new(), format!("{}-", place.name));
         let nanoseconds = |time: Duration| time.as_nanos() as u64;
-        let visits = Batch {
+        let visits = ConnectBatch {
             disconnects: true,
             window: self.window as usize,
             rate: self.rate,
@@ -74,12 +75,12 @@ impl PaceArgs {
         };
         if self.count.is_none() {
             let until = now() + nanoseconds(self.warm_up);
-            Batch { until, ..visits }.run(fleet, &mut ConnectOnly, &mut |_| {})?.ensure_complete()?;
+            ConnectBatch { until, ..visits }.run(fleet, &mut ConnectOnly, &mut |_| {})?.ensure_complete()?;
         }
         let (start, before) = (now(), broker.cpu());
         let visits = match self.count {
-            Some(count) => Batch { count: count as usize, ..visits },
-            None => Batch { until: start + nanoseconds(self.duration), ..visits },
+            Some(count) => ConnectBatch { count: count as usize, ..visits },
+            None => ConnectBatch { until: start + nanoseconds(self.duration), ..visits },
         };
         let mut tick = |done: usize| match self.count {
             Some(count) => progress.draw("connections", done as u64, count),
@@ -103,7 +104,7 @@ fn report(scenario: &str, window: u32, (visited, cpu): &(BatchResult, Option<u64
 
 impl Churn {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
-        let done = self.pace.run_connect_cycles(place, std::slice::from_ref(&place.any), &mut Fleet::new()?)?;
+        let done = self.pace.run_connect_cycles(place, std::slice::from_ref(&place.any), &mut ClientPool::new()?)?;
         Ok(report("churn", self.pace.window, &done))
     }
 }
@@ -116,7 +117,7 @@ impl Tls {
         // A session ticket is used only once, so each slot in the window has its own TLS configuration.
         let dial = |_| Ok(Dialer { tls: self.place.tls_options(self.resume)?, ..place.any.clone() });
         let dials = (0..self.pace.window).map(dial).collect::<Result<Vec<_>, Failure>>()?;
-        let mut fleet = Fleet::new()?;
+        let mut fleet = ClientPool::new()?;
         let done = self.pace.run_connect_cycles(place, &dials, &mut fleet)?;
         let handshakes = fleet.handshakes();
         Ok(report("tls", self.pace.window, &done)

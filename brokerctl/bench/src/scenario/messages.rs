@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::load::LoadArgs;
 use crate::report::Report;
 use crate::target::{Target, TargetArgs};
-use crate::traffic::{Filter, Filters, Plan, run, summary};
+use crate::traffic::{Filter, FilterLayout, TrafficPlan, run, summary};
 
 /// Publish without subscribers; measure the message rate and PUBACK latency
 #[derive(Args, Clone, Debug)]
@@ -105,8 +105,8 @@ const MAX_FLOWS: u64 = 20_000_000;
 /// Topic numbers have eight digits.
 const MAX_TOPICS: u32 = 99_999_999;
 
-fn run_plan(plan: &Plan, place: &Target) -> Result<Report, Failure> {
-    let is_paired = matches!(plan.filters, Filters::Paired(_));
+fn run_plan(plan: &TrafficPlan, place: &Target) -> Result<Report, Failure> {
+    let is_paired = matches!(plan.filters, FilterLayout::Paired(_));
     if !is_paired && plan.publishers as u64 * plan.subscribers as u64 > MAX_FLOWS {
         return Err(Failure::Usage(format!("publishers times subscribers is over {MAX_FLOWS}: use fewer")));
     }
@@ -115,7 +115,7 @@ fn run_plan(plan: &Plan, place: &Target) -> Result<Report, Failure> {
 
 impl Pub {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
-        let mut plan = self.load.plan("pub", place, (self.publishers, 0, Filters::Paired(Filter::Exact)));
+        let mut plan = self.load.plan("pub", place, (self.publishers, 0, FilterLayout::Paired(Filter::Exact)));
         plan.topics = self.topics.unwrap_or(self.publishers);
         plan.retain = self.retain;
         run_plan(&plan, place)
@@ -128,7 +128,7 @@ impl P2p {
     }
 
     pub(crate) fn run_as(&self, scenario: &'static str, place: &Target) -> Result<Report, Failure> {
-        let mut plan = self.load.plan(scenario, place, (self.pairs, self.pairs, Filters::Paired(self.filter)));
+        let mut plan = self.load.plan(scenario, place, (self.pairs, self.pairs, FilterLayout::Paired(self.filter)));
         plan.topics = self.pairs.saturating_mul(self.topics);
         if plan.topics > MAX_TOPICS {
             return Err(Failure::Usage(format!("pairs times topics is over {MAX_TOPICS}: use fewer")));
@@ -139,18 +139,18 @@ impl P2p {
 
 impl Fanout {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
-        run_plan(&self.load.plan("fanout", place, (self.publishers, self.subscribers, Filters::Each)), place)
+        run_plan(&self.load.plan("fanout", place, (self.publishers, self.subscribers, FilterLayout::Each)), place)
     }
 }
 
 impl Fanin {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
-        run_plan(&self.load.plan("fanin", place, (self.publishers, self.subscribers, Filters::All)), place)
+        run_plan(&self.load.plan("fanin", place, (self.publishers, self.subscribers, FilterLayout::All)), place)
     }
 }
 
 impl Shared {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
-        run_plan(&self.load.plan("shared", place, (self.publishers, self.subscribers, Filters::Shared)), place)
+        run_plan(&self.load.plan("shared", place, (self.publishers, self.subscribers, FilterLayout::Shared)), place)
     }
 }

@@ -6,18 +6,18 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use mqtt::{Qos, Version};
 
-use crate::batch::{Batch, BatchResult, ConnectOnly, Script};
+use crate::batch::{BatchResult, ClientScript, ConnectBatch, ConnectOnly};
 use crate::dial::SessionMode;
 use crate::failure::Failure;
-use crate::fleet::Fleet;
-use crate::process::{Broker, raise_fd_limit};
+use crate::fleet::ClientPool;
+use crate::process::{BrokerProcesses, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::scenario::draining::QueueDrainScript;
 use crate::subscribing::SubscribeScript;
 use crate::target::{Target, TargetArgs};
 use crate::template::topic;
-use crate::traffic::{Filter, Filters, Pace, Plan, StopCondition, run, summary};
+use crate::traffic::{Filter, FilterLayout, Pace, StopCondition, TrafficPlan, run, summary};
 
 /// Queue messages for disconnected clients, then deliver them
 #[derive(Clone, Debug, Subcommand)]
@@ -118,20 +118,24 @@ impl Sessions {
         &self,
         place: &Target,
         keep: SessionMode,
-        errand: &mut dyn Script,
+        errand: &mut dyn ClientScript,
         what: &str,
     ) -> Result<BatchResult, Failure> {
         raise_fd_limit(self.connections as usize)?;
-        let mut fleet = Fleet::new()?;
+        let mut fleet = ClientPool::new()?;
         let (dials, ids) = (std::slice::from_ref(&place.subscribe_at), format!("{}-session-", place.name));
         let (all, mut progress) = (self.sessions as usize, Progress::new());
-        let visits =
-            Batch { keep, disconnects: true, window: self.connections as usize, ..place.batch(dials, &ids, 0, all) };
+        let visits = ConnectBatch {
+            keep,
+            disconnects: true,
+            window: self.connections as usize,
+            ..place.batch(dials, &ids, 0, all)
+        };
         visits.run(&mut fleet, errand, &mut |done| progress.draw(what, done as u64, all as u64))
     }
 
     fn prepare(&self, place: &Target) -> Result<Report, Failure> {
-        let broker = Broker::new(&place.pids)?;
+        let broker = BrokerProcesses::new(&place.pids)?;
         let before = broker.memory();
         let prefix = self.prefix(place);
         let number_of = |session: usize| if self.fan_out { 0 } else { session as u32 };
@@ -164,14 +168,14 @@ impl Sessions {
 impl Fill {
     fn run(&self, place: &Target) -> Result<Report, Failure> {
         let sessions = &self.sessions;
-        let broker = Broker::new(&place.pids)?;
+        let broker = BrokerProcesses::new(&place.pids)?;
         let before = broker.memory();
-        let plan = Plan {
+        let plan = TrafficPlan {
             scenario: "offline fill",
             // One publisher, so that concurrent fan-outs do not disturb the measurement.
             publishers: if sessions.fan_out { 1 } else { self.publishers as usize },
             subscribers: 0,
-            filters: Filters::Paired(Filter::Exact),
+            filters: FilterLayout::Paired(Filter::Exact),
             topics: if sessions.fan_out { 1 } else { sessions.sessions },
             prefix: sessions.prefix(place),
             qos: Qos::from_bits(sessions.qos).unwrap_or_default(),
@@ -199,7 +203,7 @@ impl Fill {
 impl Drain {
     fn run(&self, place: &Target) -> Result<Report, Failure> {
         let sessions = &self.sessions;
-        let broker = Broker::new(&place.pids)?;
+        let broker = BrokerProcesses::new(&place.pids)?;
         let (count, fan_out) = (u64::from(sessions.sessions), sessions.fan_out);
         let messages = self.messages;
         let share =

@@ -3,17 +3,17 @@
 use clap::Args;
 use mqtt::Version;
 
-use crate::batch::{Batch, Script, ScriptStatus};
+use crate::batch::{ClientScript, ConnectBatch, ScriptStatus};
 use crate::dial::SessionMode;
 use crate::failure::Failure;
-use crate::fleet::Fleet;
+use crate::fleet::ClientPool;
 use crate::histogram::Durations;
-use crate::process::{Broker, now, raise_fd_limit};
+use crate::process::{BrokerProcesses, now, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::target::{Target, TargetArgs};
 use crate::template::{PayloadStamp, topic};
-use crate::traffic::{Filter, Filters, Pace, Plan, StopCondition, run, summary};
+use crate::traffic::{Filter, FilterLayout, Pace, StopCondition, TrafficPlan, run, summary};
 use crate::wire::{self, Packet};
 
 /// Publish retained messages, then receive them all at once
@@ -55,7 +55,7 @@ struct ReceiveScript {
     durations: Durations,
 }
 
-impl Script for ReceiveScript {
+impl ClientScript for ReceiveScript {
     fn on_connack(&mut self, number: usize, _: Packet<'_>, out: &mut Vec<u8>) -> ScriptStatus {
         wire::subscribe(out, self.version, 1, std::slice::from_ref(&self.filter), self.qos);
         let had = vec![false; self.messages as usize];
@@ -87,12 +87,12 @@ impl Script for ReceiveScript {
 }
 
 impl Retained {
-    fn plan(&self, place: &Target) -> Plan {
-        Plan {
+    fn plan(&self, place: &Target) -> TrafficPlan {
+        TrafficPlan {
             scenario: "retained",
             publishers: 1,
             subscribers: 0,
-            filters: Filters::Paired(Filter::Exact),
+            filters: FilterLayout::Paired(Filter::Exact),
             topics: self.messages,
             prefix: place.name.clone(),
             qos: mqtt::Qos::from_bits(self.qos).unwrap_or_default(),
@@ -110,7 +110,7 @@ impl Retained {
 
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         raise_fd_limit(self.subscribers as usize)?;
-        let broker = Broker::new(&place.pids)?;
+        let broker = BrokerProcesses::new(&place.pids)?;
         let plan = self.plan(place);
         let report = summary(&plan, &run(&plan, place)?);
         let asked = self.receive(place, &broker, report);
@@ -120,7 +120,7 @@ impl Retained {
         asked
     }
 
-    fn receive(&self, place: &Target, broker: &Broker, report: Report) -> Result<Report, Failure> {
+    fn receive(&self, place: &Target, broker: &BrokerProcesses, report: Report) -> Result<Report, Failure> {
         let (messages, all) = (self.messages, u64::from(self.messages) * u64::from(self.subscribers));
         let mut asking = ReceiveScript {
             version: place.any.version,
@@ -132,10 +132,10 @@ impl Retained {
             duplicates: 0,
             durations: Durations::default(),
         };
-        let (mut fleet, mut progress) = (Fleet::new()?, Progress::new());
+        let (mut fleet, mut progress) = (ClientPool::new()?, Progress::new());
         let (dials, ids) = (std::slice::from_ref(&place.subscribe_at), format!("{}-sub-", place.name));
         let count = self.subscribers as usize;
-        let visits = Batch { disconnects: true, window: count, ..place.batch(dials, &ids, 0, count) };
+        let visits = ConnectBatch { disconnects: true, window: count, ..place.batch(dials, &ids, 0, count) };
         let before = broker.cpu();
         let mut tick = |done| progress.draw("subscribers", done as u64, count as u64);
         let visited = visits.run(&mut fleet, &mut asking, &mut tick)?;
@@ -152,11 +152,11 @@ impl Retained {
 
     /// An empty payload deletes a retained message.
     fn clear(&self, place: &Target) -> Result<(), Failure> {
-        let (mut fleet, ids) = (Fleet::new()?, format!("{}-clear-", place.name));
+        let (mut fleet, ids) = (ClientPool::new()?, format!("{}-clear-", place.name));
         let mut clearing =
             ClearScript { version: place.any.version, prefix: &place.name, next: 0, messages: self.messages };
         let dials = std::slice::from_ref(&place.publish_to);
-        let visits = Batch { disconnects: true, ..place.batch(dials, &ids, 0, 1) };
+        let visits = ConnectBatch { disconnects: true, ..place.batch(dials, &ids, 0, 1) };
         visits.run(&mut fleet, &mut clearing, &mut |_| {})?.ensure_complete().map(drop)
     }
 }
@@ -168,7 +168,7 @@ struct ClearScript<'a> {
     messages: u32,
 }
 
-impl Script for ClearScript<'_> {
+impl ClientScript for ClearScript<'_> {
     fn on_connack(&mut self, _: usize, _: Packet<'_>, out: &mut Vec<u8>) -> ScriptStatus {
         /// Only the last message of a batch asks for an acknowledgement.
         const BATCH_SIZE: u32 = 500;

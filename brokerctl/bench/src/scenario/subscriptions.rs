@@ -6,10 +6,10 @@ use clap::Args;
 use files::durations::duration;
 
 use super::steps::wait_for_memory_to_settle;
-use crate::batch::Batch;
+use crate::batch::ConnectBatch;
 use crate::failure::Failure;
-use crate::fleet::{Event, Fleet};
-use crate::process::{Broker, now, raise_fd_limit};
+use crate::fleet::{ClientPool, Event};
+use crate::process::{BrokerProcesses, now, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::subscribing::SubscribeScript;
@@ -57,12 +57,14 @@ pub struct Sub {
 impl Sub {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         raise_fd_limit(self.connections as usize)?;
-        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, Fleet::new()?, Progress::new());
+        let (broker, mut fleet, mut progress) =
+            (BrokerProcesses::new(&place.pids)?, ClientPool::new()?, Progress::new());
         let (dials, ids) = (std::slice::from_ref(&place.subscribe_at), format!("{}-sub-", place.name));
         let filters = |number: usize, round: usize| self.filters_of(&place.name, number, round);
         let mut errand = SubscribeScript::new(place.any.version, self.qos, 0, &filters);
         let (before, all) = (broker.memory(), u64::from(self.connections));
-        let visits = Batch { window: self.window as usize, ..place.batch(dials, &ids, 0, self.connections as usize) };
+        let visits =
+            ConnectBatch { window: self.window as usize, ..place.batch(dials, &ids, 0, self.connections as usize) };
         let mut tick = |done| progress.draw("subscribers", done as u64, all);
         let visited = visits.run(&mut fleet, &mut errand, &mut tick)?.ensure_complete()?;
         let mut report = Report::new("sub")
@@ -95,7 +97,7 @@ impl Sub {
         Some((from..to).map(|filter| format!("{prefix}/{number}/{filter}{last}")).collect())
     }
 
-    fn listen(&self, fleet: &mut Fleet, time: Duration, report: Report) -> Result<Report, Failure> {
+    fn listen(&self, fleet: &mut ClientPool, time: Duration, report: Report) -> Result<Report, Failure> {
         let (start, mut messages, mut bytes, mut broken) = (now(), 0_u64, 0_u64, 0_u64);
         let version = self.place.version();
         let until = start + time.as_nanos() as u64;

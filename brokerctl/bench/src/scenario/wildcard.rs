@@ -1,10 +1,10 @@
 use clap::Args;
 
 use super::steps::wait_for_memory_to_settle;
-use crate::batch::Batch;
+use crate::batch::ConnectBatch;
 use crate::failure::Failure;
-use crate::fleet::Fleet;
-use crate::process::{Broker, raise_fd_limit};
+use crate::fleet::ClientPool;
+use crate::process::{BrokerProcesses, raise_fd_limit};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::scenario::messages::P2p;
@@ -32,7 +32,8 @@ pub struct Wildcard {
 impl Wildcard {
     pub(crate) fn run(&self, place: &Target) -> Result<Report, Failure> {
         raise_fd_limit((self.holders + 2 * self.p2p.pairs) as usize)?;
-        let (broker, mut fleet, mut progress) = (Broker::new(&place.pids)?, Fleet::new()?, Progress::new());
+        let (broker, mut fleet, mut progress) =
+            (BrokerProcesses::new(&place.pids)?, ClientPool::new()?, Progress::new());
         let (dials, ids) = (std::slice::from_ref(&place.subscribe_at), format!("{}-hold-", place.name));
         let (held, holders) = (self.held as usize, self.holders as usize);
         let filters = |number: usize, round: usize| {
@@ -44,7 +45,7 @@ impl Wildcard {
         };
         let mut errand = SubscribeScript::new(place.any.version, 0, 0, &filters);
         let before = broker.memory();
-        let visits = Batch { window: 50, ..place.batch(dials, &ids, 0, holders) };
+        let visits = ConnectBatch { window: 50, ..place.batch(dials, &ids, 0, holders) };
         let mut tick = |done| progress.draw("holders", done as u64, holders as u64);
         let visited = visits.run(&mut fleet, &mut errand, &mut tick)?.ensure_complete()?;
         wait_for_memory_to_settle(&mut fleet, std::time::Duration::from_secs(1))?;

@@ -1,12 +1,12 @@
 //! Checks deliveries: each message arrives once, in its publisher's order.
 
-use super::plan::{Filters, Plan, ThreadPartition};
+use super::plan::{FilterLayout, ThreadPartition, TrafficPlan};
 use crate::seen::{Arrival, SeenSequences};
 use crate::template::PayloadStamp;
 
 #[derive(Debug)]
 pub(crate) struct Deliveries {
-    filters: Filters,
+    filters: FilterLayout,
     publishers: usize,
     first_publisher: usize,
     /// By subscriber and publisher, or by publisher alone if each message has a single receiver.
@@ -25,13 +25,13 @@ pub(crate) enum Delivery {
 }
 
 impl Deliveries {
-    pub(crate) fn new(plan: &Plan, share: &ThreadPartition) -> Self {
+    pub(crate) fn new(plan: &TrafficPlan, share: &ThreadPartition) -> Self {
         let pairs = share.subscribers * share.publishers;
         let (seen, next) = match plan.filters {
             _ if share.subscribers == 0 => (0, 0),
-            Filters::Paired(_) => (share.publishers, 0),
-            Filters::Each | Filters::All => (pairs, 0),
-            Filters::Shared => (share.publishers, pairs),
+            FilterLayout::Paired(_) => (share.publishers, 0),
+            FilterLayout::Each | FilterLayout::All => (pairs, 0),
+            FilterLayout::Shared => (share.publishers, pairs),
         };
         let (seen, next) = (vec![SeenSequences::default(); seen], vec![0; next]);
         let (publishers, first_publisher) = (share.publishers, share.first_publisher);
@@ -41,15 +41,15 @@ impl Deliveries {
     /// Records a message. Also returns the publisher's index in this partition.
     pub(crate) fn record(&mut self, subscriber: usize, stamp: PayloadStamp) -> (Delivery, usize) {
         let publisher = (stamp.publisher as usize).wrapping_sub(self.first_publisher);
-        let is_paired = matches!(self.filters, Filters::Paired(_));
+        let is_paired = matches!(self.filters, FilterLayout::Paired(_));
         let is_ours = publisher < self.publishers && (!is_paired || publisher == subscriber);
         if !is_ours {
             return (Delivery::Foreign, 0);
         }
         let pair = subscriber * self.publishers + publisher;
         let flow = match self.filters {
-            Filters::Paired(_) | Filters::Shared => publisher,
-            Filters::Each | Filters::All => pair,
+            FilterLayout::Paired(_) | FilterLayout::Shared => publisher,
+            FilterLayout::Each | FilterLayout::All => pair,
         };
         let arrival = self.seen[flow].record(stamp.sequence);
         let delivery = match (arrival, self.next.get_mut(pair)) {

@@ -9,6 +9,6 @@ mod shard;
 mod state;
 mod summary;
 
-pub(crate) use plan::{Filter, Filters, Pace, Plan, StopCondition};
+pub(crate) use plan::{Filter, FilterLayout, Pace, StopCondition, TrafficPlan};
 pub(crate) use run::{pause, run};
 pub(crate) use summary::summary;

@@ -4,7 +4,7 @@ use crate::histogram::Durations;
 
 /// Counts cover all messages, durations only the measured ones.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Outcome {
+pub(crate) struct TrafficStats {
     pub(crate) sent: u64,
     /// Messages with their final acknowledgement: PUBACK or PUBCOMP.
     pub(crate) acknowledged: u64,
@@ -31,7 +31,7 @@ pub(crate) struct Outcome {
     pub(crate) last_event: u64,
 }
 
-impl Outcome {
+impl TrafficStats {
     pub(crate) fn add(&mut self, other: &Self) {
         self.sent += other.sent;
         self.acknowledged += other.acknowledged;

@@ -9,7 +9,7 @@ use crate::dial::{Dialer, SessionMode};
 use crate::template::topic;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Filters {
+pub(crate) enum FilterLayout {
     /// The topics of the publisher with the same number, by this kind of filter.
     Paired(Filter),
     /// All topics, each by its own filter.
@@ -53,11 +53,11 @@ pub(crate) enum StopCondition {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct TrafficPlan {
     pub(crate) scenario: &'static str,
     pub(crate) publishers: usize,
     pub(crate) subscribers: usize,
-    pub(crate) filters: Filters,
+    pub(crate) filters: FilterLayout,
     /// Number of topics. The messages of all publishers go to them in turn.
     pub(crate) topics: u32,
     pub(crate) prefix: String,
@@ -95,19 +95,20 @@ impl Filter {
     }
 }
 
-impl Plan {
+impl TrafficPlan {
     /// Expected deliveries of one message.
     pub(crate) const fn fan_out(&self) -> u64 {
         match (self.subscribers, self.filters) {
             (0, _) => 0,
-            (_, Filters::Paired(_) | Filters::Shared) => 1,
-            (subscribers, Filters::Each | Filters::All) => subscribers as u64,
+            (_, FilterLayout::Paired(_) | FilterLayout::Shared) => 1,
+            (subscribers, FilterLayout::Each | FilterLayout::All) => subscribers as u64,
         }
     }
 
     /// Whether threads can run independent sets of publishers and subscribers.
     pub(crate) fn can_split_across_threads(&self) -> bool {
-        self.subscribers == 0 || (matches!(self.filters, Filters::Paired(_)) && self.subscribers == self.publishers)
+        self.subscribers == 0
+            || (matches!(self.filters, FilterLayout::Paired(_)) && self.subscribers == self.publishers)
     }
 
     /// The send times that are measured, for a run that begins at `start`.
@@ -142,14 +143,14 @@ impl Plan {
         const BATCH_SIZE: usize = 100;
         let all = format!("{}/+", self.prefix);
         match self.filters {
-            Filters::Paired(filter) => {
+            FilterLayout::Paired(filter) => {
                 let own = (subscriber..self.topics as usize).step_by(self.publishers);
                 let own = own.skip(round * BATCH_SIZE).take(BATCH_SIZE);
                 Some(own.map(|number| filter.for_topic(&topic(&self.prefix, number as u32))).collect())
             }
-            Filters::All => (round == 0).then(|| vec![all]),
-            Filters::Shared => (round == 0).then(|| vec![format!("$share/bench/{all}")]),
-            Filters::Each => {
+            FilterLayout::All => (round == 0).then(|| vec![all]),
+            FilterLayout::Shared => (round == 0).then(|| vec![format!("$share/bench/{all}")]),
+            FilterLayout::Each => {
                 let topics = self.topics as usize;
                 let from = (round * BATCH_SIZE).min(topics);
                 let to = (from + BATCH_SIZE).min(topics);

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::outcome::Outcome;
-use super::plan::{Plan, StopCondition, ThreadPartition};
+use super::outcome::TrafficStats;
+use super::plan::{StopCondition, ThreadPartition, TrafficPlan};
 use super::shard::Shard;
-use crate::batch::{Batch, ConnectOnly};
+use crate::batch::{ConnectBatch, ConnectOnly};
 use crate::failure::Failure;
-use crate::fleet::Fleet;
+use crate::fleet::ClientPool;
 use crate::monitor::{Monitor, Sample};
-use crate::process::{Broker, now, raise_fd_limit};
+use crate::process::{BrokerProcesses, now, raise_fd_limit};
 use crate::progress::Progress;
 use crate::subscribing::SubscribeScript;
 use crate::target::Target;
@@ -20,7 +20,7 @@ const SAMPLE_INTERVAL: u64 = 250_000_000;
 
 #[derive(Debug)]
 pub(crate) struct RunResult {
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: TrafficStats,
     pub(crate) start: u64,
     /// Samples at the start and the end of the measurement.
     pub(crate) from: Sample,
@@ -29,10 +29,10 @@ pub(crate) struct RunResult {
     pub(crate) threads: usize,
 }
 
-pub(crate) fn run(plan: &Plan, place: &Target) -> Result<RunResult, Failure> {
+pub(crate) fn run(plan: &TrafficPlan, place: &Target) -> Result<RunResult, Failure> {
     raise_fd_limit(plan.publishers + plan.subscribers)?;
     let threads = if plan.can_split_across_threads() { place.threads.clamp(1, plan.publishers) } else { 1 };
-    let watch = Monitor::new(Broker::new(&place.pids)?, threads);
+    let watch = Monitor::new(BrokerProcesses::new(&place.pids)?, threads);
     let work = |index: usize| {
         let done = run_thread(plan, place, plan.partition(index, threads), &watch);
         watch.finish();
@@ -42,7 +42,7 @@ pub(crate) fn run(plan: &Plan, place: &Target) -> Result<RunResult, Failure> {
     std::thread::scope(|scope| {
         let handles: Vec<_> = (0..threads).map(|index| scope.spawn(move || work(index))).collect();
         let seen = collect_samples(plan, &watch, threads);
-        let mut outcome = Outcome::default();
+        let mut outcome = TrafficStats::default();
         for handle in handles {
             let done = handle.join().map_err(|_| Failure::Failed("a thread of the load failed".into()))?;
             outcome.add(&done?);
@@ -52,13 +52,18 @@ pub(crate) fn run(plan: &Plan, place: &Target) -> Result<RunResult, Failure> {
     })
 }
 
-fn run_thread(plan: &Plan, place: &Target, share: ThreadPartition, monitor: &Monitor) -> Result<Outcome, Failure> {
-    let attached = Fleet::new()
+fn run_thread(
+    plan: &TrafficPlan,
+    place: &Target,
+    share: ThreadPartition,
+    monitor: &Monitor,
+) -> Result<TrafficStats, Failure> {
+    let attached = ClientPool::new()
         .and_then(|mut fleet| connect_all(plan, place, share, monitor, &mut fleet).map(|limits| (fleet, limits)));
     let start = monitor.wait_for_start(attached.is_ok());
     let (mut fleet, limits) = attached?;
     let Some(start) = start else {
-        return Ok(Outcome::default()); // the failed thread reports the reason
+        return Ok(TrafficStats::default()); // the failed thread reports the reason
     };
     let shard = Shard { plan, share, timeout: place.timeout, monitor };
     shard.run(&mut fleet, &limits, start)
@@ -66,11 +71,11 @@ fn run_thread(plan: &Plan, place: &Target, share: ThreadPartition, monitor: &Mon
 
 /// Connects subscribers, then publishers. Returns the Receive Maximum for each publisher.
 fn connect_all(
-    plan: &Plan,
+    plan: &TrafficPlan,
     place: &Target,
     share: ThreadPartition,
     watch: &Monitor,
-    fleet: &mut Fleet,
+    fleet: &mut ClientPool,
 ) -> Result<Vec<u16>, Failure> {
     let filters = |number, round| plan.filters_of(number, round);
     // Each batch counts from 0.
@@ -85,7 +90,7 @@ fn connect_all(
     let mut errand = SubscribeScript::new(plan.version, plan.qos as u8, first, &filters);
     let dials = std::slice::from_ref(&plan.subscribe_at);
     let ids = format!("{}-sub-", place.name);
-    let visits = Batch { keep: plan.keep, ..place.batch(dials, &ids, first, share.subscribers) };
+    let visits = ConnectBatch { keep: plan.keep, ..place.batch(dials, &ids, first, share.subscribers) };
     visits.run(fleet, &mut errand, &mut new_tick())?.ensure_complete()?;
     if errand.refused > 0 {
         return Err(Failure::Unauthorised(format!("{} filters were refused in SUBACK", errand.refused)));
@@ -93,14 +98,15 @@ fn connect_all(
     let dials = std::slice::from_ref(&plan.publish_to);
     let ids = format!("{}-pub-", place.name);
     let visits = place.batch(dials, &ids, share.first_publisher, share.publishers);
-    let visited =
-        Batch { base: share.subscribers, ..visits }.run(fleet, &mut ConnectOnly, &mut new_tick())?.ensure_complete()?;
+    let visited = ConnectBatch { base: share.subscribers, ..visits }
+        .run(fleet, &mut ConnectOnly, &mut new_tick())?
+        .ensure_complete()?;
     Ok(visited.receive_max)
 }
 
 type Samples = (u64, Sample, Sample, Vec<Sample>);
 
-fn collect_samples(plan: &Plan, watch: &Monitor, threads: usize) -> Option<Samples> {
+fn collect_samples(plan: &TrafficPlan, watch: &Monitor, threads: usize) -> Option<Samples> {
     let mut progress = Progress::new();
     let (mut from, mut to, mut series) = (None, None, Vec::<Sample>::new());
     while watch.finished() < threads {

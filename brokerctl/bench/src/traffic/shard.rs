@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use mqtt::Qos;
 
-use super::outcome::Outcome;
-use super::plan::{Pace, Plan, StopCondition, ThreadPartition};
+use super::outcome::TrafficStats;
+use super::plan::{Pace, StopCondition, ThreadPartition, TrafficPlan};
 use super::publisher::Publisher;
 use super::state::Traffic;
 use crate::failure::Failure;
-use crate::fleet::Fleet;
+use crate::fleet::ClientPool;
 use crate::monitor::Monitor;
 use crate::process::now;
 use crate::template::{PayloadStamp, PublishTemplate};
@@ -20,7 +20,7 @@ const MAX_UNWRITTEN: usize = 1024 * 1024;
 const LINGER: u64 = 100_000_000;
 
 pub(crate) struct Shard<'a> {
-    pub(crate) plan: &'a Plan,
+    pub(crate) plan: &'a TrafficPlan,
     pub(crate) share: ThreadPartition,
     pub(crate) timeout: Duration,
     pub(crate) monitor: &'a Monitor,
@@ -28,7 +28,7 @@ pub(crate) struct Shard<'a> {
 
 impl Shard<'_> {
     /// Sends and receives, then waits for messages in flight.
-    pub(crate) fn run(&self, fleet: &mut Fleet, limits: &[u16], start: u64) -> Result<Outcome, Failure> {
+    pub(crate) fn run(&self, fleet: &mut ClientPool, limits: &[u16], start: u64) -> Result<TrafficStats, Failure> {
         let plan = self.plan;
         let mut traffic = Traffic::new(plan, self.share, limits, start);
         let mut template = PublishTemplate::new(plan.version, &plan.prefix, plan.qos, plan.retain, plan.size);
@@ -39,7 +39,8 @@ impl Shard<'_> {
             let wait = self.send(fleet, &mut traffic, &mut template, time);
             let is_sending = time < traffic.measured.end && !self.is_all_sent(&traffic);
             let quiet = time.saturating_sub(heard);
-            let patience = if !is_sending && traffic.is_settled() { LINGER } else { self.timeout.as_nanos() as u64 };
+            let patience =
+                if !is_sending && traffic.is_all_delivered() { LINGER } else { self.timeout.as_nanos() as u64 };
             if quiet > patience && (!is_sending || matches!(self.plan.until, StopCondition::Count(_))) {
                 break;
             }
@@ -47,7 +48,7 @@ impl Shard<'_> {
             let wait = if is_sending { wait.min(50_000_000) } else { 10_000_000 };
             fleet.turn(Duration::from_nanos(wait), &mut |key, event, out| traffic.handle_event(key, event, out))?;
             let answers = traffic.outcome.delivered + traffic.outcome.acknowledged + traffic.outcome.duplicates;
-            if answers != count || (is_sending && traffic.is_settled()) {
+            if answers != count || (is_sending && traffic.is_all_delivered()) {
                 (heard, count) = (time, answers);
             }
             told = self.report_progress(&traffic, told);
@@ -58,7 +59,7 @@ impl Shard<'_> {
         Ok(traffic.finish())
     }
 
-    fn is_disconnected(&self, traffic: &Traffic, fleet: &Fleet) -> bool {
+    fn is_disconnected(&self, traffic: &Traffic, fleet: &ClientPool) -> bool {
         fleet.open_count() == 0 || traffic.outcome.broken as usize >= self.share.publishers + self.share.subscribers
     }
 
@@ -79,7 +80,7 @@ impl Shard<'_> {
     }
 
     /// Sends due messages. Returns the nanoseconds until the next one is due.
-    fn send(&self, fleet: &mut Fleet, traffic: &mut Traffic, template: &mut PublishTemplate, time: u64) -> u64 {
+    fn send(&self, fleet: &mut ClientPool, traffic: &mut Traffic, template: &mut PublishTemplate, time: u64) -> u64 {
         let end = traffic.measured.end;
         if time >= end && std::mem::replace(&mut traffic.is_over, true) {
             return u64::MAX;
@@ -130,7 +131,7 @@ impl Shard<'_> {
 
     fn send_batch(
         &self,
-        fleet: &mut Fleet,
+        fleet: &mut ClientPool,
         traffic: &mut Traffic,
         template: &mut PublishTemplate,
         index: usize,

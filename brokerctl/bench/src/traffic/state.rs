@@ -5,8 +5,8 @@ use std::ops::Range;
 use mqtt::Qos;
 
 use super::deliveries::{Deliveries, Delivery};
-use super::outcome::Outcome;
-use super::plan::{Pace, Plan, ThreadPartition};
+use super::outcome::TrafficStats;
+use super::plan::{Pace, ThreadPartition, TrafficPlan};
 use super::publisher::Publisher;
 use crate::fleet::Event;
 use crate::process::now;
@@ -28,7 +28,7 @@ pub(super) struct Traffic {
     pub(super) due: u64,
     pub(super) total: u64,
     pub(super) is_over: bool,
-    pub(super) outcome: Outcome,
+    pub(super) outcome: TrafficStats,
     /// Publishers that may be able to send.
     pub(super) scheduled: Vec<usize>,
     /// The connection whose packets are being handled, and the time, read once for all of them.
@@ -37,7 +37,7 @@ pub(super) struct Traffic {
 
 impl Traffic {
     /// `limits` holds the Receive Maximum for each publisher.
-    pub(super) fn new(plan: &Plan, share: ThreadPartition, limits: &[u16], start: u64) -> Self {
+    pub(super) fn new(plan: &TrafficPlan, share: ThreadPartition, limits: &[u16], start: u64) -> Self {
         let mut publishers: Vec<_> = limits.iter().map(|limit| Publisher::new(*limit)).collect();
         let mut total = 0_u64;
         for (index, publisher) in publishers.iter_mut().enumerate() {
@@ -57,7 +57,7 @@ impl Traffic {
             due: 0,
             total,
             is_over: false,
-            outcome: Outcome::default(),
+            outcome: TrafficStats::default(),
             scheduled: vec![],
             clock: (usize::MAX, 0),
         };
@@ -73,7 +73,7 @@ impl Traffic {
         }
     }
 
-    fn time(&mut self, key: usize) -> u64 {
+    fn cached_now(&mut self, key: usize) -> u64 {
         if self.clock.0 != key {
             self.clock = (key, now());
         }
@@ -102,7 +102,7 @@ impl Traffic {
             4 | 5 | 7 => {}
             _ => return,
         }
-        let (index, time) = (key - self.subscribers, self.time(key));
+        let (index, time) = (key - self.subscribers, self.cached_now(key));
         let Some(publisher) = self.publishers.get_mut(index) else { return };
         let Some(intended) = publisher.acknowledge(id) else { return };
         self.outcome.acknowledged += 1;
@@ -123,7 +123,7 @@ impl Traffic {
         }
         let Some(publish) = packet.publish(self.version).filter(|_| packet.kind() == 3) else { return };
         publish.acknowledge(out);
-        let time = self.time(key);
+        let time = self.cached_now(key);
         let Some(stamp) = PayloadStamp::read(publish.payload) else {
             self.outcome.foreign += 1;
             return;
@@ -145,14 +145,14 @@ impl Traffic {
         }
     }
 
-    pub(super) fn is_settled(&self) -> bool {
+    pub(super) fn is_all_delivered(&self) -> bool {
         let outcome = &self.outcome;
         let is_answered = self.qos == Qos::AtMostOnce || outcome.acknowledged == outcome.sent;
         is_answered && outcome.delivered >= (outcome.sent - outcome.refused) * self.fan_out
     }
 
     /// Counts missing messages as lost.
-    pub(super) fn finish(mut self) -> Outcome {
+    pub(super) fn finish(mut self) -> TrafficStats {
         let outcome = &mut self.outcome;
         outcome.unsent = self.due.saturating_sub(outcome.sent);
         if self.qos != Qos::AtMostOnce {

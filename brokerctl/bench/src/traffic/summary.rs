@@ -1,13 +1,13 @@
 use mqtt::{Qos, Version};
 
-use super::plan::{Pace, Plan, StopCondition};
+use super::plan::{Pace, StopCondition, TrafficPlan};
 use super::run::RunResult;
 use crate::report::Report;
 
 /// Above this share of its threads' time, the load generator is the bottleneck.
 const BUSY_THRESHOLD: f64 = 0.9;
 
-pub(crate) fn summary(plan: &Plan, ran: &RunResult) -> Report {
+pub(crate) fn summary(plan: &TrafficPlan, ran: &RunResult) -> Report {
     let report = settings(plan).with("threads", ran.threads);
     let report = add_rates(report, plan, ran);
     let report = add_faults(report, plan, ran);
@@ -19,7 +19,7 @@ pub(crate) fn summary(plan: &Plan, ran: &RunResult) -> Report {
     add_costs(report, plan, ran)
 }
 
-fn settings(plan: &Plan) -> Report {
+fn settings(plan: &TrafficPlan) -> Report {
     let report = Report::new(plan.scenario)
         .with("mqtt", if plan.version == Version::V5 { "5" } else { "3.1.1" })
         .with("qos", plan.qos as u8)
@@ -32,14 +32,14 @@ fn settings(plan: &Plan) -> Report {
     }
 }
 
-fn elapsed(plan: &Plan, ran: &RunResult) -> u64 {
+fn elapsed(plan: &TrafficPlan, ran: &RunResult) -> u64 {
     match plan.until {
         StopCondition::Count(_) => ran.outcome.last_event.saturating_sub(ran.start),
         StopCondition::Time { .. } => ran.to.time - ran.from.time,
     }
 }
 
-fn add_rates(report: Report, plan: &Plan, ran: &RunResult) -> Report {
+fn add_rates(report: Report, plan: &TrafficPlan, ran: &RunResult) -> Report {
     let (sent, done) = (ran.to.sent - ran.from.sent, ran.to.done - ran.from.done);
     let elapsed = elapsed(plan, ran);
     let mut report = report.with_float("seconds", elapsed as f64 / 1e9).with("sent", ran.outcome.sent);
@@ -54,7 +54,7 @@ fn add_rates(report: Report, plan: &Plan, ran: &RunResult) -> Report {
 }
 
 /// Adds the counts that must be 0. The QoS decides which counts these are.
-fn add_faults(report: Report, plan: &Plan, ran: &RunResult) -> Report {
+fn add_faults(report: Report, plan: &TrafficPlan, ran: &RunResult) -> Report {
     let outcome = &ran.outcome;
     let is_promised = plan.qos != Qos::AtMostOnce;
     report
@@ -68,7 +68,7 @@ fn add_faults(report: Report, plan: &Plan, ran: &RunResult) -> Report {
         .with("unsent", outcome.unsent)
 }
 
-fn add_costs(report: Report, plan: &Plan, ran: &RunResult) -> Report {
+fn add_costs(report: Report, plan: &TrafficPlan, ran: &RunResult) -> Report {
     let looked = (ran.to.time - ran.from.time).max(1) as f64;
     let done = if plan.fan_out() > 0 || plan.qos != Qos::AtMostOnce {
         ran.to.done - ran.from.done

@@ -14,7 +14,7 @@ use crate::command::{identities, names};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::rules;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 
 /// Table labels for the rules of client ids, of user names, and for those that apply to all clients.
@@ -97,7 +97,7 @@ struct RulesJson<'a> {
 }
 
 impl Rules {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let (kind, name, file, TenantArg { tenant }) = match self {
             Self::Client { id, file } => (CLIENT, id, file, TenantArg::default()),
             Self::User { name, file, whose } => (USER, name, file, whose),
@@ -134,7 +134,7 @@ fn document<'a>(of: &'a str, row: &'a Identity) -> RulesJson<'a> {
     RulesJson { of, client_id: name(CLIENT), user: name(USER), rules: rules_of(row) }
 }
 
-async fn show(session: &mut Session<'_>, kind: &str, name: String, tenant: String) -> Result<(), Failure> {
+async fn show(session: &mut CommandContext<'_>, kind: &str, name: String, tenant: String) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let found = identities::find(&mut api, kind, &tenant, &name).await?;
     let row = found.unwrap_or_else(|| Identity { name, ..Identity::default() });
@@ -150,7 +150,7 @@ async fn show(session: &mut Session<'_>, kind: &str, name: String, tenant: Strin
     Ok(())
 }
 
-async fn list(session: &mut Session<'_>, tenant: &str) -> Result<(), Failure> {
+async fn list(session: &mut CommandContext<'_>, tenant: &str) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let mut rows = Vec::new();
     let kinds = if tenant.is_empty() { &[CLIENT, USER, ALL][..] } else { &[USER] };

@@ -10,8 +10,8 @@ use serde::ser::{Serialize, Serializer};
 
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::output::{json, pairs};
-use crate::session::Session;
+use crate::output::{json, print_key_values};
+use crate::session::CommandContext;
 use crate::text::escaped;
 use crate::{csv, table};
 
@@ -57,7 +57,7 @@ impl Serialize for Fields<'_> {
 }
 
 /// Prints one message with its payload.
-pub(super) fn show(session: &mut Session<'_>, node: &str, row: &RejectedMessage) -> Result<(), Failure> {
+pub(super) fn show(session: &mut CommandContext<'_>, node: &str, row: &RejectedMessage) -> Result<(), Failure> {
     let mut fields = Fields::new(node, row);
     fields.0.push(("truncated", (row.size > row.payload.len() as u64).into()));
     fields.0.push(match std::str::from_utf8(&row.payload) {
@@ -66,7 +66,9 @@ pub(super) fn show(session: &mut Session<'_>, node: &str, row: &RejectedMessage)
     });
     match session.global.output {
         Format::Json => json(session.out, &fields),
-        Format::Table => pairs(session.out, fields.0.iter().map(|(name, value)| (*name, value.text().into_owned()))),
+        Format::Table => {
+            print_key_values(session.out, fields.0.iter().map(|(name, value)| (*name, value.text().into_owned())))
+        }
     }
 }
 
@@ -83,7 +85,7 @@ enum Output<'a> {
 }
 
 impl<'a> Printer<'a> {
-    pub(super) fn new(session: &'a mut Session<'_>) -> Result<Self, Failure> {
+    pub(super) fn new(session: &'a mut CommandContext<'_>) -> Result<Self, Failure> {
         let output = if session.global.csv {
             if !session.global.no_headers {
                 let empty = RejectedMessage::default();

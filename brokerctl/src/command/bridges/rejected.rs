@@ -7,11 +7,11 @@ use proto::admin::rejected_order::What;
 use proto::admin::{RejectedMessages, RejectedOrder};
 
 use super::message::{self, Printer};
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::args::topic_filter;
 use crate::failure::Failure;
 use crate::lists;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 
 /// List, show, retry or drop the messages in a bridge's dead-letter queue
@@ -109,7 +109,7 @@ fn parse_uuid(text: &str) -> Result<String, &'static str> {
 }
 
 impl Rejected {
-    pub(super) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(super) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let name = self.name;
         match self.action.unwrap_or(Action::List { topic: None }) {
             Action::List { topic } => {
@@ -137,8 +137,9 @@ impl Rejected {
 }
 
 /// Returns the answer of each node that runs the bridge. During a failover, there may be two.
-async fn ask(api: &mut Api, order: &RejectedOrder) -> Result<Vec<(String, RejectedMessages)>, Failure> {
-    let mut gathered = api.ask_again(Scope::Cluster, Question::BridgeRejected(order.clone())).await?;
+async fn fetch_pages(api: &mut Api, order: &RejectedOrder) -> Result<Vec<(String, RejectedMessages)>, Failure> {
+    let mut gathered =
+        api.ask_all_with_new_timeout(QueryScope::Cluster, Question::BridgeRejected(order.clone())).await?;
     let mut found = Vec::new();
     for (node, answer) in std::mem::take(&mut gathered.answers) {
         found.extend(page_from_answer(answer, &order.name)?.map(|page| (node, page)));
@@ -156,9 +157,9 @@ fn page_from_answer(answer: Answer, name: &str) -> Result<Option<RejectedMessage
     }
 }
 
-async fn list(session: &mut Session<'_>, order: RejectedOrder) -> Result<(), Failure> {
+async fn list(session: &mut CommandContext<'_>, order: RejectedOrder) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
-    let first_pages = ask(&mut api, &order).await?;
+    let first_pages = fetch_pages(&mut api, &order).await?;
     let limit = lists::limit(session);
     let mut printer = Printer::new(session)?;
     let listed = print_pages(&mut api, &order, first_pages, limit, &mut printer).await;
@@ -206,15 +207,15 @@ async fn print_pages(
     Ok(StopReason::EndOfQueue)
 }
 
-async fn show(session: &mut Session<'_>, order: RejectedOrder) -> Result<(), Failure> {
-    let pages = ask(&mut Api::connect(&session.global).await?, &order).await?;
+async fn show(session: &mut CommandContext<'_>, order: RejectedOrder) -> Result<(), Failure> {
+    let pages = fetch_pages(&mut Api::connect(&session.global).await?, &order).await?;
     let found = pages.iter().find_map(|(node, page)| Some((node, page.rows.first()?)));
     let (node, row) = found.ok_or_else(|| not_in_queue(&order, 1))?;
     message::show(session, node, row)
 }
 
-async fn retry_or_drop(session: &mut Session<'_>, order: RejectedOrder) -> Result<(), Failure> {
-    let pages = ask(&mut Api::connect(&session.global).await?, &order).await?;
+async fn retry_or_drop(session: &mut CommandContext<'_>, order: RejectedOrder) -> Result<(), Failure> {
+    let pages = fetch_pages(&mut Api::connect(&session.global).await?, &order).await?;
     let count: u64 = pages.iter().map(|(_, page)| page.count).sum();
     let unknown = (order.ids.len() as u64).saturating_sub(count);
     if count > 0 || unknown == 0 {

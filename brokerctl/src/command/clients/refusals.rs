@@ -11,7 +11,7 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::lists;
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 
 #[derive(Serialize)]
@@ -37,14 +37,19 @@ fn refusal(row: &QueryRefusal) -> Refusal<'_> {
     Refusal { at: *at, count: *count, action, topic, result, cause }
 }
 
-pub(super) async fn show(session: &mut Session<'_>, api: &mut Api, node: &str, client: &Client) -> Result<(), Failure> {
+pub(super) async fn show(
+    session: &mut CommandContext<'_>,
+    api: &mut Api,
+    node: &str,
+    client: &Client,
+) -> Result<(), Failure> {
     let rows = match api.query(Some(node.into()), Question::Refusals(client.client_id.clone())).await? {
         Some(Answer::Refusals(refusals)) if !refusals.rows.is_empty() && !session.global.csv => refusals.rows,
         _ => return lists::show(session, &CLIENTS, node, client),
     };
     if session.global.output == Format::Json {
         let columns: Vec<_> = CLIENTS.columns.iter().collect();
-        let client = lists::Document { columns: &columns, node, row: client };
+        let client = lists::RowJson { columns: &columns, node, row: client };
         return json(session.out, &ClientJson { client, refusals: rows.iter().map(refusal).collect() });
     }
     lists::show(session, &CLIENTS, node, client)?;

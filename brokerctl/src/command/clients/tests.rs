@@ -105,7 +105,7 @@ fn show_in_json_is_one_object_with_the_fields_of_the_table() {
 
 #[test]
 fn counts_per_node_and_total() {
-    let mut counts = Counts { total: 5, connected: 3, ..Counts::default() };
+    let mut counts = ClientCounts { total: 5, connected: 3, ..ClientCounts::default() };
     counts.nodes.insert("n2".into(), NodeCount { total: 4, connected: 2 });
     counts.nodes.insert("n1".into(), NodeCount { total: 1, connected: 1 });
     let mut out = Vec::new();

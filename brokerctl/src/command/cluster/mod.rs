@@ -13,11 +13,11 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::node::{self, MoveArgs};
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::drain::{self, NodeReports};
 use crate::failure::Failure;
 use crate::payload::hex;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 
 /// Show members, join or leave a cluster, manage its secrets
@@ -83,7 +83,7 @@ pub(crate) enum Cluster {
 }
 
 impl Cluster {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         match self {
             Self::Status => status::status(session).await,
             Self::Join { seed } => join(session, seed).await,
@@ -95,7 +95,7 @@ impl Cluster {
     }
 }
 
-async fn join(session: &mut Session<'_>, seed: String) -> Result<(), Failure> {
+async fn join(session: &mut CommandContext<'_>, seed: String) -> Result<(), Failure> {
     let mut api = connect_directly(session, "join").await?;
     let members = api.join(seed.clone()).await?;
     writeln!(session.err, "joined the cluster through `{}`", printable(&seed))?;
@@ -112,10 +112,10 @@ pub(crate) struct LeaveArgs {
     keep_clients: bool,
 }
 
-async fn leave(session: &mut Session<'_>, leaving: LeaveArgs) -> Result<(), Failure> {
+async fn leave(session: &mut CommandContext<'_>, leaving: LeaveArgs) -> Result<(), Failure> {
     let mut api = connect_directly(session, "leave").await?;
     let sights = NodeReports::gather(&mut api).await?;
-    let has_others = !sights.others(&sights.local, &leaving.away.to)?.is_empty();
+    let has_others = !sights.target_nodes(&sights.local, &leaving.away.to)?.is_empty();
     if !leaving.keep_clients && has_others {
         node::drain(session, &mut api, &sights, &leaving.away, true).await?;
         drain::wait(session, &mut api, &sights.local).await?;
@@ -129,7 +129,7 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Asks all nodes before removing the member, because one of them may still see it alive. Waits while they take over its
 /// sessions.
-async fn force_leave(session: &mut Session<'_>, node: String) -> Result<(), Failure> {
+async fn force_leave(session: &mut CommandContext<'_>, node: String) -> Result<(), Failure> {
     let mut api = connect_directly(session, "force-leave").await?;
     let until = Instant::now() + FAILOVER_TIMEOUT;
     let mut is_waiting = false;
@@ -151,7 +151,7 @@ async fn force_leave(session: &mut Session<'_>, node: String) -> Result<(), Fail
 /// Returns the reason if a node refuses to forget the member.
 async fn forget(api: &mut Api, node: &str, is_trial: bool) -> Result<Option<String>, Failure> {
     let question = Question::Forget(ForgetQuestion { node: node.to_owned(), is_trial });
-    let mut gathered = api.ask_again(Scope::Cluster, question).await?;
+    let mut gathered = api.ask_all_with_new_timeout(QueryScope::Cluster, question).await?;
     let mut is_known = false;
     for (by, answer) in std::mem::take(&mut gathered.answers) {
         let Answer::Ordered(ordered) = answer else { return Err(Failure::unexpected()) };
@@ -166,13 +166,13 @@ async fn forget(api: &mut Api, node: &str, is_trial: bool) -> Result<Option<Stri
 }
 
 /// Joining and leaving need a connection to the node itself, because other nodes may not reach it.
-async fn connect_directly(session: &Session<'_>, word: &str) -> Result<Api, Failure> {
+async fn connect_directly(session: &CommandContext<'_>, word: &str) -> Result<Api, Failure> {
     let why = format!("`cluster {word}` needs a connection to the node itself: use --endpoint instead of --node");
     session.refuse_node_flag(&why)?;
     Api::connect(&session.global).await
 }
 
-fn keygen(session: &mut Session<'_>) -> Result<(), Failure> {
+fn keygen(session: &mut CommandContext<'_>) -> Result<(), Failure> {
     let secret = new_secret()?;
     session.print(&json!({ "secret": secret }), &secret)
 }

@@ -6,11 +6,11 @@ use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use serde::Serialize;
 
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 
 /// Reload the secrets of the cluster
@@ -37,10 +37,10 @@ struct NodeSecretsRow {
 impl Secrets {
     /// Nodes reload one after another. The connected node is last: when its active secret changes, it reopens the links
     /// that carry the other nodes' answers.
-    pub(super) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(super) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let Self::Reload = self;
         let mut api = Api::connect(&session.global).await?;
-        let mut gathered = api.ask_all(Scope::Cluster, Question::Node(Nothing {})).await?;
+        let mut gathered = api.ask_all(QueryScope::Cluster, Question::Node(Nothing {})).await?;
         let mut nodes: Vec<String> = std::mem::take(&mut gathered.answers).into_iter().map(|(node, _)| node).collect();
         let here = api.local_name().await?;
         nodes.sort_by_key(|node| *node == here);

@@ -8,26 +8,26 @@ use proto::admin::node_question::Question;
 use proto::admin::{Member, Members, NodeRole, Nothing, Sight};
 use serde::Serialize;
 
-use crate::api::{Api, GatheredAnswers, Scope};
+use crate::api::{Api, GatheredAnswers, QueryScope};
 use crate::args::Format;
 use crate::command::status::uptime;
 use crate::drain;
 use crate::failure::Failure;
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::table::{self, Layout};
 
 /// The connected node reports the members. Members that do not answer are listed with fewer details.
-pub(super) async fn status(session: &mut Session<'_>) -> Result<(), Failure> {
+pub(super) async fn status(session: &mut CommandContext<'_>) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
-    let answer = api.ask_all(Scope::Local, Question::Members(Nothing {})).await?.into_answer()?;
+    let answer = api.ask_all(QueryScope::Local, Question::Members(Nothing {})).await?.into_answer()?;
     let Answer::Members(members) = answer else { return Err(Failure::unexpected()) };
     let sights = api.gather_from_all(Question::Sight(Nothing {})).await.map(GatheredAnswers::into_node_reports);
     print(session, members, sights.unwrap_or_default())
 }
 
 pub(super) fn print(
-    session: &mut Session<'_>,
+    session: &mut CommandContext<'_>,
     Members { members, mut roles }: Members,
     sights: Vec<(String, Sight)>,
 ) -> Result<(), Failure> {

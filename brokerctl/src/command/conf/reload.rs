@@ -9,11 +9,11 @@ use proto::admin::node_question::Question;
 use proto::admin::{ConfChange, ConfReloaded, Nothing};
 use serde::Serialize;
 
-use crate::api::{Api, GatheredAnswers, Scope};
+use crate::api::{Api, GatheredAnswers, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::{pluralize, printable, wrapped};
 
 #[derive(Debug, Serialize)]
@@ -36,14 +36,14 @@ struct Change {
 
 type ReloadsByNode = BTreeMap<String, NodeReload>;
 
-pub(crate) async fn run(session: &mut Session<'_>, dry_run: bool) -> Result<(), Failure> {
+pub(crate) async fn run(session: &mut CommandContext<'_>, dry_run: bool) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
-    let mut gathered = api.ask_all(Scope::Cluster, Question::ConfCheck(Nothing {})).await?;
+    let mut gathered = api.ask_all(QueryScope::Cluster, Question::ConfCheck(Nothing {})).await?;
     let mut nodes = node_results(&gathered, false)?;
     let applies =
         !dry_run && gathered.unresponsive_nodes().is_empty() && nodes.values().all(|node| node.error.is_none());
     if applies {
-        gathered = api.ask_again(Scope::Cluster, Question::ConfReload(Nothing {})).await?;
+        gathered = api.ask_all_with_new_timeout(QueryScope::Cluster, Question::ConfReload(Nothing {})).await?;
         nodes = node_results(&gathered, true)?;
     }
     match session.global.output {

@@ -13,18 +13,18 @@ use super::exporter::{ExportSummary, Exporter};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 
 #[derive(Serialize)]
-struct Exported<'a> {
+struct ExportResult<'a> {
     file: &'a Path,
     bytes: u64,
     nodes: &'a [String],
 }
 
-pub(super) async fn export(session: &mut Session<'_>, path: &Path, skip_down: bool) -> Result<(), Failure> {
-    let Session { global, out, err, is_terminal } = session;
+pub(super) async fn export(session: &mut CommandContext<'_>, path: &Path, skip_down: bool) -> Result<(), Failure> {
+    let CommandContext { global, out, err, is_terminal } = session;
     if path.as_os_str() == "-" {
         if *is_terminal && io::stdout().is_terminal() {
             return Err(Failure::Usage("an archive is binary: give a file name, or redirect the output".into()));
@@ -45,7 +45,7 @@ pub(super) async fn export(session: &mut Session<'_>, path: &Path, skip_down: bo
     };
     persist(file, path)?;
     match global.output {
-        Format::Json => json(*out, &Exported { file: path, bytes, nodes: &nodes }),
+        Format::Json => json(*out, &ExportResult { file: path, bytes, nodes: &nodes }),
         Format::Table => {
             let (file, nodes) = (path.display().to_string(), nodes.join(", "));
             Ok(writeln!(out, "wrote {} ({bytes} bytes) from {}", printable(&file), printable(&nodes))?)

@@ -9,8 +9,8 @@ use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{ExportQuestion, Member, Nothing, Piece, Silent};
 
-use crate::api::{Api, Scope};
-use crate::args::Global;
+use crate::api::{Api, QueryScope};
+use crate::args::GlobalArgs;
 use crate::failure::Failure;
 use crate::text::printable;
 
@@ -28,7 +28,7 @@ pub(super) struct ExportSummary {
 }
 
 pub(super) struct Exporter<'a> {
-    global: &'a Global,
+    global: &'a GlobalArgs,
     skip_down: bool,
     out: &'a mut dyn Write,
     err: &'a mut dyn Write,
@@ -50,7 +50,7 @@ struct PartProgress {
 }
 
 impl<'a> Exporter<'a> {
-    pub(super) fn new(global: &'a Global, skip_down: bool, out: &'a mut dyn Write, err: &'a mut dyn Write) -> Self {
+    pub(super) fn new(global: &'a GlobalArgs, skip_down: bool, out: &'a mut dyn Write, err: &'a mut dyn Write) -> Self {
         let (cursors, nodes) = (BTreeMap::new(), Vec::new());
         Self { global, skip_down, out, err, bytes: 0, parts: 0, cursors, nodes, expected_parts: 0 }
     }
@@ -71,7 +71,7 @@ impl<'a> Exporter<'a> {
     /// The connected node, if all nodes share one store. One node then reads everything, even if others are down.
     async fn shared_store_node(&self) -> Result<Option<String>, Failure> {
         let mut api = Api::connect(self.global).await?;
-        let gathered = api.ask_all(Scope::Cluster, Question::Node(Nothing {})).await?;
+        let gathered = api.ask_all(QueryScope::Cluster, Question::Node(Nothing {})).await?;
         let is_shared = |answer: &Answer| match answer {
             Answer::Node(node) => node.store.as_ref().is_some_and(|store| store.is_shared),
             _ => false,
@@ -151,7 +151,8 @@ impl<'a> Exporter<'a> {
     }
 
     async fn moved_in_counts(&self) -> Result<BTreeMap<String, u64>, Failure> {
-        let gathered = Api::connect(self.global).await?.ask_all(Scope::Cluster, Question::Metrics(Nothing {})).await?;
+        let gathered =
+            Api::connect(self.global).await?.ask_all(QueryScope::Cluster, Question::Metrics(Nothing {})).await?;
         let came = |answer: &Answer| match answer {
             Answer::Numbers(numbers) => {
                 numbers.numbers.iter().find(|number| number.name == MOVED_IN_METRIC).map(|it| it.value)
@@ -208,8 +209,8 @@ impl<'a> Exporter<'a> {
         let question = ExportQuestion { part: self.parts + 1, version: VERSION, ..question };
         // Ask each node separately. One unresponsive node fails the export, because an archive must be complete.
         let (node, timeout) = (Some(node.to_owned()), self.global.timeout.max(TIMEOUT));
-        let mut api = Api::connect(&Global { node, timeout, ..self.global.clone() }).await?;
-        let mut answers = api.ask(Scope::Cluster, Question::Export(question), 0).await?;
+        let mut api = Api::connect(&GlobalArgs { node, timeout, ..self.global.clone() }).await?;
+        let mut answers = api.ask(QueryScope::Cluster, Question::Export(question), 0).await?;
         let (mut part, before) = (PartProgress::default(), self.bytes);
         while let Some((_, answer)) = answers.next().await? {
             let Some(Answer::Piece(Piece { bytes, mark, is_unsettled, is_without })) = answer.answer else {

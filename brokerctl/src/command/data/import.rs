@@ -9,12 +9,12 @@ use crate::api::Api;
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 const CHUNK_SIZE: u64 = 128 << 10;
 
 #[derive(Serialize)]
-struct Imported {
+struct ImportCounts {
     sessions: u64,
     messages: u64,
     retained: u64,
@@ -23,7 +23,7 @@ struct Imported {
     skipped: u64,
 }
 
-pub(super) async fn import(session: &mut Session<'_>, path: &Path) -> Result<(), Failure> {
+pub(super) async fn import(session: &mut CommandContext<'_>, path: &Path) -> Result<(), Failure> {
     session.refuse_node_flag("an import goes to the node at --endpoint: leave out --node")?;
     let source = open(path)?;
     let mut api = Api::connect(&session.global).await?;
@@ -32,7 +32,7 @@ pub(super) async fn import(session: &mut Session<'_>, path: &Path) -> Result<(),
         other => other,
     })?;
     let contents = reply.contents.unwrap_or_default();
-    let imported = Imported {
+    let imported = ImportCounts {
         sessions: contents.sessions,
         messages: contents.messages,
         retained: contents.retained,
@@ -43,7 +43,7 @@ pub(super) async fn import(session: &mut Session<'_>, path: &Path) -> Result<(),
     if session.global.output == Format::Json {
         return json(session.out, &imported);
     }
-    let Imported { sessions, messages, retained, delayed, identities, skipped } = imported;
+    let ImportCounts { sessions, messages, retained, delayed, identities, skipped } = imported;
     writeln!(
         session.out,
         "imported {sessions} sessions with {messages} messages, {retained} retained and {delayed} delayed messages, and \

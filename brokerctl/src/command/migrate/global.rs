@@ -31,7 +31,7 @@ const EXTRA_LIMITS: [(&str, &str, &str); 6] = [
 ];
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Global {
+pub(super) struct GlobalSettings {
     /// Values in TOML, by section and key.
     keys: BTreeMap<(&'static str, &'static str), String>,
     /// Lists of tables, in TOML.
@@ -40,7 +40,7 @@ pub(super) struct Global {
     level: Level,
 }
 
-impl Global {
+impl GlobalSettings {
     /// By default, mosquitto and EMQX limit only the number of queued messages.
     pub(super) fn without_byte_limit() -> Self {
         let mut global = Self::default();
@@ -61,7 +61,7 @@ impl Global {
         self.keys.insert((section, key), value.to_string());
     }
 
-    pub(super) fn set_some(&mut self, section: &'static str, key: &'static str, value: Option<impl ToString>) {
+    pub(super) fn set_if_some(&mut self, section: &'static str, key: &'static str, value: Option<impl ToString>) {
         if let Some(value) = value {
             self.set(section, key, value);
         }
@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn zero_and_units_mean_the_same_as_in_mosquitto() {
-        let mut global = Global::for_mosquitto();
+        let mut global = GlobalSettings::for_mosquitto();
         for (name, value) in [
             ("max_inflight_messages", "0"),
             ("max_queued_messages", "0"),
@@ -255,7 +255,10 @@ mod tests {
     #[test]
     fn untranslatable_limits_close_the_listeners() {
         for (name, value) in [("max_packet_size", "100"), ("message_size_limit", "x"), ("persistence", "yes")] {
-            assert!(matches!(Global::for_mosquitto().apply(name, value), Some(SettingEffect::Closes(_))), "{name}");
+            assert!(
+                matches!(GlobalSettings::for_mosquitto().apply(name, value), Some(SettingEffect::Closes(_))),
+                "{name}"
+            );
         }
     }
 }

@@ -88,7 +88,7 @@ impl Listener {
         report.warn(place, reason);
     }
 
-    pub(super) fn close_for(&mut self, report: &mut Report, reasons: &[Remark]) {
+    pub(super) fn close_with_reasons(&mut self, report: &mut Report, reasons: &[Remark]) {
         reasons.iter().for_each(|remark| self.close(report, &remark.place, &remark.reason));
     }
 

@@ -30,7 +30,7 @@ mod unsupported;
 use clap::Subcommand;
 
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// Convert another broker's configuration to a brokerd configuration
 #[derive(Debug, Subcommand)]
@@ -43,7 +43,7 @@ pub(crate) enum Migrate {
 }
 
 impl Migrate {
-    pub(crate) fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         match self {
             Self::Mosquitto(mosquitto) => mosquitto.run(session),
             Self::Emqx(emqx) => emqx.run(session),

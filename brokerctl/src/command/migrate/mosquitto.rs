@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use super::acl::Acl;
 use super::directory::Directory;
 use super::lines::{self, read_text};
-use super::outcome::Outcome;
+use super::outcome::MigrationResult;
 use super::passwords::{self, Passwords};
 use super::paths::{Mappings, Paths, shell_word};
-use super::plan::Plan;
+use super::plan::MigrationPlan;
 use super::render::PASSWORDS;
 use super::report::Location;
 use super::rules;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 const MAP_PATH_HINT: &str = "If the path is one of a container, use --map-path";
 
@@ -44,21 +44,22 @@ pub(crate) struct Mosquitto {
 }
 
 impl Mosquitto {
-    pub(super) fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(super) fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let directory = Directory::check(&self.to)?;
         let paths = Paths::new(&self.file, self.mappings, "/mosquitto/config");
         let lines = lines::read(&self.file, &paths)?;
-        let mut plan = Plan::new(&lines, &self.file, &paths)?;
+        let mut plan = MigrationPlan::new(&lines, &self.file, &paths)?;
         paths.report_guesses(&Location { file: self.file.display().to_string(), line: 1 }, &mut plan.report);
         let passwords = read_passwords(&mut plan, &directory.path);
         let rules = read_rules(&mut plan, passwords.as_ref());
         let files = lines.into_iter().map(|line| line.place.file).collect();
-        Outcome { program: "mosquitto", main: self.file, files, plan, passwords, rules }.write(&directory, session)
+        MigrationResult { program: "mosquitto", main: self.file, files, plan, passwords, rules }
+            .write(&directory, session)
     }
 }
 
 /// `None` if brokerd needs no password file, because all clients are anonymous and unrestricted.
-fn read_passwords(plan: &mut Plan, dir: &Path) -> Option<Passwords> {
+fn read_passwords(plan: &mut MigrationPlan, dir: &Path) -> Option<Passwords> {
     let add = format!("`brokerctl passwd {} NAME`", shell_word(&dir.join(PASSWORDS)));
     if plan.security.import.is_some() {
         return None;
@@ -94,7 +95,7 @@ fn read_passwords(plan: &mut Plan, dir: &Path) -> Option<Passwords> {
 }
 
 /// The text of the ACL file, and the number of rules.
-fn read_rules(plan: &mut Plan, passwords: Option<&Passwords>) -> Option<(String, usize)> {
+fn read_rules(plan: &mut MigrationPlan, passwords: Option<&Passwords>) -> Option<(String, usize)> {
     let file = plan.security.rules.clone()?;
     let name = file.path.display().to_string();
     let has_anonymous = plan.open_listeners().any(|listener| listener.security.allows_anonymous());

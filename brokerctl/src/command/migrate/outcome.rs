@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::directory::Directory;
 use super::passwords::Passwords;
-use super::plan::Plan;
+use super::plan::MigrationPlan;
 use super::render::{ACL_FILE, ConfigWriter, PASSWORDS, SECRET_FILE};
 use super::report::{Location, Remark, Report};
 use super::section::Section;
@@ -14,25 +14,25 @@ use crate::args::Format;
 use crate::command::cluster::new_secret;
 use crate::failure::Failure;
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 
 const CONFIG: &str = "brokerd.toml";
 
-pub(super) struct Outcome {
+pub(super) struct MigrationResult {
     /// The other broker.
     pub(super) program: &'static str,
     pub(super) main: PathBuf,
     /// The files in the order in which the broker reads them.
     pub(super) files: Vec<String>,
-    pub(super) plan: Plan,
+    pub(super) plan: MigrationPlan,
     pub(super) passwords: Option<Passwords>,
     /// The text of the ACL file, and the number of rules.
     pub(super) rules: Option<(String, usize)>,
 }
 
-impl Outcome {
-    pub(super) fn write(mut self, directory: &Directory, session: &mut Session<'_>) -> Result<(), Failure> {
+impl MigrationResult {
+    pub(super) fn write(mut self, directory: &Directory, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let written = ConfigWriter {
             main: &self.main,
             program: self.program,
@@ -94,7 +94,7 @@ struct OutcomeJson<'a> {
 }
 
 impl OutcomeJson<'_> {
-    fn print(&self, session: &mut Session<'_>) -> Result<(), Failure> {
+    fn print(&self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let dir = self.directory.display().to_string();
         let dir = printable(&dir);
         writeln!(session.out, "{dir}/{CONFIG}")?;

@@ -4,25 +4,25 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use super::bridges::Bridges;
-use super::global::{Global, boolean};
+use super::global::{GlobalSettings, boolean};
 use super::lines::Line;
 use super::listener::Listener;
 use super::paths::Paths;
-use super::plugins::{Plugins, UsedBy};
+use super::plugins::{PluginScope, Plugins};
 use super::reconcile::reconcile;
 use super::report::{Location, Remark, Report, SettingEffect};
 use super::section::Section;
 use super::security::Security;
-use super::unsupported::{SINCE_2_1, Scope, unsupported};
+use super::unsupported::{SINCE_2_1, SettingScope, unsupported};
 use crate::failure::Failure;
 
-pub(super) struct Plan {
+pub(super) struct MigrationPlan {
     pub(super) listeners: Vec<Listener>,
     /// The bridges that come from mosquitto.
     pub(super) bridges: Vec<Section>,
     /// The bridges and rules that come from EMQX.
     pub(super) sections: Vec<Section>,
-    pub(super) global: Global,
+    pub(super) global: GlobalSettings,
     /// The settings for all open listeners.
     pub(super) security: Security,
     /// Whether the node joins a cluster, and so needs a secret.
@@ -30,7 +30,7 @@ pub(super) struct Plan {
     pub(super) report: Report,
 }
 
-impl Plan {
+impl MigrationPlan {
     pub(super) fn new(lines: &[Line], main: &Path, paths: &Paths) -> Result<Self, Failure> {
         let switch = lines.iter().rfind(|line| line.name == "per_listener_settings");
         let mut reader = Reader {
@@ -43,7 +43,7 @@ impl Plan {
             current: HashMap::new(),
             listeners: Vec::new(),
             bridges: Bridges::default(),
-            global: Global::for_mosquitto(),
+            global: GlobalSettings::for_mosquitto(),
             security: Security::default(),
             report: Report::default(),
             closed: Vec::new(),
@@ -79,7 +79,7 @@ struct Reader<'m> {
     current: HashMap<usize, usize>,
     listeners: Vec<Listener>,
     bridges: Bridges,
-    global: Global,
+    global: GlobalSettings,
     security: Security,
     report: Report,
     /// The reasons to keep all listeners closed.
@@ -95,35 +95,35 @@ impl Reader<'_> {
         let is_known = effect.is_some();
         let (scope, effect) = effect.unwrap_or_else(|| {
             let why = "mosquitto 2.1 has no such setting, so this line may restrict any listener";
-            (Scope::Everything, SettingEffect::Closes(why.into()))
+            (SettingScope::Everything, SettingEffect::Closes(why.into()))
         });
         self.record(line, scope, effect);
         is_known
     }
 
-    fn effect(&mut self, line: &Line) -> Option<(Scope, SettingEffect)> {
+    fn effect(&mut self, line: &Line) -> Option<(SettingScope, SettingEffect)> {
         let (name, paths) = (&*line.name, self.paths);
         if line.value.starts_with('=') {
             return None; // `KEY = VALUE` belongs to another program
         }
         if let Some(why) = &line.unreadable {
             let why = format!("`include_dir`: {why}. It may contain restrictions");
-            return Some((Scope::Everything, SettingEffect::Closes(why)));
+            return Some((SettingScope::Everything, SettingEffect::Closes(why)));
         }
         if self.bridges.apply(line, paths, &mut self.report) {
-            return Some((Scope::Everything, SettingEffect::Same));
+            return Some((SettingScope::Everything, SettingEffect::Same));
         }
         if let Some(effect) = self
             .select_listener(line)
             .or_else(|| self.apply_plugin(line))
             .or_else(|| self.global.apply(name, &line.value))
         {
-            return Some((Scope::Everything, effect));
+            return Some((SettingScope::Everything, effect));
         }
         if Listener::SETTINGS.contains(&name) {
-            return Some((Scope::Listener, self.listener(line).apply(line, paths)));
+            return Some((SettingScope::Listener, self.listener(line).apply(line, paths)));
         }
-        let secured = self.apply_security(line).map(|effect| (Scope::Security, effect));
+        let secured = self.apply_security(line).map(|effect| (SettingScope::Security, effect));
         secured.or_else(|| unsupported(name, &line.value))
     }
 
@@ -167,9 +167,9 @@ impl Reader<'_> {
 
     fn apply_plugin(&mut self, line: &Line) -> Option<SettingEffect> {
         let users = match &*line.name {
-            "auth_plugin" | "plugin" if self.per_listener => UsedBy::Some(vec![self.listener_index(line)]),
-            "auth_plugin" | "plugin" | "global_plugin" => UsedBy::All,
-            "plugin_load" => UsedBy::Some(Vec::new()),
+            "auth_plugin" | "plugin" if self.per_listener => PluginScope::Some(vec![self.listener_index(line)]),
+            "auth_plugin" | "plugin" | "global_plugin" => PluginScope::All,
+            "plugin_load" => PluginScope::Some(Vec::new()),
             "plugin_use" => {
                 let at = self.listener_index(line);
                 return Some(self.plugins.attach(line, at));
@@ -207,7 +207,7 @@ impl Reader<'_> {
         &mut self.listeners[at]
     }
 
-    fn record(&mut self, line: &Line, scope: Scope, effect: SettingEffect) {
+    fn record(&mut self, line: &Line, scope: SettingScope, effect: SettingEffect) {
         match effect {
             SettingEffect::Same => {}
             SettingEffect::Note(why) => self.report.note(&line.place, why),
@@ -215,7 +215,7 @@ impl Reader<'_> {
             SettingEffect::Closes(why) => {
                 self.report.warn(&line.place, why.clone());
                 let remark = Remark { place: line.place.clone(), reason: why };
-                if scope == Scope::Listener || (scope == Scope::Security && self.per_listener) {
+                if scope == SettingScope::Listener || (scope == SettingScope::Security && self.per_listener) {
                     self.listener(line).closed.push(remark);
                 } else {
                     self.closed.push(remark);
@@ -224,7 +224,7 @@ impl Reader<'_> {
         }
     }
 
-    fn finish(mut self, is_2_1: bool) -> Plan {
+    fn finish(mut self, is_2_1: bool) -> MigrationPlan {
         if self.is_local {
             self.bind_localhost();
         }
@@ -258,7 +258,7 @@ impl Reader<'_> {
         }
         let security = reconcile(&mut self.listeners, &mut self.report);
         let bridges = self.bridges.finish(&mut self.report);
-        Plan {
+        MigrationPlan {
             listeners: self.listeners,
             bridges,
             sections: Vec::new(),

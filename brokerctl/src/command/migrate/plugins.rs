@@ -6,7 +6,7 @@ use super::lines::{FileRef, Line};
 use super::listener::Listener;
 use super::paths::Paths;
 use super::report::{Location, Report, SettingEffect};
-use super::security::Import;
+use super::security::UserImport;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -31,7 +31,7 @@ impl Kind {
 
 /// The listeners that use a plugin.
 #[derive(Debug)]
-pub(super) enum UsedBy {
+pub(super) enum PluginScope {
     All,
     Some(Vec<usize>),
 }
@@ -42,7 +42,7 @@ struct Plugin {
     /// The name in `plugin_load`.
     name: Option<String>,
     kind: Kind,
-    used_by: UsedBy,
+    used_by: PluginScope,
     file: Option<FileRef>,
 }
 
@@ -50,7 +50,7 @@ struct Plugin {
 pub(super) struct Plugins(Vec<Plugin>);
 
 impl Plugins {
-    pub(super) fn load(&mut self, line: &Line, used_by: UsedBy) {
+    pub(super) fn load(&mut self, line: &Line, used_by: PluginScope) {
         let named = line.value.split_once(char::is_whitespace).filter(|_| line.name == "plugin_load");
         let kind = Kind::from_library(named.map_or(&*line.value, |(_, library)| library.trim()));
         let name = named.map(|(name, _)| name.to_owned());
@@ -60,7 +60,7 @@ impl Plugins {
     /// `plugin_use`
     pub(super) fn attach(&mut self, line: &Line, listener: usize) -> SettingEffect {
         match self.0.iter_mut().find(|plugin| plugin.name.as_deref() == Some(line.word())) {
-            Some(Plugin { used_by: UsedBy::Some(listeners), .. }) => {
+            Some(Plugin { used_by: PluginScope::Some(listeners), .. }) => {
                 listeners.push(listener);
                 SettingEffect::Same
             }
@@ -97,10 +97,10 @@ impl Plugins {
         for plugin in &self.0 {
             // A loaded plugin may also act on events that belong to no listener.
             let is_used = match &plugin.used_by {
-                UsedBy::Some(listeners) => {
+                PluginScope::Some(listeners) => {
                     listeners.contains(&at) || listeners.is_empty() && plugin.kind == Kind::Unknown
                 }
-                UsedBy::All => true,
+                PluginScope::All => true,
             };
             if is_used && let Err(why) = plugin.apply(listener) {
                 listener.close(report, &plugin.place, &format!("`plugin`: {why}"));
@@ -117,7 +117,7 @@ impl Plugin {
             Kind::AclFile => &mut security.rules,
             Kind::PasswordFile => &mut security.passwords,
             Kind::DynamicSecurity => {
-                let import = Import { place: self.place.clone(), file: self.file.clone().map(|it| it.path) };
+                let import = UserImport { place: self.place.clone(), file: self.file.clone().map(|it| it.path) };
                 return security.import.replace(import).map_or(Ok(()), |_| Err(SEVERAL_FILES_ERROR));
             }
             Kind::Persistence => return Ok(()),

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::path::Path;
 
 use super::listener::Listener;
-use super::plan::Plan;
+use super::plan::MigrationPlan;
 use super::toml_text::{commented_out, toml_list, toml_path, toml_string};
 use crate::failure::Failure;
 
@@ -27,7 +27,7 @@ pub(super) struct ConfigWriter<'a> {
 }
 
 impl ConfigWriter<'_> {
-    pub(super) fn config(&self, plan: &Plan) -> Result<String, Failure> {
+    pub(super) fn config(&self, plan: &MigrationPlan) -> Result<String, Failure> {
         let mut text = format!(
             "# Written by `brokerctl migrate {}` from {}.\n# docs/migration.md explains the differences.\n",
             self.program,

@@ -13,13 +13,13 @@ pub(super) struct Security {
     pub(super) passwords: Option<FileRef>,
     pub(super) rules: Option<FileRef>,
     /// Users that must be imported into brokerd's table: those of the dynamic security plugin, or EMQX's database.
-    pub(super) import: Option<Import>,
+    pub(super) import: Option<UserImport>,
     /// `auth.sources`, if EMQX asks services or databases.
     pub(super) sources: Vec<&'static str>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Import {
+pub(super) struct UserImport {
     pub(super) place: Location,
     pub(super) file: Option<PathBuf>,
 }

@@ -5,7 +5,7 @@ use super::report::SettingEffect;
 
 /// What a setting applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Scope {
+pub(super) enum SettingScope {
     Everything,
     Listener,
     /// The listener with `per_listener_settings`, otherwise everything.
@@ -59,14 +59,14 @@ pub(super) const SINCE_2_1: [&str; 13] = [
 ];
 
 /// `None` if mosquitto does not have such a setting either.
-pub(super) fn unsupported(name: &str, value: &str) -> Option<(Scope, SettingEffect)> {
+pub(super) fn unsupported(name: &str, value: &str) -> Option<(SettingScope, SettingEffect)> {
     let word = first_word(value);
     let (is_on, is_off) = (matches!(word, "true" | "1"), matches!(word, "false" | "0"));
-    let lost = |why: &str| (Scope::Everything, SettingEffect::Lost(format!("`{name}`: {why}")));
-    let note = |why: &str| (Scope::Everything, SettingEffect::Note(format!("`{name}`: {why}")));
+    let lost = |why: &str| (SettingScope::Everything, SettingEffect::Lost(format!("`{name}`: {why}")));
+    let note = |why: &str| (SettingScope::Everything, SettingEffect::Note(format!("`{name}`: {why}")));
     let closes = |scope, why: &str| (scope, SettingEffect::Closes(format!("`{name}`: {why}")));
-    let unless = |is_harmless, other| if is_harmless { (Scope::Everything, SettingEffect::Same) } else { other };
-    let of_listener = |why: &str| closes(Scope::Listener, why);
+    let unless = |is_harmless, other| if is_harmless { (SettingScope::Everything, SettingEffect::Same) } else { other };
+    let of_listener = |why: &str| closes(SettingScope::Listener, why);
     Some(match name {
         _ if BRIDGE_SETTINGS.contains(&name) || name.starts_with("bridge_") => {
             lost("is not a setting of a `connection` section in this file")
@@ -99,14 +99,14 @@ pub(super) fn unsupported(name: &str, value: &str) -> Option<(Scope, SettingEffe
         "websockets_origin" => of_listener("list these web pages in `origins`"),
 
         "allow_zero_length_clientid" => {
-            unless(is_on, closes(Scope::Security, "brokerd accepts clients without a client id"))
+            unless(is_on, closes(SettingScope::Security, "brokerd accepts clients without a client id"))
         }
-        "clientid_prefixes" => closes(Scope::Everything, "brokerd cannot restrict the beginning of client ids"),
+        "clientid_prefixes" => closes(SettingScope::Everything, "brokerd cannot restrict the beginning of client ids"),
         "global_max_clients" | "global_max_connections" => {
-            unless(word == "-1", closes(Scope::Everything, "set `max_connections` for each listener"))
+            unless(word == "-1", closes(SettingScope::Everything, "set `max_connections` for each listener"))
         }
         "upgrade_outgoing_qos" => {
-            unless(is_off, closes(Scope::Everything, "brokerd never raises the QoS of a message"))
+            unless(is_off, closes(SettingScope::Everything, "brokerd never raises the QoS of a message"))
         }
 
         "auth_plugin_deny_special_chars" => unless(is_on, lost("belongs to a plugin")),

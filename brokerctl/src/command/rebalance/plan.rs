@@ -23,7 +23,7 @@ pub(crate) struct Thresholds {
 
 impl Thresholds {
     /// The clients to move between the chosen members.
-    pub(super) fn plan(&self, sights: &NodeReports) -> Result<Vec<Move>, Failure> {
+    pub(super) fn plan(&self, sights: &NodeReports) -> Result<Vec<ClientMove>, Failure> {
         Ok(plan(self.members(sights)?.iter().map(|(name, sight)| (&**name, drain::connected(sight))).collect(), self))
     }
 
@@ -32,17 +32,20 @@ impl Thresholds {
         &self,
         sights: &NodeReports,
         bridges: &[(String, Vec<Bridge>)],
-    ) -> Result<Vec<Transfer>, Failure> {
+    ) -> Result<Vec<SessionTransfer>, Failure> {
         let counts = offline_counts(self.members(sights)?);
         let bridges: Vec<_> = bridges.iter().filter(|(node, _)| counts.iter().any(|(name, _)| name == node)).collect();
         let mut all = BTreeMap::<(String, String), (u64, Vec<String>)>::new();
-        for Move { from, to, clients } in plan(counts, self) {
+        for ClientMove { from, to, clients } in plan(counts, self) {
             all.entry((from, to)).or_default().0 = clients;
         }
         for (from, to, name) in spread_bridges(&bridges) {
             all.entry((from.to_owned(), to.to_owned())).or_default().1.push(name.to_owned());
         }
-        Ok(all.into_iter().map(|((from, to), (sessions, bridges))| Transfer { from, to, sessions, bridges }).collect())
+        Ok(all
+            .into_iter()
+            .map(|((from, to), (sessions, bridges))| SessionTransfer { from, to, sessions, bridges })
+            .collect())
     }
 
     fn members<'s>(&self, sights: &'s NodeReports) -> Result<Vec<&'s (String, Sight)>, Failure> {
@@ -52,7 +55,7 @@ impl Thresholds {
         if nodes.len() == 1 {
             return Err(Failure::Usage("clients can only move between members: give --nodes two or more".into()));
         }
-        sights.others("", &nodes)
+        sights.target_nodes("", &nodes)
     }
 }
 
@@ -68,14 +71,14 @@ fn parse_relative(text: &str) -> Result<f64, String> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Move {
+pub(super) struct ClientMove {
     pub(super) from: String,
     pub(super) to: String,
     pub(super) clients: u64,
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Transfer {
+pub(super) struct SessionTransfer {
     pub(super) from: String,
     pub(super) to: String,
     /// Offline sessions.
@@ -116,7 +119,7 @@ fn spread_bridges<'b>(nodes: &[&'b (String, Vec<Bridge>)]) -> Vec<(&'b str, &'b 
 }
 
 /// Moves clients from nodes above the average to nodes below it.
-fn plan(mut counts: Vec<(&str, u64)>, thresholds: &Thresholds) -> Vec<Move> {
+fn plan(mut counts: Vec<(&str, u64)>, thresholds: &Thresholds) -> Vec<ClientMove> {
     let nodes = counts.len() as u64;
     let total: u64 = counts.iter().map(|(_, clients)| clients).sum();
     if nodes < 2 {
@@ -135,7 +138,7 @@ fn plan(mut counts: Vec<(&str, u64)>, thresholds: &Thresholds) -> Vec<Move> {
         for (to, free) in &mut room {
             let clients = excess.min(*free);
             if clients > 0 {
-                moves.push(Move { from: from.to_owned(), to: (*to).to_owned(), clients });
+                moves.push(ClientMove { from: from.to_owned(), to: (*to).to_owned(), clients });
                 (excess, *free) = (excess - clients, *free - clients);
             }
         }

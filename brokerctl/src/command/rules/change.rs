@@ -14,7 +14,7 @@ use crate::api::{Api, ensure_replicated};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 
 /// The management API takes no larger request. The limit for a rule is lower.
@@ -37,7 +37,7 @@ pub(crate) struct RuleArgs {
 }
 
 impl RuleArgs {
-    pub(super) async fn run(self, session: &mut Session<'_>, what: What) -> Result<(), Failure> {
+    pub(super) async fn run(self, session: &mut CommandContext<'_>, what: What) -> Result<(), Failure> {
         let source = self.source.to_string_lossy();
         let has_keys = self.flags.changes_keys() || self.description.is_some();
         // An id has neither a dot nor a slash.
@@ -69,7 +69,7 @@ pub(super) fn encode_rule(keys: RuleFields) -> Result<String, Failure> {
 }
 
 pub(super) async fn apply_change(
-    session: &mut Session<'_>,
+    session: &mut CommandContext<'_>,
     what: What,
     id: String,
     definition: String,
@@ -95,7 +95,7 @@ pub(super) async fn apply_change(
     ensure_replicated(&changed.nodes)?;
     // Only the other nodes know whether they have the rule's bridges. The change holds even if they do not answer.
     if !matches!(what, What::Delete | What::Disable)
-        && let Ok((rules, _)) = show::gather(session, Some(&id)).await
+        && let Ok((rules, _)) = show::fetch_rules(session, Some(&id)).await
         && let Some(why) = rules.get(&id).and_then(|rule| rule.error())
     {
         paragraph(session.err, &format!("warning: the rule does not run {why}"))?;
@@ -103,7 +103,7 @@ pub(super) async fn apply_change(
     Ok(())
 }
 
-fn print_results(session: &mut Session<'_>, id: &str, done: &str, nodes: &[Told]) -> Result<(), Failure> {
+fn print_results(session: &mut CommandContext<'_>, id: &str, done: &str, nodes: &[Told]) -> Result<(), Failure> {
     if session.global.output == Format::Json {
         let node = |told: &Told| json!({ "node": told.node, "error": Some(&told.error).filter(|why| !why.is_empty()) });
         return json(session.out, &json!({ "id": id, "nodes": nodes.iter().map(node).collect::<Vec<_>>() }));
@@ -114,7 +114,7 @@ fn print_results(session: &mut Session<'_>, id: &str, done: &str, nodes: &[Told]
     Ok(())
 }
 
-pub(super) async fn reset(session: &mut Session<'_>, id: &str) -> Result<(), Failure> {
+pub(super) async fn reset(session: &mut CommandContext<'_>, id: &str) -> Result<(), Failure> {
     let gathered = session.ask_cluster(Question::RuleReset(id.to_owned())).await?;
     let found = gathered.answers.iter().filter(|(_, answer)| matches!(answer, Answer::Ordered(it) if it.is_found));
     let nodes: Vec<_> = found.map(|(node, _)| Told { node: node.clone(), ..Told::default() }).collect();

@@ -12,7 +12,7 @@ use clap::Subcommand;
 use proto::admin::rule_order::What;
 
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// Test, add and watch rules that filter, reshape and forward messages
 ///
@@ -95,7 +95,7 @@ pub(crate) enum Rules {
 }
 
 impl Rules {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         match self {
             Self::List => show::list(session).await,
             Self::Show { id } => show::show(session, &id).await,

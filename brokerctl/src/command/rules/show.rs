@@ -10,11 +10,11 @@ use rules::Definition;
 use serde_json::{Value, json};
 
 use super::report::print_field;
-use crate::api::{Answers, Api, Scope};
+use crate::api::{AnswerStream, Api, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::wrapped;
 use crate::time::rfc3339;
 
@@ -22,12 +22,12 @@ use crate::time::rfc3339;
 const TEXT_WIDTH: usize = 68;
 
 /// The rules by id, and the finished answer stream, which lists the unresponsive nodes.
-pub(super) async fn gather(
-    session: &Session<'_>,
+pub(super) async fn fetch_rules(
+    session: &CommandContext<'_>,
     only: Option<&str>,
-) -> Result<(BTreeMap<String, ClusterRule>, Answers), Failure> {
+) -> Result<(BTreeMap<String, ClusterRule>, AnswerStream), Failure> {
     let question = Question::Rules(ListQuestion { only: only.map(str::to_owned), ..ListQuestion::default() });
-    let mut answers = Api::connect(&session.global).await?.ask(Scope::Cluster, question, 0).await?;
+    let mut answers = Api::connect(&session.global).await?.ask(QueryScope::Cluster, question, 0).await?;
     let mut rules = BTreeMap::new();
     while let Some((node, answer)) = answers.next().await? {
         let Some(Answer::Rules(states)) = answer.answer else { return Err(Failure::unexpected()) };
@@ -44,7 +44,7 @@ fn definition(rule: &ClusterRule) -> Definition {
     serde_json::from_str(&rule.state.definition).unwrap_or_default()
 }
 
-fn document(rule: &ClusterRule) -> Value {
+fn rule_json(rule: &ClusterRule) -> Value {
     let mut document = json!(definition(rule));
     document["from"] = json!(rule.state.sources);
     document["origin"] = json!(rule.origin());
@@ -61,12 +61,12 @@ fn state(rule: &ClusterRule) -> &'static str {
     }
 }
 
-pub(super) async fn list(session: &mut Session<'_>) -> Result<(), Failure> {
-    let (rules, answers) = gather(session, None).await?;
+pub(super) async fn list(session: &mut CommandContext<'_>) -> Result<(), Failure> {
+    let (rules, answers) = fetch_rules(session, None).await?;
     let limit = session.global.limit.filter(|limit| *limit > 0).and_then(|limit| usize::try_from(limit).ok());
     let shown = rules.values().take(limit.unwrap_or(usize::MAX));
     if session.global.output == Format::Json {
-        json(session.out, &shown.map(document).collect::<Vec<_>>())?;
+        json(session.out, &shown.map(rule_json).collect::<Vec<_>>())?;
         return answers.ensure_complete();
     }
     let mut table = session.table(&["ID", "STATE", "ORIGIN", "MATCHED", "PASSED", "ERRORS", "FROM"]);
@@ -83,11 +83,11 @@ pub(super) async fn list(session: &mut Session<'_>) -> Result<(), Failure> {
     answers.ensure_complete()
 }
 
-pub(super) async fn show(session: &mut Session<'_>, id: &str) -> Result<(), Failure> {
-    let (rules, answers) = gather(session, Some(id)).await?;
+pub(super) async fn show(session: &mut CommandContext<'_>, id: &str) -> Result<(), Failure> {
+    let (rules, answers) = fetch_rules(session, Some(id)).await?;
     let Some(rule) = rules.get(id) else { return Err(answers.not_found(no_such_rule(id))) };
     if session.global.output == Format::Json {
-        let mut document = document(rule);
+        let mut document = rule_json(rule);
         let nodes = rule.counts.iter().map(|(node, counts)| json!({ "node": node, "metrics": counts.named() }));
         document["node_metrics"] = nodes.collect();
         document["errors"] = (rule.last_errors().into_iter())
@@ -102,7 +102,7 @@ pub(super) async fn show(session: &mut Session<'_>, id: &str) -> Result<(), Fail
     answers.ensure_complete()
 }
 
-fn print_definition(session: &mut Session<'_>, rule: &ClusterRule) -> Result<(), Failure> {
+fn print_definition(session: &mut CommandContext<'_>, rule: &ClusterRule) -> Result<(), Failure> {
     let Definition { id, name, description, sql, actions, on_error, .. } = definition(rule);
     let head = [
         ("id", id),
@@ -119,7 +119,7 @@ fn print_definition(session: &mut Session<'_>, rule: &ClusterRule) -> Result<(),
     all.filter(|(_, text)| !text.is_empty()).try_for_each(|(label, text)| print_field(session.out, label, &text))
 }
 
-fn print_counts(session: &mut Session<'_>, rule: &ClusterRule) -> Result<(), Failure> {
+fn print_counts(session: &mut CommandContext<'_>, rule: &ClusterRule) -> Result<(), Failure> {
     writeln!(session.out)?;
     let mut table = session.table(&["NODE", "MATCHED", "PASSED", "NO_RESULT", "ERRORS", "ACTIONS", "ACTIONS_FAILED"]);
     let total = (rule.counts.len() > 1).then(|| ("(total)".to_owned(), rule.total()));
@@ -131,7 +131,7 @@ fn print_counts(session: &mut Session<'_>, rule: &ClusterRule) -> Result<(), Fai
     table.flush()
 }
 
-fn print_errors(session: &mut Session<'_>, rule: &ClusterRule) -> Result<(), Failure> {
+fn print_errors(session: &mut CommandContext<'_>, rule: &ClusterRule) -> Result<(), Failure> {
     const MAX_SHOWN: usize = 10;
     for (number, (node, error)) in rule.last_errors().into_iter().take(MAX_SHOWN).enumerate() {
         write!(session.out, "{}", if number == 0 { "\nLast errors, the newest first:\n" } else { "" })?;

@@ -13,7 +13,7 @@ use super::{report, sinks};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 use crate::time::millis;
 
@@ -84,7 +84,7 @@ fn parse_object(text: &str) -> Result<RuleFields, String> {
 }
 
 impl Test {
-    pub(super) fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(super) fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         if self.file.as_os_str() == "-" && self.payload_file.as_ref() == Some(&self.file) {
             return Err(Failure::Usage("the rule and the payload are both `-`: put one into a file".into()));
         }
@@ -136,7 +136,7 @@ impl Test {
     }
 }
 
-fn compile(session: &mut Session<'_>, file: &RuleFile) -> Result<Vec<Rule>, Failure> {
+fn compile(session: &mut CommandContext<'_>, file: &RuleFile) -> Result<Vec<Rule>, Failure> {
     let (mut sinks, mut rules) = (sinks::read(&file.bridges).map_err(|why| file.usage_error(why))?, Vec::new());
     for keys in &file.rules {
         let mut definition = file::definition(keys).map_err(|why| file.usage_error(why))?;

@@ -15,11 +15,11 @@ use tokio::time::Instant;
 
 use super::file::RuleFlags;
 use super::{change, report};
-use crate::api::{Api, GatheredAnswers, Scope};
+use crate::api::{Api, GatheredAnswers, QueryScope};
 use crate::args::{Format, duration};
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::time::millis;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -46,7 +46,7 @@ pub(crate) struct Trial {
 }
 
 impl Trial {
-    pub(super) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(super) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let mut keys = self.flags.read(&self.file)?.single_rule()?;
         keys.remove("id"); // the name of a file need not be a valid id
         let (definition, trial) = (change::encode_rule(keys)?, RandomState::new().hash_one(std::process::id()));
@@ -55,7 +55,7 @@ impl Trial {
         // Before the start, so that no Ctrl-C leaves a trial behind.
         let mut interrupt = signal(SignalKind::interrupt())?;
         let start = TrialOrder { definition, lasts_ms: millis(self.lasts), ..order(What::Start) };
-        let started = api.ask_again(Scope::Cluster, Question::RuleTrial(start)).await?;
+        let started = api.ask_all_with_new_timeout(QueryScope::Cluster, Question::RuleTrial(start)).await?;
         let waited = match start_error(&started) {
             Some(failure) => Err(failure),
             None => tokio::select! {
@@ -63,7 +63,7 @@ impl Trial {
                 _ = interrupt.recv() => Ok(()),
             },
         };
-        let ended = api.ask_again(Scope::Cluster, Question::RuleTrial(order(What::End))).await;
+        let ended = api.ask_all_with_new_timeout(QueryScope::Cluster, Question::RuleTrial(order(What::End))).await;
         let ended = waited.and(ended)?;
         print(session, &ended)?;
         for (node, result) in results(&ended).filter(|(_, result)| !result.why.is_empty()) {
@@ -97,12 +97,18 @@ fn summary(counts: RuleCounts) -> String {
     format!("{} matched: {passed} passed, {no_result} without a result, {exceptions} failed", counts.matched())
 }
 
-async fn wait(session: &mut Session<'_>, api: &mut Api, read: TrialOrder, lasts: Duration) -> Result<(), Failure> {
+async fn wait(
+    session: &mut CommandContext<'_>,
+    api: &mut Api,
+    read: TrialOrder,
+    lasts: Duration,
+) -> Result<(), Failure> {
     let (begun, mut told) = (Instant::now(), RuleCounts::default());
     writeln!(session.err, "trying the rule for {lasts:?}; nothing is sent, and Ctrl-C ends the trial")?;
     while begun.elapsed() + PROGRESS_INTERVAL < lasts {
         tokio::time::sleep(PROGRESS_INTERVAL).await;
-        let counts = total(&api.ask_again(Scope::Cluster, Question::RuleTrial(read.clone())).await?);
+        let counts =
+            total(&api.ask_all_with_new_timeout(QueryScope::Cluster, Question::RuleTrial(read.clone())).await?);
         if std::mem::replace(&mut told, counts) != counts {
             writeln!(session.err, "after {} s, {}", begun.elapsed().as_secs(), summary(counts))?;
         }
@@ -111,7 +117,7 @@ async fn wait(session: &mut Session<'_>, api: &mut Api, read: TrialOrder, lasts:
     Ok(())
 }
 
-fn print(session: &mut Session<'_>, ended: &GatheredAnswers) -> Result<(), Failure> {
+fn print(session: &mut CommandContext<'_>, ended: &GatheredAnswers) -> Result<(), Failure> {
     let mut samples = Vec::new();
     for (node, result) in results(ended) {
         for sample in &result.samples {

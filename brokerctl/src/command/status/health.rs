@@ -10,7 +10,7 @@ use proto::admin::{Member, NodeInfo, Nothing, Sight, Silent};
 use serde::Serialize;
 
 use super::problems::{Problem, problems, suggested_command};
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::drain;
 use crate::failure::Failure;
 use crate::output::paragraph;
@@ -44,11 +44,11 @@ pub(crate) struct NodeRow {
     pub(crate) alarms: Option<usize>,
     /// Set only if the node's sessions should have a replica, and have none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    no_copy: Option<NoReplica>,
+    no_copy: Option<UnreplicatedSessions>,
 }
 
 #[derive(Debug, Serialize)]
-struct NoReplica {
+struct UnreplicatedSessions {
     sessions: u64,
     why: String,
 }
@@ -58,7 +58,7 @@ impl Health {
     /// already arrived.
     pub(crate) async fn gather(api: &mut Api, info: &NodeInfo) -> Self {
         api.lower_timeout(TIMEOUT);
-        let gathered = match api.ask_again(Scope::Cluster, Question::Sight(Nothing {})).await {
+        let gathered = match api.ask_all_with_new_timeout(QueryScope::Cluster, Question::Sight(Nothing {})).await {
             Ok(gathered) => gathered,
             Err(why) => {
                 let silent = Silent { node: info.name.clone(), reason: why.to_string(), refused: false };
@@ -113,7 +113,7 @@ impl Health {
         let columns = &["NODE", "STATE", "VERSION", "UPTIME", "CLIENTS", "STORE", "ALARMS"];
         table::Writer::new(out, columns, layout).print(self.nodes.iter().map(NodeRow::cells))?;
         for node in &self.nodes {
-            let Some(NoReplica { sessions, why }) = &node.no_copy else { continue };
+            let Some(UnreplicatedSessions { sessions, why }) = &node.no_copy else { continue };
             let text = format!("sessions of {} without a replica: {sessions}; {why}", node.name);
             paragraph(out, &text)?;
         }
@@ -131,7 +131,9 @@ pub(crate) const fn uptime(info: &NodeInfo) -> u64 {
 
 /// Older nodes report alarms only when asked for them.
 async fn fetch_legacy_alarms(api: &mut Api, sights: &mut [(String, Sight)]) {
-    let Ok(gathered) = api.ask_again(Scope::Cluster, Question::Alarms(Nothing {})).await else { return };
+    let Ok(gathered) = api.ask_all_with_new_timeout(QueryScope::Cluster, Question::Alarms(Nothing {})).await else {
+        return;
+    };
     for (node, answer) in gathered.answers {
         let sight = sights.iter_mut().find(|(name, _)| *name == node);
         if let (Some((_, sight)), Answer::Alarms(alarms)) = (sight, answer) {
@@ -148,7 +150,7 @@ impl NodeRow {
         let sessions = sight.and_then(|sight| sight.count.as_ref()).map_or(0, |count| count.total);
         let why = store.map(|store| store.no_copy.clone()).filter(|why| !why.is_empty());
         Self {
-            no_copy: why.map(|why| NoReplica { sessions, why }),
+            no_copy: why.map(|why| UnreplicatedSessions { sessions, why }),
             name: member.name,
             state: member.state,
             version: member.version,

@@ -14,11 +14,11 @@ use serde::Serialize;
 pub(super) use self::health::uptime;
 use self::health::{Health, NodeRow};
 pub(super) use self::problems::{Problem, problems, suggested_command};
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 
 /// Show problems, suggested fixes and node status
@@ -42,7 +42,7 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let mut api = Api::connect(&session.global).await?;
         let info = fetch_info(&mut api).await?;
         let whole = Health::gather(&mut api, &info).await;
@@ -66,12 +66,12 @@ impl Status {
     }
 }
 
-pub(super) async fn info(session: &Session<'_>) -> Result<NodeInfo, Failure> {
+pub(super) async fn info(session: &CommandContext<'_>) -> Result<NodeInfo, Failure> {
     fetch_info(&mut Api::connect(&session.global).await?).await
 }
 
 async fn fetch_info(api: &mut Api) -> Result<NodeInfo, Failure> {
-    match api.ask_all(Scope::Local, Question::Node(Nothing {})).await?.into_answer()? {
+    match api.ask_all(QueryScope::Local, Question::Node(Nothing {})).await?.into_answer()? {
         Answer::Node(info) => Ok(info),
         _ => Err(Failure::unexpected()),
     }
@@ -81,7 +81,7 @@ async fn fetch_info(api: &mut Api) -> Result<NodeInfo, Failure> {
 async fn has_replica(api: &mut Api, info: &NodeInfo, whole: &Health) -> Option<bool> {
     let is_due = info.store.as_ref().is_some_and(|store| store.backend == "disk") && whole.nodes.len() > 1;
     let mut gathered = match is_due {
-        true => api.ask_again(Scope::Local, Question::Stats(Nothing {})).await.ok()?,
+        true => api.ask_all_with_new_timeout(QueryScope::Local, Question::Stats(Nothing {})).await.ok()?,
         false => return None,
     };
     let Some((_, Answer::Numbers(numbers))) = gathered.answers.pop() else { return None };

@@ -8,13 +8,13 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use self::sample::Sample;
-use self::screen::{Screen, SortBy, View};
+use self::screen::{Screen, ScreenMode, SortBy};
 use self::terminal::Terminal;
 use crate::api::Api;
 use crate::args::{Format, duration};
 use crate::failure::Failure;
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::table::Layout;
 
 /// Time between the two samples from which rates are computed.
@@ -44,7 +44,7 @@ pub(crate) struct Top {
 }
 
 impl Top {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let mut api = Api::connect(&session.global).await?;
         let before = Sample::take(&mut api).await?;
         let is_live = session.is_terminal && !self.once && session.global.output == Format::Table;
@@ -56,14 +56,21 @@ impl Top {
         let picture = Screen::new(&before, &now, self.by);
         match session.global.output {
             Format::Json => json(session.out, &picture),
-            Format::Table => picture.draw(View::All, Layout { has_header: true, ..session.layout() }, session.out),
+            Format::Table => {
+                picture.draw(ScreenMode::All, Layout { has_header: true, ..session.layout() }, session.out)
+            }
         }
     }
 
-    async fn run_live(mut self, session: &mut Session<'_>, api: &mut Api, mut before: Sample) -> Result<(), Failure> {
+    async fn run_live(
+        mut self,
+        session: &mut CommandContext<'_>,
+        api: &mut Api,
+        mut before: Sample,
+    ) -> Result<(), Failure> {
         let layout = Layout { has_header: true, ..session.layout() };
         let mut terminal = Terminal::enter(session.out)?;
-        let (mut view, mut now) = (View::All, before.clone());
+        let (mut view, mut now) = (ScreenMode::All, before.clone());
         let mut next = Instant::now() + SAMPLE_INTERVAL;
         loop {
             let picture = Screen::new(&before, &now, self.by);
@@ -75,8 +82,8 @@ impl Top {
                 Ok(None | Some(b'q' | 0x03 | 0x04)) => return Ok(()),
                 Ok(Some(key)) => {
                     view = match key {
-                        b'1'..=b'9' => View::Client(usize::from(key - b'1')),
-                        _ => View::All,
+                        b'1'..=b'9' => ScreenMode::Client(usize::from(key - b'1')),
+                        _ => ScreenMode::All,
                     };
                     self.by = match key {
                         b'w' => SortBy::Waiting,

@@ -7,7 +7,7 @@ use proto::admin::node_question::Question;
 use proto::admin::{Client, Nothing, Sight};
 use tokio::time::Instant;
 
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::failure::Failure;
 
 /// Clients that each node reports for each criterion.
@@ -25,11 +25,13 @@ pub(super) struct Sample {
 
 impl Sample {
     pub(super) async fn take(api: &mut Api) -> Result<Self, Failure> {
-        let sights = api.ask_again(Scope::Cluster, Question::Sight(Nothing {})).await?.into_node_reports();
+        let sights =
+            api.ask_all_with_new_timeout(QueryScope::Cluster, Question::Sight(Nothing {})).await?.into_node_reports();
         let at = Instant::now();
-        let counters = api.ask_again(Scope::Cluster, Question::Metrics(Nothing {})).await?.answers;
+        let counters = api.ask_all_with_new_timeout(QueryScope::Cluster, Question::Metrics(Nothing {})).await?.answers;
         // Older nodes do not know this question. Their clients are missing.
-        let clients = api.ask_again(Scope::Cluster, Question::TopClients(TOP_CLIENTS)).await?.answers;
+        let clients =
+            api.ask_all_with_new_timeout(QueryScope::Cluster, Question::TopClients(TOP_CLIENTS)).await?.answers;
         let numbers = |(node, answer)| match answer {
             Answer::Numbers(all) => Some((node, all.numbers.into_iter().map(|it| (it.name, it.value)).collect())),
             _ => None,

@@ -10,7 +10,7 @@ use super::sample::Sample;
 use crate::command::status::{Problem, problems, suggested_command};
 use crate::drain;
 use crate::failure::Failure;
-use crate::output::pairs;
+use crate::output::print_key_values;
 use crate::table::{self, Layout};
 use crate::text::printable;
 use crate::time;
@@ -35,7 +35,7 @@ pub(super) enum SortBy {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum View {
+pub(super) enum ScreenMode {
     All,
     Client(usize),
 }
@@ -119,8 +119,8 @@ impl Screen {
         Self { nodes: nodes.collect(), alarms: problems(&sights, &[], 0), clients }
     }
 
-    pub(super) fn draw(&self, view: View, layout: Layout, out: &mut dyn Write) -> Result<(), Failure> {
-        if let View::Client(at) = view
+    pub(super) fn draw(&self, view: ScreenMode, layout: Layout, out: &mut dyn Write) -> Result<(), Failure> {
+        if let ScreenMode::Client(at) = view
             && let Some(row) = self.clients.get(at)
         {
             return row.draw(out);
@@ -172,7 +172,7 @@ impl ClientRow {
             ("delivered", format!("{} in total, {}/s", client.delivered_msgs, self.out)),
             ("filters", client.subscriptions.to_string()),
         ];
-        pairs(out, lines)
+        print_key_values(out, lines)
     }
 }
 
@@ -230,8 +230,8 @@ WARNING: flood pump -> on n1: look
 1  slow\\u{1b}[2J  n1    70       0          1     0
 2  pump           n1    0        0          499   0
 ";
-        assert_eq!(drawn(SortBy::Waiting, View::All), expected);
-        assert!(drawn(SortBy::In, View::All).contains("1  pump"));
-        assert!(drawn(SortBy::In, View::Client(0)).contains("published : 5988 in total, 499/s"));
+        assert_eq!(drawn(SortBy::Waiting, ScreenMode::All), expected);
+        assert!(drawn(SortBy::In, ScreenMode::All).contains("1  pump"));
+        assert!(drawn(SortBy::In, ScreenMode::Client(0)).contains("published : 5988 in total, 499/s"));
     }
 }

@@ -10,13 +10,13 @@ use proto::admin::{Silent, TopicSample, TopicSamples, WatchQuestion};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::api::{Api, Scope, ensure_complete};
+use crate::api::{Api, QueryScope, ensure_complete};
 use crate::args::{Format, duration, topic_filter};
 use crate::command::top::terminal::Terminal;
 use crate::failure::Failure;
 use crate::output::json;
 use crate::payload;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::table::{self, Layout};
 use crate::text::printable;
 
@@ -54,7 +54,7 @@ struct Totals {
 }
 
 impl Watch {
-    pub(super) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(super) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let mut api = Api::connect(&session.global).await?;
         api.lower_timeout(READ_TIMEOUT);
         let watch = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), std::process::id());
@@ -73,7 +73,12 @@ impl Watch {
             seen.print(session)?;
         }
         // Otherwise the nodes end the watch a few seconds later.
-        let _ = api.ask_again(Scope::Cluster, Question::WatchTopics(WatchQuestion { is_end: true, ..question })).await;
+        let _ = api
+            .ask_all_with_new_timeout(
+                QueryScope::Cluster,
+                Question::WatchTopics(WatchQuestion { is_end: true, ..question }),
+            )
+            .await;
         ensure_complete(seen.unresponsive)
     }
 }
@@ -81,7 +86,8 @@ impl Watch {
 impl Totals {
     /// Afterwards, the rates are those since the previous read.
     async fn read(&mut self, api: &mut Api, question: &WatchQuestion) -> Result<(), Failure> {
-        let gathered = api.ask_again(Scope::Cluster, Question::WatchTopics(question.clone())).await?;
+        let gathered =
+            api.ask_all_with_new_timeout(QueryScope::Cluster, Question::WatchTopics(question.clone())).await?;
         if gathered.answers.is_empty() {
             return gathered.ensure_accepted();
         }
@@ -108,7 +114,7 @@ impl Totals {
 
     async fn run_live(
         &mut self,
-        session: &mut Session<'_>,
+        session: &mut CommandContext<'_>,
         api: &mut Api,
         question: &WatchQuestion,
     ) -> Result<(), Failure> {
@@ -149,7 +155,7 @@ impl Totals {
         Ok(())
     }
 
-    fn print(&self, session: &mut Session<'_>) -> Result<(), Failure> {
+    fn print(&self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         if session.global.output == Format::Json {
             let topics = Vec::from_iter(self.topics.values().map(to_json));
             let document = json!({ "topics": topics, "omitted": self.omitted, "estimated": self.is_estimate });

@@ -15,10 +15,10 @@ use proto::admin::{ListQuestion, Silent, TraceLine, TraceOrder};
 use tokio::time::Instant;
 
 use super::line;
-use crate::api::{Api, Scope};
+use crate::api::{Api, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 use crate::time::millis;
 
@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Reader<'a, 's> {
-    session: &'a mut Session<'s>,
+    session: &'a mut CommandContext<'s>,
     file: Option<File>,
     /// By node: the last line read.
     cursors: HashMap<String, u64>,
@@ -49,7 +49,7 @@ struct Round {
 }
 
 impl<'a, 's> Reader<'a, 's> {
-    pub(super) fn new(session: &'a mut Session<'s>, file: Option<&Path>) -> Result<Self, Failure> {
+    pub(super) fn new(session: &'a mut CommandContext<'s>, file: Option<&Path>) -> Result<Self, Failure> {
         let open = |path: &Path| {
             let opened = File::options().create(true).append(true).mode(0o600).open(path);
             opened.map_err(|error| Failure::Failed(format!("cannot write to `{}`: {error}", path.display())))
@@ -88,7 +88,7 @@ impl<'a, 's> Reader<'a, 's> {
             _ = tokio::signal::ctrl_c() => Ok(()),
         };
         let forget = TraceOrder { what: What::Forget.into(), name: order.name, ..TraceOrder::default() };
-        let _ = api.ask_again(Scope::Cluster, Question::Trace(forget)).await; // otherwise, the nodes end it
+        let _ = api.ask_all_with_new_timeout(QueryScope::Cluster, Question::Trace(forget)).await; // otherwise, the nodes end it
         self.print_until(u64::MAX, order.lines)?;
         followed?;
         self.print_end("ended after")
@@ -101,7 +101,7 @@ impl<'a, 's> Reader<'a, 's> {
             let left = ends.saturating_duration_since(Instant::now());
             let round = self.poll(api, &TraceOrder { for_ms: millis(left), ..order.clone() }).await?;
             if is_first {
-                self.print_begin(api, order, &round.nodes, lasts).await?;
+                self.print_header(api, order, &round.nodes, lasts).await?;
                 is_first = false;
             }
             self.pending.extend(round.lines);
@@ -129,7 +129,7 @@ impl<'a, 's> Reader<'a, 's> {
 
     async fn poll(&mut self, api: &mut Api, order: &TraceOrder) -> Result<Round, Failure> {
         let order = TraceOrder { after: self.cursors.clone(), ..order.clone() };
-        let mut gathered = api.ask_again(Scope::Cluster, Question::Trace(order)).await?;
+        let mut gathered = api.ask_all_with_new_timeout(QueryScope::Cluster, Question::Trace(order)).await?;
         let (nodes, lines) = (Vec::new(), Vec::new());
         let mut round = Round { nodes, lines, until: u64::MAX, is_running: false, has_more: false };
         let answers = std::mem::take(&mut gathered.answers);
@@ -174,7 +174,7 @@ impl<'a, 's> Reader<'a, 's> {
     }
 
     /// Prints which nodes are traced and, for a client, whether it is connected.
-    async fn print_begin(
+    async fn print_header(
         &mut self,
         api: &mut Api,
         order: &TraceOrder,
@@ -189,7 +189,7 @@ impl<'a, 's> Reader<'a, 's> {
             return Ok(());
         }
         let only = ListQuestion { only: Some(order.value.clone()), ..ListQuestion::default() };
-        let found = api.ask_again(Scope::Cluster, Question::Clients(only)).await?;
+        let found = api.ask_all_with_new_timeout(QueryScope::Cluster, Question::Clients(only)).await?;
         let of_node = |(node, answer): &(String, Answer)| match answer {
             Answer::Clients(clients) => clients.rows.first().map(|client| (client.connected, node.clone())),
             _ => None,

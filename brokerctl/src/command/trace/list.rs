@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 use crate::time::rfc3339;
 
@@ -44,7 +44,7 @@ pub(super) fn merge_row(rows: &mut BTreeMap<String, TraceRow>, node: &str, trace
     row.until = row.until.max(trace.until);
 }
 
-pub(super) fn print(session: &mut Session<'_>, rows: BTreeMap<String, TraceRow>) -> Result<(), Failure> {
+pub(super) fn print(session: &mut CommandContext<'_>, rows: BTreeMap<String, TraceRow>) -> Result<(), Failure> {
     let rows: Vec<_> = rows.into_values().collect();
     if session.global.output == Format::Json {
         return json(session.out, &rows);

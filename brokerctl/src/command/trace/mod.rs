@@ -16,10 +16,10 @@ use proto::admin::trace_order::What;
 use crate::api::Api;
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::printable;
 use follow::Reader;
-use request::{Limits, TraceRows, ask, canonical_kind};
+use request::{Limits, TraceRows, canonical_kind, query_traces};
 use start::Start;
 
 /// Follow the packets of a client, user, topic or address
@@ -122,7 +122,7 @@ pub(crate) struct ForegroundTrace {
 }
 
 impl Trace {
-    pub(crate) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let mut api = Api::connect(&session.global).await?;
         match self {
             Self::Client(live) => live.run("client", session, &mut api).await,
@@ -132,7 +132,7 @@ impl Trace {
             Self::Start(start) => start.run(session, &mut api).await,
             Self::List => {
                 let order = TraceOrder { what: What::List.into(), ..TraceOrder::default() };
-                let (rows, gathered) = ask(&mut api, order).await?;
+                let (rows, gathered) = query_traces(&mut api, order).await?;
                 list::print(session, rows)?;
                 gathered.ensure_accepted()
             }
@@ -168,7 +168,7 @@ impl TraceName {
             None => self.name,
         };
         let order = TraceOrder { what: what.into(), name: name.clone(), ..TraceOrder::default() };
-        let (rows, gathered) = ask(api, order).await?;
+        let (rows, gathered) = query_traces(api, order).await?;
         if rows.is_empty() {
             return Err(gathered.not_found(format!("no trace `{name}`: see `brokerctl trace list`")));
         }
@@ -177,7 +177,7 @@ impl TraceName {
 }
 
 impl ForegroundTrace {
-    async fn run(self, kind: &str, session: &mut Session<'_>, api: &mut Api) -> Result<(), Failure> {
+    async fn run(self, kind: &str, session: &mut CommandContext<'_>, api: &mut Api) -> Result<(), Failure> {
         let order = self.bounds.order(What::Read, kind, &self.value);
         Reader::new(session, self.to.file.as_deref())?.follow(api, order, self.bounds.lasts).await
     }

@@ -10,7 +10,7 @@ use proto::admin::node_question::Question;
 use proto::admin::trace_order::What;
 
 use super::list::{TraceRow, merge_row};
-use crate::api::{Api, GatheredAnswers, Scope};
+use crate::api::{Api, GatheredAnswers, QueryScope};
 use crate::args::duration;
 use crate::failure::Failure;
 use crate::time::millis;
@@ -58,8 +58,8 @@ impl Limits {
 pub(super) type TraceRows = (BTreeMap<String, TraceRow>, GatheredAnswers);
 
 /// Asks all nodes and merges their traces by name.
-pub(super) async fn ask(api: &mut Api, order: TraceOrder) -> Result<TraceRows, Failure> {
-    let mut gathered = api.ask_again(Scope::Cluster, Question::Trace(order)).await?;
+pub(super) async fn query_traces(api: &mut Api, order: TraceOrder) -> Result<TraceRows, Failure> {
+    let mut gathered = api.ask_all_with_new_timeout(QueryScope::Cluster, Question::Trace(order)).await?;
     let mut rows = BTreeMap::new();
     for (node, answer) in std::mem::take(&mut gathered.answers) {
         let Answer::Traces(traces) = answer else { return Err(Failure::unexpected()) };

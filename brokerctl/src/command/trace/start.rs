@@ -4,11 +4,11 @@ use clap::Args;
 use proto::admin::trace_order::What;
 
 use super::list;
-use super::request::{Limits, ask, canonical_kind};
+use super::request::{Limits, canonical_kind, query_traces};
 use crate::api::Api;
 use crate::args::duration;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// Other subjects are refused by the broker.
 const KINDS: [&str; 4] = ["client", "user", "topic", "address"];
@@ -33,12 +33,12 @@ pub(crate) struct Start {
 }
 
 impl Start {
-    pub(super) async fn run(self, session: &mut Session<'_>, api: &mut Api) -> Result<(), Failure> {
+    pub(super) async fn run(self, session: &mut CommandContext<'_>, api: &mut Api) -> Result<(), Failure> {
         let Self { kind: of, value, name, bounds, .. } = self.normalized()?;
         let mut order = bounds.order(What::Start, canonical_kind(&of), &value);
         order.name = name.unwrap_or(order.name);
         let name = order.name.clone();
-        let (rows, gathered) = ask(api, order).await?;
+        let (rows, gathered) = query_traces(api, order).await?;
         if !rows.is_empty() {
             list::print(session, rows)?;
             writeln!(session.err, "read it with: brokerctl trace show {}", list::shell_quote(&name))?;

@@ -7,7 +7,7 @@ use super::add_bulk;
 use super::changes::{self, TenantArg, new_order};
 use super::credential::CredentialArgs;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// The options of `users add`.
 #[derive(Clone, Debug, clap::Args)]
@@ -43,7 +43,7 @@ impl Add {
         self.names.is_some()
     }
 
-    pub(super) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(super) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let Self { name, names, proof, groups, client_ids, label, whose } = self;
         let about = IdentityAbout { groups, client_ids, label, ..IdentityAbout::default() };
         let name = name.unwrap_or_default();

@@ -10,13 +10,13 @@ use files::Others;
 use proto::admin::{IdentityImport, IdentityOrder, ImportedIdentity, Told};
 
 use super::changes;
-use super::import::parsed::Entry;
+use super::import::parsed::ImportEntry;
 use super::import::upload::{BATCH_SIZE, duplicate_names, print_errors, print_truncated, upload_all};
 use super::secrets::SecretsPrinter;
 use crate::api::{Api, ensure_replicated};
 use crate::command::names::require_groups;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::pluralize;
 
 /// Enough for millions of names.
@@ -24,7 +24,7 @@ const MAX_FILE_SIZE: u64 = 64 << 20;
 const QUOTES: [char; 6] = ['"', '`', '\'', '“', '„', '‘'];
 const HEADER_ERROR: &str = "looks like the header of a column: delete the line, or move it down if it is a user";
 
-pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityOrder) -> Result<(), Failure> {
+pub(super) async fn add(session: &mut CommandContext<'_>, path: &Path, order: IdentityOrder) -> Result<(), Failure> {
     let is_stdin = path.as_os_str() == "-";
     let place = if is_stdin { "standard input".to_owned() } else { format!("`{}`", path.display()) };
     let source = if is_stdin { place.clone() } else { format!("file {}", path.display()) };
@@ -34,7 +34,7 @@ pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityO
         files::read_text(path, MAX_FILE_SIZE, Others::ReadAndWrite)
     };
     let text = text.map_err(|why| Failure::Usage(format!("{place} {why}")))?;
-    let Session { global, out, err, .. } = session;
+    let CommandContext { global, out, err, .. } = session;
     let mut refuse = |mistakes: Vec<String>| {
         let many = print_errors(&mut **err, &mistakes)?;
         Err(Failure::Failed(format!("nobody was added: {place} has {many}")))
@@ -58,7 +58,7 @@ pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityO
         return refuse(checked.errors.into_values().collect());
     }
     let (existing, new): (Vec<_>, Vec<_>) = (0..).zip(&users).partition(|(row, _)| checked.existing.contains(row));
-    let new: Vec<&Entry> = new.into_iter().map(|(_, one)| one).collect();
+    let new: Vec<&ImportEntry> = new.into_iter().map(|(_, one)| one).collect();
     let names: Vec<&str> = existing.iter().map(|(_, one)| one.row.name.as_str()).collect();
     let mut secrets = SecretsPrinter::begin(&mut **out, global, &names)?;
     let added = add_new(api, &new, &order, &mut secrets).await;
@@ -69,7 +69,7 @@ pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityO
     let unchanged =
         if lines.is_empty() { String::new() } else { format!(", {} existed and are unchanged", lines.len()) };
     writeln!(err, "{} added{unchanged}", pluralize(secrets.count, "user"))?;
-    let Added { without_group, failed, unresponsive } = added?;
+    let BulkAddResult { without_group, failed, unresponsive } = added?;
     ended?;
     if without_group > 0 {
         let next = "brokerctl users edit --group GROUP NAME";
@@ -83,12 +83,12 @@ pub(super) async fn add(session: &mut Session<'_>, path: &Path, order: IdentityO
 }
 
 /// One user per line, and the lines that are probably not a name.
-fn read(text: &str) -> (Vec<Entry>, Vec<String>) {
+fn read(text: &str) -> (Vec<ImportEntry>, Vec<String>) {
     let (mut users, mut mistakes) = (Vec::new(), Vec::new());
     for (at, (line, text)) in files::lines(text).enumerate() {
         let place = format!("line {line}");
         match parse_name(text).and_then(|name| if at == 0 && is_header(&name) { Err(HEADER_ERROR) } else { Ok(name) }) {
-            Ok(name) => users.push(Entry::new(place, ImportedIdentity { name, ..ImportedIdentity::default() })),
+            Ok(name) => users.push(ImportEntry::new(place, ImportedIdentity { name, ..ImportedIdentity::default() })),
             Err(why) => mistakes.push(format!("{place}: {why}")),
         }
     }
@@ -117,7 +117,7 @@ fn is_header(name: &str) -> bool {
         || matches!(word, "client" | "device" | "login" | "user")
 }
 
-fn dry_run_request(users: &[Entry], order: &IdentityOrder) -> IdentityImport {
+fn dry_run_request(users: &[ImportEntry], order: &IdentityOrder) -> IdentityImport {
     let rows = users.iter().map(|one| ImportedIdentity { about: order.about.clone(), ..one.row.clone() });
     IdentityImport { rows: rows.collect(), is_trial: true, tenant: order.tenant.clone(), ..IdentityImport::default() }
 }
@@ -130,7 +130,7 @@ fn common_error(mistakes: &BTreeMap<usize, String>, users: usize) -> Option<&str
 }
 
 #[derive(Default)]
-struct Added {
+struct BulkAddResult {
     without_group: usize,
     failed: Vec<String>,
     unresponsive: BTreeMap<String, Told>,
@@ -138,14 +138,14 @@ struct Added {
 
 async fn add_new(
     mut api: Api,
-    users: &[&Entry],
+    users: &[&ImportEntry],
     order: &IdentityOrder,
     secrets: &mut SecretsPrinter<'_>,
-) -> Result<Added, Failure> {
-    let mut added = Added::default();
+) -> Result<BulkAddResult, Failure> {
+    let mut added = BulkAddResult::default();
     let mut interrupted = pin!(tokio::signal::ctrl_c());
     for users in users.chunks(BATCH_SIZE) {
-        let place = |one: Option<&&Entry>| one.map(|one| one.place.clone()).unwrap_or_default();
+        let place = |one: Option<&&ImportEntry>| one.map(|one| one.place.clone()).unwrap_or_default();
         let (first, last) = (place(users.first()), place(users.last()));
         // An interrupted request would lose its secrets.
         tokio::select! {

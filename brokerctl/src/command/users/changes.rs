@@ -13,7 +13,7 @@ use crate::args::Format;
 use crate::command::names::{require_groups, require_tenant, require_token_user};
 use crate::failure::Failure;
 use crate::output::json;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::{non_empty, pluralize, printable};
 
 /// The tenant of a name: see `listeners.KIND.NAME.tenant`.
@@ -48,7 +48,7 @@ pub(super) fn new_order(what: What, name: String) -> IdentityOrder {
 }
 
 pub(super) async fn edit(
-    session: &mut Session<'_>,
+    session: &mut CommandContext<'_>,
     name: String,
     whose: TenantArg,
     change: impl FnOnce(IdentityAbout) -> IdentityAbout,
@@ -71,7 +71,7 @@ pub(super) async fn send(api: &mut Api, order: IdentityOrder) -> Result<Identiti
     }
 }
 
-pub(crate) async fn apply(session: &mut Session<'_>, order: IdentityOrder) -> Result<(), Failure> {
+pub(crate) async fn apply(session: &mut CommandContext<'_>, order: IdentityOrder) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     require_groups(&mut api, &order.tenant, order.about.as_ref().map_or(&[], |about| &about.groups)).await?;
     if order.what() == What::RevokeTokens {
@@ -85,7 +85,11 @@ pub(crate) async fn apply(session: &mut Session<'_>, order: IdentityOrder) -> Re
 }
 
 /// Prints the result of a change of one name on each node. `done` describes the success.
-pub(crate) fn print_result(session: &mut Session<'_>, changed: &IdentitiesChanged, done: &str) -> Result<(), Failure> {
+pub(crate) fn print_result(
+    session: &mut CommandContext<'_>,
+    changed: &IdentitiesChanged,
+    done: &str,
+) -> Result<(), Failure> {
     let row = changed.rows.first().ok_or_else(Failure::unexpected)?;
     if !row.why.is_empty() {
         let why = format!("`{}`: {}", row.name, row.why);

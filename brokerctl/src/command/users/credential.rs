@@ -10,7 +10,7 @@ use ring::digest::{SHA256, digest};
 use super::scram;
 use crate::command::passwd::ask_and_hash;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// The kind of credential. Without an option, a secret is generated.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -38,7 +38,7 @@ impl CredentialArgs {
         &self,
         name: &str,
         order: IdentityOrder,
-        session: &mut Session<'_>,
+        session: &mut CommandContext<'_>,
     ) -> Result<IdentityOrder, Failure> {
         if self.scram {
             let hash = scram::ask_and_hash(session, &order.tenant, name, self.stdin).await?;

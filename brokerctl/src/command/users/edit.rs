@@ -2,7 +2,7 @@ use proto::admin::IdentityAbout;
 
 use super::changes::{self, TenantArg};
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// The options of `users edit`. Without an option, its value stays.
 #[derive(Clone, Debug, clap::Args)]
@@ -30,7 +30,7 @@ pub(crate) struct Edit {
 }
 
 impl Edit {
-    pub(super) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(super) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let Self { name, groups, no_group, client_ids, any_client_id, label, whose } = self;
         let instead =
             |given: Vec<String>, is_none: bool, former| if given.is_empty() && !is_none { former } else { given };

@@ -21,9 +21,9 @@ use super::changes::TenantArg;
 use crate::api::{Api, ensure_replicated};
 use crate::command::names::require_groups;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::text::{pluralize, printable};
-use parsed::{Entry, Parsed};
+use parsed::{ImportEntry, ParsedImport};
 use upload::{duplicate_names, print_errors, upload_all};
 
 /// Enough for about two million users.
@@ -77,7 +77,7 @@ struct ImportJson {
 }
 
 impl Import {
-    pub(super) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(super) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         if self.file.extension().is_some_and(|it| ["xls", "xlsx", "ods"].iter().any(|kind| it == *kind)) {
             return Err(Failure::Usage(format!("`{}` is a workbook: save it as CSV", self.file.display())));
         }
@@ -104,7 +104,7 @@ impl Import {
         let named = self.groups.iter().chain(self.superusers.iter().filter(is_used));
         let existing: Vec<String> = named.filter(|group| !coming.contains(group)).cloned().collect();
         require_groups(&mut api, &self.whose.tenant, &existing).await?;
-        let tell = |rows: &[Entry], kind: &str, is_trial| {
+        let tell = |rows: &[ImportEntry], kind: &str, is_trial| {
             let rows = rows.iter().map(|one| one.row.clone()).collect();
             let (replaces, tenant) = (self.replace, self.whose.tenant.clone());
             let source = format!("file {}", self.file.display());
@@ -115,7 +115,7 @@ impl Import {
             if !is_trial {
                 plain::hash_all(&mut found.users, session.err).await?;
             }
-            let Parsed { users, groups, clients, all_clients, .. } = &found;
+            let ParsedImport { users, groups, clients, all_clients, .. } = &found;
             let mut mistakes = Vec::new();
             // Users come last, so that their rules apply from the first moment.
             for (kind, rows) in [("group", groups), ("client", clients), ("all", all_clients), ("identity", users)] {
@@ -135,7 +135,7 @@ impl Import {
         ensure_replicated(nodes.values())
     }
 
-    fn read(&self, text: &str) -> Parsed {
+    fn read(&self, text: &str) -> ParsedImport {
         let start = text.trim_start();
         if start.starts_with('{') && emqx4::USER_KEYS.iter().any(|name| text.contains(name)) {
             emqx4::read(text, self.superusers.as_deref())
@@ -145,13 +145,18 @@ impl Import {
             emqx::read(text, self.hash.as_deref(), self.superusers.as_deref())
         } else if table::has_columns(text) {
             let why = "the table has no header with a column `user_id`: begin it with the line `user_id,password`";
-            Parsed { errors: vec![why.to_owned()], ..Parsed::default() }
+            ParsedImport { errors: vec![why.to_owned()], ..ParsedImport::default() }
         } else {
             passwords::read(text)
         }
     }
 
-    fn fail_on_errors(&self, session: &mut Session<'_>, mistakes: &[String], is_trial: bool) -> Result<(), Failure> {
+    fn fail_on_errors(
+        &self,
+        session: &mut CommandContext<'_>,
+        mistakes: &[String],
+        is_trial: bool,
+    ) -> Result<(), Failure> {
         if mistakes.is_empty() {
             return Ok(());
         }
@@ -161,7 +166,7 @@ impl Import {
         Err(Failure::Failed(format!("{part} was imported from `{}`, which has {many}", self.file.display())))
     }
 
-    fn report(&self, session: &mut Session<'_>, found: &Parsed, kept: usize) -> Result<(), Failure> {
+    fn report(&self, session: &mut CommandContext<'_>, found: &ParsedImport, kept: usize) -> Result<(), Failure> {
         for note in &found.notes {
             writeln!(session.err, "{}", printable(note))?;
         }

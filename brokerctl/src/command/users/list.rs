@@ -7,8 +7,8 @@ use crate::api::Api;
 use crate::args::{Format, lasting};
 use crate::command::{identities, names};
 use crate::failure::Failure;
-use crate::output::{json, pairs};
-use crate::session::Session;
+use crate::output::{json, print_key_values};
+use crate::session::CommandContext;
 use crate::table::{self, Layout};
 use crate::text::escaped;
 use crate::time::{millis, rfc3339};
@@ -139,7 +139,7 @@ impl List {
     }
 
     /// Fails if the tenant or the group does not exist. A deleted group counts while it has members.
-    pub(super) async fn require_names(&self, api: &mut Api) -> Result<(), Failure> {
+    pub(super) async fn require_tenant_and_group(&self, api: &mut Api) -> Result<(), Failure> {
         names::require_tenant(api, &self.tenant).await?;
         let Err(unknown) = names::require_groups(api, &self.tenant, std::slice::from_ref(&self.group)).await else {
             return Ok(());
@@ -152,9 +152,9 @@ impl List {
         if page.rows.is_empty() { Err(unknown) } else { Ok(()) }
     }
 
-    pub(super) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(super) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let mut api = Api::connect(&session.global).await?;
-        self.require_names(&mut api).await?;
+        self.require_tenant_and_group(&mut api).await?;
         let most = session.global.limit.filter(|limit| *limit > 0).unwrap_or(u64::MAX);
         let is_json = session.global.output == Format::Json;
         let columns = ["NAME", "GROUPS", "CREDENTIALS", "STATE", "LABEL"];
@@ -206,7 +206,7 @@ pub(super) async fn find_user(api: &mut Api, name: &str, tenant: &str) -> Result
     found.ok_or_else(|| Failure::NotFound(format!("there is no user `{name}`")))
 }
 
-pub(super) async fn show(session: &mut Session<'_>, name: &str, tenant: &str) -> Result<(), Failure> {
+pub(super) async fn show(session: &mut CommandContext<'_>, name: &str, tenant: &str) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
     let one = find_user(&mut api, name, tenant).await?;
     let user = User::new(&one);
@@ -229,7 +229,7 @@ pub(super) async fn show(session: &mut Session<'_>, name: &str, tenant: &str) ->
         ("made", rfc3339(user.made)),
         ("revoked tokens", user.tokens_before.map(|at| format!("issued before {}", rfc3339(at))).unwrap_or_default()),
     ];
-    pairs(session.out, lines.into_iter().filter(|(_, value)| !value.is_empty()))?;
+    print_key_values(session.out, lines.into_iter().filter(|(_, value)| !value.is_empty()))?;
     writeln!(session.out)?;
     let time = |time: Option<u64>| time.map_or_else(|| "-".to_owned(), rfc3339);
     let columns = ["CREDENTIAL", "KIND", "STATE", "FIRST USED", "ENDS"];

@@ -18,7 +18,7 @@ use super::list;
 use crate::api::{Api, ensure_replicated};
 use crate::args::lasting;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 use crate::time::{millis, since_epoch};
 
 const BATCH_INTERVAL: Duration = Duration::from_millis(200);
@@ -67,7 +67,7 @@ struct SecretRecord {
 }
 
 impl Rotate {
-    pub(super) async fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(super) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         match (&self.name, &self.secrets) {
             (Some(name), _) => {
                 let order = self.proof.add_to(name, self.order(vec![name.clone()]), session).await?;
@@ -89,11 +89,11 @@ impl Rotate {
         }
     }
 
-    async fn rotate_group(&self, session: &mut Session<'_>, path: &Path) -> Result<(), Failure> {
+    async fn rotate_group(&self, session: &mut CommandContext<'_>, path: &Path) -> Result<(), Failure> {
         let mut api = Api::connect(&session.global).await?;
         let (group, tenant) = (self.group.clone().unwrap_or_default(), self.whose.tenant.clone());
         let list = list::List { group, tenant, ..list::List::default() };
-        list.require_names(&mut api).await?;
+        list.require_tenant_and_group(&mut api).await?;
         let (mut file, rotation, done) = self.open_secrets_file(path)?;
         let (mut after, mut count, mut failed, mut silent) = (String::new(), 0_usize, Vec::new(), BTreeMap::new());
         let each = usize::try_from((self.rate / 5).clamp(1, MAX_BATCH)).unwrap_or(1);

@@ -14,11 +14,11 @@ use stringprep::saslprep;
 use crate::api::Api;
 use crate::command::passwd;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// Asks the node for the salt and the user for the password. Returns the hash that the node stores.
 pub(super) async fn ask_and_hash(
-    session: &mut Session<'_>,
+    session: &mut CommandContext<'_>,
     tenant: &str,
     name: &str,
     from_stdin: bool,

@@ -6,7 +6,7 @@ use proto::admin::IdentityChanged;
 use proto::lists::Value;
 use serde::Serialize;
 
-use crate::args::{Format, Global};
+use crate::args::{Format, GlobalArgs};
 use crate::csv;
 use crate::failure::Failure;
 use crate::text::escaped;
@@ -28,7 +28,7 @@ pub(super) struct SecretsPrinter<'a> {
 
 impl<'a> SecretsPrinter<'a> {
     /// Finds out whether the output can be written, before there are secrets to lose.
-    pub(super) fn begin(out: &'a mut dyn Write, global: &Global, existing: &[&str]) -> Result<Self, Failure> {
+    pub(super) fn begin(out: &'a mut dyn Write, global: &GlobalArgs, existing: &[&str]) -> Result<Self, Failure> {
         let is_json = global.output == Format::Json;
         if is_json {
             write!(out, "{{\"existing\":{},\n\"users\":[", escaped(&serde_json::to_string(existing)?))?;

@@ -53,7 +53,7 @@ impl AuthFiles {
         let (mut users, acl) = (self.read_users(), self.read_acl().map(|new| self.reject_emptied_acl(new?, former)));
         // The unusable ACL file may restrict a new user, while the old rules do not. So new users are left out.
         if let (Some(Ok(users)), Some(Err(_))) = (&mut users, &acl) {
-            users.retain(|name| former.is_in_file(name));
+            users.retain(|name| former.is_in_password_file(name));
         }
         let users = users.map(|new| bad.or_previous(new.map(Arc::new), former.users.clone())).transpose()?;
         let acl = acl.map(|new| bad.or_previous(new.map(Arc::new), former.acl.clone())).transpose()?;

@@ -209,8 +209,11 @@ impl Policy {
                     let rights = if let Some(proof) = &identity.login {
                         &proof.permissions
                     } else {
-                        looked_up =
-                            table.client_permissions(client_id, user, user.is_some_and(|name| !self.is_in_file(name)));
+                        looked_up = table.client_permissions(
+                            client_id,
+                            user,
+                            user.is_some_and(|name| !self.is_in_password_file(name)),
+                        );
                         &looked_up
                     };
                     // The ACL file is checked with the full name, so it never matches users of a tenant. Rules of the

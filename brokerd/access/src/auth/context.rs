@@ -95,7 +95,7 @@ impl Policy {
 
     /// Whether the caches and sources are unchanged since [`Self::confirm_will_allowed`].
     #[must_use]
-    pub fn is_confirmed(&self, identity: &Identity) -> bool {
+    pub fn is_will_confirmed(&self, identity: &Identity) -> bool {
         identity.context().and_then(|context| context.generation) == self.generation()
     }
 

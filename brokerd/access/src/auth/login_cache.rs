@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn heavy_value_counts_as_several() {
+    fn entry_weight_counts_toward_capacity() {
         let recent = LoginCache::new(100).unwrap().with_weigher(|weight| *weight);
         for n in [0, 1, 2, 3, 4, 4, 4, 5] {
             recent.put([n; 32], 25);

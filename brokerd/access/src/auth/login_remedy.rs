@@ -36,7 +36,7 @@ impl Access {
         let is_its_own = |row: &Row| row.about.as_ref().is_some_and(|about| *about.client_ids == [client_id]);
         let known = by_name.or_else(|| Some((client_id, row(client_id).filter(is_its_own)?)));
         match (user, known) {
-            (Some(user), _) if has_file && rules.is_in_file(user) => {
+            (Some(user), _) if has_file && rules.is_in_password_file(user) => {
                 self.password_file_remedy("Give the client its password", user)
             }
             (_, Some((name, row))) => known_user_remedy(tenant, name, &row, client_id, has_external),

@@ -78,7 +78,7 @@ impl Policy {
         let mut of_files = read_files(&files, bad)?;
         // With other sources configured, the ACL file may always have been empty.
         let is_only_source = self.user_db.is_none() && !files.has_other_permissions;
-        let is_missed = is_only_source || self.has_lost_acl || self.loaded().rules > 0;
+        let is_missed = is_only_source || self.has_lost_acl || self.loaded_counts().rules > 0;
         of_files.has_lost_acl = is_missed && of_files.acl.as_ref().is_some_and(|acl| acl.is_blank);
         let logins = LoginSources {
             config: config.clone(),
@@ -129,7 +129,7 @@ impl Access {
     /// this. The caller must not let another reload run between [`Self::prepare`] and this.
     pub fn commit(&self, new: NewPolicy) -> Loaded {
         let rules = new.finish();
-        let loaded = rules.loaded();
+        let loaded = rules.loaded_counts();
         let former = std::mem::replace(&mut *self.0.policy.write(), rules);
         drop(former); // after the lock is released, because freeing many users takes a while
         loaded

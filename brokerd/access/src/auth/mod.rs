@@ -70,7 +70,7 @@ use mqtt::ReasonCode;
 use parking_lot::{Mutex, RwLock};
 use permissions::AuthzSources;
 pub use permissions::{AuthzQuery, CacheView, DecisionCache, QueryResults};
-pub use recheck::Recheck;
+pub use recheck::RecheckVerdict;
 pub use remedy::{Remedy, command};
 use scram::Scram;
 pub use scram::{scram_salt, scram_verifier};
@@ -250,16 +250,16 @@ pub struct Loaded {
 }
 
 impl Policy {
-    fn loaded(&self) -> Loaded {
+    fn loaded_counts(&self) -> Loaded {
         Loaded { users: self.users.as_deref().map_or(0, Users::len), rules: self.acl.as_deref().map_or(0, Acl::len) }
     }
 
-    fn is_in_file(&self, name: &str) -> bool {
+    fn is_in_password_file(&self, name: &str) -> bool {
         self.users.as_ref().is_some_and(|users| users.contains(name))
     }
 
     fn is_local_user(&self, name: &str) -> bool {
-        self.is_in_file(name) || self.user_row(name).is_some()
+        self.is_in_password_file(name) || self.user_row(name).is_some()
     }
 
     /// The row of this full name in the built-in user database.
@@ -305,8 +305,12 @@ impl Policy {
             return true;
         }
         match self.user_row(name) {
-            Some(row) => self.is_in_file(name) || !identities::is_disabled(&row),
-            None => self.is_in_file(name) || self.has_external_logins || self.users.is_none() && self.user_db.is_none(),
+            Some(row) => self.is_in_password_file(name) || !identities::is_disabled(&row),
+            None => {
+                self.is_in_password_file(name)
+                    || self.has_external_logins
+                    || self.users.is_none() && self.user_db.is_none()
+            }
         }
     }
 
@@ -341,7 +345,7 @@ impl Policy {
         }
         match &self.user_db {
             _ if self.may_be_in_emptied_file(identity) => LoginStatus::Closed,
-            Some(table) if identity.origin().is_user_db() || !self.is_in_file(name) => {
+            Some(table) if identity.origin().is_user_db() || !self.is_in_password_file(name) => {
                 table.login_status(client_id, name, identity.origin())
             }
             _ if self.knows(&identity.principal) => LoginStatus::Stands,
@@ -373,9 +377,9 @@ impl Policy {
 
 /// The node's authentication and rules. Cheap to clone.
 #[derive(Clone)]
-pub struct Access(Arc<Shared>);
+pub struct Access(Arc<AccessInner>);
 
-struct Shared {
+struct AccessInner {
     policy: RwLock<Arc<Policy>>,
     verifier: Arc<Verifier>,
     mechanisms: Vec<Arc<dyn Mechanism>>,
@@ -434,7 +438,7 @@ impl Access {
         let throttle = Throttle::new(config.identities || config.throttle_failures);
         let scram = user_db.map(|table| Arc::new(Scram(table, throttle.clone())) as Arc<dyn Mechanism>);
         mechanisms.extend(scram);
-        Ok(Self(Arc::new(Shared {
+        Ok(Self(Arc::new(AccessInner {
             policy: RwLock::new(rules),
             verifier: Verifier::new(config.hash_threads, config.hash_queue, config.cache_size, directory)
                 .ok_or(AccessError::NoRandomness)?,

@@ -17,7 +17,7 @@ const MAX_GROUPS: usize = 64;
 const UNCACHED_INTERVAL: Duration = Duration::from_secs(60);
 
 #[non_exhaustive]
-pub enum Recheck {
+pub enum RecheckVerdict {
     Allow,
     Deny,
     /// An external source has not answered. Nothing suggests that the permission has ended.
@@ -30,35 +30,37 @@ pub enum Recheck {
 
 impl Policy {
     #[must_use]
-    pub fn recheck(&self, check: &Check<'_>, known: CacheView<'_>) -> Recheck {
+    pub fn recheck(&self, check: &Check<'_>, known: CacheView<'_>) -> RecheckVerdict {
         let identity = check.identity;
         self.decide(check, known, |decided| match decided {
-            Decision::System => Recheck::Deny,
-            Decision::Unknown(..) if !self.has_all_placeholders(identity) => Recheck::Allow,
-            Decision::Unknown(source, topic) => Recheck::Ask(AuthzQuery::new(source, topic)),
-            Decision::External { answer: AuthzReply::Failed(_), .. } => Recheck::Unavailable,
-            Decision::External { answer: AuthzReply::Unclear(_), .. } => Recheck::Suspended,
-            _ if decided.verdict() == Verdict::Allow || self.unknown_login_may_allow(&decided, check) => Recheck::Allow,
-            _ if identity.context().is_none() && known.uses_certificate() => Recheck::Allow,
-            _ if self.has_lost_acl => Recheck::Suspended,
-            Decision::Unmatched { .. } if self.has_only_blank_acl(check) => Recheck::Suspended,
-            _ => Recheck::Deny,
+            Decision::System => RecheckVerdict::Deny,
+            Decision::Unknown(..) if !self.has_all_placeholders(identity) => RecheckVerdict::Allow,
+            Decision::Unknown(source, topic) => RecheckVerdict::Ask(AuthzQuery::new(source, topic)),
+            Decision::External { answer: AuthzReply::Failed(_), .. } => RecheckVerdict::Unavailable,
+            Decision::External { answer: AuthzReply::Unclear(_), .. } => RecheckVerdict::Suspended,
+            _ if decided.verdict() == Verdict::Allow || self.unknown_login_may_allow(&decided, check) => {
+                RecheckVerdict::Allow
+            }
+            _ if identity.context().is_none() && known.uses_certificate() => RecheckVerdict::Allow,
+            _ if self.has_lost_acl => RecheckVerdict::Suspended,
+            Decision::Unmatched { .. } if self.has_only_blank_acl(check) => RecheckVerdict::Suspended,
+            _ => RecheckVerdict::Deny,
         })
     }
 
     /// Checks a will or a delayed message that is due. Call [`Self::with_current_rules`] first.
     #[must_use]
-    pub fn recheck_publication(&self, check: &Check<'_>, known: CacheView<'_>) -> Recheck {
+    pub fn recheck_publication(&self, check: &Check<'_>, known: CacheView<'_>) -> RecheckVerdict {
         let identity = check.identity;
         if self.may_be_in_emptied_file(identity) {
-            return Recheck::Suspended;
+            return RecheckVerdict::Suspended;
         }
-        if self.is_revoked(check.client_id, identity) { Recheck::Deny } else { self.recheck(check, known) }
+        if self.is_revoked(check.client_id, identity) { RecheckVerdict::Deny } else { self.recheck(check, known) }
     }
 
     /// Whether [`Self::recheck_publication`] can have another result than allow and deny.
     #[must_use]
-    pub fn may_postpone(&self, identity: &Identity) -> bool {
+    pub fn may_defer_recheck(&self, identity: &Identity) -> bool {
         self.has_authorizers()
             || self.acl.as_ref().is_some_and(|acl| acl.is_blank)
             || self.may_be_in_emptied_file(identity)
@@ -67,7 +69,7 @@ impl Policy {
     /// Whether the login is so recent that no cached reply about the client has expired.
     #[must_use]
     pub fn has_fresh_answers(&self, identity: &Identity) -> bool {
-        self.is_confirmed(identity)
+        self.is_will_confirmed(identity)
             && identity.context().is_some_and(|context| context.since.elapsed() < self.permissions.config.cache_for)
     }
 
@@ -109,7 +111,7 @@ impl Policy {
         identity.login.is_none()
             && of_user.is_some_and(|(table, name)| {
                 let has_secret = || table.rows.identity(name).is_some_and(|row| !row.credentials.is_empty());
-                at < table.rows.tokens_before(name) && !self.is_in_file(name) && !has_secret()
+                at < table.rows.tokens_before(name) && !self.is_in_password_file(name) && !has_secret()
             })
     }
 

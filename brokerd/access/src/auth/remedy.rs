@@ -81,7 +81,7 @@ impl Policy {
         let statement = identity.external_login();
         let groups: Vec<String> = match (statement, &row) {
             (Some(statement), _) => statement.groups.clone(),
-            (None, Some(row)) if !self.is_in_file(name) => {
+            (None, Some(row)) if !self.is_in_password_file(name) => {
                 row.about.iter().flat_map(|about| identities::groups(about).cloned()).collect()
             }
             (None, _) => Vec::new(),
@@ -99,7 +99,7 @@ impl Policy {
                 command_with_file(&with_tenant("brokerctl groups set", tenant), first),
             );
         }
-        if statement.is_none() && row.is_some() && !self.is_in_file(name) {
+        if statement.is_none() && row.is_some() && !self.is_in_password_file(name) {
             return Remedy::new(
                 format!("User `{user}` has no group: add it to one."),
                 command("brokerctl users edit --group GROUP", tenant, user),

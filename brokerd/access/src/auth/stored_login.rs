@@ -71,7 +71,7 @@ fn truncate_chain(chain: &[Vec<u8>]) -> Vec<Vec<u8>> {
     kept
 }
 
-fn final_topic(message: &Message) -> &str {
+fn topic_without_delay(message: &Message) -> &str {
     mqtt::topic::parse_delayed(message.topic()).map_or(message.topic(), |it| it.1)
 }
 
@@ -124,7 +124,7 @@ impl Identity {
     /// client forged is removed.
     #[must_use]
     pub fn attach_login(&self, client_id: &str, message: &Message) -> Message {
-        let login = StoredLogin::new(client_id, self, final_topic(message));
+        let login = StoredLogin::new(client_id, self, topic_without_delay(message));
         let text = login.map(|login| BASE64_STANDARD_NO_PAD.encode(login.encode_to_vec()));
         message.with_publisher(text.as_deref().map(|text| Publisher { client_id: "", username: Some(text) }))
     }
@@ -153,7 +153,7 @@ impl Policy {
         let proof = match external {
             Some(_) if !self.has_external_logins => return None,
             Some(StoredExternalLogin { groups, issued: issued_at, is_superuser, allows_topic }) => {
-                let acl = if allows_topic { Some(LoginAcl::publish_only(final_topic(message))?) } else { None };
+                let acl = if allows_topic { Some(LoginAcl::publish_only(topic_without_delay(message))?) } else { None };
                 let statement = ExternalLogin { groups, issued_at, acl, is_superuser, ..ExternalLogin::default() };
                 LoginRecord { external: Some(statement), ..LoginRecord::new(LoginOrigin::EXTERNAL) }
             }

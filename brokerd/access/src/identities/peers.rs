@@ -156,7 +156,7 @@ impl Identities {
                 Some(answer::What::Sums(Sums { buckets }))
             }
             Some(ask::What::List(list)) => match Buckets::from_bytes(&list.buckets) {
-                Some(buckets) => Some(answer::What::Entries(self.list(&buckets, list.after).await)),
+                Some(buckets) => Some(answer::What::Entries(self.list_bucket_rows(&buckets, list.after).await)),
                 None => None,
             },
             Some(ask::What::Rules(_)) | None => None,
@@ -164,7 +164,7 @@ impl Identities {
         Answer { what }.encode_to_vec().into()
     }
 
-    async fn list(&self, buckets: &Buckets, mut after: String) -> Entries {
+    async fn list_bucket_rows(&self, buckets: &Buckets, mut after: String) -> Entries {
         let (mut entries, mut size) = (Vec::new(), 0);
         for _ in 0..MAX_SCANS_PER_RESPONSE {
             let (found, next) = self.0.table.read().scan_buckets(buckets, &after, MAX_MESSAGE_BYTES - size);

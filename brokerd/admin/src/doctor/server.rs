@@ -26,8 +26,9 @@ pub fn server_settings(store: &str, address: &str, settings: Result<Vec<String>,
     let finding = |text: String| {
         let name = text.split(' ').next().unwrap_or_default();
         let safe = SAFE_VALUES.iter().find(|(known, _)| *known == name);
-        let (why, next) =
-            safe.and_then(|(name, value)| correction(store, address, name, value)).unwrap_or(("", SHOW_CONFIG.into()));
+        let (why, next) = safe
+            .and_then(|(name, value)| fix_for_setting(store, address, name, value))
+            .unwrap_or(("", SHOW_CONFIG.into()));
         Finding::warning("store_settings", format!("{store} at {address}: {text}"), why, next)
     };
     let settings = settings.unwrap_or_else(|why| vec![format!("its settings cannot be checked: {why}")]);
@@ -35,7 +36,7 @@ pub fn server_settings(store: &str, address: &str, settings: Result<Vec<String>,
 }
 
 /// An explanation and a command. The command names the server, so that it cannot change another one.
-fn correction(store: &str, address: &str, name: &str, value: &str) -> Option<(&'static str, String)> {
+fn fix_for_setting(store: &str, address: &str, name: &str, value: &str) -> Option<(&'static str, String)> {
     let (host, port) = address.rsplit_once(':').filter(|_| !address.starts_with('/')).unwrap_or((address, ""));
     let host = quoted(host.trim_matches(['[', ']']))?;
     Some(match store {
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_check_is_no_success() {
+    fn failed_settings_check_is_reported() {
         assert_eq!(server_settings("redis", "redis://db", Ok(Vec::new())), []);
         assert!(server_settings("redis", "redis://db", Err("late".into()))[0].what.ends_with("checked: late"));
     }

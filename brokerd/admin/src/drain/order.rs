@@ -67,7 +67,7 @@ impl Order {
         self.clients > 0 || !self.quotas.is_empty() || !self.bridges.is_empty()
     }
 
-    pub(super) fn permits(&self, node: &String) -> bool {
+    pub(super) fn allows_successor(&self, node: &String) -> bool {
         self.successors.is_empty() || self.successors.contains(node)
     }
 }
@@ -90,8 +90,8 @@ mod tests {
     #[test]
     fn successors_restrict_session_targets() {
         let (to_all, nodes) = (Order::new(0, 0, &[], false), ["b", "c"].map(String::from));
-        assert!(nodes.iter().all(|node| to_all.permits(node)));
+        assert!(nodes.iter().all(|node| to_all.allows_successor(node)));
         let to_one = to_all.sessions_to(&nodes[1..]);
-        assert_eq!(nodes.map(|node| to_one.permits(&node)), [false, true]);
+        assert_eq!(nodes.map(|node| to_one.allows_successor(&node)), [false, true]);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_engine::worker::{Cursor, Movable};
+use brokerd_engine::worker::{Cursor, MovableSessions};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) type Quotas = Vec<(String, u64)>;
 
 #[derive(Clone, Copy)]
-struct Mode {
+struct MoveOptions {
     /// Nodes of earlier versions take no batches, and neither does a cluster without replicas during a partition.
     uses_batches: bool,
     moves_bridges: bool,
@@ -36,7 +36,7 @@ struct Mode {
 }
 
 /// How many sessions a node was offered, and how many it accepted.
-struct Transfer {
+struct TransferCounts {
     node: String,
     offered: u64,
     moved: u64,
@@ -47,7 +47,7 @@ struct Transfer {
 struct Refusals(BTreeMap<String, u32>);
 
 impl Refusals {
-    fn record(&mut self, pass: &[Transfer]) {
+    fn record(&mut self, pass: &[TransferCounts]) {
         for node in pass.iter().map(|one| &one.node).collect::<BTreeSet<_>>() {
             let refusals = self.0.entry(node.clone()).or_default();
             *refusals = if moved_to(pass, node) == 0 { *refusals + 1 } else { 0 };
@@ -63,7 +63,7 @@ impl Refusals {
     }
 }
 
-fn moved_to(pass: &[Transfer], node: &str) -> u64 {
+fn moved_to(pass: &[TransferCounts], node: &str) -> u64 {
     pass.iter().filter(|one| one.node == node).map(|one| one.moved).sum()
 }
 
@@ -86,7 +86,7 @@ impl Drain {
                 sleep(RETRY_DELAY).await;
                 continue;
             }
-            let mode = Mode {
+            let mode = MoveOptions {
                 uses_batches: failures % 2 == 0,
                 moves_bridges: !order.is_rebalance(),
                 moves_claimed: !is_confirmed,
@@ -116,7 +116,7 @@ impl Drain {
 
     /// Equal shares for the permitted nodes. An excluded node gets a share only if all are excluded.
     async fn even_quotas(&self, order: &Order, mut nodes: Vec<String>, refusals: &Refusals) -> Quotas {
-        nodes.retain(|node| order.permits(node));
+        nodes.retain(|node| order.allows_successor(node));
         if nodes.iter().any(|node| !refusals.excludes(node)) {
             nodes.retain(|node| !refusals.excludes(node));
         }
@@ -144,8 +144,8 @@ impl Drain {
         &self,
         peers: &Arc<dyn HandOver>,
         mut quotas: VecDeque<(String, u64)>,
-        mode: Mode,
-    ) -> Vec<Transfer> {
+        mode: MoveOptions,
+    ) -> Vec<TransferCounts> {
         let (mut cursor, mut running, mut given, mut pages) = (Some(Cursor::default()), JoinSet::new(), Vec::new(), 0);
         loop {
             // A few pages of single moves are enough to try batches again.
@@ -179,7 +179,7 @@ impl Drain {
         }
     }
 
-    async fn transfer_page(self, peers: Arc<dyn HandOver>, page: Movable, node: String) -> Transfer {
+    async fn transfer_page(self, peers: Arc<dyn HandOver>, page: MovableSessions, node: String) -> TransferCounts {
         let (offered, mut moved) = ((page.batch.len() + page.singles.len()) as u64, 0);
         let (batch, singles, mut running) = (page.batch, page.singles, JoinSet::new());
         if !batch.is_empty() {
@@ -199,7 +199,7 @@ impl Drain {
         while let Some(result) = running.join_next().await {
             moved += result.unwrap_or(0);
         }
-        Transfer { node, offered, moved }
+        TransferCounts { node, offered, moved }
     }
 
     pub(super) fn count_moved(&self, moved: u64) -> u64 {
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn node_is_excluded_after_two_refused_passes_in_a_row() {
-        let transfer = |node: &str, moved| Transfer { node: node.to_owned(), offered: 100, moved };
+        let transfer = |node: &str, moved| TransferCounts { node: node.to_owned(), offered: 100, moved };
         let mut refusals = Refusals::default();
         refusals.record(&[transfer("a", 0), transfer("a", 0), transfer("b", 0), transfer("c", 0), transfer("c", 1)]);
         assert_eq!(["a", "b", "c"].map(|node| refusals.excludes(node)), [false; 3]);

@@ -16,7 +16,7 @@ use super::cluster_ops::alarms;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the file is written while an alarm is active. After a crash, the alarm ends at the time of the last write.
-const ACTIVE_INTERVAL: Duration = Duration::from_secs(30);
+const ACTIVE_SAVE_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_FILE_SIZE: u64 = 16 << 20;
 
 pub struct AlarmHistory {
@@ -39,11 +39,11 @@ impl AlarmHistory {
         Arc::new(Self { file, earlier, board })
     }
 
-    pub(super) fn past(&self) -> wire::Alarms {
-        self.past_with(Vec::new())
+    pub(super) fn past_alarms(&self) -> wire::Alarms {
+        self.past_alarms_with(Vec::new())
     }
 
-    fn past_with(&self, more: Vec<wire::Alarm>) -> wire::Alarms {
+    fn past_alarms_with(&self, more: Vec<wire::Alarm>) -> wire::Alarms {
         let mut rows = [self.earlier.clone(), alarms(self.board.past()).rows, more].concat();
         rows.drain(..rows.len().saturating_sub(MAX_PAST_ALARMS));
         wire::Alarms { rows }
@@ -61,13 +61,13 @@ impl AlarmHistory {
             let mut active = alarms(self.board.active()).rows;
             active.iter_mut().for_each(|alarm| alarm.until = wall_millis());
             let has_active = !active.is_empty();
-            let (file, bytes) = (self.file.clone(), self.past_with(active).encode_to_vec());
+            let (file, bytes) = (self.file.clone(), self.past_alarms_with(active).encode_to_vec());
             let error = brokerd_base::blocking(move || write(&file, &bytes)).await.ok().and_then(Result::err);
             if let Some(error) = error.as_ref().filter(|_| !has_failed) {
                 tracing::warn!(file = %self.file.display(), %error, "cannot store the past alarms: trying again later");
             }
             (written, has_failed) = (changes, error.is_some());
-            due = (has_active || has_failed).then(|| Instant::now() + ACTIVE_INTERVAL);
+            due = (has_active || has_failed).then(|| Instant::now() + ACTIVE_SAVE_INTERVAL);
         }
     }
 }
@@ -96,7 +96,7 @@ mod tests {
     async fn run(file: &Path, subjects: &[&str]) -> Vec<String> {
         let (board, stop) = (Arc::<Board>::default(), CancellationToken::new());
         let history = AlarmHistory::open(file.to_owned(), board.clone());
-        let found = history.past().rows;
+        let found = history.past_alarms().rows;
         assert!(found.iter().all(|alarm| alarm.until >= alarm.since && alarm.until > 0));
         for subject in subjects {
             board.report("test", vec![AlarmCause::warning("test", subject, String::new(), "")], Instant::now());

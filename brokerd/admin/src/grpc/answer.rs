@@ -201,9 +201,9 @@ impl ThisNode {
         }
         match question {
             Question::Node(_) => single_page(Answer::Node(self.info())),
-            Question::Stats(_) => single_page(Answer::Numbers(convert::numbers(self.stats().await))),
-            Question::Metrics(_) => single_page(Answer::Numbers(convert::numbers(self.metrics()))),
-            Question::Count(_) => single_page(Answer::Count(self.count().await)),
+            Question::Stats(_) => single_page(Answer::Numbers(convert::named_numbers(self.stats().await))),
+            Question::Metrics(_) => single_page(Answer::Numbers(convert::named_numbers(self.metrics()))),
+            Question::Count(_) => single_page(Answer::Count(self.count_sessions().await)),
             Question::Members(_) => single_page(Answer::Members(self.member_rows())),
             Question::Listeners(_) => {
                 let rows = self.local.listeners().into_iter().map(convert::listener).collect();
@@ -271,7 +271,7 @@ impl ThisNode {
                 self.spawn_change(|table, may_be_free| identities::handle_command(table, order, may_be_free)).await
             }
             Question::Authz(ask) => authz::explain(&*self.local, &self.settings(), ask).await,
-            Question::Scram(ask) => identities::scram(self.identities.as_ref(), &ask).await,
+            Question::Scram(ask) => identities::scram_parameters(self.identities.as_ref(), &ask).await,
             Question::Ban(order) | Question::BanOfTenant(order) => {
                 bans::handle_command(self.identities.as_ref(), order).await
             }
@@ -330,7 +330,7 @@ impl ThisNode {
     async fn reload_access(&self) -> wire::Reloaded {
         let of_dashboard = self.dashboard.get().map_or(Ok(()), |dashboard| dashboard.reload());
         let (numbers, error) = split_error(of_dashboard.and(self.local.reload_access().await));
-        wire::Reloaded { error, numbers: Some(convert::numbers(numbers)) }
+        wire::Reloaded { error, numbers: Some(convert::named_numbers(numbers)) }
     }
 
     #[must_use]
@@ -339,13 +339,13 @@ impl ThisNode {
         mine.map_or(MemberState::Up, |member| member.state)
     }
 
-    async fn count(&self) -> wire::Count {
+    async fn count_sessions(&self) -> wire::Count {
         let count = self.local.count().await;
         wire::Count { total: count.total, connected: count.connected }
     }
 
     async fn node_summary(&self) -> wire::Sight {
-        let count = self.count().await;
+        let count = self.count_sessions().await;
         let (drain, server_reference) = match &self.outside {
             Some(outside) => (Some(outside.drain_state(String::new()).await), outside.server_reference.clone()),
             None => (None, String::new()),

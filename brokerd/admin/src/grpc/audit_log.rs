@@ -30,7 +30,7 @@ impl PendingAuditEntry {
         audit: Audit,
         who: &Principal,
         (action, subject): permissions::Change,
-        permissions::Details { names, detail }: permissions::Details,
+        permissions::AuditDetails { names, detail }: permissions::AuditDetails,
         node: &str,
     ) -> Self {
         let subject = match (subject.as_str(), node) {

@@ -64,7 +64,7 @@ pub(super) fn alarms(alarms: Vec<Alarm>) -> wire::Alarms {
         next: alarm.next,
         until: alarm.until.unwrap_or(0),
         statement: alarm.description.statement,
-        fields: convert::numbers(alarm.description.fields).numbers,
+        fields: convert::named_numbers(alarm.description.fields).numbers,
         remedy: alarm.description.remedy,
     };
     wire::Alarms { rows: alarms.into_iter().map(row).collect() }
@@ -80,7 +80,7 @@ impl Outside {
             Question::Drain(order) => single_page(Answer::Drain(self.control_drain(&order).await)),
             Question::Forget(forget) => self.forget(&forget),
             Question::Alarms(_) => single_page(Answer::Alarms(self.active_alarms())),
-            Question::PastAlarms(_) => single_page(Answer::Alarms(self.alarm_history.past())),
+            Question::PastAlarms(_) => single_page(Answer::Alarms(self.alarm_history.past_alarms())),
             Question::Doctor(_) => single_page(Answer::Findings(findings((self.doctor)().await))),
             Question::RouteSums(_) => self.route_sums().await,
             Question::RoutesOf(list) => self.routes_of(&list).await,

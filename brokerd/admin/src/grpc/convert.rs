@@ -158,7 +158,7 @@ pub(super) fn setting(setting: &Setting) -> wire::Setting {
     wire::Setting { key, value, source }
 }
 
-pub(super) fn numbers(numbers: Vec<(&'static str, u64)>) -> wire::Numbers {
+pub(super) fn named_numbers(numbers: Vec<(&'static str, u64)>) -> wire::Numbers {
     let number = |(name, value): (&'static str, u64)| wire::Number { name: name.into(), value };
     wire::Numbers { numbers: numbers.into_iter().map(number).collect() }
 }

@@ -280,7 +280,7 @@ fn parse_stamp(text: &str) -> Result<Option<Stamp>, Refusal> {
 }
 
 /// The parameters for hashing a password with SCRAM. Also answers for unknown names.
-pub(super) async fn scram(table: Option<&Identities>, ask: &ScramQuestion) -> NodeAnswer {
+pub(super) async fn scram_parameters(table: Option<&Identities>, ask: &ScramQuestion) -> NodeAnswer {
     let Some(table) = table else { return refusal(NO_USER_DB) };
     if let Err(why) = Key::of_tenant(Kind::Identity, &ask.tenant, &ask.name) {
         return refusal(&why.to_string());

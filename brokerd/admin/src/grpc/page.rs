@@ -8,7 +8,7 @@ pub(super) const MAX_PAGE_ROWS: usize = 2000;
 /// Limit for the encoded bytes of a page. A single longer row is allowed.
 pub(super) const MAX_PAGE_BYTES: usize = 256 * 1024;
 /// Encoded size of a topic or filter, without its text.
-const OVERHEAD: usize = 6;
+const TOPIC_OVERHEAD: usize = 6;
 pub(super) const INVALID_CURSOR: &str = "invalid cursor for this node";
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(super) fn cursor_after(name: Option<String>) -> Vec<u8> {
 pub(super) fn fitting_topics<'a>(topics: impl Iterator<Item = &'a str>) -> Vec<String> {
     let (mut bytes, mut rows) = (0, Vec::new());
     for topic in topics {
-        bytes += topic.len() + OVERHEAD;
+        bytes += topic.len() + TOPIC_OVERHEAD;
         if bytes > MAX_PAGE_BYTES && !rows.is_empty() {
             break;
         }

@@ -138,28 +138,28 @@ pub(super) fn classify(question: &Question) -> (Need, Option<Change>) {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Details {
+pub(super) struct AuditDetails {
     /// The changed users or groups. A search for any of them finds the change.
     pub(super) names: Vec<String>,
     pub(super) detail: String,
 }
 
-pub(super) fn details(question: &Question) -> Details {
-    let one = |name: &String| Details { names: vec![name.clone()], ..Details::default() };
+pub(super) fn audit_details(question: &Question) -> AuditDetails {
+    let one = |name: &String| AuditDetails { names: vec![name.clone()], ..AuditDetails::default() };
     match question {
         Question::Identity(order) => {
             let groups = order.about.iter().flat_map(|about| &about.groups);
-            Details { names: order.names.clone(), detail: describe_origin(&order.source, groups) }
+            AuditDetails { names: order.names.clone(), detail: describe_origin(&order.source, groups) }
         }
         Question::IdentityImport(import) => {
             let groups = import.rows.iter().filter_map(|row| row.about.as_ref()).flat_map(|about| &about.groups);
             let names = import.rows.iter().map(|row| row.name.clone()).collect();
-            Details { names, detail: describe_origin(&import.source, groups) }
+            AuditDetails { names, detail: describe_origin(&import.source, groups) }
         }
         Question::Subscribe(order) | Question::Unsubscribe(order) => one(&order.client_id),
         Question::Ban(order) | Question::BanOfTenant(order) => one(&order.who),
         Question::Trace(order) => one(&order.value),
-        _ => Details::default(),
+        _ => AuditDetails::default(),
     }
 }
 
@@ -263,7 +263,7 @@ mod tests {
         };
         let rows = vec![row("a", "pumps"), row("b", "fans"), row("c", "pumps")];
         let import = wire::IdentityImport { rows, source: "file users.csv".into(), ..Default::default() };
-        let Details { names, detail } = details(&Question::IdentityImport(import));
+        let AuditDetails { names, detail } = audit_details(&Question::IdentityImport(import));
         assert_eq!((names.join(" ").as_str(), detail.as_str()), ("a b c", "file users.csv, group fans, group pumps"));
     }
 

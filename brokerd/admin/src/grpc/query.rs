@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 use super::answer::ThisNode;
 use super::authz;
 use super::caller::Principal;
-use super::permissions::Details;
+use super::permissions::AuditDetails;
 use super::role::Need;
 use super::service::Service;
 
@@ -36,7 +36,7 @@ impl Query for Service {
             _ => return Err(Status::unimplemented(UNSUPPORTED)),
         };
         let change = matches!(question, Question::Rebalance(_)).then(|| ("rebalance start", String::new()));
-        let entry = self.pending_audit_entry(&who, change, Details::default(), &request.node);
+        let entry = self.pending_audit_entry(&who, change, AuditDetails::default(), &request.node);
         let reply = async {
             who.authorize(need)?;
             self.ask_node(&request, question).await

@@ -40,7 +40,7 @@ impl Admin for Service {
         let (who, request) = (Principal::from_request(&request)?, request.into_inner());
         let question = request.question.as_ref().and_then(|question| question.question.as_ref());
         let (need, change) = question.map_or((Need::See, None), permissions::classify);
-        let more = question.filter(|_| change.is_some()).map(permissions::details).unwrap_or_default();
+        let more = question.filter(|_| change.is_some()).map(permissions::audit_details).unwrap_or_default();
         let pending_audit_entry = self.pending_audit_entry(&who, change, more, &request.node);
         let plan = who.authorize(need).and_then(|()| Fanout::new(self.this.clone(), self.nodes.clone(), request));
         let (parts_tx, parts_rx) = mpsc::channel(BUFFERED_PAGES);
@@ -86,7 +86,7 @@ impl Service {
         &self,
         who: &Principal,
         change: Option<permissions::Change>,
-        more: permissions::Details,
+        more: permissions::AuditDetails,
         node: &str,
     ) -> Option<PendingAuditEntry> {
         Some(PendingAuditEntry::new(self.this.audit.clone()?, who, change?, more, node))
@@ -100,7 +100,8 @@ impl Service {
         change_it: impl FnOnce(Q) -> F,
     ) -> Result<Response<A>, Status> {
         let who = Principal::from_request(&request)?;
-        let pending_audit_entry = self.pending_audit_entry(&who, Some(change), permissions::Details::default(), "");
+        let pending_audit_entry =
+            self.pending_audit_entry(&who, Some(change), permissions::AuditDetails::default(), "");
         let done = match who.authorize(Need::Govern) {
             Ok(()) => change_it(request.into_inner()).await,
             Err(status) => Err(status),

@@ -39,7 +39,7 @@ impl StoredData {
             Question::RetainedLevel(level) => self.retained_level(&level),
             Question::WatchTopics(watch) => self.watch_topics(watch).await,
             Question::RetainerClean(list) => match parse_request(&list) {
-                Ok(wanted) => self.clean(list.only, wanted).await,
+                Ok(wanted) => self.remove_retained(list.only, wanted).await,
                 Err(why) => refusal(why),
             },
             Question::SessionDelete(client_id) => self.delete(&client_id).await,
@@ -87,7 +87,7 @@ impl StoredData {
         wire::RetainedMessage { is_missing: false, payload, qos, at }
     }
 
-    async fn clean(&self, filter: Option<String>, wanted: PageRequest) -> NodeAnswer {
+    async fn remove_retained(&self, filter: Option<String>, wanted: PageRequest) -> NodeAnswer {
         let cleaned = match self.workers.clean_retained(filter, wanted.cursor.after, wanted.rows).await {
             Ok(cleaned) => cleaned,
             Err(error) => {

@@ -60,7 +60,7 @@ impl Entry {
         let fallback = format!("{}.brokerd", self.default_name());
         // The data stays there after the operator has removed the other file.
         let is_in_use = data_dir.join(&fallback).symlink_metadata().is_ok();
-        if is_in_use || self.is_taken(data_dir) { fallback } else { self.default_name().to_owned() }
+        if is_in_use || self.has_name_conflict(data_dir) { fallback } else { self.default_name().to_owned() }
     }
 
     const fn default_name(self) -> &'static str {
@@ -80,7 +80,7 @@ impl Entry {
     /// Logs what the operator should know about this entry.
     pub(super) fn log_notices(self, data_dir: &Path) {
         let path = self.path(data_dir);
-        if self.is_taken(data_dir) {
+        if self.has_name_conflict(data_dir) {
             tracing::warn!(
                 name = self.default_name(),
                 instead = %path.display(),
@@ -92,7 +92,7 @@ impl Entry {
     }
 
     /// Whether an operator's file has the default name, or the name of the temporary file for a write.
-    fn is_taken(self, data_dir: &Path) -> bool {
+    fn has_name_conflict(self, data_dir: &Path) -> bool {
         let path = data_dir.join(self.default_name());
         let temporary = match self {
             Self::View => self.owner(&path.with_extension("spare")),
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_view_is_still_the_nodes() {
+    fn damaged_view_file_keeps_its_default_name() {
         let directory = directory_with(&[("view", b"\0\0"), ("view.spare", br#"{"directory":7}"#)]);
         assert_eq!(Entry::View.name(directory.path()), "view");
     }

@@ -25,7 +25,7 @@ use mqtt::message::SharedMessage;
 use order::{HasTopic, RetainedEntry};
 use parking_lot::RwLock;
 pub use replica::{Head, List};
-use seek::{Seeker, Verdict};
+use seek::{FilterSeeker, Verdict};
 
 /// The number of topics after which a page ends, so that a search with few results does not hold the lock for longer.
 const MAX_SCAN: usize = 2048;
@@ -189,7 +189,7 @@ impl Retained {
     /// is retained during all pages is on exactly one of them.
     #[must_use]
     pub fn matching(&self, filter: &str, after: Option<&str>, limit: usize, now: Time) -> Page {
-        let mut seeker = Seeker::new(filter);
+        let mut seeker = FilterSeeker::new(filter);
         let mut messages = Vec::new();
         let inner = self.inner.read();
         let mut range = inner.iter_after(after);

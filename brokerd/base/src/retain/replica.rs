@@ -122,7 +122,7 @@ impl Retained {
         for kept in inner.iter_after(after) {
             steps += 1;
             if buckets.has(kept.topic()) && kept.is_live(now) {
-                heads.push(head(kept));
+                heads.push(topic_version(kept));
             }
             if heads.len() >= limit.max(1) || steps >= MAX_SCAN {
                 return List { heads, next: Some(kept.message.topic().to_owned()) };
@@ -187,7 +187,7 @@ impl Retained {
     /// Lowers stamps above `time` by `excess`. This node issued them while its clock was that far ahead. Other nodes
     /// rejected them, and would later treat them as newer than recent writes. `tell` gets the changes to store.
     pub fn lower(&self, time: u64, excess: u64, mut tell: impl FnMut(Vec<Change>)) {
-        for heads in self.heads_after(time).chunks(CHUNK_SIZE) {
+        for heads in self.versions_after(time).chunks(CHUNK_SIZE) {
             let mut changes = Vec::new();
             let mut inner = self.inner.write();
             for Head { topic, stamp, .. } in heads {
@@ -235,14 +235,14 @@ impl Retained {
     }
 
     /// The writes and deletions with a later stamp than `time`.
-    fn heads_after(&self, time: u64) -> Vec<Head> {
+    fn versions_after(&self, time: u64) -> Vec<Head> {
         let (mut found, mut after) = (Vec::new(), None::<Arc<str>>);
         loop {
             let inner = self.inner.read();
             let mut last = None;
             for kept in inner.iter_after(after.as_deref()).take(MAX_SCAN) {
                 last = Some(kept);
-                found.extend((kept.stamp.hlc > time).then(|| head(kept)));
+                found.extend((kept.stamp.hlc > time).then(|| topic_version(kept)));
             }
             let Some(last) = last else { break };
             after = Some(last.message.topic().into());
@@ -273,7 +273,7 @@ impl Retained {
     }
 }
 
-fn head(kept: &RetainedEntry) -> Head {
+fn topic_version(kept: &RetainedEntry) -> Head {
     Head { topic: kept.message.topic().into(), stamp: kept.stamp, serial: kept.serial }
 }
 

@@ -1,6 +1,6 @@
 //! Finds the topics of a filter in an ordered set, by jumping to the next topic that can match.
 
-pub(super) struct Seeker<'a> {
+pub(super) struct FilterSeeker<'a> {
     filter: Vec<&'a [u8]>,
     target: Vec<u8>,
 }
@@ -14,7 +14,7 @@ pub(super) enum Verdict<'a> {
     NoMore,
 }
 
-impl<'a> Seeker<'a> {
+impl<'a> FilterSeeker<'a> {
     pub(super) fn new(filter: &'a str) -> Self {
         Self { filter: filter.as_bytes().split(|byte| *byte == b'/').collect(), target: Vec::new() }
     }

@@ -116,7 +116,7 @@ proptest! {
 
     #[test]
     fn seek_never_goes_back_or_skips_matches(filter in filter(), from in topic(), to in topic()) {
-        let (mut seeker, mut other) = (Seeker::new(&filter), Seeker::new(&filter));
+        let (mut seeker, mut other) = (FilterSeeker::new(&filter), FilterSeeker::new(&filter));
         let matches = other.check(to.as_bytes()) == Verdict::Matches;
         prop_assert_eq!(matches, naive(&filter, &to), "{:?} {:?}", filter, to);
         match seeker.check(from.as_bytes()) {

@@ -8,7 +8,7 @@ mod partition_log;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub use groups::{GroupTarget, Groups, Presence, Selection, Strategy, Target, Weight, publisher_key};
+pub use groups::{GroupTarget, Groups, Presence, SelectionInput, Strategy, Target, Weight, publisher_key};
 pub use index::{Counts, Fingerprint, Index, full_queue_filter, is_full_queue_filter};
 use mqtt::message::SharedMessage;
 use parking_lot::Mutex;

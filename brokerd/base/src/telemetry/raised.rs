@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::time::{millis, wall_millis};
 
-const MAX_RAISED: usize = 32;
+const MAX_RAISED_LEVELS: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Raised {
@@ -32,8 +32,8 @@ impl Filters {
     /// Raises the level of a target, or replaces an earlier raise. Fails if there are too many.
     pub(super) fn raise(&mut self, target: &str, level: &str, lasts: Duration) -> Result<(), String> {
         self.raised.retain(|one| one.target != target);
-        if self.raised.len() >= MAX_RAISED {
-            return Err(format!("{MAX_RAISED} modules have extra logging already: wait until one ends"));
+        if self.raised.len() >= MAX_RAISED_LEVELS {
+            return Err(format!("{MAX_RAISED_LEVELS} modules have extra logging already: wait until one ends"));
         }
         let until = wall_millis().saturating_add(millis(lasts));
         self.raised.push(Raised {

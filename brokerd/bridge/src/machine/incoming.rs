@@ -10,7 +10,7 @@ use super::outgoing::{LOOP_DETECTED, NO_MATCHING_TOPIC};
 use super::{Machine, Queue, RemoteBacklog};
 use crate::envelope::topic_hash;
 use crate::inbox::{self, Stage, Unconfirmed};
-use crate::timers::FETCH_WINDOW;
+use crate::timers::RETAINED_FETCH_WINDOW;
 use crate::{Action, Direction, Envelope, Failure, Incoming, Kind};
 
 /// Limits the fetched topics. Beyond the limit, retained messages that return count as loops.
@@ -92,7 +92,7 @@ impl Machine {
     /// Whether this is the retained message that a subscription has requested. This broker may have sent and then lost
     /// it. Each topic has only one, so a loop makes at most one more round trip.
     fn is_requested_retained(&mut self, message: &Message) -> bool {
-        let is_fetching = self.subscriptions.fetched_at.is_some_and(|at| self.now.since(at) < FETCH_WINDOW);
+        let is_fetching = self.subscriptions.fetched_at.is_some_and(|at| self.now.since(at) < RETAINED_FETCH_WINDOW);
         if !is_fetching {
             self.fetched = HashSet::new();
         }

@@ -16,7 +16,7 @@ use crate::dead_letters::DeadLetters;
 use crate::inbox::Inbox;
 use crate::outbox::Outbox;
 use crate::subscriptions::Subscriptions;
-use crate::timers::{BACKLOG_WAIT, INCOMING_WAIT, SUBSCRIBE_WAIT};
+use crate::timers::{BACKLOG_WAIT, INCOMING_BACKLOG_WAIT, SUBSCRIBE_WAIT};
 use crate::{Action, LocalTerms, Settings, Terms};
 use connection::Attempts;
 
@@ -170,7 +170,7 @@ impl Machine {
             Target::Disconnected { until } => [until; 3],
             Target::Connecting { .. } => [self.now; 3],
             Target::Connected { since, .. } => {
-                [SUBSCRIBE_WAIT, BACKLOG_WAIT, INCOMING_WAIT].map(|wait| since.after_millis(wait))
+                [SUBSCRIBE_WAIT, BACKLOG_WAIT, INCOMING_BACKLOG_WAIT].map(|wait| since.after_millis(wait))
             }
         };
         let others = [self.outbox.deadline(self.now), self.subscriptions.deadline(self.now), self.timeout_at()];
@@ -205,7 +205,7 @@ impl Machine {
         let has_backlog = !matches!(self.backlog, Backlog::Sent) && self.outbox.last_failure.is_none();
         self.subscriptions.poll(self.now, has_backlog && is_within(BACKLOG_WAIT), &mut self.actions);
         let waits_for_subscription = self.subscriptions.awaiting_suback.is_some() && is_within(SUBSCRIBE_WAIT);
-        let waits_for_incoming = self.remote_backlog != RemoteBacklog::Received && is_within(INCOMING_WAIT);
+        let waits_for_incoming = self.remote_backlog != RemoteBacklog::Received && is_within(INCOMING_BACKLOG_WAIT);
         if waits_for_incoming && self.remote_backlog == RemoteBacklog::Arriving && self.inbox.is_empty() {
             self.remote_backlog = RemoteBacklog::Pinged { is_quiet: true };
             self.actions.push_back(Action::Ping);

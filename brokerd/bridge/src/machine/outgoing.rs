@@ -30,7 +30,7 @@ impl Machine {
         let is_loop = !self.settings.takes_batches && self.settings.marks.is_loop(Direction::Out, message, &topic);
         let is_left_out = if message.retain && !matches!(self.backlog, Backlog::Sent) {
             // Send back the target's own retained messages, which it has lost. A clean session is no sign of loss.
-            is_loop && self.settings.has_clean_session || self.is_seen(&envelope)
+            is_loop && self.settings.has_clean_session || self.is_duplicate_retained(&envelope)
         } else {
             if is_loop {
                 self.drop_message(Direction::Out, message, LOOP_DETECTED);
@@ -44,7 +44,7 @@ impl Machine {
         }
     }
 
-    fn is_seen(&mut self, envelope: &Envelope) -> bool {
+    fn is_duplicate_retained(&mut self, envelope: &Envelope) -> bool {
         let identity = (envelope.id, envelope.topic_key(), xxh3_64(envelope.message.payload()));
         self.retained_seen.len() < MAX_DEDUP_ENTRIES && !self.retained_seen.insert(identity)
     }
@@ -90,7 +90,7 @@ impl Machine {
 
     /// Processes the results of all events since the last call.
     pub(super) fn process_outcomes(&mut self) {
-        self.outbox.settle();
+        self.outbox.process_results();
         self.process_dead_letters();
         let mut finished = std::mem::take(&mut self.outbox.finished);
         for (origin, envelope, fate) in finished.drain(..) {

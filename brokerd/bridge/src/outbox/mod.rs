@@ -167,7 +167,7 @@ impl Outbox {
     }
 
     /// Processes the results of the responses since the last call.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn process_results(&mut self) {
         let first = self.entries.iter_mut().find(|entry| matches!(entry.origin, Origin::Queue(_)));
         if let Some(first) = first.filter(|first| self.skip_requested && first.stage == Stage::Waiting) {
             (first.stage, first.reject_reason) = (Stage::Rejected, "an operator has skipped it".to_owned());

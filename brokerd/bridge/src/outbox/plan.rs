@@ -11,7 +11,7 @@ use crate::{Action, Envelope, Outgoing, Search};
 /// Limits the bytes of a batch. One message may exceed the limit.
 const BATCH_BYTES: usize = 1 << 20;
 
-enum Plan {
+enum SendPlan {
     Send(Vec<usize>),
     LookAhead(Search),
     Wait,
@@ -35,12 +35,12 @@ impl Outbox {
             true => self.plan(now, has_more && self.sent_ahead.len() < MAX_TRACKED_KEYS),
         };
         match plan {
-            Plan::Send(places) => Some(Action::Send(self.send(places, now))),
-            Plan::LookAhead(search) => {
+            SendPlan::Send(places) => Some(Action::Send(self.send(places, now))),
+            SendPlan::LookAhead(search) => {
                 (self.look_ahead, self.searched_any_topic) = (LookAheadState::Pending, !search.keeps_order());
                 Some(Action::LookAhead(search))
             }
-            Plan::Wait => {
+            SendPlan::Wait => {
                 if self.in_flight.is_empty() && self.look_ahead != LookAheadState::Pending {
                     self.idle_tick = self.tick;
                 }
@@ -108,7 +108,7 @@ impl Outbox {
     }
 
     /// Plans to send as many of the first candidates as may be in flight together.
-    fn plan_batch(&self, candidates: impl Iterator<Item = usize>) -> Plan {
+    fn plan_batch(&self, candidates: impl Iterator<Item = usize>) -> SendPlan {
         let (mut places, mut bytes) = (Vec::new(), 0);
         for at in candidates.take(self.limit - self.in_flight.len()) {
             if self.needs_isolation(&self.entries[at]) {
@@ -121,17 +121,17 @@ impl Outbox {
                 break;
             }
         }
-        if places.is_empty() { Plan::Wait } else { Plan::Send(places) }
+        if places.is_empty() { SendPlan::Wait } else { SendPlan::Send(places) }
     }
 
     fn indexes_where(&self, is_it: impl Fn(&Entry) -> bool) -> impl DoubleEndedIterator<Item = usize> {
         (0..self.entries.len()).filter(move |at| is_it(&self.entries[*at]))
     }
 
-    fn plan(&mut self, now: Time, has_more: bool) -> Plan {
+    fn plan(&mut self, now: Time, has_more: bool) -> SendPlan {
         let is_copy = |entry: &Entry| entry.is_waiting_unrefused() && matches!(entry.origin, Origin::LookAhead { .. });
         if let Some(copy) = self.indexes_where(is_copy).next() {
-            return if self.in_flight.is_empty() { Plan::Send(vec![copy]) } else { Plan::Wait };
+            return if self.in_flight.is_empty() { SendPlan::Send(vec![copy]) } else { SendPlan::Wait };
         }
         if let Some(plan) = self.plan_bypass_of_failing_topics(has_more) {
             return plan;
@@ -149,22 +149,22 @@ impl Outbox {
             heads.entry(self.entries[at].topic_key).or_insert(at);
         }
         if self.pacer.is_full_speed(now)
-            && let Plan::Send(places) = self.plan_batch(self.indexes_where(Entry::is_waiting_unrefused))
+            && let SendPlan::Send(places) = self.plan_batch(self.indexes_where(Entry::is_waiting_unrefused))
         {
             let outdated = places.iter().find_map(|at| self.refused_predecessor_to_retry(&heads, *at));
-            return outdated.map_or(Plan::Send(places), |head| self.plan_batch([head].into_iter()));
+            return outdated.map_or(SendPlan::Send(places), |head| self.plan_batch([head].into_iter()));
         }
         if !self.in_flight.is_empty() || self.look_ahead == LookAheadState::Pending {
-            return Plan::Wait;
+            return SendPlan::Wait;
         }
         if let Some(plan) = self.probe(&heads, now, has_more) {
             return plan;
         }
         if !self.pacer.try_start_round(now, self.tick) {
-            return Plan::Wait;
+            return SendPlan::Wait;
         }
         self.look_ahead = LookAheadState::Due;
-        Plan::Send(vec![first_refused])
+        SendPlan::Send(vec![first_refused])
     }
 
     /// The refused message that this one would overtake, if the outage may have ended since its last attempt.
@@ -175,7 +175,7 @@ impl Outbox {
     }
 
     /// Lets the messages of good topics overtake those that need many attempts to be rejected.
-    fn plan_bypass_of_failing_topics(&self, has_more: bool) -> Option<Plan> {
+    fn plan_bypass_of_failing_topics(&self, has_more: bool) -> Option<SendPlan> {
         if self.good_topics.is_empty() || self.entries.iter().all(|entry| entry.strikes == 0) {
             return None;
         }
@@ -187,15 +187,15 @@ impl Outbox {
                 && !blocked.contains(&entry.topic_key)
         };
         match self.plan_batch(self.indexes_where(is_good)) {
-            Plan::Wait if self.look_ahead == LookAheadState::Pending => Some(Plan::Wait),
-            Plan::Wait => (has_more && self.look_ahead == LookAheadState::Due)
-                .then(|| Plan::LookAhead(self.search(Strategy::GoodTopic))),
+            SendPlan::Wait if self.look_ahead == LookAheadState::Pending => Some(SendPlan::Wait),
+            SendPlan::Wait => (has_more && self.look_ahead == LookAheadState::Due)
+                .then(|| SendPlan::LookAhead(self.search(Strategy::GoodTopic))),
             plan => Some(plan),
         }
     }
 
     /// One attempt to find a message that the target accepts, if the round has any left.
-    fn probe(&mut self, heads: &HashMap<u64, usize>, now: Time, has_more: bool) -> Option<Plan> {
+    fn probe(&mut self, heads: &HashMap<u64, usize>, now: Time, has_more: bool) -> Option<SendPlan> {
         self.pacer.record_refusal(now, 0);
         let mut round = self.pacer.round;
         let is_head = |at: &usize| heads.get(&self.entries[*at].topic_key) == Some(at);
@@ -220,7 +220,7 @@ impl Outbox {
         let (chosen, share) = match (other_topic, same_topic, if has_more { round.look_aheads } else { 0 }) {
             (_, _, 2) | (None, None, 1) => {
                 self.pacer.round.look_aheads -= 1;
-                return Some(Plan::LookAhead(self.search(if round.look_aheads == 2 {
+                return Some(SendPlan::LookAhead(self.search(if round.look_aheads == 2 {
                     Strategy::MostDifferent
                 } else {
                     Strategy::Newest
@@ -233,6 +233,6 @@ impl Outbox {
         let outdated = self.refused_predecessor_to_retry(heads, chosen);
         *share -= u8::from(outdated.is_none());
         self.pacer.round = round;
-        Some(Plan::Send(vec![outdated.unwrap_or(chosen)]))
+        Some(SendPlan::Send(vec![outdated.unwrap_or(chosen)]))
     }
 }

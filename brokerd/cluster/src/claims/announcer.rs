@@ -164,13 +164,13 @@ impl Claims {
 /// Ended sessions that their registrars have not confirmed. Beyond the limit they are dropped, and their rows stay
 /// until the id is claimed again.
 #[derive(Default)]
-struct UnconfirmedEnds {
+struct PendingReleases {
     ended: VecDeque<Owned>,
     /// The earliest time for the next attempt. `None` means at once.
     retry_at: Option<Instant>,
 }
 
-impl UnconfirmedEnds {
+impl PendingReleases {
     /// Returns how many sessions did not fit.
     fn push(&mut self, mut owned: Vec<Owned>) -> usize {
         let beyond = (self.ended.len() + owned.len()).saturating_sub(MAX_EVENTS);
@@ -196,7 +196,7 @@ impl UnconfirmedEnds {
 /// Reports ended sessions to their registrars until those confirm, and changes of wills to their executors. Ends when
 /// the `Claims` is dropped.
 pub(super) async fn report_events(claims: Weak<Claims>, mut news: mpsc::Receiver<ClaimEvent>) {
-    let (mut batch, mut unconfirmed) = (Vec::new(), UnconfirmedEnds::default());
+    let (mut batch, mut unconfirmed) = (Vec::new(), PendingReleases::default());
     loop {
         tokio::select! {
             biased;

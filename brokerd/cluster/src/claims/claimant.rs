@@ -75,7 +75,7 @@ impl Claims {
                 _ => break,
             }
         }
-        self.count(Metric::ClaimsTimedOut);
+        self.increment_metric(Metric::ClaimsTimedOut);
         let mut grant = self.grant_locally(claim)?;
         if claim.clean_start && self.is_pinned() {
             self.engine.lock().ended.record_local_clean_start(&claim.client_id, grant.epoch);

@@ -84,7 +84,7 @@ impl Claims {
         match owners.fetched(decode_fetch(fetch)).await {
             Fetched::NotHere if self.may_miss_sessions() => encode_page(Fetched::Busy),
             page @ Fetched::Page(_) if may_miss_messages => {
-                self.count(Metric::MovedInPartition);
+                self.increment_metric(Metric::MovedInPartition);
                 encode_page(page)
             }
             fetched => encode_page(fetched),
@@ -99,7 +99,7 @@ impl Claims {
         matches!(answer, Some(reply::What::Done(Done { held: 1 })))
     }
 
-    pub(super) async fn on_take(&self, from: &str, take: pb::Take) -> reply::What {
+    pub(super) async fn on_session_offer(&self, from: &str, take: pb::Take) -> reply::What {
         let pb::Take { client_id, holder, epoch, session_expiry, orphan } = take;
         let owned = Owned { client_id: client_id.into(), epoch: Epoch(epoch), holder: Holder(holder) };
         let until = Instant::now() + HANDOVER_TIMEOUT;

@@ -71,7 +71,7 @@ impl Query {
     async fn send(self: Arc<Self>, peer: String) -> Option<pb::Found> {
         let Self { claims, claim, view, until } = &*self;
         let Ok(_place) = timeout_at(*until, claims.windows.acquire_lookup(&peer, view.len())).await else {
-            claims.count(Metric::ClaimsUnsent);
+            claims.increment_metric(Metric::ClaimsUnsent);
             return None;
         };
         // The peer may have announced its sessions during the wait.

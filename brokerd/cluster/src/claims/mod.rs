@@ -370,7 +370,7 @@ impl Claims {
             request::What::Fetch(fetch) => self.on_fetch(fetch).await,
             // From version 0.2, which read sessions from replicas.
             request::What::FetchCopy(_) => fetching::encode_page(Fetched::NotHere),
-            request::What::Take(take) => self.on_take(from, take).await,
+            request::What::Take(take) => self.on_session_offer(from, take).await,
             request::What::Outdated(pb::Outdated { client_id, epoch }) => {
                 self.on_outdated(&Arc::from(client_id), Epoch(epoch)).await
             }
@@ -513,7 +513,7 @@ impl Claims {
         }
     }
 
-    fn count(&self, metric: Metric) {
+    fn increment_metric(&self, metric: Metric) {
         self.counters.lock().inc(metric);
     }
 }
@@ -529,7 +529,7 @@ impl ClusterRegistry for Claims {
     fn release(&self, client_id: &Arc<str>, epoch: Epoch) {
         let (client_id, holder) = (client_id.clone(), Holder::default());
         if self.events.try_send(ClaimEvent::Released(Owned { client_id, epoch, holder })).is_err() {
-            self.count(Metric::ClaimsLeft); // the row stays until the id is claimed again
+            self.increment_metric(Metric::ClaimsLeft); // the row stays until the id is claimed again
         }
     }
 
@@ -582,7 +582,7 @@ impl ClusterRegistry for Claims {
         if last < Some(epoch) {
             seen.note(id.origin, (epoch, false));
         } else if last > Some(epoch) {
-            self.count(Metric::LateEvents);
+            self.increment_metric(Metric::LateEvents);
         }
         last <= Some(epoch)
     }

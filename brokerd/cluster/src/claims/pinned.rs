@@ -43,13 +43,13 @@ impl Claims {
         self.engine.lock().is_pinned()
     }
 
-    pub(super) fn has_lost_pin(&self) -> bool {
-        self.engine.lock().has_lost_pin()
+    pub(super) fn has_lost_pinned_view(&self) -> bool {
+        self.engine.lock().has_lost_pinned_view()
     }
 
     /// Whether a session may exist although this node's workers and rows do not have it.
     pub(super) fn may_miss_sessions(&self) -> bool {
-        self.has_lost_pin() || self.is_pinned() && self.owners.get().is_none_or(|owners| owners.is_stopping())
+        self.has_lost_pinned_view() || self.is_pinned() && self.owners.get().is_none_or(|owners| owners.is_stopping())
     }
 
     /// Waits until a missing row proves that there is no session. Returns false if that takes too long.

@@ -39,7 +39,7 @@ impl Claims {
         let fallback = (!claim.clean_start && claimant != self.node && may_miss_owner()).then(|| self.node.clone());
         let (decided, silent) = self.decide(claimant, claim, start, patience).await.inspect_err(|refusal| {
             if *refusal == Refusal::Held {
-                self.count(Metric::ClaimsRefused);
+                self.increment_metric(Metric::ClaimsRefused);
             }
         })?;
         let (mut epoch, mut is_silent) = (decided.epoch, decided.is_owner_silent(claimant));
@@ -62,7 +62,7 @@ impl Claims {
         }
         let loss = Loss { epoch, is_clean: claim.clean_start, ..Loss::default() };
         self.send_wills_before_connect(&claim.client_id, loss, is_silent).await;
-        self.count(Metric::ClaimsGranted);
+        self.increment_metric(Metric::ClaimsGranted);
         self.count_cancelled();
         let (client, previous) = (&*claim.client_id, decided.previous.as_deref());
         tracing::debug!(client, claimant, epoch = epoch.0, previous, "granted a client id");
@@ -93,7 +93,7 @@ impl Claims {
         // If this node was too slow, the claimant has started a session alone, and its client may have moved on. A row
         // created now would end the later session, or nobody would remove it.
         let check_time = || if start.elapsed() < patience { Ok(()) } else { Err(Refusal::Silent) };
-        if claim.is_persistent() && claimant != self.node && self.has_lost_pin() {
+        if claim.is_persistent() && claimant != self.node && self.has_lost_pinned_view() {
             return Err(Refusal::Silent);
         }
         let mut step = if self.is_pinned() {

@@ -43,7 +43,7 @@ impl Claims {
         for will in wills {
             let Some(executor) = view.will_sender(&self.node, &will.client_id) else { return };
             if will.size() > MAX_WILL_BYTES {
-                self.count(Metric::WillsRefused);
+                self.increment_metric(Metric::WillsRefused);
                 continue;
             }
             let (page, bytes) = pages.entry(executor).or_default();
@@ -169,7 +169,7 @@ impl Claims {
             is_first
         };
         if !is_first {
-            self.count(Metric::DroppedRepeated);
+            self.increment_metric(Metric::DroppedRepeated);
         }
         is_first
     }
@@ -182,7 +182,7 @@ impl Claims {
         if is_latest {
             seen.note(client, event);
         } else {
-            self.count(Metric::LateEvents);
+            self.increment_metric(Metric::LateEvents);
         }
         is_latest
     }
@@ -193,7 +193,7 @@ impl Claims {
         let due = self.engine.lock().wills.take_for_client(client_id, loss, is_owner_silent);
         let Some(owners) = self.local_sessions().filter(|_| !due.is_empty()) else { return };
         for will in due {
-            self.count(Metric::WillsSent);
+            self.increment_metric(Metric::WillsSent);
             let _ = timeout(CONNECT_WAIT, owners.send_will(will)).await; // do not wait for slow workers
         }
     }
@@ -203,7 +203,7 @@ impl Claims {
         if can_be_cancelled {
             let (found, _) = self.find_owner(client_of(&will.client_id).into()).await;
             if found.epoch > will.epoch {
-                return self.count(Metric::WillsCancelled);
+                return self.increment_metric(Metric::WillsCancelled);
             }
         }
         tracing::debug!(
@@ -212,7 +212,7 @@ impl Claims {
             "sending the will of a client whose node has failed"
         );
         if let Some(owners) = self.local_sessions() {
-            self.count(Metric::WillsSent);
+            self.increment_metric(Metric::WillsSent);
             owners.send_will(will).await;
         }
     }

@@ -22,7 +22,7 @@ impl View {
     }
 
     /// Mixes the round into the hash, so that every node announces its sessions again in each round.
-    pub(super) fn in_round(self, round: u64) -> Self {
+    pub(super) fn salted_with_round(self, round: u64) -> Self {
         Self { hash: mix(self.hash ^ round), ..self }
     }
 

@@ -61,7 +61,7 @@ impl Claims {
     pub(super) async fn call_raw(&self, node: &str, mut what: request::What, until: Instant) -> Option<reply::What> {
         let began = Instant::now();
         let Ok(_permit) = timeout_at(until, self.windows.acquire(node, &what)).await else {
-            self.count(Metric::ClaimsUnsent);
+            self.increment_metric(Metric::ClaimsUnsent);
             return log_no_answer(node, &"too many earlier requests are open");
         };
         if let request::What::Claim(claim) = &mut what {

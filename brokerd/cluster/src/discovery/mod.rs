@@ -19,7 +19,7 @@ use brokerd_base::registry::Boxed;
 use brokerd_config as config;
 
 pub use self::kubernetes::statefulset_replicas;
-pub(super) use self::search::{Search, SearchOptions, SearchStatus};
+pub(super) use self::search::{DiscoveryTasks, SearchOptions, SearchStatus};
 pub use self::seeds::Seeds;
 pub use crate::compat::in_discovery::*;
 

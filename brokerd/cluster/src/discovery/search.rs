@@ -44,13 +44,13 @@ type PollResults = Vec<(&'static str, PollResult)>;
 pub(crate) struct SearchStatus(watch::Receiver<PollResults>);
 
 /// One task for each source. The tasks end when this is dropped.
-pub(crate) struct Search {
+pub(crate) struct DiscoveryTasks {
     status: SearchStatus,
     leaving: CancellationToken,
     _tasks: JoinSet<()>,
 }
 
-impl Search {
+impl DiscoveryTasks {
     pub(crate) fn start(plan: SearchOptions) -> Self {
         let names = plan.sources.iter().map(|way| (way.name(), PollResult::Pending)).collect();
         let (sights, outlook) = watch::channel(names);

@@ -57,7 +57,7 @@ impl Discovery for ScriptedDiscovery {
 }
 
 struct Fixture {
-    search: Search,
+    search: DiscoveryTasks,
     joined_tx: watch::Sender<bool>,
     polled: mpsc::Receiver<Instant>,
     contacted: Arc<Mutex<Vec<SocketAddr>>>,
@@ -75,7 +75,7 @@ fn start(script: &[Found]) -> Fixture {
         withdrawn: Arc::clone(&withdrawn),
     };
     let seen: Arc<Mutex<Vec<SocketAddr>>> = contacted.clone();
-    let search = Search::start(SearchOptions {
+    let search = DiscoveryTasks::start(SearchOptions {
         sources: vec![Box::new(way)],
         own: own_address(),
         contact: Arc::new(move |address| seen.lock().push(address)),

@@ -14,12 +14,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// How many milliseconds a gossip datagram waits for space in the socket buffer.
 const SEND_WAIT_MS: usize = 20;
 
-pub(crate) struct Datagrams {
+pub(crate) struct DatagramSocket {
     udp: UdpSocket,
     batch_delay: Mutex<Duration>,
 }
 
-impl Datagrams {
+impl DatagramSocket {
     pub(super) fn new(udp: tokio::net::UdpSocket) -> io::Result<Arc<Self>> {
         Ok(Arc::new(Self { udp: udp.into_std()?, batch_delay: Mutex::default() }))
     }
@@ -48,23 +48,23 @@ impl Datagrams {
     }
 }
 
-impl std::os::fd::AsRawFd for Datagrams {
+impl std::os::fd::AsRawFd for DatagramSocket {
     fn as_raw_fd(&self) -> std::os::fd::RawFd {
         self.udp.as_raw_fd()
     }
 }
 
 /// The reading end.
-pub(super) struct Inbox {
-    socket: Arc<Datagrams>,
-    watched: Option<AsyncFd<Arc<Datagrams>>>,
+pub(super) struct DatagramReader {
+    socket: Arc<DatagramSocket>,
+    watched: Option<AsyncFd<Arc<DatagramSocket>>>,
     /// Whether a datagram has arrived since the last wait.
     has_read: bool,
     batch_until: Option<Instant>,
 }
 
-impl Inbox {
-    pub(super) const fn new(socket: Arc<Datagrams>) -> Self {
+impl DatagramReader {
+    pub(super) const fn new(socket: Arc<DatagramSocket>) -> Self {
         Self { socket, watched: None, has_read: false, batch_until: None }
     }
 
@@ -112,9 +112,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn batching_starts_after_first_datagram() {
-        let socket = Datagrams::new(tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap()).unwrap();
+        let socket = DatagramSocket::new(tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap()).unwrap();
         let (own, gather, start) = (socket.local_addr().unwrap(), Duration::from_secs(60), Instant::now());
-        let (mut inbox, mut byte) = (Inbox::new(socket.clone()), [0]);
+        let (mut inbox, mut byte) = (DatagramReader::new(socket.clone()), [0]);
         socket.set_batch_delay(gather);
         let send = async |bytes: &[u8]| {
             tokio::task::yield_now().await; // the inbox finds nothing first

@@ -48,8 +48,8 @@ impl Driver {
                 greeting.request();
             }
             tokio::select! {
-                _ = round.tick() => self.refresh().await,
-                () = self.changed.notified() => self.refresh().await,
+                _ = round.tick() => self.refresh_members().await,
+                () = self.changed.notified() => self.refresh_members().await,
                 () = self.push.notified() => push.request(),
                 changed = self.head.changed() => match changed {
                     Ok(()) => head.request(),
@@ -63,7 +63,7 @@ impl Driver {
                 }
                 () = greeting.due() => {
                     greeting.done();
-                    self.refresh().await; // heartbeats cause no change
+                    self.refresh_members().await; // heartbeats cause no change
                     self.contact_new_nodes();
                 }
                 () = push.due() => {
@@ -74,7 +74,7 @@ impl Driver {
         }
     }
 
-    pub(super) async fn refresh(&mut self) {
+    pub(super) async fn refresh_members(&mut self) {
         let last_checksum = &mut self.last_checksum;
         let look = |chitchat: &mut chitchat::Chitchat| {
             let checksum = member::checksum(chitchat);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use chitchat::{Chitchat, ChitchatId};
 
 const MAX_NAME: usize = 255;
-const MAX_VERSION: usize = 64;
+const MAX_VERSION_LEN: usize = 64;
 const MAX_SECRETS: usize = 64;
 
 pub(super) const KEY_PROTOCOL: &str = "v";
@@ -152,7 +152,7 @@ pub(super) fn parse<'a>(
     let protocol = key(KEY_PROTOCOL)?.parse().map_err(|_| "`v` is not a number".to_owned())?;
     let published = PublishedState::parse(key(KEY_STATE)?).ok_or("`st` is not a known state")?;
     let version = key(KEY_SOFTWARE)?;
-    if version.len() > MAX_VERSION || !version.chars().all(|c| c.is_ascii_graphic()) {
+    if version.len() > MAX_VERSION_LEN || !version.chars().all(|c| c.is_ascii_graphic()) {
         return Err("`sw` is not a valid version".to_owned());
     }
     let secrets = get(KEY_SECRETS).unwrap_or_default();

@@ -29,14 +29,14 @@ use tokio::task::JoinSet;
 pub use self::member::{GossipMember, Members, PublishedState, RouteHead};
 use self::member::{KEY_PROTOCOL, KEY_ROUTES, KEY_SECRETS, KEY_SOFTWARE, KEY_STATE};
 pub(super) use self::probes::Probes;
-use super::discovery::{Discovery, Search, SearchOptions, SearchStatus, Seeds};
+use super::discovery::{Discovery, DiscoveryTasks, SearchOptions, SearchStatus, Seeds};
 use super::secret::Ring;
 
 /// A node is dead after this multiple of the usual interval between its heartbeats. With chitchat's default of 8, a
 /// stall of 350 ms at an interval of 100 ms counted as a death.
 const PHI: f64 = 20.0;
 /// Longer intervals have a smaller factor, so that gossip detects a death within this time, or within eight intervals.
-const MAX_DETECTION: Duration = Duration::from_secs(12);
+const MAX_DETECTION_TIME: Duration = Duration::from_secs(12);
 const SAMPLE_WINDOW: usize = 1_000;
 /// Longer silences do not count towards the usual interval.
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
@@ -79,7 +79,7 @@ pub struct Gossip {
     seeds: watch::Sender<Vec<String>>,
     push: Arc<Notify>,
     probes: Arc<Probes>,
-    search: Search,
+    search: DiscoveryTasks,
     tasks: JoinSet<()>,
     _on_change: Option<chitchat::ListenerHandle>,
 }
@@ -111,7 +111,7 @@ impl Gossip {
         sources.extend(settings.discovery);
         let (joined_tx, is_joined) = watch::channel(false);
         let contacted = chitchat.clone();
-        let search = Search::start(SearchOptions {
+        let search = DiscoveryTasks::start(SearchOptions {
             sources,
             own: chitchat.chitchat_id().gossip_advertise_addr,
             // Fails only if chitchat's task has ended, which `failed` reports.
@@ -143,7 +143,7 @@ impl Gossip {
             greetings: greeting::Greetings::default(),
             last_checksum: None,
         };
-        driver.refresh().await;
+        driver.refresh_members().await;
         let mut tasks = JoinSet::new();
         let own_name = chitchat.chitchat_id().node_id.to_string();
         tasks.spawn(watch_for_others(members.clone(), own_name, joined_tx));
@@ -256,7 +256,7 @@ async fn watch_for_others(mut members: watch::Receiver<Members>, own: String, jo
 }
 
 fn phi(interval: Duration) -> f64 {
-    MAX_DETECTION.div_duration_f64(interval).clamp(8.0, PHI)
+    MAX_DETECTION_TIME.div_duration_f64(interval).clamp(8.0, PHI)
 }
 
 /// Gossip detects a death within this time. In a larger cluster, heartbeats pass through more nodes. They arrive later and

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::datagrams::Datagrams;
+use super::datagrams::DatagramSocket;
 use super::seal::Sealer;
-use super::suppression::Suppressor;
+use super::suppression::ExchangeLimiter;
 
 /// The first byte. chitchat's own messages begin with the number of their version.
 pub(super) const PROBE_TAG: u8 = 0xff;
@@ -18,18 +18,18 @@ type Handler = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
 pub(crate) struct Probes {
     /// `None` on a simulated machine, whose datagrams are not encrypted.
-    socket: Option<Arc<Datagrams>>,
+    socket: Option<Arc<DatagramSocket>>,
     pub(super) sealer: Mutex<Sealer>,
-    pub(super) suppressor: Mutex<Suppressor>,
+    pub(super) suppressor: Mutex<ExchangeLimiter>,
     handler: OnceLock<Handler>,
 }
 
 impl Probes {
-    pub(super) const fn new(socket: Option<Arc<Datagrams>>, sealer: Sealer, thinning: Suppressor) -> Self {
+    pub(super) const fn new(socket: Option<Arc<DatagramSocket>>, sealer: Sealer, thinning: ExchangeLimiter) -> Self {
         Self { socket, sealer: Mutex::new(sealer), suppressor: Mutex::new(thinning), handler: OnceLock::new() }
     }
 
-    /// See [`Datagrams::set_batch_delay`].
+    /// See [`DatagramSocket::set_batch_delay`].
     pub(crate) fn set_batch_delay(&self, time: Duration) {
         if let Some(socket) = &self.socket {
             socket.set_batch_delay(time);

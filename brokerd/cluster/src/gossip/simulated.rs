@@ -12,9 +12,9 @@ use tokio::task::JoinSet;
 
 use super::member::{self, KEY_ROUTES, Members, RouteHead};
 use super::seal::Sealer;
-use super::suppression::Suppressor;
+use super::suppression::ExchangeLimiter;
 use super::{Gossip, GossipError, GossipSettings, Probes, watch_for_others};
-use crate::discovery::{Search, SearchOptions, Seeds};
+use crate::discovery::{DiscoveryTasks, SearchOptions, Seeds};
 
 impl Gossip {
     pub(super) fn simulate(
@@ -28,7 +28,7 @@ impl Gossip {
         let (mut lists, mut datagrams) = opened.ok_or_else(|| GossipError(anyhow!("it has no socket")))?;
         let sealer =
             Sealer::new(ring.borrow().current(), 0).ok_or_else(|| GossipError(anyhow!("no random numbers")))?;
-        let probes = Arc::new(Probes::new(None, sealer, Suppressor::new(interval)));
+        let probes = Arc::new(Probes::new(None, sealer, ExchangeLimiter::new(interval)));
 
         let (members_tx, members) = watch::channel(parse(&lists.borrow_and_update()));
         let (head, mut head_rx) = watch::channel(head);
@@ -60,7 +60,7 @@ impl Gossip {
             interval,
             metrics,
         };
-        let (search, unusable) = (Search::start(plan), watch::channel(member::InvalidMembers::new()).1);
+        let (search, unusable) = (DiscoveryTasks::start(plan), watch::channel(member::InvalidMembers::new()).1);
         Ok(Self {
             chitchat: None,
             members,

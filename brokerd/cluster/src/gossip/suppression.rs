@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 #[derive(Debug)]
-pub(super) struct Suppressor {
+pub(super) struct ExchangeLimiter {
     interval: Duration,
     /// Sorted.
     alive: Vec<SocketAddr>,
@@ -16,7 +16,7 @@ pub(super) struct Suppressor {
     pushed: Option<Instant>,
 }
 
-impl Suppressor {
+impl ExchangeLimiter {
     pub(super) const fn new(interval: Duration) -> Self {
         Self { interval, alive: Vec::new(), last: None, pushed: None }
     }
@@ -53,10 +53,10 @@ mod tests {
     fn round_has_one_exchange_with_live_nodes() {
         let (start, interval) = (Instant::now(), Duration::from_secs(1));
         let [a, b, c, dead] = [3, 2, 1, 4].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-        let mut thinning = Suppressor::new(interval);
+        let mut thinning = ExchangeLimiter::new(interval);
         thinning.set_alive([a, b, c].into_iter());
         let round =
-            |thinning: &mut Suppressor, at| [a, b, c, dead].map(|to| thinning.allows(to, start + interval * at));
+            |thinning: &mut ExchangeLimiter, at| [a, b, c, dead].map(|to| thinning.allows(to, start + interval * at));
         assert_eq!(round(&mut thinning, 0), [true, false, false, true]);
         assert_eq!(round(&mut thinning, 1), [true, false, false, true]);
         thinning.record_push(start + interval);

@@ -17,10 +17,10 @@ use tokio::net::UdpSocket;
 use tokio::time::Instant;
 
 use super::codec::{Codec, is_transient};
-use super::datagrams::{Datagrams, Inbox};
+use super::datagrams::{DatagramReader, DatagramSocket};
 use super::probes::{PROBE_TAG, Probes};
 use super::seal::{MAX_DATAGRAM, OVERHEAD, Opener, Rejected, Sealer};
-use super::suppression::Suppressor;
+use super::suppression::ExchangeLimiter;
 use crate::log_limit::LogLimit;
 use crate::secret::Ring;
 
@@ -37,11 +37,11 @@ impl SealedTransport {
         let sealer = sealer.context("the system provides no random numbers")?;
         let mut opener = Opener::default();
         opener.ignore_session(sealer.session());
-        let datagrams = Datagrams::new(udp)?;
-        let shared = Arc::new(Probes::new(Some(datagrams.clone()), sealer, Suppressor::new(interval)));
+        let datagrams = DatagramSocket::new(udp)?;
+        let shared = Arc::new(Probes::new(Some(datagrams.clone()), sealer, ExchangeLimiter::new(interval)));
         let socket = SealedSocket {
             shared: shared.clone(),
-            inbox: Inbox::new(datagrams.clone()),
+            inbox: DatagramReader::new(datagrams.clone()),
             datagrams,
             codec: Codec::open().await.context("the gossip codec on loopback")?,
             ring,
@@ -66,8 +66,8 @@ impl Transport for SealedTransport {
 
 struct SealedSocket {
     shared: Arc<Probes>,
-    datagrams: Arc<Datagrams>,
-    inbox: Inbox,
+    datagrams: Arc<DatagramSocket>,
+    inbox: DatagramReader,
     codec: Codec,
     ring: watch::Receiver<Ring>,
     opener: Opener,

@@ -9,7 +9,7 @@ use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio_util::sync::CancellationToken;
 
 #[derive(Debug, Default)]
-pub(crate) struct Fence {
+pub(crate) struct LinkPermits {
     newest: Mutex<NewestLinks>,
     control: Arc<AsyncMutex<()>>,
     messages: Arc<AsyncMutex<()>>,
@@ -31,7 +31,7 @@ pub(crate) struct LinkPermit {
     _guard: OwnedMutexGuard<()>,
 }
 
-impl Fence {
+impl LinkPermits {
     /// Admits a link if it is newer than all before it. Waits until those have ended.
     pub(crate) async fn admit(&self, link: Link, generation: u64, session: u64) -> Option<LinkPermit> {
         let token = self.supersede(link, generation, session)?;
@@ -87,7 +87,7 @@ mod tests {
 
     #[tokio::test]
     async fn newer_link_replaces_older() {
-        let fence = Fence::default();
+        let fence = LinkPermits::default();
         let first = fence.admit(Link::Control, 1, 1).await.unwrap();
         let messages = fence.admit(Link::Messages, 1, 1).await.unwrap();
         assert!(fence.admit(Link::Control, 1, 1).await.is_none());
@@ -106,7 +106,7 @@ mod tests {
 
     #[tokio::test]
     async fn closed_fence_ends_its_links_and_admits_none() {
-        let fence = Fence::default();
+        let fence = LinkPermits::default();
         drop(fence.admit(Link::Control, 1, 1).await.unwrap());
         let messages = fence.admit(Link::Messages, 1, 1).await.unwrap();
         tokio::select! {

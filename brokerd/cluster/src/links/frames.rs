@@ -11,15 +11,15 @@ use proto::peer::Frame;
 use proto::peer::frame::Body;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-pub(crate) const MAX_CONTROL: usize = 8 << 20;
+pub(crate) const MAX_CONTROL_FRAME: usize = 8 << 20;
 /// The longest request or answer. The rest of the frame has room for the other fields.
-pub(crate) const MAX_BODY: usize = MAX_CONTROL - 1024;
+pub(crate) const MAX_BODY: usize = MAX_CONTROL_FRAME - 1024;
 /// The longest frame of a messages link: the longest MQTT packet, and the batch before it.
-pub(crate) const MAX_MESSAGES: usize = (256 << 20) + (1 << 20);
+pub(crate) const MAX_MESSAGES_FRAME: usize = (256 << 20) + (1 << 20);
 /// The longest frame of a handshake, whose sender is not yet authenticated.
 pub(crate) const MAX_HANDSHAKE: usize = 4 << 10;
 /// Capacity that a write buffer keeps between frames.
-const RETAINED_CAPACITY: usize = 512 << 10;
+const IDLE_BUFFER_CAPACITY: usize = 512 << 10;
 
 #[derive(Debug)]
 pub(crate) struct FrameReader<R> {
@@ -87,7 +87,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     pub(crate) fn push(&mut self, hlc: u64, body: Body) -> io::Result<()> {
         let frame = Frame { hlc, body: Some(body) };
         let length = frame.encoded_len();
-        if length > MAX_MESSAGES {
+        if length > MAX_MESSAGES_FRAME {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("a frame of {length} bytes")));
         }
         self.is_dirty = true;
@@ -121,7 +121,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
             ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
         }
         self.is_dirty = false;
-        if self.buffer.capacity() > RETAINED_CAPACITY {
+        if self.buffer.capacity() > IDLE_BUFFER_CAPACITY {
             self.buffer = BytesMut::new();
         }
         Poll::Ready(Ok(()))
@@ -171,7 +171,7 @@ mod tests {
         let mut reader = FrameReader::new(&[0, 0, 16, 1, 0][..]);
         assert!(reader.next().await.is_err());
         let mut reader = FrameReader::new(&[0xff; 64][..]);
-        reader.set_limit(MAX_CONTROL);
+        reader.set_limit(MAX_CONTROL_FRAME);
         assert!(reader.next().await.is_err());
     }
 }

@@ -6,7 +6,7 @@ use platform::simulation::Accepted;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
-pub(crate) enum Port {
+pub(crate) enum PeerListener {
     Tcp(TcpListener),
     Simulated(mpsc::Receiver<Accepted>),
 }
@@ -17,7 +17,7 @@ pub(crate) enum Incoming {
     Simulated(Accepted),
 }
 
-impl Port {
+impl PeerListener {
     /// Cancel-safe.
     pub(crate) async fn accept(&mut self) -> io::Result<Incoming> {
         match self {

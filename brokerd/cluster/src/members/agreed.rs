@@ -14,7 +14,7 @@ use super::core::Core;
 use super::liveness::PeerStatus;
 use super::peer::Peer;
 use crate::messages::queue::Queue;
-use crate::routes::lease::MARGIN;
+use crate::routes::lease::CLOCK_MARGIN;
 use crate::{Departure, Process};
 
 #[derive(Debug, Default)]
@@ -46,16 +46,16 @@ impl AgreedMembers {
 }
 
 impl Core {
-    pub(crate) fn service(&self) -> Service {
+    pub(crate) fn service_state(&self) -> Service {
         let is_waiting = !self.hot.failing_over_peers().is_empty();
-        match self.hot.service() {
+        match self.hot.service_state() {
             Service::Serving | Service::Degraded if is_waiting => Service::Paused,
             service => service,
         }
     }
 
     pub(crate) fn is_replicated(&self) -> bool {
-        self.hot.service().is_replicated()
+        self.hot.service_state().is_replicated()
     }
 
     pub(crate) fn is_member(&self, peer: &Peer) -> bool {
@@ -139,7 +139,7 @@ impl Core {
     }
 
     /// Takes the unacknowledged messages from the queues to all peers, because this node is no longer a member.
-    pub(crate) fn take_all(&self) -> Vec<Outbound> {
+    pub(crate) fn take_all_unacked(&self) -> Vec<Outbound> {
         self.agreed.lock().members.clear();
         self.all_peers().iter().for_each(|peer| self.retire(peer));
         self.take_in_doubt().into_iter().map(|(_, outbound)| outbound).collect()
@@ -171,8 +171,8 @@ impl Core {
 
     /// Frees the slots of retired processes, once any lease that they hold has ended.
     pub(crate) fn release_retired(&self, now: Instant) {
-        let longest = self.lease + self.parts.settings.down_after + MARGIN;
-        let (up, is_settled) = (self.hot.up_peers(), self.hot.service() != Service::Paused);
+        let longest = self.lease + self.parts.settings.down_after + CLOCK_MARGIN;
+        let (up, is_settled) = (self.hot.up_peers(), self.hot.service_state() != Service::Paused);
         let released: Vec<RetiredPeer> = {
             let AgreedMembers { retired, offline, .. } = &mut *self.agreed.lock();
             let is_over = |retired: &mut RetiredPeer| {

@@ -34,8 +34,8 @@ pub(crate) fn is_partitioned(core: &Core, peer: &Peer) -> bool {
     !has_ended || core.is_partitioned_from(peer)
 }
 
-/// See [`Forward::unreachable`].
-pub(crate) fn unreachable(core: &Core, version: u64) -> Vec<NodeTag> {
+/// See [`Forward::unreachable_peers`].
+pub(crate) fn unreachable_peers(core: &Core, version: u64) -> Vec<NodeTag> {
     let is_unreachable = |peer: &&Arc<Peer>| {
         let (is_linked, relinked_at) = {
             let status = peer.status.lock();
@@ -69,7 +69,7 @@ pub(crate) fn start_log_if_flooding(core: &Core) {
 pub(crate) fn record_withdrawn_groups<'a>(core: &Core, groups: impl Iterator<Item = &'a str>) {
     for group in groups.filter(|text| mqtt::topic::is_shared(text) && mqtt::topic::valid_filter(text)) {
         start_log_if_flooding(core);
-        core.partition_log.record_withdrawn(group);
+        core.partition_log.add_withdrawn_group(group);
     }
 }
 
@@ -78,6 +78,6 @@ pub(crate) fn record_all_groups_withdrawn(core: &Core, peer: &Peer) {
     if core.partition_log.is_on() {
         core.partition_log.record_move(Instant::now());
         let groups = peer.remote.lock().groups();
-        groups.iter().for_each(|group| core.partition_log.record_withdrawn(group));
+        groups.iter().for_each(|group| core.partition_log.add_withdrawn_group(group));
     }
 }

@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::liveness::PeerStatus;
-use super::roster::Role;
-use crate::links::fence::Fence;
+use super::roster::SessionPresence;
+use crate::links::fence::LinkPermits;
 use crate::links::requests::PendingRequests;
 use crate::messages::received::ReceivedFrames;
 use crate::routes::lease::Lease;
@@ -25,7 +25,7 @@ pub(crate) struct Peer {
     pub(crate) slot: PeerSlot,
     pub(crate) status: Mutex<PeerStatus>,
     /// Unlike its status, this outlasts a restart of the peer.
-    pub(crate) role: Mutex<Role>,
+    pub(crate) role: Mutex<SessionPresence>,
     pub(crate) remote: Mutex<RemoteRoutes>,
     /// Until when this node may assume that `remote` is complete.
     pub(crate) lease: Mutex<Lease>,
@@ -33,7 +33,7 @@ pub(crate) struct Peer {
     /// Message frames received from the peer.
     pub(crate) received: Mutex<ReceivedFrames>,
     pub(crate) pending_requests: PendingRequests,
-    pub(crate) fence: Fence,
+    pub(crate) fence: LinkPermits,
     /// Signals that frames of the peer were processed. Wakes the task that acknowledges them.
     pub(crate) processed: Notify,
     /// Routes of the peer were applied. Wakes the task that acknowledges them.
@@ -89,7 +89,7 @@ impl Peer {
             lease_poll: Mutex::default(),
             received: Mutex::default(),
             pending_requests: PendingRequests::default(),
-            fence: Fence::default(),
+            fence: LinkPermits::default(),
             processed: Notify::new(),
             rows_applied: Notify::new(),
             redial: Notify::new(),

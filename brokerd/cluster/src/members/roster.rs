@@ -19,7 +19,7 @@ use crate::MemberState;
 pub type Members = Vec<(String, SocketAddr)>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum SessionPresence {
     /// The peer has not served yet, or its sessions are on other nodes.
     #[default]
     Empty,
@@ -44,12 +44,12 @@ impl Roster {
 
 impl Peer {
     pub(crate) fn has_sessions(&self) -> bool {
-        *self.role.lock() == Role::HasSessions
+        *self.role.lock() == SessionPresence::HasSessions
     }
 
     /// Records that the peer has no sessions to wait for.
-    pub(crate) fn release(&self) {
-        *self.role.lock() = Role::Empty;
+    pub(crate) fn mark_no_sessions(&self) {
+        *self.role.lock() = SessionPresence::Empty;
     }
 }
 
@@ -70,9 +70,9 @@ impl Core {
             };
             if is_empty || state == MemberState::Leaving {
                 awaited.remove(&*peer.name);
-                peer.release();
+                peer.mark_no_sessions();
             } else if is_linked && (awaited.remove(&*peer.name).is_some() || state == MemberState::Up) {
-                *peer.role.lock() = Role::HasSessions;
+                *peer.role.lock() = SessionPresence::HasSessions;
             }
         }
         awaited.retain(|name, _| !is_confirmed_gone(name, &peers));
@@ -91,7 +91,7 @@ impl Core {
     }
 
     fn release_confirmed_gone(&self, peer: &Arc<Peer>) {
-        peer.release();
+        peer.mark_no_sessions();
         if self.hot.peers_with_unknown_routes().contains(peer.slot) {
             self.forget(peer);
         }
@@ -99,11 +99,11 @@ impl Core {
 
     /// This node begins to serve. Members that have not answered are down from now on. Their routes are unknown, so this
     /// node keeps every message for them.
-    pub(crate) fn stop_awaiting(&self, now: Instant) {
+    pub(crate) fn mark_awaited_down(&self, now: Instant) {
         let awaited = self.roster.lock().as_ref().map(|roster| roster.awaited.clone());
         for (name, address) in awaited.filter(|_| !self.is_replicated()).unwrap_or_default() {
             let Ok(peer) = self.get_or_add_peer(&name, 0, address, now) else { continue };
-            *peer.role.lock() = Role::HasSessions;
+            *peer.role.lock() = SessionPresence::HasSessions;
             if !self.hot.up_peers().contains(peer.slot) {
                 tracing::warn!(peer = name, %address, "a former member has not answered: keeping all messages for it");
                 peer.status.lock().down_since.get_or_insert(now);

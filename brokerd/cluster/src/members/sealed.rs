@@ -6,7 +6,7 @@ use mqtt::Qos;
 use mqtt::message::SharedMessage;
 
 use super::core::Core;
-use crate::messages::queue::{Queue, Released};
+use crate::messages::queue::{Queue, ReleaseOutcome};
 use crate::routes::peer_index::PeerIndex;
 
 /// A group prefers any connected member to this one.
@@ -58,7 +58,7 @@ impl Core {
             queued.into_iter().partition(|one| is_needed_for_replay(&self.parts.index, slot, one));
         self.hot.with_queue(slot, |queue| queue.push(&mut held));
         let settled = others.iter().filter_map(|one| Some((one.ticket?, Outcome::Done))).collect();
-        self.settle_released(Released { settled, ..Released::default() });
+        self.settle_released(ReleaseOutcome { settled, ..ReleaseOutcome::default() });
         self.parts.mailboxes.uncongested();
     }
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use brokerd_base::router::{Outbound, Outcome, Share};
 use mqtt::Qos;
 
-use super::queue::{Queue, Released, cost};
+use super::queue::{Queue, ReleaseOutcome, cost};
 
 impl Queue {
     /// Switches to offline mode: publishers stop waiting. The peer's messages for shared groups go to other members.
-    pub(crate) fn enter_offline_mode(&mut self, limit: usize) -> Released {
+    pub(crate) fn enter_offline_mode(&mut self, limit: usize) -> ReleaseOutcome {
         self.away_limit = Some(limit);
-        let mut released = Released::default();
+        let mut released = ReleaseOutcome::default();
         for sent in self.sent.iter_mut().filter(|sent| !sent.is_done) {
             // The peer may have delivered a sent message to a group member. QoS 2 allows no duplicate for another.
             let messages = std::mem::take(&mut sent.messages).into_iter();
@@ -29,7 +29,7 @@ impl Queue {
     }
 
     /// Queues messages for a peer that is down, and returns how many it keeps. All are lost if it is not expected back.
-    pub(crate) fn push_while_offline(&mut self, batch: &mut Vec<Outbound>, released: &mut Released) -> u64 {
+    pub(crate) fn push_while_offline(&mut self, batch: &mut Vec<Outbound>, released: &mut ReleaseOutcome) -> u64 {
         let Some(limit) = self.away_limit else {
             batch.drain(..).for_each(|outbound| released.add(outbound, Qos::ExactlyOnce));
             return 0;
@@ -72,7 +72,7 @@ impl Queue {
 
 /// Separates a message from its waiting publisher. Returns the part that stays for the peer's own sessions. `most` is
 /// the highest QoS at which another member of a shared group may get the message.
-fn detach_from_publisher(mut outbound: Outbound, most: Qos, released: &mut Released) -> Option<Outbound> {
+fn detach_from_publisher(mut outbound: Outbound, most: Qos, released: &mut ReleaseOutcome) -> Option<Outbound> {
     let qos = outbound.message.qos;
     if let Some(share) = outbound.share.clone().filter(|share| !share.serve.is_empty() && !share.waits && qos <= most) {
         let served = share.served.iter().chain(&share.serve).cloned().collect(); // the peer must not serve them again
@@ -103,7 +103,7 @@ mod tests {
         Outbound { message: Arc::new(message), ticket, share: None, retained_at: 0 }
     }
 
-    fn tokens(released: &Released) -> Vec<u64> {
+    fn tokens(released: &ReleaseOutcome) -> Vec<u64> {
         released.settled.iter().map(|(ticket, _)| ticket.token).collect()
     }
 
@@ -122,7 +122,7 @@ mod tests {
         queue.next().unwrap();
         queue.push(&mut vec![outbound(2, Qos::ExactlyOnce), outbound(3, Qos::AtMostOnce)]);
         assert_eq!(tokens(&queue.enter_offline_mode(1 << 20)), [1, 2, 3], "nobody waits");
-        let mut released = Released::default();
+        let mut released = ReleaseOutcome::default();
         queue.push_while_offline(&mut vec![outbound(4, Qos::AtLeastOnce), outbound(5, Qos::AtMostOnce)], &mut released);
         assert_eq!((tokens(&released), released.lost), (vec![4, 5], 0));
         queue.leave_offline_mode();
@@ -159,7 +159,7 @@ mod tests {
     fn full_away_queue_drops_newer_messages() {
         let mut queue = Queue::new(100);
         queue.enter_offline_mode(1_000);
-        let mut released = Released::default();
+        let mut released = ReleaseOutcome::default();
         queue.push_while_offline(&mut (1..=20).map(|token| outbound(token, Qos::AtLeastOnce)).collect(), &mut released);
         assert_eq!(released.settled.len(), 20);
         assert!(released.lost > 10 && !queue.is_congested());
@@ -172,9 +172,9 @@ mod tests {
     fn a_peer_that_does_not_return_loses_everything() {
         let mut queue = Queue::new(1 << 20);
         queue.enter_offline_mode(1 << 20);
-        queue.push_while_offline(&mut vec![outbound(1, Qos::AtLeastOnce)], &mut Released::default());
+        queue.push_while_offline(&mut vec![outbound(1, Qos::AtLeastOnce)], &mut ReleaseOutcome::default());
         assert_eq!(queue.release().lost, 1);
-        let mut released = Released::default();
+        let mut released = ReleaseOutcome::default();
         queue.push_while_offline(&mut vec![outbound(2, Qos::AtLeastOnce)], &mut released);
         assert_eq!((tokens(&released), released.lost, queue.is_empty()), (vec![2], 1, true));
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A frame with this many messages is sent at once.
-const FULL_BATCH: usize = 64;
+const MAX_BATCH_MESSAGES: usize = 64;
 /// This many consecutive ticks with fewer than two messages show that the delay saves nothing.
 const MAX_IDLE_TICKS: u8 = 4;
 /// How long batching then stays off. A single client that waits for each message loses about 2 % of its rate.
@@ -45,10 +45,10 @@ impl Batching {
         match self {
             Self::On { messages, .. } => {
                 *messages += count;
-                if *messages < FULL_BATCH { SendTime::NextTick } else { SendTime::Now }
+                if *messages < MAX_BATCH_MESSAGES { SendTime::NextTick } else { SendTime::Now }
             }
             Self::Off { since: Some(since) } if now < *since => SendTime::Now,
-            Self::Off { since: Some(since) } if now < *since + delay && count < FULL_BATCH => {
+            Self::Off { since: Some(since) } if now < *since + delay && count < MAX_BATCH_MESSAGES => {
                 *self = Self::On { messages: count, idle_ticks: 0 };
                 SendTime::FirstTick
             }

@@ -4,26 +4,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use brokerd_base::router::{PeerSet, PeerSlot};
 
-use super::shared_set::SharedSet;
+use super::shared_set::AtomicPeerSet;
 
 #[derive(Debug)]
-pub(crate) struct Flood {
+pub(crate) struct FloodState {
     /// See [`node_id`]. By slot.
     ids: [AtomicU64; PeerSet::CAPACITY],
     /// The peers that read ids. Older nodes need names.
-    id_readers: SharedSet,
+    id_readers: AtomicPeerSet,
     /// The peers for which flooded messages are being batched.
-    batched: SharedSet,
+    batched: AtomicPeerSet,
 }
 
-impl Default for Flood {
+impl Default for FloodState {
     fn default() -> Self {
         let ids = std::array::from_fn(|_| AtomicU64::new(0));
-        Self { ids, id_readers: SharedSet::default(), batched: SharedSet::default() }
+        Self { ids, id_readers: AtomicPeerSet::default(), batched: AtomicPeerSet::default() }
     }
 }
 
-impl Flood {
+impl FloodState {
     pub(crate) fn set_name(&self, slot: PeerSlot, name: &str) {
         self.id_cell(slot).store(node_id(name), Ordering::Release);
     }

@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::flood::Flood;
+use super::flood::FloodState;
 use super::queue::Queue;
-use super::shared_set::SharedSet;
+use super::shared_set::AtomicPeerSet;
 use crate::links::SharedWriter;
 
 /// Counters behind a lock, for the workers and the control runtime.
@@ -34,18 +34,18 @@ impl SharedCounters {
 #[derive(Debug)]
 pub(crate) struct ForwardingState {
     started: Instant,
-    up: SharedSet,
+    up: AtomicPeerSet,
     /// Failed peers in `up` whose sessions will move to another node. Matching messages are still queued for them.
-    held: SharedSet,
+    held: AtomicPeerSet,
     /// Peers that are down and may return with their sessions. Matching messages are queued for them.
-    away: SharedSet,
+    away: AtomicPeerSet,
     /// Peers in `away` whose routes this process has never had.
-    unknown: SharedSet,
-    congested: SharedSet,
+    unknown: AtomicPeerSet,
+    congested: AtomicPeerSet,
     /// The peer in `held` whose routes cover its sealed replica.
-    sealed: SharedSet,
+    sealed: AtomicPeerSet,
     is_importing: AtomicBool,
-    pub(crate) flood: Flood,
+    pub(crate) flood: FloodState,
     /// An index of [`Service::ALL`].
     service: AtomicU8,
     /// See [`brokerd_base::router::Forward::offline`].
@@ -62,14 +62,14 @@ impl ForwardingState {
     pub(crate) fn new(started: Instant, bound: usize) -> Self {
         Self {
             started,
-            up: SharedSet::default(),
-            held: SharedSet::default(),
-            away: SharedSet::default(),
-            unknown: SharedSet::default(),
-            congested: SharedSet::default(),
-            sealed: SharedSet::default(),
+            up: AtomicPeerSet::default(),
+            held: AtomicPeerSet::default(),
+            away: AtomicPeerSet::default(),
+            unknown: AtomicPeerSet::default(),
+            congested: AtomicPeerSet::default(),
+            sealed: AtomicPeerSet::default(),
             is_importing: AtomicBool::new(false),
-            flood: Flood::default(),
+            flood: FloodState::default(),
             service: AtomicU8::new(0),
             offline: Mutex::new(Some(PeerSet::default())),
             leases: std::array::from_fn(|_| AtomicU64::new(0)),
@@ -86,11 +86,11 @@ impl ForwardingState {
         self.up.set(slot, is_up);
     }
 
-    pub(crate) fn service(&self) -> Service {
+    pub(crate) fn service_state(&self) -> Service {
         Service::ALL[usize::from(self.service.load(Ordering::Acquire))]
     }
 
-    pub(crate) fn set_service(&self, service: Service) {
+    pub(crate) fn set_service_state(&self, service: Service) {
         self.service.store(service as u8, Ordering::Release);
     }
 
@@ -150,18 +150,18 @@ impl ForwardingState {
 
     /// Marks a peer as in sync until a deadline. `None` ends this at once.
     pub(crate) fn set_lease(&self, slot: PeerSlot, until: Option<Instant>) {
-        let nanos = until.map_or(0, |until| self.nanos(until));
+        let nanos = until.map_or(0, |until| self.nanos_since_start(until));
         self.leases[slot_index(slot)].store(nanos, Ordering::Release);
     }
     pub(crate) fn is_in_sync(&self, slot: PeerSlot, now: Instant) -> bool {
-        self.leases[slot_index(slot)].load(Ordering::Acquire) > self.nanos(now)
+        self.leases[slot_index(slot)].load(Ordering::Acquire) > self.nanos_since_start(now)
     }
     /// The next multiple of `pause`, at most one pause from now. Tasks with the same pause then share one wake-up.
     pub(crate) fn next_aligned_wakeup(&self, now: Instant, pause: Duration) -> Instant {
-        let (past, pause) = (self.nanos(now), u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX).max(1));
+        let (past, pause) = (self.nanos_since_start(now), u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX).max(1));
         now + Duration::from_nanos(pause - past % pause)
     }
-    fn nanos(&self, at: Instant) -> u64 {
+    fn nanos_since_start(&self, at: Instant) -> u64 {
         u64::try_from(at.saturating_duration_since(self.started).as_nanos()).unwrap_or(u64::MAX)
     }
 

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use brokerd_base::router::{
-    Delivery, GroupDelivery, Index, Mailboxes, Matches, OnDelivered, Outbound, PeerSet, PeerSlot, Selection, Share,
-    Subscriber, Subscribers, Target,
+    Delivery, GroupDelivery, Index, Mailboxes, Matches, OnDelivered, Outbound, PeerSet, PeerSlot, SelectionInput,
+    Share, Subscriber, Subscribers, Target,
 };
 use bytes::BytesMut;
 use mqtt::message::SharedMessage;
@@ -90,7 +90,7 @@ pub(crate) fn decode(sent: &peer::Message, now: Time, max_packet_size: u32) -> R
 
 /// A received message, and the sender's instructions for shared groups.
 #[derive(Debug)]
-pub(crate) struct Incoming<'a> {
+pub(crate) struct ReceivedMessage<'a> {
     pub(crate) message: SharedMessage,
     pub(crate) sent: &'a peer::Message,
 }
@@ -104,7 +104,7 @@ pub(crate) struct LocalContext<'a> {
 /// The shared groups that this node must serve. These are the groups that the sender names. For a flooded message, they
 /// include unnamed groups that fall to this node. `rivals` finds the other flooded peers.
 fn groups_to_serve(
-    incoming: &Incoming<'_>,
+    incoming: &ReceivedMessage<'_>,
     here: &LocalContext<'_>,
     rivals: &impl Fn(&peer::Message) -> Vec<(PeerSlot, Arc<str>)>,
 ) -> Vec<Arc<str>> {
@@ -121,9 +121,9 @@ fn groups_to_serve(
 }
 
 /// The delivery for a shared group. Without a local member, a worker looks for one on another node.
-fn for_group(incoming: &Incoming<'_>, index: &Index, group: Arc<str>) -> (u16, Delivery) {
+fn for_group(incoming: &ReceivedMessage<'_>, index: &Index, group: Arc<str>) -> (u16, Delivery) {
     let (message, key) = (incoming.message.clone(), incoming.sent.publisher_key);
-    let terms = Selection { topic: message.topic(), key, peers: PeerSet::default(), here: true };
+    let terms = SelectionInput { topic: message.topic(), key, peers: PeerSet::default(), here: true };
     let subscribers = match index.groups().choose_in(&group, &terms) {
         Some(Target::Here(member)) => Subscribers::from([member]),
         _ => Subscribers::new(),
@@ -137,7 +137,7 @@ fn for_group(incoming: &Incoming<'_>, index: &Index, group: Arc<str>) -> (u16, D
 /// Hands messages to the workers of their local subscribers, in order. `done` is dropped once all are processed, or at
 /// once without subscribers.
 pub(crate) fn deliver(
-    messages: &[Incoming<'_>],
+    messages: &[ReceivedMessage<'_>],
     here: &LocalContext<'_>,
     rivals: impl Fn(&peer::Message) -> Vec<(PeerSlot, Arc<str>)>,
     done: &Arc<OnDelivered>,
@@ -171,7 +171,7 @@ pub(crate) fn deliver(
     }
 }
 
-fn add_delivery(batches: &mut [Vec<Delivery>], incoming: &Incoming<'_>, subscribers: &[Subscriber]) {
+fn add_delivery(batches: &mut [Vec<Delivery>], incoming: &ReceivedMessage<'_>, subscribers: &[Subscriber]) {
     let worker = subscribers.first().map_or(0, |subscriber| usize::from(subscriber.worker));
     if let Some(batch) = batches.get_mut(worker) {
         let (message, publisher) = (incoming.message.clone(), incoming.sent.publisher_key);

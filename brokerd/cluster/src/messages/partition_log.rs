@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use brokerd_base::router::{Index, LogEntry, PeerSet, PeerSlot, Selection, Weight};
+use brokerd_base::router::{Index, LogEntry, PeerSet, PeerSlot, SelectionInput, Weight};
 use mqtt::MessageId;
 use parking_lot::Mutex;
 use platform::hash::HashSet;
@@ -45,8 +45,8 @@ struct Log {
     is_complete: bool,
     entries: BTreeMap<MessageId, LogEntry>,
     /// Unrelated traffic must not displace the messages for known subscribers.
-    expected: Budget,
-    others: Budget,
+    expected: EvictionQueue,
+    others: EvictionQueue,
     /// Dropped entries that a session may have needed.
     dropped: u64,
     groups: Index,
@@ -55,7 +55,7 @@ struct Log {
 }
 
 #[derive(Default)]
-struct Budget {
+struct EvictionQueue {
     bytes: usize,
     /// Oldest first, each with whether a session may need it.
     positions: VecDeque<(MessageId, bool)>,
@@ -128,7 +128,7 @@ impl PartitionLog {
     }
 
     /// Beyond the limit, the messages of a withdrawn group count as having no subscriber.
-    pub(crate) fn record_withdrawn(&self, group: &str) {
+    pub(crate) fn add_withdrawn_group(&self, group: &str) {
         if let Some(log) = &mut self.state.lock().log
             && log.group_bytes < MAX_GROUP_BYTES
             && log.group_names.insert(group.into())
@@ -141,7 +141,7 @@ impl PartitionLog {
     pub(crate) fn withdrawn_groups(&self, topic: &str) -> Vec<Arc<str>> {
         let mut found = Vec::new();
         if let Some(log) = self.state.lock().log.as_ref().filter(|log| log.group_bytes > 0) {
-            let terms = Selection { topic, key: 0, peers: PeerSet::default().with(ANY_PEER), here: false };
+            let terms = SelectionInput { topic, key: 0, peers: PeerSet::default().with(ANY_PEER), here: false };
             log.groups.groups().choose(&terms, &mut found);
         }
         found.into_iter().map(|chosen| chosen.group).collect()
@@ -155,8 +155,8 @@ impl Log {
             needed_at: now,
             is_complete: false,
             entries: BTreeMap::new(),
-            expected: Budget::default(),
-            others: Budget::default(),
+            expected: EvictionQueue::default(),
+            others: EvictionQueue::default(),
             dropped: 0,
             groups: Index::default(),
             group_names: HashSet::default(),

@@ -62,7 +62,7 @@ pub(crate) struct Queue {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Acked {
+pub(crate) struct AckOutcome {
     pub(crate) settled: Vec<(Ticket, Outcome)>,
     /// Accepted messages that other nodes may still need.
     pub(crate) in_doubt: Vec<Outbound>,
@@ -183,8 +183,8 @@ impl Queue {
     }
 
     /// Removes the acknowledged frames and reports accepted and refused messages.
-    pub(crate) fn on_ack(&mut self, ack: &ForwardAck) -> Acked {
-        let (mut acked, doubted) = (Acked::default(), self.in_doubt_to);
+    pub(crate) fn on_ack(&mut self, ack: &ForwardAck) -> AckOutcome {
+        let (mut acked, doubted) = (AckOutcome::default(), self.in_doubt_to);
         let outcome = |one: &ForwardRefused| if one.why() == Why::Full { Outcome::FullThere } else { Outcome::Full };
         let refused = ack.refused.iter().map(|one| ((one.number, one.index), outcome(one))).collect();
         let upper = self.sent.partition_point(|sent| sent.number <= ack.up_to);
@@ -214,10 +214,10 @@ impl Queue {
     }
 
     /// Releases all messages, because the peer is gone.
-    pub(crate) fn release(&mut self) -> Released {
+    pub(crate) fn release(&mut self) -> ReleaseOutcome {
         self.framed = self.position();
         let sent = self.sent.drain(..).filter(|sent| !sent.is_done).flat_map(|sent| sent.messages);
-        let mut released = Released::default();
+        let mut released = ReleaseOutcome::default();
         // The peer may have delivered a sent message to a group member. QoS 2 allows no duplicate for another. But a
         // partitioned peer has rarely received the message, and its members may have moved to other nodes.
         let most = if self.away_limit.is_some() { Qos::ExactlyOnce } else { Qos::AtLeastOnce };
@@ -231,7 +231,7 @@ impl Queue {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Released {
+pub(crate) struct ReleaseOutcome {
     pub(crate) settled: Vec<(Ticket, Outcome)>,
     /// Number of messages above QoS 0 that are lost.
     pub(crate) lost: u64,
@@ -239,7 +239,7 @@ pub(crate) struct Released {
     pub(crate) for_groups: Vec<Outbound>,
 }
 
-impl Released {
+impl ReleaseOutcome {
     /// Adds a message. One for a shared group goes to another member, unless its QoS is above `most`.
     pub(crate) fn add(&mut self, outbound: Outbound, most: Qos) {
         let share = outbound.share.as_ref().filter(|share| !share.serve.is_empty() && outbound.message.qos <= most);
@@ -273,7 +273,7 @@ fn settle_frame(
     sent: &mut SentFrame,
     refused: &BTreeMap<(u64, u32), Outcome>,
     doubted: u64,
-    acked: &mut Acked,
+    acked: &mut AckOutcome,
 ) -> usize {
     if std::mem::replace(&mut sent.is_done, true) {
         return 0;

@@ -123,7 +123,7 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::links::frames::MAX_CONTROL;
+    use crate::links::frames::MAX_CONTROL_FRAME;
 
     fn received() -> ReceivedFrames {
         let mut received = ReceivedFrames::default();
@@ -179,7 +179,7 @@ mod tests {
     fn acked_as_stored(received: &mut ReceivedFrames, size: u32) -> (BTreeSet<(u64, u32)>, usize) {
         let (mut settled, mut kept, mut acks) = (BTreeSet::new(), BTreeSet::new(), 0);
         while let Some(ack) = received.next_ack() {
-            assert!(ack.encoded_len() < MAX_CONTROL / 8);
+            assert!(ack.encoded_len() < MAX_CONTROL_FRAME / 8);
             let refused: BTreeSet<_> = ack.refused.iter().map(|one| (one.number, one.index)).collect();
             for number in (1..=ack.up_to).chain(ack.also).filter(|number| settled.insert(*number)) {
                 kept.extend((0..size).map(|index| (number, index)).filter(|place| !refused.contains(place)));

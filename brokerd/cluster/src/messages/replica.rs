@@ -61,7 +61,7 @@ pub(crate) struct SyncPoint {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Applied {
+pub(crate) struct RefusedCounts {
     /// New changes that were refused, because the store is full or their clock is too far ahead.
     pub(crate) refused: usize,
     pub(crate) store_full: usize,
@@ -90,8 +90,12 @@ impl RetainedReplica {
     }
 
     /// Applies changes from a peer. `done` is dropped once they are persisted, if retained messages are persistent.
-    pub(crate) fn apply(&self, changes: impl IntoIterator<Item = Change>, done: Option<Arc<OnDelivered>>) -> Applied {
-        let (mut taken, mut kept) = (Applied::default(), Vec::new());
+    pub(crate) fn apply(
+        &self,
+        changes: impl IntoIterator<Item = Change>,
+        done: Option<Arc<OnDelivered>>,
+    ) -> RefusedCounts {
+        let (mut taken, mut kept) = (RefusedCounts::default(), Vec::new());
         for change in changes {
             match self.apply_one(&change) {
                 Ok(Some(what)) => kept.push(Change { what, ..change }),

@@ -6,9 +6,9 @@ use brokerd_base::router::{PeerSet, PeerSlot};
 
 /// The low and the high half of a [`PeerSet`].
 #[derive(Debug, Default)]
-pub(super) struct SharedSet([AtomicU64; 2]);
+pub(super) struct AtomicPeerSet([AtomicU64; 2]);
 
-impl SharedSet {
+impl AtomicPeerSet {
     pub(super) fn get(&self) -> PeerSet {
         let [low, high] = self.0.each_ref().map(|half| u128::from(half.load(Ordering::SeqCst)));
         PeerSet(high << 64 | low)

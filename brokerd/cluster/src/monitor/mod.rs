@@ -41,7 +41,7 @@ const NAME_CONFLICT_TTL: Duration = Duration::from_secs(60);
 
 pub(super) trait GossipPublisher: Send + Sync {
     fn publish_state(&self, state: PublishedState) -> Boxed<'_, ()>;
-    fn publish_head(&self, head: RouteHead) -> Boxed<'_, ()>;
+    fn publish_route_head(&self, head: RouteHead) -> Boxed<'_, ()>;
 }
 
 pub(super) trait Registry: Send + Sync {
@@ -62,7 +62,7 @@ impl GossipPublisher for Gossip {
     fn publish_state(&self, state: PublishedState) -> Boxed<'_, ()> {
         Box::pin(self.set_state(state))
     }
-    fn publish_head(&self, head: RouteHead) -> Boxed<'_, ()> {
+    fn publish_route_head(&self, head: RouteHead) -> Boxed<'_, ()> {
         Box::pin(self.set_head(head))
     }
 }
@@ -115,7 +115,7 @@ impl Monitor {
             self.core.report_alarms(Instant::now());
             self.core.release_retired(now);
             pace.set_grace(self.core.request_grace());
-            self.publish_list(&mut pace);
+            self.publish_member_list(&mut pace);
             for peer in self.core.all_peers() {
                 if !peer.removed.is_cancelled() && !peer.is_dialed.swap(true, Ordering::AcqRel) {
                     dialers.spawn(brokerd_base::boxed(dial::run(self.core.clone(), peer)));
@@ -127,7 +127,7 @@ impl Monitor {
                 self.publisher.publish_state(own.state).await;
             }
             let head = RouteHead { generation: own.generation, version: head.version, hash: head.hash };
-            self.publisher.publish_head(head).await;
+            self.publisher.publish_route_head(head).await;
             self.checked_tx.send_modify(|looks| *looks += 1);
             let now = Instant::now();
             let calm = self.stability(now);
@@ -251,7 +251,7 @@ impl Monitor {
         if is_member || now.saturating_duration_since(down_since) < grace {
             return;
         }
-        peer.release();
+        peer.mark_no_sessions();
         if core.hot.failing_over_peers().contains(peer.slot) || is_away {
             core.drop_peer(peer);
             core.refuse_orphans(&peer.name);
@@ -313,7 +313,7 @@ impl Monitor {
             own.state = PublishedState::Ready;
             own.since = wall_millis();
             drop(own);
-            self.core.stop_awaiting(now);
+            self.core.mark_awaited_down(now);
             self.ready_tx.send_replace(true);
         }
     }
@@ -366,7 +366,7 @@ impl Monitor {
         std::iter::once(self.core.parts.identity.node.clone()).chain(names).collect()
     }
 
-    fn publish_list(&self, pace: &mut Pacer) {
+    fn publish_member_list(&self, pace: &mut Pacer) {
         let own = self.core.local.lock().clone();
         let mut rows = vec![MemberRow {
             node: self.core.parts.identity.node.clone(),

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn constant_stalls_still_allow_verdicts() {
+    fn peers_are_declared_down_despite_constant_stalls() {
         let mut now = Instant::now();
         let mut pace = Pacer::new(now, MAX_DURATION);
         let judged = (0..10).filter(|_| {

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{handshake, serve};
-use crate::links::port::Port;
+use crate::links::port::PeerListener;
 use crate::log_limit::LogLimit;
 use crate::members::core::Core;
 
@@ -17,7 +17,7 @@ use crate::members::core::Core;
 const MAX_HANDSHAKES: usize = 128;
 
 /// Accepts connections until it is dropped, which also closes the links.
-pub(crate) async fn run(core: Arc<Core>, mut listener: Port) {
+pub(crate) async fn run(core: Arc<Core>, mut listener: PeerListener) {
     let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
     let mut links = JoinSet::new();
     let quiet = LogLimit::default();

@@ -16,13 +16,13 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::forward::settle;
-use super::handshake::{self, Dialed, HandshakeError, Reader};
+use super::forward::settle_tickets;
+use super::handshake::{self, DialedLink, HandshakeError, Reader};
 use crate::links::Writer;
 use crate::members::core::{Core, PeerHello, Refusal};
 use crate::members::partitions;
 use crate::members::peer::Peer;
-use crate::messages::queue::Acked;
+use crate::messages::queue::AckOutcome;
 use crate::routes::TableHead;
 
 const BACKOFF: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
@@ -106,7 +106,7 @@ async fn run_links(core: &Core, peer: &Peer) -> HandshakeError {
             biased; // the busiest branch comes late, so that it cannot use up the budget of the others
             ended = write_control(core, peer, control.writer, outbox_rx) => ended,
             ended = read_control(core, peer, control.reader) => ended,
-            ended = watch_messages(messages.reader) => ended,
+            ended = await_link_close(messages.reader) => ended,
             ended = write_messages(core, peer, messages.writer) => ended,
             () = token.cancelled() => Err(io::ErrorKind::ConnectionAborted.into()),
             () = core.parts.identity.await_superseded(key) => Err(io::Error::other("this node now uses another secret")),
@@ -119,7 +119,7 @@ async fn run_links(core: &Core, peer: &Peer) -> HandshakeError {
     }
 }
 
-async fn open(core: &Core, peer: &Peer) -> Result<(Dialed, Dialed), HandshakeError> {
+async fn open(core: &Core, peer: &Peer) -> Result<(DialedLink, DialedLink), HandshakeError> {
     let (address, session) = (peer.status.lock().address, core.next_session());
     let control = handshake::dial_node(core, (&peer.name, address), Link::Control, session).await?;
     let welcome = &control.welcome;
@@ -244,10 +244,10 @@ pub(crate) fn on_lease_response(core: &Core, peer: &Peer, answer: &proto::peer::
 
 fn on_forward_ack(core: &Core, peer: &Peer, ack: &ForwardAck) {
     let (acked, is_relieved) = core.hot.with_queue(peer.slot, |queue| queue.on_ack(ack));
-    let Acked { settled, in_doubt } = acked;
+    let AckOutcome { settled, in_doubt } = acked;
     core.parts.counters.add(Metric::MessagesForwardAcked, (settled.len() + in_doubt.len()) as u64);
     core.hold_orphans(&peer.name, in_doubt);
-    settle(&*core.parts.mailboxes, settled);
+    settle_tickets(&*core.parts.mailboxes, settled);
     if is_relieved {
         core.parts.mailboxes.uncongested();
     }
@@ -307,7 +307,7 @@ async fn write_messages(core: &Core, peer: &Peer, writer: Writer) -> io::Result<
 }
 
 /// Detects the end of the messages link, on which the peer sends nothing.
-async fn watch_messages(mut reader: Reader) -> io::Result<()> {
+async fn await_link_close(mut reader: Reader) -> io::Result<()> {
     match reader.next().await? {
         None => Ok(()),
         Some(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected frame on the messages link")),

@@ -20,11 +20,11 @@ use crate::members::core::Core;
 use crate::members::partitions;
 use crate::messages::batching::SendTime;
 use crate::messages::inbound;
-use crate::messages::queue::{Batch, Queue, Released};
+use crate::messages::queue::{Batch, Queue, ReleaseOutcome};
 use crate::routes::coalesce;
 
 /// Reports settled tickets to their workers, with one call for each worker.
-pub(crate) fn settle(mailboxes: &dyn Mailboxes, mut settled: Vec<(Ticket, Outcome)>) {
+pub(crate) fn settle_tickets(mailboxes: &dyn Mailboxes, mut settled: Vec<(Ticket, Outcome)>) {
     settled.sort_by_key(|(ticket, _)| ticket.worker); // stable: keeps the order of a worker's tickets
     for of_worker in settled.chunk_by(|one, next| one.0.worker == next.0.worker) {
         let tickets = of_worker.iter().map(|(ticket, outcome)| (ticket.token, *outcome)).collect();
@@ -43,7 +43,7 @@ impl Core {
             self.parts.counters.add(Metric::DroppedPeerDown, count - batch.len() as u64);
         }
         // Check under the queue's lock whether the peer is up. The queue of a peer that is down is released or offline.
-        let (mut released, mut kept) = (Released::default(), 0);
+        let (mut released, mut kept) = (ReleaseOutcome::default(), 0);
         let mut departure = SendTime::Now;
         let (dropped, _) = self.hot.with_queue(peer, |queue| {
             let is_up = self.hot.up_peers().contains(peer);
@@ -102,14 +102,14 @@ impl Core {
 
     /// Handles undelivered messages of a failed peer. Publishers stop waiting, except for messages that other members
     /// of shared groups now get.
-    pub(crate) fn settle_released(&self, released: Released) {
+    pub(crate) fn settle_released(&self, released: ReleaseOutcome) {
         self.parts.counters.add(Metric::DroppedPeerDown, released.lost);
-        settle(&*self.parts.mailboxes, released.settled);
+        settle_tickets(&*self.parts.mailboxes, released.settled);
         for Outbound { message, ticket, share, .. } in released.for_groups {
             let Some(share) = share else { continue };
             let mailboxes = self.parts.mailboxes.clone();
             let done = OnDelivered::new(move |outcome| {
-                settle(&*mailboxes, ticket.map(|ticket| (ticket, outcome)).into_iter().collect());
+                settle_tickets(&*mailboxes, ticket.map(|ticket| (ticket, outcome)).into_iter().collect());
             });
             let again = |group: &Arc<str>| Delivery {
                 message: message.clone(),
@@ -168,7 +168,7 @@ impl Forward for Core {
     }
 
     fn unreachable(&self, version: u64) -> Vec<NodeTag> {
-        partitions::unreachable(self, version)
+        partitions::unreachable_peers(self, version)
     }
 
     fn read_log(&self, node: NodeTag, after: mqtt::MessageId, filters: Vec<String>) -> Boxed<'_, LogRead> {
@@ -176,7 +176,7 @@ impl Forward for Core {
     }
 
     fn service(&self) -> Service {
-        Self::service(self)
+        Self::service_state(self)
     }
 
     fn offline(&self) -> Option<PeerSet> {
@@ -247,7 +247,7 @@ async fn run_barrier(core: &Core) {
         let (settled, next) = core.barrier.lock().settle(now);
         let timed_out = settled.iter().filter(|(_, outcome)| *outcome == Outcome::TimedOut).count();
         core.parts.counters.add(Metric::SubackTimedOut, timed_out as u64);
-        settle(&*core.parts.mailboxes, settled);
+        settle_tickets(&*core.parts.mailboxes, settled);
         let pause = next.map_or(IDLE_WAIT, |next| next.saturating_duration_since(now));
         tokio::select! {
             biased;

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::links::fence::LinkPermit;
-use crate::links::frames::{FrameReader, FrameWriter, MAX_CONTROL, MAX_MESSAGES};
+use crate::links::frames::{FrameReader, FrameWriter, MAX_CONTROL_FRAME, MAX_MESSAGES_FRAME};
 use crate::links::identity::{Role, exporter};
 use crate::links::port::Incoming;
 use crate::links::{Stream, Writer};
@@ -70,13 +70,13 @@ impl HandshakeError {
     }
 }
 
-pub(crate) struct Dialed {
+pub(crate) struct DialedLink {
     pub(crate) reader: Reader,
     pub(crate) writer: Writer,
     pub(crate) welcome: Welcome,
 }
 
-pub(crate) struct Admitted {
+pub(crate) struct AdmittedLink {
     pub(crate) peer: Arc<Peer>,
     pub(crate) link: Link,
     pub(crate) generation: u64,
@@ -87,7 +87,7 @@ pub(crate) struct Admitted {
     pub(crate) writer: Writer,
 }
 
-pub(crate) async fn dial(core: &Core, to: SocketAddr, link: Link, session: u64) -> Result<Dialed, HandshakeError> {
+pub(crate) async fn dial(core: &Core, to: SocketAddr, link: Link, session: u64) -> Result<DialedLink, HandshakeError> {
     dial_node(core, ("", to), link, session).await
 }
 
@@ -97,7 +97,7 @@ pub(crate) async fn dial_node(
     (node, to): (&str, SocketAddr),
     link: Link,
     session: u64,
-) -> Result<Dialed, HandshakeError> {
+) -> Result<DialedLink, HandshakeError> {
     let dialing = async {
         let (stream, exporter) = connect_tls(core, to, link).await?;
         let (reader, writer) = tokio::io::split(stream);
@@ -116,8 +116,8 @@ pub(crate) async fn dial_node(
         if let Err(error) = core.parts.clock.hear(frame.hlc) {
             return Err(HandshakeError::Rejected(Refusal(Reason::Clock, error.to_string())));
         }
-        reader.set_limit(MAX_CONTROL);
-        Ok(Dialed { reader, writer, welcome })
+        reader.set_limit(MAX_CONTROL_FRAME);
+        Ok(DialedLink { reader, writer, welcome })
     };
     tokio::time::timeout(TIMEOUT, dialing).await.unwrap_or(Err(HandshakeError::Timeout))
 }
@@ -192,11 +192,11 @@ fn hello(core: &Core, link: Link, session: u64, exporter: &[u8; 32]) -> Hello {
 }
 
 /// Accepts a connection. Returns `None` after a successful probe.
-pub(crate) async fn admit(core: &Core, socket: Incoming) -> Result<Option<Admitted>, HandshakeError> {
+pub(crate) async fn admit(core: &Core, socket: Incoming) -> Result<Option<AdmittedLink>, HandshakeError> {
     tokio::time::timeout(TIMEOUT, admit_inner(core, socket)).await.unwrap_or(Err(HandshakeError::Timeout))
 }
 
-async fn admit_inner(core: &Core, socket: Incoming) -> Result<Option<Admitted>, HandshakeError> {
+async fn admit_inner(core: &Core, socket: Incoming) -> Result<Option<AdmittedLink>, HandshakeError> {
     let (stream, exporter, from) = accept_tls(core, socket).await?;
     let (reader, writer) = tokio::io::split(stream);
     let (mut reader, mut writer) = (FrameReader::new(reader), FrameWriter::new(writer));
@@ -244,9 +244,9 @@ async fn admit_inner(core: &Core, socket: Incoming) -> Result<Option<Admitted>, 
     let Some((peer, permit)) = entered else {
         return Ok(None);
     };
-    reader.set_limit(if hello.link() == Link::Messages { MAX_MESSAGES } else { MAX_CONTROL });
+    reader.set_limit(if hello.link() == Link::Messages { MAX_MESSAGES_FRAME } else { MAX_CONTROL_FRAME });
     let (link, generation, key) = (hello.link(), hello.generation, by.id());
-    Ok(Some(Admitted { peer, link, generation, key, permit, reader, writer }))
+    Ok(Some(AdmittedLink { peer, link, generation, key, permit, reader, writer }))
 }
 
 /// Checks whether a hello is from a member of the cluster, and returns the secret that it proves. An unauthenticated

@@ -15,14 +15,14 @@ use proto::peer::Forward;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::forward::settle;
+use super::forward::settle_tickets;
 use crate::MemberState;
 use crate::links::frames::MAX_BODY;
 use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
 use crate::messages::inbound;
-use crate::messages::queue::Released;
+use crate::messages::queue::ReleaseOutcome;
 
 /// Limits for the messages of one request. A larger message gets its own request.
 const FRAME_MESSAGES: usize = 1024;
@@ -101,7 +101,7 @@ impl Core {
     fn refuse_messages(&self, left: Vec<Outbound>) {
         self.parts.counters.add(Metric::DroppedPeerDown, left.len() as u64);
         let tickets = left.into_iter().filter_map(|outbound| outbound.ticket).map(|ticket| (ticket, Outcome::Full));
-        settle(&*self.parts.mailboxes, tickets.collect());
+        settle_tickets(&*self.parts.mailboxes, tickets.collect());
     }
 
     /// Delivers held messages to the nodes that now have the sessions. Messages that fail stay held, up to
@@ -192,7 +192,7 @@ impl Core {
     fn settle_frame(&self, frame: Vec<Outbound>) {
         // Shared groups choose another member. The failed node may have delivered a message without acknowledging it,
         // but a duplicate is better than the loss of an acknowledged message.
-        let mut released = Released::default();
+        let mut released = ReleaseOutcome::default();
         frame.into_iter().for_each(|outbound| released.add(outbound, mqtt::Qos::ExactlyOnce));
         released.lost = 0; // the plain subscribers have just got the messages
         self.settle_released(released);

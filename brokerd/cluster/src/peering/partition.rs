@@ -32,7 +32,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Message)]
-struct Request {
+struct LogPageRequest {
     #[prost(message, optional, tag = "1")]
     after: Option<Mark>,
     #[prost(string, repeated, tag = "2")]
@@ -40,7 +40,7 @@ struct Request {
 }
 
 #[derive(Message)]
-struct Page {
+struct LogPage {
     #[prost(message, repeated, tag = "1")]
     messages: Vec<proto::peer::Message>,
     /// One for each message.
@@ -95,17 +95,21 @@ fn log_unacknowledged(core: &Core) {
 
 /// Refuses until this node has the routes of the peer. Messages after the end of the log then reach it as usual.
 pub(super) fn handle_read(core: &Core, peer: &Peer, body: Bytes) -> Option<Bytes> {
-    let request = Request::decode(body).ok().filter(|_| core.hot.is_in_sync(peer.slot, Instant::now()))?;
-    let (entries, next) = select(core, decode_message_id(request.after?)?, &request.filters)?;
+    let request = LogPageRequest::decode(body).ok().filter(|_| core.hot.is_in_sync(peer.slot, Instant::now()))?;
+    let (entries, next) = matching_entries(core, decode_message_id(request.after?)?, &request.filters)?;
     let outbound =
         |entry: &LogEntry| Outbound { message: entry.message.clone(), ticket: None, share: None, retained_at: 0 };
     let mut messages = inbound::encode(&entries.iter().map(outbound).collect::<Vec<_>>(), core.time());
     messages.iter_mut().zip(&entries).for_each(|(message, entry)| message.publisher_key = entry.publisher);
     let positions = entries.iter().map(|entry| encode_message_id(entry.position)).collect();
-    Some(Page { messages, positions, next: next.map(encode_message_id) }.encode_to_vec().into())
+    Some(LogPage { messages, positions, next: next.map(encode_message_id) }.encode_to_vec().into())
 }
 
-fn select(core: &Core, mut after: MessageId, filters: &[String]) -> Option<(Vec<LogEntry>, Option<MessageId>)> {
+fn matching_entries(
+    core: &Core,
+    mut after: MessageId,
+    filters: &[String],
+) -> Option<(Vec<LogEntry>, Option<MessageId>)> {
     partitions::start_log_if_flooding(core);
     let wants_all = !(1..=MAX_FILTERS).contains(&filters.len());
     let count = if wants_all { PAGE_ENTRIES } else { SCAN_ENTRIES };
@@ -139,12 +143,13 @@ fn select(core: &Core, mut after: MessageId, filters: &[String]) -> Option<(Vec<
 /// See [`Forward::read_log`].
 pub(super) async fn read(core: &Core, node: NodeTag, after: MessageId, filters: Vec<String>) -> LogRead {
     if node == NodeTag::of_name(&core.parts.identity.node) {
-        return select(core, after, &filters).map_or(LogRead::NotYet, |(entries, next)| LogRead::Page(entries, next));
+        return matching_entries(core, after, &filters)
+            .map_or(LogRead::NotYet, |(entries, next)| LogRead::Page(entries, next));
     }
     let Some(peer) = core.all_peers().into_iter().find(|peer| NodeTag::of_name(&peer.name) == node) else {
         return LogRead::Unreachable;
     };
-    let request = Request { after: Some(encode_message_id(after)), filters }.encode_to_vec().into();
+    let request = LogPageRequest { after: Some(encode_message_id(after)), filters }.encode_to_vec().into();
     let answer = peer.pending_requests.request(&peer.name, Kind::PartitionLog, request, READ_TIMEOUT).await;
     match answer.ok().and_then(|body| decode(core, body, after)) {
         Some(page) => page,
@@ -154,7 +159,7 @@ pub(super) async fn read(core: &Core, node: NodeTag, after: MessageId, filters: 
 }
 
 fn decode(core: &Core, body: Bytes, after: MessageId) -> Option<LogRead> {
-    let page = Page::decode(body).ok()?;
+    let page = LogPage::decode(body).ok()?;
     let next = match page.next {
         Some(next) => Some(decode_message_id(next).filter(|next| *next > after)?),
         None => None,

@@ -16,14 +16,14 @@ use crate::routes::coalesce;
 use crate::routes::lease::LeaseRequest;
 
 /// In a large cluster, datagrams are read in batches. The batch delay is the lease divided by this.
-const BATCH_DIVISOR: u32 = 20;
+const BATCH_DELAY_DIVISOR: u32 = 20;
 
 /// Sends each linked peer its lease request when it is due, and detects silent peers. Runs until it is dropped.
 pub(crate) async fn run(core: &Core) {
     loop {
         if let Some(probes) = core.probes.read().upgrade() {
             let is_batching = coalesce::should_batch(core.hot.up_peers().len());
-            probes.set_batch_delay(if is_batching { core.lease / BATCH_DIVISOR } else { Duration::ZERO });
+            probes.set_batch_delay(if is_batching { core.lease / BATCH_DELAY_DIVISOR } else { Duration::ZERO });
         }
         let (now, peers) = (Instant::now(), core.all_peers());
         peers.iter().for_each(|peer| core.wake_if_silent(peer));

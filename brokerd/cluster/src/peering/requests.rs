@@ -97,7 +97,7 @@ impl claims::Peers for ClaimLinks {
     fn may_return(&self) -> bool {
         self.0.upgrade().is_some_and(|core| {
             if core.is_replicated() {
-                return core.service() != Service::Serving;
+                return core.service_state() != Service::Serving;
             }
             let is_down = |peer: &Arc<Peer>| peer.status.lock().down_since.is_some();
             core.all_peers().iter().any(|peer| is_down(peer) && !core.is_down_long_term(&peer.name))

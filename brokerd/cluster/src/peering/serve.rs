@@ -19,14 +19,14 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::handshake::{Admitted, Reader};
+use super::handshake::{AdmittedLink, Reader};
 use super::requests;
 use crate::links::Writer;
-use crate::links::lateness::Lateness;
+use crate::links::lateness::FrameDelayMeter;
 use crate::links::requests::MAX_IN_FLIGHT;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
-use crate::messages::inbound::{BadMessage, Incoming, LocalContext};
+use crate::messages::inbound::{BadMessage, LocalContext, ReceivedMessage};
 use crate::messages::{inbound, replica};
 use crate::routes::RouteFeed;
 
@@ -39,8 +39,8 @@ const READ_AHEAD: Duration = Duration::from_millis(5);
 const MAX_WRITE_BYTES: usize = 256 << 10;
 
 /// Serves a link until it ends or a newer one replaces it.
-pub(crate) async fn serve(core: Arc<Core>, admitted: Admitted) {
-    let Admitted { peer, link, generation, key, permit, reader, writer } = admitted;
+pub(crate) async fn serve(core: Arc<Core>, admitted: AdmittedLink) {
+    let AdmittedLink { peer, link, generation, key, permit, reader, writer } = admitted;
     let work = async {
         if link == proto::peer::Link::Messages {
             // Keep the writer, although nothing is sent on this link.
@@ -90,7 +90,7 @@ async fn read_control(
     outbox: &ControlOutbox,
 ) -> io::Result<()> {
     let mut answering = JoinSet::new();
-    let mut lateness = Lateness::new(Instant::now());
+    let mut lateness = FrameDelayMeter::new(Instant::now());
     core.record_silence(peer);
     loop {
         let Some(frame) = core.next_frame(peer, &mut reader).await? else { return Ok(()) };
@@ -277,7 +277,7 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
                 if is_will(message.id) && !sent.only_groups && sent.hops == 0 {
                     core.hold_will(&message);
                 }
-                messages.push(Incoming { message, sent });
+                messages.push(ReceivedMessage { message, sent });
             }
             Err(bad) => {
                 if sent.stamp != 0 {

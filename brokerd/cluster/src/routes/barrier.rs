@@ -7,7 +7,7 @@ use std::time::Duration;
 use brokerd_base::router::{Outcome, PeerSlot, Ticket};
 use tokio::time::Instant;
 
-use super::lease::Grants;
+use super::lease::GrantedLeases;
 
 /// The waiting tickets, and the versions that each peer was granted and has acknowledged. Tickets wait at most
 /// `timeout` plus the grace of a lease. A session has one SUBACK waiting for each SUBSCRIBE.
@@ -18,7 +18,7 @@ pub(crate) struct Barrier {
     /// No ticket times out before this, because a peer may hold a lease with a grace.
     min_deadline: Option<Instant>,
     /// By slot, up to the highest one used.
-    peers: Vec<Grants>,
+    peers: Vec<GrantedLeases>,
     /// By version and number, because several tickets may wait for one version.
     waiting: BTreeMap<(u64, u64), Ticket>,
     /// In order of arrival, which is also the order of deadlines.
@@ -39,10 +39,10 @@ impl Barrier {
         }
     }
 
-    pub(crate) fn peer(&mut self, slot: PeerSlot) -> &mut Grants {
+    pub(crate) fn peer(&mut self, slot: PeerSlot) -> &mut GrantedLeases {
         let place = usize::from(slot.0);
         if place >= self.peers.len() {
-            self.peers.resize_with(place + 1, || Grants::new(self.lease));
+            self.peers.resize_with(place + 1, || GrantedLeases::new(self.lease));
         }
         &mut self.peers[place]
     }

@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn gap_grows_with_peers_up_to_part_of_a_lease() {
+    fn flush_interval_grows_with_peers_up_to_a_limit() {
         for (peers, lease, expected) in
             [(2, 400, 0), (8, 400, 0), (9, 400, 10), (57, 400, 100), (25, 2_000, 250), (57, 2_000, 500), (57, 0, 0)]
         {

@@ -54,7 +54,7 @@ impl ExactFilters {
         if !self.listed.insert(fingerprint) {
             *self.collisions.entry(fingerprint).or_default() += 1;
         }
-        self.count(filter);
+        self.add_to_digest(filter);
     }
 
     pub(super) fn end_snapshot(&mut self, index: &PeerIndex<'_>) {
@@ -72,7 +72,7 @@ impl ExactFilters {
         if !is_first {
             *self.collisions.entry(fingerprint).or_default() += 1;
         }
-        self.count(filter);
+        self.add_to_digest(filter);
     }
 
     pub(super) fn remove(&mut self, filter: &str, fingerprint: Fingerprint, index: &PeerIndex<'_>) {
@@ -94,7 +94,7 @@ impl ExactFilters {
     }
 
     /// Applies the pending removals, because the peer's digest matches the counted filters.
-    pub(super) fn confirm(&mut self, index: &PeerIndex<'_>) {
+    pub(super) fn apply_removals(&mut self, index: &PeerIndex<'_>) {
         self.is_unconfirmed = false;
         for fingerprint in std::mem::take(&mut self.to_remove) {
             self.index_remove(fingerprint, index);
@@ -112,7 +112,7 @@ impl ExactFilters {
         }
     }
 
-    fn count(&mut self, filter: &str) {
+    fn add_to_digest(&mut self, filter: &str) {
         self.filters += 1;
         self.hash = self.hash.wrapping_add(digest(filter));
     }

@@ -1,5 +1,5 @@
 //! Decides when a node may assume that it has all rows of a peer (cluster-traps 1). The requesting side holds a
-//! `Lease`. The granting side keeps `Grants`, which shows when every lease without a given version has ended. Reads no
+//! `Lease`. The granting side keeps `GrantedLeases`, which shows when every lease without a given version has ended. Reads no
 //! clock.
 
 use std::collections::VecDeque;
@@ -18,7 +18,7 @@ const MAX_INTERVAL: Duration = Duration::from_millis(500);
 /// After a late response, this many requests follow each other more quickly.
 const FAST_REQUESTS: u32 = 100;
 /// The granting side waits this much longer than the lease, because clocks run at slightly different rates.
-pub(crate) const MARGIN: Duration = Duration::from_millis(50);
+pub(crate) const CLOCK_MARGIN: Duration = Duration::from_millis(50);
 /// Limit for unanswered requests, and for responses whose rows have not arrived.
 const MAX_HISTORY: usize = 32;
 
@@ -26,7 +26,7 @@ const MAX_HISTORY: usize = 32;
 /// delays them until its lease has ended. The lease also ends within `peer_timeout`, so that a suspended peer notices
 /// that it may have been declared down.
 pub(crate) fn grant_duration(subscribe_timeout: Duration, peer_timeout: Duration) -> Duration {
-    subscribe_timeout.saturating_sub(2 * MARGIN).min(peer_timeout).clamp(MIN_DURATION, MAX_DURATION)
+    subscribe_timeout.saturating_sub(2 * CLOCK_MARGIN).min(peer_timeout).clamp(MIN_DURATION, MAX_DURATION)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,7 +122,7 @@ fn push_bounded<T>(queue: &mut VecDeque<T>, item: T) {
 /// The granting side, for all sessions of one peer: the versions that the peer was granted, and the one that it has
 /// acknowledged.
 #[derive(Debug)]
-pub(crate) struct Grants {
+pub(crate) struct GrantedLeases {
     /// The duration of the leases that this node grants.
     lease: Duration,
     acked: u64,
@@ -130,7 +130,7 @@ pub(crate) struct Grants {
     granted: VecDeque<(u64, Instant)>,
 }
 
-impl Grants {
+impl GrantedLeases {
     pub(crate) const fn new(lease: Duration) -> Self {
         Self { lease, acked: 0, granted: VecDeque::new() }
     }
@@ -143,7 +143,7 @@ impl Grants {
     pub(crate) fn record_grant(&mut self, version: u64, grace: Duration, now: Instant) {
         self.expire(now);
         let is_full = self.granted.len() == MAX_HISTORY;
-        let until = (now + self.lease + grace + MARGIN).max(self.granted.back().map_or(now, |(_, until)| *until));
+        let until = (now + self.lease + grace + CLOCK_MARGIN).max(self.granted.back().map_or(now, |(_, until)| *until));
         match self.granted.back_mut() {
             // When the list is full, the last entry takes this time and keeps its lower version. That only prolongs the
             // wait.
@@ -226,22 +226,22 @@ mod tests {
 
     #[test]
     fn version_is_live_after_ack_or_lease() {
-        let (mut answers, start) = (Grants::new(MIN_DURATION), Instant::now());
+        let (mut answers, start) = (GrantedLeases::new(MIN_DURATION), Instant::now());
         assert_eq!(answers.live_version(start), (u64::MAX, None), "it never had a lease, so it floods");
         answers.record_grant(9, NO_GRACE, start);
         answers.record_grant(9, NO_GRACE, start + ms(100));
         answers.record_grant(12, NO_GRACE, start + ms(200));
-        let end = start + ms(100) + MIN_DURATION + MARGIN;
+        let end = start + ms(100) + MIN_DURATION + CLOCK_MARGIN;
         assert_eq!(answers.live_version(start + ms(300)), (9, Some(end)), "10 must wait");
         answers.on_ack(10);
         assert_eq!(answers.live_version(start + ms(300)).0, 10);
-        assert_eq!(answers.live_version(end), (12, Some(start + ms(200) + MIN_DURATION + MARGIN)));
+        assert_eq!(answers.live_version(end), (12, Some(start + ms(200) + MIN_DURATION + CLOCK_MARGIN)));
         assert_eq!(answers.live_version(start + ms(650)), (u64::MAX, None));
     }
 
     #[test]
     fn lease_ends_before_grantor_stops_waiting() {
-        let (mut lease, mut answers, asked) = (Lease::default(), Grants::new(MIN_DURATION), Instant::now());
+        let (mut lease, mut answers, asked) = (Lease::default(), GrantedLeases::new(MIN_DURATION), Instant::now());
         let id = lease.request(asked, MAX_INTERVAL).id;
         let answered = asked + ms(120);
         answers.record_grant(3, NO_GRACE, answered);
@@ -252,12 +252,12 @@ mod tests {
 
     #[test]
     fn full_history_only_prolongs_the_wait() {
-        let (mut answers, start) = (Grants::new(MIN_DURATION), Instant::now());
+        let (mut answers, start) = (GrantedLeases::new(MIN_DURATION), Instant::now());
         for version in 0..1_000 {
             answers.record_grant(version, NO_GRACE, start + Duration::from_micros(version));
         }
         assert_eq!(answers.granted.len(), MAX_HISTORY);
-        let late = start + MIN_DURATION + MARGIN + Duration::from_micros(998);
+        let late = start + MIN_DURATION + CLOCK_MARGIN + Duration::from_micros(998);
         assert!(
             answers.live_version(late).0 < 999,
             "999 was told later than this, so versions above the last kept wait"
@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn grace_prolongs_lease_on_both_sides() {
-        let (mut lease, mut answers, start) = (Lease::default(), Grants::new(MAX_DURATION), Instant::now());
+        let (mut lease, mut answers, start) = (Lease::default(), GrantedLeases::new(MAX_DURATION), Instant::now());
         let id = lease.request(start, MAX_INTERVAL).id;
         answers.record_grant(3, ms(1_200), start);
         assert_eq!(lease.on_response(id, 3, MAX_DURATION, ms(1_200), Some(3)), Some(start + ms(3_200)));

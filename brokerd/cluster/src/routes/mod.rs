@@ -24,7 +24,7 @@ use tokio::sync::Notify;
 /// Limit for the log in bytes. A peer that is further behind gets a snapshot.
 pub(super) const LOG_BYTES: usize = 64 << 20;
 /// The log keeps this many changes even with few rows, for peers that are slightly behind.
-const LOG_CHANGES: usize = 16_384;
+const MIN_LOG_CHANGES: usize = 16_384;
 const FRAME_ROWS: usize = 2_048;
 /// Limit for the filters in a frame, in bytes.
 const FRAME_BYTES: usize = 192 << 10;
@@ -76,7 +76,7 @@ impl LocalTable {
         self.log_bytes += ENTRY_BYTES + filter.len();
         self.log.push_back((filter.clone(), present));
         // A peer that is behind by more changes than there are rows is better served by a snapshot.
-        while self.log_bytes > self.log_limit || self.log.len() > self.rows.len().max(LOG_CHANGES) {
+        while self.log_bytes > self.log_limit || self.log.len() > self.rows.len().max(MIN_LOG_CHANGES) {
             let Some((oldest, _)) = self.log.pop_front() else { break };
             self.log_bytes -= ENTRY_BYTES + oldest.len();
         }
@@ -292,14 +292,14 @@ mod tests {
         let mut table = LocalTable::new(LOG_BYTES);
         let (mut remote, index, mut feed) =
             (RemoteRoutes::default(), Index::default(), RouteFeed::new(&pull(0, false), 1, &table));
-        for i in 0..2 * LOG_CHANGES {
+        for i in 0..2 * MIN_LOG_CHANGES {
             write(&mut table, &format!("t/{i}"), true);
         }
         assert_eq!(table.log.len(), table.len(), "as long as the set");
-        for i in 1..2 * LOG_CHANGES {
+        for i in 1..2 * MIN_LOG_CHANGES {
             write(&mut table, &format!("t/{i}"), false);
         }
-        assert_eq!(table.log.len(), LOG_CHANGES);
+        assert_eq!(table.log.len(), MIN_LOG_CHANGES);
         drain(&mut feed, &table, &mut remote, &index);
         assert_eq!((remote.head(), remote.len()), (table.head(), 1));
     }

@@ -195,7 +195,7 @@ impl RemoteRoutes {
     fn confirm(&mut self, theirs: TableHead, index: &PeerIndex<'_>) -> bool {
         let is_same = theirs.hash == self.head().hash;
         if is_same {
-            self.exact.confirm(index);
+            self.exact.apply_removals(index);
         }
         is_same
     }

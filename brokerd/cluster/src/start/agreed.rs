@@ -69,11 +69,11 @@ impl Cluster {
 
     #[must_use]
     pub fn service(&self) -> Service {
-        self.shared.core.service()
+        self.shared.core.service_state()
     }
 
     pub fn set_service(&self, service: Service) {
-        self.shared.core.hot.set_service(service);
+        self.shared.core.hot.set_service_state(service);
     }
 
     /// Whether this node is in the view, and has a link to another member.
@@ -157,7 +157,7 @@ impl Cluster {
     pub async fn renew(&self) -> Vec<Outbound> {
         let core = &self.shared.core;
         let addresses = core.all_peers().iter().map(|peer| peer.status.lock().address.to_string()).collect();
-        let (seen, left) = (*core.superseded_tx.borrow(), core.take_all());
+        let (seen, left) = (*core.superseded_tx.borrow(), core.take_all_unacked());
         self.rejoin_with_later_generation(seen, addresses).await;
         left
     }
@@ -167,7 +167,7 @@ impl Cluster {
     pub fn leave_view(&self) -> Vec<Outbound> {
         self.shared.core.set_members(Vec::new(), &[]);
         self.set_offline(Vec::new());
-        self.shared.core.take_all()
+        self.shared.core.take_all_unacked()
     }
 
     /// Sends the remaining messages of a stopping node. [`Self::stop`] does so too.

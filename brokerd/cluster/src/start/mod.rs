@@ -34,7 +34,7 @@ use super::monitor::{GossipPublisher, Monitor, Registry};
 use super::secret::Ring;
 use super::{AskError, RequestHandler, discovery};
 use crate::links::identity::{Identity, IdentityError};
-use crate::links::port::Port;
+use crate::links::port::PeerListener;
 use crate::links::requests::Kind;
 use crate::members::core::{Core, Dependencies};
 use crate::messages::hot::SharedCounters;
@@ -457,13 +457,13 @@ pub async fn try_bind(address: SocketAddr) -> Result<(), StartError> {
 }
 
 /// Also returns the bound address. A simulated machine has no socket for gossip.
-async fn open_port(address: SocketAddr) -> Result<(Port, Option<UdpSocket>, SocketAddr), StartError> {
+async fn open_port(address: SocketAddr) -> Result<(PeerListener, Option<UdpSocket>, SocketAddr), StartError> {
     if let Some(accepted) = platform::simulation::with(|machine| machine.listen()) {
-        return Ok((Port::Simulated(accepted), None, address));
+        return Ok((PeerListener::Simulated(accepted), None, address));
     }
     let (listener, socket) = bind(address).await?;
     let bound = listener.local_addr().map_err(|error| StartError::Bind { address, error })?;
-    Ok((Port::Tcp(listener), Some(socket), bound))
+    Ok((PeerListener::Tcp(listener), Some(socket), bound))
 }
 
 /// Binds the same port for TCP and UDP.

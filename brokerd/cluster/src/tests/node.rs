@@ -110,7 +110,7 @@ impl GossipPublisher for NoOp {
     fn publish_state(&self, _: PublishedState) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
-    fn publish_head(&self, _: RouteHead) -> Boxed<'_, ()> {
+    fn publish_route_head(&self, _: RouteHead) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
 }
@@ -249,7 +249,7 @@ impl Node {
             known_peers: KnownPeers::new().0,
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn(accept::run(core.clone(), crate::links::port::Port::Tcp(listener)));
+        tasks.spawn(accept::run(core.clone(), crate::links::port::PeerListener::Tcp(listener)));
         tasks.spawn(retained::run(core.clone()));
         tasks.spawn(monitor.run());
         let for_rows = core.clone();

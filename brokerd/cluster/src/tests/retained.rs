@@ -241,7 +241,7 @@ async fn long_absent_node_resurrects_nothing() {
 }
 
 #[tokio::test]
-async fn old_disk_takes_the_others_set() {
+async fn stale_disk_adopts_retained_messages_of_peers() {
     let a = Node::start_with("a", NodeOptions { tombstone_ttl: Duration::ZERO, ..NodeOptions::default() }).await;
     let b = Node::start("b").await;
     connect(&[&a, &b]).await;

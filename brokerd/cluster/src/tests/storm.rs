@@ -23,7 +23,7 @@ fn reaches(at: &Node, owner: &Node, filter: &str) -> bool {
     at.core.flood().contains(slot) || at.core.parts.index.holders(filter).1.contains(slot)
 }
 
-async fn storm(seed: u64) {
+async fn run_route_churn(seed: u64) {
     let nodes = [Node::start("a").await, Node::start("b").await, Node::start("c").await];
     connect(&nodes.each_ref()).await;
     let mut dice = Rng(seed);
@@ -73,6 +73,6 @@ async fn storm(seed: u64) {
 #[tokio::test]
 async fn route_tables_converge_after_storm() {
     for seed in [1, 2, 3] {
-        storm(seed).await;
+        run_route_churn(seed).await;
     }
 }

@@ -13,7 +13,7 @@ use mqtt::{Message, Receipt};
 use rules::{Format, SinkKind};
 use tokio::time::timeout;
 
-use super::{Completion, Connection, Driver, LocalLink, Target};
+use super::{Completion, Connection, Driver, LocalLink, TargetState};
 use crate::queue::{Limits, Queue};
 use crate::remote::Remote;
 use crate::target::{Record, Sink};
@@ -34,18 +34,19 @@ pub(super) fn sink_capabilities(bridge: &Bridge) -> Terms {
 impl Driver<'_> {
     pub(super) async fn perform(&mut self, action: Action) {
         let (shared, bridge) = (&self.runner.shared, &self.runner.bridge);
-        let remote = if let Target::Ready(Connection::Broker(remote)) = &mut self.target { Some(remote) } else { None };
+        let remote =
+            if let TargetState::Ready(Connection::Broker(remote)) = &mut self.target { Some(remote) } else { None };
         let queue = if let LocalLink::Open(queue) = &mut self.queue { Some(queue) } else { None };
         match (action, remote, queue) {
             (Action::Connect { .. }, ..) if bridge.target == config::Target::Rules => {
                 let sink = Connection::Sink(Box::new(Sink::Rules(shared.workers.clone())));
-                self.target = Target::Busy(Box::pin(std::future::ready(Completion::Connected(sink))));
+                self.target = TargetState::Busy(Box::pin(std::future::ready(Completion::Connected(sink))));
             }
             (Action::Connect { address, greets }, ..) => {
                 let connecting = connect(bridge.clone(), address, greets, *shared.limits.lock(), self.is_plain);
-                self.target = Target::Busy(Box::pin(connecting));
+                self.target = TargetState::Busy(Box::pin(connecting));
             }
-            (Action::Disconnect, ..) => self.target = Target::None,
+            (Action::Disconnect, ..) => self.target = TargetState::None,
             (Action::Send(messages), Some(remote), _) => {
                 for outgoing in messages {
                     if let Err(failure) = remote.send(&outgoing, bridge, &self.runner.settings.marks, self.now) {
@@ -126,10 +127,10 @@ impl Driver<'_> {
                 Err(failure) => self.machine.answered(&[number], Err(failure)),
             }
         }
-        self.target = match std::mem::replace(&mut self.target, Target::None) {
-            Target::Ready(Connection::Sink(mut sink)) if !records.is_empty() => {
+        self.target = match std::mem::replace(&mut self.target, TargetState::None) {
+            TargetState::Ready(Connection::Sink(mut sink)) if !records.is_empty() => {
                 let progress = self.progress.0.clone();
-                Target::Busy(Box::pin(async move {
+                TargetState::Busy(Box::pin(async move {
                     let answers = sink.send_batch(records, &progress).await;
                     Completion::Put(sink, answers)
                 }))

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::message::Record;
-use super::sink::Answer;
+use super::sink::SinkResponse;
 
 /// How long to wait for the metadata of the topic. The second wait is skipped if every server has failed during the first.
 const METADATA_TIMEOUTS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(8)];
@@ -56,7 +56,7 @@ impl Kafka {
     }
 
     /// `Ok` means that all in-sync replicas have the record.
-    pub(super) async fn send_batch(&mut self, batch: &[Record]) -> Vec<Answer> {
+    pub(super) async fn send_batch(&mut self, batch: &[Record]) -> Vec<SinkResponse> {
         let deadline = Instant::now() + self.bridge.timeout.mul_f32(0.9);
         let mode = self.mode;
         let mut results = self.attempt(batch.iter().collect(), deadline).await;
@@ -107,10 +107,10 @@ const TIMED_OUT: &str = "Kafka has not answered in time";
 /// find the bad record. That answer comes last, because a success lets the batches grow.
 ///
 /// A single refusal keeps its position: the successes after it prove that the record is at fault.
-fn group_answers(batch: &[Record], results: Vec<Result<(), Failure>>) -> Vec<Answer> {
-    let is_refusal = |answer: &Answer| matches!(answer.result, Err(Failure { kind: Kind::Refused, .. }));
+fn group_answers(batch: &[Record], results: Vec<Result<(), Failure>>) -> Vec<SinkResponse> {
+    let is_refusal = |answer: &SinkResponse| matches!(answer.result, Err(Failure { kind: Kind::Refused, .. }));
     let mut answers: Vec<_> =
-        batch.chunks(1).zip(results).map(|(one, result)| Answer::for_records(one, result)).collect();
+        batch.chunks(1).zip(results).map(|(one, result)| SinkResponse::for_records(one, result)).collect();
     if answers.iter().filter(|answer| is_refusal(answer)).count() > 1 {
         let shared = answers.extract_if(.., |answer| is_refusal(answer)).reduce(|mut shared, next| {
             shared.numbers.extend(next.numbers);

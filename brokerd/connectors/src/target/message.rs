@@ -14,7 +14,7 @@ use rules::{Publication, Request, Shape};
 use serde::{Serialize, Serializer};
 
 /// About the size of the fields other than topic, properties and payload.
-const FIXED_SIZE: usize = 128;
+const RECORD_OVERHEAD: usize = 128;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Record {
@@ -27,7 +27,7 @@ pub(crate) struct Record {
 }
 
 #[derive(Serialize)]
-struct Fields<'a> {
+struct JsonRecord<'a> {
     id: String,
     at: u64,
     topic: &'a str,
@@ -86,7 +86,7 @@ impl Record {
         let payload = text(message.payload())
             .map(Cow::from)
             .or_else(|| (binary == BinaryFormat::Hex).then(|| hex(message.payload()).into()));
-        let fields = Fields {
+        let fields = JsonRecord {
             id: uuid(*id),
             at: *at,
             topic: &self.topic,
@@ -105,7 +105,7 @@ impl Record {
 
     fn estimated_size(&self) -> usize {
         let message = &self.envelope.message;
-        FIXED_SIZE + self.topic.len() + message.properties().len() + message.payload().len()
+        RECORD_OVERHEAD + self.topic.len() + message.properties().len() + message.payload().len()
     }
 }
 

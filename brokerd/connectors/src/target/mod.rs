@@ -22,7 +22,7 @@ use brokerd_config::Bridge;
 pub(super) use credentials::password;
 pub(super) use message::Record;
 pub(super) use progress::Progress;
-pub(super) use sink::{Answer, Sink};
+pub(super) use sink::{Sink, SinkResponse};
 pub(super) use stream::{Stream, open_stream};
 
 /// Problems with the files of a bridge, or with a kind that this build lacks. Blocks on the disk.

@@ -31,13 +31,13 @@ impl Meter {
         *self.0.lock() = progress.clone();
     }
 
-    pub(super) fn wrap(&self, stream: Box<dyn Stream>) -> Metered {
-        Metered { stream, meter: self.clone() }
+    pub(super) fn wrap(&self, stream: Box<dyn Stream>) -> MeteredStream {
+        MeteredStream { stream, meter: self.clone() }
     }
 }
 
 /// For an owner that also reads while it writes.
-pub(super) struct Metered {
+pub(super) struct MeteredStream {
     stream: Box<dyn Stream>,
     meter: Meter,
 }
@@ -53,13 +53,13 @@ fn pending_on_reset<T>(result: io::Result<T>) -> Poll<io::Result<T>> {
     }
 }
 
-impl AsyncRead for Metered {
+impl AsyncRead for MeteredStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for Metered {
+impl AsyncWrite for MeteredStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, buf));
         if let Ok(count) = written {

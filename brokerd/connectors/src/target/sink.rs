@@ -12,12 +12,12 @@ use super::webhook::Webhook;
 use super::{Progress, Record};
 
 /// The target's result for a group of messages.
-pub(crate) struct Answer {
+pub(crate) struct SinkResponse {
     pub(crate) numbers: Vec<u64>,
     pub(crate) result: Result<(), Failure>,
 }
 
-impl Answer {
+impl SinkResponse {
     pub(super) fn for_records(records: &[Record], result: Result<(), Failure>) -> Self {
         Self { numbers: records.iter().map(|record| record.number).collect(), result }
     }
@@ -57,7 +57,7 @@ impl Sink {
     }
 
     /// Each record is in one answer. Drop the sink too if you drop this future.
-    pub(crate) async fn send_batch(&mut self, batch: Vec<Record>, progress: &Progress) -> Vec<Answer> {
+    pub(crate) async fn send_batch(&mut self, batch: Vec<Record>, progress: &Progress) -> Vec<SinkResponse> {
         match self {
             Self::Http(webhook) => webhook.send_batch(batch, progress).await,
             Self::Rules(workers) => {
@@ -65,13 +65,15 @@ impl Sink {
                 let (done, refusal) = workers.run_event_rules(&events).await;
                 let later =
                     |reason: mqtt::ReasonCode| Failure::later(format!("an output is refused: {}", reason.text()));
-                let rest = refusal.map(|reason| Answer::for_records(&batch[done..], Err(later(reason))));
-                (done > 0).then(|| Answer::for_records(&batch[..done], Ok(()))).into_iter().chain(rest).collect()
+                let rest = refusal.map(|reason| SinkResponse::for_records(&batch[done..], Err(later(reason))));
+                (done > 0).then(|| SinkResponse::for_records(&batch[..done], Ok(()))).into_iter().chain(rest).collect()
             }
             #[cfg(feature = "kafka")]
             Self::Kafka(kafka) => kafka.send_batch(&batch).await,
             #[cfg(feature = "postgres")]
-            Self::Postgres(postgres) => vec![Answer::for_records(&batch, postgres.insert(&batch, progress).await)],
+            Self::Postgres(postgres) => {
+                vec![SinkResponse::for_records(&batch, postgres.insert(&batch, progress).await)]
+            }
         }
     }
 

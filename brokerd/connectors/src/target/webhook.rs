@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::http::Http;
 use super::message::{BinaryFormat, json_array, json_lines};
-use super::sink::Answer;
+use super::sink::SinkResponse;
 use super::{Progress, Record};
 
 /// How long a server may refuse every device before the next address is tried.
@@ -50,7 +50,7 @@ impl Webhook {
         }
     }
 
-    pub(super) async fn send_batch(&mut self, batch: Vec<Record>, progress: &Progress) -> Vec<Answer> {
+    pub(super) async fn send_batch(&mut self, batch: Vec<Record>, progress: &Progress) -> Vec<SinkResponse> {
         let body = match self.format {
             Format::Array => json_array(&batch, BinaryFormat::Base64),
             Format::Lines => json_lines(&batch),
@@ -63,7 +63,7 @@ impl Webhook {
             result = result.map_err(as_refusal);
         }
         self.record_result(result.is_err());
-        vec![Answer::for_records(&batch, result)]
+        vec![SinkResponse::for_records(&batch, result)]
     }
 
     fn should_keep_address(&self) -> bool {
@@ -75,7 +75,7 @@ impl Webhook {
     }
 
     /// A publisher always uses the same lane, so its messages keep their order.
-    async fn send_each(&mut self, batch: Vec<Record>, progress: &Progress) -> Vec<Answer> {
+    async fn send_each(&mut self, batch: Vec<Record>, progress: &Progress) -> Vec<SinkResponse> {
         let mut parts: Vec<Vec<Record>> = self.lanes.iter().map(|_| Vec::new()).collect();
         for record in batch {
             let key = BuildHasherDefault::<DefaultHasher>::new().hash_one(publisher(&record));
@@ -91,7 +91,7 @@ impl Webhook {
         }
         let (answers, lanes): (Vec<_>, _) = sending.join_all().await.into_iter().unzip();
         self.lanes = lanes;
-        let mut answers: Vec<Answer> = answers.into_iter().flatten().collect();
+        let mut answers: Vec<SinkResponse> = answers.into_iter().flatten().collect();
         answers.sort_by_key(|answer| answer.numbers.first().copied());
         self.record_result(answers.iter().all(|answer| answer.result.is_err()));
         answers
@@ -118,7 +118,7 @@ async fn send_in_order(
     records: Vec<Record>,
     trusts_address: bool,
     progress: &Progress,
-) -> Vec<Answer> {
+) -> Vec<SinkResponse> {
     let (mut answers, mut records, mut postponed) = (Vec::new(), VecDeque::from(records), 0);
     while let Some(record) = records.pop_front() {
         let mut body = Vec::new();
@@ -147,7 +147,7 @@ async fn send_in_order(
                 }
             }
         }
-        answers.push(Answer { numbers, result });
+        answers.push(SinkResponse { numbers, result });
     }
     answers
 }

@@ -52,7 +52,7 @@ impl TlsFiles {
             }
         }
         let (revocations, outdated) = match former {
-            Some(former) => former.revocations.updated(&file, &authorities),
+            Some(former) => former.revocations.merged_with(&file, &authorities),
             None => (file, None),
         };
         let outdated = outdated.filter(|_| error.is_none()).map(file_error("crl", path));

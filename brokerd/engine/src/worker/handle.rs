@@ -15,9 +15,9 @@ pub(crate) type LentShard = Mutex<Option<Box<Shard>>>;
 
 /// Gives a worker's tasks access to its state. Never hold a borrow across an await.
 #[derive(Clone)]
-pub(crate) struct Handle(Rc<RefCell<Option<Box<Shard>>>>);
+pub(crate) struct ShardHandle(Rc<RefCell<Option<Box<Shard>>>>);
 
-impl Handle {
+impl ShardHandle {
     pub(crate) fn new(shard: Shard) -> Self {
         Self(Rc::new(RefCell::new(Some(Box::new(shard)))))
     }
@@ -53,11 +53,11 @@ impl Handle {
     }
 }
 
-/// Lends the state like [`Handle::lend`], until this is dropped. For a worker that sleeps in an await.
-pub(crate) struct ShardLoan<'a>(&'a Handle, &'a LentShard);
+/// Lends the state like [`ShardHandle::lend`], until this is dropped. For a worker that sleeps in an await.
+pub(crate) struct ShardLoan<'a>(&'a ShardHandle, &'a LentShard);
 
 impl<'a> ShardLoan<'a> {
-    pub(crate) fn new(shard: &'a Handle, lent: &'a LentShard) -> Self {
+    pub(crate) fn new(shard: &'a ShardHandle, lent: &'a LentShard) -> Self {
         *lent.lock() = shard.0.take();
         Self(shard, lent)
     }

@@ -32,5 +32,5 @@ pub use shard::operate::Redirect;
 pub use shard::restore::{Restored, RestoredSession};
 pub use shard::review::ReviewCounts;
 pub use start::Dependencies;
-pub use transfer::batch::source::Movable;
+pub use transfer::batch::source::MovableSessions;
 pub use workers::{Cursor, Page, Workers};

@@ -21,7 +21,7 @@ use crate::worker::mailbox::WorkerMailboxes;
 use crate::worker::parts::backpressure::NodeBacklogs;
 use crate::worker::parts::client_log::rate_limit::LogLimits;
 use crate::worker::parts::delayed::DelayedBudget;
-use crate::worker::parts::exclusives::Exclusives;
+use crate::worker::parts::exclusives::ExclusiveFilters;
 use crate::worker::sessions::connected::ConnectedClients;
 use crate::worker::settings::Settings;
 use crate::worker::settings::rewrite::{AutoSubscription, Rewrite};
@@ -36,7 +36,7 @@ pub(crate) struct Shared {
     pub(crate) system_retained: Arc<Retained>,
     pub(crate) forward: Arc<dyn Forward>,
     pub(crate) cluster: Arc<dyn ClusterRegistry>,
-    pub(crate) exclusives: Arc<Exclusives>,
+    pub(crate) exclusives: Arc<ExclusiveFilters>,
     pub(crate) access: Access,
     /// Which work to skip under memory pressure.
     pub(crate) overload: Arc<Overload>,

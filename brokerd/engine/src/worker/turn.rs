@@ -91,14 +91,14 @@ impl Stopwatch {
 }
 
 struct PendingConfirmations {
-    waiting: Waiting,
+    waiting: ConfirmWaiter,
     /// The number of confirmations that are missing, and the worst one so far.
     remaining: u32,
     worst: Outcome,
 }
 
 /// What waits for confirmations by peers, workers or the store.
-pub(crate) enum Waiting {
+pub(crate) enum ConfirmWaiter {
     /// A client's publication.
     Routed { session: SessionHandle, token: u64, since: Instant },
     /// A delayed message or will of this size.
@@ -129,7 +129,7 @@ impl Turn {
     }
 
     /// Begins a wait for `count` confirmations.
-    pub(crate) fn add_waiter(&mut self, waiting: Waiting, count: u32) -> Ticket {
+    pub(crate) fn add_waiter(&mut self, waiting: ConfirmWaiter, count: u32) -> Ticket {
         self.last_token += 1;
         self.waits.insert(self.last_token, PendingConfirmations { waiting, remaining: count, worst: Outcome::Done });
         Ticket { worker: self.worker, token: self.last_token }
@@ -143,7 +143,7 @@ impl Turn {
 
     /// Records a confirmation. The last one ends the wait, and returns it with its worst outcome.
     #[inline]
-    pub(crate) fn confirm(&mut self, token: u64, outcome: Outcome) -> Option<(Waiting, Outcome)> {
+    pub(crate) fn confirm(&mut self, token: u64, outcome: Outcome) -> Option<(ConfirmWaiter, Outcome)> {
         let wait = self.waits.get_mut(&token)?;
         (wait.remaining, wait.worst) = (wait.remaining.saturating_sub(1), outcome.max(wait.worst));
         if wait.remaining > 0 {
@@ -152,7 +152,7 @@ impl Turn {
         self.waits.remove(&token).map(|wait| (wait.waiting, wait.worst))
     }
 
-    pub(crate) fn waiting(&self) -> impl Iterator<Item = &Waiting> {
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = &ConfirmWaiter> {
         self.waits.values().map(|wait| &wait.waiting)
     }
 
@@ -161,7 +161,7 @@ impl Turn {
         self.peers_waiting = self.peers_waiting.with(peer);
     }
 
-    pub(crate) fn cancel_wait(&mut self, ticket: Ticket) -> Option<Waiting> {
+    pub(crate) fn cancel_wait(&mut self, ticket: Ticket) -> Option<ConfirmWaiter> {
         self.waits.remove(&ticket.token).map(|wait| wait.waiting)
     }
 }

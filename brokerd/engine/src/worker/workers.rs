@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use crate::worker::mailbox::{Mail, WorkerMailboxes};
 use crate::worker::parts::delayed::DelayedBudget;
-use crate::worker::parts::exclusives::Exclusives;
+use crate::worker::parts::exclusives::ExclusiveFilters;
 use crate::worker::sessions::connected::ConnectedClients;
 use crate::worker::settings::custom_queues::QueueProblems;
 use crate::worker::shard::Shard;
@@ -48,7 +48,7 @@ pub struct Workers {
     pub(crate) next_worker: Arc<std::sync::atomic::AtomicUsize>,
     pub(crate) delayed: Arc<DelayedBudget>,
     pub(crate) connected: Arc<ConnectedClients>,
-    pub(crate) exclusives: Arc<Exclusives>,
+    pub(crate) exclusives: Arc<ExclusiveFilters>,
     pub(crate) is_store_shared: Arc<AtomicBool>,
     pub(crate) is_stopping: Arc<AtomicBool>,
     pub(crate) traces: Arc<Traces>,

@@ -194,8 +194,8 @@ fn replicas_are_spread_in_any_order_of_joining() {
 fn concurrent_forced_views_have_one_winner() {
     let parent = View { cluster: 7, number: 4, round: 2, served_round: 2, ..View::default() };
     let [first, second] = [8, 9].map(|cluster| View { round: 3, ..super::forced_view(&parent, cluster) });
-    assert!(first.follows(&second) && !second.follows(&first));
-    assert!(!first.follows(&settled_view(&second)), "a view that has served must merge its sessions");
+    assert!(first.supersedes(&second) && !second.supersedes(&first));
+    assert!(!first.supersedes(&settled_view(&second)), "a view that has served must merge its sessions");
 }
 
 #[test]

@@ -66,7 +66,7 @@ pub(crate) async fn read_replica<T: Send + 'static>(
 }
 
 /// Where the queue of a session goes.
-struct Target {
+struct QueueTarget {
     sid: Sid,
     epoch: u64,
     /// The local store already has the entries up to this sequence number.
@@ -82,24 +82,24 @@ pub(super) struct SessionClaimer<'a> {
 }
 
 /// Prepared sessions, and the numbers of the new ones among them.
-pub(super) struct Claimed {
+pub(super) struct ClaimedSessions {
     heads: Vec<SessionHead>,
     sids: Vec<Sid>,
 }
 
 impl SessionClaimer<'_> {
-    pub(super) async fn claim(&self, heads: Vec<SessionHead>) -> Result<Claimed, StoreError> {
+    pub(super) async fn claim(&self, heads: Vec<SessionHead>) -> Result<ClaimedSessions, StoreError> {
         let new = heads.iter().filter(|head| !self.resumed.contains(&head.client_id));
         let claims = new.map(|head| claim(head.client_id.clone(), head.epoch, &self.mark)).collect();
-        Ok(Claimed { sids: self.own.claim_many(claims).await?, heads })
+        Ok(ClaimedSessions { sids: self.own.claim_many(claims).await?, heads })
     }
 }
 
 /// The writes that a page of claimed sessions still needs in the local store.
 #[derive(Default)]
-pub(super) struct Plan {
+pub(super) struct PendingWrites {
     states: Vec<Op>,
-    targets: BTreeMap<Sid, Target>,
+    targets: BTreeMap<Sid, QueueTarget>,
     records: Vec<Op>,
 }
 
@@ -213,8 +213,12 @@ impl<'a> Transfer<'a> {
     }
 
     /// Adds claimed sessions to `imported` under their ids in the local store. Returns what is left to write for them.
-    pub(super) fn plan(&mut self, claimed: Claimed, imported: &mut Vec<SessionHead>) -> Result<Plan, StoreError> {
-        let Claimed { heads, sids } = claimed;
+    pub(super) fn plan(
+        &mut self,
+        claimed: ClaimedSessions,
+        imported: &mut Vec<SessionHead>,
+    ) -> Result<PendingWrites, StoreError> {
+        let ClaimedSessions { heads, sids } = claimed;
         let mut sids = sids.into_iter();
         let (mut states, mut records, mut targets) = (Vec::new(), Vec::with_capacity(heads.len()), BTreeMap::new());
         for head in heads {
@@ -228,24 +232,27 @@ impl<'a> Transfer<'a> {
             }
             let after = earlier.as_ref().map_or(0, last_message);
             if last_message(&head) > after {
-                targets.insert(head.sid, Target { sid, epoch, after });
+                targets.insert(head.sid, QueueTarget { sid, epoch, after });
             }
             let head = SessionHead { sid, node: self.mark.clone(), ..head };
-            states.extend(packet_ids(&head));
+            states.extend(in_flight_ops(&head));
             records.extend(head.record.clone().map(|record| Op::SaveSession { sid, epoch, record: Box::new(record) }));
             imported.push(head);
         }
-        Ok(Plan { states, targets, records })
+        Ok(PendingWrites { states, targets, records })
     }
 
-    pub(super) async fn copy_sessions(&mut self, Plan { states, targets, records }: Plan) -> Result<(), StoreError> {
+    pub(super) async fn copy_sessions(
+        &mut self,
+        PendingWrites { states, targets, records }: PendingWrites,
+    ) -> Result<(), StoreError> {
         // The replica shows no packet id for a released message. A record marks a session as complete.
         self.write(states).await?;
         self.copy_queues(&targets).await?;
         self.write(records).await
     }
 
-    async fn copy_queues(&mut self, targets: &BTreeMap<Sid, Target>) -> Result<(), StoreError> {
+    async fn copy_queues(&mut self, targets: &BTreeMap<Sid, QueueTarget>) -> Result<(), StoreError> {
         let (Some(&first), Some(&last)) = (targets.keys().next(), targets.keys().next_back()) else { return Ok(()) };
         let replica = self.replica;
         let read_page = |after| read_replica(replica, move |held| held.entries(after, last, WRITE_BYTES));
@@ -253,7 +260,8 @@ impl<'a> Transfer<'a> {
         while let Some(end) = page.last().map(|(source, seq, _)| (*source, *seq)) {
             let (mut ops, mut copied) = (Vec::with_capacity(page.len()), self.copied);
             for (source, seq, mut entry) in page {
-                if let Some(&Target { sid, epoch, .. }) = targets.get(&source).filter(|target| seq > target.after) {
+                if let Some(&QueueTarget { sid, epoch, .. }) = targets.get(&source).filter(|target| seq > target.after)
+                {
                     entry.expires_at = entry.expires_at.map(|at| self.local_time(at));
                     ops.push(Op::Enqueue { sid, epoch, seq, entry });
                     (copied.entry, copied.target) = ((source, seq), copied.target.max(sid));
@@ -370,7 +378,7 @@ fn is_replayed(earlier: &SessionHead, seq: u64) -> bool {
     earlier.record.as_ref().is_some_and(|record| seq >= record.next_seq)
 }
 
-fn packet_ids(head: &SessionHead) -> impl Iterator<Item = Op> {
+fn in_flight_ops(head: &SessionHead) -> impl Iterator<Item = Op> {
     let (sid, epoch) = (head.sid, head.epoch);
     let sent = head.queue.iter().filter_map(move |waiting| {
         waiting.packet_id.map(|packet_id| match waiting.is_released {

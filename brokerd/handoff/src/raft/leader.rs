@@ -10,31 +10,36 @@ use tokio::time::timeout;
 
 use super::instance::Instance;
 use super::network::{Call, Request};
-use super::{Decision, Group, Quorum, Types, voters};
+use super::{Group, Quorum, Types, ViewDecision, voters};
 use crate::node::Handoff;
 use crate::{View, timeouts, wire};
 
 impl Handoff {
     /// Returns a successor of the polled view. That is `next`, unless the group has chosen another one.
-    pub(crate) async fn submit(self: &Arc<Self>, group: Group, quorum: &Quorum<'_>, next: View) -> Option<Decision> {
+    pub(crate) async fn submit(
+        self: &Arc<Self>,
+        group: Group,
+        quorum: &Quorum<'_>,
+        next: View,
+    ) -> Option<ViewDecision> {
         let (leader, id) = (quorum.leader(&next)?, group.id);
         // A restarted sole voter cannot detect a stale directory. Its log must not meet a later log of the same group.
         let group = if quorum.is_restarted_sole_voter(leader) { Group::new(&next) } else { group };
-        let call = Call::Submit(Box::new(Decision { view: next, group: Some(group) }), quorum.nodes());
+        let call = Call::Submit(Box::new(ViewDecision { view: next, group: Some(group) }), quorum.nodes());
         let request = wire::encode_json(wire::RAFT, &Request { group: id, directory: leader.directory, call });
         let answer = match leader.name == self.name() {
             true => self.on_raft(&request).await,
             false => self.parts.network.ask(&leader.name, request, timeouts::REQUEST_TIMEOUT).await,
         };
         tracing::debug!(leader = leader.name, is_chosen = answer.iter().any(|it| !it.is_empty()), "submitted a view");
-        wire::read_json(wire::RAFT, &answer?).filter(Decision::is_valid)
+        wire::read_json(wire::RAFT, &answer?).filter(ViewDecision::is_valid)
     }
 }
 
 impl Instance {
     /// The voters change before the view does. The change needs the old voters, and the view may close their links. So each
     /// view is committed by a majority of its own voters.
-    pub(super) async fn decide(&self, group: u64, next: Decision) -> Option<Decision> {
+    pub(super) async fn decide(&self, group: u64, next: ViewDecision) -> Option<ViewDecision> {
         let mut election_timeout = self.election_timeout.lock().await;
         let (number, nodes) = (next.view.number, voters(&next.view));
         let chosen = || self.storage.chosen().filter(|chosen| chosen.view.number >= number);

@@ -14,16 +14,16 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::instance::InstanceSlot;
-pub(super) use self::quorum::{Quorum, Report};
+pub(super) use self::quorum::{LogReport, Quorum};
 pub(super) use self::storage::PersistentState;
 use super::view::View;
 
-openraft::declare_raft_types!(Types: D = Decision, R = (), Node = String, AsyncRuntime = runtime::Runtime);
+openraft::declare_raft_types!(Types: D = ViewDecision, R = (), Node = String, AsyncRuntime = runtime::Runtime);
 
 type Raft = openraft::Raft<Types, storage::Storage>;
 
 /// The names of nodes, by the ids of their directories. These are Raft's node ids.
-type Nodes = BTreeMap<u64, String>;
+type NodeNames = BTreeMap<u64, String>;
 
 /// A Raft group. All its logs begin with the same membership, so no founder has to outlive the founding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,14 +41,14 @@ impl Group {
 
 /// A view, and the group that chooses the next one. Nodes without Raft read it as a plain view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Decision {
+pub(super) struct ViewDecision {
     #[serde(flatten)]
     pub(super) view: View,
     /// `None` until the cluster has switched from Paxos.
     pub(super) group: Option<Group>,
 }
 
-impl Decision {
+impl ViewDecision {
     /// The first view of a cluster, or a forced one.
     pub(super) fn first(view: View, uses_raft: bool) -> Self {
         Self { group: uses_raft.then(|| Group::new(&view)), view }
@@ -60,12 +60,12 @@ impl Decision {
     }
 }
 
-impl fmt::Display for Decision {
+impl fmt::Display for ViewDecision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "view {}", self.view.number)
     }
 }
 
-fn voters(view: &View) -> Nodes {
+fn voters(view: &View) -> NodeNames {
     view.voters().map(|voter| (voter.directory, voter.name.clone())).collect()
 }

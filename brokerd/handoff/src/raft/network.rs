@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::storage::LastDecision;
-use super::{Decision, Nodes, Types};
+use super::{NodeNames, Types, ViewDecision};
 use crate::node::Handoff;
 use crate::{timeouts, wire};
 
@@ -35,7 +35,7 @@ pub(super) enum Call {
     Append(AppendEntriesRequest<Types>),
     Snapshot(VoteOf<Types>, SnapshotMetaOf<Types>, Box<LastDecision>),
     /// From a coordinator, with the nodes that have answered its poll.
-    Submit(Box<Decision>, Nodes),
+    Submit(Box<ViewDecision>, NodeNames),
 }
 
 /// An [`AppendError`], which has no serialization.
@@ -73,7 +73,8 @@ impl Call {
                 vote.committed && is_from(vote, *prev_log_id) && entries.iter().try_fold(*prev_log_id, follow).is_some()
             }
             Self::Snapshot(vote, meta, chosen) => {
-                let is_whole = has_voters(meta.last_membership.membership()) && chosen.iter().all(Decision::is_valid);
+                let is_whole =
+                    has_voters(meta.last_membership.membership()) && chosen.iter().all(ViewDecision::is_valid);
                 vote.committed && is_from(vote, meta.last_log_id) && is_whole
             }
             Self::Submit(next, _) => next.is_valid() && next.group.is_some(),
@@ -122,7 +123,7 @@ pub(super) struct Peers {
     handoff: Weak<Handoff>,
     group: u64,
     /// From the last poll, because a directory may have a new name.
-    names: Arc<Mutex<Nodes>>,
+    names: Arc<Mutex<NodeNames>>,
 }
 
 impl Peers {

@@ -4,13 +4,13 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Nodes, voters};
+use super::{NodeNames, voters};
 use crate::View;
 use crate::wire::Status;
 
 /// What a node reports about its log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Report {
+pub(crate) struct LogReport {
     /// Whether it has won the last election that it knows.
     pub(super) has_led: bool,
     /// The term, the leader and the index.
@@ -18,12 +18,12 @@ pub(crate) struct Report {
     /// The highest number of a view, committed or not.
     pub(super) newest_view: u64,
     /// Two sets during a change. A decision needs a majority of each.
-    pub(super) voters: Vec<Nodes>,
+    pub(super) voters: Vec<NodeNames>,
     pub(super) may_campaign: bool,
     pub(super) can_save: bool,
 }
 
-impl Report {
+impl LogReport {
     /// Whether a change of the voters has begun, and its view has not followed.
     pub(crate) fn has_other_voters(&self, view: &View) -> bool {
         self.newest_view >= view.number && !matches!(&self.voters[..], [only] if only.keys().eq(voters(view).keys()))
@@ -42,7 +42,7 @@ impl<'a> Quorum<'a> {
 
     /// Whether enough voters have answered, and one of them has the view in its log.
     pub(crate) fn is_present(&self) -> bool {
-        let is_complete = |report: &Report| report.voters.iter().all(|set| self.is_majority(set, |_, _| true));
+        let is_complete = |report: &LogReport| report.voters.iter().all(|set| self.is_majority(set, |_, _| true));
         self.longest_log().is_some_and(is_complete)
             || self.current_logs().any(|(_, own)| self.can_win(own, |_, _| true))
     }
@@ -62,13 +62,13 @@ impl<'a> Quorum<'a> {
     /// The node that is to write `next`. It must also reach the new voters, because a begun change cannot end without them.
     pub(super) fn leader(&self, next: &View) -> Option<&'a Status> {
         let next = voters(next);
-        let can_lead = |(node, own): &(&Status, &Report)| {
-            let follows = |other: &Status, report: &Report| {
+        let can_lead = |(node, own): &(&Status, &LogReport)| {
+            let follows = |other: &Status, report: &LogReport| {
                 report.can_save && (other.name == node.name || node.linked.iter().any(|(name, _)| *name == other.name))
             };
             own.can_save && self.can_win(own, follows) && self.is_majority(&next, follows)
         };
-        let rank = |&(node, own): &(&'a Status, &Report)| {
+        let rank = |&(node, own): &(&'a Status, &LogReport)| {
             let era = own.last_entry.map(|(term, leader, _)| (term, leader));
             (era, own.has_led, own.last_entry, next.contains_key(&node.directory), Reverse(&node.name))
         };
@@ -76,38 +76,40 @@ impl<'a> Quorum<'a> {
     }
 
     pub(super) fn is_restarted_sole_voter(&self, node: &Status) -> bool {
-        let mut ids = node.raft.iter().flat_map(|report| &report.voters).flat_map(Nodes::keys);
+        let mut ids = node.raft.iter().flat_map(|report| &report.voters).flat_map(NodeNames::keys);
         self.view.find_process(&node.name, node.generation).is_none() && ids.all(|id| *id == node.directory)
     }
 
-    pub(super) fn nodes(&self) -> Nodes {
+    pub(super) fn nodes(&self) -> NodeNames {
         self.reports().map(|(node, _)| (node.directory, node.name.clone())).collect()
     }
 
     /// Leaves out the copy of a directory whose original has answered.
-    fn reports(&self) -> impl Iterator<Item = (&'a Status, &'a Report)> {
+    fn reports(&self) -> impl Iterator<Item = (&'a Status, &'a LogReport)> {
         let is_original = |node: &&Status| {
             let twins = self.statuses.iter().filter(|other| other.directory == node.directory);
-            twins.min_by_key(|twin| !self.view.knows(&twin.name)).is_some_and(|first| first.name == node.name)
+            twins
+                .min_by_key(|twin| !self.view.has_vote_or_store(&twin.name))
+                .is_some_and(|first| first.name == node.name)
         };
         self.statuses.iter().filter(is_original).filter_map(|node| Some((node, node.raft.as_ref()?)))
     }
 
     /// A log without the view is outdated, and so are its voters.
-    fn current_logs(&self) -> impl Iterator<Item = (&'a Status, &'a Report)> {
+    fn current_logs(&self) -> impl Iterator<Item = (&'a Status, &'a LogReport)> {
         self.reports().filter(|(_, report)| report.newest_view >= self.view.number)
     }
 
-    fn longest_log(&self) -> Option<&'a Report> {
+    fn longest_log(&self) -> Option<&'a LogReport> {
         self.current_logs().map(|(_, report)| report).max_by_key(|report| report.last_entry)
     }
 
-    fn can_win(&self, own: &Report, follows: impl Fn(&Status, &Report) -> bool) -> bool {
-        let grants = |node: &Status, report: &Report| report.last_entry <= own.last_entry && follows(node, report);
+    fn can_win(&self, own: &LogReport, follows: impl Fn(&Status, &LogReport) -> bool) -> bool {
+        let grants = |node: &Status, report: &LogReport| report.last_entry <= own.last_entry && follows(node, report);
         own.may_campaign && own.voters.iter().all(|set| self.is_majority(set, grants))
     }
 
-    fn is_majority(&self, set: &Nodes, counts: impl Fn(&Status, &Report) -> bool) -> bool {
+    fn is_majority(&self, set: &NodeNames, counts: impl Fn(&Status, &LogReport) -> bool) -> bool {
         self.reports().filter(|(node, report)| set.contains_key(&node.directory) && counts(node, report)).count() * 2
             > set.len()
     }
@@ -124,7 +126,7 @@ mod tests {
     }
 
     fn node(directory: u64, newest_view: u64, voters: &[&[u64]]) -> Status {
-        let report = Report {
+        let report = LogReport {
             has_led: directory == 1,
             last_entry: Some((1, 1, newest_view)),
             newest_view,

@@ -17,7 +17,7 @@ use openraft::{
 use serde::{Deserialize, Serialize};
 use tokio_stream::{Stream, StreamExt};
 
-use super::{Decision, Group, Nodes, Report, Types};
+use super::{Group, LogReport, NodeNames, Types, ViewDecision};
 use crate::node::Handoff;
 
 /// A leader keeps all entries that a silent voter lacks. With more than these, its instance ends, and the next one
@@ -25,7 +25,7 @@ use crate::node::Handoff;
 const MAX_APPLIED_ENTRIES: u64 = 32;
 
 /// The last decision of the group. `None` before its first one.
-pub(super) type LastDecision = Option<Decision>;
+pub(super) type LastDecision = Option<ViewDecision>;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PersistentState {
@@ -45,7 +45,7 @@ impl PersistentState {
     /// `Raft::initialize` would refuse a node that has voted. If the first candidate then died, no founder could campaign.
     pub(crate) fn new(group: Group) -> Self {
         let first = Some(LogId::new(LeaderIdOf::<Types> { term: 0, node_id: 0 }, 0));
-        let founders: Nodes = group.founders.iter().cloned().collect();
+        let founders: NodeNames = group.founders.iter().cloned().collect();
         let last_membership = StoredMembership::new(first, Membership::from(founders));
         let applied = SnapshotMeta { last_log_id: first, last_membership };
         Self { group, vote: None, purged: first, log: Vec::new(), applied, chosen: None, owner: None }
@@ -67,10 +67,10 @@ impl PersistentState {
         self.newest_view() >= view && self.membership().nodes().any(|(_, name)| name == node)
     }
 
-    pub(crate) fn report(&self, directory: u64, can_save: bool) -> Report {
+    pub(crate) fn report(&self, directory: u64, can_save: bool) -> LogReport {
         let membership = self.membership();
         let named = |id: &u64| (*id, membership.get_node(id).cloned().unwrap_or_default());
-        Report {
+        LogReport {
             has_led: self.vote.is_some_and(|vote| vote.committed && vote.leader_id.node_id == directory),
             last_entry: self.last_entry().map(|id| (id.leader_id.term, id.leader_id.node_id, id.index)),
             newest_view: self.newest_view(),
@@ -289,7 +289,7 @@ mod tests {
     fn only_the_first_successor_of_a_view_is_chosen() {
         let mut stored = PersistentState::new(Group { id: 1, first_view: 4, founders: vec![(1, "a".into())] });
         for (index, number) in (1..).zip([6, 5, 5, 4]) {
-            let decision = Decision::first(View { number, round: index, ..View::default() }, false);
+            let decision = ViewDecision::first(View { number, round: index, ..View::default() }, false);
             let log_id = LogId::new(LeaderIdOf::<Types> { term: 1, node_id: 1 }, index);
             stored.apply(openraft::Entry { log_id, payload: EntryPayload::Normal(decision) });
         }

@@ -117,11 +117,11 @@ impl Filter {
         known("operation_result", &["success", "failure"])?;
         known("http_method", &["post", "put", "delete"])?;
         let at = |name| time::parse_time_param(call, name);
-        let took = |name| call.parsed(name, "a number of milliseconds");
+        let took = |name| call.parse_param(name, "a number of milliseconds");
         Ok(Self {
             texts,
-            subject: call.param("subject")?.map(condition).transpose()?,
-            status: call.parsed("http_status_code", "a number")?,
+            subject: call.param("subject")?.map(subject_condition).transpose()?,
+            status: call.parse_param("http_status_code", "a number")?,
             created: MillisRange(at("gte_created_at")?, at("lte_created_at")?),
             duration: MillisRange(took("gte_duration_ms")?, took("lte_duration_ms")?),
         })
@@ -132,7 +132,7 @@ impl Filter {
         self.texts.is_empty() && self.status.is_none() && self.duration.0.is_none() && self.duration.1.is_none()
     }
 
-    fn select(&self) -> Vec<String> {
+    fn node_conditions(&self) -> Vec<String> {
         let at = |sign, at: Option<u64>| at.map(|at| format!("at{sign}{}", proto::time::rfc3339(at)));
         at(">=", self.created.0).into_iter().chain(at("<=", self.created.1)).chain(self.subject.clone()).collect()
     }
@@ -158,7 +158,7 @@ impl Filter {
 }
 
 /// A condition in the syntax of `brokerctl audit list --filter`.
-fn condition(subject: &str) -> Result<String, ApiError> {
+fn subject_condition(subject: &str) -> Result<String, ApiError> {
     let quote = ['"', '\''].into_iter().find(|quote| !subject.contains(*quote));
     let quote = quote
         .ok_or_else(|| ApiError::bad_param("`subject` contains both kinds of quotes: replace one of them with *"))?;
@@ -172,7 +172,7 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
         return Err(ApiError::bad_param(why));
     }
     let first = if filter.runs_on_nodes() { page.end() } else { 0 };
-    let select = Select { list: "audit".into(), filters: filter.select(), sort: "-at".into(), first };
+    let select = Select { list: "audit".into(), filters: filter.node_conditions(), sort: "-at".into(), first };
     let list = ListQuestion { select: Some(select), ..ListQuestion::default() };
     let whom = call.param("node")?.map_or(Target::All, Target::One);
     let (mut pages, most) = (node.pages(Question::Audit(list), whom, 0)?, page.end() as usize);

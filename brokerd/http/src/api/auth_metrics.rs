@@ -22,12 +22,12 @@ const AUTHZ_METRICS: &MetricAliases =
     &[("total", "client.authorize"), ("allow", "authorization.allow"), ("deny", "authorization.deny")];
 
 pub(super) async fn authn(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    authenticator::check(node, call)?;
+    authenticator::check_path_id(node, call)?;
     status(node, AUTHN_METRICS).await
 }
 
 pub(super) async fn authz(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    permissions::check(node, call)?;
+    permissions::check_source(node, call)?;
     status(node, AUTHZ_METRICS).await
 }
 

@@ -56,7 +56,7 @@ fn require_user_db(node: &Node) -> Result<(), ApiError> {
 }
 
 /// Checks a path that names the authenticator.
-pub(super) fn check(node: &Node, call: &Call) -> Result<(), ApiError> {
+pub(super) fn check_path_id(node: &Node, call: &Call) -> Result<(), ApiError> {
     require_user_db(node)?;
     if call.path_arg() == ID {
         return Ok(());
@@ -89,12 +89,12 @@ pub(super) async fn create(node: &Node, call: &Call) -> Result<Answer, ApiError>
 }
 
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    check(node, call)?;
+    check_path_id(node, call)?;
     Ok(answer::ok(&authenticator()))
 }
 
 /// Like `create`, accepts only the settings that already apply.
 pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    check(node, call)?;
+    check_path_id(node, call)?;
     create(node, call).await.map(|_| answer::no_content())
 }

@@ -108,7 +108,7 @@ fn to_json(client: &Client, node: &str, fields: Option<&[&str]>) -> Value {
 
 pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let (asked, fields, filter) = (PageRequest::parse("clients", call)?, fields(call)?, Filter::parse(call)?);
-    let select = filter.select();
+    let select = filter.node_conditions();
     let wanted = ListQuery {
         target: call.param("node")?.map_or(Target::All, Target::One),
         only: filter.single_id(),

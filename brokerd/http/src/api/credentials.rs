@@ -6,7 +6,7 @@ use proto::admin::identity_order::What;
 use serde::Serialize;
 use serde_json::json;
 
-use super::authenticator::check;
+use super::authenticator::check_path_id;
 use super::time::{Timestamp, nonzero};
 use super::users::{check_result, execute, find, name};
 use crate::answer::{self, Answer, ApiError};
@@ -43,14 +43,14 @@ fn credential(row: &IdentityCredential) -> Credential<'_> {
 }
 
 pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    check(node, call)?;
+    check_path_id(node, call)?;
     let user = find(node, name(call)).await?;
     Ok(answer::ok(&user.credentials.iter().map(credential).collect::<Vec<_>>()))
 }
 
 /// Creates a secret that replaces the others after its first use.
 pub(super) async fn rotate(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    check(node, call)?;
+    check_path_id(node, call)?;
     if !call.body.is_empty() {
         return Err(ApiError::bad_request("nothing was done: this path takes no body, and generates the secret"));
     }
@@ -66,7 +66,7 @@ pub(super) async fn rotate(node: &Node, call: &Call) -> Result<Answer, ApiError>
 }
 
 pub(super) async fn revoke(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    check(node, call)?;
+    check_path_id(node, call)?;
     let user = find(node, name(call)).await?;
     let id = call.parts.get(2).map_or("", String::as_str);
     let is_there = |one: &IdentityCredential| one.id == id && one.state != "revoked";

@@ -8,7 +8,7 @@ use proto::admin::node_question::Question;
 use proto::admin::{IdentitiesImported, IdentityImport, ImportedIdentity};
 use serde_json::json;
 
-use super::authenticator::check;
+use super::authenticator::check_path_id;
 use super::users::{find, hash_password};
 use crate::answer::{self, Answer, ApiError, ChangedNames};
 use crate::call::{Call, excerpt};
@@ -67,7 +67,7 @@ fn user_error(at: usize, why: &str) -> ApiError {
 
 /// Existing users get the new password, and keep their groups and rules.
 pub(super) async fn import(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    check(node, call)?;
+    check_path_id(node, call)?;
     let (secret, users) = (PasswordType::parse(call)?, file::read(call)?);
     if users.len() > MAX_USERS {
         let why = "at most 1,000 are allowed: send several requests, or run `brokerctl users import`";

@@ -81,7 +81,7 @@ fn add_to_rows(rows: &mut BTreeMap<String, Row>, node: String, listener: Listene
     row.node_status.push(NodeStatus { node, bind: listener.listen_on, status });
 }
 
-pub(super) async fn control(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+pub(super) async fn start_or_stop(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let (id, word) = (call.path_arg(), call.parts.get(1).map_or("", String::as_str));
     let what = match word {
         "start" => What::Start,

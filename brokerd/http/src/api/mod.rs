@@ -76,7 +76,7 @@ routes! {
     GET    "/stats"                              See     &["aggregate"]         => metrics::stats;
     GET    "/metrics"                            See     &["aggregate"]         => metrics::metrics;
     GET    "/monitor"                            See     &["latest"]            => monitor::monitor;
-    GET    "/monitor_current"                    See     &[]                    => monitor::current;
+    GET    "/monitor_current"                    See     &[]                    => monitor::current_metrics;
     GET    "/history"                            See     &["latest"]            => monitor::history;
     GET    "/alarms"                             See     alarms::FILTERS        => alarms::list;
     GET    "/configuration"                      See     &[]                    => configuration::get;
@@ -106,7 +106,7 @@ routes! {
 
     GET    "/listeners"                          See     &["type"]              => listeners::list;
     GET    "/listeners/{}"                       See     &[]                    => listeners::get;
-    POST   "/listeners/{}/{}"                    Operate &[]                    => listeners::control;
+    POST   "/listeners/{}/{}"                    Operate &[]                    => listeners::start_or_stop;
 
     GET    "/certificates"                       See     &[]                    => certificates::list;
     GET    "/authentication"                     See     &[]                    => authenticator::list;

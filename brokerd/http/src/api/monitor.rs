@@ -110,7 +110,7 @@ pub(super) async fn history(node: &Node, call: &Call) -> Result<Answer, ApiError
 
 fn seconds(call: &Call) -> Result<u64, ApiError> {
     let allowed = "a number of seconds from 60 to 604800";
-    let seconds = call.parsed("latest", allowed)?.unwrap_or(3600);
+    let seconds = call.parse_param("latest", allowed)?.unwrap_or(3600);
     if (60..=WEEK).contains(&seconds) {
         Ok(seconds)
     } else {
@@ -167,7 +167,7 @@ fn row(past: &ClusterHistory, at: usize) -> serde_json::Map<String, Value> {
 }
 
 /// Current gauges, and the rates of the last ten seconds.
-pub(super) async fn current(node: &Node, _: &Call) -> Result<Answer, ApiError> {
+pub(super) async fn current_metrics(node: &Node, _: &Call) -> Result<Answer, ApiError> {
     let mut said = serde_json::Map::new();
     for (_, stats) in node.ask(Question::Stats(Nothing {}), Target::All).await? {
         let Reply::Numbers(numbers) = stats else { continue };

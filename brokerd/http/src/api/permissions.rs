@@ -51,7 +51,7 @@ pub(super) async fn sources(node: &Node, _: &Call) -> Result<Answer, ApiError> {
     Ok(answer::ok(&json!({ "sources": own.as_slice() })))
 }
 
-pub(super) fn check(node: &Node, call: &Call) -> Result<(), ApiError> {
+pub(super) fn check_source(node: &Node, call: &Call) -> Result<(), ApiError> {
     if node.has_identities && call.path_arg() == SOURCE {
         return Ok(());
     }
@@ -59,7 +59,7 @@ pub(super) fn check(node: &Node, call: &Call) -> Result<(), ApiError> {
 }
 
 pub(super) async fn get_source(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    check(node, call)?;
+    check_source(node, call)?;
     Ok(answer::ok(&json!({ "type": SOURCE, "enable": true })))
 }
 

@@ -71,19 +71,19 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
             return Err(ApiError::bad_request(format!("id: `{}` is no text: quote it", excerpt(&other.to_string()))));
         }
     };
-    change(node, What::Add, &id, given, StatusCode::CREATED).await
+    change_rule(node, What::Add, &id, given, StatusCode::CREATED).await
 }
 
 pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    change(node, What::Update, call.path_arg(), call.json()?, StatusCode::OK).await
+    change_rule(node, What::Update, call.path_arg(), call.json()?, StatusCode::OK).await
 }
 
 pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    change(node, What::Delete, call.path_arg(), Map::new(), StatusCode::NO_CONTENT).await
+    change_rule(node, What::Delete, call.path_arg(), Map::new(), StatusCode::NO_CONTENT).await
 }
 
 /// Sends the command to this node only, which informs the others.
-async fn change(
+async fn change_rule(
     node: &Node,
     what: What,
     id: &str,

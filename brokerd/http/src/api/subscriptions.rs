@@ -94,7 +94,7 @@ fn match_topic_selects_as_in_emqx() {
 pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let (asked, filter, group) =
         (PageRequest::parse("subscriptions", call)?, call.param("topic")?, call.param("share_group")?);
-    let qos = call.parsed::<u32>("qos", "0, 1 or 2")?;
+    let qos = call.parse_param::<u32>("qos", "0, 1 or 2")?;
     let (within, message) = (call.param("match_topic")?, call.param("message_topic")?);
     if let Some(wrong) = within.filter(|within| !topic::valid_filter(within)) {
         return Err(ApiError::bad_param(format!("`match_topic` must be a topic filter, not `{}`", excerpt(wrong))));

@@ -21,7 +21,7 @@ fn message(LastMessage { topic, payload, size, qos, retain, at }: LastMessage) -
 
 pub(super) async fn samples(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let missing = || ApiError::bad_param("`watch` is missing: choose a random number, and repeat it in each request");
-    let watch = call.parsed("watch", "a number")?.ok_or_else(missing)?;
+    let watch = call.parse_param("watch", "a number")?.ok_or_else(missing)?;
     let filter = call.param("topic")?.unwrap_or("#").to_owned();
     if !mqtt::topic::valid_filter(&filter) {
         return Err(ApiError::bad_param(format!("`topic` must be a topic filter, not `{}`", excerpt(&filter))));

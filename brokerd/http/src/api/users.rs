@@ -13,7 +13,7 @@ use proto::admin::{Identity, IdentityAbout, IdentityChanged, IdentityOrder, Iden
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use super::authenticator::check;
+use super::authenticator::check_path_id;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::list::JsonRows;
@@ -62,7 +62,7 @@ fn user(row: &Identity) -> User<'_> {
 }
 
 pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    check(node, call)?;
+    check_path_id(node, call)?;
     let like = call.param("like_user_id")?.unwrap_or_default();
     let is_wanted = call.flag("is_superuser")? != Some(true);
     let (asked, mut gathering, mut after) = (PageRequest::parse("users", call)?, JsonRows::default(), String::new());
@@ -82,13 +82,13 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 }
 
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    check(node, call)?;
+    check_path_id(node, call)?;
     let found = find(node, name(call)).await?;
     Ok(answer::ok(&user(&found)))
 }
 
 pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    check(node, call)?;
+    check_path_id(node, call)?;
     let UserRequest { user_id, password, is_superuser, enable, groups } = call.json()?;
     let user_id = user_id.ok_or_else(|| ApiError::bad_request("the body has no `user_id`"))?;
     check_user_name(&user_id).map_err(|why| ApiError::bad_request(format!("`user_id`: {why}")))?;
@@ -111,7 +111,7 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 
 /// Changes the given fields: whether the user may connect, its groups, its password.
 pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    check(node, call)?;
+    check_path_id(node, call)?;
     let UserRequest { password, is_superuser, enable, groups, .. } = call.json()?;
     let former = find(node, name(call)).await?;
     if password.is_none() && enable.is_none() && groups.is_none() {
@@ -149,7 +149,7 @@ async fn set_password(node: &Node, to: &Identity, hash: String) -> Result<(), Ap
 }
 
 pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    check(node, call)?;
+    check_path_id(node, call)?;
     check_user_name(name(call)).map_err(|_| user_not_found(name(call)))?;
     let changed = execute(node, What::Delete, name(call), |_| {}).await?;
     if changed.why.is_empty() { Ok(answer::no_content()) } else { Err(user_not_found(name(call))) }

@@ -16,9 +16,9 @@ use super::{MAX_POINTS, NodeHistory, RING_SIZES, STEP, write};
 use crate::node::{Node, Target, poll_nodes};
 
 /// Number of nodes to follow: all others in a cluster of five.
-const MAX_FOLLOWED: usize = 4;
+const MAX_POLLED_PEERS: usize = 4;
 /// Limit for stored nodes, including departed ones, at 3 MB each.
-const MAX_STORED: usize = 8;
+const MAX_STORED_PEERS: usize = 8;
 /// The deadline for each node, in milliseconds.
 const TIMEOUT_MS: u32 = 3_000;
 /// Other nodes may write their rows this much later.
@@ -46,7 +46,7 @@ impl Peers {
     /// Loads the histories stored on disk, and stores new ones there.
     pub(super) fn persist_in(&self, directory: &Path) -> io::Result<()> {
         let mut all = self.all.lock();
-        for number in 0..MAX_STORED {
+        for number in 0..MAX_STORED_PEERS {
             let directory = slot_dir(directory, number);
             let Ok(name) = fs::read_to_string(directory.join(NAME_FILE)) else { continue };
             let history = NodeHistory::default();
@@ -77,13 +77,14 @@ impl Peers {
     fn add(&self, name: &str) -> io::Result<()> {
         let free = {
             let mut all = self.all.lock();
-            if all.len() >= MAX_STORED {
+            if all.len() >= MAX_STORED_PEERS {
                 let oldest = all.iter().enumerate().min_by_key(|(_, other)| other.history.last()).map(|(at, _)| at);
                 drop(oldest.map(|oldest| all.remove(oldest)));
             }
             let is_taken = |place: &PathBuf| all.iter().any(|other| other.directory.as_ref() == Some(place));
             let directory = self.directory.lock().clone();
-            directory.and_then(|it| (0..MAX_STORED).map(|number| slot_dir(&it, number)).find(|place| !is_taken(place)))
+            directory
+                .and_then(|it| (0..MAX_STORED_PEERS).map(|number| slot_dir(&it, number)).find(|place| !is_taken(place)))
         };
         let history = NodeHistory::default();
         if let Some(free) = &free {
@@ -123,7 +124,7 @@ pub(super) fn handle_rename(directory: &Path, name: &str) -> io::Result<()> {
     }
     if !former.is_empty() {
         let is_free = |number: &usize| !slot_dir(directory, *number).join(NAME_FILE).exists();
-        let successor = slot_dir(directory, (0..MAX_STORED).find(is_free).unwrap_or(0));
+        let successor = slot_dir(directory, (0..MAX_STORED_PEERS).find(is_free).unwrap_or(0));
         clear(&successor)?;
         fs::create_dir_all(&successor)?;
         for file in ["10s", "1m"] {
@@ -141,7 +142,7 @@ pub(super) async fn follow(node: &Arc<Node>) {
     let live = members.iter().filter(|member| !member.is_self && member.state == MemberState::Up);
     let mut names: Vec<&str> = live.map(|member| &*member.name).collect();
     names.sort_unstable_by_key(|name| (*name < own, *name));
-    for name in names.into_iter().take(MAX_FOLLOWED) {
+    for name in names.into_iter().take(MAX_POLLED_PEERS) {
         let until = wall_millis().next_multiple_of(STEP);
         if node.history.peers.first_missing_time(name, until).is_none() {
             let (begins, name) = (node.clone(), name.to_owned());
@@ -210,13 +211,13 @@ mod tests {
         };
         let others = open();
         let now = wall_millis() / STEP * STEP;
-        for number in 0..=MAX_STORED as u64 {
+        for number in 0..=MAX_STORED_PEERS as u64 {
             record(&others, &format!("n{number}"), now + number * STEP);
         }
         drop(others);
         let mut names = open().names();
         names.sort();
-        assert_eq!(names, (1..=MAX_STORED).map(|number| format!("n{number}")).collect::<Vec<_>>());
+        assert_eq!(names, (1..=MAX_STORED_PEERS).map(|number| format!("n{number}")).collect::<Vec<_>>());
         assert_eq!(open().with_history("n3", NodeHistory::last), Some(now + 2 * STEP));
         assert_eq!(open().first_missing_time("n3", now + 10 * STEP), Some(now + 2 * STEP));
     }

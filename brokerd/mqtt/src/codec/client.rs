@@ -264,7 +264,7 @@ pub fn decode_of_server<'a>(
             let mut text = None;
             if !reader.is_empty() {
                 for_each_property(&mut reader, |id, value| {
-                    text = if let (31, Value::Text(reason)) = (id, value) { Some(reason) } else { text };
+                    text = if let (31, PropertyValue::Text(reason)) = (id, value) { Some(reason) } else { text };
                 })?;
             }
             Ok(ServerPacket::Disconnect(code, text))
@@ -281,7 +281,7 @@ fn publish_with_ids(first: u8, mut reader: Reader<'_>) -> Result<Publish<'_>, Vi
     let length = reader.varint()?;
     let properties = Properties(reader.take(length as usize)?);
     let (mut expiry, mut topic_alias) = (None, None);
-    for_each_number(properties, |id, value| match id {
+    for_each_int_property(properties, |id, value| match id {
         2 => expiry = Some(value),
         35 => topic_alias = u16::try_from(value).ok(),
         _ => {}
@@ -297,12 +297,12 @@ fn publish_with_ids(first: u8, mut reader: Reader<'_>) -> Result<Publish<'_>, Vi
 #[must_use]
 pub fn subscription_ids(properties: Properties<'_>) -> Vec<u32> {
     let mut ids = Vec::new();
-    let _ = for_each_number(properties, |id, value| ids.extend((id == 11).then_some(value))); // the decoder has checked them
+    let _ = for_each_int_property(properties, |id, value| ids.extend((id == 11).then_some(value))); // the decoder has checked them
     ids
 }
 
 /// Reads the properties of a PUBLISH (table 2-4), and passes the numeric ones to the callback.
-fn for_each_number(properties: Properties<'_>, mut told: impl FnMut(u8, u32)) -> Result<(), Violation> {
+fn for_each_int_property(properties: Properties<'_>, mut told: impl FnMut(u8, u32)) -> Result<(), Violation> {
     let mut section = Reader::new(properties.as_bytes());
     while !section.is_empty() {
         let id = section.byte()?;
@@ -336,15 +336,17 @@ fn connack<'a>(version: Version, mut reader: Reader<'a>) -> Result<Connected<'a>
     // A server that does not speak 5.0 refuses in the form of 3.1.1.
     if version == Version::V5 && !reader.is_empty() {
         for_each_property(&mut reader, |id, value| match (id, value) {
-            (19, Value::Number(seconds)) => connected.server_keep_alive = u16::try_from(seconds).ok(),
-            (31, Value::Text(reason)) => connected.reason_string = Some(reason),
-            (33, Value::Number(most)) => connected.receive_maximum = u16::try_from(most).unwrap_or(u16::MAX).max(1),
-            (36, Value::Number(qos)) => {
+            (19, PropertyValue::Number(seconds)) => connected.server_keep_alive = u16::try_from(seconds).ok(),
+            (31, PropertyValue::Text(reason)) => connected.reason_string = Some(reason),
+            (33, PropertyValue::Number(most)) => {
+                connected.receive_maximum = u16::try_from(most).unwrap_or(u16::MAX).max(1)
+            }
+            (36, PropertyValue::Number(qos)) => {
                 connected.maximum_qos = if qos == 0 { Qos::AtMostOnce } else { Qos::AtLeastOnce };
             }
-            (37, Value::Number(yes)) => connected.retain_available = yes != 0,
-            (41, Value::Number(yes)) => connected.has_subscription_ids = yes != 0,
-            (39, Value::Number(most)) => connected.maximum_packet_size = Some(most),
+            (37, PropertyValue::Number(yes)) => connected.retain_available = yes != 0,
+            (41, PropertyValue::Number(yes)) => connected.has_subscription_ids = yes != 0,
+            (39, PropertyValue::Number(most)) => connected.maximum_packet_size = Some(most),
             _ => {}
         })?;
     }
@@ -352,25 +354,28 @@ fn connack<'a>(version: Version, mut reader: Reader<'a>) -> Result<Connected<'a>
     Ok(connected)
 }
 
-enum Value<'a> {
+enum PropertyValue<'a> {
     Number(u32),
     Text(&'a str),
     Other,
 }
 
 /// Reads the properties of CONNACK or DISCONNECT (table 2-4).
-fn for_each_property<'a>(reader: &mut Reader<'a>, mut told: impl FnMut(u8, Value<'a>)) -> Result<(), Violation> {
+fn for_each_property<'a>(
+    reader: &mut Reader<'a>,
+    mut told: impl FnMut(u8, PropertyValue<'a>),
+) -> Result<(), Violation> {
     let length = reader.varint()?;
     let mut section = Reader::new(reader.take(length as usize)?);
     while !section.is_empty() {
         let id = section.byte()?;
         let value = match id {
-            36 | 37 | 40 | 41 | 42 => Value::Number(section.byte()?.into()),
-            19 | 33 | 34 => Value::Number(section.read_u16()?.into()),
-            17 | 39 => Value::Number(section.read_u32()?),
-            18 | 21 | 26 | 28 | 31 => Value::Text(section.text()?),
-            22 => section.binary().map(|_| Value::Other)?,
-            38 => section.text().and_then(|_| section.text()).map(|_| Value::Other)?,
+            36 | 37 | 40 | 41 | 42 => PropertyValue::Number(section.byte()?.into()),
+            19 | 33 | 34 => PropertyValue::Number(section.read_u16()?.into()),
+            17 | 39 => PropertyValue::Number(section.read_u32()?),
+            18 | 21 | 26 | 28 | 31 => PropertyValue::Text(section.text()?),
+            22 => section.binary().map(|_| PropertyValue::Other)?,
+            38 => section.text().and_then(|_| section.text()).map(|_| PropertyValue::Other)?,
             _ => return Err(Violation::PropertyNotAllowed),
         };
         told(id, value);

@@ -40,14 +40,14 @@ pub struct PublishOut<'a> {
     pub topic_alias: Option<u16>,
 }
 
-struct Lengths {
+struct PublishLengths {
     /// The property section without its own length.
     properties: usize,
     /// Remaining Length.
     remaining: usize,
 }
 
-impl Lengths {
+impl PublishLengths {
     /// `None` if the packet cannot be encoded.
     fn compute(version: Version, publish: &PublishOut<'_>) -> Option<Self> {
         let is_v5 = version == Version::V5;
@@ -80,7 +80,7 @@ impl Lengths {
 /// [MQTT-3.1.2-24]. `usize::MAX` if the packet cannot be encoded.
 #[must_use]
 pub fn publish_len(version: Version, publish: &PublishOut<'_>) -> usize {
-    Lengths::compute(version, publish)
+    PublishLengths::compute(version, publish)
         .map_or(usize::MAX, |lengths| 1 + varint_len(lengths.remaining) + lengths.remaining)
 }
 
@@ -90,7 +90,7 @@ pub fn publish_len(version: Version, publish: &PublishOut<'_>) -> usize {
 /// - neither topic nor alias
 /// - an alias or subscription identifier of 0
 pub fn publish(out: &mut Vec<u8>, version: Version, publish: &PublishOut<'_>) -> bool {
-    let Some(lengths) = Lengths::compute(version, publish) else {
+    let Some(lengths) = PublishLengths::compute(version, publish) else {
         return false;
     };
     out.reserve(5 + lengths.remaining);
@@ -101,7 +101,7 @@ pub fn publish(out: &mut Vec<u8>, version: Version, publish: &PublishOut<'_>) ->
 
 /// Like `publish`, but without the payload, which must follow. So a large payload is not copied for each receiver.
 pub fn publish_head(out: &mut Vec<u8>, version: Version, publish: &PublishOut<'_>) -> bool {
-    let lengths = Lengths::compute(version, publish);
+    let lengths = PublishLengths::compute(version, publish);
     if let Some(lengths) = &lengths {
         put_header(out, version, publish, lengths);
     }
@@ -109,7 +109,7 @@ pub fn publish_head(out: &mut Vec<u8>, version: Version, publish: &PublishOut<'_
 }
 
 #[inline(always)] // copies header and payload in one function
-fn put_header(out: &mut Vec<u8>, version: Version, publish: &PublishOut<'_>, lengths: &Lengths) {
+fn put_header(out: &mut Vec<u8>, version: Version, publish: &PublishOut<'_>, lengths: &PublishLengths) {
     let has_id = publish.qos != Qos::AtMostOnce;
     let dup = u8::from(publish.dup && has_id);
     out.push(0x30 | dup << 3 | (publish.qos as u8) << 1 | u8::from(publish.retain));

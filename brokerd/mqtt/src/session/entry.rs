@@ -24,7 +24,7 @@ impl Entry {
         Self { seq, qos: delivery.qos, size, expires_at, body: Some(delivery) }
     }
 
-    pub(super) const fn stub(seq: u64, qos: Qos, size: usize, expires_at: Option<Time>) -> Self {
+    pub(super) const fn without_body(seq: u64, qos: Qos, size: usize, expires_at: Option<Time>) -> Self {
         Self { seq, qos, size, expires_at, body: None }
     }
 
@@ -43,7 +43,7 @@ impl Entry {
     }
 
     /// Makes the message expire earlier, because it is older than assumed.
-    pub(super) fn age(&mut self, millis: u64) {
+    pub(super) fn shorten_expiry(&mut self, millis: u64) {
         self.expires_at = self.expires_at.map(|at| at.before_millis(millis));
         if let Some(body) = self.body.as_mut().filter(|body| body.message.expires_at != self.expires_at) {
             Arc::make_mut(&mut body.message).expires_at = self.expires_at;

@@ -120,7 +120,7 @@ impl Inbound {
 
     /// Reports the QoS 2 identifier of a stored session, together with the receivers' copies. So the identifier is
     /// stored before the acknowledgement leaves.
-    pub(super) fn received(&mut self, token: u64, out: &mut Outputs) {
+    pub(super) fn record_qos_2_id(&mut self, token: u64, out: &mut Outputs) {
         let is_it = |owed: &&mut PendingAck| owed.token == token && owed.qos == Qos::ExactlyOnce;
         let owed = self.pending.existing().and_then(|open| open.acks.iter_mut().find(is_it));
         if let Some(owed) = owed.filter(|owed| !owed.is_recorded) {
@@ -130,7 +130,7 @@ impl Inbound {
     }
 
     /// Handles the router's answer for the message of `token`. `to` is `None` without a connection.
-    pub(super) fn routed(
+    pub(super) fn handle_routed(
         &mut self,
         token: u64,
         reason: ReasonCode,

@@ -28,8 +28,8 @@ impl Outbound {
     }
 
     /// Makes the messages up to `last_seq` expire earlier, because they are older than assumed.
-    pub(super) fn age(&mut self, millis: u64, last_seq: u64) {
-        self.entries_mut().filter(|place| place.seq <= last_seq).for_each(|place| place.age(millis));
+    pub(super) fn shorten_expiry(&mut self, millis: u64, last_seq: u64) {
+        self.entries_mut().filter(|place| place.seq <= last_seq).for_each(|place| place.shorten_expiry(millis));
     }
 
     pub(super) fn seqs_without_body(&self) -> impl Iterator<Item = u64> {
@@ -53,7 +53,7 @@ impl Outbound {
 
     /// Removes duplicates and sorts the messages of each publisher. Those in `model` come first, in its order. Moved
     /// messages get new sequence numbers, because the store sorts by these.
-    pub(super) fn arrange(&mut self, after: u64, model: &[CopyId], priorities: &Priorities, out: &mut Outputs) {
+    pub(super) fn dedup_and_sort(&mut self, after: u64, model: &[CopyId], priorities: &Priorities, out: &mut Outputs) {
         // Some bodies are only in the store, under their current numbers. Those messages and earlier ones do not move.
         let fixed = self.queue.iter().filter(|place| place.body.is_none()).map(|place| place.seq).max();
         let after = after.max(fixed.unwrap_or_default());
@@ -162,7 +162,7 @@ mod tests {
     /// Returns the queue after sorting, as (seq, sequence), and the changes for the store.
     fn arranged(messages: &[(u64, u64, u64)]) -> (Vec<(u64, u64)>, Vec<String>) {
         let (mut outbound, mut out) = (queued(messages), Outputs::default());
-        outbound.arrange(1, &[], &Priorities::default(), &mut out);
+        outbound.dedup_and_sort(1, &[], &Priorities::default(), &mut out);
         let sequence = |place: &Entry| place.body.as_ref().map_or(0, |body| body.message.id.sequence);
         let queue = outbound.queue.iter().map(|place| (place.seq, sequence(place))).collect();
         let change = |change: super::super::Change| match change {
@@ -213,7 +213,7 @@ mod tests {
         let (mut outbound, mut out) = (queued(&[(1, 8, 1), (2, 9, 1), (3, 7, 1)]), Outputs::default());
         let copy = |origin| outbound.queue.iter().flat_map(|it| &it.body).find(|it| it.message.id.origin == origin);
         let model: Vec<CopyId> = [7, 8].into_iter().filter_map(copy).map(Delivery::copy_id).collect();
-        outbound.arrange(0, &model, &Priorities::default(), &mut out);
+        outbound.dedup_and_sort(0, &model, &Priorities::default(), &mut out);
         let origin = |place: &Entry| (place.seq, place.body.as_ref().map_or(0, |body| body.message.id.origin));
         assert_eq!(outbound.queue.iter().map(origin).collect::<Vec<_>>(), [(4, 7), (5, 8), (6, 9)]);
     }
@@ -223,7 +223,7 @@ mod tests {
         let mut outbound = queued(&[(1, 7, 3), (2, 7, 2), (3, 7, 5), (4, 7, 4)]);
         outbound.queue.iter_mut().filter(|place| place.seq == 2).for_each(Entry::unload);
         let mut out = Outputs::default();
-        outbound.arrange(0, &[], &Priorities::default(), &mut out);
+        outbound.dedup_and_sort(0, &[], &Priorities::default(), &mut out);
         assert_eq!(outbound.queue.iter().map(|place| place.seq).collect::<Vec<_>>(), [1, 2, 5, 6]);
     }
 
@@ -256,7 +256,7 @@ mod tests {
             }
         }
         let mut out = Outputs::default();
-        outbound.arrange(1, &[], &Priorities::default(), &mut out);
+        outbound.dedup_and_sort(1, &[], &Priorities::default(), &mut out);
         assert_eq!(outbound.queue.iter().map(|place| place.seq).collect::<Vec<_>>(), [2, 3, 4]);
     }
 

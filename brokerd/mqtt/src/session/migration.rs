@@ -88,7 +88,7 @@ impl Outbound {
         let rank = Queue::rank(body.as_ref().map_or("", |body| body.message.topic()), priorities);
         let place = match body {
             Some(body) => Entry::new(seq, body),
-            None => Entry::stub(seq, qos, size, expires_at),
+            None => Entry::without_body(seq, qos, size, expires_at),
         };
         let in_flight = match stage {
             Stage::Queued => return self.queue.push(place, rank, priorities),

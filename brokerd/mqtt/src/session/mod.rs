@@ -203,7 +203,7 @@ impl Session {
     /// have the message.
     pub fn received(&mut self, token: u64, out: &mut Outputs) {
         if self.is_kept() {
-            self.inbound.received(token, out);
+            self.inbound.record_qos_2_id(token, out);
         }
     }
 
@@ -216,7 +216,7 @@ impl Session {
     /// Call this when every subscriber has the message of `token`, or the server refused it with `reason`.
     pub fn routed(&mut self, token: u64, reason: ReasonCode, out: &mut Outputs) {
         let to = self.connection.as_ref().map(|connection| connection.recipient());
-        self.inbound.routed(token, reason, self.outbound.is_stored, to, out);
+        self.inbound.handle_routed(token, reason, self.outbound.is_stored, to, out);
     }
 
     /// Answers a SUBSCRIBE whose subscriptions are now active.

@@ -8,7 +8,7 @@ use super::entry::Entry;
 use super::journal::Change;
 use super::lazy::Lazy;
 use super::queue::Queue;
-use super::queue_bound::{Bound, QueueLimits, WhenFull, record_removal};
+use super::queue_bound::{QueueCapacity, QueueLimits, WhenFull, record_removal};
 use super::sending::{send, send_ack};
 use super::window::{InFlight, Window};
 use super::{Outputs, SessionLimits};
@@ -81,7 +81,7 @@ impl Outbound {
     pub(super) fn restart(&mut self, priorities: &Priorities) {
         self.sent = 0;
         if let Some(in_flight) = self.in_flight.existing() {
-            in_flight.close_holes();
+            in_flight.remove_tombstones();
         }
         if std::mem::take(&mut self.holds_bodies) {
             self.queue.rerank(priorities);
@@ -142,7 +142,7 @@ impl Outbound {
         &mut self,
         delivery: Delivery,
         limits: &QueueLimits,
-        bound: Bound,
+        bound: QueueCapacity,
         is_held: bool,
         now: Time,
         out: &mut Outputs,
@@ -274,7 +274,7 @@ impl Outbound {
     fn next_id(&mut self) -> PacketId {
         while self.free_ids == 0 {
             let next = id_after(self.last_id);
-            let taken = self.in_flight.iter().map(|in_flight| distance(next.get(), in_flight.id.get()));
+            let taken = self.in_flight.iter().map(|in_flight| id_distance(next.get(), in_flight.id.get()));
             self.free_ids = taken.min().unwrap_or(u16::MAX);
             if self.free_ids == 0 {
                 self.last_id = next.get();
@@ -299,9 +299,11 @@ impl Outbound {
         let found = at.and_then(|at| Some((at, self.in_flight.get(at)?)));
         let stage = found.map(|(at, one)| (at, one.entry.qos, one.is_released));
         match (kind, stage) {
-            (AckKind::PubAck, Some((at, Qos::AtLeastOnce, false))) => self.finish(at, out),
+            (AckKind::PubAck, Some((at, Qos::AtLeastOnce, false))) => self.finish_delivery(at, out),
             // PUBREC >= 0x80 ends the exchange without PUBREL (5.0 section 4.3.3).
-            (AckKind::PubRec, Some((at, Qos::ExactlyOnce, false))) if reason.is_error() => self.finish(at, out),
+            (AckKind::PubRec, Some((at, Qos::ExactlyOnce, false))) if reason.is_error() => {
+                self.finish_delivery(at, out)
+            }
             (AckKind::PubRec, Some((at, Qos::ExactlyOnce, was_released))) => {
                 let Some(one) = self.in_flight.get_mut(at) else { return Ok(()) };
                 (one.is_released, one.entry.body) = (true, None);
@@ -310,7 +312,7 @@ impl Outbound {
                 }
                 send_ack(AckKind::PubRel, id, ReasonCode::Success, to, out);
             }
-            (AckKind::PubComp, Some((at, _, true))) => self.finish(at, out),
+            (AckKind::PubComp, Some((at, _, true))) => self.finish_delivery(at, out),
             (_, Some(_)) => {
                 out.tally.acks_missed[kind as usize] += 1;
                 return Err(Violation::AckOutOfTurn);
@@ -326,7 +328,7 @@ impl Outbound {
         Ok(())
     }
 
-    fn finish(&mut self, at: usize, out: &mut Outputs) {
+    fn finish_delivery(&mut self, at: usize, out: &mut Outputs) {
         // Positions matter while some messages must still be sent again.
         let is_all_sent = usize::from(self.sent) == self.in_flight.len();
         self.sent -= u16::from(is_all_sent || at < usize::from(self.sent));
@@ -357,7 +359,7 @@ fn id_after(id: u16) -> PacketId {
 }
 
 /// The number of steps with [`id_after`] from `from` to `to`.
-const fn distance(from: u16, to: u16) -> u16 {
+const fn id_distance(from: u16, to: u16) -> u16 {
     if to >= from { to - from } else { u16::MAX - from + to }
 }
 

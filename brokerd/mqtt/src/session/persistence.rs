@@ -138,9 +138,9 @@ impl Session {
         self.arrange_like(after, &[], limits, out);
     }
 
-    /// Like [`Self::arrange`], but the messages in `model` come first, in its order.
+    /// Like [`Self::dedup_and_sort`], but the messages in `model` come first, in its order.
     pub fn arrange_like(&mut self, after: u64, model: &[super::CopyId], limits: &SessionLimits, out: &mut Outputs) {
-        self.outbound.arrange(after, model, &limits.queue.priorities, out);
+        self.outbound.dedup_and_sort(after, model, &limits.queue.priorities, out);
     }
 
     /// Removes the messages with these sequence numbers that have no body, because the store could not read them.

@@ -278,7 +278,7 @@ mod tests {
     fn queue_of(sizes: impl IntoIterator<Item = usize>) -> Queue {
         let mut queue = Queue::default();
         for size in sizes {
-            queue.push(Entry::stub(0, crate::Qos::AtLeastOnce, size, None), Rank(None), &Priorities::default());
+            queue.push(Entry::without_body(0, crate::Qos::AtLeastOnce, size, None), Rank(None), &Priorities::default());
         }
         queue
     }

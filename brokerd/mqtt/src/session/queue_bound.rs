@@ -39,21 +39,21 @@ pub enum WhenFull {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Bound {
+pub(super) struct QueueCapacity {
     messages: usize,
     bytes: usize,
 }
 
 impl QueueLimits {
-    pub(super) fn bound(&self, is_flowing: bool, qos: Qos) -> Bound {
+    pub(super) fn bound(&self, is_flowing: bool, qos: Qos) -> QueueCapacity {
         let is_awaited = match self.when_full {
             WhenFull::Refuse => qos != Qos::AtMostOnce, // a publisher cannot be told about QoS 0
             WhenFull::DropOldest | WhenFull::DropNewest => is_flowing,
         };
         if is_awaited && self.flowing_bytes > 0 {
-            return Bound { messages: usize::MAX, bytes: self.flowing_bytes };
+            return QueueCapacity { messages: usize::MAX, bytes: self.flowing_bytes };
         }
-        Bound { messages: self.depth, bytes: self.bytes }
+        QueueCapacity { messages: self.depth, bytes: self.bytes }
     }
 
     /// Whether new messages must be refused, with this many bytes in the queue.
@@ -63,7 +63,7 @@ impl QueueLimits {
     }
 }
 
-impl Bound {
+impl QueueCapacity {
     /// Whether a message of this size fits. One message may exceed the whole limit and does not count, because it could
     /// never be queued otherwise.
     fn has_capacity(self, queue: &mut Queue, size: usize) -> bool {
@@ -79,7 +79,7 @@ impl Outbound {
         &mut self,
         delivery: &Delivery,
         limits: &QueueLimits,
-        bound: Bound,
+        bound: QueueCapacity,
         now: Time,
         out: &mut Outputs,
     ) -> bool {

@@ -67,7 +67,7 @@ impl Session {
     /// `last_seq`. It also applies to the offline time, if that still began at `detached_at`. Returns whether the
     /// offline time was corrected.
     pub fn age(&mut self, millis: u64, detached_at: Option<Time>, last_seq: u64) -> bool {
-        self.outbound.age(millis, last_seq);
+        self.outbound.shorten_expiry(millis, last_seq);
         let is_away = self.connection.is_none() && Some(self.detached_at) == detached_at;
         if is_away {
             self.detached_at = self.detached_at.before_millis(millis);

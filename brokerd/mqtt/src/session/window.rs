@@ -9,7 +9,7 @@ use super::lazy::EmptyValue;
 use crate::PacketId;
 
 /// How many more holes than messages are allowed.
-const MAX_EXTRA_HOLES: usize = 64;
+const MAX_EXCESS_TOMBSTONES: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct InFlight {
@@ -83,15 +83,15 @@ impl Window {
     /// Removes a message. The positions of others change only if it is the first one and there are no holes.
     pub(super) fn take(&mut self, at: usize) -> Option<Entry> {
         if at > 0 || self.holes > 0 {
-            return self.leave_hole(at);
+            return self.leave_tombstone(at);
         }
         self.list.pop_front().map(|first| first.entry)
     }
 
-    fn leave_hole(&mut self, at: usize) -> Option<Entry> {
+    fn leave_tombstone(&mut self, at: usize) -> Option<Entry> {
         let one = self.list.get_mut(at)?;
         one.is_hole = true;
-        let bare = Entry::stub(0, one.entry.qos, 0, None);
+        let bare = Entry::without_body(0, one.entry.qos, 0, None);
         let place = std::mem::replace(&mut one.entry, bare);
         self.holes += 1;
         while self.list.pop_front_if(|one| one.is_hole).is_some() {
@@ -100,15 +100,15 @@ impl Window {
         while self.list.pop_back_if(|one| one.is_hole).is_some() {
             self.holes -= 1;
         }
-        if self.holes > self.len() + MAX_EXTRA_HOLES {
-            self.close_holes();
+        if self.holes > self.len() + MAX_EXCESS_TOMBSTONES {
+            self.remove_tombstones();
         }
         Some(place)
     }
 
     /// Removes a message and closes all holes.
     pub(super) fn remove(&mut self, at: usize) -> Option<Entry> {
-        self.close_holes();
+        self.remove_tombstones();
         self.list.remove(at).map(|one| one.entry)
     }
 
@@ -118,12 +118,12 @@ impl Window {
     }
 
     pub(super) fn retain(&mut self, stays: impl FnMut(&InFlight) -> bool) {
-        self.close_holes();
+        self.remove_tombstones();
         self.list.retain(stays);
     }
 
     /// Closes all holes, so that positions count only messages.
-    pub(super) fn close_holes(&mut self) {
+    pub(super) fn remove_tombstones(&mut self) {
         if self.holes > 0 {
             self.list.retain(|one| !one.is_hole);
             self.holes = 0;
@@ -141,7 +141,7 @@ mod tests {
     use crate::Qos;
 
     fn message(id: u16) -> InFlight {
-        InFlight::new(PacketId::new(id).unwrap(), false, Entry::stub(0, Qos::AtLeastOnce, 0, None))
+        InFlight::new(PacketId::new(id).unwrap(), false, Entry::without_body(0, Qos::AtLeastOnce, 0, None))
     }
 
     #[test]
@@ -175,7 +175,7 @@ mod tests {
                     let at = model.len() - 1 - which % model.len().min(9);
                     let id = PacketId::new(model.remove(at)).unwrap();
                     window.take(window.find(id).unwrap());
-                    prop_assert!(window.find(id).is_none() && window.holes <= window.len() + MAX_EXTRA_HOLES);
+                    prop_assert!(window.find(id).is_none() && window.holes <= window.len() + MAX_EXCESS_TOMBSTONES);
                 }
                 prop_assert_eq!(window.len(), model.len());
             }

@@ -63,16 +63,16 @@ fn fix_length(frame: &mut Vec<u8>) {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Counts {
+struct DecodeCounts {
     accepted: usize,
     refused: usize,
     incomplete: usize,
 }
 
-fn run(seed: u64, count: usize) -> Counts {
+fn run(seed: u64, count: usize) -> DecodeCounts {
     let corpus = every_frame();
     let mut random = Random(seed);
-    let mut counts = Counts::default();
+    let mut counts = DecodeCounts::default();
     let mut mutant = Vec::new();
     for _ in 0..count {
         let (version, origin) = &corpus[random.below(corpus.len())];
@@ -171,7 +171,7 @@ fn check_properties(packet: &Packet<'_>) {
     let properties = match packet {
         Packet::Connect(connect) => {
             if let Some(will) = &connect.will {
-                check_section(will.properties);
+                check_properties_len(will.properties);
                 assert!(check_forwardable(&forwardable(will.properties)), "{will:?}");
             }
             connect.properties
@@ -188,10 +188,10 @@ fn check_properties(packet: &Packet<'_>) {
         Packet::Disconnect(disconnect) => disconnect.properties,
         Packet::Auth(auth) => auth.properties,
     };
-    check_section(properties);
+    check_properties_len(properties);
 }
 
-fn check_section(properties: Properties<'_>) {
+fn check_properties_len(properties: Properties<'_>) {
     let len: usize = properties.iter().map(encoded_len).sum();
     assert_eq!(len, properties.as_bytes().len(), "{properties:?}");
 }

@@ -57,7 +57,7 @@ fn is_empty<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
     if matches!(call.value(0), Value::Text(text) if text.is_empty()) {
         return Ok(Value::Bool(true));
     }
-    match call.fields.decoded(call.value(0).clone(), call.budget)? {
+    match call.fields.parse_if_text(call.value(0).clone(), call.budget)? {
         Value::Array(items) => Ok(Value::Bool(items.is_empty())),
         Value::Object(entries) => Ok(Value::Bool(entries.is_empty())),
         _ => Err(call.value(0).type_error("an array or an object")),
@@ -65,7 +65,7 @@ fn is_empty<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
 }
 
 fn map<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
-    match call.fields.decoded(call.value(0).clone(), call.budget)? {
+    match call.fields.parse_if_text(call.value(0).clone(), call.budget)? {
         object @ Value::Object(_) => Ok(object),
         _ => Err(call.value(0).type_error("an object")),
     }
@@ -93,7 +93,8 @@ fn key_path<'a>(call: &mut Call<'_, 'a>) -> Result<Vec<Text<'a>>> {
 }
 
 fn get<'a>(call: &mut Call<'_, 'a>, path: &[Text<'a>]) -> Result<Value<'a>> {
-    let found = path.iter().try_fold(call.value(1).clone(), |value, key| call.fields.key(&value, key, call.budget))?;
+    let found =
+        path.iter().try_fold(call.value(1).clone(), |value, key| call.fields.value_at_key(&value, key, call.budget))?;
     Ok(if found.is_missing() { call.value(2).clone() } else { found })
 }
 

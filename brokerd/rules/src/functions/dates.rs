@@ -25,21 +25,21 @@ const PLACEHOLDERS: [(&str, usize); 12] = [
 ];
 
 pub(super) const ALL: &[Function] = &[
-    plain_function("now_timestamp", 0..=1, |call| in_unit(now(call), unit(call, 0)?)),
-    plain_function("now_rfc3339", 0..=1, |call| rfc3339(call, now(call), unit(call, 0)?)),
+    plain_function("now_timestamp", 0..=1, |call| in_unit(now(call), nanos_per_unit(call, 0)?)),
+    plain_function("now_rfc3339", 0..=1, |call| rfc3339(call, now(call), nanos_per_unit(call, 0)?)),
     plain_function("unix_ts_to_rfc3339", 1..=2, |call| {
-        let unit = unit(call, 1)?;
+        let unit = nanos_per_unit(call, 1)?;
         rfc3339(call, i128::from(call.value(0).as_int()?) * unit, unit)
     }),
     plain_function("rfc3339_to_unix_ts", 1..=2, |call| {
         call.budget.step(6)?;
         in_unit(
             from_rfc3339(call.str(0)?).ok_or_else(|| Failure::new("the text is no time of RFC 3339"))?,
-            unit(call, 1)?,
+            nanos_per_unit(call, 1)?,
         )
     }),
     plain_function("format_date", 3..=4, |call| {
-        let (unit, offset, format) = (unit(call, 0)?, offset(call, 1)?, call.str(2)?);
+        let (unit, offset, format) = (nanos_per_unit(call, 0)?, offset(call, 1)?, call.str(2)?);
         let nanos =
             if call.has_argument(3) { i128::from(call.value(3).as_int()?) * unit } else { now(call) / unit * unit };
         format_time(call, nanos, offset, format)
@@ -49,7 +49,7 @@ pub(super) const ALL: &[Function] = &[
         let (format, text) = (call.str(at)?, call.str(at + 1)?);
         call.budget.charge_elements(format.len() * 2)?;
         let nanos = parse_time(format, text, offset).map(|(nanos, _)| nanos);
-        in_unit(nanos.ok_or_else(|| Failure::new("the text is no date in this format"))?, unit(call, 0)?)
+        in_unit(nanos.ok_or_else(|| Failure::new("the text is no date in this format"))?, nanos_per_unit(call, 0)?)
     }),
     plain_function("timezone_to_offset_seconds", 1..=1, |call| Ok(Value::Int(offset(call, 0)?.into()))),
     plain_function("timezone_to_second", 1..=1, |call| Ok(Value::Int(offset(call, 0)?.into()))),
@@ -60,7 +60,7 @@ fn now(call: &Call<'_, '_>) -> i128 {
     i128::from(call.fields.input.now()) * 1_000_000
 }
 
-fn unit(call: &Call<'_, '_>, at: usize) -> Result<i128> {
+fn nanos_per_unit(call: &Call<'_, '_>, at: usize) -> Result<i128> {
     let name = call.keyword_argument(at, &UNITS)?;
     Ok(UNITS.iter().take_while(|unit| **unit != name).fold(NANOS_PER_SECOND, |nanos, _| nanos / 1000))
 }

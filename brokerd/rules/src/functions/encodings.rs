@@ -14,7 +14,7 @@ use crate::value::Value;
 pub(super) const ALL: &[Function] = &[
     plain_function("json_encode", 1..=1, |call| {
         let mut out = Vec::new();
-        json::write(call.value(0), &mut out, call.budget).map(|()| Value::copied(out))
+        json::write(call.value(0), &mut out, call.budget).map(|()| Value::copy_text(out))
     }),
     plain_function("json_decode", 1..=1, |call| {
         call.fields.parse(call.value(0).as_text()?, call.budget).map_err(json::ParseError::failure)
@@ -35,12 +35,12 @@ pub(super) const ALL: &[Function] = &[
     plain_function("hexstr2bin", 1..=2, from_hex),
     plain_function("md5", 1..=1, |call| {
         let data = digest_input(call)?;
-        call.budget.charge_scan(data.len()).map(|()| Value::copied(hex(&Md5::digest(data))))
+        call.budget.charge_scan(data.len()).map(|()| Value::copy_text(hex(&Md5::digest(data))))
     }),
     plain_function("sha", 1..=1, |call| sha(call, &SHA1_FOR_LEGACY_USE_ONLY)),
     plain_function("sha256", 1..=1, |call| sha(call, &SHA256)),
-    plain_function("uuid_v4", 0..=0, |call| Ok(Value::copied(uuid(call)?))),
-    plain_function("uuid_v4_no_hyphen", 0..=0, |call| Ok(Value::copied(uuid(call)?.replace('-', "")))),
+    plain_function("uuid_v4", 0..=0, |call| Ok(Value::copy_text(uuid(call)?))),
+    plain_function("uuid_v4_no_hyphen", 0..=0, |call| Ok(Value::copy_text(uuid(call)?.replace('-', "")))),
 ];
 
 fn base64(call: &Call<'_, '_>) -> Result<GeneralPurpose> {
@@ -75,7 +75,7 @@ fn digest_input<'c>(call: &mut Call<'c, '_>) -> Result<&'c [u8]> {
 }
 
 fn sha<'a>(call: &mut Call<'_, 'a>, algorithm: &'static Algorithm) -> Result<Value<'a>> {
-    digest_input(call).map(|data| Value::copied(hex(ring::digest::digest(algorithm, data).as_ref())))
+    digest_input(call).map(|data| Value::copy_text(hex(ring::digest::digest(algorithm, data).as_ref())))
 }
 
 fn uuid(call: &mut Call<'_, '_>) -> Result<String> {

@@ -54,7 +54,7 @@ fn sprintf<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
         }
     }
     call.append(&mut out, format)?;
-    values.next().map_or_else(|| Ok(Value::copied(out)), |_| Err(wrong()))
+    values.next().map_or_else(|| Ok(Value::copy_text(out)), |_| Err(wrong()))
 }
 
 /// Reads the escapes of C. Text in a rule has none of its own.

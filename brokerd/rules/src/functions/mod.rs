@@ -123,7 +123,7 @@ impl<'c, 'a> Call<'c, 'a> {
 
     /// Charges for and copies a result that is at most a few times as long as an argument.
     fn text_result(&mut self, bytes: impl AsRef<[u8]>) -> Result<Value<'a>> {
-        self.budget.allocate(bytes.as_ref().len()).map(|()| Value::copied(bytes))
+        self.budget.allocate(bytes.as_ref().len()).map(|()| Value::copy_text(bytes))
     }
 
     /// Appends to a result that could be much longer than the arguments.

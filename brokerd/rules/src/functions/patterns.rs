@@ -38,7 +38,7 @@ fn replace<'a>(call: &mut Call<'_, 'a>, pattern: &Pattern) -> Result<Value<'a>> 
         kept = found.end;
     }
     call.append(&mut out, &text[kept..])?;
-    Ok(Value::copied(out))
+    Ok(Value::copy_text(out))
 }
 
 /// As in EMQX, `&` stands for the match and `\1` or `\g{1}` for a group. A backslash keeps any other character.

@@ -113,7 +113,7 @@ fn replace<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
         call.append(&mut out, if at > 0 { new } else { &[] })?;
         call.append(&mut out, &text[kept])?;
     }
-    Ok(Value::copied(out))
+    Ok(Value::copy_text(out))
 }
 
 fn split<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
@@ -146,7 +146,7 @@ fn pad<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
         _ => missing / 2,
     };
     call.budget.allocate(missing.saturating_mul(filler.len()).saturating_add(text.len()))?;
-    Ok(Value::copied([&filler.repeat(before), text, &filler.repeat(missing - before)].concat()))
+    Ok(Value::copy_text([&filler.repeat(before), text, &filler.repeat(missing - before)].concat()))
 }
 
 /// `join_to_string([separator,] array)`
@@ -158,5 +158,5 @@ fn join<'a>(call: &mut Call<'_, 'a>) -> Result<Value<'a>> {
         call.append(&mut out, if at > 0 { separator } else { &[] })?;
         super::types::append_text(item, &mut out, call.budget)?;
     }
-    Ok(Value::copied(out))
+    Ok(Value::copy_text(out))
 }

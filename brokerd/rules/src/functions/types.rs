@@ -58,7 +58,7 @@ pub(crate) fn concat<'v, 'a: 'v>(
     for part in parts {
         append_text(part, &mut out, budget)?;
     }
-    Ok(Value::copied(out))
+    Ok(Value::copy_text(out))
 }
 
 pub(super) fn append_text(value: &Value<'_>, out: &mut Vec<u8>, budget: &mut Budget) -> Result<()> {

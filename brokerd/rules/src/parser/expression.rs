@@ -5,7 +5,7 @@ use crate::error::excerpt;
 use crate::functions::{self, Implementation};
 use crate::operators::{Arithmetic, Comparison};
 use crate::query::{Expr, PathStep};
-use crate::scanner::{Number, Parsed};
+use crate::scanner::{Number, ParseResult};
 
 const RESERVED: [&str; 15] = [
     "SELECT", "FOREACH", "DO", "INCASE", "FROM", "WHERE", "AS", "AND", "OR", "NOT", "IN", "WHEN", "THEN", "ELSE", "END",
@@ -25,17 +25,22 @@ const ADDITIVE_OPERATORS: [(&str, Arithmetic); 2] = [("+", Arithmetic::Add), ("-
 const MULTIPLICATIVE_OPERATORS: [(&str, Arithmetic); 4] =
     [("*", Arithmetic::Multiply), ("/", Arithmetic::Divide), ("div", Arithmetic::Div), ("mod", Arithmetic::Mod)];
 
-type ParseFn<'t> = fn(&mut Parser<'t>) -> Parsed<Expr>;
+type ParseFn<'t> = fn(&mut Parser<'t>) -> ParseResult<Expr>;
 
 impl<'t> Parser<'t> {
-    pub(super) fn expression(&mut self) -> Parsed<Expr> {
+    pub(super) fn expression(&mut self) -> ParseResult<Expr> {
         self.nested(|parser| {
             parser
                 .joined_by_keyword("OR", Expr::Or, |parser| parser.joined_by_keyword("AND", Expr::And, Self::negation))
         })
     }
 
-    fn joined_by_keyword(&mut self, keyword: &str, join: fn(Vec<Expr>) -> Expr, part: ParseFn<'t>) -> Parsed<Expr> {
+    fn joined_by_keyword(
+        &mut self,
+        keyword: &str,
+        join: fn(Vec<Expr>) -> Expr,
+        part: ParseFn<'t>,
+    ) -> ParseResult<Expr> {
         let mut parts = vec![part(self)?];
         while self.scanner.keyword(keyword) {
             parts.push(part(self)?);
@@ -43,7 +48,7 @@ impl<'t> Parser<'t> {
         Ok(if parts.len() == 1 { parts.remove(0) } else { join(parts) })
     }
 
-    fn negation(&mut self) -> Parsed<Expr> {
+    fn negation(&mut self) -> ParseResult<Expr> {
         if self.scanner.keyword("NOT") {
             Ok(Expr::Not(Box::new(self.nested(Self::negation)?)))
         } else {
@@ -51,7 +56,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn comparison(&mut self) -> Parsed<Expr> {
+    fn comparison(&mut self) -> ParseResult<Expr> {
         let (begin, left) = (self.scanner.offset(), self.sum()?);
         let is_negated = self.scanner.keyword("NOT");
         if self.scanner.keyword("IN") {
@@ -77,11 +82,11 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn sum(&mut self) -> Parsed<Expr> {
+    fn sum(&mut self) -> ParseResult<Expr> {
         self.calculation(&ADDITIVE_OPERATORS, |parser| parser.calculation(&MULTIPLICATIVE_OPERATORS, Self::signed))
     }
 
-    fn calculation(&mut self, operators: &[(&str, Arithmetic)], part: ParseFn<'t>) -> Parsed<Expr> {
+    fn calculation(&mut self, operators: &[(&str, Arithmetic)], part: ParseFn<'t>) -> ParseResult<Expr> {
         let (begin, first, mut rest) = (self.scanner.offset(), part(self)?, Vec::new());
         while let Some((_, operator)) = operators
             .iter()
@@ -92,7 +97,7 @@ impl<'t> Parser<'t> {
         Ok(if rest.is_empty() { first } else { Expr::Calculate(Box::new(first), rest, begin..self.scanner.end) })
     }
 
-    fn signed(&mut self) -> Parsed<Expr> {
+    fn signed(&mut self) -> ParseResult<Expr> {
         let begin = self.scanner.offset();
         match self.scanner.number()? {
             Some(Number::Int(number)) => Ok(Expr::Int(number)),
@@ -107,7 +112,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn path(&mut self) -> Parsed<Expr> {
+    fn path(&mut self) -> ParseResult<Expr> {
         let (begin, base, mut steps) = (self.scanner.offset(), self.operand()?, Vec::new());
         loop {
             if self.scanner.dot() {
@@ -123,7 +128,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn index(&mut self) -> Parsed<PathStep> {
+    fn index(&mut self) -> ParseResult<PathStep> {
         let at = self.scanner.offset();
         let step = match self.range()? {
             Some((first, last)) => PathStep::Range(first, last),
@@ -142,7 +147,7 @@ impl<'t> Parser<'t> {
     }
 
     /// `1..3`
-    fn range(&mut self) -> Parsed<Option<(i64, i64)>> {
+    fn range(&mut self) -> ParseResult<Option<(i64, i64)>> {
         let mut ahead = self.scanner;
         let Some(Number::Int(first)) = ahead.number()?.filter(|_| ahead.symbol("..")) else { return Ok(None) };
         let before = ahead;
@@ -152,7 +157,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses comma-separated expressions up to the symbol `end`.
-    fn list(&mut self, end: &str) -> Parsed<Vec<Expr>> {
+    fn list(&mut self, end: &str) -> ParseResult<Vec<Expr>> {
         let mut items = Vec::new();
         while !self.scanner.symbol(end) {
             if !items.is_empty() && !self.scanner.symbol(",") {
@@ -163,7 +168,7 @@ impl<'t> Parser<'t> {
         Ok(items)
     }
 
-    fn operand(&mut self) -> Parsed<Expr> {
+    fn operand(&mut self) -> ParseResult<Expr> {
         let at = self.scanner.offset();
         if let Some(text) = self.scanner.quoted('\'')? {
             return Ok(Expr::Text(text.into()));
@@ -198,7 +203,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn case(&mut self) -> Parsed<Expr> {
+    fn case(&mut self) -> ParseResult<Expr> {
         let has_subject = !self.scanner.peek_word().eq_ignore_ascii_case("WHEN");
         let subject = has_subject.then(|| self.expression()).transpose()?.map(Box::new);
         let mut arms = Vec::new();
@@ -216,7 +221,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn call(&mut self, name: &str, at: usize) -> Parsed<Expr> {
+    fn call(&mut self, name: &str, at: usize) -> ParseResult<Expr> {
         let function = functions::find(name).map_err(|why| self.scanner.error_at(at, why))?;
         let arguments = self.list(")")?;
         function.check(&arguments).map_err(|why| self.scanner.error_at(at, why))?;

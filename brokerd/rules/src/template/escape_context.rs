@@ -1,7 +1,7 @@
 //! Finds out, from the fixed text of a template, what surrounds each placeholder.
 
 use super::{OutputKind, Template};
-use crate::scanner::Parsed;
+use crate::scanner::ParseResult;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EscapeContext {
@@ -25,13 +25,13 @@ pub(super) enum EscapeContext {
     Number,
 }
 
-pub(super) fn assign_contexts(template: &mut Template, purpose: OutputKind) -> Parsed<()> {
+pub(super) fn assign_contexts(template: &mut Template, purpose: OutputKind) -> ParseResult<()> {
     let filled = template.example();
     let may_be_json =
         matches!(purpose, OutputKind::Body | OutputKind::Line) && filled.trim().starts_with(['{', '[', '"']);
     let is_meant = filled.trim().strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with('"'));
     match serde_json::from_str::<serde::de::IgnoredAny>(&filled) {
-        Ok(_) if may_be_json => return assign_json(template, purpose),
+        Ok(_) if may_be_json => return set_json_contexts(template, purpose),
         Err(error) if may_be_json && is_meant => {
             return Err(format!("begins like JSON, but is none with 1 for each placeholder: {error}. Correct it"));
         }
@@ -40,7 +40,7 @@ pub(super) fn assign_contexts(template: &mut Template, purpose: OutputKind) -> P
     template.is_json = template.is_single_placeholder() && template.parts[0].path.is_empty();
     let place = match purpose {
         OutputKind::Line if filled.lines().all(is_line_protocol) => {
-            assign_line_protocol(template);
+            set_line_protocol_contexts(template);
             return Ok(());
         }
         OutputKind::Body => EscapeContext::Text,
@@ -52,7 +52,7 @@ pub(super) fn assign_contexts(template: &mut Template, purpose: OutputKind) -> P
     Ok(())
 }
 
-fn assign_json(template: &mut Template, purpose: OutputKind) -> Parsed<()> {
+fn set_json_contexts(template: &mut Template, purpose: OutputKind) -> ParseResult<()> {
     template.is_json = true;
     let (mut is_quoted, mut has_opened) = (false, false);
     for at in 0..template.parts.len() {
@@ -124,7 +124,7 @@ fn is_line_protocol(line: &str) -> bool {
     )
 }
 
-fn assign_line_protocol(template: &mut Template) {
+fn set_line_protocol_contexts(template: &mut Template) {
     let mut section = LineProtocolSection::Measurement;
     for at in 0..template.parts.len() {
         let (before, next) = (&template.parts[at].before, template.parts.get(at + 1));

@@ -16,7 +16,7 @@ use crate::error::{Result, excerpt, suggestion};
 use crate::evaluate::element;
 use crate::input::{Fields, field_names};
 use crate::query::Query;
-use crate::scanner::{Number, Parsed, Scanner};
+use crate::scanner::{Number, ParseResult, Scanner};
 use crate::value::{Entry, Value, find};
 
 const MAX_TEMPLATE_LEN: usize = 16 << 10;
@@ -68,7 +68,7 @@ pub(crate) struct Scope<'s, 'a> {
 }
 
 impl Template {
-    pub(crate) fn parse(text: &str, purpose: OutputKind) -> Parsed<Self> {
+    pub(crate) fn parse(text: &str, purpose: OutputKind) -> ParseResult<Self> {
         if text.len() > MAX_TEMPLATE_LEN {
             return Err(format!("has {} bytes, but at most {MAX_TEMPLATE_LEN} are allowed: shorten it", text.len()));
         }
@@ -112,7 +112,7 @@ impl Template {
     }
 
     /// Refuses a name that neither the query nor a message has. `None` stands for `SELECT *`.
-    pub(crate) fn check_names(&self, query: Option<&Query>) -> Parsed<()> {
+    pub(crate) fn check_names(&self, query: Option<&Query>) -> ParseResult<()> {
         let known = || query.into_iter().flat_map(Query::names).chain(field_names().map(|name| name as &str));
         for part in &self.parts {
             if let Some(Key::Name(name)) = part.path.first()
@@ -167,12 +167,12 @@ impl Template {
         if self.is_single_placeholder() {
             scope.get(&self.parts[0].path, budget)
         } else {
-            self.render(scope, budget).map(Value::copied)
+            self.render(scope, budget).map(Value::copy_text)
         }
     }
 }
 
-fn parse_path(scanner: &mut Scanner<'_>) -> Parsed<Vec<Key>> {
+fn parse_path(scanner: &mut Scanner<'_>) -> ParseResult<Vec<Key>> {
     if scanner.dot() && scanner.symbol("}") {
         return Ok(Vec::new());
     }
@@ -195,7 +195,7 @@ fn parse_path(scanner: &mut Scanner<'_>) -> Parsed<Vec<Key>> {
 }
 
 /// A placeholder has no subtraction, so its keys may have dashes.
-fn parse_key(scanner: &mut Scanner<'_>) -> Parsed<Box<str>> {
+fn parse_key(scanner: &mut Scanner<'_>) -> ParseResult<Box<str>> {
     let mut key = String::from(scanner.key()?);
     while scanner.text[scanner.end..].starts_with('-') && scanner.symbol("-") {
         key = key + "-" + scanner.word().unwrap_or_default();
@@ -225,8 +225,8 @@ impl<'a> Scope<'_, 'a> {
 
     fn resolve_path(&self, value: Value<'a>, path: &[Key], budget: &mut Budget) -> Result<Value<'a>> {
         path.iter().try_fold(value, |value, key| match key {
-            Key::Name(name) => self.fields.key(&value, name.as_bytes(), budget),
-            Key::Index(index) => Ok(element(&self.fields.decoded(value, budget)?, *index)),
+            Key::Name(name) => self.fields.value_at_key(&value, name.as_bytes(), budget),
+            Key::Index(index) => Ok(element(&self.fields.parse_if_text(value, budget)?, *index)),
         })
     }
 }

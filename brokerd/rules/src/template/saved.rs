@@ -14,8 +14,8 @@ use crate::json;
 use crate::value::{Text, Value, find};
 
 /// Each row of a FOREACH would repeat the whole message. So it keeps only these fields, and only small values.
-const LOOP_FIELDS: [&str; 5] = ["clientid", "username", "topic", "timestamp", "payload"];
-const MAX_LOOP_VALUE_SIZE: usize = 1024;
+const FOREACH_FIELDS: [&str; 5] = ["clientid", "username", "topic", "timestamp", "payload"];
+const MAX_FOREACH_VALUE_SIZE: usize = 1024;
 /// A rule may pick a number from a large message, whose payload must not fill the queue then.
 const MAX_VALUE_SIZE: usize = 4096;
 /// A large value leaves this many bytes for the small values after it.
@@ -31,9 +31,10 @@ pub(crate) fn save<'t>(
     budget: &mut Budget,
 ) -> Result<Vec<u8>> {
     let fields = match is_in_loop {
-        true => {
-            LOOP_FIELDS.into_iter().map(|it| Ok((it.into(), scope.fields.get(it, budget)?))).collect::<Result<_>>()?
-        }
+        true => FOREACH_FIELDS
+            .into_iter()
+            .map(|it| Ok((it.into(), scope.fields.get(it, budget)?)))
+            .collect::<Result<_>>()?,
         false => scope.fields.all(budget)?,
     };
     // An object in the row may be only a part of its field, as in `SELECT payload.a`.
@@ -41,7 +42,7 @@ pub(crate) fn save<'t>(
         matches!(find(scope.row, name), None | Some(Value::Object(_)))
             && scope.aliases.iter().all(|it| it.as_bytes() != name)
     };
-    let max_value_size = if is_in_loop { MAX_LOOP_VALUE_SIZE } else { MAX_VALUE_SIZE.max(body.len()) };
+    let max_value_size = if is_in_loop { MAX_FOREACH_VALUE_SIZE } else { MAX_VALUE_SIZE.max(body.len()) };
     let mut writer = Writer { out: Vec::with_capacity(512), body, capacity, max_value_size, has_omitted: false };
     writer.out.extend(b"[[");
     scope.row.iter().try_for_each(|(name, value)| writer.add(name, value, budget))?;
@@ -129,7 +130,7 @@ impl<'a> SavedValues<'a> {
                 [value] => Some(value.clone()),
                 [_, Value::Text(form)] if **form == *b"body" => Some(Value::Text(Text::Borrowed(body))),
                 [Value::Text(text), Value::Text(form)] if **form == *b"base64" => {
-                    STANDARD.decode(&**text).ok().map(Value::copied)
+                    STANDARD.decode(&**text).ok().map(Value::copy_text)
                 }
                 _ => None,
             };

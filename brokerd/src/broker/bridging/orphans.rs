@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 /// Longer than a node needs to start a bridge whose session has arrived.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The polls before the first candidate adopts a bridge, and between two candidates. The first may be draining.
-const POLLS_PER_TURN: usize = 2;
+const POLLS_PER_CANDIDATE: usize = 2;
 
 /// The names of the bridges that this node must adopt.
 #[derive(Default)]
@@ -100,6 +100,6 @@ impl BridgeReports {
         let Some(candidates) = self.candidates.get(bridge) else { return false };
         let hash = |node: &str| Holder::of(&format!("{node}/{bridge}")).0;
         let rank = candidates.iter().filter(|other| hash(other) < hash(node)).count();
-        polls.is_multiple_of(POLLS_PER_TURN) && (polls / POLLS_PER_TURN - 1) % candidates.len() == rank
+        polls.is_multiple_of(POLLS_PER_CANDIDATE) && (polls / POLLS_PER_CANDIDATE - 1) % candidates.len() == rank
     }
 }

@@ -3,9 +3,9 @@
 use brokerd_admin::health::Named;
 use brokerd_base::rulebook::{Counts, Rulebook};
 
-type Getter = fn(&Counts) -> u64;
+type CounterGetter = fn(&Counts) -> u64;
 
-const METRICS: [(&str, &str, Getter); 6] = [
+const METRICS: [(&str, &str, CounterGetter); 6] = [
     ("brokerd_rule_matched_total", "Messages and events that FROM has matched", Counts::matched),
     ("brokerd_rule_passed_total", "Messages and events for which the rule had at least one row", |it| it.passed),
     ("brokerd_rule_no_result_total", "Messages and events for which the rule had no row", |it| it.no_result),
@@ -25,7 +25,7 @@ pub fn rule_metrics() -> impl Iterator<Item = (&'static str, &'static str)> {
 pub(crate) fn metric_values(rulebook: &Rulebook) -> Vec<Named> {
     let valid = rulebook.list().into_iter().filter(|listed| listed.rule.is_ok());
     let counts: Vec<_> = valid.map(|listed| (listed.definition.id, listed.stats.counts())).collect();
-    let named = |(name, help, read): (_, _, Getter)| {
+    let named = |(name, help, read): (_, _, CounterGetter)| {
         let values = counts.iter().map(|(id, counts)| (id.clone(), read(counts))).collect();
         Named { name, is_counter: true, help, values }
     };

@@ -49,7 +49,7 @@ enum NextSession {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Position {
+enum ExportPosition {
     Delayed(Option<MessageId>),
     Session(NextSession),
     /// The deliveries of a session after a sequence number.
@@ -93,7 +93,7 @@ pub async fn export(store: &Store, wanted: &PartRequest, cursor: &[u8]) -> Resul
     let (out, contents) = (Vec::new(), Contents::default());
     let (prefetched, reads) = (VecDeque::new(), 0);
     let mut export = Export { store, out, contents, session: None, prefetched, reads, is_unsettled: false };
-    let (mut place, mut mark) = (Position::Delayed(None), Vec::new());
+    let (mut place, mut mark) = (ExportPosition::Delayed(None), Vec::new());
     if cursor.is_empty() {
         let seen = store.arrivals.position();
         mark = encode_watermark(seen);
@@ -101,7 +101,7 @@ pub async fn export(store: &Store, wanted: &PartRequest, cursor: &[u8]) -> Resul
         if !wanted.since.is_empty() {
             match decode_watermark(&wanted.since).filter(|since| store.arrivals.since(*since, 0).is_some()) {
                 Some(since) if since == seen => return Ok(ExportChunk { mark, ..ExportChunk::default() }),
-                Some(since) => place = Position::Session(NextSession::Arrival(since.count, seen.count)),
+                Some(since) => place = ExportPosition::Session(NextSession::Arrival(since.count, seen.count)),
                 None => export.is_unsettled = true,
             }
         }
@@ -109,16 +109,16 @@ pub async fn export(store: &Store, wanted: &PartRequest, cursor: &[u8]) -> Resul
     } else {
         (place, export.contents) = decode_cursor(cursor).ok_or(ArchiveError::Cursor)?;
     }
-    while export.out.len() < CHUNK_SIZE && export.reads < MAX_READS && place != Position::End {
+    while export.out.len() < CHUNK_SIZE && export.reads < MAX_READS && place != ExportPosition::End {
         place = match place {
-            Position::Delayed(after) => export.write_delayed(after).await?,
-            Position::Session(next) => export.write_session(next).await?,
-            Position::Queue { sid, after, then } => export.write_queue(sid, after, then).await?,
-            Position::Retained(after) => export.write_retained(after).await?,
-            Position::End => Position::End,
+            ExportPosition::Delayed(after) => export.write_delayed(after).await?,
+            ExportPosition::Session(next) => export.write_session(next).await?,
+            ExportPosition::Queue { sid, after, then } => export.write_queue(sid, after, then).await?,
+            ExportPosition::Retained(after) => export.write_retained(after).await?,
+            ExportPosition::End => ExportPosition::End,
         };
     }
-    let next = if place == Position::End {
+    let next = if place == ExportPosition::End {
         Frame::End(export.contents).encode(&mut export.out);
         None
     } else {
@@ -134,7 +134,7 @@ pub(super) fn write_header(wanted: &PartRequest, out: &mut Vec<u8>) {
 }
 
 impl Export<'_> {
-    async fn write_session(&mut self, next: NextSession) -> Result<Position, StoreError> {
+    async fn write_session(&mut self, next: NextSession) -> Result<ExportPosition, StoreError> {
         let (head, then) = match next {
             NextSession::After(after) => {
                 if self.prefetched.is_empty() {
@@ -142,24 +142,24 @@ impl Export<'_> {
                     let page = self.store.scan_sessions(after, SESSION_PAGE, true).await?;
                     self.prefetched.extend(page.items);
                     if self.prefetched.is_empty() {
-                        let behind = |next| Position::Session(NextSession::After(Some(next)));
-                        return Ok(page.next.map_or(Position::Retained(None), behind));
+                        let behind = |next| ExportPosition::Session(NextSession::After(Some(next)));
+                        return Ok(page.next.map_or(ExportPosition::Retained(None), behind));
                     }
                 }
-                let Some(head) = self.prefetched.pop_front() else { return Ok(Position::Session(next)) };
+                let Some(head) = self.prefetched.pop_front() else { return Ok(ExportPosition::Session(next)) };
                 let then = NextSession::After(Some(head.sid));
                 // The source node has the session until it has arrived here.
                 if self.store.arrivals.is_incoming(head.sid) {
-                    return Ok(Position::Session(then));
+                    return Ok(ExportPosition::Session(then));
                 }
                 (head, then)
             }
-            NextSession::Arrival(at, end) if at >= end => return Ok(Position::End),
+            NextSession::Arrival(at, end) if at >= end => return Ok(ExportPosition::End),
             NextSession::Arrival(at, end) => {
                 let here = ArrivalPos { count: at, ..self.store.arrivals.position() };
                 let Some((sids, _)) = self.store.arrivals.since(here, 1) else {
                     self.is_unsettled = true; // too many arrived, and the first are forgotten
-                    return Ok(Position::Session(NextSession::After(None)));
+                    return Ok(ExportPosition::Session(NextSession::After(None)));
                 };
                 let then = NextSession::Arrival(at + 1, end);
                 let head = match sids.first() {
@@ -168,7 +168,7 @@ impl Export<'_> {
                 };
                 let Some(head) = head else {
                     self.is_unsettled = true;
-                    return Ok(Position::Session(then));
+                    return Ok(ExportPosition::Session(then));
                 };
                 (head, then)
             }
@@ -176,17 +176,17 @@ impl Export<'_> {
         Ok(self.begin_session(head, then))
     }
 
-    fn begin_session(&mut self, mut head: SessionHead, then: NextSession) -> Position {
-        let Some(record) = head.record.take() else { return Position::Session(then) }; // the session was never confirmed to a client
+    fn begin_session(&mut self, mut head: SessionHead, then: NextSession) -> ExportPosition {
+        let Some(record) = head.record.take() else { return ExportPosition::Session(then) }; // the session was never confirmed to a client
         let (epoch, received) = (head.epoch, std::mem::take(&mut head.received));
         Frame::Session { epoch, received, record: Box::new(record) }.encode(&mut self.out);
         self.contents.sessions += 1;
         if head.queue.is_empty() {
-            return Position::Session(then);
+            return ExportPosition::Session(then);
         }
         let sid = head.sid;
         self.session = Some(head);
-        Position::Queue { sid, after: 0, then }
+        ExportPosition::Queue { sid, after: 0, then }
     }
 
     async fn read_session(&mut self, sid: Sid) -> Result<Option<SessionHead>, StoreError> {
@@ -196,12 +196,12 @@ impl Export<'_> {
         Ok(page.items.into_iter().next().filter(|head| head.sid == sid))
     }
 
-    async fn write_queue(&mut self, sid: Sid, after: u64, then: NextSession) -> Result<Position, StoreError> {
+    async fn write_queue(&mut self, sid: Sid, after: u64, then: NextSession) -> Result<ExportPosition, StoreError> {
         let head = match self.session.take().filter(|head| head.sid == sid) {
             Some(read) => Some(read),
             None => self.read_session(sid).await?,
         };
-        let Some(head) = head else { return Ok(Position::Session(then)) }; // the session ended or moved meanwhile
+        let Some(head) = head else { return Ok(ExportPosition::Session(then)) }; // the session ended or moved meanwhile
         self.reads += 1;
         let stored = self.store.fetch(sid, after, QUEUE_PAGE, CHUNK_SIZE).await?;
         let last = stored.last().map_or(u64::MAX, |last| last.seq);
@@ -223,30 +223,32 @@ impl Export<'_> {
         }
         let is_last = head.queue.last().is_none_or(|waiting| waiting.seq <= last);
         if is_last {
-            return Ok(Position::Session(then));
+            return Ok(ExportPosition::Session(then));
         }
         self.session = Some(head);
-        Ok(Position::Queue { sid, after: last, then })
+        Ok(ExportPosition::Queue { sid, after: last, then })
     }
 
-    async fn write_retained(&mut self, after: Option<Box<str>>) -> Result<Position, StoreError> {
+    async fn write_retained(&mut self, after: Option<Box<str>>) -> Result<ExportPosition, StoreError> {
         self.reads += 1;
         let page = self.store.scan_retained(after, MESSAGE_PAGE).await?;
         for retained in page.items.into_iter().filter(|retained| retained.message.is_some()) {
             Frame::Retained(retained).encode(&mut self.out);
             self.contents.retained += 1;
         }
-        Ok(page.next.map_or(Position::End, |next| Position::Retained(Some(next))))
+        Ok(page.next.map_or(ExportPosition::End, |next| ExportPosition::Retained(Some(next))))
     }
 
-    async fn write_delayed(&mut self, after: Option<MessageId>) -> Result<Position, StoreError> {
+    async fn write_delayed(&mut self, after: Option<MessageId>) -> Result<ExportPosition, StoreError> {
         self.reads += 1;
         let page = self.store.scan_delayed(after, MESSAGE_PAGE).await?;
         for delayed in page.items {
             Frame::Delayed(Box::new(delayed)).encode(&mut self.out);
             self.contents.delayed += 1;
         }
-        Ok(page.next.map_or(Position::Session(NextSession::After(None)), |next| Position::Delayed(Some(next))))
+        Ok(page
+            .next
+            .map_or(ExportPosition::Session(NextSession::After(None)), |next| ExportPosition::Delayed(Some(next))))
     }
 }
 
@@ -259,35 +261,35 @@ fn decode_watermark(mark: &[u8]) -> Option<ArrivalPos> {
     Some(ArrivalPos { process: u64::from_be_bytes(*process), count: u64::from_be_bytes(count.try_into().ok()?) })
 }
 
-fn encode_cursor(place: &Position, contents: Contents) -> Vec<u8> {
+fn encode_cursor(place: &ExportPosition, contents: Contents) -> Vec<u8> {
     let mut out = Vec::new();
     let Contents { sessions, messages, retained, delayed, .. } = contents;
     [sessions, messages, retained, delayed].into_iter().for_each(|count| put_varint(&mut out, count));
     match place {
-        Position::Delayed(after) => {
+        ExportPosition::Delayed(after) => {
             out.push(0);
             after.iter().for_each(|after| out.extend_from_slice(&encode_id(*after)));
         }
-        Position::Session(next) => {
+        ExportPosition::Session(next) => {
             out.push(1);
-            put_next(&mut out, *next);
+            put_next_session(&mut out, *next);
         }
-        Position::Queue { sid, after, then } => {
+        ExportPosition::Queue { sid, after, then } => {
             out.push(2);
             put_varint(&mut out, sid.0);
             put_varint(&mut out, *after);
-            put_next(&mut out, *then);
+            put_next_session(&mut out, *then);
         }
-        Position::Retained(after) => {
+        ExportPosition::Retained(after) => {
             out.push(3);
             put_bytes(&mut out, after.as_deref().unwrap_or_default().as_bytes());
         }
-        Position::End => out.push(4),
+        ExportPosition::End => out.push(4),
     }
     out
 }
 
-fn put_next(out: &mut Vec<u8>, next: NextSession) {
+fn put_next_session(out: &mut Vec<u8>, next: NextSession) {
     match next {
         NextSession::After(None) => out.push(0),
         NextSession::After(Some(sid)) => {
@@ -302,7 +304,7 @@ fn put_next(out: &mut Vec<u8>, next: NextSession) {
     }
 }
 
-fn decode_next(reader: &mut Reader<'_>) -> Option<NextSession> {
+fn decode_next_session(reader: &mut Reader<'_>) -> Option<NextSession> {
     Some(match reader.u8().ok()? {
         0 => NextSession::After(None),
         1 => NextSession::After(Some(Sid(reader.varint().ok()?))),
@@ -311,20 +313,20 @@ fn decode_next(reader: &mut Reader<'_>) -> Option<NextSession> {
     })
 }
 
-fn decode_cursor(cursor: &[u8]) -> Option<(Position, Contents)> {
+fn decode_cursor(cursor: &[u8]) -> Option<(ExportPosition, Contents)> {
     let mut reader = Reader::new(cursor);
     let mut number = || reader.varint().ok();
     let (sessions, messages, retained, delayed) = (number()?, number()?, number()?, number()?);
     let contents = Contents { sessions, messages, retained, delayed, ..Contents::default() };
     let place = match reader.u8().ok()? {
-        0 => Position::Delayed(decode_id(&mut reader).ok()),
-        1 => Position::Session(decode_next(&mut reader)?),
+        0 => ExportPosition::Delayed(decode_id(&mut reader).ok()),
+        1 => ExportPosition::Session(decode_next_session(&mut reader)?),
         2 => {
             let (sid, after) = (Sid(reader.varint().ok()?), reader.varint().ok()?);
-            Position::Queue { sid, after, then: decode_next(&mut reader)? }
+            ExportPosition::Queue { sid, after, then: decode_next_session(&mut reader)? }
         }
-        3 => Position::Retained(Some(reader.str().ok()?).filter(|topic| !topic.is_empty()).map(Into::into)),
-        4 => Position::End,
+        3 => ExportPosition::Retained(Some(reader.str().ok()?).filter(|topic| !topic.is_empty()).map(Into::into)),
+        4 => ExportPosition::End,
         _ => return None,
     };
     Some((place, contents))

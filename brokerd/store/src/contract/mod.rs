@@ -43,7 +43,7 @@ macro_rules! checks {
 checks! {
     queues::entries_come_back_in_order_whatever_their_size,
     queues::pages_are_bounded_and_lose_nothing,
-    queues::the_same_batch_again_changes_nothing,
+    queues::repeated_batch_is_idempotent,
     queues::shared_body_is_freed_with_last_entry,
     queues::shared_body_is_freed_after_a_reopen,
     queues::entries_leave_one_by_one_or_in_a_range,

@@ -41,7 +41,7 @@ pub(super) async fn pages_are_bounded_and_lose_nothing(place: Box<dyn Place>) {
     assert_eq!(store.fetch(sid, 10, 1, usize::MAX).await.unwrap()[0].seq, 12, "a page begins after what was asked");
 }
 
-pub(super) async fn the_same_batch_again_changes_nothing(place: Box<dyn Place>) {
+pub(super) async fn repeated_batch_is_idempotent(place: Box<dyn Place>) {
     let store = place.open().await;
     let sid = claim(&store, "one", 1).await;
     let body = message(1, b"for many");

@@ -95,10 +95,10 @@ impl<E: Engine> Commit<'_, E> {
             Op::Ack { sid, seq, .. } => self.acknowledge(*sid, *seq),
             Op::AckRange { sid, first, last, .. } => self.acknowledge_range(*sid, *first, *last)?,
             Op::Received { sid, packet_id, .. } => {
-                self.put_in_flight(*sid, &keys::received(*sid, packet_id.get()), &[]);
+                self.put_in_flight(*sid, &keys::received_key(*sid, packet_id.get()), &[]);
             }
             Op::ReceivedReleased { sid, packet_id, .. } => {
-                self.engine.remove(&mut self.batch, Table::Flight, &keys::received(*sid, packet_id.get()));
+                self.engine.remove(&mut self.batch, Table::Flight, &keys::received_key(*sid, packet_id.get()));
             }
             Op::SaveSession { sid, epoch, record } => {
                 self.raise_epoch(*sid, *epoch);
@@ -106,7 +106,7 @@ impl<E: Engine> Commit<'_, E> {
             }
             Op::DropSession { sid, .. } => drop_session(self.engine, &mut self.batch, self.index, *sid)?,
             Op::PutRetained { topic, stamp, message, expires_at } => {
-                if self.is_newest(topic, *stamp) {
+                if self.is_newest_retained(topic, *stamp) {
                     self.put(Table::Retained, topic.as_bytes(), |out| {
                         format::encode_retained(*stamp, message.as_deref(), *expires_at, out)
                     });
@@ -114,7 +114,7 @@ impl<E: Engine> Commit<'_, E> {
                 }
             }
             Op::DropRetained { topic, stamp } => {
-                if self.is_newest(topic, *stamp) {
+                if self.is_newest_retained(topic, *stamp) {
                     self.engine.remove(&mut self.batch, Table::Retained, topic.as_bytes());
                     self.retained.insert(topic.clone(), None);
                 }
@@ -146,7 +146,7 @@ impl<E: Engine> Commit<'_, E> {
     }
 
     fn enqueue(&mut self, sid: Sid, seq: u64, entry: &Entry) {
-        let key = keys::row(sid, seq);
+        let key = keys::row_key(sid, seq);
         if self.is_repeated(sid, seq, &key) {
             return;
         }
@@ -171,7 +171,7 @@ impl<E: Engine> Commit<'_, E> {
     }
 
     fn mark_sent(&mut self, sid: Sid, seq: u64, packet_id: PacketId, is_released: bool) {
-        self.put_in_flight(sid, &keys::sent(sid, seq), &format::encode_in_flight(packet_id, is_released));
+        self.put_in_flight(sid, &keys::sent_key(sid, seq), &format::encode_in_flight(packet_id, is_released));
     }
 
     fn put_in_flight(&mut self, sid: Sid, key: &[u8], value: &[u8]) {
@@ -183,7 +183,7 @@ impl<E: Engine> Commit<'_, E> {
 
     fn acknowledge(&mut self, sid: Sid, seq: u64) {
         self.remove_entry(sid, seq);
-        self.engine.remove(&mut self.batch, Table::Flight, &keys::sent(sid, seq));
+        self.engine.remove(&mut self.batch, Table::Flight, &keys::sent_key(sid, seq));
     }
 
     fn acknowledge_range(&mut self, sid: Sid, first: u64, last: u64) -> Result<(), StoreError> {
@@ -192,7 +192,7 @@ impl<E: Engine> Commit<'_, E> {
             return Ok(());
         }
         let mut there: Vec<u64> = Vec::new();
-        let (from, to) = (keys::row(sid, first), keys::row(sid, last));
+        let (from, to) = (keys::row_key(sid, first), keys::row_key(sid, last));
         let scanned = self.engine.scan(Table::Queue, (Bound::Included(&from), Bound::Included(&to)), &mut |key, _| {
             there.push(keys::parse_row(key).1);
             ControlFlow::Continue(())
@@ -205,7 +205,7 @@ impl<E: Engine> Commit<'_, E> {
     }
 
     fn remove_entry(&mut self, sid: Sid, seq: u64) {
-        let key = keys::row(sid, seq);
+        let key = keys::row_key(sid, seq);
         if let Some(id) = self.take_shared_body_id(sid, seq, &key)
             && self.index.release(sid, id)
         {
@@ -253,7 +253,7 @@ impl<E: Engine> Commit<'_, E> {
         self.put(Table::Sessions, &key, |out| read::encode_owner(epoch, &node, &client_id, out));
     }
 
-    fn is_newest(&self, topic: &str, stamp: Stamp) -> bool {
+    fn is_newest_retained(&self, topic: &str, stamp: Stamp) -> bool {
         let known = match self.retained.get(topic) {
             Some(known) => *known,
             None => self.read(Table::Retained, topic.as_bytes()).and_then(|row| format::retained_stamp(&row)),
@@ -295,7 +295,7 @@ pub(super) fn drop_session<E: Engine>(
     if let Some((_, _, client_id)) =
         ignore_damage(engine.get(Table::Sessions, &owner))?.and_then(|value| read::decode_owner(&value).ok())
     {
-        let client = keys::client(&client_id);
+        let client = keys::client_key(&client_id);
         let is_its =
             ignore_damage(engine.get(Table::Sessions, &client))?.is_some_and(|value| *value == sid.0.to_be_bytes());
         if is_its {

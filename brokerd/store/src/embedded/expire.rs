@@ -56,7 +56,7 @@ impl<E: Engine> Embedded<E> {
         let (mut looked_at, mut last, mut due) = (0, from, Vec::new());
         self.engine.scan(Table::Queue, (Bound::Excluded(&from), Bound::Unbounded), &mut |key, value| {
             let (sid, seq) = keys::parse_row(key);
-            (looked_at, last) = (looked_at + 1, keys::row(sid, seq));
+            (looked_at, last) = (looked_at + 1, keys::row_key(sid, seq));
             match format::expiry(value) {
                 Ok(Some(at)) if at <= now => due.push((sid, seq)),
                 Ok(_) => {}
@@ -68,7 +68,7 @@ impl<E: Engine> Embedded<E> {
         self.index.lock().entry_cursor = if is_round { [0; 16] } else { last };
         let mut ops = Vec::new();
         for (sid, seq) in due {
-            let is_in_flight = self.engine.get(Table::Flight, &keys::sent(sid, seq))?.is_some();
+            let is_in_flight = self.engine.get(Table::Flight, &keys::sent_key(sid, seq))?.is_some();
             let epoch = self.index.lock().owners.get(&sid).map(|owner| owner.epoch);
             if let Some(epoch) = epoch.filter(|_| !is_in_flight) {
                 ops.push(Op::Ack { sid, epoch, seq });

@@ -38,7 +38,7 @@ pub(crate) const TABLES: [(Table, &str); 7] = [
 pub(crate) const SESSION: u8 = b's';
 /// `o sid`: owner, epoch and client.
 pub(crate) const OWNER: u8 = b'o';
-/// `c client-id`: the sid. See [`client`].
+/// `c client-id`: the sid. See [`client_key`].
 pub(crate) const CLIENT: u8 = b'c';
 /// `g sid`: a removed session with remaining rows.
 pub(crate) const GARBAGE: u8 = b'g';
@@ -58,7 +58,7 @@ pub(crate) const COMPLETE: u8 = b'z';
 pub(crate) const SENT: u8 = 0;
 pub(crate) const RECEIVED: u8 = 1;
 
-pub(crate) fn row(sid: Sid, seq: u64) -> [u8; 16] {
+pub(crate) fn row_key(sid: Sid, seq: u64) -> [u8; 16] {
     let mut key = [0; 16];
     key[..8].copy_from_slice(&sid.0.to_be_bytes());
     key[8..].copy_from_slice(&seq.to_be_bytes());
@@ -83,7 +83,7 @@ pub(crate) fn parse_tagged_key(key: &[u8]) -> Sid {
 
 /// The key of a client. If a client identifier is too long for the tag, the key has its SHA-256 instead, after a byte
 /// that no identifier contains.
-pub(crate) fn client(client_id: &str) -> Vec<u8> {
+pub(crate) fn client_key(client_id: &str) -> Vec<u8> {
     let mut key = vec![CLIENT];
     if client_id.len() < MAX_LENGTH {
         key.extend_from_slice(client_id.as_bytes());
@@ -101,14 +101,14 @@ pub(crate) fn quarantine_key(table: Table, key: &[u8]) -> Vec<u8> {
     quarantine_key
 }
 
-pub(crate) fn sent(sid: Sid, seq: u64) -> [u8; 17] {
+pub(crate) fn sent_key(sid: Sid, seq: u64) -> [u8; 17] {
     let mut key = [SENT; 17];
     key[..8].copy_from_slice(&sid.0.to_be_bytes());
     key[9..].copy_from_slice(&seq.to_be_bytes());
     key
 }
 
-pub(crate) fn received(sid: Sid, packet_id: u16) -> [u8; 11] {
+pub(crate) fn received_key(sid: Sid, packet_id: u16) -> [u8; 11] {
     let mut key = [RECEIVED; 11];
     key[..8].copy_from_slice(&sid.0.to_be_bytes());
     key[9..].copy_from_slice(&packet_id.to_be_bytes());

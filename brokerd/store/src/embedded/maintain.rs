@@ -47,7 +47,7 @@ impl<E: Engine> Embedded<E> {
             if table == Table::Queue
                 && let Some(id) = format::shared_message_id(&value)
                 && let (sid, seq) = keys::parse_row(&key)
-                && live.is_reference_counted(&keys::row(sid, seq))
+                && live.is_reference_counted(&keys::row_key(sid, seq))
             {
                 live.release(sid, id); // the message stays, because it may be the damaged part
             }
@@ -68,7 +68,7 @@ impl<E: Engine> Embedded<E> {
             if !live.owners.contains_key(&sid) && live.garbage.back() != Some(&sid) {
                 live.garbage.push_back(sid);
             }
-            (looked_at, last) = (looked_at + 1, keys::row(sid, seq.saturating_add(1)));
+            (looked_at, last) = (looked_at + 1, keys::row_key(sid, seq.saturating_add(1)));
             if looked_at >= MAX_ROWS { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         live.ref_scan = if looked_at < MAX_ROWS { RefScan::Entries(None) } else { RefScan::Below(last) };

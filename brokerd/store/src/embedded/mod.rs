@@ -74,7 +74,7 @@ const DISK_CAPS: Caps = Caps { name: "disk", survives: Survives::PowerCut, is_sh
 /// # Errors
 /// Another process uses the directory, it is not writable, or its files are damaged.
 pub fn disk(settings: &DiskSettings) -> Result<Arc<dyn Backend>, StoreError> {
-    Ok(Arc::new(reopen::Reopening::open(settings)?))
+    Ok(Arc::new(reopen::ReopeningDisk::open(settings)?))
 }
 
 impl<E: Engine> Embedded<E> {

@@ -46,7 +46,7 @@ impl<E: Engine> Embedded<E> {
         let mut bytes = 0;
         let mut shared: SharedBodyCache = HashMap::default();
         let (mut failed, mut unread) = (None, Vec::new());
-        let (from, to) = (keys::row(sid, after), keys::row(sid, u64::MAX));
+        let (from, to) = (keys::row_key(sid, after), keys::row_key(sid, u64::MAX));
         if max_n == 0 {
             return Ok(page);
         }
@@ -65,7 +65,7 @@ impl<E: Engine> Embedded<E> {
         // The scan shows entries as of its start. If an entry was removed since, its message may be gone too. This is
         // not damage.
         for seq in unread {
-            let key = keys::row(sid, seq);
+            let key = keys::row_key(sid, seq);
             if self.engine.get(Table::Queue, &key)?.is_some() {
                 self.report_corrupt(Table::Queue, &key);
             }

@@ -24,7 +24,7 @@ use crate::record::{Sid, UnixMillis};
 use crate::stats::BackendStats;
 
 #[derive(Debug)]
-pub(super) struct Reopening {
+pub(super) struct ReopeningDisk {
     settings: DiskSettings,
     space: Arc<DiskSpace>,
     size: DirectorySize,
@@ -36,7 +36,7 @@ pub(super) struct Reopening {
     outgoing: Arc<Outgoing>,
 }
 
-impl Reopening {
+impl ReopeningDisk {
     pub(super) fn open(settings: &DiskSettings) -> Result<Self, StoreError> {
         let space = Arc::new(DiskSpace::new(settings.directory.clone(), settings.reserve));
         let outgoing = Arc::default();
@@ -88,7 +88,7 @@ fn open(
     has_failed: bool,
 ) -> Result<Embedded<ReplicatingEngine<DiskEngine>>, StoreError> {
     let engine = ReplicatingEngine::new(DiskEngine::reopen(settings, room.clone(), has_failed)?, copies.clone());
-    engine.resume_counting()?;
+    engine.load_commit_count()?;
     let live = MemIndex::load(&engine)?; // reads the owners, but no queues
     Ok(Embedded::new(engine, DISK_CAPS, live))
 }
@@ -104,7 +104,7 @@ fn as_transient(error: StoreError) -> StoreError {
 }
 
 #[async_trait]
-impl Backend for Reopening {
+impl Backend for ReopeningDisk {
     fn caps(&self) -> Caps {
         DISK_CAPS
     }

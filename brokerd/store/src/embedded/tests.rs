@@ -49,7 +49,7 @@ fn unreadable_record_is_quarantined_once() {
     let sid = claim(&store);
     store.apply_all(&[&[enqueue(sid, 1), enqueue(sid, 2), enqueue(sid, 3)]], true).unwrap();
     let mut batch = store.engine.batch();
-    store.engine.put(&mut batch, Table::Queue, &keys::row(sid, 2), &[99, 1, 2]);
+    store.engine.put(&mut batch, Table::Queue, &keys::row_key(sid, 2), &[99, 1, 2]);
     store.engine.put(&mut batch, Table::Retained, b"a/b", &[1, 2]);
     store.engine.commit(batch, true).unwrap();
     for _ in 0..2 {
@@ -67,9 +67,9 @@ fn unreadable_record_is_quarantined_once() {
             std::ops::ControlFlow::Continue(())
         })
         .unwrap();
-    let queue_key = [&[Table::Queue as u8][..], &keys::row(sid, 2)].concat();
+    let queue_key = [&[Table::Queue as u8][..], &keys::row_key(sid, 2)].concat();
     assert_eq!(aside, [(queue_key, vec![99, 1, 2]), (vec![Table::Retained as u8, b'a', b'/', b'b'], vec![1, 2])]);
-    assert_eq!(store.engine.get(Table::Queue, &keys::row(sid, 2)).unwrap(), None);
+    assert_eq!(store.engine.get(Table::Queue, &keys::row_key(sid, 2)).unwrap(), None);
     assert_eq!(store.corrupt.load(std::sync::atomic::Ordering::Relaxed), 2);
 }
 
@@ -106,7 +106,7 @@ fn new_session_gets_no_orphan_rows() {
     // Simulates a power cut that undid the claim.
     let mut batch = store.engine.batch();
     store.engine.remove(&mut batch, Table::Sessions, &keys::tagged_key(keys::OWNER, sid));
-    store.engine.remove(&mut batch, Table::Sessions, &keys::client("one"));
+    store.engine.remove(&mut batch, Table::Sessions, &keys::client_key("one"));
     store.engine.commit(batch, true).unwrap();
     *store.index.lock() = MemIndex::load(&store.engine).unwrap();
     let next = claim(&store);
@@ -190,7 +190,7 @@ fn entry_removed_during_scan_is_not_corrupt() {
     }
     store.apply_all(&[&ops], true).unwrap();
     let mut meanwhile = store.engine.batch();
-    store.engine.remove(&mut meanwhile, Table::Queue, &keys::row(sid, 1));
+    store.engine.remove(&mut meanwhile, Table::Queue, &keys::row_key(sid, 1));
     store.engine.remove(&mut meanwhile, Table::Bodies, &crate::format::encode_id(message.id));
     *store.engine.pending.lock() = meanwhile;
     assert!(store.fetch_page(sid, 0, 100, usize::MAX).unwrap().is_empty());

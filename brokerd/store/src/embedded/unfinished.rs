@@ -28,7 +28,7 @@ impl<E: Engine> Embedded<E> {
     ) -> Result<HashMap<Sid, UnfinishedDeliveries>, StoreError> {
         let mut found: HashMap<Sid, UnfinishedDeliveries> = HashMap::default();
         let mut sent: HashMap<(Sid, u64), (PacketId, bool)> = HashMap::default();
-        let (from, to) = (keys::sent(first, 0), keys::received(last, u16::MAX));
+        let (from, to) = (keys::sent_key(first, 0), keys::received_key(last, u16::MAX));
         self.engine.scan(Table::Flight, (Bound::Included(&from), Bound::Included(&to)), &mut |key, value| {
             let (sid, _) = keys::parse_row(key);
             match key.get(8..).and_then(|key| format::decode_in_flight(key, value, keys::SENT, keys::RECEIVED)) {
@@ -40,7 +40,7 @@ impl<E: Engine> Embedded<E> {
             }
             ControlFlow::Continue(())
         })?;
-        let (from, to) = (keys::row(first, 0), keys::row(last, u64::MAX));
+        let (from, to) = (keys::row_key(first, 0), keys::row_key(last, u64::MAX));
         self.engine.scan(Table::Queue, (Bound::Included(&from), Bound::Included(&to)), &mut |key, value| {
             let (sid, seq) = keys::parse_row(key);
             let flight = sent.remove(&(sid, seq));

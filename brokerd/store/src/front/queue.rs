@@ -62,7 +62,7 @@ pub(super) struct Item {
 }
 
 #[derive(Default)]
-struct Pending {
+struct QueueState {
     items: VecDeque<Item>,
     ops: usize,
     bytes: usize,
@@ -75,7 +75,7 @@ struct Pending {
 
 #[derive(Default)]
 pub(super) struct Queue {
-    pending: Mutex<Pending>,
+    pending: Mutex<QueueState>,
     /// A lock-free flag for frequent checks: whether the queue has reached half of its limits.
     is_half_full: AtomicBool,
     state: Mutex<State>,
@@ -136,7 +136,7 @@ impl Queue {
     }
 
     /// Shortens the commit delay. Wakes the committer only if its deadline moves forward.
-    fn shorten_delay(&self, mut waiting: MutexGuard<'_, Pending>, delay: Duration) {
+    fn shorten_delay(&self, mut waiting: MutexGuard<'_, QueueState>, delay: Duration) {
         if delay < waiting.delay && !waiting.items.is_empty() {
             waiting.delay = delay;
             drop(waiting);
@@ -238,7 +238,7 @@ impl Queue {
         self.is_half_full.load(Relaxed)
     }
 
-    fn update_half_full(&self, waiting: &Pending) {
+    fn update_half_full(&self, waiting: &QueueState) {
         let is_half_full = waiting.ops * 2 >= self.settings.max_ops || waiting.bytes * 2 >= self.settings.max_bytes;
         self.is_half_full.store(is_half_full, Relaxed);
     }

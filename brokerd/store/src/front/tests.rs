@@ -211,7 +211,7 @@ async fn only_group_commits_are_delayed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn commit_every_commits_each_batch() {
+async fn commit_mode_every_commits_batches_separately() {
     let (store, told) = store(Settings { commit: Commit::Every, ..Settings::default() }, []);
     let answers: Vec<_> = (0..5).map(|_| submit(&store)).collect();
     for answer in answers {

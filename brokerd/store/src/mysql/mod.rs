@@ -16,7 +16,7 @@ use crate::backoff::Backoff;
 use crate::error::StoreError;
 use crate::password::Password;
 use crate::sql::server::{Fault, Server};
-use crate::sql::{ServerSettings, Sql, Tls};
+use crate::sql::{ServerSettings, SqlBackend, Tls};
 use crate::stream;
 use link::MysqlLink;
 
@@ -42,7 +42,7 @@ pub fn mysql_with<'a>(settings: &'a ServerSettings, password_file: Option<&'a Pa
 async fn open(settings: &ServerSettings, password_file: Option<&Path>) -> Result<Arc<dyn Backend>, StoreError> {
     let server = Mysql::new(settings).map_err(|why| StoreError::Open(settings.address.clone(), why))?;
     let server = Mysql { password: Password::new(None, password_file), ..server };
-    let opened = Sql::open(server, settings).await;
+    let opened = SqlBackend::open(server, settings).await;
     Ok(Arc::new(opened.map_err(|fault| fault.into_startup_error(Mysql::NAME, &settings.address))?))
 }
 

@@ -20,7 +20,7 @@ use super::Postgres;
 use super::tls::Handshake;
 use crate::ServerSettings;
 use crate::lookup::{Cell, Connect, ConnectError, Connection, LookupError, Rows};
-use crate::metered::Meter;
+use crate::metered::ReadMeter;
 use crate::stream::{self, Stream};
 
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ struct LookupConn {
     tls: Option<Handshake>,
     /// Where to cancel a query.
     peer: Address,
-    meter: Meter,
+    meter: ReadMeter,
     is_running: bool,
     /// The connection's I/O task. Dropping it ends the task, even if the server is silent.
     _driver: JoinSet<()>,
@@ -78,7 +78,8 @@ impl Connect for Server {
         let (config, mut driver) = (&self.postgres.config, JoinSet::new());
         let unreachable = |error| LookupError::Connection(format!("error connecting to server: {error}"));
         let (stream, peer) = self.address.connect().await.map_err(unreachable)?;
-        let (meter, tls) = (Meter::default(), self.postgres.tls.as_ref().map(|tls| tls.handshake(&self.address.host)));
+        let (meter, tls) =
+            (ReadMeter::default(), self.postgres.tls.as_ref().map(|tls| tls.handshake(&self.address.host)));
         // A query reports a closed connection, so the task ignores errors.
         let client = if let Some(tls) = &tls {
             let (client, connection) = config.connect_raw(meter.wrap(stream), tls.clone()).await?;
@@ -116,7 +117,7 @@ impl Drop for LookupConn {
         let Some(runtime) = Handle::try_current().ok().filter(|_| self.is_running) else { return };
         let (token, tls, peer) = (self.client.cancel_token(), self.tls.take(), self.peer.clone());
         runtime.spawn(tokio::time::timeout(CANCEL_TIMEOUT, async move {
-            let stream = Meter::default().wrap(peer.connect().await.ok()?.0);
+            let stream = ReadMeter::default().wrap(peer.connect().await.ok()?.0);
             match tls {
                 Some(tls) => token.cancel_query_raw(stream, tls).await.ok(),
                 None => token.cancel_query_raw(stream, NoTls).await.ok(),

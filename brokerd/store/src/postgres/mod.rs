@@ -20,7 +20,7 @@ use crate::backend::{Backend, Opening};
 use crate::error::StoreError;
 use crate::password::Password;
 use crate::sql::server::{Fault, Server};
-use crate::sql::{ServerSettings, Sql, Tls};
+use crate::sql::{ServerSettings, SqlBackend, Tls};
 use link::PostgresLink;
 use tls::Connector;
 
@@ -49,7 +49,7 @@ async fn open(settings: &ServerSettings, password_file: Option<&Path>) -> Result
     let refused = |reason: String| StoreError::Open(settings.address.clone(), reason);
     let password = Password::new(None, password_file);
     let server = Postgres { password, ..Postgres::new(settings).map_err(refused)? };
-    let opened = Sql::open(server, settings).await;
+    let opened = SqlBackend::open(server, settings).await;
     Ok(Arc::new(opened.map_err(|fault| fault.into_startup_error(Postgres::NAME, &settings.address))?))
 }
 

@@ -11,7 +11,7 @@ const MIN_VERSION: u64 = 7;
 
 /// The settings for syncing to disk, and for omitting that while files are rewritten.
 const FSYNC: &str = "appendfsync";
-const NOT_ON_REWRITE: &str = "no-appendfsync-on-rewrite";
+const NO_FSYNC_ON_REWRITE: &str = "no-appendfsync-on-rewrite";
 
 type Settings = BTreeMap<String, String>;
 
@@ -29,7 +29,7 @@ pub(super) async fn check(server: &Server, open: &Conn) -> Result<(), StoreError
 pub(super) async fn unsafe_settings(link: &Link, open: &Conn) -> Result<Vec<String>, StoreError> {
     let info: String = link.query(open, redis::cmd("INFO")).await?;
     let mut command = redis::cmd("CONFIG");
-    command.arg("GET").arg(FSYNC).arg(NOT_ON_REWRITE);
+    command.arg("GET").arg(FSYNC).arg(NO_FSYNC_ON_REWRITE);
     // The user may lack the permission to read the configuration.
     let settings: Option<Settings> = link.query(open, command).await.ok();
     Ok(warnings(&info, settings.as_ref()))
@@ -75,8 +75,8 @@ fn warnings(info: &str, settings: Option<&Settings>) -> Vec<String> {
     }
     let setting = |name| settings.and_then(|settings| settings.get(name)).map(String::as_str);
     match setting(FSYNC) {
-        Some("always") if setting(NOT_ON_REWRITE) == Some("yes") => lacks.push(format!(
-            "{NOT_ON_REWRITE} is yes: while the server rewrites its files, it does not sync, whatever appendfsync \
+        Some("always") if setting(NO_FSYNC_ON_REWRITE) == Some("yes") => lacks.push(format!(
+            "{NO_FSYNC_ON_REWRITE} is yes: while the server rewrites its files, it does not sync, whatever appendfsync \
              says, and a power cut loses everything acknowledged since. Set it to no"
         )),
         Some("always") => {}
@@ -101,7 +101,7 @@ mod tests {
                         cluster_enabled:0\r\n";
 
     fn fsync_settings(value: &str, not_on_rewrite: &str) -> Settings {
-        [(FSYNC.to_owned(), value.to_owned()), (NOT_ON_REWRITE.to_owned(), not_on_rewrite.to_owned())].into()
+        [(FSYNC.to_owned(), value.to_owned()), (NO_FSYNC_ON_REWRITE.to_owned(), not_on_rewrite.to_owned())].into()
     }
 
     #[test]

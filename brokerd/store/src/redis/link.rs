@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use super::scripts::Script;
 use super::{RedisSettings, guarantees};
 use crate::error::StoreError;
-use crate::metered::Meter;
+use crate::metered::ReadMeter;
 use crate::password::Password;
 use crate::stream::{self, Stream};
 
@@ -140,7 +140,7 @@ impl Link {
     }
 
     /// Opens and authenticates a connection, without loading the store's scripts.
-    pub(super) async fn log_in(&self, meter: Option<&Meter>) -> RedisResult<(MultiplexedConnection, IoTask)> {
+    pub(super) async fn log_in(&self, meter: Option<&ReadMeter>) -> RedisResult<(MultiplexedConnection, IoTask)> {
         let config = AsyncConnectionConfig::new()
             .set_response_timeout(Some(self.timeout))
             .set_write_backpressure_boundary(WRITE_BUFFER);

@@ -8,13 +8,13 @@ use redis::{RedisError, Value};
 use super::RedisSettings;
 use super::link::{IoTask, Link};
 use crate::lookup::{Cell, Connect, ConnectError, Connection, Database, LookupError, Rows};
-use crate::metered::Meter;
+use crate::metered::ReadMeter;
 
 pub(crate) struct Server(Link);
 
 struct LookupConn {
     connection: MultiplexedConnection,
-    meter: Meter,
+    meter: ReadMeter,
     _driver: IoTask,
 }
 
@@ -40,7 +40,7 @@ impl Server {
 #[async_trait]
 impl Connect for Server {
     async fn connect(&self) -> Result<Box<dyn Connection>, ConnectError> {
-        let (meter, failed) = (Meter::default(), |error: RedisError| LookupError::Connection(error.to_string()));
+        let (meter, failed) = (ReadMeter::default(), |error: RedisError| LookupError::Connection(error.to_string()));
         let (connection, driver) = self.0.log_in(Some(&meter)).await.map_err(failed)?;
         Ok(Box::new(LookupConn { connection, meter, _driver: driver }))
     }

@@ -4,14 +4,14 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::plan::{Owner, Owners, Plan};
+use super::plan::{Owner, Owners, WritePlan};
 use super::server::{Fault, Server};
 use super::statement::{Statement, signed};
-use super::{Sql, take_rows};
+use super::{SqlBackend, take_rows};
 use crate::op::{Op, Outcome};
 use crate::record::Sid;
 
-impl<S: Server> Sql<S> {
+impl<S: Server> SqlBackend<S> {
     pub(super) async fn apply_all(&self, batches: &[&[Op]], is_durable: bool) -> Result<Vec<Outcome>, Fault> {
         if all_ops(batches).next().is_none() {
             return self.check_primary().await.map(|()| vec![Outcome::default(); batches.len()]);
@@ -30,7 +30,7 @@ impl<S: Server> Sql<S> {
             let is_ours = self.node.get().is_none_or(|node| row.text(2).is_some_and(|owner| owner == *node));
             (Sid(row.int(0)), Owner { epoch: row.int(1), is_ours })
         }));
-        let mut plan = Plan::default();
+        let mut plan = WritePlan::default();
         let outcomes = batches.iter().map(|ops| plan.add(ops, &mut owners)).collect();
         let drops_any = !plan.dropped.is_empty();
         let (mut statements, message_at) = plan.into_statements(self.renewal_age_ms());

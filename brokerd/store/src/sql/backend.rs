@@ -3,7 +3,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use async_trait::async_trait;
 use mqtt::MessageId;
 
-use super::Sql;
+use super::SqlBackend;
 use super::pool::retry_once;
 use super::server::Server;
 use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, Retained, SessionHead, Stored, Survives};
@@ -14,7 +14,7 @@ use crate::stats::BackendStats;
 
 /// All calls can be repeated safely: see [`retry_once`].
 #[async_trait]
-impl<S: Server> Backend for Sql<S> {
+impl<S: Server> Backend for SqlBackend<S> {
     fn caps(&self) -> Caps {
         Caps { name: S::NAME, survives: Survives::Node, is_shared: true, is_atomic: true }
     }

@@ -11,7 +11,7 @@ use super::pool::PooledConnection;
 use super::server::{Fault, Server};
 use super::statement::{Row, Statement, signed};
 use super::write::{blobs, drop_sessions};
-use super::{Sql, take_rows};
+use super::{SqlBackend, take_rows};
 use crate::backend::{Claim, Claimed};
 use crate::record::Sid;
 
@@ -25,7 +25,7 @@ enum ClaimDecision {
     Fenced(u64),
 }
 
-impl<S: Server> Sql<S> {
+impl<S: Server> SqlBackend<S> {
     /// Returns `None` for sessions that must be claimed individually.
     pub(super) async fn claim_many(&self, claims: &[Claim]) -> Result<Vec<Option<Result<Claimed, Fault>>>, Fault> {
         let mut connection = self.pool.writer().await;

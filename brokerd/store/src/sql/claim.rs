@@ -7,7 +7,7 @@ use super::pool::PooledConnection;
 use super::server::{Fault, Server};
 use super::statement::{OnConflict, Reply, Row, SESSION_TABLE, Statement, Value, int, signed};
 use super::write::{blobs, drop_sessions, ints};
-use super::{Sql, take_rows};
+use super::{SqlBackend, take_rows};
 use crate::backend::{Claim, Claimed};
 use crate::format;
 use crate::record::Sid;
@@ -25,7 +25,7 @@ const FENCE_NODE_SESSIONS: &str = "UPDATE brokerd_session SET epoch = epoch + 1 
 /// Other nodes may create the same session concurrently. Each competing claim needs a higher epoch, so retries end.
 const MAX_ATTEMPTS: usize = 8;
 
-impl<S: Server> Sql<S> {
+impl<S: Server> SqlBackend<S> {
     pub(super) async fn claim_session(&self, claim: &Claim) -> Result<Claimed, Fault> {
         let mut connection = self.pool.writer().await;
         for _ in 0..MAX_ATTEMPTS {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::server::{Fault, Server};
 use super::statement::{QUEUE_TABLE, Statement, int, signed};
 use super::write::{drop_sessions, ints};
-use super::{Sql, take_rows};
+use super::{SqlBackend, take_rows};
 use crate::backend::Expired;
 use crate::record::{Sid, UnixMillis};
 
@@ -16,7 +16,7 @@ const EXPIRED_ENTRIES: &str = "SELECT q.sid, q.seq FROM brokerd_queue q \
     LEFT JOIN brokerd_flight f ON f.sid = q.sid AND f.seq = q.seq \
     WHERE q.expires_at <= ? AND f.sid IS NULL ORDER BY q.expires_at LIMIT ?";
 
-impl<S: Server> Sql<S> {
+impl<S: Server> SqlBackend<S> {
     pub(super) async fn expire_some(&self, now: UnixMillis, limit: usize) -> Result<Expired, Fault> {
         let mut connection = self.pool.writer().await;
         let ask = |text| Statement::Text(text, vec![int(now), int(limit as u64)]);

@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use super::Sql;
+use super::SqlBackend;
 use super::server::{Fault, Server};
 use super::statement::{GARBAGE_TABLE, IN_FLIGHT_TABLE, QUEUE_TABLE, Statement, Value, signed};
 use super::write::ints;
@@ -24,7 +24,7 @@ pub(super) struct SweepState {
     ended: Option<Instant>,
 }
 
-impl<S: Server> Sql<S> {
+impl<S: Server> SqlBackend<S> {
     pub(super) async fn maintain_some(&self) -> Result<bool, Fault> {
         if self.has_garbage.load(Relaxed) {
             self.collect_page().await?;

@@ -33,7 +33,7 @@ use statement::{Reply, Row, Value, signed};
 pub use settings::{ServerSettings, Tls};
 
 #[derive(Debug)]
-pub(crate) struct Sql<S: Server> {
+pub(crate) struct SqlBackend<S: Server> {
     pool: ConnectionPool<S>,
     /// The node that makes the changes. Set by `fence`.
     node: OnceLock<Box<str>>,
@@ -53,7 +53,7 @@ pub(crate) struct Sql<S: Server> {
     corrupt: AtomicU64,
 }
 
-impl<S: Server> Sql<S> {
+impl<S: Server> SqlBackend<S> {
     pub(crate) async fn open(server: S, settings: &ServerSettings) -> Result<Self, Fault> {
         let sql = Self {
             pool: ConnectionPool::new(server, settings.readers, settings.timeout),

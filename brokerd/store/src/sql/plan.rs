@@ -39,18 +39,18 @@ pub(super) struct EntryRow {
 
 /// The change of a row: deletion, insertion, or both.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Change<T> {
+pub(super) struct RowChange<T> {
     pub(super) deletes: bool,
     pub(super) insert: Option<T>,
 }
 
-impl<T> Default for Change<T> {
+impl<T> Default for RowChange<T> {
     fn default() -> Self {
         Self { deletes: false, insert: None }
     }
 }
 
-impl<T> Change<T> {
+impl<T> RowChange<T> {
     fn delete(&mut self) {
         *self = Self { deletes: true, insert: None };
     }
@@ -77,19 +77,19 @@ pub(super) struct RecordRow {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct WritePlan {
     pub(super) dropped: BTreeSet<i64>,
-    pub(super) queue: BTreeMap<(i64, i64), Change<EntryRow>>,
+    pub(super) queue: BTreeMap<(i64, i64), RowChange<EntryRow>>,
     pub(super) ranges: BTreeSet<(i64, i64, i64)>,
-    pub(super) flight: BTreeMap<(i64, i64), Change<(i64, bool)>>,
-    pub(super) received: BTreeMap<(i64, i64), Change<()>>,
+    pub(super) flight: BTreeMap<(i64, i64), RowChange<(i64, bool)>>,
+    pub(super) received: BTreeMap<(i64, i64), RowChange<()>>,
     pub(super) messages: BTreeMap<[u8; 18], Vec<u8>>,
     pub(super) records: BTreeMap<i64, RecordRow>,
     pub(super) retained: BTreeMap<[u8; 32], RetainedChange>,
-    pub(super) delayed: BTreeMap<[u8; 18], Change<Vec<u8>>>,
+    pub(super) delayed: BTreeMap<[u8; 18], RowChange<Vec<u8>>>,
 }
 
-impl Plan {
+impl WritePlan {
     /// Adds the changes of a batch, except those by former owners.
     pub(super) fn add(&mut self, ops: &[Op], owners: &mut Owners) -> Outcome {
         let is_refused = |owners: &Owners, op: &Op, (sid, epoch): (Sid, u64)| {
@@ -163,7 +163,7 @@ impl Plan {
         self.flight.entry(entry_key(sid, seq)).or_default().insert = Some((i64::from(packet_id), is_released));
     }
 
-    fn received_row(&mut self, sid: Sid, packet_id: u16) -> &mut Change<()> {
+    fn received_row(&mut self, sid: Sid, packet_id: u16) -> &mut RowChange<()> {
         self.received.entry((signed(sid.0), i64::from(packet_id))).or_default()
     }
 

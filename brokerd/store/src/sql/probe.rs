@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::Sql;
+use super::SqlBackend;
 use super::pool::primary_id;
 use super::server::{Fault, Server};
 use super::statement::{Statement, Value};
@@ -12,7 +12,7 @@ use super::statement::{Statement, Value};
 const INSERT_PROBE: &str = "INSERT INTO brokerd_garbage (sid) VALUES (?)";
 const DELETE_PROBE: &str = "DELETE FROM brokerd_garbage WHERE sid = ?";
 
-impl<S: Server> Sql<S> {
+impl<S: Server> SqlBackend<S> {
     /// Waits for earlier changes, and checks that this is still the primary, so that reads are current.
     pub(super) async fn check_primary(&self) -> Result<(), Fault> {
         self.run_on_primary(&[Statement::Text(S::IDENTITY_QUERY, Vec::new())]).await

@@ -10,7 +10,7 @@ use super::plan::{message_key, topic_key};
 use super::pool::PooledConnection;
 use super::server::{Fault, Server};
 use super::statement::{Row, Statement, Value, int, signed};
-use super::{Sql, take_rows};
+use super::{SqlBackend, take_rows};
 use crate::backend::{Delayed, Page, Retained, SessionHead, Stored, Waiting};
 use crate::format;
 use crate::format::{decode_delayed, decode_retained};
@@ -32,14 +32,14 @@ const SELECT_RETAINED: &str =
     "SELECT topic, body FROM brokerd_retained WHERE topic_hash > ? ORDER BY topic_hash LIMIT ?";
 const SELECT_DELAYED: &str = "SELECT mid, body FROM brokerd_delayed WHERE mid > ? ORDER BY mid LIMIT ?";
 
-const MAX_WITH_QUEUES: usize = 100;
+const MAX_SESSIONS_WITH_QUEUES: usize = 100;
 
 /// Deliveries of sessions, and packet identifiers without a PUBREL.
 pub(super) type UnfinishedDeliveries = HashMap<Sid, (Vec<Waiting>, Vec<PacketId>)>;
 
 type MessageBodies = HashMap<MessageId, SharedMessage>;
 
-impl<S: Server> Sql<S> {
+impl<S: Server> SqlBackend<S> {
     pub(super) async fn fetch_page(
         &self,
         sid: Sid,
@@ -78,7 +78,7 @@ impl<S: Server> Sql<S> {
         limit: usize,
         with_queues: bool,
     ) -> Result<Page<SessionHead, Sid>, Fault> {
-        let limit = if with_queues { limit.min(MAX_WITH_QUEUES) } else { limit };
+        let limit = if with_queues { limit.min(MAX_SESSIONS_WITH_QUEUES) } else { limit };
         let mut connection = self.pool.reader().await?;
         let values = vec![int(after.unwrap_or_default().0), int(limit as u64)];
         let reply = connection.query(Statement::Text(SELECT_SESSIONS, values)).await?;

@@ -1,6 +1,6 @@
 //! Creates the tables at the first start, by one node at a time. Never changes tables of an unknown version.
 
-use super::Sql;
+use super::SqlBackend;
 use super::server::{Fault, Server};
 use super::statement::{Column, OnConflict, Reply, Statement, Table, signed};
 
@@ -8,7 +8,7 @@ const VERSION: u64 = 1;
 
 static VERSIONS: Table = Table { name: "brokerd_version", key: &["version"], columns: &[] };
 
-impl<S: Server> Sql<S> {
+impl<S: Server> SqlBackend<S> {
     /// Each step may be repeated, even by several nodes at once.
     pub(super) async fn create_tables(&self) -> Result<(), Fault> {
         let mut connection = self.pool.writer().await;

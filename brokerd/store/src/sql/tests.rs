@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mqtt::{Message, PacketId, Qos};
 
-use super::plan::{Owner, Owners, Plan, hash};
+use super::plan::{Owner, Owners, WritePlan, hash};
 use super::settings::ServerSettings;
 use crate::op::{Body, Entry, Op};
 use crate::record::{Sid, Stamp};
@@ -22,15 +22,15 @@ fn ack(seq: u64) -> Op {
     Op::Ack { sid: SID, epoch: 3, seq }
 }
 
-fn plan(ops: &[Op]) -> Plan {
+fn plan(ops: &[Op]) -> WritePlan {
     let mut owners: Owners = [(SID, Owner { epoch: 3, is_ours: true })].into_iter().collect();
-    let mut plan = Plan::default();
+    let mut plan = WritePlan::default();
     assert!(plan.add(ops, &mut owners).fenced.is_empty());
     plan
 }
 
 /// Whether an entry is deleted, and whether it is inserted.
-fn row_change(plan: &Plan, seq: i64) -> (bool, bool) {
+fn row_change(plan: &WritePlan, seq: i64) -> (bool, bool) {
     plan.queue.get(&(7, seq)).map_or((false, false), |change| (change.deletes, change.insert.is_some()))
 }
 
@@ -52,7 +52,7 @@ fn later_op_in_a_batch_wins() {
 #[test]
 fn dropped_session_refuses_later_ops() {
     let mut owners: Owners = [(SID, Owner { epoch: 3, is_ours: true })].into_iter().collect();
-    let mut plan = Plan::default();
+    let mut plan = WritePlan::default();
     let outcome = plan.add(&[Op::DropSession { sid: SID, epoch: 3 }, enqueue(1)], &mut owners);
     assert_eq!(outcome.fenced, [SID]);
     assert!(plan.queue.is_empty() && plan.dropped.contains(&7));

@@ -1,6 +1,6 @@
 //! Turns a plan into statements: first deletions, then insertions. One statement covers many rows.
 
-use super::plan::{Change, Plan};
+use super::plan::{RowChange, WritePlan};
 use super::statement::{
     Column, DELAYED_TABLE, GARBAGE_TABLE, IN_FLIGHT_TABLE, MESSAGE_TABLE, OnConflict, QUEUE_TABLE, RECEIVED_TABLE,
     RECORD_TABLE, RETAINED_TABLE, SESSION_BY_SID_TABLE, Statement, Table,
@@ -8,7 +8,7 @@ use super::statement::{
 
 type Blob = Option<Vec<u8>>;
 
-impl Plan {
+impl WritePlan {
     /// Returns the statements for one transaction, and the position of the one that inserts messages. Existing messages
     /// older than `half_age` milliseconds are renewed.
     pub(super) fn into_statements(self, half_age: i64) -> (Vec<Statement>, Option<usize>) {
@@ -102,7 +102,7 @@ pub(super) fn drop_sessions(sids: impl Iterator<Item = i64>, out: &mut Vec<State
     out.push(Statement::Insert(&GARBAGE_TABLE, OnConflict::Keep, vec![sids]));
 }
 
-fn deleted_keys<K, T>(changes: &std::collections::BTreeMap<K, Change<T>>) -> impl Iterator<Item = &K> + Clone {
+fn deleted_keys<K, T>(changes: &std::collections::BTreeMap<K, RowChange<T>>) -> impl Iterator<Item = &K> + Clone {
     changes.iter().filter(|(_, change)| change.deletes).map(|(key, _)| key)
 }
 

@@ -47,7 +47,7 @@ async fn check_failover<S: Replicated>(pair: Pair<S>, server: impl Fn(&S) -> &Se
 }
 
 /// After a lost answer, a repeated change may find its work done. It must still wait for the replica.
-async fn waits_for_the_replica<S: Replicated>(mut pair: Pair<S>, server: impl Fn(&S) -> &Server) {
+async fn assert_retry_waits_for_replica<S: Replicated>(mut pair: Pair<S>, server: impl Fn(&S) -> &Server) {
     let settings = sql::settings(server(pair.primary()));
     let timeout = std::time::Duration::from_secs(1);
     let settings = ServerSettings { address: pair.socket().display().to_string(), timeout, ..settings };
@@ -65,13 +65,13 @@ async fn waits_for_the_replica<S: Replicated>(mut pair: Pair<S>, server: impl Fn
 #[tokio::test]
 #[ignore = "long: `tests/run failover` runs it"]
 async fn retried_change_waits_for_postgres_replica() {
-    waits_for_the_replica(Pair::start(), |primary: &Postgres| &primary.0).await;
+    assert_retry_waits_for_replica(Pair::start(), |primary: &Postgres| &primary.0).await;
 }
 
 #[tokio::test]
 #[ignore = "long: `tests/run failover` runs it"]
 async fn retried_change_waits_for_mariadb_replica() {
-    waits_for_the_replica(Pair::start(), |primary: &Mariadb| &primary.0).await;
+    assert_retry_waits_for_replica(Pair::start(), |primary: &Mariadb| &primary.0).await;
 }
 
 #[tokio::test]

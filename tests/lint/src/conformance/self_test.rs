@@ -5,7 +5,7 @@ use std::fs;
 use tempfile::TempDir;
 
 use super::statements::{Section, Specification, section};
-use super::table::{Counts, counts, problems};
+use super::table::{StatementCounts, counts, problems};
 
 const SPECIFICATION: Specification = Specification {
     name: "a specification",
@@ -62,8 +62,11 @@ fn valid_table_passes() {
 #[test]
 fn rows_are_counted_by_their_kind() {
     let half = VALID_TABLE.replace("a frame` |", "a frame`<br>shortfall: not everywhere |");
-    assert_eq!(counts(&half), Counts { statements: 4, tested: 0, client_only: 1, other: 1, known_gaps: 2 });
-    assert_eq!(counts(VALID_TABLE), Counts { statements: 4, tested: 1, client_only: 1, other: 1, known_gaps: 1 });
+    assert_eq!(counts(&half), StatementCounts { statements: 4, tested: 0, client_only: 1, other: 1, known_gaps: 2 });
+    assert_eq!(
+        counts(VALID_TABLE),
+        StatementCounts { statements: 4, tested: 1, client_only: 1, other: 1, known_gaps: 1 }
+    );
 }
 
 #[test]

@@ -9,7 +9,7 @@ use super::statements::Specification;
 
 /// The number of statements by status.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct StatementCounts {
     pub(crate) statements: usize,
     pub(crate) tested: usize,
     pub(crate) client_only: usize,
@@ -28,13 +28,13 @@ pub(crate) fn problems(specification: &Specification, text: &str, root: &Path) -
     problems
 }
 
-pub(crate) fn counts(text: &str) -> Counts {
-    let mut counts = Counts::default();
+pub(crate) fn counts(text: &str) -> StatementCounts {
+    let mut counts = StatementCounts::default();
     for row in parse_rows(text) {
         counts.statements += 1;
         match (parse_proof(row.proof), row.applies_to) {
-            (Proof { has_gap: true, .. }, _) => counts.known_gaps += 1,
-            (Proof { tests, .. }, _) if !tests.is_empty() => counts.tested += 1,
+            (TestEvidence { has_gap: true, .. }, _) => counts.known_gaps += 1,
+            (TestEvidence { tests, .. }, _) if !tests.is_empty() => counts.tested += 1,
             (_, "client") => counts.client_only += 1,
             _ => counts.other += 1,
         }
@@ -50,7 +50,7 @@ struct Row<'a> {
     cell_count: usize,
 }
 
-struct Proof<'a> {
+struct TestEvidence<'a> {
     /// Each as `file::name`.
     tests: Vec<&'a str>,
     /// Whether the statement is known to be violated, at least in some cases.
@@ -67,12 +67,12 @@ fn parse_row(line: &str) -> Row<'_> {
     Row { id: cell(0), applies_to: cell(1), requirement: cell(2), proof: cell(3), cell_count: cells.len() }
 }
 
-fn parse_proof(cell: &str) -> Proof<'_> {
+fn parse_proof(cell: &str) -> TestEvidence<'_> {
     let is_text = |part: &&str| part.is_empty() || part.starts_with("- ") || *part == "-";
     let (shortfalls, others): (Vec<&str>, Vec<&str>) =
         cell.split("<br>").map(str::trim).partition(|part| part.starts_with("shortfall: "));
     let tests = others.into_iter().filter(|part| !is_text(part)).map(|part| part.trim_matches('`').trim()).collect();
-    Proof { tests, has_gap: !shortfalls.is_empty() }
+    TestEvidence { tests, has_gap: !shortfalls.is_empty() }
 }
 
 fn id_problems(specification: &Specification, rows: &[Row<'_>]) -> Vec<String> {

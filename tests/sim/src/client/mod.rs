@@ -42,7 +42,7 @@ pub(crate) enum Role {
 
 /// What the story wants from all clients now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pace {
+pub(crate) enum ActivityLevel {
     Calm,
     /// Publish and roam more often, because a fault begins or ends.
     Busy,
@@ -66,7 +66,7 @@ pub(crate) struct Context<'a> {
     pub(crate) sockets: &'a mut Sockets,
     pub(crate) observed: &'a mut Observations,
     pub(crate) nodes: usize,
-    pub(crate) pace: Pace,
+    pub(crate) pace: ActivityLevel,
 }
 
 pub(crate) struct Client {
@@ -81,7 +81,7 @@ pub(crate) struct Client {
     /// How long it waits for an answer before it tries another node.
     timeout: Millis,
     state: State,
-    exit: Exit,
+    exit: PlannedExit,
     last_node: Option<usize>,
     session: Session,
 }
@@ -93,7 +93,7 @@ enum State {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Exit {
+enum PlannedExit {
     Never,
     /// Its next accepted connection is the last one.
     StaysUntilDisconnected,
@@ -128,7 +128,7 @@ impl Client {
         let version = if needs_v5 || random.one_in(2) { Version::V5 } else { Version::V311 };
         let (timeout, state) = (random.within(2000..12_000), State::Offline { until: 0 });
         tracing::info!(client = name, ?role, ?version, "appears");
-        let (mobility, exit) = (Mobility::Roams, Exit::Never);
+        let (mobility, exit) = (Mobility::Roams, PlannedExit::Never);
         Self {
             mobility,
             nodes: Vec::new(),
@@ -147,12 +147,12 @@ impl Client {
 
     /// The client never connects again once it has been accepted.
     pub(crate) const fn plan_exit(&mut self) {
-        self.exit = if self.random.one_in(2) { Exit::Vanishes } else { Exit::StaysUntilDisconnected };
+        self.exit = if self.random.one_in(2) { PlannedExit::Vanishes } else { PlannedExit::StaysUntilDisconnected };
     }
 
     /// The client leaves for good. Its will is due only if it is connected now.
     pub(crate) fn leave_permanently(&mut self) {
-        self.exit = Exit::Vanishes;
+        self.exit = PlannedExit::Vanishes;
         if !matches!(self.state, State::Online(Connection { is_accepted: true, .. })) {
             self.state = State::Gone;
         }
@@ -176,7 +176,9 @@ impl Client {
     pub(crate) fn waiting_reason(&self) -> Option<String> {
         let what = match &self.state {
             State::Gone => return None,
-            State::Online(Connection { is_accepted: true, .. }) if self.exit != Exit::Never => "is still connected",
+            State::Online(Connection { is_accepted: true, .. }) if self.exit != PlannedExit::Never => {
+                "is still connected"
+            }
             State::Online(Connection { is_accepted: true, .. }) => self.session.waiting_reason()?,
             State::Online(_) | State::Offline { .. } => "is not connected",
         };
@@ -187,12 +189,12 @@ impl Client {
     pub(crate) fn tick(&mut self, context: &mut Context<'_>) -> Millis {
         let now = clock::now();
         match &self.state {
-            State::Offline { until } if now >= *until || context.pace == Pace::Ending => self.connect(context),
+            State::Offline { until } if now >= *until || context.pace == ActivityLevel::Ending => self.connect(context),
             State::Online(connection) if connection.waits_since.is_some_and(|since| now > since + self.timeout) => {
                 self.leave("gets no answer", context);
             }
             State::Online(Connection { is_accepted: true, .. }) => self.act(context),
-            State::Online(_) if context.pace == Pace::Impatient && !self.random.one_in(3) => {
+            State::Online(_) if context.pace == ActivityLevel::Impatient && !self.random.one_in(3) => {
                 self.leave("stops waiting for CONNACK", context);
                 self.connect(context);
             }
@@ -203,12 +205,12 @@ impl Client {
 
     fn act(&mut self, context: &mut Context<'_>) {
         let (roams_one_in, publishes_one_in) = match context.pace {
-            Pace::Impatient => (4, 2),
-            Pace::Busy => (12, 2),
-            Pace::Calm | Pace::Ending => (80, 12),
+            ActivityLevel::Impatient => (4, 2),
+            ActivityLevel::Busy => (12, 2),
+            ActivityLevel::Calm | ActivityLevel::Ending => (80, 12),
         };
-        let is_ending = context.pace == Pace::Ending;
-        if self.exit == Exit::Vanishes || (self.exit != Exit::Never && is_ending) {
+        let is_ending = context.pace == ActivityLevel::Ending;
+        if self.exit == PlannedExit::Vanishes || (self.exit != PlannedExit::Never && is_ending) {
             return self.leave("vanishes", context);
         }
         if let Role::Publisher { qos, is_persistent, kind } = self.role
@@ -234,7 +236,7 @@ impl Client {
             self.connect(context);
         } else if self.mobility == Mobility::Roams
             && !is_ending
-            && self.exit == Exit::Never
+            && self.exit == PlannedExit::Never
             && self.random.one_in(roams_one_in)
         {
             self.roam(context);
@@ -314,7 +316,7 @@ impl Client {
         let State::Online(connection) = std::mem::replace(&mut self.state, offline) else { return };
         tracing::info!(client = self.name, "{why} at n{}", connection.node + 1);
         self.session.output.clear();
-        if connection.is_accepted && self.exit != Exit::Never {
+        if connection.is_accepted && self.exit != PlannedExit::Never {
             context.observed.due_wills.extend(connection.will);
             self.state = State::Gone;
         }

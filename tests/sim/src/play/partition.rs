@@ -58,12 +58,12 @@ fn add_clients(play: &mut StoryRunner) {
 fn run_fault(play: &mut StoryRunner, fault: Fault) -> bool {
     play.world.run_for(2000);
     play.set_lag(fault.lag, true);
-    play.run_busy(2 * BUSY_TIME);
+    play.run_with_busy_clients(2 * BUSY_TIME);
     tracing::warn!("fault: {fault}");
     let began = crate::clock::now();
     play.begin_fault(fault);
     let busy = fault.lasts.min(9000);
-    play.run_busy(busy);
+    play.run_with_busy_clients(busy);
     let stopped = (fault.lasts > busy && play.random.one_in(3)).then_some(fault.peer);
     if let Some(node) = stopped {
         tracing::warn!("n{} stops", node + 1);
@@ -75,7 +75,7 @@ fn run_fault(play: &mut StoryRunner, fault: Fault) -> bool {
     heal(play);
     play.set_lag(fault.lag, false);
     stopped.into_iter().for_each(|node| play.world.start(node));
-    play.run_busy(3 * BUSY_TIME);
+    play.run_with_busy_clients(3 * BUSY_TIME);
     play.recover()
 }
 
@@ -89,6 +89,6 @@ fn heal(play: &mut StoryRunner) {
         play.world.network.set_path(PARTITIONED, peer, Path::default());
         play.world.network.set_path(peer, PARTITIONED, Path::default());
         let time = play.random.within(0..max);
-        play.run_busy(time);
+        play.run_with_busy_clients(time);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use guarantees::{Exception, matches, shared_filter};
 
-use super::super::facts::{Facts, Publication, Session, Sub};
+use super::super::facts::{Facts, Publication, Session, Subscription};
 use super::super::record::{Event, EventIndex};
 
 pub(super) fn missing_messages(facts: &Facts) -> Vec<String> {
@@ -72,7 +72,13 @@ fn must_receive(facts: &Facts, session: &Session, publication: &Publication) -> 
 }
 
 /// Whether the session may miss a message from the other side of a long partition.
-fn may_miss(facts: &Facts, session: &Session, sub: &Sub, publication: &Publication, until: EventIndex) -> bool {
+fn may_miss(
+    facts: &Facts,
+    session: &Session,
+    sub: &Subscription,
+    publication: &Publication,
+    until: EventIndex,
+) -> bool {
     let nodes = || session.conns.iter().map(|conn| facts.record.conns[*conn].node);
     if facts.has_replicas {
         let had_second_fault = nodes().any(|node| facts.had_second_fault(node, publication.sent, until));

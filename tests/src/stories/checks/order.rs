@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 
-use guarantees::{Arrivals, Exception, matches, shared_filter};
+use guarantees::{Exception, OrderChecker, matches, shared_filter};
 
 use super::super::facts::Facts;
 use super::super::record::Event;
 
 pub(super) fn reordered_messages(facts: &Facts) -> Vec<String> {
     let published: HashMap<usize, _> = facts.publications.iter().map(|one| (one.number, one)).collect();
-    let (mut arrivals, mut found) = (Arrivals::default(), vec![]);
+    let (mut arrivals, mut found) = (OrderChecker::default(), vec![]);
     for (_, event) in &facts.record.events {
         let Event::Received { conn, number, qos, is_retained: false, .. } = event else { continue };
         let (Some(session), Some(publication)) = (facts.session_of.get(conn), published.get(number)) else { continue };

@@ -77,7 +77,7 @@ pub(in super::super) fn stale_sessions(facts: &Facts, node: usize) -> BTreeSet<u
         facts.session_of.keys().any(|later| {
             let successor = &facts.record.conns[*later];
             let was_sudden =
-                || successor.node != node && death_after(facts, *later).is_some_and(|(_, is_sudden)| is_sudden);
+                || successor.node != node && node_death_after(facts, *later).is_some_and(|(_, is_sudden)| is_sudden);
             *later > *number
                 && successor.client == conn.client
                 && (was_sudden() || died_unannounced(facts, *number, *later))
@@ -104,7 +104,7 @@ pub(in super::super) fn stale_sessions(facts: &Facts, node: usize) -> BTreeSet<u
 /// moment later.
 fn died_unannounced(facts: &Facts, before: usize, later: usize) -> bool {
     let (one, other) = (&facts.record.conns[before], &facts.record.conns[later]);
-    let Some((at, is_sudden)) = death_after(facts, later) else { return false };
+    let Some((at, is_sudden)) = node_death_after(facts, later) else { return false };
     let begun = connect_position(facts, later);
     let was_alone = is_sudden && facts.had_link_failure(other.node, begun, at);
     one.node != other.node
@@ -116,7 +116,7 @@ pub(super) fn connect_position(facts: &Facts, conn: usize) -> usize {
 }
 
 /// When the node of a connection died, and whether that was within a moment after CONNACK, or before it.
-fn death_after(facts: &Facts, conn: usize) -> Option<(usize, bool)> {
+fn node_death_after(facts: &Facts, conn: usize) -> Option<(usize, bool)> {
     let (events, begun) = (&facts.record.events, connect_position(facts, conn));
     let (at, _) = facts.deaths.iter().find(|(at, node)| *node == facts.record.conns[conn].node && *at > begun)?;
     let is_answer = |event: &Event| matches!(event, Event::Connected { conn: one, .. } if *one == conn);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use guarantees::{Exception, matches, shared_filter};
 
-use super::super::facts::{Facts, Publication, Session, Sub};
+use super::super::facts::{Facts, Publication, Session, Subscription};
 use super::super::record::Event;
 use super::loss::{is_connected, messages_of};
 
@@ -13,7 +13,7 @@ use super::loss::{is_connected, messages_of};
 struct SessionChain<'a>(Vec<&'a Session>);
 
 impl SessionChain<'_> {
-    fn subs(&self) -> impl Iterator<Item = &Sub> {
+    fn subs(&self) -> impl Iterator<Item = &Subscription> {
         self.0.iter().flat_map(|session| &session.subs)
     }
 
@@ -21,8 +21,8 @@ impl SessionChain<'_> {
     fn must_receive(&self, facts: &Facts, filter: &str, publication: &Publication) -> bool {
         let of_filter = || self.subs().filter(|sub| sub.filter == filter);
         let is_excused =
-            |sub: &Sub, at| Exception::UnconfirmedSubscription.applies_if(!facts.had_all_links(sub.asked, at));
-        let is_known = |sub: &Sub| sub.begun.is_some_and(|at| at < publication.sent && !is_excused(sub, at));
+            |sub: &Subscription, at| Exception::UnconfirmedSubscription.applies_if(!facts.had_all_links(sub.asked, at));
+        let is_known = |sub: &Subscription| sub.begun.is_some_and(|at| at < publication.sent && !is_excused(sub, at));
         let mut events = facts.record.events.iter();
         let has_left = events.any(|(_, event)| {
             matches!(event, Event::Unsubscribing { conn, filter: left }
@@ -78,7 +78,7 @@ pub(super) fn missing_messages(facts: &Facts) -> Vec<String> {
                 let Some(members) = receivers.iter().map(|one| chain_of(one)).collect::<Option<Vec<_>>>() else {
                     continue;
                 };
-                let has_changed = |sub: &Sub| sub.filter == filter && (sub.left.is_some() || sub.qos == 0);
+                let has_changed = |sub: &Subscription| sub.filter == filter && (sub.left.is_some() || sub.qos == 0);
                 if members.iter().flat_map(|chain| chain.subs()).any(has_changed) {
                     continue;
                 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::super::views::View;
+use super::super::views::NodeSnapshot;
 
 #[derive(Clone, Debug, Default)]
 pub(in super::super) struct ExpectedNodeState {
@@ -17,7 +17,7 @@ pub(in super::super) struct ExpectedNodeState {
 /// each node has itself.
 pub(in super::super) fn describe_mismatch(
     expected: &[ExpectedNodeState],
-    views: &[View],
+    views: &[NodeSnapshot],
     rows: &[usize],
 ) -> Option<String> {
     let mut found = vec![];

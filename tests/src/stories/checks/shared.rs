@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use guarantees::{Exception, matches, shared_filter};
 
-use super::super::facts::{Facts, Publication, SHORT_FAULT, Session, Sub};
+use super::super::facts::{Facts, Publication, SHORT_FAULT, Session, Subscription};
 use super::loss::{is_connected, messages_of};
 
 /// Acknowledged messages that no member received.
@@ -27,7 +27,7 @@ pub(super) fn duplicated_group_messages(facts: &Facts) -> Vec<String> {
 }
 
 fn check_each_group(facts: &Facts, check: impl Fn(&Publication, &str, usize) -> Option<String>) -> Vec<String> {
-    let mut groups: BTreeMap<&str, Vec<(&Session, &Sub)>> = BTreeMap::new();
+    let mut groups: BTreeMap<&str, Vec<(&Session, &Subscription)>> = BTreeMap::new();
     for session in &facts.sessions {
         for sub in session.subs.iter().filter(|sub| shared_filter(&sub.filter).is_some()) {
             groups.entry(&sub.filter).or_default().push((session, sub));
@@ -49,7 +49,7 @@ fn check_each_group(facts: &Facts, check: impl Fn(&Publication, &str, usize) -> 
 /// The members, if they are known for certain, all connected and all reachable.
 fn stable_members<'a>(
     facts: &Facts,
-    members: &[(&'a Session, &Sub)],
+    members: &[(&'a Session, &Subscription)],
     publication: &Publication,
 ) -> Option<Vec<&'a Session>> {
     let (at, _) = publication.acknowledged?;

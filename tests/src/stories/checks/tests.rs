@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use guarantees::Guarantee;
 
-use super::super::Setup;
+use super::super::ClusterSetup;
 use super::super::facts::Facts;
-use super::super::record::{Conn, Event, Log};
-use super::super::views::View;
+use super::super::record::{Conn, Event, EventLog};
+use super::super::views::NodeSnapshot;
 use super::{
     ExpectedNodeState, RetainedSet, describe_mismatch, liveness_violations, retained_violations, safety_violations,
     stale_sessions,
@@ -17,7 +17,7 @@ use super::{
 
 /// A record in which each event happens a millisecond after the previous one.
 #[derive(Default)]
-struct Trace(Log, Duration);
+struct Trace(EventLog, Duration);
 
 impl Trace {
     /// Connects clients 0, 1, ... to these nodes.
@@ -40,7 +40,7 @@ impl Trace {
         self
     }
 
-    fn later(mut self, millis: u64) -> Self {
+    fn advance_millis(mut self, millis: u64) -> Self {
         self.1 += Duration::from_millis(millis);
         self
     }
@@ -65,7 +65,7 @@ impl Trace {
 }
 
 fn facts(trace: &Trace) -> Facts {
-    Facts::of(&trace.0, Setup::DEFAULT)
+    Facts::of(&trace.0, ClusterSetup::DEFAULT)
 }
 
 fn violated(trace: &Trace) -> Vec<Guarantee> {
@@ -110,14 +110,14 @@ fn unsubscribe_before_the_ack_excuses_a_loss() {
 #[test]
 fn long_fault_excuses_only_subscriptions_that_began_in_it() {
     let lost = |trace: Trace| trace.publishes(1, 1, 1).acknowledged(1);
-    let partition = |millis| Trace::of(&[0, 1]).then(Event::LinkDown(0, 1)).subscribes(0, "#").later(millis);
-    let known = Trace::of(&[0, 1]).subscribes(0, "#").then(Event::LinkDown(0, 1)).later(2_000);
+    let partition = |millis| Trace::of(&[0, 1]).then(Event::LinkDown(0, 1)).subscribes(0, "#").advance_millis(millis);
+    let known = Trace::of(&[0, 1]).subscribes(0, "#").then(Event::LinkDown(0, 1)).advance_millis(2_000);
     assert_eq!(violated(&lost(known)), [Guarantee::NoLoss]);
     assert_eq!(violated(&lost(partition(2_000))), []);
     assert_eq!(violated(&lost(partition(2_000)).then(Event::Healed).then(Event::Settled)), []);
     assert_eq!(violated(&lost(partition(2_000).then(Event::Healed).then(Event::Settled))), [Guarantee::NoLoss]);
     assert_eq!(violated(&lost(partition(100)).then(Event::Healed)), [Guarantee::NoLoss]);
-    let elsewhere = Trace::of(&[0, 1]).subscribes(0, "#").then(Event::LinkDown(1, 2)).later(2_000);
+    let elsewhere = Trace::of(&[0, 1]).subscribes(0, "#").then(Event::LinkDown(1, 2)).advance_millis(2_000);
     assert_eq!(violated(&lost(elsewhere)), [Guarantee::NoLoss]);
 }
 
@@ -139,7 +139,7 @@ fn node_failure_excuses_a_qos_1_duplicate() {
         trace.0.conns[0].is_persistent = true;
         trace.then(Event::Connecting(2)).then(Event::Connected { conn: 2, is_present: true }).gets(2, 1, qos, false)
     };
-    let with_replicas = |trace: &Trace| safety_violations(&Facts::of(&trace.0, Setup::with_replicas("disk")));
+    let with_replicas = |trace: &Trace| safety_violations(&Facts::of(&trace.0, ClusterSetup::with_replicas("disk")));
     assert_eq!(with_replicas(&trace(0, 1)), []);
     assert_eq!(with_replicas(&trace(1, 1)).len(), 1);
     assert_eq!(with_replicas(&trace(0, 2)).len(), 1, "QoS 2 is exactly once");
@@ -161,7 +161,7 @@ fn second_connection_is_a_violation() {
     assert_eq!(violated(&Trace::of(&[0]).connects(0, 1)), [Guarantee::SingleOwner]);
     assert_eq!(violated(&Trace::of(&[0]).connects(0, 1).then(closed(0))), []);
     assert_eq!(violated(&Trace::of(&[0]).connects(0, 1).then(closed(0)).then(closed(1))), [Guarantee::SingleOwner]);
-    let killed = |trace: Trace| trace.connects(0, 1).later(2_000).then(Event::Killed(1));
+    let killed = |trace: Trace| trace.connects(0, 1).advance_millis(2_000).then(Event::Killed(1));
     assert_eq!(violated(&killed(Trace::of(&[0]))), [Guarantee::SingleOwner]);
     assert_eq!(violated(&killed(Trace::of(&[0]).then(Event::LinkDown(0, 1)))), [], "no survivor knew of it");
     let partition = |trace: Trace| trace.then(Event::LinkDown(1, 2));
@@ -189,8 +189,9 @@ fn exactly_one_group_member_gets_a_message() {
 #[test]
 fn qos_2_may_end_with_a_member_that_has_just_left() {
     let members = || Trace::of(&[0, 1, 1]).subscribes(0, "$share/g/a").subscribes(1, "$share/g/a");
-    let lost =
-        |millis, qos| violated(&members().then(Event::Leaving(1)).later(millis).publishes(2, 1, qos).acknowledged(1));
+    let lost = |millis, qos| {
+        violated(&members().then(Event::Leaving(1)).advance_millis(millis).publishes(2, 1, qos).acknowledged(1))
+    };
     assert_eq!(lost(0, 2), []);
     assert_eq!(lost(0, 1), [Guarantee::Shared]);
     assert_eq!(lost(1_000, 2), [Guarantee::Shared]);
@@ -217,10 +218,10 @@ fn stale_retained_message_is_a_violation() {
 
 #[test]
 fn stale_route_is_a_violation() {
-    let view = |peer: &str, held| View {
+    let view = |peer: &str, held| NodeSnapshot {
         members: BTreeMap::from([("s0".to_owned(), ("up".to_owned(), 0)), ("s1".to_owned(), ("up".to_owned(), 0))]),
         held: BTreeMap::from([(peer.to_owned(), (held, vec![]))]),
-        ..View::default()
+        ..NodeSnapshot::default()
     };
     let expected = vec![ExpectedNodeState::default(); 2];
     assert_eq!(describe_mismatch(&expected, &[view("s1", 0), view("s0", 0)], &[0, 0]), None);
@@ -233,7 +234,8 @@ fn roaming_trace(filter: &str, links: &[(usize, usize)], is_present: bool) -> Tr
     let mut trace = Trace::of(&[0, 0, 2]);
     trace.0.conns[0].is_persistent = true;
     trace = trace.subscribes(0, filter).then(Event::Leaving(0)).publishes(1, 1, 1).acknowledged(1);
-    trace = links.iter().fold(trace, |trace, (one, other)| trace.then(Event::LinkDown(*one, *other))).later(5_000);
+    trace =
+        links.iter().fold(trace, |trace, (one, other)| trace.then(Event::LinkDown(*one, *other))).advance_millis(5_000);
     trace.0.conns.push(Conn { client: 0, node: 2, restarts: 0, is_persistent: true });
     trace
         .then(Event::Connecting(3))
@@ -245,7 +247,7 @@ fn roaming_trace(filter: &str, links: &[(usize, usize)], is_present: bool) -> Tr
 #[test]
 fn with_replicas_no_partition_excuses_a_lost_session() {
     let violated = |trace: Trace| {
-        let facts = Facts::of(&trace.0, Setup::with_replicas("disk"));
+        let facts = Facts::of(&trace.0, ClusterSetup::with_replicas("disk"));
         let mut kinds: Vec<_> =
             liveness_violations(&facts).into_iter().chain(safety_violations(&facts)).map(|one| one.guarantee).collect();
         kinds.dedup();
@@ -265,10 +267,15 @@ fn only_a_second_fault_excuses_a_loss_with_replicas_in_memory() {
     let is_missed = |backend, earlier: &[Event]| {
         let mut trace = Trace::of(&[1, 0]).subscribes(0, "#");
         trace.0.conns[0].is_persistent = true;
-        let trace =
-            earlier.iter().cloned().fold(trace, Trace::then).later(3000).then(Event::LinkDown(0, 1)).later(3000);
+        let trace = earlier
+            .iter()
+            .cloned()
+            .fold(trace, Trace::then)
+            .advance_millis(3000)
+            .then(Event::LinkDown(0, 1))
+            .advance_millis(3000);
         let trace = trace.publishes(1, 1, 1).acknowledged(1).then(Event::Healed).then(Event::Settled);
-        !liveness_violations(&Facts::of(&trace.0, Setup::with_replicas(backend))).is_empty()
+        !liveness_violations(&Facts::of(&trace.0, ClusterSetup::with_replicas(backend))).is_empty()
     };
     assert!(!is_missed("memory", &[Event::LinkDown(1, 2)]));
     assert!(is_missed("disk", &[Event::LinkDown(1, 2)]));
@@ -282,7 +289,7 @@ fn unanswered_connect_may_leave_a_session_on_any_node() {
         let mut trace = Trace::default();
         trace.0.conns.push(Conn { client: 7, node: 2, restarts: 0, is_persistent: true });
         let trace = trace.then(Event::Connecting(0)).then(answer);
-        stale_sessions(&Facts::of(&trace.0, Setup::with_replicas("disk")), 0).len()
+        stale_sessions(&Facts::of(&trace.0, ClusterSetup::with_replicas("disk")), 0).len()
     };
     assert_eq!(stray(Event::Closed { conn: 0, code: None }), 1);
     assert_eq!(stray(Event::Refused(0)), 0);
@@ -293,6 +300,6 @@ fn unanswered_connect_may_leave_a_session_on_any_node() {
 fn failover_does_not_excuse_reordering() {
     let trace = Trace::of(&[0, 1]).subscribes(0, "#").publishes(1, 1, 1).publishes(1, 2, 1).then(Event::Killed(2));
     let trace = trace.acknowledged(1).acknowledged(2).gets(0, 2, 1, false).gets(0, 1, 1, false);
-    let found = safety_violations(&Facts::of(&trace.0, Setup::with_replicas("disk")));
+    let found = safety_violations(&Facts::of(&trace.0, ClusterSetup::with_replicas("disk")));
     assert_eq!(found.iter().map(|one| one.guarantee).collect::<Vec<_>>(), [Guarantee::Order]);
 }

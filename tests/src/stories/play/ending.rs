@@ -12,28 +12,28 @@ use super::super::checks::{
     retained_violations, safety_violations, stale_sessions,
 };
 use super::super::client::{Client, with_prefix};
-use super::super::facts::{Facts, Session, Sub};
+use super::super::facts::{Facts, Session, Subscription};
 use super::super::generate::TOPICS;
-use super::super::record::{Conn, Event, EventIndex, Log, Record};
-use super::super::views::View;
-use super::{ANSWER_TIMEOUT, POLL_INTERVAL, Run, SETTLE_TIMEOUT};
+use super::super::record::{Conn, Event, EventIndex, EventLog, EventRecorder};
+use super::super::views::NodeSnapshot;
+use super::{ANSWER_TIMEOUT, POLL_INTERVAL, SETTLE_TIMEOUT, StoryRun};
 use crate::packet::Connect;
 
 /// For retained messages to agree in a story without faults, on a busy machine.
 const RETAINED_TIMEOUT: Duration = Duration::from_secs(2);
 /// Client numbers that no story uses.
-const PROBE: usize = 100;
+const FIRST_PROBE_CLIENT: usize = 100;
 
-impl Run<'_> {
+impl StoryRun<'_> {
     pub(super) async fn end(&mut self) {
         self.heal();
         for node in self.dead.clone() {
             self.restart(node).await;
         }
-        self.settle().await;
+        self.heal_and_converge().await;
         self.is_unsettled = false;
         self.reconnect_clients().await;
-        self.probe().await;
+        self.publish_probes().await;
         self.wait_for_pending_messages().await;
         self.ping_all().await;
         let facts = self.facts();
@@ -62,11 +62,11 @@ impl Run<'_> {
         }
     }
 
-    async fn probe(&mut self) {
+    async fn publish_probes(&mut self) {
         for node in 0..self.sandbox.nodes.len() {
-            self.connect(PROBE + node, node, true, false).await;
+            self.connect(FIRST_PROBE_CLIENT + node, node, true, false).await;
             for topic in TOPICS {
-                self.publish(PROBE + node, topic, 1, false).await;
+                self.publish(FIRST_PROBE_CLIENT + node, topic, 1, false).await;
             }
         }
     }
@@ -89,7 +89,7 @@ impl Run<'_> {
             client.ping().await;
         }
         let open: Vec<usize> = self.clients.values().map(|client| client.conn).collect();
-        let is_over = |so_far: &Log, conn: usize| {
+        let is_over = |so_far: &EventLog, conn: usize| {
             so_far.events.iter().enumerate().any(|(at, (_, event))| match event {
                 Event::Pingresp(found) => *found == conn && at >= from,
                 Event::Closed { conn: found, .. } => *found == conn,
@@ -104,8 +104,9 @@ impl Run<'_> {
     /// Links keep the order, so a node's earlier events have arrived when those about its probe have.
     async fn check_presence(&mut self) {
         let nodes = self.sandbox.nodes.len();
-        let has_all =
-            |seen: &Vec<PresenceEvent>| (0..nodes).all(|node| seen.iter().any(|seen| seen.client == PROBE + node));
+        let has_all = |seen: &Vec<PresenceEvent>| {
+            (0..nodes).all(|node| seen.iter().any(|seen| seen.client == FIRST_PROBE_CLIENT + node))
+        };
         for observer in &mut self.observers {
             let mut found = vec![];
             if tokio::time::timeout(ANSWER_TIMEOUT, observer.seen.wait_for(has_all)).await.is_err() {
@@ -125,7 +126,7 @@ impl Run<'_> {
         let id = format!("{}-", self.name);
         let agreed = self.poll_views(SETTLE_TIMEOUT, |_, views| {
             let all_rows: Vec<usize> = views.iter().map(|view| view.filters.len()).collect();
-            let own = views.iter().map(|view| View {
+            let own = views.iter().map(|view| NodeSnapshot {
                 filters: view.filters.iter().filter(|filter| is_ours(filter)).cloned().collect(),
                 sessions: view.sessions.iter().filter(|session| session.starts_with(&id)).cloned().collect(),
                 ..view.clone()
@@ -140,7 +141,8 @@ impl Run<'_> {
     fn expected_node_states(&self, facts: &Facts) -> Vec<ExpectedNodeState> {
         let here = |node: usize| facts.sessions.iter().filter(move |one| one.node == node && one.ended.is_none());
         let filters = |node: usize| -> Option<BTreeSet<String>> {
-            let is_open = |sub: &Sub| sub.ended.is_none() && (sub.begun.is_none() || sub.left.is_some() && sub.qos > 0);
+            let is_open =
+                |sub: &Subscription| sub.ended.is_none() && (sub.begun.is_none() || sub.left.is_some() && sub.qos > 0);
             let is_certain =
                 |session: &Session| !(session.is_uncertain || facts.has_replicas && session.subs.iter().any(is_open));
             let is_known = here(node).all(is_certain) && stale_sessions(facts, node).is_empty();
@@ -179,7 +181,7 @@ impl Run<'_> {
     /// The messages that a new subscriber of this node receives. They arrive at the pace of its acknowledgements. The
     /// subscriber stops when two PINGREQs in a row are answered without a message before.
     async fn retained_set(&mut self, facts: &Facts, node: usize) -> RetainedSet {
-        let record = Arc::new(Record::new());
+        let record = Arc::new(EventRecorder::new());
         let mut retained_set = RetainedSet::new();
         let Ok(stream) = TcpStream::connect(self.sandbox.nodes[node].mqtt).await else { return retained_set };
         let conn = record.add_connection(Conn { client: 0, node, restarts: 0, is_persistent: false });
@@ -218,10 +220,10 @@ impl Run<'_> {
     /// Leaves nodes without data for the next story.
     async fn clean_up(&mut self, facts: &Facts) {
         for topic in TOPICS {
-            self.clear_retained(PROBE, topic).await;
+            self.clear_retained(FIRST_PROBE_CLIENT, topic).await;
         }
         let last = self.count;
-        self.wait_for_ack(PROBE, last).await;
+        self.wait_for_ack(FIRST_PROBE_CLIENT, last).await;
         for session in facts.sessions.iter().filter(|session| session.ended.is_none()) {
             self.connect(session.client, session.node, true, false).await;
             if let Some(client) = self.clients.remove(&session.client) {

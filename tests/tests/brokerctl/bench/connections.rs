@@ -70,7 +70,7 @@ async fn churn_counts_connections() {
 }
 
 #[tokio::test]
-async fn bench_handshakes_full_and_resumed() {
+async fn bench_counts_full_and_resumed_handshakes() {
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str| directory.path().join(name).display().to_string();
     let made = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).unwrap();

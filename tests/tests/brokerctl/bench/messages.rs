@@ -4,7 +4,7 @@ use tests::cluster::Cluster;
 
 use super::{assert_counts, assert_measured, bench, bench_at, node};
 
-const NO_FAULT: [(&str, u64); 6] =
+const ZERO_ERROR_COUNTS: [(&str, u64); 6] =
     [("lost", 0), ("duplicates", 0), ("out_of_order", 0), ("unanswered", 0), ("foreign", 0), ("broken_connections", 0)];
 
 async fn check_scenario(scenario: &str, deliveries: u64) {
@@ -13,7 +13,7 @@ async fn check_scenario(scenario: &str, deliveries: u64) {
         for qos in 0..=2 {
             let line = format!("{scenario} --count 201 --qos {qos} --mqtt {mqtt}");
             let report = bench(&node, &line).await;
-            assert_counts(&report, &line, &NO_FAULT);
+            assert_counts(&report, &line, &ZERO_ERROR_COUNTS);
             assert_counts(&report, &line, &[("sent", 201), ("delivered", deliveries), ("qos", qos)]);
             assert_measured(
                 &report,
@@ -39,7 +39,7 @@ async fn every_filter_kind_covers_all_topics() {
     for filter in ["exact", "+", "#", "shared"] {
         let line = format!("p2p --pairs 2 --topics 150 --filter {filter} --count 601 --qos 1");
         let report = bench(&node, &line).await;
-        assert_counts(&report, &line, &NO_FAULT);
+        assert_counts(&report, &line, &ZERO_ERROR_COUNTS);
         assert_counts(&report, &line, &[("sent", 601), ("delivered", 601)]);
     }
 }
@@ -79,7 +79,7 @@ async fn bench_measures_time_to_puback() {
     for qos in 0..=2 {
         let line = format!("pub --publishers 2 --topics 7 --count 101 --qos {qos} --mqtt 5");
         let report = bench(&node, &line).await;
-        assert_counts(&report, &line, &NO_FAULT);
+        assert_counts(&report, &line, &ZERO_ERROR_COUNTS);
         assert_counts(&report, &line, &[("sent", 101)]);
         assert_eq!(report["ack_p99_us"].is_number(), qos > 0, "{report}");
     }
@@ -90,7 +90,7 @@ async fn open_loop_keeps_its_rate() {
     let node = node().await;
     let line = "p2p --pairs 3 --qos 1 --rate 1000 --warm-up 100ms --duration 400ms";
     let report = bench(&node, line).await;
-    assert_counts(&report, line, &NO_FAULT);
+    assert_counts(&report, line, &ZERO_ERROR_COUNTS);
     assert_counts(&report, line, &[("sent", 500), ("delivered", 500), ("unsent", 0), ("rate", 1000)]);
 }
 
@@ -100,7 +100,7 @@ async fn closed_loop_keeps_duration_and_plots() {
     let picture = tempfile::NamedTempFile::new().unwrap();
     let line = format!("p2p --pairs 2 --window 4 --warm-up 50ms --duration 600ms --plot {}", picture.path().display());
     let report = bench(&node, &line).await;
-    assert_counts(&report, &line, &NO_FAULT);
+    assert_counts(&report, &line, &ZERO_ERROR_COUNTS);
     assert_measured(&report, &line, &["delivered_per_s", "cpu_cores", "load_cpu_cores"]);
     let seconds = report["seconds"].as_f64().unwrap();
     assert!(seconds >= 0.3, "{seconds} s of 0.6 were measured");
@@ -118,7 +118,7 @@ async fn publishers_and_subscribers_go_to_different_nodes() {
     let words = ["--pub-target", &first, "--sub-target", &second, "--target", &first];
     let line = "p2p --pairs 4 --count 100 --qos 2";
     let report = bench_at(&words, line).await;
-    assert_counts(&report, line, &NO_FAULT);
+    assert_counts(&report, line, &ZERO_ERROR_COUNTS);
     assert_counts(&report, line, &[("sent", 100), ("delivered", 100)]);
 }
 

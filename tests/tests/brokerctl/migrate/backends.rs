@@ -15,11 +15,11 @@ use super::{
     written_config,
 };
 
-const LOGIN: &str = "mechanism = password_based, backend";
-const HTTP: &str = r#"http, method = post, url = "http://127.0.0.1:1/a", body.user = "${username}""#;
-const SQL: &str =
+const AUTHN_PREFIX: &str = "mechanism = password_based, backend";
+const HTTP_BACKEND: &str = r#"http, method = post, url = "http://127.0.0.1:1/a", body.user = "${username}""#;
+const SQL_SETTINGS: &str =
     r#"server = "127.0.0.1", database = d, username = u, query = "SELECT * FROM t WHERE c = ${clientid}""#;
-const FILE: &str = r#"{type = file, path = "etc/acl.conf"}"#;
+const ACL_FILE_SOURCE: &str = r#"{type = file, path = "etc/acl.conf"}"#;
 
 async fn migrate(config: &str, rules: &str) -> (TempDir, CtlOutput) {
     let dir = directory(&[("emqx.conf", config), ("acl.conf", rules)]);
@@ -29,12 +29,12 @@ async fn migrate(config: &str, rules: &str) -> (TempDir, CtlOutput) {
     (dir, migrated)
 }
 
-fn file(dir: &TempDir, name: &str) -> String {
+fn read_output(dir: &TempDir, name: &str) -> String {
     std::fs::read_to_string(dir.path().join("new").join(name)).unwrap()
 }
 
 fn assert_no_secrets(dir: &TempDir, migrated: &CtlOutput) {
-    assert!(!format!("{migrated:?}{}", file(dir, "brokerd.toml")).contains("hunter"), "{migrated:?}");
+    assert!(!format!("{migrated:?}{}", read_output(dir, "brokerd.toml")).contains("hunter"), "{migrated:?}");
 }
 
 fn assert_written(dir: &TempDir, parts: &[&str]) {
@@ -44,7 +44,7 @@ fn assert_written(dir: &TempDir, parts: &[&str]) {
 
 fn assert_secret(dir: &TempDir, name: &str, text: &str) {
     let mode = std::fs::metadata(dir.path().join("new").join(name)).unwrap().permissions().mode();
-    assert_eq!((file(dir, name), mode & 0o777), (format!("{text}\n"), 0o600));
+    assert_eq!((read_output(dir, name), mode & 0o777), (format!("{text}\n"), 0o600));
 }
 
 async fn respond(service: &mut Webhook, body: Value) -> Request {
@@ -101,8 +101,8 @@ async fn unchanged_service_decides_logins_and_topics() {
 }
 
 #[tokio::test]
-async fn variables_of_compose_change_a_saved_request() {
-    let saved = format!("authentication = [{{{LOGIN} = {HTTP}, headers.keep-alive = \"timeout=30\"}}]");
+async fn compose_env_overrides_saved_http_auth() {
+    let saved = format!("authentication = [{{{AUTHN_PREFIX} = {HTTP_BACKEND}, headers.keep-alive = \"timeout=30\"}}]");
     let compose = "services:\n  emqx:\n    environment:\n      EMQX_AUTHENTICATION__1__METHOD: get\n      \
                    EMQX_AUTHENTICATION__1__URL: http://127.0.0.1:1?token=hunter%262&a=b%20c\n      \
                    EMQX_AUTHENTICATION__1__BODY__PASS: $${password}\n      \
@@ -125,11 +125,11 @@ async fn variables_of_compose_change_a_saved_request() {
 async fn databases_keep_their_order_and_queries() {
     let redis = "redis, server = \"127.0.0.1:2\", database = 3, password = hunter3";
     let config = format!(
-        "authentication = [{{{LOGIN} = {redis}, cmd = \"hmget 'u:${{clientid}}' password_hash salt\"}}, \
-         {{{LOGIN} = built_in_database}}, {{{LOGIN} = mysql, {SQL}, enable = false}}, \
-         {{{LOGIN} = postgresql, {SQL}, password = hunter2, pool_size = 4, ssl {{enable = false, depth = 10}}}}]\n\
+        "authentication = [{{{AUTHN_PREFIX} = {redis}, cmd = \"hmget 'u:${{clientid}}' password_hash salt\"}}, \
+         {{{AUTHN_PREFIX} = built_in_database}}, {{{AUTHN_PREFIX} = mysql, {SQL_SETTINGS}, enable = false}}, \
+         {{{AUTHN_PREFIX} = postgresql, {SQL_SETTINGS}, password = hunter2, pool_size = 4, ssl {{enable = false, depth = 10}}}}]\n\
          authorization {{ no_match = allow, cache {{ttl = 5m, max_size = 64, excludes = []}}, sources = [\
-         {{type = mysql, {SQL}}}, {FILE}, {{type = {redis}, cmd = \"HGETALL a:${{clientid}}\"}}] }}"
+         {{type = mysql, {SQL_SETTINGS}}}, {ACL_FILE_SOURCE}, {{type = {redis}, cmd = \"HGETALL a:${{clientid}}\"}}] }}"
     );
     let (dir, migrated) = migrate(&config, r#"{allow, all, publish, ["a"]}."#).await;
     assert!(matches!(&lost_settings(&migrated)[..], [one] if one.contains("users import")), "{migrated:?}");
@@ -148,7 +148,7 @@ async fn databases_keep_their_order_and_queries() {
         ],
     );
     assert!(!written_config(dir.path()).contains("sources = [\"identities\"]"));
-    assert!(file(&dir, "acl.conf").ends_with(".\nallow all publish \"a\"\n"));
+    assert!(read_output(&dir, "acl.conf").ends_with(".\nallow all publish \"a\"\n"));
     assert_secret(&dir, "auth-postgres.password", "hunter2");
     assert_secret(&dir, "authz-redis.password", "hunter3");
 }
@@ -163,7 +163,9 @@ async fn hash_algorithms_have_the_names_of_brokerd() {
         ("name = plain", "plain"),
         ("name = pbkdf2, mac_fun = sha, iterations = 4096, dk_length = 32", "pbkdf2:sha1:4096"),
     ] {
-        let config = format!("authentication = [{{{LOGIN} = mysql, {SQL}, password_hash_algorithm {{{algorithm}}}}}]");
+        let config = format!(
+            "authentication = [{{{AUTHN_PREFIX} = mysql, {SQL_SETTINGS}, password_hash_algorithm {{{algorithm}}}}}]"
+        );
         let (dir, migrated) = migrate(&config, "{allow, all}.").await;
         assert_eq!(migrated.code, 0, "{migrated:?}");
         assert_written(&dir, &[&format!("password_hash = \"{format}\"")]);
@@ -175,9 +177,9 @@ async fn tls_files_are_carried_over() {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let ssl = "ssl {enable = true, cacertfile = \"etc/ca.pem\", depth = 10, ciphers = []";
     let config = format!(
-        "authentication = [{{{LOGIN} = {HTTP}, url = \"https://127.0.0.1:1\", {ssl}, verify = verify_peer, \
+        "authentication = [{{{AUTHN_PREFIX} = {HTTP_BACKEND}, url = \"https://127.0.0.1:1\", {ssl}, verify = verify_peer, \
          certfile = \"etc/ca.pem\", keyfile = \"etc/key.pem\"}}}}]\n\
-         authorization {{ no_match = deny, sources = [{{type = postgresql, {SQL}, {ssl}}}}}] }}"
+         authorization {{ no_match = deny, sources = [{{type = postgresql, {SQL_SETTINGS}, {ssl}}}}}] }}"
     );
     let dir = directory(&[
         ("emqx.conf", &config),
@@ -199,25 +201,28 @@ async fn tls_files_are_carried_over() {
 async fn unsupported_backend_closes_listeners() {
     let redis = "redis, server = \"127.0.0.1\", password = hunter2";
     for (backend, reason) in [
-        (format!("{HTTP}, body.a = \"${{client_attrs.a}}\""), "placeholder that brokerd lacks"),
-        (format!("{HTTP}, body.a = \"${{secret}}\""), "placeholder that brokerd lacks"),
-        (format!("{HTTP}, headers.a = \"${{hunter2\""), "placeholder that brokerd lacks"),
-        (format!("{HTTP}, body.a = \"${{listener}}\""), "other names"),
-        (format!("{HTTP}, body.user = fixed"), "no placeholder about the client"),
-        (format!("{HTTP}, body {{token = hunter2, key = hunter3}}"), "several secrets"),
-        (format!("{HTTP}, headers.authorization = \"hunter2:${{clientid}}\""), "both a secret and"),
-        (format!("{HTTP}, headers.Host = a"), "`host`"),
-        (format!("{HTTP}, url = \"http://${{clientid}}/a\""), "fixed host"),
-        (format!("{HTTP}, precondition = \"str_eq(zone, 'a')\""), "`precondition`"),
-        (format!("{HTTP}, oauth2 {{enable = true, client_secret = hunter2}}"), "`oauth2."),
-        (format!("postgresql, {SQL}, query = \"SELECT 'a${{clientid}}'\""), "quoted text"),
-        (format!("postgresql, {SQL}, query = \"SELECT ${{clientid}}, ${{topic}}\""), "placeholder that brokerd lacks"),
+        (format!("{HTTP_BACKEND}, body.a = \"${{client_attrs.a}}\""), "placeholder that brokerd lacks"),
+        (format!("{HTTP_BACKEND}, body.a = \"${{secret}}\""), "placeholder that brokerd lacks"),
+        (format!("{HTTP_BACKEND}, headers.a = \"${{hunter2\""), "placeholder that brokerd lacks"),
+        (format!("{HTTP_BACKEND}, body.a = \"${{listener}}\""), "other names"),
+        (format!("{HTTP_BACKEND}, body.user = fixed"), "no placeholder about the client"),
+        (format!("{HTTP_BACKEND}, body {{token = hunter2, key = hunter3}}"), "several secrets"),
+        (format!("{HTTP_BACKEND}, headers.authorization = \"hunter2:${{clientid}}\""), "both a secret and"),
+        (format!("{HTTP_BACKEND}, headers.Host = a"), "`host`"),
+        (format!("{HTTP_BACKEND}, url = \"http://${{clientid}}/a\""), "fixed host"),
+        (format!("{HTTP_BACKEND}, precondition = \"str_eq(zone, 'a')\""), "`precondition`"),
+        (format!("{HTTP_BACKEND}, oauth2 {{enable = true, client_secret = hunter2}}"), "`oauth2."),
+        (format!("postgresql, {SQL_SETTINGS}, query = \"SELECT 'a${{clientid}}'\""), "quoted text"),
+        (
+            format!("postgresql, {SQL_SETTINGS}, query = \"SELECT ${{clientid}}, ${{topic}}\""),
+            "placeholder that brokerd lacks",
+        ),
         (format!("{redis}, redis_type = sentinel"), "Sentinel"),
         (format!("{redis}, cmd = \"GET ${{clientid}}\""), "`cmd`"),
     ] {
         let config = format!(
-            "authentication = [{{{LOGIN} = {backend}}}]\nauthorization {{ no_match = allow, sources = [\
-             {{type = mysql, {SQL}}}, {{type = {backend}}}, {FILE}] }}"
+            "authentication = [{{{AUTHN_PREFIX} = {backend}}}]\nauthorization {{ no_match = allow, sources = [\
+             {{type = mysql, {SQL_SETTINGS}}}, {{type = {backend}}}, {ACL_FILE_SOURCE}] }}"
         );
         let (dir, migrated) = migrate(&config, "{allow, all}.").await;
         let lost = lost_settings(&migrated);
@@ -230,32 +235,32 @@ async fn unsupported_backend_closes_listeners() {
 #[tokio::test]
 async fn sources_after_an_unsupported_one_are_left_out() {
     let config = format!(
-        "authentication = [{{{LOGIN} = {HTTP}}}, {{mechanism = jwt}}, {{{LOGIN} = mysql, {SQL}}}]\n\
-         authorization {{ no_match = allow, sources = [{{type = mongodb}}, {{type = {HTTP}}}] }}"
+        "authentication = [{{{AUTHN_PREFIX} = {HTTP_BACKEND}}}, {{mechanism = jwt}}, {{{AUTHN_PREFIX} = mysql, {SQL_SETTINGS}}}]\n\
+         authorization {{ no_match = allow, sources = [{{type = mongodb}}, {{type = {HTTP_BACKEND}}}] }}"
     );
     let (dir, migrated) = migrate(&config, "").await;
     assert_eq!(lost_settings(&migrated).iter().filter(|it| it.contains("is left out")).count(), 2, "{migrated:?}");
     assert_written(&dir, &["sources = [\"http\"]", "[authz]\ntrust_login = true"]);
     assert!(has_open_listeners(dir.path()) && !written_config(dir.path()).contains("on_down"));
-    assert!(file(&dir, "acl.conf").ends_with(".\ndeny all all \"#\" \"$SYS/#\"\n"));
+    assert!(read_output(&dir, "acl.conf").ends_with(".\ndeny all all \"#\" \"$SYS/#\"\n"));
 }
 
 #[tokio::test]
 async fn denial_of_all_topics_is_not_weakened_silently() {
-    let (service, rules) = (format!("{{type = mysql, {SQL}}}"), r##"{deny, {client, "x"}, all, ["#"]}."##);
+    let (service, rules) = (format!("{{type = mysql, {SQL_SETTINGS}}}"), r##"{deny, {client, "x"}, all, ["#"]}."##);
     let config = |first, second| format!("authorization {{ no_match = allow, sources = [{first}, {second}] }}");
-    let (dir, migrated) = migrate(&config(&*service, FILE), rules).await;
+    let (dir, migrated) = migrate(&config(&*service, ACL_FILE_SOURCE), rules).await;
     assert_eq!(migrated.code, 0, "{migrated:?}");
     assert_written(&dir, &["no_match = \"deny\""]);
-    assert!(file(&dir, "acl.conf").ends_with("allow all all \"#\" \"$SYS/#\"\n"));
-    let (_, migrated) = migrate(&config(FILE, &*service), rules).await;
+    assert!(read_output(&dir, "acl.conf").ends_with("allow all all \"#\" \"$SYS/#\"\n"));
+    let (_, migrated) = migrate(&config(ACL_FILE_SOURCE, &*service), rules).await;
     assert!(matches!(&lost_settings(&migrated)[..], [one] if one.starts_with("acl.conf:1:")), "{migrated:?}");
 }
 
 #[tokio::test]
 async fn differences_for_clients_are_reported() {
-    let login = format!("authentication = [{{{LOGIN} = {HTTP}}}]\n");
-    let topics = format!("authorization {{ no_match = deny, sources = [{{type = {HTTP}}}] }}\n");
+    let login = format!("authentication = [{{{AUTHN_PREFIX} = {HTTP_BACKEND}}}]\n");
+    let topics = format!("authorization {{ no_match = deny, sources = [{{type = {HTTP_BACKEND}}}] }}\n");
     assert_written(&migrate(&topics, "").await.0, &["trust_username = true"]);
     for (config, reason, is_closed) in [
         (format!("{login}{topics}authorization.cache.excludes = [a]"), "the cache is off", false),

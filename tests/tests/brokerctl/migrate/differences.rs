@@ -20,7 +20,7 @@ const ALLOW_ALL: &str = "{allow, all}.";
 const MIGRATE: &str = "brokerctl -o json migrate emqx --to new --complete --emqx-version 5 etc/emqx.conf";
 
 /// `setting` is in line 1. `before` precedes the command.
-async fn emqx(setting: &str, rules: &str, before: &str) -> (TempDir, SocketAddr, CtlOutput) {
+async fn run_migration(setting: &str, rules: &str, before: &str) -> (TempDir, SocketAddr, CtlOutput) {
     let address = ports::free();
     let listeners = format!("listeners.tcp.default.bind = \"{address}\"\nlisteners.ws.default.enable = false");
     let dir = directory(&[("etc/emqx.conf", &format!("{setting}\n{listeners}")), ("etc/acl.conf", rules)]);
@@ -68,7 +68,7 @@ async fn external_variables_close_the_listeners() {
 async fn listener_for_only_ipv6_stays_closed() {
     for (bind, is_only, opens) in [("[::]:1884", true, false), ("[::]:1884", false, true), ("[::1]:1884", true, true)] {
         let setting = format!("listeners.tcp.six {{ bind = \"{bind}\", tcp_options.ipv6_v6only = {is_only} }}");
-        let (dir, _, migrated) = emqx(&setting, ALLOW_ALL, "").await;
+        let (dir, _, migrated) = run_migration(&setting, ALLOW_ALL, "").await;
         assert_eq!(
             (written_config(dir.path()).contains(bind), lost_settings(&migrated).is_empty()),
             (opens, opens),
@@ -82,7 +82,7 @@ async fn hardened_profile_denies_special_client_ids_at_a_placeholder() {
     let text = "{allow, all, publish, [\"early\"]}.\n{allow, all, publish, [\"t/${clientid}\"]}.\n\
                 {allow, all, all, [\"p/#\"]}.\n{deny, all}.";
     let (setting, profile) = ("listeners.tcp.default.enable_authn = false", "EMQX_SECURITY_PROFILE=hardened");
-    let (dir, address, migrated) = emqx(setting, text, profile).await;
+    let (dir, address, migrated) = run_migration(setting, text, profile).await;
     assert_eq!(migrated.code, 0, "{migrated:?}");
     let _brokerd = start(dir.path()).await;
     for id in ["ab", "a/b", "a+", "#"] {
@@ -90,7 +90,8 @@ async fn hardened_profile_denies_special_client_ids_at_a_placeholder() {
         let publishes = [may_publish(&mut client, "early").await, may_publish(&mut client, "p/x").await];
         assert_eq!((publishes, client.subscribe("p/y", 0).await), ([true, id == "ab"], 0), "{id}");
     }
-    let (dir, _, migrated) = emqx(setting, "{allow, all, all, [\"${cert_subject}\"]}.\n{allow, all}.", profile).await;
+    let (dir, _, migrated) =
+        run_migration(setting, "{allow, all, all, [\"${cert_subject}\"]}.\n{allow, all}.", profile).await;
     assert!(migrated.code == 8 && !rules(dir.path()).contains("allow "), "{migrated:?}");
 }
 
@@ -101,7 +102,7 @@ async fn queue_holds_the_limit_for_each_priority() {
         ("mqueue_priorities = {a = 9}", 2000),
         ("max_mqueue_len = 900000000, mqueue_priorities = {a = 9}", 1_000_000_000),
     ] {
-        let (dir, _, migrated) = emqx(&format!("mqtt {{ {setting} }}"), ALLOW_ALL, "").await;
+        let (dir, _, migrated) = run_migration(&format!("mqtt {{ {setting} }}"), ALLOW_ALL, "").await;
         assert!(written_config(dir.path()).contains(&format!("queue_depth = {depth}\n")), "{setting}");
         assert!(migrated.code == 0 && migrated.stdout.contains("priorities separately"), "{migrated:?}");
         check_config(dir.path()).await;
@@ -111,17 +112,17 @@ async fn queue_holds_the_limit_for_each_priority() {
 #[tokio::test]
 async fn denied_dollar_topics_are_named() {
     for (text, is_named) in [(ALLOW_ALL, true), ("", true), ("{allow, all, all, [\"a/#\"]}.\n{deny, all}.", false)] {
-        let (_, _, migrated) = emqx("", text, "").await;
+        let (_, _, migrated) = run_migration("", text, "").await;
         assert_eq!((migrated.code, migrated.stdout.contains("allow all all $aws/#")), (0, is_named), "{text}");
     }
 }
 
 #[tokio::test]
 async fn nothing_is_allowed_below_a_denial_of_everything() {
-    let (dir, _, _) = emqx("", "{deny, all, publish, [\"#\"]}.\n{allow, all, all, [\"a\"]}.", "").await;
+    let (dir, _, _) = run_migration("", "{deny, all, publish, [\"#\"]}.\n{allow, all, all, [\"a\"]}.", "").await;
     let text = rules(dir.path());
     assert!(text.lines().skip(2).all(|line| line.starts_with("allow all subscribe ")), "{text}");
-    let (dir, _, _) = emqx("", "{deny, all}.\n{allow, all}.", "").await;
+    let (dir, _, _) = run_migration("", "{deny, all}.\n{allow, all}.", "").await;
     assert!(!rules(dir.path()).contains("allow "), "{}", rules(dir.path()));
     let _brokerd = start(dir.path()).await;
     let told = shell(dir.path(), "brokerctl authz explain ann publish a --client-id c").await;
@@ -132,7 +133,7 @@ async fn nothing_is_allowed_below_a_denial_of_everything() {
 async fn flapping_and_a_disabled_retainer_work_without_users() {
     let setting =
         "flapping_detect { enable = true, max_count = 3 }, retainer { enable = false, max_payload_size = 1KB }";
-    let (dir, address, migrated) = emqx(setting, ALLOW_ALL, "").await;
+    let (dir, address, migrated) = run_migration(setting, ALLOW_ALL, "").await;
     assert!(
         matches!(&lost_settings(&migrated)[..], [one, two] if one.contains("retain flag") && two.contains("unknown user name")),
         "{migrated:?}"
@@ -152,7 +153,7 @@ async fn flapping_and_a_disabled_retainer_work_without_users() {
         code => Err(format!("{code:#x}")),
     })
     .await;
-    let (_, _, migrated) = emqx("retainer.enable = false, mqtt.retain_available = false", ALLOW_ALL, "").await;
+    let (_, _, migrated) = run_migration("retainer.enable = false, mqtt.retain_available = false", ALLOW_ALL, "").await;
     assert_eq!(migrated.code, 0, "{migrated:?}");
 }
 

@@ -118,7 +118,7 @@ fn recommended_command(answer: &CtlOutput) -> String {
 }
 
 async fn may_publish(client: &mut Raw, topic: &str) -> bool {
-    let id = client.new_id();
+    let id = client.next_packet_id();
     client.send(&PublishOut::new(topic, b"x", 1, id).encode(Version::V5)).await;
     match client.expect().await {
         Packet::Puback(_, code) => code < 0x80,

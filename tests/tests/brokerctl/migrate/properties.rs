@@ -14,7 +14,7 @@ use super::{
     recommended_command, shell, start, written_config,
 };
 
-const EMQX: &str = "listeners.ws.default.enable = false\nlisteners.tcp.default.bind = \"127.0.0.1:1883\"
+const EMQX_CONFIG: &str = "listeners.ws.default.enable = false\nlisteners.tcp.default.bind = \"127.0.0.1:1883\"
 authentication = [{mechanism = password_based, backend = built_in_database}]
 authorization { no_match = deny, sources = [{type = file, path = \"etc/acl.conf\"}] }
 mqtt { max_inflight = 5, upgrade_qos = false }";
@@ -125,7 +125,7 @@ async fn setting_of_emqx_is_translated_or_closes_the_listener() {
         let file = if file.ends_with(".env") && !is_variable { places[0] } else { file };
         let text = "\n".repeat(blanks) + if is_variable { &variable } else { &setting };
         let dir = directory(&[
-            ("etc/base.hocon", EMQX),
+            ("etc/base.hocon", EMQX_CONFIG),
             ("etc/acl.conf", "{deny, all}."),
             ("etc/emqx.conf", "include more.conf"),
             ("etc/more.conf", ""),
@@ -252,7 +252,7 @@ async fn rules_of_emqx_never_allow_more() {
         let text: String = rules.iter().map(Rule::text).collect();
         let (rest, kind) = (if allows_rest { "allow" } else { "deny" }, if is_by_id { "clientid" } else { "username" });
         let config = format!(
-            "{EMQX}\nlisteners.tcp.default.bind = \"{address}\"\nauthorization.no_match = {rest}\n\
+            "{EMQX_CONFIG}\nlisteners.tcp.default.bind = \"{address}\"\nauthorization.no_match = {rest}\n\
              authentication.1 {{ user_id_type = {kind}, password_hash_algorithm.salt_position = suffix }}"
         );
         let hash = ring::digest::digest(&ring::digest::SHA256, b"wordsalt");

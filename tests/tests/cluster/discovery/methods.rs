@@ -41,11 +41,11 @@ async fn silent_name_server_times_out() {
 async fn unanswered_query_keeps_other_results() {
     let names = DnsServer::start().await;
     names.set_host(NAME, &[[127, 0, 0, 2].into()]);
-    names.drop_v6();
+    names.drop_aaaa_queries();
     let found = dns(&names).look().await;
     assert_eq!((found.addresses, found.trouble), (vec![loopback_address(2)], None));
     names.set_service(place::SERVICE, &[loopback_address(3), loopback_address(4)]);
-    names.drop_name(&format!("h0.{}", place::SERVICE));
+    names.drop_queries_for(&format!("h0.{}", place::SERVICE));
     let services = place::dns(&names, place::SERVICE, config::DnsRecord::Srv);
     let found = from_config(&config::Discovery::Dns(services), &local_node(loopback_address(1))).unwrap().look().await;
     assert_eq!((found.addresses, found.trouble), (vec![loopback_address(4)], None));

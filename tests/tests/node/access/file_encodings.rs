@@ -115,7 +115,7 @@ fn utf_16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
     format!("\u{feff}{text}").replace('\n', "\r\n").encode_utf16().flat_map(bytes).collect()
 }
 
-fn each_line(text: &str, before: &str, behind: &str) -> Vec<u8> {
+fn wrap_each_line(text: &str, before: &str, behind: &str) -> Vec<u8> {
     text.lines().map(|line| format!("{before}{line}{behind}\n")).collect::<String>().into_bytes()
 }
 
@@ -130,18 +130,18 @@ const HARMLESS_REWRITES: [Rewrite; 12] = [
     ("lines of Windows", |text| text.replace('\n', "\r\n").into_bytes()),
     ("lines of old Macs", |text| text.replace('\n', "\r").into_bytes()),
     ("no last line end", |text| text.trim_end().into()),
-    ("blanks behind lines", |text| each_line(text, "", " \t ")),
-    ("blanks before lines", |text| each_line(text, "\t  ", "")),
-    ("lines of blanks", |text| each_line(text, "  \n\t\n", "\n   ")),
+    ("blanks behind lines", |text| wrap_each_line(text, "", " \t ")),
+    ("blanks before lines", |text| wrap_each_line(text, "\t  ", "")),
+    ("lines of blanks", |text| wrap_each_line(text, "  \n\t\n", "\n   ")),
     ("comments before and behind", |text| format!("# of site A\n\n{text}\n  # the end\n").into_bytes()),
-    ("comments between", |text| each_line(text, "# the next one\n", "")),
+    ("comments between", |text| wrap_each_line(text, "# the next one\n", "")),
 ];
 
 /// Rewrites that preserve the meaning, or cause a refusal with the number of the line.
 const REFUSABLE_REWRITES: [Rewrite; 4] = [
-    ("a comment in each line", |text| each_line(text, "", "  # mine, (since March)")),
+    ("a comment in each line", |text| wrap_each_line(text, "", "  # mine, (since March)")),
     ("non-breaking spaces", |text| text.replace(' ', "\u{a0}").into_bytes()),
-    ("a non-breaking space behind lines", |text| each_line(text, "", "\u{a0}")),
+    ("a non-breaking space behind lines", |text| wrap_each_line(text, "", "\u{a0}")),
     ("Latin-1", |text| text.chars().map(|c| u8::try_from(c).unwrap_or(b'?')).collect()),
 ];
 

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use tests::binaries;
 use tests::node::{Node, NodeOptions};
-use tests::packet::{Connect, Version, auth, authentication};
+use tests::packet::{Connect, Version, auth, auth_properties};
 use tests::raw::Raw;
 use tests::read::Packet;
 use tests::scram;
@@ -25,7 +25,7 @@ fn run_users_command(node: &Node, words: &str, password: &str) {
 
 /// Sends CONNECT. Returns the node's challenge, or the code of its refusal.
 async fn get_challenge(client: &mut Raw, client_id: &str, name: &str) -> Result<String, u8> {
-    let connect = Connect::v5(client_id).property(authentication(METHOD, scram::client_first(name).as_bytes()));
+    let connect = Connect::v5(client_id).property(auth_properties(METHOD, scram::client_first(name).as_bytes()));
     client.send(&connect.encode()).await;
     match client.expect().await {
         Packet::Auth(CONTINUE, properties) => Ok(properties.text(0x16).unwrap().to_owned()),
@@ -142,6 +142,6 @@ async fn scram_respects_tenant_and_sources() {
     assert_eq!(connack_code(&node, "c", "ann", "of acme").await, 0);
     ctl(&node, "banned add user ann --tenant acme").await;
     assert_eq!(connack_code(&node, "c", "ann", "of acme").await, 0x8a);
-    let connect = Connect::v5("c").property(authentication(METHOD, scram::client_first("ann").as_bytes()));
+    let connect = Connect::v5("c").property(auth_properties(METHOD, scram::client_first("ann").as_bytes()));
     assert_eq!(Raw::try_connect(node.listener("tcp:other"), &connect).await.1.code, 0x8c);
 }

@@ -25,7 +25,7 @@ async fn ctl(node: &Node, words: &str) -> Value {
     node.ctl().run(&words.split(' ').collect::<Vec<_>>()).await.ok()
 }
 
-fn text(value: &Value, name: &str) -> String {
+fn string_field(value: &Value, name: &str) -> String {
     value[name].as_str().unwrap_or_else(|| panic!("no {name} in {value}")).to_owned()
 }
 
@@ -33,7 +33,7 @@ fn text(value: &Value, name: &str) -> String {
 async fn device_secret_works_until_revoked() {
     let mut node = Node::start(options()).await;
     let added = ctl(&node, "users add sensor-17").await;
-    let (secret, id) = (text(&added, "secret"), text(&added, "credential"));
+    let (secret, id) = (string_field(&added, "secret"), string_field(&added, "credential"));
     let sensor = |password: &str| Connect::v5("s17").persistent().login("sensor-17", password);
     assert_eq!(connack_code(&node, &sensor(&secret)).await, 0);
     assert_eq!(connack_code(&node, &sensor("wrong")).await, 0x86);
@@ -45,7 +45,7 @@ async fn device_secret_works_until_revoked() {
     assert_eq!(mode & 0o777, 0o700, "others may look into it");
     node.terminate().await;
     node.restart().await;
-    let second = text(&ctl(&node, "users rotate sensor-17").await, "secret");
+    let second = string_field(&ctl(&node, "users rotate sensor-17").await, "secret");
     let mut by_first = Raw::connect(node.mqtt(), &sensor(&secret)).await;
     let mut by_second = Raw::connect(node.mqtt(), &Connect::v5("other").login("sensor-17", &second)).await;
     let revoked = ctl(&node, &format!("users revoke sensor-17 {id}")).await;
@@ -81,7 +81,7 @@ async fn device_keeps_session_when_moved_to_database() {
     let node = Node::start(files.node().set("auth.identities", "true")).await;
     let pump = |password: &str| Connect::v5("p1").persistent().login("pump", password);
     let mut client = Raw::connect(node.mqtt(), &pump("pump")).await;
-    let secret = text(&ctl(&node, "users add pump").await, "secret");
+    let secret = string_field(&ctl(&node, "users add pump").await, "secret");
     client.ping().await;
     files.write_users(&["fan"]);
     ctl(&node, "auth reload").await;
@@ -95,7 +95,7 @@ async fn device_keeps_session_when_moved_to_database() {
 async fn deleted_identity_leaves_no_session() {
     let node = Node::start(options()).await;
     let pump = |secret: &str| Connect::v5("pump").persistent().login("pump", secret);
-    let secret = text(&ctl(&node, "users add pump").await, "secret");
+    let secret = string_field(&ctl(&node, "users add pump").await, "secret");
     let mut client = Raw::connect(node.mqtt(), &pump(&secret)).await;
     ctl(&node, "users disable pump").await;
     assert_eq!(client.expect_close().await, Some(0x87));
@@ -106,7 +106,7 @@ async fn deleted_identity_leaves_no_session() {
 
     ctl(&node, "users delete pump").await;
     assert_eq!(client.expect_close().await, Some(0x87));
-    let next = text(&ctl(&node, "users add pump").await, "secret");
+    let next = string_field(&ctl(&node, "users add pump").await, "secret");
     assert_eq!(connack_code(&node, &pump(&secret)).await, 0x86, "what the one before had opens the next");
     let (_, connack) = Raw::connect_with_ack(node.mqtt(), &pump(&next)).await;
     assert!(!connack.session_present);
@@ -116,8 +116,8 @@ async fn deleted_identity_leaves_no_session() {
 async fn rollback_restores_the_old_secret() {
     let node = Node::start(options()).await;
     let fan = |id: &str, secret: &str| Connect::v5(id).login("fan", secret);
-    let old = text(&ctl(&node, "users add fan").await, "secret");
-    let new = text(&ctl(&node, "users rotate fan --keep-old 0s").await, "secret");
+    let old = string_field(&ctl(&node, "users add fan").await, "secret");
+    let new = string_field(&ctl(&node, "users rotate fan --keep-old 0s").await, "secret");
     let mut by_old = Raw::connect(node.mqtt(), &fan("old", &old)).await;
     assert_eq!(connack_code(&node, &fan("new", &new)).await, 0);
     assert_eq!(by_old.expect_close().await, Some(0x87), "who came in by the old one is closed");
@@ -135,11 +135,11 @@ async fn changed_group_applies_at_once() {
     let refused = node.ctl().run(&["users", "add", "meter", "--group", "meters"]).await;
     assert!(refused.code == 4 && refused.stderr.contains("no group `meters`"), "{}", refused.stderr);
     node.ctl().run(&["groups", "set", "meters", &rules]).await.ok();
-    let secret = text(&ctl(&node, "users add meter --group meters --client-id m1").await, "secret");
+    let secret = string_field(&ctl(&node, "users add meter --group meters --client-id m1").await, "secret");
     let of_all = files.rules().with_extension("all");
     std::fs::write(&of_all, "allow all all #\n").unwrap();
     node.ctl().run(&["groups", "set", "all", &of_all.display().to_string()]).await.ok();
-    let free = text(&ctl(&node, "users add free --group all").await, "secret");
+    let free = string_field(&ctl(&node, "users add free --group all").await, "secret");
     let meter = || Connect::v5("m1").persistent().login("meter", &secret);
     assert_eq!(connack_code(&node, &Connect::v5("m2").login("meter", &secret)).await, 0x87, "another client id");
 
@@ -186,7 +186,7 @@ async fn group_rotation_resumes_from_its_file() {
     let found = lines();
     assert_eq!(found.len(), 5, "{found:?}");
     for line in &found {
-        let (name, secret) = (text(line, "name"), text(line, "secret"));
+        let (name, secret) = (string_field(line, "name"), string_field(line, "secret"));
         assert_eq!(connack_code(&node, &Connect::v5(&name).login(&name, &secret)).await, 0, "{name}");
     }
     eventually(MAX_WAIT, "all have adopted", async || {

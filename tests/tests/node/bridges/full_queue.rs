@@ -25,7 +25,7 @@ async fn device(node: &Node) -> Raw {
 /// The code of the PUBACK.
 async fn publish(device: &mut Raw, topic: &str, number: usize) -> u8 {
     let payload = format!("{number:010000}");
-    let id = device.new_id();
+    let id = device.next_packet_id();
     device.send(&PublishOut::new(topic, payload.as_bytes(), 1, id).encode(tests::packet::Version::V5)).await;
     match device.expect().await {
         Packet::Puback(_, code) => code,
@@ -93,7 +93,7 @@ async fn mqtt_3_publisher_is_disconnected() {
     fill_queue(&mut device(&node).await, "a/b").await;
     let mut old = Raw::connect(node.mqtt(), &Connect::v311("old")).await;
     old.publish("b", b"1", 1).await;
-    let id = old.new_id();
+    let id = old.next_packet_id();
     old.send(&PublishOut::new("a/b", b"2", 1, id).encode(tests::packet::Version::V311)).await;
     assert_eq!(old.next_packet().await, None);
 }

@@ -7,8 +7,8 @@ use tests::raw::Raw;
 use tests::wait::{MAX_WAIT, eventually};
 use tests::webhook::Webhook;
 
-const BRIDGES: &str = include_str!("../../../../docs/bridges.md");
-const PRESENCE: &str = include_str!("../../../../docs/presence.md");
+const BRIDGES_PAGE: &str = include_str!("../../../../docs/bridges.md");
+const PRESENCE_PAGE: &str = include_str!("../../../../docs/presence.md");
 
 fn code_blocks(page: &'static str, language: &str) -> Vec<&'static str> {
     page.split("```").filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
@@ -29,7 +29,7 @@ fn example(page: &'static str, section: &str, address: &str) -> String {
 fn every_example_is_a_valid_configuration() {
     let (file, password) = (tempfile::NamedTempFile::new().unwrap(), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&password, "secret\n").unwrap();
-    let all = [code_blocks(BRIDGES, "toml"), code_blocks(PRESENCE, "toml")].concat().concat();
+    let all = [code_blocks(BRIDGES_PAGE, "toml"), code_blocks(PRESENCE_PAGE, "toml")].concat().concat();
     let with_own_file = |line: &str| match line.split_once(" = ") {
         Some((key, _)) if key.ends_with("password_file") => format!("{key} = '{}'", password.path().display()),
         _ => line.to_owned(),
@@ -45,7 +45,7 @@ fn every_example_is_a_valid_configuration() {
 async fn examples_deliver_after_a_reload() {
     let (hub, mut shop) = (Node::start(NodeOptions::single("hub")).await, Webhook::start().await);
     let server = tokio::task::spawn_blocking(|| Server::start(Kind::Postgres)).await.unwrap();
-    for table in [code_blocks(BRIDGES, "sql"), code_blocks(PRESENCE, "sql")].concat() {
+    for table in [code_blocks(BRIDGES_PAGE, "sql"), code_blocks(PRESENCE_PAGE, "sql")].concat() {
         server.tell(table).expect("a table");
     }
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -59,13 +59,13 @@ async fn examples_deliver_after_a_reload() {
     office.subscribe("sensors/#", 1).await;
     let database = format!("postgres:///postgres?host={}", server.address());
     let examples = [
-        example(BRIDGES, "[bridges.cloud]", &format!("mqtt://{}", hub.mqtt())),
-        example(BRIDGES, "[bridges.shop]", &format!("http://{}/mqtt", shop.address())),
-        example(BRIDGES, "[bridges.history]", &database),
-        example(PRESENCE, "[bridges.presence]", &database),
+        example(BRIDGES_PAGE, "[bridges.cloud]", &format!("mqtt://{}", hub.mqtt())),
+        example(BRIDGES_PAGE, "[bridges.shop]", &format!("http://{}/mqtt", shop.address())),
+        example(BRIDGES_PAGE, "[bridges.history]", &database),
+        example(PRESENCE_PAGE, "[bridges.presence]", &database),
     ];
     std::fs::write(&file, examples.concat()).unwrap();
-    for command in code_blocks(BRIDGES, "sh").concat().lines() {
+    for command in code_blocks(BRIDGES_PAGE, "sh").concat().lines() {
         let words: Vec<_> = command.split('#').next().unwrap().split_whitespace().skip(1).collect();
         eventually(MAX_WAIT, command, async || {
             let ran = node.ctl().run(&words).await;

@@ -10,7 +10,7 @@ use super::ConfiguredNode;
 
 #[tokio::test]
 async fn many_reloads_of_bridges_lose_no_message() {
-    const EACH: usize = 5;
+    const MESSAGES_PER_RELOAD: usize = 5;
     let reloads = tests::load::ci_or_nightly_size(20, 200);
     let hub = Node::start(NodeOptions::single("hub")).await;
     let mut office = Raw::connect(hub.mqtt(), &Connect::v5("office")).await;
@@ -27,7 +27,7 @@ async fn many_reloads_of_bridges_lose_no_message() {
     let publishing = async {
         for round in 0..reloads {
             let (next, messages) = (text(round + 1), async {
-                for number in round * EACH..(round + 1) * EACH {
+                for number in round * MESSAGES_PER_RELOAD..(round + 1) * MESSAGES_PER_RELOAD {
                     device.publish("a/b", number.to_string().as_bytes(), 1).await;
                 }
             });
@@ -36,7 +36,7 @@ async fn many_reloads_of_bridges_lose_no_message() {
     };
     let receiving = async {
         let mut seen = BTreeSet::new();
-        while seen.len() < reloads * EACH {
+        while seen.len() < reloads * MESSAGES_PER_RELOAD {
             let number: usize = office.receive().await.text().parse().unwrap();
             assert!(number <= seen.len(), "{number} came before {}", seen.len());
             seen.insert(number);

@@ -8,13 +8,13 @@ use tests::ports;
 
 use super::*;
 
-const EXTRA: &str = "[listeners.tcp.extra]\nbind = '127.0.0.1:0'\n";
+const EXTRA_LISTENER: &str = "[listeners.tcp.extra]\nbind = '127.0.0.1:0'\n";
 
 #[tokio::test]
 async fn only_clients_of_a_removed_listener_are_disconnected() {
     let it = ConfiguredNode::start("").await;
     let mut other = it.client("other").await;
-    it.reload(EXTRA).await;
+    it.reload(EXTRA_LISTENER).await;
     let address = it.address("extra").await;
     let mut client = Raw::connect(address, &Connect::v5("a")).await;
     it.reload("").await;
@@ -25,10 +25,10 @@ async fn only_clients_of_a_removed_listener_are_disconnected() {
 
 #[tokio::test]
 async fn changed_listener_keeps_port_and_applies_limits() {
-    let it = ConfiguredNode::start(EXTRA).await;
+    let it = ConfiguredNode::start(EXTRA_LISTENER).await;
     let address = it.address("extra").await;
     let mut client = Raw::connect(address, &Connect::v5("a")).await;
-    it.reload(&format!("{EXTRA}max_connections = 1\nmessages_rate = 20\nbacklog = 9")).await;
+    it.reload(&format!("{EXTRA_LISTENER}max_connections = 1\nmessages_rate = 20\nbacklog = 9")).await;
     let mut second = Raw::open(address, Version::V5).await;
     assert_eq!(second.next_packet().await, None, "the first client still counts");
     client.publish_numbers("a", 0..25).await;
@@ -38,7 +38,7 @@ async fn changed_listener_keeps_port_and_applies_limits() {
 
 #[tokio::test]
 async fn clients_stay_when_the_address_changes() {
-    let it = ConfiguredNode::start(EXTRA).await;
+    let it = ConfiguredNode::start(EXTRA_LISTENER).await;
     let (old, new) = (it.address("extra").await, ports::free());
     let mut client = Raw::connect(old, &Connect::v5("a")).await;
     // `localhost` needs the port that the old socket still has.
@@ -80,7 +80,7 @@ async fn unix_socket_is_updated_and_removed() {
 
 #[tokio::test]
 async fn stopped_listener_stays_stopped() {
-    let it = ConfiguredNode::start(EXTRA).await;
+    let it = ConfiguredNode::start(EXTRA_LISTENER).await;
     it.node.ctl().run(&["listeners", "stop", "tcp:extra"]).await.ok();
     let address = ports::free();
     it.reload(&format!("listeners.tcp.extra.bind = '{address}'")).await;
@@ -91,7 +91,7 @@ async fn stopped_listener_stays_stopped() {
 
 #[tokio::test]
 async fn new_listener_opens_after_undrain() {
-    let [first, _second] = ConfiguredNode::pair(EXTRA).await;
+    let [first, _second] = ConfiguredNode::pair(EXTRA_LISTENER).await;
     let drained = first.node.ctl().table(&["node", "drain"]).await;
     assert_eq!(drained.code, 0, "{drained:?}");
     let address = ports::free();

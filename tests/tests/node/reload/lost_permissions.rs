@@ -8,13 +8,13 @@ use tests::http_service::Service;
 use tests::packet::{self, Will};
 use tests::users::AuthFiles;
 
-use super::permissions::{authz_section, next, wait_for_metric};
+use super::permissions::{authz_section, next_request, wait_for_metric};
 use super::*;
 
 const ALLOW: u16 = 204;
 const DENY: u16 = 403;
 const DOWN: u16 = 503;
-const UNCLEAR: u16 = 200;
+const INVALID_RESPONSE: u16 = 200;
 
 /// A node whose service allows everything, except to the client `guest`.
 struct Fixture {
@@ -29,7 +29,7 @@ impl Fixture {
         let said = answer.clone();
         let service = Service::start(move |body| match said.load(Relaxed) {
             _ if !body.contains("guest") || body.contains("lobby") => (ALLOW, String::new()),
-            UNCLEAR => (200, r#"{"result":"maybe"}"#.into()),
+            INVALID_RESPONSE => (200, r#"{"result":"maybe"}"#.into()),
             status => (status, String::new()),
         })
         .await;
@@ -160,7 +160,7 @@ async fn invalid_response_clears_cached_results() {
     site.set_response_status(DOWN);
     let mut guest = site.guest_with_will().await;
     assert_eq!([guest.try_publish("a", b"").await, guest.try_publish("b", b"").await], [0, NOT_AUTHORIZED]);
-    for answer in [UNCLEAR, DOWN] {
+    for answer in [INVALID_RESPONSE, DOWN] {
         site.set_response_status(answer);
         assert_eq!(site.guest().await.try_publish("a", b"").await, NOT_AUTHORIZED, "{answer}");
     }
@@ -175,7 +175,7 @@ async fn will_and_delayed_message_need_their_permission_when_due() {
     ))
     .await;
     let mut answer = async |status| {
-        let request = next(&mut requests).await;
+        let request = next_request(&mut requests).await;
         assert_eq!(request.body, r#""tcp:default door""#);
         request.respond(status, "");
     };
@@ -238,7 +238,7 @@ async fn waiting_messages_outlast_a_takeover_in_order() {
     let message = |topic| PublishOut::new(topic, b"", 0, 0).encode(Version::V5);
     let mut first = Raw::connect(it.node.mqtt(), &Connect::v5("d").will(Will::new("free", "will"))).await;
     first.send(&message("a")).await;
-    let waiting = next(&mut requests).await;
+    let waiting = next_request(&mut requests).await;
     first.send(&[message("secret"), message("b"), packet::frame(0xE0, &[])].concat()).await;
     let mut second = it.client("d").await;
     second.send(&message("free")).await;
@@ -291,7 +291,7 @@ async fn login_that_cannot_be_enforced_never_falls_back() {
     let it = ConfiguredNode::start(&format!("[auth.http]\nurl = '{}'\n{keys}", service.url())).await;
     let mut login = async |status, answer: Value| {
         let (connect, answer) = (Connect::v5("c").login("ann", "x"), async {
-            next(&mut requests).await.respond(status, &answer.to_string())
+            next_request(&mut requests).await.respond(status, &answer.to_string())
         });
         tokio::join!(Raw::try_connect(it.node.mqtt(), &connect), answer).0.1.code
     };
@@ -386,7 +386,7 @@ async fn bad_file_blocks_no_revocation_in_another() {
 }
 
 /// A CONNECT with a will that is due only when an operator deletes the session.
-pub(super) fn with_late_will(client_id: &str) -> Connect {
+pub(super) fn with_delayed_will(client_id: &str) -> Connect {
     let will = Will { properties: packet::property_u32(0x18, 3000), ..Will::new("door", client_id) };
     Connect::v5(client_id).persistent().will(will)
 }
@@ -397,7 +397,7 @@ async fn backend_gets_the_listener_of_a_will_after_a_restart() {
     let body = "body = '\"${listener} ${clientid}\"'";
     site.broker.reload(&format!("persistence.backend = 'disk'\n{}", authz_section(&site.service, body))).await;
     for name in ["guest", "other"] {
-        Raw::connect(site.broker.node.mqtt(), &with_late_will(name)).await;
+        Raw::connect(site.broker.node.mqtt(), &with_delayed_will(name)).await;
     }
     site.broker.node.restart().await;
     site.set_response_status(DENY);
@@ -453,8 +453,10 @@ async fn with_service_first(files: &AuthFiles, service: &Service) -> ConfiguredN
 #[tokio::test]
 async fn service_beside_the_password_file_widens_no_access() {
     let files = AuthFiles::new(&["ann", "bob", "eve"], "allow all all #\n");
-    let service =
-        Service::start(|body| (if body.contains("eve") { UNCLEAR } else { DOWN }, r#"{"result":"no"}"#.into())).await;
+    let service = Service::start(|body| {
+        (if body.contains("eve") { INVALID_RESPONSE } else { DOWN }, r#"{"result":"no"}"#.into())
+    })
+    .await;
     let it = with_service_first(&files, &service).await;
     let login = async |name| {
         Raw::try_connect(it.node.mqtt(), &Connect::v5(name).login(name, name).will(Will::new("door", name))).await
@@ -476,7 +478,7 @@ async fn external_login_with_local_name_survives_restart() {
     let (mut it, reader) =
         (with_service_first(&files, &service).await, Connect::v5("r").login("ann", "x").persistent());
     Raw::connect(it.node.mqtt(), &reader).await.subscribe("door", 1).await;
-    Raw::connect(it.node.mqtt(), &with_late_will("w").login("ann", "x")).await;
+    Raw::connect(it.node.mqtt(), &with_delayed_will("w").login("ann", "x")).await;
     it.node.restart().await;
     it.node.ctl().run(&["auth", "reload"]).await.ok();
     let mut reader = Raw::connect(it.node.mqtt(), &reader).await;

@@ -119,7 +119,7 @@ fn secret_file(text: &str) -> tempfile::NamedTempFile {
 /// Publishes at QoS 1, and returns the code of the PUBACK.
 async fn publish(client: &mut Raw, topic: &str, bytes: usize, retain: bool) -> u8 {
     let payload = vec![b'x'; bytes];
-    let packet = PublishOut::new(topic, &payload, 1, client.new_id());
+    let packet = PublishOut::new(topic, &payload, 1, client.next_packet_id());
     client.send(&if retain { packet.retained() } else { packet }.encode(Version::V5)).await;
     match client.expect().await {
         Packet::Puback(_, code) => code,

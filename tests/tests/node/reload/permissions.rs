@@ -35,7 +35,7 @@ async fn service_with_settable_status() -> (Service, Arc<AtomicU16>) {
     (Service::start(move |_| (said.load(Relaxed), String::new())).await, status)
 }
 
-pub(super) async fn next(requests: &mut Receiver<Request>) -> Request {
+pub(super) async fn next_request(requests: &mut Receiver<Request>) -> Request {
     within_max_wait("a request", requests.recv()).await.unwrap()
 }
 
@@ -62,13 +62,13 @@ async fn pending_packets_keep_order_and_block_nobody() {
     let publication = |topic| PublishOut::new(topic, b"", 0, 0).encode(Version::V5);
     device.send(&[["a", "free", "b", "a"].map(publication).concat(), packet::frame(0xE0, &[])].concat()).await;
     drop(device);
-    let request = next(&mut requests).await;
+    let request = next_request(&mut requests).await;
     let wanted = json!({ "clientid": "device", "peerhost": "127.0.0.1", "action": "publish", "topic": "a", "qos": 0, "retain": false });
     assert_eq!(serde_json::from_str::<Value>(&request.body).unwrap(), wanted);
     it.client("other").await.publish("free", b"other", 1).await;
     assert_eq!(reader.receive().await.payload, b"other");
     request.respond_with_result("allow");
-    next(&mut requests).await.respond_with_result("deny");
+    next_request(&mut requests).await.respond_with_result("deny");
     for topic in ["a", "free", "a"] {
         assert_eq!(reader.receive().await.topic, topic);
     }
@@ -84,7 +84,7 @@ async fn requests_are_coalesced_and_bounded() {
         client.send(&PublishOut::new("same", b"", 1, 1).encode(Version::V5)).await;
         clients.push(client);
     }
-    let request = next(&mut requests).await;
+    let request = next_request(&mut requests).await;
     wait_for_metric(&it.node, "authorization.cache_miss", 3).await;
     assert_eq!(it.client("d").await.try_publish("other", b"").await, NOT_AUTHORIZED);
     request.respond_with_result("allow");
@@ -101,11 +101,11 @@ async fn waiting_packet_has_no_effect_after_a_takeover() {
     let (connect, message) = (Connect::v5("d").persistent(), PublishOut::new("a", b"", 2, 7).encode(Version::V5));
     let mut first = Raw::connect(it.node.mqtt(), &connect).await;
     first.send(&packet::subscribe(Version::V5, 1, &[("secret", 1)])).await;
-    let late = next(&mut requests).await;
+    let late = next_request(&mut requests).await;
     let mut second = Raw::connect(it.node.mqtt(), &connect).await;
     late.respond_with_result("allow");
     second.send(&message).await;
-    next(&mut requests).await.respond_with_result("allow");
+    next_request(&mut requests).await.respond_with_result("allow");
     assert_eq!(second.expect().await, Packet::Pubrec(7, 0));
     assert_eq!(second.unsubscribe("secret").await, [0x11]);
 }
@@ -204,7 +204,7 @@ async fn one_failure_does_not_freeze_the_cache() {
     let mut device = Raw::connect(it.node.mqtt(), &Connect::v5("d").login("claimed", "")).await;
     let mut other = it.client("other").await;
     let allow = async {
-        let request = next(&mut requests).await;
+        let request = next_request(&mut requests).await;
         assert!(request.body.contains(r#""username":"claimed""#), "{}", request.body);
         request.respond_with_result("allow");
     };
@@ -212,7 +212,7 @@ async fn one_failure_does_not_freeze_the_cache() {
     // The node repeats a request once if a reused connection ends.
     let hang_up = async {
         loop {
-            drop(next(&mut requests).await);
+            drop(next_request(&mut requests).await);
         }
     };
     tokio::select! {
@@ -220,7 +220,7 @@ async fn one_failure_does_not_freeze_the_cache() {
         () = hang_up => {}
     }
     assert_eq!(device.try_publish("a", b"").await, 0, "it does not wait for a source that seems to be down");
-    next(&mut requests).await.respond_with_result("deny");
+    next_request(&mut requests).await.respond_with_result("deny");
     tokio::spawn(async move {
         while let Some(request) = requests.recv().await {
             request.respond_with_result("deny");
@@ -252,13 +252,13 @@ async fn cache_clean_covers_pending_requests() {
     .await;
     let mut client = it.client("c").await;
     client.send(&packet::subscribe(Version::V5, 1, &[("a", 0)])).await;
-    let outdated = next(&mut requests).await;
+    let outdated = next_request(&mut requests).await;
     it.node.ctl().run(&["authz", "cache-clean"]).await.ok();
     outdated.respond_with_result("allow");
-    next(&mut requests).await.respond(500, "");
-    next(&mut requests).await.respond_with_result("allow");
+    next_request(&mut requests).await.respond(500, "");
+    next_request(&mut requests).await.respond_with_result("allow");
     files.write_rules("a mistake\n");
     assert_eq!(it.node.ctl().run(&["authz", "cache-clean"]).await.code, 1);
-    next(&mut requests).await.respond_with_result("deny");
+    next_request(&mut requests).await.respond_with_result("deny");
     wait_for_metric(&it.node, "authorization.subscriptions_revoked", 1).await;
 }

@@ -468,7 +468,7 @@ async fn revocation_covers_stored_wills_and_delayed() {
     let mut it = ConfiguredNode::start(&config).await;
     for name in ["stolen", "good"] {
         let mut stream = handshake(&it.node, "tls:a", &client(&pki, &[name], &TLS13)).await.unwrap();
-        send_and_read_reply(&mut stream, &super::lost_permissions::with_late_will(name).encode()).await.unwrap();
+        send_and_read_reply(&mut stream, &super::lost_permissions::with_delayed_will(name).encode()).await.unwrap();
         let delayed = super::PublishOut::new("$delayed/9999/a", b"", 1, 1).encode(super::Version::V5);
         send_and_read_reply(&mut stream, &delayed).await.unwrap();
     }

@@ -107,7 +107,7 @@ async fn array_becomes_a_message_for_each_sensor() {
     let sensors = br#"{"sensors": [{"name": "air", "value": 21.5}, {"name": "door", "value": "open"}]}"#;
     broker.client("box").await.publish("devices/7/all", sensors, 2).await;
     assert_eq!(
-        [next(&mut subscriber).await, next(&mut subscriber).await],
+        [next_message(&mut subscriber).await, next_message(&mut subscriber).await],
         ["readings/box/air 21.5", "readings/box/door open"]
     );
 }
@@ -121,6 +121,6 @@ async fn invalid_payloads_are_refused() {
     }
     Raw::connect(broker.node.mqtt(), &Connect::v311("old")).await.publish("sensors/a/air", b"on", 1).await;
     device.publish("sensors/a/air", br#"{"celsius": 1}"#, 1).await;
-    assert_eq!(next(&mut subscriber).await, r#"sensors/a/air {"celsius": 1}"#);
+    assert_eq!(next_message(&mut subscriber).await, r#"sensors/a/air {"celsius": 1}"#);
     assert_eq!(tests::cluster::metric(&broker.node, "messages.dropped.rejected").await, 6);
 }

@@ -28,7 +28,7 @@ async fn reject_rule_refuses_invalid_json() {
     let (mut subscriber, mut device) = (broker.subscriber("t").await, broker.client("device").await);
     assert_eq!(device.try_publish("t", b"{\"n\": 9,}").await, 0x99);
     device.publish("t", b"{}", 1).await;
-    assert_eq!(next(&mut subscriber).await, "t {}");
+    assert_eq!(next_message(&mut subscriber).await, "t {}");
 }
 
 #[tokio::test]

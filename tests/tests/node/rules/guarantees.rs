@@ -13,12 +13,12 @@ async fn wills_and_delayed_messages_run_rules_once() {
     let mut subscriber = broker.subscriber("out/#").await;
     let mut device = Raw::connect(broker.node.mqtt(), &Connect::v5("device").will(Will::new("in/will", "gone"))).await;
     device.publish("$delayed/0/in/x", b"late", 1).await;
-    assert_eq!(next(&mut subscriber).await, "out/device late");
+    assert_eq!(next_message(&mut subscriber).await, "out/device late");
     device.abort();
-    assert_eq!(next(&mut subscriber).await, "out/device gone");
+    assert_eq!(next_message(&mut subscriber).await, "out/device gone");
     subscriber.subscribe("loop", 1).await;
     broker.client("other").await.publish("loop", b"x", 1).await;
-    assert_eq!([next(&mut subscriber).await, next(&mut subscriber).await], ["loop x"; 2]);
+    assert_eq!([next_message(&mut subscriber).await, next_message(&mut subscriber).await], ["loop x"; 2]);
     assert_eq!(metric(&broker.node, "messages.delayed").await, 2);
 }
 
@@ -40,7 +40,7 @@ async fn refused_output_refuses_the_original() {
     let mut subscriber = broker.subscriber("in").await;
     assert_eq!(device.try_publish("in", b"refused").await, 0x97);
     device.publish("in", b"without an output", 0).await;
-    assert_eq!(next(&mut subscriber).await, "in without an output");
+    assert_eq!(next_message(&mut subscriber).await, "in without an output");
     assert_eq!(metric(&broker.node, "rules.outputs.dropped").await, 3);
 }
 
@@ -51,7 +51,7 @@ async fn failing_rule_is_counted_and_affects_nothing_else() {
     let (mut subscriber, mut device) = (broker.subscriber("#").await, broker.client("device").await);
     device.publish("in", b"secret", 1).await;
     for wanted in ["in secret", "out/failed secret", "out/copy secret"] {
-        assert_eq!(next(&mut subscriber).await, wanted);
+        assert_eq!(next_message(&mut subscriber).await, wanted);
     }
     subscriber.disconnect().await;
     assert_eq!(metric(&broker.node, "rules.failed").await, 1);
@@ -111,7 +111,7 @@ async fn expensive_rules_defer_later_packets() {
     let packet = |number: u32| PublishOut::new("in", number.to_string().as_bytes(), 0, 0).encode(Version::V5);
     device.send(&(0..20).flat_map(packet).collect::<Vec<_>>()).await;
     for number in 0..20 {
-        assert_eq!(next(&mut subscriber).await, format!("in {number}"));
+        assert_eq!(next_message(&mut subscriber).await, format!("in {number}"));
     }
     assert!(metric(&broker.node, "rules.deferred").await > 0);
 }

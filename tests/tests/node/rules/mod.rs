@@ -52,7 +52,7 @@ fn republish_rule(name: &str, from: &str, topic: &str) -> String {
 }
 
 /// The topic and the payload of the next message.
-async fn next(subscriber: &mut Raw) -> String {
+async fn next_message(subscriber: &mut Raw) -> String {
     let message = subscriber.receive().await;
     format!("{} {}", message.topic, message.text())
 }

@@ -56,7 +56,7 @@ async fn connect(address: SocketAddr, tls: Option<&TlsConnector>, is_web_socket:
     stream
 }
 
-fn resident(node: &Node) -> usize {
+fn rss_bytes(node: &Node) -> usize {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() * 1024
@@ -92,12 +92,12 @@ async fn idle_connections_hold_no_buffers() {
             let id = format!("warm-{number}");
             clients.push(connect(address, connector.as_ref(), kind.starts_with("ws"), &id).await);
         }
-        let before = resident(&node);
+        let before = rss_bytes(&node);
         for number in 0..CLIENTS {
             let id = format!("idle-{number}");
             clients.push(connect(address, connector.as_ref(), kind.starts_with("ws"), &id).await);
         }
-        let each = (resident(&node).saturating_sub(before)) / CLIENTS;
+        let each = (rss_bytes(&node).saturating_sub(before)) / CLIENTS;
         println!("{kind} {:?}: {each} bytes an idle connection", tls.map(|tls| tls.version));
         assert!(each < most, "{kind}: {each} bytes an idle connection, at most {most} were expected");
     }

@@ -1,7 +1,7 @@
 use tests::cluster::metric;
 use tests::node::NodeOptions;
 use tests::packet::{
-    Connect, PublishOut, Version, Will, frame, string, subscribe, unsubscribe, user_property, with_length,
+    Connect, PublishOut, Version, Will, frame, length_prefixed, string, subscribe, unsubscribe, user_property,
 };
 use tests::raw::Raw;
 use tests::read::{Packet, Value};
@@ -28,7 +28,7 @@ fn publish_with_user_properties() -> Vec<u8> {
 async fn many_user_properties_exceed_the_quota() {
     let measured = MeasuredNode::start(NodeOptions::single("n1")).await;
     let address = measured.node.mqtt();
-    let section = with_length(&user_properties());
+    let section = length_prefixed(&user_properties());
     let packets = [
         ("PUBLISH", publish_with_user_properties()),
         ("SUBSCRIBE", frame(0x82, &[&[0, 1][..], &section, &string("t"), &[0]].concat())),

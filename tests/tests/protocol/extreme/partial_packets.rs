@@ -29,7 +29,7 @@ async fn wait_for_drops(measured: &MeasuredNode, least: u64) {
 }
 
 #[tokio::test]
-async fn half_packets_are_bounded_together() {
+async fn partial_packets_share_a_memory_limit() {
     let measured = start_node().await;
     let packet = PublishOut::new("t", &vec![7; MIB - 100], 1, 1).encode(Version::V5);
     let (half, rest) = packet.split_at(packet.len() / 2);
@@ -83,7 +83,7 @@ async fn send_partial_connect(address: SocketAddr) -> Raw {
 }
 
 #[tokio::test]
-async fn half_connects_are_bounded_together() {
+async fn partial_connects_share_a_memory_limit() {
     let measured = start_node().await;
     let mut strangers = vec![];
     for _ in 0..4 * CLIENTS {

@@ -2,9 +2,9 @@
 
 use super::super::report::{Remark, Report};
 use super::super::section::Section;
-use super::super::security::Import;
-use super::backends::{Backend, Kind, Purpose};
-use super::context::Context;
+use super::super::security::UserImport;
+use super::backends::{Backend, BackendRole, Kind};
+use super::context::EmqxContext;
 use super::leftovers;
 use super::node::Node;
 use super::values::number;
@@ -13,7 +13,7 @@ use super::values::number;
 #[derive(Default)]
 pub(super) struct Authentication {
     /// Set if EMQX asks its built-in database.
-    pub(super) import: Option<Import>,
+    pub(super) import: Option<UserImport>,
     /// brokerd's names of the authenticators, in their order.
     pub(super) sources: Vec<&'static str>,
     /// The authenticators that are HTTP services or databases.
@@ -30,10 +30,10 @@ impl Authentication {
         self.sources.push(source);
     }
 
-    fn add_database(&mut self, node: &Node, context: &Context<'_>, report: &mut Report) {
+    fn add_database(&mut self, node: &Node, context: &EmqxContext<'_>, report: &mut Report) {
         let has_user_names = node.read_one_of("user_id_type", &["username", "clientid"]) != Some("clientid");
         self.add("identities", has_user_names);
-        self.import = Some(Import { place: node.place.clone(), file: None });
+        self.import = Some(UserImport { place: node.place.clone(), file: None });
         report.warn(&node.place, import_hint(node, has_user_names, context.is_hardened));
         node.read_one_of("precondition", &[""]);
         // These only decide how users get into the database.
@@ -52,7 +52,7 @@ impl Authentication {
 }
 
 /// EMQX asks its authenticators in order, and the first one that knows a client decides.
-pub(super) fn read(config: &Node, context: &Context<'_>, report: &mut Report) -> Authentication {
+pub(super) fn read(config: &Node, context: &EmqxContext<'_>, report: &mut Report) -> Authentication {
     let mut found = Authentication::default();
     let Some(list) = config.get("authentication") else { return found };
     let Some(active) = list.enabled_items("mechanism") else {
@@ -72,7 +72,7 @@ pub(super) fn read(config: &Node, context: &Context<'_>, report: &mut Report) ->
                     .to_owned()
             }
             Some(kind) if !found.sources.contains(&kind.name()) => {
-                match Backend::translate(node, kind, Purpose::Login, config, context, report) {
+                match Backend::translate(node, kind, BackendRole::Login, config, context, report) {
                     Ok(backend) => {
                         found.add(kind.name(), backend.uses_user_name);
                         found.backends.push(backend.section);

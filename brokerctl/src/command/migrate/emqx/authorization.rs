@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
-use super::super::global::Global;
+use super::super::global::GlobalSettings;
 use super::super::lines::read_text;
 use super::super::report::{Location, Remark, Report};
 use super::super::section::Section;
 use super::super::toml_text::toml_list;
-use super::backends::{Backend, Kind, Purpose};
-use super::context::{Context, Version};
+use super::backends::{Backend, BackendRole, Kind};
+use super::context::{EmqxContext, Version};
 use super::node::Node;
-use super::rules::{Fallback, Rules};
+use super::rules::{NoMatchPolicy, Rules};
 use super::sources::resolve;
 use super::values::{clamped_duration, number};
 
@@ -32,9 +32,9 @@ enum Source<'n> {
 }
 
 /// The sources that are translated so far.
-struct Chain<'a> {
+struct SourceChain<'a> {
     config: &'a Node,
-    context: &'a Context<'a>,
+    context: &'a EmqxContext<'a>,
     /// `--acl`
     acl_file: Option<&'a Path>,
     has_user_names: bool,
@@ -49,38 +49,39 @@ pub(super) fn read(
     config: &Node,
     acl_file: Option<&Path>,
     has_user_names: bool,
-    context: &Context<'_>,
-    global: &mut Global,
+    context: &EmqxContext<'_>,
+    global: &mut GlobalSettings,
     report: &mut Report,
 ) -> Authorization {
     let rules = Rules::new(has_user_names, context.is_hardened);
-    let mut chain = Chain { config, context, acl_file, has_user_names, order: Vec::new(), rules, backends: Vec::new() };
+    let mut chain =
+        SourceChain { config, context, acl_file, has_user_names, order: Vec::new(), rules, backends: Vec::new() };
     let mut rest = no_match(config, context);
     for source in sources(config) {
-        let is_unreachable = matches!(rest, Fallback::Unreadable(_));
+        let is_unreachable = matches!(rest, NoMatchPolicy::Unreadable(_));
         match source {
             Source::Backend(node, _) if is_unreachable || chain.rules.denies_everything() => {
                 let why = "this source is left out, because brokerd denies all requests before they reach it";
                 report.warn(&node.place, why);
                 node.consume();
-                rest = if is_unreachable { rest } else { Fallback::Denied };
+                rest = if is_unreachable { rest } else { NoMatchPolicy::Denied };
             }
             Source::Other(node) if is_unreachable => node.consume(),
             _ if is_unreachable => {}
-            source => rest = chain.add(&source, report).map_or_else(Fallback::Unreadable, |()| rest),
+            source => rest = chain.add(&source, report).map_or_else(NoMatchPolicy::Unreadable, |()| rest),
         }
     }
     chain.finish(rest, global, report)
 }
 
-fn no_match(config: &Node, context: &Context<'_>) -> Fallback {
+fn no_match(config: &Node, context: &EmqxContext<'_>) -> NoMatchPolicy {
     match config.read_one_of("authorization.no_match", &["allow", "deny"]) {
-        Some("allow") => Fallback::Allowed(config.place_of("authorization.no_match").clone()),
-        Some(_) => Fallback::Denied,
+        Some("allow") => NoMatchPolicy::Allowed(config.place_of("authorization.no_match").clone()),
+        Some(_) => NoMatchPolicy::Denied,
         None => match context.version {
-            Some(Version::Five) => Fallback::Allowed(config.place_of("authorization").clone()),
-            Some(Version::Six) => Fallback::Denied,
-            None => Fallback::Unknown(config.place_of("authorization").clone()),
+            Some(Version::Five) => NoMatchPolicy::Allowed(config.place_of("authorization").clone()),
+            Some(Version::Six) => NoMatchPolicy::Denied,
+            None => NoMatchPolicy::Unknown(config.place_of("authorization").clone()),
         },
     }
 }
@@ -100,7 +101,7 @@ fn sources(config: &Node) -> Vec<Source<'_>> {
     sources.into_iter().map(source).collect()
 }
 
-impl Chain<'_> {
+impl SourceChain<'_> {
     fn add(&mut self, source: &Source<'_>, report: &mut Report) -> Result<(), Remark> {
         match *source {
             // brokerd has one file, at one position.
@@ -130,14 +131,14 @@ impl Chain<'_> {
 
     fn add_backend(&mut self, node: &Node, kind: Kind, report: &mut Report) -> Result<(), Remark> {
         let lost = |why| format!("this source is not migrated, so brokerd denies what it decides: {why}");
-        let backend = Backend::translate(node, kind, Purpose::Topics, self.config, self.context, report)
+        let backend = Backend::translate(node, kind, BackendRole::Topics, self.config, self.context, report)
             .map_err(|why| Remark::at(&node.place, lost(why)))?;
         self.order.push(kind.name());
         self.backends.push(backend.section);
         Ok(())
     }
 
-    fn finish(self, rest: Fallback, global: &mut Global, report: &mut Report) -> Authorization {
+    fn finish(self, rest: NoMatchPolicy, global: &mut GlobalSettings, report: &mut Report) -> Authorization {
         let Self { config, order, mut rules, backends, has_user_names, .. } = self;
         if backends.is_empty() {
             rules.finish(rest, report);
@@ -145,7 +146,7 @@ impl Chain<'_> {
         }
         let mut no_match = "\"deny\"";
         let is_file_last = order.last() == Some(&FILE);
-        if !matches!(rest, Fallback::Allowed(_)) {
+        if !matches!(rest, NoMatchPolicy::Allowed(_)) {
             rules.report_denial(rest, report);
         } else if is_file_last && !rules.wide_denials.is_empty() {
             // `no_match = "allow"` would allow the topics that these denials miss.
@@ -168,7 +169,7 @@ impl Chain<'_> {
     }
 }
 
-fn translate_cache(config: &Node, global: &mut Global, report: &mut Report) {
+fn translate_cache(config: &Node, global: &mut GlobalSettings, report: &mut Report) {
     let Some(cache) = config.get("authorization.cache") else { return };
     let excludes = cache.get("excludes").filter(|it| it.string_list().is_none_or(|topics| !topics.is_empty()));
     if cache.has_text_at("enable", "false") {
@@ -179,8 +180,8 @@ fn translate_cache(config: &Node, global: &mut Global, report: &mut Report) {
             "brokerd cannot exclude topics from its cache, so the cache is off and every message waits for a source";
         report.warn(&excludes.place, format!("`authorization.cache.excludes`: {why}"));
     } else {
-        global.set_some("authz", "cache_for", cache.read("ttl", clamped_duration(0..=86_400_000)));
+        global.set_if_some("authz", "cache_for", cache.read("ttl", clamped_duration(0..=86_400_000)));
         let size = cache.read("max_size", number(1..=u64::MAX));
-        global.set_some("authz", "cache_size", size.map(|size| size.min(100_000)));
+        global.set_if_some("authz", "cache_size", size.map(|size| size.min(100_000)));
     }
 }

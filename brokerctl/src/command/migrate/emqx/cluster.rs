@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::super::global::Global;
+use super::super::global::GlobalSettings;
 use super::super::render::SECRET_FILE;
 use super::super::report::Report;
 use super::super::toml_text::{toml_list, toml_string};
@@ -12,7 +12,7 @@ const GOSSIP_PORT: u16 = 7946;
 const MAX_SEEDS: usize = 64;
 
 /// Returns whether the node joins a cluster, and so needs a secret.
-pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) -> bool {
+pub(super) fn read(config: &Node, global: &mut GlobalSettings, report: &mut Report) -> bool {
     let Some(cluster) = config.get("cluster") else { return false };
     // Guides also write `cluster.discovery { type = static, static.nodes = [...] }`.
     let (section, key) = cluster.get("discovery").map_or((cluster, "discovery_strategy"), |it| (it, "type"));
@@ -51,10 +51,10 @@ pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) -> b
         }
         return false;
     }
-    global.set_some("cluster", "name", name.map(toml_string));
-    global.set_some("node", "name", own.map(toml_string));
+    global.set_if_some("cluster", "name", name.map(toml_string));
+    global.set_if_some("node", "name", own.map(toml_string));
     let address = own.and_then(|name| name.split_once('@')?.1.parse::<IpAddr>().ok()).filter(|it| !it.is_unspecified());
-    global.set_some("cluster", "bind", address.map(|it| toml_string(&SocketAddr::new(it, port).to_string())));
+    global.set_if_some("cluster", "bind", address.map(|it| toml_string(&SocketAddr::new(it, port).to_string())));
     let bind = if address.is_some() { "" } else { ", and set `cluster.bind` to an address that they can reach" };
     let advice = format!("all nodes need the same secret: copy the file {SECRET_FILE} to the others{bind}");
     report.warn(section.place_of(key), advice);
@@ -62,7 +62,7 @@ pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) -> b
 }
 
 /// Sets the seeds, and returns the port of this node. Nodes on the same host get consecutive ports.
-fn set_seeds(section: &Node, own: Option<&str>, global: &mut Global) -> Option<u16> {
+fn set_seeds(section: &Node, own: Option<&str>, global: &mut GlobalSettings) -> Option<u16> {
     let mut nodes = section.get("static.seeds").or_else(|| section.get("static.nodes"))?.string_list()?;
     nodes.sort_unstable();
     nodes.dedup();

@@ -27,7 +27,7 @@ pub(super) fn text<'n>(node: &'n Node, key: &str) -> Option<&'n str> {
     node.read(key, Some).filter(|it| !it.is_empty())
 }
 
-pub(super) fn required<'n>(node: &'n Node, key: &str) -> Translated<&'n str> {
+pub(super) fn required_text<'n>(node: &'n Node, key: &str) -> Translated<&'n str> {
     text(node, key).ok_or_else(|| format!("`{key}` is missing: set it, or name the file that has it too"))
 }
 

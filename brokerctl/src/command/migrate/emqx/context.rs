@@ -10,7 +10,7 @@ pub(super) enum Version {
     Six,
 }
 
-pub(super) struct Context<'a> {
+pub(super) struct EmqxContext<'a> {
     pub(super) paths: &'a Paths,
     pub(super) version: Option<Version>,
     /// Whether `EMQX_SECURITY_PROFILE` is `hardened`, which has stricter defaults.

@@ -40,7 +40,7 @@ pub(super) fn find_env_import_problems(text: &str, file: &Path) -> Vec<Remark> {
             gaps.extend(anchors.map(|parent| remark(parent.line, "YAML anchors are not followed")));
         } else if is_below("emqxConfig") {
             gaps.push(remark(line, &format!("Helm makes a variable of this line, although it lacks `{PREFIX}`")));
-        } else if is_alias(text) {
+        } else if has_yaml_alias(text) {
             gaps.push(remark(line, "YAML aliases are not followed"));
         } else if names_env_source(text, key) && !matches!(value, "[]" | "{}" | "\"\"" | "''" | "null" | "~") {
             gaps.push(remark(line, "this line takes variables from another place, which may contain restrictions"));
@@ -71,7 +71,7 @@ fn names_env_source(text: &str, key: &str) -> bool {
         || text.split([';', '&']).any(|command| matches!(command.split_whitespace().next(), Some("source" | ".")))
 }
 
-fn is_alias(text: &str) -> bool {
+fn has_yaml_alias(text: &str) -> bool {
     let is_name = |word: &str| word.strip_prefix('*').is_some_and(|name| name.starts_with(char::is_alphanumeric));
     text.split(" #").next().unwrap_or_default().split([' ', '[', ',']).any(is_name)
 }

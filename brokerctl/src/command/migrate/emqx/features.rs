@@ -1,14 +1,14 @@
 //! EMQX's smaller sections that have a counterpart in brokerd.
 
 use super::super::filter::allow_filter;
-use super::super::global::{Global, MAX_COUNT};
+use super::super::global::{GlobalSettings, MAX_COUNT};
 use super::super::report::Report;
 use super::super::toml_text::toml_string;
 use super::node::Node;
 use super::values::{boolean, duration, limit, number};
 
 /// `has_users` tells whether brokerd has its built-in user database, which also stores bans.
-pub(super) fn read(config: &Node, has_users: bool, global: &mut Global, report: &mut Report) {
+pub(super) fn read(config: &Node, has_users: bool, global: &mut GlobalSettings, report: &mut Report) {
     const DENY_ACTION_KEY: &str = "authorization.deny_action";
     if config.read_one_of(DENY_ACTION_KEY, &["ignore", "disconnect"]) == Some("disconnect") {
         global.set("mqtt", "deny_action", "\"disconnect\"");
@@ -17,9 +17,9 @@ pub(super) fn read(config: &Node, has_users: bool, global: &mut Global, report: 
     }
     translate_retainer(config, global, report);
     let delayed = config.read("delayed.max_delayed_messages", limit(MAX_COUNT));
-    global.set_some("mqtt", "max_delayed", config.read_one_of("delayed.enable", &["false"]).map(|_| 0).or(delayed));
+    global.set_if_some("mqtt", "max_delayed", config.read_one_of("delayed.enable", &["false"]).map(|_| 0).or(delayed));
     let interval = |text| if text == "disabled" { Some("\"0s\"".into()) } else { duration(100..=86_400_000)(text) };
-    global.set_some("sys", "interval", config.read("sys_topics.sys_msg_interval", interval));
+    global.set_if_some("sys", "interval", config.read("sys_topics.sys_msg_interval", interval));
     if config.get("sys_topics.sys_event_messages").is_some() {
         let why =
             "`sys_topics.sys_event_messages`: brokerd publishes such events to other topics: see docs/presence.md";
@@ -30,9 +30,9 @@ pub(super) fn read(config: &Node, has_users: bool, global: &mut Global, report: 
     translate_auto_subscribe(config, global, report);
 }
 
-fn translate_retainer(config: &Node, global: &mut Global, report: &mut Report) {
+fn translate_retainer(config: &Node, global: &mut GlobalSettings, report: &mut Report) {
     let retained = config.read("retainer.backend.max_retained_messages", limit(MAX_COUNT));
-    global.set_some("persistence", "max_retained", retained);
+    global.set_if_some("persistence", "max_retained", retained);
     let Some(key) =
         ["retainer.enable", "retainer.backend.enable"].into_iter().find(|key| config.has_text_at(key, "false"))
     else {
@@ -48,7 +48,7 @@ fn translate_retainer(config: &Node, global: &mut Global, report: &mut Report) {
     }
 }
 
-fn translate_storage(config: &Node, global: &mut Global, report: &mut Report) {
+fn translate_storage(config: &Node, global: &mut GlobalSettings, report: &mut Report) {
     if config.read_one_of("retainer.backend.storage_type", &["ram", "disc"]) == Some("disc") {
         global.set("persistence", "backend", "\"disk\"");
     }
@@ -86,7 +86,7 @@ fn translate_storage(config: &Node, global: &mut Global, report: &mut Report) {
     report.note(&offline.place, why);
 }
 
-fn translate_flapping(config: &Node, has_users: bool, global: &mut Global, report: &mut Report) {
+fn translate_flapping(config: &Node, has_users: bool, global: &mut GlobalSettings, report: &mut Report) {
     const SECTION: &str = "auth.flapping_detect";
     let Some(section) = config.get("flapping_detect") else { return };
     // Since EMQX 6.3, `by_clientid` replaces the other keys.
@@ -108,12 +108,12 @@ fn translate_flapping(config: &Node, has_users: bool, global: &mut Global, repor
         active.consume();
     }
     global.set(SECTION, "enable", true);
-    global.set_some(SECTION, "window_time", active.read("window_time", duration(1000..=3_600_000)));
-    global.set_some(SECTION, "max_count", active.read("max_count", number(1..=1_000_000)));
-    global.set_some(SECTION, "ban_time", active.read("ban_time", duration(1000..=365 * 86_400_000)));
+    global.set_if_some(SECTION, "window_time", active.read("window_time", duration(1000..=3_600_000)));
+    global.set_if_some(SECTION, "max_count", active.read("max_count", number(1..=1_000_000)));
+    global.set_if_some(SECTION, "ban_time", active.read("ban_time", duration(1000..=365 * 86_400_000)));
 }
 
-fn translate_auto_subscribe(config: &Node, global: &mut Global, report: &mut Report) {
+fn translate_auto_subscribe(config: &Node, global: &mut GlobalSettings, report: &mut Report) {
     let Some(list) = config.get("auto_subscribe.topics") else { return };
     let table = |node: &Node| {
         let topic =

@@ -74,7 +74,7 @@ fn has_value(node: &Node, values: &[&str]) -> bool {
 }
 
 /// Whether EMQX has a section of this name.
-pub(super) fn is_root(name: &str) -> bool {
+pub(super) fn is_top_level_key(name: &str) -> bool {
     is_section(&[name])
         || OPERATIONAL_SECTIONS.iter().chain(HARMLESS_SETTINGS).chain(OPT_IN_FEATURES).any(|it| *it == name)
         || name == "rewrite"

@@ -8,7 +8,7 @@ use super::super::report::Report;
 use super::super::security::Security;
 use super::super::toml_text::{toml_list, toml_string};
 use super::authentication::Authentication;
-use super::context::Context;
+use super::context::EmqxContext;
 use super::leftovers;
 use super::node::{Node, Value};
 use super::sources::resolve;
@@ -29,7 +29,7 @@ const ONLY_IPV6: &str = "tcp_options.ipv6_v6only";
 
 pub(super) struct Reader<'a> {
     pub(super) config: &'a Node,
-    pub(super) context: &'a Context<'a>,
+    pub(super) context: &'a EmqxContext<'a>,
     pub(super) authentication: &'a Authentication,
 }
 
@@ -102,7 +102,7 @@ impl Reader<'_> {
         }
         let zone = node.read("zone", Some).unwrap_or("default").to_owned();
         let unsupported = leftovers::check(node, &["listeners", kind, name], report);
-        listener.close_for(report, &unsupported);
+        listener.close_with_reasons(report, &unsupported);
         (listener, zone)
     }
 
@@ -138,7 +138,7 @@ impl Reader<'_> {
                        sends one";
             report.warn(place, why);
         } else if !is_public && has_authenticator {
-            listener.close_for(report, closed);
+            listener.close_with_reasons(report, closed);
             if mode == "quick_deny_anonymous" && !backends.is_empty() {
                 let why = "`enable_authn`: brokerd also asks a backend about clients without a user name. If the backend \
                            refuses them, set `enable_authn = true`";

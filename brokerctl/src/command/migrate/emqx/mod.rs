@@ -29,18 +29,18 @@ mod zones;
 use std::path::{Path, PathBuf};
 
 use self::authorization::Authorization;
-use self::context::{Context, Version};
+use self::context::{EmqxContext, Version};
 use self::node::Node;
-use self::sources::{Loaded, Sources};
+use self::sources::{LoadedConfig, Sources};
 use super::directory::Directory;
-use super::global::Global;
-use super::outcome::Outcome;
+use super::global::GlobalSettings;
+use super::outcome::MigrationResult;
 use super::paths::{Mappings, Paths};
-use super::plan::Plan;
+use super::plan::MigrationPlan;
 use super::report::{Location, Report};
 use super::security::Security;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::session::CommandContext;
 
 /// Settings that EMQX 5 does not have.
 const SINCE_EMQX_6: [&str; 6] = [
@@ -96,20 +96,20 @@ pub(crate) struct Emqx {
 }
 
 impl Emqx {
-    pub(super) fn run(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    pub(super) fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let directory = Directory::check(&self.to)?;
         let main = sources::main_file(&self.files);
         let paths = Paths::new(&main, self.mappings, "/opt/emqx/etc");
         let (top, mut report) = (Location { file: main.display().to_string(), line: 1 }, Report::default());
         let sources =
             Sources { files: &self.files, env_files: &self.env, is_complete: self.complete, paths: &paths, top: &top };
-        let Loaded { config, files, gaps } = sources.load(&mut report)?;
-        if !config.children().iter().any(|(name, _)| leftovers::is_root(name)) {
+        let LoadedConfig { config, files, gaps } = sources.load(&mut report)?;
+        if !config.children().iter().any(|(name, _)| leftovers::is_top_level_key(name)) {
             let why = "is not a configuration of EMQX: it has none of its sections";
             return Err(Failure::Usage(format!("`{}` {why}", main.display())));
         }
         let is_newer = SINCE_EMQX_6.iter().any(|key| config.get(key).is_some());
-        let context = Context {
+        let context = EmqxContext {
             paths: &paths,
             version: if is_newer { Some(Version::Six) } else { self.emqx_version },
             is_hardened: config.read_one_of("security_profile", &["", "legacy", "hardened"]) == Some("hardened"),
@@ -120,7 +120,7 @@ impl Emqx {
         plan.report
             .note(&top, "bans are in EMQX's database and are not migrated: see \"Banned Clients\" in its dashboard");
         paths.report_guesses(&top, &mut plan.report);
-        Outcome { program: "emqx", main, files, plan, passwords: None, rules }.write(&directory, session)
+        MigrationResult { program: "emqx", main, files, plan, passwords: None, rules }.write(&directory, session)
     }
 }
 
@@ -128,11 +128,11 @@ impl Emqx {
 fn translate(
     config: &Node,
     acl: Option<&Path>,
-    context: &Context<'_>,
+    context: &EmqxContext<'_>,
     mut report: Report,
-) -> (Plan, Option<(String, usize)>) {
+) -> (MigrationPlan, Option<(String, usize)>) {
     let authentication = authentication::read(config, context, &mut report);
-    let mut common = Global::without_byte_limit();
+    let mut common = GlobalSettings::without_byte_limit();
     let Authorization { rules, has_file, backends } =
         authorization::read(config, acl, authentication.has_user_names, context, &mut common, &mut report);
     let mut listeners = listeners::Reader { config, context, authentication: &authentication }.read(&mut report);
@@ -152,6 +152,6 @@ fn translate(
     let sources = if authentication.backends.is_empty() { Vec::new() } else { authentication.sources };
     let sections = authentication.backends.into_iter().chain(backends).chain(sections).collect();
     let security = Security { import: authentication.import, sources, ..Security::default() };
-    let plan = Plan { listeners, bridges: Vec::new(), sections, global, security, has_cluster, report };
+    let plan = MigrationPlan { listeners, bridges: Vec::new(), sections, global, security, has_cluster, report };
     (plan, has_file.then(|| rules.acl_file_text()))
 }

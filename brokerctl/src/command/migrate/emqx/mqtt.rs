@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::super::global::{FOREVER, Global, MAX_COUNT};
+use super::super::global::{FOREVER, GlobalSettings, MAX_COUNT};
 use super::super::report::Report;
 use super::super::toml_text::toml_string;
 use super::node::Node;
@@ -24,41 +24,41 @@ const BOOLEAN_SETTINGS: [&str; 4] =
 const STRATEGIES: [&str; 7] =
     ["hash_clientid", "hash_topic", "local", "random", "round_robin", "round_robin_per_group", "sticky"];
 
-pub(super) fn read(config: &Node, global: &mut Global, report: &mut Report) {
+pub(super) fn read(config: &Node, global: &mut GlobalSettings, report: &mut Report) {
     for key in BOOLEAN_SETTINGS {
-        global.set_some("mqtt", key, config.read(&format!("mqtt.{key}"), boolean));
+        global.set_if_some("mqtt", key, config.read(&format!("mqtt.{key}"), boolean));
     }
     for (from, to, min, max) in INTEGER_SETTINGS {
-        global.set_some("mqtt", to, config.read(from, number(min..=max)));
+        global.set_if_some("mqtt", to, config.read(from, number(min..=max)));
     }
     let subscriptions = config.read("mqtt.max_subscriptions", |text| limit(MAX_COUNT)(text).filter(|_| text != "0"));
-    global.set_some("mqtt", "max_subscriptions", subscriptions.filter(|count| *count < MAX_COUNT));
+    global.set_if_some("mqtt", "max_subscriptions", subscriptions.filter(|count| *count < MAX_COUNT));
     // EMQX 5.0 has this key in another section.
     let older = config.read_one_of("broker.shared_subscription_strategy", &STRATEGIES);
     let strategy = config.read_one_of("mqtt.shared_subscription_strategy", &STRATEGIES).or(older);
-    global.set_some("mqtt", "shared_strategy", strategy.map(|it| toml_string(it.trim_end_matches("_per_group"))));
+    global.set_if_some("mqtt", "shared_strategy", strategy.map(|it| toml_string(it.trim_end_matches("_per_group"))));
     let information = config.read("mqtt.response_information", |text| (text.len() <= 1024).then_some(text));
-    global.set_some("mqtt", "response_information", information.filter(|it| !it.is_empty()).map(toml_string));
+    global.set_if_some("mqtt", "response_information", information.filter(|it| !it.is_empty()).map(toml_string));
     let timeout = config
         .read("mqtt.idle_timeout", |text| duration(100..=3_600_000)(if text == "infinity" { "1h" } else { text }));
-    global.set_some("mqtt", "connect_timeout", timeout);
+    global.set_if_some("mqtt", "connect_timeout", timeout);
     read_packet_limits(config, global);
     read_expiry(config, global, report);
     read_queues(config, global, report);
 }
 
-fn read_packet_limits(config: &Node, global: &mut Global) {
+fn read_packet_limits(config: &Node, global: &mut GlobalSettings) {
     let size = |text| bytes(text).filter(|size| (256..=1 << 28).contains(size));
     let packet = config.read("mqtt.max_packet_size", size);
-    global.set_some("mqtt", "max_packet_size", packet);
+    global.set_if_some("mqtt", "max_packet_size", packet);
     let packet = packet.unwrap_or(1 << 20);
     let max_connect_size = config.read("mqtt.max_connect_packet_size", size).map(|it| it.min(packet));
-    global.set_some("mqtt", "max_connect_size", max_connect_size);
+    global.set_if_some("mqtt", "max_connect_size", max_connect_size);
     // No payload is larger than its packet.
     config.read("retainer.max_payload_size", |text| bytes(text).filter(|size| *size == 0 || *size >= packet));
 }
 
-fn read_expiry(config: &Node, global: &mut Global, report: &mut Report) {
+fn read_expiry(config: &Node, global: &mut GlobalSettings, report: &mut Report) {
     let mut seconds = |key: &str| {
         config.read(key, |text| {
             if text.parse().is_ok_and(|number: u64| number > 0) {
@@ -69,8 +69,8 @@ fn read_expiry(config: &Node, global: &mut Global, report: &mut Report) {
         })
     };
     let (usual, max) = (seconds("mqtt.session_expiry_interval"), seconds("mqtt.max_session_expiry_interval"));
-    global.set_some("mqtt", "max_session_expiry", max);
-    global.set_some("mqtt", "session_expiry", usual.map(|usual| usual.min(max.unwrap_or(FOREVER))));
+    global.set_if_some("mqtt", "max_session_expiry", max);
+    global.set_if_some("mqtt", "session_expiry", usual.map(|usual| usual.min(max.unwrap_or(FOREVER))));
     // EMQX applies the maximum only to MQTT 5 clients.
     if max.is_some_and(|max| max < usual.unwrap_or(7200)) {
         let why = "`mqtt.max_session_expiry_interval`: in brokerd, this also shortens the sessions of MQTT 3 clients";
@@ -78,11 +78,11 @@ fn read_expiry(config: &Node, global: &mut Global, report: &mut Report) {
     }
 }
 
-fn read_queues(config: &Node, global: &mut Global, report: &mut Report) {
-    global.set_some("persistence", "queue_depth", config.read("mqtt.max_mqueue_len", limit(MAX_COUNT)));
+fn read_queues(config: &Node, global: &mut GlobalSettings, report: &mut Report) {
+    global.set_if_some("persistence", "queue_depth", config.read("mqtt.max_mqueue_len", limit(MAX_COUNT)));
     global.set("persistence", "queue_qos0", config.read("mqtt.mqueue_store_qos0", boolean).unwrap_or(true));
     let default = config.read_one_of("mqtt.mqueue_default_priority", &["lowest", "highest"]);
-    global.set_some("persistence", "default_priority", default.map(toml_string));
+    global.set_if_some("persistence", "default_priority", default.map(toml_string));
     let Some(priorities) = config.get("mqtt.mqueue_priorities").filter(|it| it.is_object()) else { return };
     // EMQX matches exact topics here, but brokerd matches topic filters.
     let table = |(topic, node): &(String, &Node)| {

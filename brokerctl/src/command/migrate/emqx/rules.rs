@@ -14,7 +14,7 @@ const SYSTEM_TOPICS_NOTE: &str = "EMQX also allows topics that begin with `$` he
                              acl.conf, and add `$aws/#` to the earlier rules that deny `#`";
 
 /// What happens if no rule matches.
-pub(super) enum Fallback {
+pub(super) enum NoMatchPolicy {
     Allowed(Location),
     Denied,
     /// Neither `no_match` nor the version is known.
@@ -74,13 +74,13 @@ impl Rules {
                            or `#`. brokerd cannot express this exactly, so it denies more";
                 report.warn(&place, why);
             }
-            self.record_decided(start);
+            self.record_catch_alls(start);
             let start = self.lines.len();
             if !self.translate(&rule) {
                 let result = if rule.allows { "Parts of it were left out" } else { "It now denies more" };
                 report.warn(&place, format!("brokerd cannot express this rule exactly{}. {result}", self.hint(&term)));
             }
-            self.record_decided(start);
+            self.record_catch_alls(start);
             if rule.allows && rule.has_leading_wildcard() && self.lines.len() > start {
                 report.note(&place, SYSTEM_TOPICS_NOTE);
             } else if rule.has_leading_wildcard() && self.lines.len() > start {
@@ -101,15 +101,15 @@ impl Rules {
     }
 
     /// Adds the last line, which decides all other requests.
-    pub(super) fn finish(&mut self, rest: Fallback, report: &mut Report) {
+    pub(super) fn finish(&mut self, rest: NoMatchPolicy, report: &mut Report) {
         let last = match (&rest, self.is_closed) {
-            (Fallback::Allowed(_), [false, false]) => "allow all all",
-            (Fallback::Allowed(_), [false, true]) => "allow all publish",
-            (Fallback::Allowed(_), [true, false]) => "allow all subscribe",
+            (NoMatchPolicy::Allowed(_), [false, false]) => "allow all all",
+            (NoMatchPolicy::Allowed(_), [false, true]) => "allow all publish",
+            (NoMatchPolicy::Allowed(_), [true, false]) => "allow all subscribe",
             _ => "deny all all",
         };
         match rest {
-            Fallback::Allowed(place) if !self.decides_everything() => report.note(&place, SYSTEM_TOPICS_NOTE),
+            NoMatchPolicy::Allowed(place) if !self.decides_everything() => report.note(&place, SYSTEM_TOPICS_NOTE),
             rest => self.report_denial(rest, report),
         }
         self.lines.push(format!("{last} {}", self.with_dollar_filters("#")));
@@ -117,20 +117,20 @@ impl Rules {
     }
 
     /// Reports why brokerd denies what no rule decides, if EMQX might allow it.
-    pub(super) fn report_denial(&self, rest: Fallback, report: &mut Report) {
+    pub(super) fn report_denial(&self, rest: NoMatchPolicy, report: &mut Report) {
         match rest {
-            Fallback::Unknown(place) if !self.decides_everything() => {
+            NoMatchPolicy::Unknown(place) if !self.decides_everything() => {
                 let why = "`authorization.no_match` is not set. Its default is `allow` in EMQX 5 and `deny` in EMQX 6, so \
                            brokerd denies what no rule allows. For EMQX 5, repeat the command with --emqx-version 5";
                 report.warn(&place, why);
             }
-            Fallback::Unreadable(remark) => report.lost.push(remark),
+            NoMatchPolicy::Unreadable(remark) => report.lost.push(remark),
             _ => {}
         }
     }
 
     /// Records the actions that the lines from `start` on decide for all clients and topics.
-    fn record_decided(&mut self, start: usize) {
+    fn record_catch_alls(&mut self, start: usize) {
         for (at, actions) in [&["publish"][..], &["subscribe", "subscribe-within"]].into_iter().enumerate() {
             let is_for_all = |verdict: &str| {
                 let starts = actions.iter().map(|action| format!("{verdict} all {action} \"#\""));
@@ -342,7 +342,7 @@ mod tests {
     fn rules(text: &str, has_user_names: bool) -> (Vec<String>, Vec<usize>) {
         let (mut rules, mut report) = (Rules::new(has_user_names, false), Report::default());
         let translated = rules.add(text, "acl.conf").and_then(|()| rules.translate_all(&mut report));
-        let rest = translated.map_or_else(Fallback::Unreadable, |()| Fallback::Denied);
+        let rest = translated.map_or_else(NoMatchPolicy::Unreadable, |()| NoMatchPolicy::Denied);
         rules.finish(rest, &mut report);
         assert!(rules.lines.pop().is_some_and(|last| last.starts_with("deny all all \"#\" \"$SYS/#\"")));
         (

@@ -75,7 +75,7 @@ pub(super) struct Sources<'a> {
     pub(super) top: &'a Location,
 }
 
-pub(super) struct Loaded {
+pub(super) struct LoadedConfig {
     pub(super) config: Node,
     /// The files, the one with the highest precedence first.
     pub(super) files: Vec<String>,
@@ -84,7 +84,7 @@ pub(super) struct Loaded {
 }
 
 impl Sources<'_> {
-    pub(super) fn load(&self, report: &mut Report) -> Result<Loaded, Failure> {
+    pub(super) fn load(&self, report: &mut Report) -> Result<LoadedConfig, Failure> {
         let mut gaps = Vec::new();
         let environment = self.environment(&mut gaps)?;
         let mut files: Vec<PathBuf> = self.files.iter().rev().cloned().collect();
@@ -153,7 +153,7 @@ impl Sources<'_> {
         environment: &Environment,
         configs: &Path,
         report: &mut Report,
-    ) -> Result<Loaded, Failure> {
+    ) -> Result<LoadedConfig, Failure> {
         let mut files = files.to_vec();
         files.sort_by_key(|file| layer(file));
         let [mut lower, mut overrides] = [(); 2].map(|()| Document::new(self.top, self.paths, configs.to_owned()));
@@ -188,7 +188,7 @@ impl Sources<'_> {
             config.put(&keys, node).map_err(|why| Remark::at(&place, why))?;
         }
         config.merge(overrides.finish()?).map_err(|why| Remark::at(self.top, why))?;
-        Ok(Loaded { config, files: files.iter().rev().map(|file| file.display().to_string()).collect(), gaps })
+        Ok(LoadedConfig { config, files: files.iter().rev().map(|file| file.display().to_string()).collect(), gaps })
     }
 }
 

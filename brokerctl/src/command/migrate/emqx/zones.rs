@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::super::global::Global;
+use super::super::global::GlobalSettings;
 use super::super::listener::Listener;
 use super::super::report::{Remark, Report};
 use super::node::Node;
@@ -12,7 +12,7 @@ use super::{features, leftovers, mqtt};
 const DEFAULT: &str = "default";
 
 struct Zone {
-    global: Global,
+    global: GlobalSettings,
     /// Why its listeners must stay closed.
     closed: Vec<Remark>,
 }
@@ -21,10 +21,10 @@ struct Zone {
 pub(super) fn resolve(
     config: &Node,
     listeners: &mut [(Listener, String)],
-    common: &Global,
+    common: &GlobalSettings,
     has_users: bool,
     report: &mut Report,
-) -> Global {
+) -> GlobalSettings {
     let mut zones = BTreeMap::new();
     let mut names: Vec<String> = listeners.iter().map(|(_, zone)| zone.clone()).collect();
     names.extend(names.is_empty().then(|| DEFAULT.to_owned()));
@@ -32,7 +32,7 @@ pub(super) fn resolve(
         zones.entry(name).or_insert_with(|| translate(config, name, common, has_users, report));
     }
     for (listener, name) in listeners.iter_mut() {
-        listener.close_for(report, zones.get(name).map_or(&[], |zone: &Zone| &zone.closed));
+        listener.close_with_reasons(report, zones.get(name).map_or(&[], |zone: &Zone| &zone.closed));
     }
     let open = listeners.iter().filter(|(listener, _)| listener.closed.is_empty()).map(|(_, zone)| zone);
     let chosen = open.min_by_key(|zone| *zone != DEFAULT).or(names.first()).cloned().unwrap_or_default();
@@ -51,7 +51,7 @@ fn overrides<'n>(config: &'n Node, zone: &str) -> Option<&'n Node> {
     config.get("zones")?.field(zone)
 }
 
-fn translate(config: &Node, name: &str, common: &Global, has_users: bool, report: &mut Report) -> Zone {
+fn translate(config: &Node, name: &str, common: &GlobalSettings, has_users: bool, report: &mut Report) -> Zone {
     let (mut view, mut global, mut closed) = (config.clone(), common.clone(), Vec::new());
     let merged = match overrides(config, name) {
         Some(zone) if zone.is_object() => view.merge(zone.clone()),

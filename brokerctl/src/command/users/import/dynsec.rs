@@ -13,18 +13,18 @@ use std::collections::{HashMap, HashSet};
 
 use proto::admin::{IdentityAbout, ImportedIdentity};
 
-use super::parsed::{Entry, Parsed};
+use super::parsed::{ImportEntry, ParsedImport};
 use file::{Client, File, Group, PrioritizedName};
 use rules::Rules;
 
 /// The group for requests that no role decides.
 const DEFAULT_GROUP: &str = "dynsec-default";
 
-pub(super) fn read(text: &str) -> Parsed {
-    let mut found = Parsed::default();
+pub(super) fn read(text: &str) -> ParsedImport {
+    let mut found = ParsedImport::default();
     let file = match File::parse(text) {
         Ok(file) => file,
-        Err(errors) => return Parsed { errors, ..found },
+        Err(errors) => return ParsedImport { errors, ..found },
     };
     if file.clients.is_empty() {
         found.errors.push("the file has no `clients`: it is not from mosquitto's dynamic security plugin".into());
@@ -35,16 +35,16 @@ pub(super) fn read(text: &str) -> Parsed {
             found.errors.push(format!("role `{}`: this name is used twice", role.name));
         }
         match rules.for_role(role) {
-            Ok(lines) => found.groups.push(Entry::with_rules(format!("role `{}`", role.name), &role.name, lines)),
+            Ok(lines) => found.groups.push(ImportEntry::with_rules(format!("role `{}`", role.name), &role.name, lines)),
             Err(why) => found.errors.push(format!("role `{}`: {why}", role.name)),
         }
     }
-    found.groups.push(Entry::with_rules("`defaultACLAccess`".into(), DEFAULT_GROUP, rules.defaults()));
+    found.groups.push(ImportEntry::with_rules("`defaultACLAccess`".into(), DEFAULT_GROUP, rules.defaults()));
     found.notes = rules.notes();
-    let members = Members::new(&file);
+    let members = GroupMemberships::new(&file);
     for (at, client) in (1..).zip(&file.clients) {
         let groups = members.groups(client, &names);
-        found.users.push(Entry::new(format!("client {at} of the list"), identity(client, groups)));
+        found.users.push(ImportEntry::new(format!("client {at} of the list"), identity(client, groups)));
     }
     found
 }
@@ -57,12 +57,12 @@ fn by_priority(named: &[PrioritizedName]) -> Vec<&str> {
     named.into_iter().map(|one| &*one.name).collect()
 }
 
-struct Members<'f> {
+struct GroupMemberships<'f> {
     groups: HashMap<&'f str, &'f Group>,
     by_client: HashMap<&'f str, Vec<PrioritizedName>>,
 }
 
-impl<'f> Members<'f> {
+impl<'f> GroupMemberships<'f> {
     fn new(file: &'f File) -> Self {
         let mut of: HashMap<&str, Vec<PrioritizedName>> = HashMap::new();
         for group in &file.groups {

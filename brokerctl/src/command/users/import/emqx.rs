@@ -5,7 +5,7 @@
 use proto::admin::{IdentityAbout, ImportedIdentity};
 use serde_json::Value;
 
-use super::parsed::{Entry, Parsed};
+use super::parsed::{ImportEntry, ParsedImport};
 use super::table::Table;
 
 const NO_ALGORITHM: &str = "the file does not name the hash algorithm: give it with --hash, as in --hash \
@@ -48,15 +48,15 @@ impl User {
     }
 }
 
-pub(super) fn read(text: &str, hash: Option<&str>, superusers: Option<&str>) -> Parsed {
-    let mut found = Parsed::default();
+pub(super) fn read(text: &str, hash: Option<&str>, superusers: Option<&str>) -> ParsedImport {
+    let mut found = ParsedImport::default();
     let users = match Table::find(text).filter(|_| !text.trim_start().starts_with('[')) {
         Some(table) => table.rows(&mut found).into_iter().map(|(place, row)| (place, User::new(row))).collect(),
         None => parse_json(text),
     };
     for (place, user) in users {
         match user.and_then(|user| identity(user, hash, superusers)) {
-            Ok((row, password)) => found.users.push(Entry { place, row, password }),
+            Ok((row, password)) => found.users.push(ImportEntry { place, row, password }),
             Err(why) => found.errors.push(format!("{place}: {why}")),
         }
     }
@@ -146,9 +146,9 @@ mod tests {
 
     const SAMPLE_CSV: &str = "user_id,password_hash,salt,is_superuser\nann,5d5a,de10,false\n\"bob, b\",19c3,,TRUE\n";
 
-    fn users(found: &Parsed) -> Vec<(&str, &str, &str, usize)> {
+    fn users(found: &ParsedImport) -> Vec<(&str, &str, &str, usize)> {
         let user = |one| {
-            let Entry { place, row, .. }: &Entry = one;
+            let ImportEntry { place, row, .. }: &ImportEntry = one;
             (&**place, &*row.name, &*row.hash, row.about.as_ref().map_or(0, |about| about.groups.len()))
         };
         found.users.iter().map(user).collect()

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::emqx;
-use super::parsed::{Entry, Parsed};
+use super::parsed::{ImportEntry, ParsedImport};
 use crate::payload::hex;
 use crate::rules::quoted;
 
@@ -55,8 +55,8 @@ struct Acl {
     created_at: u64,
 }
 
-pub(super) fn read(text: &str, superusers: Option<&str>) -> Parsed {
-    let mut found = Parsed::default();
+pub(super) fn read(text: &str, superusers: Option<&str>) -> ParsedImport {
+    let mut found = ParsedImport::default();
     let file: File = match serde_json::from_str(text) {
         Ok(file) => file,
         Err(error) => {
@@ -70,7 +70,7 @@ pub(super) fn read(text: &str, superusers: Option<&str>) -> Parsed {
         for (at, user) in (1..).zip(users) {
             let place = format!("user {at} of `{list}`");
             match identity(user, kind, superusers) {
-                Ok((row, password)) => found.users.push(Entry { place, row, password }),
+                Ok((row, password)) => found.users.push(ImportEntry { place, row, password }),
                 Err(why) => found.errors.push(format!("{place}: {why}")),
             }
         }
@@ -121,7 +121,7 @@ fn decode_password(text: &str) -> Result<(String, Option<String>), String> {
 }
 
 /// The newest rule comes first. Rules of client ids, and those for all clients, stay separate here too.
-fn import_rules(mut acls: Vec<Acl>, found: &mut Parsed) {
+fn import_rules(mut acls: Vec<Acl>, found: &mut ParsedImport) {
     let mut of_users: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let (mut of_clients, mut of_all) = (BTreeMap::<String, Vec<String>>::new(), Vec::new());
     acls.sort_by_key(|acl| Reverse(acl.created_at));
@@ -155,7 +155,7 @@ fn import_rules(mut acls: Vec<Acl>, found: &mut Parsed) {
             one.row.about.get_or_insert_default().rules = rules;
         }
     }
-    let row = |name: &str, rules| Entry::with_rules("`acl_mnesia`".into(), name, rules);
+    let row = |name: &str, rules| ImportEntry::with_rules("`acl_mnesia`".into(), name, rules);
     found.clients = of_clients.into_iter().map(|(name, rules)| row(&name, rules)).collect();
     found.all_clients = (!of_all.is_empty()).then(|| row("all", of_all)).into_iter().collect();
     if !of_users.is_empty() {
@@ -206,7 +206,7 @@ mod tests {
         });
         let found = read(&text.to_string(), None);
         assert_eq!(found.errors, [""; 0]);
-        let about = |one: &Entry| one.row.about.clone().unwrap();
+        let about = |one: &ImportEntry| one.row.about.clone().unwrap();
         let [ann, pump] = &found.users[..] else { panic!("{:?}", found.users) };
         assert_eq!(ann.row.hash, format!("$sha256:prefix:hex$ff000102${sha}"));
         let wanted = [

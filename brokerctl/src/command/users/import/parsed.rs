@@ -3,14 +3,14 @@
 use proto::admin::{IdentityAbout, ImportedIdentity};
 
 #[derive(Debug, PartialEq)]
-pub(crate) struct Entry {
+pub(crate) struct ImportEntry {
     pub(crate) place: String,
     pub(crate) row: ImportedIdentity,
     /// In plain text until it is hashed.
     pub(crate) password: Option<String>,
 }
 
-impl Entry {
+impl ImportEntry {
     pub(crate) const fn new(place: String, row: ImportedIdentity) -> Self {
         Self { place, row, password: None }
     }
@@ -23,12 +23,12 @@ impl Entry {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Parsed {
-    pub(super) users: Vec<Entry>,
-    pub(super) groups: Vec<Entry>,
+pub(super) struct ParsedImport {
+    pub(super) users: Vec<ImportEntry>,
+    pub(super) groups: Vec<ImportEntry>,
     /// Rules of client ids.
-    pub(super) clients: Vec<Entry>,
-    pub(super) all_clients: Vec<Entry>,
+    pub(super) clients: Vec<ImportEntry>,
+    pub(super) all_clients: Vec<ImportEntry>,
     /// Each starts with its location in the file.
     pub(super) errors: Vec<String>,
     /// Differences from the other broker.

@@ -2,16 +2,18 @@
 
 use proto::admin::ImportedIdentity;
 
-use super::parsed::{Entry, Parsed};
+use super::parsed::{ImportEntry, ParsedImport};
 
-pub(super) fn read(text: &str) -> Parsed {
-    let mut found = Parsed::default();
+pub(super) fn read(text: &str) -> ParsedImport {
+    let mut found = ParsedImport::default();
     for (line, text) in files::lines(text) {
         let place = format!("line {line}");
         match text.split_once(':') {
             Some((name, hash)) if !hash.trim().is_empty() => {
                 let (name, hash) = (name.trim_end().to_owned(), hash.trim_start().to_owned());
-                found.users.push(Entry::new(place, ImportedIdentity { name, hash, ..ImportedIdentity::default() }));
+                found
+                    .users
+                    .push(ImportEntry::new(place, ImportedIdentity { name, hash, ..ImportedIdentity::default() }));
             }
             _ => found.errors.push(format!("{place}: is not `name:hash`, as mosquitto_passwd writes it")),
         }

@@ -5,15 +5,15 @@ use std::thread::available_parallelism;
 
 use tokio::task::JoinSet;
 
-use super::parsed::Entry;
+use super::parsed::ImportEntry;
 use crate::command::passwd::hash;
 use crate::failure::Failure;
 
 /// Hashing this many passwords takes seconds.
 const NOTICE_THRESHOLD: usize = 500;
 
-pub(super) async fn hash_all(users: &mut [Entry], err: &mut dyn Write) -> Result<(), Failure> {
-    let with_password = |(at, one): (usize, &mut Entry)| one.password.take().map(|password| (at, password));
+pub(super) async fn hash_all(users: &mut [ImportEntry], err: &mut dyn Write) -> Result<(), Failure> {
+    let with_password = |(at, one): (usize, &mut ImportEntry)| one.password.take().map(|password| (at, password));
     let waiting: Vec<(usize, String)> = users.iter_mut().enumerate().filter_map(with_password).collect();
     if waiting.len() >= NOTICE_THRESHOLD {
         writeln!(err, "hashing {} passwords: each takes about 25 ms of a core", waiting.len())?;

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::parsed::Parsed;
+use super::parsed::ParsedImport;
 
 /// Each field of EMQX's format with its usual synonyms. If a header has several of them, the earliest here counts.
 const FIELDS: [&[&str]; 5] = [
@@ -59,7 +59,7 @@ impl<'a> Table<'a> {
     }
 
     /// Adds the notes and errors of the table to `found`.
-    pub(super) fn rows(&self, found: &mut Parsed) -> Vec<Row> {
+    pub(super) fn rows(&self, found: &mut ParsedImport) -> Vec<Row> {
         let mut builder = csv::ReaderBuilder::new();
         let builder = builder.delimiter(self.delimiter as u8).has_headers(false).flexible(true);
         let mut records = builder.from_reader(self.text.as_bytes()).into_records().map_while(Result::ok);
@@ -128,7 +128,7 @@ impl<'a> Table<'a> {
     }
 
     /// An unknown column may restrict a user, as an expiry date or a namespace does.
-    fn report_columns<'n>(&self, columns: impl Iterator<Item = (usize, &'n str)>, found: &mut Parsed) {
+    fn report_columns<'n>(&self, columns: impl Iterator<Item = (usize, &'n str)>, found: &mut ParsedImport) {
         let mut unknown = Vec::new();
         for (at, name) in columns {
             if IGNORED_COLUMNS.contains(&&*normalized(name)) {

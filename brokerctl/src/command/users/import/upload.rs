@@ -8,7 +8,7 @@ use proto::admin::node_question::Question;
 use proto::admin::{IdentitiesImported, IdentityImport, Mistake, Told};
 use tokio::task::JoinSet;
 
-use super::parsed::Entry;
+use super::parsed::ImportEntry;
 use crate::api::Api;
 use crate::command::users::changes::failed_nodes;
 use crate::failure::Failure;
@@ -32,8 +32,8 @@ pub(crate) struct UploadResult {
 
 pub(crate) async fn upload_all(
     api: &Api,
-    rows: &[Entry],
-    tell: impl Fn(&[Entry]) -> IdentityImport,
+    rows: &[ImportEntry],
+    tell: impl Fn(&[ImportEntry]) -> IdentityImport,
 ) -> Result<UploadResult, Failure> {
     let mut parts = (0..).step_by(BATCH_SIZE).zip(rows.chunks(BATCH_SIZE));
     let (mut under_way, mut asked) = (JoinSet::new(), UploadResult::default());
@@ -65,9 +65,9 @@ async fn upload_batch(mut api: Api, rows: IdentityImport) -> Result<IdentitiesIm
     }
 }
 
-pub(crate) fn duplicate_names(users: &[Entry]) -> Vec<String> {
+pub(crate) fn duplicate_names(users: &[ImportEntry]) -> Vec<String> {
     let (mut first, mut mistakes) = (HashMap::new(), Vec::new());
-    for Entry { place, row, .. } in users {
+    for ImportEntry { place, row, .. } in users {
         if let Some(before) = first.insert(&row.name, place) {
             mistakes.push(format!("{place}: this name is already used, in {before}"));
         }

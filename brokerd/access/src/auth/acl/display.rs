@@ -2,18 +2,18 @@
 
 use std::fmt;
 
-use super::{Rule, Selector};
+use super::{ClientSelector, Rule};
 
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.allows { "allow " } else { "deny " })?;
         match &self.selector {
-            Selector::All => f.write_str("all")?,
-            Selector::Client(id) => write!(f, "client {}", QuotedIfNeeded(id))?,
-            Selector::ClientContaining(set) => write!(f, "client-containing {}", QuotedIfNeeded(set))?,
-            Selector::UserContaining(set) => write!(f, "user-containing {}", QuotedIfNeeded(set))?,
-            Selector::Ip(network) => write!(f, "ip {network}")?,
-            Selector::User(name) => write!(f, "user {}", QuotedIfNeeded(name))?,
+            ClientSelector::All => f.write_str("all")?,
+            ClientSelector::Client(id) => write!(f, "client {}", QuotedIfNeeded(id))?,
+            ClientSelector::ClientContaining(set) => write!(f, "client-containing {}", QuotedIfNeeded(set))?,
+            ClientSelector::UserContaining(set) => write!(f, "user-containing {}", QuotedIfNeeded(set))?,
+            ClientSelector::Ip(network) => write!(f, "ip {network}")?,
+            ClientSelector::User(name) => write!(f, "user {}", QuotedIfNeeded(name))?,
         }
         write!(f, " {}", self.action.keyword())?;
         self.patterns.iter().try_for_each(|pattern| write!(f, " {}", QuotedIfNeeded(&pattern.to_string())))

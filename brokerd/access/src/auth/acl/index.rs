@@ -11,7 +11,7 @@ use super::pattern::Pattern;
 const MAX_DEPTH: usize = 32;
 
 /// The number of a rule, and of a pattern within it.
-pub(in crate::auth) type Position = (u32, u32);
+pub(in crate::auth) type PatternPosition = (u32, u32);
 
 /// A trie of patterns. It only selects candidates, so it treats a placeholder as `+` and compares hashes of levels.
 #[derive(Debug)]
@@ -26,9 +26,9 @@ pub(in crate::auth) struct Index {
 #[derive(Debug, Default)]
 struct Node {
     /// The first pattern at or below this node.
-    first: Position,
+    first: PatternPosition,
     /// The patterns that end here, with or without `#`.
-    positions: SmallVec<[Position; 2]>,
+    positions: SmallVec<[PatternPosition; 2]>,
     children: SmallVec<[u32; 4]>,
 }
 
@@ -38,7 +38,7 @@ impl Index {
     }
 
     /// Patterns must be added in rule order.
-    pub(in crate::auth) fn add(&mut self, place: Position, pattern: &Pattern) {
+    pub(in crate::auth) fn add(&mut self, place: PatternPosition, pattern: &Pattern) {
         let mut at = 0;
         for level in pattern.index_levels().take(MAX_DEPTH) {
             let (edge, nodes) = (self.edge(at, level), &mut self.nodes);
@@ -57,11 +57,22 @@ impl Index {
     }
 
     /// Updates `best` if an earlier pattern satisfies `fits`.
-    pub(in crate::auth) fn find(&self, asked: &str, best: &mut Option<Position>, fits: &dyn Fn(Position) -> bool) {
+    pub(in crate::auth) fn find(
+        &self,
+        asked: &str,
+        best: &mut Option<PatternPosition>,
+        fits: &dyn Fn(PatternPosition) -> bool,
+    ) {
         self.find_below(0, Some(asked), best, fits);
     }
 
-    fn find_below(&self, at: u32, asked: Option<&str>, best: &mut Option<Position>, fits: &dyn Fn(Position) -> bool) {
+    fn find_below(
+        &self,
+        at: u32,
+        asked: Option<&str>,
+        best: &mut Option<PatternPosition>,
+        fits: &dyn Fn(PatternPosition) -> bool,
+    ) {
         let node = &self.nodes[at as usize];
         let mut earlier = node.positions.iter().copied().take_while(|place| best.is_none_or(|best| *place < best));
         *best = earlier.find(|place| fits(*place)).or(*best);

@@ -1,6 +1,6 @@
 //! The rules for one user, client or network, or for everybody.
 
-use super::index::{Index, Position};
+use super::index::{Index, PatternPosition};
 use super::rule_action::RuleAction;
 use super::{Action, Rule, Subject, topic_of};
 
@@ -48,14 +48,20 @@ impl RuleList {
     }
 
     /// Updates `best` if an earlier rule of this list matches.
-    pub(super) fn find(&self, all: &[Rule], subject: &Subject<'_>, action: Action<'_>, best: &mut Option<Position>) {
+    pub(super) fn find(
+        &self,
+        all: &[Rule],
+        subject: &Subject<'_>,
+        action: Action<'_>,
+        best: &mut Option<PatternPosition>,
+    ) {
         let Some(indexes) = &self.indexes else {
             let mut earlier = self.rules.iter().take_while(|number| best.is_none_or(|best| **number < best.0));
             let found = earlier.find(|number| all[**number as usize].matches(subject, action));
             *best = found.map(|number| (*number, 0)).or(*best);
             return;
         };
-        let fits = |(number, at): Position| {
+        let fits = |(number, at): PatternPosition| {
             let rule = &all[number as usize];
             rule.matches_any(std::slice::from_ref(&rule.patterns[at as usize]), subject, action)
         };

@@ -36,13 +36,13 @@ pub(super) struct Subject<'a> {
 pub(super) struct Rule {
     line: u32,
     allows: bool,
-    selector: Selector,
+    selector: ClientSelector,
     action: RuleAction,
     patterns: Box<[Pattern]>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Selector {
+enum ClientSelector {
     All,
     Client(Box<str>),
     /// Client ids that contain one of these characters.
@@ -52,7 +52,7 @@ enum Selector {
     UserContaining(Box<str>),
 }
 
-impl Selector {
+impl ClientSelector {
     /// Checks the conditions that the index of names has not checked.
     fn matches(&self, subject: &Subject<'_>) -> bool {
         match self {
@@ -86,15 +86,17 @@ impl Acl {
     fn push(&mut self, rule: Rule) {
         let place = u32::try_from(self.rules.len()).unwrap_or(u32::MAX);
         let list = match &rule.selector {
-            Selector::User(name) => self.by_user.entry(name.clone()).or_default(),
-            Selector::Client(id) => self.by_client.entry(id.clone()).or_default(),
-            Selector::Ip(network) => {
+            ClientSelector::User(name) => self.by_user.entry(name.clone()).or_default(),
+            ClientSelector::Client(id) => self.by_client.entry(id.clone()).or_default(),
+            ClientSelector::Ip(network) => {
                 if !self.prefixes.contains(&network.length().1) {
                     self.prefixes.push(network.length().1);
                 }
                 self.by_network.entry(*network).or_default()
             }
-            Selector::All | Selector::ClientContaining(_) | Selector::UserContaining(_) => &mut self.others,
+            ClientSelector::All | ClientSelector::ClientContaining(_) | ClientSelector::UserContaining(_) => {
+                &mut self.others
+            }
         };
         self.rules.push(rule);
         list.push(place, &self.rules);
@@ -156,7 +158,7 @@ impl Rule {
     }
 
     fn needs_user_name(&self) -> bool {
-        matches!(self.selector, Selector::User(_)) || self.patterns.iter().all(Pattern::needs_user_name)
+        matches!(self.selector, ClientSelector::User(_)) || self.patterns.iter().all(Pattern::needs_user_name)
     }
 
     fn matches(&self, subject: &Subject<'_>, action: Action<'_>) -> bool {

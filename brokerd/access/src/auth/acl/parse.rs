@@ -15,7 +15,7 @@ use brokerd_config::Network;
 use super::pattern::Pattern;
 use super::rule_action::RuleAction;
 use super::words::split_words;
-use super::{Acl, Rule, Selector};
+use super::{Acl, ClientSelector, Rule};
 use crate::auth::file::BadLine;
 
 const SYNTAX_HINT: &str = "expected `allow|deny  user NAME|client ID|ip CIDR|all  publish|subscribe|all  FILTER...`";
@@ -26,7 +26,7 @@ impl Acl {
         for (number, line) in files::lines(text) {
             let mut rule = parse_rule(line).map_err(|why| BadLine { line: number, why })?;
             rule.line = u32::try_from(number).unwrap_or(u32::MAX);
-            if !rule.allows && matches!(rule.selector, Selector::User(_)) {
+            if !rule.allows && matches!(rule.selector, ClientSelector::User(_)) {
                 acl.user_deny_line.get_or_insert(number);
             }
             if acl.shadowed_deny.is_none() {
@@ -51,15 +51,15 @@ fn parse_rule(line: &str) -> Result<Rule, String> {
         other => return Err(format!("`{other}` is neither allow nor deny: {SYNTAX_HINT}")),
     };
     let selector = match next()? {
-        "all" => Selector::All,
-        "user" => Selector::User(parse_name(next()?)?),
-        "client" => Selector::Client(parse_name(next()?)?),
-        "user-containing" => Selector::UserContaining(parse_name(next()?)?),
-        "client-containing" => Selector::ClientContaining(parse_name(next()?)?),
+        "all" => ClientSelector::All,
+        "user" => ClientSelector::User(parse_name(next()?)?),
+        "client" => ClientSelector::Client(parse_name(next()?)?),
+        "user-containing" => ClientSelector::UserContaining(parse_name(next()?)?),
+        "client-containing" => ClientSelector::ClientContaining(parse_name(next()?)?),
         "ip" => {
             let range = next()?;
             let why = || format!("`{range}` is not an address or a network, as in 10.0.0.0/8");
-            Selector::Ip(Network::parse(range).ok_or_else(why)?)
+            ClientSelector::Ip(Network::parse(range).ok_or_else(why)?)
         }
         other => return Err(format!("`{other}` is not one of user, client, ip and all: {SYNTAX_HINT}")),
     };

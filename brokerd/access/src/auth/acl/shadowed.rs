@@ -1,6 +1,6 @@
 //! Finds `deny` rules that have no effect, because an earlier rule already allows the same.
 
-use super::{Acl, Rule, Selector};
+use super::{Acl, ClientSelector, Rule};
 
 /// The number of earlier rules to compare with. Broad rules usually come first.
 const MAX_CANDIDATES: usize = 64;
@@ -12,10 +12,10 @@ impl Acl {
             return None;
         }
         let named = match &rule.selector {
-            Selector::User(name) => self.by_user.get(name),
-            Selector::Client(id) => self.by_client.get(id),
-            Selector::Ip(network) => self.by_network.get(network),
-            Selector::All | Selector::ClientContaining(_) | Selector::UserContaining(_) => None,
+            ClientSelector::User(name) => self.by_user.get(name),
+            ClientSelector::Client(id) => self.by_client.get(id),
+            ClientSelector::Ip(network) => self.by_network.get(network),
+            ClientSelector::All | ClientSelector::ClientContaining(_) | ClientSelector::UserContaining(_) => None,
         };
         let candidates =
             named.into_iter().chain([&self.others]).flat_map(|list| list.rules.iter().take(MAX_CANDIDATES));
@@ -25,7 +25,7 @@ impl Acl {
 
 impl Rule {
     fn shadows(&self, denial: &Self) -> bool {
-        let is_for_them = self.selector == Selector::All || self.selector == denial.selector;
+        let is_for_them = self.selector == ClientSelector::All || self.selector == denial.selector;
         let covers = || denial.patterns.iter().any(|denied| self.patterns.iter().any(|it| it.includes(denied)));
         self.allows && is_for_them && self.action.includes(denial.action) && covers()
     }

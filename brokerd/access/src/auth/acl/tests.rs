@@ -305,7 +305,7 @@ proptest! {
             format!("{} {} all {pattern}\n", if *allows { "allow" } else { "deny" }, SELECTORS[*who])
         };
         let acl = acl(&rules.iter().map(line).collect::<String>());
-        let concerns = |rule: &&Rule| !matches!(&rule.selector, Selector::User(name) | Selector::Client(name) if &**name == "x");
+        let concerns = |rule: &&Rule| !matches!(&rule.selector, ClientSelector::User(name) | ClientSelector::Client(name) if &**name == "x");
         let action = Action::Subscribe(&asked);
         let walked = acl.rules.iter().filter(concerns).find(|rule| rule.matches(&CLIENT_A_USER_B, action));
         prop_assert_eq!(acl.allows(&CLIENT_A_USER_B, action), walked.is_some_and(|rule| rule.allows));

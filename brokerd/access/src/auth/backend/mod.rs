@@ -38,8 +38,8 @@ pub(super) enum Failure {
     Down(String),
 }
 
-type Outcome = Result<Arc<Reply>, Failure>;
-type Pending = watch::Receiver<Option<Outcome>>;
+type QueryOutcome = Result<Arc<Reply>, Failure>;
+type PendingQuery = watch::Receiver<Option<QueryOutcome>>;
 
 pub(super) struct Backend {
     pub(super) settings: AuthBackend,
@@ -50,7 +50,7 @@ pub(super) struct Backend {
 }
 
 struct State {
-    pending: HashMap<(u64, Request), Pending>,
+    pending: HashMap<(u64, Request), PendingQuery>,
     replied_at: Instant,
     /// Whether the last request got no reply.
     is_unresponsive: bool,
@@ -108,7 +108,7 @@ impl Backend {
         self.state.lock().is_unresponsive
     }
 
-    pub(super) async fn query(self: &Arc<Self>, request: Request) -> Outcome {
+    pub(super) async fn query(self: &Arc<Self>, request: Request) -> QueryOutcome {
         let mut pending = {
             let (key, mut state) = ((self.generation(), request), self.state.lock());
             state.pending.get(&key).cloned().unwrap_or_else(|| self.spawn_request(&mut state, key))
@@ -125,7 +125,7 @@ impl Backend {
     }
 
     /// The request has its own task, because the first caller may give up before the others.
-    fn spawn_request(self: &Arc<Self>, state: &mut State, key: (u64, Request)) -> Pending {
+    fn spawn_request(self: &Arc<Self>, state: &mut State, key: (u64, Request)) -> PendingQuery {
         let (backend, (sender, pending)) = (self.clone(), watch::channel(None));
         state.pending.insert(key.clone(), pending.clone());
         tokio::spawn(brokerd_base::boxed(async move {
@@ -155,7 +155,7 @@ impl Backend {
         }
     }
 
-    async fn send(&self, request: &Request) -> Outcome {
+    async fn send(&self, request: &Request) -> QueryOutcome {
         let outcome = match timeout(self.settings.timeout, self.driver.send(&self.settings, request)).await {
             Ok(reply) => reply.map(Arc::new).map_err(Failure::Down),
             Err(_) => {

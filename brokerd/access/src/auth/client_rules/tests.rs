@@ -59,7 +59,7 @@ fn log_in_ann(rules: &Policy) -> Identity {
 
 proptest! {
     #[test]
-    fn rule_lists_act_as_one(
+    fn rule_lists_decide_like_their_concatenation(
         lists in prop::array::uniform5(prop::collection::vec(0..7_usize, 0..4)),
         asked in 0..4_usize,
         publishes: bool,

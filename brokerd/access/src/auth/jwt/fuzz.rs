@@ -7,7 +7,7 @@ use brokerd_config as config;
 use ring::hmac;
 use serde_json::Value;
 
-use super::keys::{KeySet, Signature};
+use super::keys::{KeySet, SignatureStatus};
 use super::token::Token;
 
 const NOW: f64 = 1_000.0;
@@ -19,7 +19,7 @@ pub fn jwt(data: &[u8]) {
     let secret = "x".repeat(64);
     let ours = KeySet::from_secrets(std::slice::from_ref(&secret)).unwrap();
     let is_right = |keys: &KeySet, it: &Token<'_>| {
-        keys.verify(&it.algorithm, it.key_id.as_deref(), it.message, &it.signature) == Signature::Valid
+        keys.verify(&it.algorithm, it.key_id.as_deref(), it.message, &it.signature) == SignatureStatus::Valid
     };
     let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), message.as_bytes());

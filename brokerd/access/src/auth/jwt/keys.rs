@@ -35,7 +35,7 @@ enum Material {
 pub(super) struct KeySet(Vec<Key>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Signature {
+pub(super) enum SignatureStatus {
     Valid,
     Invalid,
     /// The signing key is not in this set. It may be a newer one.
@@ -72,19 +72,25 @@ impl KeySet {
 
     /// Verifies a signature. The key that the token names, `id`, is tried first. The name is only a hint (RFC 7515,
     /// 4.1.4): many sets do not name their keys, so the others are tried too.
-    pub(super) fn verify(&self, algorithm: &str, id: Option<&str>, message: &[u8], signature: &[u8]) -> Signature {
+    pub(super) fn verify(
+        &self,
+        algorithm: &str,
+        id: Option<&str>,
+        message: &[u8],
+        signature: &[u8],
+    ) -> SignatureStatus {
         let is_named = |key: &&Key| id.is_some() && key.id.as_deref() == id;
         let is_for_it = |key: &&Key| key.algorithm.as_deref().is_none_or(|only| only == algorithm);
         let keys = || self.0.iter().filter(is_for_it);
         let mut is_known = false;
         for key in keys().filter(is_named).chain(keys().filter(|key| !is_named(key))) {
             match key.material.verify(algorithm, message, signature) {
-                Some(true) => return Signature::Valid,
+                Some(true) => return SignatureStatus::Valid,
                 Some(false) => is_known |= is_named(&key),
                 None => {}
             }
         }
-        if is_known { Signature::Invalid } else { Signature::UnknownKey }
+        if is_known { SignatureStatus::Invalid } else { SignatureStatus::UnknownKey }
     }
 }
 

@@ -16,7 +16,7 @@ use brokerd_base::http_client::{self, HttpRequest};
 use brokerd_base::time::wall;
 use brokerd_config as config;
 use files::Others;
-use keys::{KeySet, Signature};
+use keys::{KeySet, SignatureStatus};
 use parking_lot::{Mutex, RwLock};
 use rustls::ClientConfig;
 use token::Token;
@@ -142,16 +142,16 @@ impl Jwt {
             return Err(Denied::BadUserNameOrPassword); // no key can verify it
         }
         if token.algorithm == "HS256" {
-            let is_right = judge(&self.secrets.read()) == Signature::Valid;
+            let is_right = judge(&self.secrets.read()) == SignatureStatus::Valid;
             return if is_right { Ok(()) } else { Err(Denied::BadUserNameOrPassword) };
         }
         let seen = self.keys.read().clone();
         let mut found = judge(&seen);
-        if found == Signature::UnknownKey {
+        if found == SignatureStatus::UnknownKey {
             self.reload_keys(&seen).await.map_err(|()| Denied::Unavailable)?;
             found = judge(&self.keys.read().clone());
         }
-        if found == Signature::Valid { Ok(()) } else { Err(Denied::BadUserNameOrPassword) }
+        if found == SignatureStatus::Valid { Ok(()) } else { Err(Denied::BadUserNameOrPassword) }
     }
 }
 

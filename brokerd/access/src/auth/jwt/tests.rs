@@ -37,7 +37,7 @@ fn token(header: &Value, claims: &Value, sign: impl FnOnce(&[u8]) -> Vec<u8>) ->
     format!("{message}.{signature}")
 }
 
-fn verify(keys: &KeySet, token: &str) -> Signature {
+fn verify(keys: &KeySet, token: &str) -> SignatureStatus {
     let token = Token::parse(token.as_bytes()).expect("a token");
     keys.verify(&token.algorithm, token.key_id.as_deref(), token.message, &token.signature)
 }
@@ -106,32 +106,36 @@ fn jwt_signature_needs_matching_algorithm() {
     let names = ["rsa", "rsa", "rsa", "rsa", "rsa", "rsa", "P-256", "P-384", "ed"];
     for (algorithm, key) in all.into_iter().zip(names) {
         let made = token(&json!({ "alg": algorithm, "kid": key }), &json!({ "sub": "a" }), |it| sign(algorithm, it));
-        assert_eq!(verify(&keys, &made), Signature::Valid, "{algorithm}");
+        assert_eq!(verify(&keys, &made), SignatureStatus::Valid, "{algorithm}");
         let nameless = token(&json!({ "alg": algorithm }), &json!({ "sub": "a" }), |it| sign(algorithm, it));
-        assert_eq!(verify(&keys, &nameless), Signature::Valid, "{algorithm} without kid");
+        assert_eq!(verify(&keys, &nameless), SignatureStatus::Valid, "{algorithm} without kid");
         let (head, signature) = made.rsplit_once('.').unwrap();
         let other = format!(
             "{}.{signature}",
             head.replace(&BASE64.encode("{\"sub\":\"a\"}"), &BASE64.encode("{\"sub\":\"b\"}"))
         );
-        assert_eq!(verify(&keys, &other), Signature::Invalid, "{algorithm}: another's claims");
+        assert_eq!(verify(&keys, &other), SignatureStatus::Invalid, "{algorithm}: another's claims");
         for another in all.into_iter().chain(["none", "HS256", ""]).filter(|it| *it != algorithm) {
             let made = token(&json!({ "alg": another, "kid": key }), &json!({}), |it| sign(algorithm, it));
-            assert_ne!(verify(&keys, &made), Signature::Valid, "{algorithm} as {another}");
+            assert_ne!(verify(&keys, &made), SignatureStatus::Valid, "{algorithm} as {another}");
         }
     }
     let renamed = token(&json!({ "alg": "ES256", "kid": "next" }), &json!({}), |it| by_ec(&p256, it));
-    assert_eq!(verify(&keys, &renamed), Signature::Valid, "a name is a hint");
+    assert_eq!(verify(&keys, &renamed), SignatureStatus::Valid, "a name is a hint");
     let next = pair(&ECDSA_P256_SHA256_FIXED_SIGNING);
     let by_next = |kid: &str| token(&json!({ "alg": "ES256", "kid": kid }), &json!({}), |it| by_ec(&next, it));
-    assert_eq!(verify(&keys, &by_next("next")), Signature::UnknownKey, "it may be a later key");
-    assert_eq!(verify(&keys, &by_next("P-256")), Signature::Invalid);
+    assert_eq!(verify(&keys, &by_next("next")), SignatureStatus::UnknownKey, "it may be a later key");
+    assert_eq!(verify(&keys, &by_next("P-256")), SignatureStatus::Invalid);
     let mut nameless = ec_key("P-256", next.public_key().as_ref());
     nameless.as_object_mut().unwrap().remove("kid");
     let mut of_other = nameless.clone();
     of_other["alg"] = "ES384".into();
-    assert_eq!(verify(&key_set(&[nameless]), &by_next("next")), Signature::Valid);
-    assert_eq!(verify(&key_set(&[of_other]), &by_next("next")), Signature::UnknownKey, "a key for another algorithm");
+    assert_eq!(verify(&key_set(&[nameless]), &by_next("next")), SignatureStatus::Valid);
+    assert_eq!(
+        verify(&key_set(&[of_other]), &by_next("next")),
+        SignatureStatus::UnknownKey,
+        "a key for another algorithm"
+    );
 }
 
 #[test]
@@ -144,7 +148,7 @@ fn hs256_accepts_only_shared_secrets() {
     };
     assert_eq!(
         (verify(&keys, &by(secret.as_bytes())), verify(&keys, &by(b"other"))),
-        (Signature::Valid, Signature::UnknownKey)
+        (SignatureStatus::Valid, SignatureStatus::UnknownKey)
     );
     assert!(KeySet::from_secrets(&["short".to_owned()]).is_err() && KeySet::from_secrets(&[]).is_err());
     assert!(KeySet::parse(br#"{"keys":[{"kty":"oct","k":"c2VjcmV0"}]}"#).is_err(), "a secret in a set of public keys");

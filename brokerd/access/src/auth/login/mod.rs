@@ -26,12 +26,12 @@ pub(super) struct LoginBackend {
     /// Recently refused clients, so that retries do not cause a request each.
     refused: Arc<LoginCache<(Instant, Verdict)>>,
     /// Recently accepted clients, which may be accepted while the backend is down.
-    accepted: Arc<LoginCache<Accepted>>,
+    accepted: Arc<LoginCache<AcceptedLogin>>,
 }
 
 /// Only a client's latest password counts, so that a replaced password is not accepted again.
 #[derive(Clone)]
-struct Accepted {
+struct AcceptedLogin {
     at: Instant,
     password_tag: CacheTag,
     login: ExternalLogin,
@@ -148,7 +148,7 @@ impl Access {
         };
         if let Verdict::Allow(statement) = verdict {
             let statement = ExternalLogin { backend: source.backend(), ..statement };
-            login.accepted.put(client, Accepted { at: Instant::now(), password_tag, login: statement.clone() });
+            login.accepted.put(client, AcceptedLogin { at: Instant::now(), password_tag, login: statement.clone() });
             return self.admit_external(rules, given, name, statement);
         }
         if accepted().is_some() {

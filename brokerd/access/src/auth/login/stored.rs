@@ -37,7 +37,7 @@ impl StoredPassword {
             PasswordHash::Plain => {
                 return Ok(Self::Fast(FastHash { expected: hash.to_vec(), ..FastHash::default() }));
             }
-            PasswordHash::Auto => return Self::parse_slow(&text).map_err(wrong),
+            PasswordHash::Auto => return Self::parse_slow_hash(&text).map_err(wrong),
             PasswordHash::Pbkdf2(digest, rounds) => {
                 let name = match digest {
                     HashDigest::Md5 => "md5",
@@ -46,7 +46,7 @@ impl StoredPassword {
                     HashDigest::Sha512 => "sha512",
                 };
                 let salt: String = salt.iter().map(|byte| format!("{byte:02x}")).collect();
-                return Self::parse_slow(&format!("$pbkdf2:{name}:{rounds}:hex${salt}${text}")).map_err(wrong);
+                return Self::parse_slow_hash(&format!("$pbkdf2:{name}:{rounds}:hex${salt}${text}")).map_err(wrong);
             }
             PasswordHash::Unsalted(digest) => (digest, &[][..], &[][..]),
             PasswordHash::SaltFirst(digest) => (digest, salt, &[][..]),
@@ -63,7 +63,7 @@ impl StoredPassword {
         }))
     }
 
-    fn parse_slow(text: &str) -> Result<Self, String> {
+    fn parse_slow_hash(text: &str) -> Result<Self, String> {
         // The reason could quote the beginning of a plain password.
         let why = |_| "it is no complete hash of a supported kind and cost".to_owned();
         Hash::parse(text).map(|_| Self::Slow(text.into())).map_err(why)

@@ -14,7 +14,7 @@ use crate::auth::login_cache::{CacheTag, LoginCache};
 /// The number of replies or database rows for each login that `auth.cache_size` allows.
 const ENTRIES_PER_LOGIN: usize = 16;
 
-pub(super) struct Fallback(LoginCache<CachedReply>);
+pub(super) struct FallbackCache(LoginCache<CachedReply>);
 
 #[derive(Clone)]
 struct CachedReply {
@@ -25,7 +25,7 @@ struct CachedReply {
     address: Option<IpAddr>,
 }
 
-impl Fallback {
+impl FallbackCache {
     pub(super) fn new(logins: usize) -> Option<Self> {
         let weight = |it: &CachedReply| if let AuthzReply::Rules(rules) = &it.answer { rules.len().max(1) } else { 1 };
         LoginCache::new(logins.saturating_mul(ENTRIES_PER_LOGIN)).map(|recent| Self(recent.with_weigher(weight)))

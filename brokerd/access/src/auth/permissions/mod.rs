@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::cache::QueryResult;
 pub use self::cache::{AuthzQuery, CacheView, DecisionCache, QueryResults};
-use self::fallback::Fallback;
+use self::fallback::FallbackCache;
 pub(super) use self::response::{AuthzReply, has_result};
 use super::acl::topic_of;
 use super::authorize::Check;
@@ -39,7 +39,7 @@ pub(super) struct AuthzSources {
     /// Whether a client can be denied access although there is no ACL file and no user database.
     pub(super) restricts: bool,
     /// `None` unless `authz.on_down` is `cached`.
-    fallback: Option<Arc<Fallback>>,
+    fallback: Option<Arc<FallbackCache>>,
 }
 
 pub(super) enum Source {
@@ -94,7 +94,7 @@ impl AuthzSources {
         }
         let has_backends = !config.backends.is_empty();
         let restricts = has_backends || matches!(config.no_match, NoMatch::Deny | NoMatch::DenyExternal);
-        let fallback = self.fallback.clone().or_else(|| Fallback::new(auth.cache_size).map(Arc::new));
+        let fallback = self.fallback.clone().or_else(|| FallbackCache::new(auth.cache_size).map(Arc::new));
         let fallback = fallback.filter(|_| !config.stale_for.is_zero());
         Ok(Self { config: config.clone(), order: order.into(), has_backends, restricts, fallback })
     }

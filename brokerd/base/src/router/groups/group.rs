@@ -10,7 +10,7 @@ use foldhash::fast::FixedState;
 use platform::hash::{HashMap, RandomState};
 
 use super::super::{PeerSet, PeerSlot, Subscriber};
-use super::{Presence, Selection, Strategy, Target, Weight};
+use super::{Presence, SelectionInput, Strategy, Target, Weight};
 
 /// The worker of a session, and its slot there.
 type SessionKey = (u16, u32);
@@ -154,7 +154,8 @@ impl Group {
 
     pub(super) fn has_member(&self, presence: Presence, peers: PeerSet, here: bool) -> bool {
         let mut there = self.remote.iter().filter(|(peer, _)| peers.contains(*peer));
-        (here && self.weight().at_least(presence) > 0) || there.any(|(_, weight)| weight.at_least(presence) > 0)
+        (here && self.weight().count_at_least(presence) > 0)
+            || there.any(|(_, weight)| weight.count_at_least(presence) > 0)
     }
 
     /// Announces the weight to peers only if that matters. Either the first member of a presence came or the last one
@@ -162,7 +163,7 @@ impl Group {
     pub(super) fn announce_if_changed(&mut self, announce: &impl Fn(Weight) -> u64) -> Option<u64> {
         let (now, told) = (self.weight(), self.announced);
         let is_off = |now: u32, told: u32| (now == 0) != (told == 0) || now.abs_diff(told) > told / 8;
-        if !Presence::ALL.iter().any(|presence| is_off(now.at_least(*presence), told.at_least(*presence))) {
+        if !Presence::ALL.iter().any(|presence| is_off(now.count_at_least(*presence), told.count_at_least(*presence))) {
             return None;
         }
         self.announced = now;
@@ -170,7 +171,12 @@ impl Group {
     }
 
     /// Chooses among the members with the best presence that exists.
-    pub(super) fn choose(&self, strategy: Strategy, random: &RandomState, terms: &Selection<'_>) -> Option<Target> {
+    pub(super) fn choose(
+        &self,
+        strategy: Strategy,
+        random: &RandomState,
+        terms: &SelectionInput<'_>,
+    ) -> Option<Target> {
         let best = *Presence::ALL.iter().find(|presence| self.has_member(**presence, terms.peers, terms.here))?;
         self.pick(best, strategy, random, terms)
     }
@@ -181,10 +187,10 @@ impl Group {
         presence: Presence,
         strategy: Strategy,
         random: &RandomState,
-        terms: &Selection<'_>,
+        terms: &SelectionInput<'_>,
     ) -> Option<Target> {
         let peers = || self.remote.iter().filter(|(peer, _)| terms.peers.contains(*peer));
-        let count = |weight: Weight| u64::from(weight.at_least(presence));
+        let count = |weight: Weight| u64::from(weight.count_at_least(presence));
         let here = if terms.here { count(self.weight()) } else { 0 };
         let there: u64 = peers().map(|(_, weight)| count(*weight)).sum();
         let member = || {
@@ -210,7 +216,7 @@ impl Group {
     }
 }
 
-fn selection_number(strategy: Strategy, random: &RandomState, terms: &Selection<'_>, turn: &AtomicU64) -> u64 {
+fn selection_number(strategy: Strategy, random: &RandomState, terms: &SelectionInput<'_>, turn: &AtomicU64) -> u64 {
     match strategy {
         Strategy::RoundRobin | Strategy::Local => turn.fetch_add(1, Relaxed),
         Strategy::Random => random.hash_one(turn.fetch_add(1, Relaxed)),

@@ -63,7 +63,7 @@ pub struct Weight {
 
 impl Weight {
     /// The number of members with at least this presence.
-    const fn at_least(self, presence: Presence) -> u32 {
+    const fn count_at_least(self, presence: Presence) -> u32 {
         match presence {
             Presence::Ready => self.ready,
             Presence::Behind => self.online,
@@ -87,7 +87,7 @@ pub struct GroupTarget {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Selection<'a> {
+pub struct SelectionInput<'a> {
     pub topic: &'a str,
     /// The key of the publisher: see [`publisher_key`].
     pub key: u64,
@@ -209,7 +209,7 @@ impl Groups {
     }
 
     /// Adds the target for each group whose filter matches to `found`.
-    pub fn choose(&self, terms: &Selection<'_>, found: &mut Vec<GroupTarget>) {
+    pub fn choose(&self, terms: &SelectionInput<'_>, found: &mut Vec<GroupTarget>) {
         self.each_match(terms.topic, |group| {
             if let Some(target) = group.choose(self.strategy, &self.random, terms) {
                 found.push(GroupTarget { group: group.shared_filter.clone(), target });
@@ -235,7 +235,7 @@ impl Groups {
         peers
     }
 
-    pub fn choose_in(&self, text: &str, terms: &Selection<'_>) -> Option<Target> {
+    pub fn choose_in(&self, text: &str, terms: &SelectionInput<'_>) -> Option<Target> {
         self.with_group(text, |group| group.choose(self.strategy, &self.random, terms))?
     }
 

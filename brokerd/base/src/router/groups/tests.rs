@@ -9,13 +9,13 @@ fn member(worker: u16, session: u32) -> Subscriber {
     Subscriber { session, serial: session, subscription_id: 0, worker, qos: mqtt::Qos::AtLeastOnce, flags: 0 }
 }
 
-fn selection(topic: &str) -> Selection<'_> {
-    Selection { topic, key: 7, peers: PeerSet::default(), here: true }
+fn selection(topic: &str) -> SelectionInput<'_> {
+    SelectionInput { topic, key: 7, peers: PeerSet::default(), here: true }
 }
 
-fn with_peers<'a>(topic: &'a str, peers: &[u8]) -> Selection<'a> {
+fn with_peers<'a>(topic: &'a str, peers: &[u8]) -> SelectionInput<'a> {
     let peers = peers.iter().fold(PeerSet::default(), |set, peer| set.with(PeerSlot(*peer)));
-    Selection { peers, ..selection(topic) }
+    SelectionInput { peers, ..selection(topic) }
 }
 
 fn groups(strategy: Strategy, members: u32) -> (Groups, Arc<str>) {
@@ -30,7 +30,7 @@ fn weight(online: u32, total: u32) -> Weight {
     Weight { ready: online, online, total }
 }
 
-fn tally(groups: &Groups, terms: &Selection<'_>, times: usize) -> BTreeMap<String, usize> {
+fn tally(groups: &Groups, terms: &SelectionInput<'_>, times: usize) -> BTreeMap<String, usize> {
     let mut tally = BTreeMap::new();
     for _ in 0..times {
         let mut found = Vec::new();
@@ -77,7 +77,7 @@ fn random_is_even_within_a_tenth() {
 fn hashes_keep_a_publisher_or_a_topic_with_its_member() {
     let (by_client, _) = groups(Strategy::HashClientId, 4);
     assert_eq!(tally(&by_client, &selection("t"), 50).len(), 1);
-    let of = |key| tally(&by_client, &Selection { key, ..selection("t") }, 1).into_keys().next();
+    let of = |key| tally(&by_client, &SelectionInput { key, ..selection("t") }, 1).into_keys().next();
     let all: std::collections::BTreeSet<_> = (0..100).map(|client| of(publisher_key(&format!("p{client}")))).collect();
     assert_eq!(all.len(), 4, "a hundred publishers reach every member");
     let by_topic = Groups::new(Strategy::HashTopic);
@@ -131,7 +131,7 @@ fn slow_member_is_skipped() {
     for strategy in [RoundRobin, Random, Sticky, Local, HashClientId, HashTopic] {
         let (groups, text) = groups(strategy, 3);
         let all = |groups: &Groups| {
-            let keys = (0..300).map(|key| Selection { key, ..with_peers("t", &[4]) });
+            let keys = (0..300).map(|key| SelectionInput { key, ..with_peers("t", &[4]) });
             keys.flat_map(|terms| tally(groups, &terms, 1).into_keys()).collect::<std::collections::BTreeSet<_>>()
         };
         groups.set_presence(&text, 0, 0, Presence::Behind, |_| 1);

@@ -75,7 +75,7 @@ struct Peer {
 }
 
 impl Peer {
-    fn is_unsure(&self, now: Instant) -> bool {
+    fn may_have_unknown_ids(&self, now: Instant) -> bool {
         self.unsure_until.is_some_and(|until| now < until)
     }
 }
@@ -156,7 +156,7 @@ impl Engine {
             peer.announced = peer.announced.take().map(|_| Arc::new(View::new(Vec::new())));
             peer.generation += 1;
         }
-        self.set_view(View::new(members).in_round(round))
+        self.set_view(View::new(members).salted_with_round(round))
     }
 
     pub(super) fn unpin(&mut self) -> (Vec<String>, Vec<Owned>) {
@@ -171,7 +171,7 @@ impl Engine {
         matches!(self.pinning, ViewPinning::Pinned)
     }
 
-    pub(super) const fn has_lost_pin(&self) -> bool {
+    pub(super) const fn has_lost_pinned_view(&self) -> bool {
         matches!(self.pinning, ViewPinning::Lost)
     }
 
@@ -250,7 +250,7 @@ impl Engine {
     /// Whether a peer can add nothing to the rows. `is_known` means that the id has a row.
     fn is_up_to_date(&self, name: &str, is_known: bool, now: Instant) -> bool {
         match self.peers.get(name) {
-            Some(peer) => (is_known || peer.received_view == Some(self.view.hash)) && !peer.is_unsure(now),
+            Some(peer) => (is_known || peer.received_view == Some(self.view.hash)) && !peer.may_have_unknown_ids(now),
             None => is_known,
         }
     }

@@ -104,7 +104,7 @@ impl History {
                 assert!(row.owner == *owner && row.epoch >= *epoch, "{row:?} at {registrar}; {}", story());
             }
         }
-        assert!(self.sim.is_complete(), "seed {seed}: {:?}", self.log);
+        assert!(self.sim.is_fully_announced(), "seed {seed}: {:?}", self.log);
     }
 }
 

@@ -20,7 +20,7 @@ async fn longest_ids_are_announced_and_released() {
     sim.add("c", Duration::ZERO);
     sim.set_views(&["a", "b", "c"]);
     sim.settle().await;
-    assert_eq!((sim.oversized_count(), sim.is_complete()), (0, true), "a joiner hears of all");
+    assert_eq!((sim.oversized_count(), sim.is_fully_announced()), (0, true), "a joiner hears of all");
     for id in &ids {
         sim.nodes["a"].claims.withdraw(&id.as_str().into(), sim.owners(id)[0].1);
         sim.end_session("a", id);

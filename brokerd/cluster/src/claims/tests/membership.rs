@@ -51,7 +51,7 @@ async fn owners_announce_the_ids_of_a_registrar_that_died() {
         sim.row("c", &id),
         Some(OwnerInfo { owner: "a".to_owned(), epoch: first.epoch, holder: Holder::default() })
     );
-    assert!(sim.is_complete());
+    assert!(sim.is_fully_announced());
 }
 
 #[tokio::test(start_paused = true)]
@@ -85,7 +85,7 @@ async fn joiner_takes_over_rows_in_pages() {
     sim.add("c", Duration::ZERO);
     sim.set_views(&["a", "b", "c"]);
     sim.settle().await;
-    assert!(sim.is_complete());
+    assert!(sim.is_fully_announced());
     let rows: Vec<_> = sim.nodes.values().map(|node| node.claims.rows()).collect();
     assert_eq!(rows.iter().sum::<usize>(), 5_000, "{rows:?}");
     assert!((1_400..1_950).contains(&rows[2]), "{rows:?}");
@@ -109,7 +109,7 @@ async fn restarted_registrar_gets_full_announcements() {
     let second = sim.claim("c", &id).await;
     assert_eq!(second.previous.as_deref(), Some("a"), "found by asking");
     sim.settle().await;
-    assert!(sim.is_complete());
+    assert!(sim.is_fully_announced());
     assert!(second.epoch > first.epoch);
     assert_eq!(sim.owners(&id), [("c", second.epoch)]);
 }
@@ -129,7 +129,7 @@ async fn higher_epoch_wins_after_heal() {
     sim.set_views(&names);
     sim.settle().await;
     assert_eq!(sim.owners(&id), [("c", higher.epoch)]);
-    assert!(sim.is_complete());
+    assert!(sim.is_fully_announced());
 }
 
 #[tokio::test(start_paused = true)]
@@ -152,7 +152,7 @@ async fn returned_owner_is_notified_of_lost_sessions() {
         sim.settle().await;
     }
     assert_eq!(sim.owners(&id), [("c", later.epoch)]);
-    assert!(sim.is_complete());
+    assert!(sim.is_fully_announced());
 }
 
 #[tokio::test(start_paused = true)]
@@ -168,7 +168,7 @@ async fn silent_owner_is_notified_of_lost_sessions() {
     sim.net.blocked.lock().clear();
     sim.settle().await;
     assert_eq!(sim.owners(&id), [("c", later.epoch)]);
-    assert!(sim.is_complete());
+    assert!(sim.is_fully_announced());
 }
 
 #[tokio::test(start_paused = true)]

@@ -353,7 +353,7 @@ impl Sim {
         self.nodes[registrar].claims.engine.lock().owner_info(id)
     }
 
-    fn is_complete(&self) -> bool {
+    fn is_fully_announced(&self) -> bool {
         self.nodes.values().all(|node| node.claims.engine.lock().has_all_announcements())
     }
 

@@ -176,7 +176,7 @@ async fn busy_nodes_announce_failover_in_one_scan() {
         passes.store(0, Ordering::Relaxed);
         sim.nodes.values().for_each(|node| node.claims.pin(NAMES.map(str::to_owned).into(), round, true));
         sleep(TIMEOUT).await;
-        assert_eq!((sim.is_complete(), passes.load(Ordering::Relaxed)), (true, 1), "round {round}");
+        assert_eq!((sim.is_fully_announced(), passes.load(Ordering::Relaxed)), (true, 1), "round {round}");
     }
 }
 

@@ -8,7 +8,7 @@ use mqtt::session::Negotiated;
 use tokio::time::{Instant, sleep_until};
 
 use crate::listener::Connected;
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::parts::client_log::refusal::Refusal;
 use crate::worker::parts::rule_runner::RULE_CLIENT_ID;
 use crate::worker::settings::custom_queues::DEAD_LETTERS;
@@ -21,7 +21,7 @@ const REFUSAL_DELAY: Duration = Duration::from_millis(250);
 ///
 /// # Errors
 /// The address is banned. The client gets no answer, because it does not speak MQTT yet.
-pub(crate) fn check_address(shard: &Handle, connected: &Connected) -> Result<(), Option<String>> {
+pub(crate) fn check_address(shard: &ShardHandle, connected: &Connected) -> Result<(), Option<String>> {
     let shard = shard.borrow();
     let Some(ban) = shard.policy().ban_of_address(connected.peer().ip()) else { return Ok(()) };
     shard.counters().inc(Metric::ClientsBanned);
@@ -33,7 +33,7 @@ pub(crate) fn check_address(shard: &Handle, connected: &Connected) -> Result<(),
 /// # Errors
 /// Returns the answer for the client, and the cause for the log.
 pub(crate) fn check_connect(
-    shard: &Handle,
+    shard: &ShardHandle,
     connected: &Connected,
     client: &Negotiated,
 ) -> Result<(), (Refusal, String)> {
@@ -58,7 +58,7 @@ pub(crate) fn check_connect(
 
 /// Delays the refusal of a wrong password. Like all clients without a CONNACK, waiting clients use part of
 /// `mqtt.max_partial_bytes`, which limits their number.
-pub(crate) async fn delay_refusal(shard: &Handle, came: Instant) {
+pub(crate) async fn delay_refusal(shard: &ShardHandle, came: Instant) {
     let is_wanted = shard.borrow().shared().access.slows_guesses();
     if is_wanted {
         sleep_until(came + REFUSAL_DELAY).await;

@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::transport::Transport;
 use crate::worker::connect::refuse::refuse;
-use crate::worker::handle::Handle;
-use crate::worker::mailbox::new_connections::{AuthenticatedClient, Handover};
+use crate::worker::handle::ShardHandle;
+use crate::worker::mailbox::new_connections::{AuthenticatedClient, ClientHandover};
 use crate::worker::parts::client_log::{ClientInfo, REVOKED, SESSION_OF_OTHER_USER};
 use crate::worker::parts::takeover::claims::ClaimKind;
 use crate::worker::shared::Shared;
@@ -30,13 +30,13 @@ const CLAIMED_BY_PEER: &str = "another node has claimed its client id at the sam
 const CLOSED_WHILE_WAITING: &str = "it closed its connection while it waited for its session";
 const NEEDS_LOGIN: &str = "its listener requires a login since a reload";
 
-pub(crate) async fn attach_handover(shard: Handle, handover: Handover) {
+pub(crate) async fn attach_handover(shard: ShardHandle, handover: ClientHandover) {
     if let Ok(transport) = handover.transport.attach() {
         attach(shard, transport, handover.client).await;
     }
 }
 
-pub(crate) async fn attach(shard: Handle, transport: Transport, client: AuthenticatedClient) {
+pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: AuthenticatedClient) {
     let AuthenticatedClient { mut negotiated, unread, mut connected, identity } = client;
     let (recipient, client_id) = (negotiated.recipient(), negotiated.client_id.clone());
     let caller = || ClientInfo::new(&connected, &client_id, negotiated.username.as_deref());
@@ -131,7 +131,7 @@ struct ClaimOutcome {
 /// With replicas, a node that has just failed makes an attempt fail. The CONNECT then waits for the failover, up to
 /// `mqtt.connect_timeout`. An error is the cause of the refusal.
 async fn claim_with_retry(
-    shard: &Handle,
+    shard: &ShardHandle,
     transport: &Transport,
     negotiated: &Negotiated,
     identity: &Identity,
@@ -170,7 +170,7 @@ async fn claim_with_retry(
 }
 
 async fn claim_session(
-    shard: &Handle,
+    shard: &ShardHandle,
     negotiated: &Negotiated,
     identity: &Identity,
     is_replicated: bool,
@@ -190,28 +190,28 @@ async fn claim_session(
         && will_epoch != Epoch::default()
     {
         // Meanwhile, the session may have ended, or lost its connection and unloaded its message bodies.
-        new_sid = resume::prepare(shard, store, negotiated, will_epoch).await;
+        new_sid = resume::prepare_connect(shard, store, negotiated, will_epoch).await;
     }
     let ownership = claiming.end(granted.as_ref().ok().map(|grant| grant.epoch));
     ClaimOutcome { granted, new_sid, will_epoch, ownership }
 }
 
 /// Replicates the will to another node before CONNACK. Returns the epoch of that will, or 0.
-async fn replicate_will(shard: &Handle, negotiated: &Negotiated, identity: &Identity, epoch: Epoch) -> Epoch {
+async fn replicate_will(shard: &ShardHandle, negotiated: &Negotiated, identity: &Identity, epoch: Epoch) -> Epoch {
     let Some(will) = shard.borrow().will_to_replicate(negotiated, identity, epoch) else { return Epoch::default() };
     let cluster = shard.borrow().shared().cluster.clone();
     cluster.entrust(will).await;
     epoch
 }
 
-fn withdraw_will(shard: &Handle, client_id: &Arc<str>, entrusted: Epoch) {
+fn withdraw_will(shard: &ShardHandle, client_id: &Arc<str>, entrusted: Epoch) {
     if entrusted != Epoch::default() {
         shard.borrow().shared().cluster.withdraw(client_id, entrusted);
     }
 }
 
 async fn prepare_session(
-    shard: &Handle,
+    shard: &ShardHandle,
     negotiated: &Negotiated,
     claim: Claim,
     grant: &mut Grant,
@@ -226,9 +226,9 @@ async fn prepare_session(
         // Clients that need nothing from the store may still connect.
         Some(_) if negotiated.session_expiry > 0 && shard.borrow().is_store_far_behind() => Err(StoreError::Full),
         Some(store) if store.caps().is_shared => {
-            shared_store::prepare(shard, &store, negotiated, claim, grant, claiming).await
+            shared_store::prepare_connect(shard, &store, negotiated, claim, grant, claiming).await
         }
-        Some(store) if claim.needs_registrar => replicated::prepare(shard, &store, negotiated, grant).await,
-        store => unreplicated::prepare(shard, store.as_ref(), negotiated, grant).await,
+        Some(store) if claim.needs_registrar => replicated::prepare_connect(shard, &store, negotiated, grant).await,
+        store => unreplicated::prepare_connect(shard, store.as_ref(), negotiated, grant).await,
     }
 }

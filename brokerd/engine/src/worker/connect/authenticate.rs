@@ -17,7 +17,7 @@ use crate::transport::Transport;
 use crate::worker::connect::admission;
 use crate::worker::connect::handshake::connack_fits;
 use crate::worker::connect::reader::{PacketReader, ReadError};
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::parts::client_log::refusal::Refusal;
 use crate::worker::shard::Shard;
 
@@ -38,7 +38,7 @@ impl AuthExchange<'_> {
     /// Returns the refusal to send, or `None` to close without an answer.
     pub(crate) async fn run(
         &mut self,
-        shard: &Handle,
+        shard: &ShardHandle,
         mechanism: &dyn Mechanism,
         who: Credentials,
         mut data: Option<Box<[u8]>>,
@@ -83,7 +83,7 @@ impl AuthExchange<'_> {
 
     async fn read_auth(
         &mut self,
-        shard: &Handle,
+        shard: &ShardHandle,
         exchange: &mut Authentication,
     ) -> Result<Option<Box<[u8]>>, Option<Refusal>> {
         let violated = |violation: Violation| {

@@ -18,9 +18,9 @@ use crate::worker::connect::authenticate::AuthExchange;
 use crate::worker::connect::refuse::refuse;
 use crate::worker::connect::transport_layers::set_up_layers;
 use crate::worker::connect::{admission, attach, authenticate};
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::mailbox::command::Task;
-use crate::worker::mailbox::new_connections::{Accepted, AuthenticatedClient, Handover};
+use crate::worker::mailbox::new_connections::{AcceptedSocket, AuthenticatedClient, ClientHandover};
 use crate::worker::parts::client_log::refusal::Refusal;
 use crate::worker::parts::client_log::{ClientInfo, REFUSED, WILL_DENIED, limit_texts};
 use crate::worker::parts::intake::PreConnectMemory;
@@ -32,11 +32,11 @@ const SLOW_LOGIN: std::time::Duration = std::time::Duration::from_millis(100);
 const THROTTLED: &str = "too many wrong passwords: it must wait for up to 30 s";
 
 /// Reads the CONNECT, authenticates the client, and passes the connection on. An error ends only this connection.
-pub(crate) async fn handle_connection(shard: Handle, mut accepted: Accepted) {
+pub(crate) async fn handle_connection(shard: ShardHandle, mut accepted: AcceptedSocket) {
     drop(accepted.permit.take());
     let cutting = accepted.connected.cutting();
     let pre_connect_memory = PreConnectMemory::new(shard.borrow_no_clock().intake_mut());
-    shard.borrow_mut().close_oldest_partials();
+    shard.borrow_mut().evict_partial_packets();
     let (sent_away, peer, listener) =
         (pre_connect_memory.evicted(), accepted.connected.peer(), accepted.connected.through().clone());
     let received = tokio::select! {
@@ -54,13 +54,13 @@ pub(crate) async fn handle_connection(shard: Handle, mut accepted: Accepted) {
     if worker == shard.borrow().worker() {
         attach::attach(shard, transport, client).await;
     } else if let Ok(transport) = transport.detach() {
-        shared.mailboxes.get(worker).spawn(Task::Attach(Box::new(Handover { transport, client })));
+        shared.mailboxes.get(worker).spawn(Task::Attach(Box::new(ClientHandover { transport, client })));
     }
 }
 
 async fn receive_connect(
-    shard: &Handle,
-    accepted: Accepted,
+    shard: &ShardHandle,
+    accepted: AcceptedSocket,
     pre_connect_memory: PreConnectMemory,
 ) -> Option<(Transport, AuthenticatedClient)> {
     let mut connected = accepted.connected;
@@ -161,13 +161,13 @@ enum LoginMethod {
     Exchange(Arc<dyn Mechanism>, Credentials, Option<Box<[u8]>>),
 }
 
-fn limits(shard: &Handle, connected: &Connected) -> Limits {
+fn limits(shard: &ShardHandle, connected: &Connected) -> Limits {
     let limits = shard.borrow().shared().settings.decode;
     let max_packet_size = connected.through().max_packet_size().unwrap_or(limits.max_packet_size);
     Limits { max_packet_size, ..limits }
 }
 
-pub(crate) fn limits_before_connack(shard: &Handle, connected: &Connected) -> Limits {
+pub(crate) fn limits_before_connack(shard: &ShardHandle, connected: &Connected) -> Limits {
     let limits = limits(shard, connected);
     let max_packet_size = limits.max_packet_size.min(shard.borrow().shared().settings.max_connect_size);
     Limits { max_packet_size, ..limits }
@@ -179,7 +179,7 @@ pub(crate) fn limits_before_connack(shard: &Handle, connected: &Connected) -> Li
 /// Returns the refusal and its recipient. There is no recipient if the protocol version defines no answer, or the
 /// client accepts none.
 fn parse_connect(
-    shard: &Handle,
+    shard: &ShardHandle,
     connected: &Connected,
     packet: &[u8],
 ) -> Result<(Negotiated, LoginMethod), (Option<Recipient>, Refusal)> {
@@ -260,7 +260,7 @@ pub(crate) fn connack_fits(negotiated: &Negotiated) -> bool {
 }
 
 async fn verify_credentials(
-    shard: &Handle,
+    shard: &ShardHandle,
     credentials: Credentials,
     deadline: Instant,
 ) -> Result<Authenticated, Option<Refusal>> {
@@ -271,7 +271,7 @@ async fn verify_credentials(
 
 /// Counts the result of authentication, and builds the client's identity.
 fn finish_login(
-    shard: &Handle,
+    shard: &ShardHandle,
     connected: &Connected,
     proven: Result<Authenticated, Option<Refusal>>,
     negotiated: &mut Negotiated,
@@ -299,7 +299,7 @@ fn finish_login(
 }
 
 async fn check_will(
-    shard: &Handle,
+    shard: &ShardHandle,
     (connected, transport): (&Connected, &Transport),
     mut identity: Identity,
     negotiated: &mut Negotiated,
@@ -330,7 +330,7 @@ async fn check_will(
         let cause = Some("a source of permissions has not answered about its will");
         return Err(Some(Refusal { cause, ..ReasonCode::ServerUnavailable.into() }));
     }
-    if !shard.count_decision(verdict == Verdict::Allow) && !shard.drop_bridge_status_will(connected, negotiated) {
+    if !shard.count_authz_decision(verdict == Verdict::Allow) && !shard.drop_bridge_status_will(connected, negotiated) {
         return Err(Some(Refusal { reason: ReasonCode::NotAuthorized, text: WILL_DENIED.into(), cause: None }));
     }
     Ok(identity)

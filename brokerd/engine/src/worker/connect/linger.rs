@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::transport::Transport;
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::parts::intake::MAX_LINGERING;
 
 /// Long enough for the client to receive and read the last packet over a slow network.
@@ -20,12 +20,12 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_DISCARDED_BYTES: usize = 16 << 20;
 
 /// Closes the transport of a client without a session. A separate task lingers on its socket.
-pub(crate) fn close_without_session(shard: &Handle, transport: Transport) {
+pub(crate) fn close_without_session(shard: &ShardHandle, transport: Transport) {
     transport.close();
-    tokio::task::spawn_local(linger(shard.clone(), transport));
+    tokio::task::spawn_local(lingering_close(shard.clone(), transport));
 }
 
-pub(crate) async fn linger(shard: Handle, transport: Transport) {
+pub(crate) async fn lingering_close(shard: ShardHandle, transport: Transport) {
     let places = shard.borrow_no_clock().intake_mut().linger_permits.clone();
     if let Ok(_place) = places.try_acquire() {
         transport.end(); // only after all other work for the closed connection is done
@@ -33,12 +33,12 @@ pub(crate) async fn linger(shard: Handle, transport: Transport) {
     }
 }
 
-pub(crate) async fn await_lingering(shard: &Handle) {
+pub(crate) async fn await_lingering(shard: &ShardHandle) {
     let places = shard.borrow_no_clock().intake_mut().linger_permits.clone();
     let _ = timeout(SHUTDOWN_TIMEOUT, places.acquire_many(MAX_LINGERING)).await;
 }
 
-async fn discard_input(shard: &Handle, transport: &Transport) -> io::Result<()> {
+async fn discard_input(shard: &ShardHandle, transport: &Transport) -> io::Result<()> {
     let mut left = MAX_DISCARDED_BYTES;
     loop {
         poll_fn(|cx| transport.poll_socket_ready(cx)).await?;

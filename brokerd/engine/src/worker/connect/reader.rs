@@ -9,7 +9,7 @@ use mqtt::codec::{Framed, Limits, Violation};
 use mqtt::{Version, codec};
 
 use crate::transport::Transport;
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::parts::intake::PreConnectMemory;
 
 pub(crate) enum ReadError {
@@ -58,7 +58,7 @@ impl PacketReader {
     /// Reads the next complete packet. The buffer grows with received data, never by the length in a header.
     pub(crate) async fn read(
         &mut self,
-        shard: &Handle,
+        shard: &ShardHandle,
         transport: &Transport,
         version: Option<Version>,
         limits: &Limits,
@@ -76,7 +76,7 @@ impl PacketReader {
             let (capacity, pre_connect_memory) = (self.bytes.capacity(), &mut self.pre_connect_memory);
             let mut hold = |held: usize| {
                 pre_connect_memory.set_size(capacity + held);
-                shard.borrow_mut().close_oldest_partials();
+                shard.borrow_mut().evict_partial_packets();
             };
             if length > 0 {
                 hold(transport.held());

@@ -9,14 +9,14 @@ use tokio::time::timeout;
 
 use crate::transport::Transport;
 use crate::worker::connect::linger::close_without_session;
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::parts::client_log::refusal::Refusal;
 use crate::worker::parts::client_log::{ClientInfo, REFUSED};
 
 /// Refuses a client, logs the reason, and closes the connection. The answer is one small packet into an empty socket
 /// buffer, so a short timeout is enough.
 pub(crate) async fn refuse(
-    shard: &Handle,
+    shard: &ShardHandle,
     transport: Transport,
     to: Recipient,
     caller: ClientInfo<'_>,

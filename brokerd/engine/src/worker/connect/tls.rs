@@ -8,7 +8,7 @@ use brokerd_base::metrics::Metric;
 
 use crate::listener::Listener;
 use crate::transport::Transport;
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::parts::intake::PreConnectMemory;
 
 /// Performs the handshake and counts its result.
@@ -16,7 +16,7 @@ use crate::worker::parts::intake::PreConnectMemory;
 /// # Errors
 /// Returns the problem, or `None` if the client disconnected without sending anything, as port checks do.
 pub(crate) async fn run_handshake(
-    shard: &Handle,
+    shard: &ShardHandle,
     transport: &Transport,
     listener: &Listener,
     pre_connect_memory: &mut PreConnectMemory,
@@ -32,7 +32,7 @@ pub(crate) async fn run_handshake(
             transport.shake_hands()?;
             drop(place);
             pre_connect_memory.set_size(transport.held());
-            shard.borrow_mut().close_oldest_partials();
+            shard.borrow_mut().evict_partial_packets();
         }
         Ok(())
     };

@@ -13,7 +13,7 @@ use crate::worker::connect::handshake::limits_before_connack;
 use crate::worker::connect::linger::close_without_session;
 use crate::worker::connect::reader::{PacketReader, ReadError};
 use crate::worker::connect::tls::run_handshake;
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::parts::client_log::{ClientInfo, limit_texts};
 use crate::worker::parts::intake::PreConnectMemory;
 
@@ -22,7 +22,7 @@ use crate::worker::parts::intake::PreConnectMemory;
 /// # Errors
 /// Returns the reason for the refusal, or `None` if the client disconnected.
 pub(crate) async fn set_up_layers(
-    shard: &Handle,
+    shard: &ShardHandle,
     socket: StdSocket,
     connected: &mut Connected,
     mut pre_connect_memory: PreConnectMemory,
@@ -88,7 +88,7 @@ pub(crate) async fn set_up_layers(
 
 /// Reads the PROXY protocol header and adopts the client's address from it. Returns the bytes after the header.
 async fn read_proxy_header(
-    shard: &Handle,
+    shard: &ShardHandle,
     transport: &Transport,
     connected: &mut Connected,
 ) -> Result<Vec<u8>, Option<String>> {

@@ -15,7 +15,7 @@ const MIN_SHARED_PAYLOAD: usize = 64;
 
 /// The changes of one turn, and everything that waits for them.
 #[derive(Default)]
-pub(crate) struct Changes {
+pub(crate) struct ChangeBatch {
     pub(crate) number: u64,
     pub(crate) ops: Vec<Op>,
     /// The tickets of this worker's publications that wait for the batch.
@@ -27,7 +27,7 @@ pub(crate) struct Changes {
     pub(crate) is_urgent: bool,
 }
 
-impl Changes {
+impl ChangeBatch {
     pub(crate) fn is_empty(&self) -> bool {
         self.ops.is_empty() && self.transactions.is_empty()
     }

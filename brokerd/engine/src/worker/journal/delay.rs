@@ -11,7 +11,7 @@ use mqtt::Time;
 use platform::hash::HashMap;
 use store::{Op, Sid};
 
-use crate::worker::journal::batches::Changes;
+use crate::worker::journal::batches::ChangeBatch;
 
 /// For how many milliseconds after the last delayed batch a worker expects another one.
 const NEXT_BATCH_WINDOW: u64 = 20;
@@ -29,7 +29,7 @@ enum AckState {
 }
 
 struct DelayedBatch {
-    changes: Changes,
+    changes: ChangeBatch,
     /// How many PUBACKs are missing.
     awaited: usize,
     until: Time,
@@ -105,7 +105,7 @@ impl WriteDelay {
     }
 
     /// Queues the batch of this turn.
-    pub(crate) fn push(&mut self, changes: Changes, now: Time, configured: u64) {
+    pub(crate) fn push(&mut self, changes: ChangeBatch, now: Time, configured: u64) {
         self.expected_until = now.after_millis(NEXT_BATCH_WINDOW);
         let awaited = std::mem::take(&mut self.awaited);
         self.batches.push_back(DelayedBatch {
@@ -116,7 +116,7 @@ impl WriteDelay {
     }
 
     /// The first batch, if it has all its PUBACKs or has waited long enough.
-    pub(crate) fn pop(&mut self, now: Time) -> Option<Changes> {
+    pub(crate) fn pop(&mut self, now: Time) -> Option<ChangeBatch> {
         let mut changes = self.batches.pop_front_if(|first| first.awaited == 0 || first.until <= now)?.changes;
         self.remove_acked_ops(&mut changes.ops);
         Some(changes)

@@ -87,7 +87,7 @@ impl Journal {
     }
 
     /// The current end of the changes, for [`Self::join_transaction`].
-    pub(crate) const fn position(&self) -> usize {
+    pub(crate) const fn op_count(&self) -> usize {
         self.ops.len()
     }
 

@@ -109,14 +109,14 @@ impl Transaction {
     }
 
     /// Valid once the store has answered a later batch.
-    pub(crate) fn refused(&self) -> Option<&FencedOps> {
+    pub(crate) fn fenced_ops(&self) -> Option<&FencedOps> {
         self.refused.get()
     }
 
     /// Marks one worker as finished. The last worker gets the operations that remain to be stored.
     pub(crate) fn finish_worker(&self) -> Vec<Op> {
         let is_last = self.unfinished_workers.fetch_sub(1, Ordering::AcqRel) == 1;
-        self.refused().filter(|_| is_last).map(|refused| refused.received.clone()).unwrap_or_default()
+        self.fenced_ops().filter(|_| is_last).map(|refused| refused.received.clone()).unwrap_or_default()
     }
 
     /// Valid once the store has answered a later batch.

@@ -12,7 +12,7 @@ use store::{SessionHead, Sid};
 use tokio::sync::oneshot;
 
 use crate::worker::journal::batches::UnreplicatedReceipts;
-use crate::worker::mailbox::new_connections::{Accepted, Handover};
+use crate::worker::mailbox::new_connections::{AcceptedSocket, ClientHandover};
 use crate::worker::parts::authorizer::Requester;
 use crate::worker::parts::authorizer::pending::QueueKey;
 use crate::worker::parts::presence::InterruptedClients;
@@ -116,9 +116,9 @@ pub(crate) enum AfterAuthz {
 pub(crate) enum Task {
     /// The loop of a listener that accepts connections.
     Listen(Boxed<'static, ()>),
-    Handshake(Accepted),
+    Handshake(AcceptedSocket),
     /// A connection whose session belongs to this worker.
-    Attach(Box<Handover>),
+    Attach(Box<ClientHandover>),
     /// Messages of a failed node for sessions that moved here. The result says whether they are stored.
     Rematch(Vec<SharedMessage>, oneshot::Sender<bool>),
     /// Decides about the sessions that their new owners have not fetched.

@@ -6,7 +6,7 @@ use mqtt::session::Negotiated;
 use crate::listener::{Connected, HandshakePermit};
 use crate::transport::{Detached, StdSocket};
 
-pub(crate) struct Accepted {
+pub(crate) struct AcceptedSocket {
     /// Non-blocking, and not registered with any runtime.
     pub(crate) socket: StdSocket,
     /// Counts as a connection of its listener until dropped.
@@ -16,7 +16,7 @@ pub(crate) struct Accepted {
     pub(crate) permit: Option<HandshakePermit>,
 }
 
-pub(crate) struct Handover {
+pub(crate) struct ClientHandover {
     pub(crate) transport: Detached,
     pub(crate) client: AuthenticatedClient,
 }

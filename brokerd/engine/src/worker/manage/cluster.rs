@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use crate::listener::{Clients, Connected, HandshakePermit};
 use crate::transport::StdSocket;
 use crate::worker::mailbox::command::{Command, Task};
-use crate::worker::mailbox::new_connections::Accepted;
+use crate::worker::mailbox::new_connections::AcceptedSocket;
 use crate::worker::mailbox::{Mail, Mailbox};
 use crate::worker::parts::takeover::claims::ownership_of;
 use crate::worker::shard::{Shard, wills};
@@ -25,7 +25,7 @@ impl Clients for Workers {
     }
 
     fn accept(&self, socket: StdSocket, connected: Connected, permit: Option<HandshakePermit>) {
-        self.next_mailbox().spawn(Task::Handshake(Accepted { socket, connected, permit }));
+        self.next_mailbox().spawn(Task::Handshake(AcceptedSocket { socket, connected, permit }));
     }
 
     fn send_cut_off_away(&self) -> Boxed<'_, ()> {

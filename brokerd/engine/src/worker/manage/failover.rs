@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use brokerd_base::registry::{Candidate, Replayed};
-use brokerd_base::router::{GroupDelivery, Mailboxes, Outcome, Selection, Ticket};
+use brokerd_base::router::{GroupDelivery, Mailboxes, Outcome, SelectionInput, Ticket};
 use mqtt::MessageId;
 use mqtt::message::SharedMessage;
 use store::{Receipts, SessionHead};
@@ -51,7 +51,7 @@ impl Workers {
         self.call_all(move |shard| shard.begin_tenure(tenure)).await;
     }
 
-    /// Loads stored sessions. They receive messages, but do nothing else before [`Self::resume`].
+    /// Loads stored sessions. They receive messages, but do nothing else before [`Self::resume_after_round`].
     pub async fn load_sessions(&self, heads: Vec<SessionHead>, receipts: Arc<Receipts>) {
         let load = move |shard: &mut Shard, heads: Vec<SessionHead>| {
             heads.into_iter().for_each(|head| shard.load_session(head, &receipts))
@@ -102,7 +102,7 @@ impl Workers {
     /// Delivers messages to the plain subscribers that lack them. Returns the shared groups that have received them
     /// here, as the index of the message and the hash of the group.
     pub async fn replay(&self, messages: Arc<[Replayed]>) -> Vec<(usize, u64)> {
-        self.call_all(move |shard| shard.replay(&messages)).await.into_iter().flatten().collect()
+        self.call_all(move |shard| shard.replay_messages(&messages)).await.into_iter().flatten().collect()
     }
 
     /// The shared groups that match a topic and have a member on any node.
@@ -110,7 +110,7 @@ impl Workers {
         let list = move |shard: &mut Shard| {
             let groups = |message: &SharedMessage| {
                 let terms =
-                    Selection { topic: message.topic(), key: 0, peers: shard.shared().forward.up(), here: true };
+                    SelectionInput { topic: message.topic(), key: 0, peers: shard.shared().forward.up(), here: true };
                 let mut chosen = Vec::new();
                 shard.shared().index.groups().choose(&terms, &mut chosen);
                 chosen.into_iter().map(|chosen| chosen.group).collect()
@@ -143,7 +143,7 @@ impl Workers {
     /// may, because a store is offline.
     pub async fn resume(&self, origins: Option<Vec<u64>>) {
         let origins: Option<Arc<[u64]>> = origins.map(Into::into);
-        self.call_all(move |shard| shard.resume(origins.as_deref())).await;
+        self.call_all(move |shard| shard.resume_after_round(origins.as_deref())).await;
     }
 
     /// Closes all connections, and removes the stored sessions from memory, because this node has been fenced. The store

@@ -10,7 +10,7 @@ use crate::listener::Connected;
 use crate::worker::manage::view::{ClientView, Count, SubscriptionView};
 use crate::worker::parts::takeover::claims::ownership_of;
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::history::{History, LastConnection};
+use crate::worker::sessions::history::{LastConnection, SessionHistory};
 use crate::worker::settings::custom_queues::DEAD_LETTERS;
 use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
@@ -27,7 +27,7 @@ impl Workers {
     /// clients are skipped.
     pub async fn clients_above(&self, from: Option<Cursor>, limit: usize, least: [u64; 4]) -> Page<ClientView> {
         let look = move |entry: &Entry, shared: &Shared, rows: &mut Vec<_>| {
-            let History { received, delivered, .. } = entry.history;
+            let SessionHistory { received, delivered, .. } = entry.history;
             let has = [entry.session.depths().2 as u64, entry.history.dropped(), received, delivered];
             if has.iter().zip(least).any(|(has, least)| *has > least) {
                 rows.push(client_view(entry, shared));
@@ -231,8 +231,8 @@ pub(crate) fn client_view(entry: &Entry, shared: &Shared) -> ClientView {
     let (in_flight, awaiting_release, queued, queued_bytes) = session.depths();
     let (connected, last) = (conn.as_ref().map(|conn| &conn.connected), history.last_connection());
     let (connected_at, disconnected_at) = match connected {
-        Some(_) => (history.since(), 0),
-        None => (last.map_or(0, |last| last.connected_at), history.since()),
+        Some(_) => (history.last_change_at(), 0),
+        None => (last.map_or(0, |last| last.connected_at), history.last_change_at()),
     };
     let keepalive = session.connection().map(|connection| connection.keep_alive);
     ClientView {

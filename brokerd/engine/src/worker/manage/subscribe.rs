@@ -1,7 +1,7 @@
 //! Subscriptions that operators make for a client. They are authorized, counted and stored like the client's own, and
 //! its UNSUBSCRIBE ends them.
 
-use brokerd_access::auth::{Action, CacheView, Check, Recheck};
+use brokerd_access::auth::{Action, CacheView, Check, RecheckVerdict};
 use mqtt::{Qos, topic};
 
 use crate::worker::shard::Shard;
@@ -38,8 +38,10 @@ impl Workers {
         let action = Action::Subscribe(topic::parse_exclusive(&filter).unwrap_or(&filter));
         let check = Check { qos: qos.min(max_qos) as u8, ..Check::new(client_id, &identity, action) };
         let decisions = rules.ask_about(&check, client).await;
-        let is_undecided =
-            matches!(rules.recheck(&check, CacheView::any(&decisions)), Recheck::Unavailable | Recheck::Suspended);
+        let is_undecided = matches!(
+            rules.recheck(&check, CacheView::any(&decisions)),
+            RecheckVerdict::Unavailable | RecheckVerdict::Suspended
+        );
         if is_undecided && !is_restored {
             return Some(Err("a source of permissions is empty or has not answered: see `brokerctl alarms list`"));
         }

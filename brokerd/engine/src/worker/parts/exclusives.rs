@@ -10,22 +10,22 @@ use slab::Slab;
 
 /// By key, see `registry::exclusive_key`.
 #[derive(Default)]
-pub(crate) struct Exclusives(Mutex<Table>);
+pub(crate) struct ExclusiveFilters(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
     by_key: HashMap<Arc<str>, usize>,
-    rows: Slab<Row>,
+    rows: Slab<HolderRow>,
 }
 
-struct Row {
+struct HolderRow {
     key: Arc<str>,
     client_id: Arc<str>,
-    state: State,
+    state: ClaimState,
 }
 
 #[derive(Clone, Copy)]
-enum State {
+enum ClaimState {
     /// A claim is pending, and the client may have given up. Only one claim per key may run at a time, because the
     /// registrar keeps only the last one.
     Claiming {
@@ -38,30 +38,30 @@ enum State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reservation {
     Held,
-    /// Claim the key, then report the result to [`Exclusives::finish_claim`].
+    /// Claim the key, then report the result to [`ExclusiveFilters::finish_claim`].
     Claim,
     /// Another client has the filter, or is claiming it.
     Taken,
 }
 
-impl Exclusives {
+impl ExclusiveFilters {
     pub(crate) fn reserve(&self, key: &Arc<str>, client_id: &Arc<str>) -> Reservation {
         let mut table = self.0.lock();
         let Some(row) = table.row(key) else {
-            let state = State::Claiming { lost_at: Epoch(0), is_wanted: true };
-            let place = table.rows.insert(Row { key: key.clone(), client_id: client_id.clone(), state });
+            let state = ClaimState::Claiming { lost_at: Epoch(0), is_wanted: true };
+            let place = table.rows.insert(HolderRow { key: key.clone(), client_id: client_id.clone(), state });
             table.by_key.insert(key.clone(), place);
             return Reservation::Claim;
         };
-        let is_held = matches!(row.state, State::Held(_)) && row.client_id == *client_id;
+        let is_held = matches!(row.state, ClaimState::Held(_)) && row.client_id == *client_id;
         if is_held { Reservation::Held } else { Reservation::Taken }
     }
 
     /// Gives a filter back to a stored session, unless a client holds it. A pending claim for it fails.
     pub(crate) fn restore(&self, key: &Arc<str>, client_id: &Arc<str>, epoch: Epoch) {
         self.reserve(key, client_id);
-        if let Some(row) = self.0.lock().row(key).filter(|row| matches!(row.state, State::Claiming { .. })) {
-            (row.client_id, row.state) = (client_id.clone(), State::Held(epoch));
+        if let Some(row) = self.0.lock().row(key).filter(|row| matches!(row.state, ClaimState::Claiming { .. })) {
+            (row.client_id, row.state) = (client_id.clone(), ClaimState::Held(epoch));
         }
     }
 
@@ -69,12 +69,12 @@ impl Exclusives {
     pub(crate) fn finish_claim(&self, key: &Arc<str>, granted: Option<Epoch>) -> bool {
         let mut table = self.0.lock();
         let Some(row) = table.row(key) else { return false };
-        let State::Claiming { lost_at, is_wanted } = row.state else { return false };
+        let ClaimState::Claiming { lost_at, is_wanted } = row.state else { return false };
         let Some(epoch) = granted.filter(|epoch| is_wanted && *epoch > lost_at) else {
             table.remove(key);
             return false;
         };
-        row.state = State::Held(epoch);
+        row.state = ClaimState::Held(epoch);
         true
     }
 
@@ -83,11 +83,11 @@ impl Exclusives {
         let mut table = self.0.lock();
         let row = table.row(key).filter(|row| *row.client_id == *client_id)?;
         match &mut row.state {
-            State::Claiming { is_wanted, .. } => {
+            ClaimState::Claiming { is_wanted, .. } => {
                 *is_wanted = false;
                 None
             }
-            State::Held(epoch) => {
+            ClaimState::Held(epoch) => {
                 let epoch = *epoch;
                 table.remove(key);
                 Some(epoch)
@@ -100,18 +100,18 @@ impl Exclusives {
         let mut table = self.0.lock();
         let row = table.row(key)?;
         match &mut row.state {
-            State::Claiming { lost_at, .. } => {
+            ClaimState::Claiming { lost_at, .. } => {
                 *lost_at = epoch.max(*lost_at);
                 None
             }
-            State::Held(held) if *held >= epoch => None,
-            State::Held(_) => table.remove(key),
+            ClaimState::Held(held) if *held >= epoch => None,
+            ClaimState::Held(_) => table.remove(key),
         }
     }
 
     pub(crate) fn is_held_by(&self, key: &str, client_id: &str) -> bool {
         let mut table = self.0.lock();
-        table.row(key).is_some_and(|row| matches!(row.state, State::Held(_)) && *row.client_id == *client_id)
+        table.row(key).is_some_and(|row| matches!(row.state, ClaimState::Held(_)) && *row.client_id == *client_id)
     }
 
     pub(crate) fn owner(&self, key: &str) -> Option<(Epoch, Holder)> {
@@ -128,15 +128,15 @@ impl Exclusives {
     }
 }
 
-impl Row {
+impl HolderRow {
     fn owned(&self) -> Option<Owned> {
-        let State::Held(epoch) = self.state else { return None };
+        let ClaimState::Held(epoch) = self.state else { return None };
         Some(Owned { client_id: self.key.clone(), epoch, holder: Holder::of(&self.client_id) })
     }
 }
 
 impl Table {
-    fn row(&mut self, key: &str) -> Option<&mut Row> {
+    fn row(&mut self, key: &str) -> Option<&mut HolderRow> {
         self.rows.get_mut(*self.by_key.get(key)?)
     }
 
@@ -154,8 +154,8 @@ impl Table {
 mod tests {
     use super::*;
 
-    fn fixture() -> (Exclusives, Arc<str>, Arc<str>, Arc<str>) {
-        (Exclusives::default(), "\0t".into(), "ann".into(), "bob".into())
+    fn fixture() -> (ExclusiveFilters, Arc<str>, Arc<str>, Arc<str>) {
+        (ExclusiveFilters::default(), "\0t".into(), "ann".into(), "bob".into())
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub(crate) const OVERLOAD_PAUSE: Duration = Duration::from_secs(1);
 const OVERLOAD_READ_SIZE: usize = 4096;
 /// Bytes per turn from all clients that send constantly, because other clients wait for the end of the turn.
 pub(crate) const MAX_BYTES_PER_TURN: usize = 256 * 1024;
-pub(crate) const MIN_READ_SHARE: usize = 4096;
+pub(crate) const MIN_READ_BYTES: usize = 4096;
 /// Minimum milliseconds between reports of clients that send without a pause. If there are many, each is reported too
 /// rarely to raise an alarm.
 pub(crate) const FLOOD_REPORT_INTERVAL: u64 = 50;

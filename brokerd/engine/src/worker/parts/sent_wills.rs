@@ -87,7 +87,7 @@ impl SentWills {
 
     /// Records the end of a session. Returns true if a will is still being delivered. [`Self::record_delivered`] then
     /// reports the end.
-    pub(crate) fn record_end(&mut self, client_id: &str, epoch: Epoch) -> bool {
+    pub(crate) fn record_session_end(&mut self, client_id: &str, epoch: Epoch) -> bool {
         let awaited = self.awaited.get_mut(client_id);
         awaited.map(|awaited| awaited.ended = awaited.ended.max(Some(epoch))).is_some()
     }
@@ -107,7 +107,7 @@ mod tests {
         wills.add_waiter("pump", &done);
         wills.add_waiter("other", &done);
         drop(done);
-        assert!(wills.record_end("pump", Epoch(7)) && !wills.record_end("other", Epoch(8)));
+        assert!(wills.record_session_end("pump", Epoch(7)) && !wills.record_session_end("other", Epoch(8)));
         assert_eq!(
             (wills.record_delivered(id(1)), is_done.try_recv()),
             (None, Err(oneshot::error::TryRecvError::Empty))

@@ -10,7 +10,7 @@ use brokerd_config::{Config, FileText, Sources};
 use mqtt::session::Session;
 use mqtt::{Qos, Time, Version};
 
-use crate::worker::sessions::history::History;
+use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::table::Sessions;
 use crate::worker::settings;
 use crate::worker::settings::Settings;
@@ -35,7 +35,7 @@ pub(crate) fn sessions(client_ids: &[&str]) -> Sessions {
     let mut sessions = Sessions::default();
     for client_id in client_ids {
         let session = Session::new((*client_id).into(), Version::V5, sessions.next_incarnation(), Time(0));
-        sessions.insert(session, anonymous(), History::default());
+        sessions.insert(session, anonymous(), SessionHistory::default());
     }
     sessions
 }

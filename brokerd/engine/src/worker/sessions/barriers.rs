@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 
 /// Positions in the write buffer. To keep the order, no byte after the first barrier may be sent.
 #[derive(Debug, Default)]
-pub(crate) struct Barriers {
+pub(crate) struct OutputBarriers {
     /// Batch numbers, and the positions of the bytes that wait for them. Both increase.
     barriers: VecDeque<(u64, usize)>,
     /// The position of this turn's first barrier. Its batch does not exist yet.
     unbound: Option<usize>,
 }
 
-impl Barriers {
+impl OutputBarriers {
     /// Adds a barrier after the first `at` bytes. Returns whether it is the first of this turn.
     pub(crate) const fn add(&mut self, at: usize) -> bool {
         let is_first = self.unbound.is_none();
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn output_waits_for_its_batch() {
-        let mut held = Barriers::default();
+        let mut held = OutputBarriers::default();
         assert_eq!(held.sendable_len(100), 100);
         held.add(10);
         held.add(20);

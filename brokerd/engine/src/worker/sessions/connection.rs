@@ -6,7 +6,7 @@ use mqtt::session::LargePayload;
 use crate::listener::Connected;
 use crate::transport::Transport;
 use crate::worker::sessions::access::AccessState;
-use crate::worker::sessions::barriers::Barriers;
+use crate::worker::sessions::barriers::OutputBarriers;
 use crate::worker::sessions::partials::PartialPacket;
 
 pub(crate) struct Conn {
@@ -19,7 +19,7 @@ pub(crate) struct Conn {
     pub(crate) has_small_sndbuf: bool,
     /// Whether any bytes were written. The first bytes are the CONNACK.
     pub(crate) has_written: bool,
-    pub(crate) barriers: Option<Box<Barriers>>,
+    pub(crate) barriers: Option<Box<OutputBarriers>>,
     pub(crate) partial: Option<Box<PartialPacket>>,
     pub(crate) is_dirty: bool,
     /// Whether the kernel takes no more output. Epoll reports when it does.

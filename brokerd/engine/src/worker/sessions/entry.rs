@@ -9,8 +9,8 @@ use store::Sid;
 
 use crate::worker::sessions::access::{AccessState, connection_info};
 use crate::worker::sessions::connection::Conn;
-use crate::worker::sessions::history::History;
-use crate::worker::sessions::replays::Replays;
+use crate::worker::sessions::history::SessionHistory;
+use crate::worker::sessions::replays::RetainedReplays;
 use crate::worker::sessions::table::SessionHandle;
 
 pub(crate) struct Entry {
@@ -25,8 +25,8 @@ pub(crate) struct Entry {
     pub(crate) will_epoch: Epoch,
     /// The owner of the session, and the client's address.
     pub(crate) identity: Identity,
-    pub(crate) replays: Replays,
-    pub(crate) history: History,
+    pub(crate) replays: RetainedReplays,
+    pub(crate) history: SessionHistory,
     /// The earliest timer of the session, or [`NEVER`].
     pub(crate) timer_at: Time,
     /// Whether another node owns the session now. This node still forwards late messages to it.
@@ -150,7 +150,7 @@ mod tests {
     /// Size classes of the allocator are 320, 384, 448 and 512 bytes.
     #[test]
     fn entry_fits_six_cache_lines() {
-        let parts = (size_of::<Session>(), size_of::<Conn>(), size_of::<History>(), size_of::<Identity>());
+        let parts = (size_of::<Session>(), size_of::<Conn>(), size_of::<SessionHistory>(), size_of::<Identity>());
         assert!(
             size_of::<Entry>() <= 384,
             "{} of session, connection, history, identity {parts:?}",

@@ -26,7 +26,7 @@ impl Timestamp {
 
 /// Every session has this data, so it contains only what is not available elsewhere.
 #[derive(Debug, Default)]
-pub(crate) struct History {
+pub(crate) struct SessionHistory {
     created_at: Timestamp,
     /// The start of the current connection, or the end of the last one.
     since: Timestamp,
@@ -87,7 +87,7 @@ impl LastConnection {
     }
 }
 
-impl History {
+impl SessionHistory {
     pub(crate) fn new(created_at: u64, since: u64) -> Self {
         Self { created_at: Timestamp::from_millis(created_at), since: Timestamp::from_millis(since), ..Self::default() }
     }
@@ -98,7 +98,7 @@ impl History {
     }
 
     /// Milliseconds since 1970.
-    pub(crate) const fn since(&self) -> u64 {
+    pub(crate) const fn last_change_at(&self) -> u64 {
         self.since.millis()
     }
 
@@ -141,7 +141,7 @@ impl History {
 
     pub(crate) fn record_disconnect(&mut self, now: u64, connected: &Connected, keep_alive: u16) {
         let listener = connected.through().clone();
-        let last = LastConnection { peer: connected.peer(), listener, connected_at: self.since(), keep_alive };
+        let last = LastConnection { peer: connected.peer(), listener, connected_at: self.last_change_at(), keep_alive };
         self.rare.get_or_insert_default().last_connection = Some(last);
         self.since = Timestamp::from_millis(now);
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
-pub(crate) struct Replay {
+pub(crate) struct RetainedReplay {
     /// The next page starts after this topic.
     pub(crate) after: Option<String>,
     /// How many messages to read next: as many as fitted last time.
@@ -14,9 +14,9 @@ pub(crate) struct Replay {
 /// rest.
 #[derive(Debug, Default)]
 #[expect(clippy::box_collection, reason = "one word of each idle session, not three")]
-pub(crate) struct Replays(Option<Box<BTreeMap<u32, Replay>>>);
+pub(crate) struct RetainedReplays(Option<Box<BTreeMap<u32, RetainedReplay>>>);
 
-impl Replays {
+impl RetainedReplays {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_none()
     }
@@ -26,15 +26,15 @@ impl Replays {
         self.0.as_ref().map_or(0, |replays| replays.len())
     }
 
-    pub(crate) fn get_or_init(&mut self) -> &mut BTreeMap<u32, Replay> {
+    pub(crate) fn get_or_init(&mut self) -> &mut BTreeMap<u32, RetainedReplay> {
         self.0.get_or_insert_default()
     }
 
-    pub(crate) fn get_mut(&mut self, serial: u32) -> Option<&mut Replay> {
+    pub(crate) fn get_mut(&mut self, serial: u32) -> Option<&mut RetainedReplay> {
         self.0.as_mut()?.get_mut(&serial)
     }
 
-    pub(crate) fn first(&self) -> Option<(u32, &Replay)> {
+    pub(crate) fn first(&self) -> Option<(u32, &RetainedReplay)> {
         self.0.as_ref()?.first_key_value().map(|(serial, replay)| (*serial, replay))
     }
 

@@ -11,9 +11,9 @@ use store::Sid;
 
 use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::entry::{Entry, MoveState, NEVER};
-use crate::worker::sessions::history::History;
+use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::ids::IdIndex;
-use crate::worker::sessions::replays::Replays;
+use crate::worker::sessions::replays::RetainedReplays;
 
 /// Identifies a session beyond the current step, when another session may have its slot. Within a step, `slot` is
 /// enough.
@@ -87,7 +87,7 @@ impl Sessions {
     }
 
     /// Inserts a session. Its client id must be new.
-    pub(crate) fn insert(&mut self, session: Session, identity: Identity, history: History) -> u32 {
+    pub(crate) fn insert(&mut self, session: Session, identity: Identity, history: SessionHistory) -> u32 {
         self.last_incarnation = self.next_incarnation();
         let (client_id, is_bridge) = (session.client_id().clone(), identity.principal.is_bridge());
         let slot = self.entries.insert(Box::new(Entry {
@@ -98,7 +98,7 @@ impl Sessions {
             epoch: Epoch::default(),
             will_epoch: Epoch::default(),
             identity,
-            replays: Replays::default(),
+            replays: RetainedReplays::default(),
             history,
             timer_at: NEVER,
             is_departing: false,

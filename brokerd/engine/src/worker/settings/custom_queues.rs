@@ -69,7 +69,7 @@ impl CustomQueues {
         Self { limits: all, bridges, problems }
     }
 
-    /// The tag for [`Self::limits_at`], or 0 if this client has the default limits.
+    /// The tag for [`Self::limits_for_tag`], or 0 if this client has the default limits.
     pub(crate) fn tag_for(&self, client_id: &str, identity: &Identity) -> u8 {
         let (bridges, clients) = self.limits.split_at(self.bridges);
         let place = |of: &[(String, _)]| of.iter().position(|(known, _)| known == client_id);
@@ -95,7 +95,7 @@ impl CustomQueues {
 
     #[cold]
     #[inline(never)]
-    pub(crate) fn limits_at(&self, number: u8) -> &SessionLimits {
+    pub(crate) fn limits_for_tag(&self, number: u8) -> &SessionLimits {
         let place = usize::from(number).saturating_sub(1);
         &self.limits.get(place).unwrap_or(&self.limits[0]).1
     }

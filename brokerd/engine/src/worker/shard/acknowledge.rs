@@ -13,7 +13,7 @@ use mqtt::{ReasonCode, Version};
 use crate::worker::journal::moves::PendingResult;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
-use crate::worker::turn::Waiting;
+use crate::worker::turn::ConfirmWaiter;
 
 impl Shard {
     /// Releases the output that waited for answered batches, or closes its connections after a failure.
@@ -43,7 +43,7 @@ impl Shard {
             self.journal.notify_submitted(changes.number);
             self.journal.unwritten.push_back(changes.number);
             self.finish_unwritten_batches();
-            self.settle_tickets(changes.tickets.into_iter().map(|ticket| (ticket.token, Outcome::Done)));
+            self.record_confirmations(changes.tickets.into_iter().map(|ticket| (ticket.token, Outcome::Done)));
         }
     }
 
@@ -88,7 +88,7 @@ impl Shard {
     pub(super) fn ack_publish(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
         let Some(token) = token else { return };
         if self.sessions.get_mut(session).is_some() {
-            self.step(session.slot, |session, _, _, out| session.routed(token, reason, out));
+            self.step_session(session.slot, |session, _, _, out| session.routed(token, reason, out));
             self.resume_reading(session.slot);
         }
     }
@@ -98,7 +98,7 @@ impl Shard {
     fn confirm_publish(&mut self, session: SessionHandle, token: u64) {
         if let Some(entry) = self.sessions.get_mut(session) {
             entry.confirmed_at = self.turn.now.0 as u8;
-            self.step(session.slot, |session, _, _, out| {
+            self.step_session(session.slot, |session, _, _, out| {
                 let pubrecs = out.tally.acks_sent[AckKind::PubRec as usize];
                 session.routed(token, ReasonCode::Success, out);
                 out.promises &= out.tally.acks_sent[AckKind::PubRec as usize] != pubrecs;
@@ -131,11 +131,11 @@ impl Shard {
         self.ack_publish(session, Some(token), if is_v5 { ReasonCode::QuotaExceeded } else { ReasonCode::Success });
     }
 
-    pub(super) fn settle_tickets(&mut self, tickets: impl IntoIterator<Item = (u64, Outcome)>) {
+    pub(super) fn record_confirmations(&mut self, tickets: impl IntoIterator<Item = (u64, Outcome)>) {
         for (token, outcome) in tickets {
             let Some((waiting, worst)) = self.turn.confirm(token, outcome) else { continue };
             match waiting {
-                Waiting::Routed { session, token, since } => match worst {
+                ConfirmWaiter::Routed { session, token, since } => match worst {
                     Outcome::Full => self.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded),
                     Outcome::FullThere => self.ack_despite_full_peer(session, token),
                     _ => {
@@ -143,22 +143,22 @@ impl Shard {
                         self.confirm_publish(session, token);
                     }
                 },
-                Waiting::Detached { id, size } => {
+                ConfirmWaiter::Detached { id, size } => {
                     self.count_store_refusals(u64::from(worst.is_refusal()));
                     self.finish_publish_once(id, size);
                 }
-                Waiting::Suback { session, suback } => self.send_suback(session, *suback),
-                Waiting::Operator(result_tx) => drop(result_tx.send(!worst.is_refusal())),
-                Waiting::Outbox { id, ticket } => {
-                    self.settle_row(id);
+                ConfirmWaiter::Suback { session, suback } => self.send_suback(session, *suback),
+                ConfirmWaiter::Operator(result_tx) => drop(result_tx.send(!worst.is_refusal())),
+                ConfirmWaiter::Outbox { id, ticket } => {
+                    self.delete_routed_row(id);
                     if let Some(ticket) = ticket {
-                        self.settle_tickets([(ticket.token, worst)]);
+                        self.record_confirmations([(ticket.token, worst)]);
                     }
                 }
-                Waiting::Routes(known) => drop(known.send(outcome)), // its CONNECT may have been abandoned
-                Waiting::Redispatched(Some(done)) if worst.is_refusal() => done.fail(),
-                Waiting::Redispatched(None) if worst.is_refusal() => self.count_store_refusals(1),
-                Waiting::Redispatched(_) => {}
+                ConfirmWaiter::Routes(known) => drop(known.send(outcome)), // its CONNECT may have been abandoned
+                ConfirmWaiter::Redispatched(Some(done)) if worst.is_refusal() => done.fail(),
+                ConfirmWaiter::Redispatched(None) if worst.is_refusal() => self.count_store_refusals(1),
+                ConfirmWaiter::Redispatched(_) => {}
             }
         }
     }
@@ -172,7 +172,7 @@ impl Shard {
         let held = std::mem::take(&mut self.journal.held_conns);
         let mut waiting: Vec<SessionHandle> = held.into_iter().flat_map(|(_, held)| held).collect();
         waiting.extend(self.turn.waiting().filter_map(|one| match one {
-            Waiting::Routed { session, .. } => Some(*session),
+            ConfirmWaiter::Routed { session, .. } => Some(*session),
             _ => None,
         }));
         for session in waiting {

@@ -20,7 +20,7 @@ use crate::worker::parts::takeover::watermarks::Watermarks;
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
-use crate::worker::turn::Waiting;
+use crate::worker::turn::ConfirmWaiter;
 
 /// A session that is built from the pages of another node.
 pub(crate) struct FetchedSession {
@@ -87,7 +87,7 @@ impl Shard {
     /// `None` if they do already.
     pub(crate) fn when_routes_known(&mut self, version: u64) -> Option<oneshot::Receiver<Outcome>> {
         let (known_tx, known) = oneshot::channel();
-        let ticket = self.turn.add_waiter(Waiting::Routes(known_tx), 1);
+        let ticket = self.turn.add_waiter(ConfirmWaiter::Routes(known_tx), 1);
         let is_known = self.shared.forward.when_live(version, ticket);
         if is_known {
             self.turn.cancel_wait(ticket);
@@ -174,7 +174,9 @@ impl Shard {
                 arrival.record_collected(delivery.copy_id());
             }
             if !self.arrivals.is_duplicate(session, delivery.copy_id(), &self.counters) {
-                self.step(session.slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+                self.step_session(session.slot, |session, limits, now, out| {
+                    session.deliver(&delivery, limits, now, out)
+                });
             }
         }
         (after.max(page.up_to), 0)
@@ -210,11 +212,11 @@ impl Shard {
             return self.discard_duplicate_session(session.slot);
         }
         self.counters.inc(Metric::SessionFollowed);
-        self.settle_session(session.slot);
+        self.confirm_ownership(session.slot);
     }
 
     /// Marks a session as owned by this node for certain, and starts its timers.
-    pub(super) fn settle_session(&mut self, slot: u32) {
+    pub(super) fn confirm_ownership(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         entry.move_state = MoveState::Settled;
         if !entry.is_departing {
@@ -255,7 +257,7 @@ impl Shard {
         self.begin_turn();
         let (slot, entry) = self.sessions.find_entry(client_id)?; // if it departs, its next node waits for these messages
         let found = (entry.handle(slot), entry.epoch);
-        if self.arrivals.at(&self.sessions, slot).is_none() {
+        if self.arrivals.by_slot(&self.sessions, slot).is_none() {
             self.begin_arrival(slot, after, false);
         }
         Some(found)
@@ -273,7 +275,9 @@ impl Shard {
         // The gaps must not intercept this delivery.
         let mut gaps = std::mem::take(self.arrivals.gaps());
         let lacks = |of: &&[Subscriber]| {
-            self.sessions.handle(of[0].session).is_some_and(|it| gaps.admit(node, it, entry.position, entry.message.id))
+            self.sessions
+                .handle(of[0].session)
+                .is_some_and(|it| gaps.record_if_missing(node, it, entry.position, entry.message.id))
         };
         let lacking: Vec<_> =
             subscribers.chunk_by(|one, next| one.session == next.session).filter(lacks).flatten().copied().collect();

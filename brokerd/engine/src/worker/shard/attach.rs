@@ -17,7 +17,7 @@ use crate::transport::Transport;
 use crate::worker::parts::client_log::{ClientInfo, SESSION_OF_OTHER_USER};
 use crate::worker::parts::takeover::claims::{default_claim, holder_of};
 use crate::worker::sessions::connection::Conn;
-use crate::worker::sessions::history::History;
+use crate::worker::sessions::history::SessionHistory;
 use crate::worker::shard::Shard;
 use crate::worker::shard::route::is_bridge_status;
 
@@ -55,9 +55,12 @@ impl Shard {
                 self.log().session_state(slot, "a client resumes its session");
                 slot
             }
-            None => {
-                self.create_session(&negotiated.client_id, negotiated.version, identity.clone(), History::new(now, now))
-            }
+            None => self.create_session(
+                &negotiated.client_id,
+                negotiated.version,
+                identity.clone(),
+                SessionHistory::new(now, now),
+            ),
         };
         let terms = negotiated.clone();
         let (connack, limit) = (terms.connack(resumed.is_some()), terms.maximum_packet_size);
@@ -79,7 +82,7 @@ impl Shard {
             self.set_member_online(slot);
         }
         self.set_persistent(slot, place, negotiated.session_expiry > 0);
-        self.step(slot, |session, limits, now, out| {
+        self.step_session(slot, |session, limits, now, out| {
             out.promises = promises;
             codec::connack(&mut out.wire, version, &connack, limit);
             match needs_review {

@@ -149,7 +149,7 @@ impl Shard {
             QueryPurpose::Pending(key, identity, mut decisions) => {
                 self.authorizer.policy().learn(&mut decisions, answers, now);
                 self.decide_pending(key, (!are_outdated).then_some((identity, decisions)));
-                self.check_pending();
+                self.check_pending_authz();
             }
         }
     }

@@ -91,8 +91,10 @@ impl Shard {
     /// free, because each change reaches all nodes.
     pub(super) fn check_custom_queue(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at(slot) else { return };
-        let (limits, bytes) =
-            (&self.shared.settings.custom_queues.limits_at(entry.queue_limits_index()).queue, entry.session.depths().3);
+        let (limits, bytes) = (
+            &self.shared.settings.custom_queues.limits_for_tag(entry.queue_limits_index()).queue,
+            entry.session.depths().3,
+        );
         let is_full = self.backpressure.is_refusing(slot);
         if is_full && bytes < limits.bytes - limits.bytes / 8 {
             self.end_refusing(slot);

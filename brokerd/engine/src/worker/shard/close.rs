@@ -33,7 +33,7 @@ impl Shard {
         if let Some(Refusal { reason, text, .. }) = said.filter(|_| gets_disconnect) {
             self.counters.inc(Metric::DisconnectSent);
             self.counters.inc(Metric::PacketsSent);
-            self.step(slot, |session, _, _, out| {
+            self.step_session(slot, |session, _, _, out| {
                 let limit = session.connection().map(|connection| connection.maximum_packet_size);
                 codec::disconnect(&mut out.wire, Version::V5, reason, Some(&text), limit);
             });
@@ -143,7 +143,7 @@ impl Shard {
         if let Some(will) = will {
             self.send_own_will(will);
         }
-        if !self.wills.record_end(&client_id, epoch) {
+        if !self.wills.record_session_end(&client_id, epoch) {
             self.shared.cluster.release(&client_id, epoch);
         }
         self.sweep_timers();

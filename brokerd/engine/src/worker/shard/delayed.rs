@@ -17,7 +17,7 @@ use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
 use crate::worker::parts::delayed::{DelayedMessage, OPERATOR_CLIENT_ID, parse_delay};
 use crate::worker::parts::rule_runner::RULE_CLIENT_ID;
 use crate::worker::shard::Shard;
-use crate::worker::turn::Waiting;
+use crate::worker::turn::ConfirmWaiter;
 
 /// Due messages per turn, so that many of them at once do not delay other work.
 const MAX_DUE_PER_TURN: usize = 256;
@@ -103,7 +103,7 @@ impl Shard {
         // If the will's client connects to another node, that node waits until the will is delivered.
         let is_awaited = self.shared.store.is_some() || (is_will && !self.shared.cluster.is_alone());
         let is_awaited = is_awaited && !self.is_stopping;
-        let waiting = Waiting::Detached { id, size };
+        let waiting = ConfirmWaiter::Detached { id, size };
         let ticket = |shard: &mut Self, count| is_awaited.then(|| shard.turn.add_waiter(waiting, count));
         let routed = self.publish_will_or_delayed(client_id, identity, message, ticket);
         // If all receivers are local, the QoS 2 transaction reaches the store before this worker's next changes. So the

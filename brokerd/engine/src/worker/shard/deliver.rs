@@ -39,7 +39,7 @@ impl Shard {
         done: Option<Arc<OnDelivered>>,
         transaction: Option<Arc<Transaction>>,
     ) {
-        let mark = self.journal.position();
+        let mark = self.journal.op_count();
         self.out.overflows = false;
         self.advance_watermarks(&batch);
         for delivery in batch {
@@ -138,7 +138,7 @@ impl Shard {
             {
                 continue;
             }
-            self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+            self.step_session(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
         }
     }
 
@@ -157,7 +157,7 @@ impl Shard {
 
     /// Sends queued messages, then retained messages, as far as the write buffer has capacity.
     pub(super) fn refill_output(&mut self, slot: u32) {
-        self.step(slot, |session, limits, now, out| session.pump(limits, now, out));
+        self.step_session(slot, |session, limits, now, out| session.pump(limits, now, out));
         for _ in 0..MAX_REPLAY_PAGES {
             if !self.can_send_now(slot) {
                 return;
@@ -207,7 +207,7 @@ impl Shard {
             if needs_receipts {
                 Receipt::sign(&mut delivery, wall_millis());
             }
-            self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+            self.step_session(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
             sent += 1;
             if sent < count && !self.can_send_now(slot) {
                 after = Some(message.topic().to_owned());

@@ -94,7 +94,7 @@ impl Shard {
         // transferred like a stored one.
         let is_kept = self.sessions.get(session).is_some_and(|entry| entry.sid().is_some() || !is_store_shared);
         if is_kept && !loss.is_clean {
-            self.depart(slot);
+            self.mark_departing(slot);
             if is_store_shared {
                 self.flush_departed(session, done.clone(), self.turn.now);
             }
@@ -125,7 +125,7 @@ impl Shard {
     }
 
     /// Marks an offline session as owned by another node. It stays while messages for it may still arrive here.
-    pub(super) fn depart(&mut self, slot: u32) {
+    pub(super) fn mark_departing(&mut self, slot: u32) {
         let is_store_shared = self.journal.moves.is_store_shared;
         if is_store_shared {
             self.remove_reassigned(slot);
@@ -237,7 +237,7 @@ impl Shard {
         }
         let Some((slot, entry)) = self.sessions.find_entry(client_id) else { return true };
         if !is_store_shared
-            && self.arrivals.at(&self.sessions, slot).is_some_and(|arrival| arrival.is_receiving_forwards())
+            && self.arrivals.by_slot(&self.sessions, slot).is_some_and(|arrival| arrival.is_receiving_forwards())
         {
             return false; // it has just arrived, and still collects messages from its previous owner
         }
@@ -289,7 +289,7 @@ impl Shard {
         if self.sessions.get(session).is_none() {
             return Err(Fetched::NotHere); // it has ended
         }
-        self.depart(slot);
+        self.mark_departing(slot);
         let waited = self.takeovers.record_fetch(fetch, self.turn.now);
         if fetch.is_drained {
             self.leave_groups(slot); // this is the last fetch, and every node knows the member on its new node
@@ -423,7 +423,7 @@ impl Shard {
             match moved {
                 Moved::Yes => self.drop_moved(slot), // the request to delete it was lost
                 Moved::Unknown => {
-                    self.depart(slot);
+                    self.mark_departing(slot);
                     self.queue_unclaimed(session);
                 }
                 _ => {}

@@ -155,7 +155,7 @@ impl Shard {
                 entry.session.depths().2
             });
             if queued > 0 {
-                self.step(slot, |session, _, now, out| session.drop_expired(now, out));
+                self.step_session(slot, |session, _, now, out| session.drop_expired(now, out));
             }
             looked += 1 + queued;
             slot += 1;
@@ -185,7 +185,7 @@ impl Shard {
         match mail {
             Mail::Deliver(batch, done, transaction) => self.handle_deliveries(batch, done, transaction),
             Mail::TransactionSubmitted => self.submit_ready(),
-            Mail::Settled(tickets) => self.settle_tickets(tickets),
+            Mail::Settled(tickets) => self.record_confirmations(tickets),
             Mail::CommitResult(kept) => self.handle_commit(kept),
             Mail::StoreCapacity => self.handle_store_capacity(),
             Mail::StoreTimeout => self.handle_store_timeout(),
@@ -210,15 +210,15 @@ impl Shard {
                 }
                 self.start_reviews();
             }
-            Command::CheckPending => self.check_pending(),
+            Command::CheckPending => self.check_pending_authz(),
             Command::RetryPending => {
                 self.authorizer.pending().on_retry_timer();
-                self.check_pending();
+                self.check_pending_authz();
             }
             Command::ContinuePending(key) => {
                 self.begin_turn();
                 self.decide_pending(key, None);
-                self.check_pending();
+                self.check_pending_authz();
             }
             Command::AuthStep(session, epoch, conversation, step) => {
                 self.handle_auth_step(session, epoch, conversation, *step)
@@ -235,9 +235,9 @@ impl Shard {
             Command::Reassigned { key, count, outcome } => self.finish_reassign(key, count, outcome),
             Command::SettleGroupRow(id, outcome) => {
                 self.count_store_refusals(outcome.is_refusal().into());
-                self.settle_row(id);
+                self.delete_routed_row(id);
             }
-            Command::Unpark => self.unpark(),
+            Command::Unpark => self.unpark_rows(),
             Command::AwaitReplica(receipts) => {
                 self.journal.unreplicated.push(receipts);
                 self.begin_turn();

@@ -97,7 +97,7 @@ impl Shard {
         self.drop_moved(slot);
     }
 
-    pub(crate) fn replay(&mut self, messages: &[Replayed]) -> Vec<(usize, u64)> {
+    pub(crate) fn replay_messages(&mut self, messages: &[Replayed]) -> Vec<(usize, u64)> {
         let (mut matches, mut receipts) = (Matches::default(), Vec::new());
         for (place, Replayed { message, publisher, audience, .. }) in messages.iter().enumerate() {
             receipts.extend(self.outbox_receipts.served_groups(message.id).map(|group| (place, group)));
@@ -130,12 +130,12 @@ impl Shard {
         lacks
     }
 
-    pub(crate) fn resume(&mut self, origins: Option<&[u64]>) {
+    pub(crate) fn resume_after_round(&mut self, origins: Option<&[u64]>) {
         let (delayed, connected) = self.recovered.finish(origins.is_none());
         let changes = self.recovered.view_changes();
         self.schedule(self.shared.settings.dedup_window, Command::ForgetRecovered(changes));
         for slot in self.sessions.slots_where(Entry::is_moving) {
-            self.settle_session(slot);
+            self.confirm_ownership(slot);
             if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.is_departing) {
                 self.queue_unclaimed(entry.handle(slot)); // its registrar may name the node that has claimed it
             }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use brokerd_base::metrics::Metric;
 use brokerd_base::router;
 use brokerd_base::router::{
-    GroupDelivery, GroupTarget, Mailboxes, OnDelivered, Outbound, PeerSet, PeerSlot, Presence, Selection, Share,
+    GroupDelivery, GroupTarget, Mailboxes, OnDelivered, Outbound, PeerSet, PeerSlot, Presence, SelectionInput, Share,
     Subscriber, Target, Ticket, publisher_key,
 };
 use mqtt::Qos;
@@ -16,7 +16,7 @@ use mqtt::session::Delivery;
 
 use crate::worker::parts::tracer::deliveries::BeforeDelivery;
 use crate::worker::shard::Shard;
-use crate::worker::turn::Waiting;
+use crate::worker::turn::ConfirmWaiter;
 
 /// After this many hops, a message stays with any member, even if another member is in a better state.
 const MAX_SELECTIVE_HOPS: u8 = 4;
@@ -40,7 +40,7 @@ impl Shard {
         }
         let publisher = from.filter(|_| groups.goes_by_publisher()).and_then(|slot| self.sessions.at(slot));
         let key = known.or_else(|| Some(publisher_key(publisher?.session.client_id()))).unwrap_or(0);
-        groups.choose(&Selection { topic, key, peers: up, here: true }, chosen);
+        groups.choose(&SelectionInput { topic, key, peers: up, here: true }, chosen);
         key
     }
 
@@ -88,7 +88,7 @@ impl Shard {
         chosen: &mut Vec<GroupTarget>,
     ) {
         let mut found = Vec::new();
-        self.shared.index.groups().choose(&Selection { topic, key, peers, here: false }, &mut found);
+        self.shared.index.groups().choose(&SelectionInput { topic, key, peers, here: false }, &mut found);
         found.retain(|one| chosen.iter().all(|other| other.group != one.group));
         chosen.append(&mut found);
     }
@@ -148,7 +148,8 @@ impl Shard {
         let delivery = Delivery { message: message.clone(), qos, retain, subscription_ids, shared };
         let before = self.tracer.is_on().then(|| BeforeDelivery::new(&self.sessions, member.session, self.out.tally));
         let give = |shard: &mut Self| {
-            shard.step(member.session, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+            shard
+                .step_session(member.session, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
         };
         match self.tracer.span_of(message) {
             None => give(self),
@@ -184,10 +185,11 @@ impl Shard {
         let (groups, forward) = (self.shared.index.groups(), &self.shared.forward);
         // Read first, so that a peer that is returning right now is in one of the two sets.
         let away = if message.qos == Qos::AtMostOnce { PeerSet::default() } else { forward.away() };
-        let terms = Selection { topic: message.topic(), key: *key, peers: forward.up(), here: !self.is_stopping };
+        let terms = SelectionInput { topic: message.topic(), key: *key, peers: forward.up(), here: !self.is_stopping };
         let target = groups.choose_in(group, &terms);
         if target.is_none()
-            && let Some(Target::There(peer)) = groups.choose_in(group, &Selection { peers: away, here: false, ..terms })
+            && let Some(Target::There(peer)) =
+                groups.choose_in(group, &SelectionInput { peers: away, here: false, ..terms })
         {
             return self.queue_for_peer_member(peer, message, for_group.clone());
         }
@@ -223,7 +225,7 @@ impl Shard {
                 self.shared.mailboxes.deliver(member.worker, vec![delivery], done.cloned());
             }
             Target::There(peer) => {
-                let waiting = Waiting::Redispatched(done.cloned());
+                let waiting = ConfirmWaiter::Redispatched(done.cloned());
                 let ticket = (message.qos != Qos::AtMostOnce).then(|| self.turn.add_waiter(waiting, 1));
                 let GroupDelivery { group, key, hops, floor } = for_group;
                 let share = Share { serve: vec![group], key, hops, floor, only_groups: true, ..Share::default() };

@@ -35,7 +35,7 @@ pub(crate) struct Undelivered {
 
 impl Shard {
     pub(super) fn set_member_online(&mut self, slot: u32) {
-        self.set_presence(slot, Presence::Ready);
+        self.set_member_presence(slot, Presence::Ready);
         let (_, _, messages, bytes) = self.sessions.at(slot).map(|entry| entry.session.depths()).unwrap_or_default();
         if messages * 2 >= self.limits.queue.depth || bytes * 2 >= self.limits.queue.bytes {
             self.watch_member(slot, true); // it has no capacity for the messages of offline members
@@ -45,7 +45,7 @@ impl Shard {
     /// A session has lost its connection but stays. Its groups give its messages to connected members, if there are
     /// any.
     pub(super) fn set_member_offline(&mut self, slot: u32) {
-        self.set_presence(slot, Presence::Away);
+        self.set_member_presence(slot, Presence::Away);
         self.reassign_to_other_members(slot, Presence::Behind, true);
         self.track_offline_member(slot, false);
     }
@@ -70,7 +70,7 @@ impl Shard {
         }
         self.members.watch(member, is_passed_over);
         if is_passed_over {
-            self.set_presence(slot, Presence::Behind);
+            self.set_member_presence(slot, Presence::Behind);
         }
     }
 
@@ -94,7 +94,7 @@ impl Shard {
             0 => was_passed_over && (conn.is_blocked || in_flight * 2 > usize::from(connection.window)),
             _ => entry.history.delivered < due,
         };
-        self.set_presence(member.slot, if is_behind { Presence::Behind } else { Presence::Ready });
+        self.set_member_presence(member.slot, if is_behind { Presence::Behind } else { Presence::Ready });
         if queued > 0 || is_behind {
             self.members.watch(member, is_behind);
             self.schedule_member_check(member);
@@ -123,7 +123,7 @@ impl Shard {
         self.shared.index.groups().has(group, presence, self.shared.forward.up(), !self.is_stopping)
     }
 
-    fn set_presence(&self, slot: u32, presence: Presence) {
+    fn set_member_presence(&self, slot: u32, presence: Presence) {
         let Some(entry) = self.sessions.at(slot) else { return };
         for Granted { filter, .. } in entry.session.shared_subscriptions() {
             let announce = |weight| self.shared.forward.group_changed(filter, weight);

@@ -68,7 +68,7 @@ use crate::worker::parts::takeover::arrivals::Arrivals;
 use crate::worker::parts::takeover::recovered::RecoveredState;
 use crate::worker::parts::tracer::Tracer;
 use crate::worker::sessions::buffers::BufferPool;
-use crate::worker::sessions::history::History;
+use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::offline::OfflineCount;
 use crate::worker::sessions::table::Sessions;
 use crate::worker::sessions::timers::Timers;
@@ -161,13 +161,19 @@ impl Shard {
         shard
     }
 
-    fn create_session(&mut self, client_id: &Arc<str>, version: Version, identity: Identity, history: History) -> u32 {
+    fn create_session(
+        &mut self,
+        client_id: &Arc<str>,
+        version: Version,
+        identity: Identity,
+        history: SessionHistory,
+    ) -> u32 {
         let session = Session::new(client_id.clone(), version, self.sessions.next_incarnation(), self.turn.now);
         self.counters.inc(Metric::SessionCreated);
         self.insert_session(session, identity, history)
     }
 
-    fn insert_session(&mut self, mut session: Session, identity: Identity, history: History) -> u32 {
+    fn insert_session(&mut self, mut session: Session, identity: Identity, history: SessionHistory) -> u32 {
         self.needs_sweep |= !session.is_at_rest();
         session.tag = self.shared.settings.custom_queues.tag_for(session.client_id(), &identity);
         self.sessions.insert(session, identity, history)

@@ -17,7 +17,7 @@ use crate::worker::journal::records;
 use crate::worker::shard::Shard;
 use crate::worker::shard::review::MAX_CLOSED_PER_TURN;
 use crate::worker::shared::Shared;
-use crate::worker::turn::Waiting;
+use crate::worker::turn::ConfirmWaiter;
 
 /// Sessions checked per turn.
 const LISTENER_PAGE_SIZE: usize = 10_000;
@@ -61,7 +61,7 @@ impl Shard {
         if entry.queue_limits_index() == 0 {
             return self.end_refusing(slot);
         }
-        if !queues.limits_at(entry.queue_limits_index()).queue.refuses(entry.session.depths().3) {
+        if !queues.limits_for_tag(entry.queue_limits_index()).queue.refuses(entry.session.depths().3) {
             self.end_refusing(slot);
         }
         self.end_backlog(slot); // no publisher waits for a client with its own queue
@@ -119,7 +119,7 @@ impl Shard {
             let reference = to.references.get(slot as usize % to.references.len().max(1)).map(String::as_str);
             self.counters.inc(Metric::DisconnectSent);
             self.counters.inc(Metric::PacketsSent);
-            self.step(slot, |session, _, _, out| {
+            self.step_session(slot, |session, _, _, out| {
                 let limit = session.connection().map(|connection| connection.maximum_packet_size);
                 codec::redirect(&mut out.wire, to.reason, reference, limit);
             });
@@ -166,11 +166,11 @@ impl Shard {
             self.assign_id(&mut message);
             let (message, qos, subscription_ids) = (Arc::new(message), Qos::AtLeastOnce, Box::default());
             let delivery = Delivery { message, qos, retain: false, subscription_ids, shared: None };
-            self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+            self.step_session(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
         }
         let (result_tx, stored) = oneshot::channel();
         if self.shared.store.is_some() {
-            let ticket = self.turn.add_waiter(Waiting::Operator(result_tx), 1);
+            let ticket = self.turn.add_waiter(ConfirmWaiter::Operator(result_tx), 1);
             self.confirm_with_batch(Some(ticket));
         } else {
             let _ = result_tx.send(true); // the receiver is right here
@@ -207,7 +207,7 @@ impl Shard {
             self.counters.add(metric, (all - deliveries.len()) as u64);
         }
         deliveries.iter_mut().for_each(|delivery| self.assign_id(Arc::make_mut(&mut delivery.message)));
-        self.step(slot, |session, limits, now, out| {
+        self.step_session(slot, |session, limits, now, out| {
             // Each of the two queues was within its limits, and the client could not take messages meanwhile.
             let mut limits = limits.clone();
             (limits.queue.depth, limits.queue.bytes, limits.queue.flowing_bytes) = (usize::MAX, usize::MAX, 0);

@@ -10,11 +10,11 @@ use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos};
 
 use crate::worker::mailbox::command::Command;
-use crate::worker::parts::outbox::{Receivers, Row, needs_commit};
+use crate::worker::parts::outbox::{OutboxRow, Receivers, needs_commit};
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::route::Routed;
+use crate::worker::shard::route::RoutingResult;
 use crate::worker::shard::{Shard, wills};
-use crate::worker::turn::Waiting;
+use crate::worker::turn::ConfirmWaiter;
 
 /// How often parked messages check whether their member has moved.
 const PARKING_INTERVAL: Duration = Duration::from_millis(20);
@@ -43,7 +43,7 @@ impl Shard {
         retained_at: u64,
         (from, publisher): (Option<u32>, Option<u64>),
         ticket: Option<Ticket>,
-    ) -> Routed {
+    ) -> RoutingResult {
         let is_stored = needs_commit(message);
         let is_full = self.outbox.is_full();
         self.counters.add(Metric::OutboxFull, is_full.into());
@@ -52,14 +52,14 @@ impl Shard {
             self.shared
                 .mailboxes
                 .settled(self.worker, ticket.iter().map(|ticket| (ticket.token, Outcome::Full)).collect());
-            return Routed { ticket, ..Routed::default() };
+            return RoutingResult { ticket, ..RoutingResult::default() };
         }
         let receivers =
             Receivers::All { retained_at, from: from.and_then(|slot| self.sessions.handle(slot)), publisher, ticket };
         let row = if is_stored {
             self.store_row(message, receivers)
         } else {
-            Row { message: message.clone(), receivers, batch: None }
+            OutboxRow { message: message.clone(), receivers, batch: None }
         };
         self.outbox.push(row);
         if self.shared.forward.is_congested()
@@ -69,7 +69,7 @@ impl Shard {
         } else if self.outbox.is_full() {
             self.backpressure.set_slot_to_pause(from);
         }
-        Routed { ticket, is_all_local: is_stored, is_in_outbox: is_stored }
+        RoutingResult { ticket, is_all_local: is_stored, is_in_outbox: is_stored }
     }
 
     /// Like [`Self::route_via_outbox`], but commits the message in this turn, whatever its QoS.
@@ -78,10 +78,10 @@ impl Shard {
         message: &SharedMessage,
         retained_at: u64,
         ticket: Option<Ticket>,
-    ) -> Routed {
+    ) -> RoutingResult {
         let row = self.store_row(message, Receivers::All { retained_at, from: None, publisher: None, ticket });
         self.outbox.push(row);
-        Routed { ticket, is_all_local: true, is_in_outbox: true }
+        RoutingResult { ticket, is_all_local: true, is_in_outbox: true }
     }
 
     /// Takes a message for another member of a group. With `moving`, it first waits until that session has moved.
@@ -112,13 +112,17 @@ impl Shard {
     pub(super) fn complete_broadcast(&mut self, message: &mqtt::Message) -> bool {
         let has_seen = self.turn.service.is_replicated() && self.shared.cluster.has_seen(message.id);
         if has_seen {
-            self.outbox.push(Row { message: Arc::new(message.clone()), receivers: Receivers::Peers, batch: None });
+            self.outbox.push(OutboxRow {
+                message: Arc::new(message.clone()),
+                receivers: Receivers::Peers,
+                batch: None,
+            });
             self.route_outbox();
         }
         has_seen
     }
 
-    pub(super) fn unpark(&mut self) {
+    pub(super) fn unpark_rows(&mut self) {
         self.outbox.unpark(|member| self.sessions.get(member).is_none_or(|entry| !entry.is_moving()));
         if self.outbox.has_parked() {
             self.schedule(PARKING_INTERVAL, Command::Unpark);
@@ -126,7 +130,7 @@ impl Shard {
         self.route_outbox();
     }
 
-    fn store_row(&mut self, message: &SharedMessage, receivers: Receivers) -> Row {
+    fn store_row(&mut self, message: &SharedMessage, receivers: Receivers) -> OutboxRow {
         let (row, put) = self.outbox.store(message, receivers, self.journal.last_batch() + 1, self.shared.clock());
         self.push_op(put);
         row
@@ -151,7 +155,7 @@ impl Shard {
         }
     }
 
-    fn route_row(&mut self, Row { mut message, receivers, batch }: Row) {
+    fn route_row(&mut self, OutboxRow { mut message, receivers, batch }: OutboxRow) {
         if batch.is_none() && !is_sent_once(message.id) {
             self.assign_id(Arc::make_mut(&mut message)); // later messages have overtaken its number
         }
@@ -171,13 +175,14 @@ impl Shard {
             }
             Receivers::All { retained_at, from, publisher, ticket } => {
                 let from = from.filter(|from| self.sessions.get(*from).is_some()).map(|from| from.slot);
-                let wait = |shard: &mut Self, count| Some(shard.turn.add_waiter(Waiting::Outbox { id, ticket }, count));
+                let wait =
+                    |shard: &mut Self, count| Some(shard.turn.add_waiter(ConfirmWaiter::Outbox { id, ticket }, count));
                 let routed = self.route_now(&message, message.topic(), retained_at, from, publisher, wait);
                 if batch.is_some() {
                     self.advance_watermark(id);
                 }
                 if routed.ticket.is_none() {
-                    self.settle_row(id);
+                    self.delete_routed_row(id);
                     self.confirm_with_batch(ticket); // that batch covers all receivers
                 }
             }
@@ -185,14 +190,14 @@ impl Shard {
     }
 
     /// Deletes a row after all receivers have answered.
-    pub(super) fn settle_row(&mut self, id: MessageId) {
-        if let Some(deletion) = self.outbox.settle(id, self.journal.last_batch() + 1) {
+    pub(super) fn delete_routed_row(&mut self, id: MessageId) {
+        if let Some(deletion) = self.outbox.begin_delete(id, self.journal.last_batch() + 1) {
             self.push_op(deletion);
         }
     }
 
     /// Refuses the waiting messages that `is_refused` selects.
-    pub(super) fn refuse_rows(&mut self, is_refused: impl Fn(&Row) -> bool) {
+    pub(super) fn refuse_rows(&mut self, is_refused: impl Fn(&OutboxRow) -> bool) {
         let refused = self.outbox.refuse(is_refused).iter().map(|ticket| (ticket.token, Outcome::Full)).collect();
         self.shared.mailboxes.settled(self.worker, refused);
         self.resume_paused();
@@ -228,7 +233,7 @@ impl Shard {
         let Some(offline) = self.shared.forward.offline() else { return true };
         let (mut matches, groups) = (brokerd_base::router::Matches::default(), self.shared.index.groups());
         self.shared.index.matches(topic, &mut matches);
-        let terms = |peers, here| brokerd_base::router::Selection { topic, key: 0, peers, here };
+        let terms = |peers, here| brokerd_base::router::SelectionInput { topic, key: 0, peers, here };
         groups.choose(&terms(offline, false), &mut matches.shared);
         let has_no_other =
             |chosen: &GroupTarget| groups.choose_in(&chosen.group, &terms(self.turn.alive, true)).is_none();

@@ -17,7 +17,7 @@ use crate::worker::shard::Shard;
 impl Shard {
     fn handle_packet(&mut self, slot: u32, packet: Packet<'_>) {
         self.count_packet(&packet);
-        self.step(slot, |session, limits, now, out| session.packet(packet, limits, now, out));
+        self.step_session(slot, |session, limits, now, out| session.packet(packet, limits, now, out));
         self.handle_events(slot);
     }
 
@@ -160,7 +160,7 @@ impl Shard {
             Verdict::Success(_) => Metric::AuthenticationSuccess,
             Verdict::Failure => Metric::AuthenticationFailure,
         });
-        self.step(slot, |session, _, _, out| session.authenticated(verdict, out));
+        self.step_session(slot, |session, _, _, out| session.authenticated(verdict, out));
         self.handle_events(slot);
     }
 }

@@ -35,7 +35,7 @@ impl Shard {
         }
     }
 
-    pub(super) fn check_pending(&mut self) {
+    pub(super) fn check_pending_authz(&mut self) {
         self.begin_turn();
         for _ in 0..MAX_PENDING_PER_TURN {
             let Some(key) = self.authorizer.pending().start_next() else {
@@ -76,7 +76,7 @@ impl Shard {
         let PendingPublish { kind, mut message, identity, since } = publication;
         let id = message.id;
         if !is_allowed {
-            self.count_decision(false);
+            self.count_authz_decision(false);
             self.counters.inc(Metric::PublishAuthError);
             self.counters.inc(Metric::MessagesDropped);
         }
@@ -110,7 +110,7 @@ impl Shard {
     pub(super) fn finish_all_pending(&mut self) {
         for (client_id, publication) in self.authorizer.pending().take_all() {
             match publication.kind {
-                PendingKind::Will { .. } if self.authorizer.policy().is_confirmed(&publication.identity) => {
+                PendingKind::Will { .. } if self.authorizer.policy().is_will_confirmed(&publication.identity) => {
                     self.finish_pending(&client_id, publication, true)
                 }
                 PendingKind::Unread => self.finish_pending(&client_id, publication, false),

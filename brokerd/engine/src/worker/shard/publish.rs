@@ -16,8 +16,8 @@ use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
 use crate::worker::parts::rule_runner::{RuleResult, Sender};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
-use crate::worker::shard::route::{Routed, is_bridge_status};
-use crate::worker::turn::Waiting;
+use crate::worker::shard::route::{RoutingResult, is_bridge_status};
+use crate::worker::turn::ConfirmWaiter;
 
 /// The message id if there are subscribers, and a receiver for the result if some of them still have to confirm.
 type OperatorResult = (Option<MessageId>, Option<oneshot::Receiver<bool>>);
@@ -40,7 +40,7 @@ impl Shard {
         let can_be_refused = token.is_some() && entry.session.version() == Version::V5;
         let topic = message.topic(); // call this once, because it validates UTF-8 each time
         let is_allowed = self.authorizer.may_publish(entry, topic);
-        if !self.count_decision(is_allowed) {
+        if !self.count_authz_decision(is_allowed) {
             return self.deny_publish(session, token, &message);
         }
         if token.is_some()
@@ -86,9 +86,9 @@ impl Shard {
     }
 
     #[inline(always)]
-    fn after_routing(&mut self, session: SessionHandle, token: Option<u64>, routed: &Routed) {
+    fn after_routing(&mut self, session: SessionHandle, token: Option<u64>, routed: &RoutingResult) {
         if let Some(token) = token.filter(|_| routed.is_all_local) {
-            self.step(session.slot, |session, _, _, out| session.received(token, out));
+            self.step_session(session.slot, |session, _, _, out| session.received(token, out));
         }
         if self.is_store_behind() {
             self.backpressure.set_slot_to_pause(Some(session.slot));
@@ -103,7 +103,7 @@ impl Shard {
     /// A ticket that acknowledges a publication after `count` confirmations.
     #[inline]
     fn publish_ticket(&mut self, session: SessionHandle, token: u64, count: u32) -> Ticket {
-        self.turn.add_waiter(Waiting::Routed { session, token, since: Instant::now() }, count)
+        self.turn.add_waiter(ConfirmWaiter::Routed { session, token, since: Instant::now() }, count)
     }
 
     /// Acknowledges a publication once the batch of this turn is confirmed.
@@ -163,7 +163,7 @@ impl Shard {
         let reason = self.schedule_delayed(client_id, identity, message);
         // The packet identifier belongs into the message's commit, although earlier acknowledgements may still wait.
         if let Some(token) = token.filter(|_| reason == ReasonCode::Success) {
-            self.step(slot, |session, _, _, out| session.received(token, out));
+            self.step_session(slot, |session, _, _, out| session.received(token, out));
             if self.needs_own_commit(Some(slot), 0) {
                 return self.wait_for_batch(session, token);
             }
@@ -257,7 +257,8 @@ impl Shard {
         };
         let (told, kept) = oneshot::channel();
         let mut told = Some(told);
-        let mut wait = |shard: &mut Self, count| Some(shard.turn.add_waiter(Waiting::Operator(told.take()?), count));
+        let mut wait =
+            |shard: &mut Self, count| Some(shard.turn.add_waiter(ConfirmWaiter::Operator(told.take()?), count));
         if let Some(ruled) = ruled {
             let ticket = wait(self, 1);
             let routed = self.route_with_outputs(*ruled, None, ticket, |shard, ticket| {

@@ -14,7 +14,7 @@ use crate::listener::RateLimiter;
 use crate::transport::{ReadOutcome, Ready};
 use crate::worker::parts::client_log::limit_texts;
 use crate::worker::parts::intake::{
-    FLOOD_REPORT_INTERVAL, MAX_BYTES_PER_TURN, MIN_READ_SHARE, OVERLOAD_PAUSE, max_read_size,
+    FLOOD_REPORT_INTERVAL, MAX_BYTES_PER_TURN, MIN_READ_BYTES, OVERLOAD_PAUSE, max_read_size,
 };
 use crate::worker::sessions::partials::PartialOwner;
 use crate::worker::sessions::table::SessionHandle;
@@ -27,7 +27,7 @@ impl Shard {
         conn.is_eof |= ready.has_ended;
         if conn.is_blocked && ready.is_writable {
             self.begin_turn();
-            self.unblock(slot);
+            self.unblock_conn(slot);
         }
         if ready.is_readable {
             self.read_conn(slot);
@@ -270,7 +270,7 @@ impl Shard {
         self.resume_reading(session.slot);
     }
 
-    fn unblock(&mut self, slot: u32) {
+    fn unblock_conn(&mut self, slot: u32) {
         let (now, write_buffer) = (self.turn.now, self.shared.settings.session.write_buffer);
         let is_traced = self.tracer.is_on() && self.tracer.trace_output(&self.sessions, slot);
         let Some(entry) = self.sessions.at_mut(slot) else {
@@ -312,11 +312,11 @@ impl Shard {
             return;
         }
         partial.id = Some(self.intake.partials.lock().set_size(partial.id, &holder, bytes));
-        self.close_oldest_partials();
+        self.evict_partial_packets();
     }
 
     /// Closes connections with the oldest incomplete packets until the rest is within the limit.
-    pub(crate) fn close_oldest_partials(&mut self) {
+    pub(crate) fn evict_partial_packets(&mut self) {
         loop {
             let excess = self.intake.partials.lock().evict_oldest_over_limit();
             let Some(holder) = excess else { return };
@@ -338,7 +338,7 @@ impl Shard {
 
     /// The equal share per read of clients that send constantly.
     pub(super) fn fair_read_size(&self) -> usize {
-        (MAX_BYTES_PER_TURN / self.intake.greedy_count.max(1)).max(MIN_READ_SHARE).min(self.intake.buffer.len())
+        (MAX_BYTES_PER_TURN / self.intake.greedy_count.max(1)).max(MIN_READ_BYTES).min(self.intake.buffer.len())
     }
 
     /// Records whether a read reached its limit, and returns the same value.

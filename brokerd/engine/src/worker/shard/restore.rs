@@ -14,7 +14,7 @@ use store::{Op, SessionHead, Sid, UnixMillis, Waiting};
 
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::MoveState;
-use crate::worker::sessions::history::History;
+use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
@@ -94,7 +94,8 @@ impl Shard {
         // A crash may lie several restarts or moves back, and no record shows it.
         session.skip_packet_ids(platform::random() as u16);
         let gone_for = self.shared.clock().wall.saturating_sub(detached_at);
-        let slot = self.insert_session(session, identity, History::new(0, wall_millis().saturating_sub(gone_for)));
+        let slot =
+            self.insert_session(session, identity, SessionHistory::new(0, wall_millis().saturating_sub(gone_for)));
         if let Some(entry) = self.sessions.at_mut(slot) {
             (entry.epoch, entry.will_epoch, entry.move_state) = (epoch, epoch, stay);
         }

@@ -58,7 +58,7 @@ impl Shard {
             entry.record_connection(self.authorizer.policy());
         }
         let findings = self.apply_permissions(slot, None);
-        if !findings.are_final() {
+        if !findings.is_conclusive() {
             self.schedule_review(slot);
         }
         (findings.subscriptions, findings.messages)
@@ -101,7 +101,7 @@ impl Shard {
         let (session, epoch, is_offline) = (entry.handle(slot), entry.epoch, entry.conn.is_none());
         let findings = self.apply_permissions(slot, is_offline.then_some(&decisions));
         let Some(entry) = self.sessions.at_mut(slot).filter(|_| !findings.queries.is_empty()) else {
-            return self.finish_review(slot, findings.are_final());
+            return self.finish_review(slot, findings.is_conclusive());
         };
         let questions = findings.queries.into_iter().collect();
         if let Some(conn) = &mut entry.conn {
@@ -132,7 +132,7 @@ impl Shard {
     /// Applies the policy and the cached answers to a session.
     fn apply_permissions(&mut self, slot: u32, offline: Option<&DecisionCache>) -> ReviewOutcome {
         let mut findings = self.revoke_denied(slot, offline);
-        if findings.are_final() || findings.is_suspended {
+        if findings.is_conclusive() || findings.is_suspended {
             self.set_on_hold(slot, findings.is_suspended);
         }
         if let Some(entry) = self.sessions.at_mut(slot).filter(|entry| entry.session.is_on_hold())

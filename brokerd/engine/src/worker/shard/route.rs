@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use brokerd_access::auth::{CacheView, Identity, Recheck};
+use brokerd_access::auth::{CacheView, Identity, RecheckVerdict};
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Service, event_order, is_sent_once, is_will};
 use brokerd_base::retain::Full;
@@ -24,7 +24,7 @@ use crate::worker::shard::Shard;
 use crate::worker::shard::groups::group_assignment_for_peer;
 
 #[derive(Default)]
-pub(crate) struct Routed {
+pub(crate) struct RoutingResult {
     /// Identifies the publication in later confirmations, if any are awaited.
     pub(crate) ticket: Option<Ticket>,
     /// Whether all receivers are on this node, and none is a shared group member, which might pass the message on.
@@ -34,7 +34,7 @@ pub(crate) struct Routed {
 }
 
 impl Shard {
-    pub(crate) fn count_decision(&self, is_allowed: bool) -> bool {
+    pub(crate) fn count_authz_decision(&self, is_allowed: bool) -> bool {
         self.counters.inc(Metric::ClientAuthorize);
         self.counters.inc(if is_allowed { Metric::AuthorizationAllow } else { Metric::AuthorizationDeny });
         is_allowed
@@ -48,11 +48,11 @@ impl Shard {
         identity: &Identity,
         message: Message,
         ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
-    ) -> Routed {
+    ) -> RoutingResult {
         let is_allowed = |shard: &Self| {
             // The caller has asked the external sources.
             let result = shard.authorizer.recheck_publication(client_id, identity, &message, CacheView::default());
-            matches!(result, Recheck::Allow | Recheck::Ask(_))
+            matches!(result, RecheckVerdict::Allow | RecheckVerdict::Ask(_))
         };
         let sender = match client_id {
             OPERATOR_CLIENT_ID => Some(Sender::Operator),
@@ -60,18 +60,18 @@ impl Shard {
             _ => Some(Sender::Offline(client_id, identity)),
         };
         let is_of_client = matches!(sender, Some(Sender::Offline(..)));
-        if is_of_client && !self.count_decision(is_allowed(self)) {
+        if is_of_client && !self.count_authz_decision(is_allowed(self)) {
             self.counters.inc(Metric::PublishAuthError);
-            return Routed::default();
+            return RoutingResult::default();
         }
         if topic::is_delayed(message.topic()) {
             self.schedule_delayed(client_id.into(), identity.clone(), &message);
-            return Routed::default();
+            return RoutingResult::default();
         }
         let ruled = match sender.and_then(|sender| self.run_rules(&message, message.topic(), sender)) {
             Some(ruled) if ruled.is_rejected => {
                 self.route_only_outputs(*ruled, None);
-                return Routed::default();
+                return RoutingResult::default();
             }
             ruled => ruled,
         };
@@ -89,7 +89,7 @@ impl Shard {
                 let routed = self.route_with_outputs(*ruled, None, ticket, |shard, ticket| {
                     shard.route(&message, message.topic(), retained_at, own, publisher, ticket)
                 });
-                Routed { ticket: routed.ticket.and(awaited), ..routed }
+                RoutingResult { ticket: routed.ticket.and(awaited), ..routed }
             }
         };
         self.backpressure.set_slot_to_pause(to_pause); // the publisher is gone, so it cannot be paused
@@ -145,7 +145,7 @@ impl Shard {
         from: Option<u32>,
         publisher: Option<u64>,
         ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
-    ) -> Routed {
+    ) -> RoutingResult {
         if self.turn.service.is_replicated() && self.needs_outbox(message) {
             let ticket = ticket(self, 1);
             return self.route_via_outbox(message, retained_at, (from, publisher), ticket);
@@ -162,7 +162,7 @@ impl Shard {
         from: Option<u32>,
         publisher: Option<u64>,
         ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
-    ) -> Routed {
+    ) -> RoutingResult {
         let span = self.tracer.span_of(message).map(|span| (span, wall_nanos()));
         if self.tracer.topic_sampler().is_on() {
             self.tracer.topic_sampler().note(topic, message, self.turn.now);
@@ -256,7 +256,7 @@ impl Shard {
             self.confirm_with_batch(ticket);
         }
         self.turn.matches = matches;
-        Routed { ticket, is_all_local, is_in_outbox: false }
+        RoutingResult { ticket, is_all_local, is_in_outbox: false }
     }
 
     /// Queues a message for the sessions of peers that are down. Returns whether they may have plain subscribers.

@@ -15,8 +15,8 @@ use tokio::sync::oneshot;
 use crate::worker::parts::indexing::PostponedWork;
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, RuleResult, Sender};
 use crate::worker::shard::Shard;
-use crate::worker::shard::route::Routed;
-use crate::worker::turn::Waiting;
+use crate::worker::shard::route::RoutingResult;
+use crate::worker::turn::ConfirmWaiter;
 
 /// The result of running the rules for some events in one turn.
 #[derive(Default)]
@@ -93,14 +93,14 @@ impl Shard {
     /// A ticket for outputs without a waiting publisher. Peers must confirm them, so that they survive a broken link.
     pub(super) fn ticket_for_outputs(&mut self, ruled: &RuleResult) -> Option<Ticket> {
         let is_needed = ruled.outputs.iter().any(|output| output.message.qos != Qos::AtMostOnce);
-        is_needed.then(|| self.turn.add_waiter(Waiting::Redispatched(None), 1))
+        is_needed.then(|| self.turn.add_waiter(ConfirmWaiter::Redispatched(None), 1))
     }
 
     /// Routes the outputs of a rule that has rejected the original.
     pub(super) fn route_only_outputs(&mut self, mut ruled: RuleResult, from: Option<u32>) {
         self.drop_refused_outputs(&mut ruled);
         let ticket = self.ticket_for_outputs(&ruled);
-        self.route_with_outputs(ruled, from, ticket, |_, _| Routed::default());
+        self.route_with_outputs(ruled, from, ticket, |_, _| RoutingResult::default());
     }
 
     /// Like [`Self::route`], for an original and its outputs. `route` routes the original with the given ticket
@@ -110,8 +110,8 @@ impl Shard {
         ruled: RuleResult,
         from: Option<u32>,
         ticket: Option<Ticket>,
-        route: impl FnOnce(&mut Self, &mut dyn FnMut(&mut Self, u32) -> Option<Ticket>) -> Routed,
-    ) -> Routed {
+        route: impl FnOnce(&mut Self, &mut dyn FnMut(&mut Self, u32) -> Option<Ticket>) -> RoutingResult,
+    ) -> RoutingResult {
         self.backpressure.take_full_peer_flag();
         let mut share =
             |shard: &mut Self, count| ticket.inspect(|ticket| shard.turn.expect_more_confirmations(*ticket, count));
@@ -141,7 +141,7 @@ impl Shard {
             self.turn.cancel_wait(ticket);
             return routed;
         }
-        Routed { ticket: Some(ticket), ..routed }
+        RoutingResult { ticket: Some(ticket), ..routed }
     }
 
     pub(super) fn is_congested(&mut self) -> bool {
@@ -186,8 +186,8 @@ impl Shard {
             piece.refusal = self.outputs_refusal(&ruled);
             if piece.refusal.is_none() {
                 let (result_tx, confirmation) = oneshot::channel();
-                let ticket = self.turn.add_waiter(Waiting::Operator(result_tx), 1);
-                let routed = self.route_with_outputs(*ruled, None, Some(ticket), |_, _| Routed::default());
+                let ticket = self.turn.add_waiter(ConfirmWaiter::Operator(result_tx), 1);
+                let routed = self.route_with_outputs(*ruled, None, Some(ticket), |_, _| RoutingResult::default());
                 piece.confirmations.push(routed.ticket.map(|_| confirmation));
             }
         }

@@ -119,7 +119,7 @@ impl Shard {
     pub(crate) fn sort_loaded_queue(&mut self, client_id: &str) {
         self.begin_turn();
         if let Some(slot) = self.sessions.find_if(client_id, |entry| entry.conn.is_none() && !entry.is_departing) {
-            self.step(slot, |session, limits, _, out| session.arrange(0, limits, out));
+            self.step_session(slot, |session, limits, _, out| session.arrange(0, limits, out));
         }
     }
 
@@ -131,7 +131,7 @@ impl Shard {
         }
         let Some(arrival) = self.arrivals.get_mut(session) else { return };
         let (after, collected) = arrival.end_collecting();
-        self.step(session.slot, |session, limits, _, out| session.arrange_like(after, &collected, limits, out));
+        self.step_session(session.slot, |session, limits, _, out| session.arrange_like(after, &collected, limits, out));
     }
 
     /// Handles sessions that another node owns, according to the store. Releases them here, and forwards their messages
@@ -180,7 +180,7 @@ impl Shard {
             self.disconnect(slot, ReasonCode::SessionTakenOver);
         }
         if self.sessions.get(session).is_some() {
-            self.depart(slot);
+            self.mark_departing(slot);
         }
     }
 
@@ -205,7 +205,7 @@ impl Shard {
             };
             let is_wanted = self.arrivals.was_subscribed(&self.sessions, slot, delivery.message.topic());
             if is_wanted && !self.arrivals.is_duplicate(session, delivery.copy_id(), &self.counters) {
-                self.step(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+                self.step_session(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
             }
         }
         self.confirm_after_commit(Some(done));
@@ -221,7 +221,7 @@ impl Shard {
         slots.dedup();
         let unread = |slot: u32| {
             let entry = self.sessions.at(slot)?;
-            let is_unread = self.arrivals.at(&self.sessions, slot).is_some_and(|arrival| !arrival.is_queue_seen());
+            let is_unread = self.arrivals.by_slot(&self.sessions, slot).is_some_and(|arrival| !arrival.is_queue_seen());
             Some((entry.handle(slot), entry.sid()?)).filter(|_| is_unread)
         };
         slots.into_iter().filter_map(unread).collect()
@@ -234,7 +234,7 @@ impl Shard {
         for message in messages {
             let (mut subscribers, Self { arrivals, sessions, .. }) = (self.local_subscribers(message.topic()), &*self);
             subscribers.retain(|it| {
-                arrivals.at(sessions, it.session).is_some()
+                arrivals.by_slot(sessions, it.session).is_some()
                     && arrivals.accepts_forwarded(sessions, it.session, it.serial)
             });
             self.deliver_local(message, &subscribers, None, true);

@@ -17,7 +17,11 @@ use crate::worker::shard::Shard;
 impl Shard {
     /// Runs one step of a session. During the step, `out.wire` is the connection's own buffer, which avoids a copy.
     /// Afterwards the connection is scheduled for the flush.
-    pub(super) fn step(&mut self, slot: u32, step: impl FnOnce(&mut Session, &SessionLimits, Time, &mut Outputs)) {
+    pub(super) fn step_session(
+        &mut self,
+        slot: u32,
+        step: impl FnOnce(&mut Session, &SessionLimits, Time, &mut Outputs),
+    ) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -35,7 +39,7 @@ impl Shard {
         let acked = out.tally.acked;
         let limits = match entry.queue_limits_index() {
             0 => &self.limits,
-            own => self.shared.settings.custom_queues.limits_at(own),
+            own => self.shared.settings.custom_queues.limits_for_tag(own),
         };
         step(&mut entry.session, limits, self.turn.now, out);
         entry.history.delivered += out.tally.all_published() - published;
@@ -72,8 +76,9 @@ impl Shard {
 
     /// Adds the results of all steps since the last call to the counters.
     pub(super) fn count_steps(&mut self) {
-        const SENT: [Metric; 4] = [Metric::PubackSent, Metric::PubrecSent, Metric::PubrelSent, Metric::PubcompSent];
-        const MISSED: [Metric; 4] =
+        const ACKS_SENT: [Metric; 4] =
+            [Metric::PubackSent, Metric::PubrecSent, Metric::PubrelSent, Metric::PubcompSent];
+        const ACKS_MISSED: [Metric; 4] =
             [Metric::PubackMissed, Metric::PubrecMissed, Metric::PubrelMissed, Metric::PubcompMissed];
         const BY_QOS: [Metric; 3] = [Metric::MessagesQos0Sent, Metric::MessagesQos1Sent, Metric::MessagesQos2Sent];
         let tally = std::mem::take(&mut self.out.tally);
@@ -90,7 +95,7 @@ impl Shard {
         for (metric, count) in BY_QOS.iter().zip(tally.published) {
             counters.add(*metric, count);
         }
-        for (metric, count) in SENT.iter().zip(tally.acks_sent).chain(MISSED.iter().zip(tally.acks_missed)) {
+        for (metric, count) in ACKS_SENT.iter().zip(tally.acks_sent).chain(ACKS_MISSED.iter().zip(tally.acks_missed)) {
             counters.add(*metric, count);
         }
         counters.add(Metric::PacketsSent, published + tally.acks_sent.iter().sum::<u64>());

@@ -11,7 +11,7 @@ use store::{Batch, Done, Op, Outcome, State, Store, StoreError};
 use tokio::sync::oneshot;
 
 use crate::worker::journal::batches::{
-    Changes, CommitResult, ReadyBatch, UnreplicatedReceipts, deduplicate_bodies, has_only_simple_message_ops,
+    ChangeBatch, CommitResult, ReadyBatch, UnreplicatedReceipts, deduplicate_bodies, has_only_simple_message_ops,
 };
 use crate::worker::journal::records;
 use crate::worker::journal::transaction::Transaction;
@@ -58,7 +58,7 @@ impl Shard {
         }
         self.journal.split_transaction((self.shared.origin, self.worker));
         let journal = &mut self.journal;
-        let mut changes = Changes {
+        let mut changes = ChangeBatch {
             number: journal.last + 1,
             ops: std::mem::take(&mut journal.ops),
             tickets: std::mem::take(&mut self.turn.receipts[usize::from(self.worker)]),
@@ -87,8 +87,8 @@ impl Shard {
         }
     }
 
-    pub(super) fn hand_to_store(&mut self, changes: Changes) {
-        let Changes { number, mut ops, tickets, mut receipts, transactions, is_urgent } = changes;
+    pub(super) fn hand_to_store(&mut self, changes: ChangeBatch) {
+        let ChangeBatch { number, mut ops, tickets, mut receipts, transactions, is_urgent } = changes;
         let may_wait = !is_urgent && transactions.is_empty() && has_only_simple_message_ops(&ops);
         if !tickets.is_empty() {
             receipts.push(self.shared.mailboxes.new_receipt(tickets));
@@ -123,11 +123,11 @@ impl Shard {
             if let Ok(outcome) = &mut result {
                 outcome.is_full |= !transactions.iter().all(|transaction| transaction.is_committed());
                 outcome.fenced.extend(
-                    transactions.iter().filter_map(|transaction| transaction.refused()).flat_map(|one| &one.fenced),
+                    transactions.iter().filter_map(|transaction| transaction.fenced_ops()).flat_map(|one| &one.fenced),
                 );
                 deferred_ops = if outcome.is_unreceived { received } else { deferred_ops };
             }
-            transactions.retain(|transaction| transaction.refused().is_some());
+            transactions.retain(|transaction| transaction.fenced_ops().is_some());
             let lacks_replica = result.as_ref().is_err_and(StoreError::only_lacks_replica);
             let (receipts, undecided) = if lacks_replica { (Vec::new(), receipts) } else { (receipts, Vec::new()) };
             if !matches!(&result, Ok(outcome) if !outcome.is_full) {

@@ -21,13 +21,13 @@ use crate::worker::parts::indexing::{
     MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, PendingSuback, PostponedWork, SubscribeProgress, UnsubscribeProgress,
 };
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::replays::Replay;
+use crate::worker::sessions::replays::RetainedReplay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::settings::custom_queues::{BRIDGE_NOTES, NEEDS_RECEIPT};
 use crate::worker::settings::rewrite::{ClientNames, fill_placeholders};
 use crate::worker::shard::Shard;
 use crate::worker::shard::deliver::REPLAY_PAGE_SIZE;
-use crate::worker::turn::Waiting;
+use crate::worker::turn::ConfirmWaiter;
 
 impl Shard {
     /// Activates the subscriptions of a SUBSCRIBE. `epoch` identifies the requesting connection. The SUBACK waits until
@@ -96,9 +96,9 @@ impl Shard {
         }
         self.save_session(slot);
         let SubscribeProgress { suback, version, .. } = making;
-        let ticket = self.turn.add_waiter(Waiting::Suback { session, suback: Box::new(suback) }, 1);
+        let ticket = self.turn.add_waiter(ConfirmWaiter::Suback { session, suback: Box::new(suback) }, 1);
         if self.shared.forward.when_live(version, ticket)
-            && let Some(Waiting::Suback { suback: answer, .. }) = self.turn.cancel_wait(ticket)
+            && let Some(ConfirmWaiter::Suback { suback: answer, .. }) = self.turn.cancel_wait(ticket)
         {
             self.send_suback(session, *answer);
         }
@@ -125,7 +125,7 @@ impl Shard {
             true => Verdict::Allow,
             false => self.authorizer.check_subscription(self.sessions.at(slot), granted.plain(), granted.options.qos),
         };
-        let refusal = if !self.count_decision(verdict == Verdict::Allow) {
+        let refusal = if !self.count_authz_decision(verdict == Verdict::Allow) {
             let action = Action::Subscribe(abbreviate_queue(granted.plain()));
             self.log().report_denied(slot, action, granted.options.qos, false);
             Some((ReasonCode::NotAuthorized, Metric::SubscribeAuthError))
@@ -199,7 +199,7 @@ impl Shard {
         };
         let is_waiting = entry.conn.is_some() && entry.epoch == answer.epoch;
         for granted in answer.replays {
-            let replay = Replay { after: None, page_size: REPLAY_PAGE_SIZE };
+            let replay = RetainedReplay { after: None, page_size: REPLAY_PAGE_SIZE };
             if !entry.session.is_subscribed(granted.serial) {
                 continue;
             }
@@ -220,7 +220,7 @@ impl Shard {
         if let Some(packet_id) = answer.packet_id {
             self.counters.inc(Metric::SubackSent);
             self.counters.inc(Metric::PacketsSent);
-            self.step(session.slot, |session, _, _, out| session.suback(packet_id, &answer.codes, out));
+            self.step_session(session.slot, |session, _, _, out| session.suback(packet_id, &answer.codes, out));
         }
         self.resume_reading(session.slot);
         self.refill_output(session.slot);
@@ -257,7 +257,9 @@ impl Shard {
             return 1;
         }
         let mut gone = Vec::new();
-        self.step(session.slot, |session, _, _, out| gone = session.unsubscribe_some(&mut ending.remainder, most, out));
+        self.step_session(session.slot, |session, _, _, out| {
+            gone = session.unsubscribe_some(&mut ending.remainder, most, out)
+        });
         self.unsubscribe(session.slot, &gone);
         if !ending.remainder.is_over() {
             self.indexing.postpone(PostponedWork::Unsubscribe(ending));

@@ -27,7 +27,7 @@ use crate::worker::parts::rule_runner::Sender;
 use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
-use crate::worker::turn::Waiting;
+use crate::worker::turn::ConfirmWaiter;
 
 /// Events in one turn, so that other clients do not wait long.
 const MAX_EVENTS_PER_TURN: usize = 500;
@@ -109,7 +109,7 @@ impl Shard {
     /// Forgets stored wills whose delivery is in progress. The node stops, and receivers get them before it ends.
     pub(super) fn forget_wills_in_flight(&mut self) {
         let under_way = self.turn.waiting().filter_map(|one| match one {
-            Waiting::Detached { id, .. } if is_will(*id) => Some(*id),
+            ConfirmWaiter::Detached { id, .. } if is_will(*id) => Some(*id),
             _ => None,
         });
         let wills: Vec<MessageId> = under_way.collect();
@@ -191,7 +191,7 @@ impl Shard {
 
     fn publish_client_event(&mut self, slot: u32, event: ClientEvent) {
         if let Some(epoch) = self.sessions.at(slot).map(|entry| entry.will_epoch) {
-            let number = self.presence.next_number();
+            let number = self.presence.next_event_number();
             self.publish_event(event, epoch, Some(number), None);
         }
     }
@@ -221,7 +221,7 @@ impl Shard {
         }
         self.counters.inc(Metric::PresenceEvents);
         // No publisher waits for an event, but peers must confirm it, so that it survives a broken link.
-        let ticket = |shard: &mut Self, count| Some(shard.turn.add_waiter(Waiting::Redispatched(done), count));
+        let ticket = |shard: &mut Self, count| Some(shard.turn.add_waiter(ConfirmWaiter::Redispatched(done), count));
         let to_pause = self.backpressure.slot_to_pause();
         let message = Arc::new(message);
         self.route(&message, message.topic(), 0, None, None, ticket);

@@ -9,11 +9,11 @@ use tokio::sync::Notify;
 use tokio::task::LocalSet;
 
 use crate::transport::Sockets;
-use crate::worker::connect::linger::linger;
-use crate::worker::handle::{Handle, ShardLoan};
+use crate::worker::connect::linger::lingering_close;
+use crate::worker::handle::{ShardHandle, ShardLoan};
 use crate::worker::mailbox::Mailbox;
 
-pub(crate) fn run(shard: &Handle, mailbox: &Mailbox, sockets: &mut Sockets, life: impl Future<Output = ()>) {
+pub(crate) fn run(shard: &ShardHandle, mailbox: &Mailbox, sockets: &mut Sockets, life: impl Future<Output = ()>) {
     let tasks = LocalSet::new();
     let mut life = pin!(tasks.run_until(life));
     let waker = Waker::from(mailbox.unparker.clone());
@@ -35,7 +35,7 @@ pub(crate) fn run(shard: &Handle, mailbox: &Mailbox, sockets: &mut Sockets, life
 
 /// Like [`run`], as a task of a simulated node. `wake` is notified by the unparker and by clients.
 pub(crate) async fn run_as_task(
-    shard: &Handle,
+    shard: &ShardHandle,
     mailbox: &Mailbox,
     sockets: &mut Sockets,
     wake: &Notify,
@@ -64,13 +64,13 @@ pub(crate) async fn run_as_task(
 
 /// Returns how long the worker may sleep.
 #[inline]
-fn run_once(shard: &Handle, sockets: &Sockets, tasks: &LocalSet) -> Duration {
+fn run_once(shard: &ShardHandle, sockets: &Sockets, tasks: &LocalSet) -> Duration {
     // Handle mail before sockets. If a packet depends on a message from another worker, that message is then
     // already here.
     let rest = shard.borrow_mut().run_once(sockets);
     for mut transport in std::mem::take(&mut shard.borrow_no_clock().intake_mut().closed) {
         if transport.unname().is_ok() {
-            tasks.spawn_local(linger(shard.clone(), transport));
+            tasks.spawn_local(lingering_close(shard.clone(), transport));
         }
     }
     rest

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::transport::{SimulatedThread, Sockets};
 use crate::worker::connect::{attach, handshake, linger};
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::journal::transactions::Transactions;
 use crate::worker::mailbox::command::Task;
 use crate::worker::mailbox::{Mail, Mailbox};
@@ -202,13 +202,13 @@ fn restore(
     counters: Arc<Counters>,
     restored: Restored,
     registry: mio::Registry,
-) -> Handle {
-    let shard = Handle::new(Shard::new(worker, shared.clone(), counters, registry));
+) -> ShardHandle {
+    let shard = ShardHandle::new(Shard::new(worker, shared.clone(), counters, registry));
     shard.borrow_mut().restore(restored);
     shard
 }
 
-async fn mail_loop(shard: Handle, shared: &Shared, mailbox: &Mailbox) {
+async fn mail_loop(shard: ShardHandle, shared: &Shared, mailbox: &Mailbox) {
     let (begins, waiting) = (shared.timers_start.clone(), shard.clone());
     spawn_local(async move {
         begins.cancelled().await;
@@ -244,7 +244,7 @@ async fn mail_loop(shard: Handle, shared: &Shared, mailbox: &Mailbox) {
 }
 
 /// Submits the last changes to the store, however long that takes. The caller that stops the node sets the deadline.
-async fn submit_remaining(shard: &Handle, shared: &Shared) {
+async fn submit_remaining(shard: &ShardHandle, shared: &Shared) {
     loop {
         let is_taken = shard.borrow_mut().submit_all();
         match &shared.store {
@@ -254,7 +254,7 @@ async fn submit_remaining(shard: &Handle, shared: &Shared) {
     }
 }
 
-fn spawn_task(shard: Handle, task: Task) {
+fn spawn_task(shard: ShardHandle, task: Task) {
     drop(match task {
         Task::Listen(accepting) => spawn_local(accepting),
         Task::Handshake(accepted) => spawn_local(handshake::handle_connection(shard, accepted)),
@@ -262,7 +262,7 @@ fn spawn_task(shard: Handle, task: Task) {
         Task::Rematch(messages, done) => spawn_local(relay::rematch(shard, messages, done)),
         Task::ResolveUnclaimed => spawn_local(unclaimed::resolve_all(shard)),
         Task::LoadMembers(members) => spawn_local(resume::load_group_member_queues(shard, members)),
-        Task::Adopt(head, done) => spawn_with_reply(shared_store::adopt(shard, *head), done),
+        Task::Adopt(head, done) => spawn_with_reply(shared_store::adopt_session(shard, *head), done),
         Task::Fetch(fetch, done) => spawn_with_reply(serve::serve_page(shard, *fetch), done),
         Task::Take(owned, expiry, from, done) => {
             spawn_with_reply(evacuate::accept_offer(shard, *owned, expiry, from), done)

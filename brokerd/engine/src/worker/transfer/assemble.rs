@@ -10,7 +10,7 @@ use mqtt::session::{MessageMeta, Session, Stage};
 use store::{Batch, Coming, Op, SessionRecord, Sid, Store};
 use tokio::sync::oneshot;
 
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records;
 use crate::worker::parts::takeover::arrivals::leading_watermarks;
 use crate::worker::parts::takeover::seen::DuplicateFilter;
@@ -22,7 +22,7 @@ use crate::worker::transfer::resume;
 
 /// A session that is being received.
 pub(crate) struct SessionBuilder<'a> {
-    shard: &'a Handle,
+    shard: &'a ShardHandle,
     store: Option<Arc<Store>>,
     client_id: Arc<str>,
     epoch: Epoch,
@@ -38,7 +38,7 @@ struct PartialSession {
 }
 
 impl<'a> SessionBuilder<'a> {
-    pub(crate) fn new(shard: &'a Handle, store: Option<Arc<Store>>, client_id: Arc<str>, epoch: Epoch) -> Self {
+    pub(crate) fn new(shard: &'a ShardHandle, store: Option<Arc<Store>>, client_id: Arc<str>, epoch: Epoch) -> Self {
         Self { shard, store, client_id, epoch, session: None, chunk: Vec::new() }
     }
 
@@ -220,7 +220,7 @@ impl FetchedSession {
 }
 
 /// Waits for the store, so that at most one page is on its way to it.
-pub(crate) async fn commit(shard: &Handle, store: Option<&Store>, ops: Vec<Op>) -> Result<(), &'static str> {
+pub(crate) async fn commit(shard: &ShardHandle, store: Option<&Store>, ops: Vec<Op>) -> Result<(), &'static str> {
     let Some(store) = store.filter(|_| !ops.is_empty()) else { return Ok(()) };
     let (answer, answered) = oneshot::channel();
     let done = Box::new(move |result| drop(answer.send(result)));

@@ -13,7 +13,7 @@ use mqtt::topic::is_shared;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::parts::takeover::arrivals::Arrival;
 use crate::worker::parts::takeover::gaps::NodeGaps;
 use crate::worker::sessions::table::SessionHandle;
@@ -30,7 +30,7 @@ const LOG_START_DELAY: Duration = Duration::from_secs(2);
 
 /// Reads logs while the previous node waits for a failed link. The session gets newer messages meanwhile, which would
 /// overtake older ones if the link to this node failed too. Runs until it is dropped.
-pub(crate) async fn read_logs_early<T>(shard: &Handle, session: SessionHandle) -> T {
+pub(crate) async fn read_logs_early<T>(shard: &ShardHandle, session: SessionHandle) -> T {
     for (delay, nodes) in [
         (BUSY_RETRY_DELAY, Arrival::unreachable as fn(&Arrival) -> BTreeSet<NodeTag>),
         (LOG_START_DELAY, Arrival::senders),
@@ -44,7 +44,7 @@ pub(crate) async fn read_logs_early<T>(shard: &Handle, session: SessionHandle) -
     std::future::pending().await
 }
 
-async fn read_for_session(handle: &Handle, session: SessionHandle, node: NodeTag) {
+async fn read_for_session(handle: &ShardHandle, session: SessionHandle, node: NodeTag) {
     let forward = handle.borrow().shared().forward.clone();
     let filters: Vec<_> = plain_filters(&handle.borrow(), session).take(MAX_FILTERS + 1).map(str::to_owned).collect();
     let mut next = (1..=MAX_FILTERS).contains(&filters.len()).then(MessageId::default);
@@ -61,7 +61,7 @@ async fn read_for_session(handle: &Handle, session: SessionHandle, node: NodeTag
 }
 
 /// Opens the gaps of a session that has just arrived. `unreachable` adds to the nodes that its pages have named.
-pub(crate) async fn begin_catch_up(shard: &Handle, session: SessionHandle, unreachable: Vec<NodeTag>) {
+pub(crate) async fn begin_catch_up(shard: &ShardHandle, session: SessionHandle, unreachable: Vec<NodeTag>) {
     let until = Instant::now() + PAGE_TIMEOUT;
     for node in open_gaps(shard, session, unreachable) {
         let may_fill =
@@ -74,7 +74,7 @@ pub(crate) async fn begin_catch_up(shard: &Handle, session: SessionHandle, unrea
 
 /// Returns the nodes from which the session has received messages during its move. Its client has to wait for their
 /// logs, because the queue can be sorted only before CONNACK.
-fn open_gaps(handle: &Handle, session: SessionHandle, unreachable: Vec<NodeTag>) -> Vec<NodeTag> {
+fn open_gaps(handle: &ShardHandle, session: SessionHandle, unreachable: Vec<NodeTag>) -> Vec<NodeTag> {
     let (shard, mut awaited) = (&mut *handle.borrow_mut(), Vec::new());
     let mut nodes = shard.arrivals().get(session).map(Arrival::unreachable).unwrap_or_default();
     nodes.extend(unreachable);
@@ -106,7 +106,7 @@ fn plain_filters(shard: &Shard, session: SessionHandle) -> impl Iterator<Item = 
 }
 
 struct LogReader {
-    shard: Handle,
+    shard: ShardHandle,
     node: NodeTag,
     swept_at: Instant,
     /// Whether the node was unreachable at any time since `swept_at`.

@@ -7,13 +7,13 @@ use brokerd_base::registry::{Claim, Epoch, Grant, Holder, Loss, Owned, Refusal};
 use store::StoreError;
 use tokio::time::Instant;
 
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::parts::takeover::claims::ClaimKind;
-use crate::worker::transfer::fetch::{Fetcher, PAGE_TIMEOUT};
+use crate::worker::transfer::fetch::{PAGE_TIMEOUT, SessionFetcher};
 use crate::worker::transfer::unreplicated::TransferGuard;
 
 pub(crate) struct ActiveClaim {
-    shard: Handle,
+    shard: ShardHandle,
     client_id: Arc<str>,
     kind: ClaimKind,
     number: u64,
@@ -22,7 +22,7 @@ pub(crate) struct ActiveClaim {
 }
 
 impl ActiveClaim {
-    pub(crate) async fn request(shard: &Handle, claim: Claim, by: ClaimKind) -> (Self, Result<Grant, Refusal>) {
+    pub(crate) async fn request(shard: &ShardHandle, claim: Claim, by: ClaimKind) -> (Self, Result<Grant, Refusal>) {
         let (holder, is_clean, cluster) = (claim.holder, claim.clean_start, shard.borrow().shared().cluster.clone());
         let this = Self::begin(shard, claim.client_id.clone(), by);
         let granted = cluster.claim(claim).await;
@@ -34,7 +34,7 @@ impl ActiveClaim {
     }
 
     /// The caller asks the registrar, and then calls [`Self::record_answer`].
-    pub(crate) fn begin(shard: &Handle, client_id: Arc<str>, kind: ClaimKind) -> Self {
+    pub(crate) fn begin(shard: &ShardHandle, client_id: Arc<str>, kind: ClaimKind) -> Self {
         let number = shard.borrow_mut().takeovers_mut().begin_claim(&client_id, kind);
         Self { shard: shard.clone(), client_id, kind, number, transfer: None }
     }
@@ -54,7 +54,7 @@ impl ActiveClaim {
     /// Waits for earlier CONNECTs on this node. Later ones then wait until this claim ends.
     pub(crate) async fn begin_transfer(&mut self, epoch: Epoch) -> Result<(), StoreError> {
         self.transfer =
-            Some(Fetcher::new(&self.shard, &self.client_id, epoch).begin(Instant::now() + PAGE_TIMEOUT).await?);
+            Some(SessionFetcher::new(&self.shard, &self.client_id, epoch).begin(Instant::now() + PAGE_TIMEOUT).await?);
         Ok(())
     }
 

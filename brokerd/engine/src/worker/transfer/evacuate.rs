@@ -5,7 +5,7 @@ use std::sync::Arc;
 use brokerd_base::registry::{Claim, Holder, Owned};
 use tokio::sync::oneshot;
 
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
 use crate::worker::parts::takeover::claims::{ClaimKind, default_claim, holder_of, ownership_of};
@@ -13,11 +13,11 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
 use crate::worker::transfer::claiming::ActiveClaim;
-use crate::worker::transfer::fetch::Fetcher;
+use crate::worker::transfer::fetch::SessionFetcher;
 use crate::worker::transfer::queue;
 use crate::worker::workers::{Cursor, Page, Workers};
 
-pub(crate) async fn accept_offer(shard: Handle, owned: Owned, session_expiry: u32, from: String) -> bool {
+pub(crate) async fn accept_offer(shard: ShardHandle, owned: Owned, session_expiry: u32, from: String) -> bool {
     let client_id = owned.client_id.clone();
     if !shard.borrow().lacks_session(&client_id) || shard.borrow().takeovers().adoption_claims().has(&client_id) {
         return false; // or an earlier request is still trying
@@ -29,7 +29,7 @@ pub(crate) async fn accept_offer(shard: Handle, owned: Owned, session_expiry: u3
     if let Ok(grant) = &granted {
         // Without the session, this node answers that it has not taken it.
         let (taking, previous) =
-            (Fetcher::new(&shard, &client_id, grant.epoch), grant.previous.as_deref().unwrap_or(&from));
+            (SessionFetcher::new(&shard, &client_id, grant.epoch), grant.previous.as_deref().unwrap_or(&from));
         let _ = if in_progress.is_replicated {
             taking.run_replicated(Some(previous)).await
         } else {

@@ -7,7 +7,7 @@ use brokerd_base::registry::{Epoch, Fetch, Fetched, MovingPage};
 use store::Store;
 use tokio::time::{Instant, sleep};
 
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::parts::takeover::TransferResult;
 use crate::worker::transfer::assemble::SessionBuilder;
 use crate::worker::transfer::retry_late::fetch_all_late;
@@ -18,15 +18,15 @@ pub(crate) const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before asking a busy node again.
 pub(crate) const BUSY_RETRY_DELAY: Duration = Duration::from_millis(5);
 
-pub(crate) struct Fetcher {
-    pub(crate) shard: Handle,
+pub(crate) struct SessionFetcher {
+    pub(crate) shard: ShardHandle,
     pub(crate) store: Option<Arc<Store>>,
     pub(crate) client_id: Arc<str>,
     pub(crate) epoch: Epoch,
 }
 
-impl Fetcher {
-    pub(crate) fn new(shard: &Handle, client_id: &Arc<str>, epoch: Epoch) -> Self {
+impl SessionFetcher {
+    pub(crate) fn new(shard: &ShardHandle, client_id: &Arc<str>, epoch: Epoch) -> Self {
         let store = shard.borrow().shared().store.clone();
         Self { shard: shard.clone(), store, client_id: client_id.clone(), epoch }
     }
@@ -42,7 +42,7 @@ impl Fetcher {
             if self.collect_late(node, session, (version, after), until).await {
                 self.release_source(node, incoming).await;
             }
-            self.fetch_late();
+            self.spawn_late_fetch();
         }
         TransferResult::Arrived
     }
@@ -95,7 +95,7 @@ impl Fetcher {
     }
 
     /// A node that was only slow to answer may still have messages for the session.
-    fn fetch_late(&self) {
+    fn spawn_late_fetch(&self) {
         if let Some(unfetched) = self.shard.borrow().takeovers().late_message_sources().fetch_position(&self.client_id)
         {
             drop(tokio::task::spawn_local(fetch_all_late(self.shard.clone(), unfetched.node.into())));

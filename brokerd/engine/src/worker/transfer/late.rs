@@ -8,10 +8,10 @@ use tokio::time::{Instant, sleep};
 use crate::worker::parts::takeover::TransferResult;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::transfer::catch_up;
-use crate::worker::transfer::fetch::{BUSY_RETRY_DELAY, Fetcher};
+use crate::worker::transfer::fetch::{BUSY_RETRY_DELAY, SessionFetcher};
 use crate::worker::transfer::serve::flush_store;
 
-impl Fetcher {
+impl SessionFetcher {
     /// Collects messages that reached the previous node before all nodes knew the new route. Returns false if that node
     /// did not answer. It then keeps the messages until it is asked again.
     pub(crate) async fn collect_late(

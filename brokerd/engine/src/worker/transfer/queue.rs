@@ -8,7 +8,7 @@ use brokerd_base::metrics::Metric;
 use brokerd_base::registry::Service;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::parts::client_log::SESSION_UNREACHABLE;
 use crate::worker::parts::takeover::connect_queue::Attempt;
 
@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Delays a view change until it is dropped.
 pub(crate) struct ConnectPermit {
-    shard: Handle,
+    shard: ShardHandle,
     began: Instant,
     pub(crate) is_replicated: bool,
     /// Whether another node or the store did not answer in time.
@@ -55,7 +55,7 @@ impl NotAdmitted {
 }
 
 /// Waits until this node may begin or take a persistent session.
-pub(crate) async fn admit(shard: &Handle, until: Instant) -> Result<ConnectPermit, NotAdmitted> {
+pub(crate) async fn admit(shard: &ShardHandle, until: Instant) -> Result<ConnectPermit, NotAdmitted> {
     let late = |_| Err(if current_service(shard).is_serving() { NotAdmitted::Busy } else { NotAdmitted::NoQuorum });
     timeout_at(until, await_permit(shard)).await.unwrap_or_else(late).inspect_err(|refusal| {
         shard.borrow().counters().inc(match refusal {
@@ -65,7 +65,7 @@ pub(crate) async fn admit(shard: &Handle, until: Instant) -> Result<ConnectPermi
     })
 }
 
-async fn await_permit(shard: &Handle) -> Result<ConnectPermit, NotAdmitted> {
+async fn await_permit(shard: &ShardHandle) -> Result<ConnectPermit, NotAdmitted> {
     let (head, attempt_ended) = shard.borrow_no_clock().takeovers_mut().connect_queue().head_lock_and_notify();
     let _first = head.lock().await;
     loop {
@@ -81,7 +81,7 @@ async fn await_permit(shard: &Handle) -> Result<ConnectPermit, NotAdmitted> {
     }
 }
 
-fn current_service(shard: &Handle) -> Service {
+fn current_service(shard: &ShardHandle) -> Service {
     let mut shard = shard.borrow_mut();
     shard.begin_turn();
     shard.service()

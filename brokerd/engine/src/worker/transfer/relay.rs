@@ -8,13 +8,13 @@ use mqtt::session::CopyId;
 use store::{Sid, Store, StoreError};
 use tokio::sync::oneshot;
 
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::mailbox::command::Task;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
 /// Delivers messages that were meant for a failed node. Some may have reached it and be in the store already. Waits for
 /// the sessions that are arriving here right now, because no other node has them.
-pub(crate) async fn rematch(shard: Handle, messages: Vec<SharedMessage>, kept: oneshot::Sender<bool>) {
+pub(crate) async fn rematch(shard: ShardHandle, messages: Vec<SharedMessage>, kept: oneshot::Sender<bool>) {
     let store = shard.borrow().shared().store.clone();
     let connecting = shard.borrow().takeovers().pending_claims().last_number();
     let adopted = shard.borrow().takeovers().adoption_claims().last_number();

@@ -17,13 +17,13 @@ use store::{Sid, Store, StoreError};
 use tokio::time::{Instant, sleep};
 use tracing::Instrument;
 
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::parts::client_log::SESSION_UNREACHABLE;
 use crate::worker::parts::takeover::TransferResult;
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
-use crate::worker::transfer::fetch::{BUSY_RETRY_DELAY, Fetcher, PAGE_TIMEOUT};
+use crate::worker::transfer::fetch::{BUSY_RETRY_DELAY, PAGE_TIMEOUT, SessionFetcher};
 use crate::worker::transfer::serve::await_commit;
 use crate::worker::transfer::shared_store::await_routes;
 use crate::worker::transfer::unreplicated;
@@ -35,17 +35,17 @@ pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(25);
 /// A failover may have to wait this long for a retry to end.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Like [`unreplicated::prepare`], in a cluster with replicas.
+/// Like [`unreplicated::prepare_connect`], in a cluster with replicas.
 ///
 /// # Errors
 /// The session may exist, but is not here.
-pub(crate) async fn prepare(
-    shard: &Handle,
+pub(crate) async fn prepare_connect(
+    shard: &ShardHandle,
     store: &Arc<Store>,
     negotiated: &Negotiated,
     grant: &Grant,
 ) -> Result<Option<Sid>, StoreError> {
-    let taking = Fetcher::new(shard, &negotiated.client_id, grant.epoch);
+    let taking = SessionFetcher::new(shard, &negotiated.client_id, grant.epoch);
     if negotiated.clean_start || negotiated.is_assigned {
         taking.begin(Instant::now() + PAGE_TIMEOUT).await?;
     } else {
@@ -54,7 +54,7 @@ pub(crate) async fn prepare(
     unreplicated::prepare_store(shard, Some(store), negotiated, grant).await
 }
 
-impl Fetcher {
+impl SessionFetcher {
     /// Completes when the session is settled here, or when all members have answered that there is none.
     pub(crate) async fn run_replicated(&self, previous: Option<&str>) -> Result<(), StoreError> {
         let mut until = Instant::now() + PAGE_TIMEOUT;

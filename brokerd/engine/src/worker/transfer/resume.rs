@@ -9,7 +9,7 @@ use mqtt::session::Negotiated;
 use store::{Sid, Store, StoreError};
 use tokio::time::timeout;
 
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::restore::StoreNeed;
 
@@ -21,8 +21,8 @@ const PAGE_BYTES: usize = 1 << 20;
 ///
 /// # Errors
 /// The store does not respond.
-pub(crate) async fn prepare(
-    shard: &Handle,
+pub(crate) async fn prepare_connect(
+    shard: &ShardHandle,
     store: &Arc<Store>,
     negotiated: &Negotiated,
     epoch: Epoch,
@@ -32,7 +32,7 @@ pub(crate) async fn prepare(
 }
 
 /// Waits until the batches of this worker have reached the store.
-pub(crate) async fn await_submitted(shard: &Handle) {
+pub(crate) async fn await_submitted(shard: &ShardHandle) {
     let Some(submitted) = shard.borrow_no_clock().when_submitted() else { return };
     let _ = submitted.await; // cannot fail while this task runs
 }
@@ -40,7 +40,7 @@ pub(crate) async fn await_submitted(shard: &Handle) {
 /// Reads committed messages. Recent ones may still wait for other workers and not be in the store's queue yet, so these
 /// are awaited first. Returns the number of the last message of the page.
 async fn load_page(
-    shard: &Handle,
+    shard: &ShardHandle,
     store: &Store,
     session: SessionHandle,
     sid: Sid,
@@ -58,7 +58,7 @@ async fn load_page(
 ///
 /// # Errors
 /// The store does not respond.
-pub(crate) async fn load_all(shard: &Handle, store: &Store, negotiated: &Negotiated) -> Result<bool, StoreError> {
+pub(crate) async fn load_all(shard: &ShardHandle, store: &Store, negotiated: &Negotiated) -> Result<bool, StoreError> {
     let mut after = 0;
     loop {
         let lacks = shard.borrow_mut().store_need(negotiated, after);
@@ -75,7 +75,7 @@ pub(crate) async fn load_all(shard: &Handle, store: &Store, negotiated: &Negotia
 
 /// Reads the messages of offline group members, a page at a time. The messages of shared subscriptions stay in memory,
 /// so that other members can get them.
-pub(crate) async fn load_group_member_queues(shard: Handle, members: Vec<SessionHandle>) {
+pub(crate) async fn load_group_member_queues(shard: ShardHandle, members: Vec<SessionHandle>) {
     let Some(store) = shard.borrow().shared().store.clone() else { return };
     for session in members {
         let mut after = 0;
@@ -98,7 +98,7 @@ pub(crate) async fn load_group_member_queues(shard: Handle, members: Vec<Session
 }
 
 pub(crate) async fn reserve_sid(
-    shard: &Handle,
+    shard: &ShardHandle,
     store: &Arc<Store>,
     client_id: &Arc<str>,
     epoch: Epoch,
@@ -124,7 +124,7 @@ pub(crate) async fn reserve_sid(
 ///
 /// # Errors
 /// The answer did not arrive in time.
-pub(crate) async fn with_timeout<T>(shard: &Handle, answer: impl Future<Output = T>) -> Result<T, StoreError> {
+pub(crate) async fn with_timeout<T>(shard: &ShardHandle, answer: impl Future<Output = T>) -> Result<T, StoreError> {
     let patience = shard.borrow().shared().settings.connect_timeout;
     timeout(patience, answer).await.map_err(|_| {
         shard.borrow().counters().inc(Metric::StoreLate);

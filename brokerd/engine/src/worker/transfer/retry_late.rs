@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::worker::handle::Handle;
-use crate::worker::transfer::fetch::{Fetcher, PAGE_TIMEOUT};
+use crate::worker::handle::ShardHandle;
+use crate::worker::transfer::fetch::{PAGE_TIMEOUT, SessionFetcher};
 
 /// The maximum number of sessions that are fetched at a time.
 const MAX_CONCURRENT: usize = 32;
@@ -16,7 +16,7 @@ const MAX_CONCURRENT: usize = 32;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Asks the node until it has no messages left, or has no link.
-pub(crate) async fn fetch_all_late(shard: Handle, node: Arc<str>) {
+pub(crate) async fn fetch_all_late(shard: ShardHandle, node: Arc<str>) {
     let cluster = shard.borrow().shared().cluster.clone();
     loop {
         if !cluster.hears(&node) {
@@ -28,7 +28,7 @@ pub(crate) async fn fetch_all_late(shard: Handle, node: Arc<str>) {
         }
         let mut asking = JoinSet::new();
         for (client_id, after) in apart {
-            asking.spawn_local(fetch_late(shard.clone(), node.clone(), client_id, after));
+            asking.spawn_local(fetch_late_messages(shard.clone(), node.clone(), client_id, after));
             if asking.len() >= MAX_CONCURRENT {
                 let _ = asking.join_next().await; // a panic there was reported where it happened
             }
@@ -38,11 +38,11 @@ pub(crate) async fn fetch_all_late(shard: Handle, node: Arc<str>) {
     }
 }
 
-async fn fetch_late(shard: Handle, node: Arc<str>, client_id: Arc<str>, mut after: u64) {
+async fn fetch_late_messages(shard: ShardHandle, node: Arc<str>, client_id: Arc<str>, mut after: u64) {
     let found = shard.borrow_mut().begin_late_fetch(&client_id, after);
     let is_over = match found {
         Some((session, epoch)) => {
-            let taking = Fetcher::new(&shard, &client_id, epoch);
+            let taking = SessionFetcher::new(&shard, &client_id, epoch);
             taking.retry_late(&node, session, &mut after, Instant::now() + PAGE_TIMEOUT).await
         }
         None => true,

@@ -8,14 +8,14 @@ use platform::hash::HashMap;
 use store::{Store, StoreError};
 use tokio::sync::oneshot;
 
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
 use crate::worker::shard::departure::{DraftPage, PAGE_BYTES, PAGE_MESSAGES};
 use crate::worker::transfer::resume;
 use crate::worker::workers::Workers;
 
-pub(crate) async fn serve_page(shard: Handle, fetch: Fetch) -> Fetched {
+pub(crate) async fn serve_page(shard: ShardHandle, fetch: Fetch) -> Fetched {
     let draft = shard.borrow_mut().draft_page(&fetch);
     match draft {
         Ok(draft) if draft.needs_commit && !await_commit(&shard).await => Fetched::Busy,
@@ -26,7 +26,7 @@ pub(crate) async fn serve_page(shard: Handle, fetch: Fetch) -> Fetched {
 }
 
 /// Like [`serve_page`], for a batch. All pages share one wait for the store.
-pub(crate) async fn serve_pages(shard: Handle, fetches: Vec<Fetch>) -> Vec<Fetched> {
+pub(crate) async fn serve_pages(shard: ShardHandle, fetches: Vec<Fetch>) -> Vec<Fetched> {
     let drafts: Vec<_> = fetches.iter().map(|fetch| shard.borrow_mut().draft_page(fetch)).collect();
     let has_messages = drafts.iter().flatten().any(|draft| !draft.messages.is_empty());
     let store = shard.borrow().shared().store.clone();
@@ -50,12 +50,12 @@ pub(crate) async fn serve_pages(shard: Handle, fetches: Vec<Fetch>) -> Vec<Fetch
     pages
 }
 
-pub(crate) async fn await_commit(shard: &Handle) -> bool {
+pub(crate) async fn await_commit(shard: &ShardHandle) -> bool {
     let committed = shard.borrow_mut().when_committed();
     resume::with_timeout(shard, committed).await.is_ok_and(|committed| committed == Ok(true))
 }
 
-async fn fill_page(shard: &Handle, mut draft: DraftPage, offset: usize) -> Fetched {
+async fn fill_page(shard: &ShardHandle, mut draft: DraftPage, offset: usize) -> Fetched {
     if let Err(error) = read_bodies(shard, &mut draft).await {
         tracing::warn!(%error, "cannot read a session that is to be transferred");
         return Fetched::Busy; // the other node asks again until its deadline
@@ -90,7 +90,7 @@ async fn fill_page(shard: &Handle, mut draft: DraftPage, offset: usize) -> Fetch
 }
 
 /// Reads missing message bodies from the store. Bodies that the store lacks were damaged.
-async fn read_bodies(shard: &Handle, draft: &mut DraftPage) -> Result<(), StoreError> {
+async fn read_bodies(shard: &ShardHandle, draft: &mut DraftPage) -> Result<(), StoreError> {
     let lacks = |(message, body): &&Moving| body.is_none() && !matches!(message.stage, Stage::Released(_));
     let Some(first) = draft.messages.iter().find(lacks).map(|(message, _)| message.seq) else { return Ok(()) };
     let store = shard.borrow().shared().store.clone();
@@ -118,7 +118,7 @@ async fn read_bodies(shard: &Handle, draft: &mut DraftPage) -> Result<(), StoreE
 }
 
 /// Waits until the store has committed all current changes of this worker.
-pub(crate) async fn flush_store(shard: &Handle, store: &Store) -> Result<(), StoreError> {
+pub(crate) async fn flush_store(shard: &ShardHandle, store: &Store) -> Result<(), StoreError> {
     shard.borrow_mut().submit();
     resume::await_submitted(shard).await;
     store.flush().await

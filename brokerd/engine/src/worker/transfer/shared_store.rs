@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::mailbox::command::Task;
 use crate::worker::parts::takeover::claims::{ClaimKind, default_claim};
 use crate::worker::transfer::claiming::ActiveClaim;
@@ -29,8 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 ///
 /// # Errors
 /// The store does not respond, or a later CONNECT takes the session.
-pub(crate) async fn prepare(
-    shard: &Handle,
+pub(crate) async fn prepare_connect(
+    shard: &ShardHandle,
     store: &Arc<Store>,
     negotiated: &Negotiated,
     claim: Claim,
@@ -82,7 +82,7 @@ pub(crate) async fn prepare(
 
 /// Completes when all nodes route to this one, and every former owner has passed on its messages. The registrar names only the last
 /// claimant, which may never have had the session. So all nodes are asked.
-async fn collect_late(shard: &Handle, client_id: &Arc<str>, grant: &Grant, version: u64) {
+async fn collect_late(shard: &ShardHandle, client_id: &Arc<str>, grant: &Grant, version: u64) {
     await_routes(shard, version).await;
     let (cluster, mut answers) = (shard.borrow().shared().cluster.clone(), JoinSet::new());
     for node in grant.previous.iter().flat_map(|_| cluster.others()) {
@@ -94,7 +94,7 @@ async fn collect_late(shard: &Handle, client_id: &Arc<str>, grant: &Grant, versi
 
 /// Claims the session in the store. Returns `None` if another CONNECT of the client came first.
 async fn claim_in_store(
-    shard: &Handle,
+    shard: &ShardHandle,
     store: &Store,
     negotiated: &Negotiated,
     mut claim: Claim,
@@ -133,7 +133,7 @@ fn has_ended(record: &store::SessionRecord) -> bool {
 
 /// Waits until every peer routes to this node or sends it everything, or until `cluster.subscribe_timeout`.
 /// Returns false if a peer may not know the routes.
-pub(crate) async fn await_routes(shard: &Handle, version: u64) -> bool {
+pub(crate) async fn await_routes(shard: &ShardHandle, version: u64) -> bool {
     let Some(known) = shard.borrow_mut().when_routes_known(version) else { return true };
     known.await == Ok(Outcome::Done)
 }
@@ -141,7 +141,7 @@ pub(crate) async fn await_routes(shard: &Handle, version: u64) -> bool {
 /// Takes over a session of a failed node, unless its client has connected or is connecting here. Returns whether
 /// the failed node no longer owns the session. Otherwise that node may return and resume it, so its messages must still
 /// be kept for it.
-pub(crate) async fn adopt(shard: Handle, head: SessionHead) -> bool {
+pub(crate) async fn adopt_session(shard: ShardHandle, head: SessionHead) -> bool {
     let Some(store) = shard.borrow().shared().store.clone() else { return true };
     let client_id: Arc<str> = (*head.client_id).into();
     let Some(record) = &head.record else { return true };
@@ -188,7 +188,7 @@ async fn orphan_state(store: &Store, head: &SessionHead) -> OrphanState {
     }
 }
 
-async fn take_orphan(shard: &Handle, store: &Store, client_id: &Arc<str>, epoch: Epoch, before: Epoch) -> bool {
+async fn take_orphan(shard: &ShardHandle, store: &Store, client_id: &Arc<str>, epoch: Epoch, before: Epoch) -> bool {
     if !shard.borrow().lacks_session(client_id) {
         return true;
     }

@@ -4,7 +4,7 @@
 use brokerd_base::registry::Claim;
 use tokio::task::JoinSet;
 
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::mailbox::command::Command;
 use crate::worker::parts::takeover::claims::ClaimKind;
 use crate::worker::sessions::table::SessionHandle;
@@ -14,7 +14,7 @@ use crate::worker::transfer::claiming::ActiveClaim;
 /// The maximum number of sessions that a worker resolves at a time.
 const MAX_CONCURRENT: usize = 32;
 
-pub(crate) async fn resolve_all(shard: Handle) {
+pub(crate) async fn resolve_all(shard: ShardHandle) {
     let mut settling = JoinSet::new();
     loop {
         while settling.len() < MAX_CONCURRENT
@@ -29,7 +29,7 @@ pub(crate) async fn resolve_all(shard: Handle) {
     }
 }
 
-async fn resolve(shard: Handle, session: SessionHandle) {
+async fn resolve(shard: ShardHandle, session: SessionHandle) {
     let Some(claim) = shard.borrow_mut().claim_for_departing(session) else { return };
     let cluster = shard.borrow().shared().cluster.clone();
     let is_settled = match cluster.is_outdated(&claim.client_id, claim.known).await {
@@ -47,7 +47,7 @@ async fn resolve(shard: Handle, session: SessionHandle) {
     }
 }
 
-async fn reclaim_session(shard: &Handle, session: SessionHandle, claim: Claim) -> bool {
+async fn reclaim_session(shard: &ShardHandle, session: SessionHandle, claim: Claim) -> bool {
     let (claiming, granted) = ActiveClaim::request(shard, claim, ClaimKind::Adoption).await;
     let epoch = granted.ok().map(|grant| grant.epoch);
     let ended = claiming.end(epoch);

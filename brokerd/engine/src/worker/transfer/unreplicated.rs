@@ -10,10 +10,10 @@ use store::{Sid, Store, StoreError};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::parts::takeover::{TransferResult, UnfinishedMove};
 use crate::worker::shard::Shard;
-use crate::worker::transfer::fetch::{BUSY_RETRY_DELAY, Fetcher, PAGE_TIMEOUT};
+use crate::worker::transfer::fetch::{BUSY_RETRY_DELAY, PAGE_TIMEOUT, SessionFetcher};
 use crate::worker::transfer::resume;
 
 /// How often all nodes are asked, if the node that had the session does not deliver it.
@@ -27,18 +27,18 @@ pub(crate) enum SearchResult {
     Busy(String),
 }
 
-/// Prepares the session for a CONNECT by moving it here if necessary. Returns the same as [`resume::prepare`].
+/// Prepares the session for a CONNECT by moving it here if necessary. Returns the same as [`resume::prepare_connect`].
 ///
 /// # Errors
 /// The store does not respond, or a part of the session is still on another node.
-pub(crate) async fn prepare(
-    shard: &Handle,
+pub(crate) async fn prepare_connect(
+    shard: &ShardHandle,
     store: Option<&Arc<Store>>,
     negotiated: &Negotiated,
     grant: &Grant,
 ) -> Result<Option<Sid>, StoreError> {
     if !negotiated.clean_start && !negotiated.is_assigned {
-        let taking = Fetcher::new(shard, &negotiated.client_id, grant.epoch);
+        let taking = SessionFetcher::new(shard, &negotiated.client_id, grant.epoch);
         taking.run_unreplicated(grant.previous.as_deref()).await?;
         if shard.borrow().awaits_late_messages(&negotiated.client_id) {
             return Err(StoreError::Unavailable("earlier messages of the session are still on another node".into()));
@@ -49,17 +49,17 @@ pub(crate) async fn prepare(
 
 /// Prepares the store for a session that is on this node, or is new.
 pub(crate) async fn prepare_store(
-    shard: &Handle,
+    shard: &ShardHandle,
     store: Option<&Arc<Store>>,
     negotiated: &Negotiated,
     grant: &Grant,
 ) -> Result<Option<Sid>, StoreError> {
     let Some(store) = store else { return Ok(None) };
-    let place = resume::prepare(shard, store, negotiated, grant.epoch).await?;
+    let place = resume::prepare_connect(shard, store, negotiated, grant.epoch).await?;
     // Messages that came late could not be sorted while the bodies of others were only in the store.
     let has_arrived = |it: &Shard| {
         let slot = it.sessions().find(&negotiated.client_id);
-        slot.is_some_and(|slot| it.arrivals().at(it.sessions(), slot).is_some())
+        slot.is_some_and(|slot| it.arrivals().by_slot(it.sessions(), slot).is_some())
     };
     if !negotiated.clean_start && has_arrived(&shard.borrow()) {
         resume::load_all(shard, store, negotiated).await?;
@@ -69,10 +69,10 @@ pub(crate) async fn prepare_store(
 }
 
 /// Registers a transfer, and ends its registration when dropped.
-pub(crate) struct TransferGuard(Handle, Arc<str>, Epoch);
+pub(crate) struct TransferGuard(ShardHandle, Arc<str>, Epoch);
 
 impl TransferGuard {
-    pub(crate) fn register(shard: &Handle, client_id: &Arc<str>, epoch: Epoch) -> Self {
+    pub(crate) fn register(shard: &ShardHandle, client_id: &Arc<str>, epoch: Epoch) -> Self {
         shard.borrow_mut().takeovers_mut().begin_transfer(client_id, epoch);
         Self(shard.clone(), client_id.clone(), epoch)
     }
@@ -87,7 +87,7 @@ impl Drop for TransferGuard {
     }
 }
 
-impl Fetcher {
+impl SessionFetcher {
     /// Registers this transfer, and waits for those of earlier CONNECTs.
     pub(crate) async fn begin(&self, until: Instant) -> Result<TransferGuard, StoreError> {
         let transfer = TransferGuard::register(&self.shard, &self.client_id, self.epoch);

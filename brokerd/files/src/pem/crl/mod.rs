@@ -125,7 +125,7 @@ impl Revocations {
     /// Takes the lists of `file`, and keeps each old list that `file` does not replace. If an old list is kept, also
     /// returns a warning, to be prefixed with the file name.
     #[must_use]
-    pub fn updated(&self, file: &Self, trusted: &[CertificateDer<'_>]) -> (Self, Option<String>) {
+    pub fn merged_with(&self, file: &Self, trusted: &[CertificateDer<'_>]) -> (Self, Option<String>) {
         let is_kept = |old: &&Arc<RevocationList>| !file.lists_by_name(&old.ca.name).any(|new| new.replaces(old));
         let kept: Vec<_> = self.all_lists().filter(is_kept).collect();
         let taken = file.all_lists().filter(|new| !kept.iter().any(|old| new.is_outdated_by(old)));

@@ -46,7 +46,7 @@ impl Filter {
         let all = |key| call.params(key).filter(|value| !value.is_empty()).map(str::to_owned).collect();
         let text = |key| call.param(key).map(|value| value.map(str::to_owned));
         let at = |key| time::parse_time_param(call, key);
-        let address = call.parsed::<std::net::IpAddr>("ip_address", "an IP address")?;
+        let address = call.parse_param::<std::net::IpAddr>("ip_address", "an IP address")?;
         Ok(Self {
             ids: all("clientid"),
             users: all("username"),
@@ -63,7 +63,7 @@ impl Filter {
                 }
             },
             clean_start: call.flag("clean_start")?,
-            version: call.parsed("proto_ver", "3, 4 or 5")?,
+            version: call.parse_param("proto_ver", "3, 4 or 5")?,
             created: MillisRange(at("gte_created_at")?, at("lte_created_at")?),
             connected_at: MillisRange(at("gte_connected_at")?, at("lte_connected_at")?),
         })
@@ -79,7 +79,7 @@ impl Filter {
     }
 
     /// Conditions for the nodes. Each may match too many clients, but never too few.
-    pub(super) fn select(&self) -> Vec<String> {
+    pub(super) fn node_conditions(&self) -> Vec<String> {
         let mut all = Vec::new();
         if let Some(like) = self.like_id.as_deref().and_then(quotable) {
             all.push(format!("clientid='*{like}*'"));
@@ -152,7 +152,7 @@ mod tests {
     /// Which of four clients a query selects. The conditions for the nodes must match them too.
     fn selected(text: &str) -> Vec<&'static str> {
         let filter = filter(text).unwrap();
-        let at_nodes = lists::Filter::parse(&CLIENTS, &filter.select()).unwrap();
+        let at_nodes = lists::Filter::parse(&CLIENTS, &filter.node_conditions()).unwrap();
         let clients = [
             ("a", None, true),
             ("a'*b", Some("ann"), false),

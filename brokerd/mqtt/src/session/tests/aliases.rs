@@ -77,7 +77,7 @@ fn aliases_respect_maximum_packet_size() {
     assert_eq!(deliver_to(&mut pair, "plant/a", "12345"), ["PUBLISH plant/a=12345 q0 alias=1"]);
     assert_eq!(deliver_to(&mut pair, "plant/a", "123456789012"), ["PUBLISH =123456789012 q0 alias=1"]);
     assert_eq!(deliver_to(&mut pair, "plant/a", "1234567890123"), Vec::<String>::new());
-    assert_eq!(pair.tally().too_large, 1);
+    assert_eq!(pair.take_counts().too_large, 1);
     assert_eq!(deliver_to(&mut pair, "plant/long/name/here", "1"), Vec::<String>::new());
     assert_eq!(
         deliver_to(&mut pair, "plant/b", "1"),

@@ -4,7 +4,7 @@ use super::packets::auth;
 use super::*;
 use crate::packet;
 
-fn pair() -> SessionFixture {
+fn auth_fixture() -> SessionFixture {
     let mut pair = SessionFixture::new(Version::V5);
     pair.attach(Connect::persistent(Version::V5).property(21, &[0, 1, b'm']));
     pair
@@ -23,7 +23,7 @@ impl SessionFixture {
 
 #[test]
 fn reauthentication_may_take_several_steps() {
-    let mut pair = pair();
+    let mut pair = auth_fixture();
     pair.feed(auth(0x19, "m", "one"));
     assert_eq!(pair.events(), ["authenticate anew Some(\"one\")"]);
     pair.verdict(challenge("two"));
@@ -40,7 +40,7 @@ fn reauthentication_may_take_several_steps() {
 
 #[test]
 fn traffic_continues_during_reauthentication() {
-    let mut pair = pair();
+    let mut pair = auth_fixture();
     pair.feed(auth(0x19, "m", "one")).verdict(challenge("two")).events();
     pair.sent();
     pair.feed(packets::pingreq()).deliver(Q0, "x");
@@ -53,18 +53,18 @@ fn unexpected_auth_closes_connection() {
     let mut no_method = SessionFixture::v5();
     no_method.feed(auth(0x19, "m", ""));
     assert_eq!(no_method.events(), unexpected, "CONNECT named no method");
-    let mut not_begun = pair();
+    let mut not_begun = auth_fixture();
     not_begun.feed(auth(0x18, "m", ""));
     assert_eq!(not_begun.events(), unexpected, "nothing to continue");
-    let mut at_work = pair();
+    let mut at_work = auth_fixture();
     at_work.feed(auth(0x19, "m", "")).events();
     at_work.feed(auth(0x18, "m", ""));
     assert_eq!(at_work.events(), unexpected, "it is the mechanism's turn");
-    let mut twice = pair();
+    let mut twice = auth_fixture();
     twice.feed(auth(0x19, "m", "")).verdict(challenge("")).events();
     twice.feed(auth(0x19, "m", ""));
     assert_eq!(twice.events(), unexpected, "begun already");
-    let mut other = pair();
+    let mut other = auth_fixture();
     other.feed(auth(0x19, "n", ""));
     assert_eq!(other.events(), ["close Violation(AuthMethodChanged)"]);
     assert_eq!(Violation::UnexpectedAuth.reason(), ReasonCode::ProtocolError);
@@ -73,7 +73,7 @@ fn unexpected_auth_closes_connection() {
 
 #[test]
 fn auth_rounds_are_limited() {
-    let mut pair = pair();
+    let mut pair = auth_fixture();
     pair.feed(auth(0x19, "m", ""));
     let mut rounds = 1;
     loop {
@@ -113,7 +113,7 @@ fn oversized_auth_closes_connection() {
 
 #[test]
 fn slow_reauthentication_times_out() {
-    let mut pair = pair();
+    let mut pair = auth_fixture();
     assert_eq!(pair.session.next_timeout(), None);
     pair.feed(auth(0x19, "m", ""));
     assert_eq!(pair.session.next_timeout(), Some(pair.now.after_millis(5000)));
@@ -125,7 +125,7 @@ fn slow_reauthentication_times_out() {
 
 #[test]
 fn unexpected_verdict_is_ignored() {
-    let mut pair = pair();
+    let mut pair = auth_fixture();
     pair.verdict(challenge("x"));
     pair.feed(auth(0x19, "m", "")).events();
     pair.verdict(challenge("a")).verdict(challenge("b"));

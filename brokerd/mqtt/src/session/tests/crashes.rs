@@ -129,7 +129,7 @@ impl World {
     }
 
     fn commit(&mut self) -> bool {
-        let routed: Vec<u32> = std::mem::take(&mut self.pair.out.events).iter().filter_map(number_published).collect();
+        let routed: Vec<u32> = std::mem::take(&mut self.pair.out.events).iter().filter_map(payload_number).collect();
         if std::mem::take(&mut self.crashes_before_commit) {
             self.crash();
             return false;
@@ -276,7 +276,7 @@ fn token(event: &Event) -> Option<u64> {
     }
 }
 
-fn number_published(event: &Event) -> Option<u32> {
+fn payload_number(event: &Event) -> Option<u32> {
     match event {
         Event::Publish(message, _) => std::str::from_utf8(message.payload()).ok()?.parse().ok(),
         other => panic!("{other:?} was not asked for"),

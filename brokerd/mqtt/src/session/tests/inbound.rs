@@ -118,7 +118,7 @@ fn a_pubrel_of_an_unknown_id_is_answered() {
     let mut pair = SessionFixture::v311();
     pair.feed(pubrel(9));
     assert_eq!(pair.sent(), ["PUBCOMP #9"]);
-    assert_eq!(pair.tally().acks_missed, [0, 0, 1, 0]);
+    assert_eq!(pair.take_counts().acks_missed, [0, 0, 1, 0]);
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn expired_qos_2_exchange_is_completed() {
     assert_eq!(pair.feed(pubrel(1)).sent(), ["PUBCOMP #1"], "[MQTT-4.3.3-13]");
 }
 
-const TOO_MANY: &str = "close Violation(ReceiveMaximumExceeded)";
+const RECEIVE_MAX_CLOSE: &str = "close Violation(ReceiveMaximumExceeded)";
 
 #[test]
 fn qos_1_above_receive_maximum_is_a_violation() {
@@ -157,7 +157,7 @@ fn qos_1_above_receive_maximum_is_a_violation() {
     }
     assert_eq!(pair.events().len(), 4);
     pair.feed(publish(Version::V5, Q1, 5, "x"));
-    assert_eq!(pair.events(), [TOO_MANY]);
+    assert_eq!(pair.events(), [RECEIVE_MAX_CLOSE]);
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn qos_2_up_to_receive_maximum_is_accepted() {
     let asked = pair.events();
     assert!(asked.iter().all(|line| line.starts_with("publish")), "{asked:?}: each counts once");
     pair.feed(publish(Version::V5, Q2, 5, "x"));
-    assert_eq!(pair.events(), [TOO_MANY]);
+    assert_eq!(pair.events(), [RECEIVE_MAX_CLOSE]);
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn a_qos_2_message_counts_until_pubcomp() {
     pair.feed(pubrel(2)).feed(publish(Version::V5, Q1, 9, "y"));
     assert_eq!(pair.events(), ["publish t=y q1 token 5"], "PUBCOMP made room");
     pair.feed(publish(Version::V5, Q1, 10, "y"));
-    assert_eq!(pair.events(), [TOO_MANY]);
+    assert_eq!(pair.events(), [RECEIVE_MAX_CLOSE]);
 }
 
 #[test]

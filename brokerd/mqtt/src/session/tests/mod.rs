@@ -210,7 +210,7 @@ impl SessionFixture {
         }
     }
 
-    fn tally(&mut self) -> Tally {
+    fn take_counts(&mut self) -> Tally {
         std::mem::take(&mut self.out.tally)
     }
 }

@@ -319,7 +319,7 @@ impl World {
 
     fn check(&mut self) {
         self.check_output();
-        let tally = self.pair.tally();
+        let tally = self.pair.take_counts();
         self.acked += tally.acked;
         self.dropped += tally.queue_full + tally.qos0_away + tally.too_large + tally.expired;
         let (in_flight, awaiting, queued, bytes) = self.pair.session.depths();

@@ -65,7 +65,7 @@ fn full_queue_drops_lowest_priority_first() {
     offer(&mut pair, "alarm/door", "f"); // replaces e
     offer(&mut pair, "alarm/door", "g"); // replaces a
     offer(&mut pair, "plain", "h"); // dropped itself, because all others have a higher priority
-    assert_eq!(pair.tally().queue_full, 3);
+    assert_eq!(pair.take_counts().queue_full, 3);
     assert_eq!(reconnect(&mut pair), ["d", "c", "f", "g", "b"]);
     assert_eq!(pair.session.depths().2, 0);
 }
@@ -129,6 +129,6 @@ proptest! {
             let (_, _, queued, bytes) = pair.session.depths();
             prop_assert_eq!((queued, bytes == 0), (naive.queue.len(), queued == 0));
         }
-        prop_assert_eq!(pair.tally().queue_full, naive.dropped);
+        prop_assert_eq!(pair.take_counts().queue_full, naive.dropped);
     }
 }

@@ -19,7 +19,7 @@ fn full_queue_drops_oldest() {
     for payload in ["a", "b", "c", "d", "e", "f", "g"] {
         pair.deliver(Q1, payload);
     }
-    assert_eq!((pair.tally().queue_full, pair.session.depths().2), (2, 5));
+    assert_eq!((pair.take_counts().queue_full, pair.session.depths().2), (2, 5));
     assert_eq!(reconnect(&mut pair), ["c", "d", "e", "f", "g"]);
 }
 
@@ -30,7 +30,7 @@ fn drop_newest_policy_drops_newest() {
     for payload in ["a", "b", "c", "d", "e", "f", "g"] {
         pair.deliver(Q1, payload);
     }
-    assert_eq!(pair.tally().queue_full, 2);
+    assert_eq!(pair.take_counts().queue_full, 2);
     assert_eq!(reconnect(&mut pair), ["a", "b", "c", "d", "e"]);
 }
 
@@ -42,7 +42,7 @@ fn queue_byte_limit_is_enforced() {
         pair.deliver(Q1, &payload.repeat(200));
         assert!(pair.session.depths().3 <= 700, "{:?}", pair.session.depths());
     }
-    assert_eq!((pair.tally().queue_full, pair.session.depths().2), (1, 2));
+    assert_eq!((pair.take_counts().queue_full, pair.session.depths().2), (1, 2));
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn queue_accepts_one_oversized_message() {
         (pair.limits.queue.bytes, pair.limits.queue.when_full) = (700, when_full);
         let [first, second] = ["1", "2"].map(|payload| payload.repeat(1000));
         pair.deliver(Q1, "a").deliver(Q1, &first).deliver(Q1, "b");
-        assert_eq!(pair.tally().queue_full, 0);
+        assert_eq!(pair.take_counts().queue_full, 0);
         pair.deliver(Q1, &second);
         if when_full == WhenFull::DropOldest {
             assert_eq!(reconnect(&mut pair), ["b", &second], "there is room for one");
@@ -70,17 +70,17 @@ fn backpressure_raises_the_queue_limit() {
     for _ in 0..10 {
         pair.deliver(Q0, &"x".repeat(200));
     }
-    assert_eq!((pair.tally().queue_full, pair.session.depths().2), (0, 9));
+    assert_eq!((pair.take_counts().queue_full, pair.session.depths().2), (0, 9));
     pair.session.flow(false);
     pair.deliver(Q0, &"x".repeat(200));
-    assert_eq!((pair.tally().queue_full, pair.session.depths().2), (8, 2), "it is slow");
+    assert_eq!((pair.take_counts().queue_full, pair.session.depths().2), (8, 2), "it is slow");
 }
 
 #[test]
 fn offline_qos_0_is_dropped_by_default() {
     let mut pair = offline();
     pair.deliver(Q0, "a");
-    assert_eq!(pair.tally().qos0_away, 1);
+    assert_eq!(pair.take_counts().qos0_away, 1);
     pair.limits.queue.qos0 = true;
     pair.deliver(Q0, "b");
     assert_eq!(reconnect(&mut pair), ["b"]);
@@ -96,7 +96,7 @@ fn expired_queued_message_is_not_sent() {
     }
     pair.advance(10_000);
     assert_eq!(reconnect(&mut pair), ["b"]);
-    assert_eq!(pair.tally().expired, 1);
+    assert_eq!(pair.take_counts().expired, 1);
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn expired_messages_are_dropped_offline() {
     pair.out.changes.clear();
     pair.session.drop_expired(pair.now, &mut pair.out);
     assert!(matches!(pair.out.changes[..], [Change::Gone { seq: 2 }]), "{:?}", pair.out.changes);
-    assert_eq!((pair.session.depths().2, pair.tally().expired), (2, 1));
+    assert_eq!((pair.session.depths().2, pair.take_counts().expired), (2, 1));
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn full_queue_drops_expired_messages_first() {
         }
         pair.advance(1000).deliver(Q1, "f");
         assert_eq!(reconnect(&mut pair), ["d", "e", "f"]);
-        let tally = pair.tally();
+        let tally = pair.take_counts();
         assert_eq!((tally.queue_full, tally.expired), (0, 3), "{when_full:?}");
     }
 }
@@ -140,7 +140,7 @@ fn full_write_buffer_queues_until_flush() {
         pair.deliver(Q0, payload);
     }
     assert_eq!(pair.sent(), ["PUBLISH t=a q0"]);
-    assert_eq!(pair.tally().queue_full, 1, "a client that does not read is bounded like one that is away");
+    assert_eq!(pair.take_counts().queue_full, 1, "a client that does not read is bounded like one that is away");
     assert_eq!(pair.pump().sent(), ["PUBLISH t=c q0"]);
 }
 
@@ -167,9 +167,9 @@ fn refusing_queue_accepts_messages_in_transit() {
     }
     assert!(pair.limits.queue.refuses(pair.session.depths().3));
     pair.deliver(Q0, &payload);
-    assert_eq!((pair.tally().queue_full, pair.session.depths().2), (1, 3), "nobody waits for QoS 0");
+    assert_eq!((pair.take_counts().queue_full, pair.session.depths().2), (1, 3), "nobody waits for QoS 0");
     for _ in 0..4 {
         pair.deliver(Q1, &payload);
     }
-    assert_eq!((pair.tally().queue_full, pair.session.depths().2), (3, 4));
+    assert_eq!((pair.take_counts().queue_full, pair.session.depths().2), (3, 4));
 }

@@ -71,7 +71,7 @@ fn oversized_retransmission_is_dropped() {
     let _ = pair.drop_connection();
     pair.attach(Connect::persistent(Version::V5).maximum_packet_size(20));
     assert_eq!(pair.sent(), ["PUBLISH t=b q1 #2 dup"]);
-    assert_eq!((pair.tally().too_large, pair.session.depths().0), (1, 1));
+    assert_eq!((pair.take_counts().too_large, pair.session.depths().0), (1, 1));
 }
 
 #[test]

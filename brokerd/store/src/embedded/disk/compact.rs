@@ -93,7 +93,7 @@ impl Compactor {
         let mut is_said = false;
         while self.is_due(table, room) {
             let looked = self.removed.load(Relaxed);
-            let has_room = fits(table, room.compaction_budget(), &self.is_closing);
+            let has_room = live_rows_fit(table, room.compaction_budget(), &self.is_closing);
             if self.is_closing.load(Relaxed) {
                 break;
             }
@@ -117,7 +117,7 @@ impl Compactor {
 
 /// Whether `bytes` suffice for the remaining rows and the memtable. The memtable is flushed first, and the engine fails
 /// if the disk has no space for it. Reads the table only if necessary, and only as far as necessary.
-fn fits(table: &Keyspace, bytes: u64, is_closing: &AtomicBool) -> fjall::Result<bool> {
+fn live_rows_fit(table: &Keyspace, bytes: u64, is_closing: &AtomicBool) -> fjall::Result<bool> {
     let in_memory = table.tree.active_memtable().size();
     if in_memory > bytes {
         return Ok(false);
@@ -207,7 +207,7 @@ mod tests {
             }
         });
         assert!(table.disk_space() > 19 * ROW_SIZE as u64);
-        let fits = |rows| fits(table, rows * ROW_SIZE as u64, &AtomicBool::new(false)).unwrap();
+        let fits = |rows| live_rows_fit(table, rows * ROW_SIZE as u64, &AtomicBool::new(false)).unwrap();
         assert_eq!((fits(9), fits(11), fits(30)), (false, true, true));
 
         let need = Compactor { removed: MIN_REMOVED.into(), ..Compactor::default() };

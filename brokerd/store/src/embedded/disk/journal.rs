@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::mark::{DirectoryMark, Position};
+use super::mark::{BatchPosition, DirectoryMark};
 use crate::format::Reader;
 
 const START: u8 = 1;
@@ -128,7 +128,7 @@ fn find_damage(bytes: &[u8], mark: &DirectoryMark, is_newest: bool) -> (Vec<Rang
             if parts.is_empty() {
                 last_intact = position;
             } else {
-                let is_unsynced = |(last, this): (Position, Position)| this.is_unsynced_since(last);
+                let is_unsynced = |(last, this): (BatchPosition, BatchPosition)| this.is_unsynced_since(last);
                 is_synced |= !last_intact.zip(position).is_some_and(is_unsynced);
             }
             at += len;
@@ -155,9 +155,9 @@ fn has_unwritten_sector(bytes: &[u8], part: &Range<usize>) -> bool {
     ends.any(|end| bytes[(end - SECTOR).max(part.start)..end].iter().all(|byte| *byte == 0))
 }
 
-fn position(batch: &[u8], mark: &DirectoryMark) -> Option<Position> {
+fn position(batch: &[u8], mark: &DirectoryMark) -> Option<BatchPosition> {
     let len = from_le(batch.get(HEADER_LEN + ITEM_HEADER - 4..HEADER_LEN + ITEM_HEADER)?);
-    Position::decode(batch.get(MARK_OFFSET..MARK_OFFSET + len).filter(|_| starts_own_batch(batch, mark))?)
+    BatchPosition::decode(batch.get(MARK_OFFSET..MARK_OFFSET + len).filter(|_| starts_own_batch(batch, mark))?)
 }
 
 /// Whether a batch of this directory begins here, complete or not.

@@ -29,26 +29,29 @@ pub(super) fn load_or_create(directory: &Path) -> Result<DirectoryMark> {
 
 /// Follows the mark in each batch, and tells a repair which batches a power cut may have torn.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Position {
-    /// Counted modulo [`MODULUS`], which is far more than a journal holds.
+pub(super) struct BatchPosition {
+    /// Counted modulo [`BATCH_NUMBER_MODULUS`], which is far more than a journal holds.
     pub(super) number: u64,
     /// The distance to the last batch that was durable before this one. A capped value makes a repair more cautious.
     unsynced: u8,
 }
 
-const MODULUS: u64 = 1 << 24;
+const BATCH_NUMBER_MODULUS: u64 = 1 << 24;
 
-impl Position {
+impl BatchPosition {
     /// The engine needs no allocation for a value of up to 20 bytes.
     pub(super) const ROW_LEN: usize = size_of::<DirectoryMark>() + 4;
 
     pub(super) fn new(number: u64, synced: u64) -> Self {
-        Self { number: number % MODULUS, unsynced: u8::try_from(number.saturating_sub(synced)).unwrap_or(u8::MAX) }
+        Self {
+            number: number % BATCH_NUMBER_MODULUS,
+            unsynced: u8::try_from(number.saturating_sub(synced)).unwrap_or(u8::MAX),
+        }
     }
 
     /// Whether no batch between `earlier` and this one was synced.
     pub(super) fn is_unsynced_since(self, earlier: Self) -> bool {
-        (1..=u64::from(self.unsynced)).contains(&(self.number.wrapping_sub(earlier.number) % MODULUS))
+        (1..=u64::from(self.unsynced)).contains(&(self.number.wrapping_sub(earlier.number) % BATCH_NUMBER_MODULUS))
     }
 
     pub(super) fn encode(self, mark: &DirectoryMark) -> [u8; Self::ROW_LEN] {

@@ -24,7 +24,7 @@ use super::keys::{BATCH, TABLES, Table};
 use super::memory::is_empty;
 use crate::error::StoreError;
 use compact::Compaction;
-use mark::{DirectoryMark, Position};
+use mark::{BatchPosition, DirectoryMark};
 use space::DiskSpace;
 
 /// The journals of a store, which take space beside its tables.
@@ -141,7 +141,7 @@ impl Engine for Disk {
 
     fn batch(&self) -> WriteBatch {
         let mut batch = self.database.batch();
-        let position = Position::new(self.written.load(Relaxed) + 1, self.synced.load(Relaxed));
+        let position = BatchPosition::new(self.written.load(Relaxed) + 1, self.synced.load(Relaxed));
         batch.insert(self.table(Table::Sessions), [BATCH], position.encode(&self.mark));
         batch
     }

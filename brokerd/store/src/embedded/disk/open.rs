@@ -10,7 +10,7 @@ use rustix::process::{Resource, getrlimit};
 
 use super::compact::Compaction;
 use super::lock::DirectoryLock;
-use super::mark::Position;
+use super::mark::BatchPosition;
 use super::space::DiskSpace;
 use super::{Disk, DiskSettings};
 use crate::embedded::engine::Engine;
@@ -75,7 +75,7 @@ impl Disk {
         let tables = tables.map_err(|error| open_error(directory, &error))?;
         // Counting from 0 only makes a later repair more cautious.
         let last = tables[Table::Sessions as usize].get([BATCH]).ok().flatten();
-        let last = last.and_then(|row| Position::decode(&row)).unwrap_or_default().number;
+        let last = last.and_then(|row| BatchPosition::decode(&row)).unwrap_or_default().number;
         let Ok(tables) = tables.try_into() else {
             return Err(StoreError::Open(directory.display().to_string(), "tables are missing".into()));
         };

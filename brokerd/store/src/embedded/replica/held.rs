@@ -187,7 +187,7 @@ impl<E: Engine> Replica<E> {
     }
 
     /// Rows up to this entry are invalid: they may be gone, or deleted rows may have reappeared.
-    fn last_moved(&self) -> (Sid, u64) {
+    fn last_moved_entry(&self) -> (Sid, u64) {
         self.moved().unwrap_or_default().entry
     }
 
@@ -240,7 +240,7 @@ impl<E: Engine> ReplicaStore for Replica<E> {
 
     fn sessions(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError> {
         let mut page = self.store.session_page(after, limit, true)?;
-        let moved = self.last_moved();
+        let moved = self.last_moved_entry();
         for SessionHead { sid, queue, .. } in page.items.iter_mut().take_while(|head| head.sid <= moved.0) {
             queue.retain(|waiting| (*sid, waiting.seq) > moved);
         }
@@ -252,7 +252,7 @@ impl<E: Engine> ReplicaStore for Replica<E> {
     }
 
     fn fetch(&self, sid: Sid, after: u64, limit: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError> {
-        let (first, after) = self.last_moved().max((sid, after));
+        let (first, after) = self.last_moved_entry().max((sid, after));
         if first == sid { self.store.fetch_page(sid, after, limit, max_bytes) } else { Ok(Vec::new()) }
     }
 
@@ -273,7 +273,7 @@ impl<E: Engine> ReplicaStore for Replica<E> {
     }
 
     fn entries(&self, after: (Sid, u64), last: Sid, max_bytes: usize) -> Result<Vec<(Sid, u64, Entry)>, StoreError> {
-        self.store.entry_page(after.max(self.last_moved()), last, max_bytes)
+        self.store.entry_page(after.max(self.last_moved_entry()), last, max_bytes)
     }
 
     fn is_short_of_space(&self) -> bool {
@@ -291,7 +291,7 @@ impl<E: Engine> ReplicaStore for Replica<E> {
         if let Some(last) = moved.body {
             engine.discard(Table::Bodies, &format::encode_id(last))?;
         }
-        engine.discard(Table::Queue, &keys::row(moved.entry.0, moved.entry.1))
+        engine.discard(Table::Queue, &keys::row_key(moved.entry.0, moved.entry.1))
     }
 
     fn moved(&self) -> Option<MovedMessages> {

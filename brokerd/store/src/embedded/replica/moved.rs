@@ -30,7 +30,7 @@ pub struct MovedMessages {
 impl MovedMessages {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut row = vec![format::VERSION];
-        row.extend(keys::row(self.entry.0, self.entry.1));
+        row.extend(keys::row_key(self.entry.0, self.entry.1));
         row.extend(self.target.0.to_be_bytes());
         row.extend(self.body.into_iter().flat_map(format::encode_id));
         row
@@ -69,11 +69,11 @@ impl<E: Engine> Embedded<E> {
         last: Sid,
         max_bytes: usize,
     ) -> Result<Vec<(Sid, u64, Entry)>, StoreError> {
-        let (from, to) = (keys::row(after.0, after.1), keys::row(last, u64::MAX));
+        let (from, to) = (keys::row_key(after.0, after.1), keys::row_key(last, u64::MAX));
         self.decode_page(Table::Queue, (Bound::Excluded(&from), Bound::Included(&to)), max_bytes, |key, value| {
             let (sid, seq) = keys::parse_row(key);
             // The next page begins after this key, so the key must be exact.
-            if *key != keys::row(sid, seq) {
+            if *key != keys::row_key(sid, seq) {
                 return Err(DecodeError::Malformed);
             }
             Ok((sid, seq, format::decode_entry(value)?))

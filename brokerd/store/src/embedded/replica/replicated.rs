@@ -40,7 +40,7 @@ impl<E: Engine> ReplicatingEngine<E> {
     }
 
     /// Continues with the number of commits that the engine has stored.
-    pub(in crate::embedded) fn resume_counting(&self) -> Result<(), StoreError> {
+    pub(in crate::embedded) fn load_commit_count(&self) -> Result<(), StoreError> {
         self.outgoing.set_commits(rows::read_number(&self.engine, COMMITS)?.unwrap_or(0).max(self.outgoing.commits()));
         Ok(())
     }

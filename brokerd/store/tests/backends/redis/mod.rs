@@ -13,9 +13,9 @@ use store::contract::{CHECKS, Check, Place};
 use store::{Backend, RedisSettings};
 
 /// Each test has its own prefix.
-struct InRedis(RedisSettings);
+struct RedisPlace(RedisSettings);
 
-impl Place for InRedis {
+impl Place for RedisPlace {
     fn open(&self) -> Pin<Box<dyn Future<Output = Arc<dyn Backend>> + Send + '_>> {
         Box::pin(async { store::redis(&self.0).await.unwrap() })
     }
@@ -30,7 +30,7 @@ fn redis_keeps_the_contract() {
     let server = Server::start();
     std::thread::scope(|scope| {
         let start = |(name, check): &'static Check| {
-            let place = InRedis(RedisSettings {
+            let place = RedisPlace(RedisSettings {
                 prefix: format!("{{{name}}}:"),
                 timeout: std::time::Duration::from_secs(30),
                 ..settings(&server)

@@ -6,7 +6,7 @@ use store::contract::CHECKS;
 use store::contract::redis::Server;
 use store::{RedisSettings, StoreError};
 
-use super::{InRedis, settings};
+use super::{RedisPlace, settings};
 use crate::proxies::assert_change_retries;
 use crate::relay::Relay;
 
@@ -29,7 +29,7 @@ async fn documented_permissions_suffice() {
     let user = user(&server);
     for (database, (name, check)) in (0..).zip(CHECKS) {
         println!("{name}");
-        check(Box::new(InRedis(RedisSettings { database, ..user.clone() }))).await;
+        check(Box::new(RedisPlace(RedisSettings { database, ..user.clone() }))).await;
     }
 }
 

@@ -88,12 +88,12 @@ async fn bridges_share_a_connection_of_pgbouncer() {
 
 #[tokio::test]
 async fn hanging_statement_is_cancelled() {
-    const HANGING: &str = "SELECT pg_sleep(300) FROM json_array_elements($1)";
+    const HANGING_SQL: &str = "SELECT pg_sleep(300) FROM json_array_elements($1)";
     for is_pooled in [false, true] {
         let (server, direct) = server().await;
         let pooler = Pooler::start(&server).await;
         let address = if is_pooled { &pooler.address } else { &direct };
-        let node = Node::start(with_statement(address, HANGING).set("bridges.cloud.timeout", "2s")).await;
+        let node = Node::start(with_statement(address, HANGING_SQL).set("bridges.cloud.timeout", "2s")).await;
         device(&node).await.publish("sensors/a", b"1", 1).await;
         let sleeping = "SELECT min(query_start) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
         let first = wait_for_answer(&server, sleeping, |start| !start.is_empty()).await;

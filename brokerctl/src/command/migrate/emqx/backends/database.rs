@@ -1,25 +1,25 @@
 //! Users and rules in PostgreSQL, MySQL and Redis.
 
-use super::super::connection::{Translated, check_single_line, host_and_port, password, required, text};
+use super::super::connection::{Translated, check_single_line, host_and_port, password, required_text, text};
 use super::super::node::Node;
 use super::super::tls;
 use super::super::values::number;
-use super::draft::{BackendDraft, Kind, Purpose};
+use super::draft::{BackendDraft, BackendRole, Kind};
 use super::template::split_at_placeholders;
 
 const HASH_ALGORITHM_KEY: &str = "password_hash_algorithm";
 
 pub(super) fn translate_sql(draft: &mut BackendDraft<'_>) -> Translated<()> {
     let (node, is_mysql) = (draft.node, draft.kind == Kind::Mysql);
-    let query = required(node, "query")?.trim();
+    let query = required_text(node, "query")?.trim();
     if has_placeholder_in_text(query) {
         return Err("`query` has a placeholder inside a longer quoted text: join the parts with CONCAT()".into());
     }
     set_query(draft, "query", query)?;
     let address = address(node, if is_mysql { 3306 } else { 5432 })?;
     draft.section.set_text("address", &address);
-    let user = if is_mysql { text(node, "username").unwrap_or("root") } else { required(node, "username")? };
-    for (from, to, name) in [("database", "database", required(node, "database")?), ("username", "user", user)] {
+    let user = if is_mysql { text(node, "username").unwrap_or("root") } else { required_text(node, "username")? };
+    for (from, to, name) in [("database", "database", required_text(node, "database")?), ("username", "user", user)] {
         if name.len() > 63 || name.contains("${") || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(format!("`{from}` is not a fixed name of at most 63 ASCII characters: change it"));
         }
@@ -40,7 +40,7 @@ pub(super) fn translate_redis(draft: &mut BackendDraft<'_>) -> Translated<()> {
         return Err("brokerd asks a single Redis server, without Sentinel or Cluster: name one in `server`".into());
     }
     node.read_one_of("compatibility_mode", &["disabled"]);
-    let command = redis_command(required(node, "cmd")?, draft.purpose)?;
+    let command = redis_command(required_text(node, "cmd")?, draft.purpose)?;
     set_query(draft, "cmd", &command)?;
     let (address, scheme) = (address(node, 6379)?, if tls::is_enabled(node) { "rediss" } else { "redis" });
     draft.section.set_text("address", &format!("{scheme}://{address}"));
@@ -54,7 +54,7 @@ pub(super) fn translate_redis(draft: &mut BackendDraft<'_>) -> Translated<()> {
 }
 
 fn address(node: &Node, usual_port: u16) -> Translated<String> {
-    let address = required(node, "server")?.trim();
+    let address = required_text(node, "server")?.trim();
     host_and_port(address, usual_port).map_err(|_| "`server` is not a fixed address: write HOST:PORT".into())
 }
 
@@ -70,7 +70,7 @@ fn set_connection(draft: &mut BackendDraft<'_>, address: &str) -> Translated<()>
 fn set_query(draft: &mut BackendDraft<'_>, key: &str, query: &str) -> Translated<()> {
     draft.record_placeholders(query, key)?;
     draft.set_template("query", query)?;
-    if draft.purpose == Purpose::Topics {
+    if draft.purpose == BackendRole::Topics {
         return Ok(());
     }
     let unknown = || format!("brokerd does not have this `{HASH_ALGORITHM_KEY}`: store the passwords with another one");
@@ -118,7 +118,7 @@ fn has_placeholder_in_text(query: &str) -> bool {
 }
 
 /// Checks a command for Redis, and removes the quotes around its words.
-fn redis_command(text: &str, purpose: Purpose) -> Translated<String> {
+fn redis_command(text: &str, purpose: BackendRole) -> Translated<String> {
     let words: Vec<&str> = text
         .split_whitespace()
         .map(|word| ['"', '\''].iter().find_map(|it| word.strip_prefix(*it)?.strip_suffix(*it)).unwrap_or(word))
@@ -130,13 +130,14 @@ fn redis_command(text: &str, purpose: Purpose) -> Translated<String> {
     let is_hash = |field: &&str| matches!(*field, "password" | "password_hash");
     let is_field = |field: &&str| is_hash(field) || matches!(*field, "salt" | "is_superuser");
     match (purpose, &*name, arguments) {
-        (Purpose::Login, "HGET", [_, field]) if is_hash(field) => {}
-        (Purpose::Login, "HMGET", [_, fields @ ..]) if fields.iter().any(is_hash) && fields.iter().all(is_field) => {}
-        (Purpose::Login, ..) => {
+        (BackendRole::Login, "HGET", [_, field]) if is_hash(field) => {}
+        (BackendRole::Login, "HMGET", [_, fields @ ..])
+            if fields.iter().any(is_hash) && fields.iter().all(is_field) => {}
+        (BackendRole::Login, ..) => {
             return Err("`cmd` is not valid: write HMGET KEY password_hash salt is_superuser".into());
         }
-        (Purpose::Topics, "HGETALL", [_]) => {}
-        (Purpose::Topics, ..) => return Err("`cmd` is not valid: write HGETALL KEY".into()),
+        (BackendRole::Topics, "HGETALL", [_]) => {}
+        (BackendRole::Topics, ..) => return Err("`cmd` is not valid: write HGETALL KEY".into()),
     }
     Ok(format!("{name} {}", arguments.join(" ")))
 }

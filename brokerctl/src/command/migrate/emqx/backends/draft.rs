@@ -67,7 +67,7 @@ impl Kind {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum BackendRole {
     Login,
     Topics,
 }
@@ -75,7 +75,7 @@ pub(crate) enum Purpose {
 pub(super) struct BackendDraft<'a> {
     pub(super) node: &'a Node,
     pub(super) kind: Kind,
-    pub(super) purpose: Purpose,
+    pub(super) purpose: BackendRole,
     pub(super) paths: &'a Paths,
     pub(super) section: Section,
     /// The names of the placeholders in the request.
@@ -85,8 +85,9 @@ pub(super) struct BackendDraft<'a> {
 }
 
 impl<'a> BackendDraft<'a> {
-    pub(super) fn new(node: &'a Node, kind: Kind, purpose: Purpose, paths: &'a Paths) -> Self {
-        let section = Section::new(if purpose == Purpose::Login { "auth" } else { "authz" }, kind.name().to_owned());
+    pub(super) fn new(node: &'a Node, kind: Kind, purpose: BackendRole, paths: &'a Paths) -> Self {
+        let section =
+            Section::new(if purpose == BackendRole::Login { "auth" } else { "authz" }, kind.name().to_owned());
         Self { node, kind, purpose, paths, section, placeholders: BTreeSet::new(), lost: Vec::new() }
     }
 
@@ -94,8 +95,8 @@ impl<'a> BackendDraft<'a> {
     pub(super) fn record_placeholders(&mut self, text: &str, key: &str) -> Translated<()> {
         for name in template::placeholder_names(text) {
             let is_for_purpose = match self.purpose {
-                Purpose::Login => name == "password",
-                Purpose::Topics => self.kind == Kind::Http && ACTION_VARS.contains(&name),
+                BackendRole::Login => name == "password",
+                BackendRole::Topics => self.kind == Kind::Http && ACTION_VARS.contains(&name),
             };
             if name == "listener" {
                 return Err(format!(

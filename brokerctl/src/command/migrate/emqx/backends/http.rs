@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use super::super::connection::{
-    CONNECTION_HEADERS, PUBLIC_HEADERS, RESERVED_HEADERS, Translated, fits_secret_file, required, set_headers,
+    CONNECTION_HEADERS, PUBLIC_HEADERS, RESERVED_HEADERS, Translated, fits_secret_file, required_text, set_headers,
     split_url, text,
 };
 use super::super::node::Node;
-use super::draft::{BackendDraft, Purpose};
+use super::draft::{BackendDraft, BackendRole};
 use super::template::{form_encoded, literal_value, split_at_placeholders};
 
 const JSON: &str = "application/json";
@@ -34,7 +34,7 @@ type Fields = BTreeMap<String, String>;
 
 pub(super) fn translate(draft: &mut BackendDraft<'_>) -> Translated<()> {
     let node = draft.node;
-    let url = required(node, "url")?.trim();
+    let url = required_text(node, "url")?.trim();
     if url.split('/').nth(2).is_some_and(|host| host.split('?').next().is_some_and(|host| host.contains("${"))) {
         return Err("the host in `url` has a placeholder: write a fixed host".into());
     }
@@ -65,12 +65,12 @@ pub(super) fn translate(draft: &mut BackendDraft<'_>) -> Translated<()> {
     } else {
         draft.set_template("body", &encode(body, headers.get("content-type").map_or(JSON, String::as_str))?)?;
     }
-    if draft.purpose == Purpose::Login {
+    if draft.purpose == BackendRole::Login {
         draft.section.set("ignore_4xx", true);
     }
     draft.section.set_secret("secret_file", "secret", secret);
     write_headers(draft, &headers)?;
-    draft.set_timeout("request_timeout", if draft.purpose == Purpose::Login { "5s" } else { "30s" });
+    draft.set_timeout("request_timeout", if draft.purpose == BackendRole::Login { "5s" } else { "30s" });
     if !node.has_text_at("oauth2.enable", "true") {
         node.ignore("oauth2");
     }

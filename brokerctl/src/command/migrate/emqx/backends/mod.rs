@@ -8,11 +8,11 @@ mod http;
 mod template;
 
 use self::draft::BackendDraft;
-pub(super) use self::draft::{Kind, Purpose};
+pub(super) use self::draft::{BackendRole, Kind};
 use super::super::report::Report;
 use super::super::section::Section;
 use super::connection::Translated;
-use super::context::Context;
+use super::context::EmqxContext;
 use super::node::Node;
 
 pub(super) struct Backend {
@@ -26,9 +26,9 @@ impl Backend {
     pub(super) fn translate(
         node: &Node,
         kind: Kind,
-        purpose: Purpose,
+        purpose: BackendRole,
         config: &Node,
-        context: &Context<'_>,
+        context: &EmqxContext<'_>,
         report: &mut Report,
     ) -> Translated<Self> {
         let mut draft = BackendDraft::new(node, kind, purpose, context.paths);
@@ -46,15 +46,15 @@ impl Backend {
     }
 }
 
-const fn difference_note(kind: Kind, purpose: Purpose) -> &'static str {
+const fn difference_note(kind: Kind, purpose: BackendRole) -> &'static str {
     match (kind, purpose) {
-        (Kind::Http, Purpose::Login) => {
+        (Kind::Http, BackendRole::Login) => {
             "EMQX ignores responses with an error status. In brokerd, 408, 429 and those from 500 on count as an outage"
         }
-        (Kind::Http, Purpose::Topics) => {
+        (Kind::Http, BackendRole::Topics) => {
             "by default, EMQX skips this source after an error status or during an outage. brokerd denies the request"
         }
-        (_, Purpose::Login) => "brokerd reads only the hash, the salt, the user name and `is_superuser` of a user",
-        (_, Purpose::Topics) => "by default, EMQX skips this source during an outage. brokerd denies the request",
+        (_, BackendRole::Login) => "brokerd reads only the hash, the salt, the user name and `is_superuser` of a user",
+        (_, BackendRole::Topics) => "by default, EMQX skips this source during an outage. brokerd denies the request",
     }
 }

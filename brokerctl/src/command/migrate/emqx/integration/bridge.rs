@@ -2,13 +2,13 @@
 
 use super::super::connection::Translated;
 use super::channel::{Channel, Role, canonical_type};
-use super::draft::{BridgeDraft, Translate};
-use super::origin::Origin;
-use super::translator::{Target, Translator};
+use super::draft::{BridgeDraft, TranslateFn};
+use super::origin::ConfigOrigin;
+use super::translator::{TranslatedAction, Translator};
 use super::{http, influxdb, kafka, mqtt, postgres};
 use crate::command::migrate::bridges::MAX_BRIDGES;
 
-fn translator_for(channel: &Channel<'_>) -> Translated<Translate> {
+fn translator_for(channel: &Channel<'_>) -> Translated<TranslateFn> {
     Ok(match (canonical_type(&channel.kind), channel.role) {
         ("mqtt", _) => mqtt::translate,
         (kind, Role::Source) => {
@@ -28,7 +28,7 @@ fn translator_for(channel: &Channel<'_>) -> Translated<Translate> {
 
 impl Translator<'_> {
     /// Returns the rules that the bridge needs for its own topics.
-    pub(super) fn add_bridge(&mut self, channel: &Channel<'_>) -> Vec<(Origin, rules::Definition)> {
+    pub(super) fn add_bridge(&mut self, channel: &Channel<'_>) -> Vec<(ConfigOrigin, rules::Definition)> {
         let origin = &channel.origin;
         let name = self.bridge_names.reserve(&channel.name, "unnamed");
         let translated = if self.sinks.len() == MAX_BRIDGES {
@@ -36,7 +36,7 @@ impl Translator<'_> {
         } else {
             translator_for(channel).and_then(|translate| BridgeDraft::new(channel, name.clone(), self.paths, translate))
         };
-        let mut target = if origin.is_active { Target::NotTranslated } else { Target::Disabled };
+        let mut target = if origin.is_active { TranslatedAction::NotTranslated } else { TranslatedAction::Disabled };
         let mut implied = Vec::new();
         match translated {
             Err(why) => drop(self.refuse(origin, &why)),
@@ -63,7 +63,7 @@ impl Translator<'_> {
                 self.report.notes.extend(draft.report.notes);
                 self.sinks.extend(draft.sink.map(|sink| (name, sink)));
                 self.result.sections.push(draft.section);
-                target = draft.action.map_or(target, Target::Action);
+                target = draft.action.map_or(target, TranslatedAction::Action);
                 implied.extend(draft.rules.into_iter().map(|definition| (origin.clone(), definition)));
             }
         }

@@ -1,7 +1,7 @@
 //! Finds EMQX's actions, sources and older bridges. Each becomes one bridge.
 
 use super::super::node::Node;
-use super::origin::{Origin, child_objects};
+use super::origin::{ConfigOrigin, child_objects};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
@@ -13,7 +13,7 @@ pub(super) enum Role {
 
 #[derive(Clone)]
 pub(super) struct Channel<'n> {
-    pub(super) origin: Origin,
+    pub(super) origin: ConfigOrigin,
     pub(super) role: Role,
     pub(super) kind: String,
     pub(super) name: String,
@@ -29,7 +29,7 @@ impl Channel<'_> {
         let half = |(key, role): (&str, Role)| {
             let node = self.node.get(key).filter(|it| it.get("remote").is_some())?;
             let label = format!("{}.{key}", self.origin.label);
-            let origin = Origin { label, place: node.place.clone(), ..self.origin };
+            let origin = ConfigOrigin { label, place: node.place.clone(), ..self.origin };
             Some(Self { origin, role, node, ..self.clone() })
         };
         let has_halves = self.role == Role::Bridge && self.kind == "mqtt";
@@ -63,7 +63,7 @@ pub(super) fn find_all(config: &Node) -> Vec<Channel<'_>> {
                     (find(&kind).or_else(|| find(canonical_type(&kind))), format!("connectors.{kind}.{name}"))
                 };
                 let is_active = !connector.into_iter().chain([node]).any(|it| it.has_text_at("enable", "false"));
-                let origin = Origin { label, place: node.place.clone(), is_active };
+                let origin = ConfigOrigin { label, place: node.place.clone(), is_active };
                 let channel = Channel { origin, role, kind: kind.clone(), name, node, connector, connector_label };
                 let halves = channel.split_directions();
                 channels.extend(if halves.is_empty() { vec![channel] } else { halves });

@@ -51,7 +51,7 @@ const TUNING_KEYS: &[&str] = &[
 ];
 
 /// The steps of one type of bridge.
-pub(super) type Translate = fn(&mut BridgeDraft<'_>) -> Translated<()>;
+pub(super) type TranslateFn = fn(&mut BridgeDraft<'_>) -> Translated<()>;
 
 pub(super) struct BridgeDraft<'a> {
     pub(super) channel: &'a Channel<'a>,
@@ -75,7 +75,7 @@ impl<'a> BridgeDraft<'a> {
         channel: &'a Channel<'a>,
         name: String,
         paths: &'a Paths,
-        translate: Translate,
+        translate: TranslateFn,
     ) -> Translated<Self> {
         let missing = || format!("`{}` is not defined: name the file that has it too", channel.connector_label);
         let (connector, node) = (channel.connector.ok_or_else(missing)?, channel.node);

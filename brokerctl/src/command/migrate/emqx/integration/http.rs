@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use rules::{Format, ShapeText, SinkKind};
 
 use super::super::connection::{
-    CONNECTION_HEADERS, PUBLIC_HEADERS, RESERVED_HEADERS, Translated, required, set_headers, split_url, text,
+    CONNECTION_HEADERS, PUBLIC_HEADERS, RESERVED_HEADERS, Translated, required_text, set_headers, split_url, text,
 };
 use super::draft::BridgeDraft;
 
 pub(super) fn translate(draft: &mut BridgeDraft<'_>) -> Translated<()> {
-    let (url, parameters) = (required(draft.connector, "url")?.trim(), draft.parameters);
+    let (url, parameters) = (required_text(draft.connector, "url")?.trim(), draft.parameters);
     let (scheme, host, base) = split_url(url)?;
     let path = join_paths(base, text(parameters, "path").unwrap_or_default());
     if !path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') {

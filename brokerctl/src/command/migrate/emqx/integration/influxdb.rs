@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rules::{Format, ShapeText, SinkKind};
 
-use super::super::connection::{Translated, host_and_port, required, secret, text};
+use super::super::connection::{Translated, host_and_port, required_text, secret, text};
 use super::super::tls;
 use super::draft::BridgeDraft;
 use super::http;
@@ -19,7 +19,7 @@ pub(super) fn translate(draft: &mut BridgeDraft<'_>) -> Translated<()> {
     let has_tls = tls::is_enabled(connector) || address.starts_with("https://");
     let server = host_and_port(address.trim_start_matches("https://").trim_start_matches("http://"), 8086)?;
     let origin = format!("http{}://{server}", if has_tls { "s" } else { "" });
-    let value = |key| required(api, key).map(percent_encode);
+    let value = |key| required_text(api, key).map(percent_encode);
     match text(api, "influxdb_type").unwrap_or(&draft.channel.kind) {
         "influxdb_api_v1" => {
             let precision = match precision {
@@ -62,7 +62,8 @@ fn line_template<'a>(draft: &mut BridgeDraft<'a>) -> Translated<(String, &'a str
     }
     let invalid = "`write_syntax` is not line protocol: write MEASUREMENT,TAG=VALUE FIELD=VALUE TIMESTAMP";
     let (mut lines, mut units) = (Vec::new(), Vec::new());
-    for line in required(draft.parameters, "write_syntax")?.lines().map(str::trim).filter(|line| !line.is_empty()) {
+    for line in required_text(draft.parameters, "write_syntax")?.lines().map(str::trim).filter(|line| !line.is_empty())
+    {
         let (series, fields, time) = match split_unquoted(line, ' ')[..] {
             [series, fields] => (series, fields, MESSAGE_TIME),
             [series, fields, time] => (series, fields, time),

@@ -2,7 +2,7 @@
 
 use rules::{ShapeText, SinkKind};
 
-use super::super::connection::{Translated, host_and_port, required, text};
+use super::super::connection::{Translated, host_and_port, required_text, text};
 use super::super::node::Node;
 use super::super::tls;
 use super::draft::BridgeDraft;
@@ -11,7 +11,7 @@ use crate::command::migrate::toml_text::toml_list;
 
 pub(super) fn translate(draft: &mut BridgeDraft<'_>) -> Translated<()> {
     let (connector, parameters) = (draft.connector, draft.parameters);
-    let topic = required(parameters, "topic")?;
+    let topic = required_text(parameters, "topic")?;
     if topic.len() > 249 || !topic.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte)) {
         return Err("`topic` is not the name of one Kafka topic: write an action for each topic".into());
     }

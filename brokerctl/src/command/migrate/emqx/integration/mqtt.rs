@@ -4,7 +4,7 @@ use mqtt::bridge_topic::BridgeTopic;
 use rules::{ShapeText, SinkKind};
 use serde_json::json;
 
-use super::super::connection::{Translated, check_single_line, host_and_port, required, text};
+use super::super::connection::{Translated, check_single_line, host_and_port, required_text, text};
 use super::super::node::Node;
 use super::super::tls;
 use super::super::values::{boolean, milliseconds, number};
@@ -18,7 +18,7 @@ const EGRESS_TOPIC_PREFIX: &str = "$egress";
 
 pub(super) fn translate(draft: &mut BridgeDraft<'_>) -> Translated<()> {
     let (connector, node, parameters) = (draft.connector, draft.channel.node, draft.parameters);
-    let address = required(connector, "server")?;
+    let address = required_text(connector, "server")?;
     let has_tls = tls::is_enabled(connector) || address.starts_with("mqtts://");
     let server = host_and_port(address.trim_start_matches("mqtts://").trim_start_matches("mqtt://"), 1883)?;
     draft.section.set_text("address", &format!("mqtt{}://{server}", if has_tls { "s" } else { "" }));
@@ -37,7 +37,7 @@ pub(super) fn translate(draft: &mut BridgeDraft<'_>) -> Translated<()> {
 
 /// Returns the line for `topic`.
 fn ingress(draft: &mut BridgeDraft<'_>, remote: &Node, local: Option<&Node>) -> Translated<String> {
-    let (filter, qos) = (required(remote, "topic")?, remote.read("qos", number(0..=2)).unwrap_or(1));
+    let (filter, qos) = (required_text(remote, "topic")?, remote.read("qos", number(0..=2)).unwrap_or(1));
     let line = format!("\"{filter}\" in {qos}");
     if filter.contains('"') || filter.contains(EGRESS_TOPIC_PREFIX) || BridgeTopic::parse(&line).is_err() {
         return Err("a bridge cannot subscribe to the remote `topic`: write a plain or shared topic filter".into());
@@ -79,7 +79,7 @@ fn egress(draft: &mut BridgeDraft<'_>, remote: &Node) -> Translated<String> {
     };
     let prefix = format!("{EGRESS_TOPIC_PREFIX}/{}/", draft.section.name);
     let args = json!({
-        "topic": format!("{prefix}{}", required(remote, "topic")?),
+        "topic": format!("{prefix}{}", required_text(remote, "topic")?),
         "payload": text(remote, "payload").unwrap_or("${.}"),
         "qos": qos,
         "retain": text(remote, "retain").unwrap_or("false"),

@@ -5,13 +5,13 @@ use crate::command::migrate::report::{Location, Remark};
 
 /// A part of EMQX's configuration, as remarks name it.
 #[derive(Clone)]
-pub(super) struct Origin {
+pub(super) struct ConfigOrigin {
     pub(super) label: String,
     pub(super) place: Location,
     pub(super) is_active: bool,
 }
 
-impl Origin {
+impl ConfigOrigin {
     pub(super) fn remark(&self, why: &str) -> Remark {
         Remark::at(&self.place, format!("`{}`: {why}", self.label))
     }

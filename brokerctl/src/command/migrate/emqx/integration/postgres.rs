@@ -2,7 +2,7 @@
 
 use rules::{ShapeText, SinkKind};
 
-use super::super::connection::{Translated, host_and_port, required, text};
+use super::super::connection::{Translated, host_and_port, required_text, text};
 use super::super::tls;
 use super::draft::BridgeDraft;
 use super::insert::Insert;
@@ -13,7 +13,8 @@ const DEFAULT_SQL: &str = "INSERT INTO t_mqtt_msg(msgid, topic, qos, payload, ar
 
 pub(super) fn translate(draft: &mut BridgeDraft<'_>) -> Translated<()> {
     let connector = draft.connector;
-    let (server, database) = (host_and_port(required(connector, "server")?, 5432)?, required(connector, "database")?);
+    let (server, database) =
+        (host_and_port(required_text(connector, "server")?, 5432)?, required_text(connector, "database")?);
     if !database.bytes().all(|byte| byte.is_ascii_graphic() && !b"/%?#".contains(&byte)) {
         return Err("the name in `database` does not fit into brokerd's address: use one without special signs".into());
     }

@@ -6,8 +6,8 @@ use serde_json::{Map, Value as Json, json};
 use super::super::connection::{Translated, text};
 use super::super::node::Node;
 use super::channel::canonical_type;
-use super::origin::Origin;
-use super::translator::{Target, Translator};
+use super::origin::ConfigOrigin;
+use super::translator::{TranslatedAction, Translator};
 use crate::command::migrate::report::Remark;
 use crate::command::migrate::section::Section;
 use crate::command::migrate::toml_text::{toml_string, toml_text};
@@ -17,7 +17,7 @@ const KEYS: [&str; 6] = ["actions", "description", "enable", "metadata", "name",
 impl Translator<'_> {
     pub(super) fn add_emqx_rule(&mut self, id: &str, node: &Node) {
         let (label, is_active) = (format!("rule_engine.rules.{id}"), !node.has_text_at("enable", "false"));
-        let origin = Origin { label, place: node.place.clone(), is_active };
+        let origin = ConfigOrigin { label, place: node.place.clone(), is_active };
         let sql = self.rename_sources(text(node, "sql").unwrap_or_default().trim());
         for (key, _) in node.children().iter().filter(|(key, _)| !KEYS.contains(&&**key)) {
             self.refuse(&origin, &format!("brokerd's rules have no setting `{key}`: remove it"));
@@ -39,7 +39,7 @@ impl Translator<'_> {
     }
 
     /// `failure` comments the rule out.
-    pub(super) fn add_rule(&mut self, origin: &Origin, mut definition: Definition, failure: Option<Remark>) {
+    pub(super) fn add_rule(&mut self, origin: &ConfigOrigin, mut definition: Definition, failure: Option<Remark>) {
         let name = self.rule_names.reserve(&definition.id, "unnamed");
         if std::mem::replace(&mut definition.id, name.clone()) != name {
             self.report.notes.push(origin.remark(&format!("the rule is called `{name}` in brokerd")));
@@ -68,7 +68,7 @@ impl Translator<'_> {
         Rule::compile(definition.clone(), &self.sinks).map(drop).map_err(|mistake| mistake.to_string())
     }
 
-    fn report_differences(&mut self, origin: &Origin, definition: &Definition) {
+    fn report_differences(&mut self, origin: &ConfigOrigin, definition: &Definition) {
         let sql = &definition.sql;
         if sql.split(['"', '\'']).any(|part| part.starts_with("$events/") && part.contains(['#', '+'])) {
             let why = "the wildcard in `$events/` matches only connected, disconnected, subscribed and unsubscribed. \
@@ -103,7 +103,7 @@ impl Translator<'_> {
     }
 
     /// `None` for an action that is disabled in EMQX.
-    fn action(&mut self, node: &Node, origin: &Origin, sql: &str) -> Translated<Option<Json>> {
+    fn action(&mut self, node: &Node, origin: &ConfigOrigin, sql: &str) -> Translated<Option<Json>> {
         let Some(name) = node.text().or_else(|| text(node, "function")) else {
             return Err("an action has no function: write \"TYPE:NAME\", or the function republish or console".into());
         };
@@ -112,12 +112,12 @@ impl Translator<'_> {
         match (name, target) {
             ("console", _) => Ok(Some(name.into())),
             ("republish", _) => Ok(Some(republish(node.get("args"), sql))),
-            (_, Some(Some(Target::Action(action)))) => Ok(Some(action.clone())),
-            (_, Some(Some(Target::Disabled))) => {
+            (_, Some(Some(TranslatedAction::Action(action)))) => Ok(Some(action.clone())),
+            (_, Some(Some(TranslatedAction::Disabled))) => {
                 self.report.notes.push(origin.remark(&format!("the action `{name}` is disabled, so it is left out")));
                 Ok(None)
             }
-            (_, Some(Some(Target::NotTranslated))) => {
+            (_, Some(Some(TranslatedAction::NotTranslated))) => {
                 Err(format!("the action `{name}` is not translated, so it is left out: replace it"))
             }
             (_, Some(None)) => Err(format!("the action `{name}` is not defined: name the file that has it too")),

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use rules::Sinks;
 use serde_json::Value as Json;
 
-use super::origin::Origin;
+use super::origin::ConfigOrigin;
 use crate::command::migrate::paths::Paths;
 use crate::command::migrate::report::{Remark, Report};
 use crate::command::migrate::section::{Section, SectionNames};
@@ -19,7 +19,7 @@ pub(crate) struct Integration {
 
 /// The result of translating an EMQX action.
 #[derive(Clone)]
-pub(super) enum Target {
+pub(super) enum TranslatedAction {
     /// The action for a rule of brokerd.
     Action(Json),
     Disabled,
@@ -35,7 +35,7 @@ pub(super) struct Translator<'a> {
     /// The bridges that are not commented out.
     pub(super) sinks: Sinks,
     /// By the type and the name in EMQX.
-    pub(super) targets: HashMap<(String, String), Target>,
+    pub(super) targets: HashMap<(String, String), TranslatedAction>,
     /// The bridge for each source of EMQX.
     pub(super) sources: HashMap<String, String>,
     /// The number of rules that are not commented out.
@@ -44,7 +44,7 @@ pub(super) struct Translator<'a> {
 
 impl Translator<'_> {
     /// Reports a part of the configuration that has no translation.
-    pub(super) fn refuse(&mut self, origin: &Origin, why: &str) -> Remark {
+    pub(super) fn refuse(&mut self, origin: &ConfigOrigin, why: &str) -> Remark {
         let remark = origin.remark(why);
         if origin.is_active {
             self.result.closed.push(remark.clone());

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 #[derive(Debug, Default)]
 pub(super) struct File {
-    pub(super) access: Access,
+    pub(super) access: DefaultAclAccess,
     pub(super) clients: Vec<Client>,
     pub(super) groups: Vec<Group>,
     pub(super) roles: Vec<Role>,
@@ -30,7 +30,7 @@ struct RawFile {
 /// Defaults for requests that no rule matches.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Access {
+pub(super) struct DefaultAclAccess {
     #[serde(rename = "publishclientsend")]
     pub(super) publish: bool,
     #[serde(rename = "publishclientreceive")]

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashSet};
 
-use super::file::{Access, Acl, File, Role};
+use super::file::{Acl, DefaultAclAccess, File, Role};
 use crate::rules::quoted;
 
 pub(super) struct Rules<'f> {
@@ -90,7 +90,7 @@ impl<'f> Rules<'f> {
 
     /// Rules for requests that no role decides. They also precede this broker's rules for all clients.
     pub(super) fn defaults(&self) -> Vec<String> {
-        let Access { publish, receive, subscribe, .. } = self.file.access;
+        let DefaultAclAccess { publish, receive, subscribe, .. } = self.file.access;
         let rule = |allows, action| format!("{} all {action} {}", verdict(allows), self.covering_filters(!allows));
         let received = (!receive).then(|| rule(false, "receive"));
         [rule(publish, "publish"), rule(subscribe, "subscribe")].into_iter().chain(received).collect()

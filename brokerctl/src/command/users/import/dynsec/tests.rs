@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn about(one: &Entry) -> IdentityAbout {
+fn about(one: &ImportEntry) -> IdentityAbout {
     one.row.about.clone().unwrap()
 }
 

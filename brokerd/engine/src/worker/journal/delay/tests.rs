@@ -32,8 +32,8 @@ fn apply(queue: &mut Queue, ops: &[Op]) {
     }
 }
 
-fn batch(number: u64, ops: Vec<Op>) -> Changes {
-    Changes { number, ops, ..Changes::default() }
+fn batch(number: u64, ops: Vec<Op>) -> ChangeBatch {
+    ChangeBatch { number, ops, ..ChangeBatch::default() }
 }
 
 #[test]

@@ -8,7 +8,7 @@ pub(crate) mod review_queue;
 use std::sync::Arc;
 
 use brokerd_access::auth::{
-    Action, AuthzQuery, CacheView, Credentials, DecisionCache, Policy, QueryResults, Recheck, Verdict,
+    Action, AuthzQuery, CacheView, Credentials, DecisionCache, Policy, QueryResults, RecheckVerdict, Verdict,
 };
 use brokerd_base::registry::Epoch;
 use mqtt::packet::Publish;
@@ -149,7 +149,7 @@ impl Authorizer {
     /// because no source has denied it.
     pub(crate) fn keeps_subscription(&self, entry: &mut Entry, granted: &Granted) -> bool {
         let check = entry.access_check(Action::Subscribe(granted.plain()), granted.options.qos, false);
-        if matches!(self.policy.recheck(&check, self.cached_decisions(entry)), Recheck::Deny) {
+        if matches!(self.policy.recheck(&check, self.cached_decisions(entry)), RecheckVerdict::Deny) {
             return false;
         }
         if let Some(access) = entry.conn.as_ref().and_then(|conn| conn.access.as_ref())
@@ -248,6 +248,6 @@ mod tests {
         let denied = authorizer.revoke_subscriptions(entry, None, Time(0), &mut findings);
         assert_eq!(denied.iter().map(|it| &*it.filter).collect::<Vec<_>>(), ["b"]);
         assert_eq!(entry.session.subscriptions().map(|it| &*it.filter).collect::<Vec<_>>(), ["a"]);
-        assert!(findings.are_final() && entry.history.refusals()[0].result == "revoked");
+        assert!(findings.is_conclusive() && entry.history.refusals()[0].result == "revoked");
     }
 }

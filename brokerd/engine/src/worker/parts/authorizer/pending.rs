@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use brokerd_access::auth::{Action, AuthzQuery, CacheView, Check, DecisionCache, Identity, Recheck};
+use brokerd_access::auth::{Action, AuthzQuery, CacheView, Check, DecisionCache, Identity, RecheckVerdict};
 use brokerd_base::registry::{Epoch, is_sent_once};
 use mqtt::{Message, Time};
 use platform::hash::HashSet;
@@ -179,10 +179,10 @@ impl Authorizer {
         identity: &Identity,
         message: &Message,
         known: CacheView<'_>,
-    ) -> Recheck {
+    ) -> RecheckVerdict {
         // The id of a will or a delayed message has the time at which the node accepted it.
         if is_sent_once(message.id) && self.policy.had_revoked_token(identity, message.id.sequence) {
-            return Recheck::Deny;
+            return RecheckVerdict::Deny;
         }
         let identity = self.policy.with_current_rules(client_id, identity);
         let check = Check::new(client_id, &identity, Action::Publish(message.topic()));
@@ -198,11 +198,11 @@ impl Authorizer {
         is_delayed: bool,
     ) -> bool {
         let is_open = || match self.recheck_publication(client_id, identity, message, CacheView::default()) {
-            Recheck::Allow | Recheck::Deny => false,
-            Recheck::Ask(_) => !self.policy.has_fresh_answers(identity),
+            RecheckVerdict::Allow | RecheckVerdict::Deny => false,
+            RecheckVerdict::Ask(_) => !self.policy.has_fresh_answers(identity),
             _ => true,
         };
-        self.pending.has(client_id, is_delayed) || self.policy.may_postpone(identity) && is_open()
+        self.pending.has(client_id, is_delayed) || self.policy.may_defer_recheck(identity) && is_open()
     }
 
     /// `answers` are valid for one login of the client.
@@ -215,15 +215,15 @@ impl Authorizer {
         let Some(first) = self.pending.iter(key).next() else { return NextStep::Finish };
         answers.take_if(|(identity, _)| *identity != first.identity);
         let known = answers.as_ref().map_or_else(CacheView::default, |(_, decisions)| CacheView::any(decisions));
-        let was_allowed = first.kind != PendingKind::Unread && self.policy.is_confirmed(&first.identity);
+        let was_allowed = first.kind != PendingKind::Unread && self.policy.is_will_confirmed(&first.identity);
         // A delayed message may be late for other reasons, so it is never overdue.
         let is_overdue = !key.1 && now.since(first.since) > MAX_WAIT;
         let is_allowed = match self.recheck_publication(&key.0, &first.identity, &first.message, known) {
-            Recheck::Allow => true,
-            Recheck::Deny => false,
-            Recheck::Unavailable if was_allowed => true,
-            Recheck::Ask(_) if was_allowed && is_overdue => true,
-            Recheck::Ask(_) => {
+            RecheckVerdict::Allow => true,
+            RecheckVerdict::Deny => false,
+            RecheckVerdict::Unavailable if was_allowed => true,
+            RecheckVerdict::Ask(_) if was_allowed && is_overdue => true,
+            RecheckVerdict::Ask(_) => {
                 let (identity, decisions) =
                     answers.take().unwrap_or_else(|| (first.identity.clone(), DecisionCache::default()));
                 let question = |it: &PendingPublish| match self.recheck_publication(
@@ -232,7 +232,7 @@ impl Authorizer {
                     &it.message,
                     CacheView::any(&decisions),
                 ) {
-                    Recheck::Ask(question) => Some(question),
+                    RecheckVerdict::Ask(question) => Some(question),
                     _ => None,
                 };
                 let of_login =

@@ -1,6 +1,6 @@
 //! Finds the subscriptions and queued messages that a session may no longer have.
 
-use brokerd_access::auth::{Action, AuthzQuery, CacheView, DecisionCache, Recheck};
+use brokerd_access::auth::{Action, AuthzQuery, CacheView, DecisionCache, RecheckVerdict};
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
 use mqtt::trie::Trie;
@@ -24,25 +24,25 @@ pub(crate) struct ReviewOutcome {
 
 impl ReviewOutcome {
     /// Records a result that is still undecided. Returns whether the result is a denial.
-    fn record(&mut self, result: Recheck) -> bool {
+    fn record(&mut self, result: RecheckVerdict) -> bool {
         match result {
-            Recheck::Deny => return true,
-            Recheck::Ask(question) if self.queries.len() < MAX_FILTERS => drop(self.queries.insert(question)),
-            Recheck::Allow | Recheck::Ask(_) => {}
-            Recheck::Unavailable => self.is_unavailable = true,
+            RecheckVerdict::Deny => return true,
+            RecheckVerdict::Ask(question) if self.queries.len() < MAX_FILTERS => drop(self.queries.insert(question)),
+            RecheckVerdict::Allow | RecheckVerdict::Ask(_) => {}
+            RecheckVerdict::Unavailable => self.is_unavailable = true,
             _ => self.is_suspended = true,
         }
         false
     }
 
-    pub(crate) fn are_final(&self) -> bool {
+    pub(crate) fn is_conclusive(&self) -> bool {
         self.queries.is_empty() && !self.is_unavailable && !self.is_suspended
     }
 }
 
-struct Filters(Trie<()>);
+struct FilterSet(Trie<()>);
 
-impl Filters {
+impl FilterSet {
     fn new<'a>(subscriptions: impl Iterator<Item = &'a Granted>) -> Self {
         let mut trie = Trie::default();
         for filter in subscriptions.map(Granted::plain) {
@@ -138,11 +138,11 @@ impl Authorizer {
         if topics.is_empty() {
             return HashSet::default();
         }
-        let (remaining, denied) = (Filters::new(entry.session.subscriptions()), Filters::new(denied.iter()));
+        let (remaining, denied) = (FilterSet::new(entry.session.subscriptions()), FilterSet::new(denied.iter()));
         let is_denied = |topic: &&str| {
             let check = entry.access_check(Action::Subscribe(topic), Qos::AtMostOnce, false);
             match self.policy.recheck(&check, cached_answers(entry, offline, now)) {
-                Recheck::Allow => false,
+                RecheckVerdict::Allow => false,
                 result => denied.matches(topic) || findings.record(result),
             }
         };
@@ -158,20 +158,20 @@ impl Authorizer {
         now: Time,
         findings: &mut ReviewOutcome,
     ) -> bool {
-        let is_open = self.policy.has_authorizers() && !self.policy.is_confirmed(&entry.identity);
+        let is_open = self.policy.has_authorizers() && !self.policy.is_will_confirmed(&entry.identity);
         if !is_open && !entry.identity.is_external() {
             return false;
         }
-        let result = entry.session.will().map(|will| &will.message).map_or(Recheck::Allow, |will| {
+        let result = entry.session.will().map(|will| &will.message).map_or(RecheckVerdict::Allow, |will| {
             self.policy.recheck(
                 &entry.access_check(Action::Publish(will.topic()), will.qos, will.retain),
                 cached_answers(entry, offline, now),
             )
         });
-        if is_open && matches!(result, Recheck::Allow) {
+        if is_open && matches!(result, RecheckVerdict::Allow) {
             self.policy.confirm_will_allowed(&mut entry.identity);
         }
-        (is_open || matches!(result, Recheck::Deny)) && findings.record(result)
+        (is_open || matches!(result, RecheckVerdict::Deny)) && findings.record(result)
     }
 
     /// Splits the postponed automatic subscriptions into those that the sources have decided, and the others.
@@ -186,7 +186,7 @@ impl Authorizer {
             let check =
                 entry.access_check(Action::Subscribe(strip_exclusive_prefix(filter)), options.qos.min(max_qos), false);
             let result = self.policy.recheck(&check, cached_answers(entry, None, now));
-            matches!(result, Recheck::Allow) || findings.record(result)
+            matches!(result, RecheckVerdict::Allow) || findings.record(result)
         })
     }
 }

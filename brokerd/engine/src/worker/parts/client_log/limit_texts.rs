@@ -40,7 +40,7 @@ impl ClientLog<'_> {
         let Some(entry) = self.sessions.at(slot) else { return String::new() };
         let (_, _, messages, bytes) = entry.session.depths();
         if entry.queue_limits_index() != 0 {
-            let most = self.settings.custom_queues.limits_at(entry.queue_limits_index()).queue.bytes;
+            let most = self.settings.custom_queues.limits_for_tag(entry.queue_limits_index()).queue.bytes;
             let id = &**entry.session.client_id();
             let key = match id.strip_prefix("$bridge/") {
                 Some(name) => format!("bridges.{name}.queue_bytes"),

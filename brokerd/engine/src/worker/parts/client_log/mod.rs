@@ -84,7 +84,7 @@ impl<'a> ClientLog<'a> {
         let (by, reason) = close_reason(closing);
         let (client, user) = (&**entry.session.client_id(), entry.username());
         let (peer, listener) = (conn.connected.peername(), conn.connected.listener());
-        let seconds = wall_millis().saturating_sub(entry.history.since()) / 1000;
+        let seconds = wall_millis().saturating_sub(entry.history.last_change_at()) / 1000;
         if is_logged {
             tracing::debug!(target: CLIENTS_TARGET, client, user, peer, listener, by, reason, seconds, "client disconnected");
         }
@@ -150,7 +150,7 @@ impl<'a> ClientLog<'a> {
     /// Logs a takeover soon after the client connected. Two clients with the same id disconnect each other again and
     /// again.
     pub(crate) fn takeover(&self, slot: u32) {
-        let since = self.sessions.at(slot).map_or(0, |entry| entry.history.since());
+        let since = self.sessions.at(slot).map_or(0, |entry| entry.history.last_change_at());
         let lasted = wall_millis().saturating_sub(since);
         if lasted >= QUICK_TAKEOVER {
             return;

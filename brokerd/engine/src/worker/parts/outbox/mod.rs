@@ -23,7 +23,7 @@ use crate::worker::sessions::table::SessionHandle;
 const MAX_BYTES: usize = 8 << 20;
 
 /// A message that is not routed yet.
-pub(crate) struct Row {
+pub(crate) struct OutboxRow {
     pub(crate) message: SharedMessage,
     pub(crate) receivers: Receivers,
     /// The batch that stores the message. `None` if the message only waits behind earlier rows.
@@ -51,11 +51,11 @@ pub(crate) struct Outbox {
     origin: u64,
     worker: u16,
     /// In the order in which they are routed.
-    waiting: VecDeque<Row>,
+    waiting: VecDeque<OutboxRow>,
     /// The size of the waiting and the parked messages.
     bytes: usize,
     /// Messages for a shared group that wait until a member's session has moved.
-    parked: Vec<(SessionHandle, Row)>,
+    parked: Vec<(SessionHandle, OutboxRow)>,
     missed: Vec<MissedMessage>,
     missed_bytes: usize,
     last: u64,
@@ -79,20 +79,20 @@ impl Outbox {
         self.bytes > MAX_BYTES
     }
 
-    pub(crate) fn push(&mut self, row: Row) {
+    pub(crate) fn push(&mut self, row: OutboxRow) {
         self.bytes += row.message.heap_size();
         self.waiting.push_back(row);
     }
 
     /// The next row, unless it waits for its commit.
-    pub(crate) fn pop(&mut self, is_committed: impl Fn(u64) -> bool) -> Option<Row> {
+    pub(crate) fn pop(&mut self, is_committed: impl Fn(u64) -> bool) -> Option<OutboxRow> {
         let row = self.waiting.pop_front_if(|row| row.batch.is_none_or(is_committed))?;
         self.bytes -= row.message.heap_size();
         Some(row)
     }
 
     /// Removes waiting rows, and returns the tickets of their publishers.
-    pub(crate) fn refuse(&mut self, is_refused: impl Fn(&Row) -> bool) -> Vec<Ticket> {
+    pub(crate) fn refuse(&mut self, is_refused: impl Fn(&OutboxRow) -> bool) -> Vec<Ticket> {
         let mut tickets = Vec::new();
         for row in std::mem::take(&mut self.waiting) {
             if !is_refused(&row) {
@@ -111,7 +111,7 @@ impl Outbox {
         !self.parked.is_empty()
     }
 
-    pub(crate) fn park(&mut self, member: SessionHandle, row: Row) {
+    pub(crate) fn park(&mut self, member: SessionHandle, row: OutboxRow) {
         self.bytes += row.message.heap_size();
         self.parked.push((member, row));
     }
@@ -127,7 +127,7 @@ impl Outbox {
         receivers: Receivers,
         batch: u64,
         clock: Reading,
-    ) -> (Row, Op) {
+    ) -> (OutboxRow, Op) {
         self.last += 1;
         self.stored.insert(self.last, !matches!(receivers, Receivers::Group(_)));
         let mut message = (**message).clone();
@@ -140,11 +140,11 @@ impl Outbox {
         };
 
         let unsettled = Unsettled { message: message.clone(), expires_at, retained_at, publisher, group };
-        (Row { message, receivers, batch: Some(batch) }, Op::PutNote(Box::new(Note::Outbox(unsettled))))
+        (OutboxRow { message, receivers, batch: Some(batch) }, Op::PutNote(Box::new(Note::Outbox(unsettled))))
     }
 
     /// Returns the deletion that `batch` has to store, if any. The row stays open until that batch is committed.
-    pub(crate) fn settle(&mut self, id: MessageId, batch: u64) -> Option<Op> {
+    pub(crate) fn begin_delete(&mut self, id: MessageId, batch: u64) -> Option<Op> {
         (is_from_outbox(id) && self.stored.contains_key(&id.sequence)).then(|| {
             self.deleting.push_back((batch, id.sequence));
             Op::DropNote(NoteKey::Outbox(id))
@@ -221,8 +221,12 @@ pub(crate) fn needs_commit(message: &SharedMessage) -> bool {
 mod tests {
     use super::*;
 
-    fn row(batch: Option<u64>, bytes: usize) -> Row {
-        Row { message: Arc::new(mqtt::Message::new("t", &[], &vec![0; bytes])), receivers: Receivers::Peers, batch }
+    fn row(batch: Option<u64>, bytes: usize) -> OutboxRow {
+        OutboxRow {
+            message: Arc::new(mqtt::Message::new("t", &[], &vec![0; bytes])),
+            receivers: Receivers::Peers,
+            batch,
+        }
     }
 
     #[test]
@@ -242,7 +246,7 @@ mod tests {
         let first = store(&mut outbox, Receivers::All { retained_at: 0, from: None, publisher: None, ticket: None });
         let second =
             store(&mut outbox, Receivers::Group(GroupDelivery { group: "g".into(), key: 0, hops: 0, floor: 0 }));
-        assert!(outbox.settle(first, 5).is_some());
+        assert!(outbox.begin_delete(first, 5).is_some());
         outbox.forget_deleted(|batch| batch < 5);
         assert_eq!(
             (outbox.lowest_open_number(), outbox.has_open_broadcast_row(second.sequence)),
@@ -251,6 +255,6 @@ mod tests {
         outbox.forget_deleted(|_| true);
         assert_eq!((outbox.open_rows(), outbox.has_open_broadcast_row(second.sequence)), (vec![second], false));
         outbox.clear();
-        assert!(outbox.settle(second, 6).is_none() && store(&mut outbox, Receivers::Peers) > second);
+        assert!(outbox.begin_delete(second, 6).is_none() && store(&mut outbox, Receivers::Peers) > second);
     }
 }

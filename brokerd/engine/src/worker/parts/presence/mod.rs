@@ -92,7 +92,7 @@ impl PresenceEvents {
         self.order.admits(id, counters)
     }
 
-    pub(crate) const fn next_number(&mut self) -> u64 {
+    pub(crate) const fn next_event_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
@@ -126,7 +126,7 @@ impl PresenceEvents {
     /// An event of a connected client, or `None` if events are off.
     pub(crate) fn event(&self, entry: &Entry, event: &str) -> Option<ClientEvent> {
         let conn = entry.conn.as_ref().filter(|_| self.is_on && !entry.is_bridge())?;
-        let (protocol, connected_at) = (Some(entry.protocol_level()), Some(entry.history.since()));
+        let (protocol, connected_at) = (Some(entry.protocol_level()), Some(entry.history.last_change_at()));
         let details = EventDetails { protocol, connected_at, ..EventDetails::default() };
         Some(ClientEvent { details, ..self.new_event(entry, event, conn.connected.peername()) })
     }

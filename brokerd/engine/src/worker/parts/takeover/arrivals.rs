@@ -9,7 +9,7 @@ use mqtt::MessageId;
 use mqtt::session::{CopyId, Delivery};
 use platform::hash::HashMap;
 
-use crate::worker::parts::takeover::gaps::{Gaps, MAX_RECEIVED};
+use crate::worker::parts::takeover::gaps::{MAX_RECEIVED, MessageGaps};
 use crate::worker::parts::takeover::seen::{DuplicateFilter, InsertResult};
 use crate::worker::parts::takeover::watermarks::Watermarks;
 use crate::worker::sessions::table::{SessionHandle, Sessions};
@@ -36,7 +36,7 @@ pub(crate) struct Arrivals {
     recent: HashMap<SessionHandle, Arrival>,
     /// The last message that this worker has received from each worker of each node.
     received: Watermarks,
-    gaps: Gaps,
+    gaps: MessageGaps,
 }
 
 impl Arrivals {
@@ -44,7 +44,7 @@ impl Arrivals {
         self.recent.is_empty() && self.gaps.is_empty()
     }
 
-    pub(crate) const fn gaps(&mut self) -> &mut Gaps {
+    pub(crate) const fn gaps(&mut self) -> &mut MessageGaps {
         &mut self.gaps
     }
 
@@ -115,7 +115,7 @@ impl Arrivals {
     }
 
     /// The duplicate filter of a session that has arrived recently.
-    pub(crate) fn at(&self, sessions: &Sessions, slot: u32) -> Option<&Arrival> {
+    pub(crate) fn by_slot(&self, sessions: &Sessions, slot: u32) -> Option<&Arrival> {
         self.get(sessions.handle(slot)?)
     }
 
@@ -148,7 +148,7 @@ impl Arrivals {
     pub(crate) fn accepts_forwarded(&self, sessions: &Sessions, slot: u32, serial: u32) -> bool {
         let has_moved_with =
             |it: &Arrival| sessions.at(slot).is_some_and(|entry| entry.session.is_of_first(it.serials, serial));
-        self.at(sessions, slot).is_none_or(has_moved_with)
+        self.by_slot(sessions, slot).is_none_or(has_moved_with)
     }
 
     /// Whether the session still has a subscription that moved with it and matches the topic. The client may have

@@ -26,7 +26,7 @@ pub(crate) const MAX_RECEIVED: usize = 1 << 16;
 pub(crate) type HeldMessage = (SharedMessage, Option<u32>);
 
 #[derive(Default)]
-pub(crate) struct Gaps(BTreeMap<NodeTag, NodeGaps>);
+pub(crate) struct MessageGaps(BTreeMap<NodeTag, NodeGaps>);
 
 /// The gaps in the messages of one node.
 #[derive(Default)]
@@ -34,8 +34,8 @@ pub(crate) struct NodeGaps {
     /// A filled gap stays for a while, because the node's queue repeats messages of its log.
     gaps: HashMap<SessionHandle, Gap>,
     /// The sessions for which the log is being read. Later ones would miss its first pages.
-    reading: Readers,
-    waiting: Readers,
+    reading: LogReaders,
+    waiting: LogReaders,
     is_unreachable: bool,
     unrecorded: u64,
 }
@@ -49,7 +49,7 @@ struct Gap {
 }
 
 #[derive(Default)]
-struct Readers {
+struct LogReaders {
     sessions: HashSet<SessionHandle>,
     held: VecDeque<HeldMessage>,
     /// The sender keeps the held messages until these are dropped.
@@ -57,7 +57,7 @@ struct Readers {
     needs_receipt: bool,
 }
 
-impl Gaps {
+impl MessageGaps {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -158,7 +158,13 @@ impl Gaps {
     }
 
     /// Whether a session reads the log of `node`, and lacks this message. It counts as received from now on.
-    pub(crate) fn admit(&mut self, node: NodeTag, session: SessionHandle, position: MessageId, id: MessageId) -> bool {
+    pub(crate) fn record_if_missing(
+        &mut self,
+        node: NodeTag,
+        session: SessionHandle,
+        position: MessageId,
+        id: MessageId,
+    ) -> bool {
         let source = self.for_node(node).filter(|source| source.reading.sessions.contains(&session));
         let gap = source.and_then(|source| source.gaps.get_mut(&session));
         let Some(gap) = gap.filter(|gap| !gap.watermarks.covers(position)) else { return false };
@@ -204,7 +210,7 @@ impl NodeGaps {
 
     /// Marks the gaps of the readers as filled. Returns the receipts of their held messages.
     pub(crate) fn end_read(&mut self, now: Instant) -> Vec<Arc<OnDelivered>> {
-        let Readers { sessions, receipts, .. } = std::mem::take(&mut self.reading);
+        let LogReaders { sessions, receipts, .. } = std::mem::take(&mut self.reading);
         for session in sessions {
             self.gaps.entry(session).and_modify(|gap| gap.since = now);
         }

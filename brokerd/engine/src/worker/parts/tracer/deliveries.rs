@@ -8,7 +8,7 @@ use mqtt::message::SharedMessage;
 use mqtt::session::Tally;
 use platform::hash::HashMap;
 
-use crate::worker::parts::tracer::{Position, Tracer, event_context};
+use crate::worker::parts::tracer::{OutputPosition, Tracer, event_context};
 use crate::worker::sessions::table::Sessions;
 
 const MAX_NAMES: usize = 10;
@@ -206,7 +206,7 @@ impl Tracer {
             let named = |alias| entry.session.connection()?.topic_behind(alias);
             self.traces.tell(&about, "sent", |fields| packet.describe(fields, named));
         });
-        let place = Position { session: entry.handle(slot), traced: free, length };
+        let place = OutputPosition { session: entry.handle(slot), traced: free, length };
         self.positions.insert(slot, place);
         true
     }

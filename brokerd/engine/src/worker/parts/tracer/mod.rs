@@ -21,7 +21,7 @@ pub(crate) struct Tracer {
     /// Shared by all workers. Referenced here too, because every packet checks for active traces.
     traces: Arc<Traces>,
     /// How far the write buffers were traced, by slot.
-    positions: HashMap<u32, Position>,
+    positions: HashMap<u32, OutputPosition>,
     /// Changes when traces start again after a pause, which invalidates the positions.
     generation: u64,
     spans: Option<Arc<MessageTraces>>,
@@ -29,7 +29,7 @@ pub(crate) struct Tracer {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct Position {
+pub(crate) struct OutputPosition {
     session: SessionHandle,
     /// The traced bytes, and the length of the buffer at that time.
     traced: usize,

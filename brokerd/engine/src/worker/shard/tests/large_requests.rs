@@ -32,7 +32,7 @@ fn writes_per_turn_are_limited() {
         shard.end_turn();
         let slots: Vec<u32> = shard.sessions.slots().collect();
         for slot in &slots {
-            shard.step(*slot, |_, _, _, out| out.wire.extend_from_slice(&[0xD0, 0]));
+            shard.step_session(*slot, |_, _, _, out| out.wire.extend_from_slice(&[0xD0, 0]));
         }
         shard.flush();
         let waits =

@@ -16,7 +16,7 @@ fn persistent(id: &'static str) -> Connect {
 }
 
 #[test]
-fn short_connection_loses_no_queue() {
+fn brief_connection_keeps_queued_messages() {
     const MESSAGES: u16 = 300; // more than a page
     let pages = Arc::new(Semaphore::new(0));
     let backend = SlowBackend { pages: pages.clone(), ..SlowBackend::new(Arc::new(Semaphore::new(1))) };

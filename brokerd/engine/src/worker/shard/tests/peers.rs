@@ -96,7 +96,7 @@ fn suback_of_previous_connection_is_dropped() {
 }
 
 #[test]
-fn retained_follow_late_suback_after_reconnect() {
+fn retained_messages_follow_late_suback_on_reconnect() {
     const ONLY_IF_NEW: u8 = 0x10;
     let (node, peer, boxes) = node_with_peer();
     let connect = Connect { client_id: "a", ..Connect::persistent(V5) };
@@ -115,7 +115,7 @@ fn retained_follow_late_suback_after_reconnect() {
 }
 
 #[test]
-fn unsuback_ends_retained_despite_late_suback() {
+fn unsubscribe_before_suback_stops_retained_replay() {
     let (node, peer, boxes) = node_with_peer();
     let mut client = node.connect_as("a");
     let mut retained = publish(V5, Q0, 0, "x");

@@ -119,7 +119,7 @@ fn disconnect_counts_after_failed_write() {
                 held.wait();
                 closed.wait();
                 let slot = shard.sessions.find("a").unwrap();
-                shard.step(slot, |_, _, _, out| out.wire.extend([0xD0, 0]));
+                shard.step_session(slot, |_, _, _, out| out.wire.extend([0xD0, 0]));
                 assert!(
                     !shard.write_conn(slot),
                     "the client is gone: a write must fail for this test to mean something"

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use brokerd_base::registry::batch::{MAX_SESSIONS, Moved};
 use brokerd_base::registry::{Deletion, MovingPage, Owned};
 
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::parts::takeover::claims::ownership_of;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
@@ -22,7 +22,7 @@ const ITEM_OVERHEAD: usize = 256;
 #[doc(hidden)]
 #[derive(Debug, Default)]
 #[non_exhaustive]
-pub struct Movable {
+pub struct MovableSessions {
     /// For [`Workers::hand_over_batch`].
     pub batch: Vec<Owned>,
     /// For [`Workers::give`]: large sessions, members of shared groups, and holders of exclusive filters.
@@ -49,9 +49,9 @@ fn size_in_batch(entry: &Entry) -> Option<usize> {
     (size < MovingPage::BYTES * 3 / 4).then_some(size)
 }
 
-fn list_movable(shard: &Shard, mut place: u32, limit: usize) -> Movable {
+fn list_movable(shard: &Shard, mut place: u32, limit: usize) -> MovableSessions {
     let (mut found, mut bytes, end) =
-        (Movable::default(), 0, shard.sessions().slot_count().min(place.saturating_add(SCAN_LIMIT)));
+        (MovableSessions::default(), 0, shard.sessions().slot_count().min(place.saturating_add(SCAN_LIMIT)));
     while place < end && bytes < MAX_BYTES && found.batch.len() + found.singles.len() < limit {
         if let Some(entry) = shard.sessions().at(place).filter(|entry| entry.conn.is_none()) {
             // Gaps travel with the watermarks, which a batch lacks.
@@ -73,14 +73,14 @@ fn list_movable(shard: &Shard, mut place: u32, limit: usize) -> Movable {
     } else {
         Cursor { worker: shard.worker() + 1, place: 0 }
     };
-    Movable {
+    MovableSessions {
         next: Some(next).filter(|next| usize::from(next.worker) < shard.shared().mailboxes.iter().len()),
         ..found
     }
 }
 
 /// Deletes the sessions that are complete on their new node. Their registrars know that node already.
-pub(crate) async fn delete_moved(shard: Handle, sessions: Vec<Owned>) -> Vec<Option<Deletion>> {
+pub(crate) async fn delete_moved(shard: ShardHandle, sessions: Vec<Owned>) -> Vec<Option<Deletion>> {
     let deletions = {
         let shard = &mut *shard.borrow_mut();
         shard.begin_turn();
@@ -95,7 +95,7 @@ pub(crate) async fn delete_moved(shard: Handle, sessions: Vec<Owned>) -> Vec<Opt
 #[doc(hidden)]
 impl Workers {
     /// Lists up to `limit` offline sessions of clients.
-    pub async fn movable(&self, Cursor { worker, place }: Cursor, limit: usize) -> Movable {
+    pub async fn movable(&self, Cursor { worker, place }: Cursor, limit: usize) -> MovableSessions {
         self.call_paced(worker, move |shard| list_movable(shard, place, limit.min(MAX_SESSIONS)))
             .await
             .unwrap_or_default()

@@ -8,14 +8,14 @@ use brokerd_base::registry::{ClusterRegistry, Deletion, Fetch, Fetched, MovingPa
 use store::{Coming, Op, Sid};
 use tokio::time::{Instant, sleep};
 
-use crate::worker::handle::Handle;
+use crate::worker::handle::ShardHandle;
 use crate::worker::parts::takeover::claims::ClaimKind;
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::transfer::assemble::SessionBuilder;
 use crate::worker::transfer::claiming::ActiveClaim;
-use crate::worker::transfer::fetch::{Fetcher, PAGE_TIMEOUT};
+use crate::worker::transfer::fetch::{PAGE_TIMEOUT, SessionFetcher};
 use crate::worker::transfer::replicated::RETRY_DELAY;
 use crate::worker::transfer::shared_store::await_routes;
 use crate::worker::transfer::{assemble, queue, serve};
@@ -30,14 +30,14 @@ struct ArrivedSession {
 }
 
 struct BatchMove {
-    shard: Handle,
+    shard: ShardHandle,
     cluster: Arc<dyn ClusterRegistry>,
     from: String,
     is_replicated: bool,
     arrived: Vec<ArrivedSession>,
 }
 
-pub(crate) async fn take_batch(shard: Handle, from: String, offered: Vec<Owned>) -> Vec<Moved> {
+pub(crate) async fn take_batch(shard: ShardHandle, from: String, offered: Vec<Owned>) -> Vec<Moved> {
     let (mut results, cluster) = (vec![Moved::No; offered.len()], shard.borrow().shared().cluster.clone());
     let can_take = shard.borrow().shared().forward.service().is_serving() && shard.borrow().reaches_all_peers();
     let Some(peers) = cluster.batches().filter(|_| can_take && shard.borrow_mut().store_refusal().is_none()) else {
@@ -45,7 +45,8 @@ pub(crate) async fn take_batch(shard: Handle, from: String, offered: Vec<Owned>)
     };
     let Ok(in_progress) = queue::admit(&shard, Instant::now() + PAGE_TIMEOUT).await else { return results };
     let mut claims = Vec::new();
-    for (place, one) in offered.iter().enumerate().filter(|(_, one)| is_unknown(&shard.borrow(), &one.client_id)) {
+    for (place, one) in offered.iter().enumerate().filter(|(_, one)| is_unknown_client(&shard.borrow(), &one.client_id))
+    {
         claims.push((place, ActiveClaim::begin(&shard, one.client_id.clone(), ClaimKind::Client)));
     }
     let grants = peers.claim(claims.iter().map(|(place, _)| offered[*place].clone()).collect()).await;
@@ -74,7 +75,7 @@ pub(crate) async fn take_batch(shard: Handle, from: String, offered: Vec<Owned>)
     results
 }
 
-fn is_unknown(shard: &Shard, client_id: &str) -> bool {
+fn is_unknown_client(shard: &Shard, client_id: &str) -> bool {
     shard.sessions().find(client_id).is_none()
         && !shard.takeovers().pending_claims().has(client_id)
         && !shard.takeovers().adoption_claims().has(client_id)
@@ -89,7 +90,7 @@ impl BatchMove {
         let is_complete = self.receive(peers, granted).await.is_some();
         for one in std::mem::take(&mut self.arrived) {
             let is_complete = is_complete && self.is_latest(&one.owned);
-            if self.has_state(&one, MoveState::Incomplete)
+            if self.has_move_state(&one, MoveState::Incomplete)
                 && self.shard.borrow_mut().end_fetch(one.session, is_complete)
             {
                 self.arrived.push(one);
@@ -105,7 +106,7 @@ impl BatchMove {
         }
     }
 
-    fn has_state(&self, one: &ArrivedSession, stay: MoveState) -> bool {
+    fn has_move_state(&self, one: &ArrivedSession, stay: MoveState) -> bool {
         self.shard.borrow().sessions().get(one.session).is_some_and(|entry| entry.move_state == stay)
     }
 
@@ -194,7 +195,7 @@ impl BatchMove {
                     last = self.shard.borrow_mut().deliver_late_messages(one.session, *page, &mut Vec::new(), last).0
                 }
                 _ => {
-                    let taking = Fetcher::new(&self.shard, &one.owned.client_id, one.owned.epoch);
+                    let taking = SessionFetcher::new(&self.shard, &one.owned.client_id, one.owned.epoch);
                     if !self.is_latest(&one.owned)
                         || taking
                             .deliver_remaining_messages(&self.from, one.session, &mut last, false, until)
@@ -214,7 +215,7 @@ impl BatchMove {
     async fn finish(&mut self) -> Option<()> {
         self.arrived = std::mem::take(&mut self.arrived)
             .into_iter()
-            .filter(|one| self.has_state(one, MoveState::Complete))
+            .filter(|one| self.has_move_state(one, MoveState::Complete))
             .collect();
         if self.arrived.is_empty() {
             return Some(());
@@ -226,7 +227,7 @@ impl BatchMove {
             false => vec![Deletion::Refused; self.arrived.len()],
         };
         for (one, deletion) in
-            self.arrived.iter().zip(deletions).filter(|(one, _)| self.has_state(one, MoveState::Complete))
+            self.arrived.iter().zip(deletions).filter(|(one, _)| self.has_move_state(one, MoveState::Complete))
         {
             self.shard.borrow_mut().end_batch_move(one.session, deletion);
         }

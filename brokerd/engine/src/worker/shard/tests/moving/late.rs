@@ -107,7 +107,7 @@ fn missing_late_messages_block_next_move() {
     client.send(persistent_connect().bytes());
     node.wait_until("only the late messages are missing", || others.count("old late") > 0);
     let epoch = others.clock.above(0);
-    assert_eq!(fetch_page(&node, head_fetch(epoch)), Fetched::Busy);
+    assert_eq!(fetch_page(&node, first_page_fetch(epoch)), Fetched::Busy);
     assert!(!node.call(node.worker_of("panel"), move |shard| shard.try_finish_departure(
         "panel",
         Epoch(epoch),

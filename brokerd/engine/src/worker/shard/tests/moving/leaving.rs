@@ -23,7 +23,7 @@ fn node_with_session(is_outdated: bool) -> (Node, Arc<MockCluster>) {
 fn session_awaiting_late_messages_is_busy() {
     let (node, others) = node_with_session(false);
     node.call(node.worker_of("panel"), |shard| shard.expect_late_messages(&"panel".into(), "old".into(), 0));
-    assert_eq!(fetch_page(&node, head_fetch(others.clock.above(0))), Fetched::Busy);
+    assert_eq!(fetch_page(&node, first_page_fetch(others.clock.above(0))), Fetched::Busy);
 }
 
 /// A request for a later page belongs to a transfer, and this node may have an older session.
@@ -31,9 +31,9 @@ fn session_awaiting_late_messages_is_busy() {
 fn later_pages_need_a_begun_transfer() {
     let (node, others) = node_with_session(false);
     let epoch = others.clock.above(0);
-    let rest = || Fetch { is_head: false, ..head_fetch(epoch) };
+    let rest = || Fetch { is_head: false, ..first_page_fetch(epoch) };
     assert_eq!(fetch_page(&node, rest()), Fetched::NotHere);
-    for fetch in [head_fetch(epoch), rest()] {
+    for fetch in [first_page_fetch(epoch), rest()] {
         assert!(matches!(fetch_page(&node, fetch), Fetched::Page(_)));
     }
 }
@@ -49,10 +49,10 @@ fn move_waits_for_qos_2_routing() {
     client.send(packets::publish(V5, Qos::ExactlyOnce, 7, "x"));
     node.wait_until("it is on its way", || !peer.publish_tickets.lock().is_empty());
     let epoch = others.clock.above(0);
-    assert_eq!(fetch_page(&node, head_fetch(epoch)), Fetched::Busy);
+    assert_eq!(fetch_page(&node, first_page_fetch(epoch)), Fetched::Busy);
     answer(&node.workers.mailboxes(), &peer.publish_tickets);
     let mut received = Vec::new();
-    node.wait_until("it has moved", || match fetch_page(&node, head_fetch(epoch)) {
+    node.wait_until("it has moved", || match fetch_page(&node, first_page_fetch(epoch)) {
         Fetched::Page(page) => {
             received = page.received;
             true
@@ -168,7 +168,7 @@ fn group_member_moves_only_after_commit() {
     let (held, epoch) =
         (node.runtime.block_on(may.acquire()), node.with_entry("panel", |entry| entry.epoch.0).unwrap());
     let workers = node.workers.clone();
-    let page = node.runtime.spawn(async move { workers.fetch_page(head_fetch(epoch + 1)).await });
+    let page = node.runtime.spawn(async move { workers.fetch_page(first_page_fetch(epoch + 1)).await });
     node.wait_until("the page waits", || {
         node.call(node.worker_of("panel"), |shard| !shard.journal.commit_waiters.is_empty())
     });

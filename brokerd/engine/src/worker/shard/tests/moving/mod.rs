@@ -204,7 +204,7 @@ fn fetch_page(node: &Node, fetch: Fetch) -> Fetched {
     node.runtime.block_on(node.workers.fetch_page(fetch))
 }
 
-fn head_fetch(epoch: u64) -> Fetch {
+fn first_page_fetch(epoch: u64) -> Fetch {
     let client_id = "panel".into();
     Fetch { client_id, epoch: Epoch(epoch), after: 0, is_head: true, is_drained: false, offset: 0 }
 }
