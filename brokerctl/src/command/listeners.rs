@@ -36,7 +36,7 @@ enum Action {
     #[command(after_help = "Example:
   brokerctl listeners start tcp:default")]
     Start(ListenerIdArg),
-    /// Same as `start`; with `false`, same as `stop`
+    /// Start a listener, or stop it if YES is `false`
     #[command(after_help = "Examples:
   brokerctl listeners enable tcp:default
   brokerctl listeners enable tcp:default false")]

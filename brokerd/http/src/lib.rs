@@ -149,7 +149,7 @@ impl Http {
     /// # Errors
     /// If they are invalid. Nothing has changed then.
     pub fn reread(&self) -> Result<ApplyFn, String> {
-        reread(self.cell.get().cloned())
+        read_logins(self.cell.get().cloned())
     }
 
     #[doc(hidden)]
@@ -209,7 +209,7 @@ impl Reloadable {
     /// # Errors
     /// If keys or users are invalid. Nothing has changed then.
     pub fn prepare(&self, config: &config::Config) -> Result<ApplyFn, String> {
-        let (take, tryout, config) = (reread(self.cell.get().cloned())?, self.tryout.clone(), config.clone());
+        let (take, tryout, config) = (read_logins(self.cell.get().cloned())?, self.tryout.clone(), config.clone());
         Ok(Box::new(move || {
             take();
             tryout.reconfigure(&config);
@@ -239,7 +239,7 @@ impl Dashboard for DashboardHandle {
         self.node.upgrade().map(|node| node.history.query(question)).unwrap_or_default()
     }
     fn reread(&self) -> Result<ApplyFn, String> {
-        reread(self.node.upgrade())
+        read_logins(self.node.upgrade())
     }
     fn reload(&self) -> Result<(), String> {
         reload(self.node.upgrade())
@@ -249,7 +249,7 @@ impl Dashboard for DashboardHandle {
     }
 }
 
-fn reread(node: Option<Arc<Node>>) -> Result<ApplyFn, String> {
+fn read_logins(node: Option<Arc<Node>>) -> Result<ApplyFn, String> {
     let Some(node) = node else { return Ok(Box::new(|| {})) };
     let takes = [read_keys(node.clone())?, read_users(node)?];
     Ok(Box::new(move || takes.into_iter().for_each(|take| take())))

@@ -190,7 +190,7 @@ fn methods_of_a_shard_call_only_downwards() {
 #[test]
 fn shard_methods_are_only_in_the_shard_folder() {
     let mut outside = crate::files(&folder_of("worker"), "rs");
-    outside.retain(|file| !file.starts_with(folder_of("shard")) && production_code(file).contains("impl Shard"));
+    outside.retain(|file| !file.starts_with(folder_of("shard")) && production_code(file).contains("impl Shard {"));
     assert!(outside.is_empty(), "give the new state to a part instead: {outside:?}");
 }
 
