@@ -18,7 +18,10 @@ impl Shard {
     fn handle_packet(&mut self, slot: u32, packet: Packet<'_>) {
         self.count_packet(&packet);
         self.step_session(slot, |session, limits, now, out| session.packet(packet, limits, now, out));
-        self.handle_events(slot);
+        // Acknowledgements cause no event.
+        if !self.out.events.is_empty() {
+            self.handle_events(slot);
+        }
     }
 
     pub(super) fn handle_events(&mut self, slot: u32) {
