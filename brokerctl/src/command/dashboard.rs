@@ -12,8 +12,8 @@ use crate::session::CommandContext;
 /// Print a link that opens the dashboard without a password
 ///
 /// The link is single-use and expires after a minute. It logs in the first person who opens it, as
-/// an administrator. The node serves the dashboard only if `http.listen` is set. `conf reload`
-/// turns it on.
+/// an administrator. The node serves the dashboard only if `http.listen` is set. After you set
+/// that key, run `conf reload`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   brokerctl dashboard

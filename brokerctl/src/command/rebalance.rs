@@ -38,7 +38,7 @@ pub(crate) enum Rebalance {
     /// While clients move off a node, its /readyz tells load balancers to send new clients to other
     /// nodes.
     ///
-    /// Offline sessions and bridges follow, unless the sessions are in a database. The thresholds
+    /// Bridges move too, and so do offline sessions unless they are in a database. The thresholds
     /// and --rate apply to offline sessions too.
     ///
     /// --evacuation moves all clients off the node selected by --endpoint or --node. This is the

@@ -165,7 +165,8 @@ impl Handoff {
         }
         if let Some(next) = controller::next_view(view, &survey).or_else(|| self.renumbered_view(view, &statuses)) {
             // The partner may have continued alone.
-            return !awaits_partner(view, &statuses) && self.propose(view, contacts, &statuses, next, progress).await;
+            return !pair_is_incomplete(view, &statuses)
+                && self.propose(view, contacts, &statuses, next, progress).await;
         }
         let step_of = |member| status_of(&statuses, member).map(|status| status.step);
         let done = view.members.iter().map(step_of).min().flatten().filter(|_| !view.is_settled());
@@ -279,7 +280,7 @@ fn is_participant(contact: &Contact) -> bool {
 }
 
 /// Whether one of two nodes has restarted, and the other has not answered.
-fn awaits_partner(view: &View, statuses: &[Status]) -> bool {
+fn pair_is_incomplete(view: &View, statuses: &[Status]) -> bool {
     let has_answered = |member: &Member| {
         let Member { name, directory, .. } = member;
         statuses.iter().any(|it| it.name == *name || it.directory == *directory || it.removed.contains(name))

@@ -16,7 +16,7 @@ pub(crate) const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest time between two requests, which also serve as heartbeats.
 const MAX_INTERVAL: Duration = Duration::from_millis(500);
 /// After a late response, this many requests follow each other more quickly.
-const FAST_REQUESTS: u32 = 100;
+const REQUESTS_AFTER_LATE: u32 = 100;
 /// The granting side waits this much longer than the lease, because clocks run at slightly different rates.
 pub(crate) const CLOCK_MARGIN: Duration = Duration::from_millis(50);
 /// Limit for unanswered requests, and for responses whose rows have not arrived.
@@ -65,7 +65,7 @@ impl Lease {
         // A busy peer that has added a grace to the lease needs no reminder yet.
         let has_grace = self.until.is_some_and(|until| until > now + self.length);
         let is_late = !has_grace && self.pending.len() > usize::from(self.may_wait);
-        self.fast_left = if is_late { FAST_REQUESTS } else { self.fast_left.saturating_sub(1) };
+        self.fast_left = if is_late { REQUESTS_AFTER_LATE } else { self.fast_left.saturating_sub(1) };
         self.next += 1;
         push_bounded(&mut self.pending, (self.next, now));
         // Two requests fit into a lease, so that one late response does not end it. More than four would only add to
@@ -297,7 +297,7 @@ mod tests {
         assert_eq!(poll(&mut lease, MIN_DURATION, false), (200, 0, false));
         assert_eq!(poll(&mut lease, MIN_DURATION, true), (100, 0, true));
         let hurried = (1..1_000).find(|_| poll(&mut lease, MIN_DURATION, true).0 != 100);
-        assert_eq!(hurried, Some(FAST_REQUESTS));
+        assert_eq!(hurried, Some(REQUESTS_AFTER_LATE));
         assert_eq!(lease.request(Instant::now(), ms(150)).pause, ms(150));
     }
 

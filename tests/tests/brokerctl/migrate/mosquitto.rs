@@ -244,7 +244,7 @@ async fn revoked_certificates_stay_revoked() {
 }
 
 #[tokio::test]
-async fn closed_migration_result_opens_no_listener() {
+async fn incomplete_migration_opens_no_listener() {
     let dir = directory(&[("m.conf", "clientid_prefixes a\nallow_anonymous true")]);
     assert_eq!(migrate(dir.path()).await.code, 8);
     let (_brokerd, reported) = start(dir.path()).await;
