@@ -41,7 +41,7 @@ pub(super) enum Command {
 pub(super) enum Step {
     #[default]
     None,
-    /// Like `Flush`, but the queues to the failed node stay. Only a [simple failover](View::simple_failover) has this step and the next two.
+    /// Like `Flush`, but the queues to the failed node stay. Only a [simple failover](crate::View::simple_failover) has this step and the next two.
     Quiesce,
     /// All members have the routes of the replica, and their plain subscribers have its outbox.
     Seal,

@@ -34,7 +34,7 @@ pub(crate) fn is_partitioned(core: &Core, peer: &Peer) -> bool {
     !has_ended || core.is_partitioned_from(peer)
 }
 
-/// See [`Forward::unreachable_peers`].
+/// See [`Forward::unreachable`].
 pub(crate) fn unreachable_peers(core: &Core, version: u64) -> Vec<NodeTag> {
     let is_unreachable = |peer: &&Arc<Peer>| {
         let (is_linked, relinked_at) = {

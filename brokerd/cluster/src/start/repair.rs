@@ -59,7 +59,7 @@ impl Cluster {
         core.peer(owner).map_or_else(RouteSum::default, |peer| core.route_sum(&peer))
     }
 
-    /// Like [`Self::failing_over_peers`], as unordered text. This node does not know the text of filters without a wildcard, and
+    /// Like [`Self::held`], as unordered text. This node does not know the text of filters without a wildcard, and
     /// takes it from `names`, the owner's own routes. The last line counts the routes that the owner does not have.
     #[must_use]
     pub fn held_routes(&self, owner: &str, names: &[Arc<str>]) -> Vec<Arc<str>> {

@@ -161,7 +161,7 @@ impl Session {
         self.set_on_hold(true);
     }
 
-    /// Pauses or resumes delivery. Messages stay in the queue meanwhile. Call [`Self::send_backlog`] afterwards.
+    /// Pauses or resumes delivery. Messages stay in the queue meanwhile. Call [`Self::pump`] afterwards.
     pub fn set_on_hold(&mut self, is_on_hold: bool) {
         if let Some(connection) = &mut self.connection {
             connection.is_on_hold = is_on_hold;
@@ -242,7 +242,7 @@ impl Session {
         }
     }
 
-    /// Whether [`Self::send_backlog`] may have something to send.
+    /// Whether [`Self::pump`] may have something to send.
     #[must_use]
     pub fn has_backlog(&self) -> bool {
         self.outbound.has_backlog()

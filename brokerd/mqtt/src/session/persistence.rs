@@ -138,7 +138,7 @@ impl Session {
         self.arrange_like(after, &[], limits, out);
     }
 
-    /// Like [`Self::dedup_and_sort`], but the messages in `model` come first, in its order.
+    /// Like [`Self::arrange`], but the messages in `model` come first, in its order.
     pub fn arrange_like(&mut self, after: u64, model: &[super::CopyId], limits: &SessionLimits, out: &mut Outputs) {
         self.outbound.dedup_and_sort(after, model, &limits.queue.priorities, out);
     }

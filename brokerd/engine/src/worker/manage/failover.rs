@@ -51,7 +51,7 @@ impl Workers {
         self.call_all(move |shard| shard.begin_tenure(tenure)).await;
     }
 
-    /// Loads stored sessions. They receive messages, but do nothing else before [`Self::resume_after_round`].
+    /// Loads stored sessions. They receive messages, but do nothing else before [`Self::resume`].
     pub async fn load_sessions(&self, heads: Vec<SessionHead>, receipts: Arc<Receipts>) {
         let load = move |shard: &mut Shard, heads: Vec<SessionHead>| {
             heads.into_iter().for_each(|head| shard.load_session(head, &receipts))
