@@ -298,7 +298,7 @@ pub fn connect_cases() -> Vec<Case> {
             add_connect_property_cases(&mut table);
         } else {
             table.add_refusal(
-                "CONNECT of 3.1.1, no client id, kept session",
+                "CONNECT of 3.1.1, no client id, persistent session",
                 Connect::v311("").persistent().encode(),
                 2,
             );
