@@ -40,6 +40,9 @@ pub(crate) struct LoadArgs {
     /// Give subscribers persistent sessions
     #[arg(long)]
     persistent: bool,
+    /// Let subscribers wait this long before each acknowledgement, like distant devices (QoS 1 and 2)
+    #[arg(long, default_value = "0s", value_parser = time)]
+    ack_delay: Duration,
 }
 
 impl LoadArgs {
@@ -62,6 +65,7 @@ impl LoadArgs {
             size: self.size as usize,
             retain: false,
             acks_only: self.hurried && self.qos > 0,
+            ack_delay: nanoseconds(self.ack_delay),
             pace: self.rate.map_or(Pace::Window(self.window), Pace::Rate),
             until: self.count.map_or(StopCondition::Time { warm_up, measured }, StopCondition::Count),
             keep: if self.persistent { SessionMode::Persistent } else { SessionMode::Clean },

@@ -126,10 +126,17 @@ pub(crate) struct Publish<'a> {
 
 impl Publish<'_> {
     pub(crate) fn acknowledge(self, out: &mut Vec<u8>) {
+        if let Some(kind) = self.ack_kind() {
+            ack(out, kind, self.id);
+        }
+    }
+
+    /// The first byte of its PUBACK or PUBREC.
+    pub(crate) const fn ack_kind(self) -> Option<u8> {
         match self.qos {
-            0 => {}
-            1 => ack(out, 0x40, self.id),
-            _ => ack(out, 0x50, self.id),
+            0 => None,
+            1 => Some(0x40),
+            _ => Some(0x50),
         }
     }
 }

@@ -31,6 +31,7 @@ pub struct Pub {
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   brokerctl bench p2p --pairs 50 --rate 20000 --qos 1 --pid $(pidof brokerd)
+  brokerctl bench p2p --qos 1 --rate 5000 --persistent --ack-delay 50ms
   brokerctl bench p2p --pairs 50 \\
     --pub-target 127.0.0.1:1881 --sub-target 127.0.0.1:1882")]
 pub struct P2p {

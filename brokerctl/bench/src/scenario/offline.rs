@@ -182,6 +182,7 @@ impl Fill {
             size: self.size as usize,
             retain: false,
             acks_only: false,
+            ack_delay: 0,
             pace: Pace::Window(if sessions.fan_out { 1 } else { self.window }),
             until: StopCondition::Count(self.messages),
             keep: SessionMode::Clean,

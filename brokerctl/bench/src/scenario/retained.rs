@@ -99,6 +99,7 @@ impl Retained {
             size: self.size as usize,
             retain: true,
             acks_only: false,
+            ack_delay: 0,
             pace: Pace::Window(self.window),
             until: StopCondition::Count(self.messages.into()),
             keep: SessionMode::Clean,

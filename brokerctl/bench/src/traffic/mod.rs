@@ -1,6 +1,7 @@
 //! Message traffic: the plan, the threads that run it, and the outcome.
 
 mod deliveries;
+mod late_acks;
 mod outcome;
 mod plan;
 mod publisher;

@@ -67,6 +67,8 @@ pub(crate) struct TrafficPlan {
     pub(crate) pace: Pace,
     /// Whether an acknowledgement frees a place in the window even before the delivery.
     pub(crate) acks_only: bool,
+    /// Nanoseconds that a subscriber waits before each acknowledgement.
+    pub(crate) ack_delay: u64,
     pub(crate) until: StopCondition,
     /// Whether the subscribers' sessions outlive their connections.
     pub(crate) keep: SessionMode,

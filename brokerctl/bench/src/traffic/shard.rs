@@ -13,6 +13,7 @@ use crate::fleet::ClientPool;
 use crate::monitor::Monitor;
 use crate::process::now;
 use crate::template::{PayloadStamp, PublishTemplate};
+use crate::wire;
 
 /// A connection with more unwritten bytes than this gets no further messages.
 const MAX_UNWRITTEN: usize = 1024 * 1024;
@@ -37,18 +38,20 @@ impl Shard<'_> {
         loop {
             let time = now();
             let wait = self.send(fleet, &mut traffic, &mut template, time);
+            let next_ack = send_late_acks(fleet, &mut traffic, time);
             let is_sending = time < traffic.measured.end && !self.is_all_sent(&traffic);
             let quiet = time.saturating_sub(heard);
             let patience =
                 if !is_sending && traffic.is_all_delivered() { LINGER } else { self.timeout.as_nanos() as u64 };
-            if quiet > patience && (!is_sending || matches!(self.plan.until, StopCondition::Count(_))) {
+            if quiet > patience && next_ack.is_none() && (!is_sending || matches!(self.plan.until, StopCondition::Count(_))) {
                 break;
             }
             traffic.clock.0 = usize::MAX;
             let wait = if is_sending { wait.min(50_000_000) } else { 10_000_000 };
+            let wait = wait.min(next_ack.unwrap_or(u64::MAX));
             fleet.turn(Duration::from_nanos(wait), &mut |key, event, out| traffic.handle_event(key, event, out))?;
             let answers = traffic.outcome.delivered + traffic.outcome.acknowledged + traffic.outcome.duplicates;
-            if answers != count || (is_sending && traffic.is_all_delivered()) {
+            if answers != count || next_ack.is_some() || (is_sending && traffic.is_all_delivered()) {
                 (heard, count) = (time, answers);
             }
             told = self.report_progress(&traffic, told);
@@ -178,4 +181,18 @@ impl Shard<'_> {
         let arrived = deliveries.unwrap_or(publisher.sent);
         publisher.sent - acknowledged.min(arrived) < u64::from(window)
     }
+}
+
+/// Sends the delayed acknowledgements that are due. Returns the nanoseconds until the next one.
+fn send_late_acks(fleet: &mut ClientPool, traffic: &mut Traffic, time: u64) -> Option<u64> {
+    let mut next = traffic.late_acks.pop_due(time);
+    while let Some(ack) = next {
+        next = traffic.late_acks.pop_due(time);
+        let Some(client) = fleet.client(ack.subscriber) else { continue };
+        wire::ack(client.write_buffer(), ack.kind, ack.id);
+        if next.is_none_or(|next| next.subscriber != ack.subscriber) {
+            fleet.flush(ack.subscriber, &mut |key, event, out| traffic.handle_event(key, event, out));
+        }
+    }
+    traffic.late_acks.next_due().map(|due| due.saturating_sub(time))
 }

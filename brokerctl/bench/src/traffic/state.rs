@@ -5,6 +5,7 @@ use std::ops::Range;
 use mqtt::Qos;
 
 use super::deliveries::{Deliveries, Delivery};
+use super::late_acks::{Ack, LateAcks};
 use super::outcome::TrafficStats;
 use super::plan::{Pace, ThreadPartition, TrafficPlan};
 use super::publisher::Publisher;
@@ -20,6 +21,7 @@ pub(super) struct Traffic {
     pub(super) qos: Qos,
     pub(super) publishers: Vec<Publisher>,
     pub(super) deliveries: Deliveries,
+    pub(super) late_acks: LateAcks,
     /// In nanoseconds of the monotonic clock.
     pub(super) start: u64,
     /// The send times that are measured. Sending ends with them.
@@ -52,6 +54,7 @@ impl Traffic {
             qos: plan.qos,
             publishers,
             deliveries: Deliveries::new(plan, &share),
+            late_acks: LateAcks::new(plan.ack_delay),
             start,
             measured: plan.measured_range(start),
             due: 0,
@@ -118,12 +121,15 @@ impl Traffic {
 
     /// Handles a packet for a subscriber.
     fn handle_delivery(&mut self, key: usize, packet: Packet<'_>, out: &mut Vec<u8>) {
+        let time = self.cached_now(key);
+        let mut acknowledge = |kind, id| self.late_acks.send(Ack { subscriber: key, kind, id }, time, out);
         if packet.kind() == 6 {
-            return packet.id().map_or((), |id| wire::ack(out, 0x70, id));
+            return packet.id().map_or((), |id| acknowledge(0x70, id));
         }
         let Some(publish) = packet.publish(self.version).filter(|_| packet.kind() == 3) else { return };
-        publish.acknowledge(out);
-        let time = self.cached_now(key);
+        if let Some(kind) = publish.ack_kind() {
+            acknowledge(kind, publish.id);
+        }
         let Some(stamp) = PayloadStamp::read(publish.payload) else {
             self.outcome.foreign += 1;
             return;
