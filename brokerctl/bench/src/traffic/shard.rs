@@ -43,7 +43,10 @@ impl Shard<'_> {
             let quiet = time.saturating_sub(heard);
             let patience =
                 if !is_sending && traffic.is_all_delivered() { LINGER } else { self.timeout.as_nanos() as u64 };
-            if quiet > patience && next_ack.is_none() && (!is_sending || matches!(self.plan.until, StopCondition::Count(_))) {
+            if quiet > patience
+                && next_ack.is_none()
+                && (!is_sending || matches!(self.plan.until, StopCondition::Count(_)))
+            {
                 break;
             }
             traffic.clock.0 = usize::MAX;

@@ -26,7 +26,8 @@ fn settings(plan: &TrafficPlan) -> Report {
         .with("size", plan.size)
         .with("publishers", plan.publishers)
         .with("subscribers", plan.subscribers);
-    let report = if plan.ack_delay > 0 { report.with_float("ack_delay_us", plan.ack_delay as f64 / 1000.0) } else { report };
+    let report =
+        if plan.ack_delay > 0 { report.with_float("ack_delay_us", plan.ack_delay as f64 / 1000.0) } else { report };
     match plan.pace {
         Pace::Rate(rate) => report.with("rate", rate),
         Pace::Window(window) => report.with("window", window),
