@@ -9,6 +9,7 @@ use super::disk::{Disk, DiskSettings};
 use super::engine::{Engine, Range, RowVisitor, remove_up_to};
 use super::keys::Table;
 use super::memory::is_empty;
+use super::write_back::WriteBack;
 use crate::error::StoreError;
 
 #[derive(Debug)]
@@ -25,14 +26,26 @@ pub(super) enum Batch {
 const WRONG_ENGINE_MESSAGE: &str = "a batch belongs to the engine that made it";
 
 impl DiskEngine {
-    pub(super) fn open_replica(settings: &DiskSettings) -> Result<Self, StoreError> {
-        Self::simulated(settings).unwrap_or_else(|| Ok(Self::Real(Box::new(Disk::open_replica(settings)?))))
+    pub(super) fn open_replica(settings: &DiskSettings) -> Result<WriteBack<Self>, StoreError> {
+        Self::open(settings, || Disk::open_replica(settings))
     }
 
     /// See [`Disk::reopen`].
-    pub(super) fn reopen(settings: &DiskSettings, room: Arc<DiskSpace>, has_failed: bool) -> Result<Self, StoreError> {
-        let real = || Ok(Self::Real(Box::new(Disk::reopen(settings, room, has_failed)?)));
-        Self::simulated(settings).unwrap_or_else(real)
+    pub(super) fn reopen(
+        settings: &DiskSettings,
+        room: Arc<DiskSpace>,
+        has_failed: bool,
+    ) -> Result<WriteBack<Self>, StoreError> {
+        Self::open(settings, || Disk::reopen(settings, room, has_failed))
+    }
+
+    fn open(
+        settings: &DiskSettings,
+        real: impl FnOnce() -> Result<Disk, StoreError>,
+    ) -> Result<WriteBack<Self>, StoreError> {
+        let engine = Self::simulated(settings).unwrap_or_else(|| Ok(Self::Real(Box::new(real()?))))?;
+        let is_stale = matches!(&engine, Self::Real(disk) if disk.has_gap);
+        WriteBack::open(engine, is_stale)
     }
 
     fn simulated(settings: &DiskSettings) -> Option<Result<Self, StoreError>> {

@@ -22,9 +22,11 @@ pub(crate) enum Table {
     Delayed,
     /// Key: table number and old key. Unreadable records.
     Quarantine,
+    /// The latest changes to the rows of messages. See [`super::write_back`].
+    Log,
 }
 
-pub(crate) const TABLES: [(Table, &str); 7] = [
+pub(crate) const TABLES: [(Table, &str); 8] = [
     (Table::Queue, "queue"),
     (Table::Sessions, "sessions"),
     (Table::Flight, "flight"),
@@ -32,6 +34,7 @@ pub(crate) const TABLES: [(Table, &str); 7] = [
     (Table::Retained, "retained"),
     (Table::Delayed, "delayed"),
     (Table::Quarantine, "quarantine"),
+    (Table::Log, "log"),
 ];
 
 /// `s sid`: the saved session.

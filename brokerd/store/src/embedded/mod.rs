@@ -16,6 +16,7 @@ pub(crate) mod read;
 mod reopen;
 pub(crate) mod replica;
 mod unfinished;
+mod write_back;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -15,6 +15,7 @@ use super::disk::space::DiskSpace;
 use super::drive::DiskEngine;
 use super::index::MemIndex;
 use super::replica::{Outgoing, ReplicatingEngine};
+use super::write_back::WriteBack;
 use super::{DISK_CAPS, Embedded};
 use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
@@ -23,6 +24,8 @@ use crate::op::{Op, Outcome};
 use crate::record::{Sid, UnixMillis};
 use crate::stats::BackendStats;
 
+type DiskStore = Embedded<ReplicatingEngine<WriteBack<DiskEngine>>>;
+
 #[derive(Debug)]
 pub(super) struct ReopeningDisk {
     settings: DiskSettings,
@@ -30,7 +33,7 @@ pub(super) struct ReopeningDisk {
     size: DirectorySize,
     /// `None` if the engine failed and is not open again yet. The write lock is held while it opens, which takes as
     /// long as reading the journal.
-    store: RwLock<Option<Embedded<ReplicatingEngine<DiskEngine>>>>,
+    store: RwLock<Option<DiskStore>>,
     /// The last metrics, so that callers do not wait for a disk.
     stats: Mutex<BackendStats>,
     outgoing: Arc<Outgoing>,
@@ -46,22 +49,16 @@ impl ReopeningDisk {
         Ok(Self { settings: settings.clone(), space, size, store, stats: Mutex::default(), outgoing })
     }
 
-    fn read<T>(
-        &self,
-        ask: impl FnOnce(&Embedded<ReplicatingEngine<DiskEngine>>) -> Result<T, StoreError>,
-    ) -> Result<T, StoreError> {
+    fn read<T>(&self, ask: impl FnOnce(&DiskStore) -> Result<T, StoreError>) -> Result<T, StoreError> {
         match &*self.store.read() {
-            Some(store) if !store.engine.engine.is_dead() => ask(store).map_err(as_transient),
+            Some(store) if !store.engine.engine.tables.is_dead() => ask(store).map_err(as_transient),
             _ => Err(StoreError::Unavailable("it failed and is being reopened".into())),
         }
     }
 
     /// Changes the store. Only one caller may do so at a time. The first call after a failure reopens the engine.
-    fn write<T>(
-        &self,
-        ask: impl FnOnce(&Embedded<ReplicatingEngine<DiskEngine>>) -> Result<T, StoreError>,
-    ) -> Result<T, StoreError> {
-        let has_failed = self.store.read().as_ref().is_none_or(|store| store.engine.engine.is_dead());
+    fn write<T>(&self, ask: impl FnOnce(&DiskStore) -> Result<T, StoreError>) -> Result<T, StoreError> {
+        let has_failed = self.store.read().as_ref().is_none_or(|store| store.engine.engine.tables.is_dead());
         if has_failed {
             self.reopen().map_err(as_transient)?;
         }
@@ -86,7 +83,7 @@ fn open(
     room: &Arc<DiskSpace>,
     copies: &Arc<Outgoing>,
     has_failed: bool,
-) -> Result<Embedded<ReplicatingEngine<DiskEngine>>, StoreError> {
+) -> Result<DiskStore, StoreError> {
     let engine = ReplicatingEngine::new(DiskEngine::reopen(settings, room.clone(), has_failed)?, copies.clone());
     engine.load_commit_count()?;
     let live = MemIndex::load(&engine)?; // reads the owners, but no queues

@@ -21,6 +21,10 @@ const ROW_OVERHEAD: u64 = 32;
 /// Seconds until the next check for free space, which may read much of the table. The check runs earlier if a quarter
 /// more entries were removed, or if removals have stopped.
 const RECHECK_SECS: usize = 600;
+/// A compaction waits for an interval with fewer removals than this, but for 10 s at most.
+const CALM_REMOVALS: usize = 1000;
+const CALM_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_CALM_CHECKS: usize = 40;
 /// The time limit for a running compaction after the engine has failed.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -62,6 +66,19 @@ impl Compactor {
         }
     }
 
+    /// While queues are being emptied, a compaction would slow their clients, and copy entries that are about to go.
+    fn wait_for_calm(&self, room: &DiskSpace) {
+        let mut before = 0;
+        for _ in 0..MAX_CALM_CHECKS {
+            let removed = self.removed.load(Relaxed);
+            if removed < before + CALM_REMOVALS || !room.is_available() || self.is_closing.load(Relaxed) {
+                return;
+            }
+            before = removed;
+            std::thread::park_timeout(CALM_INTERVAL);
+        }
+    }
+
     /// Compacts the table. The engine deletes the old files only when it flushes something newer than the compaction.
     /// Rewriting the batch mark unchanged suffices.
     fn compact(&self, table: &Keyspace, marks: &Keyspace) -> fjall::Result<()> {
@@ -92,6 +109,7 @@ impl Compactor {
     fn run(&self, table: &Keyspace, marks: &Keyspace, room: &DiskSpace) {
         let mut is_said = false;
         while self.is_due(table, room) {
+            self.wait_for_calm(room);
             let looked = self.removed.load(Relaxed);
             let has_room = live_rows_fit(table, room.compaction_budget(), &self.is_closing);
             if self.is_closing.load(Relaxed) {

@@ -64,6 +64,8 @@ pub(super) struct Disk {
     synced: AtomicU64,
     space: Arc<DiskSpace>,
     is_dead: AtomicBool,
+    /// Whether the repair of the journal has lost a durable batch.
+    pub(super) has_gap: bool,
     /// The number of journals at the last check.
     journals: AtomicUsize,
     swept_at: Mutex<Option<Instant>>,
@@ -90,12 +92,12 @@ impl Disk {
         if self.is_dead() { Err(StoreError::Down("an earlier write failed".into())) } else { Ok(()) }
     }
 
-    /// Flushes the rarely changed tables whenever a journal is full. A journal is kept, and replayed at startup, while
+    /// Flushes all tables whenever a journal is full. A journal is kept, and replayed at startup, while
     /// any table has some of its changes only in memory.
     fn release_journals(&self) {
         let count = self.database.journal_count();
         if count > self.journals.swap(count, Relaxed) {
-            for table in self.tables.iter().skip(1) {
+            for table in &self.tables {
                 if let Err(error) = table.rotate_memtable() {
                     tracing::error!(%error, "cannot write a table to disk");
                 }

@@ -88,6 +88,7 @@ impl Disk {
             space,
             compaction: Compaction::default(),
             is_dead: false.into(),
+            has_gap,
             journals: 1.into(),
             swept_at: None.into(),
             _lock: lock,

@@ -15,7 +15,7 @@ fn stale_cursor_is_ignored_after_restart() {
     copies.start();
     let earlier = copies.cursor().unwrap();
     copies.start();
-    copies.add_sync_rows(&earlier, b"rows", None);
+    copies.add_sync_rows(&earlier, b"rows".into(), None);
     assert!(copies.cursor().is_some_and(|cursor| cursor.table == 0 && cursor.after.is_none()));
 }
 
@@ -55,7 +55,7 @@ fn suspension_fails_pending_replies() {
         copies.when_replicated(Box::new(move |is_copied| replies.lock().push(is_copied)), || is_local);
     };
     copies.start();
-    copies.add_sync_rows(&copies.cursor().unwrap(), b"rows", None);
+    copies.add_sync_rows(&copies.cursor().unwrap(), b"rows".into(), None);
     ask(false);
     assert!(replies.lock().is_empty());
     copies.suspend(true);

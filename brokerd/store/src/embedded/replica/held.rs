@@ -25,6 +25,8 @@ use crate::op::{Body, Entry};
 use crate::record::Sid;
 
 const FETCH_LIMIT: usize = 1000;
+/// Room for the row [`COMPLETE`], so that appending it does not copy the chunk.
+const COMPLETE_ROW_BYTES: usize = 32;
 
 /// The replica's response to a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -210,6 +212,7 @@ impl<E: Engine> ReplicaStore for Replica<E> {
         }
         if piece.at == stream.received {
             stream.received += piece.rows.len() as u64;
+            stream.rows.reserve(piece.rows.len() + COMPLETE_ROW_BYTES);
             stream.rows.extend_from_slice(&piece.rows);
             if piece.ends {
                 let mut rows = std::mem::take(&mut stream.rows);

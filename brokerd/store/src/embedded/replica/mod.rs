@@ -8,9 +8,9 @@ mod held;
 mod moved;
 mod outgoing;
 mod replicated;
-mod rows;
+pub(super) mod rows;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 pub use held::{ChunkAck, DiskReplicas, ReplicaStore, Replicas};
 pub use moved::MovedMessages;

@@ -272,7 +272,7 @@ impl Outgoing {
     }
 
     /// Adds the rows of a commit.
-    pub(super) fn write(&self, rows: &[u8]) {
+    pub(super) fn write(&self, rows: Vec<u8>) {
         self.state.lock().write(rows);
         self.changed.notify_one();
     }
@@ -287,7 +287,7 @@ impl Outgoing {
     }
 
     /// Adds the rows read at `cursor`, and advances it to `next`. `None` ends the initial sync.
-    pub(super) fn add_sync_rows(&self, cursor: &Cursor, rows: &[u8], next: Next) {
+    pub(super) fn add_sync_rows(&self, cursor: &Cursor, rows: Vec<u8>, next: Next) {
         let mut state = self.state.lock();
         if state.generation != cursor.generation {
             return; // another sync was started meanwhile
@@ -311,11 +311,12 @@ impl State {
         matches!(self.phase, Phase::Reading(_)) && self.bytes() < READ_AHEAD
     }
 
-    fn write(&mut self, rows: &[u8]) {
-        if !matches!(self.phase, Phase::Off) {
-            self.rows.extend_from_slice(rows);
-            self.written += rows.len() as u64;
+    fn write(&mut self, mut rows: Vec<u8>) {
+        if matches!(self.phase, Phase::Off) {
+            return;
         }
+        self.written += rows.len() as u64;
+        if self.rows.is_empty() { self.rows = rows } else { self.rows.append(&mut rows) }
     }
 
     fn next(&mut self) -> Option<RowChunk> {

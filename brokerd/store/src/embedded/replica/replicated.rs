@@ -2,6 +2,7 @@
 //! initial sync, so a row that changes after it was read is always sent again.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use super::outgoing::Outgoing;
 use super::rows;
@@ -9,10 +10,14 @@ use crate::embedded::engine::{Engine, Range, RowVisitor};
 use crate::embedded::keys::{COMMITS, Table};
 use crate::error::StoreError;
 
+const MAX_RESERVED: usize = 256 << 10;
+
 #[derive(Debug)]
 pub(in crate::embedded) struct ReplicatingEngine<E> {
     pub(in crate::embedded) engine: E,
     outgoing: Arc<Outgoing>,
+    /// The bytes of the last commit's rows, which are a good guess for the next.
+    last_size: AtomicUsize,
 }
 
 pub(in crate::embedded) struct ReplicatingBatch<B> {
@@ -36,7 +41,7 @@ impl<B> ReplicatingBatch<B> {
 
 impl<E: Engine> ReplicatingEngine<E> {
     pub(in crate::embedded) const fn new(engine: E, outgoing: Arc<Outgoing>) -> Self {
-        Self { engine, outgoing }
+        Self { engine, outgoing, last_size: AtomicUsize::new(0) }
     }
 
     /// Continues with the number of commits that the engine has stored.
@@ -52,7 +57,7 @@ impl<E: Engine> Engine for ReplicatingEngine<E> {
     fn batch(&self) -> Self::Batch {
         ReplicatingBatch {
             local: self.engine.batch(),
-            rows: self.outgoing.is_replicating().then(Vec::new),
+            rows: self.outgoing.is_replicating().then(|| Vec::with_capacity(self.last_size.load(Relaxed))),
             has_rows: false,
         }
     }
@@ -76,7 +81,8 @@ impl<E: Engine> Engine for ReplicatingEngine<E> {
         // Send before the local commit, so that the replica node writes in parallel. If the local commit fails, the
         // committer repeats its changes.
         if let Some(rows) = batch.rows.filter(|rows| !rows.is_empty()) {
-            self.outgoing.write(&rows);
+            self.last_size.store(rows.len().min(MAX_RESERVED), Relaxed);
+            self.outgoing.write(rows);
         }
         self.engine.commit(batch.local, is_durable)?;
         if is_counted {
@@ -113,7 +119,7 @@ impl<E: Engine> Engine for ReplicatingEngine<E> {
         let Some(cursor) = self.outgoing.cursor() else { return Ok(false) };
         let (read, next) = rows::read_page(&self.engine, cursor.table, cursor.after.as_deref())?;
         let is_over = next.is_none();
-        self.outgoing.add_sync_rows(&cursor, &read, next);
+        self.outgoing.add_sync_rows(&cursor, read, next);
         Ok(!is_over)
     }
 }

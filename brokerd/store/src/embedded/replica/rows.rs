@@ -1,10 +1,11 @@
-//! The wire format of replicated rows.
+//! The format of changed rows, in the stream to a replica and in the log.
 
 use std::ops::{Bound, ControlFlow};
 
 use super::outgoing::Next;
 use crate::embedded::engine::Engine;
 use crate::embedded::keys::{BATCH, MAX_LENGTH, TABLES, Table};
+use crate::embedded::write_back::is_cached;
 use crate::error::StoreError;
 use crate::format::{DecodeError, Reader};
 
@@ -14,19 +15,32 @@ const PAGE_SIZE: usize = 256 << 10;
 /// The value length that marks a removed row.
 const REMOVED: u32 = u32::MAX;
 
-pub(super) struct Row<'a> {
-    pub(super) table: Table,
-    pub(super) key: &'a [u8],
+/// The table, and the lengths of key and value.
+const HEADER_LEN: usize = 9;
+
+pub(in crate::embedded) struct Row<'a> {
+    pub(in crate::embedded) table: Table,
+    pub(in crate::embedded) key: &'a [u8],
     /// `None` if the row was removed.
-    pub(super) value: Option<&'a [u8]>,
+    pub(in crate::embedded) value: Option<&'a [u8]>,
 }
 
-/// Whether this row is replicated. Retained messages are not, because all nodes already have them.
+impl Row<'_> {
+    pub(in crate::embedded) fn encoded_len(&self) -> usize {
+        HEADER_LEN + self.key.len() + self.value.map_or(0, <[u8]>::len)
+    }
+}
+
+/// Retained messages are not replicated, because all nodes already have them.
+const fn is_table_replicated(table: Table) -> bool {
+    !matches!(table, Table::Retained | Table::Quarantine | Table::Log)
+}
+
 pub(super) fn is_replicated(table: Table, key: &[u8]) -> bool {
-    !matches!(table, Table::Retained | Table::Quarantine) && *key != [BATCH]
+    is_table_replicated(table) && *key != [BATCH]
 }
 
-pub(super) fn write(rows: &mut Vec<u8>, table: Table, key: &[u8], value: Option<&[u8]>) {
+pub(in crate::embedded) fn write(rows: &mut Vec<u8>, table: Table, key: &[u8], value: Option<&[u8]>) {
     let length = |bytes: &[u8]| u32::try_from(bytes.len()).unwrap_or(REMOVED - 1);
     rows.push(table as u8);
     rows.extend_from_slice(&length(key).to_be_bytes());
@@ -43,8 +57,7 @@ pub(super) fn read_page<E: Engine>(
 ) -> Result<(Vec<u8>, Next), StoreError> {
     let (mut read, mut last) = (Vec::new(), None);
     let Some((name, _)) = TABLES.get(table).copied() else { return Ok((read, None)) };
-    let is_copied = !matches!(name, Table::Retained | Table::Quarantine);
-    if is_copied {
+    if is_table_replicated(name) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         engine.scan(name, (from, Bound::Unbounded), &mut |key, value| {
             if self::is_replicated(name, key) {
@@ -66,22 +79,18 @@ pub(super) fn read_page<E: Engine>(
 
 /// Writes rows of another node to an engine, in one commit.
 pub(super) fn apply<E: Engine>(engine: &E, written: &[u8], is_durable: bool) -> Result<(), StoreError> {
-    let (mut reader, mut rows) = (Reader::new(written), Vec::new());
+    let (mut reader, mut batch, mut rows) = (Reader::new(written), engine.batch(), Vec::new());
     let unreadable = |error: DecodeError| StoreError::Damaged("the replica of another node".into(), error.to_string());
+    let mut add = |&Row { table, key, value }: &Row<'_>| match value {
+        Some(value) => engine.put(&mut batch, table, key, value),
+        None => engine.remove(&mut batch, table, key),
+    };
     while let Some(row) = read(&mut reader).map_err(unreadable)? {
-        rows.push(row);
+        if is_cached(row.table, row.key) { add(&row) } else { rows.push(row) }
     }
-    // The rows of several commits may change a key more than once, and the disk engine does not keep their order within
-    // one batch. It also inserts sorted rows faster.
+    // The disk engine inserts sorted rows faster. Of several changes to a key, it needs only the last.
     rows.sort_by_key(|row| (row.table, row.key));
-    let changes = rows.chunk_by(|one, next| (one.table, one.key) == (next.table, next.key));
-    let mut batch = engine.batch();
-    for &Row { table, key, value } in changes.filter_map(<[_]>::last) {
-        match value {
-            Some(value) => engine.put(&mut batch, table, key, value),
-            None => engine.remove(&mut batch, table, key),
-        }
-    }
+    rows.chunk_by(|one, next| (one.table, one.key) == (next.table, next.key)).filter_map(<[_]>::last).for_each(add);
     engine.commit(batch, is_durable)?;
     engine.reclaim_space();
     Ok(())
@@ -93,7 +102,8 @@ pub(super) fn read_number<E: Engine>(engine: &E, tag: u8) -> Result<Option<u64>,
 }
 
 /// The next row, or `None` at the end.
-pub(super) fn read<'a>(rows: &mut Reader<'a>) -> Result<Option<Row<'a>>, DecodeError> {
+#[inline]
+pub(in crate::embedded) fn read<'a>(rows: &mut Reader<'a>) -> Result<Option<Row<'a>>, DecodeError> {
     if rows.is_at_end() {
         return Ok(None);
     }

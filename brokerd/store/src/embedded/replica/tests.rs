@@ -55,10 +55,10 @@ fn enqueue(sid: Sid, seq: u64, size: usize) -> Op {
 }
 
 /// Random numbers from a seed (splitmix64).
-struct SplitMix(u64);
+pub(in crate::embedded) struct SplitMix(pub(in crate::embedded) u64);
 
 impl SplitMix {
-    fn below(&mut self, end: u64) -> u64 {
+    pub(in crate::embedded) fn below(&mut self, end: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb) % end
