@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use store::RowChunk;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::node::{Handoff, Replication, Role, State};
 use super::timeouts;
@@ -103,24 +103,21 @@ impl Handoff {
     }
 
     async fn send(&self, own: &Member, replica: &Replica) -> DropReason {
+        let mut is_in_sync = false;
         loop {
             let piece = self.outgoing.next().await;
-            let began = Instant::now();
             let up_to = match self.send_chunk(own, replica, &piece).await {
                 Ok(up_to) => up_to,
                 Err(ended) => return ended,
             };
-            let replies = self.outgoing.acked(up_to);
-            if piece.is_whole {
+            self.outgoing.acked(up_to);
+            // All later chunks are marked as whole too, and each update wakes every task of this crate.
+            if piece.is_whole && !std::mem::replace(&mut is_in_sync, true) {
                 self.update(|state| {
                     state.is_copying = false;
                     state.replication = Replication::InSync { replica: replica.clone(), reported: None }
                 });
                 self.outgoing.explain(String::new());
-            }
-            // One publisher that waits for each PUBACK causes two replies: for a message, and for deleting the last.
-            if replies > 2 && !piece.rows.is_empty() {
-                sleep_until(began + timeouts::BATCH_DELAY).await;
             }
         }
     }

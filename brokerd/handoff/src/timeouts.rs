@@ -45,10 +45,6 @@ pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// down by then.
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// While several publishers wait, the shortest time between two chunks of the replica, so that a chunk batches more
-/// changes. A chunk costs the two nodes as much as ten messages.
-pub(super) const BATCH_DELAY: Duration = Duration::from_millis(1);
-
 /// How long a node without space for a replica is skipped, and how long a replica that could not be imported is not
 /// offered. Both grow, because each attempt copies a whole store.
 pub(super) const REPLICA_BACKOFF: std::ops::RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(60);
