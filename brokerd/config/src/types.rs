@@ -194,7 +194,7 @@ pub enum DenyAction {
 pub struct Persistence {
     pub backend: Backend,
     pub commit: Commit,
-    /// The minimum time between the starts of two group commits, unless a change is urgent.
+    /// The time between the starts of two group commits on a busy store, unless a change is urgent.
     pub commit_delay: Duration,
     /// The number of other nodes that hold a replica of each stored session.
     pub copies: u32,

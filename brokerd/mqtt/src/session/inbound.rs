@@ -186,7 +186,9 @@ impl Inbound {
             out.tally.acks_missed[AckKind::PubRel as usize] += 1;
             ReasonCode::PacketIdentifierNotFound
         };
+        let promises = out.promises || is_kept; // the PUBCOMP of a clean session confirms nothing that is stored
         send_ack(AckKind::PubComp, id, reason, to, out);
+        out.promises = promises;
         Ok(())
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use platform::hash::HashSet;
 use tokio::time::{Instant, timeout_at};
 
+use super::pace::Pace;
 use super::queue::{Item, Queue, ReplyTx, Work};
 use super::unwind::catch_panic;
 use super::{Batch, Commit, Settings};
@@ -53,16 +54,16 @@ impl Committer {
 
     pub(super) async fn run(mut self) {
         let most = if self.settings.commit == Commit::Every { 1 } else { usize::MAX };
-        let mut last_commit = None;
+        let mut pace = Pace::default();
         while !self.queue.is_drained() {
             if let Some(copies) = self.backend.copies() {
                 copies.wait_for_capacity().await;
             }
-            let taken = self.next_items(most, last_commit).await;
+            let taken = self.next_items(most, &pace).await;
             let is_idle = taken.is_none();
             self.queue.set_busy(true);
             if let Some(items) = taken {
-                last_commit = Some(Instant::now());
+                pace.record_commit(Instant::now());
                 self.process(items).await;
             }
             let is_tidy = self.fatal.is_some() || !self.maintain().await;
@@ -71,17 +72,16 @@ impl Committer {
                 self.wait_for_work().await;
             }
             if !is_tidy {
-                last_commit = None; // a wait would also delay the background work
+                pace = Pace::default(); // a wait would also delay the background work
             }
         }
     }
 
     /// Takes the work for the next commit, if there is any. Waits for more batches while all that are queued allow it.
-    async fn next_items(&self, most: usize, last_commit: Option<Instant>) -> Option<Vec<Item>> {
+    async fn next_items(&self, most: usize, pace: &Pace) -> Option<Vec<Item>> {
         loop {
             let delay = self.queue.delay()?;
-            let until = last_commit.map(|began| began + delay);
-            let Some(until) = until.filter(|until| !delay.is_zero() && Instant::now() < *until) else {
+            let Some(until) = pace.next_commit(delay).filter(|until| Instant::now() < *until) else {
                 return self.queue.take(most);
             };
             let _ = timeout_at(until, self.queue.wake.notified()).await;

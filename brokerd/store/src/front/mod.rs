@@ -4,6 +4,7 @@
 mod arrivals;
 mod committer;
 mod counters;
+mod pace;
 mod queue;
 mod reads;
 mod retry;
@@ -174,8 +175,8 @@ impl Store {
         }
     }
 
-    /// Like [`Self::submit`], but the batch may wait until `delay` after the start of the last group commit. It then shares
-    /// a commit with later batches. Any other work ends that wait.
+    /// Like [`Self::submit`], but on a busy store the batch may wait until `delay` after the start of the last group
+    /// commit. It then shares a commit with later batches. Any other work ends that wait.
     ///
     /// # Errors
     /// Returns the batch if the queue is full. `done` was not called.

@@ -16,6 +16,8 @@ use crate::stats::Stats;
 
 /// Keeps a deadline within the range of the clock.
 const MAX_DELAY: Duration = Duration::from_secs(3600);
+/// This many changes cost more than their commit, so a longer wait would save little.
+const MAX_DELAYED_OPS: usize = 512;
 
 pub(super) type ReplyTx<T> = oneshot::Sender<Result<T, StoreError>>;
 /// Called once, when the committer dequeues work.
@@ -127,7 +129,8 @@ impl Queue {
         if waiting.items.len() == 1 {
             waiting.delay = Duration::MAX;
         }
-        self.shorten_delay(waiting, if self.is_half_full() { Duration::ZERO } else { delay.min(MAX_DELAY) });
+        let is_enough = waiting.ops >= MAX_DELAYED_OPS || self.is_half_full();
+        self.shorten_delay(waiting, if is_enough { Duration::ZERO } else { delay.min(MAX_DELAY) });
         Ok(())
     }
 

@@ -153,10 +153,12 @@ fn submit_soon(store: &Store) -> oneshot::Receiver<Result<Outcome, StoreError>> 
     answered
 }
 
-/// A store whose last commit has just begun.
+/// A store whose last commits have just begun.
 async fn busy_store(settings: Settings) -> Store {
     let (store, _) = store(settings, []);
-    assert_eq!(latency(submit_soon(&store)).await, Duration::ZERO, "a quiet store commits at once");
+    for _ in 0..super::pace::BURST {
+        assert_eq!(latency(submit_soon(&store)).await, Duration::ZERO, "a quiet store commits at once");
+    }
     store
 }
 
@@ -176,7 +178,7 @@ async fn steady_stream_has_one_commit_in_each_delay() {
     }
     assert!(latency(submit_soon(&store)).await <= DELAY);
     let commits = told.commits.lock();
-    assert_eq!((commits.len(), commits.iter().sum::<usize>()), (101, 1001));
+    assert_eq!((commits.len(), commits.iter().sum::<usize>()), (104, 1001));
 }
 
 #[tokio::test(start_paused = true)]
@@ -191,6 +193,14 @@ async fn urgent_work_ends_the_commit_delay() {
         assert_eq!(latency(waiting).await, Duration::ZERO);
         assert_eq!(latency(submit_soon(&store)).await, DELAY, "the next batch waits again");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_changes_end_the_commit_delay() {
+    let store = busy_store(Settings::default()).await;
+    let waiting = submit_soon(&store);
+    (0..512).for_each(|_| drop(submit_soon(&store)));
+    assert_eq!(latency(waiting).await, Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]

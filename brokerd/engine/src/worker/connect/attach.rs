@@ -22,7 +22,8 @@ use crate::worker::parts::takeover::claims::ClaimKind;
 use crate::worker::shared::Shared;
 use crate::worker::transfer::claiming::ActiveClaim;
 use crate::worker::transfer::queue::{ConnectPermit, NotAdmitted};
-use crate::worker::transfer::{queue, replicated, resume, shared_store, unreplicated};
+use crate::worker::transfer::wake::WakePermit;
+use crate::worker::transfer::{queue, replicated, resume, shared_store, unreplicated, wake};
 
 /// The shortest pause between two attempts of a CONNECT.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -50,7 +51,7 @@ pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: Aut
     }
     // A new user must not get the session of a deleted user with the same name.
     negotiated.clean_start |= shard.borrow().has_former_session(&client_id);
-    let (taken, in_progress) = match claim_with_retry(&shard, &transport, &negotiated, &identity).await {
+    let (taken, in_progress, waking) = match claim_with_retry(&shard, &transport, &negotiated, &identity).await {
         Ok(taken) => taken,
         Err(cause) => {
             let caller = ClientInfo { cause: Some(cause), ..caller() };
@@ -116,6 +117,10 @@ pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: Aut
         }
         None => given_up(),
     }
+    drop(in_progress);
+    if let Some(waking) = waking {
+        waking.hold_until_committed(&shard).await;
+    }
 }
 
 struct ClaimOutcome {
@@ -135,23 +140,31 @@ async fn claim_with_retry(
     transport: &Transport,
     negotiated: &Negotiated,
     identity: &Identity,
-) -> Result<(ClaimOutcome, Option<ConnectPermit>), &'static str> {
+) -> Result<(ClaimOutcome, Option<ConnectPermit>, Option<WakePermit>), &'static str> {
     let is_persistent = (!negotiated.clean_start && !negotiated.is_assigned) || negotiated.session_expiry > 0;
     let is_alone = |shared: &Shared| !shared.settings.has_replicas && shared.cluster.is_alone();
-    if !is_persistent || is_alone(shard.borrow().shared()) {
-        return Ok((claim_session(shard, negotiated, identity, false).await, None));
+    if !is_persistent {
+        return Ok((claim_session(shard, negotiated, identity, false).await, None, None));
     }
     let began = Instant::now();
     let until = began + shard.borrow().shared().settings.connect_timeout;
+    let waking = wake::admit(shard, negotiated, until).await.map_err(NotAdmitted::cause)?;
+    // A client that has given up may have connected again. It must not lose that connection.
+    let has_given_up = || began.elapsed() >= RETRY_DELAY && transport.is_abandoned();
+    if has_given_up() {
+        return Err(CLOSED_WHILE_WAITING);
+    }
+    if is_alone(shard.borrow().shared()) {
+        return Ok((claim_session(shard, negotiated, identity, false).await, None, waking));
+    }
     loop {
         let mut in_progress = queue::admit(shard, until).await.map_err(NotAdmitted::cause)?;
-        // A client that has given up may have connected elsewhere. It must not lose that connection.
-        if began.elapsed() >= RETRY_DELAY && transport.is_abandoned() {
+        if has_given_up() {
             return Err(CLOSED_WHILE_WAITING);
         }
         let taken = claim_session(shard, negotiated, identity, in_progress.is_replicated).await;
         if !in_progress.is_replicated {
-            return Ok((taken, None));
+            return Ok((taken, None, waking));
         }
         let is_silent = taken.granted == Err(Refusal::Silent);
         let has_failed =
@@ -162,7 +175,7 @@ async fn claim_with_retry(
         let again = Instant::now() + RETRY_DELAY.max(began.elapsed() / 4);
         if !in_progress.has_failed || again >= until {
             shard.borrow().counters().add(Metric::NoQuorumRefused, is_silent.into());
-            return (!is_silent).then_some((taken, Some(in_progress))).ok_or(NotAdmitted::NoQuorum.cause());
+            return (!is_silent).then_some((taken, Some(in_progress), waking)).ok_or(NotAdmitted::NoQuorum.cause());
         }
         drop(in_progress);
         sleep_until(again).await;

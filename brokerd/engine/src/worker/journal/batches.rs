@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use brokerd_base::router::{OnDelivered, Ticket};
-use mqtt::{MessageId, Qos};
+use mqtt::MessageId;
 use platform::hash::HashMap;
-use store::{Batch, Body, Entry, Op, Outcome, StoreError};
+use store::{Batch, Body, Entry, Note, NoteKey, Op, Outcome, StoreError};
 
 use crate::worker::journal::transaction::Transaction;
 
@@ -23,13 +23,26 @@ pub(crate) struct ChangeBatch {
     /// The confirmations for deliveries from other workers and nodes.
     pub(crate) receipts: Vec<Arc<OnDelivered>>,
     pub(crate) transactions: Vec<Arc<Transaction>>,
-    /// Whether the commit delay would slow a client down, even if only QoS 1 messages have changed.
+    /// Whether the commit delay would slow a client down, even if only messages have changed.
     pub(crate) is_urgent: bool,
+    /// Whether the turn has output for clients that waits for a commit.
+    pub(crate) holds_output: bool,
 }
 
 impl ChangeBatch {
     pub(crate) fn is_empty(&self) -> bool {
         self.ops.is_empty() && self.transactions.is_empty()
+    }
+
+    /// For how many commit delays the batch may wait. Deletions that nobody waits for get two. They then share the commit
+    /// of the next messages, which would otherwise have to wait behind theirs.
+    pub(crate) fn commit_delays(&self) -> u32 {
+        if self.is_urgent || !self.transactions.is_empty() || !has_only_message_ops(&self.ops) {
+            return 0;
+        }
+        let is_awaited = self.holds_output || !self.tickets.is_empty() || !self.receipts.is_empty();
+        let is_deletion = |op: &Op| matches!(op, Op::Ack { .. } | Op::DropNote(_));
+        if !is_awaited && self.ops.iter().all(is_deletion) { 2 } else { 1 }
     }
 }
 
@@ -65,21 +78,19 @@ pub(crate) struct ReadyBatch {
     pub(crate) batch: Batch,
     /// Transactions that must reach the store before this batch, and are confirmed with it.
     pub(crate) transactions: Vec<Arc<Transaction>>,
-    /// Whether the batch may wait for the commit delay.
-    pub(crate) may_wait: bool,
+    /// For how many commit delays the batch may wait.
+    pub(crate) delays: u32,
 }
 
-/// Whether the changes are only new messages below QoS 2, and deletions of messages. Any other change is a step of an
-/// exchange that continues after its commit.
-pub(crate) fn has_only_simple_message_ops(ops: &[Op]) -> bool {
-    let is_plain = |(place, op): (usize, &Op)| match op {
-        Op::Enqueue { entry, .. } => entry.qos != Qos::ExactlyOnce,
-        // Without its `Enqueue`, the QoS is unknown.
-        Op::Sent { .. } => matches!(ops[..place].last(), Some(Op::Enqueue { .. })),
-        Op::Ack { .. } | Op::PutRetained { .. } => true,
+/// Whether the changes concern only messages. A client that connects or subscribes waits for each step.
+fn has_only_message_ops(ops: &[Op]) -> bool {
+    ops.iter().all(|op| match op {
+        Op::PutNote(note) => matches!(**note, Note::Outbox(_) | Note::Watermark(..) | Note::Receipt(..)),
+        Op::DropNote(key) => matches!(key, NoteKey::Outbox(_) | NoteKey::Receipt(..)),
+        Op::Enqueue { .. } | Op::Sent { .. } | Op::Released { .. } | Op::Ack { .. } | Op::PutRetained { .. } => true,
+        Op::Received { .. } | Op::ReceivedReleased { .. } => true,
         _ => false,
-    };
-    ops.iter().enumerate().all(is_plain)
+    })
 }
 
 /// Stores the body of a message only once if several sessions wait for it.

@@ -24,7 +24,7 @@ use crate::worker::shard::Shard;
 
 /// Limits for work that a sender does inline for a sleeping worker. Waking the worker costs as much as a few writes.
 /// For more work, two threads are faster than one.
-const MAX_INLINE_ITEMS: usize = 4;
+const MAX_INLINE_ITEMS: usize = 8;
 const MAX_INLINE_BYTES: usize = 16 << 10;
 /// After this many batches of mail in a row, a worker serves its sockets, timers and tasks. A steady sender would
 /// starve them otherwise. Short exchanges still fit into one round, and share its writes.
@@ -83,6 +83,13 @@ impl Mailbox {
 
     pub(crate) fn spawn(&self, task: Task) {
         self.post(Mail::Task(task));
+    }
+
+    /// Passes on the result of a batch with `op_count` changes. A failure is always posted, because the caller may then
+    /// hold the lock of the failover.
+    pub(crate) fn commit_done(&self, done: CommitResult, op_count: usize) {
+        let is_small = op_count <= 2 * MAX_INLINE_ITEMS && done.result.is_ok(); // a message has two changes
+        self.handle_or_post(Mail::CommitResult(done), 0, is_small);
     }
 
     /// Performs small work directly if the worker sleeps. Otherwise posts it.

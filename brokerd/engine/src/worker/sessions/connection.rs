@@ -8,6 +8,7 @@ use crate::transport::Transport;
 use crate::worker::sessions::access::AccessState;
 use crate::worker::sessions::barriers::OutputBarriers;
 use crate::worker::sessions::partials::PartialPacket;
+use crate::worker::sessions::publish_window::PublishWindow;
 
 pub(crate) struct Conn {
     pub(crate) transport: Transport,
@@ -42,6 +43,7 @@ pub(crate) struct Conn {
     pub(crate) is_read_queued: bool,
     /// Not read, because an external source is being queried about its next packet.
     pub(crate) awaits_authz: bool,
+    pub(crate) window: PublishWindow,
     pub(crate) access: Option<Box<AccessState>>,
     /// Counts as a connection of its listener until dropped.
     pub(crate) connected: Connected,
@@ -68,6 +70,7 @@ impl Conn {
             is_eof: false,
             is_read_queued: false,
             awaits_authz: false,
+            window: PublishWindow::default(),
             access: None,
             connected,
         }

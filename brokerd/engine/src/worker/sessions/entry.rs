@@ -60,9 +60,16 @@ impl Entry {
         self.session.expiry() == 0 || (self.conn.is_none() && self.session.is_over(now))
     }
 
-    /// Whether the client seems to wait for each PUBACK before it publishes again. A delay would then limit its rate.
-    pub(crate) const fn just_got_puback(&self, now: Time) -> bool {
-        (now.0 as u8).wrapping_sub(self.confirmed_at) <= 1
+    /// Records a message of the client at QoS 1 or 2.
+    pub(crate) fn record_publish(&mut self, now: Time) {
+        let Some(conn) = &mut self.conn else { return };
+        let in_flight = self.session.owed().max(self.session.depths().1);
+        conn.window.record_publish(in_flight, (now.0 as u8).wrapping_sub(self.confirmed_at));
+    }
+
+    /// Whether the client needs an acknowledgement before it publishes again. A delay would then limit its rate.
+    pub(crate) fn waits_for_acks(&self) -> bool {
+        self.conn.as_ref().is_some_and(|conn| conn.window.is_waiting())
     }
 
     pub(crate) fn sid(&self) -> Option<Sid> {

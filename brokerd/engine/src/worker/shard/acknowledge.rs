@@ -94,14 +94,17 @@ impl Shard {
     }
 
     /// Like [`Self::ack_publish`], once the store and all other receivers have confirmed the publication. A PUBACK then
-    /// waits for no later batch. A PUBREC does wait, because that batch may store its packet identifier.
+    /// waits for no later batch. A PUBREC does wait if that batch may store its packet identifier. With replicas, the
+    /// identifier was committed with the outbox.
     fn confirm_publish(&mut self, session: SessionHandle, token: u64) {
+        let has_outbox = self.turn.service.is_replicated();
         if let Some(entry) = self.sessions.get_mut(session) {
             entry.confirmed_at = self.turn.now.0 as u8;
             self.step_session(session.slot, |session, _, _, out| {
                 let pubrecs = out.tally.acks_sent[AckKind::PubRec as usize];
                 session.routed(token, ReasonCode::Success, out);
-                out.promises &= out.tally.acks_sent[AckKind::PubRec as usize] != pubrecs;
+                let has_pubrec = out.tally.acks_sent[AckKind::PubRec as usize] != pubrecs;
+                out.promises &= has_pubrec && !(has_outbox && out.changes.is_empty());
             });
             self.resume_reading(session.slot);
         }
@@ -168,6 +171,8 @@ impl Shard {
     /// repeats its message, the message is recognized and waits for the same batch.
     pub(super) fn handle_store_timeout(&mut self) {
         self.begin_turn();
+        while self.deliver_next_slice() {}
+        self.submit(); // the publishers of fan-outs are refused too
         self.journal.has_failed = true;
         let held = std::mem::take(&mut self.journal.held_conns);
         let mut waiting: Vec<SessionHandle> = held.into_iter().flat_map(|(_, held)| held).collect();

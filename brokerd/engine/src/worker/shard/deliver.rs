@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use brokerd_base::metrics::Metric;
-use brokerd_base::registry::{is_from_outbox, is_will};
+use brokerd_base::registry::{Service, is_from_outbox, is_will};
 use brokerd_base::router;
 use brokerd_base::router::{Matches, OnDelivered, Subscriber, publisher_key};
 use brokerd_base::time::{wall_millis, wall_nanos};
@@ -15,7 +15,9 @@ use mqtt::{Message, MessageId, Receipt};
 
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::mailbox::command::Command;
+use crate::worker::parts::fan_outs::{Slice, may_be_sliced};
 use crate::worker::parts::tracer::deliveries::BeforeDelivery;
+use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::settings::custom_queues::NEEDS_RECEIPT;
 use crate::worker::shard::Shard;
@@ -47,7 +49,11 @@ impl Shard {
                 None if !self.presence.admits(delivery.message.id, &self.counters) => {}
                 None => {
                     let own = self.find_publisher(&delivery.subscribers, delivery.publisher);
-                    self.deliver_local(&delivery.message, &delivery.subscribers, own, true);
+                    if delivery.subscribers.len() > self.fan_outs.slice_size {
+                        self.fan_out(&delivery.message, &delivery.subscribers, own, done.as_ref());
+                    } else {
+                        self.deliver_local(&delivery.message, &delivery.subscribers, own, true);
+                    }
                     if !is_will(delivery.message.id) {
                         self.backpressure.hold_receipt(&delivery.subscribers, done.as_ref());
                     }
@@ -90,11 +96,61 @@ impl Shard {
         from: Option<u32>,
         check: bool,
     ) {
+        if !self.fan_outs.is_empty() {
+            subscribers.iter().for_each(|one| self.catch_up(one.session));
+        }
         if let Some(span) = self.tracer.span_of(message) {
             let deliver = |shard: &mut Self| shard.deliver_to_sessions(message, subscribers, from, check);
             return self.deliver_in_span(span, message, subscribers.len(), deliver);
         }
         self.deliver_to_sessions(message, subscribers, from, check);
+    }
+
+    /// Like [`Self::deliver_local`] for many subscribers. Offline sessions get the message later, while `done` waits.
+    #[cold]
+    pub(super) fn fan_out(
+        &mut self,
+        message: &SharedMessage,
+        subscribers: &[Subscriber],
+        from: Option<u32>,
+        done: Option<&Arc<OnDelivered>>,
+    ) {
+        let is_calm = !self.is_stopping && matches!(self.turn.service, Service::Unreplicated | Service::Serving);
+        let is_traced = self.tracer.is_on() || self.tracer.span_of(message).is_some();
+        if self.shared.store.is_none() || !may_be_sliced(message) || !is_calm || is_traced {
+            return self.deliver_local(message, subscribers, from, true);
+        }
+        let is_asleep = |entry: &Entry| entry.conn.is_none() && entry.sid().is_some() && !entry.is_moving();
+        let can_wait =
+            |one: &&Subscriber| from != Some(one.session) && self.sessions.at(one.session).is_some_and(is_asleep);
+        let (later, now): (Vec<Subscriber>, Vec<Subscriber>) = subscribers.iter().partition(can_wait);
+        if later.len() <= self.fan_outs.slice_size {
+            return self.deliver_local(message, subscribers, from, true);
+        }
+        self.deliver_local(message, &now, from, true);
+        self.fan_outs.push(Slice { message: message.clone(), subscribers: later, done: done.cloned() });
+        while self.fan_outs.is_over_limit() && self.deliver_next_slice() {}
+    }
+
+    /// Gives a session the messages of fan-outs now, so that nothing overtakes them and no move leaves them behind.
+    #[inline(never)]
+    pub(super) fn catch_up(&mut self, slot: u32) {
+        self.fan_outs.take_for(slot).into_iter().for_each(|slice| self.deliver_slice(slice));
+    }
+
+    /// Returns whether a fan-out was waiting.
+    #[cold]
+    pub(super) fn deliver_next_slice(&mut self) -> bool {
+        self.fan_outs.pop_slice().map(|slice| self.deliver_slice(slice)).is_some()
+    }
+
+    fn deliver_slice(&mut self, Slice { message, subscribers, done }: Slice) {
+        let had_overflow = std::mem::take(&mut self.out.overflows);
+        self.deliver_untraced(&message, &subscribers, None, true);
+        if std::mem::replace(&mut self.out.overflows, had_overflow) {
+            done.iter().for_each(|done| done.fail());
+        }
+        self.confirm_after_commit(done);
     }
 
     #[inline]

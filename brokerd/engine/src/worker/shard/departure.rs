@@ -130,6 +130,7 @@ impl Shard {
         if is_store_shared {
             self.remove_reassigned(slot);
         }
+        self.catch_up(slot);
         self.submit();
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_departing) else { return };
         entry.is_departing = true;

@@ -64,7 +64,15 @@ impl Shard {
             self.turn.flush_requests > 0 || !self.needs_flush(),
             "output waits, but nobody has asked for a flush"
         );
-        self.turn.flush_requests > 0 || self.indexing.is_behind() || !self.intake.read_queue.is_empty()
+        self.turn.flush_requests > 0
+            || self.indexing.is_behind()
+            || !self.intake.read_queue.is_empty()
+            || self.is_slice_due()
+    }
+
+    /// Each slice of a fan-out waits for the commit of the last one. Other clients' changes fit in between.
+    fn is_slice_due(&self) -> bool {
+        !self.fan_outs.is_empty() && self.journal.is_batch_finished(self.fan_outs.batch)
     }
 
     /// Sends the output of the turn, then continues postponed index changes.
@@ -72,6 +80,12 @@ impl Shard {
         self.watch_members();
         if !self.journal.delay.is_empty() {
             self.release_due_batches();
+        }
+        if self.is_slice_due() {
+            self.deliver_next_slice();
+            self.turn.is_urgent = true; // the commit delay would add up
+            self.flush();
+            self.fan_outs.batch = self.journal.last_batch();
         }
         if self.turn.flush_requests > 0 || self.indexing.is_behind() {
             self.flush();
@@ -295,6 +309,7 @@ impl Shard {
     pub(crate) fn shut_down(&mut self) {
         self.begin_turn();
         self.is_stopping = true;
+        while self.deliver_next_slice() {}
         let slots: Vec<u32> = self.sessions.slots().collect();
         for slot in slots {
             self.disconnect(slot, mqtt::ReasonCode::ServerShuttingDown);

@@ -18,6 +18,7 @@ use crate::worker::shard::Shard;
 impl Shard {
     pub(crate) fn apply_service_state(&mut self) {
         self.begin_turn();
+        while self.deliver_next_slice() {} // the steps of a failover expect every routed message in its sessions
         if self.turn.service == Service::Refusing {
             let needs_majority =
                 |entry: &Entry| entry.conn.is_some() && (entry.sid().is_some() || entry.session.owed() > 0);

@@ -138,6 +138,9 @@ impl Shard {
             self.record_group_receipt(message, for_group);
             self.confirm_after_commit(done.cloned());
         }
+        if !self.fan_outs.is_empty() {
+            self.catch_up(member.session);
+        }
         if is_offline {
             self.track_offline_message(&for_group.group, member.session);
         }

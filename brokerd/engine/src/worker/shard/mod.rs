@@ -55,6 +55,7 @@ use crate::worker::parts::authorizer::Authorizer;
 use crate::worker::parts::backpressure::Backpressure;
 use crate::worker::parts::client_log::ClientLog;
 use crate::worker::parts::delayed::DelayedMessages;
+use crate::worker::parts::fan_outs::FanOuts;
 use crate::worker::parts::group_members::GroupMembers;
 use crate::worker::parts::indexing::Indexing;
 use crate::worker::parts::intake::Intake;
@@ -106,6 +107,7 @@ pub(crate) struct Shard {
     authorizer: Authorizer,
     backpressure: Backpressure,
     delayed: DelayedMessages,
+    fan_outs: FanOuts,
     indexing: Indexing,
     intake: Intake,
     members: GroupMembers,
@@ -143,6 +145,7 @@ impl Shard {
             authorizer: Authorizer::new(shared.access.rules()),
             backpressure: Backpressure::new(worker, shared.backlogs.clone()),
             delayed: DelayedMessages::new(shared.delayed.clone()),
+            fan_outs: FanOuts::new(),
             indexing: Indexing::default(),
             intake: Intake::new(shared.settings.max_partial_bytes / workers),
             members: GroupMembers::default(),

@@ -56,6 +56,7 @@ impl Shard {
         }
         let receivers =
             Receivers::All { retained_at, from: from.and_then(|slot| self.sessions.handle(slot)), publisher, ticket };
+        self.turn.is_urgent |= self.is_urgent(message, from);
         let row = if is_stored {
             self.store_row(message, receivers)
         } else {
@@ -131,6 +132,7 @@ impl Shard {
     }
 
     fn store_row(&mut self, message: &SharedMessage, receivers: Receivers) -> OutboxRow {
+        self.turn.is_urgent |= !matches!(receivers, Receivers::All { from: Some(_), .. });
         let (row, put) = self.outbox.store(message, receivers, self.journal.last_batch() + 1, self.shared.clock());
         self.push_op(put);
         row

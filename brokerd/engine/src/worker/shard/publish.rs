@@ -36,6 +36,9 @@ impl Shard {
             return;
         };
         entry.history.received += 1;
+        if token.is_some() {
+            entry.record_publish(self.turn.now);
+        }
         let session = entry.handle(slot);
         let can_be_refused = token.is_some() && entry.session.version() == Version::V5;
         let topic = message.topic(); // call this once, because it validates UTF-8 each time

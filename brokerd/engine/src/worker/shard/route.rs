@@ -19,7 +19,9 @@ use mqtt::{Message, MessageId, Qos, topic};
 
 use crate::worker::parts::client_log::limit_texts;
 use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
+use crate::worker::parts::fan_outs::may_be_sliced;
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, Sender};
+use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
 use crate::worker::shard::groups::group_assignment_for_peer;
 
@@ -218,7 +220,9 @@ impl Shard {
         if message.qos == Qos::ExactlyOnce && !self.turn.service.is_replicated() {
             self.journal.begin_transaction();
         }
-        let count = peers.len() + elsewhere;
+        let is_fan_out =
+            matches.local.len() > self.fan_outs.slice_size && self.shared.store.is_some() && may_be_sliced(message);
+        let count = peers.len() + elsewhere + u32::from(is_fan_out);
         // A will does not wait for slow consumers, because a CONNECT may wait for the will.
         let is_will = is_will(message.id);
         let is_filling = self.backpressure.backlog_count() > 0 && !is_will;
@@ -234,10 +238,13 @@ impl Shard {
         let count = count + u32::from(waits_for_itself);
         let is_awaited = count > 0 && (message.qos != Qos::AtMostOnce || is_will);
         let ticket = if is_awaited { ticket(self, count) } else { None };
+        let sliced = ticket.filter(|_| is_fan_out).map(|ticket| self.shared.mailboxes.new_receipt(vec![ticket]));
         for of_worker in matches.local.chunk_by(|a, b| a.worker == b.worker) {
             let worker = of_worker[0].worker;
             if worker != self.worker {
                 self.send_to_worker(worker, message, of_worker, None, from, ticket);
+            } else if is_fan_out {
+                self.fan_out(message, of_worker, from, sliced.as_ref());
             } else if self.presence.admits(message.id, &self.counters) {
                 self.deliver_local(message, of_worker, from, self.indexing.is_behind());
             }
@@ -290,8 +297,11 @@ impl Shard {
     /// this turn waits for the batch anyway. It is sent in a later turn if it waits for other receivers, or for an
     /// earlier acknowledgement.
     pub(super) fn needs_own_commit(&self, from: Option<u32>, others: u32) -> bool {
-        let owed = || from.and_then(|slot| self.sessions.at(slot)).map_or(0, |entry| entry.session.owed());
-        self.shared.store.is_some() && (others > 0 || owed() > 1)
+        // A session counts an acknowledgement as sent while it is held, which would hide the publisher's window.
+        let has_held_output = |entry: &Entry| entry.conn.as_ref().is_some_and(|conn| conn.is_held_by(u64::MAX));
+        let is_behind = |entry: &Entry| entry.session.owed() > 1 || has_held_output(entry);
+        self.shared.store.is_some()
+            && (others > 0 || from.and_then(|slot| self.sessions.at(slot)).is_some_and(is_behind))
     }
 
     /// How many deliveries other workers must confirm as stored.
@@ -331,7 +341,7 @@ impl Shard {
     /// publisher.
     pub(super) fn is_urgent(&self, message: &Message, from: Option<u32>) -> bool {
         let publisher = from.and_then(|slot| self.sessions.at(slot));
-        message.qos == Qos::ExactlyOnce || publisher.is_none_or(|entry| entry.just_got_puback(self.turn.now))
+        publisher.is_none_or(|entry| message.qos != Qos::AtMostOnce && entry.waits_for_acks())
     }
 
     pub(super) fn send_to_peers(

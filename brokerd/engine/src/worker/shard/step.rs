@@ -47,6 +47,10 @@ impl Shard {
         self.needs_sweep |= !entry.session.is_at_rest();
         let promises = std::mem::take(&mut out.promises) && self.shared.store.is_some();
         let (has_changes, whose) = (!out.changes.is_empty(), entry.handle(slot));
+        if promises {
+            // The client can neither publish nor receive more until this output is committed.
+            self.turn.is_urgent |= entry.waits_for_acks() || entry.session.has_backlog();
+        }
         if let Some(conn) = &mut entry.conn {
             std::mem::swap(&mut conn.wire, &mut out.wire);
             if out.large.is_some() {

@@ -2,7 +2,6 @@
 //! here, followed by all later batches.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use brokerd_base::registry::Service;
 use brokerd_base::router::OnDelivered;
@@ -11,7 +10,7 @@ use store::{Batch, Done, Op, Outcome, State, Store, StoreError};
 use tokio::sync::oneshot;
 
 use crate::worker::journal::batches::{
-    ChangeBatch, CommitResult, ReadyBatch, UnreplicatedReceipts, deduplicate_bodies, has_only_simple_message_ops,
+    ChangeBatch, CommitResult, ReadyBatch, UnreplicatedReceipts, deduplicate_bodies,
 };
 use crate::worker::journal::records;
 use crate::worker::journal::transaction::Transaction;
@@ -65,6 +64,7 @@ impl Shard {
             receipts: std::mem::take(&mut journal.receipts),
             transactions: std::mem::take(&mut journal.joined),
             is_urgent: self.turn.is_urgent,
+            holds_output: !self.turn.new_barriers.is_empty(),
         };
         let is_delayed = journal.delay.delays_current_batch() || !journal.delay.is_empty();
         if !is_delayed {
@@ -88,8 +88,8 @@ impl Shard {
     }
 
     pub(super) fn hand_to_store(&mut self, changes: ChangeBatch) {
-        let ChangeBatch { number, mut ops, tickets, mut receipts, transactions, is_urgent } = changes;
-        let may_wait = !is_urgent && transactions.is_empty() && has_only_simple_message_ops(&ops);
+        let delays = changes.commit_delays();
+        let ChangeBatch { number, mut ops, tickets, mut receipts, transactions, .. } = changes;
         if !tickets.is_empty() {
             receipts.push(self.shared.mailboxes.new_receipt(tickets));
         }
@@ -100,8 +100,8 @@ impl Shard {
         }
         deduplicate_bodies(&mut ops);
         let received = if journal.moves.is_store_shared { records::qos2_receipt_ops(&ops) } else { Vec::new() };
-        let done = self.commit_callback(number, receipts, transactions.clone(), received);
-        self.journal.ready.push_back(ReadyBatch { number, batch: Batch { ops, done }, transactions, may_wait });
+        let done = self.commit_callback((number, ops.len()), receipts, transactions.clone(), received);
+        self.journal.ready.push_back(ReadyBatch { number, batch: Batch { ops, done }, transactions, delays });
         self.submit_ready();
     }
 
@@ -112,7 +112,7 @@ impl Shard {
 
     fn commit_callback(
         &self,
-        number: u64,
+        (number, op_count): (u64, usize),
         receipts: Vec<Arc<OnDelivered>>,
         mut transactions: Vec<Arc<Transaction>>,
         received: Vec<Op>,
@@ -140,13 +140,9 @@ impl Shard {
             if !undecided.is_empty() {
                 boxes.get(worker).send(Command::AwaitReplica(UnreplicatedReceipts(undecided)));
             }
-            boxes.get(worker).post(Mail::CommitResult(CommitResult {
-                number,
-                result,
-                receipts,
-                transactions,
-                deferred_ops,
-            }));
+            boxes
+                .get(worker)
+                .commit_done(CommitResult { number, result, receipts, transactions, deferred_ops }, op_count);
         })
     }
 
@@ -194,12 +190,11 @@ impl Shard {
     }
 
     /// A refused batch stays at the front, so that answers keep the order of turns.
-    fn submit_one(&mut self, store: &Store, ReadyBatch { number, batch, transactions, may_wait }: ReadyBatch) {
-        let delay = if may_wait { self.shared.settings.commit_delay } else { Duration::ZERO };
-        match store.submit_soon(batch, delay) {
+    fn submit_one(&mut self, store: &Store, ReadyBatch { number, batch, transactions, delays }: ReadyBatch) {
+        match store.submit_soon(batch, self.shared.settings.commit_delay.saturating_mul(delays)) {
             Ok(()) => self.journal.notify_submitted(number),
             Err(batch) => {
-                self.journal.ready.push_front(ReadyBatch { number, batch, transactions, may_wait });
+                self.journal.ready.push_front(ReadyBatch { number, batch, transactions, delays });
                 self.journal.is_refused = true;
             }
         }

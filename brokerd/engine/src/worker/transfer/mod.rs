@@ -17,3 +17,4 @@ pub(crate) mod serve;
 pub(crate) mod shared_store;
 pub(crate) mod unclaimed;
 pub(crate) mod unreplicated;
+pub(crate) mod wake;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::{Mutex, Notify, Semaphore};
 
 /// Enough concurrent attempts to share commits and frames efficiently.
 const MAX_PER_NODE: usize = 256;
@@ -14,6 +14,8 @@ const MAX_PER_NODE: usize = 256;
 const MIN_LIMIT: usize = 8;
 /// A longer attempt was near its deadlines, and does not raise the limit.
 const SLOW_ATTEMPT: Duration = Duration::from_secs(2);
+/// The queued messages of the clients that connect at the same time. See `transfer::wake`.
+pub(crate) const MAX_WAKING_MESSAGES: usize = 400;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Attempt {
@@ -21,7 +23,6 @@ pub(crate) enum Attempt {
     Failed,
 }
 
-#[derive(Default)]
 pub(crate) struct ConnectQueue {
     /// Held by the first task in the queue. The other tasks wait for it in order, and use no CPU time.
     head: Arc<Mutex<()>>,
@@ -29,12 +30,25 @@ pub(crate) struct ConnectQueue {
     in_progress: usize,
     limit: usize,
     max: usize,
+    /// Has a permit for each of [`MAX_WAKING_MESSAGES`].
+    waking: Arc<Semaphore>,
+}
+
+impl Default for ConnectQueue {
+    fn default() -> Self {
+        Self::new(1)
+    }
 }
 
 impl ConnectQueue {
     pub(crate) fn new(workers: usize) -> Self {
         let max = (MAX_PER_NODE / workers).max(4 * MIN_LIMIT);
-        Self { limit: max, max, ..Self::default() }
+        let waking = Arc::new(Semaphore::new(MAX_WAKING_MESSAGES));
+        Self { head: Arc::default(), attempt_ended: Arc::default(), in_progress: 0, limit: max, max, waking }
+    }
+
+    pub(crate) fn waking(&self) -> Arc<Semaphore> {
+        self.waking.clone()
     }
 
     /// The lock of the first task in the queue, and the notification that wakes it.

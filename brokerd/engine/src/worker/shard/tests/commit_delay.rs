@@ -46,6 +46,7 @@ impl Fixture {
 
     /// Queues three messages, each in a batch of its own.
     fn queue_three(&mut self) {
+        (0..4).for_each(|_| self.node.runtime.block_on(self.store.flush()).unwrap()); // a quiet store delays nothing
         self.before = self.await_commits();
         for count in 1..=3 {
             self.publish(100);
@@ -73,7 +74,7 @@ fn synchronous_publisher_ends_the_delay() {
 }
 
 #[test]
-fn qos_2_ends_the_delay() {
+fn transaction_ends_the_delay() {
     for worker in 0..2 {
         let mut scene = Fixture::new(worker);
         scene.queue_three();

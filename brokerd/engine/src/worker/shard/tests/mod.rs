@@ -26,6 +26,7 @@ mod reassignment;
 mod replay;
 mod revoking;
 mod shared_store;
+mod sleeping;
 mod slow_store;
 mod takeover;
 mod transfer;
