@@ -243,7 +243,7 @@ fn read_persistence(r: &mut Reader) -> Persistence {
         redis: super::redis::read(r),
         postgres: super::sql::read(r, "persistence.postgres", 5432),
         mysql: super::sql::read(r, "persistence.mysql", 3306),
-        commit_delay: r.duration("persistence.commit_delay", ms(3), ms(0)..=ms(100)),
+        commit_delay: r.duration("persistence.commit_delay", ms(4), ms(0)..=ms(100)),
         write_delay: r.duration("persistence.write_delay", ms(3), ms(0)..=ms(100)),
         queue_depth: r.integer("persistence.queue_depth", 1000, 1..=BILLION),
         queue_bytes: r.size("persistence.queue_bytes", 8 * MIB, KIB..=TIB),

@@ -8,7 +8,7 @@ use crate::transport::Transport;
 use crate::worker::sessions::access::AccessState;
 use crate::worker::sessions::barriers::OutputBarriers;
 use crate::worker::sessions::partials::PartialPacket;
-use crate::worker::sessions::publish_window::PublishWindow;
+use crate::worker::sessions::publish_rhythm::PublishRhythm;
 
 pub(crate) struct Conn {
     pub(crate) transport: Transport,
@@ -43,7 +43,7 @@ pub(crate) struct Conn {
     pub(crate) is_read_queued: bool,
     /// Not read, because an external source is being queried about its next packet.
     pub(crate) awaits_authz: bool,
-    pub(crate) window: PublishWindow,
+    pub(crate) rhythm: PublishRhythm,
     pub(crate) access: Option<Box<AccessState>>,
     /// Counts as a connection of its listener until dropped.
     pub(crate) connected: Connected,
@@ -70,7 +70,7 @@ impl Conn {
             is_eof: false,
             is_read_queued: false,
             awaits_authz: false,
-            window: PublishWindow::default(),
+            rhythm: PublishRhythm::default(),
             access: None,
             connected,
         }

@@ -34,7 +34,7 @@ pub(crate) struct Entry {
     pub(crate) move_state: MoveState,
     /// Whether the client connected with Clean Session or Clean Start.
     pub(crate) clean_start: bool,
-    /// The lowest byte of the time at which the store, other workers or nodes last confirmed a packet of the client.
+    /// The lowest byte of the time at which the client last got a PUBCOMP, or an acknowledgement that had to wait.
     pub(crate) confirmed_at: u8,
 }
 
@@ -64,12 +64,12 @@ impl Entry {
     pub(crate) fn record_publish(&mut self, now: Time) {
         let Some(conn) = &mut self.conn else { return };
         let in_flight = self.session.owed().max(self.session.depths().1);
-        conn.window.record_publish(in_flight, (now.0 as u8).wrapping_sub(self.confirmed_at));
+        conn.rhythm.record_publish(now, in_flight, (now.0 as u8).wrapping_sub(self.confirmed_at));
     }
 
     /// Whether the client needs an acknowledgement before it publishes again. A delay would then limit its rate.
     pub(crate) fn waits_for_acks(&self) -> bool {
-        self.conn.as_ref().is_some_and(|conn| conn.window.is_waiting())
+        self.conn.as_ref().is_some_and(|conn| conn.rhythm.is_waiting())
     }
 
     pub(crate) fn sid(&self) -> Option<Sid> {

@@ -12,7 +12,7 @@ pub(crate) mod ids;
 pub(crate) mod offline;
 pub(crate) mod partials;
 pub(crate) mod paused;
-pub(crate) mod publish_window;
+pub(crate) mod publish_rhythm;
 pub(crate) mod replays;
 pub(crate) mod table;
 pub(crate) mod timers;

@@ -17,6 +17,11 @@ use crate::worker::shard::Shard;
 impl Shard {
     fn handle_packet(&mut self, slot: u32, packet: Packet<'_>) {
         self.count_packet(&packet);
+        if matches!(&packet, Packet::Ack(ack) if ack.kind == AckKind::PubRel)
+            && let Some(entry) = self.sessions.at_mut(slot)
+        {
+            entry.confirmed_at = self.turn.now.0 as u8; // its PUBCOMP frees a place in the window
+        }
         self.step_session(slot, |session, limits, now, out| session.packet(packet, limits, now, out));
         // Acknowledgements cause no event.
         if !self.out.events.is_empty() {

@@ -297,7 +297,7 @@ impl Shard {
     /// this turn waits for the batch anyway. It is sent in a later turn if it waits for other receivers, or for an
     /// earlier acknowledgement.
     pub(super) fn needs_own_commit(&self, from: Option<u32>, others: u32) -> bool {
-        // A session counts an acknowledgement as sent while it is held, which would hide the publisher's window.
+        // A session counts an acknowledgement as sent while it is held, which would hide how many are in flight.
         let has_held_output = |entry: &Entry| entry.conn.as_ref().is_some_and(|conn| conn.is_held_by(u64::MAX));
         let is_behind = |entry: &Entry| entry.session.owed() > 1 || has_held_output(entry);
         self.shared.store.is_some()
