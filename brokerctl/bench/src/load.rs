@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use files::durations::{duration, time};
+use files::durations::{duration, lasting, time};
 use mqtt::Qos;
 
 use super::dial::SessionMode;
@@ -40,9 +40,17 @@ pub(crate) struct LoadArgs {
     /// Give subscribers persistent sessions
     #[arg(long)]
     persistent: bool,
-    /// Let subscribers wait this long before each acknowledgement, like distant devices (QoS 1 and 2)
-    #[arg(long, default_value = "0s", value_parser = time)]
+    /// Let subscribers wait this long before each acknowledgement, like distant devices; the run waits for the last one
+    #[arg(long, default_value = "0s", value_parser = ack_delay)]
     ack_delay: Duration,
+}
+
+/// A bare `50` would be seconds, which is rarely meant.
+fn ack_delay(text: &str) -> Result<Duration, String> {
+    let delay = lasting(text).ok().or((text == "0").then_some(Duration::ZERO));
+    delay
+        .filter(|delay| *delay <= Duration::from_secs(60))
+        .ok_or_else(|| "a time from 0s to 60s with its unit, as in 50ms".into())
 }
 
 impl LoadArgs {
@@ -73,5 +81,19 @@ impl LoadArgs {
             subscribe_at: place.subscribe_at.clone(),
             version: place.any.version,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ack_delay_needs_a_unit_and_is_short() {
+        assert_eq!(
+            ["0", "50ms", "1m"].map(|text| ack_delay(text).map(|it| it.as_millis())),
+            [Ok(0), Ok(50), Ok(60_000)]
+        );
+        assert!(["50", "61s", "-1s", ""].iter().all(|text| ack_delay(text).is_err()));
     }
 }
