@@ -11,7 +11,7 @@ CHART = "docs/images/cpu-by-load.svg"
 CPU, RATE = "cpu_us_per_delivery", "delivered_per_s"
 FLEET = 1_000_000
 #: Set-ups of tests/bench/production.
-BASELINE, REPLICATED, REPLICATED_AND_WRITTEN = "one node, memory", "three nodes, replicas", "three nodes, replicas, all written"
+BASELINE, REPLICATED = "one node, memory", "three nodes, replicas"
 
 #: Label, workload of tests/bench/compare, figure, and the divisor for the unit of the label.
 COMPARISON = [
@@ -44,8 +44,7 @@ def table(head, rows):
 def run(results):
     about = results["run"]
     return (
-        "Except for the fleet, failover, the backends and expensive clients, "
-        f"all figures come from one run of `{about['command']}`.\n"
+        f"All figures come from one run of `{about['command']}`.\n"
         f"It took {about['minutes']:.0f} minutes "
         f"(commit {about['commit']}, {about['date']}).\n"
         f"The machine had {about['cores']} cores: {about['processor']}."
@@ -55,9 +54,11 @@ def run(results):
 def headline(results):
     full = results["compare"]["closed-1"]
     own, other = full["brokerd"][RATE], full["mosquitto"][RATE]
+    durable = results["production"][REPLICATED]["full"][RATE]
     return (
         f"At full load, one node delivers [{short(own)} QoS 1 messages per second](docs/performance.md), and\n"
-        f"  mosquitto delivers {short(other)} ({results['run']['cores']} cores, 64 bytes, clean sessions, loopback)."
+        f"  mosquitto delivers {short(other)} ({results['run']['cores']} cores, 64 bytes, clean sessions, loopback).\n"
+        f"  Three nodes on the same cores deliver {short(durable)} durable, replicated messages per second to devices that answer after 50 ms."
     )
 
 
@@ -100,7 +101,7 @@ def estimate(results):
     compared = results["compare"]
     connection = compared["idle-tls"]["brokerd"]["bytes_per_connection"]
     session = results["memory"]["offline client with one subscription"]
-    message = results["production"][REPLICATED_AND_WRITTEN]["steady"][CPU]
+    message = results["production"][REPLICATED]["steady"][CPU]
     handshake = compared["tls"]["brokerd"]["cpu_us_per_connection"]
     return table(["all nodes together", "estimate"], [
         ["memory for connections and sessions", f"{short(FLEET * (connection + session) / 1e9)} GB"],
