@@ -36,7 +36,8 @@ impl Shard {
             return;
         };
         entry.history.received += 1;
-        if token.is_some() {
+        // Only a store or a link can delay the message.
+        if token.is_some() && (self.shared.store.is_some() || !self.turn.up.is_empty()) {
             entry.record_publish(self.turn.now);
         }
         let session = entry.handle(slot);
