@@ -58,7 +58,8 @@ def headline(results):
     return (
         f"At full load, one node delivers [{short(own)} QoS 1 messages per second](docs/performance.md), and\n"
         f"  mosquitto delivers {short(other)} ({results['run']['cores']} cores, 64 bytes, clean sessions, loopback).\n"
-        f"  Three nodes on the same cores deliver {short(durable)} durable, replicated messages per second to devices that answer after 50 ms."
+        f"  Three nodes on the same cores deliver {short(durable)} durable, replicated messages per second "
+        "to devices that answer after 50 ms."
     )
 
 
