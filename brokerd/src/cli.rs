@@ -115,7 +115,10 @@ impl Cli {
         out: &mut impl Write,
         err: &mut impl Write,
     ) -> ControlFlow<u8, Config> {
-        self.start(environment, machine, out, err).map_continue(|running| running.config().clone())
+        // A `Config` cannot hold all keys, and `config::load` refuses the others.
+        let load = |sources: Sources| config::load(&sources).map(|config| Running::new(&sources, config));
+        let loaded = self.sources(environment, machine).map_err(|problem| vec![problem]).and_then(load);
+        self.check(loaded, out, err).map_continue(|running| running.config().clone())
     }
 
     /// Like [`Self::configure`], with the sources of the values, which a reload compares with the file.
@@ -127,13 +130,23 @@ impl Cli {
         err: &mut impl Write,
     ) -> ControlFlow<u8, Running> {
         let sources = self.sources(environment, machine).map_err(|problem| vec![problem]);
-        match sources.and_then(|sources| Ok((config::load(&sources)?, sources))) {
-            Ok((config, _)) if self.check_config => {
+        self.check(sources.and_then(|sources| Running::load(&sources)), out, err)
+    }
+
+    fn check(
+        &self,
+        loaded: Result<Running, Vec<Problem>>,
+        out: &mut impl Write,
+        err: &mut impl Write,
+    ) -> ControlFlow<u8, Running> {
+        match loaded {
+            Ok(running) if self.check_config => {
+                let config = running.config();
                 let (access, listeners) = (Access::problems(&config.auth), Listeners::problems(&config.listeners));
                 let problems = access.iter().map(ToString::to_string).chain(listeners.iter().map(ToString::to_string));
                 let admin = config.admin.tls.as_ref().map(Service::of_admin).transpose();
                 let problems = problems.chain(Http::problems(&config.http)).chain(admin.as_ref().err().cloned());
-                let problems = problems.chain(Bridges::problems(&config));
+                let problems = problems.chain(Bridges::problems(config));
                 let mut count = 0;
                 for problem in problems {
                     let _ = writeln!(err, "brokerd: {problem}");
@@ -153,7 +166,7 @@ impl Cli {
                 let _ = writeln!(out, "configuration is valid");
                 ControlFlow::Break(0)
             }
-            Ok((config, sources)) => ControlFlow::Continue(Running::new(&sources, config)),
+            Ok(running) => ControlFlow::Continue(running),
             Err(problems) => {
                 for problem in problems {
                     let _ = writeln!(err, "brokerd: {problem}");

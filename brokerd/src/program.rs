@@ -85,8 +85,8 @@ fn log_warnings(config: &Config) {
 async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &CancellationToken) -> anyhow::Result<()> {
     let (config, again) = (running.config(), cli.clone());
     let reread: Reread = Arc::new(move || {
-        let config = again.load(std::env::vars_os().collect(), Machine::here());
-        config.inspect(log_warnings)
+        let sources = again.sources_again(std::env::vars_os().collect(), Machine::here()).map_err(|it| vec![it])?;
+        Running::load(&sources).map(|running| running.config().clone()).inspect(log_warnings)
     });
     let again = cli.clone();
     let read = Box::new(move || again.sources_again(std::env::vars_os().collect(), Machine::here()));

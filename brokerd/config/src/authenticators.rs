@@ -130,7 +130,8 @@ pub(super) fn check(r: &mut Reader, config: &mut Config) {
                 ),
             );
         }
-        if !listener.tenant.is_empty() && listener.sources.contains(&Authenticator::File) {
+        let is_of_tenants = r.is_set(&tenant);
+        if is_of_tenants && listener.sources.contains(&Authenticator::File) {
             r.refuse(
                 &key,
                 format!(
@@ -138,8 +139,9 @@ pub(super) fn check(r: &mut Reader, config: &mut Config) {
                 ),
             );
         }
-        if !listener.tenant.is_empty() && asked.iter().chain(&*listener.sources).all(|one| *one == Authenticator::File)
-        {
+        // Without any login, the port or the certificate decides on the tenant, and the mountpoint gives that a purpose.
+        let is_open = asked.is_empty() && r.is_set(&format!("{section}.mountpoint"));
+        if is_of_tenants && !is_open && asked.iter().chain(&*listener.sources).all(|one| *one == Authenticator::File) {
             r.refuse(&tenant, "needs the user database: set auth.identities = true");
         }
         if listener.sources.is_empty() {

@@ -25,6 +25,11 @@ const LIVE_KEYS: &[&str] = &[
     "auth.mysql",
     "auth.redis",
     "authz",
+    "client_attrs",
+    "tenants.max_connections",
+    "tenants.messages_rate",
+    "tenants.max_stored_bytes",
+    "tenants.limits",
     "mqtt.max_packet_size",
     "mqtt.max_connect_size",
     "mqtt.max_partial_bytes",
@@ -76,6 +81,9 @@ const RESTART_KEYS: &[&str] = &[
     "auth.cache_size",
     "auth.throttle_failures",
     "auth.flapping_detect",
+    // Sessions are stored under their client ids.
+    "tenants.separate_client_ids",
+    "tenants.max_metric_labels",
     // Connected clients rely on the features that their CONNACK has announced.
     "mqtt.max_qos",
     "mqtt.retain_available",

@@ -7,7 +7,7 @@ use super::backends::{self, AuthBackend, BackendKind, Role};
 use super::discovery::{is_cleartext, is_url};
 use super::notation::is_path;
 use super::reader::{Reader, SYSTEM_CA};
-use super::{Auth, Config};
+use super::{Auth, Config, JwtClaims};
 
 const KEYS_HINT: &str = "a path, or an https URL, as in https://id.example.org/jwks";
 pub(super) const URL_HINT: &str = "an http or https URL, as in https://users.example.org/mqtt";
@@ -150,7 +150,7 @@ pub enum OnDown {
     Next,
 }
 
-fn read_text(r: &mut Reader, key: &str) -> Option<String> {
+pub(super) fn read_text(r: &mut Reader, key: &str) -> Option<String> {
     r.string(key, TEXT_HINT, |text| (1..=1024).contains(&text.len()) && !text.contains(char::is_control))
 }
 
@@ -200,17 +200,21 @@ fn read_login(r: &mut Reader, kind: BackendKind, queue: Option<usize>) -> Option
     Some(AuthLogin { backend, on_down, cache_for, refused_for, ignore_4xx, password_hash })
 }
 
-pub(super) fn check(r: &mut Reader, config: &Config) {
+pub(super) fn check(r: &mut Reader, config: &Config, claims: &JwtClaims) {
     let Auth { jwt, identities, .. } = &config.auth;
     for key in ["issuer", "audience", "username", "groups", "acl", "tls_ca"].map(|name| format!("auth.jwt.{name}")) {
-        let is_needed = ["issuer", "audience"].iter().any(|name| key.ends_with(name));
+        let claim = [("issuer", "iss"), ("audience", "aud")].into_iter().find(|(name, _)| key.ends_with(name));
+        let is_needed = claim.is_some_and(|(_, claim)| !claims.optional.contains(&claim));
         match (jwt, r.is_set(&key)) {
             (None, true) if !r.is_set("auth.jwt.keys") && !r.is_set("auth.jwt.secret_file") => {
                 r.refuse(&key, "has no effect without auth.jwt.keys: set it to the file or URL of the token keys");
             }
             (Some(_), false) if is_needed => r.refuse(
                 &key,
-                format!("is missing, so tokens issued for other services would be valid here: expected {TEXT_HINT}"),
+                format!(
+                    "is missing, so tokens issued for other services would be valid here: expected {TEXT_HINT}. \
+                     If the tokens lack this claim, add it to auth.jwt.optional_claims"
+                ),
             ),
             _ => {}
         }

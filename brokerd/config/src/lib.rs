@@ -9,16 +9,20 @@ mod backends;
 mod bridge_address;
 mod bridge_rules;
 mod bridges;
+mod client_attributes;
 mod client_queues;
 mod compat;
 mod discovery;
 mod effect;
+mod extensions;
 mod external_auth;
 mod http;
+mod jwt_claims;
 mod layers;
 mod listen;
 mod listeners;
 mod log;
+mod mountpoint;
 mod network;
 mod notation;
 mod otel;
@@ -36,6 +40,7 @@ mod sizes;
 mod sources;
 mod sql;
 mod syntax;
+mod tenants;
 mod types;
 mod typos;
 mod unavailable;
@@ -49,15 +54,21 @@ pub use authz::{Authorizer, Authz, NoMatch};
 pub use backends::{AuthBackend, AuthBody, AuthService, AuthTarget, BackendKind, Role as BackendRole};
 pub use bridge_address::{Address as BridgeAddress, Sasl, Target};
 pub use bridges::{Bridge, DEFAULT_BRIDGE_QUEUE, EVENT_BRIDGE, HIDDEN_EVENTS, header as bridge_header, read_headers};
+pub use client_attributes::{
+    AttributeSource, ClientAttribute, MAX_CLIENT_ATTRIBUTES, attribute_name, is_attribute_name,
+};
 pub use client_queues::ClientQueue;
 pub use compat::*;
 pub use discovery::{Discovery, Dns, DnsRecord, Etcd, Kubernetes};
 pub use effect::Effect;
+pub use extensions::Extensions;
 pub use external_auth::{AuthHttp, AuthLogin, HashDigest, Jwt, Keys, OnDown, PasswordHash, Url};
 pub use http::Http;
+pub use jwt_claims::{ClaimValue, JwtClaims};
 pub use listen::Listen;
 pub use listeners::{Bind, Kind, Listener, Listeners, Rates, Tls};
 pub use log::{LOG_FILTERS, is_log_filter};
+pub use mountpoint::{Mountpoint, Variable as MountVariable};
 pub use mqtt::bridge_topic::{BridgeTopic, Side};
 pub use network::Network;
 pub use notation::has_foreign_value;
@@ -69,6 +80,7 @@ pub use running::{Change, Plan, Running};
 pub use server_tls::OwnTls;
 pub use settings::{Setting, settings};
 pub use sources::{FileText, Machine, Sources};
+pub use tenants::{ListenerScope, TenantLimits, TenantPair, TenantRoots, TenantSource, Tenants, is_tenant_name};
 pub use types::{
     Admin, Auth, AutoSubscribe, Backend, Cluster, Commit, Config, DefaultPriority, DenyAction, Disk, Endpoint,
     FlappingDetect, Health, Log, LogFormat, Mqtt, Node, Persistence, QueuePriority, Redis, Rewrite, RewriteAction,
@@ -78,12 +90,17 @@ pub use unavailable::unavailable;
 
 /// Resolves the configuration, or returns all its problems in the order of the sources. Each key that is unknown, of a
 /// wrong type, out of range or in conflict with another key has one problem.
+///
+/// The keys of [`Extensions`] are refused, because the result cannot hold them. [`Running::load`] accepts them.
 pub fn load(sources: &Sources) -> Result<Config, Vec<Problem>> {
-    let (config, reader) = resolve(sources);
+    let ((config, extensions), mut reader) = resolve(sources);
+    if let Some(key) = extensions.key_in_use(&reader) {
+        reader.refuse(&key, "this program would ignore it: it must use `Running::load` and `StartOptions::origin`");
+    }
     into_result(config, reader)
 }
 
-fn into_result(config: Config, reader: Reader) -> Result<Config, Vec<Problem>> {
+fn into_result<T>(config: T, reader: Reader) -> Result<T, Vec<Problem>> {
     let mut problems = reader.into_problems();
     if problems.is_empty() {
         return Ok(config);
@@ -92,19 +109,22 @@ fn into_result(config: Config, reader: Reader) -> Result<Config, Vec<Problem>> {
     Err(problems)
 }
 
-fn resolve(sources: &Sources) -> (Config, Reader) {
+type Resolved = (Config, Extensions);
+
+fn resolve(sources: &Sources) -> (Resolved, Reader) {
     let mut problems = Vec::new();
     let entries = layers::merge(sources, &mut problems);
     resolve_entries(entries, problems, sources)
 }
 
-fn resolve_entries(entries: layers::Entries, problems: Vec<Problem>, sources: &Sources) -> (Config, Reader) {
+fn resolve_entries(entries: layers::Entries, problems: Vec<Problem>, sources: &Sources) -> (Resolved, Reader) {
     let mut reader = Reader::new(entries, problems);
     let mut config = sections::read(&mut reader, sources);
-    rules::check(&mut reader, &mut config);
+    let extensions = extensions::read(&mut reader, &mut config);
+    rules::check(&mut reader, &mut config, &extensions);
     reader.warn_unsafe_files();
     reader.warn_comment_in_secret();
     config.warnings = reader.take_warnings();
     reader.refuse_unknown(&sources.environment, sections::unsupported_key_hint);
-    (config, reader)
+    ((config, extensions), reader)
 }

@@ -97,7 +97,7 @@ pub struct Listener {
     pub allow_anonymous: bool,
     /// The authenticators for this listener's clients, in order.
     pub sources: Arc<[Authenticator]>,
-    /// The tenant of its clients; usually empty.
+    /// The tenant of all its clients; empty if they have none, or if it is a client attribute.
     pub tenant: Arc<str>,
     /// Whether every connection begins with a PROXY protocol header.
     pub proxy_protocol: bool,
@@ -221,9 +221,7 @@ fn read_listener(r: &mut Reader, kind: Kind, name: &str) -> Listener {
         max_packet_size: r.is_set(&key("max_packet_size")).then_some(limit),
         allow_anonymous: r.boolean(&key("allow_anonymous"), false),
         sources: authenticators::read(r, &key("sources")).into(),
-        tenant: r
-            .text(&key("tenant"), NAME_HINT, |text| is_safe_dir_name(text).then(|| text.into()))
-            .unwrap_or_default(),
+        tenant: Arc::default(), // read with the mountpoint
         proxy_protocol: r.boolean(&key("proxy_protocol"), false),
         proxy_protocol_from: read_networks(r, kind, &key("proxy_protocol_from")),
         tls: kind.has_tls().then(|| read_tls(r, &section)),

@@ -7,12 +7,13 @@ use super::effect::{self, Effect};
 use super::layers::{self, Entries};
 use super::reader::redacted;
 use super::value::Value;
-use super::{Config, Problem, Setting, Sources, into_result, resolve_entries, settings};
+use super::{Config, Extensions, Problem, Resolved, Setting, Sources, into_result, resolve, resolve_entries, settings};
 
 /// The values that a node uses. After a reload, those that need a restart may differ from the file.
 #[derive(Clone, Debug)]
 pub struct Running {
     config: Config,
+    extensions: Extensions,
     entries: Entries,
 }
 
@@ -38,15 +39,29 @@ pub struct Plan {
 }
 
 impl Running {
+    /// Like [`super::load`], with the [`Extensions`].
+    ///
+    /// # Errors
+    /// All problems of the sources.
+    pub fn load(sources: &Sources) -> Result<Self, Vec<Problem>> {
+        let (config, extensions) = load_all(sources)?;
+        Ok(Self { config, extensions, entries: layers::merge(sources, &mut Vec::new()) })
+    }
+
     /// `config` is the result of [`super::load`] for `sources`.
     #[must_use]
     pub fn new(sources: &Sources, config: Config) -> Self {
-        Self { config, entries: layers::merge(sources, &mut Vec::new()) }
+        Self { config, extensions: resolve(sources).0.1, entries: layers::merge(sources, &mut Vec::new()) }
     }
 
     #[must_use]
     pub const fn config(&self) -> &Config {
         &self.config
+    }
+
+    #[must_use]
+    pub const fn extensions(&self) -> &Extensions {
+        &self.extensions
     }
 
     /// Like [`super::settings`], with the values in force.
@@ -84,10 +99,10 @@ impl Running {
     /// # Errors
     /// The sources are invalid, or their live keys are valid only together with a change that needs a restart.
     pub fn plan(&self, sources: &Sources) -> Result<Plan, Vec<Problem>> {
-        let after_restart = super::load(sources).map_err(without_webhook_paths)?;
+        let after_restart = load_all(sources).map_err(without_webhook_paths)?;
         let given = layers::merge(sources, &mut Vec::new());
-        let toggles_cluster = self.config.cluster.secret.is_some() != after_restart.cluster.secret.is_some();
-        let starts_http = self.config.http.listen.is_none() && after_restart.http.listen.is_some();
+        let toggles_cluster = self.config.cluster.secret.is_some() != after_restart.0.cluster.secret.is_some();
+        let starts_http = self.config.http.listen.is_none() && after_restart.0.http.listen.is_some();
         let effect_of = |key: &str| match effect::for_key(key) {
             _ if starts_http && key.starts_with("http.") => Effect::Live,
             Some(Effect::Live) if !(toggles_cluster && effect::SECRETS.contains(&key)) => Effect::Live,
@@ -112,14 +127,14 @@ impl Running {
             let [old, new] = [old, new].map(|entry| entry.map(|entry| without_webhook_path(key, redacted(key, entry))));
             changes.push(Change { key: key.clone(), old, new, effect });
         }
-        let config = self.resolve_next(entries.clone(), sources)?;
+        let ((config, extensions), after_restart) = (self.resolve_next(entries.clone(), sources)?, after_restart.0);
         for change in self.implicit_changes(&after_restart) {
             if changes.iter().all(|known| known.key != change.key) {
                 changes.push(change);
             }
         }
         changes.sort_by(|a, b| a.key.cmp(&b.key));
-        Ok(Plan { next: Self { config, entries }, after_restart, changes })
+        Ok(Plan { next: Self { config, extensions, entries }, after_restart, changes })
     }
 
     fn restore_entry(&self, key: &str, entries: &mut Entries) {
@@ -130,15 +145,16 @@ impl Running {
     }
 
     /// Whether only the notation of a key has changed, as from `60s` to `1m`. That is no reason for a restart.
-    fn is_equivalent(&self, key: &str, given: &Entries, sources: &Sources, config: &Config) -> bool {
+    fn is_equivalent(&self, key: &str, given: &Entries, sources: &Sources, new: &Resolved) -> bool {
         let mut entries = given.clone();
         self.restore_entry(key, &mut entries);
         let (with_old, reader) = resolve_entries(entries, Vec::new(), sources);
-        into_result(with_old, reader).is_ok_and(|old| Config { warnings: config.warnings.clone(), ..old } == *config)
+        let with_new_warnings = |(old, rest)| (Config { warnings: new.0.warnings.clone(), ..old }, rest);
+        into_result(with_old, reader).map(with_new_warnings).is_ok_and(|old| old == *new)
     }
 
-    fn resolve_next(&self, entries: Entries, sources: &Sources) -> Result<Config, Vec<Problem>> {
-        let (mut config, reader) = resolve_entries(entries, Vec::new(), sources);
+    fn resolve_next(&self, entries: Entries, sources: &Sources) -> Result<Resolved, Vec<Problem>> {
+        let ((mut config, extensions), reader) = resolve_entries(entries, Vec::new(), sources);
         // The store keeps its last password, even if that file is gone.
         let (next, running) = (&mut config.persistence, &self.config.persistence);
         next.redis.clone_from(&running.redis);
@@ -150,7 +166,7 @@ impl Running {
         for problem in &mut problems {
             problem.why.push_str(" (the file is valid, but only after a restart of the node)");
         }
-        if problems.is_empty() { Ok(config) } else { Err(without_webhook_paths(problems)) }
+        if problems.is_empty() { Ok((config, extensions)) } else { Err(without_webhook_paths(problems)) }
     }
 
     /// Changes that no key shows: added or removed listeners with a default address.
@@ -165,6 +181,11 @@ impl Running {
         }
         changes
     }
+}
+
+fn load_all(sources: &Sources) -> Result<Resolved, Vec<Problem>> {
+    let (resolved, reader) = resolve(sources);
+    into_result(resolved, reader)
 }
 
 /// The path of a webhook is often its only secret.

@@ -7,6 +7,7 @@ pub mod chunks;
 pub mod codec;
 mod compat;
 pub mod message;
+pub mod mountpoint;
 pub mod packet;
 pub mod pool;
 pub mod publisher;

@@ -21,6 +21,7 @@ mod rule_engine;
 mod scale_in;
 mod shutdown;
 mod tasks;
+mod tenants;
 mod upkeep;
 mod user_db;
 mod watch;
@@ -105,7 +106,7 @@ pub struct StartOptions {
     pub store: Option<Arc<Store>>,
     /// Required for reloading the cluster secrets.
     pub reread: Option<Reread>,
-    /// Required for reloading the configuration.
+    /// Required for reloading the configuration, and for the settings in [`config::Extensions`].
     pub origin: Option<Origin>,
     /// The settings and their sources, for operators, if there is no `origin`.
     pub settings: Vec<config::Setting>,
@@ -179,7 +180,9 @@ impl Broker {
         let http = Arc::new(Http::start(config).map_err(anyhow::Error::msg)?.map(OnceLock::from).unwrap_or_default());
         let taken = given.memory.take().unwrap_or_else(|| Box::new(limits::resident));
         let (settings, origin) = (std::mem::take(&mut given.settings), given.origin.take());
-        let mut base = NodeParts::build(config, given, health.as_ref().map(Health::sign).unwrap_or_default())?;
+        let extensions = origin.as_ref().map(|origin| origin.running.extensions().clone()).unwrap_or_default();
+        let mut base =
+            NodeParts::build(config, &extensions, given, health.as_ref().map(Health::sign).unwrap_or_default())?;
         let listeners = glue::listeners(config, &base)?;
         let admin_tls = config.admin.tls.as_ref().map(Service::of_admin).transpose().map_err(anyhow::Error::msg)?;
         listeners.look_after(http.get().and_then(Http::certificate).into_iter().chain(&admin_tls).cloned());
@@ -264,6 +267,7 @@ impl Broker {
         if let config::Discovery::Kubernetes(settings) = &config.cluster.discovery {
             tasks.spawn(boxed(scale_in::run(settings.clone(), asker.clone(), upkeep.clone())));
         }
+        tasks.spawn(boxed(tenants::share_usage(base.workers.clone(), upkeep.clone())));
         tasks::start_maintenance(&tasks, &upkeep, config, &base, cluster.as_ref());
 
         if let Some(late_clock) = late_clock {
@@ -464,7 +468,12 @@ impl Broker {
 }
 
 impl NodeParts {
-    fn build(config: &Config, given: StartOptions, readiness: Readiness) -> anyhow::Result<Self> {
+    fn build(
+        config: &Config,
+        extensions: &config::Extensions,
+        given: StartOptions,
+        readiness: Readiness,
+    ) -> anyhow::Result<Self> {
         let left = config.node.is_named_by_host.then(|| datadir::last_used_sibling(&config.node.data_dir)).flatten();
         let data = DataDir::open(&config.node.data_dir)?;
         if let Some(former) = left {
@@ -481,7 +490,9 @@ impl NodeParts {
         data.correct_high_water(clock.high_water())?;
         let (metrics, clock) = (Metrics::default(), Arc::new(clock));
         let identities = config.auth.identities.then(|| Identities::new(&config.node.name, clock.clone()));
-        let alarms = Arc::<Board>::default();
+        let (alarms, workers, retained) = (Arc::<Board>::default(), Workers::new(&config.node), retained(config));
+        tenants::configure(extensions, &workers, &retained);
+        let (table, directory) = (identities.clone(), Some(&*config.node.data_dir));
         Ok(Self {
             alarm_history: AlarmHistory::open(Entry::Alarms.path(data.path()), alarms.clone()),
             stored_rules: Identities::new(&config.node.name, clock.clone()),
@@ -492,11 +503,11 @@ impl NodeParts {
             tickets: Tickets::new(metrics.block()),
             metrics,
             index: Arc::new(Index::new(strategy(config.mqtt.shared_strategy))),
-            retained: Arc::new(retained(config)),
+            retained: Arc::new(retained),
             system: sys::store(),
-            access: Access::load_all(&config.auth, given.mechanisms, identities.clone(), Some(&config.node.data_dir))?,
+            access: Access::load_extended(&config.auth, extensions, given.mechanisms, table, directory)?,
             identities,
-            workers: Workers::new(&config.node),
+            workers,
             store: given.store,
             time: NodeClock::start(),
             gap: None,

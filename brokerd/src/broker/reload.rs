@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{NodeParts, glue, log_certificates, retained_limits};
+use super::{NodeParts, glue, log_certificates, retained_limits, tenants};
 
 /// Held by every kind of reload, so that the files read last take effect.
 pub(super) type ReloadLock = Arc<tokio::sync::Mutex<()>>;
@@ -143,7 +143,7 @@ impl Reloader {
         if !problems.is_empty() {
             return Err(ReloadError::Unusable(problems.join("; ")));
         }
-        let rules = self.access.prepare(&next.auth)?;
+        let rules = self.access.prepare(&next.auth)?.extended(plan.next.extensions());
         let (http, new_http) = match self.targets.http.get() {
             Some(http) => (Some(http.reloadable().prepare(next).map_err(ReloadError::Unusable)?), None),
             None => (None, Http::bind(next).map_err(ReloadError::Unusable)?),
@@ -167,6 +167,7 @@ impl Reloader {
             cluster.raise_max_packet_size(config.mqtt.max_packet_size);
         }
         self.retained.set_limits(retained_limits(config));
+        tenants::configure(next.extensions(), &self.workers, &self.retained);
         let loaded = self.access.commit(rules);
         http.into_iter().for_each(|take| take());
         self.workers.reconfigure(config).await;

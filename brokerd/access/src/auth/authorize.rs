@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 
 use brokerd_config::NoMatch;
+use mqtt::mountpoint::unmount_filter;
 
 use super::acl::{Rule, Subject, topic_of};
 use super::backend::TopicAccess;
@@ -72,6 +73,29 @@ impl Decision<'_> {
     }
 }
 
+impl Identity {
+    pub(super) fn subject<'a>(&'a self, client_id: &'a str) -> Subject<'a> {
+        let client_id = self.own_client_id(client_id);
+        Subject { client_id, user: self.principal.name(), ip: self.ip(), identity: Some(self) }
+    }
+
+    /// The action as access rules see it. `None` if it is outside the client's mountpoint.
+    #[inline]
+    pub(super) fn action_for_rules<'a>(&self, action: Action<'a>, buffer: &'a mut String) -> Option<Action<'a>> {
+        let Some(prefix) = self.hidden_prefix() else { return Some(action) };
+        Some(match action {
+            Action::Publish(topic) => Action::Publish(topic.strip_prefix(prefix)?),
+            Action::Subscribe(filter) => Action::Subscribe(unmount_filter(prefix, filter, buffer)?),
+            Action::Receive(filter) => Action::Receive(unmount_filter(prefix, filter, buffer)?),
+        })
+    }
+
+    /// Like [`Self::login_acl_allows`], for the action of a [`Check`].
+    pub(super) fn login_acl_verdict(&self, check: &Check<'_>) -> Option<bool> {
+        self.login_acl_allows(check.client_id, self.action_for_rules(check.action, &mut String::new())?)
+    }
+}
+
 impl Policy {
     /// Denies an action that only an external source could allow.
     #[must_use]
@@ -89,7 +113,7 @@ impl Policy {
     #[must_use]
     pub fn question(&self, check: &Check<'_>, known: CacheView<'_>) -> Option<AuthzQuery> {
         self.decide(check, known, |decided| match decided {
-            Decision::Unknown(source, topic) => Some(AuthzQuery::new(source, topic)),
+            Decision::Unknown(source, topic) => Some(AuthzQuery::new(source, topic, check.identity)),
             _ => None,
         })
     }
@@ -110,7 +134,7 @@ impl Policy {
             Some(name) => self.has_external_logins && !self.is_local_user(name),
             None => self.has_login_backends(),
         };
-        identity.login.is_none() && is_external
+        identity.known_login().is_none() && is_external
     }
 
     /// Whether clients that log in by token or backend get every topic, only because no restriction is configured.
@@ -176,6 +200,9 @@ impl Policy {
         if !self.restricts_subscribers() || check.identity.principal.is_bridge() {
             return say(Decision::NoRules);
         }
+        let mut buffer = String::new();
+        // A topic outside the mountpoint is not the client's.
+        let Some(action) = check.identity.action_for_rules(action, &mut buffer) else { return say(Decision::System) };
         self.check_sources(check, action, known, say)
     }
 
@@ -186,7 +213,8 @@ impl Policy {
         known: CacheView<'_>,
         say: impl FnOnce(Decision<'_>) -> T,
     ) -> T {
-        let (Check { client_id, identity, .. }, config) = (*check, &self.permissions.config);
+        let (identity, config) = (check.identity, &self.permissions.config);
+        let client_id = identity.own_client_id(check.client_id);
         let claim = if self.has_external_logins { identity.login_acl_allows(client_id, action) } else { None };
         if config.trust_login && (claim == Some(true) || identity.external_login().is_some_and(|it| it.is_superuser)) {
             return say(Decision::Login);
@@ -195,7 +223,7 @@ impl Policy {
             return say(Decision::Unmatched { is_allowed: false });
         }
         let user = identity.principal.full_name();
-        let subject = Subject { client_id, user, ip: identity.ip() };
+        let subject = Subject { client_id, user, ip: identity.ip(), identity: Some(identity) };
         let mut has_rules = self.acl.is_some() || self.permissions.has_backends;
         for source in &self.permissions.order {
             match (source, &self.acl, &self.user_db) {
@@ -206,7 +234,7 @@ impl Policy {
                 }
                 (Source::Identities, _, Some(table)) => {
                     let looked_up;
-                    let rights = if let Some(proof) = &identity.login {
+                    let rights = if let Some(proof) = identity.known_login() {
                         &proof.permissions
                     } else {
                         looked_up = table.client_permissions(

@@ -32,7 +32,10 @@ impl Policy {
 
     pub(super) fn ban_of_client(&self, client_id: &str, identity: &Identity) -> Option<Banned> {
         let user = identity.principal.name();
-        let of_tenant = || self.ban_of_tenant(identity.tenant(), client_id, user);
-        self.ban_of(identity.ip(), client_id, user).or_else(of_tenant)
+        let ban_of_id =
+            |id| self.ban_of(identity.ip(), id, user).or_else(|| self.ban_of_tenant(identity.tenant(), id, user));
+        // Operators see the id with its tenant, and may ban that.
+        let own = Some(identity.own_client_id(client_id)).filter(|own| own.len() < client_id.len());
+        ban_of_id(client_id).or_else(|| ban_of_id(own?))
     }
 }

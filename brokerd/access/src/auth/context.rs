@@ -107,6 +107,11 @@ impl Policy {
     pub(super) fn has_all_placeholders(&self, identity: &Identity) -> bool {
         let uses = |name: &str| self.permissions.backends().any(|backend| backend.settings.uses(name));
         let lacks_name = identity.principal == Principal::Anonymous && self.permissions.config.trust_username;
-        identity.context().is_some() || !lacks_name && !CONNECTION_PLACEHOLDERS.into_iter().any(uses)
+        let is_attribute = |name: &str| brokerd_config::attribute_name(name).is_some();
+        let lacks_attributes = || {
+            identity.known_login().is_none() && self.permissions.backends().any(|it| it.settings.uses_any(is_attribute))
+        };
+        identity.context().is_some()
+            || !lacks_name && !lacks_attributes() && !CONNECTION_PLACEHOLDERS.into_iter().any(uses)
     }
 }

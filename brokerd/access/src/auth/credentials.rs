@@ -70,6 +70,8 @@ impl Policy {
         let connection = identity.context().map(|context| Box::new(context.connection.clone()));
         let username = identity.principal.name().or(claimed.filter(|_| self.permissions.config.trust_username));
         let (username, tenant) = (username.map(Into::into), identity.tenant().into());
+        let own = identity.own_client_id(&client_id);
+        let client_id = if own.len() == client_id.len() { client_id } else { own.into() };
         Credentials { username, tenant, client_id, ip: Some(identity.ip()), connection, ..Credentials::default() }
     }
 }

@@ -10,9 +10,10 @@ use parking_lot::Mutex;
 
 use super::identify::LoginResult;
 use super::login_acl::LoginAcl;
+use super::scope::{Attributes, Scope};
 use super::user_db::{LoginOrigin, LoginRecord};
-use super::{Access, Authenticated, Credentials, Denied, Policy, Principal};
-use crate::identities::{self, Key};
+use super::{Access, Applicant, Authenticated, Denied, Policy, Principal};
+use crate::identities::{self, Key, full_name};
 
 /// The maximum number of expiring logins on one node.
 const MAX_EXPIRIES: usize = 1 << 21;
@@ -34,6 +35,8 @@ pub(super) struct ExternalLogin {
     pub(super) is_superuser: bool,
     /// `None` for a token.
     pub(super) backend: Option<BackendKind>,
+    /// They move into the client's scope.
+    pub(super) attributes: Attributes,
 }
 
 impl ExternalLogin {
@@ -73,15 +76,17 @@ impl Access {
     /// A client without a `name` is anonymous, but has logged in.
     pub(super) fn admit_external(
         &self,
-        rules: &Policy,
-        given: &Credentials,
+        applicant: &Applicant,
         name: Option<&str>,
-        statement: ExternalLogin,
+        mut statement: ExternalLogin,
     ) -> LoginResult {
+        let rules = &applicant.policy;
+        let attributes = applicant.attributes(name, std::mem::take(&mut statement.attributes));
+        let tenant = applicant.tenant(&attributes).unwrap_or_default(); // `Applicant::admit` explains an error
         if name.is_some_and(|name| Key::new(identities::Kind::Identity, name).is_err()) || !statement.is_unexpired() {
             return Err(Denied::BadUserNameOrPassword);
         }
-        let user: Option<Arc<str>> = name.map(|name| (&*given.full_name(name)).into());
+        let user: Option<Arc<str>> = name.map(|name| (&*full_name(&tenant, name)).into());
         let name = user.clone().unwrap_or_default();
         if rules.is_token_revoked(&name, &statement) {
             return Err(Denied::BadUserNameOrPassword);
@@ -89,12 +94,15 @@ impl Access {
         if statement.expires_at.is_some_and(|until| !self.0.expiries.try_insert(until, &name)) {
             return Err(Denied::Busy);
         }
-        let permissions =
-            rules.user_db.as_ref().and_then(|table| table.group_permissions(&given.full_name(""), &statement.groups));
+        let permissions = rules
+            .user_db
+            .as_ref()
+            .and_then(|table| table.group_permissions(&full_name(&tenant, ""), &statement.groups));
+        let scope = Scope { tenant, attributes, ..Scope::default() };
         let login = Arc::new(LoginRecord {
             permissions,
             external: Some(statement),
-            tenant: given.tenant.clone(),
+            scope: (scope != Scope::default()).then(|| Arc::new(scope)),
             ..LoginRecord::new(LoginOrigin::EXTERNAL)
         });
         Ok(Some(Authenticated { principal: user.map_or(Principal::Anonymous, Principal::User), login }))

@@ -23,7 +23,7 @@ impl Rules {
 
     #[must_use]
     pub fn allows(&self, client_id: &str, user: Option<&str>, ip: IpAddr, action: Action<'_>) -> bool {
-        self.0.allows(&Subject { client_id, user, ip }, action)
+        self.0.allows(&Subject { client_id, user, ip, identity: None }, action)
     }
 }
 

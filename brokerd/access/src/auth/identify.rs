@@ -8,7 +8,7 @@ use brokerd_config::{Authenticator, Network};
 use super::login_cache::CacheTag;
 use super::throttle::ThrottleKey;
 use super::verify::HashMemory;
-use super::{Access, Authenticated, Credentials, Denied, Policy, Principal, hash, users};
+use super::{Access, Applicant, Authenticated, Credentials, Denied, Policy, Principal, hash, users};
 use crate::identities::secret_id;
 
 /// The result of one source. `None` means that the source does not know the client, so the next one is tried. An error
@@ -24,9 +24,14 @@ impl Access {
     }
 
     pub async fn identify(&self, given: Credentials) -> Result<Authenticated, Denied> {
+        self.identify_applicant(&Applicant::plain(self.rules(), &given), given).await
+    }
+
+    /// Like [`Self::identify`], after [`Self::begin_login`]. [`Applicant::admit`] must follow.
+    pub async fn identify_applicant(&self, applicant: &Applicant, given: Credentials) -> Result<Authenticated, Denied> {
         let who = self.throttle_key(&given);
         let is_to_pause = self.0.throttle.would_pause(who); // read before parallel attempts are counted
-        match self.try_sources(&given).await {
+        match self.try_sources(applicant, &given).await {
             Err(Denied::BadUserNameOrPassword) if is_to_pause => Err(Denied::Throttled),
             Err(Denied::BadUserNameOrPassword) => {
                 self.0.throttle.record_refusal(who);
@@ -40,8 +45,8 @@ impl Access {
         }
     }
 
-    async fn try_sources(&self, given: &Credentials) -> Result<Authenticated, Denied> {
-        let rules = self.rules();
+    async fn try_sources(&self, applicant: &Applicant, given: &Credentials) -> Result<Authenticated, Denied> {
+        let rules = &*applicant.policy;
         if !rules.has_users() {
             return Ok(Principal::Anonymous.into());
         }
@@ -49,12 +54,12 @@ impl Access {
         let mut has_skipped = false;
         for one in asked.iter() {
             let answer = match one {
-                Authenticator::File => self.try_password_file(&rules, given).await,
-                Authenticator::Identities => self.try_user_db(&rules, given).await,
-                Authenticator::Certificate => self.try_certificate(&rules, given),
-                Authenticator::Jwt => Box::pin(self.try_jwt(&rules, given)).await,
+                Authenticator::File => self.try_password_file(rules, given).await,
+                Authenticator::Identities => self.try_user_db(rules, given).await,
+                Authenticator::Certificate => self.try_certificate(rules, given),
+                Authenticator::Jwt => Box::pin(self.try_jwt(applicant, given)).await,
                 Authenticator::Http | Authenticator::Postgres | Authenticator::Mysql | Authenticator::Redis => {
-                    Box::pin(self.try_backend(&rules, *one, given, &mut has_skipped)).await
+                    Box::pin(self.try_backend(applicant, *one, given, &mut has_skipped)).await
                 }
             };
             if let Some(proven) = answer? {
@@ -64,7 +69,7 @@ impl Access {
         let is_hashed = |one: &Authenticator| matches!(one, Authenticator::File | Authenticator::Identities);
         let has_hashes = asked.iter().any(is_hashed);
         // The source that is down may know the client, so the client should retry.
-        let refused = self.refuse_unknown_client(&rules, has_hashes, given).await;
+        let refused = self.refuse_unknown_client(rules, has_hashes, given).await;
         refused.map_err(|denied| if has_skipped { Denied::Unavailable } else { denied })
     }
 

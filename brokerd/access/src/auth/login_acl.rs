@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use super::acl::{Acl, Subject};
+use super::acl::Acl;
 use super::{Action, Identity, PLACEHOLDERS, quoted_word};
 
 /// The upper bound of a client's permissions.
@@ -62,7 +62,7 @@ impl Identity {
     /// Whether the ACL of the client's login allows the action; `None` leaves the decision to the broker's rules.
     pub(super) fn login_acl_allows(&self, client_id: &str, action: Action<'_>) -> Option<bool> {
         let LoginAcl(rules) = self.external_login()?.acl.as_ref()?;
-        let subject = Subject { client_id, user: self.principal.name(), ip: self.ip() };
+        let subject = self.subject(client_id);
         rules.acl.first_match(&subject, action).map(|rule| rule.allows()).or(rules.denies_unmatched.then_some(false))
     }
 }

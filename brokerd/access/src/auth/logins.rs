@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use brokerd_config::{self as config, Authenticator, BackendKind};
 
+use super::applicant::ScopeRules;
 use super::auth_files::AuthFiles;
 use super::context::RevocationCheck;
 use super::external_auth::ExternalLogin;
@@ -89,10 +90,8 @@ impl Policy {
             has_mechanisms,
             is_revoked: former.is_revoked.clone(),
         };
-        Ok(NewPolicy {
-            policy: Self { user_db: self.user_db.clone(), has_external_logins, logins, permissions, ..of_files },
-            keys,
-        })
+        let (user_db, scopes) = (self.user_db.clone(), self.scopes.clone());
+        Ok(NewPolicy { policy: Self { user_db, has_external_logins, logins, permissions, scopes, ..of_files }, keys })
     }
 
     /// Whether a login can need [`super::Credentials::connection`].
@@ -109,6 +108,13 @@ pub struct NewPolicy {
 }
 
 impl NewPolicy {
+    /// Replaces the settings about tenants and tokens, which otherwise stay as they are.
+    #[must_use]
+    pub fn extended(mut self, extensions: &config::Extensions) -> Self {
+        self.policy.scopes = ScopeRules::new(extensions);
+        self
+    }
+
     pub(super) fn finish(self) -> Arc<Policy> {
         let Self { policy, keys } = self;
         if let Some(jwt) = &policy.logins.jwt {

@@ -5,6 +5,7 @@
 //! node does not know how that was determined.
 
 mod acl;
+mod applicant;
 mod auth_files;
 mod authorize;
 mod backend;
@@ -37,6 +38,7 @@ mod pool;
 mod probe;
 mod recheck;
 mod remedy;
+mod scope;
 mod scram;
 mod source_error;
 mod stored_login;
@@ -51,6 +53,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use acl::Acl;
+pub use applicant::Applicant;
+use applicant::ScopeRules;
 use auth_files::AuthFiles;
 pub use authorize::{Check, Verdict};
 use brokerd_config as config;
@@ -72,6 +76,7 @@ use permissions::AuthzSources;
 pub use permissions::{AuthzQuery, CacheView, DecisionCache, QueryResults};
 pub use recheck::RecheckVerdict;
 pub use remedy::{Remedy, command};
+pub use scope::{split_client_id, tenant_client_id};
 use scram::Scram;
 pub use scram::{scram_salt, scram_verifier};
 pub use source_error::FailingSource;
@@ -140,7 +145,7 @@ pub struct Identity {
     pub principal: Principal,
     /// Stored as IPv6, which saves one byte.
     ip: Ipv6Addr,
-    /// How the client authenticated, on its last connection to this node.
+    /// How the client authenticated, on its last connection to this node. A restored session has at most its scope here.
     login: Option<Arc<LoginRecord>>,
 }
 
@@ -164,7 +169,7 @@ impl Identity {
     pub fn tenant(&self) -> &str {
         match &self.principal {
             Principal::User(name) => identities::split_tenant(name).0,
-            Principal::Anonymous => self.login.as_ref().map_or("", |proof| &proof.tenant),
+            Principal::Anonymous => self.scope().map_or("", |scope| &scope.tenant),
         }
     }
 
@@ -172,6 +177,11 @@ impl Identity {
     #[must_use]
     pub fn is_external(&self) -> bool {
         self.external_login().is_some()
+    }
+
+    /// `None` if the client logged in to another process or node, and has not connected here since.
+    fn known_login(&self) -> Option<&LoginRecord> {
+        self.login.as_deref().filter(|login| login.origin != LoginOrigin::UNKNOWN)
     }
 
     fn external_login(&self) -> Option<&external_auth::ExternalLogin> {
@@ -241,6 +251,7 @@ pub struct Policy {
     has_presence: bool,
     logins: LoginSources,
     permissions: AuthzSources,
+    scopes: Arc<ScopeRules>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -341,12 +352,16 @@ impl Policy {
             // An external source may know this user. A user removed from the password file can return through that
             // source, and resume its session.
             let is_of_mechanism = self.logins.has_mechanisms && self.users.is_none() && self.user_db.is_none();
-            return if identity.login.is_none() || is_of_mechanism { LoginStatus::Stands } else { LoginStatus::Closed };
+            return if identity.known_login().is_none() || is_of_mechanism {
+                LoginStatus::Stands
+            } else {
+                LoginStatus::Closed
+            };
         }
         match &self.user_db {
             _ if self.may_be_in_emptied_file(identity) => LoginStatus::Closed,
             Some(table) if identity.origin().is_user_db() || !self.is_in_password_file(name) => {
-                table.login_status(client_id, name, identity.origin())
+                table.login_status(identity.own_client_id(client_id), name, identity.origin())
             }
             _ if self.knows(&identity.principal) => LoginStatus::Stands,
             _ => LoginStatus::Gone,
@@ -423,6 +438,17 @@ impl Access {
     /// Like [`Self::load_with`], with the built-in user database, which may still be empty, and the data directory.
     pub fn load_all(
         config: &config::Auth,
+        mechanisms: Vec<Arc<dyn Mechanism>>,
+        table: Option<Identities>,
+        directory: Option<&Path>,
+    ) -> Result<Self, AccessError> {
+        Self::load_extended(config, &config::Extensions::default(), mechanisms, table, directory)
+    }
+
+    /// Like [`Self::load_all`], with the settings about tenants and tokens.
+    pub fn load_extended(
+        config: &config::Auth,
+        extensions: &config::Extensions,
         mut mechanisms: Vec<Arc<dyn Mechanism>>,
         table: Option<Identities>,
         directory: Option<&Path>,
@@ -434,7 +460,7 @@ impl Access {
             logins: LoginSources::none(!mechanisms.is_empty()),
             ..Policy::default()
         };
-        let rules = rules.read(config, &mut OnBadFile::Fail)?.finish();
+        let rules = rules.read(config, &mut OnBadFile::Fail)?.extended(extensions).finish();
         let throttle = Throttle::new(config.identities || config.throttle_failures);
         let scram = user_db.map(|table| Arc::new(Scram(table, throttle.clone())) as Arc<dyn Mechanism>);
         mechanisms.extend(scram);

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use brokerd_config::NoMatch;
 
-use super::acl::Subject;
 use super::authorize::Decision;
 use super::permissions::{AuthzReply, Source};
 use super::user_db::LoginOrigin;
+use super::user_permissions::UserPermissions;
 use super::{Action, AuthzQuery, CacheView, Check, Identity, LoginStatus, Policy, Verdict};
 use crate::identities::{Kind, full_name};
 
@@ -35,7 +35,7 @@ impl Policy {
         self.decide(check, known, |decided| match decided {
             Decision::System => RecheckVerdict::Deny,
             Decision::Unknown(..) if !self.has_all_placeholders(identity) => RecheckVerdict::Allow,
-            Decision::Unknown(source, topic) => RecheckVerdict::Ask(AuthzQuery::new(source, topic)),
+            Decision::Unknown(source, topic) => RecheckVerdict::Ask(AuthzQuery::new(source, topic, identity)),
             Decision::External { answer: AuthzReply::Failed(_), .. } => RecheckVerdict::Unavailable,
             Decision::External { answer: AuthzReply::Unclear(_), .. } => RecheckVerdict::Suspended,
             _ if decided.verdict() == Verdict::Allow || self.unknown_login_may_allow(&decided, check) => {
@@ -91,16 +91,29 @@ impl Policy {
 
     /// Whether an empty ACL file is the only source for this client, as after a start with that file.
     fn has_only_blank_acl(&self, check: &Check<'_>) -> bool {
-        let (Check { client_id, identity, .. }, name) = (*check, check.identity.principal.full_name());
-        let rights = || match &identity.login {
-            Some(proof) => proof.permissions.clone(),
-            None => self.user_db.as_ref()?.client_permissions(client_id, name, true),
-        };
-        let subject = Subject { client_id, user: identity.principal.name(), ip: identity.ip() };
+        let (Check { client_id, identity, .. }, mut buffer) = (*check, String::new());
+        let Some(action) = identity.action_for_rules(check.action, &mut buffer) else { return false };
+        let (rights, subject) = (|| self.permissions_of(check), identity.subject(client_id));
         self.acl.as_ref().is_some_and(|acl| acl.is_blank)
             && !self.has_authorizers()
-            && identity.login_acl_allows(client_id, check.action) != Some(false)
-            && rights().is_none_or(|rights| rights.first_match(&subject, check.action).is_none())
+            && identity.login_acl_allows(client_id, action) != Some(false)
+            && rights().is_none_or(|rights| rights.first_match(&subject, action).is_none())
+    }
+
+    fn permissions_of(&self, Check { client_id, identity, .. }: &Check<'_>) -> Option<UserPermissions> {
+        if let Some(proof) = identity.known_login() {
+            return proof.permissions.clone();
+        }
+        let name = identity.principal.full_name();
+        self.user_db.as_ref()?.client_permissions(identity.own_client_id(client_id), name, true)
+    }
+
+    /// Whether a rule may depend on attributes that this node does not know. A will or a delayed message carries them.
+    fn unknown_attribute_may_allow(&self, check: &Check<'_>) -> bool {
+        !matches!(check.action, Action::Publish(_))
+            && check.identity.known_login().is_none()
+            && (self.acl.as_ref().is_some_and(|acl| acl.uses_attributes)
+                || self.permissions_of(check).is_some_and(|rights| rights.uses_attributes()))
     }
 
     /// Whether this node does not know the client's login, and the user's tokens from before `at` are revoked. `at` is in
@@ -108,7 +121,7 @@ impl Policy {
     #[must_use]
     pub fn had_revoked_token(&self, identity: &Identity, at: u64) -> bool {
         let of_user = self.user_db.as_ref().filter(|_| self.logins.jwt.is_some()).zip(identity.principal.full_name());
-        identity.login.is_none()
+        identity.known_login().is_none()
             && of_user.is_some_and(|(table, name)| {
                 let has_secret = || table.rows.identity(name).is_some_and(|row| !row.credentials.is_empty());
                 at < table.rows.tokens_before(name) && !self.is_in_password_file(name) && !has_secret()
@@ -142,7 +155,7 @@ impl Policy {
             || self.user_db.as_ref().is_some_and(|table| table.is_revoked(name, identity.origin()))
     }
 
-    /// Whether a denial may be wrong, because this node does not know the `acl` and the groups of the client's login.
+    /// Whether a denial may be wrong, because this node does not know the `acl`, groups and attributes of the client's login.
     pub(super) fn unknown_login_may_allow(&self, decided: &Decision<'_>, check: &Check<'_>) -> bool {
         let mut first = self.permissions.order.iter().take_while(|source| !matches!(source, Source::External(_)));
         let mut may_be_granted = || match decided {
@@ -160,19 +173,21 @@ impl Policy {
         // A local user may have logged in with a token too. Its subscriptions are checked when it returns.
         let may_lack_login = match check.action {
             Action::Subscribe(_) if check.identity.principal.name().is_some() => {
-                self.has_external_logins && check.identity.login.is_none()
+                self.has_external_logins && check.identity.known_login().is_none()
             }
             _ => self.is_login_unknown(check.identity),
         };
         may_lack_login && may_be_granted()
+            || !matches!(decided, Decision::System) && self.unknown_attribute_may_allow(check)
     }
 
     fn group_may_allow(&self, check: &Check<'_>) -> bool {
         let (Some(table), identity) = (&self.user_db, check.identity) else { return false };
         // A subscription is checked with the login when its client returns.
         let Action::Publish(topic) = check.action else { return true };
-        let action = Action::Publish(mqtt::topic::parse_delayed(topic).map_or(topic, |it| it.1));
-        let subject = Subject { client_id: check.client_id, user: identity.principal.name(), ip: identity.ip() };
+        let action =
+            Action::Publish(identity.topic_for_rules(mqtt::topic::parse_delayed(topic).map_or(topic, |it| it.1)));
+        let subject = identity.subject(check.client_id);
         let (groups, next) = table.rows.page(Kind::Group, identity.tenant(), "", MAX_GROUPS);
         let of_tenant = full_name(identity.tenant(), "");
         let mut rights =

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::context::{CertChain, LoginContext};
 use super::external_auth::ExternalLogin;
 use super::login_acl::LoginAcl;
+use super::scope::Scope;
 use super::user_db::{LoginOrigin, LoginRecord};
 use super::{Action, Connection, Identity, Policy};
 
@@ -44,6 +45,9 @@ struct StoredLogin {
     /// Whether the password file or a mechanism authenticated the user.
     #[prost(bool, tag = 9)]
     is_local: bool,
+    /// The client's attributes, as `name=value`.
+    #[prost(string, repeated, tag = 10)]
+    attributes: Vec<String>,
 }
 
 /// The attributes that a token or a backend provided.
@@ -77,8 +81,10 @@ fn topic_without_delay(message: &Message) -> &str {
 
 impl StoredLogin {
     fn new(client_id: &str, identity: &Identity, topic: &str) -> Option<Self> {
-        let proof = identity.login.as_ref()?;
-        let mut login = Self { tenant: proof.tenant.to_string(), ..Self::default() };
+        let proof = identity.known_login()?;
+        let tenant = if identity.principal.name().is_none() { identity.tenant() } else { "" };
+        let attributes = identity.attributes().map(|(name, value)| format!("{name}={value}")).collect();
+        let mut login = Self { tenant: tenant.to_owned(), attributes, ..Self::default() };
         login.is_local = proof.origin == LoginOrigin::LOCAL && identity.principal.name().is_some();
         if proof.origin.is_user_db() {
             login.credential = proof.origin.credential.into();
@@ -124,7 +130,7 @@ impl Identity {
     /// client forged is removed.
     #[must_use]
     pub fn attach_login(&self, client_id: &str, message: &Message) -> Message {
-        let login = StoredLogin::new(client_id, self, topic_without_delay(message));
+        let login = StoredLogin::new(client_id, self, self.topic_for_rules(topic_without_delay(message)));
         let text = login.map(|login| BASE64_STANDARD_NO_PAD.encode(login.encode_to_vec()));
         message.with_publisher(text.as_deref().map(|text| Publisher { client_id: "", username: Some(text) }))
     }
@@ -137,8 +143,10 @@ impl Policy {
     pub fn detach_login(&self, identity: &Identity, message: &mut Message) -> Identity {
         let mut identity = identity.clone();
         if message.has_publisher() {
-            if identity.login.is_none() {
-                identity.login = self.restore_login(&identity, message).map(Arc::new);
+            if identity.known_login().is_none()
+                && let Some(login) = self.restore_login(&identity, message)
+            {
+                identity.login = Some(Arc::new(login));
             }
             *message = message.with_publisher(None);
         }
@@ -147,13 +155,14 @@ impl Policy {
 
     fn restore_login(&self, identity: &Identity, message: &Message) -> Option<LoginRecord> {
         let login = StoredLogin::from_message(message)?;
-        let (context, StoredLogin { credential, external, tenant, listener, certificates, .. }) =
+        let (context, StoredLogin { credential, external, tenant, listener, certificates, attributes, .. }) =
             (login.context(), login);
+        let topic = identity.topic_for_rules(topic_without_delay(message));
         let row = || self.user_row(identity.principal.full_name()?);
         let proof = match external {
             Some(_) if !self.has_external_logins => return None,
             Some(StoredExternalLogin { groups, issued: issued_at, is_superuser, allows_topic }) => {
-                let acl = if allows_topic { Some(LoginAcl::publish_only(topic_without_delay(message))?) } else { None };
+                let acl = if allows_topic { Some(LoginAcl::publish_only(topic)?) } else { None };
                 let statement = ExternalLogin { groups, issued_at, acl, is_superuser, ..ExternalLogin::default() };
                 LoginRecord { external: Some(statement), ..LoginRecord::new(LoginOrigin::EXTERNAL) }
             }
@@ -163,7 +172,14 @@ impl Policy {
             None => LoginRecord::new(LoginOrigin::LOCAL),
         };
         let chain = (!certificates.is_empty()).then(|| Arc::new(CertChain { listener, certificates }));
-        Some(LoginRecord { tenant: tenant.into(), context: context.map(Arc::new), chain, ..proof })
+        let stored = identity.scope().map(|scope| Scope::clone(scope));
+        let mut scope = stored.unwrap_or_else(|| Scope { tenant: tenant.into(), ..Scope::default() });
+        attributes
+            .iter()
+            .filter_map(|it| it.split_once('='))
+            .for_each(|(name, value)| scope.attributes.add(name, value));
+        let scope = (scope != Scope::default()).then(|| Arc::new(scope));
+        Some(LoginRecord { scope, context: context.map(Arc::new), chain, ..proof })
     }
 }
 

@@ -9,6 +9,7 @@ use argon2::password_hash::phc::PasswordHash;
 
 use super::external_auth::ExternalLogin;
 use super::identify::LoginResult;
+use super::scope::Scope;
 use super::user_permissions::{PermissionCache, UserPermissions};
 use super::{Access, Credentials, Denied, Policy, Principal};
 use crate::identities::credential::Kind;
@@ -51,8 +52,8 @@ pub(super) struct LoginRecord {
     pub(super) permissions: Option<UserPermissions>,
     /// Present if an external source accepted the client.
     pub(super) external: Option<ExternalLogin>,
-    /// The tenant of an anonymous client. A user name contains its tenant.
-    pub(super) tenant: Arc<str>,
+    /// `None` for most clients.
+    pub(super) scope: Option<Arc<Scope>>,
     /// `None` without external authorization sources.
     pub(super) context: Option<Arc<super::context::LoginContext>>,
     /// Only for a client with a certificate that leaves a will or a delayed message behind.
@@ -60,8 +61,8 @@ pub(super) struct LoginRecord {
 }
 
 impl LoginRecord {
-    pub(super) fn new(origin: LoginOrigin) -> Self {
-        Self { origin, permissions: None, external: None, tenant: Arc::default(), context: None, chain: None }
+    pub(super) const fn new(origin: LoginOrigin) -> Self {
+        Self { origin, permissions: None, external: None, scope: None, context: None, chain: None }
     }
 }
 
@@ -74,7 +75,7 @@ impl Authenticated {
         if tenant.is_empty() {
             return Principal::Anonymous.into();
         }
-        let login = Arc::new(LoginRecord { tenant: tenant.clone(), ..LoginRecord::new(LoginOrigin::LOCAL) });
+        let login = Arc::new(LoginRecord { scope: Scope::of_tenant(tenant), ..LoginRecord::new(LoginOrigin::LOCAL) });
         Self { principal: Principal::Anonymous, login }
     }
 }

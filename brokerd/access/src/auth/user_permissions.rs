@@ -62,6 +62,10 @@ impl UserPermissions {
         (found.is_some() || rules.iter().any(|rules| rules.denies_unmatched)).then_some(found)
     }
 
+    pub(super) fn uses_attributes(&self) -> bool {
+        self.rules.iter().flat_map(|rules| rules.iter()).any(|rules| rules.acl.uses_attributes)
+    }
+
     fn has_rules_or_rates(&self) -> bool {
         self.rules.is_some() || self.rates != Rates::default()
     }

@@ -10,6 +10,7 @@ use mqtt::message::SharedMessage;
 
 use super::digest::{self, Digests};
 use super::order::{HasTopic, RetainedEntry, SearchKey};
+use super::tenants::TenantBytes;
 use super::tombstones::Tombstones;
 use super::{CHUNK_SIZE, Change, Content, Limits, Stamp};
 
@@ -24,6 +25,7 @@ pub(super) struct Inner {
     /// Set if nodes compare their sets.
     pub(super) digests: Option<Digests>,
     pub(super) bytes: usize,
+    pub(super) of_tenants: TenantBytes,
     /// Increases with every change.
     pub(super) serial: u64,
 }
@@ -78,6 +80,7 @@ impl Inner {
 
     pub(super) fn put(&mut self, message: SharedMessage, stamp: Stamp) {
         self.bytes += message.heap_size();
+        self.of_tenants.add(&message);
         if let Some(at) = message.expires_at {
             self.deadlines.insert((at, self.serial), Arc::clone(&message));
         }
@@ -92,6 +95,7 @@ impl Inner {
     pub(super) fn remove(&mut self, topic: &str) -> Option<RetainedEntry> {
         let kept = self.topics.take(&SearchKey(topic.as_bytes()) as &dyn HasTopic)?;
         self.bytes -= kept.message.heap_size();
+        self.of_tenants.subtract(&kept.message);
         if let Some(at) = kept.message.expires_at {
             self.deadlines.remove(&(at, kept.serial));
         }

@@ -8,6 +8,7 @@ mod level;
 mod order;
 mod replica;
 mod seek;
+mod tenants;
 #[cfg(test)]
 mod tests;
 mod tombstones;

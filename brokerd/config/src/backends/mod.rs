@@ -10,7 +10,7 @@ use ::rules::{NamedTemplate, Syntax};
 use self::queries::{redis_command, sql_query};
 use super::external_auth::{URL_HINT, Url};
 use super::reader::{Reader, SYSTEM_CA};
-use super::{Redis, SqlServer, bridges, redis, sql};
+use super::{Redis, SqlServer, attribute_name, bridges, redis, sql};
 
 const TEMPLATE_HINT: &str = "a template of at most 16 KiB";
 const FORM_TYPE: &str = "application/x-www-form-urlencoded";
@@ -18,7 +18,8 @@ const DEFAULT_QUEUE: usize = 20_000;
 
 /// The placeholders that identify a client.
 const CLIENT_VARS: [&str; 6] = ["username", "clientid", "peerhost", "peername", "cert_common_name", "cert_subject"];
-const CONNECTION_VARS: [&str; 6] = ["peerport", "listener", "tenant", "proto_name", "mountpoint", "zone"];
+const CONNECTION_VARS: [&str; 7] =
+    ["peerport", "listener", "tenant", "proto_name", "mountpoint", "zone", "client_attrs.NAME"];
 const LOGIN_VARS: [&str; 1] = ["password"];
 const TOPIC_VARS: [&str; 5] = ["topic", "action", "access", "qos", "retain"];
 
@@ -115,17 +116,23 @@ impl AuthBackend {
     /// Whether the value of a placeholder is part of the request.
     #[must_use]
     pub fn uses(&self, name: &str) -> bool {
-        let has = |template: &NamedTemplate| template.parts().any(|(_, used)| used == name);
+        self.uses_any(|used| used == name)
+    }
+
+    /// Whether the request has such a placeholder.
+    #[must_use]
+    pub fn uses_any(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
+        let has = |template: &NamedTemplate| template.parts().any(|(_, used)| is_wanted(used));
         match &self.target {
             AuthTarget::Http(service) => {
                 let in_body = match &service.body {
                     AuthBody::None => false,
-                    AuthBody::Fields(names) => names.contains(&name),
+                    AuthBody::Fields(names) => names.iter().any(|used| is_wanted(used)),
                     AuthBody::Template(body) => has(body),
                 };
                 in_body || has(&service.path) || service.headers.iter().any(|(_, value)| has(value))
             }
-            AuthTarget::Sql { parameters, .. } => parameters.iter().any(|used| used == name),
+            AuthTarget::Sql { parameters, .. } => parameters.iter().any(|used| is_wanted(used)),
             AuthTarget::Redis { words, .. } => words.iter().any(has),
         }
     }
@@ -168,7 +175,9 @@ pub(super) fn read(r: &mut Reader, kind: BackendKind, role: Role, queue: Option<
     let connections = r.integer(&key("connections"), if kind == BackendKind::Http { 64 } else { 8 }, 1..=10_000);
     let queue = r.integer(&key("queue"), queue.unwrap_or(DEFAULT_QUEUE), 0..=1_000_000);
     let backend = AuthBackend { kind, role, target: target?, timeout, connections, queue };
-    if !CLIENT_VARS.iter().chain(of_role).any(|name| backend.uses(name)) {
+    if !backend
+        .uses_any(|name| CLIENT_VARS.contains(&name) || of_role.contains(&name) || attribute_name(name).is_some())
+    {
         r.refuse(main, "the request is the same for all clients: add a placeholder, such as ${username}");
     }
     if kind != BackendKind::Http && r.is_set(&key("password")) && r.is_set(&key("password_file")) {

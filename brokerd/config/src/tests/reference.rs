@@ -40,8 +40,11 @@ fn the_reference_file_equals_the_defaults() {
 #[test]
 fn reference_file_documents_every_key() {
     let listeners = ["tcp", "tls", "ws", "wss", "unix"].map(|kind| format!("listeners.{kind}.default.backlog=1"));
-    let one_of_each: Vec<_> =
-        listeners.iter().map(String::as_str).chain(["bridges.cloud.protocol=5.0", "rules.hot.enable=true"]).collect();
+    let one_of_each: Vec<_> = listeners
+        .iter()
+        .map(String::as_str)
+        .chain(["bridges.cloud.protocol=5.0", "rules.hot.enable=true", "tenants.limits.acme.messages_rate=1"])
+        .collect();
     let (_, reader) = resolve(&with_set_flags(&one_of_each));
     let documented = documented();
     for (key, allowed) in reader.known_keys().iter().filter(|(_, allowed)| !allowed.is_empty()) {
@@ -78,8 +81,11 @@ fn listed_keys(label: &str) -> Vec<&'static str> {
 #[test]
 fn reference_file_lists_restart_keys() {
     let listeners = ["tcp", "tls", "ws", "wss", "unix"].map(|kind| format!("listeners.{kind}.default.backlog=1"));
-    let one_of_each: Vec<_> =
-        listeners.iter().map(String::as_str).chain(["bridges.cloud.protocol=5.0", "rules.hot.enable=true"]).collect();
+    let one_of_each: Vec<_> = listeners
+        .iter()
+        .map(String::as_str)
+        .chain(["bridges.cloud.protocol=5.0", "rules.hot.enable=true", "tenants.limits.acme.messages_rate=1"])
+        .collect();
     let (_, reader) = resolve(&with_set_flags(&one_of_each));
     let restart = listed_keys("# These keys and sections need a restart");
     for (key, _) in reader.known_keys().iter().filter(|(_, allowed)| !allowed.is_empty()) {

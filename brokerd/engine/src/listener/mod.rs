@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::bind::BindError;
 pub use self::certificate::Certificate;
 pub use self::control::{ControlError, Listeners};
+pub(crate) use self::rate::SharedBucket;
 pub use self::rate::{ClientBuckets, Pause, RateLimiter};
 pub use self::reload::{NewListeners, Rebound};
 pub use self::service::Service;

@@ -25,6 +25,33 @@ pub(super) const fn refill_delay(full: Bucket, now: u64) -> Duration {
     Duration::from_nanos(full.saturating_sub(now.saturating_add(SECOND)))
 }
 
+/// A bucket for the clients of all workers.
+#[derive(Debug, Default)]
+pub(crate) struct SharedBucket(AtomicU64);
+
+impl SharedBucket {
+    /// Returns how long the taker must pause. A rate of 0 is no limit.
+    pub(crate) fn take(&self, amount: u64, rate: u64, now: Duration) -> Duration {
+        if rate == 0 {
+            return Duration::ZERO;
+        }
+        let now = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
+        let take = |full| Some(consume(full, amount, rate, now));
+        let before = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).unwrap_or_default();
+        refill_delay(consume(before, amount, rate, now), now)
+    }
+
+    pub(crate) fn refill(&self) {
+        self.0.store(0, Ordering::Relaxed);
+    }
+
+    /// Like [`RateLimiter::at_once`], for a total rate of messages.
+    pub(crate) fn read_size(rate: u64) -> usize {
+        let total = Rates { messages: u32::try_from(rate).unwrap_or(u32::MAX), bytes: 0 };
+        RateLimiter::from_rates(Rates::default(), total).map_or(usize::MAX, |limiter| limiter.read_size)
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct ClientBuckets([Bucket; 2]);
 
@@ -41,7 +68,7 @@ pub struct RateLimiter {
     per_client: Rates,
     total: Rates,
     /// Shared by all clients on all workers: messages and bytes.
-    buckets: [AtomicU64; 2],
+    buckets: [SharedBucket; 2],
     read_size: usize,
 }
 
@@ -82,7 +109,7 @@ impl RateLimiter {
 
     /// Counts data from a client at the time `now`, and returns the resulting pause.
     pub fn count(&self, sent: &mut ClientBuckets, messages: u64, bytes: u64, now: Duration) -> Pause {
-        let now = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
+        let (elapsed, now) = (now, u64::try_from(now.as_nanos()).unwrap_or(u64::MAX));
         let amounts = [messages, bytes];
         let rates = |rates: Rates| [u64::from(rates.messages), rates.bytes];
         let mut pause = Pause::default();
@@ -90,10 +117,8 @@ impl RateLimiter {
             sent.0[at] = consume(sent.0[at], amounts[at], rate, now);
             pause.own = pause.own.max(refill_delay(sent.0[at], now));
         }
-        for (at, rate) in rates(self.total).into_iter().enumerate().filter(|(_, rate)| *rate > 0) {
-            let take = |full| Some(consume(full, amounts[at], rate, now));
-            let before = self.buckets[at].fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).unwrap_or_default();
-            pause.total = pause.total.max(refill_delay(consume(before, amounts[at], rate, now), now));
+        for (at, rate) in rates(self.total).into_iter().enumerate() {
+            pause.total = pause.total.max(self.buckets[at].take(amounts[at], rate, elapsed));
         }
         pause
     }

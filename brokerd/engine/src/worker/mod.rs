@@ -26,6 +26,7 @@ pub use manage::retained::DeletedPage;
 pub use manage::view;
 pub use parts::delayed::delayed_topic;
 pub use parts::intake::EchoCheck;
+pub use parts::tenants::tenant::TenantUsage;
 pub use sessions::history::RefusedRequest;
 pub use settings::custom_queues::{BRIDGE_NOTES, DEAD_LETTERS};
 pub use shard::operate::Redirect;

@@ -22,6 +22,7 @@ use crate::worker::parts::backpressure::NodeBacklogs;
 use crate::worker::parts::client_log::rate_limit::LogLimits;
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
+use crate::worker::parts::tenants::Tenants;
 use crate::worker::sessions::connected::ConnectedClients;
 use crate::worker::settings::Settings;
 use crate::worker::settings::rewrite::{AutoSubscription, Rewrite};
@@ -51,6 +52,7 @@ pub(crate) struct Shared {
     /// The number of sessions without a connection, for all workers.
     pub(crate) offline: Arc<AtomicUsize>,
     pub(crate) connected: Arc<ConnectedClients>,
+    pub(crate) tenants: Arc<Tenants>,
     pub(crate) log_limits: Arc<LogLimits>,
     pub(crate) traces: Arc<Traces>,
     pub(crate) rulebook: Arc<brokerd_base::rulebook::Rulebook>,

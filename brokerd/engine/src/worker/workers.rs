@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use crate::worker::mailbox::{Mail, WorkerMailboxes};
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
+use crate::worker::parts::tenants::Tenants;
 use crate::worker::sessions::connected::ConnectedClients;
 use crate::worker::settings::custom_queues::QueueProblems;
 use crate::worker::shard::Shard;
@@ -54,6 +55,9 @@ pub struct Workers {
     pub(crate) traces: Arc<Traces>,
     pub(crate) queue_problems: Arc<QueueProblems>,
     pub(crate) rulebook: Arc<Rulebook>,
+    pub(crate) tenants: Arc<Tenants>,
+    /// Held during a count of the tenants' sessions. The last count is valid until this time.
+    pub(crate) tenant_count: Arc<tokio::sync::Mutex<Option<tokio::time::Instant>>>,
 }
 
 impl Workers {
@@ -74,6 +78,8 @@ impl Workers {
             traces: Arc::default(),
             queue_problems: Arc::default(),
             rulebook: Arc::new(Rulebook::new(count)),
+            tenants: Arc::default(),
+            tenant_count: Arc::default(),
         }
     }
 

@@ -26,7 +26,7 @@ use self::blocks::{Block, Kind, parse_blocks};
 pub use self::crl::{CrlError, Revocations};
 pub use self::facts::{Facts, Purpose};
 pub use self::key::FIT_KEYS;
-pub use self::subject::{common_name, distinguished_name};
+pub use self::subject::{common_name, distinguished_name, subject_field};
 use crate::{Others, read};
 
 /// Enough for ten thousand CAs.

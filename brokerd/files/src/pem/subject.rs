@@ -28,6 +28,16 @@ pub fn common_name(subject: &[u8]) -> Option<String> {
     decode_string(parse(subject)?.iter_common_name().last()?.attr_value())
 }
 
+/// The value of a field such as `O`. `None` if the subject has it several times, because any choice could be wrong.
+#[must_use]
+pub fn subject_field(subject: &[u8], field: &str) -> Option<String> {
+    let (id, _) = ATTRIBUTES.into_iter().find(|(_, name)| *name == field)?;
+    let subject = parse(subject)?;
+    let mut values = subject.iter_attributes().filter(|it| it.attr_type().as_bytes() == id);
+    let value = decode_string(values.next()?.attr_value());
+    value.filter(|_| values.next().is_none())
+}
+
 /// A subject in the form of RFC 4514, as in `CN=pump-7,O=Acme,C=DE`.
 #[must_use]
 pub fn distinguished_name(subject: &[u8]) -> String {

@@ -1,6 +1,8 @@
 //! Topic aliases that the server assigns on one connection (5.0 section 3.3.2.3.4). The first topics get one and keep
 //! it until the connection ends. So it does not matter when the client reads a packet.
 
+use std::sync::Arc;
+
 use hashbrown::HashMap;
 
 /// The size of an alias property. An alias saves nothing for a topic up to this length.
@@ -18,6 +20,22 @@ pub(super) enum TopicForm {
     Known(u16),
 }
 
+/// How the topics of a connection differ from those of its messages. Most connections have neither part, and pay one test.
+#[derive(Debug, Default)]
+pub(super) struct OutboundTopics {
+    pub(super) mountpoint: Option<Arc<str>>,
+    pub(super) aliases: Option<Aliases>,
+}
+
+impl OutboundTopics {
+    /// The topic for the client. `None` if it is outside the mountpoint.
+    #[inline]
+    pub(super) fn unmount<'t>(&self, topic: &'t [u8]) -> Option<&'t [u8]> {
+        let Some(mountpoint) = &self.mountpoint else { return Some(topic) };
+        topic.strip_prefix(mountpoint.as_bytes()).filter(|own| !own.is_empty())
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Aliases {
     maximum: u16,
@@ -26,8 +44,8 @@ pub(super) struct Aliases {
 
 impl Aliases {
     /// `maximum` is the smaller of the client's Topic Alias Maximum and our own limit. Returns `None` if it is 0.
-    pub(super) fn new(maximum: u16) -> Option<Box<Self>> {
-        (maximum > 0).then(|| Box::new(Self { maximum, known: HashMap::default() }))
+    pub(super) fn new(maximum: u16) -> Option<Self> {
+        (maximum > 0).then(|| Self { maximum, known: HashMap::default() })
     }
 
     pub(super) fn form_for(&self, topic: &[u8]) -> TopicForm {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::aliases::Aliases;
+use super::aliases::{Aliases, OutboundTopics};
 use super::{Authentication, Negotiated};
 use crate::codec::{Recipient, Violation};
 use crate::packet::Publish;
@@ -42,8 +42,7 @@ pub struct Connection {
     /// Topics of the client's aliases. The index is the alias minus 1.
     aliases: Box<[Option<Arc<str>>]>,
     alias_maximum: u16,
-    /// Our aliases for the client.
-    pub(super) outbound_aliases: Option<Box<Aliases>>,
+    pub(super) outbound_topics: Option<Box<OutboundTopics>>,
 }
 
 impl Connection {
@@ -68,7 +67,8 @@ impl Connection {
                 .map(|method| Box::new(Authentication::completed(method))),
             aliases: Box::default(), // allocated for the first alias
             alias_maximum: negotiated.our_alias_maximum,
-            outbound_aliases: Aliases::new(negotiated.alias_maximum),
+            outbound_topics: Aliases::new(negotiated.alias_maximum)
+                .map(|aliases| Box::new(OutboundTopics { mountpoint: None, aliases: Some(aliases) })),
         }
     }
 
@@ -97,7 +97,7 @@ impl Connection {
     /// The topic of an alias that we sent to the client.
     #[must_use]
     pub fn topic_behind(&self, alias: u16) -> Option<String> {
-        Some(String::from_utf8_lossy(self.outbound_aliases.as_ref()?.topic(alias)?).into_owned())
+        Some(String::from_utf8_lossy(self.outbound_topics.as_ref()?.aliases.as_ref()?.topic(alias)?).into_owned())
     }
 
     pub(super) fn auth_deadline(&self) -> Option<Time> {

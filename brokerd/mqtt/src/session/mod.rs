@@ -161,6 +161,13 @@ impl Session {
         self.set_on_hold(true);
     }
 
+    /// Makes the connection remove this prefix from the topics that it sends. It never sends another topic.
+    pub fn set_mountpoint(&mut self, mountpoint: Arc<str>) {
+        if let Some(connection) = &mut self.connection {
+            connection.outbound_topics.get_or_insert_default().mountpoint = Some(mountpoint);
+        }
+    }
+
     /// Pauses or resumes delivery. Messages stay in the queue meanwhile. Call [`Self::pump`] afterwards.
     pub fn set_on_hold(&mut self, is_on_hold: bool) {
         if let Some(connection) = &mut self.connection {

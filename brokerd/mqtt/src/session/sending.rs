@@ -61,7 +61,9 @@ fn send_with_properties(
     };
     let is_large = publish.payload.len() >= LARGE_PAYLOAD_SIZE;
     if !write(publish, is_large, connection, &mut out.wire) {
-        out.tally.too_large += 1;
+        // A topic outside the mountpoint does not exist for the client, so nothing is lost.
+        let is_its_topic = connection.outbound_topics.as_ref().is_none_or(|it| it.unmount(publish.topic).is_some());
+        out.tally.too_large += u64::from(is_its_topic);
         return false;
     }
     if is_large {
@@ -113,7 +115,12 @@ fn write(publish: PublishOut<'_>, is_large: bool, connection: &mut Connection, w
             codec::publish(wire, version, publish)
         }
     };
-    let Some(aliases) = &mut connection.outbound_aliases else {
+    let Some(topics) = &mut connection.outbound_topics else {
+        return put(&publish, wire);
+    };
+    let Some(topic) = topics.unmount(publish.topic) else { return false };
+    let publish = PublishOut { topic, ..publish };
+    let Some(aliases) = &mut topics.aliases else {
         return put(&publish, wire);
     };
     match aliases.form_for(publish.topic) {

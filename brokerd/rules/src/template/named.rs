@@ -42,10 +42,20 @@ pub struct NamedTemplate {
 
 impl NamedTemplate {
     /// # Errors
-    /// The text is invalid, or has a placeholder that is not among `names`.
+    /// The text is invalid, or has a placeholder that is not among `names`. The name `a.NAME` allows `${a.b}`.
     pub fn parse(text: &str, syntax: Syntax, names: &[&str]) -> Result<Self, String> {
-        let template = Template::parse(text, if syntax == Syntax::Json { OutputKind::Body } else { OutputKind::Url })?;
-        if let Some(part) = template.parts.iter().find(|part| !names.contains(&name(part))) {
+        let mut template =
+            Template::parse(text, if syntax == Syntax::Json { OutputKind::Body } else { OutputKind::Url })?;
+        for part in &mut template.parts {
+            if let [Key::Name(group), Key::Name(member)] = &part.path[..]
+                && names.contains(&&*format!("{group}.NAME"))
+            {
+                part.path = [Key::Name(format!("{group}.{member}").into())].into();
+                continue;
+            }
+            if names.contains(&name(part)) {
+                continue;
+            }
             let remedy = suggestion(name(part), names.iter().copied(), &format!("use {}", names.join(", ")));
             return Err(format!("`{}` is no placeholder here: {remedy}", part.source));
         }

@@ -25,7 +25,7 @@ pub(crate) async fn prepare_restore(config: &Config, archive: &Path) -> anyhow::
     if !fs::metadata(archive).map_err(|error| wrong(&error))?.is_file() {
         return Err(wrong(&"it is not a regular file"));
     }
-    let mut base = NodeParts::build(config, StartOptions::default(), <_>::default())?;
+    let mut base = NodeParts::build(config, &<_>::default(), StartOptions::default(), <_>::default())?;
     base.open_store(config).await?;
     persistence::load_retained(&base).await?;
     let importer = Importer::new(config, &base, None);

@@ -12,6 +12,10 @@ impl fmt::Display for Rule {
             ClientSelector::Client(id) => write!(f, "client {}", QuotedIfNeeded(id))?,
             ClientSelector::ClientContaining(set) => write!(f, "client-containing {}", QuotedIfNeeded(set))?,
             ClientSelector::UserContaining(set) => write!(f, "user-containing {}", QuotedIfNeeded(set))?,
+            ClientSelector::Attribute(pair) => {
+                write!(f, "attribute {}", QuotedIfNeeded(&format!("{}={}", pair.0, pair.1)))?
+            }
+            ClientSelector::Tenant(name) => write!(f, "tenant {}", QuotedIfNeeded(name))?,
             ClientSelector::Ip(network) => write!(f, "ip {network}")?,
             ClientSelector::User(name) => write!(f, "user {}", QuotedIfNeeded(name))?,
         }
@@ -45,6 +49,8 @@ mod tests {
             "deny client pump-7 all +/x #",
             "allow ip 10.0.0.0/8 subscribe a/b c/%c/+",
             "deny all subscribe-exactly #",
+            "allow tenant acme all ${tenant}/%u/${client_attrs.site}/#",
+            "allow attribute role=a=b publish x",
             "deny client-containing +# subscribe-shared #",
             "deny user-containing / all #",
             r#"deny user "ann \"b\" \\c" publish "two words""#,

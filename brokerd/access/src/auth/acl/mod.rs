@@ -21,7 +21,7 @@ pub(super) use pattern::Pattern;
 use rule_action::RuleAction;
 pub(super) use words::{quoted, split_words};
 
-use super::Action;
+use super::{Action, Identity};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Subject<'a> {
@@ -30,6 +30,8 @@ pub(super) struct Subject<'a> {
     pub(super) user: Option<&'a str>,
     /// An IPv4 address is not mapped into IPv6.
     pub(super) ip: IpAddr,
+    /// For the tenant and the attributes.
+    pub(super) identity: Option<&'a Identity>,
 }
 
 #[derive(Debug)]
@@ -44,10 +46,13 @@ pub(super) struct Rule {
 #[derive(Debug, PartialEq, Eq)]
 enum ClientSelector {
     All,
+    /// A name and its value.
+    Attribute(Box<(String, String)>),
     Client(Box<str>),
     /// Client ids that contain one of these characters.
     ClientContaining(Box<str>),
     Ip(Network),
+    Tenant(Box<str>),
     User(Box<str>),
     UserContaining(Box<str>),
 }
@@ -58,6 +63,8 @@ impl ClientSelector {
         match self {
             Self::All | Self::Client(_) | Self::User(_) => true,
             Self::ClientContaining(set) => set.chars().any(|c| subject.client_id.contains(c)),
+            Self::Attribute(wanted) => subject.identity.and_then(|it| it.attribute(&wanted.0)) == Some(&wanted.1),
+            Self::Tenant(name) => subject.identity.is_some_and(|it| it.tenant() == &**name),
             Self::Ip(range) => range.contains(subject.ip),
             Self::UserContaining(set) => subject.user.is_some_and(|name| set.chars().any(|c| name.contains(c))),
         }
@@ -77,6 +84,7 @@ pub(super) struct Acl {
     others: RuleList,
     /// Whether the text is empty, without even a comment.
     pub(super) is_blank: bool,
+    pub(super) uses_attributes: bool,
     pub(super) user_deny_line: Option<usize>,
     /// The first line that denies what an earlier line allows, and that earlier line.
     pub(super) shadowed_deny: Option<(usize, usize)>,
@@ -94,10 +102,10 @@ impl Acl {
                 }
                 self.by_network.entry(*network).or_default()
             }
-            ClientSelector::All | ClientSelector::ClientContaining(_) | ClientSelector::UserContaining(_) => {
-                &mut self.others
-            }
+            _ => &mut self.others,
         };
+        self.uses_attributes |=
+            matches!(rule.selector, ClientSelector::Attribute(_)) || rule.patterns.iter().any(Pattern::uses_attributes);
         self.rules.push(rule);
         list.push(place, &self.rules);
     }

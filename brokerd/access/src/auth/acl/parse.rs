@@ -6,11 +6,11 @@
 //!
 //! Further actions are `receive`, `subscribe-within`, `subscribe-exactly`, `subscribe-shared` and
 //! `subscribe-wildcards`: see [`RuleAction`]. `client-containing CHARACTERS` and `user-containing CHARACTERS` select
-//! names with one of these characters.
+//! names with one of these characters. `tenant NAME` and `attribute NAME=VALUE` select by these.
 //!
 //! A line that begins with `#` is a comment. Elsewhere `#` is the wildcard.
 
-use brokerd_config::Network;
+use brokerd_config::{Network, is_attribute_name};
 
 use super::pattern::Pattern;
 use super::rule_action::RuleAction;
@@ -56,12 +56,21 @@ fn parse_rule(line: &str) -> Result<Rule, String> {
         "client" => ClientSelector::Client(parse_name(next()?)?),
         "user-containing" => ClientSelector::UserContaining(parse_name(next()?)?),
         "client-containing" => ClientSelector::ClientContaining(parse_name(next()?)?),
+        "tenant" => ClientSelector::Tenant(parse_name(next()?)?),
+        "attribute" => {
+            let text = next()?;
+            let pair = text.split_once('=').filter(|(name, _)| is_attribute_name(name));
+            let (name, value) = pair.ok_or_else(|| format!("`{text}` is not NAME=VALUE, as in role=gateway"))?;
+            ClientSelector::Attribute(Box::new((name.to_owned(), value.to_owned())))
+        }
         "ip" => {
             let range = next()?;
             let why = || format!("`{range}` is not an address or a network, as in 10.0.0.0/8");
             ClientSelector::Ip(Network::parse(range).ok_or_else(why)?)
         }
-        other => return Err(format!("`{other}` is not one of user, client, ip and all: {SYNTAX_HINT}")),
+        other => {
+            return Err(format!("`{other}` is not one of user, client, tenant, attribute, ip and all: {SYNTAX_HINT}"));
+        }
     };
     let what = next()?;
     let action = RuleAction::parse(what)

@@ -1,20 +1,22 @@
-//! Matches the topic filters of rules with the topics and filters of clients. The values of `%c` and `%u` are never
+//! Matches the topic filters of rules with the topics and filters of clients. The values of placeholders are never
 //! pasted into the filter: each value is compared as one literal level.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
-use brokerd_config::has_foreign_value;
+use brokerd_config::{attribute_name, has_foreign_value};
 
 use super::Subject;
+use crate::identities::plain_name;
 
 const CLIENT_ID: &str = "%c";
 const USER: &str = "%u";
+const TENANT: &str = "${tenant}";
 /// Each placeholder stands for itself.
 const PLACEHOLDER_SUBJECT: Subject<'static> =
-    Subject { client_id: CLIENT_ID, user: Some(USER), ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
+    Subject { client_id: CLIENT_ID, user: Some(USER), identity: None, ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
 
-/// A topic filter whose levels may be `%c` or `%u`.
+/// A topic filter whose levels may be `%c`, `%u`, `${tenant}` or `${client_attrs.NAME}`.
 #[derive(Debug)]
 pub(in crate::auth) struct Pattern {
     levels: Box<[Level]>,
@@ -25,11 +27,16 @@ pub(in crate::auth) struct Pattern {
 enum Level {
     /// `+`
     Any,
+    /// Its name.
+    Attribute(Box<str>),
     ClientId,
     Literal(Box<str>),
     /// `#`
     Rest,
+    Tenant,
     User,
+    /// `%u` beside `${tenant}`.
+    UserOfTenant,
 }
 
 impl Pattern {
@@ -48,14 +55,20 @@ impl Pattern {
             "+" => Ok(Level::Any),
             "#" => Ok(Level::Rest),
             CLIENT_ID => Ok(Level::ClientId),
+            USER if text.split('/').any(|level| level == TENANT) => Ok(Level::UserOfTenant),
             USER => Ok(Level::User),
+            TENANT => Ok(Level::Tenant),
+            _ if let Some(name) = level.strip_prefix("${").and_then(|it| attribute_name(it.strip_suffix('}')?)) => {
+                Ok(Level::Attribute(name.into()))
+            }
             _ if [CLIENT_ID, USER].iter().any(|part| level.contains(part)) || has_foreign_value(level) => Err(format!(
-                "`{text}`: use `%c` for the client id and `%u` for the user name, each as a whole topic level"
+                "`{text}`: use `%c` for the client id and `%u` for the user name, or ${{tenant}} or \
+                 ${{client_attrs.NAME}}, each as a whole topic level"
             )),
             _ => Ok(Level::Literal(level.into())),
         };
         let levels = text.split('/').map(level).collect::<Result<Box<[_]>, _>>()?;
-        let has_values = levels.iter().any(|level| matches!(level, Level::ClientId | Level::User));
+        let has_values = levels.iter().any(Level::is_placeholder);
         Ok(Self { levels, has_placeholders: has_values })
     }
 
@@ -125,14 +138,18 @@ impl Pattern {
     pub(super) fn index_levels(&self) -> impl Iterator<Item = &str> {
         self.levels.iter().map_while(|level| match level {
             Level::Literal(text) => Some(&**text),
-            Level::Any | Level::ClientId | Level::User => Some("+"),
             Level::Rest => None,
+            _ => Some("+"),
         })
     }
 
     /// Whether the pattern matches nothing for a client without a user name.
     pub(super) fn needs_user_name(&self) -> bool {
-        self.levels.contains(&Level::User)
+        self.levels.contains(&Level::User) || self.levels.contains(&Level::UserOfTenant)
+    }
+
+    pub(super) fn uses_attributes(&self) -> bool {
+        self.levels.iter().any(|level| matches!(level, Level::Attribute(_)))
     }
 
     pub(in crate::auth) fn begins_with_wildcard(&self) -> bool {
@@ -146,30 +163,42 @@ impl Pattern {
         if !self.has_placeholders {
             return true;
         }
-        self.levels.iter().enumerate().all(|(at, level)| match level {
-            Level::ClientId | Level::User => level.value(subject).is_some_and(|value| {
-                let means_more = value.contains(['+', '#', '/', '\0']) || (at == 0 && value.starts_with('$'));
-                !means_more
-            }),
-            Level::Any | Level::Literal(_) | Level::Rest => true,
-        })
+        let is_safe =
+            |at: usize, value: &str| !(value.contains(['+', '#', '/', '\0']) || at == 0 && value.starts_with('$'));
+        let mut levels = self.levels.iter().enumerate();
+        levels
+            .all(|(at, level)| !level.is_placeholder() || level.value(subject).is_some_and(|value| is_safe(at, value)))
     }
 }
 
 impl fmt::Display for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let levels = self.levels.iter().filter_map(|level| level.text(&PLACEHOLDER_SUBJECT));
-        levels.enumerate().try_for_each(|(at, text)| write!(f, "{}{text}", if at == 0 { "" } else { "/" }))
+        self.levels.iter().enumerate().try_for_each(|(at, level)| {
+            f.write_str(if at == 0 { "" } else { "/" })?;
+            match level {
+                Level::Attribute(name) => write!(f, "${{client_attrs.{name}}}"),
+                Level::Tenant => f.write_str(TENANT),
+                _ => f.write_str(level.text(&PLACEHOLDER_SUBJECT).unwrap_or_default()),
+            }
+        })
     }
 }
 
 impl Level {
-    /// The text of this level; `None` for wildcards, and for `%u` of a client without a user name.
+    const fn is_placeholder(&self) -> bool {
+        !matches!(self, Self::Any | Self::Literal(_) | Self::Rest)
+    }
+
+    /// The text of this level; `None` for wildcards, and for a placeholder whose value the client lacks.
     fn value<'a>(&'a self, subject: &Subject<'a>) -> Option<&'a str> {
         match self {
             Self::Literal(text) => Some(text),
             Self::ClientId => Some(subject.client_id),
-            Self::User => subject.user,
+            // In the ACL file, a user name has its tenant and matches nothing, because two tenants would share the topic.
+            Self::User if subject.identity.is_none_or(|it| it.mountpoint().is_none()) => subject.user,
+            Self::User | Self::UserOfTenant => subject.user.map(plain_name),
+            Self::Tenant => Some(subject.identity?.tenant()).filter(|value| !value.is_empty()),
+            Self::Attribute(name) => subject.identity?.attribute(name).filter(|value| !value.is_empty()),
             Self::Any | Self::Rest => None,
         }
     }

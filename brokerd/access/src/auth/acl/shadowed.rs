@@ -15,7 +15,7 @@ impl Acl {
             ClientSelector::User(name) => self.by_user.get(name),
             ClientSelector::Client(id) => self.by_client.get(id),
             ClientSelector::Ip(network) => self.by_network.get(network),
-            ClientSelector::All | ClientSelector::ClientContaining(_) | ClientSelector::UserContaining(_) => None,
+            _ => None,
         };
         let candidates =
             named.into_iter().chain([&self.others]).flat_map(|list| list.rules.iter().take(MAX_CANDIDATES));

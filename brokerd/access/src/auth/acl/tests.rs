@@ -10,7 +10,7 @@ use super::*;
 const ANN: Subject<'static> = client("c1", Some("ann"));
 
 const fn client<'a>(client_id: &'a str, user: Option<&'a str>) -> Subject<'a> {
-    Subject { client_id, user, ip: IpAddr::V4(std::net::Ipv4Addr::LOCALHOST) }
+    Subject { client_id, user, identity: None, ip: IpAddr::V4(std::net::Ipv4Addr::LOCALHOST) }
 }
 
 fn acl(text: &str) -> Acl {

@@ -6,6 +6,7 @@ use files::pem::{Facts, common_name, distinguished_name};
 use rules::Filling;
 
 use crate::auth::Credentials;
+use crate::auth::scope::Scope;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::auth) struct TopicAccess<'a> {
@@ -18,6 +19,7 @@ pub(in crate::auth) struct TopicAccess<'a> {
 
 pub(in crate::auth) struct Placeholders<'a> {
     pub(in crate::auth) client: &'a Credentials,
+    pub(in crate::auth) scope: Option<&'a Scope>,
     /// `None` for a login.
     pub(in crate::auth) topic: Option<TopicAccess<'a>>,
 }
@@ -47,7 +49,8 @@ impl<'a> Placeholders<'a> {
             "access" => Filling::Literal(if self.topic?.is_publish { "2" } else { "1" }.into()),
             "qos" => Filling::Literal(self.topic?.qos.to_string()),
             "retain" => Filling::Literal(self.topic?.retain.to_string()),
-            _ => return None,
+            "mountpoint" => text(self.scope?.mountpoint.as_deref()?),
+            _ => text(self.scope?.attributes.get(brokerd_config::attribute_name(name)?)?),
         })
     }
 

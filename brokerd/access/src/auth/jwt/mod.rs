@@ -22,9 +22,10 @@ use rustls::ClientConfig;
 use token::Token;
 use tokio::time::Instant;
 
+use super::external_auth::ExternalLogin;
 use super::file::AccessError;
 use super::identify::LoginResult;
-use super::{Access, Credentials, Denied, Policy};
+use super::{Access, Applicant, Credentials, Denied};
 
 pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(300);
 const MIN_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -162,11 +163,35 @@ fn read_file(path: &Path) -> Result<KeySet, String> {
 
 impl Access {
     /// Identifies a client by the token in its password. The user name is ignored, because the token contains the name.
-    pub(super) async fn try_jwt(&self, rules: &Policy, given: &Credentials) -> LoginResult {
+    pub(super) async fn try_jwt(&self, applicant: &Applicant, given: &Credentials) -> LoginResult {
         let token = given.password.as_ref().and_then(|password| Token::parse(password));
-        let (Some(jwt), Some(token)) = (&rules.logins.jwt, token) else { return Ok(None) };
+        let (Some(jwt), Some(token)) = (&applicant.policy.logins.jwt, token) else { return Ok(None) };
         jwt.verify(&token).await?;
-        let (username, statement) = token.claims(&jwt.settings, wall().as_secs_f64()).map_err(Denied::BadWord)?;
-        self.admit_external(rules, given, Some(&username), statement)
+        let (username, statement) = read_login(&token, &jwt.settings, applicant, given).map_err(Denied::BadWord)?;
+        self.admit_external(applicant, username.as_deref(), statement)
     }
+}
+
+fn read_login(
+    token: &Token<'_>,
+    settings: &config::Jwt,
+    applicant: &Applicant,
+    given: &Credentials,
+) -> Result<(Option<String>, ExternalLogin), &'static str> {
+    let (claims, rules) = (token.claims()?, &applicant.policy.scopes);
+    let wanted = &rules.settings.jwt;
+    let (username, mut statement) = claims.login(settings, &wanted.optional, wall().as_secs_f64())?;
+    claims.verify(wanted, given)?;
+    rules.add_attributes(&mut statement.attributes, |source| match source {
+        config::AttributeSource::Claim(name) => claims.scalar(name).map(Into::into),
+        _ => None,
+    });
+    if let Some(claim) = &wanted.tenant {
+        let tenant = applicant.tenant(&applicant.attributes(username.as_deref(), statement.attributes.clone()));
+        // `Applicant::admit` refuses a client without a valid tenant, and names the value.
+        if tenant.is_ok_and(|tenant| !claims.names_tenant(claim, &tenant)) {
+            return Err("the claim named by auth.jwt.tenant does not name the tenant of this client");
+        }
+    }
+    Ok((username, statement))
 }

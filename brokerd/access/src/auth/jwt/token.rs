@@ -1,12 +1,16 @@
 //! A token (RFC 7519, in the form of RFC 7515): its parts and its claims. Verify the signature before you read a claim.
 
+use std::borrow::Cow;
+
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use brokerd_config::Jwt;
+use brokerd_config::{ClaimValue, Jwt, JwtClaims};
 use serde_json::{Map, Value};
 
+use crate::auth::Credentials;
 use crate::auth::external_auth::ExternalLogin;
 use crate::auth::login_acl::LoginAcl;
+use crate::auth::scope::{Attributes, scalar_text};
 
 /// The tolerated difference between the clocks of the issuer and this node, in seconds.
 const MAX_CLOCK_SKEW: f64 = 60.0;
@@ -36,12 +40,62 @@ impl<'a> Token<'a> {
         Some(Self { algorithm, key_id: text("kid"), message, signature: part(signature)?, claims: part(claims)? })
     }
 
-    /// The user name and the login. Verify the signature first. An error is the reason to reject the token.
-    pub(super) fn claims(&self, settings: &Jwt, now: f64) -> Result<(String, ExternalLogin), &'static str> {
-        let claims: Map<String, Value> = serde_json::from_slice(&self.claims).map_err(|_| "its claims are not JSON")?;
+    /// Verify the signature first.
+    pub(super) fn claims(&self) -> Result<Claims, &'static str> {
+        serde_json::from_slice(&self.claims).map(Claims).map_err(|_| "its claims are not JSON")
+    }
+}
+
+pub(super) struct Claims(Map<String, Value>);
+
+impl Claims {
+    /// A claim that is a text, a number or a boolean. If no claim has this name, its dots lead into objects.
+    pub(super) fn scalar(&self, name: &str) -> Option<Cow<'_, str>> {
+        let nested = || {
+            let (first, rest) = name.split_once('.')?;
+            rest.split('.').try_fold(self.0.get(first)?, |object, key| object.get(key))
+        };
+        scalar_text(self.0.get(name).or_else(nested)?)
+    }
+
+    /// A token without the claim belongs to no tenant.
+    pub(super) fn names_tenant(&self, claim: &str, tenant: &str) -> bool {
+        self.scalar(claim).map_or(tenant.is_empty() && !self.0.contains_key(claim), |named| named == tenant)
+    }
+
+    /// Checks `auth.jwt.verify_claims`.
+    pub(super) fn verify(&self, wanted: &JwtClaims, client: &Credentials) -> Result<(), &'static str> {
+        let holds = |(name, value): &(String, ClaimValue)| {
+            let expected = match value {
+                ClaimValue::Text(text) => Some(&**text),
+                ClaimValue::Username => client.username.as_deref(),
+                ClaimValue::ClientId => Some(&*client.client_id),
+                _ => None,
+            };
+            expected.is_some() && self.scalar(name).as_deref() == expected
+        };
+        if wanted.verified.iter().all(holds) {
+            Ok(())
+        } else {
+            Err("a claim of auth.jwt.verify_claims is missing or differs")
+        }
+    }
+
+    /// The user name and the login. `optional` are the claims that may be missing. An error is the reason to reject the
+    /// token.
+    pub(super) fn login(
+        &self,
+        settings: &Jwt,
+        optional: &[&str],
+        now: f64,
+    ) -> Result<(Option<String>, ExternalLogin), &'static str> {
+        let claims = &self.0;
         let text = |name: &str| claims.get(name).and_then(Value::as_str);
         let number = |name: &str| claims.get(name).map(Value::as_f64);
-        if text("iss") != Some(&*settings.issuer) {
+        let is_waived = |name: &str, claim: &str| optional.contains(&name) && !claims.contains_key(claim);
+        let is_unchecked =
+            |name: &str, wanted: &str| is_waived(name, name) || optional.contains(&name) && wanted.is_empty();
+        if text("iss") != Some(&*settings.issuer) && !is_unchecked("iss", &settings.issuer) {
             return Err("its issuer is not auth.jwt.issuer");
         }
         let is_for_us = match claims.get("aud") {
@@ -49,11 +103,14 @@ impl<'a> Token<'a> {
             Some(Value::Array(all)) => all.iter().any(|one| one.as_str() == Some(&*settings.audience)),
             _ => false,
         };
-        if !is_for_us {
+        if !is_for_us && !is_unchecked("aud", &settings.audience) {
             return Err("its audience is not auth.jwt.audience");
         }
-        let until = number("exp").flatten().ok_or("its `exp` is missing or not a number")?;
-        if until <= now {
+        let until = number("exp").flatten();
+        if until.is_none() && !is_waived("exp", "exp") {
+            return Err("its `exp` is missing or not a number");
+        }
+        if until.is_some_and(|until| until <= now) {
             return Err("it has expired");
         }
         match number("nbf") {
@@ -61,15 +118,18 @@ impl<'a> Token<'a> {
             Some(Some(from)) if from > now + MAX_CLOCK_SKEW => return Err("it is not valid yet"),
             _ => {}
         }
-        let username =
-            text(&settings.username).ok_or("the claim named by auth.jwt.username is missing or not a text")?.to_owned();
+        let username = text(&settings.username).map(str::to_owned);
+        if username.is_none() && !is_waived("sub", &settings.username) {
+            return Err("the claim named by auth.jwt.username is missing or not a text");
+        }
         let groups = settings.groups.as_ref().and_then(|name| claims.get(name));
         let groups = groups.map_or(Some(Vec::new()), parse_groups).ok_or("its groups are not a list of texts")?;
         let issued = number("iat").flatten().unwrap_or_default() * 1e6;
         let acl = claims.get(&settings.acl).filter(|acl| !acl.is_null());
         let acl = acl.map(LoginAcl::parse).transpose()?;
-        let (expires_at, issued_at) = (Some(until as u64), Some(issued as u64));
-        Ok((username, ExternalLogin { groups, expires_at, issued_at, acl, ..ExternalLogin::default() }))
+        let (expires_at, issued_at) = (until.map(|until| until as u64), Some(issued as u64));
+        let attributes = Attributes::from_json(claims.get("client_attrs"));
+        Ok((username, ExternalLogin { groups, expires_at, issued_at, acl, attributes, ..ExternalLogin::default() }))
     }
 }
 

@@ -16,7 +16,8 @@ use super::external_auth::ExternalLogin;
 use super::file::AccessError;
 use super::identify::LoginResult;
 use super::login_cache::{CacheTag, LoginCache};
-use super::{Access, Credentials, Denied, Policy};
+use super::scope::Scope;
+use super::{Access, Applicant, Credentials, Denied, Policy};
 
 const REFUSAL_CACHE_SIZE: usize = 65_536;
 
@@ -74,14 +75,15 @@ impl LoginBackend {
     }
 
     /// Identifies a client for the caches: without and with its password.
-    fn cache_tags(&self, given: &Credentials) -> (CacheTag, CacheTag) {
-        let (values, uses) = (Placeholders { client: given, topic: None }, |name| self.settings.backend.uses(name));
+    fn cache_tags(&self, given: &Credentials, scope: Option<&Scope>) -> (CacheTag, CacheTag) {
+        let (values, uses) =
+            (Placeholders { client: given, scope, topic: None }, |name| self.settings.backend.uses(name));
         // Devices change their address, and the default request has it whether the service needs it or not.
         let address = Some("peerhost").filter(|_| !self.is_default_request());
         let names = ["cert_subject", "cert_common_name", "listener"].into_iter().chain(address);
         let rest: Vec<_> = names.filter(|name| uses(name)).map(|name| values.bytes(name)).collect();
         let client_id = if given.has_made_up_id { "" } else { &*given.client_id };
-        let who = format!("{:?}", (&given.tenant, &given.username, client_id, rest));
+        let who = format!("{:?}", (&given.tenant, &given.username, client_id, rest, scope));
         (self.accepted.tag(&who, b"", ""), self.accepted.tag(&who, given.password.as_deref().unwrap_or_default(), ""))
     }
 }
@@ -90,18 +92,23 @@ impl Access {
     /// Sets `has_skipped` if the next source is tried because of an outage.
     pub(super) async fn try_backend(
         &self,
-        rules: &Policy,
+        applicant: &Applicant,
         source: Authenticator,
         given: &Credentials,
         has_skipped: &mut bool,
     ) -> LoginResult {
+        let rules = &*applicant.policy;
         let login = source.backend().and_then(|kind| rules.logins.backend(kind));
         let Some(login) = login.filter(|login| login.applies_to(given)) else { return Ok(None) };
-        let request = login.backend.build_request(&Placeholders { client: given, topic: None });
+        let request = login.backend.build_request(&Placeholders {
+            client: given,
+            scope: applicant.claimed.as_ref(),
+            topic: None,
+        });
         let request = request.ok_or(Denied::BadWord("its name, id or password cannot be sent to the login source"))?;
         // A name that the backend has not seen is unverified, and must not select rules or sessions.
         let name = given.username.as_deref().filter(|name| !name.is_empty() && login.settings.backend.uses("username"));
-        let (client, password_tag) = login.cache_tags(given);
+        let (client, password_tag) = login.cache_tags(given, applicant.claimed.as_ref());
         // The tag includes the address, because the backend may have refused only that.
         let refusal = login.refused.tag("", &password_tag, &format!("{:?}", given.ip));
         // An old `ignore` counts only if no source follows. Otherwise the next source could accept a client that this
@@ -137,7 +144,7 @@ impl Access {
             Err(failure) => {
                 return match (failure, accepted().filter(|it| it.at.elapsed() < login.settings.cache_for)) {
                     (Failure::Busy, _) => Err(Denied::Busy),
-                    (_, Some(cached)) => self.admit_external(rules, given, name, cached.login),
+                    (_, Some(cached)) => self.admit_external(applicant, name, cached.login),
                     (_, None) if login.settings.on_down == OnDown::Next => {
                         *has_skipped = true;
                         Ok(None)
@@ -149,7 +156,7 @@ impl Access {
         if let Verdict::Allow(statement) = verdict {
             let statement = ExternalLogin { backend: source.backend(), ..statement };
             login.accepted.put(client, AcceptedLogin { at: Instant::now(), password_tag, login: statement.clone() });
-            return self.admit_external(rules, given, name, statement);
+            return self.admit_external(applicant, name, statement);
         }
         if accepted().is_some() {
             login.accepted.remove(&client);

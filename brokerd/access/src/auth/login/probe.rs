@@ -7,7 +7,7 @@ use crate::auth::Credentials;
 use crate::auth::backend::Placeholders;
 
 pub(in crate::auth) async fn run(login: Arc<LoginBackend>, client: Credentials) -> Result<(), String> {
-    let reply = login.backend.probe(&Placeholders { client: &client, topic: None }).await?;
+    let reply = login.backend.probe(&Placeholders { client: &client, scope: None, topic: None }).await?;
     match response::parse_reply(&reply, &login.settings, client.username.as_deref())? {
         response::LoginReply::Unclear(why) => Err(why),
         _ => Ok(()),

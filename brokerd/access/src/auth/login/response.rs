@@ -12,6 +12,7 @@ use crate::auth::identify::LoginResult;
 use crate::auth::jwt::token::parse_groups;
 use crate::auth::login_acl::{self, LoginAcl};
 use crate::auth::permissions::has_result;
+use crate::auth::scope::Attributes;
 
 /// The year 5138. A later `expire_at` is in milliseconds, and would never take effect.
 const MAX_EXPIRY: u64 = 100_000_000_000;
@@ -90,7 +91,8 @@ fn parse_http(status: StatusCode, body: &[u8]) -> Result<Verdict, String> {
         Err(why) => return Ok(Verdict::Unenforceable(why)),
     };
     let is_superuser = given("is_superuser").is_some_and(|it| is_true(it.to_string().trim_matches('"').as_bytes()));
-    Ok(Verdict::Allow(ExternalLogin { groups, expires_at, acl, is_superuser, ..ExternalLogin::default() }))
+    let attributes = Attributes::from_json(given("client_attrs"));
+    Ok(Verdict::Allow(ExternalLogin { groups, expires_at, acl, is_superuser, attributes, ..ExternalLogin::default() }))
 }
 
 fn parse_rows(rows: &Rows, format: PasswordHash, username: Option<&str>) -> Result<LoginReply, String> {
@@ -105,7 +107,14 @@ fn parse_rows(rows: &Rows, format: PasswordHash, username: Option<&str>) -> Resu
     }
     let stored = StoredPassword::new(format, get(name)?.unwrap_or_default(), get("salt")?.unwrap_or_default())?;
     let is_superuser = get("is_superuser")?.is_some_and(is_true);
-    Ok(LoginReply::Password(stored, ExternalLogin { is_superuser, ..ExternalLogin::default() }))
+    let mut attributes = Attributes::default();
+    for (column, name) in rows.columns.iter().filter_map(|column| Some((column, column.strip_prefix("attr_")?))) {
+        get(column)?
+            .and_then(|value| std::str::from_utf8(value).ok())
+            .into_iter()
+            .for_each(|it| attributes.add(name, it));
+    }
+    Ok(LoginReply::Password(stored, ExternalLogin { is_superuser, attributes, ..ExternalLogin::default() }))
 }
 
 /// The last form is MySQL's BIT(1).

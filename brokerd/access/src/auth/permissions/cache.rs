@@ -1,6 +1,7 @@
 //! The per-connection cache of replies from external sources. It needs no lock and no clock.
 
 use std::hash::{BuildHasher, Hash, Hasher};
+use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_config::Authz;
@@ -9,7 +10,9 @@ use mqtt::Time;
 
 use super::ExternalSource;
 use super::response::AuthzReply;
+use crate::auth::Identity;
 use crate::auth::backend::{Failure, TopicAccess};
+use crate::auth::scope::Scope;
 
 /// How long a failure is cached. Otherwise each waiting packet of a client would wait for its own timeout.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -39,14 +42,22 @@ pub struct AuthzQuery {
     pub(super) generation: u64,
     /// An operator simulates this client, so the reply must not serve a real client during an outage.
     pub(super) is_simulated: bool,
+    pub(super) scope: Option<Arc<Scope>>,
 }
 
 impl AuthzQuery {
-    pub(in crate::auth) fn new(source: &ExternalSource, topic: TopicAccess<'_>) -> Self {
+    pub(in crate::auth) fn new(source: &ExternalSource, topic: TopicAccess<'_>, client: &Identity) -> Self {
         let generation = source.backend.generation();
         let TopicAccess { name, is_publish, qos, retain } = topic;
         let topic = TopicAccess { name: "", is_publish, qos, retain };
-        Self { source: source.clone(), name: name.into(), topic, generation, is_simulated: false }
+        Self {
+            source: source.clone(),
+            name: name.into(),
+            topic,
+            generation,
+            is_simulated: false,
+            scope: client.scope().cloned(),
+        }
     }
 
     pub(super) fn topic(&self) -> TopicAccess<'_> {

@@ -10,10 +10,11 @@ use store::lookup::Rows;
 use crate::auth::acl::{Index, Pattern, Subject};
 use crate::auth::backend::{Placeholders, TopicAccess, column};
 
-const PLACEHOLDERS: [&str; 5] = ["clientid", "username", "cert_common_name", "peerhost", "zone"];
+const PLACEHOLDERS: [&str; 7] =
+    ["clientid", "username", "cert_common_name", "peerhost", "zone", "tenant", "client_attrs.NAME"];
 /// The patterns contain no placeholders any more.
 const EMPTY_SUBJECT: Subject<'static> =
-    Subject { client_id: "", user: None, ip: std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
+    Subject { client_id: "", user: None, identity: None, ip: std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
 
 /// Up to this many rules are checked in order, which saves the memory of an index for each connection.
 const MAX_UNINDEXED: usize = 64;
@@ -23,7 +24,7 @@ pub(in crate::auth) struct DatabaseRules {
     rules: Box<[Rule]>,
     /// One index for the rules that must cover a filter, and one for those that only have to overlap it.
     indexes: Option<Box<[Index; 2]>>,
-    /// Whether the rules depend on the client's current address, or on its certificate.
+    /// Whether the rules depend on the client's current address, or on its certificate or attributes.
     pub(super) uses_address: bool,
     pub(super) uses_certificate: bool,
 }
@@ -66,8 +67,9 @@ impl DatabaseRules {
         });
         let cells = rows.rows.iter().flat_map(|row| ["topic", "field"].map(|name| column(rows, row, name)));
         let topics = cells.filter_map(|cell| std::str::from_utf8(cell.ok()??).ok());
-        let [uses_address, uses_certificate] =
-            ["${peerhost}", "${cert_common_name}"].map(|name| topics.clone().any(|topic| topic.contains(name)));
+        let uses = |name: &str| topics.clone().any(|topic| topic.contains(name));
+        let (uses_address, uses_certificate) =
+            (uses("${peerhost}"), uses("${cert_common_name}") || uses("${client_attrs."));
         Self { rules: rules.into(), indexes, uses_address, uses_certificate }
     }
 
@@ -190,7 +192,8 @@ fn fill_placeholders(topic: &str, values: &Placeholders<'_>) -> Result<Option<St
     let topic = topic.split('/').map(ours).collect::<Vec<_>>().join("/");
     let (mut filled, mut rest) = (String::new(), &*topic);
     while let Some((before, after)) = rest.split_once("${") {
-        let known = after.split_once('}').filter(|(name, _)| *name == "$" || PLACEHOLDERS.contains(name));
+        let is_known = |name: &str| PLACEHOLDERS.contains(&name) || brokerd_config::attribute_name(name).is_some();
+        let known = after.split_once('}').filter(|(name, _)| *name == "$" || is_known(name));
         let (name, after) = known.ok_or_else(|| format!("only the placeholders {}", PLACEHOLDERS.join(", ")))?;
         (filled, rest) = (filled + before, after);
         if name == "$" {

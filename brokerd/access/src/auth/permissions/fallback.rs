@@ -34,7 +34,10 @@ impl FallbackCache {
     fn tag(&self, question: &AuthzQuery, client: &Credentials) -> CacheTag {
         let connection = client.connection.as_deref();
         let listener = connection.filter(|_| question.source.backend.settings.uses("listener")).map(|it| &it.listener);
-        let who = format!("{:?}", (&client.tenant, &client.username, &client.client_id, listener, question.key()));
+        let who = format!(
+            "{:?}",
+            (&client.tenant, &client.username, &client.client_id, listener, &question.scope, question.key())
+        );
         self.0.tag(&who, connection.and_then(|it| it.certificate.as_deref()).unwrap_or_default(), "")
     }
 

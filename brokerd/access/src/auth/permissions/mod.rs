@@ -205,7 +205,10 @@ impl Policy {
 }
 
 async fn run_query(question: &AuthzQuery, client: &Credentials) -> Result<AuthzReply, Failure> {
-    let (backend, values) = (&question.source.backend, Placeholders { client, topic: Some(question.topic()) });
+    let (backend, values) = (
+        &question.source.backend,
+        Placeholders { client, scope: question.scope.as_deref(), topic: Some(question.topic()) },
+    );
     let Some(request) = backend.build_request(&values) else { return Ok(AuthzReply::Unsendable) };
     let reply = backend.query(request).await?;
     response::parse_reply(&reply, backend.settings.kind, &values).map_err(Failure::Down)

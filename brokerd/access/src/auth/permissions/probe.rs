@@ -8,7 +8,7 @@ use crate::auth::backend::{Backend, Placeholders, TopicAccess};
 
 pub(in crate::auth) async fn run(backend: Arc<Backend>, client: Credentials) -> Result<(), String> {
     let topic = TopicAccess { name: &client.client_id, is_publish: true, qos: 0, retain: false };
-    let values = Placeholders { client: &client, topic: Some(topic) };
+    let values = Placeholders { client: &client, scope: None, topic: Some(topic) };
     let reply = backend.probe(&values).await?;
     match response::parse_reply(&reply, backend.settings.kind, &values)? {
         response::AuthzReply::Unclear(why) => Err(why.into()),

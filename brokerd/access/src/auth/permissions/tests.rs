@@ -104,7 +104,11 @@ fn database_rules(client_id: &str, columns: &[&str], lines: &[&[&str]]) -> Resul
     for line in lines {
         rows.push(line.iter().map(|cell| Cell::Text(cell.as_bytes().to_vec())).collect()).unwrap();
     }
-    let values = Placeholders { client: &Credentials { client_id: client_id.into(), ..<_>::default() }, topic: None };
+    let values = Placeholders {
+        client: &Credentials { client_id: client_id.into(), ..<_>::default() },
+        scope: None,
+        topic: None,
+    };
     if columns[0] == "field" {
         DatabaseRules::from_redis_hash(&rows, &values)
     } else {

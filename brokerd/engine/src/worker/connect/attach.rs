@@ -13,12 +13,14 @@ use store::{Sid, StoreError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
+use crate::listener::Connected;
 use crate::transport::Transport;
 use crate::worker::connect::refuse::refuse;
 use crate::worker::handle::ShardHandle;
 use crate::worker::mailbox::new_connections::{AuthenticatedClient, ClientHandover};
 use crate::worker::parts::client_log::{ClientInfo, REVOKED, SESSION_OF_OTHER_USER};
 use crate::worker::parts::takeover::claims::ClaimKind;
+use crate::worker::parts::tenants::tenant::ConnectionPermit;
 use crate::worker::shared::Shared;
 use crate::worker::transfer::claiming::ActiveClaim;
 use crate::worker::transfer::queue::{ConnectPermit, NotAdmitted};
@@ -40,7 +42,8 @@ pub(crate) async fn attach_handover(shard: ShardHandle, handover: ClientHandover
 pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: AuthenticatedClient) {
     let AuthenticatedClient { mut negotiated, unread, mut connected, identity } = client;
     let (recipient, client_id) = (negotiated.recipient(), negotiated.client_id.clone());
-    let caller = || ClientInfo::new(&connected, &client_id, negotiated.username.as_deref());
+    let username = negotiated.username.clone();
+    let caller = || ClientInfo::new(&connected, &client_id, username.as_deref());
     let denied = || ClientInfo { cause: Some(SESSION_OF_OTHER_USER), ..caller() };
     // Check before claiming: a refused client must not take the id from its owner.
     let unavailable = || Some((ReasonCode::ServerUnavailable, Some(shard.borrow().unavailable_cause(&connected)?)));
@@ -49,9 +52,17 @@ pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: Aut
     if let Some((reason, cause)) = refusal {
         return refuse(&shard, transport, recipient, ClientInfo { cause, ..caller() }, &reason.into()).await;
     }
+    let permit = match admit_to_tenant(&shard, &client_id, &identity) {
+        Ok(permit) => permit,
+        Err(limit) => {
+            let caller = ClientInfo { cause: Some(&limit), ..caller() };
+            return refuse(&shard, transport, recipient, caller, &ReasonCode::QuotaExceeded.into()).await;
+        }
+    };
     // A new user must not get the session of a deleted user with the same name.
     negotiated.clean_start |= shard.borrow().has_former_session(&client_id);
-    let (taken, in_progress, waking) = match claim_with_retry(&shard, &transport, &negotiated, &identity).await {
+    let claimed = claim_own_session(&shard, &transport, &mut negotiated, &identity).await;
+    let (taken, in_progress, waking) = match claimed {
         Ok(taken) => taken,
         Err(cause) => {
             let caller = ClientInfo { cause: Some(cause), ..caller() };
@@ -93,11 +104,11 @@ pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: Aut
             return refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
         }
     };
-    let tenant = connected.through().config.tenant.clone();
     connected.follow_reload(); // a reload reaches only the connections that have a session
     let needs_login = shard.borrow().policy().needs_login(&identity, connected.allows_anonymous());
     let objection = shard.borrow().client_id_conflict(&client_id, &identity).or(needs_login.then_some(NEEDS_LOGIN));
     let objection = objection.or_else(|| connected.is_revoked(&transport).then_some(REVOKED));
+    let objection = objection.or_else(|| scope_objection(&shard, &connected, &negotiated, &identity));
     if objection.is_some() {
         given_up(); // another CONNECT, a reload or a revocation came in between
         shard.borrow_mut().release_unused_claim(&client_id, grant.epoch, is_elsewhere);
@@ -105,6 +116,7 @@ pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: Aut
             ClientInfo { cause: objection, ..ClientInfo::new(&connected, &client_id, negotiated.username.as_deref()) };
         return refuse(&shard, transport, recipient, caller, &ReasonCode::NotAuthorized.into()).await;
     }
+    let (access, client) = (shard.borrow().shared().access.clone(), identity.clone());
     let attached = {
         let mut shard = shard.borrow_mut();
         shard.begin_turn();
@@ -112,7 +124,8 @@ pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: Aut
     };
     match attached {
         Some(slot) => {
-            shard.borrow().shared().access.note_connect(&tenant, &client_id);
+            access.note_connect(client.tenant(), client.own_client_id(&client_id));
+            permit.into_iter().for_each(|permit| shard.borrow_mut().hold_permit(slot, permit));
             shard.borrow_mut().start_reading(slot, &unread);
         }
         None => given_up(),
@@ -120,6 +133,62 @@ pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: Aut
     drop(in_progress);
     if let Some(waking) = waking {
         waking.hold_until_committed(&shard).await;
+    }
+}
+
+/// `None` for a client without a tenant. An error is the cause of the refusal.
+fn admit_to_tenant(
+    shard: &ShardHandle,
+    client_id: &str,
+    client: &Identity,
+) -> Result<Option<ConnectionPermit>, String> {
+    let (shard, tenant) = (shard.borrow(), client.tenant());
+    let is_takeover =
+        || shard.sessions().by_id(client_id).is_some_and(|it| it.conn.is_some() && it.identity.tenant() == tenant);
+    (!tenant.is_empty()).then(|| shard.shared().tenants.admit(tenant, is_takeover())).transpose()
+}
+
+/// Whether a reload or another CONNECT has come in between, so that the client would get the wrong topics.
+fn scope_objection(
+    shard: &ShardHandle,
+    connected: &Connected,
+    client: &Negotiated,
+    identity: &Identity,
+) -> Option<&'static str> {
+    let (shard, listener) = (shard.borrow(), &connected.through().config);
+    if !client.clean_start && shard.has_foreign_session(&client.client_id, identity) {
+        return Some("a client with another mountpoint has just taken its client id");
+    }
+    // The worker gets a new policy later than the login does.
+    let rules = shard.shared().access.rules();
+    let is_current = rules.is_scope_current(listener, &client.client_id, identity, client.username.as_deref());
+    (!is_current).then_some("a reload has just changed its mountpoint or tenant")
+}
+
+type Claimed = (ClaimOutcome, Option<ConnectPermit>, Option<WakePermit>);
+
+/// Like [`claim_with_retry`], but replaces a session that has another mountpoint. That shows only once it is here.
+async fn claim_own_session(
+    shard: &ShardHandle,
+    transport: &Transport,
+    negotiated: &mut Negotiated,
+    identity: &Identity,
+) -> Result<Claimed, &'static str> {
+    loop {
+        let claimed = claim_with_retry(shard, transport, negotiated, identity).await?;
+        let ClaimOutcome { granted, new_sid, ownership, will_epoch } = &claimed.0;
+        let client_id = &negotiated.client_id;
+        let is_here = granted.is_ok() && new_sid.is_ok() && ownership.is_ok();
+        if negotiated.clean_start
+            || !is_here
+            || !shard.borrow().has_foreign_session(client_id, identity)
+            || shard.borrow().client_id_conflict(client_id, identity).is_some()
+        {
+            return Ok(claimed);
+        }
+        withdraw_will(shard, client_id, *will_epoch);
+        granted.iter().for_each(|grant| shard.borrow_mut().release_unused_claim(client_id, grant.epoch, false));
+        negotiated.clean_start = true;
     }
 }
 
@@ -140,7 +209,7 @@ async fn claim_with_retry(
     transport: &Transport,
     negotiated: &Negotiated,
     identity: &Identity,
-) -> Result<(ClaimOutcome, Option<ConnectPermit>, Option<WakePermit>), &'static str> {
+) -> Result<Claimed, &'static str> {
     let is_persistent = (!negotiated.clean_start && !negotiated.is_assigned) || negotiated.session_expiry > 0;
     let is_alone = |shared: &Shared| !shared.settings.has_replicas && shared.cluster.is_alone();
     if !is_persistent {

@@ -9,7 +9,7 @@ use brokerd_access::auth::{
 use brokerd_base::metrics::Metric;
 use mqtt::codec::{Limits, Recipient, Violation};
 use mqtt::session::{Negotiated, Will, negotiate};
-use mqtt::{ReasonCode, codec};
+use mqtt::{Message, ReasonCode, codec};
 use tokio::time::{Instant, timeout_at};
 
 use crate::listener::Connected;
@@ -94,22 +94,15 @@ async fn receive_connect(
         refuse(shard, transport, negotiated.recipient(), ClientInfo { cause: Some(&cause), ..caller }, &refusal).await;
         return None;
     }
-    let proven = match proof {
-        _ if connected.through().is_of_bridges() => Ok(Principal::bridge().into()),
-        LoginMethod::Credentials(mut credentials) => {
-            credentials.certificate = credentials.wants_certificate().then(|| transport.certificate()).flatten();
-            let has_backends = shard.borrow().shared().access.rules().has_login_backends();
-            credentials.connection = has_backends.then(|| connection_info(&connected, &transport, negotiated.version));
-            verify_credentials(shard, credentials, deadline).await
-        }
-        LoginMethod::Exchange(mechanism, who, data) => {
-            let limits = limits_before_connack(shard, &connected);
-            let (transport, reader, negotiated) = (&transport, &mut greeting, &mut negotiated);
-            let connected = &connected;
-            let mut applicant = AuthExchange { transport, connected, reader, limits, negotiated, deadline };
-            applicant.run(shard, &*mechanism, who, data).await
-        }
+    let mut login = AuthExchange {
+        transport: &transport,
+        connected: &connected,
+        reader: &mut greeting,
+        limits: limits_before_connack(shard, &connected),
+        negotiated: &mut negotiated,
+        deadline,
     };
+    let proven = log_in(shard, &mut login, proof).await;
     let admitted = match finish_login(shard, &connected, proven, &mut negotiated) {
         Ok(identity) => check_will(shard, (&connected, &transport), identity, &mut negotiated, deadline).await,
         refused => refused,
@@ -123,7 +116,7 @@ async fn receive_connect(
             }
             let pause = (refusal.reason == ReasonCode::ConnectionRateExceeded).then_some(THROTTLED);
             let caller = ClientInfo::new(&connected, &negotiated.client_id, negotiated.username.as_deref());
-            let caller = ClientInfo { cause: refusal.cause.or(pause), ..caller };
+            let caller = ClientInfo { cause: refusal.cause.as_deref().or(pause), ..caller };
             refuse(shard, transport, negotiated.recipient(), caller, &refusal).await;
             return None;
         }
@@ -139,6 +132,35 @@ async fn receive_connect(
         return None;
     }
     Some((transport, AuthenticatedClient { negotiated, unread, connected, identity }))
+}
+
+/// Authenticates a client, and decides on its tenant, mountpoint and attributes.
+async fn log_in(
+    shard: &ShardHandle,
+    login: &mut AuthExchange<'_>,
+    mut method: LoginMethod,
+) -> Result<Authenticated, Option<Refusal>> {
+    let (connected, transport) = (login.connected, login.transport);
+    if connected.through().is_of_bridges() {
+        return Ok(Principal::bridge().into());
+    }
+    let out_of_scope = |why: String| Some(Refusal { cause: Some(why.into()), ..ReasonCode::NotAuthorized.into() });
+    let access = shard.borrow().shared().access.clone();
+    let (LoginMethod::Credentials(given) | LoginMethod::Exchange(_, given, _)) = &mut method;
+    let (listener, username) = (&connected.through().config, login.negotiated.username.as_deref());
+    let applicant = access.begin_login(listener, given, username, || transport.certificate()).map_err(out_of_scope)?;
+    let proven = match method {
+        LoginMethod::Credentials(mut given) => {
+            given.certificate = given.wants_certificate().then(|| transport.certificate()).flatten();
+            let has_backends = access.rules().has_login_backends();
+            given.connection = has_backends.then(|| connection_info(connected, transport, login.negotiated.version));
+            let answer = timeout_at(login.deadline, access.identify_applicant(&applicant, given)).await;
+            let refusal = |denied: Denied| Refusal { cause: denied.cause().map(Into::into), ..denied.reason().into() };
+            answer.unwrap_or(Err(Denied::Busy)).map_err(|denied| Some(refusal(denied)))?
+        }
+        LoginMethod::Exchange(mechanism, who, data) => login.run(shard, &*mechanism, who, data).await?,
+    };
+    applicant.admit(proven, login.negotiated.username.as_deref()).map_err(out_of_scope)
 }
 
 /// A client that has given up may have connected again, so its old CONNECT must not take over or clean the session. A
@@ -259,16 +281,6 @@ pub(crate) fn connack_fits(negotiated: &Negotiated) -> bool {
     codec::connack(&mut Vec::new(), negotiated.version, &connack, negotiated.maximum_packet_size)
 }
 
-async fn verify_credentials(
-    shard: &ShardHandle,
-    credentials: Credentials,
-    deadline: Instant,
-) -> Result<Authenticated, Option<Refusal>> {
-    let access = shard.borrow().shared().access.clone();
-    let answer = timeout_at(deadline, access.identify(credentials)).await.unwrap_or(Err(Denied::Busy));
-    answer.map_err(|denied| Some(Refusal { cause: denied.cause(), ..denied.reason().into() }))
-}
-
 /// Counts the result of authentication, and builds the client's identity.
 fn finish_login(
     shard: &ShardHandle,
@@ -295,6 +307,17 @@ fn finish_login(
     if let Some(name) = identity.principal.name().filter(|name| negotiated.username.as_deref() != Some(*name)) {
         negotiated.username = Some(name.into()); // a certificate or token defines the name, not the CONNECT
     }
+    negotiated.client_id = identity.session_id(&negotiated.client_id);
+    if let (Some(Will { message, .. }), Some(mountpoint)) = (&mut negotiated.will, identity.mountpoint()) {
+        let mut buffer = String::new();
+        let topic = mqtt::mountpoint::mount_topic(mountpoint, message.topic(), &mut buffer);
+        if topic.len() > mqtt::topic::MAX_TEXT {
+            return Err(Some(Violation::TopicTooLong.into()));
+        }
+        let mut mounted = Message::new(topic, message.properties(), message.payload());
+        (mounted.qos, mounted.retain) = (message.qos, message.retain);
+        *message = mounted;
+    }
     Ok(identity)
 }
 
@@ -310,7 +333,11 @@ async fn check_will(
     shard.borrow().policy().confirm_will_allowed(&mut identity); // before the query: the cache may be cleared meanwhile
     let Some(Will { message: will, delay, .. }) = &mut negotiated.will else { return Ok(identity) };
     // Other wills are published as soon as this node fails. Storing a login with each would cost too much memory.
-    if *delay > 0 || mqtt::topic::is_delayed(will.topic()) || will.has_publisher() {
+    if *delay > 0
+        || mqtt::topic::is_delayed(will.topic())
+        || will.has_publisher()
+        || identity.attributes().next().is_some()
+    {
         identity.note_certificate(|| connected.chain(transport));
         *will = identity.attach_login(&negotiated.client_id, will);
     }
@@ -327,10 +354,12 @@ async fn check_will(
     let shard = shard.borrow();
     if verdict == Verdict::Failed {
         shard.counters().inc(Metric::AuthorizationErrors);
-        let cause = Some("a source of permissions has not answered about its will");
+        let cause = Some("a source of permissions has not answered about its will".into());
         return Err(Some(Refusal { cause, ..ReasonCode::ServerUnavailable.into() }));
     }
-    if !shard.count_authz_decision(verdict == Verdict::Allow) && !shard.drop_bridge_status_will(connected, negotiated) {
+    if !shard.count_authz_decision(verdict == Verdict::Allow)
+        && !shard.drop_bridge_status_will(connected, &identity, negotiated)
+    {
         return Err(Some(Refusal { reason: ReasonCode::NotAuthorized, text: WILL_DENIED.into(), cause: None }));
     }
     Ok(identity)

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use brokerd_access::auth::{Identity, Principal};
+use brokerd_access::auth::Identity;
 use brokerd_base::time::Reading;
 use bytes::Bytes;
 use mqtt::session::{Delivery, SessionSnapshot};
@@ -42,10 +42,7 @@ pub(crate) fn expiry(message: &Message, clock: Reading) -> Option<UnixMillis> {
 }
 
 pub(crate) fn principal(identity: &Identity) -> Option<Box<str>> {
-    match &identity.principal {
-        Principal::Anonymous => None,
-        Principal::User(name) => Some((&**name).into()),
-    }
+    identity.stored_owner().map(Into::into)
 }
 
 /// `None` if the address is unknown.
@@ -54,8 +51,7 @@ pub(crate) fn ip(identity: &Identity) -> Option<IpAddr> {
 }
 
 pub(crate) fn identity(principal: Option<Box<str>>, ip: Option<IpAddr>) -> Identity {
-    let principal = principal.map_or(Principal::Anonymous, |name| Principal::User(name.into()));
-    Identity::new(principal, ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)))
+    Identity::of_stored_owner(principal.as_deref(), ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)))
 }
 
 pub(crate) fn to_record(entry: &Entry, clock: Reading) -> SessionRecord {

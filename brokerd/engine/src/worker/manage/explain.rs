@@ -4,6 +4,8 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use brokerd_access::auth::{Action, AuthzExplanation, Check, Identity, Verdict};
 
+use mqtt::mountpoint::{mount_filter, mount_topic};
+
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::history::RefusedRequest;
 use crate::worker::settings::rewrite::ClientNames;
@@ -56,15 +58,16 @@ impl Workers {
     pub async fn explain(&self, request: AccessRequest) -> Option<Explanation> {
         let asked = request.clone();
         let prepare = move |shard: &mut Shard| {
+            let identity = asked.identity(shard);
             let who = ClientNames {
-                client_id: &asked.client_id,
+                client_id: identity.own_client_id(&asked.client_id),
                 username: Some(&*asked.user).filter(|user| !user.is_empty()),
             };
             let rewritten = match asked.is_publish {
                 true => shard.shared().rewrite.topic(&asked.topic, who),
                 false => shard.shared().rewrite.filter(&asked.topic, who),
             };
-            (shard.policy().clone(), asked.identity(shard), rewritten, shard.shared().settings.session.capabilities)
+            (shard.policy().clone(), identity, rewritten, shard.shared().settings.session.capabilities)
         };
         let (rules, identity, rewritten, capabilities) =
             self.call(self.mailboxes.worker_of(&request.client_id), prepare).await?;
@@ -76,6 +79,12 @@ impl Workers {
             };
             return Some(Explanation { verdict: Verdict::Deny, explained, rewritten });
         }
+        let mut buffer = String::new();
+        let topic = match identity.mountpoint() {
+            Some(mountpoint) if request.is_publish => mount_topic(mountpoint, topic, &mut buffer),
+            Some(mountpoint) => &mount_filter(mountpoint, topic),
+            None => topic,
+        };
         let action = match request.is_publish {
             true => Action::Publish(topic),
             false => Action::Subscribe(mqtt::topic::parse_exclusive(topic).unwrap_or(topic)),

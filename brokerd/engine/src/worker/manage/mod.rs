@@ -15,5 +15,6 @@ pub(crate) mod restore;
 pub(crate) mod retained;
 pub(crate) mod review;
 pub(crate) mod subscribe;
+pub(crate) mod tenants;
 pub mod view;
 pub(crate) mod watch_topics;

@@ -29,7 +29,7 @@ impl Workers {
     }
 
     /// Gives connected clients the current limits of their listeners. Disconnects anonymous clients that need a login
-    /// now, and returns their number.
+    /// now, and clients whose mountpoint has changed. Returns their number.
     pub async fn follow_listeners(&self) -> u64 {
         self.close_connections_paged(Shard::reload_listeners).await
     }

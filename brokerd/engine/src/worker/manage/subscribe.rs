@@ -8,8 +8,12 @@ use crate::worker::shard::Shard;
 use crate::worker::workers::Workers;
 
 impl Workers {
-    /// Returns the reason if the subscription was refused, or `None` if the client has no session here.
+    /// The filter gets the client's mountpoint. Returns the reason if the subscription was refused, or `None` if the client has no session here.
     pub async fn subscribe(&self, client_id: &str, filter: String, qos: u8) -> Option<Result<(), &'static str>> {
+        let filter = match topic::valid_filter(&filter) {
+            true => self.with_entry(client_id, move |entry, _| entry.mounted(&filter)).await?,
+            false => filter,
+        };
         self.add_subscription(client_id, filter, qos, false).await
     }
 

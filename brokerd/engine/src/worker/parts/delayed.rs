@@ -145,6 +145,10 @@ impl DelayedMessages {
         self.heap.push(message);
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &DelayedMessage> {
+        self.heap.iter()
+    }
+
     pub(crate) fn next_due(&self) -> Option<Time> {
         self.heap.peek().map(|held| held.due.max(self.not_before))
     }

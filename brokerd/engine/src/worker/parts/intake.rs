@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_base::overload::{Overload, Step};
+use mqtt::Time;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
 use crate::listener::{ClientBuckets, RateLimiter};
 use crate::transport::Transport;
+use crate::worker::parts::tenants::tenant::{ConnectionPermit, Tenant};
 use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::partials::{PartialId, PartialOwner, PartialPacketBudget};
 use crate::worker::sessions::table::SessionHandle;
@@ -43,6 +45,8 @@ pub(crate) struct Intake {
     pub(crate) partials: Arc<Mutex<PartialPacketBudget>>,
     pub(crate) rate_limits: RateLimits,
     pub(crate) is_echo: Option<EchoCheck>,
+    /// The topic of the current PUBLISH, with its mountpoint.
+    pub(crate) topic_buffer: String,
 }
 
 impl Intake {
@@ -64,6 +68,7 @@ impl Intake {
             partials: Arc::new(Mutex::new(PartialPacketBudget::new(most_partial))),
             rate_limits: RateLimits::default(),
             is_echo: None,
+            topic_buffer: String::new(),
         }
     }
 }
@@ -74,6 +79,8 @@ pub(crate) struct RateLimits {
     pub(crate) listener_usage: platform::hash::HashMap<SessionHandle, ClientBuckets>,
     /// Rate limits of identities, and what their clients have sent.
     pub(crate) user_quotas: platform::hash::HashMap<SessionHandle, (RateLimiter, ClientBuckets)>,
+    /// The connections of tenants.
+    pub(crate) permits: platform::hash::HashMap<SessionHandle, ConnectionPermit>,
     pub(crate) resume_timers: Timers,
 }
 
@@ -81,6 +88,25 @@ impl RateLimits {
     pub(crate) fn forget(&mut self, session: SessionHandle) {
         self.listener_usage.remove(&session);
         self.user_quotas.remove(&session);
+        self.permits.remove(&session);
+    }
+
+    /// Counts one read. Returns the pauses that the client's own limits and those of its tenant ask for.
+    pub(crate) fn count(
+        &mut self,
+        session: SessionHandle,
+        messages: u64,
+        bytes: u64,
+        now: Time,
+    ) -> (Duration, Duration) {
+        let now = Duration::from_millis(now.0);
+        let own = self.user_quotas.get_mut(&session).map(|(pace, sent)| pace.count(sent, messages, bytes, now).own);
+        let of_tenant = self.tenant(session).map(|tenant| tenant.count_read(messages, bytes, now));
+        (own.unwrap_or_default(), of_tenant.unwrap_or_default())
+    }
+
+    pub(crate) fn tenant(&self, session: SessionHandle) -> Option<&Tenant> {
+        self.permits.get(&session).map(ConnectionPermit::tenant)
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) mod presence;
 pub(crate) mod rule_runner;
 pub(crate) mod sent_wills;
 pub(crate) mod takeover;
+pub(crate) mod tenants;
 #[cfg(test)]
 pub(crate) mod testing;
 pub(crate) mod tracer;

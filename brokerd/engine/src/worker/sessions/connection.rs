@@ -32,7 +32,8 @@ pub(crate) struct Conn {
     /// Not read until `Shard::resume_rate_limited`, because the client exceeded its rate.
     pub(crate) is_rate_limited: bool,
     pub(crate) is_greedy: bool,
-    /// Maximum bytes per read, if the identity has a rate limit; otherwise 0.
+    /// Maximum bytes per read. 0 for a client without a rate limit of its own, a tenant or a mountpoint, so that one test
+    /// skips all of these.
     pub(crate) max_read: u16,
     /// Whether a write has failed, so that nothing more is written. Input is still read to its end, because a
     /// DISCONNECT in it deletes the will.

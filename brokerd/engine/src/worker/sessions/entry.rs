@@ -125,6 +125,14 @@ impl Entry {
         }
     }
 
+    /// Whether the client would get the same tenant and mountpoint if it connected again.
+    pub(crate) fn is_scope_current(&self, rules: &Policy) -> bool {
+        self.conn.as_ref().is_none_or(|conn| {
+            let listener = &conn.connected.through().config;
+            rules.is_scope_current(listener, self.session.client_id(), &self.identity, self.username())
+        })
+    }
+
     pub(crate) fn username(&self) -> Option<&str> {
         self.history.username(&self.identity.principal)
     }

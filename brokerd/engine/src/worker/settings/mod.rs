@@ -1,5 +1,6 @@
 //! Converts the validated configuration for the workers.
 
+pub(crate) mod client_topics;
 pub(crate) mod custom_queues;
 pub(crate) mod rewrite;
 

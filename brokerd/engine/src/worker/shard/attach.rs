@@ -7,7 +7,7 @@ use brokerd_base::metrics::Metric;
 use brokerd_base::overload::Step;
 use brokerd_base::registry::{Claim, Epoch, Owned};
 use brokerd_base::time::wall_millis;
-use mqtt::session::{Closing, Negotiated};
+use mqtt::session::{Closing, Negotiated, Will};
 use mqtt::{ReasonCode, codec};
 use store::{Sid, State};
 
@@ -62,7 +62,11 @@ impl Shard {
                 SessionHistory::new(now, now),
             ),
         };
-        let terms = negotiated.clone();
+        let mountpoint = identity.mountpoint().cloned();
+        let mut terms = negotiated.clone();
+        if terms.is_assigned {
+            terms.client_id = identity.own_client_id(&negotiated.client_id).into();
+        }
         let (connack, limit) = (terms.connack(resumed.is_some()), terms.maximum_packet_size);
         let entry = self.sessions.at_mut(slot)?;
         // Do this before writing or closing, because both register the socket under its slot.
@@ -85,10 +89,10 @@ impl Shard {
         self.step_session(slot, |session, limits, now, out| {
             out.promises = promises;
             codec::connack(&mut out.wire, version, &connack, limit);
-            match needs_review {
-                true => session.attach_on_hold(&mut negotiated, limits, now),
-                false => session.attach(&mut negotiated, limits, now, out),
-            }
+            session.attach_on_hold(&mut negotiated, limits, now);
+            mountpoint.into_iter().for_each(|mountpoint| session.set_mountpoint(mountpoint));
+            session.set_on_hold(needs_review);
+            session.pump(limits, now, out);
         });
         if needs_review {
             self.begin_review(slot);
@@ -164,6 +168,11 @@ impl Shard {
         entry.is_some_and(|entry| self.authorizer.policy().is_of_former(client_id, &entry.identity))
     }
 
+    /// Whether the session has the subscriptions and messages of another mountpoint.
+    pub(crate) fn has_foreign_session(&self, client_id: &str, identity: &Identity) -> bool {
+        self.sessions.by_id(client_id).is_some_and(|entry| !identity.may_resume(&entry.identity))
+    }
+
     /// Returns a granted claim that the client could not use, so that the registrar and this node agree again. With
     /// `is_elsewhere`, the claim stays, because it shows the next node that a session exists.
     pub(crate) fn release_unused_claim(&mut self, client_id: &Arc<str>, epoch: Epoch, is_elsewhere: bool) {
@@ -178,8 +187,14 @@ impl Shard {
 
     /// Drops the will if it is a bridge's status message. Returns false for any other will, whose client must be
     /// refused.
-    pub(crate) fn drop_bridge_status_will(&self, connected: &Connected, negotiated: &mut Negotiated) -> bool {
-        let Some(will) = negotiated.will.take_if(|will| is_bridge_status(will.message.topic())) else { return false };
+    pub(crate) fn drop_bridge_status_will(
+        &self,
+        connected: &Connected,
+        identity: &Identity,
+        negotiated: &mut Negotiated,
+    ) -> bool {
+        let is_status = |will: &mut Will| is_bridge_status(identity.own_topic(will.message.topic()));
+        let Some(will) = negotiated.will.take_if(is_status) else { return false };
         self.counters.inc(Metric::WillsDropped);
         let caller = ClientInfo::new(connected, &negotiated.client_id, negotiated.username.as_deref());
         let reason = format_args!("only the broker can publish to `{}`", will.message.topic()).to_string();

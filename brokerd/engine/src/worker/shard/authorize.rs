@@ -10,7 +10,7 @@ use crate::worker::mailbox::command::{AfterAuthz, Command, QueryPurpose};
 use crate::worker::parts::authorizer::{Requester, strip_exclusive_prefix};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::settings::rewrite::ClientNames;
+use crate::worker::settings::client_topics::ClientTopics;
 use crate::worker::shard::Shard;
 
 impl Shard {
@@ -36,11 +36,9 @@ impl Shard {
             }
             Packet::Publish(publish) => self.preauthorize_publish(slot, publish),
             Packet::Subscribe(subscribe) => {
-                let (shared, client_id) = (self.shared.clone(), entry.session.client_id().clone());
-                let username = entry.username().map(str::to_owned);
-                let who = ClientNames { client_id: &client_id, username: username.as_deref() };
-                let rewritten = |filter: &str| shared.rewrite.filter(filter, who).unwrap_or_else(|| filter.to_owned());
-                let mut filters = subscribe.filters().map(|one| (rewritten(one.filter), one.options.qos));
+                let topics = ClientTopics { rewrite: &self.shared.rewrite, entry };
+                let filters = subscribe.filters().map(|one| (topics.filter(one.filter), one.options.qos));
+                let mut filters = filters.collect::<Vec<_>>().into_iter();
                 self.preauthorize_filters(slot, &mut filters, AfterAuthz::Read)
             }
             _ => true,
@@ -49,11 +47,9 @@ impl Shard {
 
     fn preauthorize_publish(&mut self, slot: u32, publish: &Publish<'_>) -> bool {
         let Some(entry) = self.sessions.at_mut(slot) else { return true };
-        // The topic must be the one that the session will see: see `Shard::rewrite_and_handle`.
-        let who = || ClientNames { client_id: entry.session.client_id(), username: entry.username() };
-        let rewritten =
-            if self.shared.rewrite.is_empty() { None } else { self.shared.rewrite.topic(publish.topic, who()) };
-        let topic = match rewritten.as_deref().unwrap_or(publish.topic) {
+        // The topic must be the one that the session will see: see `Shard::map_and_handle`.
+        let topics = ClientTopics { rewrite: &self.shared.rewrite, entry };
+        let topic = match topics.topic(publish.topic, &mut self.intake.topic_buffer) {
             "" => publish.topic_alias.and_then(|alias| entry.session.connection()?.topic_of_alias(alias)),
             topic => Some(topic),
         };

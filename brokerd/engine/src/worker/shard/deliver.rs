@@ -11,7 +11,7 @@ use brokerd_base::time::{wall_millis, wall_nanos};
 use brokerd_base::trace::MessageTrace;
 use mqtt::message::SharedMessage;
 use mqtt::session::{Delivery, Session};
-use mqtt::{Message, MessageId, Receipt};
+use mqtt::{Message, MessageId, Qos, Receipt};
 
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::mailbox::command::Command;
@@ -19,6 +19,7 @@ use crate::worker::parts::fan_outs::{Slice, may_be_sliced};
 use crate::worker::parts::tracer::deliveries::BeforeDelivery;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
+use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::settings::custom_queues::NEEDS_RECEIPT;
 use crate::worker::shard::Shard;
 
@@ -186,7 +187,7 @@ impl Shard {
             let Some(entry) = self.sessions.at(slot) else {
                 continue;
             };
-            if !merge_subscriptions(&mut delivery, of_session, from == Some(slot), check.then_some(&entry.session)) {
+            if !merge_subscriptions(&mut delivery, of_session, entry, from == Some(slot), check) {
                 self.counters.add(Metric::DeliveryDroppedNoLocal, u64::from(from == Some(slot)));
                 continue;
             }
@@ -255,6 +256,7 @@ impl Shard {
         let page = self.shared.retained_for(filter).matching(filter, replay.after.as_deref(), replay.page_size, now);
         let (mut after, mut sent, count) = (page.next, 0, page.messages.len());
         let is_sparse = after.is_some() && count < replay.page_size;
+        let is_wildcard = entry.is_wildcard_of_mountpoint(filter);
         for message in page.messages {
             let qos = message.qos.min(granted.options.qos);
             let subscription_ids = if granted.id == 0 { Box::default() } else { Box::from([granted.id]) };
@@ -263,7 +265,9 @@ impl Shard {
             if needs_receipts {
                 Receipt::sign(&mut delivery, wall_millis());
             }
-            self.step_session(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+            if !(is_wildcard && self.sessions.at(slot).is_some_and(|entry| entry.is_hidden_from_wildcards(&message))) {
+                self.step_session(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+            }
             sent += 1;
             if sent < count && !self.can_send_now(slot) {
                 after = Some(message.topic().to_owned());
@@ -371,39 +375,52 @@ impl Shard {
 fn merge_subscriptions(
     delivery: &mut Delivery,
     of_session: &[Subscriber],
+    entry: &Entry,
     is_own: bool,
-    check: Option<&Session>,
+    check: bool,
 ) -> bool {
-    let standing = || active_subscriptions(of_session, is_own, check);
-    let Some(qos) = standing().map(|subscriber| subscriber.qos).max() else { return false };
-    let flags = standing().fold(0, |flags, subscriber| flags | subscriber.flags);
+    let check = check.then_some(&entry.session);
+    let mut skipped = if is_own { Subscriber::NO_LOCAL } else { 0 }; // [MQTT-3.8.3-3]
+    let (mut qos, mut flags, mut has_ids) = combine(active_subscriptions(of_session, skipped, check));
+    if flags & WILDCARD_OF_MOUNTPOINT != 0 && entry.is_hidden_from_wildcards(&delivery.message) {
+        skipped |= WILDCARD_OF_MOUNTPOINT;
+        (qos, flags, has_ids) = combine(active_subscriptions(of_session, skipped, check));
+    }
+    let Some(qos) = qos else { return false };
     delivery.qos = delivery.message.qos.min(qos);
     delivery.retain = delivery.message.retain && flags & Subscriber::RETAIN_AS_PUBLISHED != 0; // [MQTT-3.3.1-12, -13]
-    let has_ids = standing().any(|subscriber| subscriber.subscription_id != 0);
     if has_ids || !delivery.subscription_ids.is_empty() {
-        set_subscription_ids(delivery, of_session, is_own, check);
+        set_subscription_ids(delivery, of_session, skipped, check);
     }
     true
 }
 
+/// The highest QoS, all flags, and whether any subscription has an identifier.
+#[inline(always)]
+fn combine<'s>(subscriptions: impl Iterator<Item = &'s Subscriber>) -> (Option<Qos>, u8, bool) {
+    subscriptions.fold((None, 0, false), |(qos, flags, has_ids), one| {
+        (qos.max(Some(one.qos)), flags | one.flags, has_ids | (one.subscription_id != 0))
+    })
+}
+
+/// Leaves out the subscriptions with one of the `skipped` flags.
 #[inline(always)]
 fn active_subscriptions<'s>(
     of_session: &'s [Subscriber],
-    is_own: bool,
+    skipped: u8,
     check: Option<&'s Session>,
 ) -> impl Iterator<Item = &'s Subscriber> {
     of_session.iter().filter(move |subscriber| {
-        let is_echo = is_own && subscriber.flags & Subscriber::NO_LOCAL != 0; // [MQTT-3.8.3-3]
-        !is_echo && check.is_none_or(|session| session.is_subscribed(subscriber.serial))
+        subscriber.flags & skipped == 0 && check.is_none_or(|session| session.is_subscribed(subscriber.serial))
     })
 }
 
 /// Sets the Subscription Identifiers, which few clients have.
 #[inline(never)]
-fn set_subscription_ids(delivery: &mut Delivery, of_session: &[Subscriber], is_own: bool, check: Option<&Session>) {
+fn set_subscription_ids(delivery: &mut Delivery, of_session: &[Subscriber], skipped: u8, check: Option<&Session>) {
     if of_session.iter().any(|subscriber| subscriber.flags & NEEDS_RECEIPT != 0) {
         return Receipt::sign(delivery, wall_millis());
     }
-    let ids = active_subscriptions(of_session, is_own, check).map(|subscriber| subscriber.subscription_id);
+    let ids = active_subscriptions(of_session, skipped, check).map(|subscriber| subscriber.subscription_id);
     delivery.subscription_ids = ids.filter(|id| *id != 0).collect();
 }

@@ -15,6 +15,7 @@ use mqtt::message::SharedMessage;
 use mqtt::session::Delivery;
 
 use crate::worker::parts::tracer::deliveries::BeforeDelivery;
+use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::shard::Shard;
 use crate::worker::turn::ConfirmWaiter;
 
@@ -140,6 +141,11 @@ impl Shard {
         }
         if !self.fan_outs.is_empty() {
             self.catch_up(member.session);
+        }
+        if member.flags & WILDCARD_OF_MOUNTPOINT != 0
+            && self.sessions.at(member.session).is_some_and(|entry| entry.is_hidden_from_wildcards(message))
+        {
+            return;
         }
         if is_offline {
             self.track_offline_message(&for_group.group, member.session);

@@ -17,6 +17,7 @@ pub(crate) mod exclusive;
 pub(crate) mod failover;
 pub(crate) mod flush;
 pub(crate) mod groups;
+pub(crate) mod mapping;
 pub(crate) mod members;
 pub(crate) mod operate;
 pub(crate) mod outbox;
@@ -318,6 +319,10 @@ impl Shard {
 
     pub(crate) const fn sessions(&self) -> &Sessions {
         &self.sessions
+    }
+
+    pub(crate) const fn delayed(&self) -> &DelayedMessages {
+        &self.delayed
     }
 
     pub(crate) const fn policy(&self) -> &Arc<Policy> {

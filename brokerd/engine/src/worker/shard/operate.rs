@@ -82,6 +82,12 @@ impl Shard {
             if self.authorizer.policy().needs_login(&entry.identity, conn.connected.allows_anonymous()) {
                 self.disconnect(slot, ReasonCode::NotAuthorized);
                 closed += 1;
+            } else if !entry.is_scope_current(self.authorizer.policy()) {
+                self.log().closed(slot, &"a reload has changed its mountpoint or tenant");
+                self.disconnect(slot, ReasonCode::AdministrativeAction);
+                closed += 1;
+            } else {
+                self.set_quota(slot); // the limits of its tenant may have changed
             }
         }
         (next, closed)
@@ -267,7 +273,9 @@ impl Shard {
     }
 
     pub(crate) fn unsubscribe_for_operator(&mut self, slot: u32, filter: &str) -> bool {
-        let Some(granted) = self.find_subscription(slot, filter) else { return false };
+        // Operators also copy filters from a list, where they have their mountpoint.
+        let mounted = self.sessions.at(slot).and_then(|entry| self.find_subscription(slot, &entry.mounted(filter)));
+        let Some(granted) = mounted.or_else(|| self.find_subscription(slot, filter)) else { return false };
         self.begin_turn();
         if let Some(entry) = self.sessions.at_mut(slot) {
             entry.session.forget_subscription(&granted.filter);

@@ -11,11 +11,10 @@ use tokio::time::timeout;
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::settings::rewrite::ClientNames;
 use crate::worker::shard::Shard;
 
 impl Shard {
-    fn handle_packet(&mut self, slot: u32, packet: Packet<'_>) {
+    pub(super) fn handle_packet(&mut self, slot: u32, packet: Packet<'_>) {
         self.count_packet(&packet);
         if matches!(&packet, Packet::Ack(ack) if ack.kind == AckKind::PubRel)
             && let Some(entry) = self.sessions.at_mut(slot)
@@ -68,34 +67,6 @@ impl Shard {
         self.counters.inc(Metric::PacketsSent);
     }
 
-    /// Rewrites topics before the session processes the packet.
-    pub(super) fn rewrite_and_handle(&mut self, slot: u32, packet: Packet<'_>) {
-        if self.shared.rewrite.is_empty() {
-            return self.handle_packet(slot, packet);
-        }
-        let (shared, client_id) = (self.shared.clone(), self.sessions.client_id(slot));
-        let username = self.sessions.at(slot).and_then(|entry| entry.username().map(str::to_owned));
-        let who = ClientNames { client_id: &client_id, username: username.as_deref() };
-        let (rewrite, mut bytes) = (&shared.rewrite, Vec::new());
-        match packet {
-            Packet::Publish(publish) => match rewrite.topic(publish.topic, who) {
-                Some(topic) => {
-                    self.handle_packet(slot, Packet::Publish(mqtt::packet::Publish { topic: &topic, ..publish }))
-                }
-                None => self.handle_packet(slot, packet),
-            },
-            Packet::Subscribe(subscribe) => {
-                let renamed = subscribe.renamed(|filter| rewrite.filter(filter, who), &mut bytes);
-                self.handle_packet(slot, Packet::Subscribe(renamed));
-            }
-            Packet::Unsubscribe(unsubscribe) => {
-                let renamed = unsubscribe.renamed(|filter| rewrite.filter(filter, who), &mut bytes);
-                self.handle_packet(slot, Packet::Unsubscribe(renamed));
-            }
-            other => self.handle_packet(slot, other),
-        }
-    }
-
     fn authenticate(&mut self, slot: u32, begins: bool, data: Option<Box<[u8]>>) {
         self.counters.inc(Metric::AuthReceived);
         let shared = self.shared.clone();
@@ -106,8 +77,9 @@ impl Shard {
         let mechanism = method.and_then(|method| shared.access.mechanism(method));
         let kept = entry.conn.as_mut().and_then(|conn| conn.access.as_mut()?.conversation.take());
         let who = entry.conn.as_ref().map(|conn| {
-            let (connected, client_id) = (&conn.connected, entry.session.client_id().clone());
-            Credentials::of_stranger(&connected.through().config, client_id, connected.peer().ip())
+            let (connected, client_id) = (&conn.connected, entry.names().client_id.into());
+            let stranger = Credentials::of_stranger(&connected.through().config, client_id, connected.peer().ip());
+            Credentials { tenant: entry.identity.tenant().into(), ..stranger }
         });
         let conversation = match begins {
             true => mechanism.map(|mechanism| mechanism.begin_with(who.unwrap_or_default())),
@@ -146,6 +118,7 @@ impl Shard {
             Step::Success { principal, data } if principal == entry.identity.principal => Verdict::Success(data),
             Step::Proven { proven, data } if proven.principal == entry.identity.principal => {
                 let mut identity = Identity::proven(proven, entry.identity.ip());
+                identity.keep_scope(&entry.identity);
                 self.authorizer.policy().add_client_rules(entry.session.client_id(), &mut identity);
                 // The identity may have been revoked while the mechanism was working.
                 if self.authorizer.policy().standing(entry.session.client_id(), &identity) == LoginStatus::Stands {

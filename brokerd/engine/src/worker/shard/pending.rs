@@ -18,7 +18,7 @@ use crate::worker::parts::authorizer::pending::{
 use crate::worker::parts::delayed::DelayedMessage;
 use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::connection::Conn;
-use crate::worker::settings::rewrite::ClientNames;
+use crate::worker::settings::client_topics::ClientTopics;
 use crate::worker::shard::Shard;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -171,9 +171,11 @@ impl Shard {
             return false;
         }
         // The client gets no acknowledgement, so the session sees QoS 0.
-        let rewritten =
-            self.shared.rewrite.topic(publish.topic, ClientNames { client_id: &client_id, username: entry.username() });
-        let topic = rewritten.as_deref().unwrap_or(publish.topic);
+        let topic =
+            ClientTopics { rewrite: &self.shared.rewrite, entry }.topic(publish.topic, &mut self.intake.topic_buffer);
+        if topic.len() > mqtt::topic::MAX_TEXT {
+            return false;
+        }
         let plain = Publish { topic, qos: Qos::AtMostOnce, packet_id: None, ..publish };
         entry.session.packet(Packet::Publish(plain), &self.limits, now, out);
         let Some(Event::Publish(message, _)) = out.events.pop() else { return false };

@@ -181,8 +181,8 @@ impl Shard {
     /// send it right after connecting.
     #[cold]
     fn deny_publish(&mut self, session: SessionHandle, token: Option<u64>, message: &Message) {
-        let (topic, is_notice, verdict) =
-            (message.topic(), is_bridge_status(message.topic()), self.authorizer.publish_verdict());
+        let (topic, verdict) = (message.topic(), self.authorizer.publish_verdict());
+        let is_notice = self.sessions.at(session.slot).is_some_and(|it| is_bridge_status(it.identity.own_topic(topic)));
         if !is_notice {
             self.log().report_denied(session.slot, Action::Publish(topic), message.qos, message.retain);
 
@@ -203,7 +203,7 @@ impl Shard {
         self.ack_publish(session, token, ReasonCode::NotAuthorized);
     }
 
-    fn count_received(&self, message: &Message) {
+    pub(super) fn count_received(&self, message: &Message) {
         let by_qos = match message.qos {
             Qos::AtMostOnce => Metric::MessagesQos0Received,
             Qos::AtLeastOnce => Metric::MessagesQos1Received,

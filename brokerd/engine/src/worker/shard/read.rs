@@ -16,9 +16,20 @@ use crate::worker::parts::client_log::limit_texts;
 use crate::worker::parts::intake::{
     FLOOD_REPORT_INTERVAL, MAX_BYTES_PER_TURN, MIN_READ_BYTES, OVERLOAD_PAUSE, max_read_size,
 };
+use crate::worker::parts::tenants::tenant::{ConnectionPermit, Tenant};
 use crate::worker::sessions::partials::PartialOwner;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
+
+/// How the packets of one read reach their session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Input {
+    Plain,
+    /// Their topics may change.
+    Mapped,
+    /// Like `Mapped`, and their tenant may store no more.
+    StorageFull,
+}
 
 impl Shard {
     /// Handles an epoll event. It may concern a previous socket in the same slot.
@@ -169,7 +180,7 @@ impl Shard {
     /// processed packets.
     pub(super) fn handle_input(&mut self, slot: u32, bytes: &[u8], framing: usize) -> usize {
         self.close_if_suspended();
-        let limits = self.decode_limits(slot);
+        let (limits, input) = (self.decode_limits(slot), self.input_kind(slot));
         let (mut used, published) = (0, self.counters.get(Metric::PublishReceived));
         while let Some(entry) = self.sessions.at(slot) {
             if entry.conn.is_none() || self.indexing.is_busy_with(entry.handle(slot)) {
@@ -197,13 +208,25 @@ impl Shard {
                     if self.tracer.is_on() {
                         self.tracer.packet_received(&self.sessions, slot, &packet);
                     }
-                    self.rewrite_and_handle(slot, packet);
+                    match input {
+                        Input::Plain => self.handle_packet(slot, packet),
+                        _ => self.map_and_handle(slot, packet, input == Input::StorageFull),
+                    }
                 }
                 Err(violation) => self.handle_violation(slot, violation, packet),
             }
         }
         self.apply_rate_limits(slot, self.counters.get(Metric::PublishReceived) - published, used + framing);
         used
+    }
+
+    #[inline]
+    fn input_kind(&self, slot: u32) -> Input {
+        if self.sessions.conn(slot).is_none_or(|conn| conn.max_read == 0) {
+            return if self.shared.rewrite.is_empty() { Input::Plain } else { Input::Mapped };
+        }
+        let tenant = self.sessions.handle(slot).and_then(|session| self.intake.rate_limits.tenant(session));
+        if tenant.is_some_and(Tenant::is_storage_full) { Input::StorageFull } else { Input::Mapped }
     }
 
     #[inline]
@@ -373,12 +396,10 @@ impl Shard {
             wait = pause.own.max(pause.total);
             is_over = !pause.own.is_zero();
         }
-        if conn.max_read > 0
-            && let Some((pace, sent)) = self.intake.rate_limits.user_quotas.get_mut(&session)
-        {
-            let pause = pace.count(sent, messages, bytes as u64, Duration::from_millis(now.0)).own;
-            self.counters.add(Metric::ClientPaced, u64::from(!pause.is_zero()));
-            (wait, is_over) = (wait.max(pause), is_over || !pause.is_zero());
+        if conn.max_read > 0 {
+            let (own, of_tenant) = self.intake.rate_limits.count(session, messages, bytes as u64, now);
+            self.counters.add(Metric::ClientPaced, u64::from(!own.is_zero()));
+            (wait, is_over) = (wait.max(own).max(of_tenant), is_over || !own.is_zero());
         }
         if is_held {
             self.counters.inc(Metric::PublishersHeld);
@@ -407,16 +428,27 @@ impl Shard {
         }
     }
 
-    /// Applies the current rate limits of the identity to the connection.
+    /// Counts a new connection for its tenant.
+    pub(crate) fn hold_permit(&mut self, slot: u32, permit: ConnectionPermit) {
+        if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.conn.is_some()) {
+            self.intake.rate_limits.permits.insert(entry.handle(slot), permit);
+            self.set_quota(slot);
+        }
+    }
+
+    /// Applies the current rate limits of the identity and its tenant to the connection.
     pub(super) fn set_quota(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let session = entry.handle(slot);
         let Some(conn) = &mut entry.conn else { return };
         let pace = RateLimiter::of_client(entry.identity.rates());
-        if pace.is_none() && conn.max_read == 0 {
+        let of_tenant = self.intake.rate_limits.tenant(session).map(Tenant::read_size);
+        let sizes =
+            [pace.as_ref().map(RateLimiter::at_once), of_tenant, entry.identity.mountpoint().map(|_| usize::MAX)];
+        let max_read = sizes.into_iter().flatten().min().map_or(0, |size| u16::try_from(size).unwrap_or(u16::MAX));
+        if std::mem::replace(&mut conn.max_read, max_read) == 0 && max_read == 0 {
             return;
         }
-        conn.max_read = pace.as_ref().map_or(0, |pace| u16::try_from(pace.at_once()).unwrap_or(u16::MAX));
         // Keep the usage so far. Otherwise each change would allow another burst.
         let sent = self.intake.rate_limits.user_quotas.remove(&session).map(|(_, sent)| sent).unwrap_or_default();
         self.intake.rate_limits.user_quotas.extend(pace.map(|pace| (session, (pace, sent))));

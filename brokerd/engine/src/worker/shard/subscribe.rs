@@ -23,8 +23,9 @@ use crate::worker::parts::indexing::{
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::replays::RetainedReplay;
 use crate::worker::sessions::table::SessionHandle;
+use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::settings::custom_queues::{BRIDGE_NOTES, NEEDS_RECEIPT};
-use crate::worker::settings::rewrite::{ClientNames, fill_placeholders};
+use crate::worker::settings::rewrite::fill_placeholders;
 use crate::worker::shard::Shard;
 use crate::worker::shard::deliver::REPLAY_PAGE_SIZE;
 use crate::worker::turn::ConfirmWaiter;
@@ -184,6 +185,9 @@ impl Shard {
             }
             subscriber.flags |= NEEDS_RECEIPT;
         }
+        if self.sessions.at(slot).is_some_and(|entry| entry.is_wildcard_of_mountpoint(&granted.filter)) {
+            subscriber.flags |= WILDCARD_OF_MOUNTPOINT;
+        }
         if granted.is_shared() {
             let announce = |weight| shared.forward.group_changed(&granted.filter, weight);
             return shared.index.groups().subscribe(&granted.filter, subscriber, announce);
@@ -322,13 +326,10 @@ impl Shard {
         let Some(entry) = self.sessions.at_mut(slot).filter(wants) else {
             return;
         };
-        let client_id = entry.session.client_id().clone();
-        let username = entry.username().map(str::to_owned);
-        let who = ClientNames { client_id: &client_id, username: username.as_deref() };
         let filled = shared
             .auto_subscribe
             .iter()
-            .filter_map(|one| Some((fill_placeholders(&one.filter, who)?.into_owned(), one.options)));
+            .filter_map(|one| Some((entry.mounted(&fill_placeholders(&one.filter, entry.names())?), one.options)));
         // Skip invalid filters, and No Local on shared subscriptions, which is a protocol error.
         let filters: Vec<_> = filled
             .filter(|(filter, options)| {

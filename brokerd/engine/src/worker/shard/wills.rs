@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_access::auth::{Identity, Principal};
+use brokerd_access::auth::Identity;
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{
     ClientEvent, Epoch, LastWill, Service, delayed_id, is_will, last_event_key, stored_will_id, will_id,
@@ -276,8 +276,8 @@ impl Shard {
         }
         let (client_id, mut message) = (last.client_id, last.will.publish(self.turn.now));
         message.id = will_id(&client_id, last.epoch);
-        let principal = last.user.map_or(Principal::Anonymous, |name| Principal::User((&*name).into()));
-        let identity = self.authorizer.policy().detach_login(&Identity::new(principal, last.ip), &mut message);
+        let owner = Identity::of_stored_owner(last.user.as_deref(), last.ip);
+        let identity = self.authorizer.policy().detach_login(&owner, &mut message);
         if !self.complete_broadcast(&message) {
             self.send_will(DueWill {
                 client_id: client_id.clone(),
@@ -311,10 +311,7 @@ impl Shard {
 }
 
 fn last_will(client_id: &Arc<str>, identity: &Identity, epoch: Epoch, will: &Will, session_expiry: u32) -> LastWill {
-    let user = match &identity.principal {
-        Principal::Anonymous => None,
-        Principal::User(name) => Some(name.as_ref().into()),
-    };
+    let user = identity.stored_owner().map(Into::into);
     let (client_id, will) = (client_id.clone(), will.clone());
     LastWill { client_id, epoch, user, ip: identity.ip(), will, session_expiry, due_in: None }
 }

@@ -82,6 +82,7 @@ impl Workers {
             forward: parts.forward,
             cluster: parts.elsewhere,
             exclusives: self.exclusives.clone(),
+            tenants: self.tenants.clone(),
             access: parts.access,
             overload: parts.overload,
             repeats: parts.repeats,

@@ -31,7 +31,7 @@ fn client_alias_maximum_is_respected() {
     assert_eq!(deliver_to(&mut pair, "plant/b", "2"), ["PUBLISH plant/b=2 q0"], "[MQTT-3.1.2-26]");
     let mut pair = with_alias_maximum(0);
     assert_eq!(deliver_to(&mut pair, "plant/a", "1"), ["PUBLISH plant/a=1 q0"], "[MQTT-3.1.2-27]");
-    assert!(pair.session.connection().unwrap().outbound_aliases.is_none(), "it costs nothing");
+    assert!(pair.session.connection().unwrap().outbound_topics.is_none(), "it costs nothing");
 }
 
 #[test]

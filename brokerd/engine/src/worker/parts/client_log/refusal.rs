@@ -8,7 +8,7 @@ pub(crate) struct Refusal {
     pub(crate) reason: ReasonCode,
     pub(crate) text: String,
     /// Details for the log only.
-    pub(crate) cause: Option<&'static str>,
+    pub(crate) cause: Option<std::borrow::Cow<'static, str>>,
 }
 
 impl From<ReasonCode> for Refusal {

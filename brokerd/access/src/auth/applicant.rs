@@ -1,0 +1,227 @@
+//! Decides on a client's [`Scope`]. Values from its CONNECT can select the tenant in which its user is looked up. All values
+//! are computed again from the verified name after the login.
+
+use std::sync::Arc;
+
+use brokerd_config::{
+    AttributeSource, ClientAttribute, Extensions, Listener, ListenerScope, MountVariable, TenantSource, is_tenant_name,
+};
+use files::pem::{Facts, distinguished_name, subject_field};
+use regex::Regex;
+
+use super::scope::{Attributes, Scope, split_client_id, tenant_client_id};
+use super::{Access, Authenticated, Credentials, Identity, Policy, Principal};
+
+/// The settings, with compiled patterns.
+#[derive(Debug, Default)]
+pub(super) struct ScopeRules {
+    pub(super) settings: Extensions,
+    attributes: Vec<(ClientAttribute, Option<Regex>)>,
+}
+
+impl ScopeRules {
+    pub(super) fn new(settings: &Extensions) -> Arc<Self> {
+        // The configuration has refused invalid patterns.
+        let compile = |it: &ClientAttribute| Some((it.clone(), it.regex.as_deref().map(Regex::new).transpose().ok()?));
+        let attributes = settings.client_attributes.iter().filter_map(compile).collect();
+        Arc::new(Self { settings: settings.clone(), attributes })
+    }
+
+    /// `None` if a reload has removed the listener.
+    fn of_listener(&self, listener: &Listener) -> Option<ListenerScope> {
+        let mut all = self.settings.listeners.iter();
+        if all.len() == 0 {
+            // A program has started the node without extensions.
+            let mut scope = ListenerScope::default();
+            if !listener.tenant.is_empty() {
+                scope.tenant = TenantSource::Fixed(listener.tenant.clone());
+            }
+            return Some(scope);
+        }
+        all.find(|((kind, name), _)| *kind == listener.kind && *name == listener.name).map(|(_, scope)| scope.clone())
+    }
+
+    /// Adds the configured attributes whose source has a value.
+    pub(super) fn add_attributes(&self, to: &mut Attributes, value_of: impl Fn(&AttributeSource) -> Option<String>) {
+        for (ClientAttribute { name, source, .. }, regex) in &self.attributes {
+            let Some(text) = value_of(source) else { continue };
+            let value = regex.as_ref().map_or(Some(&*text), |regex| Some(regex.captures(&text)?.get(1)?.as_str()));
+            value.into_iter().for_each(|value| to.add(name, value));
+        }
+    }
+
+    fn reads_certificate(&self) -> bool {
+        let is_of_it =
+            |it: &AttributeSource| matches!(it, AttributeSource::Certificate(_) | AttributeSource::CertificateSubject);
+        self.attributes.iter().any(|(attribute, _)| is_of_it(&attribute.source))
+    }
+}
+
+/// A client between its CONNECT and the end of its login.
+pub struct Applicant {
+    /// One login sees one configuration.
+    pub(super) policy: Arc<Policy>,
+    listener: ListenerScope,
+    client_id: Arc<str>,
+    /// The subject of its certificate in DER, if an attribute needs it.
+    subject: Option<Vec<u8>>,
+    /// What a login backend gets to see. Nothing in it is verified.
+    pub(super) claimed: Option<Scope>,
+}
+
+impl Access {
+    /// Begins a login, and sets the tenant in `given`. `username` is that of the CONNECT. `certificate` is only called if
+    /// an attribute needs it.
+    ///
+    /// # Errors
+    /// Why the client is refused.
+    pub fn begin_login(
+        &self,
+        listener: &Listener,
+        given: &mut Credentials,
+        username: Option<&str>,
+        certificate: impl FnOnce() -> Option<Box<[u8]>>,
+    ) -> Result<Applicant, String> {
+        let mut applicant = Applicant::plain(self.rules(), given);
+        let rules = applicant.policy.scopes.clone();
+        applicant.listener = rules.of_listener(listener).ok_or("a reload has removed its listener")?;
+        if rules.settings.tenants.separate_client_ids && split_client_id(&given.client_id).is_some() {
+            return Err("client ids of the form @TENANT:ID are reserved by `tenants.separate_client_ids`".into());
+        }
+        let certificate = rules.reads_certificate().then(certificate).flatten();
+        applicant.subject = certificate.and_then(|der| Some(Facts::of(&der)?.subject.to_vec()));
+        let attributes = applicant.attributes(username, Attributes::default());
+        given.tenant = applicant.tenant(&attributes).unwrap_or_default();
+        applicant.claimed = Some(Scope { attributes, ..Scope::default() });
+        Ok(applicant)
+    }
+}
+
+impl Applicant {
+    /// For a caller that knows no listener.
+    pub(super) fn plain(policy: Arc<Policy>, given: &Credentials) -> Self {
+        let mut listener = ListenerScope::default();
+        if !given.tenant.is_empty() {
+            listener.tenant = TenantSource::Fixed(given.tenant.clone());
+        }
+        Self { policy, listener, client_id: given.client_id.clone(), subject: None, claimed: None }
+    }
+
+    /// The attributes of a login win over the configured ones.
+    pub(super) fn attributes(&self, username: Option<&str>, mut of_login: Attributes) -> Attributes {
+        self.policy.scopes.add_attributes(&mut of_login, |source| match source {
+            AttributeSource::Username => username.map(Into::into),
+            AttributeSource::ClientId => Some(self.client_id.to_string()),
+            AttributeSource::Certificate(field) => subject_field(self.subject.as_deref()?, field),
+            AttributeSource::CertificateSubject => self.subject.as_deref().map(distinguished_name),
+            _ => None,
+        });
+        of_login
+    }
+
+    pub(super) fn tenant(&self, attributes: &Attributes) -> Result<Arc<str>, String> {
+        tenant_of(&self.listener, attributes)
+    }
+
+    /// Gives an authenticated client its scope. `username` is that of its CONNECT.
+    ///
+    /// # Errors
+    /// Why the client is refused: a value is missing, or could reach another tenant.
+    pub fn admit(&self, mut proven: Authenticated, username: Option<&str>) -> Result<Authenticated, String> {
+        let of_login = proven.login.scope.as_ref().map(|scope| scope.attributes.clone()).unwrap_or_default();
+        let name = self.policy.trusted_name(&proven.principal, username);
+        let attributes = self.attributes(name, of_login);
+        let tenant = self.tenant(&attributes)?;
+        let mountpoint = mountpoint_of(&self.listener, name, &self.client_id, &tenant, &attributes)?;
+        let has_separate_id = self.policy.scopes.settings.tenants.separate_client_ids && !tenant.is_empty();
+        if let Principal::User(full_name) = &proven.principal
+            && (mountpoint.is_some() || has_separate_id || self.listener.tenant.attribute().is_some())
+            && crate::identities::split_tenant(full_name).0 != &*tenant
+        {
+            return Err(format!("its user does not belong to the tenant {tenant:?}"));
+        }
+        if has_separate_id && tenant_client_id(&tenant, &self.client_id).len() > mqtt::topic::MAX_TEXT {
+            return Err("its client id is too long to have a tenant".into());
+        }
+        let includes_mountpoint = mountpoint.is_some() && self.policy.scopes.settings.include_mountpoint;
+        let mountpoint = mountpoint.map(Into::into);
+        let scope = Scope { tenant, mountpoint, has_separate_id, includes_mountpoint, attributes };
+        // A user's name contains its tenant, so most users of tenants need no scope.
+        let implied = if proven.principal == Principal::Anonymous { Arc::default() } else { scope.tenant.clone() };
+        let scope = (scope != Scope { tenant: implied, ..Scope::default() }).then(|| Arc::new(scope));
+        if proven.login.scope != scope {
+            Arc::make_mut(&mut proven.login).scope = scope;
+        }
+        Ok(proven)
+    }
+}
+
+fn tenant_of(listener: &ListenerScope, attributes: &Attributes) -> Result<Arc<str>, String> {
+    let name = match &listener.tenant {
+        TenantSource::Fixed(tenant) => return Ok(tenant.clone()),
+        TenantSource::Attribute(name) => name,
+        _ => return Ok(Arc::default()),
+    };
+    let why = match attributes.get(name) {
+        Some(value) if is_tenant_name(value) => return Ok(value.into()),
+        Some(value) => format!("is {value:?}: expected 1 to 64 characters of A-Z a-z 0-9 . _ @ -"),
+        None => "is missing".to_owned(),
+    };
+    Err(format!("the `tenant` of its listener needs ${{client_attrs.{name}}}, which {why}"))
+}
+
+fn mountpoint_of(
+    listener: &ListenerScope,
+    username: Option<&str>,
+    client_id: &str,
+    tenant: &str,
+    attributes: &Attributes,
+) -> Result<Option<String>, String> {
+    let value_of = |variable: &MountVariable| match variable {
+        MountVariable::Username => username,
+        MountVariable::ClientId => Some(client_id),
+        MountVariable::Tenant => Some(tenant),
+        MountVariable::Attribute(name) => attributes.get(name),
+        _ => None,
+    };
+    let filled = listener.mountpoint.as_ref().map(|template| template.fill(value_of)).transpose();
+    filled.map_err(|why| format!("it does not fit the `mountpoint` of its listener: {why}"))
+}
+
+impl Policy {
+    /// A name that no login has verified counts only if there is no login at all, or with `authz.trust_username`.
+    fn trusted_name<'a>(&self, principal: &'a Principal, claimed: Option<&'a str>) -> Option<&'a str> {
+        principal.name().or(claimed.filter(|_| !self.has_users() || self.permissions.config.trust_username))
+    }
+
+    /// Whether a connected client would get the same tenant and mountpoint from the current configuration.
+    #[must_use]
+    pub fn is_scope_current(
+        &self,
+        listener: &Listener,
+        session_id: &str,
+        identity: &Identity,
+        username: Option<&str>,
+    ) -> bool {
+        // The clients of a removed listener are disconnected with it.
+        let Some(listener) = self.scopes.of_listener(listener).filter(|_| !identity.principal.is_bridge()) else {
+            return true;
+        };
+        let none = Attributes::default();
+        let (attributes, tenant) = (identity.scope().map_or(&none, |scope| &scope.attributes), identity.tenant());
+        let (name, client_id) = (self.trusted_name(&identity.principal, username), identity.own_client_id(session_id));
+        let mountpoint = mountpoint_of(&listener, name, client_id, tenant, attributes);
+        // Without a mountpoint, a client keeps its tenant until it disconnects.
+        let is_separated = identity.mountpoint().is_some() || listener.tenant.attribute().is_some();
+        let hides_mountpoint = identity.mountpoint().is_some() && !self.scopes.settings.include_mountpoint;
+        mountpoint.is_ok_and(|it| it.as_deref() == identity.mountpoint().map(|it| &**it))
+            && hides_mountpoint == identity.hidden_prefix().is_some()
+            && (!is_separated || tenant_of(&listener, attributes).is_ok_and(|it| *it == *tenant))
+    }
+
+    /// The settings about tenants.
+    #[must_use]
+    pub fn extensions(&self) -> &Extensions {
+        &self.scopes.settings
+    }
+}

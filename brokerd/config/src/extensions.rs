@@ -1,0 +1,92 @@
+//! The settings that [`super::Config`] lacks. Programs construct that type, so a new field would break them.
+
+use std::collections::BTreeMap;
+
+use super::client_attributes::{self, AttributeSource, ClientAttribute};
+use super::jwt_claims::{self, JwtClaims};
+use super::mountpoint::{Mountpoint, Variable};
+use super::reader::Reader;
+use super::tenants::{self, ListenerScope, TenantRoots, TenantSource, Tenants};
+use super::{Config, Kind};
+
+/// The rest of the configuration. [`super::Running::load`] reads it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Extensions {
+    /// One entry for each listener.
+    pub listeners: BTreeMap<(Kind, String), ListenerScope>,
+    /// `[[client_attrs]]`
+    pub client_attributes: Vec<ClientAttribute>,
+    pub tenants: Tenants,
+    pub jwt: JwtClaims,
+    /// Whether access rules see topics with their mountpoint.
+    pub include_mountpoint: bool,
+}
+
+impl Extensions {
+    /// The topics that belong to tenants.
+    #[must_use]
+    pub fn tenant_roots(&self) -> TenantRoots {
+        TenantRoots::new(self.listeners.values())
+    }
+
+    /// A key that has an effect. A node that ignored it could let tenants reach each other.
+    pub(super) fn key_in_use(&self, r: &Reader) -> Option<String> {
+        let of_listener = |((kind, name), scope): (&(Kind, String), &ListenerScope)| {
+            let is_dynamic = matches!(scope.tenant, TenantSource::Attribute(_));
+            let key = if scope.mountpoint.is_some() { "mountpoint" } else { is_dynamic.then_some("tenant")? };
+            Some(format!("listeners.{}.{name}.{key}", kind.name()))
+        };
+        let others = [
+            (!self.client_attributes.is_empty(), &["client_attrs"][..]),
+            (self.tenants != Tenants::default(), &["tenants."]),
+            (self.jwt != JwtClaims::default(), &jwt_claims::KEYS),
+            (self.include_mountpoint, &["authz.include_mountpoint"]),
+        ];
+        let mut prefixes = others.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, prefixes)| prefixes);
+        self.listeners.iter().find_map(of_listener).or_else(|| prefixes.find_map(|prefix| r.first_key_with(prefix)))
+    }
+}
+
+pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
+    let mut listeners = BTreeMap::new();
+    for ((kind, name), listener) in &mut config.listeners.0 {
+        let scope = tenants::read_listener_scope(r, &format!("listeners.{}.{name}", kind.name()));
+        listener.tenant = scope.tenant.fixed().cloned().unwrap_or_default();
+        listeners.insert((*kind, name.clone()), scope);
+    }
+    let extensions = Extensions {
+        listeners,
+        client_attributes: client_attributes::read(r),
+        tenants: tenants::read(r),
+        jwt: jwt_claims::read(r, config.auth.jwt.is_some()),
+        include_mountpoint: r.boolean("authz.include_mountpoint", false),
+    };
+    check_attributes(r, config, &extensions);
+    extensions
+}
+
+/// Refuses settings with which no client could ever connect.
+fn check_attributes(r: &mut Reader, config: &Config, extensions: &Extensions) {
+    let declared = &extensions.client_attributes;
+    if config.auth.jwt.is_none() && declared.iter().any(|it| matches!(it.source, AttributeSource::Claim(_))) {
+        r.refuse("client_attrs", "an entry reads a claim, but tokens are not accepted: configure [auth.jwt]");
+    }
+    let has_external_logins = config.auth.jwt.is_some() || config.auth.logins().next().is_some();
+    let is_missing = |name: &&str| !has_external_logins && declared.iter().all(|it| it.name != *name);
+    for ((kind, name), scope) in &extensions.listeners {
+        let key = |key: &str| format!("listeners.{}.{name}.{key}", kind.name());
+        let variables = || scope.mountpoint.iter().flat_map(Mountpoint::variables);
+        let of_mountpoint = variables().filter_map(Variable::attribute).find(is_missing);
+        let of_tenant = scope.tenant.attribute().filter(is_missing);
+        for (setting, attribute) in [("mountpoint", of_mountpoint), ("tenant", of_tenant)] {
+            if let Some(attribute) = attribute {
+                let why = format!("no client has the attribute `{attribute}`: add it to [[client_attrs]]");
+                r.refuse(&key(setting), why);
+            }
+        }
+        if !r.is_set(&key("tenant")) && variables().any(|it| *it == Variable::Tenant) {
+            r.refuse(&key("mountpoint"), format!("its clients have no tenant: set {}", key("tenant")));
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! `[tenants]`, and the `tenant` and `mountpoint` keys of a listener.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::client_attributes::attribute_name;
+use super::extensions::Extensions;
+use super::mountpoint::{MOUNTPOINT_HINT, Mountpoint, Variable};
+use super::notation::{NAME_HINT, is_safe_dir_name};
+use super::reader::Reader;
+use super::sections::BILLION;
+
+const MAX_LIMIT_SECTIONS: usize = 10_000;
+
+/// `[tenants]`
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Tenants {
+    /// Whether each tenant has its own client ids.
+    pub separate_client_ids: bool,
+    /// The number of tenants that get their own label in metrics.
+    pub max_metric_labels: usize,
+    /// For tenants that `limits` lacks.
+    pub default_limits: TenantLimits,
+    pub limits: BTreeMap<String, TenantLimits>,
+}
+
+impl Default for Tenants {
+    fn default() -> Self {
+        let (default_limits, limits) = <_>::default();
+        Self { separate_client_ids: false, max_metric_labels: 100, default_limits, limits }
+    }
+}
+
+impl Tenants {
+    #[must_use]
+    pub fn limits_of(&self, tenant: &str) -> TenantLimits {
+        self.limits.get(tenant).copied().unwrap_or(self.default_limits)
+    }
+
+    /// The default limits, and those of each tenant that has its own.
+    pub fn all_limits(&self) -> impl Iterator<Item = &TenantLimits> {
+        std::iter::once(&self.default_limits).chain(self.limits.values())
+    }
+}
+
+/// The limits of one tenant in the whole cluster; 0 is no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TenantLimits {
+    pub max_connections: u64,
+    /// Published messages per second.
+    pub messages_rate: u64,
+    pub max_stored_bytes: u64,
+}
+
+/// How a listener separates its clients from others.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListenerScope {
+    pub tenant: TenantSource,
+    pub mountpoint: Option<Mountpoint>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TenantSource {
+    #[default]
+    None,
+    Fixed(Arc<str>),
+    /// The client attribute with this name.
+    Attribute(String),
+}
+
+impl TenantSource {
+    #[must_use]
+    pub fn attribute(&self) -> Option<&str> {
+        if let Self::Attribute(name) = self { Some(name) } else { None }
+    }
+
+    pub(super) fn fixed(&self) -> Option<&Arc<str>> {
+        if let Self::Fixed(name) = self { Some(name) } else { None }
+    }
+}
+
+impl ListenerScope {
+    /// The mountpoint, with `${tenant}` for the attribute that is the tenant.
+    fn tenant_mountpoint(&self) -> Option<Mountpoint> {
+        let attribute = Variable::Attribute(self.tenant.attribute().unwrap_or_default().to_owned());
+        Some(self.mountpoint.as_ref()?.renamed(&attribute, &Variable::Tenant))
+    }
+
+    /// Whether a client of this listener and a client of another tenant on `other` can have a topic in common.
+    fn shares_topics_with(&self, other: &Self) -> bool {
+        let filled = |scope: &Self, mountpoint: Mountpoint| match scope.tenant.fixed() {
+            Some(tenant) => mountpoint.with_value(&Variable::Tenant, tenant),
+            None => mountpoint,
+        };
+        let Some((own, others)) = self.tenant_mountpoint().zip(other.tenant_mountpoint()) else { return true };
+        own.may_overlap(&others) && filled(self, own).may_overlap(&filled(other, others))
+    }
+}
+
+/// The mountpoints that belong to one tenant each.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TenantRoots(Vec<(Mountpoint, Option<Arc<str>>)>);
+
+impl TenantRoots {
+    pub(super) fn new<'a>(scopes: impl Iterator<Item = &'a ListenerScope>) -> Self {
+        let mut roots = Vec::new();
+        for scope in scopes {
+            let Some(mountpoint) = scope.tenant_mountpoint() else { continue };
+            let names_tenant = mountpoint.variables().any(|it| *it == Variable::Tenant);
+            let root = (mountpoint, scope.tenant.fixed().filter(|_| !names_tenant).cloned());
+            if (names_tenant || root.1.is_some()) && !roots.contains(&root) {
+                roots.push(root);
+            }
+        }
+        Self(roots)
+    }
+
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The tenant whose mountpoint contains this topic.
+    #[must_use]
+    pub fn tenant_of<'a>(&'a self, topic: &'a str) -> Option<&'a str> {
+        self.0.iter().find_map(|(root, fixed)| root.tenant_in(topic).map(|named| fixed.as_deref().unwrap_or(named)))
+    }
+}
+
+impl Extensions {
+    /// The listeners that have a tenant, by id, as in `tcp:default`.
+    pub fn tenant_listeners(&self) -> impl Iterator<Item = (String, &ListenerScope)> {
+        let of_tenants = self.listeners.iter().filter(|(_, scope)| scope.tenant != TenantSource::None);
+        of_tenants.map(|((kind, name), scope)| (format!("{}:{name}", kind.name()), scope))
+    }
+
+    /// The pairs of listeners that can have clients of different tenants. A listener can be paired with itself.
+    #[must_use]
+    pub fn listeners_of_different_tenants(&self) -> Vec<TenantPair> {
+        let (all, mut pairs) = (self.tenant_listeners().collect::<Vec<_>>(), Vec::new());
+        for (at, (one, scope)) in all.iter().enumerate() {
+            for (other, others) in &all[at..] {
+                if scope.tenant.fixed().is_none() || scope.tenant != others.tenant {
+                    let listeners = [one.clone(), other.clone()];
+                    pairs.push(TenantPair { listeners, shares_topics: scope.shares_topics_with(others) });
+                }
+            }
+        }
+        pairs
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TenantPair {
+    pub listeners: [String; 2],
+    /// Whether their mountpoints fail to keep the tenants apart.
+    pub shares_topics: bool,
+}
+
+#[must_use]
+pub fn is_tenant_name(name: &str) -> bool {
+    is_safe_dir_name(name)
+}
+
+fn read_tenant(r: &mut Reader, section: &str) -> TenantSource {
+    let parse = |text: &str| match text.strip_prefix("${") {
+        Some(rest) => Some(TenantSource::Attribute(attribute_name(rest.strip_suffix('}')?)?.to_owned())),
+        None => is_tenant_name(text).then(|| TenantSource::Fixed(text.into())),
+    };
+    r.text(&format!("{section}.tenant"), &format!("{NAME_HINT}, or ${{client_attrs.NAME}}"), parse).unwrap_or_default()
+}
+
+pub(super) fn read_listener_scope(r: &mut Reader, section: &str) -> ListenerScope {
+    let key = format!("{section}.mountpoint");
+    // EMQX writes an empty text for a listener without one.
+    let text = r.string(&key, MOUNTPOINT_HINT, |_| true).filter(|text| !text.is_empty());
+    let mountpoint = text.and_then(|text| Mountpoint::parse(&text).map_err(|why| r.refuse(&key, why)).ok());
+    ListenerScope { tenant: read_tenant(r, section), mountpoint }
+}
+
+fn read_limits(r: &mut Reader, section: &str, default: TenantLimits) -> TenantLimits {
+    r.section(section);
+    let key = |name: &str| format!("{section}.{name}");
+    TenantLimits {
+        max_connections: r.integer(&key("max_connections"), default.max_connections, 0..=BILLION as u64),
+        messages_rate: r.integer(&key("messages_rate"), default.messages_rate, 0..=BILLION as u64),
+        max_stored_bytes: r.size(&key("max_stored_bytes"), default.max_stored_bytes, 0..=1 << 40),
+    }
+}
+
+pub(super) fn read(r: &mut Reader) -> Tenants {
+    let (default, default_limits) = (Tenants::default(), read_limits(r, "tenants", TenantLimits::default()));
+    let mut limits = BTreeMap::new();
+    for name in r.named_tables("tenants.limits", "tenant", "max_connections", MAX_LIMIT_SECTIONS) {
+        let section = format!("tenants.limits.{name}");
+        if !is_tenant_name(&name) {
+            r.refuse(&section, format!("invalid tenant name: expected {NAME_HINT}"));
+        }
+        limits.insert(name, read_limits(r, &section, default_limits));
+    }
+    Tenants {
+        separate_client_ids: r.boolean("tenants.separate_client_ids", default.separate_client_ids),
+        max_metric_labels: r.integer("tenants.max_metric_labels", default.max_metric_labels, 0..=10_000),
+        default_limits,
+        limits,
+    }
+}

@@ -1,0 +1,118 @@
+//! The usage and the limits of tenants, for all workers. A node counts its own clients at once, and learns the usage of
+//! other nodes from time to time.
+
+pub(crate) mod tenant;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use brokerd_config as config;
+use parking_lot::RwLock;
+
+use self::tenant::{ConnectionPermit, Holdings, Tenant, TenantUsage};
+
+/// Tenants can come from tokens and backends, so nothing else limits their number.
+pub(crate) const MAX_TENANTS: usize = 65_536;
+
+#[derive(Default)]
+pub(crate) struct Tenants {
+    table: RwLock<Table>,
+    /// Clients refused because the table was full.
+    overflows: AtomicU64,
+}
+
+#[derive(Default)]
+struct Table {
+    settings: config::Tenants,
+    by_name: BTreeMap<Arc<str>, Arc<Tenant>>,
+    labels: usize,
+}
+
+impl Table {
+    fn find_or_add(&mut self, name: &str) -> Option<Arc<Tenant>> {
+        if !self.by_name.contains_key(name) && self.by_name.len() < MAX_TENANTS {
+            let has_label = self.labels < self.settings.max_metric_labels;
+            self.labels += usize::from(has_label);
+            self.by_name.insert(name.into(), Arc::new(Tenant::new(self.settings.limits_of(name), has_label)));
+        }
+        self.by_name.get(name).cloned()
+    }
+}
+
+impl Tenants {
+    /// Applies new limits. Tenants with their own limits exist from now on, so that they get their labels first.
+    pub(crate) fn configure(&self, settings: &config::Tenants) {
+        let mut table = self.table.write();
+        table.settings = settings.clone();
+        settings.limits.keys().for_each(|name| drop(table.find_or_add(name)));
+        table.by_name.iter().for_each(|(name, tenant)| tenant.set_limits(settings.limits_of(name)));
+    }
+
+    pub(crate) fn has_limits(&self, is_set: impl Fn(&config::TenantLimits) -> bool) -> bool {
+        self.table.read().settings.all_limits().any(is_set)
+    }
+
+    fn find_or_add(&self, name: &str) -> Option<Arc<Tenant>> {
+        let known = self.table.read().by_name.get(name).cloned();
+        known.or_else(|| self.table.write().find_or_add(name))
+    }
+
+    /// Counts a connection of a tenant. One that replaces a connection is always admitted.
+    ///
+    /// # Errors
+    /// The limit that refuses the client.
+    pub(crate) fn admit(&self, name: &str, is_takeover: bool) -> Result<ConnectionPermit, String> {
+        let Some(tenant) = self.find_or_add(name) else {
+            self.overflows.fetch_add(1, Relaxed);
+            return Err(format!("this node serves {MAX_TENANTS} tenants, and cannot add {name:?}"));
+        };
+        let permit = ConnectionPermit::new(tenant, is_takeover);
+        permit.map_err(|limit| format!("the tenant {name:?} has reached its `max_connections` of {limit}"))
+    }
+
+    pub(crate) fn overflows(&self) -> u64 {
+        self.overflows.load(Relaxed)
+    }
+
+    /// The caller can work with them without holding up a CONNECT.
+    fn all(&self) -> Vec<(Arc<str>, Arc<Tenant>)> {
+        self.table.read().by_name.iter().map(|(name, tenant)| (name.clone(), tenant.clone())).collect()
+    }
+
+    /// Takes the result of a count of all sessions.
+    pub(crate) fn set_holdings(&self, counted: &BTreeMap<String, Holdings>) {
+        counted.keys().for_each(|name| drop(self.find_or_add(name)));
+        self.all()
+            .iter()
+            .for_each(|(name, tenant)| tenant.set_holdings(counted.get(&**name).copied().unwrap_or_default()));
+    }
+
+    /// Ordered by name.
+    pub(crate) fn usage(&self, retained_bytes: impl Fn(&str) -> u64) -> Vec<TenantUsage> {
+        self.all().iter().map(|(name, tenant)| tenant.usage(name, retained_bytes(name))).collect()
+    }
+
+    /// Measures the message rates, and shares the limits with the other nodes. `peers` has one row for each of their
+    /// tenants. `now` is in milliseconds.
+    pub(crate) fn update(&self, peers: &[TenantUsage], retained_bytes: impl Fn(&str) -> u64, now: u64) {
+        let mut by_name = BTreeMap::<&str, Vec<&TenantUsage>>::new();
+        peers.iter().filter(|it| it.is_active()).for_each(|it| by_name.entry(&it.name).or_default().push(it));
+        by_name.keys().for_each(|name| drop(self.find_or_add(name)));
+        for (name, tenant) in self.all() {
+            tenant.update(by_name.get(&*name).map_or(&[], Vec::as_slice), retained_bytes(&name), now);
+        }
+        self.evict_unused();
+    }
+
+    /// Unused tenants keep their counters until the table is half full.
+    fn evict_unused(&self) {
+        if self.table.read().by_name.len() > MAX_TENANTS / 2 {
+            let Table { settings, by_name, .. } = &mut *self.table.write();
+            let is_held = |tenant: &Arc<Tenant>| Arc::strong_count(tenant) > 1 || tenant.must_stay();
+            by_name.retain(|name, tenant| is_held(tenant) || settings.limits.contains_key(&**name));
+        }
+    }
+}

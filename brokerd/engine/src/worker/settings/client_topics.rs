@@ -1,0 +1,58 @@
+//! Turns the topics that a client sends into those of the broker: first `[[rewrite]]`, then the client's mountpoint.
+
+use mqtt::Message;
+use mqtt::mountpoint::{begins_with_wildcard, is_hidden_from_wildcards, mount_filter, mount_topic};
+
+use crate::worker::sessions::entry::Entry;
+use crate::worker::settings::rewrite::{ClientNames, Rewrite};
+
+/// A flag of a subscriber in the index: its client has a mountpoint, and begins the filter with a wildcard.
+pub(crate) const WILDCARD_OF_MOUNTPOINT: u8 = 1 << 6;
+
+/// The results can exceed the length that MQTT allows. The caller must then refuse the packet.
+#[derive(Clone, Copy)]
+pub(crate) struct ClientTopics<'a> {
+    pub(crate) rewrite: &'a Rewrite,
+    pub(crate) entry: &'a Entry,
+}
+
+impl ClientTopics<'_> {
+    /// `buffer` saves an allocation for each message.
+    #[inline]
+    pub(crate) fn topic<'t>(self, name: &'t str, buffer: &'t mut String) -> &'t str {
+        let mountpoint = self.entry.identity.mountpoint();
+        if !self.rewrite.is_empty()
+            && let Some(rewritten) = self.rewrite.topic(name, self.entry.names())
+        {
+            *buffer = mountpoint.map(|it| mount_topic(it, &rewritten, buffer).to_owned()).unwrap_or(rewritten);
+            return buffer;
+        }
+        mountpoint.map_or(name, |mountpoint| mount_topic(mountpoint, name, buffer))
+    }
+
+    pub(crate) fn filter(self, filter: &str) -> String {
+        let rewritten = self.rewrite.filter(filter, self.entry.names());
+        self.entry.mounted(rewritten.as_deref().unwrap_or(filter))
+    }
+}
+
+impl Entry {
+    /// The values of `%c` and `%u`.
+    pub(crate) fn names(&self) -> ClientNames<'_> {
+        ClientNames { client_id: self.identity.own_client_id(self.session.client_id()), username: self.username() }
+    }
+
+    /// A filter of this client with its mountpoint.
+    pub(crate) fn mounted(&self, filter: &str) -> String {
+        self.identity.mountpoint().map_or_else(|| filter.to_owned(), |mountpoint| mount_filter(mountpoint, filter))
+    }
+
+    pub(crate) fn is_wildcard_of_mountpoint(&self, filter: &str) -> bool {
+        self.identity.mountpoint().is_some_and(|mountpoint| begins_with_wildcard(mountpoint, filter))
+    }
+
+    /// Whether a subscription with [`WILDCARD_OF_MOUNTPOINT`] matches this message only because of the mountpoint.
+    pub(crate) fn is_hidden_from_wildcards(&self, message: &Message) -> bool {
+        self.identity.mountpoint().is_some_and(|mountpoint| is_hidden_from_wildcards(mountpoint, message.topic_bytes()))
+    }
+}
