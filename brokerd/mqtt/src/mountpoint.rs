@@ -15,11 +15,11 @@ fn split_filter(filter: &str) -> Option<(&str, &str)> {
 
 /// Returns a client's topic with its mountpoint, in `buffer`. The result can exceed [`topic::MAX_TEXT`]. The empty topic
 /// of an alias and a malformed `$delayed/` stay as they are, and reach nobody.
-#[inline]
+#[inline(always)]
 pub fn mount_topic<'a>(mountpoint: &str, name: &'a str, buffer: &'a mut String) -> &'a str {
     buffer.clear();
     let mut inner = name;
-    if name.is_empty() || topic::is_delayed(name) {
+    if name.is_empty() || name.starts_with('$') && topic::is_delayed(name) {
         let Some((_, delayed)) = topic::parse_delayed(name) else { return name };
         buffer.push_str(&name[..name.len() - delayed.len()]);
         inner = delayed;

@@ -1,6 +1,6 @@
 //! Writes PUBLISH and acknowledgements for one client.
 
-use super::aliases::TopicForm;
+use super::aliases::{Aliases, TopicForm};
 use super::connection::Connection;
 use super::{Delivery, LargePayload, Outputs};
 use crate::codec::{self, PublishOut, Recipient};
@@ -102,33 +102,51 @@ fn send_filtered(
     is_sent
 }
 
-/// Writes a PUBLISH with the shortest form of its topic, if it fits the client's limit. Assigns no alias that would
-/// make the packet too large. Leaves out a large payload.
+/// Writes a PUBLISH with the client's form of its topic, if it fits the client's limit.
 #[inline(always)]
-fn write(publish: PublishOut<'_>, is_large: bool, connection: &mut Connection, wire: &mut Vec<u8>) -> bool {
-    let (version, limit) = (connection.version, connection.maximum_packet_size);
-    let put = |publish: &PublishOut<'_>, wire: &mut Vec<u8>| {
+fn write(mut publish: PublishOut<'_>, is_large: bool, connection: &mut Connection, wire: &mut Vec<u8>) -> bool {
+    let form = PacketForm { version: connection.version, limit: connection.maximum_packet_size, is_large };
+    if let Some(topics) = &mut connection.outbound_topics {
+        let Some(topic) = topics.unmount(publish.topic) else { return false };
+        publish.topic = topic;
+        if let Some(aliases) = &mut topics.aliases {
+            return write_with_alias(&publish, form, aliases, wire);
+        }
+    }
+    form.put(&publish, wire)
+}
+
+/// Uses the shortest form of the topic. Assigns no alias that would make the packet too large.
+#[inline(never)]
+fn write_with_alias(publish: &PublishOut<'_>, form: PacketForm, aliases: &mut Aliases, wire: &mut Vec<u8>) -> bool {
+    match aliases.form_for(publish.topic) {
+        TopicForm::Known(alias) => form.put(&PublishOut { topic: &[], topic_alias: Some(alias), ..*publish }, wire),
+        TopicForm::NewAlias(alias) if form.put(&PublishOut { topic_alias: Some(alias), ..*publish }, wire) => {
+            aliases.insert(publish.topic, alias);
+            true
+        }
+        TopicForm::NewAlias(_) | TopicForm::Plain => form.put(publish, wire),
+    }
+}
+
+#[derive(Clone, Copy)]
+struct PacketForm {
+    version: Version,
+    /// The client's Maximum Packet Size.
+    limit: u32,
+    /// Whether to leave out the payload.
+    is_large: bool,
+}
+
+impl PacketForm {
+    #[inline(always)]
+    fn put(self, publish: &PublishOut<'_>, wire: &mut Vec<u8>) -> bool {
+        let Self { version, limit, is_large } = self;
         let fits = limit == u32::MAX || codec::publish_len(version, publish) <= limit as usize;
         fits && if is_large {
             codec::publish_head(wire, version, publish)
         } else {
             codec::publish(wire, version, publish)
         }
-    };
-    let Some(topics) = &mut connection.outbound_topics else {
-        return put(&publish, wire);
-    };
-    let Some(topic) = topics.unmount(publish.topic) else { return false };
-    let publish = PublishOut { topic, ..publish };
-    let Some(aliases) = &mut topics.aliases else {
-        return put(&publish, wire);
-    };
-    match aliases.form_for(publish.topic) {
-        TopicForm::Known(alias) => put(&PublishOut { topic: &[], topic_alias: Some(alias), ..publish }, wire),
-        TopicForm::NewAlias(alias) if put(&PublishOut { topic_alias: Some(alias), ..publish }, wire) => {
-            aliases.insert(publish.topic, alias);
-            true
-        }
-        TopicForm::NewAlias(_) | TopicForm::Plain => put(&publish, wire),
     }
 }

@@ -54,6 +54,12 @@ impl Workers {
         self.tenants.has_limits(|limits| *limits != config::TenantLimits::default())
     }
 
+    /// Whether [`Self::tenant_usage`] has any row. A restored session counts only after [`Self::count_tenant_sessions`].
+    #[must_use]
+    pub fn has_tenants(&self) -> bool {
+        !self.tenants.is_empty()
+    }
+
     /// The clients that were refused because this node serves too many tenants.
     #[must_use]
     pub fn tenant_overflows(&self) -> u64 {
@@ -90,6 +96,9 @@ impl Workers {
     pub async fn update_tenants(&self, peers: &[TenantUsage]) {
         if self.tenants.has_limits(|limits| limits.max_stored_bytes != 0) {
             self.count_tenant_sessions().await;
+        }
+        if peers.is_empty() && !self.has_tenants() {
+            return; // without waking a worker
         }
         let Some(shared) = self.call(0, |shard| shard.shared().clone()).await else { return };
         self.tenants.update(peers, |name| shared.retained.bytes_of_tenant(name) as u64, shared.now().0);

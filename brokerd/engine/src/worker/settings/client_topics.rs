@@ -18,16 +18,24 @@ pub(crate) struct ClientTopics<'a> {
 
 impl ClientTopics<'_> {
     /// `buffer` saves an allocation for each message.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn topic<'t>(self, name: &'t str, buffer: &'t mut String) -> &'t str {
-        let mountpoint = self.entry.identity.mountpoint();
-        if !self.rewrite.is_empty()
-            && let Some(rewritten) = self.rewrite.topic(name, self.entry.names())
-        {
-            *buffer = mountpoint.map(|it| mount_topic(it, &rewritten, buffer).to_owned()).unwrap_or(rewritten);
+        if !self.rewrite.is_empty() && self.rewrite_into(name, buffer) {
             return buffer;
         }
-        mountpoint.map_or(name, |mountpoint| mount_topic(mountpoint, name, buffer))
+        match self.entry.identity.mountpoint() {
+            Some(mountpoint) => mount_topic(mountpoint, name, buffer),
+            None => name,
+        }
+    }
+
+    /// Returns whether a rule has changed the topic.
+    #[inline(never)]
+    fn rewrite_into(self, name: &str, buffer: &mut String) -> bool {
+        let Some(rewritten) = self.rewrite.topic(name, self.entry.names()) else { return false };
+        let mounted = self.entry.identity.mountpoint().map(|it| mount_topic(it, &rewritten, buffer).to_owned());
+        *buffer = mounted.unwrap_or(rewritten);
+        true
     }
 
     pub(crate) fn filter(self, filter: &str) -> String {

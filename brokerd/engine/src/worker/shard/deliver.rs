@@ -370,7 +370,7 @@ impl Shard {
 /// [MQTT-3.3.4-2, -3]. Returns false if none remains: subscriptions may have ended, or exclude the client's own
 /// messages by No Local.
 // This runs once per delivery. Without forced inlining, the compiler sometimes emits a call, which adds 45 instructions
-// to the 640 per delivery of a fan-out.
+// to the 600 per delivery of a fan-out.
 #[inline(always)]
 fn merge_subscriptions(
     delivery: &mut Delivery,
@@ -380,47 +380,37 @@ fn merge_subscriptions(
     check: bool,
 ) -> bool {
     let check = check.then_some(&entry.session);
-    let mut skipped = if is_own { Subscriber::NO_LOCAL } else { 0 }; // [MQTT-3.8.3-3]
-    let (mut qos, mut flags, mut has_ids) = combine(active_subscriptions(of_session, skipped, check));
-    if flags & WILDCARD_OF_MOUNTPOINT != 0 && entry.is_hidden_from_wildcards(&delivery.message) {
-        skipped |= WILDCARD_OF_MOUNTPOINT;
-        (qos, flags, has_ids) = combine(active_subscriptions(of_session, skipped, check));
+    let unusual = WILDCARD_OF_MOUNTPOINT | if is_own { Subscriber::NO_LOCAL } else { 0 };
+    // Nearly always, one plain subscription matches.
+    if let [one] = of_session
+        && (one.flags & unusual == 0 || !is_own && !entry.is_hidden_from_wildcards(&delivery.message))
+        && one.subscription_id == 0
+        && delivery.subscription_ids.is_empty()
+    {
+        set_options(delivery, one.qos, one.flags);
+        return check.is_none_or(|session| session.is_subscribed(one.serial));
     }
-    let Some(qos) = qos else { return false };
+    let is_hidden = entry.is_hidden_from_wildcards(&delivery.message);
+    merge_several(delivery, of_session, if is_hidden { unusual } else { unusual & !WILDCARD_OF_MOUNTPOINT }, check)
+}
+
+#[inline(always)]
+fn set_options(delivery: &mut Delivery, qos: Qos, flags: u8) {
     delivery.qos = delivery.message.qos.min(qos);
     delivery.retain = delivery.message.retain && flags & Subscriber::RETAIN_AS_PUBLISHED != 0; // [MQTT-3.3.1-12, -13]
-    if has_ids || !delivery.subscription_ids.is_empty() {
-        set_subscription_ids(delivery, of_session, skipped, check);
+}
+
+/// Leaves out the subscriptions with one of the `skipped` flags, such as No Local [MQTT-3.8.3-3].
+#[inline(never)]
+fn merge_several(delivery: &mut Delivery, of_session: &[Subscriber], skipped: u8, check: Option<&Session>) -> bool {
+    let is_active = |one: &&Subscriber| one.flags & skipped == 0 && check.is_none_or(|it| it.is_subscribed(one.serial));
+    let active = || of_session.iter().filter(is_active);
+    let Some(qos) = active().map(|one| one.qos).max() else { return false };
+    set_options(delivery, qos, active().fold(0, |flags, one| flags | one.flags));
+    if active().any(|one| one.flags & NEEDS_RECEIPT != 0) {
+        Receipt::sign(delivery, wall_millis());
+    } else {
+        delivery.subscription_ids = active().map(|one| one.subscription_id).filter(|id| *id != 0).collect();
     }
     true
-}
-
-/// The highest QoS, all flags, and whether any subscription has an identifier.
-#[inline(always)]
-fn combine<'s>(subscriptions: impl Iterator<Item = &'s Subscriber>) -> (Option<Qos>, u8, bool) {
-    subscriptions.fold((None, 0, false), |(qos, flags, has_ids), one| {
-        (qos.max(Some(one.qos)), flags | one.flags, has_ids | (one.subscription_id != 0))
-    })
-}
-
-/// Leaves out the subscriptions with one of the `skipped` flags.
-#[inline(always)]
-fn active_subscriptions<'s>(
-    of_session: &'s [Subscriber],
-    skipped: u8,
-    check: Option<&'s Session>,
-) -> impl Iterator<Item = &'s Subscriber> {
-    of_session.iter().filter(move |subscriber| {
-        subscriber.flags & skipped == 0 && check.is_none_or(|session| session.is_subscribed(subscriber.serial))
-    })
-}
-
-/// Sets the Subscription Identifiers, which few clients have.
-#[inline(never)]
-fn set_subscription_ids(delivery: &mut Delivery, of_session: &[Subscriber], skipped: u8, check: Option<&Session>) {
-    if of_session.iter().any(|subscriber| subscriber.flags & NEEDS_RECEIPT != 0) {
-        return Receipt::sign(delivery, wall_millis());
-    }
-    let ids = active_subscriptions(of_session, skipped, check).map(|subscriber| subscriber.subscription_id);
-    delivery.subscription_ids = ids.filter(|id| *id != 0).collect();
 }

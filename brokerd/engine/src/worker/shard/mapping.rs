@@ -12,25 +12,37 @@ use crate::worker::shard::Shard;
 
 impl Shard {
     /// `is_storage_full` means that the client's tenant has reached `max_stored_bytes`.
-    #[inline(never)]
+    #[inline(always)]
     pub(super) fn map_and_handle(&mut self, slot: u32, packet: Packet<'_>, is_storage_full: bool) {
+        match packet {
+            Packet::Publish(publish) => self.map_publish(slot, publish, is_storage_full),
+            Packet::Subscribe(_) | Packet::Unsubscribe(_) => self.map_filters(slot, packet),
+            other => self.handle_packet(slot, other),
+        }
+    }
+
+    #[inline(always)]
+    fn map_publish(&mut self, slot: u32, publish: Publish<'_>, is_storage_full: bool) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let mut buffer = std::mem::take(&mut self.intake.topic_buffer);
+        let topic = ClientTopics { rewrite: &self.shared.rewrite, entry }.topic(publish.topic, &mut buffer);
+        if topic.len() > MAX_TEXT {
+            self.handle_violation(slot, Violation::TopicTooLong, &[]);
+        } else if is_storage_full {
+            self.publish_without_storing(slot, Publish { topic, ..publish });
+        } else {
+            self.handle_packet(slot, Packet::Publish(Publish { topic, ..publish }));
+        }
+        self.intake.topic_buffer = buffer;
+    }
+
+    #[inline(never)]
+    fn map_filters(&mut self, slot: u32, packet: Packet<'_>) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let topics = ClientTopics { rewrite: &self.shared.rewrite, entry };
         let (rename, mut bytes) = (|filter: &str| Some(topics.filter(filter)), Vec::new());
         let is_too_long = |filter: &str| topics.filter(filter).len() > MAX_TEXT;
         match packet {
-            Packet::Publish(publish) => {
-                let mut buffer = std::mem::take(&mut self.intake.topic_buffer);
-                let publish = Publish { topic: topics.topic(publish.topic, &mut buffer), ..publish };
-                if publish.topic.len() > MAX_TEXT {
-                    self.handle_violation(slot, Violation::TopicTooLong, &[]);
-                } else if is_storage_full {
-                    self.publish_without_storing(slot, publish);
-                } else {
-                    self.handle_packet(slot, Packet::Publish(publish));
-                }
-                self.intake.topic_buffer = buffer;
-            }
             Packet::Subscribe(subscribe) if !subscribe.filters().any(|one| is_too_long(one.filter)) => {
                 let renamed = subscribe.renamed(rename, &mut bytes);
                 self.handle_packet(slot, Packet::Subscribe(renamed));
@@ -39,8 +51,7 @@ impl Shard {
                 let renamed = unsubscribe.renamed(rename, &mut bytes);
                 self.handle_packet(slot, Packet::Unsubscribe(renamed));
             }
-            Packet::Subscribe(_) | Packet::Unsubscribe(_) => self.handle_violation(slot, Violation::FilterTooLong, &[]),
-            other => self.handle_packet(slot, other),
+            _ => self.handle_violation(slot, Violation::FilterTooLong, &[]),
         }
     }
 

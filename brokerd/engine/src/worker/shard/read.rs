@@ -225,8 +225,12 @@ impl Shard {
         if self.sessions.conn(slot).is_none_or(|conn| conn.max_read == 0) {
             return if self.shared.rewrite.is_empty() { Input::Plain } else { Input::Mapped };
         }
-        let tenant = self.sessions.handle(slot).and_then(|session| self.intake.rate_limits.tenant(session));
-        if tenant.is_some_and(Tenant::is_storage_full) { Input::StorageFull } else { Input::Mapped }
+        let tenant = || self.intake.rate_limits.tenant(self.sessions.handle(slot)?);
+        if self.shared.tenants.has_full_storage() && tenant().is_some_and(Tenant::is_storage_full) {
+            Input::StorageFull
+        } else {
+            Input::Mapped
+        }
     }
 
     #[inline]

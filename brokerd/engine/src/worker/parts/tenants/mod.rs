@@ -7,7 +7,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use brokerd_config as config;
 use parking_lot::RwLock;
@@ -22,6 +22,8 @@ pub(crate) struct Tenants {
     table: RwLock<Table>,
     /// Clients refused because the table was full.
     overflows: AtomicU64,
+    /// Whether any tenant has reached `max_stored_bytes`. It saves each read a lookup.
+    has_full_storage: AtomicBool,
 }
 
 #[derive(Default)]
@@ -51,6 +53,10 @@ impl Tenants {
         table.by_name.iter().for_each(|(name, tenant)| tenant.set_limits(settings.limits_of(name)));
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.table.read().by_name.is_empty()
+    }
+
     pub(crate) fn has_limits(&self, is_set: impl Fn(&config::TenantLimits) -> bool) -> bool {
         self.table.read().settings.all_limits().any(is_set)
     }
@@ -71,6 +77,10 @@ impl Tenants {
         };
         let permit = ConnectionPermit::new(tenant, is_takeover);
         permit.map_err(|limit| format!("the tenant {name:?} has reached its `max_connections` of {limit}"))
+    }
+
+    pub(crate) fn has_full_storage(&self) -> bool {
+        self.has_full_storage.load(Relaxed)
     }
 
     pub(crate) fn overflows(&self) -> u64 {
@@ -101,9 +111,12 @@ impl Tenants {
         let mut by_name = BTreeMap::<&str, Vec<&TenantUsage>>::new();
         peers.iter().filter(|it| it.is_active()).for_each(|it| by_name.entry(&it.name).or_default().push(it));
         by_name.keys().for_each(|name| drop(self.find_or_add(name)));
+        let mut has_full_storage = false;
         for (name, tenant) in self.all() {
             tenant.update(by_name.get(&*name).map_or(&[], Vec::as_slice), retained_bytes(&name), now);
+            has_full_storage |= tenant.is_storage_full();
         }
+        self.has_full_storage.store(has_full_storage, Relaxed);
         self.evict_unused();
     }
 
