@@ -6,12 +6,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use ring::hmac;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 
 use crate::node::NodeOptions;
 
 const SECRET: &str = "a secret of both sides that has 32 bytes and more";
+
+fn now() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}
 
 #[derive(Debug)]
 pub struct Tokens(TempDir);
@@ -48,12 +52,17 @@ impl Tokens {
     /// A token that is valid for an hour, issued this many seconds from now. `None` omits the `iat` claim.
     #[must_use]
     pub fn issue(&self, user: &str, issued: Option<i64>) -> String {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let mut claims = json!({ "iss": "https://id", "aud": "mqtt", "sub": user, "exp": now + 3600 });
-        if let Some(issued) = issued {
-            claims["iat"] = Value::from(now.saturating_add_signed(issued));
-        }
-        let message = [json!({ "alg": "HS256" }), claims].map(|part| BASE64.encode(part.to_string())).join(".");
+        self.issue_with(user, &json!({ "iat": issued.map(|issued| now().saturating_add_signed(issued)) }))
+    }
+
+    /// A token with these claims besides the usual ones. `null` removes a claim.
+    #[must_use]
+    pub fn issue_with(&self, user: &str, more: &Value) -> String {
+        let usual = json!({ "iss": "https://id", "aud": "mqtt", "sub": user, "exp": now() + 3600 });
+        let mut claims: Map<_, _> =
+            [&usual, more].into_iter().filter_map(Value::as_object).flat_map(Map::clone).collect();
+        claims.retain(|_, value| !value.is_null());
+        let message = [json!({ "alg": "HS256" }), claims.into()].map(|part| BASE64.encode(part.to_string())).join(".");
         let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, SECRET.as_bytes()), message.as_bytes());
         format!("{message}.{}", BASE64.encode(signature))
     }

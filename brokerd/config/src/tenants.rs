@@ -97,7 +97,14 @@ impl ListenerScope {
             None => mountpoint,
         };
         let Some((own, others)) = self.tenant_mountpoint().zip(other.tenant_mountpoint()) else { return true };
-        own.may_overlap(&others) && filled(self, own).may_overlap(&filled(other, others))
+        // `acme/` on the listener of acme is the same as `${tenant}/`.
+        let is_case_of = |scope: &Self, own: &Mountpoint, general: &Mountpoint| {
+            general.variables().any(|it| *it == Variable::Tenant) && filled(scope, general.clone()) == *own
+        };
+        !is_case_of(self, &own, &others)
+            && !is_case_of(other, &others, &own)
+            && own.may_overlap(&others)
+            && filled(self, own).may_overlap(&filled(other, others))
     }
 }
 

@@ -14,6 +14,7 @@ mod refusals;
 mod renamed;
 mod running;
 mod secrets;
+mod tenants;
 
 fn base_sources() -> Sources {
     let environment = vec![("HOME".into(), "/home/ann".into())];

@@ -31,3 +31,8 @@ fn backup_page_restores_a_lost_cluster() {
 fn production_page_sets_a_cluster_up() {
     run_page("docs/production.md");
 }
+
+#[test]
+fn tenants_page_separates_two_customers() {
+    run_page("docs/tenants.md");
+}

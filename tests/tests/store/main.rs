@@ -22,3 +22,4 @@ mod raft;
 mod released;
 mod replica_nodes;
 mod replicas;
+mod tenants;

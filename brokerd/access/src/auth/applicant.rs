@@ -123,6 +123,16 @@ impl Applicant {
         tenant_of(&self.listener, attributes)
     }
 
+    /// Why a user cannot be found: its CONNECT or certificate was to name the tenant, and does not.
+    #[must_use]
+    pub fn missing_tenant(&self) -> Option<String> {
+        let name = self.listener.tenant.attribute()?;
+        let is_early = |it: &ClientAttribute| it.name == name && !matches!(it.source, AttributeSource::Claim(_));
+        let claimed =
+            self.claimed.as_ref().filter(|_| self.policy.scopes.settings.client_attributes.iter().any(is_early))?;
+        self.tenant(&claimed.attributes).err()
+    }
+
     /// Gives an authenticated client its scope. `username` is that of its CONNECT.
     ///
     /// # Errors

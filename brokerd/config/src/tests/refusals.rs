@@ -81,7 +81,7 @@ fn zero_is_refused_unless_documented() {
             continue;
         }
         numbers += 1;
-        let told = load(&with_set_flags(&[&format!("{key}={zero}")]));
+        let told = crate::Running::load(&with_set_flags(&[&format!("{key}={zero}")]));
         let is_about_value =
             |problem: &crate::Problem| problem.key == *key && !problem.why.starts_with("has no effect");
         let is_refused = told.as_ref().is_err_and(|problems| problems.iter().any(is_about_value));

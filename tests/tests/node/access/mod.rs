@@ -14,5 +14,6 @@ mod remedies;
 mod rules;
 mod scram;
 mod sources;
+mod tenants;
 mod user_database;
 mod user_rules;

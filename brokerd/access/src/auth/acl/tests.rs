@@ -147,7 +147,7 @@ fn invalid_line_is_reported_with_its_number() {
         ("permit all all #", "neither allow nor deny"),
         ("topic readwrite a/#", "mosquitto's format"),
         ("allow", "is incomplete"),
-        ("allow everyone all #", "not one of user, client, ip and all"),
+        ("allow everyone all #", "not one of user, client, tenant, attribute, ip and all"),
         ("allow user", "is incomplete"),
         ("allow user \"\" all #", "name is empty"),
         ("allow ip 10.0.0.1/8 all #", "not an address"),

@@ -49,18 +49,23 @@ impl<'a> Token<'a> {
 pub(super) struct Claims(Map<String, Value>);
 
 impl Claims {
-    /// A claim that is a text, a number or a boolean. If no claim has this name, its dots lead into objects.
+    /// A claim that is a text, a number or a boolean.
     pub(super) fn scalar(&self, name: &str) -> Option<Cow<'_, str>> {
+        scalar_text(self.get(name)?)
+    }
+
+    /// If no claim has this name, its dots lead into objects.
+    fn get(&self, name: &str) -> Option<&Value> {
         let nested = || {
             let (first, rest) = name.split_once('.')?;
             rest.split('.').try_fold(self.0.get(first)?, |object, key| object.get(key))
         };
-        scalar_text(self.0.get(name).or_else(nested)?)
+        self.0.get(name).or_else(nested)
     }
 
     /// A token without the claim belongs to no tenant.
     pub(super) fn names_tenant(&self, claim: &str, tenant: &str) -> bool {
-        self.scalar(claim).map_or(tenant.is_empty() && !self.0.contains_key(claim), |named| named == tenant)
+        self.scalar(claim).map_or(tenant.is_empty() && self.get(claim).is_none(), |named| named == tenant)
     }
 
     /// Checks `auth.jwt.verify_claims`.

@@ -92,7 +92,7 @@ fn unenforceable_rules_are_refused() {
         (rule("retain", false.into()), UNSUPPORTED_CONDITION),
         (rule("topic", "a/#/b".into()), BAD_TOPIC),
         (rule("topic", "dev-${clientid}".into()), BAD_TOPIC),
-        (rule("topic", "${client_attrs.site}/#".into()), BAD_TOPIC),
+        (rule("topic", "${peersni}/#".into()), BAD_TOPIC),
         (rule("topic", "eq ${clientid}/#".into()), BAD_TOPIC),
         (rule("topic", "a\nallow all all #".into()), BAD_TOPIC),
     ] {

@@ -180,7 +180,7 @@ fn unreadable_rule_fails_the_list() {
         (&["refuse", "all", "a"][..], "permission"),
         (&["deny", "write", "a"], "action"),
         (&["deny", "all", "a/#/b"], "topic"),
-        (&["deny", "all", "${client_attrs.site}"], "topic"),
+        (&["deny", "all", "${peersni}"], "topic"),
         (&["deny", "all", "a", "3"], "qos"),
         (&["deny", "all", "a", "", "maybe"], "retain"),
     ] {

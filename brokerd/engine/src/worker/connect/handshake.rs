@@ -155,7 +155,9 @@ async fn log_in(
             let has_backends = access.rules().has_login_backends();
             given.connection = has_backends.then(|| connection_info(connected, transport, login.negotiated.version));
             let answer = timeout_at(login.deadline, access.identify_applicant(&applicant, given)).await;
-            let refusal = |denied: Denied| Refusal { cause: denied.cause().map(Into::into), ..denied.reason().into() };
+            let cause =
+                |denied: Denied| denied.cause().map(Into::into).or_else(|| applicant.missing_tenant().map(Into::into));
+            let refusal = |denied: Denied| Refusal { cause: cause(denied), ..denied.reason().into() };
             answer.unwrap_or(Err(Denied::Busy)).map_err(|denied| Some(refusal(denied)))?
         }
         LoginMethod::Exchange(mechanism, who, data) => login.run(shard, &*mechanism, who, data).await?,

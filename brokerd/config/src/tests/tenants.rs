@@ -1,0 +1,82 @@
+//! The keys of [`crate::Extensions`].
+
+use super::*;
+use crate::Running;
+
+fn running(text: &str) -> Result<Running, String> {
+    Running::load(&with_file(text)).map_err(|problems| format_problems(&problems))
+}
+
+fn listener(name: &str, tenant: &str, mountpoint: &str) -> String {
+    format!("listeners.tcp.{name} = {{ bind = '127.0.0.1:0', tenant = '{tenant}', mountpoint = '{mountpoint}' }}\n")
+}
+
+const ORG: &str = "auth.identities = true\nclient_attrs = [{ name = 'org', from = 'cert_organization' }]\n";
+
+#[test]
+fn plain_load_refuses_what_it_would_drop() {
+    for text in [
+        "listeners.tcp.default.mountpoint = 'a/'",
+        "tenants.separate_client_ids = true",
+        "tenants.limits.acme.max_connections = 1",
+        "authz.include_mountpoint = true",
+        ORG,
+    ] {
+        assert!(running(text).is_ok(), "{text}");
+        assert!(format_problems(&load(&with_file(text)).unwrap_err()).contains("Running::load"), "{text}");
+    }
+}
+
+#[test]
+fn settings_that_admit_nobody_are_refused() {
+    for (text, why) in [
+        ("listeners.tcp.default.mountpoint = '${tenant}/'", "its clients have no tenant"),
+        ("listeners.tcp.default.mountpoint = '${client_attrs.site}/'", "no client has the attribute `site`"),
+        ("auth.identities = true\nlisteners.tcp.default.tenant = '${client_attrs.org}'", "no client has the attribute"),
+        ("auth.identities = true\nlisteners.tcp.default.tenant = '${username}'", "or ${client_attrs.NAME}"),
+        ("client_attrs = [{ name = 'a', claim = 'a' }]", "configure [auth.jwt]"),
+        ("client_attrs = [{ name = 'a', from = 'username', regex = 'a' }]", "into a group"),
+        ("client_attrs = [{ name = 'a' }]", "set either claim, or from"),
+        ("auth.jwt.optional_claims = ['iss']", "has no effect"),
+        ("auth.jwt = { secret_file = '/s', optional_claims = ['iss'] }", "auth.jwt.audience"),
+    ] {
+        let problems = running(text).unwrap_err();
+        assert!(problems.contains(why), "{text}: {problems}");
+    }
+}
+
+#[test]
+fn own_limits_default_to_the_common_ones() {
+    let running = running("[tenants]\nmessages_rate = 5\nlimits.acme.max_connections = 7").unwrap();
+    let limits = ["acme", "bolt"].map(|name| running.extensions().tenants.limits_of(name));
+    assert_eq!(limits.map(|it| (it.max_connections, it.messages_rate)), [(7, 5), (0, 5)]);
+}
+
+#[test]
+fn overlapping_mountpoints_are_found() {
+    const ANY: &str = "${client_attrs.org}";
+    for (one, other, shares_topics) in [
+        (("acme", "${tenant}/"), ("bolt", "${tenant}/"), false),
+        (("acme", "a/"), ("bolt", "a/b/"), true),
+        (("acme", "a/"), ("bolt", ""), true),
+        (("acme", "${username}/"), ("bolt", "${username}/"), true),
+        (("acme", "${tenant}/"), (ANY, "${client_attrs.org}/"), false),
+        (("acme", "acme/"), (ANY, "${tenant}/"), false),
+        (("acme", "staff/"), (ANY, "${tenant}/"), true),
+    ] {
+        let text = [ORG, &listener("one", one.0, one.1), &listener("other", other.0, other.1)].concat();
+        let pairs = running(&text).unwrap().extensions().listeners_of_different_tenants();
+        assert_eq!(pairs.iter().any(|pair| pair.shares_topics), shares_topics, "{one:?} {other:?}");
+    }
+}
+
+#[test]
+fn retained_topics_belong_to_tenants() {
+    let text =
+        [ORG, &listener("one", "acme", "old/"), &listener("any", "${client_attrs.org}", "t/${client_attrs.org}/")];
+    let roots = running(&text.concat()).unwrap().extensions().tenant_roots();
+    assert_eq!(
+        ["old/x", "t/bolt/x", "t/bolt", "x"].map(|it| roots.tenant_of(it)),
+        [Some("acme"), Some("bolt"), None, None]
+    );
+}
