@@ -99,7 +99,7 @@ fn identity(
         }
         _ if !password.is_empty() => (String::new(), Some(password)),
         Some(PLAIN) => (String::new(), Some(without_salt(&password_hash, &salt)?)),
-        _ if password_hash.starts_with("$2") => (password_hash, None),
+        _ if password_hash.starts_with("$2") || is_pbkdf2(&password_hash) => (password_hash, None),
         Some("bcrypt") => return Err("its hash is not a bcrypt hash".into()),
         Some(algorithm) => (format!("${algorithm}${salt}${password_hash}"), None),
         None => return Err(NO_ALGORITHM.into()),
@@ -109,11 +109,16 @@ fn identity(
     Ok((ImportedIdentity { name, hash, about, ..ImportedIdentity::default() }, password))
 }
 
+/// The hashes of mosquitto-go-auth and Django name their algorithm.
+fn is_pbkdf2(text: &str) -> bool {
+    ["PBKDF2$", "pbkdf2_sha1$", "pbkdf2_sha256$"].iter().any(|start| text.starts_with(start))
+}
+
 /// Databases often have hashes in a column `password`. Imported as plain text, the hash itself would log in.
 fn looks_hashed(password: &str, hash: Option<&str>) -> bool {
     let is_digest = password.len() >= 32 && password.bytes().all(|byte| byte.is_ascii_hexdigit());
     let is_bcrypt = password.len() == 60 && password.starts_with("$2");
-    hash != Some(PLAIN) && (is_bcrypt || is_digest && hash.is_some())
+    hash != Some(PLAIN) && (is_bcrypt || is_pbkdf2(password) || is_digest && hash.is_some())
 }
 
 /// EMQX adds the salt before or after the password even in plain text.
@@ -214,6 +219,7 @@ mod tests {
                 Some("sha256:prefix"),
                 "line 2: its password looks",
             ),
+            ("login,password\nann,pbkdf2_sha256$1$hunter2$a\n", None, "line 2: its password looks"),
             ("user_id,password\nann,\"hunter2\nbob,b\n", None, "line 2: has a quote that does not end"),
             ("user_id,password\n\nann,\"hunter\"2\n", None, "line 3: has a quote that does not end"),
             ("user_id,password_hash\nhunter2\n", Some("sha256:prefix"), "line 2: has more or fewer columns"),

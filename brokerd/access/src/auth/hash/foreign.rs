@@ -8,28 +8,54 @@
 //! | `$sha256:prefix$SALT$HASH`, `$sha512:suffix$...` | EMQX: the hash in hexadecimal, the salt as text |
 //! | `$sha256:prefix:hex$SALT$HASH`, ... | EMQX 4, with binary salts: both in hexadecimal |
 //! | `$pbkdf2:sha256:ROUNDS$SALT$HASH` | EMQX, with either kind of salt |
+//! | `PBKDF2$sha512$ROUNDS$SALT$HASH`, `PBKDF2$sha256$...` | mosquitto-go-auth: the salt in base64 or as text |
+//! | `pbkdf2_sha256$ROUNDS$SALT$HASH`, `pbkdf2_sha1$...` | Django: the hash in base64, the salt as text |
 
 use std::num::NonZeroU32;
 
 use argon2::password_hash::phc::Output;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use ring::{digest, pbkdf2};
 
 use super::{MIN_HASH_LEN, TRUNCATED_ERROR, decode};
 
 /// For PBKDF2: about one second on one core.
 const MAX_ROUNDS: u32 = 1_000_000;
+/// Django raises its default, which is above a million, with each release. Its digests are faster than SHA-512.
+const MAX_DJANGO_ROUNDS: u32 = 3_000_000;
+/// In bytes. PBKDF2 repeats all rounds for each block of a longer hash.
+const MAX_GO_AUTH_HASH_LEN: usize = 64;
 /// The highest cost of bcrypt, which computes 2^cost rounds: also about one second.
 const MAX_COST: u32 = 14;
 const BCRYPT_LEN: usize = 60;
 
 pub(in crate::auth) enum ForeignHash {
     Bcrypt(Box<str>),
-    Digest { algorithm: &'static digest::Algorithm, salt: Vec<u8>, is_salt_first: bool, hash: Output },
-    Pbkdf2 { algorithm: pbkdf2::Algorithm, rounds: NonZeroU32, salt: Vec<u8>, hash: Vec<u8> },
+    Digest {
+        algorithm: &'static digest::Algorithm,
+        salt: Vec<u8>,
+        is_salt_first: bool,
+        hash: Output,
+    },
+    Pbkdf2 {
+        algorithm: pbkdf2::Algorithm,
+        rounds: NonZeroU32,
+        salt: Vec<u8>,
+        hash: Vec<u8>,
+    },
+    /// The readings of a hash that does not name the encoding of its salt. Each of them needs the right password.
+    Either(Box<[Self; 2]>),
 }
 
 impl ForeignHash {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
+        match text.split_once('$') {
+            Some(("PBKDF2", rest)) => return parse_go_auth(rest),
+            Some(("pbkdf2_sha1", rest)) => return parse_django(pbkdf2::PBKDF2_HMAC_SHA1, 20, rest),
+            Some(("pbkdf2_sha256", rest)) => return parse_django(pbkdf2::PBKDF2_HMAC_SHA256, 32, rest),
+            _ => {}
+        }
         let Some((name, rest)) = text.strip_prefix('$').and_then(|text| text.split_once('$')) else {
             return Err(not_a_hash_error(text));
         };
@@ -64,6 +90,7 @@ impl ForeignHash {
             Self::Pbkdf2 { algorithm, rounds, salt, hash } => {
                 pbkdf2::verify(*algorithm, *rounds, salt, password, hash).is_ok()
             }
+            Self::Either(readings) => readings.iter().any(|hash| hash.verify(password)),
         }
     }
 }
@@ -105,6 +132,39 @@ fn parse_emqx(name: &str, rest: &str) -> Result<ForeignHash, String> {
     }
 }
 
+/// The plugin's setting `hasher_salt_encoding` tells whether the salt is base64, but the hash does not.
+fn parse_go_auth(rest: &str) -> Result<ForeignHash, String> {
+    let (algorithm, rest) = match rest.split_once('$') {
+        Some(("sha256", rest)) => (pbkdf2::PBKDF2_HMAC_SHA256, rest),
+        Some(("sha512", rest)) => (pbkdf2::PBKDF2_HMAC_SHA512, rest),
+        _ => return Err("a hash that begins with `PBKDF2$` must use sha256 or sha512".into()),
+    };
+    let (rounds, salt, hash) = split_pbkdf2(rest, MAX_ROUNDS)?;
+    if hash.len() > MAX_GO_AUTH_HASH_LEN {
+        return Err(format!("the hash is longer than the maximum, {MAX_GO_AUTH_HASH_LEN} bytes"));
+    }
+    let with_salt = |salt| ForeignHash::Pbkdf2 { algorithm, rounds, salt, hash: hash.clone() };
+    Ok(match BASE64_STANDARD.decode(salt) {
+        Ok(decoded) => ForeignHash::Either(Box::new([decoded, salt.into()].map(with_salt))),
+        Err(_) => with_salt(salt.into()),
+    })
+}
+
+fn parse_django(algorithm: pbkdf2::Algorithm, length: usize, rest: &str) -> Result<ForeignHash, String> {
+    let (rounds, salt, hash) = split_pbkdf2(rest, MAX_DJANGO_ROUNDS)?;
+    if hash.len() != length {
+        return Err(format!("the hash must have {length} bytes"));
+    }
+    Ok(ForeignHash::Pbkdf2 { algorithm, rounds, salt: salt.into(), hash })
+}
+
+/// Splits `ROUNDS$SALT$HASH`, and decodes the hash.
+fn split_pbkdf2(text: &str, max_rounds: u32) -> Result<(NonZeroU32, &str, Vec<u8>), String> {
+    let [rounds, salt, hash] = text.split('$').collect::<Vec<_>>()[..] else { return Err(TRUNCATED_ERROR.into()) };
+    let hash = BASE64_STANDARD.decode(hash).ok().filter(|hash| hash.len() >= MIN_HASH_LEN && !salt.is_empty());
+    Ok((parse_rounds_up_to(rounds, max_rounds)?, salt, hash.ok_or(TRUNCATED_ERROR)?))
+}
+
 fn salted_digest(
     algorithm: &'static digest::Algorithm,
     salt: Vec<u8>,
@@ -117,8 +177,12 @@ fn salted_digest(
 }
 
 fn parse_rounds(text: &str) -> Result<NonZeroU32, String> {
-    let rounds = text.parse().ok().filter(|rounds: &NonZeroU32| rounds.get() <= MAX_ROUNDS);
-    rounds.ok_or_else(|| format!("the number of rounds in the hash must be from 1 to {MAX_ROUNDS}"))
+    parse_rounds_up_to(text, MAX_ROUNDS)
+}
+
+fn parse_rounds_up_to(text: &str, max: u32) -> Result<NonZeroU32, String> {
+    let rounds = text.parse().ok().filter(|rounds: &NonZeroU32| rounds.get() <= max);
+    rounds.ok_or_else(|| format!("the number of rounds in the hash must be from 1 to {max}"))
 }
 
 pub(in crate::auth) fn decode_hex(text: &str) -> Option<Vec<u8>> {

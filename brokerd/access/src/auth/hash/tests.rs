@@ -3,7 +3,7 @@
 use super::*;
 
 /// Hashes of the password `right`, made by the named program, the C library or Python.
-const SAMPLE_HASHES: [(&str, &str); 12] = [
+const SAMPLE_HASHES: [(&str, &str); 17] = [
     (
         "mosquitto 2.0",
         "$7$101$q7lheROugXDTmB+5$\
@@ -48,6 +48,21 @@ const SAMPLE_HASHES: [(&str, &str); 12] = [
         "EMQX 4, whose salt is no text",
         "$sha256:prefix:hex$ff000102$226dc50d04069d2c868e7435a4158094da329b211ff20b3d44aa776c970a2c51",
     ),
+    (
+        "mosquitto-go-auth",
+        "PBKDF2$sha512$100$yMnKy8zNzs/Q0dLT1NXW1w==$\
+         XWXBnIF8njYFUBFrgvk1WlTVjsolVBK19O47GeINkLV4yzAELshhnPBJFMWxNU20qxCPVavXMYn6H5TuoTARUw==",
+    ),
+    (
+        "mosquitto-go-auth, with a text salt that is valid base64",
+        "PBKDF2$sha512$100$saltsalt$z/wBTu5hYqqJiOYGiBJF8lRR4EmjaXZfBi6Mv8AxXgg=",
+    ),
+    (
+        "mosquitto-go-auth, with another text salt",
+        "PBKDF2$sha256$100$sält!$8glvuXJSs9KYSK4rFWjFN3B/oe+RjmGV0ov6Degl0DA=",
+    ),
+    ("Django", "pbkdf2_sha256$100$saltsalt$EcRqwGOBGHYpTXz9HPAr5H+/9dC4I8TOuUTPyZrPSWw="),
+    ("Django", "pbkdf2_sha1$100$saltsalt$gKU52eoBR1KU6v8IoSmdDNtEgrE="),
 ];
 const TEXT_SALT_HASH: &str = "$sha256:prefix$sa$lt:$f017f895c1e1fb1d72e37c122007d96354e937cceb99ecd2765ca86884aea164";
 
@@ -65,7 +80,16 @@ fn hashes_of_other_brokers_verify() {
 fn invalid_or_costly_hash_is_refused() {
     let why = |text: &str| Hash::parse(text).err().unwrap();
     let (pbkdf2, bcrypt, emqx) = (SAMPLE_HASHES[0].1, SAMPLE_HASHES[3].1, SAMPLE_HASHES[5].1);
+    let (go_auth, django) = (SAMPLE_HASHES[13].1, SAMPLE_HASHES[15].1);
+    assert!(Hash::parse(&django.replace("$100$", "$1500000$")).is_ok());
     for (text, wanted) in [
+        (&*django.replace("$100$", "$3000001$"), "from 1 to 3000000"),
+        (&django.replace("saltsalt", ""), "truncated"),
+        (&django.replace("sha256", "sha1"), "must have 20 bytes"),
+        (&go_auth.replace("$100$", "$1000001$"), "from 1 to 1000000"),
+        (&go_auth.replace("sha512", "md5"), "sha256 or sha512"),
+        (&format!("PBKDF2$sha256$1$salt${}", "A".repeat(88)), "longer than the maximum"),
+        ("PBKDF2$sha512$1$salt$", "truncated"),
         (&*pbkdf2.replace("$101$", "$4000000$"), "from 1 to 1000000"),
         (&*pbkdf2.replace("$101$", "$0$"), "from 1 to 1000000"),
         ("$7$101$c2FsdA==$c2hvcnQ=", "truncated"),

@@ -2,7 +2,7 @@
 //! algorithms of its own kind, whatever a token says.
 
 use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use ring::hmac;
 use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde_json::Value;
@@ -11,9 +11,13 @@ use serde_json::Value;
 const MAX_KEYS: usize = 32;
 /// In bytes. Shorter secrets can be guessed (RFC 7518, 3.2).
 const MIN_SECRET_LEN: usize = 32;
+/// Begins a line whose secret is not text. Some programs have text secrets that begin with `base64:`.
+const BASE64_MARK: &str = "decode-base64:";
 
-pub(super) const ALGORITHMS: [&str; 11] =
-    ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA", "Ed25519", "HS256"];
+pub(super) const ALGORITHMS: [&str; 13] = [
+    "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA", "Ed25519", "HS256", "HS384",
+    "HS512",
+];
 
 struct Key {
     /// `kid`
@@ -28,7 +32,7 @@ enum Material {
     P256(Vec<u8>),
     P384(Vec<u8>),
     Ed25519(Vec<u8>),
-    Secret(hmac::Key),
+    Secret(Vec<u8>),
 }
 
 #[derive(Default)]
@@ -59,15 +63,18 @@ impl KeySet {
 
     /// Secrets that this node shares with the issuer.
     pub(super) fn from_secrets(secrets: &[String]) -> Result<Self, String> {
+        let decode = |line: &String| match line.strip_prefix(BASE64_MARK) {
+            Some(text) => {
+                BASE64_STANDARD.decode(text).map_err(|_| format!("the text after `{BASE64_MARK}` is not base64"))
+            }
+            None => Ok(line.clone().into_bytes()),
+        };
+        let secrets = secrets.iter().map(decode).collect::<Result<Vec<_>, _>>()?;
         if secrets.is_empty() || secrets.len() > MAX_KEYS || secrets.iter().any(|it| it.len() < MIN_SECRET_LEN) {
             return Err(format!("each line must hold a secret of at least {MIN_SECRET_LEN} bytes"));
         }
-        let key = |secret: &String| Key {
-            id: None,
-            algorithm: None,
-            material: Material::Secret(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())),
-        };
-        Ok(Self(secrets.iter().map(key).collect()))
+        let key = |secret| Key { id: None, algorithm: None, material: Material::Secret(secret) };
+        Ok(Self(secrets.into_iter().map(key).collect()))
     }
 
     /// Verifies a signature. The key that the token names, `id`, is tried first. The name is only a hint (RFC 7515,
@@ -132,6 +139,9 @@ impl Material {
         let by = |algorithm: &'static dyn VerificationAlgorithm, key: &Vec<u8>| {
             Some(UnparsedPublicKey::new(algorithm, key).verify(message, signature).is_ok())
         };
+        let by_hmac = |algorithm, secret: &[u8]| {
+            Some(hmac::verify(&hmac::Key::new(algorithm, secret), message, signature).is_ok())
+        };
         match (algorithm, self) {
             ("RS256", _) => by_rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
             ("RS384", _) => by_rsa(&signature::RSA_PKCS1_2048_8192_SHA384),
@@ -142,7 +152,9 @@ impl Material {
             ("ES256", Self::P256(key)) => by(&signature::ECDSA_P256_SHA256_FIXED, key),
             ("ES384", Self::P384(key)) => by(&signature::ECDSA_P384_SHA384_FIXED, key),
             ("EdDSA" | "Ed25519", Self::Ed25519(key)) => by(&signature::ED25519, key),
-            ("HS256", Self::Secret(key)) => Some(hmac::verify(key, message, signature).is_ok()),
+            ("HS256", Self::Secret(secret)) => by_hmac(hmac::HMAC_SHA256, secret),
+            ("HS384", Self::Secret(secret)) => by_hmac(hmac::HMAC_SHA384, secret),
+            ("HS512", Self::Secret(secret)) => by_hmac(hmac::HMAC_SHA512, secret),
             _ => None,
         }
     }

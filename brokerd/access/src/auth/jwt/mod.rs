@@ -142,7 +142,7 @@ impl Jwt {
         if !keys::ALGORITHMS.contains(&&*token.algorithm) {
             return Err(Denied::BadUserNameOrPassword); // no key can verify it
         }
-        if token.algorithm == "HS256" {
+        if token.algorithm.starts_with("HS") {
             let is_right = judge(&self.secrets.read()) == SignatureStatus::Valid;
             return if is_right { Ok(()) } else { Err(Denied::BadUserNameOrPassword) };
         }

@@ -28,7 +28,8 @@ pub(super) struct FastHash {
 impl StoredPassword {
     /// An error never contains the hash.
     pub(super) fn new(format: PasswordHash, hash: &[u8], salt: &[u8]) -> Result<Self, String> {
-        if hash.is_empty() {
+        // Django marks a user without a usable password with `!`.
+        if hash.is_empty() || format == PasswordHash::Auto && hash.starts_with(b"!") {
             return Ok(Self::Locked);
         }
         let wrong = |why: String| format!("a stored password does not have the format of `password_hash`: {why}");
@@ -103,7 +104,7 @@ mod tests {
         }
     }
 
-    /// The digests are those of `abc` in RFC 1321 and FIPS 180, and the last one is from RFC 6070.
+    /// The digests are those of `abc` in RFC 1321 and FIPS 180. The next one is from RFC 6070, and the rest from Python.
     #[test]
     fn each_format_accepts_only_its_password() {
         use HashDigest::{Md5, Sha1, Sha256};
@@ -115,11 +116,28 @@ mod tests {
             (PasswordHash::SaltLast(Sha256), sha256, "c", "ab"),
             (PasswordHash::SaltLast(Sha256), sha256, "", "abc"),
             (PasswordHash::Pbkdf2(Sha1, 2), "ea6c014dc72d6f8ccd1ed92ace1d41f0d8de8957", "salt", "password"),
+            (
+                PasswordHash::Auto,
+                "PBKDF2$sha512$100$saltsalt$z/wBTu5hYqqJiOYGiBJF8lRR4EmjaXZfBi6Mv8AxXgg=",
+                "",
+                "right",
+            ),
+            (
+                PasswordHash::Auto,
+                "pbkdf2_sha256$100$saltsalt$EcRqwGOBGHYpTXz9HPAr5H+/9dC4I8TOuUTPyZrPSWw=",
+                "",
+                "right",
+            ),
         ] {
             assert!(verify(format, hash, salt, password), "{format:?}");
             assert!(!verify(format, hash, salt, "other") && !verify(format, hash, salt, ""), "{format:?}");
             assert!(!verify(format, "", salt, ""), "{format:?}");
         }
+    }
+
+    #[test]
+    fn unusable_password_of_django_matches_nothing() {
+        assert!(!verify(PasswordHash::Auto, "!abc", "", "!abc") && verify(PasswordHash::Plain, "!abc", "", "!abc"));
     }
 
     #[test]
