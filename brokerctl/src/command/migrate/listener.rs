@@ -6,6 +6,7 @@ use files::pem;
 
 use super::global::{boolean, invalid};
 use super::lines::{FileRef, Line, first_word};
+use super::mountpoint;
 use super::paths::Paths;
 use super::report::{Location, Remark, Report, SettingEffect};
 use super::security::Security;
@@ -33,12 +34,14 @@ pub(super) struct Listener {
     pub(super) requires_certificate: bool,
     /// `listener_allow_anonymous`, which overrides `allow_anonymous`.
     pub(super) allow_anonymous: Option<bool>,
+    /// The prefix of its clients' topics.
+    pub(super) mountpoint: Option<String>,
     /// Further keys of brokerd, with their values in TOML.
     pub(super) keys: Vec<(&'static str, String)>,
 }
 
 impl Listener {
-    pub(super) const SETTINGS: [&str; 11] = [
+    pub(super) const SETTINGS: [&str; 12] = [
         "cafile",
         "capath",
         "certfile",
@@ -46,6 +49,7 @@ impl Listener {
         "keyfile",
         "listener_allow_anonymous",
         "max_connections",
+        "mount_point",
         "protocol",
         "require_certificate",
         "socket_domain",
@@ -116,6 +120,14 @@ impl Listener {
             "max_connections" => match word.parse() {
                 Ok(number) => self.max_connections = number,
                 Err(_) => return invalid(name, "is not a number"),
+            },
+            // mosquitto has no placeholders here, and the spaces may belong to the prefix.
+            "mount_point" if line.value.contains("${") || line.value.contains(char::is_whitespace) => {
+                return invalid(name, "has `${` or a space: choose another prefix");
+            }
+            "mount_point" => match mountpoint::check(&line.value) {
+                Ok(_) => self.mountpoint = Some(line.value.clone()),
+                Err(why) => return invalid(name, why),
             },
             "protocol" => match word {
                 "mqtt" => self.is_websocket = false,

@@ -13,6 +13,7 @@ mod lines;
 mod listener;
 mod log;
 mod mosquitto;
+mod mountpoint;
 mod outcome;
 mod passwords;
 mod paths;

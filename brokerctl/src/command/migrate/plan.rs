@@ -256,6 +256,10 @@ impl Reader<'_> {
             let place = self.listeners[at].place.clone();
             self.listeners[at].close(&mut self.report, &place, why);
         }
+        // mosquitto adds the prefix before it checks a topic.
+        if self.listeners.iter().any(|listener| listener.mountpoint.is_some()) {
+            self.global.set("authz", "include_mountpoint", true);
+        }
         let security = reconcile(&mut self.listeners, &mut self.report);
         let bridges = self.bridges.finish(&mut self.report);
         MigrationPlan {

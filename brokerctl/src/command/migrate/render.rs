@@ -47,7 +47,8 @@ impl ConfigWriter<'_> {
         if self.has_rules {
             auth += &format!("acl_file = {}\n", toml_path(&self.dir.join(ACL_FILE))?);
         }
-        if plan.security.import.is_some() || plan.global.has_bans() {
+        let names_database = plan.listeners.iter().any(|it| it.security.sources.contains(&"identities"));
+        if plan.security.import.is_some() || plan.global.has_bans() || names_database {
             auth += "identities = true\n";
         }
         if !plan.security.sources.is_empty() {
@@ -89,6 +90,11 @@ impl ConfigWriter<'_> {
         text += &format!("allow_anonymous = {}\n", listener.security.allows_anonymous());
         if listener.security.import.is_some() {
             text += "sources = [\"identities\"]\n";
+        } else if !listener.security.sources.is_empty() {
+            text += &format!("sources = {}\n", toml_list(&listener.security.sources));
+        }
+        if let Some(mountpoint) = &listener.mountpoint {
+            text += &format!("mountpoint = {}\n", toml_string(mountpoint));
         }
         if listener.max_connections > 0 {
             text += &format!("max_connections = {}\n", listener.max_connections.min(1_000_000_000));

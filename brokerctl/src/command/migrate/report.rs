@@ -11,7 +11,7 @@ use crate::failure::Failure;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize)]
 pub(super) struct Location {
     pub(super) file: String,
-    /// Counted from 1. It is 0 for an environment variable, whose name is in `file`.
+    /// Counted from 1. It is 0 for an environment variable or an exported rule, which `file` names.
     pub(super) line: usize,
 }
 

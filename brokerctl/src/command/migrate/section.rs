@@ -47,6 +47,11 @@ impl Section {
         self.keys.extend(text.map(|text| (key, Setting::Secret { extension, text })));
     }
 
+    /// Whether a value contains this placeholder.
+    pub(super) fn uses(&self, placeholder: &str) -> bool {
+        self.keys.iter().any(|(_, setting)| matches!(setting, Setting::Toml(toml) if toml.contains(placeholder)))
+    }
+
     fn singular_table_name(&self) -> &str {
         self.table.trim_end_matches('s')
     }

@@ -14,7 +14,7 @@ pub(super) struct Security {
     pub(super) rules: Option<FileRef>,
     /// Users that must be imported into brokerd's table: those of the dynamic security plugin, or EMQX's database.
     pub(super) import: Option<UserImport>,
-    /// `auth.sources`, if EMQX asks services or databases.
+    /// brokerd's names of EMQX's authenticators. Empty if the default applies.
     pub(super) sources: Vec<&'static str>,
 }
 

@@ -78,7 +78,6 @@ pub(super) fn unsupported(name: &str, value: &str) -> Option<(SettingScope, Sett
         ),
         "bind_interface" => of_listener("brokerd binds to an address: set `bind` to the address of the interface"),
         "ciphers" | "ciphers_tls1.3" => of_listener("the ciphers of brokerd are fixed"),
-        "mount_point" => of_listener("brokerd cannot put a prefix before the topics of a listener"),
         "psk_hint" => of_listener("brokerd does not support pre-shared keys"),
         "tls_engine" | "tls_engine_kpass_sha1" => of_listener("brokerd reads private keys only from files"),
         "tls_keyform" => unless(word == "pem", of_listener("brokerd reads private keys only from files")),

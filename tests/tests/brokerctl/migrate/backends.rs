@@ -201,7 +201,7 @@ async fn tls_files_are_carried_over() {
 async fn unsupported_backend_closes_listeners() {
     let redis = "redis, server = \"127.0.0.1\", password = hunter2";
     for (backend, reason) in [
-        (format!("{HTTP_BACKEND}, body.a = \"${{client_attrs.a}}\""), "placeholder that brokerd lacks"),
+        (format!("{HTTP_BACKEND}, body.a = \"${{cert_pem}}\""), "placeholder that brokerd lacks"),
         (format!("{HTTP_BACKEND}, body.a = \"${{secret}}\""), "placeholder that brokerd lacks"),
         (format!("{HTTP_BACKEND}, headers.a = \"${{hunter2\""), "placeholder that brokerd lacks"),
         (format!("{HTTP_BACKEND}, body.a = \"${{listener}}\""), "other names"),
@@ -235,7 +235,7 @@ async fn unsupported_backend_closes_listeners() {
 #[tokio::test]
 async fn sources_after_an_unsupported_one_are_left_out() {
     let config = format!(
-        "authentication = [{{{AUTHN_PREFIX} = {HTTP_BACKEND}}}, {{mechanism = jwt}}, {{{AUTHN_PREFIX} = mysql, {SQL_SETTINGS}}}]\n\
+        "authentication = [{{{AUTHN_PREFIX} = {HTTP_BACKEND}}}, {{{AUTHN_PREFIX} = ldap}}, {{{AUTHN_PREFIX} = mysql, {SQL_SETTINGS}}}]\n\
          authorization {{ no_match = allow, sources = [{{type = mongodb}}, {{type = {HTTP_BACKEND}}}] }}"
     );
     let (dir, migrated) = migrate(&config, "").await;
@@ -262,6 +262,8 @@ async fn differences_for_clients_are_reported() {
     let login = format!("authentication = [{{{AUTHN_PREFIX} = {HTTP_BACKEND}}}]\n");
     let topics = format!("authorization {{ no_match = deny, sources = [{{type = {HTTP_BACKEND}}}] }}\n");
     assert_written(&migrate(&topics, "").await.0, &["trust_username = true"]);
+    let by_attribute = migrate(&topics.replace("${username}", "${client_attrs.a}"), "").await;
+    assert_written(&by_attribute.0, &[r#"body = '{"user":"${client_attrs.a}"}'"#]);
     for (config, reason, is_closed) in [
         (format!("{login}{topics}authorization.cache.excludes = [a]"), "the cache is off", false),
         (format!("{login}listeners.tcp.default.enable_authn = false"), "may refuse it", false),

@@ -1,4 +1,3 @@
-use std::net::SocketAddr;
 use std::num::NonZeroU32;
 
 use ring::{digest, pbkdf2};
@@ -9,17 +8,13 @@ use tests::raw::Raw;
 use tests::read::Packet;
 
 use super::{
-    DENIED, check_config, directory, has_open_listeners, lost_settings, may_publish, migrate_emqx, recommended_command,
-    shell, start, written_config,
+    DENIED, check_config, directory, has_open_listeners, lost_settings, may_publish, migrate_emqx, one_listener,
+    recommended_command, shell, start, written_config,
 };
 
 const DATABASE: &str = "mechanism = password_based, backend = built_in_database";
 const ALLOW_ALL: (&str, &str) = ("etc/acl.conf", "{allow, all}.");
 const MIGRATE: &str = "brokerctl -o json migrate emqx --to new etc/emqx.conf";
-
-fn one_listener(address: SocketAddr) -> String {
-    format!("listeners.tcp.default.bind = \"{address}\"\nlisteners.ws.default.enable = false\n")
-}
 
 #[tokio::test]
 async fn emqx_users_have_their_rules() {
@@ -136,6 +131,14 @@ async fn versions_are_recognized_or_the_stricter_default_applies() {
             "{refused:?}"
         );
         assert!(!dir.path().join("new").exists());
+    }
+    let database = format!("authentication = [{{{DATABASE}}}]");
+    for (chain, value, opens) in
+        [(&*database, false, true), (&database, true, false), ("authentication = []", false, false)]
+    {
+        let dir = directory(&[("etc/emqx.conf", &format!("allow_anonymous = {value}\n{chain}")), ALLOW_ALL]);
+        shell(dir.path(), &format!("{MIGRATE} --complete")).await;
+        assert_eq!(has_open_listeners(dir.path()), opens, "{chain} {value}");
     }
     for (main, flag, code, last) in [
         ("mqtt {}", "", 8, "deny"),

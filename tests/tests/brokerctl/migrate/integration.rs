@@ -134,7 +134,7 @@ async fn untranslated_part_is_named_and_closes_listeners_if_active() {
         (PGSQL, "bridges.pgsql.a", r#"sql = "INSERT INTO t(a) VALUES (f(${qos}))""#, "add a cast"),
         (PGSQL, "bridges.pgsql.a", r#"username = ann, password = " hunter2""#, "cannot hold `password`"),
         ("", "rule_engine.rules.a", r#"sql = "SELECT jq('.', payload) AS a FROM \"t\"""#, "`jq"),
-        ("", "rule_engine.rules.a", r#"sql = "SELECT * FROM \"$events/message_acked\"""#, "message_acked"),
+        ("", "rule_engine.rules.a", r#"sql = "SELECT * FROM \"$events/sys/alarm_activated\"""#, "alarm_activated"),
         (rule, "rule_engine.rules.a", r#"actions = ["http:gone"]"#, "`http:gone` is not defined"),
     ] {
         for is_active in [true, false] {
@@ -145,6 +145,16 @@ async fn untranslated_part_is_named_and_closes_listeners_if_active() {
             assert_eq!((is_lost, has_open_listeners(dir.path())), (is_active, !is_active), "{saved}: {migrated:?}");
             assert!(migrated.stdout.contains(reason), "{saved}: {migrated:?}");
         }
+    }
+}
+
+#[tokio::test]
+async fn rules_keep_attributes_and_events_of_deliveries() {
+    for event in ["message_acked", "message_dropped", "delivery_dropped"] {
+        let sql = format!(r#"sql = "SELECT client_attrs.site AS site FROM \"$events/{event}\"""#);
+        let rule = format!("rule_engine.rules.a {{ {sql}, actions = [{{function = console}}] }}");
+        let (dir, migrated) = migrate(ports::free(), &rule).await;
+        assert!(migrated.code == 0 && written_config(dir.path()).contains(event), "{migrated:?}");
     }
 }
 

@@ -2,13 +2,17 @@
 
 mod backends;
 mod bridges;
+mod database_rules;
 mod differences;
 mod emqx;
 mod integration;
 mod mosquitto;
+mod mountpoints;
 mod properties;
+mod tokens;
 
 use std::fs::File;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -32,6 +36,11 @@ fn directory(files: &[(&str, &str)]) -> TempDir {
         std::fs::write(path, text).unwrap();
     }
     dir
+}
+
+/// Settings of EMQX.
+fn one_listener(address: SocketAddr) -> String {
+    format!("listeners.tcp.default.bind = \"{address}\"\nlisteners.ws.default.enable = false\n")
 }
 
 /// Migrates `m.conf` to the directory `new`.

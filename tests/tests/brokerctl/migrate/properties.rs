@@ -3,12 +3,14 @@
 
 use std::path::Path;
 
+use serde_json::{Value, json};
 use tests::ctl::CtlOutput;
 use tests::packet::Connect;
 use tests::ports;
 use tests::raw::Raw;
 use tests::seed::Rng;
 
+use super::database_rules::{MIGRATE, page};
 use super::{
     check_config, directory, has_open_listeners, lost_settings, may_publish, migrate, migrate_emqx,
     recommended_command, shell, start, written_config,
@@ -21,7 +23,22 @@ mqtt { max_inflight = 5, upgrade_qos = false }";
 
 /// The key, its value, and the exact translation. `N` stands for a random number. Without a translation, the listener
 /// must close.
-const EMQX_SETTINGS: [(&str, &str, Option<&str>); 44] = [
+const EMQX_SETTINGS: [(&str, &str, Option<&str>); 55] = [
+    ("authorization.include_mountpoint", "true", Some("include_mountpoint = true")),
+    ("listeners.tcp.default.mountpoint", "\"mN/${clientid}/\"", Some("mountpoint = \"mN/${clientid}/\"")),
+    (
+        "mqtt.client_attrs_init",
+        "[{expression = cn, set_as_attr = aN}]",
+        Some("name = \"aN\"\nfrom = \"cert_common_name\""),
+    ),
+    ("authorization.include_mountpoint", "maybe", None),
+    ("listeners.tcp.default.authentication", "[{mechanism = jwt, enable = false}]", None),
+    ("listeners.tcp.default.mountpoint", "[a]", None),
+    ("listeners.tcp.default.mountpoint", "\"${client_attrs.aN}/\"", None),
+    ("mqtt.client_attrs_init", "[{expression = \"upper(cn)\", set_as_attr = a}]", None),
+    ("mqtt.clientid_override", "username", None),
+    ("mqtt.namespace_as_mountpoint", "true", None),
+    ("zones.default.mqtt.client_attrs_init", "[{expression = cn, set_as_attr = a}]", None),
     ("auto_subscribe.topics", "[{topic = \"c/${clientid}\", qos = 1}]", Some("topic = \"c/%c\"\nqos = 1")),
     ("cluster.discovery_strategy", "k8s", Some("discovery = \"kubernetes\"")),
     ("cluster", "{discovery_strategy = dns, dns.name = nN}", Some("[cluster.dns]\nname = \"nN\"")),
@@ -150,6 +167,7 @@ async fn setting_of_mosquitto_is_translated_or_closes_the_listener() {
         ("max_queued_bytes N0", Some("queue_bytes = N0")),
         ("max_queued_messages N", Some("queue_bytes = \"1TiB\"\nqueue_depth = N")),
         ("max_topic_alias_broker N", Some("topic_alias_out = N")),
+        ("mount_point mN/", Some("mountpoint = \"mN/\"")),
         ("persistent_client_expiration Ns", Some("max_session_expiry = N")),
         ("plugin /lib/mosquitto_persist_sqlite.so", Some("backend = \"disk\"")),
         ("retain_available false", Some("retain_available = false")),
@@ -160,6 +178,7 @@ async fn setting_of_mosquitto_is_translated_or_closes_the_listener() {
         ("listener_allow_anonymous yes", None),
         ("max_queued_messages many", None),
         ("mount_point hunter2", None),
+        ("mount_point ${clientid}/", None),
         ("plugin_load a /lib/hunter2.so", None),
         ("upgrade_outgoing_qos true", None),
         ("use_username_as_clientid true", None),
@@ -185,17 +204,32 @@ async fn setting_of_mosquitto_is_translated_or_closes_the_listener() {
 
 /// Client ids and user names.
 const CLIENTS: [(&str, &str); 2] = [("c1", "bob"), ("c2", "ann")];
-const REQUESTS: [&str; 13] =
-    ["a", "a/b", "a/ann", "a/c1", "a/%u", "b/b", "$x/b", "#", "a/#", "a/+", "+/b", "$x/#", "$SYS/b"];
-const FILTERS: [&str; 12] =
-    ["#", "a", "a/#", "a/+", "+/b", "a/b", "$x/#", "$SYS/#", "a/%u", "a/${clientid}", "a/${username}", "+/${clientid}"];
-/// Conditions, and whether each of [`CLIENTS`] meets them.
-const CONDITIONS: [(&str, [bool; 2]); 8] = [
+const REQUESTS: [&str; 14] =
+    ["a", "a/1", "a/b", "a/ann", "a/c1", "a/%u", "b/b", "$x/b", "#", "a/#", "a/+", "+/b", "$x/#", "$SYS/b"];
+const FILTERS: [&str; 13] = [
+    "#",
+    "a",
+    "a/#",
+    "a/+",
+    "+/b",
+    "a/b",
+    "$x/#",
+    "$SYS/#",
+    "a/%u",
+    "a/${clientid}",
+    "a/${username}",
+    "+/${clientid}",
+    "a/${client_attrs.n}",
+];
+/// Conditions, and whether each of [`CLIENTS`] meets them. The built-in database has the first three.
+const CONDITIONS: [(&str, [bool; 2]); 10] = [
     ("all", [true, true]),
     ("{clientid, \"c1\"}", [true, false]),
     ("{username, \"ann\"}", [false, true]),
     ("{username, {re, \"^b\"}}", [true, false]),
     ("{ipaddr, \"127.0.0.9/8\"}", [true, true]),
+    ("{client_attr, \"n\", \"2\"}", [false, true]),
+    ("{client_attr, \"n\", {re, \"1\"}}", [true, false]),
     ("{ipaddr, \"127.0.0.2\"}", [false, false]),
     ("{'and', [{client, \"c1\"}, {user, \"ann\"}]}", [false, false]),
     ("{'or', [{client, \"c1\"}, {user, \"ann\"}]}", [true, true]),
@@ -220,9 +254,15 @@ impl Rule {
         )
     }
 
+    fn json(&self) -> Value {
+        let topic = format!("{}{}", if self.is_literal { "eq " } else { "" }, self.filter);
+        json!({"permission": if self.allows { "allow" } else { "deny" }, "action": self.action, "topic": topic})
+    }
+
     /// As `emqx_authz_rule:match`, which compares a subscription like a topic.
     fn matches(&self, client: usize, action: &str, topic: &str) -> bool {
         let filter = self.filter.replace("${clientid}", CLIENTS[client].0).replace("${username}", CLIENTS[client].1);
+        let filter = filter.replace("${client_attrs.n}", &CLIENTS[client].0[1..]);
         let mut levels = topic.split('/');
         let is_start =
             filter.split('/').all(|it| it == "#" || levels.next().is_some_and(|level| it == "+" || it == level));
@@ -238,30 +278,46 @@ impl Rule {
 #[tokio::test]
 async fn rules_of_emqx_never_allow_more() {
     let mut seed = Rng::from_env("rules of EMQX");
-    for round in 0..16 {
-        let rules: Vec<_> = (0..=seed.below(5))
-            .map(|_| Rule {
+    for round in 0..24 {
+        let mut random_rules = |most, conditions: &[_]| -> Vec<_> {
+            let count = 1 + seed.below(most);
+            let rule = |_| Rule {
                 allows: seed.below(2) == 0,
-                condition: *seed.pick(&CONDITIONS),
+                condition: *seed.pick(conditions),
                 action: ["publish", "subscribe", "all"][seed.below(3)],
                 filter: FILTERS[seed.below(FILTERS.len())],
                 is_literal: seed.below(5) == 0,
-            })
-            .collect();
+            };
+            (0..count).map(rule).collect()
+        };
+        let rules = random_rules(5, &CONDITIONS);
+        // Every third round has rules in the built-in database too.
+        let stored =
+            if round % 3 == 0 { [1, 2, 0].map(|at| random_rules(3, &CONDITIONS[at..=at])) } else { <_>::default() };
+        let [of_client, of_user, of_all] =
+            stored.each_ref().map(|rules| rules.iter().map(Rule::json).collect::<Vec<_>>());
+        let (of_client, of_user) =
+            (json!({"clientid": "c1", "rules": of_client}), json!({"username": "ann", "rules": of_user}));
+        let export = format!("{}{}{}", page(&[of_user]), json!({"rules": of_all}), page(&[of_client]));
+        let mountpoint = *seed.pick(&["", "a/", "${clientid}/"]);
         let (address, allows_rest, is_by_id) = (ports::free(), round % 2 == 0, round % 4 == 2);
         let text: String = rules.iter().map(Rule::text).collect();
         let (rest, kind) = (if allows_rest { "allow" } else { "deny" }, if is_by_id { "clientid" } else { "username" });
         let config = format!(
             "{EMQX_CONFIG}\nlisteners.tcp.default.bind = \"{address}\"\nauthorization.no_match = {rest}\n\
-             authentication.1 {{ user_id_type = {kind}, password_hash_algorithm.salt_position = suffix }}"
+             authentication.1 {{ user_id_type = {kind}, password_hash_algorithm.salt_position = suffix }}\n\
+             authorization.sources = [{{type = built_in_database}}, {{type = file}}]\n\
+             mqtt.client_attrs_init = [{{expression = \"substr(clientid, 1)\", set_as_attr = n}}]\n\
+             listeners.tcp.default.mountpoint = \"{mountpoint}\""
         );
+        let rules: Vec<_> = stored.iter().flatten().chain(&rules).collect();
         let hash = ring::digest::digest(&ring::digest::SHA256, b"wordsalt");
         let hash: String = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
         let users = CLIENTS.map(|(id, user)| format!("{},{hash},salt\n", if is_by_id { id } else { user })).concat();
         let users = format!("user_id,password_hash,salt\n{users}");
-        let dir = directory(&[("etc/emqx.conf", &config), ("etc/acl.conf", &text), ("FILE", &users)]);
-        let migrated = migrate_emqx(dir.path(), &["etc/emqx.conf"], true).await;
-        let is_exact = !lost_settings(&migrated).iter().any(|it| it.starts_with("acl.conf"));
+        let dir = directory(&[("emqx.conf", &config), ("acl.conf", &text), ("export", &export), ("FILE", &users)]);
+        let migrated = shell(dir.path(), &format!("{MIGRATE} --database-rules export")).await;
+        let is_exact = lost_settings(&migrated).iter().all(|it| it.starts_with("emqx.conf"));
         let _brokerd = start(dir.path()).await;
         assert_eq!(shell(dir.path(), &recommended_command(&migrated)).await.code, 0);
         for (at, (id, user)) in CLIENTS.into_iter().enumerate() {
@@ -276,7 +332,10 @@ async fn rules_of_emqx_never_allow_more() {
                 let there = rules.iter().find(|it| it.matches(at, action, topic)).map_or(allows_rest, |it| it.allows);
                 // brokerd is stricter with wildcards and with `$`.
                 let may_differ = !is_exact || has_wildcard || topic.starts_with('$');
-                assert!(here == there || there && may_differ, "{id} {action} {topic}: {here}\n{text}{config}");
+                assert!(
+                    here == there || there && may_differ,
+                    "{id} {action} {topic}: {here}\n{export}\n{text}{config}"
+                );
             }
         }
     }

@@ -1,107 +1,197 @@
-//! `authentication` of EMQX.
+//! `authentication` of EMQX: the global chain of authenticators, and those of single listeners.
+
+use std::collections::BTreeMap;
 
 use super::super::report::{Remark, Report};
 use super::super::section::Section;
 use super::super::security::UserImport;
 use super::backends::{Backend, BackendRole, Kind};
+use super::connection::Translated;
 use super::context::EmqxContext;
-use super::leftovers;
+use super::jwt::{self, Jwt};
 use super::node::Node;
 use super::values::number;
+use super::{leftovers, listener_list};
 
-/// How EMQX identifies the clients of listeners with `enable_authn`.
+/// brokerd's name of the built-in user database.
+pub(super) const DATABASE: &str = "identities";
+const KEY: &str = "authentication";
+
+/// How EMQX identifies the clients of a listener with `enable_authn`.
 #[derive(Default)]
-pub(super) struct Authentication {
-    /// Set if EMQX asks its built-in database.
-    pub(super) import: Option<UserImport>,
+pub(super) struct Chain {
     /// brokerd's names of the authenticators, in their order.
     pub(super) sources: Vec<&'static str>,
-    /// The authenticators that are HTTP services or databases.
-    pub(super) backends: Vec<Section>,
-    /// Whether users in brokerd will have the user names that they have in EMQX.
-    pub(super) has_user_names: bool,
-    /// Why these listeners must stay closed.
+    /// Why the listener must stay closed.
     pub(super) closed: Vec<Remark>,
 }
 
-impl Authentication {
-    fn add(&mut self, source: &'static str, has_user_names: bool) {
-        self.has_user_names = has_user_names && (self.has_user_names || self.sources.is_empty());
-        self.sources.push(source);
+/// How much depends on the user names of clients.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum NameUse {
+    Nothing,
+    /// Rules allow something to single users.
+    Grants,
+    /// Denials, topics or backends depend on them.
+    Decisive,
+}
+
+pub(super) struct Authentication<'a> {
+    config: &'a Node,
+    context: &'a EmqxContext<'a>,
+    /// Set if EMQX asks its built-in database.
+    pub(super) import: Option<UserImport>,
+    /// Whether an authenticator accepts a client without checking its user name.
+    pub(super) has_unproven_names: bool,
+    /// The authenticator that each source of brokerd stands for.
+    origins: BTreeMap<&'static str, &'a Node>,
+    /// The authenticators that are HTTP services or databases.
+    backends: Vec<Section>,
+    jwt: Option<Jwt>,
+    global: Chain,
+    /// By the kind and the name of their listener.
+    own: BTreeMap<(&'a str, String), Chain>,
+}
+
+impl<'a> Authentication<'a> {
+    pub(super) fn read(config: &'a Node, context: &'a EmqxContext<'a>, report: &mut Report) -> Self {
+        let (import, origins, backends, jwt, global, own) = Default::default();
+        let mut found =
+            Self { config, context, import, has_unproven_names: false, origins, backends, jwt, global, own };
+        found.global = config.get(KEY).map(|list| found.read_chain(list, report)).unwrap_or_default();
+        if !found.global.sources.is_empty() {
+            config.read_one_of("allow_anonymous", &["false"]); // a setting of EMQX 4, which changes nothing here
+        }
+        for (kind, name, node) in listener_list::enabled(config) {
+            // With an empty list, EMQX asks the global chain.
+            let Some(list) = node.get(KEY).filter(|list| !list.children().is_empty()) else { continue };
+            if node.has_text_at("enable_authn", "false") {
+                list.consume();
+                continue;
+            }
+            let mut chain = found.read_chain(list, report);
+            if chain.sources.is_empty() && chain.closed.is_empty() {
+                let why = "`authentication`: all authenticators of this listener are disabled. Remove them, or set \
+                           `enable_authn = false` to accept every client";
+                chain.closed.push(Remark::at(&list.place, why));
+            }
+            found.own.insert((kind, name), chain);
+        }
+        found
     }
 
-    fn add_database(&mut self, node: &Node, context: &EmqxContext<'_>, report: &mut Report) {
+    /// EMQX asks its authenticators in order, and the first one that knows a client decides.
+    fn read_chain(&mut self, list: &'a Node, report: &mut Report) -> Chain {
+        let mut chain = Chain::default();
+        let active = list.enabled_items("mechanism");
+        if active.is_none() {
+            let why =
+                "`authentication`: expected a list of authenticators, each with a `mechanism`. Is a file missing?";
+            chain.closed.push(Remark::at(&list.place, why));
+        }
+        // Whether EMQX could refuse a client that brokerd would pass to the next authenticator.
+        let mut has_gap = false;
+        for node in active.into_iter().flatten() {
+            let added = match has_gap {
+                true => Err("is left out, because an earlier one could refuse its clients in EMQX".to_owned()),
+                false => self.add(node, &mut chain, report).map_err(|why| format!("is not migrated: {why}")),
+            };
+            has_gap |= node.has_text_at("on_missing_jwt", "deny");
+            let Err(why) = added else { continue };
+            // Skipping a later authenticator only refuses more clients. Skipping the first closes the listeners.
+            let remark = Remark::at(&node.place, format!("this authenticator {why}"));
+            if chain.sources.is_empty() { &mut chain.closed } else { &mut report.lost }.push(remark);
+            // SCRAM never checks a password in a CONNECT packet.
+            has_gap |= !chain.sources.is_empty() && !node.has_text_at("mechanism", "scram");
+        }
+        list.consume();
+        chain
+    }
+
+    fn add(&mut self, node: &'a Node, chain: &mut Chain, report: &mut Report) -> Translated<()> {
+        let mechanism = node.read("mechanism", Some);
+        let backend = mechanism.filter(|it| *it == "password_based").and_then(|_| node.read("backend", Some));
+        let kind = backend.and_then(Kind::parse);
+        let source = match (kind, backend, mechanism) {
+            (Some(kind), ..) => kind.name(),
+            (_, Some("built_in_database"), _) => DATABASE,
+            (.., Some("jwt")) => jwt::NAME,
+            _ => return Err("brokerd has no source of this kind. See `auth.sources`".into()),
+        };
+        match (self.origins.get(source), kind) {
+            // Each chain of EMQX has its own built-in users.
+            (Some(other), _) if source == DATABASE || chain.sources.contains(&source) || !other.same_value_as(node) => {
+                return Err("brokerd has one source of each kind, and an earlier authenticator has this kind".into());
+            }
+            (Some(_), _) => {}
+            (None, Some(kind)) => {
+                let backend = Backend::translate(node, kind, BackendRole::Login, self.config, self.context, report)?;
+                self.has_unproven_names |= !backend.uses_user_name;
+                self.backends.push(backend.section);
+            }
+            (None, None) if source == DATABASE => chain.closed.extend(self.add_database(node, report)),
+            (None, None) => self.jwt = Some(Jwt::translate(node, self.context.paths, report)?),
+        }
+        self.origins.insert(source, node);
+        chain.sources.push(source);
+        Ok(())
+    }
+
+    /// Returns the reasons to close the listeners.
+    fn add_database(&mut self, node: &Node, report: &mut Report) -> Vec<Remark> {
         let has_user_names = node.read_one_of("user_id_type", &["username", "clientid"]) != Some("clientid");
-        self.add("identities", has_user_names);
+        self.has_unproven_names |= !has_user_names;
         self.import = Some(UserImport { place: node.place.clone(), file: None });
-        report.warn(&node.place, import_hint(node, has_user_names, context.is_hardened));
+        report.warn(&node.place, import_hint(node, has_user_names, self.context.is_hardened));
         node.read_one_of("precondition", &[""]);
         // These only decide how users get into the database.
         ["autogenerate_password", "bootstrap_file", "bootstrap_type"].iter().for_each(|key| node.ignore(key));
-        self.closed.extend(leftovers::check(node, &["authentication", "*"], report));
+        leftovers::check(node, &[KEY, "*"], report)
     }
 
-    /// Skipping a later authenticator only refuses more clients. Skipping the first closes the listeners.
-    fn skip(&mut self, node: &Node, why: &str, report: &mut Report) {
-        if self.sources.is_empty() {
-            self.closed.push(Remark::at(&node.place, why));
-        } else {
-            report.warn(&node.place, why);
+    pub(super) fn chain_of(&self, kind: &'a str, name: &str) -> &Chain {
+        self.own.get(&(kind, name.to_owned())).unwrap_or(&self.global)
+    }
+
+    /// `auth.sources`
+    pub(super) fn default_sources(&self) -> &[&'static str] {
+        if self.has_external_sources() { &self.global.sources } else { &[] }
+    }
+
+    /// Whether a token or a backend can give a client permissions and attributes.
+    pub(super) const fn has_external_sources(&self) -> bool {
+        self.jwt.is_some() || !self.backends.is_empty()
+    }
+
+    /// Whether users in brokerd will have the user names that they have in EMQX.
+    pub(super) fn has_user_names(&self) -> bool {
+        !self.origins.is_empty() && !self.has_unproven_names
+    }
+
+    /// Whether brokerd could accept a client without a user name through this chain.
+    pub(super) fn may_accept_nameless(&self, chain: &Chain) -> bool {
+        let needs_name = self.jwt.as_ref().is_some_and(|it| it.name_claim().is_some());
+        chain.sources.iter().any(|source| *source != DATABASE && !(*source == jwt::NAME && needs_name))
+    }
+
+    pub(super) fn uses_client_ids(&self) -> bool {
+        self.origins.values().any(|it| it.mentions("${clientid}") || it.has_text_at("user_id_type", "clientid"))
+    }
+
+    /// The sections under `auth`.
+    pub(super) fn finish(self, names: NameUse, report: &mut Report) -> Vec<Section> {
+        let Self { config, context, mut backends, jwt, global, own, .. } = self;
+        let pairs = || own.values().chain([&global]).flat_map(|chain| chain.sources.windows(2));
+        // EMQX asks the next authenticator if a backend fails.
+        if !context.is_hardened || config.has_text_at("authentication_settings.ignore_backend_failures", "true") {
+            let followed = backends.iter_mut().filter(|it| pairs().any(|pair| pair[0] == it.name));
+            followed.for_each(|section| section.set_text("on_down", "next"));
         }
+        // In EMQX, a client with a token can claim any name, except those that an earlier authenticator knows.
+        let threshold = if pairs().any(|pair| pair[1] == jwt::NAME) { NameUse::Grants } else { NameUse::Decisive };
+        backends.extend(jwt.map(|jwt| jwt.finish(names >= threshold, report)));
+        backends
     }
-}
-
-/// EMQX asks its authenticators in order, and the first one that knows a client decides.
-pub(super) fn read(config: &Node, context: &EmqxContext<'_>, report: &mut Report) -> Authentication {
-    let mut found = Authentication::default();
-    let Some(list) = config.get("authentication") else { return found };
-    let Some(active) = list.enabled_items("mechanism") else {
-        let why = "`authentication`: expected a list of authenticators, each with a `mechanism`. Is a file missing?";
-        found.closed.push(Remark::at(&list.place, why));
-        list.consume();
-        return found;
-    };
-    // Whether an authenticator is left out that could refuse the clients of later ones.
-    let mut has_gap = false;
-    for node in active {
-        let backend = node.read_one_of("mechanism", &["password_based"]).and_then(|_| node.read("backend", Some));
-        let (kind, is_database) = (backend.and_then(Kind::parse), backend == Some("built_in_database"));
-        let why = match kind {
-            _ if has_gap && (kind.is_some() || is_database && found.import.is_none()) => {
-                "this authenticator is left out, because an earlier one is not migrated and could refuse its clients"
-                    .to_owned()
-            }
-            Some(kind) if !found.sources.contains(&kind.name()) => {
-                match Backend::translate(node, kind, BackendRole::Login, config, context, report) {
-                    Ok(backend) => {
-                        found.add(kind.name(), backend.uses_user_name);
-                        found.backends.push(backend.section);
-                        continue;
-                    }
-                    Err(why) => format!("this authenticator is not migrated: {why}"),
-                }
-            }
-            Some(_) => "this authenticator is not migrated: brokerd has one source of each kind".to_owned(),
-            None if is_database && found.import.is_none() => {
-                found.add_database(node, context, report);
-                continue;
-            }
-            None if found.sources == ["identities"] => {
-                "brokerd asks only the built-in user database. See `auth.jwt` and `auth.http`".to_owned()
-            }
-            _ => "this authenticator is not migrated. See `auth.jwt` and `auth.http`".to_owned(),
-        };
-        found.skip(node, &why, report);
-        // SCRAM never checks a password in a CONNECT packet.
-        has_gap |= !found.sources.is_empty() && !node.has_text_at("mechanism", "scram");
-    }
-    // EMQX asks the next authenticator if a backend fails.
-    if !context.is_hardened || config.has_text_at("authentication_settings.ignore_backend_failures", "true") {
-        let followed = found.backends.iter_mut().filter(|it| found.sources.last() != Some(&&*it.name));
-        followed.for_each(|section| section.set_text("on_down", "next"));
-    }
-    list.consume();
-    found
 }
 
 fn import_hint(node: &Node, has_user_names: bool, is_hardened: bool) -> String {

@@ -9,9 +9,11 @@ use super::super::section::Section;
 use super::super::toml_text::toml_list;
 use super::backends::{Backend, BackendRole, Kind};
 use super::context::{EmqxContext, Version};
+use super::database_rules;
 use super::node::Node;
-use super::rules::{NoMatchPolicy, Rules};
+use super::rules::{self, NoMatchPolicy, Rules, Terms};
 use super::sources::resolve;
+use super::subjects::InstallationFacts;
 use super::values::{clamped_duration, number};
 
 const DEFAULT_FILE: &str = "etc/acl.conf";
@@ -25,8 +27,23 @@ pub(super) struct Authorization {
     pub(super) backends: Vec<Section>,
 }
 
+impl Authorization {
+    /// Whether a backend's answer can depend on this placeholder. The rows of a database can have any.
+    pub(super) fn backends_use(&self, placeholder: &str) -> bool {
+        self.backends.iter().any(|section| section.name != Kind::Http.name() || section.uses(placeholder))
+    }
+}
+
+/// The files that the command line names.
+#[derive(Clone, Copy)]
+pub(super) struct RuleFiles<'a> {
+    pub(super) acl: Option<&'a Path>,
+    pub(super) database: Option<&'a Path>,
+}
+
 enum Source<'n> {
-    File(&'n Location, &'n str),
+    /// `acl.conf` or the built-in database. Both go into brokerd's ACL file.
+    Rules(&'n Location, Result<Terms, Remark>),
     Backend(&'n Node, Kind),
     Other(&'n Node),
 }
@@ -35,8 +52,6 @@ enum Source<'n> {
 struct SourceChain<'a> {
     config: &'a Node,
     context: &'a EmqxContext<'a>,
-    /// `--acl`
-    acl_file: Option<&'a Path>,
     has_user_names: bool,
     /// brokerd's names of the sources.
     order: Vec<&'static str>,
@@ -47,17 +62,19 @@ struct SourceChain<'a> {
 /// Translates the sources up to the first one that has no translation. brokerd denies whatever reaches that source.
 pub(super) fn read(
     config: &Node,
-    acl_file: Option<&Path>,
-    has_user_names: bool,
+    files: RuleFiles<'_>,
+    facts: InstallationFacts,
     context: &EmqxContext<'_>,
     global: &mut GlobalSettings,
     report: &mut Report,
 ) -> Authorization {
-    let rules = Rules::new(has_user_names, context.is_hardened);
-    let mut chain =
-        SourceChain { config, context, acl_file, has_user_names, order: Vec::new(), rules, backends: Vec::new() };
+    let sources = sources(config, files, context, report);
+    let terms =
+        sources.iter().filter_map(|it| if let Source::Rules(_, terms) = it { terms.as_ref().ok() } else { None });
+    let (rules, has_user_names) = (Rules::new(facts, terms), facts.has_user_names);
+    let mut chain = SourceChain { config, context, has_user_names, order: Vec::new(), rules, backends: Vec::new() };
     let mut rest = no_match(config, context);
-    for source in sources(config) {
+    for source in sources {
         let is_unreachable = matches!(rest, NoMatchPolicy::Unreadable(_));
         match source {
             Source::Backend(node, _) if is_unreachable || chain.rules.denies_everything() => {
@@ -68,7 +85,7 @@ pub(super) fn read(
             }
             Source::Other(node) if is_unreachable => node.consume(),
             _ if is_unreachable => {}
-            source => rest = chain.add(&source, report).map_or_else(NoMatchPolicy::Unreadable, |()| rest),
+            source => rest = chain.add(source, report).map_or_else(NoMatchPolicy::Unreadable, |()| rest),
         }
     }
     chain.finish(rest, global, report)
@@ -86,29 +103,71 @@ fn no_match(config: &Node, context: &EmqxContext<'_>) -> NoMatchPolicy {
     }
 }
 
-fn sources(config: &Node) -> Vec<Source<'_>> {
-    let Some(list) = config.get("authorization.sources") else {
-        return vec![Source::File(&config.place, DEFAULT_FILE)];
+fn sources<'n>(
+    config: &'n Node,
+    files: RuleFiles<'_>,
+    context: &EmqxContext<'_>,
+    report: &mut Report,
+) -> Vec<Source<'n>> {
+    let file = |place, path| {
+        let path = files.acl.map_or_else(|| resolve(path, context.paths), Path::to_path_buf);
+        Source::Rules(place, read_file(place, &path))
     };
-    let Some(sources) = list.enabled_items("type") else { return vec![Source::Other(list)] };
-    let source = |node| match Node::read(node, "type", Some) {
+    let mut has_database = false;
+    let source = |node: &'n Node| {
         // A source that applies only to some clients may hide the denials of later ones.
-        Some(FILE) if node.get("precondition").is_none() || node.read_one_of("precondition", &[""]).is_some() => {
-            Source::File(&node.place, node.read("path", Some).unwrap_or(DEFAULT_FILE))
+        let is_for_all = node.get("precondition").is_none() || node.read_one_of("precondition", &[""]).is_some();
+        match node.read("type", Some) {
+            Some(FILE) if is_for_all => file(&node.place, node.read("path", Some).unwrap_or(DEFAULT_FILE)),
+            Some("built_in_database") if is_for_all => {
+                has_database = true;
+                node.ignore("max_rules");
+                Source::Rules(&node.place, read_database(&node.place, files.database))
+            }
+            name => name.and_then(Kind::parse).map_or(Source::Other(node), |kind| Source::Backend(node, kind)),
         }
-        name => name.and_then(Kind::parse).map_or(Source::Other(node), |kind| Source::Backend(node, kind)),
     };
-    sources.into_iter().map(source).collect()
+    let sources = match config.get("authorization.sources").map(|list| (list, list.enabled_items("type"))) {
+        None => vec![file(&config.place, DEFAULT_FILE)],
+        Some((list, None)) => vec![Source::Other(list)],
+        Some((_, Some(nodes))) => nodes.into_iter().map(source).collect(),
+    };
+    if files.database.is_some() && !has_database {
+        let why = "--database-rules is not used: `authorization.sources` has no `built_in_database` for all clients";
+        report.warn(config.place_of("authorization.sources"), why);
+    }
+    sources
+}
+
+fn read_file(place: &Location, path: &Path) -> Result<Terms, Remark> {
+    let name = path.display().to_string();
+    let unreadable =
+        |why| Remark::at(place, format!("`{name}` {why}. brokerd denies everything. Name the file with --acl"));
+    rules::parse_file(&read_text(path).map_err(unreadable)?, &name)
+}
+
+fn read_database(place: &Location, export: Option<&Path>) -> Result<Terms, Remark> {
+    let remedy = "brokerd denies what the built-in database decides. Export its rules as docs/migration.md shows, and \
+                  name the file with --database-rules";
+    let path = export.ok_or_else(|| Remark::at(place, remedy))?;
+    let name = path.display().to_string();
+    let terms = read_text(path).and_then(|text| database_rules::parse(&text, &name));
+    terms.map_err(|why| Remark::at(place, format!("`{name}` {why}. {remedy}")))
 }
 
 impl SourceChain<'_> {
-    fn add(&mut self, source: &Source<'_>, report: &mut Report) -> Result<(), Remark> {
-        match *source {
+    fn add(&mut self, source: Source<'_>, report: &mut Report) -> Result<(), Remark> {
+        match source {
             // brokerd has one file, at one position.
-            Source::File(place, _) if self.order.contains(&FILE) && self.order.last() != Some(&FILE) => {
-                Err(Remark::at(place, "brokerd has only one source of this type, and denies what this one decides"))
+            Source::Rules(place, _) if self.order.contains(&FILE) && self.order.last() != Some(&FILE) => {
+                let why = "brokerd has one ACL file for acl.conf and the built-in database, and denies what this source \
+                           decides. Put the two next to each other in `authorization.sources`";
+                Err(Remark::at(place, why))
             }
-            Source::File(place, path) => self.add_file(place, path, report),
+            Source::Rules(_, terms) => {
+                self.order.extend((!self.order.contains(&FILE)).then_some(FILE));
+                self.rules.add(terms?, report)
+            }
             Source::Backend(node, kind) if !self.order.contains(&kind.name()) => self.add_backend(node, kind, report),
             Source::Backend(node, _) | Source::Other(node) => {
                 node.consume();
@@ -117,16 +176,6 @@ impl SourceChain<'_> {
                 Err(Remark::at(&node.place, why))
             }
         }
-    }
-
-    fn add_file(&mut self, place: &Location, path: &str, report: &mut Report) -> Result<(), Remark> {
-        let path = self.acl_file.map_or_else(|| resolve(path, self.context.paths), Path::to_path_buf);
-        let name = path.display().to_string();
-        let unreadable =
-            |why| Remark::at(place, format!("`{name}` {why}. brokerd denies everything. Name the file with --acl"));
-        self.order.extend((!self.order.contains(&FILE)).then_some(FILE));
-        self.rules.add(&read_text(&path).map_err(unreadable)?, &name)?;
-        self.rules.translate_all(report)
     }
 
     fn add_backend(&mut self, node: &Node, kind: Kind, report: &mut Report) -> Result<(), Remark> {

@@ -7,15 +7,14 @@ use super::super::listener::Listener;
 use super::super::report::Report;
 use super::super::security::Security;
 use super::super::toml_text::{toml_list, toml_string};
-use super::authentication::Authentication;
+use super::authentication::{Authentication, Chain, DATABASE};
 use super::context::EmqxContext;
 use super::leftovers;
-use super::node::{Node, Value};
+use super::listener_list::{DEFAULT_LISTENERS, is_enabled, named};
+use super::node::Node;
+use super::scopes::Scopes;
 use super::sources::resolve;
 use super::values::{boolean, number, rate};
-
-/// EMQX has these listeners even if the configuration does not mention them.
-const DEFAULT_LISTENERS: [(&str, u16); 4] = [("tcp", 1883), ("ssl", 8883), ("ws", 8083), ("wss", 8084)];
 
 /// The keys in EMQX and in brokerd, and brokerd's maximum.
 const RATE_LIMIT_KEYS: [(&str, &str, u64); 3] = [
@@ -30,7 +29,8 @@ const ONLY_IPV6: &str = "tcp_options.ipv6_v6only";
 pub(super) struct Reader<'a> {
     pub(super) config: &'a Node,
     pub(super) context: &'a EmqxContext<'a>,
-    pub(super) authentication: &'a Authentication,
+    pub(super) authentication: &'a Authentication<'a>,
+    pub(super) scopes: &'a Scopes<'a>,
 }
 
 impl Reader<'_> {
@@ -38,12 +38,9 @@ impl Reader<'_> {
     pub(super) fn read(&self, report: &mut Report) -> Vec<(Listener, String)> {
         let (mut all, mut implicit) = (Vec::new(), Vec::new());
         for (kind, port) in DEFAULT_LISTENERS {
-            let named = self.config.get(&format!("listeners.{kind}")).filter(|it| it.is_object());
-            let named = named.map(Node::children).unwrap_or_default();
+            let named = named(self.config, kind);
             for (name, node) in &named {
-                let is_deleted = matches!(node.value, Value::Null) || node.text() == Some("marked_for_deletion");
-                let switches = ["enable", "enabled"].map(|key| node.read(key, boolean));
-                if !is_deleted && !switches.contains(&Some(false)) {
+                if is_enabled(node) {
                     all.push(self.listener(kind, name, port, node, report));
                 }
                 node.consume();
@@ -72,7 +69,14 @@ impl Reader<'_> {
         all
     }
 
-    fn listener(&self, kind: &str, name: &str, port: u16, node: &Node, report: &mut Report) -> (Listener, String) {
+    fn listener(
+        &self,
+        kind: &'static str,
+        name: &str,
+        port: u16,
+        node: &Node,
+        report: &mut Report,
+    ) -> (Listener, String) {
         let is_websocket = kind.starts_with("ws");
         let mut listener =
             Listener { place: node.place.clone(), is_websocket, is_ipv4_only: true, ..Listener::default() };
@@ -93,7 +97,8 @@ impl Reader<'_> {
                 .keys
                 .extend(node.read(from, rate).filter(|rate| *rate > 0).map(|it| (to, it.min(max).to_string())));
         }
-        self.set_authentication(&mut listener, node, report);
+        self.set_authentication(&mut listener, node, self.authentication.chain_of(kind, name), report);
+        self.scopes.apply(&mut listener, node, self.authentication, report);
         if is_websocket {
             translate_websocket(&mut listener, node);
         }
@@ -120,28 +125,31 @@ impl Reader<'_> {
         }
     }
 
-    fn set_authentication(&self, listener: &mut Listener, node: &Node, report: &mut Report) {
-        let Authentication { import, sources, backends, closed, .. } = self.authentication;
+    fn set_authentication(&self, listener: &mut Listener, node: &Node, chain: &Chain, report: &mut Report) {
+        let logins = self.authentication;
         let mode = node.read_one_of("enable_authn", &["true", "false", "quick_deny_anonymous"]).unwrap_or("true");
-        let has_authenticator = !sources.is_empty() || !closed.is_empty();
+        let has_authenticator = !chain.sources.is_empty() || !chain.closed.is_empty();
         let is_public = mode == "false" || mode == "true" && !has_authenticator && !self.context.is_hardened;
-        // With backends, `auth.sources` names the built-in user database.
-        let import = import.clone().filter(|_| !is_public && backends.is_empty());
-        listener.security = Security { allow_anonymous: Some(is_public), import, ..Security::default() };
+        listener.security = Security { allow_anonymous: Some(is_public), ..Security::default() };
         let place = node.place_of("enable_authn");
-        if is_public && !backends.is_empty() {
-            let why =
-                "`enable_authn`: EMQX accepts every client here. brokerd asks the authenticators, which may refuse it";
+        if is_public && logins.has_external_sources() {
+            // A token or a backend could grant permissions that no client has on this listener in EMQX.
+            listener.security.sources = vec![DATABASE];
+            let why = "`enable_authn`: EMQX accepts every client here. If a client sends a user name, brokerd looks for \
+                       it in the built-in user database, and may refuse it";
             report.warn(place, why);
-        } else if is_public && !sources.is_empty() {
+        } else if is_public && logins.import.is_some() {
             let why = "`enable_authn`: EMQX accepts every user name here. brokerd checks the password of a client that \
                        sends one";
             report.warn(place, why);
         } else if !is_public && has_authenticator {
-            listener.close_with_reasons(report, closed);
-            if mode == "quick_deny_anonymous" && !backends.is_empty() {
-                let why = "`enable_authn`: brokerd also asks a backend about clients without a user name. If the backend \
-                           refuses them, set `enable_authn = true`";
+            if chain.sources != logins.default_sources() {
+                listener.security.sources.clone_from(&chain.sources);
+            }
+            listener.close_with_reasons(report, &chain.closed);
+            if mode == "quick_deny_anonymous" && logins.may_accept_nameless(chain) {
+                let why = "`enable_authn`: brokerd also asks its sources about clients without a user name. If they \
+                           refuse such clients, set `enable_authn = true`";
                 listener.close(report, place, why);
             }
         } else if !is_public {

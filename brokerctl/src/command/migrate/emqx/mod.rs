@@ -2,23 +2,29 @@
 //!
 //! Each translation consumes the settings that it understands. [`leftovers`] checks all others.
 
+mod attributes;
 mod authentication;
 mod authorization;
 mod backends;
 mod cluster;
 mod connection;
 mod context;
+mod database_rules;
 mod deployment;
 mod environment;
 mod features;
 mod hocon;
 mod integration;
+mod jwt;
 mod known;
 mod leftovers;
+mod listener_list;
 mod listeners;
 mod mqtt;
 mod node;
+mod public_key;
 mod rules;
+mod scopes;
 mod sources;
 mod subjects;
 mod term;
@@ -26,12 +32,15 @@ mod tls;
 mod values;
 mod zones;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use self::authorization::Authorization;
+use self::authentication::{Authentication, NameUse};
+use self::authorization::{Authorization, RuleFiles};
 use self::context::{EmqxContext, Version};
 use self::node::Node;
+use self::scopes::Scopes;
 use self::sources::{LoadedConfig, Sources};
+use self::subjects::InstallationFacts;
 use super::directory::Directory;
 use super::global::GlobalSettings;
 use super::outcome::MigrationResult;
@@ -70,6 +79,7 @@ const SINCE_EMQX_6: [&str; 6] = [
 #[command(after_help = "Examples:
   brokerctl migrate emqx /etc/emqx/emqx.conf cluster.hocon --to brokerd
   brokerctl migrate emqx emqx.conf --complete --acl acl.conf --to brokerd
+  brokerctl migrate emqx emqx.conf --database-rules rules.json --to brokerd
   brokerctl migrate emqx emqx.conf cluster.hocon --env values.yaml --to brokerd")]
 pub(crate) struct Emqx {
     /// EMQX configuration files. Among files with non-standard names, the first takes precedence
@@ -82,6 +92,10 @@ pub(crate) struct Emqx {
     /// File with the access rules [default: the one set in the configuration]
     #[arg(long, value_name = "FILE")]
     acl: Option<PathBuf>,
+    /// File with the access rules of the built-in database, as EMQX's HTTP API returns the lists
+    /// `clients`, `users` and `all`
+    #[arg(long, value_name = "FILE")]
+    database_rules: Option<PathBuf>,
     /// File with EMQX's environment variables, as NAME=VALUE or NAME: VALUE; may be repeated
     #[arg(long, value_name = "FILE")]
     env: Vec<PathBuf>,
@@ -114,7 +128,8 @@ impl Emqx {
             version: if is_newer { Some(Version::Six) } else { self.emqx_version },
             is_hardened: config.read_one_of("security_profile", &["", "legacy", "hardened"]) == Some("hardened"),
         };
-        let (mut plan, rules) = translate(&config, self.acl.as_deref(), &context, report);
+        let rule_files = RuleFiles { acl: self.acl.as_deref(), database: self.database_rules.as_deref() };
+        let (mut plan, rules) = translate(&config, rule_files, &context, report);
         plan.report.lost.extend(gaps.iter().cloned());
         plan.listeners.iter_mut().for_each(|listener| listener.closed.extend(gaps.iter().cloned()));
         plan.report
@@ -127,20 +142,37 @@ impl Emqx {
 /// Also returns the text of the ACL file, and the number of rules, if there is such a file.
 fn translate(
     config: &Node,
-    acl: Option<&Path>,
+    files: RuleFiles<'_>,
     context: &EmqxContext<'_>,
     mut report: Report,
 ) -> (MigrationPlan, Option<(String, usize)>) {
-    let authentication = authentication::read(config, context, &mut report);
+    let authentication = Authentication::read(config, context, &mut report);
     let mut common = GlobalSettings::without_byte_limit();
-    let Authorization { rules, has_file, backends } =
-        authorization::read(config, acl, authentication.has_user_names, context, &mut common, &mut report);
-    let mut listeners = listeners::Reader { config, context, authentication: &authentication }.read(&mut report);
-    if !authentication.backends.is_empty() {
+    let scopes = Scopes::read(config, &authentication, &mut common);
+    let (has_user_names, has_tenants) = (authentication.has_user_names(), scopes.has_tenants());
+    let facts = InstallationFacts { has_user_names, has_tenants, is_hardened: context.is_hardened };
+    let authorization = authorization::read(config, files, facts, context, &mut common, &mut report);
+    let mut listeners =
+        listeners::Reader { config, context, authentication: &authentication, scopes: &scopes }.read(&mut report);
+    if authentication.has_external_sources() {
         common.set("authz", "trust_login", true);
     }
+    let uses = |placeholder| {
+        authorization.backends_use(placeholder)
+            || listeners.iter().filter_map(|(it, _)| it.mountpoint.as_ref()).any(|it| it.contains(placeholder))
+            || config.get("auto_subscribe").is_some_and(|it| it.mentions(placeholder))
+    };
+    let names = if uses("${username}") || scopes.uses_user_names() {
+        NameUse::Decisive
+    } else {
+        authorization.rules.name_use()
+    };
+    let uses_client_ids =
+        uses("${clientid}") || authentication.uses_client_ids() || authorization.rules.uses_client_ids();
+    let Authorization { rules, has_file, backends } = authorization;
     let has_cluster = cluster::read(config, &mut common, &mut report);
-    let integration::Integration { sections, closed } = integration::read(config, context.paths, &mut report);
+    let integration::Integration { sections, mut closed } = integration::read(config, context.paths, &mut report);
+    closed.extend(scopes.check_tenants(uses_client_ids, authentication.import.is_some(), &mut report));
     let global = zones::resolve(config, &mut listeners, &common, authentication.import.is_some(), &mut report);
     let mut listeners: Vec<_> = listeners.into_iter().map(|(listener, _)| listener).collect();
     listeners.iter_mut().for_each(|listener| listener.closed.extend(closed.iter().cloned()));
@@ -149,9 +181,9 @@ fn translate(
         let why = "brokerd ignores X-Forwarded-For. Behind an HTTP proxy, rules for addresses see the proxy's address";
         report.note(&listener.place, why);
     }
-    let sources = if authentication.backends.is_empty() { Vec::new() } else { authentication.sources };
-    let sections = authentication.backends.into_iter().chain(backends).chain(sections).collect();
-    let security = Security { import: authentication.import, sources, ..Security::default() };
+    let (import, sources) = (authentication.import.clone(), authentication.default_sources().to_vec());
+    let sections = authentication.finish(names, &mut report).into_iter().chain(backends).chain(sections).collect();
+    let security = Security { import, sources, ..Security::default() };
     let plan = MigrationPlan { listeners, bridges: Vec::new(), sections, global, security, has_cluster, report };
     (plan, has_file.then(|| rules.acl_file_text()))
 }

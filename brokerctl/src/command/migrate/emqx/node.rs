@@ -81,6 +81,25 @@ impl Node {
         self.is_consumed.get()
     }
 
+    /// Fails if a setting below this node is neither consumed nor empty.
+    pub(super) fn check_consumed(&self) -> Result<(), String> {
+        self.first_unused_setting()
+            .map_or(Ok(()), |key| Err(format!("brokerd does not support `{key}`, or not with this value")))
+    }
+
+    fn first_unused_setting(&self) -> Option<String> {
+        let mut unused = self.children().into_iter().filter(|(_, child)| !child.is_consumed());
+        unused.find_map(|(key, child)| match child.text() {
+            Some(text) => (!text.is_empty()).then_some(key),
+            None => child.first_unused_setting().map(|below| format!("{key}.{below}")),
+        })
+    }
+
+    /// Whether a text in this node contains `part`.
+    pub(super) fn mentions(&self, part: &str) -> bool {
+        self.text().is_some_and(|text| text.contains(part)) || self.children().iter().any(|(_, it)| it.mentions(part))
+    }
+
     /// The place of a setting, or of this node if the setting is missing.
     pub(super) fn place_of(&self, path: &str) -> &Location {
         &self.get(path).unwrap_or(self).place

@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 
 use super::super::filter::{allow_filter, deny_filter, system_level};
+use super::super::mountpoint::attribute_name;
 use super::super::report::{Location, Remark, Report};
+use super::authentication::NameUse;
 use super::subjects::{InstallationFacts, subjects};
 use super::term::{Term, atom, parse};
 use crate::rules::quoted;
@@ -23,9 +25,18 @@ pub(super) enum NoMatchPolicy {
     Unreadable(Remark),
 }
 
+/// The rules of one source.
+pub(super) type Terms = Vec<(Location, Term)>;
+
+pub(super) fn parse_file(text: &str, file: &str) -> Result<Terms, Remark> {
+    let place = |line| Location { file: file.to_owned(), line };
+    let why = "this is not a rule of EMQX, so brokerd denies everything";
+    let terms = parse(text).map_err(|line| Remark::at(&place(line), why))?;
+    Ok(terms.into_iter().map(|(line, term)| (place(line), term)).collect())
+}
+
 pub(super) struct Rules {
     facts: InstallationFacts,
-    terms: Vec<(Location, Term)>,
     /// The first levels that begin with `$` and occur in the rules.
     dollar_levels: BTreeSet<String>,
     lines: Vec<String>,
@@ -40,27 +51,18 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    pub(super) fn new(has_user_names: bool, is_hardened: bool) -> Self {
-        let (facts, dollar_levels) =
-            (InstallationFacts { has_user_names, is_hardened }, BTreeSet::from(["$SYS".to_owned()]));
-        let (terms, lines, is_closed, is_decided, wide_denials) = Default::default();
-        Self { facts, terms, dollar_levels, lines, is_closed, is_decided, wide_denials }
+    /// Needs the rules of all sources, because an early denial of `#` must cover the `$` topics of later rules.
+    pub(super) fn new<'t>(facts: InstallationFacts, sources: impl Iterator<Item = &'t Terms>) -> Self {
+        let topics = sources.flatten().filter_map(|(_, term)| Rule::new(term)?.topics).flatten();
+        let levels = topics.filter_map(|it| system_level(topic(it)?.0));
+        let dollar_levels = levels.chain(["$SYS"]).map(str::to_owned).collect();
+        let (lines, is_closed, is_decided, wide_denials) = Default::default();
+        Self { facts, dollar_levels, lines, is_closed, is_decided, wide_denials }
     }
 
-    pub(super) fn add(&mut self, text: &str, file: &str) -> Result<(), Remark> {
-        let place = |line| Location { file: file.to_owned(), line };
-        let why = "this is not a rule of EMQX, so brokerd denies everything";
-        for (line, term) in parse(text).map_err(|line| Remark::at(&place(line), why))? {
-            let topics = Rule::new(&term).and_then(|rule| rule.topics).unwrap_or_default();
-            self.dollar_levels.extend(topics.iter().filter_map(|it| system_level(topic(it)?.0)).map(str::to_owned));
-            self.terms.push((place(line), term));
-        }
-        Ok(())
-    }
-
-    /// Translates the rules that were added. After a rule that is not known, all others are left out.
-    pub(super) fn translate_all(&mut self, report: &mut Report) -> Result<(), Remark> {
-        for (place, term) in std::mem::take(&mut self.terms) {
+    /// Translates the rules of a source. After a rule that is not known, all others are left out.
+    pub(super) fn add(&mut self, terms: Terms, report: &mut Report) -> Result<(), Remark> {
+        for (place, term) in terms {
             if self.denies_everything() {
                 break;
             }
@@ -141,6 +143,19 @@ impl Rules {
         }
     }
 
+    pub(super) fn name_use(&self) -> NameUse {
+        let of_line = |line: &String| match line {
+            _ if line.starts_with("deny user") || line.contains("%u") => NameUse::Decisive,
+            _ if line.starts_with("allow user ") => NameUse::Grants,
+            _ => NameUse::Nothing,
+        };
+        self.lines.iter().map(of_line).max().unwrap_or(NameUse::Nothing)
+    }
+
+    pub(super) fn uses_client_ids(&self) -> bool {
+        self.lines.iter().any(|line| line.split(' ').nth(1) == Some("client") || line.contains("%c"))
+    }
+
     pub(super) fn has_addresses(&self) -> bool {
         self.lines.iter().any(|line| line.starts_with("allow ip ") || line.starts_with("deny ip "))
     }
@@ -157,7 +172,9 @@ impl Rules {
             Term::Text(text) => text.contains("${username}"),
             _ => false,
         });
-        if is_about_users && !self.facts.has_user_names {
+        if is_about_users && self.facts.has_tenants {
+            ": its ACL file cannot name the users of tenants"
+        } else if is_about_users && !self.facts.has_user_names {
             ": it knows only user names that a password proves"
         } else {
             ""
@@ -239,7 +256,11 @@ impl Rules {
         let Some((text, is_literal)) = topic(term) else { return (None, None, false) };
         let pattern = text.replace("${clientid}", "%c");
         let pattern = if self.facts.has_user_names { pattern.replace("${username}", "%u") } else { pattern };
-        let filter = allow_filter(&pattern, !is_literal && !text.contains('%'));
+        let is_pattern = !is_literal && !text.contains('%');
+        let is_attribute =
+            |level: &str| level.strip_prefix("${").and_then(|it| attribute_name(it.strip_suffix('}')?)).is_some();
+        let levels: Vec<_> = pattern.split('/').map(|level| if is_attribute(level) { "%c" } else { level }).collect();
+        let filter = allow_filter(&levels.join("/"), is_pattern).map(|_| pattern);
         let Some(filter) = filter.filter(|it| mqtt::topic::valid_filter(it)) else { return (None, None, false) };
         let publish = (!is_literal || !filter.contains(['+', '#'])).then(|| quoted(&filter));
         (publish, Some((if is_literal { "subscribe-exactly" } else { "subscribe" }, quoted(&filter))), true)
@@ -340,8 +361,10 @@ mod tests {
 
     /// The lines without the last one, and the lines of the source that are reported.
     fn rules(text: &str, has_user_names: bool) -> (Vec<String>, Vec<usize>) {
-        let (mut rules, mut report) = (Rules::new(has_user_names, false), Report::default());
-        let translated = rules.add(text, "acl.conf").and_then(|()| rules.translate_all(&mut report));
+        let facts = InstallationFacts { has_user_names, has_tenants: false, is_hardened: false };
+        let terms = parse_file(text, "acl.conf");
+        let (mut rules, mut report) = (Rules::new(facts, terms.iter()), Report::default());
+        let translated = terms.and_then(|terms| rules.add(terms, &mut report));
         let rest = translated.map_or_else(NoMatchPolicy::Unreadable, |()| NoMatchPolicy::Denied);
         rules.finish(rest, &mut report);
         assert!(rules.lines.pop().is_some_and(|last| last.starts_with("deny all all \"#\" \"$SYS/#\"")));
@@ -372,6 +395,10 @@ mod tests {
             ),
             ("{allow, {security_profile, legacy}}", &["allow all publish # $SYS/#", "allow all subscribe # $SYS/#"]),
             ("{allow, {security_profile, hardened}}", &[]),
+            (
+                r#"{allow, {client_attr, "a", "b"}, publish, ["${client_attrs.c}/d"]}"#,
+                &["allow attribute a=b publish ${client_attrs.c}/d"],
+            ),
         ] {
             let (lines, lost) = rules(&format!("{rule}."), true);
             assert_eq!(lines, expected, "{rule}");
@@ -398,6 +425,8 @@ mod tests {
                 r#"{deny, all, subscribe, ["$share/g/a", "$queue/b"]}"#,
                 &["deny all subscribe a", "deny all subscribe b"],
             ),
+            (r#"{allow, all, all, ["a-${client_attrs.c}", {eq, "${client_attrs.c}"}]}"#, &[]),
+            (r#"{deny, {client_attr, "a", {re, "b"}}, publish, ["a/${client_attrs.c}"]}"#, &["deny all publish a/#"]),
             ("{maybe, all}", &[]),
             ("{junk", &[]),
         ] {

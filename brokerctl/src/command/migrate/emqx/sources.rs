@@ -159,7 +159,10 @@ impl Sources<'_> {
         let [mut lower, mut overrides] = [(); 2].map(|()| Document::new(self.top, self.paths, configs.to_owned()));
         for file in &files {
             let text = read(file)?;
-            for (line, text) in files::lines(&text) {
+            // Many files of EMQX 5 have kept `allow_anonymous` beside their authenticators.
+            let has_chain =
+                files::lines(&text).any(|(_, line)| line.split([' ', '=']).next() == Some("authentication"));
+            for (line, text) in files::lines(&text).filter(|it| !(has_chain && it.1.starts_with("allow_anonymous"))) {
                 let Some((key, value)) = text.split_once('=') else { continue };
                 // In EMQX 4, this key names the method.
                 let is_method = key.trim() == "cluster.discovery" && !value.contains('{') && !value.trim().is_empty();

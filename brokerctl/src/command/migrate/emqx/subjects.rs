@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use super::super::mountpoint::is_attribute_name;
 use super::term::{Term, atom};
 use crate::rules::quoted;
 
@@ -12,6 +13,8 @@ const ALL: &str = "all";
 pub(super) struct InstallationFacts {
     /// Whether clients have the user names that they have in EMQX.
     pub(super) has_user_names: bool,
+    /// Whether clients have tenants. `user NAME` in the ACL file never matches their users.
+    pub(super) has_tenants: bool,
     /// Whether EMQX's security profile is `hardened`.
     pub(super) is_hardened: bool,
 }
@@ -23,11 +26,18 @@ pub(super) fn subjects(who: &Term, allows: bool, facts: InstallationFacts) -> (V
     let Term::Tuple(parts) = who else {
         return if atom(who) == Some(ALL) { (vec![ALL.to_owned()], true) } else { unknown() };
     };
+    if let [Term::Atom(kind), Term::Atom(attribute) | Term::Text(attribute), value] = &parts[..] {
+        let value = literal(value).filter(|_| kind == "client_attr" && is_attribute_name(attribute));
+        let subject = value.map(|value| format!("attribute {}", quoted(&format!("{attribute}={value}"))));
+        return subject.map_or_else(unknown, |subject| (vec![subject], true));
+    }
     let [kind, value] = &parts[..] else { return unknown() };
     let each =
         |all: &[Term]| -> (Vec<Vec<String>>, Vec<bool>) { all.iter().map(|it| subjects(it, allows, facts)).unzip() };
     let exact = match (atom(kind).unwrap_or_default(), value) {
-        ("user" | "username", value) if facts.has_user_names => name(value).map(|it| vec![format!("user {it}")]),
+        ("user" | "username", value) if facts.has_user_names && !facts.has_tenants => {
+            name(value).map(|it| vec![format!("user {it}")])
+        }
         ("client" | "clientid", value) => name(value).map(|it| vec![format!("client {it}")]),
         ("ipaddr", value) => network(value).map(|it| vec![it]),
         ("ipaddrs", Term::List(all)) => all.iter().map(network).collect(),
@@ -52,8 +62,12 @@ pub(super) fn subjects(who: &Term, allows: bool, facts: InstallationFacts) -> (V
     exact.map_or_else(unknown, |subjects| (subjects, true))
 }
 
-/// A name, or a regular expression that matches only one name.
 fn name(term: &Term) -> Option<String> {
+    literal(term).map(quoted)
+}
+
+/// A text, or a regular expression that matches only one text.
+fn literal(term: &Term) -> Option<&str> {
     let name = match term {
         Term::Text(name) => name.as_str(),
         Term::Tuple(parts) => match &parts[..] {
@@ -65,7 +79,7 @@ fn name(term: &Term) -> Option<String> {
         },
         _ => return None,
     };
-    (!name.is_empty() && files::hidden(name).is_none()).then(|| quoted(name))
+    (!name.is_empty() && files::hidden(name).is_none()).then_some(name)
 }
 
 /// EMQX ignores the host bits of a network, and brokerd refuses them.

@@ -7,6 +7,7 @@ use super::super::node::Node;
 use super::super::tls::{self, Options};
 use super::super::values::clamped_duration;
 use super::template;
+use crate::command::migrate::mountpoint::attribute_name;
 use crate::command::migrate::paths::Paths;
 use crate::command::migrate::section::Section;
 
@@ -103,8 +104,9 @@ impl<'a> BackendDraft<'a> {
                     "`{key}` has `${{listener}}`, but brokerd's listeners have other names: remove it"
                 ));
             }
-            if !is_for_purpose && !CLIENT_VARS.contains(&name) && !CONNECTION_VARS.contains(&name) {
-                let examples = "`${client_attrs.NAME}`, `${cert_pem}` or a variable of Compose";
+            let is_of_client = CLIENT_VARS.contains(&name) || attribute_name(name).is_some();
+            if !is_for_purpose && !is_of_client && !CONNECTION_VARS.contains(&name) {
+                let examples = "`${cert_pem}` or a variable of Compose";
                 return Err(format!(
                     "`{key}` has a placeholder that brokerd lacks here, such as {examples}: replace it"
                 ));
@@ -149,15 +151,6 @@ impl<'a> BackendDraft<'a> {
             return Err("`${zone}` is always `default` in brokerd: remove it".into());
         }
         TUNING_KEYS.iter().for_each(|key| self.node.ignore(key));
-        first_unused_setting(self.node)
-            .map_or(Ok(()), |key| Err(format!("brokerd does not support `{key}`, or not with this value")))
+        self.node.check_consumed()
     }
-}
-
-/// The path of a setting that is neither consumed nor empty.
-fn first_unused_setting(node: &Node) -> Option<String> {
-    node.children().into_iter().filter(|(_, child)| !child.is_consumed()).find_map(|(key, child)| match child.text() {
-        Some(text) => (!text.is_empty()).then_some(key),
-        None => first_unused_setting(child).map(|below| format!("{key}.{below}")),
-    })
 }

@@ -71,12 +71,8 @@ impl Translator<'_> {
     fn report_differences(&mut self, origin: &ConfigOrigin, definition: &Definition) {
         let sql = &definition.sql;
         if sql.split(['"', '\'']).any(|part| part.starts_with("$events/") && part.contains(['#', '+'])) {
-            let why = "the wildcard in `$events/` matches only connected, disconnected, subscribed and unsubscribed. \
-                       Check that the receiver needs no other events";
-            if origin.is_active { &mut self.report.lost } else { &mut self.report.notes }.push(origin.remark(why));
-        }
-        if sql.contains("client_attrs") {
-            let why = "`client_attrs` is always empty in brokerd: use the client id, the user name or the payload";
+            let why = "the wildcard in `$events/` matches fewer events than in EMQX, and `$events/#` only those about \
+                       clients. Check that the receiver needs no other events";
             if origin.is_active { &mut self.report.lost } else { &mut self.report.notes }.push(origin.remark(why));
         }
         if definition.actions.len() > 1 {
