@@ -17,6 +17,8 @@ const MAX_MESSAGE_SIZE: usize = 1 << 10;
 pub struct Pool {
     /// The oldest message is first, because its receivers had the most time to release it.
     used: VecDeque<SharedMessage>,
+    /// See [`crate::session::Outputs::list_drops`]. The list is here because that released struct cannot get a field.
+    pub(crate) drops: Option<Vec<crate::session::Dropped>>,
 }
 
 impl Pool {

@@ -170,7 +170,6 @@ impl Republish {
     }
 
     pub(crate) fn build(&self, scope: &Scope<'_, '_>, budget: &mut Budget) -> Result<Republished> {
-        let input = scope.fields.input;
         let topic = self.topic.render(scope, budget).map_err(|failure| failure.context("topic"))?;
         let topic = utf8(&topic)?;
         check_topic(topic, self.topic.prefix(), &budget.limits).map_err(|failure| failure.context("topic"))?;
@@ -185,7 +184,7 @@ impl Republish {
         let mut message = Message::new(topic, &properties, &payload);
         let mut word = |template: &Option<Template>| render_text(template.as_ref(), scope, budget);
         message.qos = match word(&self.qos)?.as_deref() {
-            None => input.qos(),
+            None => scope.fields.qos(),
             Some([digit @ b'0'..=b'2']) => Qos::from_bits(digit - b'0').unwrap_or_default(),
             Some(_) => return Err(Failure::new("qos is not 0, 1 or 2")),
         };

@@ -8,10 +8,11 @@ use mqtt::publisher::Publisher;
 use mqtt::{Message, Qos};
 
 use crate::budget::Budget;
+use crate::details::Details;
 use crate::error::{Failure, Result};
 use crate::json::{self, ParseError};
 use crate::payload::{Payload, ShallowJson};
-use crate::source::Event;
+use crate::source::{Event, MessageEvent};
 use crate::value::{Entry, Text, Value, find};
 
 /// The fields of `*` for a message.
@@ -34,6 +35,10 @@ const MESSAGE_FIELDS: [&str; 15] = [
 ];
 /// Further fields of a message that a bridge has fetched.
 const BRIDGE_FIELDS: [&str; 3] = ["retain", "dup", "message_received_at"];
+/// `*` has them only for a client that has them.
+const SCOPE_FIELDS: [&str; 2] = ["tenant", "mountpoint"];
+/// The publisher, in an event about a delivery.
+const SENDER_FIELDS: [&str; 2] = ["from_clientid", "from_username"];
 const EVENT_FIELDS: [&str; 9] = [
     "proto_name",
     "proto_ver",
@@ -48,14 +53,14 @@ const EVENT_FIELDS: [&str; 9] = [
 
 /// The error message for a field that only EMQX has.
 pub(crate) fn emqx_only_field(name: &str) -> Option<String> {
-    let names = ["sockname", "mountpoint", "receive_maximum", "metadata", "headers"];
-    let is_of_emqx =
-        names.contains(&name) || matches!(name.strip_suffix("_props"), Some("conn" | "disconn" | "sub" | "unsub"));
+    let names = ["sockname", "receive_maximum", "metadata", "headers"];
+    let is_of_emqx = names.contains(&name)
+        || matches!(name.strip_suffix("_props"), Some("conn" | "disconn" | "sub" | "unsub" | "puback"));
     is_of_emqx.then(|| format!("brokerd lacks the field `{name}` of EMQX: remove it, or select a fixed text AS {name}"))
 }
 
 pub(crate) fn field_names() -> impl Iterator<Item = &'static str> {
-    MESSAGE_FIELDS.into_iter().chain(BRIDGE_FIELDS).chain(EVENT_FIELDS)
+    MESSAGE_FIELDS.into_iter().chain(BRIDGE_FIELDS).chain(EVENT_FIELDS).chain(SCOPE_FIELDS).chain(SENDER_FIELDS)
 }
 
 /// A message and its publisher.
@@ -102,7 +107,7 @@ impl Context {
         let own = match event {
             None => json!({
                 "event": "message.publish", "id": format!("{:032X}", self.seed), "topic": "t/a", "qos": 1, "payload": "",
-                "flags": {"dup": false, "retain": false}, "pub_props": {"User-Property": {}}, "publish_received_at": now,
+                "flags": {"dup": false, "retain": false}, "pub_props": {"User-Property": {}},
             }),
             Some(Event::Connected) => json!({
                 "keepalive": 60, "clean_start": true, "is_bridge": false, "expiry_interval": 0,
@@ -111,7 +116,16 @@ impl Context {
             Some(Event::Subscribed | Event::Unsubscribed) => json!({"topic": "t/a", "qos": 1}),
         };
         let of_event = event.map(|_| json!({"proto_name": "MQTT", "proto_ver": 5, "connected_at": now}));
-        for defaults in [common, own].into_iter().chain(of_event) {
+        let (sender, message_event) = ("publisher-1", Input::Context(&self).message_event(Details::default()));
+        let of_message = event.is_none().then(|| match message_event {
+            None => json!({"publish_received_at": now}),
+            Some(MessageEvent::Dropped) => json!({"publish_received_at": now, "reason": "no_subscribers"}),
+            Some(MessageEvent::Acked) => json!({"from_clientid": sender, "from_username": "user-2"}),
+            Some(MessageEvent::DeliveryDropped) => {
+                json!({"from_clientid": sender, "from_username": "user-2", "reason": "queue_full"})
+            }
+        });
+        for defaults in [common, own].into_iter().chain(of_event).chain(of_message) {
             let serde_json::Value::Object(defaults) = defaults else { continue };
             for (name, value) in defaults {
                 self.fields.entry(name).or_insert(value);
@@ -135,6 +149,16 @@ impl<'a> Input<'a> {
     pub(crate) fn event(self) -> Option<Event> {
         let Self::Context(context) = self else { return None };
         Event::named(context.text("event")?)
+    }
+
+    pub(crate) fn message_event(self, details: Details<'_>) -> Option<MessageEvent> {
+        let Self::Context(context) = self else { return details.event };
+        MessageEvent::named(context.text("event")?)
+    }
+
+    /// Whether this is an event about a client or a message, and no publication.
+    pub(crate) fn is_any_event(self, details: Details<'_>) -> bool {
+        self.event().is_some() || self.message_event(details).is_some()
     }
 
     pub(crate) fn bridge(self) -> Option<&'a str> {
@@ -202,6 +226,7 @@ impl<'a> Input<'a> {
 /// An input with its payload as JSON, which all rules share.
 pub(crate) struct Fields<'a> {
     pub(crate) input: Input<'a>,
+    pub(crate) details: Details<'a>,
     /// The rule that has republished the message. As in EMQX, it stands for the client.
     pub(crate) republisher: Option<&'a str>,
     payload: Option<Payload<'a>>,
@@ -210,17 +235,39 @@ pub(crate) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    pub(crate) fn new(input: Input<'a>, republisher: Option<&'a str>) -> Self {
-        Self { input, republisher, payload: input.payload().map(Payload::new), marks: OnceCell::new() }
+    pub(crate) fn new(input: Input<'a>, details: Details<'a>, republisher: Option<&'a str>) -> Self {
+        let payload = input.payload().filter(|_| !details.lacks_message).map(Payload::new);
+        Self { input, details, republisher, payload, marks: OnceCell::new() }
+    }
+
+    pub(crate) fn qos(&self) -> Qos {
+        self.details.qos.unwrap_or_else(|| self.input.qos())
+    }
+
+    /// Whether a text is a client id, a user name or an attribute of the input.
+    pub(crate) fn is_client_name(&self, text: &[u8]) -> bool {
+        let mut names = Vec::new();
+        let sender = self.input.message().and_then(|message| sender(message, self.details));
+        for client in [self.input.publisher(), sender].into_iter().flatten() {
+            names.extend([client.client_id].into_iter().chain(client.username));
+        }
+        names.extend(self.details.scope.into_iter().flat_map(|scope| scope.attributes()).map(|(_, value)| value));
+        if let Input::Context(context) = self.input {
+            let attributes = context.fields.get("client_attrs").and_then(|it| it.as_object());
+            names.extend(attributes.into_iter().flatten().filter_map(|(_, value)| value.as_str()));
+            names.extend(SENDER_FIELDS.into_iter().filter_map(|name| context.text(name)));
+        }
+        names.iter().any(|name| name.as_bytes() == text)
     }
 
     pub(crate) fn get(&self, name: &str, budget: &mut Budget) -> Result<Value<'a>> {
         match (self.input, name) {
+            (_, "id" | "topic" | "flags" | "payload" | "pub_props") if self.details.lacks_message => Ok(Value::Missing),
             (input, "payload") => Ok(input.payload().map_or(Value::Missing, |it| Value::Text(Text::Borrowed(it)))),
             (Input::Context(context), _) => context.fields.get(name).map_or(Ok(Value::Missing), from_json),
             (Input::Message(_), "clientid") if let Some(rule) = self.republisher => Ok(rule.into()),
             (Input::Message(_), "username") if self.republisher.is_some() => Ok(Value::Missing),
-            (Input::Message(publication), _) => message_field(publication, name, budget),
+            (Input::Message(publication), _) => message_field(publication, self.details, name, budget),
         }
     }
 
@@ -244,9 +291,7 @@ impl<'a> Fields<'a> {
     /// The fields of `*`.
     pub(crate) fn all(&self, budget: &mut Budget) -> Result<Vec<Entry<'a>>> {
         let names: Vec<&'a str> = match self.input {
-            Input::Message(it) => {
-                MESSAGE_FIELDS.into_iter().chain(it.bridge.into_iter().flat_map(|_| BRIDGE_FIELDS)).collect()
-            }
+            Input::Message(publication) => message_field_names(publication, self.details),
             Input::Context(context) => {
                 let has_only_bytes = context.payload.is_some() && !context.fields.contains_key("payload");
                 context.fields.keys().map(String::as_str).chain(has_only_bytes.then_some("payload")).collect()
@@ -315,7 +360,41 @@ impl<'a> Fields<'a> {
     }
 }
 
-fn message_field<'a>(publication: &Publication<'a>, name: &str, budget: &mut Budget) -> Result<Value<'a>> {
+fn message_field_names(publication: &Publication<'_>, details: Details<'_>) -> Vec<&'static str> {
+    let mut names = MESSAGE_FIELDS.to_vec();
+    names.extend(publication.bridge.into_iter().flat_map(|_| BRIDGE_FIELDS));
+    if let Some(scope) = details.scope {
+        names.extend(scope.tenant().map(|_| "tenant").into_iter().chain(scope.mountpoint().map(|_| "mountpoint")));
+    }
+    if is_about_delivery(details) {
+        names.retain(|name| *name != "publish_received_at");
+        names.extend(SENDER_FIELDS);
+    }
+    names.extend(details.reason.map(|_| "reason"));
+    names
+}
+
+const fn is_about_delivery(details: Details<'_>) -> bool {
+    matches!(details.event, Some(MessageEvent::Acked | MessageEvent::DeliveryDropped))
+}
+
+/// The publisher, if `clientid` is the subscriber.
+fn sender<'a>(message: &'a Message, details: Details<'_>) -> Option<Publisher<'a>> {
+    is_about_delivery(details).then(|| Publisher::split(message.properties()).0).flatten()
+}
+
+fn client_attributes<'a>(details: Details<'a>, budget: &mut Budget) -> Result<Value<'a>> {
+    let attributes = details.scope.map(|scope| scope.attributes()).unwrap_or_default();
+    budget.step(attributes.len())?;
+    Value::object(attributes.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
+}
+
+fn message_field<'a>(
+    publication: &Publication<'a>,
+    details: Details<'a>,
+    name: &str,
+    budget: &mut Budget,
+) -> Result<Value<'a>> {
     let Publication { message, publisher, ip, port, bridge, .. } = *publication;
     let text = |text: Option<&'a str>| text.map_or(Value::Missing, Value::from);
     let time = || Value::Int(publication.at.cast_signed());
@@ -324,21 +403,28 @@ fn message_field<'a>(publication: &Publication<'a>, name: &str, budget: &mut Bud
         ("topic", _) => publication.topic.into(),
         ("clientid", _) => text(publisher.map(|it| it.client_id)),
         ("username", _) => text(publisher.and_then(|it| it.username)),
+        // A queue does not keep the time of a message's arrival.
+        ("publish_received_at", _) if is_about_delivery(details) => Value::Missing,
         ("timestamp" | "publish_received_at", _) => time(),
-        ("qos", _) => Value::Int(message.qos as i64),
+        ("qos", _) => Value::Int(details.qos.unwrap_or(message.qos) as i64),
         ("id", _) => Value::copy_text(format!("{:032X}", publication.id)),
         ("node", _) => publication.node.into(),
         ("peerhost", Some(ip)) => Value::copy_text(ip.to_string()),
         ("peername", Some(ip)) => Value::copy_text(port.map_or_else(|| ip.to_string(), |port| format!("{ip}:{port}"))),
         ("event", _) => match bridge {
             Some(bridge) => Value::copy_text(format!("{}{bridge}", crate::source::BRIDGE_PREFIX)),
-            None => "message.publish".into(),
+            None => details.event.map_or("message.publish", MessageEvent::name).into(),
         },
         ("flags", _) => {
             Value::object(vec![("dup".into(), Value::Bool(false)), ("retain".into(), Value::Bool(message.retain))])?
         }
         ("pub_props", _) => publish_properties(publication, budget)?,
-        ("client_attrs", _) => Value::object(Vec::new())?,
+        ("client_attrs", _) => client_attributes(details, budget)?,
+        ("tenant", _) => text(details.scope.and_then(|scope| scope.tenant())),
+        ("mountpoint", _) => text(details.scope.and_then(|scope| scope.mountpoint())),
+        ("from_clientid", _) => text(sender(message, details).map(|it| it.client_id)),
+        ("from_username", _) => text(sender(message, details).and_then(|it| it.username)),
+        ("reason", _) => text(details.reason),
         ("retain", _) if bridge.is_some() => Value::Bool(message.retain),
         ("dup", _) if bridge.is_some() => Value::Bool(false),
         ("message_received_at", _) if bridge.is_some() => time(),

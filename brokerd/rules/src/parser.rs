@@ -6,7 +6,7 @@ use crate::error::{excerpt, suggestion};
 use crate::input::field_names;
 use crate::query::{Column, Expr, ForEach, PathStep, Query};
 use crate::scanner::{ParseResult, Scanner};
-use crate::source::Source;
+use crate::source::{MessageEvent, Source};
 
 const MAX_SQL_LEN: usize = 16 << 10;
 const MAX_NESTING: usize = 32;
@@ -49,7 +49,7 @@ pub(crate) fn parse(text: &str) -> ParseResult<Query> {
     } else {
         return Err(parser.scanner.expected("SELECT or FOREACH"));
     }
-    query.sources = parser.sources()?;
+    parser.sources(&mut query)?;
     query.condition = parser.condition("WHERE")?;
     parser.scanner.symbol(";");
     if !parser.scanner.rest().is_empty() {
@@ -79,17 +79,21 @@ impl Parser<'_> {
         self.scanner.keyword(keyword).then(|| self.expression()).transpose()
     }
 
-    fn sources(&mut self) -> ParseResult<Vec<Source>> {
+    fn sources(&mut self, query: &mut Query) -> ParseResult<()> {
         if !self.scanner.keyword("FROM") {
             return Err(self.unexpected("a comma, AS or FROM"));
         }
-        let mut sources = Vec::new();
         loop {
             let (at, text) = (self.scanner.offset(), self.scanner.any_quoted()?);
             let text = text.ok_or_else(|| self.scanner.expected("a topic filter in quotes, as in \"sensors/#\""))?;
-            sources.extend(Source::parse(&text).map_err(|why| self.scanner.error_at(at, why))?);
+            // `$events/#` selects no events about messages, because each delivery would run the rule.
+            match (Source::parse(&text), MessageEvent::selected_by(&text)) {
+                (Ok(sources), _) => query.sources.extend(sources),
+                (Err(why), events) if events.is_empty() => return Err(self.scanner.error_at(at, why)),
+                (Err(_), events) => query.message_events.extend(events),
+            }
             if !self.scanner.symbol(",") {
-                return Ok(sources);
+                return Ok(());
             }
         }
     }

@@ -4,12 +4,14 @@ use crate::error::Span;
 use crate::functions::Function;
 use crate::operators::{Arithmetic, Comparison};
 use crate::pattern::Pattern;
-use crate::source::Source;
+use crate::source::{MessageEvent, Source};
 
 #[derive(Debug, Default)]
 pub(crate) struct Query {
     pub(crate) text: String,
     pub(crate) sources: Vec<Source>,
+    /// The other sources after FROM.
+    pub(crate) message_events: Vec<MessageEvent>,
     /// The expressions of all fields. Each is computed when it is first needed.
     pub(crate) slots: Vec<Expr>,
     /// WHERE.

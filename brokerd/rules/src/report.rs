@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use crate::budget::{Budget, Limits};
+use crate::details::Details;
 use crate::error::{CompileError, excerpt};
 use crate::input::{Context, Fields, Input};
 use crate::rule::{Destination, Output, Rule};
@@ -82,11 +83,18 @@ impl Rule {
     /// Runs this rule alone, also if it is disabled.
     #[must_use]
     pub fn test(&self, input: Input<'_>, limits: Limits) -> Report {
-        if !self.matches(input) {
-            let what = input.event().map_or_else(|| input.topic().to_owned(), crate::Event::topic);
+        self.test_with(input, Details::default(), limits)
+    }
+
+    /// Like [`Self::test`], for an input with details.
+    #[must_use]
+    pub fn test_with(&self, input: Input<'_>, details: Details<'_>, limits: Limits) -> Report {
+        if !self.matches_with(input, details) {
+            let topic = input.message_event(details).map_or(input.topic(), |event| event.topic());
+            let what = input.event().map_or_else(|| topic.to_owned(), crate::Event::topic);
             return Report { reasons: vec![format!("FROM does not match `{}`", excerpt(&what))], ..Report::default() };
         }
-        let (fields, mut budget, mut reasons) = (Fields::new(input, None), Budget::new(limits), Vec::new());
+        let (fields, mut budget, mut reasons) = (Fields::new(input, details, None), Budget::new(limits), Vec::new());
         // A node does not write the rows, so they have their own budget.
         let (mut rows, mut of_rows) = (Vec::new(), Budget::new(limits));
         let mut made = self.run(0, &fields, &mut budget, Some(&mut reasons), &mut |row| {

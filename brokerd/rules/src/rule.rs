@@ -9,12 +9,13 @@ use mqtt::{Message, Qos};
 use crate::action::{Action, Republished, check_topic, unknown_bridge};
 use crate::budget::{Budget, Limits, STEPS_PER_FAILURE, STEPS_PER_OUTPUT};
 use crate::definition::Definition;
+use crate::details::Details;
 use crate::error::{CompileError, Failure, Result, excerpt};
 use crate::evaluate::Evaluation;
 use crate::input::{Fields, Input};
 use crate::query::Query;
 use crate::sink::{SinkKind, Sinks, TOPIC_PREFIX};
-use crate::source::Source;
+use crate::source::{MessageEvent, Source};
 use crate::template::Scope;
 use crate::value::Entry;
 use crate::{json, parser};
@@ -108,7 +109,7 @@ impl Rule {
             }
         }
         let rule = Self { definition, query, actions };
-        if rule.rejects() && rule.has_events() {
+        if rule.rejects() && (rule.has_events() || !rule.message_events().is_empty()) {
             return Err(CompileError::new("actions", "an event cannot be rejected: remove `reject`, or the events"));
         }
         rule.check_examples().map(|()| rule)
@@ -133,11 +134,18 @@ impl Rule {
         &self.definition.id
     }
 
+    /// All sources but [`Self::message_events`].
     #[must_use]
     pub fn sources(&self) -> &[Source] {
         &self.query.sources
     }
 
+    #[must_use]
+    pub fn message_events(&self) -> &[MessageEvent] {
+        &self.query.message_events
+    }
+
+    /// Whether it has events about clients as a source.
     #[must_use]
     pub fn has_events(&self) -> bool {
         self.sources().iter().any(|source| matches!(source, Source::Event(_)))
@@ -152,6 +160,15 @@ impl Rule {
     /// Whether FROM names the input.
     #[must_use]
     pub fn matches(&self, input: Input<'_>) -> bool {
+        self.matches_with(input, Details::default())
+    }
+
+    /// Like [`Self::matches`], for an input with details.
+    #[must_use]
+    pub fn matches_with(&self, input: Input<'_>, details: Details<'_>) -> bool {
+        if let Some(event) = input.message_event(details) {
+            return self.message_events().contains(&event);
+        }
         self.sources().iter().any(|source| match source {
             Source::Topic(filter) => input.event().is_none() && mqtt::topic::matches(filter, input.topic()),
             Source::Bridge(name) => input.bridge() == Some(name),
@@ -259,7 +276,7 @@ fn run_action(
             let (properties, payload) =
                 shape.encode(scope, is_in_loop, budget).map_err(|it| it.context(format_args!("bridge {name}")))?;
             // A bridge keeps the order of each topic, so all events of a client have the same one.
-            let topic = match input.event().and(input.publisher()) {
+            let topic = match input.publisher().filter(|_| input.is_any_event(scope.fields.details)) {
                 Some(client) => [TOPIC_PREFIX, name, "/", &client.client_id.replace(['+', '#'], "_")].concat(),
                 None => [TOPIC_PREFIX, name, "/", input.topic()].concat(),
             };

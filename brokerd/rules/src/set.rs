@@ -5,6 +5,7 @@ use std::sync::Arc;
 use mqtt::trie::Trie;
 
 use crate::budget::{Budget, Cost, Limits, STEPS_PER_FAILURE, STEPS_PER_OUTPUT};
+use crate::details::Details;
 use crate::error::Failure;
 use crate::input::{Fields, Input, Publication};
 use crate::rule::{Destination, Output, Rule, RunResult};
@@ -21,6 +22,8 @@ pub struct RuleSet {
     by_topic: Trie<Vec<usize>>,
     /// The positions of the enabled rules with other sources.
     others: Vec<usize>,
+    /// The positions of the enabled rules for events about messages.
+    of_message_events: Vec<usize>,
     prefilter: Prefilter,
 }
 
@@ -80,6 +83,8 @@ struct RuleSetRun<'r> {
     remaining: Cost,
     side_budget: Cost,
     random_count: u64,
+    /// See [`Details::salt`].
+    salt: u64,
     /// For the outputs of `on_error`, because the rules may have used up their budget.
     reserve: Budget,
     /// The rules that have led to the present input.
@@ -95,6 +100,7 @@ impl RuleSet {
         rules.sort_by(|one, other| (!one.rejects(), one.id()).cmp(&(!other.rejects(), other.id())));
         let mut set = Self::default();
         for (place, rule) in rules.iter().enumerate().filter(|(_, rule)| rule.definition().enable) {
+            set.of_message_events.extend((!rule.message_events().is_empty()).then_some(place));
             for source in rule.sources() {
                 match source {
                     Source::Topic(filter) => {
@@ -114,7 +120,7 @@ impl RuleSet {
         &self.rules
     }
 
-    /// Whether an enabled rule has events as a source.
+    /// Whether an enabled rule has events about clients as a source.
     #[must_use]
     pub fn has_events(&self) -> bool {
         self.others.iter().any(|place| self.rules[*place].has_events())
@@ -134,9 +140,11 @@ impl RuleSet {
     }
 
     /// The first `most` rules for an input, without those in `chain`.
-    fn matching(&self, input: Input<'_>, chain: &[usize], most: usize) -> Vec<usize> {
+    fn matching(&self, input: Input<'_>, details: Details<'_>, chain: &[usize], most: usize) -> Vec<usize> {
         let mut places = Vec::new();
-        if input.event().is_none() {
+        if input.message_event(details).is_some() {
+            places.extend(self.of_message_events.iter().filter(|it| self.rules[**it].matches_with(input, details)));
+        } else if input.event().is_none() {
             self.by_topic.matches(input.topic(), |found| {
                 places.extend(found.iter().filter(|it| !chain.contains(it)).take(most))
             });
@@ -158,6 +166,18 @@ impl RuleSet {
         limits: Limits,
         observe: &mut dyn FnMut(usize, Verdict<'_>),
     ) -> Outcome {
+        self.run_with(input, Details::default(), node, limits, observe)
+    }
+
+    /// Like [`Self::run`], for an input with details. Republished messages have none.
+    pub fn run_with(
+        &self,
+        input: Input<'_>,
+        details: Details<'_>,
+        node: &str,
+        limits: Limits,
+        observe: &mut dyn FnMut(usize, Verdict<'_>),
+    ) -> Outcome {
         let mut run = RuleSetRun {
             set: self,
             limits,
@@ -165,12 +185,13 @@ impl RuleSet {
 
             side_budget: Cost::saved_values_limit(limits),
             random_count: 0,
+            salt: details.salt,
             reserve: Budget::new(limits),
             chain: Vec::new(),
             node,
             observe,
         };
-        let (outputs, rejected_by) = run.run_matching(input, Cost::default());
+        let (outputs, rejected_by) = run.run_matching(input, details, Cost::default());
         let used = Cost::message_limit(limits)
             .plus(Cost::saved_values_limit(limits))
             .minus(run.remaining.plus(run.side_budget));
@@ -180,11 +201,11 @@ impl RuleSet {
 
 impl<'r> RuleSetRun<'r> {
     /// Returns the outputs, and the rule that rejects the input. `spared` is the budget that must stay for others.
-    fn run_matching(&mut self, input: Input<'_>, spared: Cost) -> (Vec<Output>, Option<usize>) {
+    fn run_matching(&mut self, input: Input<'_>, details: Details<'_>, spared: Cost) -> (Vec<Output>, Option<usize>) {
         let (set, whole) = (self.set, self.remaining.minus(spared));
-        let fields = Fields::new(input, self.chain.last().map(|place| set.rules[*place].id()));
+        let fields = Fields::new(input, details, self.chain.last().map(|place| set.rules[*place].id()));
         // Failures take time too. Without steps, the first rule fails for all. It is one that rejects, if any does.
-        let places = set.matching(input, &self.chain, if whole.steps() == 0 { 1 } else { usize::MAX });
+        let places = set.matching(input, details, &self.chain, if whole.steps() == 0 { 1 } else { usize::MAX });
         let (mut outputs, mut rejected_by) = (Vec::new(), None);
         for (&place, later) in places.iter().zip((0..places.len()).rev()) {
             let made = self.run_rule(
@@ -259,7 +280,7 @@ impl<'r> RuleSetRun<'r> {
                 let publication = Publication {
                     message,
                     topic: message.topic(),
-                    id: input.seed().wrapping_add(u128::from(self.random_count) << 48),
+                    id: (input.seed() ^ u128::from(self.salt)).wrapping_add(u128::from(self.random_count) << 48),
                     publisher: input.publisher(),
                     ip: None,
                     port: None,
@@ -269,8 +290,11 @@ impl<'r> RuleSetRun<'r> {
                     node: self.node,
                 };
                 self.chain.push(output.rule);
-                (followers, rejected_by) =
-                    self.run_matching(Input::Message(&publication), spared.plus(reserves.next().unwrap_or_default()));
+                (followers, rejected_by) = self.run_matching(
+                    Input::Message(&publication),
+                    Details::default(),
+                    spared.plus(reserves.next().unwrap_or_default()),
+                );
                 self.chain.pop();
             }
             all.extend(rejected_by.is_none().then_some(output).into_iter().chain(followers));

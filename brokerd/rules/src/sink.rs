@@ -7,6 +7,7 @@ use mqtt::Message;
 use mqtt::codec::{Property, properties, put_user_property};
 
 use crate::budget::{Budget, Limits};
+use crate::details::Details;
 use crate::error::{CompileError, Failure, Result};
 use crate::input::{Fields, Input, Publication};
 use crate::json;
@@ -204,7 +205,7 @@ impl Shape {
             return Ok(Request::default());
         }
         let mut budget = budget_for(publication.message);
-        let fields = Fields::new(Input::Message(publication), None);
+        let fields = Fields::new(Input::Message(publication), Details::default(), None);
         self.render(&Scope { row: &fields.all(&mut budget)?, aliases: &[], fields: &fields }, &mut budget)
     }
 
@@ -232,7 +233,7 @@ impl Shape {
         }
         let (values, budget) =
             (user_properties(message, VALUES_PROPERTY).collect::<String>(), &mut budget_for(message));
-        let fields = Fields::new(Input::Message(publication), None);
+        let fields = Fields::new(Input::Message(publication), Details::default(), None);
         let row = made_with.is_some_and(|digests| digests.starts_with(',')).then(|| message.payload());
         let saved = SavedValues::read(values.as_bytes(), message.payload(), budget)
             .unwrap_or_else(|| SavedValues::from_queue(&fields, row, budget));

@@ -50,6 +50,73 @@ impl Event {
     }
 }
 
+/// What has happened to a message after its publication.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MessageEvent {
+    /// A subscriber has acknowledged it.
+    Acked,
+    /// No subscriber gets it.
+    Dropped,
+    /// One subscriber does not get it.
+    DeliveryDropped,
+}
+
+impl MessageEvent {
+    pub const ALL: &'static [Self] = &[Self::Acked, Self::Dropped, Self::DeliveryDropped];
+
+    /// The value of the field `event`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Acked => "message.acked",
+            Self::Dropped => "message.dropped",
+            Self::DeliveryDropped => "delivery.dropped",
+        }
+    }
+
+    #[must_use]
+    pub const fn topic(self) -> &'static str {
+        match self {
+            Self::Acked => "$events/message/acked",
+            Self::Dropped => "$events/message/dropped",
+            Self::DeliveryDropped => "$events/message/delivery_dropped",
+        }
+    }
+
+    /// Understands `delivery.dropped`, `delivery_dropped` and `message/delivery_dropped`.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        let is_meant = |event: &Self| {
+            event.name().split_once('.') == name.split_once(['.', '_'])
+                || event.topic().strip_prefix("$events/") == Some(name)
+        };
+        Self::ALL.iter().copied().find(is_meant)
+    }
+
+    /// The events that a source names.
+    pub(crate) fn selected_by(text: &str) -> Vec<Self> {
+        let is_meant = |event: &Self| is_event_selected(text, event.name(), event.topic());
+        Self::ALL.iter().copied().filter(|event| topic::valid_filter(text) && is_meant(event)).collect()
+    }
+}
+
+/// Whether a filter matches the topic of an event, or its topic in earlier versions of EMQX.
+fn is_event_selected(filter: &str, name: &str, event_topic: &str) -> bool {
+    topic::matches(filter, event_topic) || topic::matches(filter, &format!("$events/{}", name.replace('.', "_")))
+}
+
+/// The value of the field `event` for any spelling of an event about a client or a message.
+#[must_use]
+pub fn event_name(spelling: &str) -> Option<&'static str> {
+    Event::named(spelling).map(Event::name).or_else(|| MessageEvent::named(spelling).map(MessageEvent::name))
+}
+
+/// The names of all events about clients and messages.
+pub fn event_names() -> impl Iterator<Item = &'static str> {
+    Event::ALL.into_iter().map(Event::name).chain(MessageEvent::ALL.iter().map(|event| event.name()))
+}
+
 impl Source {
     /// A filter for events may stand for several.
     pub(crate) fn parse(text: &str) -> Result<Vec<Self>, String> {
@@ -64,15 +131,13 @@ impl Source {
         }
         let remedy = match text.split('/').next().unwrap_or_default() {
             "$events" => {
-                let is_meant = |event: &Event| {
-                    let older = format!("$events/{}", event.name().replace('.', "_"));
-                    topic::matches(text, &event.topic()) || topic::matches(text, &older)
-                };
+                let is_meant = |event: &Event| is_event_selected(text, event.name(), &event.topic());
                 let events: Vec<Self> = Event::ALL.into_iter().filter(is_meant).map(Self::Event).collect();
                 if !events.is_empty() {
                     return Ok(events);
                 }
-                &format!("the events are {}", Event::ALL.map(Event::topic).join(", "))
+                let of_messages: Vec<_> = MessageEvent::ALL.iter().map(|event| event.topic()).collect();
+                &format!("the events are {}, {}", Event::ALL.map(Event::topic).join(", "), of_messages.join(", "))
             }
             "$bridges" | "$sources" => "write \"$bridges/mqtt:NAME\" for the messages that a bridge fetches",
             "$presence" => "write \"$events/#\" for the events of clients",

@@ -29,7 +29,8 @@ use crate::time::millis;
 #[command(after_help = "Examples:
   brokerctl rules test hot.sql --topic sensors/7 --payload '{\"temp\": 31}'
   brokerctl rules test brokerd.toml --topic t/1 --payload-file reading.json
-  brokerctl rules test brokerd.toml --rule offline --event client.disconnected")]
+  brokerctl rules test brokerd.toml --rule offline --event client.disconnected
+  brokerctl rules test lost.sql --event delivery.dropped --attr site=oslo")]
 pub(crate) struct Test {
     /// File with SQL, a rule in JSON, or TOML with `[rules.NAME]` sections; `-` is standard input
     file: PathBuf,
@@ -48,11 +49,21 @@ pub(crate) struct Test {
     /// User name of the publisher
     #[arg(long)]
     username: Option<String>,
+    /// Attribute of the client, for `client_attrs`; repeat it for several
+    #[arg(long = "attr", value_name = "NAME=VALUE", value_parser = parse_attribute)]
+    attributes: Vec<(String, String)>,
+    /// Tenant of the client
+    #[arg(long)]
+    tenant: Option<String>,
+    /// Mountpoint of the client. Rules see it in the topic too, so include it in --topic
+    #[arg(long)]
+    mountpoint: Option<String>,
     /// QoS of the message; the default is 1
     #[arg(long, value_parser = clap::value_parser!(u8).range(0..=2))]
     qos: Option<u8>,
-    /// Test an event: client.connected, client.disconnected, session.subscribed or
-    /// session.unsubscribed. `$bridges/mqtt:NAME` is a message that a bridge has fetched
+    /// Test an event: client.connected, client.disconnected, session.subscribed,
+    /// session.unsubscribed, message.acked, message.dropped or delivery.dropped.
+    /// `$bridges/mqtt:NAME` is a message that a bridge has fetched
     #[arg(long, value_name = "NAME", value_parser = parse_event)]
     event: Option<String>,
     /// Further fields as a JSON object, as in '{"reason": "keepalive_timeout"}'
@@ -73,10 +84,15 @@ fn parse_event(name: &str) -> Result<String, String> {
     match name.trim_start_matches("$events/") {
         "message.publish" | "message_publish" => Ok("message.publish".into()),
         of_bridge if of_bridge.starts_with("$bridges/mqtt:") => Ok(of_bridge.into()),
-        other => Event::named(other)
-            .map(|event| event.name().into())
-            .ok_or_else(|| format!("the events are {}", Event::ALL.map(Event::name).join(", "))),
+        other => rules::event_name(other)
+            .map(Into::into)
+            .ok_or_else(|| format!("the events are {}", rules::event_names().collect::<Vec<_>>().join(", "))),
     }
+}
+
+fn parse_attribute(text: &str) -> Result<(String, String), String> {
+    let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
+    parts.map(|(name, value)| (name.into(), value.into())).ok_or_else(|| "write NAME=VALUE, as in site=oslo".into())
 }
 
 fn parse_object(text: &str) -> Result<RuleFields, String> {
@@ -113,7 +129,11 @@ impl Test {
             let wrong = |why| Failure::Usage(format!("--context: {given} is no event: {why}"));
             fields.insert("event".into(), parse_event(given.as_str().unwrap_or_default()).map_err(wrong)?.into());
         }
+        let attributes = (!self.attributes.is_empty()).then(|| Value::from_iter(self.attributes));
         let given = [
+            ("client_attrs", json!(attributes)),
+            ("tenant", json!(self.tenant)),
+            ("mountpoint", json!(self.mountpoint)),
             ("topic", json!(self.topic)),
             ("payload", json!(self.payload)),
             ("clientid", json!(self.clientid)),

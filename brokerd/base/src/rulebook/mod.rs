@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use brokerd_config::{self as config, Config};
 use parking_lot::Mutex;
-use rules::{CompileError, Definition, MAX_RULES, Rule, RuleSet, Sinks};
+use rules::{CompileError, Definition, MAX_RULES, MessageEvent, Rule, RuleSet, Sinks};
 pub use stats::{Counts, LastError, Stats};
 pub use trial::{Sample, Trial, TrialResults};
 
@@ -50,6 +50,14 @@ impl ActiveRules {
     #[must_use]
     pub fn has_events(&self) -> bool {
         self.set.has_events() || self.trials.iter().any(|trial| trial.rule.has_events())
+    }
+
+    /// The events about messages that a rule or a trial selects.
+    #[must_use]
+    pub fn message_events(&self) -> Vec<MessageEvent> {
+        let rules = || self.set.rules().iter().map(|rule| &**rule).chain(self.trials.iter().map(|trial| &trial.rule));
+        let is_selected = |event: &MessageEvent| rules().any(|rule| rule.message_events().contains(event));
+        MessageEvent::ALL.iter().copied().filter(is_selected).collect()
     }
 }
 

@@ -43,10 +43,10 @@ pub struct LastError {
     pub why: String,
 }
 
-/// The fields of [`Counts`] for one worker, on a cache line of their own.
+/// The fields of [`Counts`] and the dropped events for one worker, on a cache line of their own.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-struct WorkerCounts([AtomicU64; 5]);
+struct WorkerCounts([AtomicU64; 6]);
 
 #[derive(Debug)]
 pub struct Stats {
@@ -109,6 +109,21 @@ impl Stats {
         self.add(worker, 4, 1);
     }
 
+    /// Counts events about messages for which the rule has not run, and raises the alarm.
+    pub fn note_dropped_events(&self, worker: u16, count: usize, now: u64) {
+        self.add(worker, 5, count);
+        self.note_error(&format_args!("{count} events were dropped, because too many waited for the rules"), "", now);
+    }
+
+    #[must_use]
+    pub fn dropped_events(&self) -> u64 {
+        self.sum(5)
+    }
+
+    fn sum(&self, field: usize) -> u64 {
+        self.per_worker.iter().map(|share| share.0[field].load(Ordering::Relaxed)).sum()
+    }
+
     /// Whether `console` may write another line.
     pub fn may_log(&self, now: u64) -> bool {
         let mut lines = self.lines.lock();
@@ -118,7 +133,7 @@ impl Stats {
 
     #[must_use]
     pub fn counts(&self) -> Counts {
-        let sum = |field: usize| self.per_worker.iter().map(|share| share.0[field].load(Ordering::Relaxed)).sum();
+        let sum = |field| self.sum(field);
         Counts { passed: sum(0), no_result: sum(1), failed: sum(2), actions: sum(3), actions_failed: sum(4) }
     }
 

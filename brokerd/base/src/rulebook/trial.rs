@@ -1,7 +1,7 @@
 //! A rule that runs on live traffic, and sends nothing.
 
 use parking_lot::Mutex;
-use rules::{Input, Limits, Report, Rule};
+use rules::{Details, Input, Limits, Report, Rule};
 
 use super::Counts;
 
@@ -41,10 +41,15 @@ impl Trial {
 
     /// Returns the steps that the rule has taken.
     pub fn run(&self, input: Input<'_>, limits: Limits, now: u64) -> usize {
-        if now > self.until || !self.rule.matches(input) {
+        self.run_with(input, Details::default(), limits, now)
+    }
+
+    /// Like [`Self::run`], for an input with details.
+    pub fn run_with(&self, input: Input<'_>, details: Details<'_>, limits: Limits, now: u64) -> usize {
+        if now > self.until || !self.rule.matches_with(input, details) {
             return 0;
         }
-        let mut report = self.rule.test(input, limits);
+        let mut report = self.rule.test_with(input, details, limits);
         let (steps, tried) = (report.steps, &mut *self.results.lock());
         tried.counts.actions += report.outputs.len() as u64;
         let count = match &report {

@@ -61,8 +61,8 @@ impl Sink {
         match self {
             Self::Http(webhook) => webhook.send_batch(batch, progress).await,
             Self::Rules(workers) => {
-                let events: Vec<_> = batch.iter().map(|it| (it.envelope.id, it.envelope.message.payload())).collect();
-                let (done, refusal) = workers.run_event_rules(&events).await;
+                let events: Vec<_> = batch.iter().map(|it| (it.envelope.id, &it.envelope.message)).collect();
+                let (done, refusal) = workers.run_rules_for_events(&events).await;
                 let later =
                     |reason: mqtt::ReasonCode| Failure::later(format!("an output is refused: {}", reason.text()));
                 let rest = refusal.map(|reason| SinkResponse::for_records(&batch[done..], Err(later(reason))));

@@ -11,7 +11,7 @@ use super::queue::Queue;
 use super::queue_bound::{QueueCapacity, QueueLimits, WhenFull, record_removal};
 use super::sending::{send, send_ack};
 use super::window::{InFlight, Window};
-use super::{Outputs, SessionLimits};
+use super::{DropReason, Outputs, SessionLimits};
 use crate::codec::{Recipient, Violation};
 use crate::message::SharedMessage;
 use crate::packet::AckKind;
@@ -111,7 +111,7 @@ impl Outbound {
     ) {
         let Some(connection) = connection else {
             if delivery.qos == Qos::AtMostOnce && !limits.queue.qos0 {
-                out.tally.qos0_away += 1;
+                out.drop_delivery(DropReason::Qos0, delivery);
                 return;
             }
             let bound = limits.queue.bound(false, delivery.published_qos());
@@ -125,7 +125,7 @@ impl Outbound {
             let place = self.new_entry(delivery.clone());
             self.send_new(place, true, connection, now, out);
         } else if delivery.qos == Qos::AtMostOnce && !limits.queue.slow_qos0 && !connection.is_on_hold {
-            out.tally.qos0_away += 1;
+            out.drop_delivery(DropReason::Qos0, delivery);
         } else {
             let bound = limits.queue.bound(connection.has_backpressure, delivery.published_qos());
             self.enqueue(delivery.clone(), &limits.queue, bound, true, now, out);
@@ -148,7 +148,7 @@ impl Outbound {
         out: &mut Outputs,
     ) {
         if !self.make_room(&delivery, limits, bound, now, out) {
-            out.tally.queue_full += 1;
+            out.drop_delivery(DropReason::QueueFull, &delivery);
             out.fills = true;
             out.overflows |= limits.when_full == WhenFull::Refuse && delivery.published_qos() != Qos::AtMostOnce;
             return;
@@ -348,9 +348,11 @@ fn send_unexpired(
     now: Time,
     out: &mut Outputs,
 ) -> bool {
-    let is_expired = delivery.message.seconds_left(now) == Some(0);
-    out.tally.expired += u64::from(is_expired);
-    !is_expired && send(delivery, id, false, connection, now, out)
+    if delivery.message.seconds_left(now) == Some(0) {
+        out.drop_delivery(DropReason::Expired, delivery);
+        return false;
+    }
+    send(delivery, id, false, connection, now, out)
 }
 
 /// The identifier after `id`, skipping 0.

@@ -1,10 +1,10 @@
 //! Limits the queue of a client. If the queue is full, expired messages are dropped first, then others by policy.
 
-use super::Outputs;
 use super::entry::Entry;
 use super::journal::Change;
 use super::outbound::{Delivery, Outbound};
 use super::queue::{Priorities, Queue};
+use super::{DropReason, Outputs};
 use crate::{Qos, Time};
 
 /// The limits of a session's queue.
@@ -90,13 +90,13 @@ impl Outbound {
             return true;
         }
         while let Some(expired) = is_full(queue).then(|| queue.pop_expired(now)).flatten() {
-            out.tally.expired += 1; // before dropping any valid message
+            out.drop_entry(DropReason::Expired, &expired, None); // before dropping any valid message
             record_removal(&expired, &mut out.changes);
         }
         if limits.when_full == WhenFull::DropOldest {
             let rank = Queue::rank(delivery.message.topic(), &limits.priorities);
             while let Some(oldest) = is_full(queue).then(|| queue.evict(rank, &limits.priorities)).flatten() {
-                out.tally.queue_full += 1;
+                out.drop_entry(DropReason::QueueFull, &oldest, Some(delivery));
                 out.fills = true;
                 record_removal(&oldest, &mut out.changes);
             }
@@ -109,7 +109,7 @@ impl Outbound {
             return;
         }
         for expired in self.queue.extract(|place| place.is_expired(now)) {
-            out.tally.expired += 1;
+            out.drop_entry(DropReason::Expired, &expired, None);
             record_removal(&expired, &mut out.changes);
         }
     }

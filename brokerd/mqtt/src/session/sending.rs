@@ -2,7 +2,7 @@
 
 use super::aliases::{Aliases, TopicForm};
 use super::connection::Connection;
-use super::{Delivery, LargePayload, Outputs};
+use super::{Delivery, DropReason, LargePayload, Outputs};
 use crate::codec::{self, PublishOut, Recipient};
 use crate::packet::AckKind;
 use crate::publisher::Publisher;
@@ -63,7 +63,9 @@ fn send_with_properties(
     if !write(publish, is_large, connection, &mut out.wire) {
         // A topic outside the mountpoint does not exist for the client, so nothing is lost.
         let is_its_topic = connection.outbound_topics.as_ref().is_none_or(|it| it.unmount(publish.topic).is_some());
-        out.tally.too_large += u64::from(is_its_topic);
+        if is_its_topic {
+            out.drop_delivery(DropReason::TooLarge, delivery);
+        }
         return false;
     }
     if is_large {
@@ -93,7 +95,7 @@ fn send_filtered(
         return send_with_properties(properties, delivery, packet_id, dup, connection, now, out);
     }
     if delivery.message.has_control_character_in_topic() {
-        out.tally.control_character += 1;
+        out.drop_delivery(DropReason::ControlCharacter, delivery);
         return false;
     }
     let properties = codec::without_control_characters(properties);

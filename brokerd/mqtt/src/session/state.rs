@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::{Connection, Delivery, Granted, Session, Will};
-use crate::{PacketId, Version};
+use crate::packet::AckKind;
+use crate::{PacketId, Qos, Version};
 
 impl Session {
     /// The client identifier.
@@ -104,6 +105,16 @@ impl Session {
         let in_flight = self.outbound.in_flight.iter().map(|one| (Some(one.id), &one.entry)).skip(skip);
         let queued = self.outbound.queue.iter().skip(skip.saturating_sub(self.outbound.in_flight.len()));
         in_flight.chain(queued.map(|place| (None, place))).map(|(id, place)| (place.seq, id, place.body.as_ref()))
+    }
+
+    /// The delivery that this packet from the client would acknowledge: its QoS, and its body unless only the store has
+    /// it. Only a PUBACK and the first PUBREC acknowledge one.
+    #[must_use]
+    pub fn acknowledged_by(&self, kind: AckKind, id: PacketId) -> Option<(Qos, Option<&Delivery>)> {
+        let in_flight = &self.outbound.in_flight;
+        let entry = &in_flight.get(in_flight.find(id)?).filter(|one| !one.is_released)?.entry;
+        matches!((kind, entry.qos), (AckKind::PubAck, Qos::AtLeastOnce) | (AckKind::PubRec, Qos::ExactlyOnce))
+            .then_some((entry.qos, entry.body.as_ref()))
     }
 
     /// The identifiers of the client's QoS 2 messages that wait for PUBREL.

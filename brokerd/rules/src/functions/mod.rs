@@ -135,7 +135,8 @@ impl<'c, 'a> Call<'c, 'a> {
     fn random(&mut self) -> Result<u128> {
         self.budget.step(8)?;
         let input = self.fields.input;
-        let seed = [input.seed(), input.now().into(), self.budget.next_random_index().into()].map(u128::to_be_bytes);
+        let unique = input.seed() ^ u128::from(self.fields.details.salt);
+        let seed = [unique, input.now().into(), self.budget.next_random_index().into()].map(u128::to_be_bytes);
         let digest = ring::digest::digest(&ring::digest::SHA256, seed.as_flattened());
         Ok(u128::from_be_bytes(digest.as_ref().first_chunk().copied().unwrap_or_default()))
     }

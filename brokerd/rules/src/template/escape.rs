@@ -47,8 +47,8 @@ pub(super) fn write(
             }
         }
         EscapeContext::Url => percent_encode(&plain, RESERVED).for_each(|part| out.extend_from_slice(part.as_bytes())),
-        EscapeContext::Topic if plain.contains(&b'/') && is_client_name(&plain, scope) => {
-            return Err(Failure::new("the client id or user name contains `/`, and would add a level"));
+        EscapeContext::Topic if plain.contains(&b'/') && scope.fields.is_client_name(&plain) => {
+            return Err(Failure::new("the client id, user name or attribute contains `/`, and would add a level"));
         }
         EscapeContext::Text | EscapeContext::Json | EscapeContext::Topic => out.extend(&plain),
         _ if plain.iter().any(|byte| matches!(byte, b'\r' | b'\n')) => {
@@ -71,11 +71,6 @@ fn write_json_text(text: &str, out: &mut Vec<u8>, budget: &mut Budget) -> Result
     budget
         .allocate(text.len())
         .map(|()| out.extend(bare.bytes().map(|it| if matches!(it, b'\r' | b'\n') { b' ' } else { it })))
-}
-
-fn is_client_name(text: &[u8], scope: &Scope<'_, '_>) -> bool {
-    let publisher = scope.fields.input.publisher();
-    publisher.is_some_and(|it| [Some(it.client_id), it.username].into_iter().flatten().any(|it| it.as_bytes() == text))
 }
 
 fn write_line_protocol(place: EscapeContext, value: &Value<'_>, text: &str, out: &mut Vec<u8>) -> Result<()> {

@@ -2,6 +2,7 @@
 
 mod actions;
 mod corrections;
+mod details;
 mod failures;
 mod functions;
 mod language;

@@ -18,7 +18,7 @@ use prost::Message;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{self as wire, ListQuestion, NodeAnswer};
-use rules::Definition;
+use rules::{Definition, Rule};
 use serde_json::{Map, Value};
 
 pub(super) use self::differences::watch;
@@ -105,11 +105,16 @@ fn state(RuleEntry { definition, origin, rule, stats }: &RuleEntry, has_errors: 
         id: definition.id.clone(),
         definition: json(definition),
         is_configured: *origin == Origin::Configuration,
-        sources: rule.iter().flat_map(|rule| rule.sources()).map(ToString::to_string).collect(),
+        sources: rule.as_deref().map(sources).unwrap_or_default(),
         error: rule.as_ref().err().map(ToString::to_string).unwrap_or_default(),
         counts: Some(counts(stats.counts())),
         errors: if has_errors { stats.last_errors().into_iter().map(error).collect() } else { Vec::new() },
     }
+}
+
+fn sources(rule: &Rule) -> Vec<String> {
+    let of_messages = rule.message_events().iter().map(|event| event.topic().to_owned());
+    rule.sources().iter().map(ToString::to_string).chain(of_messages).collect()
 }
 
 const fn counts(Counts { passed, no_result, failed, actions, actions_failed }: Counts) -> wire::RuleCounts {

@@ -1,8 +1,10 @@
 //! Rules from the configuration of one node, and the templates of bridges.
 
+mod attributes;
 mod examples;
 mod failures;
 mod guarantees;
+mod message_events;
 mod webhooks;
 
 use tests::node::{Node, NodeOptions};
@@ -18,15 +20,20 @@ struct ConfiguredNode {
 impl ConfiguredNode {
     /// The node starts without these sections, and gets them by a reload.
     async fn start(sections: &str) -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let file = directory.path().join("brokerd.toml");
-        std::fs::write(&file, "").unwrap();
-        let configured = Self {
-            node: Node::start(NodeOptions { config_file: Some(file), ..NodeOptions::single("n1") }).await,
-            directory,
-        };
+        let configured = Self::start_with("").await;
         configured.reload(sections).await.ok();
         configured
+    }
+
+    /// For keys that need a restart.
+    async fn start_with(sections: &str) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("brokerd.toml");
+        std::fs::write(&file, sections).unwrap();
+        Self {
+            node: Node::start(NodeOptions { config_file: Some(file), ..NodeOptions::single("n1") }).await,
+            directory,
+        }
     }
 
     async fn reload(&self, sections: &str) -> tests::ctl::CtlOutput {
@@ -55,4 +62,14 @@ fn republish_rule(name: &str, from: &str, topic: &str) -> String {
 async fn next_message(subscriber: &mut Raw) -> String {
     let message = subscriber.receive().await;
     format!("{} {}", message.topic, message.text())
+}
+
+/// Skips the empty requests with which a bridge checks its server.
+async fn next_body(hook: &mut tests::webhook::Recorder) -> String {
+    loop {
+        let request = hook.next().await;
+        if !matches!(request.text(), "" | "[]") {
+            return request.text().to_owned();
+        }
+    }
 }

@@ -3,7 +3,6 @@
 
 use std::collections::VecDeque;
 
-use brokerd_base::registry::ClientEvent;
 use mqtt::{Message, MessageId, ReasonCode};
 
 use crate::worker::parts::rule_runner::event_contexts;
@@ -44,9 +43,15 @@ impl Workers {
     /// Runs the rules for events in order. Each event has its unique id and its JSON. Returns the number of leading
     /// events whose outputs are all confirmed, and the reason why the next event failed.
     pub async fn run_event_rules(&self, events: &[(u128, &[u8])]) -> (usize, Option<ReasonCode>) {
+        let messages: Vec<_> = events.iter().map(|(id, json)| (*id, Message::new("", &[], json))).collect();
+        self.run_rules_for_events(&messages.iter().map(|(id, message)| (*id, message)).collect::<Vec<_>>()).await
+    }
+
+    /// Like [`Self::run_event_rules`], with the whole message of each event, which also has its client's attributes.
+    pub async fn run_rules_for_events(&self, events: &[(u128, &Message)]) -> (usize, Option<ReasonCode>) {
         let (mut rest, mut ends) = (VecDeque::new(), Vec::new());
-        for &(id, json) in events {
-            rest.extend(ClientEvent::from_json(json).iter().flat_map(|event| event_contexts(event, id)));
+        for &(id, message) in events {
+            rest.extend(event_contexts(message, id));
             ends.push(rest.len());
         }
         let (mut confirmations, mut refusal) = (Vec::new(), None);

@@ -10,6 +10,7 @@ pub(crate) mod fan_outs;
 pub(crate) mod group_members;
 pub(crate) mod indexing;
 pub(crate) mod intake;
+pub(crate) mod message_events;
 pub(crate) mod outbox;
 pub(crate) mod presence;
 pub(crate) mod rule_runner;

@@ -11,10 +11,14 @@ use brokerd_base::time::wall_millis;
 use brokerd_base::trace::{EventContext, Traces};
 use mqtt::publisher::Publisher;
 use mqtt::{Message, ReasonCode, Receipt, Time, codec};
-use rules::{Context, Destination, Event, Input, Limits, Outcome, Output, Publication, Verdict};
+use rules::{
+    ClientScope, Context, Destination, Details, Event, Input, Limits, MessageEvent, Outcome, Output, Publication,
+    Verdict,
+};
 use serde_json::{Value, json};
 
-use crate::worker::parts::presence::NODE_FAILED;
+use crate::worker::parts::message_events::WaitingEvent;
+use crate::worker::parts::presence::{NODE_FAILED, scope};
 use crate::worker::sessions::table::{SessionHandle, Sessions};
 
 /// Well below the step limit of a rule, so that two expensive messages never share a turn.
@@ -38,10 +42,16 @@ impl RuleRunner {
         Self { active: None, spent: None, worker, node, counters, traces }
     }
 
-    /// Returns whether these rules need events about clients.
-    pub(crate) fn set_rules(&mut self, active: Option<Arc<ActiveRules>>) -> bool {
+    pub(crate) fn set_rules(&mut self, active: Option<Arc<ActiveRules>>) {
         self.active = active;
+    }
+
+    pub(crate) fn needs_client_events(&self) -> bool {
         self.active.as_ref().is_some_and(|active| active.has_events())
+    }
+
+    pub(crate) fn needed_message_events(&self) -> Vec<MessageEvent> {
+        self.active.as_ref().map(|active| active.message_events()).unwrap_or_default()
     }
 
     /// Returns whether the other packets of this client must wait for the next turn. `None` stands for all senders
@@ -90,11 +100,48 @@ impl RuleRunner {
             expires_in: message.seconds_left(now),
             node: &self.node,
         };
-        self.evaluate(Input::Message(&publication), limits, publication.at)
+        let scope = client.map(|(_, identity)| ScopeOf(identity));
+        self.evaluate(Input::Message(&publication), details_of(scope.as_ref()), limits, publication.at)
+    }
+
+    pub(crate) fn run_message_event(
+        &self,
+        event: &WaitingEvent,
+        limits: &codec::Limits,
+    ) -> (Option<Box<RuleResult>>, usize) {
+        let (client, mut empty) = (event.client.as_ref(), Message::default());
+        empty.qos = event.qos;
+        let message = event.message.as_deref().unwrap_or(&empty);
+        let named = client.map(|it| Publisher { client_id: &it.id, username: it.username.as_deref() });
+        let publication = Publication {
+            message,
+            topic: message.topic(),
+            id: Receipt::new(message.id, message.qos, 0).id,
+            publisher: named.or_else(|| Publisher::split(message.properties()).0),
+            ip: client.map(|it| it.identity.ip()),
+            port: client.and_then(|it| it.port),
+            bridge: None,
+            at: event.at,
+            expires_in: None, // the row about an expired message must not expire with it
+            node: &self.node,
+        };
+        let scope = client.map(|it| ScopeOf(&it.identity));
+        let mut details = details_of(scope.as_ref());
+        (details.event, details.reason, details.qos) = (Some(event.kind), event.reason, Some(event.qos));
+        (details.lacks_message, details.salt) = (event.message.is_none(), platform::random());
+        self.evaluate(Input::Message(&publication), details, limits, event.at)
+    }
+
+    /// Counts events that did not fit into their queue, for each rule that selects them.
+    pub(crate) fn record_dropped_events(&self, kind: MessageEvent, count: usize) {
+        let rules = self.active.iter().flat_map(|active| active.set.rules().iter().zip(&active.stats));
+        for (_, stats) in rules.filter(|(rule, _)| rule.message_events().contains(&kind)) {
+            stats.note_dropped_events(self.worker, count, wall_millis());
+        }
     }
 
     pub(crate) fn run_event(&self, event: &Context, limits: &codec::Limits) -> (Option<Box<RuleResult>>, usize) {
-        self.evaluate(Input::Context(event), limits, wall_millis())
+        self.evaluate(Input::Context(event), Details::default(), limits, wall_millis())
     }
 
     /// Returns an output if it has to be routed. Console outputs go to the log.
@@ -117,7 +164,13 @@ impl RuleRunner {
     }
 
     /// Returns the result, and the number of steps.
-    fn evaluate(&self, input: Input<'_>, decode: &codec::Limits, now: u64) -> (Option<Box<RuleResult>>, usize) {
+    fn evaluate(
+        &self,
+        input: Input<'_>,
+        details: Details<'_>,
+        decode: &codec::Limits,
+        now: u64,
+    ) -> (Option<Box<RuleResult>>, usize) {
         let Some(active) = &self.active else { return (None, 0) };
         let limits = Limits {
             max_packet_size: decode.max_packet_size as usize,
@@ -137,9 +190,10 @@ impl RuleRunner {
                 self.trace_rule(rule, input, verdict);
             }
         };
-        let Outcome { outputs, rejected_by, steps, .. } = active.set.run(input, &self.node, limits, &mut observe);
+        let Outcome { outputs, rejected_by, steps, .. } =
+            active.set.run_with(input, details, &self.node, limits, &mut observe);
         let (steps, is_rejected) = (
-            steps + active.trials.iter().map(|trial| trial.run(input, limits, now)).sum::<usize>(),
+            steps + active.trials.iter().map(|trial| trial.run_with(input, details, limits, now)).sum::<usize>(),
             rejected_by.is_some(),
         );
         if is_rejected {
@@ -184,6 +238,28 @@ impl RuleRunner {
     }
 }
 
+struct ScopeOf<'i>(&'i Identity);
+
+impl ClientScope for ScopeOf<'_> {
+    fn tenant(&self) -> Option<&str> {
+        Some(self.0.tenant()).filter(|tenant| !tenant.is_empty())
+    }
+
+    fn mountpoint(&self) -> Option<&str> {
+        self.0.mountpoint().map(|it| &**it)
+    }
+
+    fn attributes(&self) -> Vec<(&str, &str)> {
+        self.0.attributes().collect()
+    }
+}
+
+fn details_of<'s>(scope: Option<&'s ScopeOf<'_>>) -> Details<'s> {
+    let mut details = Details::default();
+    details.scope = scope.map(|scope| scope as &dyn ClientScope);
+    details
+}
+
 /// The result of the rules for one message. No output is routed yet.
 pub(crate) struct RuleResult {
     pub(crate) active: Arc<ActiveRules>,
@@ -192,7 +268,9 @@ pub(crate) struct RuleResult {
 }
 
 /// An event with the fields of EMQX. An event about subscriptions becomes one for each filter.
-pub(crate) fn event_contexts(event: &ClientEvent, id: u128) -> Vec<Context> {
+pub(crate) fn event_contexts(message: &Message, id: u128) -> Vec<Context> {
+    let Some(event) = ClientEvent::from_json(message.payload()) else { return Vec::new() };
+    let scope: Value = scope::json_of(message).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
     let Some(kind) = Event::ALL.into_iter().find(|kind| kind.name().rsplit('.').next() == Some(&event.event)) else {
         return Vec::new();
     };
@@ -219,8 +297,11 @@ pub(crate) fn event_contexts(event: &ClientEvent, id: u128) -> Vec<Context> {
         }
     };
     let context = |(own, number): (Value, u128)| {
-        let fields =
-            [&common, &own].into_iter().filter_map(Value::as_object).flatten().filter(|(_, value)| !value.is_null());
+        let fields = [&common, &scope, &own]
+            .into_iter()
+            .filter_map(Value::as_object)
+            .flatten()
+            .filter(|(_, value)| !value.is_null());
         let fields = fields.map(|(name, value)| (name.clone(), value.clone())).collect();
         Context { fields, payload: None, seed: id ^ number << 96 }
     };
@@ -265,7 +346,9 @@ mod tests {
         );
         rulebook.configure(&config);
         let mut runner = RuleRunner::new(0, "n1".into(), counters.clone(), Arc::default());
-        assert!(!runner.may_match("in/1", || false) && !runner.set_rules(rulebook.active()));
+        assert!(!runner.may_match("in/1", || false));
+        runner.set_rules(rulebook.active());
+        assert!(!runner.needs_client_events() && runner.needed_message_events().is_empty());
         assert!(runner.may_match("in/1", || false) && !runner.may_match("other", || false));
         let limits = crate::worker::settings::settings(&config, Arc::default()).decode;
         let message = Message::new("in/1", &[], b"x");

@@ -32,6 +32,9 @@ impl Shard {
 
     /// Checks the queue of a session after a step that changed it.
     pub(super) fn check_queue(&mut self, slot: u32) {
+        if self.out.has_drops() {
+            self.record_drop_events(slot);
+        }
         let all_lost = self.out.tally.queue_full;
         if all_lost > self.turn.reported_drops {
             self.turn.dropping_client = self.sessions.handle(slot).or(self.turn.dropping_client);
@@ -52,6 +55,13 @@ impl Shard {
         if let Some(change) = self.backpressure.update(entry.handle(slot), queue, limits, wait, self.turn.now) {
             self.apply_flow_change(slot, change);
         }
+    }
+
+    #[cold]
+    fn record_drop_events(&mut self, slot: u32) {
+        let (drops, Some(entry)) = (self.out.take_drops(), self.sessions.at(slot)) else { return };
+        drops.iter().for_each(|dropped| self.message_events.record_session_drop(entry, dropped));
+        self.schedule_message_events();
     }
 
     /// Releases the publishers of a session, because it has caught up or lost its connection.

@@ -188,7 +188,12 @@ impl Shard {
                 continue;
             };
             if !merge_subscriptions(&mut delivery, of_session, entry, from == Some(slot), check) {
-                self.counters.add(Metric::DeliveryDroppedNoLocal, u64::from(from == Some(slot)));
+                if from == Some(slot) {
+                    self.counters.inc(Metric::DeliveryDroppedNoLocal);
+                    if self.message_events.is_on() {
+                        self.record_no_local(message, of_session);
+                    }
+                }
                 continue;
             }
             if !self.arrivals.is_empty() && self.arrivals.intercept(entry.handle(slot), &delivery, from, &self.counters)
@@ -196,6 +201,18 @@ impl Shard {
                 continue;
             }
             self.step_session(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+        }
+    }
+
+    /// Records a message that its publisher's subscriptions exclude.
+    #[cold]
+    #[inline(never)]
+    fn record_no_local(&mut self, message: &SharedMessage, of_session: &[Subscriber]) {
+        if let Some(own) = of_session.iter().find(|one| one.flags & Subscriber::NO_LOCAL != 0)
+            && let Some(entry) = self.sessions.at(own.session)
+        {
+            self.message_events.record_delivery(entry, Some("no_local"), Some(message), message.qos.min(own.qos));
+            self.schedule_message_events();
         }
     }
 

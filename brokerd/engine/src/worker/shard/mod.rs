@@ -40,6 +40,7 @@ pub(crate) mod wills;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::rules::MessageEvent;
 use brokerd_access::auth::{Identity, Policy};
 use brokerd_base::metrics::{Counters, Metric};
 use brokerd_base::registry::Service;
@@ -60,6 +61,7 @@ use crate::worker::parts::fan_outs::FanOuts;
 use crate::worker::parts::group_members::GroupMembers;
 use crate::worker::parts::indexing::Indexing;
 use crate::worker::parts::intake::Intake;
+use crate::worker::parts::message_events::MessageEvents;
 use crate::worker::parts::outbox::Outbox;
 use crate::worker::parts::outbox::outbox_receipts::OutboxReceipts;
 use crate::worker::parts::presence::PresenceEvents;
@@ -112,6 +114,7 @@ pub(crate) struct Shard {
     indexing: Indexing,
     intake: Intake,
     members: GroupMembers,
+    message_events: MessageEvents,
     outbox: Outbox,
     presence: PresenceEvents,
     outbox_receipts: OutboxReceipts,
@@ -150,6 +153,7 @@ impl Shard {
             indexing: Indexing::default(),
             intake: Intake::new(shared.settings.max_partial_bytes / workers),
             members: GroupMembers::default(),
+            message_events: MessageEvents::new(),
             outbox: Outbox::new(shared.origin, worker),
             presence: PresenceEvents::new(shared.node.clone()),
             outbox_receipts: OutboxReceipts::default(),
@@ -190,7 +194,10 @@ impl Shard {
     }
 
     pub(crate) fn schedule(&self, after: Duration, command: Command) {
-        let mail = Mail::Command(Box::new(command));
+        self.post_after(after, Mail::Command(Box::new(command)));
+    }
+
+    fn post_after(&self, after: Duration, mail: Mail) {
         let (boxes, worker) = (self.shared.mailboxes.clone(), self.worker);
         drop(self.runtime.spawn(brokerd_base::boxed(async move {
             tokio::time::sleep(after).await;
@@ -276,8 +283,26 @@ impl Shard {
     }
 
     pub(crate) fn reload_rules(&mut self) {
-        let needs_events = self.rule_runner.set_rules(self.shared.rulebook.active());
-        self.presence.enable_if(needs_events || self.shared.settings.presence);
+        self.rule_runner.set_rules(self.shared.rulebook.active());
+        self.configure_events();
+    }
+
+    /// Records the events that the current rules and settings need.
+    fn configure_events(&mut self) {
+        let (settings, has_rules) = (&self.shared.settings, self.rule_runner.needs_client_events());
+        self.presence.enable_if(has_rules || settings.presence);
+        self.presence.set_has_rules(has_rules, settings.decode.max_packet_size);
+        self.message_events.configure(self.rule_runner.needed_message_events(), !settings.publisher_filters.is_empty());
+        self.out.list_drops(self.message_events.selects(MessageEvent::DeliveryDropped));
+    }
+
+    /// Runs the rules for recorded events about messages in the next turn.
+    fn schedule_message_events(&mut self) {
+        if self.message_events.needs_run() {
+            let (boxes, worker) = (self.shared.mailboxes.clone(), self.worker);
+            let post = move || boxes.get(worker).post(Mail::Call(Box::new(Self::run_message_events)));
+            self.turn.callbacks.push(Box::new(post));
+        }
     }
 
     pub(crate) fn log(&self) -> ClientLog<'_> {

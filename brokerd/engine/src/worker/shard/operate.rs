@@ -46,6 +46,7 @@ impl Shard {
         let slow_qos0 = self.limits.queue.slow_qos0; // off under memory pressure
         self.limits = new.settings.session.clone();
         self.limits.queue.slow_qos0 = slow_qos0;
+        self.configure_events();
         self.intake.partials.lock().max_bytes = new.settings.max_partial_bytes / new.mailboxes.iter().len();
         // The tags are indexes into the table, so they must change in the same step as the table.
         for client_id in old.settings.custom_queues.client_ids().chain(new.settings.custom_queues.client_ids()) {

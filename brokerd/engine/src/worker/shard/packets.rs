@@ -16,10 +16,14 @@ use crate::worker::shard::Shard;
 impl Shard {
     pub(super) fn handle_packet(&mut self, slot: u32, packet: Packet<'_>) {
         self.count_packet(&packet);
-        if matches!(&packet, Packet::Ack(ack) if ack.kind == AckKind::PubRel)
-            && let Some(entry) = self.sessions.at_mut(slot)
+        if let Packet::Ack(ack) = &packet
+            && self.message_events.is_notable_ack(ack.kind)
         {
-            entry.confirmed_at = self.turn.now.0 as u8; // its PUBCOMP frees a place in the window
+            if ack.kind != AckKind::PubRel {
+                self.record_ack_event(slot, ack.kind, ack.packet_id);
+            } else if let Some(entry) = self.sessions.at_mut(slot) {
+                entry.confirmed_at = self.turn.now.0 as u8; // its PUBCOMP frees a place in the window
+            }
         }
         self.step_session(slot, |session, limits, now, out| session.packet(packet, limits, now, out));
         // Acknowledgements cause no event.

@@ -29,7 +29,7 @@ impl Shard {
         if let Some(own) = Arc::get_mut(&mut message) {
             self.assign_id(own);
         }
-        if !self.shared.settings.publisher_filters.is_empty() {
+        if self.message_events.names_publishers() {
             self.add_publisher(slot, &mut message);
         }
         let Some(entry) = self.sessions.at_mut(slot) else {
@@ -51,6 +51,7 @@ impl Shard {
             && self.turn.service.is_replicated()
             && let Some(reason) = self.cluster_refusal(topic)
         {
+            self.record_refusal_event(slot, &message, reason);
             return self.refuse_unstored(session, token, reason);
         }
         if self.intake.is_echo.is_some() && !message.properties().is_empty() && self.drops_as_echo(slot, &message) {
@@ -60,9 +61,11 @@ impl Shard {
             return self.publish_delayed(slot, &message, token);
         }
         if let Some(reason) = token.and_then(|_| self.store_refusal()) {
+            self.record_refusal_event(slot, &message, reason);
             return self.refuse_unstored(session, token, reason);
         }
         if token.is_some() && self.shared.index.has_full_queues() && self.hits_full_queue(topic, Some(slot)) {
+            self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
             return self.refuse_publish(session, token, ReasonCode::QuotaExceeded);
         }
         if let Some(ruled) = self.run_rules(&message, topic, Sender::Connected(slot)) {
@@ -70,6 +73,7 @@ impl Shard {
         }
         let retained_at = if message.retain { self.retain(&message) } else { Some(0) };
         if retained_at.is_none() && can_be_refused {
+            self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
             return self.ack_publish(session, token, ReasonCode::QuotaExceeded);
         }
         let ticket = |shard: &mut Self, count| token.map(|token| shard.publish_ticket(session, token, count));
@@ -141,10 +145,12 @@ impl Shard {
         if token.is_none() {
             self.drop_refused_outputs(&mut ruled);
         } else if let Some(reason) = self.outputs_refusal(&ruled) {
+            self.record_refusal_event(session.slot, message, reason);
             return self.refuse_publish(session, token, reason);
         }
         let retained_at = if message.retain { self.retain(message) } else { Some(0) };
         if retained_at.is_none() && token.is_some() && is_v5 {
+            self.record_refusal_event(session.slot, message, ReasonCode::QuotaExceeded);
             return self.ack_publish(session, token, ReasonCode::QuotaExceeded);
         }
         let ticket =
@@ -165,6 +171,9 @@ impl Shard {
         let (session, is_v5) = (entry.handle(slot), entry.session.version() == Version::V5);
         let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());
         let reason = self.schedule_delayed(client_id, identity, message);
+        if reason == ReasonCode::QuotaExceeded {
+            self.record_refusal_event(slot, message, reason);
+        }
         // The packet identifier belongs into the message's commit, although earlier acknowledgements may still wait.
         if let Some(token) = token.filter(|_| reason == ReasonCode::Success) {
             self.step_session(slot, |session, _, _, out| session.received(token, out));

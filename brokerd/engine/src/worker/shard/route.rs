@@ -20,6 +20,7 @@ use mqtt::{Message, MessageId, Qos, topic};
 use crate::worker::parts::client_log::limit_texts;
 use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
 use crate::worker::parts::fan_outs::may_be_sliced;
+use crate::worker::parts::message_events::{RULE_PUBLISHER, fits_with_publisher};
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, Sender};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
@@ -78,6 +79,8 @@ impl Shard {
             ruled => ruled,
         };
         let publisher = is_of_client.then(|| Publisher { client_id, username: identity.principal.name() });
+        // The delayed message of a rule may be the output for an event, and must not cause the next one.
+        let publisher = publisher.or((sender.is_none() && self.message_events.is_on()).then_some(RULE_PUBLISHER));
         let message = Arc::new(self.with_publisher(&message, publisher).unwrap_or(message));
         let retained_at = if message.retain { self.retain(&message).unwrap_or(0) } else { 0 };
         // For No Local: the client's session may be on another node by now.
@@ -98,10 +101,13 @@ impl Shard {
         routed
     }
 
-    /// A copy that names the publisher only if a bridge wants it. `None` if the message needs no change.
+    /// A copy that names the publisher only if a bridge or an event needs it. `None` if the message needs no change.
     pub(super) fn with_publisher(&self, message: &Message, publisher: Option<Publisher<'_>>) -> Option<Message> {
         let (wanted, name) = (&self.shared.settings.publisher_filters, message.topic());
-        let publisher = publisher.filter(|_| wanted.iter().any(|filter| topic::matches(filter, name)));
+        let max_size = self.shared.settings.decode.max_packet_size;
+        let is_for_event = |publisher| self.message_events.is_on() && fits_with_publisher(message, publisher, max_size);
+        let publisher =
+            publisher.filter(|it| is_for_event(*it) || wanted.iter().any(|filter| topic::matches(filter, name)));
         (publisher.is_some() || message.has_publisher()).then(|| message.with_publisher(publisher))
     }
 
@@ -199,6 +205,9 @@ impl Shard {
         if matches.local.is_empty() && matches.shared.is_empty() && peers.is_empty() && !is_kept {
             self.counters.inc(Metric::MessagesDropped);
             self.counters.inc(Metric::DroppedNoSubscribers);
+            if self.message_events.is_on() {
+                self.record_no_subscribers(message, from, matches.remote);
+            }
         }
         if self.tracer.is_on() {
             self.tracer.routed(&self.sessions, &*self.shared.forward, message, from, &matches, peers);
@@ -264,6 +273,18 @@ impl Shard {
         }
         self.turn.matches = matches;
         RoutingResult { ticket, is_all_local, is_in_outbox: false }
+    }
+
+    /// Records a message that goes to nobody now. `remote` are the peers with subscribers, which are all unreachable.
+    #[cold]
+    #[inline(never)]
+    fn record_no_subscribers(&mut self, message: &SharedMessage, from: Option<u32>, remote: PeerSet) {
+        if remote.is_empty()
+            && !(self.turn.service == Service::Degraded && self.may_concern_offline_store(message.topic()))
+        {
+            self.message_events.record_dropped(from.and_then(|slot| self.sessions.at(slot)), message, "no_subscribers");
+            self.schedule_message_events();
+        }
     }
 
     /// Queues a message for the sessions of peers that are down. Returns whether they may have plain subscribers.

@@ -1,22 +1,32 @@
-//! Routes the outputs of rules with their original, under one ticket, so that its acknowledgement covers them.
+//! Routes the outputs of rules with their original, under one ticket, so that its acknowledgement covers them. Also
+//! runs the rules for events.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use brokerd_access::auth::{Identity, Principal};
 use brokerd_base::metrics::Metric;
 use brokerd_base::router::{Mailboxes, Outcome, Ticket};
 use brokerd_base::rulebook::ActiveRules;
 use mqtt::message::SharedMessage;
-use mqtt::{Message, Qos, ReasonCode, topic};
-use rules::{Context, Destination, MAX_STEPS, Output};
+use mqtt::packet::AckKind;
+use mqtt::{Message, PacketId, Qos, ReasonCode, topic};
+use rules::{Context, Destination, MAX_STEPS, MessageEvent, Output};
 use tokio::sync::oneshot;
 
+use crate::worker::mailbox::Mail;
 use crate::worker::parts::indexing::PostponedWork;
+use crate::worker::parts::message_events::{RULE_PUBLISHER, fits_with_publisher};
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, RuleResult, Sender};
 use crate::worker::shard::Shard;
 use crate::worker::shard::route::RoutingResult;
 use crate::worker::turn::ConfirmWaiter;
+
+/// The work for an event about a message, apart from the steps of its rules.
+const STEPS_PER_EVENT: usize = 32;
+/// How often waiting events check whether their outputs would find capacity.
+const CONGESTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The result of running the rules for some events in one turn.
 #[derive(Default)]
@@ -192,5 +202,80 @@ impl Shard {
             }
         }
         piece
+    }
+
+    /// Call this before the session handles the acknowledgement, and forgets the message.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn record_ack_event(&mut self, slot: u32, kind: AckKind, id: PacketId) {
+        if let Some(entry) = self.sessions.at(slot)
+            && let Some((qos, body)) = entry.session.acknowledged_by(kind, id)
+        {
+            self.message_events.record_delivery(entry, None, body.map(|body| &body.message), qos);
+            self.schedule_message_events();
+        }
+    }
+
+    /// Records that the node has refused a client's message, which the client was allowed to publish.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn record_refusal_event(&mut self, slot: u32, message: &Message, reason: ReasonCode) {
+        if self.message_events.selects(MessageEvent::Dropped) {
+            let mut message = message.with_publisher(None);
+            if message.id.sequence == 0 {
+                self.assign_id(&mut message);
+            }
+            let reason = if reason == ReasonCode::QuotaExceeded { "quota_exceeded" } else { "unavailable" };
+            self.message_events.record_dropped(self.sessions.at(slot), &Arc::new(message), reason);
+            self.schedule_message_events();
+        }
+    }
+
+    /// Runs the rules for waiting events about messages, until they have used the step budget of a turn.
+    pub(super) fn run_message_events(&mut self) {
+        if self.is_stopping {
+            return;
+        }
+        self.begin_turn();
+        for (kind, count) in self.message_events.take_overflow() {
+            self.rule_runner.record_dropped_events(kind, count);
+        }
+        let mut steps = 0;
+        while steps < MAX_STEPS {
+            // The outputs have no publisher that could be paused, so their events wait.
+            if self.wakeup.is_importing
+                || self.is_congested()
+                || self.shared.forward.is_congested()
+                || self.is_store_behind()
+            {
+                return self.post_after(CONGESTION_POLL_INTERVAL, Mail::Call(Box::new(Self::run_message_events)));
+            }
+            let Some(event) = self.message_events.pop() else { break };
+            let (ruled, spent) = self.rule_runner.run_message_event(&event, &self.shared.settings.decode);
+            steps += STEPS_PER_EVENT + spent;
+            if let Some(mut ruled) = ruled {
+                self.prevent_event_loop(&mut ruled, event.message.is_none());
+                self.route_only_outputs(*ruled, None);
+            }
+        }
+        self.message_events.end_run();
+        self.schedule_message_events();
+    }
+
+    /// Marks the outputs for an event, so that they cause no events. A message that is only in the store hides its mark,
+    /// so the event may be about an output. The new outputs then must not expire in the same queue.
+    fn prevent_event_loop(&self, RuleResult { active, outputs, .. }: &mut RuleResult, lacks_message: bool) {
+        outputs.retain_mut(|Output { rule, destination, message, expires_in }| {
+            if !matches!(destination, Destination::Subscribers { .. }) {
+                return true;
+            }
+            if !fits_with_publisher(message, RULE_PUBLISHER, self.shared.settings.decode.max_packet_size) {
+                self.rule_runner.record_lost(active, *rule, message, ReasonCode::PacketTooLarge);
+                return false;
+            }
+            (*message, *expires_in) =
+                (message.with_publisher(Some(RULE_PUBLISHER)), expires_in.filter(|_| !lacks_message));
+            true
+        });
     }
 }

@@ -13,7 +13,7 @@ use brokerd_base::router::OnDelivered;
 use brokerd_base::time::wall_millis;
 use mqtt::message::SharedMessage;
 use mqtt::session::{Closing, Negotiated, Will};
-use mqtt::{MessageId, Qos};
+use mqtt::{Message, MessageId, Qos};
 use store::{Op, State, Store};
 use tokio::sync::oneshot;
 
@@ -190,16 +190,17 @@ impl Shard {
     }
 
     fn publish_client_event(&mut self, slot: u32, event: ClientEvent) {
-        if let Some(epoch) = self.sessions.at(slot).map(|entry| entry.will_epoch) {
-            let number = self.presence.next_event_number();
-            self.publish_event(event, epoch, Some(number), None);
+        if let Some(entry) = self.sessions.at(slot) {
+            let (scope, number) = (self.presence.scope_of(entry), self.presence.next_event_number());
+            let message = self.event_message(event, scope.as_deref(), entry.will_epoch, Some(number));
+            self.publish_event(message, None);
         }
     }
 
     /// Publishes that a connection has ended. `event` was made before that.
     pub(super) fn publish_disconnected(&mut self, slot: u32, event: Option<ClientEvent>, closing: Closing) {
         let Some((event, entry)) = event.zip(self.sessions.at(slot)) else { return };
-        let epoch = entry.will_epoch;
+        let (epoch, scope) = (entry.will_epoch, self.presence.scope_of(entry));
         let event = self.presence.disconnected(event, closing);
         let held = last_event_key(&event.client);
         let (cluster, forward) = (self.shared.cluster.clone(), self.shared.forward.clone());
@@ -210,12 +211,15 @@ impl Shard {
         });
         // With replicas, the other node keeps the event until all receivers have it.
         let is_kept = self.turn.service.is_replicated() && !self.is_stopping;
-        self.publish_event(event, epoch, None, is_kept.then(|| withdraw.clone()));
+        self.publish_event(self.event_message(event, scope.as_deref(), epoch, None), is_kept.then(|| withdraw.clone()));
     }
 
     /// The last event of a connection has no number.
-    fn publish_event(&mut self, event: ClientEvent, epoch: Epoch, number: Option<u64>, done: Option<Arc<OnDelivered>>) {
-        let message = presence::to_message(event, epoch, number, self.shared.settings.presence);
+    fn event_message(&self, event: ClientEvent, scope: Option<&str>, epoch: Epoch, number: Option<u64>) -> Message {
+        self.presence.with_scope(presence::to_message(event, epoch, number, self.shared.settings.presence), scope)
+    }
+
+    fn publish_event(&mut self, message: Message, done: Option<Arc<OnDelivered>>) {
         if !mqtt::topic::valid_name(message.topic()) || !self.shared.cluster.is_first_copy(message.id) {
             return; // the client id is too long for a topic, or the client has connected to another node
         }
@@ -249,8 +253,11 @@ impl Shard {
     }
 
     fn publish_failure_event(&mut self, client_id: &Arc<str>, epoch: Epoch) {
-        if let Some(event) = self.sessions.by_id(client_id).and_then(|entry| self.presence.interrupted(entry, epoch)) {
-            self.publish_event(event, epoch, None, None);
+        if let Some(entry) = self.sessions.by_id(client_id)
+            && let Some(event) = self.presence.interrupted(entry, epoch)
+        {
+            let message = self.event_message(event, self.presence.scope_of(entry).as_deref(), epoch, None);
+            self.publish_event(message, None);
         }
     }
 
@@ -268,9 +275,9 @@ impl Shard {
         if last.event_of().is_some() {
             let Some(event) = ClientEvent::from_json(last.will.message.payload()) else { return };
             let event = ClientEvent { at: wall_millis(), ..event };
-            let message = presence::to_message(event.clone(), last.epoch, None, self.shared.settings.presence);
+            let message = self.event_message(event, presence::scope::json_of(&last.will.message), last.epoch, None);
             if !self.complete_broadcast(&message) {
-                self.publish_event(event, last.epoch, None, None);
+                self.publish_event(message, None);
             }
             return;
         }

@@ -5,6 +5,7 @@
 mod aliases;
 mod authenticating;
 mod crashes;
+mod drops;
 mod inbound;
 mod lines;
 mod model;

@@ -2,6 +2,7 @@
 //! client, in case this one fails.
 
 pub(crate) mod order;
+pub(crate) mod scope;
 
 use std::sync::Arc;
 
@@ -60,6 +61,8 @@ pub(crate) struct PresenceEvents {
     node: Arc<str>,
     /// Stays true after the last event rule is removed, because other nodes hold the last events of the connected clients.
     is_on: bool,
+    /// `mqtt.max_packet_size`, while rules select events. Events then have the scope of their client.
+    size_with_scope: Option<u32>,
     /// Whether a clean start is closing the earlier connection of its client.
     is_discarding: bool,
     last_number: u64,
@@ -71,7 +74,7 @@ pub(crate) struct PresenceEvents {
 impl PresenceEvents {
     pub(crate) fn new(node: Arc<str>) -> Self {
         let (order, interrupted) = <_>::default();
-        Self { node, is_on: false, is_discarding: false, last_number: 0, order, interrupted }
+        Self { node, is_on: false, size_with_scope: None, is_discarding: false, last_number: 0, order, interrupted }
     }
 
     pub(crate) const fn is_on(&self) -> bool {
@@ -80,6 +83,23 @@ impl PresenceEvents {
 
     pub(crate) const fn enable_if(&mut self, is_needed: bool) {
         self.is_on |= is_needed;
+    }
+
+    pub(crate) fn set_has_rules(&mut self, has_rules: bool, max_packet_size: u32) {
+        self.size_with_scope = has_rules.then_some(max_packet_size);
+    }
+
+    /// The tenant, mountpoint and attributes of a client, if rules may read them.
+    pub(crate) fn scope_of(&self, entry: &Entry) -> Option<String> {
+        self.size_with_scope.and_then(|_| scope::to_json(&entry.identity))
+    }
+
+    /// Adds the result of [`Self::scope_of`] to an event.
+    pub(crate) fn with_scope(&self, event: Message, scope: Option<&str>) -> Message {
+        match scope.zip(self.size_with_scope) {
+            Some((json, max_packet_size)) => scope::attach(event, json, max_packet_size),
+            None => event,
+        }
     }
 
     pub(crate) const fn set_closing_for_clean_start(&mut self, is_discarding: bool) {
@@ -156,7 +176,7 @@ impl PresenceEvents {
     /// The event that another node publishes if this one fails.
     pub(crate) fn last_will(&self, entry: &Entry) -> Option<LastWill> {
         let event = ClientEvent { reason: Some(NODE_FAILED.to_owned()), ..self.event(entry, "disconnected")? };
-        let message = event_message(&event, &event.topic());
+        let message = self.with_scope(event_message(&event, &event.topic()), self.scope_of(entry).as_deref());
         mqtt::topic::valid_name(message.topic()).then(|| LastWill {
             client_id: last_event_key(&event.client),
             epoch: entry.will_epoch,
