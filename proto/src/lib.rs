@@ -45,4 +45,6 @@ pub mod renamed;
 pub mod rules;
 mod samples;
 pub mod similar;
+#[cfg(feature = "lists")]
+mod tenants;
 pub mod time;

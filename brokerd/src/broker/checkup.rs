@@ -1,6 +1,6 @@
 //! Collects data for `doctor` and the findings from alarms.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use brokerd_access::auth::Access;
@@ -12,6 +12,8 @@ use brokerd_config::{Backend, Config};
 use store::{Commit, State, Store};
 
 use super::NodeParts;
+use super::reload::Reloader;
+use super::tenants::isolation;
 
 /// Shorter than the time for which brokerctl waits by default.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,6 +26,8 @@ pub(super) struct Checkup {
     /// The address of the store's server, if it has one.
     server: Option<String>,
     cluster: Option<Cluster>,
+    /// Has the configuration in force. Weak, because it reaches parts that hold this one.
+    reloader: OnceLock<Weak<Reloader>>,
 }
 
 impl Checkup {
@@ -51,7 +55,12 @@ impl Checkup {
             store: base.store.clone(),
             server,
             cluster: cluster.cloned(),
+            reloader: OnceLock::new(),
         }
+    }
+
+    pub(super) fn follow(&self, reloader: &Arc<Reloader>) {
+        let _ = self.reloader.set(Arc::downgrade(reloader));
     }
 
     /// Logs problems of the machine at the start.
@@ -89,6 +98,11 @@ impl Checkup {
         if self.access.has_outsiders() {
             found.extend(self.access.rules().leaves_external_clients_unrestricted().then(doctor::unrestricted));
             checked.push("permissions of external clients");
+        }
+        let running = self.reloader.get().and_then(Weak::upgrade).map(|reloader| reloader.running_config());
+        if let Some(of_tenants) = running.and_then(|it| isolation::findings(it.config(), it.extensions())) {
+            found.extend(of_tenants);
+            checked.push("isolation of tenants"); // brokerctl then compares their settings
         }
         if let Some(store) = &self.store {
             let (caps, stats) = (store.caps(), store.stats());

@@ -224,9 +224,9 @@ pub(super) fn outside(
     cluster: Option<&Cluster>,
     handoff: Option<Arc<Handoff>>,
     drain: &Drain,
+    checkup: Arc<Checkup>,
 ) -> Outside {
     let (ours, reread, lock) = (cluster.cloned(), base.reread.clone(), base.reload_lock.clone());
-    let checkup = Arc::new(Checkup::new(config, base, cluster));
     let look = checkup.clone();
     drop(brokerd_base::blocking(move || checkup.warn()));
     Outside {

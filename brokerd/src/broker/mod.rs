@@ -60,10 +60,12 @@ pub(crate) use import::at_start::prepare_restore;
 pub use reload::Origin;
 pub use rule_engine::rule_metrics;
 use store::Store;
+pub use tenants::metrics::tenant_metrics;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 pub use watch::Gauge;
 
+use self::checkup::Checkup;
 use self::late_clock::LateClock;
 use self::reload::{ReloadLock, ReloadTargets, Reloader};
 pub use crate::compat::in_broker::*;
@@ -215,7 +217,9 @@ impl Broker {
         let this_node =
             ThisNode::new(glue::node_info(&base), Arc::new(glue::local_parts(&base, &listeners))).configured(settings);
         let drain = glue::drain(config, &base, cluster.as_ref(), &listeners);
-        let this_node = this_node.outside(glue::outside(config, &base, cluster.as_ref(), handoff.clone(), &drain));
+        let checkup = Arc::new(Checkup::new(config, &base, cluster.as_ref()));
+        let outside = glue::outside(config, &base, cluster.as_ref(), handoff.clone(), &drain, checkup.clone());
+        let this_node = this_node.outside(outside);
         let orphans = Arc::<bridging::Orphans>::default();
         let is_here = bridging::runs_here_check(&base.workers, cluster.as_ref(), &drain, orphans.clone());
         let bridges = Bridges::new(config, &base.workers, base.retained.clone(), base.time, is_here);
@@ -237,6 +241,7 @@ impl Broker {
         };
         let reloader = origin.map(|origin| Reloader::new(origin, &base, reached));
         reloader.iter().for_each(|reloader| this_node.reloads_with(Arc::<Reloader>::downgrade(reloader)));
+        reloader.iter().for_each(|reloader| checkup.follow(reloader));
         cluster.iter().for_each(|cluster| cluster.answer_with(this_node.clone()));
         let membership = cluster.clone().map(|cluster| glue::Membership { cluster, handoff: handoff.clone() });
         let nodes = membership.map(|membership| Arc::new(membership) as Arc<dyn Nodes>);
@@ -267,7 +272,7 @@ impl Broker {
         if let config::Discovery::Kubernetes(settings) = &config.cluster.discovery {
             tasks.spawn(boxed(scale_in::run(settings.clone(), asker.clone(), upkeep.clone())));
         }
-        tasks.spawn(boxed(tenants::share_usage(base.workers.clone(), upkeep.clone())));
+        tasks.spawn(boxed(tenants::share_usage(base.workers.clone(), asker.clone(), upkeep.clone())));
         tasks::start_maintenance(&tasks, &upkeep, config, &base, cluster.as_ref());
 
         if let Some(late_clock) = late_clock {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use brokerd_access::auth::Access;
 use brokerd_admin::drain::Drain;
 use brokerd_admin::grpc::ThisNode;
 use brokerd_admin::health::{Figure, Named, Subject};
@@ -13,6 +14,7 @@ use brokerd_base::registry::{Boxed, ClusterRegistry};
 use brokerd_base::rulebook::Rulebook;
 use brokerd_cluster::{Cluster, MemberState};
 use brokerd_connectors::Bridges;
+use brokerd_engine::worker::Workers;
 use brokerd_handoff::Handoff;
 use store::{State, Store};
 use tokio::time::Instant;
@@ -20,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::import::Importer;
 use super::watch::POLL_INTERVAL;
-use super::{NodeParts, bridging, rule_engine};
+use super::{NodeParts, bridging, rule_engine, tenants};
 
 /// A node becomes ready after this time even if its sessions have no replica yet.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(300);
@@ -43,6 +45,8 @@ pub(super) struct NodeStatus {
     bridges: Arc<Bridges>,
     rulebook: Arc<Rulebook>,
     importer: Arc<Importer>,
+    workers: Workers,
+    access: Access,
 }
 
 impl NodeStatus {
@@ -68,6 +72,8 @@ impl NodeStatus {
             bridges,
             importer,
             rulebook: base.workers.rulebook().clone(),
+            workers: base.workers.clone(),
+            access: base.access.clone(),
         }
     }
 
@@ -140,6 +146,7 @@ impl Subject for NodeStatus {
                 |is_counter| move |(name, value)| Figure { name, value, is_counter, help: metrics::help(name) };
             let gauges = self.this_node.stats().await;
             let counters = self.this_node.metrics().into_iter().map(figure(true));
+            let counters = counters.chain(tenants::metrics::overflows(&self.workers));
             counters.chain(gauges.into_iter().map(figure(false))).collect()
         })
     }
@@ -150,5 +157,9 @@ impl Subject for NodeStatus {
 
     fn named(&self) -> Vec<Named> {
         bridging::metric_values(&self.bridges).into_iter().chain(rule_engine::metric_values(&self.rulebook)).collect()
+    }
+
+    fn of_tenants(&self) -> Boxed<'_, Vec<Named>> {
+        Box::pin(async { tenants::metrics::metric_values(&self.workers, self.access.rules().extensions()).await })
     }
 }

@@ -1,11 +1,18 @@
 //! Gives the limits of tenants to the parts that enforce them, and tells these what the tenants use on other nodes.
 
+pub(super) mod isolation;
+pub(super) mod metrics;
+mod peer_usage;
+
 use std::time::Duration;
 
+use brokerd_admin::grpc::Asker;
 use brokerd_base::retain::Retained;
 use brokerd_config::Extensions;
 use brokerd_engine::worker::Workers;
 use tokio_util::sync::CancellationToken;
+
+use self::peer_usage::{FETCH_TIMEOUT, PeerUsage};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -14,11 +21,17 @@ pub(super) fn configure(extensions: &Extensions, workers: &Workers, retained: &R
     retained.set_tenant_roots(extensions.tenant_roots());
 }
 
-pub(super) async fn share_usage(workers: Workers, stop: CancellationToken) {
+pub(super) async fn share_usage(workers: Workers, asker: Asker, stop: CancellationToken) {
+    let fetch = |node: String| {
+        let asker = asker.clone();
+        async move { asker.active_tenants_of(&node, FETCH_TIMEOUT).await }
+    };
     let run = async {
+        let mut usage = PeerUsage::default();
         loop {
             tokio::time::sleep(INTERVAL).await;
-            workers.update_tenants(&[]).await;
+            let peers = if workers.has_tenant_limits() { asker.serving_peers() } else { Vec::new() };
+            workers.update_tenants(&usage.refresh(&peers, fetch).await).await;
         }
     };
     stop.run_until_cancelled(run).await;

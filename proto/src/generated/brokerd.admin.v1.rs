@@ -6,7 +6,7 @@ pub struct QueryRequest {
     /// Empty is the node that was called.
     #[prost(string, tag = "1000")]
     pub node: ::prost::alloc::string::String,
-    #[prost(oneof = "query_request::Question", tags = "1001, 1002, 1003")]
+    #[prost(oneof = "query_request::Question", tags = "1001, 1002, 1003, 1004")]
     pub question: ::core::option::Option<query_request::Question>,
 }
 /// Nested message and enum types in `QueryRequest`.
@@ -21,6 +21,8 @@ pub mod query_request {
         Refusals(::prost::alloc::string::String),
         #[prost(message, tag = "1003")]
         Rebalance(super::QueryRebalance),
+        #[prost(message, tag = "1004")]
+        Tenants(super::QueryTenantPage),
     }
 }
 /// Starts the part of one node in a rebalance. A `DrainOrder` shows its progress and stops it.
@@ -51,7 +53,7 @@ pub struct QueryMove {
 #[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueryReply {
-    #[prost(oneof = "query_reply::Answer", tags = "1, 1000, 1001, 1002, 1003")]
+    #[prost(oneof = "query_reply::Answer", tags = "1, 1000, 1001, 1002, 1003, 1004")]
     pub answer: ::core::option::Option<query_reply::Answer>,
 }
 /// Nested message and enum types in `QueryReply`.
@@ -70,6 +72,8 @@ pub mod query_reply {
         Refusals(super::QueryRefusals),
         #[prost(message, tag = "1003")]
         Started(super::Nothing),
+        #[prost(message, tag = "1004")]
+        Tenants(super::QueryTenants),
     }
 }
 /// What the node would decide about a PUBLISH or SUBSCRIBE. A session that fits the description supplies its login.
@@ -122,6 +126,139 @@ pub struct QueryRefusal {
     pub result: ::prost::alloc::string::String,
     #[prost(string, tag = "6")]
     pub cause: ::prost::alloc::string::String,
+}
+/// Asks for tenants, ordered by name.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryTenantPage {
+    #[prost(enumeration = "query_tenant_page::Selection", tag = "1")]
+    pub selection: i32,
+    /// `next` of the previous page, or empty.
+    #[prost(string, tag = "2")]
+    pub after: ::prost::alloc::string::String,
+    /// Only this tenant, with its values by node. For `ALL`.
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    /// The node that was called adds up the values of all nodes. Cannot be combined with `QueryRequest.node`.
+    #[prost(bool, tag = "4")]
+    pub whole_cluster: bool,
+    /// How long each of those nodes may take; 0 is 4000.
+    #[prost(uint32, tag = "5")]
+    pub timeout_ms: u32,
+}
+/// Nested message and enum types in `QueryTenantPage`.
+pub mod query_tenant_page {
+    #[non_exhaustive]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Selection {
+        All = 0,
+        /// Those that count against a limit, with only `connections`, `queued_bytes` and `messages_rate`.
+        Active = 1,
+        /// Those with users or groups, with only these two numbers.
+        WithUsers = 2,
+    }
+    impl Selection {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::All => "ALL",
+                Self::Active => "ACTIVE",
+                Self::WithUsers => "WITH_USERS",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "ALL" => Some(Self::All),
+                "ACTIVE" => Some(Self::Active),
+                "WITH_USERS" => Some(Self::WithUsers),
+                _ => None,
+            }
+        }
+    }
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryTenants {
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<QueryTenant>,
+    /// Where the next page begins; empty after the last.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
+    /// With `name`: the part of each node that knows the tenant.
+    #[prost(message, repeated, tag = "3")]
+    pub of_nodes: ::prost::alloc::vec::Vec<QueryTenant>,
+    /// The listeners whose tenant is a client attribute, so that they serve every tenant.
+    #[prost(string, repeated, tag = "4")]
+    pub shared_listeners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// With `whole_cluster`: the nodes whose values are missing.
+    #[prost(message, optional, tag = "5")]
+    pub summary: ::core::option::Option<Summary>,
+    /// With `whole_cluster`: the nodes whose version does not count the usage of tenants.
+    #[prost(string, repeated, tag = "6")]
+    pub outdated_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryTenant {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Only in `of_nodes`.
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    /// In the built-in user database.
+    #[prost(uint64, tag = "3")]
+    pub users: u64,
+    #[prost(uint64, tag = "4")]
+    pub groups: u64,
+    /// Those of this tenant alone.
+    #[prost(string, repeated, tag = "5")]
+    pub listeners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "6")]
+    pub connections: u64,
+    #[prost(uint64, tag = "7")]
+    pub sessions: u64,
+    /// Published messages per second.
+    #[prost(uint64, tag = "8")]
+    pub messages_rate: u64,
+    /// Of queued and delayed messages.
+    #[prost(uint64, tag = "9")]
+    pub queued_bytes: u64,
+    /// Every node has all retained messages.
+    #[prost(uint64, tag = "10")]
+    pub retained_bytes: u64,
+    /// These five count since the start of the node.
+    #[prost(uint64, tag = "11")]
+    pub messages_received: u64,
+    #[prost(uint64, tag = "12")]
+    pub bytes_received: u64,
+    #[prost(uint64, tag = "13")]
+    pub connections_refused: u64,
+    #[prost(uint64, tag = "14")]
+    pub messages_refused: u64,
+    #[prost(uint64, tag = "15")]
+    pub pauses: u64,
+    /// The limits for the whole cluster; 0 is none.
+    #[prost(uint64, tag = "16")]
+    pub max_connections: u64,
+    #[prost(uint64, tag = "17")]
+    pub max_messages_rate: u64,
+    #[prost(uint64, tag = "18")]
+    pub max_stored_bytes: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AskRequest {

@@ -52,6 +52,7 @@ pub mod rules;
 mod salts;
 mod secret;
 mod table;
+mod tenants;
 #[cfg(test)]
 pub(crate) mod tests;
 mod thread;
@@ -78,6 +79,7 @@ pub use review::Review;
 pub use secret::{Secret, new_id, secret_id};
 use store::Store;
 use table::Table;
+pub use tenants::TenantCount;
 use tokio::sync::Notify;
 use usage::UsageQueue;
 pub use validity::{expiry_of, is_disabled, is_valid_at, match_secret, row_exists};

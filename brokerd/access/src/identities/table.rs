@@ -12,6 +12,7 @@ use super::certificate::fingerprints;
 use super::key::Kind;
 use super::merge::{compare_stamps, merge, normalize};
 use super::orders::next_expiry;
+use super::tenants::TenantCounts;
 use super::validity::{reduces_access, row_exists};
 use super::{VERSION, hash64, tokens};
 
@@ -38,6 +39,7 @@ pub(super) struct Table {
     pub(super) has_client_rules: bool,
     pub(super) serial: u64,
     pub(super) bans: Bans,
+    pub(super) tenants: TenantCounts,
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Row {
@@ -122,6 +124,7 @@ impl Table {
             }
             self.digests.subtract(key.as_bytes(), former_sum);
             let former = decode(&former);
+            self.tenants.subtract(key, &former);
             if reduces_access(&former, &next, now) {
                 self.needs_review.insert(key.into());
             }
@@ -131,6 +134,7 @@ impl Table {
         }
         self.certificates.extend(fingerprints(&next).map(|check| (check.into(), key.into())));
         self.digests.add(key.as_bytes(), sum);
+        self.tenants.add(key, &next);
         self.groups_version += u64::from(key.starts_with([Kind::Group.letter(), Kind::Everybody.letter()]));
         if key.starts_with([Kind::Client, Kind::UserName, Kind::Everybody].map(Kind::letter)) {
             self.has_client_rules = true;

@@ -2,19 +2,22 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use brokerd_access::identities::admins::Login;
 use brokerd_base::audit::Audit;
 use brokerd_cluster::Member;
-use proto::admin::{AskPart, AskRequest, History, HistoryQuestion};
+use brokerd_engine::worker::TenantUsage;
+use proto::admin::{AskPart, AskRequest, History, HistoryQuestion, QueryTenantPage, QueryTenants};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::answer::ThisNode;
-use super::fanout::Fanout;
+use super::fanout::{Fanout, can_answer};
 use super::nodes::Nodes;
 use super::role::Role;
+use super::tenants;
 
 /// Limit for unread pages. Until they are read, no node is asked for more.
 const BUFFERED_PAGES: usize = 2;
@@ -98,6 +101,25 @@ impl Asker {
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
         self.this.members()
+    }
+
+    /// The names of the other nodes that can have clients.
+    #[must_use]
+    pub fn serving_peers(&self) -> Vec<String> {
+        self.members().into_iter().filter(|it| !it.is_self && can_answer(it)).map(|it| it.name).collect()
+    }
+
+    /// A page of tenants, with the values of all nodes added up.
+    pub async fn tenants(&self, page: &QueryTenantPage) -> QueryTenants {
+        tenants::of_cluster(&self.this, page).await
+    }
+
+    /// What counts against the limits of tenants on another node. A node of an earlier version has nothing.
+    ///
+    /// # Errors
+    /// Why the answer was not complete within `timeout`.
+    pub async fn active_tenants_of(&self, node: &str, timeout: Duration) -> Result<Vec<TenantUsage>, String> {
+        tenants::active_on_peer(&self.this, node, timeout).await
     }
 
     /// Sends a request and handles it on the caller's runtime. Dropping the reply cancels it.

@@ -58,11 +58,7 @@ impl Fanout {
             }
         }
         members.retain(|member| member.is_self || (!here && can_answer(member)));
-        let timeout = match timeout_ms {
-            0 => DEFAULT_TIMEOUT,
-            millis => Duration::from_millis(millis.into()).min(MAX_TIMEOUT),
-        };
-        Ok(Self { this, nodes, question, members, is_broadcast, limit, timeout })
+        Ok(Self { this, nodes, question, members, is_broadcast, limit, timeout: node_timeout(timeout_ms) })
     }
 
     /// Asks all members at once. Ends early if the receiver is closed.
@@ -108,11 +104,19 @@ impl Fanout {
     }
 }
 
-fn can_answer(member: &Member) -> bool {
+/// How long a node may take for a page.
+pub(super) fn node_timeout(requested_ms: u32) -> Duration {
+    match requested_ms {
+        0 => DEFAULT_TIMEOUT,
+        millis => Duration::from_millis(millis.into()).min(MAX_TIMEOUT),
+    }
+}
+
+pub(super) fn can_answer(member: &Member) -> bool {
     matches!(member.state, MemberState::Up | MemberState::Leaving)
 }
 
-fn absent_members(this: &ThisNode) -> Vec<Absent> {
+pub(super) fn absent_members(this: &ThisNode) -> Vec<Absent> {
     let members = this.members().into_iter().filter(|member| !member.is_self && !can_answer(member));
     members.map(|member| Absent { node: member.name, state: convert::state(member.state).to_owned() }).collect()
 }

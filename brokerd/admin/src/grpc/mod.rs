@@ -33,6 +33,7 @@ mod sessions;
 mod socket;
 mod store_state;
 mod stored_data;
+mod tenants;
 mod top;
 mod topic_tree;
 mod topics;

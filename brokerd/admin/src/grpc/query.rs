@@ -11,11 +11,11 @@ use proto::admin::{QueryRefusal, QueryRefusals, QueryReply, QueryRequest};
 use tonic::{Request, Response, Status};
 
 use super::answer::ThisNode;
-use super::authz;
 use super::caller::Principal;
 use super::permissions::AuditDetails;
 use super::role::Need;
 use super::service::Service;
+use super::{authz, tenants};
 
 /// Timeout for a request to another node, which may wait for an external source.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,7 +31,7 @@ impl Query for Service {
         let (who, request) = (Principal::from_request(&request)?, request.into_inner());
         let (need, question) = match &request.question {
             Some(question @ Question::Access(_)) => (Need::Secure, question),
-            Some(question @ Question::Refusals(_)) => (Need::See, question),
+            Some(question @ (Question::Refusals(_) | Question::Tenants(_))) => (Need::See, question),
             Some(question @ Question::Rebalance(_)) => (Need::Operate, question),
             _ => return Err(Status::unimplemented(UNSUPPORTED)),
         };
@@ -55,6 +55,16 @@ impl Query for Service {
 impl Service {
     async fn ask_node(&self, request: &QueryRequest, question: &Question) -> Result<Response<QueryReply>, Status> {
         let name = &request.node;
+        if let Question::Tenants(page) = question
+            && page.whole_cluster
+        {
+            if !name.is_empty() {
+                return Err(Status::invalid_argument("`whole_cluster` and `node` cannot be combined"));
+            }
+            let mut reply = QueryReply::default();
+            reply.answer = Some(Answer::Tenants(tenants::of_cluster(&self.this, page).await));
+            return Ok(Response::new(reply));
+        }
         let reply = if name.is_empty() || name == self.this.name() {
             reply(&self.this, question).await
         } else {
@@ -85,6 +95,9 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
         Question::Rebalance(part) => rebalance(this, part)
             .await
             .map_or_else(|why| Answer::Error(why.into()), |()| Answer::Started(<_>::default())),
+        Question::Tenants(page) => {
+            tenants::of_this_node(this, page).await.map_or_else(|why| Answer::Error(why.into()), Answer::Tenants)
+        }
         _ => Answer::Unknown(UNSUPPORTED.into()),
     });
     reply

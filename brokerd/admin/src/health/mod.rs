@@ -45,6 +45,10 @@ pub trait Subject: Send + Sync {
     fn named(&self) -> Vec<Named> {
         Vec::new()
     }
+    /// The metrics with the label `tenant`.
+    fn of_tenants(&self) -> Boxed<'_, Vec<Named>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
 }
 
 /// The current answer to readiness checks.

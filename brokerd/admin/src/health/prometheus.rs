@@ -1,5 +1,5 @@
-//! Writes metrics in the text format of Prometheus, version 0.0.4. Only histograms and the metrics of bridges and rules
-//! have labels. Other labels could have unbounded cardinality.
+//! Writes metrics in the text format of Prometheus, version 0.0.4. Only histograms and the metrics of bridges, rules and
+//! tenants have labels. Other labels could have unbounded cardinality.
 
 use std::fmt::Write;
 
@@ -26,14 +26,19 @@ pub(super) fn render(figures: &[Figure], histograms: &[Histogram], named: &[Name
         let _ = writeln!(page, "# HELP {name} {}\n# TYPE {name} {kind}\n{name} {}", figure.help, figure.value);
     }
     histograms.iter().for_each(|histogram| write_histogram(&mut page, histogram));
+    write_named(&mut page, "name", named);
+    page
+}
+
+pub(super) fn write_named(page: &mut String, label: &str, named: &[Named]) {
     for Named { name, is_counter, help, values } in named {
         let kind = if *is_counter { "counter" } else { "gauge" };
         let _ = writeln!(page, "# HELP {name} {help}\n# TYPE {name} {kind}");
         for (whose, value) in values {
-            let _ = writeln!(page, "{name}{{name=\"{whose}\"}} {value}"); // a configured name needs no escapes
+            let whose = whose.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+            let _ = writeln!(page, "{name}{{{label}=\"{whose}\"}} {value}");
         }
     }
-    page
 }
 
 /// Buckets are cumulative, with upper bounds in seconds.

@@ -72,7 +72,8 @@ async fn answer(request: &Request<Incoming>, phase: Phase) -> Response<Full<Byte
             Some(why) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
         },
         ("/metrics", Phase::Serving(subject)) => {
-            let page = prometheus::render(&subject.figures().await, &subject.histograms(), &subject.named());
+            let mut page = prometheus::render(&subject.figures().await, &subject.histograms(), &subject.named());
+            prometheus::write_named(&mut page, "tenant", &subject.of_tenants().await);
             let mut response = text(StatusCode::OK, page);
             let format = hyper::header::HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
             response.headers_mut().insert(CONTENT_TYPE, format);

@@ -158,6 +158,14 @@ pub(crate) fn metrics_page() -> String {
     for (name, help) in brokerd::broker::rule_metrics() {
         let _ = writeln!(page, "| `{name}` | {help} |");
     }
+    page.push_str(
+        "\n## Tenants\n\nThe `tenant` label contains the name of the tenant. A node labels its first `tenants.max_metric_labels` tenants, \
+         and adds up all later ones under `(other)`. The last metric has no label. A node without tenants has none of these \
+         metrics.\n\n| in Prometheus | what it shows |\n|---|---|\n",
+    );
+    for (name, help) in brokerd::broker::tenant_metrics() {
+        let _ = writeln!(page, "| `{name}` | {help} |");
+    }
     let _ = write!(page, "\n## Histograms, in seconds\n\n| in Prometheus | what it measures |\n|---|---|\n");
     for (name, help) in metrics::spans() {
         let _ = writeln!(page, "| `brokerd_{}` | {help} |", name.replace('.', "_"));

@@ -91,6 +91,38 @@ impl Workers {
         self.tenants.usage(|name| retained.as_ref().map_or(0, |it| it.bytes_of_tenant(name) as u64))
     }
 
+    /// The first names of [`Self::tenant_usage`] after the name `after`.
+    #[must_use]
+    pub fn tenant_names(&self, after: &str, limit: usize) -> Vec<String> {
+        self.tenants.after(after).take(limit).map(|(name, _)| name.to_string()).collect()
+    }
+
+    /// Whether [`Self::tenant_usage`] has this tenant.
+    #[must_use]
+    pub fn has_tenant(&self, name: &str) -> bool {
+        self.tenants.contains(name)
+    }
+
+    /// One row for each name. A tenant that this node has not seen still has limits, and may have retained messages.
+    pub async fn usage_of_tenants(&self, names: &[String]) -> Vec<TenantUsage> {
+        let retained = self.call(0, |shard| shard.shared().retained.clone()).await;
+        let bytes = |name| retained.as_ref().map_or(0, |it| it.bytes_of_tenant(name) as u64);
+        names.iter().map(|name| self.tenants.usage_of(name, bytes(name))).collect()
+    }
+
+    /// The first active tenants after the name `after`, without their retained bytes. Wakes no worker.
+    #[must_use]
+    pub fn active_tenants(&self, after: &str, limit: usize) -> Vec<TenantUsage> {
+        let usage = self.tenants.after(after).map(|(name, tenant)| tenant.usage(&name, 0));
+        usage.filter(TenantUsage::is_active).take(limit).collect()
+    }
+
+    /// The sum of the counters of the unused tenants that this node has forgotten.
+    #[must_use]
+    pub fn evicted_tenant_usage(&self) -> TenantUsage {
+        self.tenants.evicted()
+    }
+
     /// Measures the message rates and applies the limits. Call this every second. `peers` has the usage of all other
     /// nodes that are up.
     pub async fn update_tenants(&self, peers: &[TenantUsage]) {

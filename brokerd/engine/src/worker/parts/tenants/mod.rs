@@ -6,6 +6,7 @@ pub(crate) mod tenant;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -16,6 +17,8 @@ use self::tenant::{ConnectionPermit, Holdings, Tenant, TenantUsage};
 
 /// Tenants can come from tokens and backends, so nothing else limits their number.
 pub(crate) const MAX_TENANTS: usize = 65_536;
+/// The tenants to read while the lock is held.
+const MAX_TENANTS_PER_LOCK: usize = 1024;
 
 #[derive(Default)]
 pub(crate) struct Tenants {
@@ -31,6 +34,8 @@ struct Table {
     settings: config::Tenants,
     by_name: BTreeMap<Arc<str>, Arc<Tenant>>,
     labels: usize,
+    /// The counters of evicted tenants. Without them, a sum in the metrics would fall.
+    evicted: TenantUsage,
 }
 
 impl Table {
@@ -92,6 +97,36 @@ impl Tenants {
         self.table.read().by_name.iter().map(|(name, tenant)| (name.clone(), tenant.clone())).collect()
     }
 
+    /// The tenants after the name `after`, ordered by name.
+    pub(crate) fn after(&self, after: &str) -> impl Iterator<Item = (Arc<str>, Arc<Tenant>)> {
+        let mut last = Arc::<str>::from(after);
+        let next_chunk = move || {
+            let table = self.table.read();
+            let rest = table.by_name.range::<str, _>((Bound::Excluded(&*last), Bound::Unbounded));
+            let chunk = Vec::from_iter(rest.take(MAX_TENANTS_PER_LOCK).map(|(name, it)| (name.clone(), it.clone())));
+            last = chunk.last()?.0.clone();
+            Some(chunk)
+        };
+        std::iter::from_fn(next_chunk).flatten()
+    }
+
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.table.read().by_name.contains_key(name)
+    }
+
+    /// Also for a tenant that this node has not seen.
+    pub(crate) fn usage_of(&self, name: &str, retained_bytes: u64) -> TenantUsage {
+        let table = self.table.read();
+        match table.by_name.get(name) {
+            Some(tenant) => tenant.usage(name, retained_bytes),
+            None => Tenant::new(table.settings.limits_of(name), false).usage(name, retained_bytes),
+        }
+    }
+
+    pub(crate) fn evicted(&self) -> TenantUsage {
+        self.table.read().evicted.clone()
+    }
+
     /// Takes the result of a count of all sessions.
     pub(crate) fn set_holdings(&self, counted: &BTreeMap<String, Holdings>) {
         counted.keys().for_each(|name| drop(self.find_or_add(name)));
@@ -123,9 +158,15 @@ impl Tenants {
     /// Unused tenants keep their counters until the table is half full.
     fn evict_unused(&self) {
         if self.table.read().by_name.len() > MAX_TENANTS / 2 {
-            let Table { settings, by_name, .. } = &mut *self.table.write();
+            let Table { settings, by_name, evicted, .. } = &mut *self.table.write();
             let is_held = |tenant: &Arc<Tenant>| Arc::strong_count(tenant) > 1 || tenant.must_stay();
-            by_name.retain(|name, tenant| is_held(tenant) || settings.limits.contains_key(&**name));
+            by_name.retain(|name, tenant| {
+                let stays = is_held(tenant) || settings.limits.contains_key(&**name);
+                if !stays {
+                    evicted.add_counters(&tenant.usage(name, 0));
+                }
+                stays
+            });
         }
     }
 }

@@ -43,6 +43,14 @@ impl TenantUsage {
     pub const fn is_active(&self) -> bool {
         self.connections > 0 || self.queued_bytes > 0 || self.messages_rate > 0
     }
+
+    pub(super) const fn add_counters(&mut self, other: &Self) {
+        self.messages_received += other.messages_received;
+        self.bytes_received += other.bytes_received;
+        self.connections_refused += other.connections_refused;
+        self.messages_refused += other.messages_refused;
+        self.pauses += other.pauses;
+    }
 }
 
 /// The sessions of a tenant on this node, and the size of their messages.
@@ -121,7 +129,7 @@ impl Tenant {
         self.is_storage_full.store(max_stored_bytes != 0 && stored >= max_stored_bytes, Relaxed);
     }
 
-    pub(super) fn usage(&self, name: &str, retained_bytes: u64) -> TenantUsage {
+    pub(crate) fn usage(&self, name: &str, retained_bytes: u64) -> TenantUsage {
         let slow = self.slow.lock();
         TenantUsage {
             name: name.to_owned(),

@@ -67,9 +67,13 @@ fn table_and_labels_are_bounded() {
     let tenants = Tenants::default();
     let mut clients: Vec<_> = (0..MAX_TENANTS).map(|it| tenants.admit(&it.to_string(), false).unwrap()).collect();
     assert!(tenants.admit("late", false).is_err() && tenants.overflows() == 1);
+    assert_eq!(tenants.after("").count(), MAX_TENANTS);
+    assert_eq!(tenants.after("9998").map(|(name, _)| name.to_string()).collect::<Vec<_>>(), ["9999"]);
+    clients[200].tenant().count_read(7, 0, Duration::ZERO);
     clients.truncate(200);
     tenants.update(&[], |_| 0, 0);
     assert!(tenants.admit("late", false).is_ok());
     let usage = tenants.usage(|_| 0);
     assert_eq!((usage.len(), usage.iter().filter(|it| it.has_label).count()), (201, 100));
+    assert_eq!(tenants.evicted().messages_received, 7);
 }
