@@ -283,7 +283,7 @@ impl GatheredAnswers {
     }
 }
 
-fn print_down_nodes(summary: &Summary, err: &mut dyn Write) -> Result<(), Failure> {
+pub(crate) fn print_down_nodes(summary: &Summary, err: &mut dyn Write) -> Result<(), Failure> {
     match describe_down_nodes(summary) {
         None => Ok(()),
         Some(absent) => Ok(writeln!(err, "not asked: {}", printable(&absent))?),
@@ -331,7 +331,7 @@ impl AnswerStream {
     }
 }
 
-fn not_found(summary: Summary, what: String) -> Failure {
+pub(crate) fn not_found(summary: Summary, what: String) -> Failure {
     let what = match describe_down_nodes(&summary) {
         Some(absent) => format!("{what}; {absent}"),
         None => what,

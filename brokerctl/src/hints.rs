@@ -43,7 +43,7 @@ const EMQX_COMMANDS: &[(&str, &str)] = &[
     ("mgmt", API_KEYS_HINT),
     ("mnesia", "is for a database of Erlang: `brokerctl cluster status` shows how nodes see each other"),
     ("modules", UNSUPPORTED),
-    ("mt", UNSUPPORTED),
+    ("mt", "is called `brokerctl tenants`"),
     ("observer", "is called `brokerctl top`"),
     ("olp", "is always on: `brokerctl alarms list` shows overloaded nodes"),
     ("plugins", UNSUPPORTED),
@@ -78,7 +78,6 @@ const GUESSED_COMMANDS: &[(&str, &str)] = &[
     ("restore", "run `brokerctl data import FILE`"),
     ("rules create", "run `brokerctl rules add`"),
     ("subscribe", "run `brokerctl topics watch FILTER`, or an MQTT client such as mosquitto_sub"),
-    ("tenants", "a tenant is set on its listeners, and `brokerctl users list --tenant NAME` shows its users"),
     ("version", "`brokerctl broker` shows the version of a node, and --version that of this program"),
 ];
 

@@ -2,12 +2,14 @@
 
 pub(super) mod rules;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use clap::{Subcommand, ValueEnum};
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{Authz as AuthzResult, AuthzQuestion, QueryAccess, QueryDecision, query_reply, query_request};
+use proto::admin::{
+    Authz as AuthzResult, AuthzQuestion, Client, QueryAccess, QueryDecision, query_reply, query_request,
+};
 use serde::Serialize;
 
 use super::auth::Auth;
@@ -73,7 +75,23 @@ pub(crate) struct Explain {
 }
 
 impl Explain {
-    async fn ask(self, api: &mut Api) -> Result<QueryDecision, Failure> {
+    /// The id of the described session, if its tenant has its own client ids.
+    async fn tenant_client_id(&self, api: &mut Api) -> Result<Option<String>, Failure> {
+        let Some(tenant) = self.tenant.as_ref().filter(|_| !self.client_id.is_empty()) else { return Ok(None) };
+        let (owner, _) = super::clients::find_owner(api, &format!("@{tenant}:{}", self.client_id)).await?;
+        // Without the session's login, rules would see the tenant as a part of the client id.
+        let fits = |client: &Client| {
+            let ip = client.peername.parse().ok().map(|address: SocketAddr| address.ip().to_canonical());
+            client.username.as_deref().unwrap_or_default() == self.user
+                && self.ip.is_none_or(|wanted| Some(wanted.to_canonical()) == ip)
+        };
+        Ok(owner.map(|(_, client)| client).filter(fits).map(|client| client.client_id))
+    }
+
+    async fn ask(mut self, api: &mut Api) -> Result<QueryDecision, Failure> {
+        if let Some(id) = self.tenant_client_id(api).await? {
+            self.client_id = id;
+        }
         let Self { user, what, topic, client_id, ip, tenant, qos, retain } = self;
         let owner = if client_id.is_empty() { None } else { super::clients::find_owner(api, &client_id).await?.0 };
         let ip = ip.map(|ip| ip.to_string()).unwrap_or_default();

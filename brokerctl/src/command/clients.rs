@@ -10,6 +10,7 @@ use proto::admin::{Client, Count, ListQuestion, Nothing};
 use proto::lists::{CLIENTS, Rows};
 use serde::Serialize;
 
+use super::tenants::hints::explain_missing_client;
 use crate::api::{Api, GatheredAnswers, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
@@ -20,6 +21,8 @@ use crate::table::{self, Layout};
 use crate::text::printable;
 
 /// List, show, count and disconnect clients
+///
+/// With `tenants.separate_client_ids`, the client `gw-1` of the tenant `acme` has the id `@acme:gw-1`.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
   brokerctl clients list
@@ -31,6 +34,7 @@ pub(crate) enum Clients {
   brokerctl clients list --limit 20
   brokerctl clients list --filter 'enqueued_msgs>0' --sort -enqueued_msgs
   brokerctl clients list --filter 'clientid=a* && connected=false' --watch
+  brokerctl clients list --filter 'clientid=@acme:*'
   brokerctl -o csv clients list --node n1"))]
     List(ListOptions),
     /// Show all details of a client
@@ -56,14 +60,19 @@ pub(crate) enum Clients {
 
 impl Clients {
     pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
-        match self {
+        let named = match &self {
+            Self::Show { client_id } | Self::Kick { client_id } => Some(client_id.clone()),
+            Self::List(_) | Self::Count => None,
+        };
+        let result = match self {
             Self::List(selection) => {
                 lists::list(session, ListQuery::all(&CLIENTS, Question::Clients), &selection).await
             }
             Self::Show { client_id } => show(session, client_id).await,
             Self::Kick { client_id } => kick(session, client_id).await,
             Self::Count => count(session).await,
-        }
+        };
+        explain_missing_client(session, named, result).await
     }
 }
 

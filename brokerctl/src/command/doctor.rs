@@ -6,7 +6,7 @@ use std::io::Write;
 
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{Finding, Findings, Nothing};
+use proto::admin::{Finding, Findings, Nothing, Setting};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -26,7 +26,8 @@ const MAX_CLOCK_SKEW_MS: u64 = 1_000;
 ///
 /// Checks the kernel, memory, clocks, certificates, secrets, versions, routes and the store,
 /// including the settings of Redis, PostgreSQL or MySQL. Sends a test request to each backend for
-/// logins or permissions, and fetches the keys of tokens. The last lines say what was checked.
+/// logins or permissions, and fetches the keys of tokens. Warns if tenants can reach each other. The
+/// last lines say what was checked.
 ///
 /// The exit code is 0 if all nodes responded, even if they found problems. With --check, it is 8
 /// for warnings and 9 for critical problems.
@@ -68,6 +69,12 @@ impl Doctor {
             if let Ok(row) = check_routes(&mut api).await {
                 rows.extend(row);
                 checked.push("routes");
+            }
+            if checked.contains(&"isolation of tenants")
+                && let Ok(row) = check_tenant_settings(&mut api).await
+            {
+                rows.extend(row);
+                checked.push("settings of tenants");
             }
         }
         rows.sort_by(|a, b| (&a.severity, &a.check).cmp(&(&b.severity, &b.check)));
@@ -139,6 +146,31 @@ async fn check_routes(api: &mut Api) -> Result<Option<FindingRow>, Failure> {
         why: "messages do not reach subscribers on other nodes".into(),
         next: "brokerctl routes check --fix".into(),
         nodes: wrong.into_iter().map(|(_, node)| node).collect(),
+    }))
+}
+
+async fn check_tenant_settings(api: &mut Api) -> Result<Option<FindingRow>, Failure> {
+    let gathered = api.gather_from_all(Question::Settings(Nothing {})).await?;
+    let is_compared = |it: &&Setting| it.key.starts_with("tenants.") && it.key != "tenants.max_metric_labels";
+    let (mut nodes, mut by_key) = (Vec::new(), BTreeMap::<&str, Vec<&Setting>>::new());
+    for (node, answer) in &gathered.answers {
+        let Answer::Settings(settings) = answer else { continue };
+        nodes.push(node.clone());
+        settings.rows.iter().filter(is_compared).for_each(|it| by_key.entry(&it.key).or_default().push(it));
+    }
+    // A node of an earlier version lacks the keys, and behaves as with their defaults.
+    by_key.retain(|_, all| {
+        all.iter().any(|it| it.value != all[0].value)
+            || (all.len() < nodes.len() && all.iter().any(|it| it.source != "default"))
+    });
+    let more = if by_key.len() > 1 { format!(" and {} more", by_key.len() - 1) } else { String::new() };
+    Ok(by_key.keys().next().map(|key| FindingRow {
+        check: "tenant_settings".into(),
+        severity: "warning".into(),
+        what: format!("nodes differ in {key}{more}"),
+        why: "the limits and the session of a client depend on its node. Give all nodes the same [tenants]".into(),
+        next: "brokerctl conf diff".into(),
+        nodes,
     }))
 }
 

@@ -119,6 +119,9 @@ async fn list(session: &mut CommandContext<'_>, tenant: String) -> Result<(), Fa
     if groups.is_empty() {
         names::require_tenant(&mut api, &tenant).await?;
     }
+    if tenant.is_empty() {
+        super::tenants::hints::print_hidden(session, &mut api, "groups", |tenant| tenant.groups).await?;
+    }
     if session.global.output == Format::Json {
         return json(session.out, &groups);
     }

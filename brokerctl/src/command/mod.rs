@@ -34,6 +34,7 @@ mod rules;
 mod sessions;
 mod status;
 mod subscriptions;
+mod tenants;
 mod tls;
 mod top;
 mod topics;
@@ -123,6 +124,8 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Groups(groups::Groups),
     #[command(subcommand)]
+    Tenants(tenants::Tenants),
+    #[command(subcommand)]
     Banned(banned::Banned),
     #[command(subcommand, name = "pem_cache", hide = true)]
     PemCache(caches::PemCache),
@@ -170,6 +173,7 @@ impl Command {
             Self::Audit(audit) => audit.run(session).await,
             Self::Users(users) => users.run(session).await,
             Self::Groups(groups) => groups.run(session).await,
+            Self::Tenants(tenants) => tenants.run(session).await,
             Self::Banned(banned) => banned.run(session).await,
             Self::PemCache(cache) => cache.run(session).await,
             Self::Authz(authz) => authz.run(session).await,
@@ -206,6 +210,7 @@ impl Command {
             | Self::Rules(rules::Rules::List)
             | Self::Sessions(sessions::Sessions::List(_) | sessions::Sessions::Show { .. })
             | Self::Subscriptions(subscriptions::Subscriptions::List(_) | subscriptions::Subscriptions::Show { .. })
+            | Self::Tenants(tenants::Tenants::List)
             | Self::Tls(_)
             | Self::Topics(topics::Topics::List(_) | topics::Topics::Show { .. })
             | Self::Trace(trace::Trace::List) => true,

@@ -5,7 +5,7 @@ use proto::admin::node_question::Question;
 use proto::admin::{Nothing, Setting};
 use proto::similar;
 
-use super::identities;
+use super::{identities, tenants};
 use crate::api::Api;
 use crate::failure::Failure;
 
@@ -45,7 +45,7 @@ pub(super) async fn require_token_user(api: &mut Api, tenant: &str, name: &str) 
     Err(gathered.not_found(format!("there is no user `{name}`, and no node accepts tokens (`auth.jwt`)")))
 }
 
-/// Fails unless the tenant has a user, a group, rules, or a listener on any node.
+/// Fails unless the tenant has a user, a group, rules, a listener, limits or clients on any node.
 pub(super) async fn require_tenant(api: &mut Api, tenant: &str) -> Result<(), Failure> {
     if tenant.is_empty() {
         return Ok(());
@@ -61,7 +61,7 @@ pub(super) async fn require_tenant(api: &mut Api, tenant: &str) -> Result<(), Fa
         _ => &[],
     });
     let mut tenants = settings.filter(|setting| setting.key.ends_with(".tenant"));
-    if tenants.any(|setting| setting.value.trim_matches('"') == tenant) {
+    if tenants.any(|setting| setting.value.trim_matches('"') == tenant) || tenants::query::exists(api, tenant).await {
         return Ok(());
     }
     Err(gathered.not_found(format!("there is no tenant `{tenant}`: no listener, user or group has it")))

@@ -6,7 +6,7 @@ const TASKS: [(&str, &[&str]); 7] = [
     ("Monitor and troubleshoot", &["status", "doctor", "top", "dashboard", "alarms", "broker", "trace", "log"]),
     ("Clients and messages", &["clients", "sessions", "subscriptions", "topics", "retainer", "exclusive"]),
     ("Cluster", &["cluster", "node", "rebalance", "routes"]),
-    ("Users and permissions", &["users", "groups", "authz", "banned", "passwd", "auth", "admins", "audit"]),
+    ("Users and permissions", &["users", "groups", "tenants", "authz", "banned", "passwd", "auth", "admins", "audit"]),
     ("Configuration", &["conf", "listeners", "tls", "bridges", "rules"]),
     ("Backup and migration", &["data", "migrate"]),
     ("Tools", &["bench", "completions"]),

@@ -3,6 +3,7 @@ use proto::admin::node_question::Question;
 use proto::lists::SESSIONS;
 
 use super::clients;
+use super::tenants::hints::explain_missing_client;
 use crate::api::Api;
 use crate::failure::Failure;
 use crate::lists::{self, ListOptions, ListQuery};
@@ -42,13 +43,18 @@ pub(crate) enum Sessions {
 
 impl Sessions {
     pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
-        match self {
+        let named = match &self {
+            Self::Show { client_id } | Self::Delete { client_id } => Some(client_id.clone()),
+            Self::List(_) => None,
+        };
+        let result = match self {
             Self::List(selection) => {
                 lists::list(session, ListQuery::all(&SESSIONS, Question::Clients), &selection).await
             }
             Self::Show { client_id } => show(session, client_id).await,
             Self::Delete { client_id } => delete(session, client_id).await,
-        }
+        };
+        explain_missing_client(session, named, result).await
     }
 }
 

@@ -4,6 +4,7 @@ use proto::admin::node_question::Question;
 use proto::lists::SUBSCRIPTIONS;
 
 use super::clients::no_client;
+use super::tenants::hints::explain_missing_client;
 use crate::failure::Failure;
 use crate::lists::{self, ListOptions, ListQuery};
 use crate::session::CommandContext;
@@ -56,7 +57,13 @@ pub(crate) enum Subscriptions {
 impl Subscriptions {
     pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let all = ListQuery::all(&SUBSCRIPTIONS, Question::Subscriptions);
-        match self {
+        let named = match &self {
+            Self::Show { client_id } | Self::Add { client_id, .. } | Self::Del { client_id, .. } => {
+                Some(client_id.clone())
+            }
+            Self::List(_) => None,
+        };
+        let result = match self {
             Self::List(selection) => lists::list(session, all, &selection).await,
             Self::Show { client_id } => {
                 let missing = Some(no_client(&client_id));
@@ -73,7 +80,8 @@ impl Subscriptions {
                 send_change(session, &order, Question::Unsubscribe(order.clone()), ("unsubscribed", "from"), missing)
                     .await
             }
-        }
+        };
+        explain_missing_client(session, named, result).await
     }
 }
 

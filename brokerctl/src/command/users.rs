@@ -66,8 +66,12 @@ pub(crate) enum Users {
     )]
     Edit(Box<edit::Edit>),
     /// List users and their credentials
+    ///
+    /// Without --tenant, the list has only users without a tenant. `brokerctl tenants list` counts the
+    /// users of each tenant.
     #[command(after_help = "Examples:
   brokerctl users list --group sensors --never-used
+  brokerctl users list --tenant acme
   brokerctl -o json users list --expires-within 30d")]
     List(list::List),
     /// Show all details of a user

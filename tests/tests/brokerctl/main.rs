@@ -13,6 +13,7 @@ mod restore;
 mod retainer;
 mod rules;
 mod sessions;
+mod tenants;
 mod terminal;
 mod topics;
 mod trace;

@@ -24,5 +24,6 @@ mod routes_storm;
 mod rules_stored;
 mod secrets;
 mod stale_wills;
+mod tenant_limits;
 mod tickets;
 mod versions;

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::api::Api;
 use crate::args::{Format, lasting};
-use crate::command::{identities, names};
+use crate::command::{identities, names, tenants};
 use crate::failure::Failure;
 use crate::output::{json, print_key_values};
 use crate::session::CommandContext;
@@ -196,6 +196,9 @@ impl List {
         }
         if is_cut || !after.is_empty() {
             writeln!(session.err, "there are more: --limit 0 lists all")?;
+        }
+        if self.tenant.is_empty() {
+            tenants::hints::print_hidden(session, &mut api, "users", |tenant| tenant.users).await?;
         }
         Ok(())
     }

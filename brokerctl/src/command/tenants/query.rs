@@ -1,0 +1,23 @@
+//! Asks the connected node for tenants.
+
+use proto::admin::query_reply::Answer;
+use proto::admin::query_request::Question;
+use proto::admin::{QueryTenantPage, QueryTenants};
+
+use crate::api::Api;
+use crate::failure::Failure;
+
+pub(super) async fn page(api: &mut Api, asked: QueryTenantPage) -> Result<QueryTenants, Failure> {
+    match api.query(None, Question::Tenants(asked)).await? {
+        Some(Answer::Tenants(page)) => Ok(page),
+        Some(_) => Err(Failure::unexpected()),
+        None => Err(Failure::Failed("the node is too old to list tenants: upgrade it".into())),
+    }
+}
+
+/// Whether any node that answers knows this tenant.
+pub(crate) async fn exists(api: &mut Api, name: &str) -> bool {
+    let mut asked = QueryTenantPage::default();
+    (asked.name, asked.whole_cluster) = (name.to_owned(), !api.has_target_node());
+    page(api, asked).await.is_ok_and(|found| !found.rows.is_empty())
+}
