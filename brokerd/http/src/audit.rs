@@ -34,7 +34,7 @@ impl PendingAuditEntry {
     pub(super) fn new(route: &Route, call: &Call) -> Option<Self> {
         (route.method != Method::GET && route.need != Need::See).then(|| {
             let body = serde_json::from_slice(&call.body).unwrap_or_default();
-            let (subject, names, detail) = (subject(call, &body), changed_names(call, &body), format_groups(&body));
+            let (subject, names, detail) = (subject(call, &body), changed_names(call, &body), detail(call, &body));
             Self { subject, names, detail, started: Instant::now() }
         })
     }
@@ -90,9 +90,10 @@ fn changed_names(call: &Call, body: &Value) -> Vec<String> {
     }
 }
 
-fn format_groups(body: &Value) -> String {
+fn detail(call: &Call, body: &Value) -> String {
     let groups = body["groups"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    groups.map(|name| format!("group {name}")).collect::<Vec<_>>().join(", ")
+    let tenant = call.params("tenant").filter(|name| !name.is_empty()).map(|name| format!("tenant {name}"));
+    tenant.chain(groups.map(|name| format!("group {name}"))).collect::<Vec<_>>().join(", ")
 }
 
 fn subject(call: &Call, body: &Value) -> String {

@@ -60,6 +60,7 @@ files! {
     "/rules.js" = "rules.js": SCRIPT,
     "/subscriptions.js" = "subscriptions.js": SCRIPT,
     "/system.js" = "system.js": SCRIPT,
+    "/tenants.js" = "tenants.js": SCRIPT,
     "/topics.js" = "topics.js": SCRIPT,
     "/tree.js" = "tree.js": SCRIPT,
     "/tree-model.js" = "tree-model.js": SCRIPT,

@@ -10,7 +10,7 @@ use hyper::StatusCode;
 use proto::admin::ask_part::Part;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
-use proto::admin::{AskRequest, NodeAnswer, NodeQuestion};
+use proto::admin::{AskRequest, NodeAnswer, NodeQuestion, Silent};
 use proto::lists::Rows;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -57,17 +57,7 @@ impl AnswerPages {
         let part = part.map_err(|status| from_status(&status))?;
         match part.part {
             Some(Part::Answer(answer)) => Ok(Some((part.node, answer))),
-            Some(Part::Summary(summary)) => match summary.silent.first() {
-                None => Ok(None),
-                Some(silent) => {
-                    let (code, what) = match silent.refused {
-                        true => ("INTERNAL_ERROR", "refuses"),
-                        false => ("NODE_DOWN", "did not answer"),
-                    };
-                    let why = format!("`{}` {what}: {}", silent.node, excerpt(&silent.reason));
-                    Err(ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, code, why))
-                }
-            },
+            Some(Part::Summary(summary)) => summary.silent.first().map_or(Ok(None), |it| Err(silent_node(it))),
             None => Err(ApiError::internal("unsupported answer of another version")),
         }
     }
@@ -79,6 +69,15 @@ impl AnswerPages {
         }
         Ok(answers)
     }
+}
+
+pub(super) fn silent_node(silent: &Silent) -> ApiError {
+    let (code, what) = match silent.refused {
+        true => ("INTERNAL_ERROR", "refuses"),
+        false => ("NODE_DOWN", "did not answer"),
+    };
+    let why = format!("`{}` {what}: {}", silent.node, excerpt(&silent.reason));
+    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, code, why)
 }
 
 fn from_status(status: &tonic::Status) -> ApiError {

@@ -16,6 +16,7 @@ mod permissions;
 mod publish;
 mod rules;
 mod scripts;
+mod tenants;
 mod tls;
 mod topic_tree;
 mod watch;

@@ -7,7 +7,7 @@ use proto::admin::{Identity, IdentityAbout, IdentityOrder, IdentityQuestion};
 use serde::{Deserialize, Serialize};
 
 use super::acl_rule::Rule;
-use super::users::{check_result, execute, query_users};
+use super::users::{check_result, execute, of_tenant, query_users};
 use crate::answer::ApiError;
 use crate::call::excerpt;
 use crate::node::Node;
@@ -89,6 +89,7 @@ pub(super) fn own_rules(row: &Identity) -> &[String] {
 /// The owner of some rules, which need not exist.
 pub(super) struct Owner {
     pub(super) kind: OwnerKind,
+    tenant: String,
     pub(super) name: String,
     /// The kinds and rows that have its rules. The first one gets new rules.
     rows: Vec<(&'static str, Identity)>,
@@ -97,11 +98,11 @@ pub(super) struct Owner {
 impl Owner {
     /// Users that are not in the table can have rules too, because another source may know them. These rules belong to
     /// the name, and stay in force if the user is created later.
-    pub(super) async fn find(node: &Node, whose: OwnerKind, name: &str) -> Result<Self, ApiError> {
+    pub(super) async fn find(node: &Node, whose: OwnerKind, tenant: &str, name: &str) -> Result<Self, ApiError> {
         check_name(name)
             .map_err(|why| ApiError::bad_request(format!("nothing was done: `{}`: {why}", excerpt(name))))?;
         let find = async |kind: &str| {
-            let question = IdentityQuestion { kind: kind.into(), name: name.to_owned(), ..Default::default() };
+            let question = IdentityQuestion { kind: kind.into(), name: name.to_owned(), ..of_tenant(tenant) };
             query_users(node, question).await.map(|(mut rows, _)| rows.pop())
         };
         let missing = || Identity { name: name.to_owned(), ..Identity::default() };
@@ -112,7 +113,7 @@ impl Owner {
         if whose == OwnerKind::Users {
             rows.push((USER_NAME, find(USER_NAME).await?.unwrap_or_else(missing)));
         }
-        Ok(Self { kind: whose, name: name.to_owned(), rows })
+        Ok(Self { kind: whose, tenant: tenant.to_owned(), name: name.to_owned(), rows })
     }
 
     pub(super) fn is_listed(&self) -> bool {
@@ -133,7 +134,8 @@ impl Owner {
         if self.kind != OwnerKind::Groups {
             return self.set_rules(node, Vec::new()).await;
         }
-        check_result(execute(node, What::Delete, &self.name, |order| order.kind = self.kind.kind().into()).await?)
+        let fill = |order: &mut IdentityOrder| order.kind = self.kind.kind().into();
+        check_result(execute(node, &self.tenant, What::Delete, &self.name, fill).await?)
     }
 
     pub(super) async fn set_rules(self, node: &Node, rules: Vec<String>) -> Result<(), ApiError> {
@@ -148,7 +150,7 @@ impl Owner {
             let fill = |order: &mut IdentityOrder| {
                 (order.about, order.seen, order.kind) = (Some(about), row.edited, kind.into());
             };
-            check_result(execute(node, What::Edit, &row.name, fill).await?)?;
+            check_result(execute(node, &self.tenant, What::Edit, &row.name, fill).await?)?;
         }
         Ok(())
     }

@@ -83,7 +83,7 @@ pub(super) async fn import(node: &Node, call: &Call) -> Result<Answer, ApiError>
     let there = execute(node, IdentityImport { rows: rows.clone(), is_trial: true, ..Default::default() }).await?.kept;
     for place in &there {
         if let Some(row) = rows.get_mut(*place as usize) {
-            row.about = find(node, &row.name).await?.about;
+            row.about = find(node, "", &row.name).await?.about;
         }
     }
     if matches!(secret, PasswordType::Plain) {

@@ -33,6 +33,7 @@ mod status;
 mod stubs;
 mod subscribe;
 mod subscriptions;
+mod tenants;
 mod time;
 mod topic_tree;
 mod users;
@@ -108,6 +109,9 @@ routes! {
     GET    "/listeners/{}"                       See     &[]                    => listeners::get;
     POST   "/listeners/{}/{}"                    Operate &[]                    => listeners::start_or_stop;
 
+    GET    "/tenants"                            See     tenants::FILTERS       => tenants::list;
+    GET    "/tenants/{}"                         See     &[]                    => tenants::get;
+
     GET    "/certificates"                       See     &[]                    => certificates::list;
     GET    "/authentication"                     See     &[]                    => authenticator::list;
     POST   "/authentication"                     Secure  &[]                    => authenticator::create;
@@ -116,13 +120,13 @@ routes! {
     GET    "/authentication/{}/status"           See     &[]                    => auth_metrics::authn;
     POST   "/authentication/{}/import_users"     Secure  &["type", "hash"]      => import::import;
     GET    "/authentication/{}/users"            Secure  users::FILTERS         => users::list;
-    POST   "/authentication/{}/users"            Secure  &[]                    => users::add;
-    GET    "/authentication/{}/users/{}"         Secure  &[]                    => users::get;
-    PUT    "/authentication/{}/users/{}"         Secure  &[]                    => users::update;
-    DELETE "/authentication/{}/users/{}"         Secure  &[]                    => users::remove;
-    GET    "/authentication/{}/users/{}/credentials"      Secure &[]            => credentials::list;
-    POST   "/authentication/{}/users/{}/credentials"      Secure &[]            => credentials::rotate;
-    DELETE "/authentication/{}/users/{}/credentials/{}"   Secure &[]            => credentials::revoke;
+    POST   "/authentication/{}/users"            Secure  &["tenant"]            => users::add;
+    GET    "/authentication/{}/users/{}"         Secure  &["tenant"]            => users::get;
+    PUT    "/authentication/{}/users/{}"         Secure  &["tenant"]            => users::update;
+    DELETE "/authentication/{}/users/{}"         Secure  &["tenant"]            => users::remove;
+    GET    "/authentication/{}/users/{}/credentials"      Secure &["tenant"]    => credentials::list;
+    POST   "/authentication/{}/users/{}/credentials"      Secure &["tenant"]    => credentials::rotate;
+    DELETE "/authentication/{}/users/{}/credentials/{}"   Secure &["tenant"]    => credentials::revoke;
     GET    "/authorization/settings"             See     &[]                    => settings::get;
     PUT    "/authorization/settings"             Secure  &[]                    => settings::put;
     DELETE "/authorization/cache"                Secure  &[]                    => settings::clear_cache;
@@ -131,11 +135,11 @@ routes! {
     GET    "/authorization/sources/{}"           See     &[]                    => permissions::get_source;
     GET    "/authorization/sources/{}/status"    See     &[]                    => auth_metrics::authz;
     GET    "/authorization/sources/{}/rules/{}"  Secure  permissions::FILTERS   => permissions::list;
-    POST   "/authorization/sources/{}/rules/{}"  Secure  &[]                    => permissions::add;
+    POST   "/authorization/sources/{}/rules/{}"  Secure  &["tenant"]            => permissions::add;
     DELETE "/authorization/sources/{}/rules/{}"  Secure  &[]                    => permissions::remove_all;
-    GET    "/authorization/sources/{}/rules/{}/{}" Secure &[]                   => permissions::get;
-    PUT    "/authorization/sources/{}/rules/{}/{}" Secure &[]                   => permissions::update;
-    DELETE "/authorization/sources/{}/rules/{}/{}" Secure &[]                   => permissions::remove;
+    GET    "/authorization/sources/{}/rules/{}/{}" Secure &["tenant"]           => permissions::get;
+    PUT    "/authorization/sources/{}/rules/{}/{}" Secure &["tenant"]           => permissions::update;
+    DELETE "/authorization/sources/{}/rules/{}/{}" Secure &["tenant"]           => permissions::remove;
     GET    "/banned"                             See     banned::FILTERS        => banned::list;
     POST   "/banned"                             Secure  &[]                    => banned::add;
     DELETE "/banned"                             Secure  &["tenant"]            => banned::remove_all;

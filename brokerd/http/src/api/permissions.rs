@@ -14,7 +14,7 @@ use super::acl_owner::{EVERYBODY, Owner, OwnerKind, Rules, USER_NAME};
 use super::acl_rule::Rule;
 use super::authenticator::yes;
 use super::stubs::unsupported;
-use super::users::query_users;
+use super::users::{of_tenant, query_users, tenant};
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::list::JsonRows;
@@ -24,7 +24,7 @@ use crate::node::Node;
 const SOURCE: &str = "built_in_database";
 
 pub(super) const FILTERS: &[&str] =
-    &["page", "limit", "_page", "_limit", "like_username", "like_clientid", "like_group"];
+    &["page", "limit", "_page", "_limit", "like_username", "like_clientid", "like_group", "tenant"];
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -79,7 +79,11 @@ fn owner_kind(node: &Node, call: &Call) -> Result<OwnerKind, ApiError> {
     let whose = OwnerKind::parse(of)
         .filter(|whose| source == SOURCE && (*whose != OwnerKind::Everybody || call.parts.len() == 2));
     let none = || format!("`{}` has no rules in `{}`", excerpt(of), excerpt(source));
-    whose.ok_or_else(|| ApiError::not_found("NOT_FOUND", none()))
+    let whose = whose.ok_or_else(|| ApiError::not_found("NOT_FOUND", none()))?;
+    if matches!(whose, OwnerKind::Clients | OwnerKind::Everybody) && !tenant(call)?.is_empty() {
+        return Err(ApiError::bad_param("rules for client ids and for all clients have no tenant: remove `tenant`"));
+    }
+    Ok(whose)
 }
 
 fn to_acl_lines(rules: &[Rule]) -> Result<Vec<String>, ApiError> {
@@ -91,7 +95,7 @@ fn to_acl_lines(rules: &[Rule]) -> Result<Vec<String>, ApiError> {
 /// The user, group or client id in the path. Fails if it has no rules.
 async fn find_owner(node: &Node, call: &Call) -> Result<Owner, ApiError> {
     let (whose, name) = (owner_kind(node, call)?, call.parts.get(2).map_or("", String::as_str));
-    let owner = Owner::find(node, whose, name).await?;
+    let owner = Owner::find(node, whose, tenant(call)?, name).await?;
     if !owner.is_listed() {
         return Err(ApiError::not_found("NOT_FOUND", format!("`{}` has no rules of its own", excerpt(name))));
     }
@@ -101,6 +105,7 @@ async fn find_owner(node: &Node, call: &Call) -> Result<Owner, ApiError> {
 /// The rules of all owners of a kind whose name contains `like`.
 async fn rows(
     node: &Node,
+    tenant: &str,
     kind: &str,
     whose: OwnerKind,
     like: &str,
@@ -108,7 +113,7 @@ async fn rows(
     let (mut found, mut after) = (BTreeMap::new(), String::new());
     loop {
         let (rows, next) =
-            query_users(node, IdentityQuestion { kind: kind.into(), after, ..Default::default() }).await?;
+            query_users(node, IdentityQuestion { kind: kind.into(), after, ..of_tenant(tenant) }).await?;
         let wanted = rows.into_iter().filter(|row| whose.includes(row) && row.name.contains(like));
         found.extend(wanted.map(|row| (row.name, row.about.unwrap_or_default().rules)));
         if next.is_empty() {
@@ -121,7 +126,7 @@ async fn rows(
 pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let whose = owner_kind(node, call)?;
     if whose == OwnerKind::Everybody {
-        return Ok(answer::ok(&Owner::find(node, whose, EVERYBODY).await?.to_rules()));
+        return Ok(answer::ok(&Owner::find(node, whose, "", EVERYBODY).await?.to_rules()));
     }
     let like = match whose {
         OwnerKind::Clients => "like_clientid",
@@ -138,9 +143,9 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     if let Some(page) = node.listings.cached_page(&asked) {
         return Ok(page);
     }
-    let mut found = rows(node, whose.kind(), whose, like).await?;
+    let mut found = rows(node, tenant(call)?, whose.kind(), whose, like).await?;
     if whose == OwnerKind::Users {
-        for (name, mut rules) in rows(node, USER_NAME, whose, like).await? {
+        for (name, mut rules) in rows(node, tenant(call)?, USER_NAME, whose, like).await? {
             rules.extend(found.remove(&name).unwrap_or_default());
             found.insert(name, rules);
         }
@@ -162,11 +167,11 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     if whose == OwnerKind::Everybody {
         let given: Rules = call.json()?;
         whose.owner_name(&given)?;
-        wanted.push((Owner::find(node, whose, EVERYBODY).await?, to_acl_lines(&given.rules)?));
+        wanted.push((Owner::find(node, whose, "", EVERYBODY).await?, to_acl_lines(&given.rules)?));
     } else {
         for given in call.json::<Vec<Rules>>()? {
             let (name, lines) = (whose.owner_name(&given)?.unwrap_or_default(), to_acl_lines(&given.rules)?);
-            let owner = Owner::find(node, whose, &name).await?;
+            let owner = Owner::find(node, whose, tenant(call)?, &name).await?;
             if owner.has_rules() || wanted.iter().any(|(other, _)| other.name == name) {
                 let why = format!("nothing was done: `{}` already has rules: replace them with PUT", excerpt(&name));
                 return Err(ApiError::new(StatusCode::CONFLICT, "ALREADY_EXISTS", why));
@@ -187,7 +192,7 @@ pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError>
         return Err(ApiError::bad_request("nothing was done: the names in the body and in the path differ"));
     }
     let lines = to_acl_lines(&given.rules)?;
-    Owner::find(node, whose, name).await?.set_rules(node, lines).await?;
+    Owner::find(node, whose, tenant(call)?, name).await?.set_rules(node, lines).await?;
     Ok(answer::no_content())
 }
 
@@ -200,6 +205,6 @@ pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, ApiEr
     if owner_kind(node, call)? != OwnerKind::Everybody {
         return Err(ApiError::not_found("NOT_FOUND", "name the client or user whose rules are to be deleted"));
     }
-    Owner::find(node, OwnerKind::Everybody, EVERYBODY).await?.set_rules(node, Vec::new()).await?;
+    Owner::find(node, OwnerKind::Everybody, "", EVERYBODY).await?.set_rules(node, Vec::new()).await?;
     Ok(answer::no_content())
 }

@@ -20,7 +20,7 @@ use crate::list::JsonRows;
 use crate::listings::PageRequest;
 use crate::node::Node;
 
-pub(super) const FILTERS: &[&str] = &["page", "limit", "_page", "_limit", "like_user_id", "is_superuser"];
+pub(super) const FILTERS: &[&str] = &["page", "limit", "_page", "_limit", "like_user_id", "is_superuser", "tenant"];
 /// Limit for an MQTT password, in bytes.
 const MAX_PASSWORD_LEN: usize = 65_535;
 /// One at a time: a hash takes 19 MiB and about 25 ms.
@@ -63,14 +63,14 @@ fn user(row: &Identity) -> User<'_> {
 
 pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
-    let like = call.param("like_user_id")?.unwrap_or_default();
+    let (tenant, like) = (tenant(call)?, call.param("like_user_id")?.unwrap_or_default());
     let is_wanted = call.flag("is_superuser")? != Some(true);
     let (asked, mut gathering, mut after) = (PageRequest::parse("users", call)?, JsonRows::default(), String::new());
     if let Some(page) = node.listings.cached_page(&asked) {
         return Ok(page);
     }
     loop {
-        let (rows, next) = query_users(node, IdentityQuestion { after, ..IdentityQuestion::default() }).await?;
+        let (rows, next) = query_users(node, IdentityQuestion { after, ..of_tenant(tenant) }).await?;
         for row in rows.iter().filter(|row| is_wanted && row.name.contains(like)) {
             gathering.push(user(row))?;
         }
@@ -83,12 +83,13 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
-    let found = find(node, name(call)).await?;
+    let found = find(node, tenant(call)?, name(call)).await?;
     Ok(answer::ok(&user(&found)))
 }
 
 pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
+    let tenant = tenant(call)?;
     let UserRequest { user_id, password, is_superuser, enable, groups } = call.json()?;
     let user_id = user_id.ok_or_else(|| ApiError::bad_request("the body has no `user_id`"))?;
     check_user_name(&user_id).map_err(|why| ApiError::bad_request(format!("`user_id`: {why}")))?;
@@ -98,12 +99,12 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     }
     let hash = hash_password(password, is_superuser).await?;
     let about = groups.map(|groups| IdentityAbout { groups, ..IdentityAbout::default() });
-    let changed = execute(node, What::Add, &user_id, |order| (order.hash, order.about) = (hash, about)).await?;
+    let changed = execute(node, tenant, What::Add, &user_id, |order| (order.hash, order.about) = (hash, about)).await?;
     if changed.why.is_empty() {
-        let made = find(node, &user_id).await?;
+        let made = find(node, tenant, &user_id).await?;
         return Ok(answer::json(StatusCode::CREATED, &User { password: &changed.secret, ..user(&made) }));
     }
-    if find(node, &user_id).await.is_ok() {
+    if find(node, tenant, &user_id).await.is_ok() {
         return Err(ApiError::new(StatusCode::CONFLICT, "ALREADY_EXISTS", changed.why));
     }
     Err(ApiError::bad_request(changed.why))
@@ -113,7 +114,8 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
     let UserRequest { password, is_superuser, enable, groups, .. } = call.json()?;
-    let former = find(node, name(call)).await?;
+    let tenant = tenant(call)?;
+    let former = find(node, tenant, name(call)).await?;
     if password.is_none() && enable.is_none() && groups.is_none() {
         return Err(ApiError::bad_request("nothing was done: the body needs `password`, `enable` or `groups`"));
     }
@@ -122,16 +124,16 @@ pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError>
     if let Some(groups) = groups {
         let about = IdentityAbout { groups, ..former.about.clone().unwrap_or_default() };
         let edit = |order: &mut IdentityOrder| (order.about, order.seen) = (Some(about), former.edited.clone());
-        check_result(execute(node, What::Edit, &former.name, edit).await?)?;
+        check_result(execute(node, tenant, What::Edit, &former.name, edit).await?)?;
     }
     if let Some(enable) = enable.filter(|enable| *enable == former.is_disabled) {
         let what = if enable { What::Enable } else { What::Disable };
-        check_result(execute(node, what, &former.name, |_| {}).await?)?;
+        check_result(execute(node, tenant, what, &former.name, |_| {}).await?)?;
     }
     if !hash.is_empty() {
         set_password(node, &former, hash).await?;
     }
-    Ok(answer::ok(&user(&find(node, &former.name).await?)))
+    Ok(answer::ok(&user(&find(node, tenant, &former.name).await?)))
 }
 
 pub(super) fn check_result(changed: IdentityChanged) -> Result<(), ApiError> {
@@ -141,9 +143,9 @@ pub(super) fn check_result(changed: IdentityChanged) -> Result<(), ApiError> {
 /// Adds the new password before it revokes the old ones, so that the user is never locked out.
 async fn set_password(node: &Node, to: &Identity, hash: String) -> Result<(), ApiError> {
     let end_old = |order: &mut IdentityOrder| (order.hash, order.old_until) = (hash, wall_millis());
-    check_result(execute(node, What::Rotate, &to.name, end_old).await?)?;
+    check_result(execute(node, &to.tenant, What::Rotate, &to.name, end_old).await?)?;
     for old in to.credentials.iter().filter(|old| old.state != "revoked") {
-        execute(node, What::Revoke, &to.name, |order| order.credential.clone_from(&old.id)).await?;
+        execute(node, &to.tenant, What::Revoke, &to.name, |order| order.credential.clone_from(&old.id)).await?;
     }
     Ok(())
 }
@@ -151,7 +153,7 @@ async fn set_password(node: &Node, to: &Identity, hash: String) -> Result<(), Ap
 pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
     check_user_name(name(call)).map_err(|_| user_not_found(name(call)))?;
-    let changed = execute(node, What::Delete, name(call), |_| {}).await?;
+    let changed = execute(node, tenant(call)?, What::Delete, name(call), |_| {}).await?;
     if changed.why.is_empty() { Ok(answer::no_content()) } else { Err(user_not_found(name(call))) }
 }
 
@@ -159,12 +161,22 @@ pub(super) fn name(call: &Call) -> &str {
     call.parts.get(1).map_or("", String::as_str)
 }
 
+/// The tenant of the users or groups in a request. Empty for those without one.
+pub(super) fn tenant(call: &Call) -> Result<&str, ApiError> {
+    let Some(tenant) = call.param("tenant")? else { return Ok("") };
+    check_user_name(tenant).map(|()| tenant).map_err(|why| ApiError::bad_param(format!("`tenant`: {why}")))
+}
+
+pub(super) fn of_tenant(tenant: &str) -> IdentityQuestion {
+    IdentityQuestion { tenant: tenant.to_owned(), ..IdentityQuestion::default() }
+}
+
 fn user_not_found(name: &str) -> ApiError {
     ApiError::not_found("NOT_FOUND", format!("there is no user `{}`", excerpt(name)))
 }
 
-pub(super) async fn find(node: &Node, name: &str) -> Result<Identity, ApiError> {
-    let question = IdentityQuestion { name: name.to_owned(), ..IdentityQuestion::default() };
+pub(super) async fn find(node: &Node, tenant: &str, name: &str) -> Result<Identity, ApiError> {
+    let question = IdentityQuestion { name: name.to_owned(), ..of_tenant(tenant) };
     let found = query_users(node, question).await?.0.pop();
     found.filter(|found| !name.is_empty() && found.name == name).ok_or_else(|| user_not_found(name))
 }
@@ -179,14 +191,16 @@ pub(super) async fn query_users(node: &Node, question: IdentityQuestion) -> Resu
 /// Sends the command to this node only. It informs the others, and offline nodes once they return.
 pub(super) async fn execute(
     node: &Node,
+    tenant: &str,
     what: What,
     name: &str,
     fill: impl FnOnce(&mut IdentityOrder),
 ) -> Result<IdentityChanged, ApiError> {
     let mut order = IdentityOrder { what: what.into(), names: vec![name.to_owned()], ..IdentityOrder::default() };
+    order.tenant = tenant.to_owned();
     fill(&mut order);
     for group in order.about.iter().flat_map(|about| &about.groups).filter(|group| !group.is_empty()) {
-        let question = IdentityQuestion { kind: "group".into(), name: group.clone(), ..IdentityQuestion::default() };
+        let question = IdentityQuestion { kind: "group".into(), name: group.clone(), ..of_tenant(tenant) };
         if query_users(node, question).await?.0.is_empty() {
             return Err(ApiError::not_found("NOT_FOUND", format!("there is no group `{}`", excerpt(group))));
         }

@@ -9,6 +9,7 @@ import * as login from './login.js';
 import * as now from './now.js';
 import * as rules from './rules.js';
 import * as system from './system.js';
+import * as tenants from './tenants.js';
 import * as topics from './topics.js';
 import * as watching from './watch.js';
 
@@ -82,6 +83,7 @@ function show() {
   else if (view === 'rules') rules.draw(main, decodeURIComponent(part ?? ''), wanted, me);
   else if (view === 'history') past.draw(main, wanted);
   else if (view === 'watch') watching.draw(main, wanted, me);
+  else if (view === 'tenants') tenants.draw(main, wanted, me);
   else if (view === 'access') access.draw(main, part ?? '', wanted, me);
   else {
     main.replaceChildren(); // what another view listens to must not stay

@@ -16,13 +16,13 @@ function row(it) {
     h('button', { value: it.id, class: 'grave', 'aria-label': `Revoke ${it.id}` }, 'Revoke'));
 }
 
-/** @param {HTMLElement} body @param {string} name @param {string} user The path of the user. @param {() => Promise<Node[]>} again */
-export async function secrets(body, name, user, again) {
+/** @param {HTMLElement} body @param {string} name @param {string} user The path of the user. @param {() => Promise<Node[]>} again @param {string} scope The query that names the tenant. */
+export async function secrets(body, name, user, again, scope) {
   const path = `${user}/credentials`;
   /** @type {Credential[]} */
   let all;
   try {
-    all = await get(path);
+    all = await get(path + scope);
   } catch (error) {
     return then(body, () => Promise.reject(error), again);
   }
@@ -31,8 +31,8 @@ export async function secrets(body, name, user, again) {
     valid.length ? h('div', { class: 'choices' }, valid.map(row)) : h('p', { class: 'small' }, 'This user has no valid secret and cannot log in.'),
     h('p', { class: 'small' }, 'Old secrets expire a day after the first use of a new one.'),
     h('div', { class: 'row' }, h('button', { value: '', autofocus: true }, 'Close'), h('button', { value: 'new', class: 'main' }, 'New secret')));
-  if (answer === 'new') await then(body, async () => once(name, (await call('POST', path)).password), again);
+  if (answer === 'new') await then(body, async () => once(name, (await call('POST', path + scope)).password), again);
   else if (answer && await confirm('Revoke this secret? Connections that used it are closed.', 'Revoke')) {
-    await then(body, () => call('DELETE', `${path}/${encodeURIComponent(answer)}`), again);
+    await then(body, () => call('DELETE', `${path}/${encodeURIComponent(answer)}${scope}`), again);
   }
 }

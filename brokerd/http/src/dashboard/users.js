@@ -2,7 +2,7 @@
 // MQTT users of the whole cluster, their groups, and what the members of a group may do.
 import { call, get } from './api.js';
 import { ask, confirm, foreign, h } from './dom.js';
-import { button, form, once, table, then } from './forms.js';
+import { button, field, form, once, table, then } from './forms.js';
 import { secrets } from './secrets.js';
 import { some } from './words.js';
 
@@ -18,34 +18,37 @@ const MOST = 500;
 
 /** @param {HTMLElement} body @param {URLSearchParams} query @returns {Promise<Node[]>} */
 export async function users(body, query) {
-  const [page, text] = [Number(query.get('page') ?? 1), query.get('text') ?? ''];
-  const [{ data, meta }, { data: groups }] = await Promise.all([get(USERS, { page, limit: LIMIT, like_user_id: text }), get(GROUPS, { limit: MOST })]);
+  const [page, text, tenant] = [Number(query.get('page') ?? 1), query.get('text') ?? '', query.get('tenant') ?? ''];
+  const scope = tenant && `?${new URLSearchParams({ tenant })}`;
+  const ofTenant = tenant ? [' of the tenant ', foreign(tenant, 80)] : [];
+  const [{ data, meta }, { data: groups }] = await Promise.all([get(USERS, { page, limit: LIMIT, like_user_id: text, tenant }), get(GROUPS, { limit: MOST, tenant })]);
   const again = () => users(body, query);
   const names = groups.map((/** @type {Group} */ it) => it.group);
-  const rows = data.map((/** @type {User} */ it) => user(body, it, names, again));
+  const rows = data.map((/** @type {User} */ it) => user(body, it, names, again, scope));
   const at = (/** @type {Record<string, string>} */ given) => `#/access/users?${new URLSearchParams(given)}`;
-  const to = (/** @type {number} */ number, /** @type {string} */ name) => h('a', { href: at({ text, page: String(number) }) }, name);
+  const to = (/** @type {number} */ number, /** @type {string} */ name) => h('a', { href: at({ text, tenant, page: String(number) }) }, name);
   const search = form((given) => {
-    location.hash = at({ text: String(given.get('text')) });
-  }, h('label', null, 'User name contains', h('input', { name: 'text', value: text, type: 'search', autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })), h('button', null, 'Search'));
+    location.hash = at({ text: String(given.get('text')), tenant: String(given.get('tenant')).trim() });
+  }, h('label', null, 'User name contains', h('input', { name: 'text', value: text, type: 'search', autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
+  field('Tenant', { name: 'tenant', value: tenant, placeholder: 'none' }), h('button', null, 'Search'));
   const pager = h('span', { class: 'row small' }, page > 1 && to(page - 1, 'Previous'), meta.hasnext && to(page + 1, 'Next'));
-  return [add(body, names, again), search, h('section', { class: 'card' }, h('header', null, h('h2', null, some(meta.count, text ? 'matching user' : 'MQTT user')), pager), data.length ? table(['Name', 'Groups', 'State', 'Actions'], rows)
-    : h('p', { class: 'note' }, text ? 'No user name contains this text. Capital letters matter.' : 'No MQTT users yet. Users from auth.password_file are not shown here.')), ...rules(body, groups, again)];
+  return [add(body, names, again, scope), search, h('section', { class: 'card' }, h('header', null, h('h2', null, some(meta.count, text ? 'matching user' : 'MQTT user'), ofTenant), pager), data.length ? table(['Name', 'Groups', 'State', 'Actions'], rows)
+    : h('p', { class: 'note' }, text ? 'No user name contains this text. Capital letters matter.' : 'No MQTT users yet. Users from auth.password_file are not shown here, and each tenant has its own list.')), ...rules(body, groups, again, scope)];
 }
 
-/** @param {HTMLElement} body @param {string[]} names @param {() => Promise<Node[]>} again */
-const add = (body, names, again) => form((given) => then(body, async () => {
+/** @param {HTMLElement} body @param {string[]} names @param {() => Promise<Node[]>} again @param {string} scope The query that names the tenant. */
+const add = (body, names, again, scope) => form((given) => then(body, async () => {
   const group = String(given.get('group'));
-  const made = await call('POST', USERS, { user_id: String(given.get('name')), groups: group ? [group] : [] });
+  const made = await call('POST', USERS + scope, { user_id: String(given.get('name')), groups: group ? [group] : [] });
   return once(made.user_id, made.password);
 }, again), h('label', null, 'Name of the device or person', h('input', { name: 'name', required: true, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
 h('label', { class: 'narrow' }, 'Group', h('select', { name: 'group' }, h('option', { value: '' }, 'none: no permissions'), names.map((name) => h('option', { value: name }, name.slice(0, 80))))),
 h('button', { class: 'main' }, 'Add user'));
 
-/** @param {HTMLElement} body @param {User} it @param {string[]} names @param {() => Promise<Node[]>} again */
-function user(body, it, names, again) {
+/** @param {HTMLElement} body @param {User} it @param {string[]} names @param {() => Promise<Node[]>} again @param {string} scope */
+function user(body, it, names, again, scope) {
   const path = `${USERS}/${encodeURIComponent(it.user_id)}`;
-  const put = (/** @type {unknown} */ what) => then(body, () => call('PUT', path, what).then(() => null), again);
+  const put = (/** @type {unknown} */ what) => then(body, () => call('PUT', path + scope, what).then(() => null), again);
   const none = h('span', { class: 'warn' }, it.unrestricted ? 'none: full access' : 'none: no permissions');
   const groups = it.groups.flatMap((name, at) => [at > 0 && ', ', foreign(name, 80)]);
   return h('tr', null, h('td', { class: 'wide' }, foreign(it.user_id)), h('td', null, it.groups.length ? groups : none),
@@ -55,10 +58,10 @@ function user(body, it, names, again) {
         const groups = await choose(it, names);
         if (groups) await put({ groups });
       }),
-      button('Secrets', it.user_id, () => secrets(body, it.user_id, path, again)),
+      button('Secrets', it.user_id, () => secrets(body, it.user_id, path, again, scope)),
       button(it.enable ? 'Disable' : 'Enable', it.user_id, () => put({ enable: !it.enable })),
       button('Delete', it.user_id, async () => {
-        if (await confirm(`Delete ${it.user_id.slice(0, 80)}? Its connections and sessions end.`, 'Delete')) await then(body, () => call('DELETE', path), again);
+        if (await confirm(`Delete ${it.user_id.slice(0, 80)}? Its connections and sessions end.`, 'Delete')) await then(body, () => call('DELETE', path + scope), again);
       }, true))));
 }
 
@@ -72,9 +75,9 @@ async function choose(it, names) {
   return answer === 'yes' ? boxes.filter((box) => box.checked).map((box) => box.value) : null;
 }
 
-/** The groups, and a form that allows their members something. @param {HTMLElement} body @param {Group[]} groups @param {() => Promise<Node[]>} again @returns {Node[]} */
-function rules(body, groups, again) {
-  const of = (/** @type {string} */ name) => `${GROUPS}/${encodeURIComponent(name)}`;
+/** The groups, and a form that allows their members something. @param {HTMLElement} body @param {Group[]} groups @param {() => Promise<Node[]>} again @param {string} scope @returns {Node[]} */
+function rules(body, groups, again, scope) {
+  const of = (/** @type {string} */ name) => `${GROUPS}/${encodeURIComponent(name)}${scope}`;
   const allow = form((given) => then(body, async () => {
     const text = (/** @type {string} */ name) => String(given.get(name));
     const former = groups.find((it) => it.group === text('group'))?.rules ?? [];

@@ -1,0 +1,83 @@
+// @ts-check
+// The tenants, with their users and their usage against their limits.
+import { get } from './api.js';
+import { problem } from './clients.js';
+import { foreign, h } from './dom.js';
+import { card, field, form, table } from './forms.js';
+import { pager, searchAt } from './parts.js';
+import { count, size, some } from './words.js';
+
+const PATH = '#/tenants';
+const LIMIT = 50;
+/** The roles that may see users. */
+const SECURITY = ['administrator', 'security'];
+
+/** @typedef {Record<'connections' | 'sessions' | 'messages_rate' | 'queued_bytes' | 'connections_refused' | 'messages_refused' | 'pauses', number>} Usage */
+/** @typedef {Record<'users' | 'groups' | 'retained_bytes' | 'stored_bytes' | 'max_connections' | 'max_messages_rate' | 'max_stored_bytes', number>} Totals */
+/** @typedef {Usage & Totals & {name: string, listeners: string[]}} Tenant */
+/** @typedef {import('./dom.js').Child} Child */
+
+/** @param {HTMLElement} main @param {URLSearchParams} query @param {{role: string}} me */
+export async function draw(main, query, me) {
+  const body = h('div', { class: 'charts' }, h('p', { class: 'small' }, 'Loading…'));
+  main.replaceChildren(h('h1', { class: 'small' }, 'Tenants'), body);
+  const name = query.get('name');
+  try {
+    body.replaceChildren(...await (name ? one(name, me) : list(query, me)));
+  } catch (error) {
+    body.replaceChildren(problem(error));
+  }
+}
+
+/** A limit of 0 is none. @param {number} value @param {number} limit @param {(value: number) => string} format */
+function used(value, limit, format) {
+  if (!limit) return format(value);
+  return h('span', { class: value >= limit && 'warn' }, `${format(value)} of ${format(limit)}`,
+    h('meter', { min: 0, max: limit, high: limit * 0.8, value, 'aria-hidden': 'true' }));
+}
+
+/** The values that the list and the details share. @param {Tenant} it @param {{role: string}} me @returns {[string, Child][]} */
+function values(it, me) {
+  const users = `${some(it.users, 'user')}, ${some(it.groups, 'group')}`;
+  return [
+    ['Users', SECURITY.includes(me.role) ? h('a', { href: `#/access/users?${new URLSearchParams({ tenant: it.name })}` }, users) : users],
+    ['Connections', used(it.connections, it.max_connections, count)],
+    ['Sessions', count(it.sessions)],
+    ['Messages per second', used(it.messages_rate, it.max_messages_rate, count)],
+    ['Stored', used(it.stored_bytes, it.max_stored_bytes, size)],
+    ['Refused', count(it.connections_refused + it.messages_refused)],
+  ];
+}
+
+/** @param {Child[]} cells */
+const numbers = (cells) => cells.map((cell) => h('td', { class: 'name' }, cell));
+
+/** @param {URLSearchParams} query @param {{role: string}} me @returns {Promise<Node[]>} */
+async function list(query, me) {
+  const text = query.get('text') ?? '';
+  /** @type {{data: Tenant[], meta: {count: number, page: number, hasnext: boolean}}} */
+  const { data, meta } = await get('/tenants', { like_name: text, page: query.get('page') ?? 1, limit: LIMIT });
+  const search = form(searchAt(PATH), field('Name contains', { name: 'text', value: text, type: 'search' }), h('button', { class: 'main' }, 'Search'));
+  const rows = data.map((it) => h('tr', null,
+    h('td', { class: 'wide' }, h('a', { href: `${PATH}?${new URLSearchParams({ name: it.name })}` }, foreign(it.name))),
+    numbers(values(it, me).map(([, value]) => value))));
+  const none = text ? 'No name of a tenant contains this text.' : 'No tenants yet. The key tenant of a listener gives its clients one.';
+  return [search, h('section', { class: 'card' }, h('header', null, h('h2', null, some(meta.count, 'tenant')), pager(PATH, query, meta)),
+    data.length ? table(['Name', ...values(data[0], me).map(([name]) => name)], rows, 'Usage of tenants') : h('p', { class: 'note' }, none))];
+}
+
+/** @param {string} name @param {{role: string}} me @returns {Promise<Node[]>} */
+async function one(name, me) {
+  /** @type {Tenant & {shared_listeners: string[], nodes: (Usage & {node: string})[]}} */
+  const it = await get(`/tenants/${encodeURIComponent(name)}`);
+  const listeners = [...it.listeners, ...it.shared_listeners.map((id) => `${id} (shared)`)];
+  /** @type {[string, Child][]} */
+  const facts = [...values(it, me), ['Retained', size(it.retained_bytes)], ['Listeners', foreign(listeners.join(', ') || 'none', 1000)]];
+  const rows = it.nodes.map((part) => h('tr', null, h('td', { class: 'wide' }, foreign(part.node)),
+    numbers([count(part.connections), count(part.sessions), count(part.messages_rate), size(part.queued_bytes), count(part.connections_refused), count(part.messages_refused), count(part.pauses)])));
+  const heads = ['Node', 'Connections', 'Sessions', 'Messages per second', 'Queued', 'Refused connections', 'Refused messages', 'Pauses'];
+  return [h('p', { class: 'small' }, h('a', { href: PATH }, 'All tenants')),
+    h('section', { class: 'card' }, h('header', null, h('h2', null, foreign(it.name))),
+      h('dl', { class: 'facts' }, facts.map(([title, value]) => h('div', null, h('dt', null, title), h('dd', null, value))))),
+    card('By node', table(heads, rows, 'Usage by node'))];
+}
