@@ -91,6 +91,11 @@ async fn rule_test_answers_as_emqx_does() {
     assert_eq!(test(HIGH_TEMP_SQL, json!({ "event_type": "other" })).await.0, 400);
     let each = "FOREACH payload.all DO item AS n FROM \"t/#\"";
     assert_eq!(test(each, message(r#"{"all": [1]}"#)).await, (200, json!([{ "n": 1 }])));
+    let dropped = json!({ "event_type": "delivery_dropped", "reason": "queue_full" });
+    assert_eq!(
+        test("SELECT reason FROM \"$events/delivery_dropped\"", dropped).await,
+        (200, json!({ "reason": "queue_full" }))
+    );
     let event = json!({ "event_type": "client_connected", "clientid": "pump" });
     assert_eq!(test("SELECT clientid FROM \"$events/client_connected\"", event).await.1, json!({ "clientid": "pump" }));
 

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use brokerd_config::{
-    AttributeSource, ClientAttribute, Extensions, Listener, ListenerScope, MountVariable, TenantSource, is_tenant_name,
+    AttributeSource, Bind, ClientAttribute, Extensions, Listener, ListenerScope, MountVariable, TenantSource,
+    is_tenant_name,
 };
 use files::pem::{Facts, distinguished_name, subject_field};
 use regex::Regex;
@@ -30,8 +31,8 @@ impl ScopeRules {
     /// `None` if a reload has removed the listener.
     fn of_listener(&self, listener: &Listener) -> Option<ListenerScope> {
         let mut all = self.settings.listeners.iter();
-        if all.len() == 0 {
-            // A program has started the node without extensions.
+        // The dashboard's listener has no address and no section, and a program may start a node without extensions.
+        if all.len() == 0 || matches!(&listener.bind, Bind::Path { path, .. } if path.as_os_str().is_empty()) {
             let mut scope = ListenerScope::default();
             if !listener.tenant.is_empty() {
                 scope.tenant = TenantSource::Fixed(listener.tenant.clone());

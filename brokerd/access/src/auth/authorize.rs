@@ -239,7 +239,7 @@ impl Policy {
                     } else {
                         looked_up = table.client_permissions(
                             client_id,
-                            user,
+                            identity,
                             user.is_some_and(|name| !self.is_in_password_file(name)),
                         );
                         &looked_up

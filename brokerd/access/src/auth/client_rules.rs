@@ -25,12 +25,11 @@ impl Policy {
     /// client's permissions were renewed.
     pub fn add_client_rules(&self, client_id: &str, identity: &mut Identity) {
         let Some(table) = self.user_db.as_ref().filter(|table| table.rows.has_client_rules()) else { return };
-        let (Some(proof), client_id) = (identity.known_login(), identity.own_client_id(client_id)) else { return };
+        let Some(proof) = identity.known_login() else { return };
         // The permissions of built-in users and groups already contain the rules for everybody.
         let has_groups = proof.origin.is_user_db() || proof.external.is_some();
         let rights = if has_groups { proof.permissions.clone() } else { table.group_permissions("", &[]) };
-        let permissions =
-            UserPermissions::with_client_rules(&table.rows, client_id, identity.principal.full_name(), rights);
+        let permissions = UserPermissions::with_client_rules(&table.rows, client_id, identity, rights);
         if permissions != proof.permissions {
             identity.login = Some(Arc::new(LoginRecord { permissions, ..LoginRecord::clone(proof) }));
         }

@@ -104,8 +104,7 @@ impl Policy {
         if let Some(proof) = identity.known_login() {
             return proof.permissions.clone();
         }
-        let name = identity.principal.full_name();
-        self.user_db.as_ref()?.client_permissions(identity.own_client_id(client_id), name, true)
+        self.user_db.as_ref()?.client_permissions(client_id, identity, true)
     }
 
     /// Whether a rule may depend on attributes that this node does not know. A will or a delayed message carries them.

@@ -138,8 +138,13 @@ impl Identity {
     /// The id of this client's session, which is unique in the cluster.
     #[must_use]
     pub fn session_id(&self, client_id: &Arc<str>) -> Arc<str> {
-        let scope = self.scope().filter(|scope| scope.has_separate_id);
-        scope.map_or_else(|| client_id.clone(), |scope| tenant_client_id(&scope.tenant, client_id).into())
+        self.separate_id(client_id).map_or_else(|| client_id.clone(), Into::into)
+    }
+
+    /// The id with its tenant, if the tenant has its own ids. Operators see this id, so their rules may name it.
+    pub(super) fn separate_id(&self, client_id: &str) -> Option<String> {
+        let scope = self.scope().filter(|scope| scope.has_separate_id)?;
+        Some(tenant_client_id(&scope.tenant, scope.own_client_id(client_id)))
     }
 
     /// Undoes [`Self::session_id`]. A client's own id stays as it is, because it never has the form of the other.

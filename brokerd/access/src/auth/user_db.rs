@@ -11,7 +11,7 @@ use super::external_auth::ExternalLogin;
 use super::identify::LoginResult;
 use super::scope::Scope;
 use super::user_permissions::{PermissionCache, UserPermissions};
-use super::{Access, Credentials, Denied, Policy, Principal};
+use super::{Access, Credentials, Denied, Identity, Policy, Principal};
 use crate::identities::credential::Kind;
 use crate::identities::{self, About, Credential, Identities, Row, full_name, is_disabled, is_valid_at, secret_id};
 
@@ -124,14 +124,16 @@ impl UserDb {
     pub(super) fn client_permissions(
         &self,
         client_id: &str,
-        name: Option<&str>,
+        identity: &Identity,
         is_here: bool,
     ) -> Option<UserPermissions> {
-        let rights = name
+        let rights = identity
+            .principal
+            .full_name()
             .filter(|_| is_here)
             .and_then(|name| self.rows.identity(name).map(|row| (name, row.about.unwrap_or_default())));
         let rights = rights.map_or_else(|| self.group_permissions("", &[]), |(name, about)| self.compile(name, &about));
-        UserPermissions::with_client_rules(&self.rows, client_id, name, rights)
+        UserPermissions::with_client_rules(&self.rows, client_id, identity, rights)
     }
 
     /// The groups belong to the tenant of the name.

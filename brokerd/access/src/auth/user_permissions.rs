@@ -82,12 +82,13 @@ impl UserPermissions {
     pub(super) fn with_client_rules(
         table: &Identities,
         client_id: &str,
-        user: Option<&str>,
+        identity: &Identity,
         others: Option<Self>,
     ) -> Option<Self> {
-        let of_user = user.map(|name| (RuleOwner::UserName, Kind::UserName, name));
-        let mut rights = others;
-        for (whose, kind, name) in of_user.into_iter().chain([(RuleOwner::Client, Kind::Client, client_id)]) {
+        let of_user = identity.principal.full_name().map(|name| (RuleOwner::UserName, Kind::UserName, name));
+        let (mut rights, separate_id) = (others, identity.separate_id(client_id));
+        let ids = [identity.own_client_id(client_id)].into_iter().chain(separate_id.as_deref());
+        for (whose, kind, name) in of_user.into_iter().chain(ids.map(|id| (RuleOwner::Client, Kind::Client, id))) {
             let Some(about) = table.named(kind, name).and_then(|row| row.about) else { continue };
             rights.get_or_insert_default().prepend(whose, &about.rules);
         }

@@ -9,7 +9,7 @@ use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::trial_order::What;
 use proto::admin::{RuleCounts, TrialOrder, TrialResult};
-use rules::{Context, Definition, Event, Input, Limits};
+use rules::{Context, Definition, Input, Limits};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -74,8 +74,8 @@ fn context(mut fields: Map<String, Value>) -> Result<Context, ApiError> {
         let event = match kind.as_str().unwrap_or_default() {
             "message_publish" => "message.publish",
             of_bridge if of_bridge.starts_with("$bridges/mqtt:") => of_bridge,
-            other => Event::named(other).map(Event::name).ok_or_else(|| {
-                let known = Event::ALL.map(|event| event.name().replace('.', "_")).join(", ");
+            other => rules::event_name(other).ok_or_else(|| {
+                let known = rules::event_names().map(|name| name.replace('.', "_")).collect::<Vec<_>>().join(", ");
                 let given = excerpt(&kind.to_string());
                 ApiError::bad_request(format!("context.event_type: {given} is unknown: write message_publish, {known}"))
             })?,

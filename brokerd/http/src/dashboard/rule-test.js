@@ -19,6 +19,9 @@ const EVENTS = {
   client_disconnected: ['Client disconnected', ['reason']],
   session_subscribed: ['Client subscribed', ['topic', 'qos']],
   session_unsubscribed: ['Client unsubscribed', ['topic', 'qos']],
+  message_acked: ['Message acknowledged', ['topic', 'qos', 'payload']],
+  message_dropped: ['Message dropped', ['topic', 'qos', 'reason', 'payload']],
+  delivery_dropped: ['Delivery dropped', ['topic', 'qos', 'reason', 'payload']],
 };
 const BRIDGE_SOURCE = '$bridges/mqtt:';
 /** A FOREACH can yield a thousand rows. */
@@ -76,7 +79,7 @@ export function tester(sources, tested, me) {
 
 /** @param {string} source */
 function inputFields(source) {
-  const event = source.startsWith('$events/') ? source.slice('$events/'.length).replace('/', '_') : 'message_publish';
+  const event = source.startsWith('$events/') ? source.slice('$events/'.length).replace('/', '_').replace('message_delivery', 'delivery') : 'message_publish';
   const topic = !source || /^\$(events|bridges)\//.test(source) ? 't/a' : source.replace(/[+#]/g, 'a');
   const optional = {
     topic: field('Topic', { name: 'topic', value: topic }),

@@ -45,8 +45,27 @@ pub(in crate::broker) fn findings(config: &Config, extensions: &Extensions) -> O
     });
     let backends = Some(backends.collect::<Vec<_>>().join("; ")).filter(|all| !all.is_empty());
     let client_ids = (!extensions.tenants.separate_client_ids).then(shared_client_ids);
-    let all = [shared_topics(&pairs), client_ids, tokens.map(unbound_tokens), backends.map(unbound_logins)];
+    let escapes = open_listeners(config, extensions).map(unmounted_logins);
+    let all = [shared_topics(&pairs), client_ids, tokens.map(unbound_tokens), backends.map(unbound_logins), escapes];
     Some(all.into_iter().flatten().collect())
+}
+
+/// The listeners without a tenant and a mountpoint, on which the token or password of a tenant with a mountpoint works.
+fn open_listeners(config: &Config, extensions: &Extensions) -> Option<String> {
+    let all = || config.listeners.0.iter().filter_map(|(key, it)| Some((key, it, extensions.listeners.get(key)?)));
+    let is_bound = |source: Authenticator, tenant: &TenantSource| match source.backend() {
+        Some(kind) => config.auth.logins().filter(|it| it.backend.kind == kind).all(|login| {
+            login.backend.uses("listener") || login.backend.uses("tenant") && tenant.attribute().is_none()
+        }),
+        None => source != Authenticator::Jwt || extensions.jwt.tenant.is_some(),
+    };
+    let works_anywhere = |source: &Authenticator| {
+        let mut of_tenants =
+            all().filter(|(.., scope)| scope.tenant != TenantSource::None && scope.mountpoint.is_some());
+        of_tenants.any(|(_, listener, scope)| listener.sources.contains(source) && !is_bound(*source, &scope.tenant))
+    };
+    let open = all().filter(|(_, it, scope)| **scope == <_>::default() && it.sources.iter().any(works_anywhere));
+    names(open.map(|((kind, name), ..)| format!("{}:{name}", kind.name())).collect::<Vec<_>>().iter())
 }
 
 fn tenant_listeners(config: &Config, extensions: &Extensions) -> BTreeMap<String, TenantListener> {
@@ -109,6 +128,13 @@ fn unbound_tokens(listeners: String) -> Finding {
     let what = format!("a token of any tenant is valid on {listeners}");
     let why = "its holder can choose the tenant. Set auth.jwt.tenant to the claim that names the tenant, and reload";
     Finding::warning("tenant_tokens", what, why, "brokerctl conf show auth.jwt")
+}
+
+fn unmounted_logins(listeners: String) -> Finding {
+    let what = format!("a tenant's token or password is also valid without a mountpoint, on {listeners}");
+    let why = "its holder can reach all topics there. Give these listeners other `sources`, or set auth.jwt.tenant, or \
+               check ${listener} in the login backend";
+    Finding::warning("tenant_other_listeners", what, why, SHOW_LISTENERS)
 }
 
 fn unbound_logins(places: String) -> Finding {

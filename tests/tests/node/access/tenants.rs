@@ -285,6 +285,33 @@ async fn separate_client_id_is_hidden_from_its_client() {
 }
 
 #[tokio::test]
+async fn rules_name_a_client_with_or_without_its_tenant() {
+    let (tokens, files) = (Tokens::default(), AuthFiles::new(&[], "deny client @acme:gw-1 publish file\n"));
+    let options = tokens.configure(single()).set("auth.acl_file", &files.rules().display().to_string());
+    let options = options.set("authz.no_match", "allow").set("tenants.separate_client_ids", "true");
+    let node =
+        Node::start(mounted(options.set("listeners.tcp.default.tenant", "${client_attrs.org}"), "${tenant}/")).await;
+    let mut clients = Vec::new();
+    for org in ["acme", "bolt"] {
+        clients.push(
+            Raw::connect(node.mqtt(), &with_token(&tokens, "gw-1", &json!({ "client_attrs": { "org": org } }))).await,
+        );
+    }
+    let rules = tempfile::NamedTempFile::new().unwrap();
+    for (topic, id, wanted) in
+        [("file", None, [true, false]), ("all", Some("gw-1"), [true; 2]), ("one", Some("@bolt:gw-1"), [false, true])]
+    {
+        if let Some(id) = id {
+            std::fs::write(&rules, format!("deny all publish {topic}\n")).unwrap();
+            node.ctl().run(&["authz", "rules", "client", id, rules.path().to_str().unwrap()]).await.ok();
+        }
+        for (client, is_denied) in clients.iter_mut().zip(wanted) {
+            assert_eq!(client.try_publish(topic, b"x").await == NOT_AUTHORIZED, is_denied, "{topic}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn reload_disconnects_clients_whose_mountpoint_changes() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let write = |prefix: &str| std::fs::write(&file, format!("listeners.tcp.default.mountpoint = '{prefix}'")).unwrap();

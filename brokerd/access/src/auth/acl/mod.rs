@@ -21,7 +21,7 @@ pub(super) use pattern::Pattern;
 use rule_action::RuleAction;
 pub(super) use words::{quoted, split_words};
 
-use super::{Action, Identity};
+use super::{Action, Identity, split_client_id};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Subject<'a> {
@@ -78,6 +78,8 @@ pub(super) struct Acl {
     rules: Vec<Rule>,
     by_user: HashMap<Box<str>, RuleList>,
     by_client: HashMap<Box<str>, RuleList>,
+    /// Whether a client id has the form `@TENANT:ID`.
+    has_separate_ids: bool,
     by_network: HashMap<Network, RuleList>,
     /// The prefix lengths of these networks.
     prefixes: Vec<u8>,
@@ -95,7 +97,10 @@ impl Acl {
         let place = u32::try_from(self.rules.len()).unwrap_or(u32::MAX);
         let list = match &rule.selector {
             ClientSelector::User(name) => self.by_user.entry(name.clone()).or_default(),
-            ClientSelector::Client(id) => self.by_client.entry(id.clone()).or_default(),
+            ClientSelector::Client(id) => {
+                self.has_separate_ids |= split_client_id(id).is_some();
+                self.by_client.entry(id.clone()).or_default()
+            }
             ClientSelector::Ip(network) => {
                 if !self.prefixes.contains(&network.length().1) {
                     self.prefixes.push(network.length().1);
@@ -141,6 +146,11 @@ impl Acl {
         let networks = self.prefixes.iter().map(|bits| self.by_network.get(&Network::around(subject.ip, *bits)));
         let mut best = None;
         named.into_iter().chain(networks).flatten().for_each(|list| list.find(&self.rules, subject, action, &mut best));
+        if self.has_separate_ids
+            && let Some(list) = subject.identity.and_then(|it| self.by_client.get(&*it.separate_id(subject.client_id)?))
+        {
+            list.find(&self.rules, subject, action, &mut best);
+        }
         self.others.find(&self.rules, subject, action, &mut best);
         self.rules.get(best?.0 as usize)
     }

@@ -46,7 +46,10 @@ impl Workers {
 
     /// Like [`Self::review_users`], for these client ids.
     pub async fn review_clients(&self, client_ids: HashSet<Box<str>>) -> ReviewCounts {
-        self.review_matching(move |_, client_id, _| client_ids.contains(client_id)).await
+        self.review_matching(move |_, id, identity| {
+            client_ids.contains(id) || client_ids.contains(identity.own_client_id(id))
+        })
+        .await
     }
 
     /// Like [`Self::review_users`], for banned clients.

@@ -70,6 +70,7 @@ impl Shard {
         entry.history.record_refusal("publish", message.topic(), "limit", limit);
         self.intake.rate_limits.tenant(session).into_iter().for_each(|tenant| tenant.count_refused_message());
         self.count_received(&message);
+        self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
         self.counters.inc(Metric::MessagesDropped);
         self.log().limit_exceeded(slot, "refused a message", limit);
         if token.is_some() {
