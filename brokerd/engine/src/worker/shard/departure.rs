@@ -270,8 +270,14 @@ impl Shard {
             {
                 return Err(Fetched::Busy);
             }
-        } else if fetch.is_head && !self.takeovers.may_begin_fetch(fetch) {
-            return Err(Fetched::NotHere);
+        } else if fetch.is_head {
+            let is_later = self.sessions.by_id(&fetch.client_id).map(|entry| entry.epoch >= fetch.epoch);
+            if is_later == Some(true) || !self.takeovers.may_begin_fetch(fetch) {
+                // The claim has lost, but its node may not know that yet. A search that found nothing would end with an
+                // empty session.
+                let is_search = fetch.after == Fetch::NO_MESSAGE && is_later.is_some();
+                return Err(if is_search { Fetched::Busy } else { Fetched::NotHere });
+            }
         }
         let found = self.sessions.find_entry(&fetch.client_id).filter(|(_, entry)| entry.epoch < fetch.epoch);
         let (slot, entry) = found.ok_or(Fetched::NotHere)?;
