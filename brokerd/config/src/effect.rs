@@ -19,6 +19,7 @@ const LIVE_KEYS: &[&str] = &[
     "auth.acl_file",
     "auth.sources",
     "auth.unrestricted_users",
+    "auth.enforce_clientid_override",
     "auth.jwt",
     "auth.http",
     "auth.postgres",

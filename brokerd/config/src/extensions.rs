@@ -21,6 +21,8 @@ pub struct Extensions {
     pub jwt: JwtClaims,
     /// Whether access rules see topics with their mountpoint.
     pub include_mountpoint: bool,
+    /// Whether a client must have the id that the `clientid_override` of its login names.
+    pub enforce_clientid_override: bool,
 }
 
 impl Extensions {
@@ -42,6 +44,7 @@ impl Extensions {
             (self.tenants != Tenants::default(), &["tenants."]),
             (self.jwt != JwtClaims::default(), &jwt_claims::KEYS),
             (self.include_mountpoint, &["authz.include_mountpoint"]),
+            (self.enforce_clientid_override, &["auth.enforce_clientid_override"]),
         ];
         let mut prefixes = others.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, prefixes)| prefixes);
         self.listeners.iter().find_map(of_listener).or_else(|| prefixes.find_map(|prefix| r.first_key_with(prefix)))
@@ -61,6 +64,7 @@ pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
         tenants: tenants::read(r),
         jwt: jwt_claims::read(r, config.auth.jwt.is_some()),
         include_mountpoint: r.boolean("authz.include_mountpoint", false),
+        enforce_clientid_override: r.boolean("auth.enforce_clientid_override", false),
     };
     check_attributes(r, config, &extensions);
     extensions

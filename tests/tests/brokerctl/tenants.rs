@@ -139,7 +139,8 @@ async fn doctor_follows_the_isolation_of_tenants_across_reloads() {
         std::fs::write(&file, text).unwrap();
     };
     configure(&[("a", "tenant = 'a'"), ("b", "tenant = 'a'")], "", "");
-    let node = Node::start(NodeOptions { config_file: Some(file.path().into()), ..NodeOptions::single("n1") }).await;
+    let options = NodeOptions::single("n1").set("listeners.tcp.default.mountpoint", "staff/");
+    let node = Node::start(NodeOptions { config_file: Some(file.path().into()), ..options }).await;
     assert_eq!(findings(&node).await, BTreeMap::new(), "one tenant cannot reach another");
 
     let reload = async || {
@@ -170,6 +171,11 @@ async fn doctor_follows_the_isolation_of_tenants_across_reloads() {
     assert_eq!(reload().await, [""; 0], "each source serves one tenant");
     configure(&[("a", &mounted("${client_attrs.claimed}"))], "", "");
     assert_eq!(reload().await, [""; 0], "the login itself names the tenant");
+    let with_open = [("a", &*mounted("${client_attrs.claimed}")), ("open", "")];
+    configure(&with_open, "", "@${listener}");
+    assert_eq!(reload().await, ["a tenant's token or password is also valid without a mountpoint, on tcp:open"]);
+    configure(&with_open, "tenant = 'org'", "@${listener}");
+    assert_eq!(reload().await, [""; 0]);
     configure(&[("a", &mounted("${client_attrs.own}"))], "", "@${listener}");
     assert_eq!(reload().await, expected[..2].iter().map(|it| it.replace(", tcp:b", "")).collect::<Vec<_>>());
 }

@@ -52,7 +52,8 @@ pub(super) async fn import(session: &mut CommandContext<'_>, path: &Path) -> Res
     if skipped > 0 {
         writeln!(
             session.err,
-            "{skipped} sessions were skipped, because their clients have newer ones, with a clean start or as another user"
+            "{skipped} sessions were skipped, because their clients have newer ones, with a clean start or as another user, \
+             or with another mountpoint"
         )?;
     }
     Ok(())

@@ -13,6 +13,10 @@ use regex::Regex;
 use super::scope::{Attributes, Scope, split_client_id, tenant_client_id};
 use super::{Access, Authenticated, Credentials, Identity, Policy, Principal};
 
+/// Part of every refusal for a value that the tenant or the mountpoint needs.
+#[doc(hidden)]
+pub const OF_ITS_LISTENER: &str = "of its listener";
+
 /// The settings, with compiled patterns.
 #[derive(Debug, Default)]
 pub(super) struct ScopeRules {
@@ -140,11 +144,17 @@ impl Applicant {
     /// Why the client is refused: a value is missing, or could reach another tenant.
     pub fn admit(&self, mut proven: Authenticated, username: Option<&str>) -> Result<Authenticated, String> {
         let of_login = proven.login.scope.as_ref().map(|scope| scope.attributes.clone()).unwrap_or_default();
+        let assigned = proven.login.external.as_ref().and_then(|login| login.client_id.as_deref());
+        if let Some(id) =
+            assigned.filter(|id| self.policy.scopes.settings.enforce_clientid_override && **id != *self.client_id)
+        {
+            return Err(format!("its login has the `clientid_override` {id:?}: it must connect with that client id"));
+        }
         let name = self.policy.trusted_name(&proven.principal, username);
         let attributes = self.attributes(name, of_login);
         let tenant = self.tenant(&attributes)?;
         let mountpoint = mountpoint_of(&self.listener, name, &self.client_id, &tenant, &attributes)?;
-        let has_separate_id = self.policy.scopes.settings.tenants.separate_client_ids && !tenant.is_empty();
+        let has_separate_id = self.policy.has_separate_ids() && !tenant.is_empty();
         if let Principal::User(full_name) = &proven.principal
             && (mountpoint.is_some() || has_separate_id || self.listener.tenant.attribute().is_some())
             && crate::identities::split_tenant(full_name).0 != &*tenant
@@ -176,9 +186,9 @@ fn tenant_of(listener: &ListenerScope, attributes: &Attributes) -> Result<Arc<st
     let why = match attributes.get(name) {
         Some(value) if is_tenant_name(value) => return Ok(value.into()),
         Some(value) => format!("is {value:?}: expected 1 to 64 characters of A-Z a-z 0-9 . _ @ -"),
-        None => "is missing".to_owned(),
+        None => "is missing, or not a single value".to_owned(),
     };
-    Err(format!("the `tenant` of its listener needs ${{client_attrs.{name}}}, which {why}"))
+    Err(format!("the `tenant` {OF_ITS_LISTENER} needs ${{client_attrs.{name}}}, which {why}"))
 }
 
 fn mountpoint_of(
@@ -196,7 +206,7 @@ fn mountpoint_of(
         _ => None,
     };
     let filled = listener.mountpoint.as_ref().map(|template| template.fill(value_of)).transpose();
-    filled.map_err(|why| format!("it does not fit the `mountpoint` of its listener: {why}"))
+    filled.map_err(|why| format!("it does not fit the `mountpoint` {OF_ITS_LISTENER}: {why}"))
 }
 
 impl Policy {
@@ -228,6 +238,10 @@ impl Policy {
         mountpoint.is_ok_and(|it| it.as_deref() == identity.mountpoint().map(|it| &**it))
             && hides_mountpoint == identity.hidden_prefix().is_some()
             && (!is_separated || tenant_of(&listener, attributes).is_ok_and(|it| *it == *tenant))
+    }
+
+    pub(super) fn has_separate_ids(&self) -> bool {
+        self.scopes.settings.tenants.separate_client_ids
     }
 
     /// The settings about tenants.

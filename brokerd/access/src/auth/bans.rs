@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{Identity, Policy};
+use super::{Identity, Policy, tenant_client_id};
 use crate::identities::Banned;
 
 impl Policy {
@@ -30,12 +30,14 @@ impl Policy {
         self.ban_of_client(client_id, identity).is_some()
     }
 
-    pub(super) fn ban_of_client(&self, client_id: &str, identity: &Identity) -> Option<Banned> {
-        let user = identity.principal.name();
+    /// Like [`Self::ban_of`], after the login. `client_id` is the client's own, or that of its session.
+    #[must_use]
+    pub fn ban_of_client(&self, client_id: &str, identity: &Identity) -> Option<Banned> {
+        let (user, tenant, own) = (identity.principal.name(), identity.tenant(), identity.own_client_id(client_id));
         let ban_of_id =
-            |id| self.ban_of(identity.ip(), id, user).or_else(|| self.ban_of_tenant(identity.tenant(), id, user));
-        // Operators see the id with its tenant, and may ban that.
-        let own = Some(identity.own_client_id(client_id)).filter(|own| own.len() < client_id.len());
-        ban_of_id(client_id).or_else(|| ban_of_id(own?))
+            |id: &str| self.ban_of(identity.ip(), id, user).or_else(|| self.ban_of_tenant(tenant, id, user));
+        // Operators see the id with its tenant, and may ban that. `@:ID` is the client without a tenant.
+        let is_separate = self.user_db.is_some() && self.has_separate_ids();
+        ban_of_id(own).or_else(|| ban_of_id(&is_separate.then(|| tenant_client_id(tenant, own))?))
     }
 }

@@ -20,6 +20,8 @@ const MAX_EXPIRIES: usize = 1 << 21;
 /// The interval between checks for expired logins.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+pub(super) const CLIENTID_OVERRIDE: &str = "clientid_override";
+
 /// The attributes that an external source returns for an accepted client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ExternalLogin {
@@ -35,6 +37,8 @@ pub(super) struct ExternalLogin {
     pub(super) is_superuser: bool,
     /// `None` for a token.
     pub(super) backend: Option<BackendKind>,
+    /// The `clientid_override`, with which EMQX replaces the client id.
+    pub(super) client_id: Option<Box<str>>,
     /// They move into the client's scope.
     pub(super) attributes: Attributes,
 }

@@ -57,7 +57,10 @@ impl Access {
             return false;
         }
         let why = format!("flapping: connected more than {max_count} times in {window_time:?}");
-        flapping.identities.ban_soon(tenant, &Banned::Client(client_id.into()), ban_time, why)
+        // A ban of the plain id would also hit the clients of tenants.
+        let is_apart = tenant.is_empty() && self.rules().has_separate_ids();
+        let id = if is_apart { super::tenant_client_id("", client_id) } else { client_id.to_owned() };
+        flapping.identities.ban_soon(tenant, &Banned::Client(id.into()), ban_time, why)
     }
 }
 

@@ -53,8 +53,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use acl::Acl;
-pub use applicant::Applicant;
 use applicant::ScopeRules;
+pub use applicant::{Applicant, OF_ITS_LISTENER};
 use auth_files::AuthFiles;
 pub use authorize::{Check, Verdict};
 use brokerd_config as config;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tests::http_service::Service;
 use tests::node::{Node, NodeOptions};
-use tests::packet::{Connect, PublishOut, Will, property_u16};
+use tests::packet::{Connect, PublishOut, Version, Will, property_u16};
 use tests::pki::Pki;
 use tests::raw::Raw;
 use tests::tokens::Tokens;
@@ -101,7 +101,7 @@ async fn wildcard_matches_as_without_a_mountpoint() {
 async fn topic_that_becomes_too_long_closes_only_its_client() {
     let options = single().set("mqtt.max_topic_len", "65535").set("mqtt.max_subscription_len", "65535");
     let (node, long) = (Node::start(mounted(options, "m/")).await, "x".repeat(65_534));
-    let version = tests::packet::Version::V5;
+    let version = Version::V5;
     let packets =
         [PublishOut::new(&long, b"x", 0, 0).encode(version), tests::packet::subscribe(version, 1, &[(&long, 0)])];
     for (packet, reason) in packets.into_iter().zip([0x90, 0x8F]) {
@@ -312,6 +312,54 @@ async fn rules_name_a_client_with_or_without_its_tenant() {
 }
 
 #[tokio::test]
+async fn flapping_client_without_a_tenant_spares_the_tenants() {
+    let tokens = Tokens::default();
+    let options = tokens.configure(single()).set("listeners.tcp.default.tenant", "acme");
+    let options = options.set("auth.flapping_detect.enable", "true").set("auth.flapping_detect.max_count", "3");
+    let node = Node::start(mounted(options.set("tenants.separate_client_ids", "true"), "acme/")).await;
+    let connect = with_token(&tokens, "gw-1", &json!({}));
+    let mut of_tenant = Raw::connect(node.mqtt(), &connect).await;
+    eventually(MAX_WAIT, "the client without a tenant is banned", async || {
+        let code = Raw::try_connect(node.listener("tcp:all"), &connect).await.1.code;
+        if code == 0x8A { Ok(()) } else { Err(code.to_string()) }
+    })
+    .await;
+    assert_eq!(of_tenant.ping_or_close().await, None);
+    assert_eq!(code(&node, &connect).await, 0);
+}
+
+#[tokio::test]
+async fn outage_keeps_the_logins_of_tenants_apart() {
+    // A password names its tenant.
+    let answer = |org: &str| json!({ "result": "allow", "client_attrs": { "org": org } }).to_string();
+    let logins = Service::start(move |body| (200, answer(if body.contains("acme-") { "acme" } else { "bolt" }))).await;
+    let options = single().set("auth.http.url", &logins.url()).set("auth.http.on_down", "cached");
+    let options = options.set("listeners.tcp.default.tenant", "${client_attrs.org}");
+    let node = Node::start(mounted(options.set("tenants.separate_client_ids", "true"), "${tenant}/")).await;
+    let connect = |password| Connect::v5("gw-1").login("ann", password);
+    for password in ["acme-old", "acme-new", "bolt-new"] {
+        Raw::connect(node.mqtt(), &connect(password)).await.publish_retained("t", password.as_bytes(), 1).await;
+    }
+    logins.stop().await;
+    assert_eq!(code(&node, &connect("acme-old")).await, 0x88, "a replaced password stays invalid");
+    for password in ["acme-new", "bolt-new"] {
+        let mut client = Raw::connect(node.mqtt(), &connect(password)).await;
+        client.subscribe("t", 0).await;
+        assert_eq!(client.receive().await.text(), password);
+    }
+}
+
+#[tokio::test]
+async fn clientid_override_binds_only_if_configured() {
+    let tokens = Tokens::default();
+    for (is_enforced, of_other) in [("false", 0), ("true", NOT_AUTHORIZED)] {
+        let node = Node::start(tokens.configure(single()).set("auth.enforce_clientid_override", is_enforced)).await;
+        let pinned = |id| with_token(&tokens, id, &json!({ "clientid_override": "own" }));
+        assert_eq!([code(&node, &pinned("own")).await, code(&node, &pinned("other")).await], [0, of_other]);
+    }
+}
+
+#[tokio::test]
 async fn reload_disconnects_clients_whose_mountpoint_changes() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let write = |prefix: &str| std::fs::write(&file, format!("listeners.tcp.default.mountpoint = '{prefix}'")).unwrap();
@@ -327,6 +375,7 @@ async fn reload_disconnects_clients_whose_mountpoint_changes() {
         assert_eq!(client.expect_close().await, Some(0x98));
         let (again, connack) = Raw::connect_with_ack(node.mqtt(), &connect).await;
         assert!(!connack.session_present);
+        wait_for_log(&node, "a client returns with another mountpoint").await;
         client = again;
         client.publish("t", b"x", 1).await;
         assert_eq!(all.receive().await.topic, topic);
@@ -366,6 +415,9 @@ async fn full_tenant_can_still_free_its_storage() {
     let mut all = observer(&node).await;
     assert_eq!(all.receive().await.topic, "acme/kept");
     client.publish_retained("more", b"refused", 0).await;
+    let with_will = |topic| Connect::v5("device").will(Will { retain: true, ..Will::new(topic, "offline") });
+    assert_eq!(code(&node, &with_will("new")).await, QUOTA_EXCEEDED);
+    Raw::connect(node.mqtt(), &with_will("kept")).await.disconnect().await;
     client.publish("live", b"x", 0).await;
     assert_eq!(all.receive().await.topic, "acme/live");
     client.publish_retained("kept", b"", 1).await;
@@ -384,6 +436,13 @@ async fn rate_limit_pauses_a_tenant_and_loses_nothing() {
     Raw::connect(node.mqtt(), &Connect::v5("c")).await.publish_numbers("t", 0..200).await;
     for number in 0..200 {
         assert_eq!(all.receive().await.text(), number.to_string());
+    }
+    // These wait before they are handled, and their client does not.
+    let burst: Vec<u8> = (0..50).flat_map(|_| PublishOut::new("t", b"late", 0, 0).encode(Version::V5)).collect();
+    let mut brief = Raw::open(node.mqtt(), Version::V5).await;
+    brief.send(&[&Connect::v5("brief").encode(), &burst, tests::packet::DISCONNECT].concat()).await;
+    for _ in 0..50 {
+        assert_eq!(all.receive().await.text(), "late");
     }
     let shown = node.ctl().run(&["tenants", "show", "acme"]).await.ok();
     assert!(shown["pauses"].as_u64() > Some(0), "{shown}");

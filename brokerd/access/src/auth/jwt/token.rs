@@ -8,7 +8,7 @@ use brokerd_config::{ClaimValue, Jwt, JwtClaims};
 use serde_json::{Map, Value};
 
 use crate::auth::Credentials;
-use crate::auth::external_auth::ExternalLogin;
+use crate::auth::external_auth::{CLIENTID_OVERRIDE, ExternalLogin};
 use crate::auth::login_acl::LoginAcl;
 use crate::auth::scope::{Attributes, scalar_text};
 
@@ -133,8 +133,12 @@ impl Claims {
         let acl = claims.get(&settings.acl).filter(|acl| !acl.is_null());
         let acl = acl.map(LoginAcl::parse).transpose()?;
         let (expires_at, issued_at) = (until.map(|until| until as u64), Some(issued as u64));
+        let client_id = self.scalar(CLIENTID_OVERRIDE).filter(|id| !id.is_empty()).map(Into::into);
         let attributes = Attributes::from_json(claims.get("client_attrs"));
-        Ok((username, ExternalLogin { groups, expires_at, issued_at, acl, attributes, ..ExternalLogin::default() }))
+        Ok((
+            username,
+            ExternalLogin { groups, expires_at, issued_at, acl, client_id, attributes, ..ExternalLogin::default() },
+        ))
     }
 }
 

@@ -34,6 +34,8 @@ pub(super) struct LoginBackend {
 #[derive(Clone)]
 struct AcceptedLogin {
     at: Instant,
+    /// The key of the client's latest login.
+    owner: CacheTag,
     password_tag: CacheTag,
     login: ExternalLogin,
 }
@@ -60,6 +62,22 @@ impl LoginBackend {
                 .ok_or(AccessError::NoRandomness)?
         };
         Ok(Arc::new(Self { settings: settings.clone(), backend, refused, accepted }))
+    }
+
+    /// `tenant` is present if only the answer has named it. Clients of several tenants can then have the same names, and
+    /// only the password leads to the right one.
+    fn remember_accepted(&self, client: CacheTag, password_tag: CacheTag, tenant: Option<&str>, login: &ExternalLogin) {
+        let owner = tenant.map_or(client, |tenant| self.accepted.tag(tenant, &client, ""));
+        let accepted = AcceptedLogin { at: Instant::now(), owner, password_tag, login: login.clone() };
+        if tenant.is_some() {
+            self.accepted.put(password_tag, accepted.clone());
+        }
+        self.accepted.put(owner, accepted);
+    }
+
+    fn find_accepted(&self, client: &CacheTag, password_tag: &CacheTag) -> Option<AcceptedLogin> {
+        let owner = self.accepted.get(password_tag).map_or(*client, |it| it.owner);
+        self.accepted.get(&owner).filter(|it| it.password_tag == *password_tag)
     }
 
     fn is_default_request(&self) -> bool {
@@ -121,7 +139,7 @@ impl Access {
         }
         let guesser = self.throttle_key(given);
         self.0.throttle.wait_for_attempt(guesser).await?;
-        let accepted = || login.accepted.get(&client).filter(|it| it.password_tag == password_tag);
+        let accepted = || login.find_accepted(&client, &password_tag);
         let said = query_login(rules, login, request, given).await;
         login.backend.record_result(said.as_ref().err());
         let (verdict, is_counted) = match said {
@@ -136,9 +154,7 @@ impl Access {
             }
             Ok(LoginReply::Unclear(why)) => {
                 login.backend.record_result(Some(&Failure::Down(why)));
-                if accepted().is_some() {
-                    login.accepted.remove(&client);
-                }
+                accepted().iter().for_each(|it| login.accepted.remove(&it.owner));
                 return Err(Denied::Unavailable);
             }
             Err(failure) => {
@@ -155,12 +171,16 @@ impl Access {
         };
         if let Verdict::Allow(statement) = verdict {
             let statement = ExternalLogin { backend: source.backend(), ..statement };
-            login.accepted.put(client, AcceptedLogin { at: Instant::now(), password_tag, login: statement.clone() });
+            let tenant = applicant.tenant(&applicant.attributes(name, statement.attributes.clone())).ok();
+            login.remember_accepted(
+                client,
+                password_tag,
+                tenant.filter(|it| *it != given.tenant).as_deref(),
+                &statement,
+            );
             return self.admit_external(applicant, name, statement);
         }
-        if accepted().is_some() {
-            login.accepted.remove(&client);
-        }
+        accepted().iter().for_each(|it| login.accepted.remove(&it.owner));
         if is_refused(&verdict) {
             if !is_counted {
                 self.0.throttle.record_new_failure(guesser);

@@ -7,12 +7,12 @@ use store::lookup::Rows;
 use super::stored::StoredPassword;
 use crate::auth::Denied;
 use crate::auth::backend::{Reply, column, parse_result};
-use crate::auth::external_auth::ExternalLogin;
+use crate::auth::external_auth::{CLIENTID_OVERRIDE, ExternalLogin};
 use crate::auth::identify::LoginResult;
 use crate::auth::jwt::token::parse_groups;
 use crate::auth::login_acl::{self, LoginAcl};
 use crate::auth::permissions::has_result;
-use crate::auth::scope::Attributes;
+use crate::auth::scope::{Attributes, scalar_text};
 
 /// The year 5138. A later `expire_at` is in milliseconds, and would never take effect.
 const MAX_EXPIRY: u64 = 100_000_000_000;
@@ -91,8 +91,17 @@ fn parse_http(status: StatusCode, body: &[u8]) -> Result<Verdict, String> {
         Err(why) => return Ok(Verdict::Unenforceable(why)),
     };
     let is_superuser = given("is_superuser").is_some_and(|it| is_true(it.to_string().trim_matches('"').as_bytes()));
+    let client_id = given(CLIENTID_OVERRIDE).and_then(scalar_text).filter(|id| !id.is_empty()).map(Into::into);
     let attributes = Attributes::from_json(given("client_attrs"));
-    Ok(Verdict::Allow(ExternalLogin { groups, expires_at, acl, is_superuser, attributes, ..ExternalLogin::default() }))
+    Ok(Verdict::Allow(ExternalLogin {
+        groups,
+        expires_at,
+        acl,
+        is_superuser,
+        client_id,
+        attributes,
+        ..ExternalLogin::default()
+    }))
 }
 
 fn parse_rows(rows: &Rows, format: PasswordHash, username: Option<&str>) -> Result<LoginReply, String> {
@@ -107,6 +116,7 @@ fn parse_rows(rows: &Rows, format: PasswordHash, username: Option<&str>) -> Resu
     }
     let stored = StoredPassword::new(format, get(name)?.unwrap_or_default(), get("salt")?.unwrap_or_default())?;
     let is_superuser = get("is_superuser")?.is_some_and(is_true);
+    let client_id = get(CLIENTID_OVERRIDE)?.filter(|id| !id.is_empty()).map(|id| String::from_utf8_lossy(id).into());
     let mut attributes = Attributes::default();
     for (column, name) in rows.columns.iter().filter_map(|column| Some((column, column.strip_prefix("attr_")?))) {
         get(column)?
@@ -114,7 +124,7 @@ fn parse_rows(rows: &Rows, format: PasswordHash, username: Option<&str>) -> Resu
             .into_iter()
             .for_each(|it| attributes.add(name, it));
     }
-    Ok(LoginReply::Password(stored, ExternalLogin { is_superuser, attributes, ..ExternalLogin::default() }))
+    Ok(LoginReply::Password(stored, ExternalLogin { is_superuser, client_id, attributes, ..ExternalLogin::default() }))
 }
 
 /// The last form is MySQL's BIT(1).

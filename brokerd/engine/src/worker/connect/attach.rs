@@ -8,7 +8,7 @@ use brokerd_access::auth::Identity;
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Claim, Epoch, Grant, Loss, Refusal, Service};
 use mqtt::ReasonCode;
-use mqtt::session::Negotiated;
+use mqtt::session::{Negotiated, Will};
 use store::{Sid, StoreError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
@@ -52,7 +52,7 @@ pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: Aut
     if let Some((reason, cause)) = refusal {
         return refuse(&shard, transport, recipient, ClientInfo { cause, ..caller() }, &reason.into()).await;
     }
-    let permit = match admit_to_tenant(&shard, &client_id, &identity) {
+    let permit = match admit_to_tenant(&shard, &negotiated, &identity) {
         Ok(permit) => permit,
         Err(limit) => {
             let caller = ClientInfo { cause: Some(&limit), ..caller() };
@@ -139,13 +139,27 @@ pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: Aut
 /// `None` for a client without a tenant. An error is the cause of the refusal.
 fn admit_to_tenant(
     shard: &ShardHandle,
-    client_id: &str,
-    client: &Identity,
+    client: &Negotiated,
+    identity: &Identity,
 ) -> Result<Option<ConnectionPermit>, String> {
-    let (shard, tenant) = (shard.borrow(), client.tenant());
-    let is_takeover =
-        || shard.sessions().by_id(client_id).is_some_and(|it| it.conn.is_some() && it.identity.tenant() == tenant);
-    (!tenant.is_empty()).then(|| shard.shared().tenants.admit(tenant, is_takeover())).transpose()
+    let (shard, tenant) = (shard.borrow(), identity.tenant());
+    if tenant.is_empty() {
+        return Ok(None);
+    }
+    let (shared, existing) = (shard.shared(), shard.sessions().by_id(&client.client_id));
+    let is_takeover = existing.is_some_and(|it| it.conn.is_some() && it.identity.tenant() == tenant);
+    let permit = shared.tenants.admit(tenant, is_takeover)?;
+    // A will cannot be refused when it is due. One that replaces a retained message is the usual status of a device.
+    let is_new = |topic: &str| shared.retained.matching(topic, None, 1, shared.now()).messages.is_empty();
+    let adds_retained =
+        |will: &Will| will.message.retain && !will.message.payload().is_empty() && is_new(will.message.topic());
+    if permit.tenant().is_storage_full() && client.will.as_ref().is_some_and(adds_retained) {
+        permit.tenant().count_refused_message();
+        return Err(format!(
+            "the tenant {tenant:?} has reached its `max_stored_bytes`, and the will adds a retained message"
+        ));
+    }
+    Ok(Some(permit))
 }
 
 /// Whether a reload or another CONNECT has come in between, so that the client would get the wrong topics.
@@ -186,6 +200,7 @@ async fn claim_own_session(
         {
             return Ok(claimed);
         }
+        shard.borrow().log().mountpoint_changed(client_id, identity);
         withdraw_will(shard, client_id, *will_epoch);
         granted.iter().for_each(|grant| shard.borrow_mut().release_unused_claim(client_id, grant.epoch, false));
         negotiated.clean_start = true;

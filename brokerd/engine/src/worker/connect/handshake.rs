@@ -309,6 +309,13 @@ fn finish_login(
     if let Some(name) = identity.principal.name().filter(|name| negotiated.username.as_deref() != Some(*name)) {
         negotiated.username = Some(name.into()); // a certificate or token defines the name, not the CONNECT
     }
+    // Before the login, the tenant may have been unknown.
+    let has_tenants = || !identity.tenant().is_empty() || shard.policy().extensions().tenants.separate_client_ids;
+    let is_checked = !identity.principal.is_bridge() && has_tenants();
+    if let Some(ban) = is_checked.then(|| shard.policy().ban_of_client(&negotiated.client_id, &identity)).flatten() {
+        shard.counters().inc(Metric::ClientsBanned);
+        return Err(Some(Refusal { cause: Some(ban.to_string().into()), ..ReasonCode::Banned.into() }));
+    }
     negotiated.client_id = identity.session_id(&negotiated.client_id);
     if let (Some(Will { message, .. }), Some(mountpoint)) = (&mut negotiated.will, identity.mountpoint()) {
         let mut buffer = String::new();

@@ -101,8 +101,15 @@ impl RateLimits {
     ) -> (Duration, Duration) {
         let now = Duration::from_millis(now.0);
         let own = self.user_quotas.get_mut(&session).map(|(pace, sent)| pace.count(sent, messages, bytes, now).own);
-        let of_tenant = self.tenant(session).map(|tenant| tenant.count_read(messages, bytes, now));
+        let of_tenant = self.permits.get_mut(&session).map(|permit| permit.count_read(messages, bytes, now));
         (own.unwrap_or_default(), of_tenant.unwrap_or_default())
+    }
+
+    /// Stops reading from a connection for this long.
+    pub(crate) fn pause(&mut self, conn: &mut Conn, session: SessionHandle, wait: Duration, now: Time) {
+        conn.is_rate_limited = true;
+        let millis = u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
+        self.resume_timers.set(now.after_millis(millis), session);
     }
 
     pub(crate) fn tenant(&self, session: SessionHandle) -> Option<&Tenant> {

@@ -8,7 +8,7 @@ use brokerd_base::metrics::Metric;
 use brokerd_base::overload::Step;
 use mqtt::codec::{Framed, Limits, Violation};
 use mqtt::session::Closing;
-use mqtt::{ReasonCode, codec};
+use mqtt::{ReasonCode, Version, codec};
 
 use crate::listener::RateLimiter;
 use crate::transport::{ReadOutcome, Ready};
@@ -180,7 +180,8 @@ impl Shard {
     /// processed packets.
     pub(super) fn handle_input(&mut self, slot: u32, bytes: &[u8], framing: usize) -> usize {
         self.close_if_suspended();
-        let (limits, input) = (self.decode_limits(slot), self.input_kind(slot));
+        let limits = self.decode_limits(slot);
+        let Some(input) = self.input_kind(slot, bytes) else { return 0 };
         let (mut used, published) = (0, self.counters.get(Metric::PublishReceived));
         while let Some(entry) = self.sessions.at(slot) {
             if entry.conn.is_none() || self.indexing.is_busy_with(entry.handle(slot)) {
@@ -220,17 +221,37 @@ impl Shard {
         used
     }
 
+    /// `None` if the input must wait.
     #[inline]
-    fn input_kind(&self, slot: u32) -> Input {
-        if self.sessions.conn(slot).is_none_or(|conn| conn.max_read == 0) {
-            return if self.shared.rewrite.is_empty() { Input::Plain } else { Input::Mapped };
+    fn input_kind(&mut self, slot: u32, bytes: &[u8]) -> Option<Input> {
+        match self.sessions.conn(slot).map_or(0, |conn| conn.max_read) {
+            0 => return Some(if self.shared.rewrite.is_empty() { Input::Plain } else { Input::Mapped }),
+            size if size < u16::MAX && self.waits_for_tenant_rate(slot, bytes) => return None,
+            _ => {}
         }
         let tenant = || self.intake.rate_limits.tenant(self.sessions.handle(slot)?);
-        if self.shared.tenants.has_full_storage() && tenant().is_some_and(Tenant::is_storage_full) {
-            Input::StorageFull
-        } else {
-            Input::Mapped
+        let is_full = self.shared.tenants.has_full_storage() && tenant().is_some_and(Tenant::is_storage_full);
+        Some(if is_full { Input::StorageFull } else { Input::Mapped })
+    }
+
+    /// Pauses the connection if its tenant has no capacity for the messages in `bytes` yet.
+    #[inline(never)]
+    fn waits_for_tenant_rate(&mut self, slot: u32, bytes: &[u8]) -> bool {
+        let (limits, now) = (self.decode_limits(slot), self.turn.now);
+        let Some(entry) = self.sessions.at_mut(slot) else { return false };
+        let (session, version) = (entry.handle(slot), entry.session.version());
+        let Some((conn, permit)) = entry.conn.as_mut().zip(self.intake.rate_limits.permits.get_mut(&session)) else {
+            return false;
+        };
+        let wait = permit.prepay(count_publishes(bytes, version, &limits), Duration::from_millis(now.0));
+        if conn.is_broken {
+            return false; // it is read to its end at once, and then closed
         }
+        let is_waiting = conn.is_rate_limited && permit.has_waiting_messages();
+        if !wait.is_zero() {
+            self.intake.rate_limits.pause(conn, session, wait, now);
+        }
+        is_waiting || !wait.is_zero()
     }
 
     #[inline]
@@ -378,7 +399,11 @@ impl Shard {
         }
         if is_greedy && self.turn.now >= self.turn.next_flood_check {
             self.turn.next_flood_check = self.turn.now.after_millis(FLOOD_REPORT_INTERVAL);
-            self.log().report_flood(slot);
+            // A tenant's limit needs no remedy, and is counted.
+            let tenant = self.sessions.handle(slot).and_then(|session| self.intake.rate_limits.tenant(session));
+            if !tenant.is_some_and(Tenant::has_rate_limit) {
+                self.log().report_flood(slot);
+            }
         }
         is_greedy
     }
@@ -410,9 +435,7 @@ impl Shard {
             wait = wait.max(OVERLOAD_PAUSE);
         }
         if !wait.is_zero() {
-            conn.is_rate_limited = true;
-            let millis = u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
-            self.intake.rate_limits.resume_timers.set(now.after_millis(millis), session);
+            self.intake.rate_limits.pause(conn, session, wait, now);
         }
         if is_over {
             self.log().report_flood(slot);
@@ -428,6 +451,9 @@ impl Shard {
                 conn.is_rate_limited = false;
                 self.intake.schedule_read(conn, session);
                 entry.session.heard(now);
+                if self.intake.rate_limits.permits.get(&session).is_some_and(ConnectionPermit::has_waiting_messages) {
+                    self.handle_buffered(session);
+                }
             }
         }
     }
@@ -481,4 +507,15 @@ impl Shard {
             self.close(slot, Closing::Server(ReasonCode::ServerBusy));
         }
     }
+}
+
+/// The complete PUBLISH packets at the start of `bytes`.
+fn count_publishes(mut bytes: &[u8], version: Version, limits: &Limits) -> u64 {
+    const PUBLISH: u8 = 3;
+    let mut count = 0;
+    while let Ok(Framed::Packet { len }) = codec::frame(bytes, Some(version), limits) {
+        count += u64::from(bytes[0] >> 4 == PUBLISH);
+        bytes = &bytes[len..];
+    }
+    count
 }

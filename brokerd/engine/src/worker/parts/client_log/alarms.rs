@@ -3,7 +3,7 @@
 
 use std::fmt::Display;
 
-use brokerd_access::auth::{Action, CacheView, Remedy};
+use brokerd_access::auth::{Action, CacheView, OF_ITS_LISTENER, Remedy};
 use brokerd_base::alarms::{Description, Repeated, command_with_name};
 use tokio::time::Instant;
 
@@ -35,6 +35,10 @@ impl ClientLog<'_> {
                 WILL_DENIED => (
                     "Change the topic of its will, or allow it to publish there.".to_owned(),
                     command_with_name("brokerctl trace client", client, "brokerctl clients list"),
+                ),
+                _ if reason.contains(OF_ITS_LISTENER) => (
+                    "Give the client that value in its token, login, certificate or name.".to_owned(),
+                    "brokerctl conf show listeners".to_owned(),
                 ),
                 _ => {
                     let Remedy { what, next } = self.access.login_remedy(&listener.config, user, client);

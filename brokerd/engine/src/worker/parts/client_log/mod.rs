@@ -9,7 +9,7 @@ pub(crate) mod refusal;
 use std::fmt::Display;
 use std::net::SocketAddr;
 
-use brokerd_access::auth::{Access, Policy};
+use brokerd_access::auth::{Access, Identity, Policy};
 use brokerd_base::alarms::Repeats;
 use brokerd_base::time::{NodeClock, wall_millis};
 use brokerd_base::trace;
@@ -205,6 +205,24 @@ impl<'a> ClientLog<'a> {
         let Some(entry) = self.sessions.at(slot) else { return };
         let (in_flight, _, queued, _) = entry.session.depths();
         tracing::debug!(client = &**entry.session.client_id(), epoch = entry.epoch.0, in_flight, queued, "{what}");
+    }
+
+    #[cold]
+    pub(crate) fn mountpoint_changed(&self, client: &str, new: &Identity) {
+        if let Some(entry) = self.sessions.by_id(client)
+            && let Some(unsaid) = self.log_limits.losses.try_log(self.time.now())
+        {
+            let [old, new] = [&entry.identity, new].map(|it| it.mountpoint().map(|prefix| &**prefix));
+            let dropped = entry.session.held().0;
+            tracing::warn!(
+                client,
+                old,
+                new,
+                dropped,
+                unsaid,
+                "a client returns with another mountpoint: its session ends"
+            );
+        }
     }
 
     #[cold]

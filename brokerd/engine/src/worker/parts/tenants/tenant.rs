@@ -148,18 +148,21 @@ impl Tenant {
         }
     }
 
-    /// Counts one read from a client. Returns how long not to read from it. A client that only receives is never paused.
-    pub(crate) fn count_read(&self, messages: u64, bytes: u64, now: Duration) -> Duration {
-        self.bytes_received.fetch_add(bytes, Relaxed);
-        if messages == 0 {
-            return Duration::ZERO;
-        }
-        self.messages_received.fetch_add(messages, Relaxed);
-        let pause = self.bucket.take(messages, self.allowed_rate.load(Relaxed), now);
+    /// Returns how long the client must wait. A client that only receives is never paused.
+    fn charge(&self, messages: u64, now: Duration) -> Duration {
+        let pause = if messages == 0 {
+            Duration::ZERO
+        } else {
+            self.bucket.take(messages, self.allowed_rate.load(Relaxed), now)
+        };
         if !pause.is_zero() {
             self.pauses.fetch_add(1, Relaxed);
         }
         pause
+    }
+
+    pub(crate) fn has_rate_limit(&self) -> bool {
+        self.allowed_rate.load(Relaxed) != 0
     }
 
     /// The bytes to read from a client at a time. They count against the rate afterwards.
@@ -177,7 +180,11 @@ impl Tenant {
 }
 
 /// A connection, counted for its tenant until dropped.
-pub(crate) struct ConnectionPermit(Arc<Tenant>);
+pub(crate) struct ConnectionPermit {
+    tenant: Arc<Tenant>,
+    /// Messages that count against the rate already, and wait in the connection's buffer.
+    prepaid: u64,
+}
 
 impl ConnectionPermit {
     /// An error is the limit.
@@ -190,16 +197,37 @@ impl ConnectionPermit {
         }
         tenant.connections.fetch_add(1, Relaxed);
         drop(slow);
-        Ok(Self(tenant))
+        Ok(Self { tenant, prepaid: 0 })
     }
 
     pub(crate) fn tenant(&self) -> &Tenant {
-        &self.0
+        &self.tenant
+    }
+
+    /// Charges the messages in the connection's buffer before they are handled. Returns how long they must wait. A charge
+    /// afterwards would give each new connection one free read.
+    pub(crate) fn prepay(&mut self, messages: u64, now: Duration) -> Duration {
+        let owed = messages.saturating_sub(self.prepaid);
+        self.prepaid += owed;
+        self.tenant.charge(owed, now)
+    }
+
+    pub(crate) const fn has_waiting_messages(&self) -> bool {
+        self.prepaid > 0
+    }
+
+    /// Counts handled input. Returns how long not to read from the client.
+    pub(crate) fn count_read(&mut self, messages: u64, bytes: u64, now: Duration) -> Duration {
+        self.tenant.bytes_received.fetch_add(bytes, Relaxed);
+        self.tenant.messages_received.fetch_add(messages, Relaxed);
+        let paid = self.prepaid.min(messages);
+        self.prepaid -= paid;
+        self.tenant.charge(messages - paid, now)
     }
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.0.connections.fetch_sub(1, Relaxed);
+        self.tenant.connections.fetch_sub(1, Relaxed);
     }
 }

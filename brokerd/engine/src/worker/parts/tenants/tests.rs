@@ -33,11 +33,11 @@ fn connections_of_peers_count() {
 #[test]
 fn flooding_nodes_share_the_rate() {
     let nodes = [(); 3].map(|()| limited(|it| it.messages_rate = 3000));
-    let clients = nodes.each_ref().map(|node| node.admit("acme", false).unwrap());
+    let mut clients = nodes.each_ref().map(|node| node.admit("acme", false).unwrap());
     let mut resumes = [0; 3];
     for now in 0..=10_000 {
-        for (client, resume) in clients.iter().zip(&mut resumes).filter(|(_, resume)| **resume <= now) {
-            *resume = now + client.tenant().count_read(10, 0, Duration::from_millis(now)).as_millis() as u64;
+        for (client, resume) in clients.iter_mut().zip(&mut resumes).filter(|(_, resume)| **resume <= now) {
+            *resume = now + client.count_read(10, 0, Duration::from_millis(now)).as_millis() as u64;
         }
         if now % 1000 == 0 {
             let usage = nodes.each_ref().map(|node| node.usage(|_| 0).remove(0));
@@ -48,7 +48,7 @@ fn flooding_nodes_share_the_rate() {
     }
     let rates = nodes.each_ref().map(|node| node.usage(|_| 0)[0].messages_rate);
     assert!(rates.iter().all(|rate| (980..=1020).contains(rate)), "{rates:?}");
-    assert_eq!(clients[0].tenant().count_read(0, 99, Duration::ZERO), Duration::ZERO, "a subscriber is not paused");
+    assert_eq!(clients[0].count_read(0, 99, Duration::ZERO), Duration::ZERO, "a subscriber is not paused");
 }
 
 #[test]
@@ -69,11 +69,21 @@ fn table_and_labels_are_bounded() {
     assert!(tenants.admit("late", false).is_err() && tenants.overflows() == 1);
     assert_eq!(tenants.after("").count(), MAX_TENANTS);
     assert_eq!(tenants.after("9998").map(|(name, _)| name.to_string()).collect::<Vec<_>>(), ["9999"]);
-    clients[200].tenant().count_read(7, 0, Duration::ZERO);
+    clients[200].count_read(7, 0, Duration::ZERO);
     clients.truncate(200);
     tenants.update(&[], |_| 0, 0);
     assert!(tenants.admit("late", false).is_ok());
     let usage = tenants.usage(|_| 0);
     assert_eq!((usage.len(), usage.iter().filter(|it| it.has_label).count()), (201, 100));
     assert_eq!(tenants.evicted().messages_received, 7);
+}
+
+#[test]
+fn new_connections_wait_their_turn() {
+    let tenants = limited(|it| it.messages_rate = 100);
+    let mut clients = [(); 4].map(|()| tenants.admit("acme", false).unwrap());
+    assert_eq!(clients.each_mut().map(|it| it.prepay(100, Duration::ZERO).as_secs()), [0, 1, 2, 3]);
+    let (last, then) = (&mut clients[3], Duration::from_secs(3));
+    assert_eq!([last.prepay(100, then), last.count_read(100, 0, then)], [Duration::ZERO; 2], "it pays only once");
+    assert!(!last.has_waiting_messages());
 }
