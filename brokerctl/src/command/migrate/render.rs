@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::listener::Listener;
 use super::plan::MigrationPlan;
+use super::section::Section;
 use super::toml_text::{commented_out, toml_list, toml_path, toml_string};
 use crate::failure::Failure;
 
@@ -13,6 +14,11 @@ pub(super) const PASSWORDS: &str = "passwords";
 pub(super) const ACL_FILE: &str = "acl.conf";
 pub(super) const SECRET_FILE: &str = "cluster.secret";
 const MAX_SOCKET_PATH: usize = 107;
+const ENFORCE_CLIENT_ID: &str = "\
+# In EMQX, a token or a backend can replace a client's id with `clientid_override`.
+# brokerd refuses a client with another id, so that it cannot use the topics of that id.
+enforce_clientid_override = true
+";
 
 pub(super) struct ConfigWriter<'a> {
     pub(super) main: &'a Path,
@@ -53,6 +59,9 @@ impl ConfigWriter<'_> {
         }
         if !plan.security.sources.is_empty() {
             auth += &format!("sources = {}\n", toml_list(&plan.security.sources));
+        }
+        if plan.sections.iter().any(Section::is_authenticator) {
+            auth += ENFORCE_CLIENT_ID;
         }
         if !auth.is_empty() {
             text += &format!("\n[auth]\n{auth}");

@@ -52,6 +52,10 @@ impl Section {
         self.keys.iter().any(|(_, setting)| matches!(setting, Setting::Toml(toml) if toml.contains(placeholder)))
     }
 
+    pub(super) fn is_authenticator(&self) -> bool {
+        self.table == "auth"
+    }
+
     fn singular_table_name(&self) -> &str {
         self.table.trim_end_matches('s')
     }

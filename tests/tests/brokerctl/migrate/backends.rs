@@ -275,3 +275,27 @@ async fn differences_for_clients_are_reported() {
         assert_eq!(migrated.json["listeners"]["open"] != migrated.json["listeners"]["all"], is_closed, "{migrated:?}");
     }
 }
+
+#[tokio::test]
+async fn client_ids_from_logins_are_enforced() {
+    let sql = format!(
+        "postgresql, {SQL_SETTINGS}, query = \"SELECT password, id AS CLIENTID_OVERRIDE FROM t WHERE u = ${{username}}\""
+    );
+    let redis = r#"redis, server = "127.0.0.1", cmd = "HMGET u:${username} password_hash clientid_override""#;
+    for (backend, is_enforced, is_reported) in [
+        (&*sql, true, true),
+        (redis, true, true),
+        (&format!("mysql, {SQL_SETTINGS}"), true, false),
+        (HTTP_BACKEND, true, false),
+        ("built_in_database", false, false),
+    ] {
+        let config = format!(
+            "authentication = [{{{AUTHN_PREFIX} = {backend}}}]\n\
+             authorization {{ no_match = deny, sources = [{{type = {HTTP_BACKEND}}}] }}"
+        );
+        let (dir, migrated) = migrate(&config, "").await;
+        assert!(has_open_listeners(dir.path()), "{migrated:?}");
+        assert_eq!(written_config(dir.path()).contains("enforce_clientid_override = true"), is_enforced, "{backend}");
+        assert_eq!(lost_settings(&migrated).concat().contains("must connect with the id"), is_reported, "{migrated:?}");
+    }
+}

@@ -65,3 +65,39 @@ async fn missing_or_partial_export_denies_everything() {
         assert!(!std::fs::read_to_string(dir.path().join("new/acl.conf")).unwrap().contains("allow"), "{flag}");
     }
 }
+
+#[tokio::test]
+async fn archive_and_api_error_are_named() {
+    let error = json!({"code": "BAD_API_KEY_OR_SECRET", "message": "hunter2"}).to_string().repeat(3);
+    for (content, reason) in
+        [(&b"\x1f\x8b\x08\0"[..], "`emqx ctl data export`"), (error.as_bytes(), "`BAD_API_KEY_OR_SECRET`")]
+    {
+        let dir = directory(&[("emqx.conf", SETTINGS), ("acl.conf", "{allow, all}.")]);
+        std::fs::write(dir.path().join("export"), content).unwrap();
+        let lost = lost_settings(&shell(dir.path(), &format!("{MIGRATE} --database-rules export")).await).concat();
+        assert!(lost.contains(reason) && !lost.contains("UTF-8") && !lost.contains("hunter2"), "{lost}");
+        assert!(!std::fs::read_to_string(dir.path().join("new/acl.conf")).unwrap().contains("allow"), "{reason}");
+    }
+}
+
+#[tokio::test]
+async fn possible_rules_of_namespaces_deny_everything() {
+    let attribute = "mqtt.client_attrs_init = [{expression = username, set_as_attr = tns}]";
+    let service = r#"authentication.1 {backend = http, url = "http://127.0.0.1:1/${username}"}"#;
+    let export = format!("{0}{0}{1}", page(&[]), json!({"rules": [rule("allow", "a")]}));
+    for (settings, flag, is_denied) in [
+        (attribute, "", true),
+        (attribute, "--emqx-version 6", true),
+        (service, "", true),
+        (attribute, "--emqx-version 5", false),
+        (attribute, "--no-namespace-rules", false),
+        (&attribute.replace("tns", "site"), "", false),
+    ] {
+        let config = format!("{SETTINGS}\n{settings}");
+        let dir = directory(&[("emqx.conf", &config), ("acl.conf", "{allow, all}."), ("export", &export)]);
+        let migrated = shell(dir.path(), &format!("{MIGRATE} --database-rules export {flag}")).await;
+        assert_eq!(lost_settings(&migrated).concat().contains("--no-namespace-rules"), is_denied, "{migrated:?}");
+        let rules = std::fs::read_to_string(dir.path().join("new/acl.conf")).unwrap();
+        assert_eq!(!rules.contains("allow"), is_denied, "{settings} {flag}\n{rules}");
+    }
+}

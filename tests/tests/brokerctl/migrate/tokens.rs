@@ -273,3 +273,44 @@ async fn hashes_of_go_auth_and_django_log_in() {
         }
     }
 }
+
+#[tokio::test]
+async fn client_must_have_the_id_that_its_token_assigns() {
+    let address = ports::free();
+    let config = format!("{}authentication = [{}]", one_listener(address), hmac_jwt(""));
+    let (dir, _) = migrate(&config, r#"{allow, all, all, ["${clientid}"]}."#).await;
+    let _brokerd = start(dir.path()).await;
+    for (id, is_accepted) in [("c1", true), ("c2", false)] {
+        assert_eq!(login(address, "a", &hs256(&json!({"clientid_override": id}))).await.is_some(), is_accepted, "{id}");
+    }
+}
+
+#[tokio::test]
+async fn only_mountpoints_of_token_listeners_need_the_user_name() {
+    let jwt = hmac_jwt("");
+    for (global, own, mounted, is_compared) in [
+        (DATABASE, &*jwt, "default", false),
+        (DATABASE, &jwt, "own", true),
+        (&jwt, DATABASE, "default", true),
+        (&jwt, DATABASE, "own", false),
+    ] {
+        let [default, other] = [(); 2].map(|()| ports::free());
+        let config = format!(
+            "{}authentication = [{global}]\nlisteners.tcp.own {{bind = \"{other}\", authentication = [{own}]}}\n\
+             listeners.tcp.{mounted}.mountpoint = \"u/${{username}}/\"",
+            one_listener(default)
+        );
+        let (dir, _) = migrate(&config, "{allow, all}.").await;
+        let _brokerd = start(dir.path()).await;
+        let address = if global == jwt { default } else { other };
+        // Each login has its own client id, because one user cannot take over the session of another.
+        for (id, name, claims, is_accepted) in [
+            ("c1", "ann", json!({"sub": "ann"}), true),
+            ("c2", "bob", json!({"sub": "ann"}), !is_compared),
+            ("c3", "bob", json!({}), !is_compared),
+        ] {
+            let (_, answer) = Raw::try_connect(address, &Connect::v5(id).login(name, &hs256(&claims))).await;
+            assert_eq!(answer.code == 0, is_accepted, "{id} {config}");
+        }
+    }
+}

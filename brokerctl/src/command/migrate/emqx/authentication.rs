@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::super::listener::Listener;
 use super::super::report::{Remark, Report};
 use super::super::section::Section;
 use super::super::security::UserImport;
@@ -161,6 +162,11 @@ impl<'a> Authentication<'a> {
     /// Whether a token or a backend can give a client permissions and attributes.
     pub(super) const fn has_external_sources(&self) -> bool {
         self.jwt.is_some() || !self.backends.is_empty()
+    }
+
+    pub(super) fn accepts_tokens(&self, listener: &Listener) -> bool {
+        let own = &listener.security.sources;
+        if own.is_empty() { self.default_sources() } else { own }.contains(&jwt::NAME)
     }
 
     /// Whether users in brokerd will have the user names that they have in EMQX.

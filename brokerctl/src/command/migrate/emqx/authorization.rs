@@ -39,6 +39,8 @@ impl Authorization {
 pub(super) struct RuleFiles<'a> {
     pub(super) acl: Option<&'a Path>,
     pub(super) database: Option<&'a Path>,
+    /// Whether EMQX can have rules for single namespaces, which `database` does not contain.
+    pub(super) may_lack_namespaces: bool,
 }
 
 enum Source<'n> {
@@ -122,7 +124,7 @@ fn sources<'n>(
             Some("built_in_database") if is_for_all => {
                 has_database = true;
                 node.ignore("max_rules");
-                Source::Rules(&node.place, read_database(&node.place, files.database))
+                Source::Rules(&node.place, read_database(&node.place, files))
             }
             name => name.and_then(Kind::parse).map_or(Source::Other(node), |kind| Source::Backend(node, kind)),
         }
@@ -146,13 +148,18 @@ fn read_file(place: &Location, path: &Path) -> Result<Terms, Remark> {
     rules::parse_file(&read_text(path).map_err(unreadable)?, &name)
 }
 
-fn read_database(place: &Location, export: Option<&Path>) -> Result<Terms, Remark> {
+fn read_database(place: &Location, files: RuleFiles<'_>) -> Result<Terms, Remark> {
     let remedy = "brokerd denies what the built-in database decides. Export its rules as docs/migration.md shows, and \
                   name the file with --database-rules";
-    let path = export.ok_or_else(|| Remark::at(place, remedy))?;
+    let path = files.database.ok_or_else(|| Remark::at(place, remedy))?;
     let name = path.display().to_string();
-    let terms = read_text(path).and_then(|text| database_rules::parse(&text, &name));
-    terms.map_err(|why| Remark::at(place, format!("`{name}` {why}. {remedy}")))
+    let terms =
+        database_rules::read(path, &name).map_err(|why| Remark::at(place, format!("`{name}` {why}. {remedy}")))?;
+    // The rules of a namespace come before the global ones, so not even a global `allow` is safe.
+    let why = "clients can have a namespace (the attribute `tns`). Since 6.1, EMQX keeps separate rules for each \
+               namespace, and the export has only the global ones. brokerd denies what the built-in database decides. \
+               If no namespace has rules, pass --no-namespace-rules. Otherwise see docs/migration.md";
+    if files.may_lack_namespaces { Err(Remark::at(place, why)) } else { Ok(terms) }
 }
 
 impl SourceChain<'_> {

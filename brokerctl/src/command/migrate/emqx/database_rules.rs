@@ -1,23 +1,42 @@
 //! Reads the access rules of EMQX's built-in database, as its HTTP API returns them: the lists `clients`, `users` and
 //! `all`. A missing page could hide a denial, so an incomplete export is refused.
 
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
+use super::super::lines::read_text;
 use super::super::report::Location;
 use super::term::Term;
 
 /// brokerd reads an ACL file of up to 16 MiB.
 const MAX_RULES: usize = 100_000;
 const INCOMPLETE: &str = "does not have all pages of the lists `clients`, `users` and `all`, each once and in order";
+const ARCHIVE: &str = "is a gzip archive, as `emqx ctl data export` writes. This command reads only the JSON responses \
+                       of EMQX's HTTP API";
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 type Rule = Map<String, Value>;
 
 #[derive(Deserialize)]
 #[serde(untagged, deny_unknown_fields)]
 enum Response {
-    Page { data: Vec<Owner>, meta: Meta },
-    All { rules: Vec<Rule> },
+    Page {
+        data: Vec<Owner>,
+        meta: Meta,
+    },
+    All {
+        rules: Vec<Rule>,
+    },
+    Error {
+        code: String,
+        #[serde(rename = "message")]
+        _message: Option<IgnoredAny>,
+    },
 }
 
 #[derive(Deserialize)]
@@ -34,11 +53,26 @@ struct Meta {
     hasnext: Option<bool>,
 }
 
+/// `file` is the name for the report.
+pub(super) fn read(path: &Path, file: &str) -> Result<Vec<(Location, Term)>, String> {
+    parse(&read_text(path).map_err(|why| if is_gzip(path) { ARCHIVE.into() } else { why })?, file)
+}
+
+fn is_gzip(path: &Path) -> bool {
+    let mut start = [0; 2];
+    // Opening a named pipe could block.
+    path.is_file() && File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok() && start == GZIP_MAGIC
+}
+
 /// Returns the rules in the order of `emqx_authz_mnesia:authorize`: those of client ids, of user names, and for all.
-pub(super) fn parse(text: &str, file: &str) -> Result<Vec<(Location, Term)>, String> {
+fn parse(text: &str, file: &str) -> Result<Vec<(Location, Term)>, String> {
     let (mut lists, mut for_all, mut list, mut page) = (Vec::new(), Vec::new(), Vec::new(), 1);
     for response in serde_json::Deserializer::from_str(text).into_iter() {
         match response.map_err(|_| "is not a series of JSON responses of EMQX's API")? {
+            Response::Error { code, .. } => {
+                let code: String = code.chars().take(64).collect();
+                return Err(format!("has the error `{}` of EMQX's API instead of rules", code.escape_debug()));
+            }
             Response::All { rules } => for_all.push(rules),
             Response::Page { data, meta } if meta.page == page => {
                 list.extend(data);

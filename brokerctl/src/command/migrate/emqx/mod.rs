@@ -96,6 +96,10 @@ pub(crate) struct Emqx {
     /// `clients`, `users` and `all`
     #[arg(long, value_name = "FILE")]
     database_rules: Option<PathBuf>,
+    /// Confirm that no namespace has its own rules in the built-in database. Needed for EMQX 6 if
+    /// clients can have a namespace
+    #[arg(long, requires = "database_rules")]
+    no_namespace_rules: bool,
     /// File with EMQX's environment variables, as NAME=VALUE or NAME: VALUE; may be repeated
     #[arg(long, value_name = "FILE")]
     env: Vec<PathBuf>,
@@ -128,7 +132,11 @@ impl Emqx {
             version: if is_newer { Some(Version::Six) } else { self.emqx_version },
             is_hardened: config.read_one_of("security_profile", &["", "legacy", "hardened"]) == Some("hardened"),
         };
-        let rule_files = RuleFiles { acl: self.acl.as_deref(), database: self.database_rules.as_deref() };
+        let rule_files = RuleFiles {
+            acl: self.acl.as_deref(),
+            database: self.database_rules.as_deref(),
+            may_lack_namespaces: !self.no_namespace_rules && context.version != Some(Version::Five),
+        };
         let (mut plan, rules) = translate(&config, rule_files, &context, report);
         plan.report.lost.extend(gaps.iter().cloned());
         plan.listeners.iter_mut().for_each(|listener| listener.closed.extend(gaps.iter().cloned()));
@@ -151,6 +159,8 @@ fn translate(
     let scopes = Scopes::read(config, &authentication, &mut common);
     let (has_user_names, has_tenants) = (authentication.has_user_names(), scopes.has_tenants());
     let facts = InstallationFacts { has_user_names, has_tenants, is_hardened: context.is_hardened };
+    let may_lack_namespaces = files.may_lack_namespaces && scopes.may_have_namespaces(&authentication);
+    let files = RuleFiles { may_lack_namespaces, ..files };
     let authorization = authorization::read(config, files, facts, context, &mut common, &mut report);
     let mut listeners =
         listeners::Reader { config, context, authentication: &authentication, scopes: &scopes }.read(&mut report);
@@ -159,16 +169,22 @@ fn translate(
     }
     let uses = |placeholder| {
         authorization.backends_use(placeholder)
-            || listeners.iter().filter_map(|(it, _)| it.mountpoint.as_ref()).any(|it| it.contains(placeholder))
             || config.get("auto_subscribe").is_some_and(|it| it.mentions(placeholder))
     };
-    let names = if uses("${username}") || scopes.uses_user_names() {
+    let mounting = |placeholder: &'static str| {
+        let all = listeners.iter().map(|(listener, _)| listener);
+        all.filter(move |listener| listener.mountpoint.as_ref().is_some_and(|it| it.contains(placeholder)))
+    };
+    let mounts_token_names = mounting("${username}").any(|listener| authentication.accepts_tokens(listener));
+    let names = if uses("${username}") || mounts_token_names || scopes.uses_user_names() {
         NameUse::Decisive
     } else {
         authorization.rules.name_use()
     };
-    let uses_client_ids =
-        uses("${clientid}") || authentication.uses_client_ids() || authorization.rules.uses_client_ids();
+    let uses_client_ids = uses("${clientid}")
+        || mounting("${clientid}").next().is_some()
+        || authentication.uses_client_ids()
+        || authorization.rules.uses_client_ids();
     let Authorization { rules, has_file, backends } = authorization;
     let has_cluster = cluster::read(config, &mut common, &mut report);
     let integration::Integration { sections, mut closed } = integration::read(config, context.paths, &mut report);

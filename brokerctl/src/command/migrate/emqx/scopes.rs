@@ -110,6 +110,11 @@ impl<'a> Scopes<'a> {
         self.tenant.is_some()
     }
 
+    /// Whether a client can have the attribute `tns`, which is its namespace. A login can set any attribute.
+    pub(super) fn may_have_namespaces(&self, logins: &Authentication<'_>) -> bool {
+        self.has_attribute("tns") || logins.has_external_sources()
+    }
+
     pub(super) fn uses_user_names(&self) -> bool {
         self.attributes.iter().any(|it| it.from == "username")
     }

@@ -8,6 +8,7 @@ use super::draft::{BackendDraft, BackendRole, Kind};
 use super::template::split_at_placeholders;
 
 const HASH_ALGORITHM_KEY: &str = "password_hash_algorithm";
+const CLIENT_ID_COLUMN: &str = "clientid_override";
 
 pub(super) fn translate_sql(draft: &mut BackendDraft<'_>) -> Translated<()> {
     let (node, is_mysql) = (draft.node, draft.kind == Kind::Mysql);
@@ -73,6 +74,12 @@ fn set_query(draft: &mut BackendDraft<'_>, key: &str, query: &str) -> Translated
     if draft.purpose == BackendRole::Topics {
         return Ok(());
     }
+    if query.to_ascii_lowercase().contains(CLIENT_ID_COLUMN) {
+        draft.lost.push(
+            "`clientid_override`: brokerd does not replace client ids. Clients must connect with the id that this \
+             query returns, or they are refused (`auth.enforce_clientid_override`)",
+        );
+    }
     let unknown = || format!("brokerd does not have this `{HASH_ALGORITHM_KEY}`: store the passwords with another one");
     let format = hash_format(draft.node).ok_or_else(unknown)?;
     if format == "plain"
@@ -128,7 +135,7 @@ fn redis_command(text: &str, purpose: BackendRole) -> Translated<String> {
     }
     let (name, arguments) = words.split_first().map_or((String::new(), &[][..]), |it| (it.0.to_uppercase(), it.1));
     let is_hash = |field: &&str| matches!(*field, "password" | "password_hash");
-    let is_field = |field: &&str| is_hash(field) || matches!(*field, "salt" | "is_superuser");
+    let is_field = |field: &&str| is_hash(field) || matches!(*field, "salt" | "is_superuser" | CLIENT_ID_COLUMN);
     match (purpose, &*name, arguments) {
         (BackendRole::Login, "HGET", [_, field]) if is_hash(field) => {}
         (BackendRole::Login, "HMGET", [_, fields @ ..])

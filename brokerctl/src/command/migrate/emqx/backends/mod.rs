@@ -54,7 +54,10 @@ const fn difference_note(kind: Kind, purpose: BackendRole) -> &'static str {
         (Kind::Http, BackendRole::Topics) => {
             "by default, EMQX skips this source after an error status or during an outage. brokerd denies the request"
         }
-        (_, BackendRole::Login) => "brokerd reads only the hash, the salt, the user name and `is_superuser` of a user",
+        (_, BackendRole::Login) => {
+            "brokerd reads only the hash, the salt, the user name, `is_superuser`, `clientid_override` and `attr_NAME` \
+             of a user"
+        }
         (_, BackendRole::Topics) => "by default, EMQX skips this source during an outage. brokerd denies the request",
     }
 }
