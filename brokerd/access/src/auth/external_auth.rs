@@ -105,7 +105,7 @@ impl Access {
         let scope = Scope { tenant, attributes, ..Scope::default() };
         let login = Arc::new(LoginRecord {
             permissions,
-            external: Some(statement),
+            external: Some(Box::new(statement)),
             scope: (scope != Scope::default()).then(|| Arc::new(scope)),
             ..LoginRecord::new(LoginOrigin::EXTERNAL)
         });

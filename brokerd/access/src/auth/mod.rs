@@ -185,7 +185,7 @@ impl Identity {
     }
 
     fn external_login(&self) -> Option<&external_auth::ExternalLogin> {
-        self.login.as_ref()?.external.as_ref()
+        self.login.as_ref()?.external.as_deref()
     }
 
     fn origin(&self) -> LoginOrigin {

@@ -164,7 +164,7 @@ impl Policy {
             Some(StoredExternalLogin { groups, issued: issued_at, is_superuser, allows_topic }) => {
                 let acl = if allows_topic { Some(LoginAcl::publish_only(topic)?) } else { None };
                 let statement = ExternalLogin { groups, issued_at, acl, is_superuser, ..ExternalLogin::default() };
-                LoginRecord { external: Some(statement), ..LoginRecord::new(LoginOrigin::EXTERNAL) }
+                LoginRecord { external: Some(Box::new(statement)), ..LoginRecord::new(LoginOrigin::EXTERNAL) }
             }
             None if !credential.is_empty() => LoginRecord::new(LoginOrigin::new(&row()?, &credential)),
             // The user may have moved from the password file into the user database.

@@ -51,7 +51,7 @@ pub(super) struct LoginRecord {
     pub(super) origin: LoginOrigin,
     pub(super) permissions: Option<UserPermissions>,
     /// Present if an external source accepted the client.
-    pub(super) external: Option<ExternalLogin>,
+    pub(super) external: Option<Box<ExternalLogin>>,
     /// `None` for most clients.
     pub(super) scope: Option<Arc<Scope>>,
     /// `None` without external authorization sources.

@@ -11,7 +11,7 @@ use crate::auth::{Policy as Broker, Principal};
 fn is_allowed(acl: &Value, broker: &str, action: Action<'_>) -> bool {
     let rules = Some(LoginAcl::parse(acl).unwrap_or_else(|why| panic!("{acl}: {why}")));
     let proof = LoginRecord {
-        external: Some(ExternalLogin { acl: rules, ..ExternalLogin::default() }),
+        external: Some(Box::new(ExternalLogin { acl: rules, ..ExternalLogin::default() })),
         ..LoginRecord::new(LoginOrigin::EXTERNAL)
     };
     let ann = Identity::new(Principal::User("ann".into()), [127, 0, 0, 1].into());
