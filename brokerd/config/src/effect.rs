@@ -26,7 +26,6 @@ const LIVE_KEYS: &[&str] = &[
     "auth.mysql",
     "auth.redis",
     "authz",
-    "client_attrs",
     "tenants.max_connections",
     "tenants.messages_rate",
     "tenants.max_stored_bytes",
@@ -105,6 +104,8 @@ const RESTART_KEYS: &[&str] = &[
     // Queued messages are already sorted by these.
     "persistence.default_priority",
     "queue_priority",
+    // Connected clients keep their attributes, and so the permissions that depend on them.
+    "client_attrs",
     "sys",
     "cluster",
     "admin",

@@ -164,9 +164,8 @@ impl Applicant {
         if has_separate_id && tenant_client_id(&tenant, &self.client_id).len() > mqtt::topic::MAX_TEXT {
             return Err("its client id is too long to have a tenant".into());
         }
-        let includes_mountpoint = mountpoint.is_some() && self.policy.scopes.settings.include_mountpoint;
         let mountpoint = mountpoint.map(Into::into);
-        let scope = Scope { tenant, mountpoint, has_separate_id, includes_mountpoint, attributes };
+        let scope = Scope { tenant, mountpoint, has_separate_id, attributes };
         // A user's name contains its tenant, so most users of tenants need no scope.
         let implied = if proven.principal == Principal::Anonymous { Arc::default() } else { scope.tenant.clone() };
         let scope = (scope != Scope { tenant: implied, ..Scope::default() }).then(|| Arc::new(scope));
@@ -234,9 +233,7 @@ impl Policy {
         let mountpoint = mountpoint_of(&listener, name, client_id, tenant, attributes);
         // Without a mountpoint, a client keeps its tenant until it disconnects.
         let is_separated = identity.mountpoint().is_some() || listener.tenant.attribute().is_some();
-        let hides_mountpoint = identity.mountpoint().is_some() && !self.scopes.settings.include_mountpoint;
         mountpoint.is_ok_and(|it| it.as_deref() == identity.mountpoint().map(|it| &**it))
-            && hides_mountpoint == identity.hidden_prefix().is_some()
             && (!is_separated || tenant_of(&listener, attributes).is_ok_and(|it| *it == *tenant))
     }
 

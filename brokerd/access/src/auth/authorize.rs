@@ -78,11 +78,28 @@ impl Identity {
         let client_id = self.own_client_id(client_id);
         Subject { client_id, user: self.principal.name(), ip: self.ip(), identity: Some(self) }
     }
+}
+
+impl Policy {
+    /// The prefix that access rules do not see.
+    #[inline]
+    pub(super) fn hidden_prefix<'a>(&self, identity: &'a Identity) -> Option<&'a str> {
+        identity.mountpoint().filter(|_| !self.scopes.settings.include_mountpoint).map(|prefix| &**prefix)
+    }
+
+    pub(super) fn topic_for_rules<'a>(&self, identity: &Identity, topic: &'a str) -> &'a str {
+        self.hidden_prefix(identity).and_then(|prefix| topic.strip_prefix(prefix)).unwrap_or(topic)
+    }
 
     /// The action as access rules see it. `None` if it is outside the client's mountpoint.
     #[inline]
-    pub(super) fn action_for_rules<'a>(&self, action: Action<'a>, buffer: &'a mut String) -> Option<Action<'a>> {
-        let Some(prefix) = self.hidden_prefix() else { return Some(action) };
+    pub(super) fn action_for_rules<'a>(
+        &self,
+        identity: &Identity,
+        action: Action<'a>,
+        buffer: &'a mut String,
+    ) -> Option<Action<'a>> {
+        let Some(prefix) = self.hidden_prefix(identity) else { return Some(action) };
         Some(match action {
             Action::Publish(topic) => Action::Publish(topic.strip_prefix(prefix)?),
             Action::Subscribe(filter) => Action::Subscribe(unmount_filter(prefix, filter, buffer)?),
@@ -90,13 +107,11 @@ impl Identity {
         })
     }
 
-    /// Like [`Self::login_acl_allows`], for the action of a [`Check`].
-    pub(super) fn login_acl_verdict(&self, check: &Check<'_>) -> Option<bool> {
-        self.login_acl_allows(check.client_id, self.action_for_rules(check.action, &mut String::new())?)
+    /// Like [`Identity::login_acl_allows`], for the action of a [`Check`].
+    pub(super) fn login_acl_verdict(&self, &Check { client_id, identity, action, .. }: &Check<'_>) -> Option<bool> {
+        identity.login_acl_allows(client_id, self.action_for_rules(identity, action, &mut String::new())?)
     }
-}
 
-impl Policy {
     /// Denies an action that only an external source could allow.
     #[must_use]
     pub fn authorize(&self, client_id: &str, identity: &Identity, action: Action<'_>) -> bool {
@@ -132,7 +147,7 @@ impl Policy {
     pub(super) fn is_login_unknown(&self, identity: &Identity) -> bool {
         let is_external = match identity.principal.full_name() {
             Some(name) => self.has_external_logins && !self.is_local_user(name),
-            None => self.has_login_backends(),
+            None => self.has_login_backends() || self.accepts_tokens_without_user(),
         };
         identity.known_login().is_none() && is_external
     }
@@ -202,7 +217,9 @@ impl Policy {
         }
         let mut buffer = String::new();
         // A topic outside the mountpoint is not the client's.
-        let Some(action) = check.identity.action_for_rules(action, &mut buffer) else { return say(Decision::System) };
+        let Some(action) = self.action_for_rules(check.identity, action, &mut buffer) else {
+            return say(Decision::System);
+        };
         self.check_sources(check, action, known, say)
     }
 

@@ -93,7 +93,7 @@ impl Policy {
     fn explain_decision(&self, check: &Check<'_>, known: CacheView<'_>) -> AuthzExplanation {
         self.decide(check, known, |decided| {
             let explained = explain(&decided, self.permissions.config.no_match);
-            let why = match (decided, check.identity.login_acl_verdict(check)) {
+            let why = match (decided, self.login_acl_verdict(check)) {
                 (Decision::Unmatched { is_allowed: false }, Some(false)) => "the `acl` of its token or login denies it",
                 (Decision::Unmatched { is_allowed: false }, Some(true)) => {
                     "no rule matches, and the `acl` of its token or login grants nothing without `authz.trust_login`"

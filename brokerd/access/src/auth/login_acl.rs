@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use super::acl::Acl;
+use super::acl::{Acl, Rule, Subject, topic_of};
 use super::{Action, Identity, PLACEHOLDERS, quoted_word};
 
 /// The upper bound of a client's permissions.
@@ -63,8 +63,22 @@ impl Identity {
     pub(super) fn login_acl_allows(&self, client_id: &str, action: Action<'_>) -> Option<bool> {
         let LoginAcl(rules) = self.external_login()?.acl.as_ref()?;
         let subject = self.subject(client_id);
-        rules.acl.first_match(&subject, action).map(|rule| rule.allows()).or(rules.denies_unmatched.then_some(false))
+        let matches = [rules.acl.first_match(&subject, action), denial_by_wildcard(&rules.acl, &subject, action)];
+        let first = matches.into_iter().flatten().min_by_key(|rule| rule.line());
+        first.map(Rule::allows).or(rules.denies_unmatched.then_some(false))
     }
+}
+
+/// Issuers write these rules for EMQX, where a denial of `#` or `+/a` also covers topics that begin with `$`.
+fn denial_by_wildcard<'a>(acl: &'a Acl, subject: &Subject<'_>, action: Action<'_>) -> Option<&'a Rule> {
+    // No rule has a reason to name this first level.
+    let topic = format!("\u{1}{}", topic_of(action).strip_prefix('$')?);
+    let action = match action {
+        Action::Publish(_) => Action::Publish(&topic),
+        Action::Subscribe(_) => Action::Subscribe(&topic),
+        Action::Receive(_) => Action::Receive(&topic),
+    };
+    acl.first_match(subject, action).filter(|rule| !rule.allows())
 }
 
 /// `{"pub": ["a"], "sub": ["b/#"], "all": ["c"]}`

@@ -99,6 +99,10 @@ impl Policy {
     pub const fn has_login_backends(&self) -> bool {
         !self.logins.backends.is_empty()
     }
+
+    pub(super) fn accepts_tokens_without_user(&self) -> bool {
+        self.logins.jwt.is_some() && self.scopes.settings.jwt.optional.contains(&"sub")
+    }
 }
 
 /// Users, rules and login sources that are loaded, but not in force yet.

@@ -92,7 +92,7 @@ impl Policy {
     /// Whether an empty ACL file is the only source for this client, as after a start with that file.
     fn has_only_blank_acl(&self, check: &Check<'_>) -> bool {
         let (Check { client_id, identity, .. }, mut buffer) = (*check, String::new());
-        let Some(action) = identity.action_for_rules(check.action, &mut buffer) else { return false };
+        let Some(action) = self.action_for_rules(identity, check.action, &mut buffer) else { return false };
         let (rights, subject) = (|| self.permissions_of(check), identity.subject(client_id));
         self.acl.as_ref().is_some_and(|acl| acl.is_blank)
             && !self.has_authorizers()
@@ -107,11 +107,14 @@ impl Policy {
         self.user_db.as_ref()?.client_permissions(client_id, identity, true)
     }
 
-    /// Whether a rule may depend on attributes that this node does not know. A will or a delayed message carries them.
+    /// Whether a rule may depend on attributes or a tenant that this node does not know. A will or a delayed message
+    /// carries them.
     fn unknown_attribute_may_allow(&self, check: &Check<'_>) -> bool {
+        // The name of a user contains its tenant.
+        let lacks_tenant = check.identity.principal.name().is_none() && check.identity.scope().is_none();
         !matches!(check.action, Action::Publish(_))
             && check.identity.known_login().is_none()
-            && (self.acl.as_ref().is_some_and(|acl| acl.uses_attributes)
+            && (self.acl.as_ref().is_some_and(|acl| acl.uses_attributes || acl.uses_tenant && lacks_tenant)
                 || self.permissions_of(check).is_some_and(|rights| rights.uses_attributes()))
     }
 
@@ -185,7 +188,7 @@ impl Policy {
         // A subscription is checked with the login when its client returns.
         let Action::Publish(topic) = check.action else { return true };
         let action =
-            Action::Publish(identity.topic_for_rules(mqtt::topic::parse_delayed(topic).map_or(topic, |it| it.1)));
+            Action::Publish(self.topic_for_rules(identity, mqtt::topic::parse_delayed(topic).map_or(topic, |it| it.1)));
         let subject = identity.subject(check.client_id);
         let (groups, next) = table.rows.page(Kind::Group, identity.tenant(), "", MAX_GROUPS);
         let of_tenant = full_name(identity.tenant(), "");

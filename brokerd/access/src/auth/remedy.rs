@@ -54,11 +54,11 @@ impl Policy {
                 format!("`{}` denies it: allow it there, then clear the cache.", source.backend.section()),
                 "brokerctl authz cache-clean",
             ),
-            Decision::Unmatched { .. } if identity.login_acl_verdict(check) == Some(false) => Remedy::new(
+            Decision::Unmatched { .. } if self.login_acl_verdict(check) == Some(false) => Remedy::new(
                 "The `acl` of its token or of `auth.http` denies it, whatever the rules here allow: change it there.",
                 command_with_name("brokerctl clients show", client_id, "brokerctl clients list"),
             ),
-            Decision::Unmatched { .. } if identity.login_acl_verdict(check) == Some(true) => {
+            Decision::Unmatched { .. } if self.login_acl_verdict(check) == Some(true) => {
                 let Remedy { what, next } = self.add_rule_remedy(client_id, identity);
                 Remedy::new(
                     format!("{what} The `acl` of its login grants it only with `authz.trust_login = true`."),

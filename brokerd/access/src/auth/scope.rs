@@ -65,8 +65,6 @@ pub(super) struct Scope {
     pub(super) mountpoint: Option<Arc<str>>,
     /// Whether the id of the session has the tenant before the client's own id.
     pub(super) has_separate_id: bool,
-    /// Whether access rules see topics with the mountpoint.
-    pub(super) includes_mountpoint: bool,
     /// A stored session lacks them.
     pub(super) attributes: Attributes,
 }
@@ -121,16 +119,6 @@ impl Identity {
         self.mountpoint().and_then(|prefix| topic.strip_prefix(&**prefix)).unwrap_or(topic)
     }
 
-    /// The prefix that access rules do not see.
-    #[inline]
-    pub(super) fn hidden_prefix(&self) -> Option<&str> {
-        self.scope().filter(|scope| !scope.includes_mountpoint)?.mountpoint.as_deref()
-    }
-
-    pub(super) fn topic_for_rules<'a>(&self, topic: &'a str) -> &'a str {
-        self.hidden_prefix().and_then(|prefix| topic.strip_prefix(prefix)).unwrap_or(topic)
-    }
-
     pub(super) fn attribute(&self, name: &str) -> Option<&str> {
         self.scope()?.attributes.get(name)
     }
@@ -172,10 +160,16 @@ impl Identity {
     pub fn stored_owner(&self) -> Option<Cow<'_, str>> {
         let name = self.principal.full_name();
         let Some(scope) = self.scope().filter(|scope| scope.is_stored()) else { return name.map(Into::into) };
-        let flag = u8::from(scope.has_separate_id) | u8::from(scope.includes_mountpoint) << 1;
+        let flag = u8::from(scope.has_separate_id);
         let mountpoint = scope.mountpoint.as_deref().unwrap_or_default();
         let name = name.map(|name| format!("\0{}", split_tenant(name).1)).unwrap_or_default();
         Some(format!("{STORED_MARK}{flag}\0{}\0{mountpoint}{name}", scope.tenant).into())
+    }
+
+    /// Whether [`Self::stored_owner`] lacks this client's tenant.
+    #[must_use]
+    pub fn has_unstored_tenant(&self) -> bool {
+        !self.tenant().is_empty() && self.stored_owner().is_none()
     }
 
     /// Undoes [`Self::stored_owner`]. The login is unknown.
@@ -183,13 +177,12 @@ impl Identity {
     pub fn of_stored_owner(owner: Option<&str>, ip: IpAddr) -> Self {
         let fields: Vec<&str> =
             owner.and_then(|it| it.strip_prefix(STORED_MARK)).into_iter().flat_map(|it| it.splitn(4, '\0')).collect();
-        let [flag @ ("0" | "1" | "2" | "3"), tenant, mountpoint, ref name @ ..] = fields[..] else {
+        let [flag @ ("0" | "1"), tenant, mountpoint, ref name @ ..] = fields[..] else {
             return Self::new(owner.map_or(Principal::Anonymous, |name| Principal::User(name.into())), ip);
         };
         let user = name.first().map(|name| Principal::User(crate::identities::full_name(tenant, name).into()));
         let mountpoint = (!mountpoint.is_empty()).then(|| mountpoint.into());
-        let (has_separate_id, includes_mountpoint) = (matches!(flag, "1" | "3"), matches!(flag, "2" | "3"));
-        let scope = Scope { tenant: tenant.into(), mountpoint, has_separate_id, includes_mountpoint, ..<_>::default() };
+        let scope = Scope { tenant: tenant.into(), mountpoint, has_separate_id: flag == "1", ..<_>::default() };
         let login = LoginRecord { scope: Some(Arc::new(scope)), ..LoginRecord::new(LoginOrigin::UNKNOWN) };
         Self { login: Some(Arc::new(login)), ..Self::new(user.unwrap_or(Principal::Anonymous), ip) }
     }
@@ -214,7 +207,7 @@ mod tests {
             (Some("acme\0ann"), Some("ann"), "acme", None, "c"),
             (Some("\0scope\x001\0acme\0t/acme/\0ann"), Some("ann"), "acme", Some("t/acme/"), "@acme:c"),
             (Some("\0scope\x001\0acme\0"), None, "acme", None, "@acme:c"),
-            (Some("\0scope\x002\0\0a/\0ann"), Some("ann"), "", Some("a/"), "c"),
+            (Some("\0scope\x000\0\0a/\0ann"), Some("ann"), "", Some("a/"), "c"),
         ] {
             let identity = restored(owner);
             assert_eq!((identity.principal.name(), identity.tenant()), (name, tenant), "{owner:?}");
@@ -226,7 +219,7 @@ mod tests {
 
     #[test]
     fn damaged_owner_is_nobody() {
-        for owner in ["\0scope\0", "\0scope\x004\0acme\0a/\0ann", "\0scope\x001\0acme"] {
+        for owner in ["\0scope\0", "\0scope\x002\0acme\0a/\0ann", "\0scope\x001\0acme"] {
             assert_eq!(restored(Some(owner)).principal, Principal::User(owner.into()));
         }
     }

@@ -62,6 +62,9 @@ struct StoredExternalLogin {
     /// Whether its `acl` allows the topic of this message.
     #[prost(bool, tag = 4)]
     allows_topic: bool,
+    /// The same for the topic without its mountpoint, because `authz.include_mountpoint` may change.
+    #[prost(bool, tag = 5)]
+    allows_own_topic: bool,
 }
 
 fn truncate_chain(chain: &[Vec<u8>]) -> Vec<Vec<u8>> {
@@ -89,11 +92,13 @@ impl StoredLogin {
         if proof.origin.is_user_db() {
             login.credential = proof.origin.credential.into();
         }
+        let allows = |topic| identity.login_acl_allows(client_id, Action::Publish(topic)) == Some(true);
         login.external = proof.external.as_ref().map(|it| StoredExternalLogin {
             groups: it.groups.clone(),
             issued: it.issued_at,
             is_superuser: it.is_superuser,
-            allows_topic: identity.login_acl_allows(client_id, Action::Publish(topic)) == Some(true),
+            allows_topic: allows(topic),
+            allows_own_topic: identity.mountpoint().is_some() && allows(identity.own_topic(topic)),
         });
         let fits = |it: &&LoginContext| it.unverified_name.as_ref().is_none_or(|name| name.len() <= MAX_NAME);
         if let Some(LoginContext { connection, unverified_name, .. }) = identity.context().filter(fits) {
@@ -130,7 +135,7 @@ impl Identity {
     /// client forged is removed.
     #[must_use]
     pub fn attach_login(&self, client_id: &str, message: &Message) -> Message {
-        let login = StoredLogin::new(client_id, self, self.topic_for_rules(topic_without_delay(message)));
+        let login = StoredLogin::new(client_id, self, topic_without_delay(message));
         let text = login.map(|login| BASE64_STANDARD_NO_PAD.encode(login.encode_to_vec()));
         message.with_publisher(text.as_deref().map(|text| Publisher { client_id: "", username: Some(text) }))
     }
@@ -157,12 +162,13 @@ impl Policy {
         let login = StoredLogin::from_message(message)?;
         let (context, StoredLogin { credential, external, tenant, listener, certificates, attributes, .. }) =
             (login.context(), login);
-        let topic = identity.topic_for_rules(topic_without_delay(message));
+        let topic = self.topic_for_rules(identity, topic_without_delay(message));
         let row = || self.user_row(identity.principal.full_name()?);
         let proof = match external {
             Some(_) if !self.has_external_logins => return None,
-            Some(StoredExternalLogin { groups, issued: issued_at, is_superuser, allows_topic }) => {
-                let acl = if allows_topic { Some(LoginAcl::publish_only(topic)?) } else { None };
+            Some(StoredExternalLogin { groups, issued: issued_at, is_superuser, allows_topic, allows_own_topic }) => {
+                let is_allowed = if self.hidden_prefix(identity).is_some() { allows_own_topic } else { allows_topic };
+                let acl = if is_allowed { Some(LoginAcl::publish_only(topic)?) } else { None };
                 let statement = ExternalLogin { groups, issued_at, acl, is_superuser, ..ExternalLogin::default() };
                 LoginRecord { external: Some(Box::new(statement)), ..LoginRecord::new(LoginOrigin::EXTERNAL) }
             }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use bridge::{Envelope, Failure, Kind, Outgoing, uuid};
+use mqtt::Message;
 use mqtt::codec::{Property, properties};
 use mqtt::publisher::Publisher;
 use rules::{Publication, Request, Shape};
@@ -62,12 +63,17 @@ impl Serialize for Base64<'_> {
     }
 }
 
+/// The client that published a message. A rule may mark its own messages in the same way, but is no client.
+pub(super) fn client_of(message: &Message) -> Option<Publisher<'_>> {
+    Publisher::split(message.properties()).0.filter(|it| it.client_id != rules::TOPIC_PREFIX)
+}
+
 impl Record {
     /// Fails if a value of the message does not fit the templates. `node` is the name of this node.
     pub(crate) fn new(outgoing: Outgoing, shape: &Shape, node: &str) -> Result<Self, Failure> {
         let Outgoing { envelope, topic, number, .. } = outgoing;
         let Envelope { id, at, ref message } = *envelope;
-        let publisher = Publisher::split(message.properties()).0;
+        let publisher = client_of(message);
         let (ip, port, bridge, expires_in) = (None, None, None, None);
         let publication = Publication { message, topic: &topic, id, publisher, ip, port, bridge, at, expires_in, node };
         let refused = |why| Failure::new(Kind::Refused, format!("it does not fit the template: {why}"));
@@ -81,7 +87,7 @@ impl Record {
             return out.extend_from_slice(body);
         }
         let Envelope { id, at, message } = &*self.envelope;
-        let (publisher, others) = Publisher::split(message.properties());
+        let (publisher, others) = (client_of(message), Publisher::split(message.properties()).1);
         let user = |property| if let Property::User(name, value) = property { Some((name, value)) } else { None };
         let payload = text(message.payload())
             .map(Cow::from)

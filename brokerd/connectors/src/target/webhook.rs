@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use bridge::{Failure, Kind};
 use brokerd_config::{Bridge, BridgeAddress};
-use mqtt::publisher::Publisher;
 use rules::Format;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::http::Http;
-use super::message::{BinaryFormat, json_array, json_lines};
+use super::message::{BinaryFormat, client_of, json_array, json_lines};
 use super::sink::SinkResponse;
 use super::{Progress, Record};
 
@@ -103,7 +102,7 @@ impl Webhook {
 }
 
 fn publisher(record: &Record) -> &str {
-    Publisher::split(record.envelope.message.properties()).0.map_or(&record.topic, |it| it.client_id)
+    client_of(&record.envelope.message).map_or(&record.topic, |it| it.client_id)
 }
 
 /// Safe even with a wrong configuration: the bridge rejects no message while the server accepts none.

@@ -96,8 +96,11 @@ const fn source_of(kind: BackendKind) -> Authenticator {
 
 /// The name of a listener tells a backend the tenant only if the listener has just one.
 fn learns_tenant(backend: &AuthBackend, choice: Choice) -> bool {
-    backend
-        .uses_any(|it| it == "tenant" || attribute_name(it).is_some() || (it == "listener" && choice == Choice::Port))
+    backend.uses_any(|it| match choice {
+        _ if it == "tenant" => true,
+        Choice::Port => it == "listener",
+        Choice::ClientId => attribute_name(it).is_some(),
+    })
 }
 
 /// `None` if there is no listener.

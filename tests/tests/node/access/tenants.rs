@@ -188,6 +188,40 @@ async fn rules_with_attributes_outlast_a_restart() {
 }
 
 #[tokio::test]
+async fn stored_session_follows_a_changed_include_mountpoint() {
+    let files = AuthFiles::new(&["ann"], "allow all all %u/#\n");
+    let data = tempfile::tempdir().unwrap();
+    let options =
+        || files.node().set("persistence.backend", "disk").set("node.data_dir", data.path().to_str().unwrap());
+    let mut node = Node::start(mounted(options(), "m/")).await;
+    let connect = |id| Connect::v5(id).login("ann", "ann").persistent();
+    let mut client = Raw::connect(node.mqtt(), &connect("asleep")).await;
+    client.subscribe("ann/#", 1).await;
+    client.disconnect().await;
+    node.terminate().await;
+    std::fs::write(files.rules(), "allow all all m/%u/#\n").unwrap();
+    let node = Node::start(mounted(options().set("authz.include_mountpoint", "true"), "m/")).await;
+    Raw::connect(node.mqtt(), &connect("sender")).await.publish("ann/x", b"kept", 1).await;
+    assert_eq!(Raw::connect(node.mqtt(), &connect("asleep")).await.receive().await.text(), "kept");
+}
+
+#[tokio::test]
+async fn anonymous_session_of_a_tenant_outlasts_a_restart() {
+    let files = AuthFiles::new(&[], "allow tenant acme all ${tenant}/#\n");
+    let options = single().set("auth.acl_file", &files.rules().display().to_string()).set("auth.identities", "true");
+    let options = options.set("listeners.tcp.default.allow_anonymous", "true");
+    let options = options.set("persistence.backend", "disk").set("listeners.tcp.default.tenant", "acme");
+    let (mut node, connect) = (Node::start(options).await, Connect::v5("asleep").persistent());
+    let mut client = Raw::connect(node.mqtt(), &connect).await;
+    assert_eq!(client.subscribe("acme/#", 1).await, 1);
+    client.disconnect().await;
+    node.restart().await;
+    node.ctl().run(&["auth", "reload"]).await.ok();
+    Raw::connect(node.mqtt(), &Connect::v5("sender")).await.publish("acme/x", b"kept", 1).await;
+    assert_eq!(Raw::connect(node.mqtt(), &connect).await.receive().await.text(), "kept");
+}
+
+#[tokio::test]
 async fn token_is_bound_to_its_tenant() {
     let tokens = Tokens::default();
     let options =

@@ -87,6 +87,7 @@ pub(super) struct Acl {
     /// Whether the text is empty, without even a comment.
     pub(super) is_blank: bool,
     pub(super) uses_attributes: bool,
+    pub(super) uses_tenant: bool,
     pub(super) user_deny_line: Option<usize>,
     /// The first line that denies what an earlier line allows, and that earlier line.
     pub(super) shadowed_deny: Option<(usize, usize)>,
@@ -111,6 +112,8 @@ impl Acl {
         };
         self.uses_attributes |=
             matches!(rule.selector, ClientSelector::Attribute(_)) || rule.patterns.iter().any(Pattern::uses_attributes);
+        self.uses_tenant |=
+            matches!(rule.selector, ClientSelector::Tenant(_)) || rule.patterns.iter().any(Pattern::uses_tenant);
         self.rules.push(rule);
         list.push(place, &self.rules);
     }

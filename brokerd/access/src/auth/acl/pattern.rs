@@ -152,6 +152,10 @@ impl Pattern {
         self.levels.iter().any(|level| matches!(level, Level::Attribute(_)))
     }
 
+    pub(super) fn uses_tenant(&self) -> bool {
+        self.levels.contains(&Level::Tenant)
+    }
+
     pub(in crate::auth) fn begins_with_wildcard(&self) -> bool {
         matches!(self.levels.first(), Some(Level::Any | Level::Rest))
     }

@@ -119,7 +119,9 @@ fn parse_rows(rows: &Rows, format: PasswordHash, username: Option<&str>) -> Resu
     let client_id = get(CLIENTID_OVERRIDE)?.filter(|id| !id.is_empty()).map(|id| String::from_utf8_lossy(id).into());
     let mut attributes = Attributes::default();
     for (column, name) in rows.columns.iter().filter_map(|column| Some((column, column.strip_prefix("attr_")?))) {
-        get(column)?
+        // Such a column may have a type that the broker cannot read, and another purpose.
+        get(column)
+            .unwrap_or_default()
             .and_then(|value| std::str::from_utf8(value).ok())
             .into_iter()
             .for_each(|it| attributes.add(name, it));

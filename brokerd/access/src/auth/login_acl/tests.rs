@@ -47,6 +47,17 @@ fn lists_allow_nothing_else() {
 }
 
 #[test]
+fn denied_wildcard_covers_dollar_topics() {
+    let rule = |permission, topic| json!({ "permission": permission, "action": "all", "topic": topic });
+    let acl = json!([rule("allow", "$aws/mine"), rule("deny", "#"), rule("allow", "$aws/late")]);
+    for (topic, allowed) in [("$aws/mine", true), ("$aws/other", false), ("$aws/late", false)] {
+        assert_eq!(is_allowed(&acl, "", Action::Publish(topic)), allowed, "{topic}");
+        assert_eq!(is_allowed(&acl, "", Action::Subscribe(&format!("$share/g/{topic}"))), allowed, "{topic}");
+    }
+    assert!(!is_allowed(&json!({ "all": ["#"] }), "", Action::Subscribe("$SYS/#")));
+}
+
+#[test]
 fn first_matching_rule_decides() {
     let acl = json!([
         { "permission": "deny", "action": "publish", "topic": "a/secret", "qos": [0, 1, 2], "retain": "all" },

@@ -346,6 +346,7 @@ async fn check_will(
         || mqtt::topic::is_delayed(will.topic())
         || will.has_publisher()
         || identity.attributes().next().is_some()
+        || identity.has_unstored_tenant()
     {
         identity.note_certificate(|| connected.chain(transport));
         *will = identity.attach_login(&negotiated.client_id, will);

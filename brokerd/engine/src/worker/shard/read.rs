@@ -121,6 +121,7 @@ impl Shard {
                     return self.set_hit_read_limit(slot, false) || error.kind() == ErrorKind::Interrupted;
                 }
                 Err(error) => {
+                    self.restore_partial_packet(slot, partial);
                     self.handle_read_error(slot, &error);
                     return false;
                 }
@@ -151,7 +152,15 @@ impl Shard {
         if error.kind() == ErrorKind::InvalidData {
             self.log().closed(slot, error);
         }
+        self.sessions.handle(slot).into_iter().for_each(|session| self.handle_prepaid(session));
         self.close(slot, Closing::Lost);
+    }
+
+    /// Processes the packets that were read, and have waited for their tenant's rate.
+    fn handle_prepaid(&mut self, session: SessionHandle) {
+        if self.intake.rate_limits.permits.get(&session).is_some_and(ConnectionPermit::has_waiting_messages) {
+            self.handle_buffered(session);
+        }
     }
 
     pub(super) fn restore_partial_packet(&mut self, slot: u32, partial: Vec<u8>) {
@@ -451,9 +460,7 @@ impl Shard {
                 conn.is_rate_limited = false;
                 self.intake.schedule_read(conn, session);
                 entry.session.heard(now);
-                if self.intake.rate_limits.permits.get(&session).is_some_and(ConnectionPermit::has_waiting_messages) {
-                    self.handle_buffered(session);
-                }
+                self.handle_prepaid(session);
             }
         }
     }

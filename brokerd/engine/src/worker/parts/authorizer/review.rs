@@ -1,6 +1,6 @@
 //! Finds the subscriptions and queued messages that a session may no longer have.
 
-use brokerd_access::auth::{Action, AuthzQuery, CacheView, DecisionCache, RecheckVerdict};
+use brokerd_access::auth::{Action, AuthzQuery, CacheView, Check, DecisionCache, RecheckVerdict};
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
 use mqtt::trie::Trie;
@@ -163,10 +163,11 @@ impl Authorizer {
             return false;
         }
         let result = entry.session.will().map(|will| &will.message).map_or(RecheckVerdict::Allow, |will| {
-            self.policy.recheck(
-                &entry.access_check(Action::Publish(will.topic()), will.qos, will.retain),
-                cached_answers(entry, offline, now),
-            )
+            // The will of a restored session has the attributes that the session lacks.
+            let stored = will.has_publisher().then(|| self.policy.detach_login(&entry.identity, &mut will.clone()));
+            let check = entry.access_check(Action::Publish(will.topic()), will.qos, will.retain);
+            let check = Check { identity: stored.as_ref().unwrap_or(&entry.identity), ..check };
+            self.policy.recheck(&check, cached_answers(entry, offline, now))
         });
         if is_open && matches!(result, RecheckVerdict::Allow) {
             self.policy.confirm_will_allowed(&mut entry.identity);
