@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tests::http_service::Service;
 use tests::node::{Node, NodeOptions};
-use tests::packet::{Connect, PublishOut, Version, Will, property_u16};
+use tests::packet::{Connect, PublishOut, Version, Will, property_u16, property_u32};
 use tests::pki::Pki;
 use tests::raw::Raw;
 use tests::tokens::Tokens;
@@ -14,6 +14,7 @@ const BAD_LOGIN: u8 = 0x86;
 const NOT_AUTHORIZED: u8 = 0x87;
 const QUOTA_EXCEEDED: u8 = 0x97;
 const TOPIC_ALIAS: u8 = 0x23;
+const WILL_DELAY: u8 = 0x18;
 
 /// Adds the listener `tcp:all`, which has no mountpoint.
 fn mounted(options: NodeOptions, mountpoint: &str) -> NodeOptions {
@@ -219,6 +220,39 @@ async fn anonymous_session_of_a_tenant_outlasts_a_restart() {
     node.ctl().run(&["auth", "reload"]).await.ok();
     Raw::connect(node.mqtt(), &Connect::v5("sender")).await.publish("acme/x", b"kept", 1).await;
     assert_eq!(Raw::connect(node.mqtt(), &connect).await.receive().await.text(), "kept");
+}
+
+#[tokio::test]
+async fn restored_will_is_rechecked_with_its_attributes() {
+    let (tokens, denying) = (Tokens::default(), Service::start(|_| (403, String::new())).await);
+    let files = AuthFiles::new(&[], "allow attribute role=gateway publish gone\nallow all subscribe gone\n");
+    let options = tokens.configure(single()).set("auth.acl_file", &files.rules().display().to_string());
+    let mut node = Node::start(options.set("authz.http.url", &denying.url()).set("persistence.backend", "disk")).await;
+    let will = Will { retain: true, properties: property_u32(WILL_DELAY, 3), ..Will::new("gone", "x") };
+    let gateway = with_token(&tokens, "gateway", &json!({ "client_attrs": { "role": "gateway" } }));
+    let mut client = Raw::connect(node.mqtt(), &gateway.persistent().will(will)).await;
+    client.subscribe("gone", 1).await;
+    node.restart().await;
+    node.ctl().run(&["authz", "cache-clean"]).await.ok();
+    let mut watcher = Raw::connect(node.mqtt(), &with_token(&tokens, "watcher", &json!({}))).await;
+    watcher.subscribe("gone", 1).await;
+    assert_eq!(watcher.receive().await.topic, "gone");
+}
+
+#[tokio::test]
+async fn token_without_a_user_keeps_its_subscriptions_after_a_restart() {
+    let (tokens, files) = (Tokens::default(), AuthFiles::new(&[], "allow all all other\n"));
+    let options = tokens.configure(single()).set("auth.acl_file", &files.rules().display().to_string());
+    let options = options.set("auth.jwt.optional_claims", "sub").set("authz.trust_login", "true");
+    let mut node = Node::start(options.set("persistence.backend", "disk")).await;
+    let connect = |id| with_token(&tokens, id, &json!({ "sub": null, "acl": { "all": ["t"] } })).persistent();
+    let mut client = Raw::connect(node.mqtt(), &connect("asleep")).await;
+    assert_eq!(client.subscribe("t", 1).await, 1);
+    client.disconnect().await;
+    node.restart().await;
+    node.ctl().run(&["auth", "reload"]).await.ok();
+    Raw::connect(node.mqtt(), &connect("sender")).await.publish("t", b"kept", 1).await;
+    assert_eq!(Raw::connect(node.mqtt(), &connect("asleep")).await.receive().await.text(), "kept");
 }
 
 #[tokio::test]
@@ -480,4 +514,29 @@ async fn rate_limit_pauses_a_tenant_and_loses_nothing() {
     }
     let shown = node.ctl().run(&["tenants", "show", "acme"]).await.ok();
     assert!(shown["pauses"].as_u64() > Some(0), "{shown}");
+}
+
+#[tokio::test]
+async fn waiting_messages_outlast_their_connection() {
+    let options = single().set("listeners.tcp.default.tenant", "acme").set("tenants.messages_rate", "1");
+    let node = Node::start(mounted(options, "acme/")).await;
+    let (mut all, mut client) = (observer(&node).await, Raw::connect(node.mqtt(), &Connect::v5("c")).await);
+    client.subscribe("in", 0).await;
+    client.send(&PublishOut::new("t", b"x", 0, 0).encode(Version::V5).repeat(30)).await;
+    eventually(MAX_WAIT, "a pause", async || {
+        let shown = node.ctl().run(&["tenants", "show", "acme"]).await.ok();
+        if shown["pauses"].as_u64() > Some(0) { Ok(()) } else { Err(shown.to_string()) }
+    })
+    .await;
+    client.abort();
+    // The node notices the end when a write fails.
+    let mut arrived = 0;
+    eventually(MAX_WAIT, "all messages", async || {
+        all.send(&PublishOut::new("acme/in", b"x", 0, 0).encode(Version::V5)).await;
+        while all.receive().await.topic == "acme/t" {
+            arrived += 1;
+        }
+        if arrived == 30 { Ok(()) } else { Err(arrived.to_string()) }
+    })
+    .await;
 }
