@@ -13,6 +13,7 @@ pub mod codes;
 pub mod ctl;
 pub mod discovery;
 pub mod failover;
+pub mod history;
 pub mod http;
 pub mod http_service;
 pub mod in_process;

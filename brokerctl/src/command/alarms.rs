@@ -63,6 +63,7 @@ enum Action {
     ///   sessions have replaced archived ones
     /// - `bridge_unknown`: a node has messages for a bridge, but no
     ///   configuration section for it
+    /// - `history_down`: a history cannot begin, or waits for a node that is down
     /// - `bridge_refused`: messages are in the dead-letter queue of a bridge, or were
     ///   dropped as loops or because no `topic` line matches
     ///

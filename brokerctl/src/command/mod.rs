@@ -19,6 +19,7 @@ mod data;
 mod doctor;
 mod exclusive;
 mod groups;
+mod history;
 mod identities;
 mod listeners;
 mod log;
@@ -98,6 +99,7 @@ pub(crate) enum Command {
     Subscriptions(subscriptions::Subscriptions),
     #[command(subcommand)]
     Topics(topics::Topics),
+    History(history::History),
     #[command(subcommand)]
     Exclusive(exclusive::Exclusive),
     #[command(subcommand)]
@@ -160,6 +162,7 @@ impl Command {
             Self::Sessions(sessions) => sessions.run(session).await,
             Self::Subscriptions(subscriptions) => subscriptions.run(session).await,
             Self::Topics(topics) => topics.run(session).await,
+            Self::History(history) => history.run(session).await,
             Self::Exclusive(exclusive) => exclusive.run(session).await,
             Self::Retainer(retainer) => retainer.run(session).await,
             Self::Data(data) => data.run(session).await,
@@ -203,6 +206,7 @@ impl Command {
             | Self::Conf(conf::Conf::Show { .. } | conf::Conf::Get { .. } | conf::Conf::Diff)
             | Self::Exclusive(exclusive::Exclusive::List(_))
             | Self::Groups(groups::Groups::List(_))
+            | Self::History(_)
             | Self::Node(node::Node::Status)
             | Self::Rebalance(rebalance::Rebalance::Status)
             | Self::Retainer(retainer::Retainer::Topics { .. })

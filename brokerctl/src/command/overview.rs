@@ -4,7 +4,7 @@ use crate::text::wrapped;
 
 const TASKS: [(&str, &[&str]); 7] = [
     ("Monitor and troubleshoot", &["status", "doctor", "top", "dashboard", "alarms", "broker", "trace", "log"]),
-    ("Clients and messages", &["clients", "sessions", "subscriptions", "topics", "retainer", "exclusive"]),
+    ("Clients and messages", &["clients", "sessions", "subscriptions", "topics", "history", "retainer", "exclusive"]),
     ("Cluster", &["cluster", "node", "rebalance", "routes"]),
     ("Users and permissions", &["users", "groups", "tenants", "authz", "banned", "passwd", "auth", "admins", "audit"]),
     ("Configuration", &["conf", "listeners", "tls", "bridges", "rules"]),

@@ -5,3 +5,5 @@ pub mod doctor;
 pub mod drain;
 pub mod grpc;
 pub mod health;
+#[doc(hidden)]
+pub mod history;

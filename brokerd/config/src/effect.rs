@@ -67,6 +67,7 @@ const LIVE_KEYS: &[&str] = &[
     "rewrite",
     "auto_subscribe",
     "queue",
+    "history",
     "bridges",
     "rules",
     "log.filter",

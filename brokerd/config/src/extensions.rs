@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::client_attributes::{self, AttributeSource, ClientAttribute};
+use super::history::{self, History};
 use super::jwt_claims::{self, JwtClaims};
 use super::mountpoint::{Mountpoint, Variable};
 use super::reader::Reader;
@@ -18,6 +19,7 @@ pub struct Extensions {
     /// `[[client_attrs]]`
     pub client_attributes: Vec<ClientAttribute>,
     pub tenants: Tenants,
+    pub histories: Vec<History>,
     pub jwt: JwtClaims,
     /// Whether access rules see topics with their mountpoint.
     pub include_mountpoint: bool,
@@ -42,6 +44,7 @@ impl Extensions {
         let others = [
             (!self.client_attributes.is_empty(), &["client_attrs"][..]),
             (self.tenants != Tenants::default(), &["tenants."]),
+            (!self.histories.is_empty(), &["history."]),
             (self.jwt != JwtClaims::default(), &jwt_claims::KEYS),
             (self.include_mountpoint, &["authz.include_mountpoint"]),
             (self.enforce_clientid_override, &["auth.enforce_clientid_override"]),
@@ -62,6 +65,7 @@ pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
         listeners,
         client_attributes: client_attributes::read(r),
         tenants: tenants::read(r),
+        histories: history::read(r),
         jwt: jwt_claims::read(r, config.auth.jwt.is_some()),
         include_mountpoint: r.boolean("authz.include_mountpoint", false),
         enforce_clientid_override: r.boolean("auth.enforce_clientid_override", false),

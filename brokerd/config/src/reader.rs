@@ -44,6 +44,10 @@ impl Reader {
         self.problems
     }
 
+    pub(super) const fn problem_count(&self) -> usize {
+        self.problems.len()
+    }
+
     pub(super) fn take_warnings(&mut self) -> Vec<Problem> {
         std::mem::take(&mut self.warnings)
     }

@@ -303,9 +303,11 @@ impl Importer {
 
     /// The last steps, which need all sessions in the workers. No timer may have run yet.
     async fn complete(&self, skipped: Option<SkippedSessions>, imported: &mut Imported) -> Result<(), ArchiveError> {
+        let histories = merge::history_ends(&self.workers).await;
         if let Some(skipped) = skipped {
             merge::merge(&self.workers, skipped, imported).await?;
         }
+        merge::finish_histories(&self.workers, histories).await?;
         // The queue of the event rules keeps the events, even if this configuration lacks the rules.
         if self.has_presence || self.workers.has_session(&Bridge::of_events(false).session()).await {
             self.workers.publish_missed_disconnects().await;

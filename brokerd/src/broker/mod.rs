@@ -9,6 +9,7 @@ mod expiry;
 mod external_auth;
 mod glue;
 mod heartbeats;
+mod history_metrics;
 mod import;
 mod late_clock;
 mod open_store;
@@ -38,6 +39,7 @@ use brokerd_admin::grpc::{
     Admin, AdminParts, AlarmHistory, Asker, BridgeControl, Nodes, ReloadMode, Reloaded, Reloading, ThisNode,
 };
 use brokerd_admin::health::{Health, Readiness, Subject};
+use brokerd_admin::history::Histories;
 use brokerd_base::alarms::{Board, Repeats};
 use brokerd_base::audit::Audit;
 use brokerd_base::datadir::{self, DataDir, Entry};
@@ -56,6 +58,7 @@ use brokerd_engine::listener::{Listeners, Service};
 use brokerd_engine::worker::{Dependencies, Restored, Workers};
 use brokerd_handoff::Handoff;
 use brokerd_http::Http;
+pub use history_metrics::history_metrics;
 pub(crate) use import::at_start::prepare_restore;
 pub use reload::Origin;
 pub use rule_engine::rule_metrics;
@@ -227,12 +230,20 @@ impl Broker {
         let rules = rule_engine::Rules::new(&base, bridges.clone(), cluster.clone()).await;
         let this_node = this_node.identifying(base.identities.clone()).ruling(rules.clone());
         let audit = Audit::new(Entry::Audit.path(&config.node.data_dir), base.metrics.clone());
-        let this_node = this_node.auditing(audit);
+        let histories = Histories::new(
+            base.name.clone(),
+            base.workers.clone(),
+            cluster.clone(),
+            drain.clone(),
+            base.alarms.clone(),
+        );
+        let this_node = this_node.auditing(audit).with_histories(histories.clone());
         let importer = Arc::new(import::Importer::new(config, &base, cluster.as_ref()));
         let this_node = Arc::new(this_node.keeping(glue::stored_data(&base, importer.clone())));
         let upkeep = CancellationToken::new();
         let reached = ReloadTargets {
             bridges: bridges.clone(),
+            histories: histories.clone(),
             listeners: listeners.clone(),
             cluster: cluster.clone(),
             drain: drain.clone(),
@@ -321,6 +332,8 @@ impl Broker {
         rules.catch_up(config.cluster.join_timeout).await;
         broker.publish_sys(sys, config.sys.interval).await;
         broker.bridges.reconfigure(config).await;
+        histories.start(broker.store.as_ref().is_some_and(|store| store.caps().is_shared)).await;
+        broker.tasks.spawn(boxed(histories.run(broker.upkeep.clone())));
         joined.cancel(); // wills and delayed messages need the queues of new bridges
         broker.bridges.watch(&broker.tasks, alarms, broker.upkeep.clone());
         broker.listeners.open().await?;
@@ -497,6 +510,7 @@ impl NodeParts {
         let identities = config.auth.identities.then(|| Identities::new(&config.node.name, clock.clone()));
         let (alarms, workers, retained) = (Arc::<Board>::default(), Workers::new(&config.node), retained(config));
         tenants::configure(extensions, &workers, &retained);
+        workers.configure_histories(&extensions.histories);
         let (table, directory) = (identities.clone(), Some(&*config.node.data_dir));
         Ok(Self {
             alarm_history: AlarmHistory::open(Entry::Alarms.path(data.path()), alarms.clone()),

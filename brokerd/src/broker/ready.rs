@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::import::Importer;
 use super::watch::POLL_INTERVAL;
-use super::{NodeParts, bridging, rule_engine, tenants};
+use super::{NodeParts, bridging, history_metrics, rule_engine, tenants};
 
 /// A node becomes ready after this time even if its sessions have no replica yet.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(300);
@@ -156,7 +156,10 @@ impl Subject for NodeStatus {
     }
 
     fn named(&self) -> Vec<Named> {
-        bridging::metric_values(&self.bridges).into_iter().chain(rule_engine::metric_values(&self.rulebook)).collect()
+        let mut all = bridging::metric_values(&self.bridges);
+        all.extend(rule_engine::metric_values(&self.rulebook));
+        all.extend(self.this_node.histories().into_iter().flat_map(|it| history_metrics::metric_values(it)));
+        all
     }
 
     fn of_tenants(&self) -> Boxed<'_, Vec<Named>> {

@@ -7,6 +7,7 @@ use brokerd_access::auth::{Access, AccessError, NewPolicy};
 use brokerd_admin::drain::Drain;
 use brokerd_admin::grpc::{ApplyFn, Asker, ReloadMode, Reloaded, Reloading};
 use brokerd_admin::health::Subject;
+use brokerd_admin::history::Histories;
 use brokerd_base::alarms::{AlarmCause, Board, Description};
 use brokerd_base::registry::Boxed;
 use brokerd_base::retain::Retained;
@@ -55,6 +56,7 @@ enum ReloadError {
 /// The other parts of the node that a reload updates, besides the [`NodeParts`].
 pub(super) struct ReloadTargets {
     pub(super) bridges: Arc<Bridges>,
+    pub(super) histories: Arc<Histories>,
     pub(super) listeners: Arc<Listeners>,
     pub(super) cluster: Option<Cluster>,
     pub(super) drain: Drain,
@@ -170,11 +172,13 @@ impl Reloader {
         tenants::configure(next.extensions(), &self.workers, &self.retained);
         let loaded = self.access.commit(rules);
         http.into_iter().for_each(|take| take());
+        self.workers.configure_histories(&next.extensions().histories);
         self.workers.reconfigure(config).await;
         if rebound.commit().await {
             drain.close_new_listeners().await;
         }
         bridges.reconfigure(config).await;
+        self.targets.histories.apply().await;
         if let Some((http, (asker, subject))) = new_http.zip(self.served.get()) {
             listeners.look_after(http.certificate().cloned());
             http.serves(asker.clone(), subject.clone(), self.workers.clone());

@@ -6,7 +6,10 @@ pub struct QueryRequest {
     /// Empty is the node that was called.
     #[prost(string, tag = "1000")]
     pub node: ::prost::alloc::string::String,
-    #[prost(oneof = "query_request::Question", tags = "1001, 1002, 1003, 1004")]
+    #[prost(
+        oneof = "query_request::Question",
+        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008"
+    )]
     pub question: ::core::option::Option<query_request::Question>,
 }
 /// Nested message and enum types in `QueryRequest`.
@@ -23,6 +26,16 @@ pub mod query_request {
         Rebalance(super::QueryRebalance),
         #[prost(message, tag = "1004")]
         Tenants(super::QueryTenantPage),
+        /// The message histories of the cluster.
+        #[prost(message, tag = "1005")]
+        Histories(super::Nothing),
+        #[prost(message, tag = "1006")]
+        History(super::QueryHistorySearch),
+        /// These two are only for other nodes.
+        #[prost(message, tag = "1007")]
+        LocalHistories(super::Nothing),
+        #[prost(message, tag = "1008")]
+        HistoryScan(super::QueryHistoryScan),
     }
 }
 /// Starts the part of one node in a rebalance. A `DrainOrder` shows its progress and stops it.
@@ -53,7 +66,10 @@ pub struct QueryMove {
 #[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueryReply {
-    #[prost(oneof = "query_reply::Answer", tags = "1, 1000, 1001, 1002, 1003, 1004")]
+    #[prost(
+        oneof = "query_reply::Answer",
+        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008"
+    )]
     pub answer: ::core::option::Option<query_reply::Answer>,
 }
 /// Nested message and enum types in `QueryReply`.
@@ -74,6 +90,12 @@ pub mod query_reply {
         Started(super::Nothing),
         #[prost(message, tag = "1004")]
         Tenants(super::QueryTenants),
+        #[prost(message, tag = "1005")]
+        Histories(super::QueryHistories),
+        #[prost(message, tag = "1006")]
+        History(super::QueryHistoryPage),
+        #[prost(message, tag = "1008")]
+        HistoryScan(super::QueryHistoryScanned),
     }
 }
 /// What the node would decide about a PUBLISH or SUBSCRIBE. A session that fits the description supplies its login.
@@ -126,6 +148,168 @@ pub struct QueryRefusal {
     pub result: ::prost::alloc::string::String,
     #[prost(string, tag = "6")]
     pub cause: ::prost::alloc::string::String,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryHistories {
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<QueryHistory>,
+}
+/// A message history. Its times are in milliseconds since 1970.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryHistory {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Empty while the history is unavailable. Only its settings are known then.
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    /// Empty if it has stopped recording.
+    #[prost(message, repeated, tag = "3")]
+    pub filters: ::prost::alloc::vec::Vec<QueryHistoryFilter>,
+    #[prost(uint64, tag = "4")]
+    pub keep_ms: u64,
+    #[prost(uint64, tag = "5")]
+    pub max_bytes: u64,
+    #[prost(uint64, tag = "6")]
+    pub messages: u64,
+    #[prost(uint64, tag = "7")]
+    pub bytes: u64,
+    /// It has every acknowledged message since then. In a page, this applies to the topics of the search.
+    #[prost(uint64, tag = "8")]
+    pub complete_since: u64,
+    /// The end of its last restart or failover, which may have lost QoS 0 messages; 0 for none.
+    #[prost(uint64, tag = "9")]
+    pub resumed_at: u64,
+    /// The time of its oldest message, or the present.
+    #[prost(uint64, tag = "10")]
+    pub oldest_at: u64,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryHistoryFilter {
+    #[prost(string, tag = "1")]
+    pub filter: ::prost::alloc::string::String,
+    /// 0 if the history has always had it.
+    #[prost(uint64, tag = "2")]
+    pub added_at: u64,
+}
+/// Reads a page of recorded messages. The node keeps no state, so a caller cancels a search by asking no more.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryHistorySearch {
+    #[prost(string, tag = "1")]
+    pub filter: ::prost::alloc::string::String,
+    /// Durations before now, such as `1h`, or times. Empty is no bound. Both ends are included.
+    #[prost(string, tag = "2")]
+    pub since: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub until: ::prost::alloc::string::String,
+    /// Only the messages of this publisher.
+    #[prost(string, optional, tag = "4")]
+    pub client_id: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "5")]
+    pub newest_first: bool,
+    /// 0 is the maximum, 1000.
+    #[prost(uint32, tag = "6")]
+    pub limit: u32,
+    /// `next` of the previous page, or empty.
+    #[prost(string, tag = "7")]
+    pub cursor: ::prost::alloc::string::String,
+    /// Only this history, whatever it records now.
+    #[prost(string, tag = "8")]
+    pub history: ::prost::alloc::string::String,
+}
+/// A search ends its page after a short time. So a page may be empty, although more follow.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryHistoryPage {
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<QueryRecorded>,
+    /// Empty after the last page.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "3")]
+    pub histories: ::prost::alloc::vec::Vec<QueryHistory>,
+    /// About how many messages are left to search.
+    #[prost(uint64, tag = "4")]
+    pub remaining: u64,
+    /// Messages of any topic that the store has lost.
+    #[prost(uint64, tag = "5")]
+    pub unreadable: u64,
+    /// The payloads of the Sparkplug births that the rows refer to.
+    #[prost(map = "uint64, bytes", tag = "6")]
+    pub births: ::std::collections::HashMap<u64, ::prost::alloc::vec::Vec<u8>>,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryRecorded {
+    #[prost(uint64, tag = "1")]
+    pub at: u64,
+    #[prost(string, tag = "2")]
+    pub topic: ::prost::alloc::string::String,
+    /// At most 2 MiB of `size` bytes.
+    #[prost(bytes = "vec", tag = "3")]
+    pub payload: ::prost::alloc::vec::Vec<u8>,
+    #[prost(uint64, tag = "4")]
+    pub size: u64,
+    #[prost(uint32, tag = "5")]
+    pub qos: u32,
+    #[prost(bool, tag = "6")]
+    pub retain: bool,
+    #[prost(string, optional, tag = "7")]
+    pub client_id: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "8")]
+    pub username: ::core::option::Option<::prost::alloc::string::String>,
+    /// The position in its history.
+    #[prost(uint64, tag = "9")]
+    pub seq: u64,
+    /// The key in `births` of the birth that names its aliases, or 0.
+    #[prost(uint64, tag = "10")]
+    pub birth: u64,
+}
+/// The part of one history in a search.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryHistoryScan {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub filter: ::prost::alloc::string::String,
+    /// Other histories supply these topics.
+    #[prost(string, repeated, tag = "3")]
+    pub excluded: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "4")]
+    pub since: u64,
+    #[prost(uint64, tag = "5")]
+    pub until: u64,
+    #[prost(string, optional, tag = "6")]
+    pub client_id: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "7")]
+    pub newest_first: bool,
+    #[prost(uint32, tag = "8")]
+    pub limit: u32,
+    /// The positions to search, without the last.
+    #[prost(uint64, tag = "9")]
+    pub from_seq: u64,
+    #[prost(uint64, tag = "10")]
+    pub to_seq: u64,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryHistoryScanned {
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<QueryRecorded>,
+    /// The positions that are left.
+    #[prost(uint64, tag = "2")]
+    pub from_seq: u64,
+    #[prost(uint64, tag = "3")]
+    pub to_seq: u64,
+    /// The positions of messages that the store has lost.
+    #[prost(uint64, repeated, tag = "4")]
+    pub unreadable: ::prost::alloc::vec::Vec<u64>,
+    #[prost(map = "uint64, bytes", tag = "5")]
+    pub births: ::std::collections::HashMap<u64, ::prost::alloc::vec::Vec<u8>>,
 }
 /// Asks for tenants, ordered by name.
 #[non_exhaustive]

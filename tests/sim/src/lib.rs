@@ -10,6 +10,7 @@ mod clock;
 mod disk;
 mod events;
 mod gossip;
+mod history;
 mod log;
 mod machine;
 mod network;

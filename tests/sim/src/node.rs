@@ -9,8 +9,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use brokerd::broker::{Broker, StartOptions};
-use brokerd::config::{self, Config, Sources};
+use brokerd::broker::{Broker, Origin, StartOptions};
+use brokerd::config::{self, Config, Running, Sources};
 use platform::simulation;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
@@ -21,15 +21,15 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::{self, Millis};
 use crate::machine::Machine;
 use crate::story::{Storage, Story};
-use crate::{log, network};
+use crate::{history, log, network};
 
 const MAX_STEP: Millis = 48;
 
 /// Mostly the defaults, with two workers.
-pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Config {
+pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Running {
     let at = directory.display();
     let seeds: Vec<String> = (0..story.nodes).map(|seed| format!("\"{}\"", network::address(seed))).collect();
-    let set = vec![
+    let mut set = vec![
         format!("node.data_dir={at}/data"),
         "node.workers=2".into(),
         "node.max_memory=1GiB".into(),
@@ -49,13 +49,14 @@ pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Config 
         format!("cluster.seeds=[{}]", seeds.join(",")),
         "cluster.secret=only-for-simulated-nodes".into(),
     ];
+    set.extend(story.has_history.then(|| format!("history.{}.topic=['m/#']", history::NAME)));
     let sources = Sources {
         set,
         node_name: Some(format!("n{}", node + 1)),
         machine: config::Machine::here(),
         ..Sources::default()
     };
-    config::load(&sources).unwrap_or_else(|problems| panic!("{problems:?}"))
+    Running::load(&sources).unwrap_or_else(|problems| panic!("{problems:?}"))
 }
 
 pub(crate) struct Process {
@@ -77,18 +78,24 @@ struct ProcessControl {
     health: RefCell<Option<Result<u64, String>>>,
     /// `store.skipped` at the last check.
     unwritten: Cell<u64>,
+    /// The history at the last check, if it was on this node.
+    history: RefCell<Option<history::Recorded>>,
     exit: RefCell<Option<Result<(), String>>>,
 }
 
 impl Process {
-    pub(crate) fn start(config: Rc<Config>, machine: impl FnOnce((Instant, Millis)) -> Machine) -> Self {
+    pub(crate) fn start(
+        config: Rc<Config>,
+        with_history: Option<Running>,
+        machine: impl FnOnce((Instant, Millis)) -> Machine,
+    ) -> Self {
         // Only the management API needs I/O, and nobody connects to it.
         let runtime = Builder::new_current_thread().enable_all().start_paused(true).build().expect("a runtime");
         let time = clock::now();
         let machine = Rc::new(machine((runtime.block_on(async { Instant::now() }), time)));
         let (tasks, control) = (LocalSet::new(), Rc::new(ProcessControl::default()));
         let own = control.clone();
-        tasks.spawn_local(async move { own.exit.replace(Some(Box::pin(serve(&config, &own)).await)) });
+        tasks.spawn_local(async move { own.exit.replace(Some(Box::pin(serve(&config, with_history, &own)).await)) });
         Self { tasks, runtime, machine, control, time, due: Some(time + 1), step: 1 }
     }
 
@@ -144,12 +151,17 @@ impl Process {
     /// Asks for [`Self::health`], which is `None` until the node has answered.
     pub(crate) fn request_health(&mut self) {
         self.control.health.take();
+        self.control.history.take();
         self.control.check.notify_one();
         self.wake();
     }
 
     pub(crate) fn health(&self) -> Option<Result<u64, String>> {
         self.control.health.borrow().clone()
+    }
+
+    pub(crate) fn history(&self) -> Option<history::Recorded> {
+        self.control.history.borrow().clone()
     }
 
     pub(crate) fn skipped_writes(&self) -> u64 {
@@ -176,8 +188,9 @@ impl Process {
 }
 
 /// What `brokerd::program` does.
-async fn serve(config: &Config, control: &ProcessControl) -> Result<(), String> {
-    let given = StartOptions { memory: Some(Box::new(|| None)), ..StartOptions::default() };
+async fn serve(config: &Config, with_history: Option<Running>, control: &ProcessControl) -> Result<(), String> {
+    let origin = with_history.map(|running| Origin { running, read: Box::new(|| unreachable!("no story reloads")) });
+    let given = StartOptions { origin, memory: Some(Box::new(|| None)), ..StartOptions::default() };
     let broker = tokio::select! {
         biased;
         broker = Broker::start_with(config, given, |_| {}) => broker.map_err(|error| format!("{error:#}"))?,
@@ -187,6 +200,7 @@ async fn serve(config: &Config, control: &ProcessControl) -> Result<(), String> 
         loop {
             control.check.notified().await;
             control.health.replace(Some(health(&broker, config, &control.unwritten).await));
+            control.history.replace(history::read(&broker).await);
         }
     };
     let failure = tokio::select! {

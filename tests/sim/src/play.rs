@@ -160,7 +160,7 @@ impl StoryRunner {
                 self.run_with_busy_clients(fault.lasts - busy)
             }
             StoryFamily::Overlap => self.pause_repeatedly(fault),
-            StoryFamily::Upgrade => self.world.run_for(fault.lasts - busy),
+            StoryFamily::Upgrade | StoryFamily::History => self.world.run_for(fault.lasts - busy),
         }
         tracing::warn!("the fault ends");
         self.end_fault(fault, snapshot);
@@ -406,5 +406,12 @@ impl StoryRunner {
         }
         self.world.run_for(2000); // duplicates may still arrive
         self.wait(10_000, Guarantee::Response, unfinished);
+        if self.world.nodes[0].with_history.is_some() {
+            self.wait(FINISH_TIMEOUT, Guarantee::SingleOwner, |world| {
+                (0..world.nodes.len()).for_each(|node| world.with_process(node, Process::request_health));
+                world.run_for(500);
+                crate::history::observe(world)
+            });
+        }
     }
 }

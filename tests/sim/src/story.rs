@@ -31,10 +31,12 @@ pub enum StoryFamily {
     Firewall,
     /// Sessions move during a network partition, in a cluster without replicas.
     Partition,
+    /// A story of another family, with a message history.
+    History,
 }
 
 impl StoryFamily {
-    pub const ALL: [(&str, Self); 10] = [
+    pub const ALL: [(&str, Self); 11] = [
         ("faults", Self::Faults),
         ("overlap", Self::Overlap),
         ("import", Self::Import),
@@ -45,6 +47,7 @@ impl StoryFamily {
         ("shutdown", Self::Shutdown),
         ("firewall", Self::Firewall),
         ("partition", Self::Partition),
+        ("history", Self::History),
     ];
 }
 
@@ -63,6 +66,7 @@ pub(crate) struct Story {
     pub(crate) faults: Vec<Fault>,
     /// `persistence.commit_delay`. With a long one, more faults meet batches that wait.
     pub(crate) commit_delay: Millis,
+    pub(crate) has_history: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -148,6 +152,11 @@ impl FaultKind {
 impl Story {
     pub(crate) fn new(theme: StoryFamily, mut random: Random) -> Self {
         let nodes = match theme {
+            StoryFamily::History => {
+                use StoryFamily::*;
+                let theme = random.pick(&[Faults, Faults, Drain, Drain, Import, Offline, Shutdown, Partition]);
+                return Self { has_history: true, ..Self::new(theme, random) };
+            }
             StoryFamily::Faults | StoryFamily::Overlap | StoryFamily::Firewall => random.pick(&[2, 3, 3, 5]),
             StoryFamily::Import | StoryFamily::Drain => random.pick(&[3, 5]),
             StoryFamily::Offline => 5,
@@ -175,7 +184,7 @@ impl Story {
             StoryFamily::Partition => random.pick(&[Storage::Memory, Storage::Disk]),
             _ => Storage::Replicas,
         };
-        Self { theme, storage, nodes, faults, commit_delay: random.pick(&[1, 1, 40]) }
+        Self { theme, storage, nodes, faults, commit_delay: random.pick(&[1, 1, 40]), has_history: false }
     }
 }
 
@@ -185,7 +194,7 @@ impl Fault {
         let Self { node, .. } = any;
         let (lasts, delay) = (5000 + any.lasts % 4000, 100 + any.lasts % 300);
         match theme {
-            StoryFamily::Faults => any,
+            StoryFamily::Faults | StoryFamily::History => any,
             StoryFamily::Import => {
                 let second = if nodes == 5 { FaultKind::KillInImport } else { FaultKind::Kill };
                 let kind = random.pick(&[FaultKind::Kill, FaultKind::Isolation, FaultKind::OneWayLoss, second]);

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use brokerd::config::Config;
+use brokerd::config::{Config, Running};
 use guarantees::Guarantee;
 
 use crate::client::{ActivityLevel, Client, Context, Role};
@@ -36,6 +36,8 @@ pub(crate) struct Node {
     pub(crate) disk: Rc<RefCell<Disk>>,
     pub(crate) process: Option<Process>,
     pub(crate) config: Rc<Config>,
+    /// The same configuration, if it has the section of a history, which `Config` cannot hold.
+    pub(crate) with_history: Option<Running>,
     listener: PathBuf,
 }
 
@@ -45,9 +47,10 @@ impl World {
         let (queue, nodes) = (EventQueue::default(), story.nodes);
         let node = |node: usize| {
             let directory = root.join(format!("n{}", node + 1));
-            let config = Rc::new(node::configure(node, story, &directory));
+            let running = node::configure(node, story, &directory);
+            let (config, with_history) = (Rc::new(running.config().clone()), story.has_history.then_some(running));
             let disk = Rc::new(RefCell::new(Disk::new(config.node.data_dir.clone(), random.fork())));
-            Node { disk, process: None, config, listener: directory.join("mqtt.sock") }
+            Node { disk, process: None, config, with_history, listener: directory.join("mqtt.sock") }
         };
         Self {
             nodes: (0..nodes).map(node).collect(),
@@ -72,7 +75,7 @@ impl World {
     pub(crate) fn start(&mut self, node: usize) {
         tracing::info!("n{} starts", node + 1);
         self.network.switch_on(node);
-        let Node { disk, config, .. } = &self.nodes[node];
+        let Node { disk, config, with_history, .. } = &self.nodes[node];
         let machine = |started| Machine {
             node,
             started,
@@ -82,7 +85,7 @@ impl World {
             gossip: self.gossip.clone(),
             workers: RefCell::default(),
         };
-        self.nodes[node].process = Some(Process::start(config.clone(), machine));
+        self.nodes[node].process = Some(Process::start(config.clone(), with_history.clone(), machine));
     }
 
     pub(crate) fn crash(&mut self, node: usize, crash: Crash) {

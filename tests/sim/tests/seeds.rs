@@ -95,3 +95,8 @@ fn a_seed_gives_the_same_log_twice() {
         assert_eq!(first.len(), second.len(), "seed {seed}");
     }
 }
+
+#[test]
+fn history_has_each_acknowledged_message_once_and_in_order() {
+    assert_guarantees(StoryFamily::History, 0..8);
+}

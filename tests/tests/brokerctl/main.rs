@@ -5,6 +5,7 @@ mod bench;
 mod bridges;
 mod cluster;
 mod data;
+mod history;
 mod lists;
 mod migrate;
 mod names;

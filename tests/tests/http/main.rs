@@ -11,6 +11,7 @@ mod import;
 mod limits;
 mod lists;
 mod login;
+mod message_history;
 mod page;
 mod permissions;
 mod publish;

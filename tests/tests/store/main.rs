@@ -7,6 +7,7 @@ mod disk_faults;
 mod doctor;
 mod down_at_start;
 mod failover;
+mod history;
 mod kill_bridge;
 mod kill_delayed;
 mod kill_other_side;

@@ -168,13 +168,16 @@ impl Drain {
     async fn wait_until_stalled(&self, limit: Duration) {
         let DrainParts { workers, sessions, .. } = &self.0.parts;
         let (mut deadline, mut before) = (Instant::now() + limit, workers.count().await.total);
+        let mut pages = workers.pages_sent().await;
         while Instant::now() < deadline {
             tokio::time::sleep_until(deadline.min(Instant::now() + STALL_TIMEOUT / 5)).await;
             let left = workers.count().await.total;
-            if left < before {
+            let pages_before = std::mem::replace(&mut pages, workers.pages_sent().await);
+            let has_progress = std::mem::replace(&mut before, left) > left || pages > pages_before;
+            if has_progress {
                 tracing::info!(left, "moving sessions to other nodes before the stop");
             }
-            if std::mem::replace(&mut before, left) > left || sessions.as_ref().is_some_and(|peers| peers.is_paused()) {
+            if has_progress || sessions.as_ref().is_some_and(|peers| peers.is_paused()) {
                 deadline = deadline.max(Instant::now() + STALL_TIMEOUT);
             }
         }

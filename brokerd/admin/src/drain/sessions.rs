@@ -104,8 +104,9 @@ impl Drain {
                 return;
             }
             if given.is_empty() {
+                let pages = self.0.parts.workers.pages_sent().await;
                 is_confirmed = self.await_confirmations().await;
-                timeouts += u32::from(!is_confirmed);
+                timeouts += u32::from(!is_confirmed && self.0.parts.workers.pages_sent().await == pages);
             }
             if !given.is_empty() || is_confirmed && self.0.parts.workers.count().await.total > 0 {
                 sleep(RETRY_DELAY * (1 << failures)).await;

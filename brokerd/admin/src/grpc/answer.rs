@@ -32,6 +32,7 @@ use super::stored_data::StoredData;
 use super::topics::NameCache;
 use super::{admins, authz, bans, convert, fanout, identities, top, traces, user_import, user_list};
 use crate::doctor;
+use crate::history::Histories;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeInfo {
@@ -60,6 +61,7 @@ pub struct ThisNode {
     pub(super) outside: Option<Outside>,
     pub(super) identities: Option<Identities>,
     pub(super) audit: Option<Audit>,
+    histories: Option<Arc<Histories>>,
     bridges: Option<Arc<dyn BridgeControl>>,
     rules: Option<Arc<dyn RuleControl>>,
     pub(super) dashboard: OnceLock<Arc<dyn Dashboard>>,
@@ -81,6 +83,7 @@ impl ThisNode {
             outside: None,
             identities: None,
             audit: None,
+            histories: None,
             bridges: None,
             rules: None,
             dashboard: OnceLock::new(),
@@ -123,6 +126,18 @@ impl ThisNode {
     #[must_use]
     pub fn ruling(self, rules: Arc<dyn RuleControl>) -> Self {
         Self { rules: Some(rules), ..self }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_histories(self, histories: Arc<Histories>) -> Self {
+        Self { histories: Some(histories), ..self }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn histories(&self) -> Option<&Arc<Histories>> {
+        self.histories.as_ref()
     }
 
     #[must_use]

@@ -18,6 +18,7 @@ use super::fanout::{Fanout, can_answer};
 use super::nodes::Nodes;
 use super::role::Role;
 use super::tenants;
+use crate::history::Histories;
 
 /// Limit for unread pages. Until they are read, no node is asked for more.
 const BUFFERED_PAGES: usize = 2;
@@ -107,6 +108,12 @@ impl Asker {
     #[must_use]
     pub fn serving_peers(&self) -> Vec<String> {
         self.members().into_iter().filter(|it| !it.is_self && can_answer(it)).map(|it| it.name).collect()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn histories(&self) -> Option<&Arc<Histories>> {
+        self.this.histories()
     }
 
     /// A page of tenants, with the values of all nodes added up.

@@ -16,6 +16,7 @@ use super::permissions::AuditDetails;
 use super::role::Need;
 use super::service::Service;
 use super::{authz, tenants};
+use crate::history::SearchError;
 
 /// Timeout for a request to another node, which may wait for an external source.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,8 +32,10 @@ impl Query for Service {
         let (who, request) = (Principal::from_request(&request)?, request.into_inner());
         let (need, question) = match &request.question {
             Some(question @ Question::Access(_)) => (Need::Secure, question),
-            Some(question @ (Question::Refusals(_) | Question::Tenants(_))) => (Need::See, question),
-            Some(question @ Question::Rebalance(_)) => (Need::Operate, question),
+            Some(question @ (Question::Refusals(_) | Question::Tenants(_) | Question::Histories(_))) => {
+                (Need::See, question)
+            }
+            Some(question @ (Question::Rebalance(_) | Question::History(_))) => (Need::Operate, question),
             _ => return Err(Status::unimplemented(UNSUPPORTED)),
         };
         let change = matches!(question, Question::Rebalance(_)).then(|| ("rebalance start", String::new()));
@@ -53,16 +56,33 @@ impl Query for Service {
 }
 
 impl Service {
+    /// `None` for a question to a single node.
+    async fn ask_cluster(&self, question: &Question) -> Result<Option<Answer>, Status> {
+        let to_status = |error| match error {
+            SearchError::Invalid(why) => Status::invalid_argument(why),
+            SearchError::NoHistory(why) => Status::not_found(why),
+            SearchError::Unavailable(..) => Status::unavailable(error.to_string()),
+        };
+        Ok(Some(match (question, self.this.histories()) {
+            (Question::Tenants(page), _) if page.whole_cluster => {
+                Answer::Tenants(tenants::of_cluster(&self.this, page).await)
+            }
+            (Question::Histories(_), Some(histories)) => Answer::Histories(histories.list().await),
+            (Question::History(search), Some(histories)) => {
+                Answer::History(histories.search(search).await.map_err(to_status)?)
+            }
+            _ => return Ok(None),
+        }))
+    }
+
     async fn ask_node(&self, request: &QueryRequest, question: &Question) -> Result<Response<QueryReply>, Status> {
         let name = &request.node;
-        if let Question::Tenants(page) = question
-            && page.whole_cluster
-        {
-            if !name.is_empty() {
-                return Err(Status::invalid_argument("`whole_cluster` and `node` cannot be combined"));
-            }
+        if matches!(question, Question::Tenants(page) if page.whole_cluster) && !name.is_empty() {
+            return Err(Status::invalid_argument("`whole_cluster` and `node` cannot be combined"));
+        }
+        if let Some(answer) = self.ask_cluster(question).await? {
             let mut reply = QueryReply::default();
-            reply.answer = Some(Answer::Tenants(tenants::of_cluster(&self.this, page).await));
+            reply.answer = Some(answer);
             return Ok(Response::new(reply));
         }
         let reply = if name.is_empty() || name == self.this.name() {
@@ -97,6 +117,11 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
             .map_or_else(|why| Answer::Error(why.into()), |()| Answer::Started(<_>::default())),
         Question::Tenants(page) => {
             tenants::of_this_node(this, page).await.map_or_else(|why| Answer::Error(why.into()), Answer::Tenants)
+        }
+        _ if let Some(histories) = this.histories()
+            && let Some(answer) = histories.answer(question).await =>
+        {
+            answer
         }
         _ => Answer::Unknown(UNSUPPORTED.into()),
     });

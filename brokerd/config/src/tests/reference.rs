@@ -43,7 +43,12 @@ fn reference_file_documents_every_key() {
     let one_of_each: Vec<_> = listeners
         .iter()
         .map(String::as_str)
-        .chain(["bridges.cloud.protocol=5.0", "rules.hot.enable=true", "tenants.limits.acme.messages_rate=1"])
+        .chain([
+            "bridges.cloud.protocol=5.0",
+            "rules.hot.enable=true",
+            "history.air.keep=1h",
+            "tenants.limits.acme.messages_rate=1",
+        ])
         .collect();
     let (_, reader) = resolve(&with_set_flags(&one_of_each));
     let documented = documented();
@@ -84,7 +89,12 @@ fn reference_file_lists_restart_keys() {
     let one_of_each: Vec<_> = listeners
         .iter()
         .map(String::as_str)
-        .chain(["bridges.cloud.protocol=5.0", "rules.hot.enable=true", "tenants.limits.acme.messages_rate=1"])
+        .chain([
+            "bridges.cloud.protocol=5.0",
+            "rules.hot.enable=true",
+            "history.air.keep=1h",
+            "tenants.limits.acme.messages_rate=1",
+        ])
         .collect();
     let (_, reader) = resolve(&with_set_flags(&one_of_each));
     let restart = listed_keys("# These keys and sections need a restart");

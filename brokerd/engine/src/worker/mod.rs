@@ -19,6 +19,8 @@ pub use crate::compat::in_worker::*;
 pub use manage::bridges::{BridgeQueue, Lookahead};
 pub use manage::by_client_id::IndexedRow;
 pub use manage::explain::{AccessRequest, Explanation};
+#[doc(hidden)]
+pub use manage::history::{HistoryError, HistoryHandle, HistoryLocation, HistoryMessage};
 pub use manage::import::ImportPause;
 pub use manage::publish::Published;
 pub use manage::redirect_clients::RedirectCursor;
@@ -29,6 +31,8 @@ pub use parts::intake::EchoCheck;
 pub use parts::tenants::tenant::TenantUsage;
 pub use sessions::history::RefusedRequest;
 pub use settings::custom_queues::{BRIDGE_NOTES, DEAD_LETTERS};
+#[doc(hidden)]
+pub use shard::history::HistoryStatus;
 pub use shard::operate::Redirect;
 pub use shard::restore::{Restored, RestoredSession};
 pub use shard::review::ReviewCounts;

@@ -24,6 +24,7 @@ use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
 use crate::worker::parts::tenants::Tenants;
 use crate::worker::sessions::connected::ConnectedClients;
+use crate::worker::sessions::message_history::HistoryRegistry;
 use crate::worker::settings::Settings;
 use crate::worker::settings::rewrite::{AutoSubscription, Rewrite};
 
@@ -52,6 +53,7 @@ pub(crate) struct Shared {
     /// The number of sessions without a connection, for all workers.
     pub(crate) offline: Arc<AtomicUsize>,
     pub(crate) connected: Arc<ConnectedClients>,
+    pub(crate) histories: Arc<HistoryRegistry>,
     pub(crate) tenants: Arc<Tenants>,
     pub(crate) log_limits: Arc<LogLimits>,
     pub(crate) traces: Arc<Traces>,

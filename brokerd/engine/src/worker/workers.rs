@@ -17,6 +17,7 @@ use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
 use crate::worker::parts::tenants::Tenants;
 use crate::worker::sessions::connected::ConnectedClients;
+use crate::worker::sessions::message_history::HistoryRegistry;
 use crate::worker::settings::custom_queues::QueueProblems;
 use crate::worker::shard::Shard;
 
@@ -49,6 +50,7 @@ pub struct Workers {
     pub(crate) next_worker: Arc<std::sync::atomic::AtomicUsize>,
     pub(crate) delayed: Arc<DelayedBudget>,
     pub(crate) connected: Arc<ConnectedClients>,
+    pub(crate) histories: Arc<HistoryRegistry>,
     pub(crate) exclusives: Arc<ExclusiveFilters>,
     pub(crate) is_store_shared: Arc<AtomicBool>,
     pub(crate) is_stopping: Arc<AtomicBool>,
@@ -72,6 +74,7 @@ impl Workers {
             next_worker: Arc::default(),
             delayed: Arc::default(),
             connected: Arc::default(),
+            histories: Arc::default(),
             exclusives: Arc::default(),
             is_store_shared: Arc::default(),
             is_stopping: Arc::default(),

@@ -18,6 +18,7 @@ mod import;
 mod keys;
 mod listeners;
 mod login;
+mod message_history;
 mod metrics;
 mod monitor;
 mod nodes;
@@ -95,6 +96,8 @@ routes! {
     GET    "/subscriptions"                      See     subscriptions::FILTERS => subscriptions::list;
     GET    "/topics"                             See     subscriptions::TOPIC_PARAMS  => subscriptions::topics;
     GET    "/topics/{}"                          See     &[]                    => subscriptions::topic;
+    GET    "/message_histories"                  See     &[]                    => message_history::list;
+    GET    "/message_history"                    Operate message_history::PARAMETERS => message_history::search;
     GET    "/topic_samples"                      Operate &["watch", "topic", "end"] => topic_tree::samples;
 
     POST   "/publish"                            Publish &[]                    => publish::publish_single;

@@ -41,14 +41,18 @@ impl MillisRange {
 /// A parameter with a time in RFC 3339, or in milliseconds since 1970.
 pub(super) fn parse_time_param(call: &Call, name: &str) -> Result<Option<u64>, ApiError> {
     let Some(text) = call.param(name)? else { return Ok(None) };
-    // In a query, an unquoted `+` before the zone arrives as a space.
-    let zone = text.len().checked_sub("+00:00".len()).filter(|at| text.get(*at..=*at) == Some(" "));
-    let given = zone.map_or_else(|| text.to_owned(), |at| format!("{}+{}", &text[..at], &text[at + 1..]));
+    let given = restore_plus(text);
     let at = given.parse().ok().or_else(|| parse(&given));
     at.map(Some).ok_or_else(|| {
         let why = "must be a time as in 2027-03-01T00:00:00+00:00, or milliseconds since 1970, not";
         ApiError::bad_param(format!("`{name}` {why} `{}`", excerpt(text)))
     })
+}
+
+/// In a query, an unquoted `+` before the zone arrives as a space.
+pub(super) fn restore_plus(text: &str) -> String {
+    let zone = text.len().checked_sub("+00:00".len()).filter(|at| text.get(*at..=*at) == Some(" "));
+    zone.map_or_else(|| text.to_owned(), |at| format!("{}+{}", &text[..at], &text[at + 1..]))
 }
 
 /// Parses a time in RFC 3339 into milliseconds since 1970.

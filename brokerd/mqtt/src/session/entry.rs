@@ -12,7 +12,7 @@ pub(super) struct Entry {
     pub(super) seq: u64,
     pub(super) qos: Qos,
     pub(super) size: usize,
-    expires_at: Option<Time>,
+    pub(super) expires_at: Option<Time>,
     /// `None` while only the store has it.
     pub(super) body: Option<Delivery>,
 }

@@ -21,10 +21,12 @@ impl Session {
         }
     }
 
-    /// Ends the export of a session that is not stored.
+    /// Ends the export of a session that is not stored. A history keeps its numbers, because searches use them.
     pub fn unnumber(&mut self) {
-        self.keep(false);
-        self.outbound.clear_seqs();
+        if !self.is_history() {
+            self.keep(false);
+            self.outbound.clear_seqs();
+        }
     }
 
     /// QoS 2 identifiers of the client whose PUBREL has not come.

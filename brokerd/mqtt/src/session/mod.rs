@@ -8,6 +8,7 @@ mod connection;
 mod drops;
 mod entry;
 mod filter_batch;
+mod history;
 mod inbound;
 mod journal;
 mod lazy;
@@ -43,6 +44,8 @@ pub use capabilities::Capabilities;
 pub use connection::Connection;
 pub use drops::{DropReason, Dropped};
 pub use filter_batch::FilterBatch;
+#[doc(hidden)]
+pub use history::{HistoryQueue, Recorded};
 pub use journal::Change;
 pub use migration::Moving;
 pub use negotiate::{Negotiated, ServerLimits, negotiate};

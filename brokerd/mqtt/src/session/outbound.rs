@@ -110,6 +110,9 @@ impl Outbound {
         out: &mut Outputs,
     ) {
         let Some(connection) = connection else {
+            if self.queue.history_kib.is_some() {
+                return self.record(delivery, now, out);
+            }
             if delivery.qos == Qos::AtMostOnce && !limits.queue.qos0 {
                 out.drop_delivery(DropReason::Qos0, delivery);
                 return;

@@ -124,6 +124,9 @@ impl Session {
     /// Like [`Self::missing`], for sequence numbers above `after`. Does not read the queue before them.
     pub fn missing_after(&mut self, after: u64) -> Option<u64> {
         self.outbound.holds_bodies = true;
+        if self.is_history() {
+            return None; // it gets no connection
+        }
         self.outbound.first_without_body_after(after)
     }
 
@@ -140,6 +143,9 @@ impl Session {
 
     /// Like [`Self::arrange`], but the messages in `model` come first, in its order.
     pub fn arrange_like(&mut self, after: u64, model: &[super::CopyId], limits: &SessionLimits, out: &mut Outputs) {
+        if self.is_history() {
+            return self.outbound.sort_end_of_history(after, model, out);
+        }
         self.outbound.dedup_and_sort(after, model, &limits.queue.priorities, out);
     }
 

@@ -2,6 +2,7 @@
 //! messages to drop.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroU32;
 
 use super::entry::Entry;
 use super::lazy::EmptyValue;
@@ -42,14 +43,22 @@ pub(super) struct Queue {
     max_size: usize,
     /// Whether a message has exactly that size.
     is_max_exact: bool,
+    /// The size limit, if this is the queue of a history. Such a queue has no priorities. KiB fit into the padding.
+    pub(super) history_kib: Option<NonZeroU32>,
 }
 
 impl EmptyValue for Queue {
-    const EMPTY: &'static Self =
-        &Self { unranked: VecDeque::new(), ranked: None, bytes: 0, max_size: 0, is_max_exact: false };
+    const EMPTY: &'static Self = &Self {
+        unranked: VecDeque::new(),
+        ranked: None,
+        bytes: 0,
+        max_size: 0,
+        is_max_exact: false,
+        history_kib: None,
+    };
 
     fn is_empty(&self) -> bool {
-        self.is_empty()
+        self.is_empty() && self.history_kib.is_none()
     }
 }
 
@@ -97,13 +106,34 @@ impl Queue {
         if place.size >= self.max_size {
             (self.max_size, self.is_max_exact) = (place.size, true);
         }
-        let Some(priority) = rank.0 else {
+        let Some(priority) = rank.0.filter(|_| self.history_kib.is_none()) else {
             return self.unranked.push_back(place);
         };
         let ranked = self.ranked.get_or_insert_default();
         ranked.others_first = priorities.others_first;
         ranked.len += 1;
         ranked.lists.entry(priority).or_default().push_back(place);
+    }
+
+    pub(super) fn push_unranked(&mut self, place: Entry) {
+        self.push(place, Rank(None), &Priorities::default());
+    }
+
+    /// The messages without a priority.
+    pub(super) const fn unranked(&self) -> &VecDeque<Entry> {
+        &self.unranked
+    }
+
+    pub(super) fn unranked_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut Entry> {
+        self.unranked.iter_mut()
+    }
+
+    /// Moves the messages without a priority, from this position on, into a new queue.
+    pub(super) fn split_off(&mut self, at: usize) -> Self {
+        let mut end = Self::default();
+        self.unranked.drain(at..).for_each(|place| end.push_unranked(place));
+        (self.bytes, self.is_max_exact) = (self.bytes - end.bytes, false);
+        end
     }
 
     pub(super) fn front(&self) -> Option<&Entry> {

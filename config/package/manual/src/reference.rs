@@ -154,6 +154,13 @@ pub(crate) fn metrics_page() -> String {
     for (name, help) in brokerd::broker::bridge_metrics() {
         let _ = writeln!(page, "| `{name}` | {help} |");
     }
+    page.push_str(
+        "\n## Histories\n\nThe `name` label contains the name of the [history](history.md). Only the node that has it reports \
+         these metrics.\n\n| in Prometheus | what it shows |\n|---|---|\n",
+    );
+    for (name, help) in brokerd::broker::history_metrics() {
+        let _ = writeln!(page, "| `{name}` | {help} |");
+    }
     page.push_str("\n## Rules\n\nThe `name` label contains the id of the rule.\n\n| in Prometheus | what it counts |\n|---|---|\n");
     for (name, help) in brokerd::broker::rule_metrics() {
         let _ = writeln!(page, "| `{name}` | {help} |");

@@ -47,6 +47,9 @@ pub(crate) fn check_connect(
         return Err((ReasonCode::NotAuthorized.into(), "the client id is that of rules".to_owned()));
     }
     let shard = shard.borrow();
+    if shard.shared().histories.reserves(&client.client_id) {
+        return Err((ReasonCode::NotAuthorized.into(), "the client id is that of a history".to_owned()));
+    }
     let (address, user) = (connected.peer().ip(), client.username.as_deref());
     let of_tenant = || shard.policy().ban_of_tenant(&connected.through().config.tenant, &client.client_id, user);
     if let Some(ban) = shard.policy().ban_of(address, &client.client_id, user).or_else(of_tenant) {

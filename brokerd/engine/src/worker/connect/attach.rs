@@ -29,7 +29,7 @@ use crate::worker::transfer::{queue, replicated, resume, shared_store, unreplica
 
 /// The shortest pause between two attempts of a CONNECT.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-const CLAIMED_BY_PEER: &str = "another node has claimed its client id at the same time";
+pub(super) const CLAIMED_BY_PEER: &str = "another node has claimed its client id at the same time";
 const CLOSED_WHILE_WAITING: &str = "it closed its connection while it waited for its session";
 const NEEDS_LOGIN: &str = "its listener requires a login since a reload";
 
@@ -207,14 +207,14 @@ async fn claim_own_session(
     }
 }
 
-struct ClaimOutcome {
-    granted: Result<Grant, Refusal>,
+pub(super) struct ClaimOutcome {
+    pub(super) granted: Result<Grant, Refusal>,
     /// The session's number in the store, if the session is new.
-    new_sid: Result<Option<Sid>, StoreError>,
+    pub(super) new_sid: Result<Option<Sid>, StoreError>,
     /// The epoch under which another node holds the will, or 0.
     will_epoch: Epoch,
     /// An error if another node has got the client id meanwhile.
-    ownership: Result<(), Loss>,
+    pub(super) ownership: Result<(), Loss>,
 }
 
 /// With replicas, a node that has just failed makes an attempt fail. The CONNECT then waits for the failover, up to
@@ -266,7 +266,7 @@ async fn claim_with_retry(
     }
 }
 
-async fn claim_session(
+pub(super) async fn claim_session(
     shard: &ShardHandle,
     negotiated: &Negotiated,
     identity: &Identity,

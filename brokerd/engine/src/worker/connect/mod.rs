@@ -4,6 +4,7 @@ pub(crate) mod admission;
 pub(crate) mod attach;
 pub(crate) mod authenticate;
 pub(crate) mod handshake;
+pub(crate) mod history;
 pub(crate) mod linger;
 pub(crate) mod reader;
 pub(crate) mod refuse;

@@ -119,6 +119,8 @@ pub(crate) enum Task {
     Handshake(AcceptedSocket),
     /// A connection whose session belongs to this worker.
     Attach(Box<ClientHandover>),
+    /// Begins the history with this client id.
+    OpenHistory(Arc<str>, oneshot::Sender<Result<(), String>>),
     /// Messages of a failed node for sessions that moved here. The result says whether they are stored.
     Rematch(Vec<SharedMessage>, oneshot::Sender<bool>),
     /// Decides about the sessions that their new owners have not fetched.

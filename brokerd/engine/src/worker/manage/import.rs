@@ -8,6 +8,7 @@ use store::{SessionRecord, Stored};
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
+use crate::worker::shard::history::LocalHistory;
 use crate::worker::shared::Shared;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
@@ -64,6 +65,12 @@ impl Workers {
 
     /// Queues archived messages after [`Self::merge_subscriptions`]. Returns how many were queued.
     pub async fn merge_messages(&self, client_id: &str, messages: Vec<Stored>) -> u64 {
-        self.with_session(client_id, |shard, slot| shard.merge_messages(slot, messages)).await.unwrap_or(0)
+        let merge = |shard: &mut Shard, slot| {
+            let (clock, count) = (shard.shared().clock(), messages.len() as u64);
+            let Some(mut history) = LocalHistory::at(shard, slot) else { return shard.merge_messages(slot, messages) };
+            let archived = messages.into_iter().map(|stored| records::to_delivery(stored, clock));
+            history.append_archived(archived, 0).map_or(0, |()| count)
+        };
+        self.with_session(client_id, merge).await.unwrap_or(0)
     }
 }

@@ -15,7 +15,7 @@ impl Workers {
     /// restart must have their running values.
     pub async fn reconfigure(&self, config: &Config) {
         let Some(old) = self.call(0, |shard| shard.shared().clone()).await else { return }; // the node is stopping
-        let settings = settings(config, self.queue_problems.clone());
+        let settings = settings(config, self.queue_problems.clone()).with_histories(&self.histories.configured.lock());
         let rewrite = Rewrite::new(&config.rewrite, settings.decode);
         let auto_subscribe = config.auto_subscribe.iter().map(AutoSubscription::new).collect();
         let new = Arc::new(Shared { settings, rewrite, auto_subscribe, ..Shared::clone(&old) });

@@ -9,6 +9,7 @@ pub(crate) mod connection;
 pub(crate) mod entry;
 pub(crate) mod history;
 pub(crate) mod ids;
+pub(crate) mod message_history;
 pub(crate) mod offline;
 pub(crate) mod partials;
 pub(crate) mod paused;

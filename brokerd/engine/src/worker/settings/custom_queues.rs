@@ -9,6 +9,8 @@ use brokerd_config::{Config, DEFAULT_BRIDGE_QUEUE};
 use mqtt::session::{Capabilities, QueueLimits, SessionLimits, WhenFull};
 use parking_lot::Mutex;
 
+use crate::worker::sessions::message_history::SESSION_PREFIX;
+
 /// A flag of a [`brokerd_base::router::Subscriber`]: a bridge that needs an id and a time for each message, instead of its
 /// subscriptions. The router does not use it.
 pub(crate) const NEEDS_RECEIPT: u8 = 1 << 7;
@@ -73,8 +75,9 @@ impl CustomQueues {
     pub(crate) fn tag_for(&self, client_id: &str, identity: &Identity) -> u8 {
         let (bridges, clients) = self.limits.split_at(self.bridges);
         let place = |of: &[(String, _)]| of.iter().position(|(known, _)| known == client_id);
-        let number = if identity.principal.is_bridge() && client_id.ends_with(DEAD_LETTERS) {
-            1 // the bridge itself limits this queue
+        let limits_itself = || client_id.ends_with(DEAD_LETTERS) || client_id.starts_with(SESSION_PREFIX);
+        let number = if identity.principal.is_bridge() && limits_itself() {
+            1
         } else if identity.principal.is_bridge() {
             let (place, mut unknown) = (place(bridges), self.problems.unknown.lock());
             match place {

@@ -132,8 +132,15 @@ pub(crate) struct Settings {
     /// Whether an unauthorized publication disconnects MQTT 3 clients.
     pub(crate) deny_disconnects: bool,
     pub(crate) custom_queues: CustomQueues,
-    /// The filters of bridges that write the publisher of a message into its JSON.
+    /// The filters of the bridges and histories that need the publisher of a message.
     pub(crate) publisher_filters: Vec<String>,
+}
+
+impl Settings {
+    pub(crate) fn with_histories(mut self, histories: &[config::History]) -> Self {
+        self.publisher_filters.extend(histories.iter().flat_map(|history| history.filters.clone()));
+        self
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

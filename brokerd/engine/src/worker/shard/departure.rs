@@ -350,7 +350,9 @@ impl Shard {
         if let Some(entry) = self.sessions.get_mut(session).filter(|entry| entry.sid().is_none()) {
             entry.session.number();
         }
-        self.takeovers.begin_departure(&client_id, now);
+        let twice_the_queue =
+            self.sessions.get(session).map_or(0, |it| it.session.last_seq() + it.session.depths().2 as u64);
+        self.takeovers.begin_departure(&client_id, now, twice_the_queue);
         self.schedule(DEPARTURE_TIMEOUT, Command::CheckDeparture(session));
     }
 

@@ -166,7 +166,7 @@ impl Shard {
             let queued = self.sessions.at_mut(slot).map_or(0, |entry| {
                 entry.session.rest();
                 self.needs_sweep |= !entry.session.is_at_rest();
-                entry.session.depths().2
+                if entry.session.is_history() { 0 } else { entry.session.depths().2 }
             });
             if queued > 0 {
                 self.step_session(slot, |session, _, now, out| session.drop_expired(now, out));

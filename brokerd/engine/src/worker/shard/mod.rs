@@ -17,6 +17,7 @@ pub(crate) mod exclusive;
 pub(crate) mod failover;
 pub(crate) mod flush;
 pub(crate) mod groups;
+pub(crate) mod history;
 pub(crate) mod mapping;
 pub(crate) mod members;
 pub(crate) mod operate;

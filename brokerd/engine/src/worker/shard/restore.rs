@@ -15,6 +15,7 @@ use store::{Op, SessionHead, Sid, UnixMillis, Waiting};
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::history::SessionHistory;
+use crate::worker::sessions::message_history::{self, HistoryState};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
@@ -71,7 +72,10 @@ impl Shard {
         let (was_connected, detached_at) = (record.detached_at.is_none(), record.detached_at.unwrap_or(clock.wall));
         let (identity, kept) = records::from_record(record, clock);
         let messages = head.queue.into_iter().map(|waiting| to_message_meta(waiting, clock));
-        let session = Session::restore(client_id, kept, head.received, messages, clock.now);
+        let mut session = Session::restore(client_id, kept, head.received, messages, clock.now);
+        if message_history::recognize(&mut session, &identity) {
+            HistoryState { resumed_at: wall_millis(), ..HistoryState::of(&session) }.write(&mut session);
+        }
         self.counters.inc(Metric::SessionRestored);
         let (slot, version) =
             self.insert_offline(session, identity, Some(head.sid), (Epoch(head.epoch), stay), detached_at);
@@ -93,6 +97,7 @@ impl Shard {
     ) -> (u32, u64) {
         // A crash may lie several restarts or moves back, and no record shows it.
         session.skip_packet_ids(platform::random() as u16);
+        self.shared.histories.register(&mut session, &identity, self.turn.now);
         let gone_for = self.shared.clock().wall.saturating_sub(detached_at);
         let slot =
             self.insert_session(session, identity, SessionHistory::new(0, wall_millis().saturating_sub(gone_for)));

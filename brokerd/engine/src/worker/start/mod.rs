@@ -23,7 +23,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio_util::sync::CancellationToken;
 
 use crate::transport::{SimulatedThread, Sockets};
-use crate::worker::connect::{attach, handshake, linger};
+use crate::worker::connect::{attach, handshake, history, linger};
 use crate::worker::handle::ShardHandle;
 use crate::worker::journal::transactions::Transactions;
 use crate::worker::mailbox::command::Task;
@@ -62,7 +62,7 @@ pub struct Dependencies {
 
 impl Workers {
     pub async fn start(&self, config: &Config, parts: Dependencies, restored: Vec<Restored>) -> std::io::Result<()> {
-        let settings = settings(config, self.queue_problems.clone());
+        let settings = settings(config, self.queue_problems.clone()).with_histories(&self.histories.configured.lock());
         self.rulebook.configure(config);
         if let Some(one_in) = NonZeroU64::new(config.otel.sample).filter(|_| config.otel.steps.is_some()) {
             self.traces.note_ways(one_in);
@@ -92,6 +92,7 @@ impl Workers {
             backlogs: Arc::default(),
             offline: Arc::default(),
             connected: self.connected.clone(),
+            histories: self.histories.clone(),
             log_limits: Arc::default(),
             traces: self.traces.clone(),
             rulebook: self.rulebook.clone(),
@@ -260,6 +261,7 @@ fn spawn_task(shard: ShardHandle, task: Task) {
         Task::Listen(accepting) => spawn_local(accepting),
         Task::Handshake(accepted) => spawn_local(handshake::handle_connection(shard, accepted)),
         Task::Attach(handover) => spawn_local(attach::attach_handover(shard, *handover)),
+        Task::OpenHistory(client_id, done) => spawn_with_reply(history::open(shard, client_id), done),
         Task::Rematch(messages, done) => spawn_local(relay::rematch(shard, messages, done)),
         Task::ResolveUnclaimed => spawn_local(unclaimed::resolve_all(shard)),
         Task::LoadMembers(members) => spawn_local(resume::load_group_member_queues(shard, members)),

@@ -15,6 +15,7 @@ use crate::worker::journal::records;
 use crate::worker::parts::takeover::arrivals::leading_watermarks;
 use crate::worker::parts::takeover::seen::DuplicateFilter;
 use crate::worker::parts::takeover::watermarks::Watermarks;
+use crate::worker::sessions::message_history;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::arrival::FetchedSession;
@@ -85,6 +86,9 @@ impl<'a> SessionBuilder<'a> {
             fetched.last_seq = message.seq;
         }
         fetched.last_seq = fetched.last_seq.max(page.up_to);
+        if fetched.sid.is_some() && fetched.session.is_history() {
+            fetched.session.history().unload_older();
+        }
         let is_complete = page.is_last && !self.shard.borrow().service().is_replicated();
         if let (true, Some(sid)) = (is_complete, fetched.sid) {
             // With the last page, the session becomes one of this node's.
@@ -127,6 +131,7 @@ impl<'a> SessionBuilder<'a> {
         let received: Vec<PacketId> = received.iter().filter_map(|id| PacketId::new(*id)).collect();
         let mut session = Session::restore(self.client_id.clone(), kept, received.iter().copied(), [], clock.now);
         session.number();
+        message_history::recognize(&mut session, &identity);
         self.shard.borrow_mut().delete_outdated_from_store(&self.client_id);
         let mut incoming = None;
         let sid = match &self.store {

@@ -87,6 +87,12 @@ impl Workers {
         self.any_worker(|shard| shard.takeovers().has_departures()).await
     }
 
+    /// A number that grows while a long queue, such as a history, is on its way to another node.
+    #[doc(hidden)]
+    pub async fn pages_sent(&self) -> u64 {
+        self.call_each(|shard| shard.takeovers().pages_sent()).await.into_iter().sum()
+    }
+
     pub(crate) async fn any_worker(&self, question: fn(&mut Shard) -> bool) -> bool {
         for worker in self.worker_ids() {
             if self.call(worker, question).await == Some(true) {

@@ -10,7 +10,11 @@ use tokio::sync::oneshot;
 
 use crate::worker::handle::ShardHandle;
 use crate::worker::mailbox::command::Task;
+use crate::worker::sessions::entry::Entry;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
+
+/// A history has millions of messages, but only the newest can have been on their way when its node failed.
+const HISTORY_LOOKBACK: u64 = 1 << 17;
 
 /// Delivers messages that were meant for a failed node. Some may have reached it and be in the store already. Waits for
 /// the sessions that are arriving here right now, because no other node has them.
@@ -30,7 +34,9 @@ pub(crate) async fn rematch(shard: ShardHandle, messages: Vec<SharedMessage>, ke
     let unread = shard.borrow_mut().queues_to_compare(&messages);
     for (session, sid) in unread {
         let Some(store) = &store else { return }; // only stored sessions are unread
-        let Ok(known) = queued_ids(store, sid).await else { return };
+        let of_history = |entry: &Entry| entry.session.is_history().then(|| entry.session.last_seq());
+        let last = shard.borrow().sessions().get(session).and_then(of_history).unwrap_or(0);
+        let Ok(known) = queued_ids(store, sid, last.saturating_sub(HISTORY_LOOKBACK)).await else { return };
         let mut shard = shard.borrow_mut();
         // The session has moved on, possibly to a node that was asked before it arrived there. The caller must ask all
         // nodes again.
@@ -47,10 +53,10 @@ pub(crate) async fn rematch(shard: ShardHandle, messages: Vec<SharedMessage>, ke
     shard.borrow_mut().deliver_to_arrived_sessions(&messages, done);
 }
 
-pub(super) async fn queued_ids(store: &Store, sid: Sid) -> Result<Vec<CopyId>, StoreError> {
+async fn queued_ids(store: &Store, sid: Sid, mut after: u64) -> Result<Vec<CopyId>, StoreError> {
     const PAGE: usize = 256;
     const PAGE_BYTES: usize = 1 << 20;
-    let (mut known, mut after) = (Vec::new(), 0);
+    let mut known = Vec::new();
     loop {
         let page = store.fetch(sid, after, PAGE, PAGE_BYTES).await?;
         let Some(last) = page.last() else { return Ok(known) };

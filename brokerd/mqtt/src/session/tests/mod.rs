@@ -6,6 +6,7 @@ mod aliases;
 mod authenticating;
 mod crashes;
 mod drops;
+mod history;
 mod inbound;
 mod lines;
 mod model;

@@ -32,6 +32,8 @@ const MAX_UNFINISHED: usize = 1024;
 
 #[derive(Default)]
 pub(crate) struct Takeovers {
+    /// Grows while long queues move to other nodes.
+    pages_sent: u64,
     /// Claims for connecting clients, and for sessions that another node offers.
     pending: PendingClaims,
     /// Claims for sessions of a failed node.
@@ -64,6 +66,8 @@ pub(crate) struct UnfinishedMove {
 #[derive(Debug, Default)]
 struct Departure {
     since: Time,
+    /// Later messages do not count as progress, because a queue may grow faster than it moves.
+    last_counted_seq: u64,
     /// When the new owner last requested a page.
     last_fetch: Option<Time>,
     /// The epochs under which other nodes have requested it.
@@ -152,8 +156,8 @@ impl Takeovers {
         }
     }
 
-    pub(crate) fn begin_departure(&mut self, client_id: &Arc<str>, now: Time) {
-        self.departures.insert(client_id.clone(), Departure { since: now, ..Departure::default() });
+    pub(crate) fn begin_departure(&mut self, client_id: &Arc<str>, now: Time, last_counted_seq: u64) {
+        self.departures.insert(client_id.clone(), Departure { since: now, last_counted_seq, ..Departure::default() });
     }
 
     /// Records a request for a page. Returns the milliseconds since the departure began. A request with `is_drained`
@@ -161,6 +165,7 @@ impl Takeovers {
     pub(crate) fn record_fetch(&mut self, fetch: &Fetch, now: Time) -> u64 {
         let Some(leaving) = self.departures.get_mut(&fetch.client_id) else { return 0 };
         leaving.last_fetch = Some(now);
+        self.pages_sent += u64::from((1..leaving.last_counted_seq).contains(&fetch.after));
         // A search is no fetch: this session is no part of the later one. Its messages would arrive a second time.
         if fetch.after == Fetch::NO_MESSAGE {
             leaving.search_epoch = leaving.search_epoch.max(fetch.epoch);
@@ -212,6 +217,10 @@ impl Takeovers {
     /// The time since the last request, or `None` without any request.
     pub(crate) fn idle_time(&self, client_id: &str, now: Time) -> Option<Duration> {
         self.departures.get(client_id)?.last_fetch.map(|asked| Duration::from_millis(now.since(asked)))
+    }
+
+    pub(crate) const fn pages_sent(&self) -> u64 {
+        self.pages_sent
     }
 
     pub(crate) fn has_departures(&self) -> bool {
@@ -318,7 +327,7 @@ mod tests {
             Fetch { client_id, epoch, after: 0, is_head: true, is_drained: false, offset: 0 }
         };
         let search = |epoch| Fetch { after: Fetch::NO_MESSAGE, ..take(epoch) };
-        takeovers.begin_departure(&client_id, now);
+        takeovers.begin_departure(&client_id, now, 0);
         takeovers.record_fetch(&search(4), now);
         assert!(takeovers.may_begin_fetch(&take(3)) && takeovers.may_begin_fetch(&take(5)), "a search takes nothing");
         takeovers.record_fetch(&take(5), now);

@@ -1,0 +1,142 @@
+mod list;
+mod rows;
+
+use std::io::{IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+use proto::admin::query_reply::Answer;
+use proto::admin::query_request::Question;
+use proto::admin::{QueryHistory, QueryHistoryPage, QueryHistorySearch};
+use proto::time::parse_moment;
+
+use self::rows::Rows;
+use crate::api::Api;
+use crate::args::topic_filter;
+use crate::failure::Failure;
+use crate::output::paragraph;
+use crate::session::CommandContext;
+use crate::text::pluralize;
+use crate::time::{millis, rfc3339, since_epoch};
+
+const TERMINAL_ROWS: u64 = 100;
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Show the messages that devices have sent
+///
+/// A section [history.NAME] in the configuration records messages. With FILTER, this command prints
+/// them, newest first, and says since when the history is complete. That needs the operator role.
+/// Ctrl-C cancels a search. Without FILTER, the command lists the histories.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  brokerctl history
+  brokerctl history 'sensors/7/#' --since 1h
+  brokerctl history '#' --client pump-7 --since 70m --until 50m
+  brokerctl -o csv history 'sensors/#' --since 2030-01-31T18:00Z --oldest-first")]
+pub(crate) struct History {
+    /// The topics to show, such as 'sensors/7/#'
+    #[arg(value_parser = topic_filter)]
+    filter: Option<String>,
+    /// Show no earlier messages: a duration before now, such as 1h, or a time, such as 2030-01-31T18:00Z
+    #[arg(long, value_name = "TIME", value_parser = moment, requires = "filter")]
+    since: Option<String>,
+    /// Show no later messages; written like --since
+    #[arg(long, value_name = "TIME", value_parser = moment, requires = "filter")]
+    until: Option<String>,
+    /// Show only the messages of this publisher
+    #[arg(long, alias = "clientid", value_name = "CLIENTID", requires = "filter")]
+    client: Option<String>,
+    /// Begin with the oldest message
+    #[arg(long, requires = "filter")]
+    oldest_first: bool,
+    /// Search only this history, even if it has stopped recording these topics
+    #[arg(long, value_name = "NAME", requires = "filter")]
+    history: Option<String>,
+}
+
+/// The text goes to the node, whose clock decides what `1h` means.
+fn moment(text: &str) -> Result<String, &'static str> {
+    parse_moment(text, 0).map(|_| text.to_owned())
+}
+
+impl History {
+    pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
+        session.refuse_node_flag("a history has the messages of all nodes: leave out --node")?;
+        // Other nouns have this verb. With any option, `list` is a topic.
+        let has_options = [&self.since, &self.until, &self.client, &self.history].iter().any(|it| it.is_some());
+        let Some(filter) = self.filter.filter(|it| it != "list" || has_options || self.oldest_first) else {
+            return list::print(session).await;
+        };
+        let mut search = QueryHistorySearch::default();
+        (search.filter, search.client_id, search.newest_first) = (filter, self.client, !self.oldest_first);
+        [search.since, search.until, search.history] =
+            [self.since, self.until, self.history].map(Option::unwrap_or_default);
+        let now = millis(since_epoch());
+        let since = parse_moment(&search.since, now).unwrap_or(0);
+        if parse_moment(&search.until, now).is_ok_and(|until| until < since) {
+            return Err(Failure::Usage("--until is earlier than --since: exchange them".into()));
+        }
+        let histories = print_messages(session, search).await?;
+        histories.iter().try_for_each(|history| paragraph(session.err, &completeness(history, since)))
+    }
+}
+
+async fn ask(api: &mut Api, question: Question) -> Result<Answer, Failure> {
+    let answer = api.query(None, question).await?;
+    answer.ok_or_else(|| Failure::Failed("the node is too old to have a history: upgrade it".into()))
+}
+
+/// Returns the histories as they were at the last page, because they may have dropped messages during the search.
+async fn print_messages(
+    session: &mut CommandContext<'_>,
+    mut search: QueryHistorySearch,
+) -> Result<Vec<QueryHistory>, Failure> {
+    let limit = session.global.limit.or(session.is_terminal.then_some(TERMINAL_ROWS));
+    let limit = limit.filter(|rows| *rows > 0).unwrap_or(u64::MAX);
+    let (mut api, layout) = (Api::connect(&session.global).await?, session.layout());
+    let mut rows = Rows::new(session.out, session.global.output, layout);
+    let (mut printed, mut unreadable, mut reported_at) = (0, 0, Instant::now());
+    let last = loop {
+        search.limit = u32::try_from(limit - printed).unwrap_or(0);
+        let Answer::History(page) = ask(&mut api, Question::History(search.clone())).await? else {
+            return Err(Failure::unexpected());
+        };
+        rows.print(&page)?;
+        (printed, unreadable) = (printed + page.rows.len() as u64, unreadable + page.unreadable);
+        if page.next.is_empty() || printed >= limit {
+            break page;
+        }
+        if reported_at.elapsed() >= PROGRESS_INTERVAL && std::io::stderr().is_terminal() {
+            writeln!(session.err, "Searching: {} left. Ctrl-C cancels.", pluralize(page.remaining, "message"))?;
+            reported_at = Instant::now();
+        }
+        search.cursor = page.next;
+    };
+    rows.finish()?;
+    summarize(session.err, &last, printed, unreadable)?;
+    Ok(last.histories)
+}
+
+fn summarize(err: &mut dyn Write, last: &QueryHistoryPage, printed: u64, unreadable: u64) -> Result<(), Failure> {
+    if printed == 0 {
+        writeln!(err, "No messages.")?;
+    } else if !last.next.is_empty() {
+        writeln!(err, "The search stopped after {}. `--limit 0` prints all.", pluralize(printed, "message"))?;
+    }
+    if unreadable > 0 {
+        let lost = pluralize(unreadable, "message");
+        return Err(Failure::Failed(format!("the store lacks {lost} of this period: it was full, down or damaged")));
+    }
+    Ok(())
+}
+
+fn completeness(history: &QueryHistory, since: u64) -> String {
+    let mut text = format!("The history {} is complete since {}.", history.name, rfc3339(history.complete_since));
+    if history.filters.is_empty() {
+        text += " It has stopped recording.";
+    }
+    if history.resumed_at > history.complete_since.max(since) {
+        let at = rfc3339(history.resumed_at);
+        text += &format!(" It may lack QoS 0 messages from the restart or failover that ended at {at}.");
+    }
+    text
+}

@@ -1,0 +1,234 @@
+//! The message histories on this node. Each call visits a limited number of messages per turn.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use brokerd_base::router::Matches;
+use brokerd_base::time::Reading;
+use brokerd_config::History;
+use mqtt::message::SharedMessage;
+use mqtt::session::Recorded;
+use store::{StoreError, UnixMillis};
+use tokio::sync::oneshot;
+
+use crate::worker::journal::records;
+use crate::worker::mailbox::command::Task;
+use crate::worker::sessions::message_history::{MARKER_PREFIX, SESSION_PREFIX};
+use crate::worker::shard::Shard;
+use crate::worker::shard::history::{HistoryStatus, LocalHistory, recorded_time};
+use crate::worker::workers::Workers;
+
+const FETCH_BYTES: usize = 2 << 20;
+
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum HistoryError {
+    #[error("it is moving to another node")]
+    NotHere,
+    #[error("its store fails: {0}")]
+    Store(#[from] StoreError),
+}
+
+/// Where a history is, as far as this node knows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum HistoryLocation {
+    /// On this node or a live peer, or in a failover.
+    Running,
+    /// Possibly on one of these nodes, which are down and may return with their sessions.
+    Down(Vec<String>),
+    Nowhere,
+}
+
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct HistoryMessage {
+    pub seq: u64,
+    pub at: UnixMillis,
+    /// `None` if the store has lost it, as on a full disk.
+    pub message: Option<SharedMessage>,
+}
+
+/// A handle to one history, whether or not this node has it.
+pub struct HistoryHandle<'a> {
+    workers: &'a Workers,
+    client_id: Arc<str>,
+}
+
+#[doc(hidden)]
+impl Workers {
+    /// Call this before [`Self::start`] or [`Self::reconfigure`], so that recorded messages name their publishers.
+    pub fn configure_histories(&self, histories: &[History]) {
+        *self.histories.configured.lock() = histories.to_vec();
+    }
+
+    #[must_use]
+    pub fn configured_histories(&self) -> Vec<History> {
+        self.histories.configured.lock().clone()
+    }
+
+    #[must_use]
+    pub fn history(&self, name: &str) -> HistoryHandle<'_> {
+        HistoryHandle { workers: self, client_id: format!("{SESSION_PREFIX}{name}").into() }
+    }
+
+    /// The histories on this node, except those that are moving. Without any, no worker wakes up.
+    pub async fn local_histories(&self) -> Vec<HistoryStatus> {
+        let (names, mut found) = (self.histories.present.lock().clone(), Vec::new());
+        for name in names {
+            let client_id = self.history(&name).client_id;
+            let worker = self.worker_of(&client_id);
+            let status = move |shard: &mut Shard| match shard.sessions().find(&client_id) {
+                Some(slot) => LocalHistory::at(shard, slot)?.status(),
+                None => shard.shared().histories.present.lock().take(&name).and(None),
+            };
+            found.extend(self.call(worker, status).await.flatten());
+        }
+        found
+    }
+}
+
+impl HistoryHandle<'_> {
+    #[must_use]
+    pub const fn client_id(&self) -> &Arc<str> {
+        &self.client_id
+    }
+
+    async fn step<T: Send + 'static>(
+        &self,
+        step: impl FnOnce(&mut LocalHistory<'_>) -> Option<T> + Send + 'static,
+    ) -> Option<T> {
+        let client_id = self.client_id.clone();
+        let step = move |shard: &mut Shard| step(&mut LocalHistory::at(shard, shard.sessions().find(&client_id)?)?);
+        self.workers.call_paced(self.workers.worker_of(&self.client_id), step).await.ok()?
+    }
+
+    pub async fn locate(&self) -> HistoryLocation {
+        let marker = self.client_id.replacen(SESSION_PREFIX, MARKER_PREFIX, 1);
+        let locate = move |shard: &mut Shard| {
+            let (forward, mut routes) = (&shard.shared().forward, Matches::default());
+            shard.shared().index.matches(&marker, &mut routes);
+            let down = routes.remote.union(forward.unmet()).intersection(forward.away());
+            if !routes.local.is_empty() || !routes.remote.intersection(forward.up()).is_empty() {
+                HistoryLocation::Running
+            } else if down.is_empty() {
+                HistoryLocation::Nowhere
+            } else {
+                HistoryLocation::Down(forward.names(down))
+            }
+        };
+        self.workers.call(0, locate).await.unwrap_or(HistoryLocation::Running) // a stopping node must not begin it
+    }
+
+    /// Begins the history on this node. It records nothing before [`Self::configure`].
+    ///
+    /// # Errors
+    /// Why this node cannot have the session now.
+    pub async fn open(&self) -> Result<(), String> {
+        let (done, result) = oneshot::channel();
+        let mailbox = self.workers.mailboxes.get(self.workers.worker_of(&self.client_id));
+        mailbox.spawn(Task::OpenHistory(self.client_id.clone(), done));
+        result.await.unwrap_or_else(|_| Err("the node is stopping".to_owned()))
+    }
+
+    /// Completes when all nodes send the history its messages.
+    pub async fn configure(&self, wanted: History) {
+        let routes_known = self.step(move |it| {
+            let version = it.configure(&wanted).filter(|version| *version > 0)?;
+            it.shard().when_routes_known(version)
+        });
+        if let Some(known) = routes_known.await {
+            let _ = known.await; // a peer that does not answer gets the routes later
+        }
+    }
+
+    /// Records that messages before now may be missing.
+    pub async fn mark_gap(&self) {
+        self.step(|it| it.mark_gap()).await;
+    }
+
+    /// Removes some messages that are too old or do not fit, at the pace of the store. Returns whether more are left.
+    pub async fn trim(&self) -> bool {
+        self.step(|it| it.trim()).await == Some(true) && self.commit().await
+    }
+
+    async fn commit(&self) -> bool {
+        match self.step(|it| it.sid().map(|_| it.shard().when_committed())).await {
+            Some(committed) => committed.await == Ok(true),
+            None => true,
+        }
+    }
+
+    /// The sequence numbers of the messages between these times, and of a few around them.
+    pub async fn seqs_between(&self, since: UnixMillis, until: UnixMillis) -> Option<Range<u64>> {
+        self.step(move |it| it.seqs_between(since, until)).await
+    }
+
+    /// Reads some messages from one end of `seqs`, beginning at that end. Returns none only if `seqs` has none.
+    ///
+    /// # Errors
+    /// If the history is not on this node, or its store fails.
+    pub async fn read(&self, seqs: Range<u64>, from_newest: bool) -> Result<Vec<HistoryMessage>, HistoryError> {
+        let (mut chunk, clock) = self.read_chunk(seqs, from_newest).await?;
+        if from_newest {
+            chunk.reverse();
+        }
+        let convert = |Recorded { seq, arrived_at, body, .. }| {
+            let at = body.as_ref().map_or(clock.to_wall(arrived_at), |body| recorded_time(arrived_at, body, clock));
+            HistoryMessage { seq, at, message: body.map(|body| body.message) }
+        };
+        Ok(chunk.into_iter().map(convert).collect())
+    }
+
+    async fn read_chunk(&self, seqs: Range<u64>, from_newest: bool) -> Result<(Vec<Recorded>, Reading), HistoryError> {
+        loop {
+            let seqs = seqs.clone();
+            let step = self.step(move |it| Some((it.chunk(&seqs, from_newest)?, it.clock())));
+            let (mut chunk, clock) = step.await.ok_or(HistoryError::NotHere)?;
+            if self.load_bodies(&mut chunk).await? {
+                return Ok((chunk, clock));
+            }
+            // The newest messages may not be committed yet, and the oldest may have been removed meanwhile.
+            self.commit().await;
+            self.load_bodies(&mut chunk).await?;
+            let present = self.seqs_between(0, UnixMillis::MAX).await.ok_or(HistoryError::NotHere)?;
+            chunk.retain(|one| one.body.is_some() || one.seq >= present.start);
+            if !chunk.is_empty() {
+                return Ok((chunk, clock));
+            }
+        }
+    }
+
+    /// Returns whether all messages have their bodies now.
+    async fn load_bodies(&self, chunk: &mut [Recorded]) -> Result<bool, HistoryError> {
+        let Some(mut next) = chunk.iter().position(|one| one.body.is_none()) else { return Ok(true) };
+        let place = self.step(|it| Some((it.sid()?, it.shard().shared().store.clone()?, it.shard().shared().clock())));
+        let (sid, store, clock) = place.await.ok_or(HistoryError::NotHere)?;
+        while let Some(first) = chunk.get(next) {
+            let page = store.fetch(sid, first.seq.saturating_sub(1), chunk.len() - next, FETCH_BYTES).await?;
+            let last = page.last().map_or(u64::MAX, |stored| stored.seq);
+            for stored in page {
+                if let Ok(at) = chunk.binary_search_by_key(&stored.seq, |one| one.seq) {
+                    chunk[at].body = Some(records::to_delivery(stored, clock));
+                }
+            }
+            next = chunk.partition_point(|one| one.seq <= last);
+        }
+        Ok(chunk.iter().all(|one| one.body.is_some()))
+    }
+
+    /// Ends the import of an archive. The messages before `first_archived` are newer, so they move to the end.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn finish_import(&self, first_archived: u64) -> Result<(), HistoryError> {
+        loop {
+            let (newer, _) = self.read_chunk(0..first_archived, false).await?;
+            let Some(next) = newer.last().map(|last| last.seq + 1) else { break };
+            let bodies = newer.into_iter().filter_map(|one| one.body);
+            self.step(move |it| it.append_archived(bodies, next)).await;
+            self.commit().await;
+        }
+        self.step(|it| it.repair_times().and_then(|()| it.mark_gap())).await.ok_or(HistoryError::NotHere)
+    }
+}

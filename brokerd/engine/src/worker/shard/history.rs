@@ -1,0 +1,230 @@
+//! The steps of a worker for one message history.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_access::auth::Identity;
+use brokerd_base::registry::{Epoch, Service};
+use brokerd_base::time::{Reading, wall_millis};
+use brokerd_config::History;
+use mqtt::session::{Delivery, Granted, Recorded, Session};
+use mqtt::{Receipt, Time, Version};
+use store::{Sid, State, UnixMillis};
+
+use crate::worker::sessions::entry::MoveState;
+use crate::worker::sessions::message_history::{
+    HistoryState, MARKER_PREFIX, SESSION_PREFIX, SINCE_CREATION, recorded_filters,
+};
+use crate::worker::shard::Shard;
+
+/// How many messages one step removes, and how many it reads.
+const TRIM_MESSAGES: usize = 2048;
+const CHUNK_MESSAGES: usize = 512;
+const CHUNK_BYTES: usize = 1 << 20;
+/// A recorded time may differ from the age of its message by this many milliseconds. Otherwise, a clock was set.
+const CLOCK_TOLERANCE: u64 = 1000;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HistoryStatus {
+    pub name: String,
+    /// Each with the time at which it was added, or 0. A history without filters has stopped recording.
+    pub filters: Vec<(String, UnixMillis)>,
+    pub keep: Duration,
+    pub max_bytes: u64,
+    pub messages: u64,
+    pub bytes: u64,
+    /// The messages that were too old, or did not fit.
+    pub removed: u64,
+    /// Since this time, the history has every message that was acknowledged to its publisher.
+    pub complete_since: UnixMillis,
+    /// The end of its last restart or failover, or 0.
+    pub resumed_at: UnixMillis,
+    /// The time of its oldest message, or the present.
+    pub oldest_at: UnixMillis,
+}
+
+/// A history that this node owns for certain.
+pub(crate) struct LocalHistory<'a> {
+    shard: &'a mut Shard,
+    slot: u32,
+}
+
+impl<'a> LocalHistory<'a> {
+    pub(crate) fn at(shard: &'a mut Shard, slot: u32) -> Option<Self> {
+        shard.begin_turn();
+        let entry = shard.sessions.at(slot).filter(|entry| entry.session.is_history())?;
+        let is_owned = !shard.takeovers.is_moving_or_claimed(entry) && shard.service() != Service::Refusing;
+        is_owned.then_some(Self { shard, slot })
+    }
+
+    /// Ends a granted claim. `new_sid` is set if the store had no such session.
+    pub(crate) fn open(shard: &mut Shard, client_id: Arc<str>, identity: Identity, epoch: Epoch, new_sid: Option<Sid>) {
+        shard.begin_turn();
+        if new_sid.is_some() {
+            shard.drop_outdated_session(&client_id);
+        }
+        let slot = shard.sessions.find(&client_id).unwrap_or_else(|| {
+            let now = shard.turn.now;
+            let mut empty = Session::new(client_id.clone(), Version::V5, shard.sessions.next_incarnation(), now).kept();
+            empty.expiry = u32::MAX;
+            let mut session = Session::restore(client_id, empty, [], [], now);
+            session.number();
+            shard.insert_offline(session, identity, new_sid, (epoch, MoveState::Settled), shard.shared.clock().wall).0
+        });
+        shard.sessions.at_mut(slot).into_iter().for_each(|entry| entry.epoch = entry.epoch.max(epoch));
+        shard.save_session(slot);
+    }
+
+    fn session(&mut self) -> Option<&mut Session> {
+        self.shard.sessions.at_mut(self.slot).map(|entry| &mut entry.session)
+    }
+
+    /// The monotonic clock together with the time that people see.
+    pub(crate) fn clock(&self) -> Reading {
+        Reading { now: self.shard.shared.now(), wall: wall_millis() }
+    }
+
+    fn update(&mut self, change: impl FnOnce(&mut HistoryState)) -> Option<()> {
+        let session = self.session()?;
+        let mut state = HistoryState::of(session);
+        change(&mut state);
+        if state != HistoryState::of(session) {
+            state.write(session);
+            self.shard.save_session(self.slot);
+        }
+        Some(())
+    }
+
+    /// Returns the version of the new routes, or 0.
+    pub(crate) fn configure(&mut self, wanted: &History) -> Option<u64> {
+        let keep_millis = u64::try_from(wanted.keep.as_millis()).unwrap_or(u64::MAX);
+        self.update(|state| (state.keep_millis, state.max_bytes) = (keep_millis, wanted.max_bytes))?;
+        let present: Vec<Granted> = recorded_filters(self.session()?).cloned().collect();
+        let mut since = u32::try_from(wall_millis().div_ceil(1000)).unwrap_or(u32::MAX);
+        if present.is_empty() && !wanted.filters.is_empty() {
+            self.mark_gap()?;
+            since = SINCE_CREATION;
+        }
+        let mut version = 0;
+        for filter in wanted.filters.iter().chain([&format!("{MARKER_PREFIX}{}", wanted.name)]) {
+            if self.session()?.subscription_to(filter).is_none() {
+                let granted = self.session()?.history().subscribe(filter, since)?;
+                version = version.max(self.shard.add_to_index(self.slot, &granted));
+                self.shard.save_session(self.slot);
+            }
+        }
+        for former in present.iter().filter(|it| wanted.filters.iter().all(|filter| **filter != *it.filter)) {
+            self.shard.unsubscribe_for_operator(self.slot, &former.filter);
+        }
+        Some(version)
+    }
+
+    /// Records that messages before now may be missing.
+    pub(crate) fn mark_gap(&mut self) -> Option<()> {
+        let next_seq = self.session()?.last_seq() + 1;
+        self.update(|state| (state.complete_since, state.first_seq) = (wall_millis(), next_seq))
+    }
+
+    /// Removes some messages that are too old or do not fit. Returns whether more are left.
+    pub(crate) fn trim(&mut self) -> Option<bool> {
+        let is_store_down = self.shard.shared.store.as_ref().is_some_and(|it| matches!(it.state(), State::Down(_)));
+        if is_store_down || !self.shard.service().is_serving() || self.shard.wakeup.is_importing {
+            return None;
+        }
+        let (clock, complete_since, is_stored) = (self.clock(), self.complete_since()?, self.sid().is_some());
+        let session = self.session()?;
+        if is_stored {
+            session.history().unload();
+        }
+        let cutoff = clock.now.before_millis(HistoryState::of(session).keep_millis);
+        let first_seq = session.history().seq_at(cutoff);
+        if first_seq > session.history().seq_at(Time(0)) {
+            let since = complete_since.max(clock.to_wall(cutoff));
+            self.update(|state| (state.complete_since, state.first_seq) = (since, first_seq))?;
+        }
+        let mut removed = 0;
+        self.shard.step_session(self.slot, |it, _, _, out| removed = it.history().trim(first_seq, TRIM_MESSAGES, out));
+        Some(removed == TRIM_MESSAGES)
+    }
+
+    fn complete_since(&mut self) -> Option<UnixMillis> {
+        let (clock, session) = (self.clock(), self.session()?);
+        let state = HistoryState::of(session);
+        let oldest = session.history().range(&(0..u64::MAX)).next().filter(|(oldest, _)| oldest.seq > state.first_seq);
+        // A full history may have dropped other messages of the same millisecond, and both clocks are rounded.
+        let after_drops = oldest.map_or(0, |(oldest, _)| clock.to_wall(oldest.arrived_at) + 2);
+        Some(state.complete_since.min(clock.wall).max(after_drops))
+    }
+
+    pub(crate) fn status(&mut self) -> Option<HistoryStatus> {
+        let (clock, complete_since, session) = (self.clock(), self.complete_since()?, self.session()?);
+        let oldest = session.history().range(&(0..u64::MAX)).next().map_or(clock.now, |(it, _)| it.arrived_at);
+        let (state, (.., messages, bytes)) = (HistoryState::of(session), session.depths());
+        let added_at = |it: &Granted| if it.id == SINCE_CREATION { 0 } else { u64::from(it.id) * 1000 };
+        Some(HistoryStatus {
+            name: session.client_id().strip_prefix(SESSION_PREFIX)?.to_owned(),
+            filters: recorded_filters(session).map(|it| (it.filter.to_string(), added_at(it))).collect(),
+            keep: Duration::from_millis(state.keep_millis),
+            max_bytes: state.max_bytes,
+            messages: messages as u64,
+            bytes: bytes as u64,
+            removed: session.last_seq().saturating_sub(messages as u64),
+            complete_since,
+            resumed_at: state.resumed_at,
+            oldest_at: clock.to_wall(oldest),
+        })
+    }
+
+    /// The sequence numbers of all messages whose [`recorded_time`] may lie between these times.
+    pub(crate) fn seqs_between(&mut self, since: UnixMillis, until: UnixMillis) -> Option<Range<u64>> {
+        let (clock, queue) = (self.clock(), self.session()?.history());
+        let [from, to] = [since.saturating_sub(CLOCK_TOLERANCE), until.saturating_add(CLOCK_TOLERANCE)];
+        Some(queue.seq_at(clock.to_time(from))..queue.seq_at(clock.to_time(to)))
+    }
+
+    /// Some messages from one end of `seqs`, the oldest first.
+    pub(crate) fn chunk(&mut self, seqs: &Range<u64>, from_newest: bool) -> Option<Vec<Recorded>> {
+        let queue = self.session()?.history();
+        let (mut messages, mut chunk, mut bytes) = (queue.range(seqs), Vec::new(), 0);
+        while chunk.len() < CHUNK_MESSAGES && bytes < CHUNK_BYTES {
+            let Some((message, size)) = (if from_newest { messages.next_back() } else { messages.next() }) else {
+                break;
+            };
+            bytes += size;
+            chunk.push(message);
+        }
+        chunk.sort_unstable_by_key(|message| message.seq);
+        Some(chunk)
+    }
+
+    pub(crate) fn sid(&self) -> Option<Sid> {
+        self.shard.sessions.at(self.slot)?.sid()
+    }
+
+    pub(crate) const fn shard(&mut self) -> &mut Shard {
+        self.shard
+    }
+
+    /// Adds messages with their earlier times, and removes those before `first_seq`.
+    pub(crate) fn append_archived(&mut self, messages: impl Iterator<Item = Delivery>, first_seq: u64) -> Option<()> {
+        let mut queue = self.shard.sessions.at_mut(self.slot)?.session.history();
+        messages.for_each(|message| queue.append_archived(message, &mut self.shard.out));
+        queue.remove_before(first_seq, &mut self.shard.out);
+        self.shard.record_changes(self.slot);
+        Some(())
+    }
+
+    pub(crate) fn repair_times(&mut self) -> Option<()> {
+        let now = self.shard.turn.now;
+        self.session().map(|session| session.history().repair_times(now))
+    }
+}
+
+/// The time in the receipt is the same in every search. If a clock was set since, the age of the message counts.
+pub(crate) fn recorded_time(arrived_at: Time, body: &Delivery, clock: Reading) -> UnixMillis {
+    let by_age = clock.to_wall(arrived_at);
+    let of_receipt = Receipt::of(&body.subscription_ids).map(|receipt| receipt.at);
+    of_receipt.filter(|at| at.abs_diff(by_age) < CLOCK_TOLERANCE).unwrap_or(by_age)
+}

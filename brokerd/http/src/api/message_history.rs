@@ -1,0 +1,84 @@
+//! The message histories, and searches in them. EMQX has no such endpoints.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use brokerd_admin::history::SearchError;
+use proto::admin::{QueryHistory, QueryHistorySearch, QueryRecorded};
+use serde_json::{Value, json};
+
+use super::time::{Timestamp, nonzero, restore_plus};
+use crate::answer::{self, Answer, ApiError};
+use crate::call::{Call, excerpt};
+use crate::node::Node;
+
+pub(super) const PARAMETERS: &[&str] = &["topic", "since", "until", "clientid", "history", "order", "limit", "cursor"];
+const LIMIT_HINT: &str = "a number from 1 to 1000";
+
+fn history(history: &QueryHistory) -> Value {
+    json!({
+        "name": history.name,
+        "node": Some(&history.node).filter(|node| !node.is_empty()),
+        "topics": Vec::from_iter(history.filters.iter().map(|it| &it.filter)),
+        "keep_seconds": history.keep_ms / 1000,
+        "max_bytes": history.max_bytes,
+        "messages": history.messages,
+        "bytes": history.bytes,
+        "complete_since": nonzero(history.complete_since),
+        "resumed_at": nonzero(history.resumed_at),
+    })
+}
+
+fn message(row: &QueryRecorded) -> Value {
+    json!({
+        "topic": row.topic,
+        "payload": STANDARD.encode(&row.payload),
+        "size": row.size,
+        "qos": row.qos,
+        "retain": row.retain,
+        "publish_at": Timestamp(row.at),
+        "clientid": row.client_id,
+        "username": row.username,
+    })
+}
+
+pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, ApiError> {
+    let all = node.asker.histories().ok_or_else(ApiError::unsupported_answer)?.list().await;
+    Ok(answer::ok(&json!({ "data": Vec::from_iter(all.rows.iter().map(history)) })))
+}
+
+pub(super) async fn search(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let histories = node.asker.histories().ok_or_else(ApiError::unsupported_answer)?;
+    let page = histories.search(&parse_search(call)?).await.map_err(|error| match error {
+        SearchError::Invalid(why) => ApiError::bad_param(why),
+        SearchError::NoHistory(why) => ApiError::not_found("NO_HISTORY", why),
+        other => ApiError::unavailable("HISTORY_UNAVAILABLE", other.to_string()),
+    })?;
+    Ok(answer::ok(&json!({
+        "data": Vec::from_iter(page.rows.iter().map(message)),
+        "next": Some(&page.next).filter(|next| !next.is_empty()),
+        "remaining": page.remaining,
+        "unreadable": page.unreadable,
+        "histories": Vec::from_iter(page.histories.iter().map(history)),
+    })))
+}
+
+fn parse_search(call: &Call) -> Result<QueryHistorySearch, ApiError> {
+    let text = |name| call.param(name).map(Option::unwrap_or_default);
+    let mut search = QueryHistorySearch::default();
+    search.filter = call.param("topic")?.unwrap_or("#").to_owned();
+    (search.since, search.until) = (restore_plus(text("since")?), restore_plus(text("until")?));
+    (search.history, search.cursor) = (text("history")?.to_owned(), text("cursor")?.to_owned());
+    search.client_id = Some(text("clientid")?.to_owned()).filter(|id| !id.is_empty());
+    search.newest_first = match text("order")? {
+        "" | "newest" => true,
+        "oldest" => false,
+        other => {
+            return Err(ApiError::bad_param(format!("`order` must be newest or oldest, not `{}`", excerpt(other))));
+        }
+    };
+    search.limit = call.parse_param("limit", LIMIT_HINT)?.unwrap_or(100);
+    if !(1..=1000).contains(&search.limit) {
+        return Err(ApiError::bad_param(format!("`limit` must be {LIMIT_HINT}, not `{}`", search.limit)));
+    }
+    Ok(search)
+}
