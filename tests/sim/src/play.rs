@@ -407,10 +407,11 @@ impl StoryRunner {
         self.world.run_for(2000); // duplicates may still arrive
         self.wait(10_000, Guarantee::Response, unfinished);
         if self.world.nodes[0].with_history.is_some() {
+            let theme = self.theme;
             self.wait(FINISH_TIMEOUT, Guarantee::SingleOwner, |world| {
                 (0..world.nodes.len()).for_each(|node| world.with_process(node, Process::request_health));
                 world.run_for(500);
-                crate::history::observe(world)
+                crate::history::observe(world, theme)
             });
         }
     }

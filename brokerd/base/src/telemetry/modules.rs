@@ -7,7 +7,7 @@ use std::borrow::Cow;
 const MODULES_BY_CRATE: &[(&str, &str)] = &[
     ("brokerd", "broker clients otel program sys trace"),
     ("brokerd_access", "identities"),
-    ("brokerd_admin", "doctor drain health"),
+    ("brokerd_admin", "doctor drain health history"),
     ("brokerd_base", "alarms audit datadir http_client limits notify overload registry retain router rulebook"),
     ("brokerd_base", "shutdown sockets telemetry tickets"),
     ("brokerd_engine", "listener transport worker"),

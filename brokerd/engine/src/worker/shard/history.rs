@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use brokerd_access::auth::Identity;
 use brokerd_base::registry::{Epoch, Service};
+use brokerd_base::router::NodeTag;
 use brokerd_base::time::{Reading, wall_millis};
 use brokerd_config::History;
 use mqtt::session::{Delivery, Granted, Recorded, Session};
@@ -107,6 +108,9 @@ impl<'a> LocalHistory<'a> {
             self.mark_gap()?;
             since = SINCE_CREATION;
         }
+        if self.is_partitioned() {
+            self.mark_gap()?;
+        }
         let mut version = 0;
         for filter in wanted.filters.iter().chain([&format!("{MARKER_PREFIX}{}", wanted.name)]) {
             if self.session()?.subscription_to(filter).is_none() {
@@ -119,6 +123,12 @@ impl<'a> LocalHistory<'a> {
             self.shard.unsubscribe_for_operator(self.slot, &former.filter);
         }
         Some(version)
+    }
+
+    /// Without replicas, nodes behind a partition acknowledge messages that may never arrive here.
+    fn is_partitioned(&self) -> bool {
+        let forward = &self.shard.shared.forward;
+        forward.names(forward.away()).iter().any(|down| forward.unreachable(0).contains(&NodeTag::of_name(down)))
     }
 
     /// Records that messages before now may be missing.
