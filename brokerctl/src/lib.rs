@@ -15,6 +15,7 @@ mod output;
 mod payload;
 mod rules;
 mod session;
+mod sparkplug_views;
 mod suggestions;
 mod table;
 mod terminal;

@@ -7,6 +7,7 @@ use proto::admin::node_question::Question;
 use proto::admin::{Cleaned, ListQuestion, Nothing};
 use proto::lists::RETAINED;
 use serde::Serialize;
+use sparkplug::Decoded;
 
 use crate::api::{Api, QueryScope};
 use crate::args::Format;
@@ -15,8 +16,9 @@ use crate::lists::{self, ListOptions, ListQuery};
 use crate::output::{json, print_key_values};
 use crate::payload;
 use crate::session::CommandContext;
+use crate::sparkplug_views;
 use crate::table::{self, Layout};
-use crate::text::pluralize;
+use crate::text::{pluralize, printable};
 
 /// List, show and remove retained messages
 #[derive(Debug, Subcommand)]
@@ -51,8 +53,8 @@ pub(crate) enum Retainer {
     },
     /// Show the retained message of a topic
     ///
-    /// JSON is formatted, and binary data is shown in hexadecimal. The exit code is 4 if the topic
-    /// has no retained message. This needs the role operator.
+    /// JSON is formatted, Sparkplug B is decoded, and other binary data is shown in hexadecimal. The
+    /// exit code is 4 if the topic has no retained message. This needs the role operator.
     #[command(after_help = "Examples:
   brokerctl retainer show plant/7/temp
   brokerctl retainer show firmware/latest --raw >firmware.bin")]
@@ -154,10 +156,13 @@ async fn show(session: &mut CommandContext<'_>, topic: String, is_raw: bool) -> 
         return Err(Failure::Usage("a payload can control a terminal: redirect the output, or leave out --raw".into()));
     } else if is_raw {
         return Ok(session.out.write_all(&message.payload)?);
-    } else if session.global.output == Format::Json {
+    }
+    let decoded = sparkplug_views::of_retained(api, &topic, &message.payload).await;
+    if session.global.output == Format::Json {
         let (name, payload) = payload::json_field(&message.payload, false);
         let (qos, at) = (message.qos, message.at);
-        let document = serde_json::json!({ "topic": topic, "qos": qos, "at": at, "size": size, name: payload });
+        let mut document = serde_json::json!({ "topic": topic, "qos": qos, "at": at, "size": size, name: payload });
+        decoded.iter().for_each(|decoded| decoded.add_to(&mut document));
         return json(session.out, &document);
     }
     let at = crate::time::rfc3339(message.at);
@@ -165,6 +170,14 @@ async fn show(session: &mut CommandContext<'_>, topic: String, is_raw: bool) -> 
         session.out,
         [("topic", topic), ("qos", message.qos.to_string()), ("at", at), ("size", size.to_string())],
     )?;
+    match decoded {
+        Some(Decoded::View(view)) if !view.metrics.is_empty() => {
+            writeln!(session.out)?;
+            return sparkplug_views::print_metrics(&view, session.layout(), session.out);
+        }
+        Some(other) => writeln!(session.out, "\n{}", printable(&other.line()))?,
+        None => {}
+    }
     Ok(writeln!(session.out, "\n{}", payload::lines(&message.payload).join("\n"))?)
 }
 

@@ -69,6 +69,7 @@ const LIVE_KEYS: &[&str] = &[
     "queue",
     "bridges",
     "rules",
+    "sparkplug",
     "log.filter",
     "log.format",
 ];

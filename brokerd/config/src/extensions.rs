@@ -23,6 +23,8 @@ pub struct Extensions {
     pub include_mountpoint: bool,
     /// Whether a client must have the id that the `clientid_override` of its login names.
     pub enforce_clientid_override: bool,
+    /// Whether the births of Sparkplug are retained as certificates.
+    pub sparkplug_aware: bool,
 }
 
 impl Extensions {
@@ -45,6 +47,7 @@ impl Extensions {
             (self.jwt != JwtClaims::default(), &jwt_claims::KEYS),
             (self.include_mountpoint, &["authz.include_mountpoint"]),
             (self.enforce_clientid_override, &["auth.enforce_clientid_override"]),
+            (self.sparkplug_aware, &["sparkplug.aware"]),
         ];
         let mut prefixes = others.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, prefixes)| prefixes);
         self.listeners.iter().find_map(of_listener).or_else(|| prefixes.find_map(|prefix| r.first_key_with(prefix)))
@@ -65,6 +68,7 @@ pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
         jwt: jwt_claims::read(r, config.auth.jwt.is_some()),
         include_mountpoint: r.boolean("authz.include_mountpoint", false),
         enforce_clientid_override: r.boolean("auth.enforce_clientid_override", false),
+        sparkplug_aware: r.boolean("sparkplug.aware", false),
     };
     check_attributes(r, config, &extensions);
     extensions

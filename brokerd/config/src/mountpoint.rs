@@ -140,6 +140,13 @@ impl Mountpoint {
         Ok(prefix)
     }
 
+    /// Whether these levels of a topic or filter match the whole prefix of some client.
+    #[must_use]
+    pub fn matches(&self, levels: &[&str]) -> bool {
+        levels.len() == self.levels.len()
+            && self.levels.iter().zip(levels).all(|(own, level)| *level == "+" || own.value_in(level).is_some())
+    }
+
     /// This template with a fixed text in place of a placeholder.
     pub(super) fn with_value(&self, variable: &Variable, value: &str) -> Self {
         let fill = |level: &Level| match level.variable.as_ref() == Some(variable) {

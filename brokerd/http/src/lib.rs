@@ -19,6 +19,7 @@ mod logins;
 mod node;
 mod routes;
 mod serve;
+mod sparkplug_views;
 mod test_client;
 mod token;
 mod traces;

@@ -28,4 +28,6 @@ pub struct Details<'a> {
     pub lacks_message: bool,
     /// Gives the events about one message different random values.
     pub salt: u64,
+    /// Names the aliases in a message of Sparkplug B.
+    pub birth: Option<&'a sparkplug::Birth>,
 }

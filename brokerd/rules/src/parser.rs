@@ -23,6 +23,7 @@ struct Parser<'t> {
     nesting: usize,
     /// The expression height of the field that is being parsed.
     height: usize,
+    needs_births: bool,
 }
 
 /// An expression in a list of fields.
@@ -40,7 +41,8 @@ pub(crate) fn parse(text: &str) -> ParseResult<Query> {
         return Err(format!("has {} bytes, but at most {MAX_SQL_LEN} are allowed: split the rule", text.len()));
     }
     let scanner = Scanner::new(text, 0);
-    let mut parser = Parser { scanner, slots: vec![], heights: vec![], scope: vec![], nesting: 0, height: 0 };
+    let mut parser =
+        Parser { scanner, slots: vec![], heights: vec![], scope: vec![], nesting: 0, height: 0, needs_births: false };
     let mut query = Query { text: text.to_owned(), ..Query::default() };
     if parser.scanner.keyword("SELECT") {
         parser.columns(&mut query)?;
@@ -59,7 +61,7 @@ pub(crate) fn parse(text: &str) -> ParseResult<Query> {
             "WHERE or the end"
         }));
     }
-    Ok(Query { slots: parser.slots, ..query })
+    Ok(Query { slots: parser.slots, needs_births: parser.needs_births, ..query })
 }
 
 impl Parser<'_> {

@@ -21,6 +21,8 @@ pub(crate) struct Query {
     pub(crate) columns: Vec<Column>,
     /// The names after AS in the columns. They hide the fields of the message.
     pub(crate) aliases: Vec<Box<str>>,
+    /// Whether it decodes Sparkplug B.
+    pub(crate) needs_births: bool,
 }
 
 /// The loop of FOREACH.

@@ -151,6 +151,12 @@ impl Rule {
         self.sources().iter().any(|source| matches!(source, Source::Event(_)))
     }
 
+    /// Whether it uses [`Details::birth`].
+    #[must_use]
+    pub const fn needs_births(&self) -> bool {
+        self.query.needs_births
+    }
+
     /// Whether a message is refused if this rule has a row for it, or fails.
     #[must_use]
     pub fn rejects(&self) -> bool {

@@ -10,6 +10,7 @@ mod error;
 mod filter;
 mod json;
 mod messages;
+mod node_views;
 mod scan;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ pub use decoded::Decoded;
 pub use error::Error;
 pub use filter::original_filters;
 pub use json::{from_json, to_json};
+pub use node_views::NodeViews;
 pub use scan::count_elements;
 pub use topic::{Kind, Topic, birth_topic, is_below_certificates};
 pub use view::{MetricView, View};

@@ -145,8 +145,9 @@ impl Subject for NodeStatus {
             let figure =
                 |is_counter| move |(name, value)| Figure { name, value, is_counter, help: metrics::help(name) };
             let gauges = self.this_node.stats().await;
+            let of_sparkplug = super::sparkplug_metrics::overflows(&self.workers).await;
             let counters = self.this_node.metrics().into_iter().map(figure(true));
-            let counters = counters.chain(tenants::metrics::overflows(&self.workers));
+            let counters = counters.chain(tenants::metrics::overflows(&self.workers)).chain(of_sparkplug);
             counters.chain(gauges.into_iter().map(figure(false))).collect()
         })
     }

@@ -6,7 +6,7 @@ pub struct QueryRequest {
     /// Empty is the node that was called.
     #[prost(string, tag = "1000")]
     pub node: ::prost::alloc::string::String,
-    #[prost(oneof = "query_request::Question", tags = "1001, 1002, 1003, 1004")]
+    #[prost(oneof = "query_request::Question", tags = "1001, 1002, 1003, 1004, 1020")]
     pub question: ::core::option::Option<query_request::Question>,
 }
 /// Nested message and enum types in `QueryRequest`.
@@ -23,6 +23,8 @@ pub mod query_request {
         Rebalance(super::QueryRebalance),
         #[prost(message, tag = "1004")]
         Tenants(super::QueryTenantPage),
+        #[prost(message, tag = "1020")]
+        Sparkplug(super::QuerySparkplug),
     }
 }
 /// Starts the part of one node in a rebalance. A `DrainOrder` shows its progress and stops it.
@@ -53,7 +55,10 @@ pub struct QueryMove {
 #[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueryReply {
-    #[prost(oneof = "query_reply::Answer", tags = "1, 1000, 1001, 1002, 1003, 1004")]
+    #[prost(
+        oneof = "query_reply::Answer",
+        tags = "1, 1000, 1001, 1002, 1003, 1004, 1020"
+    )]
     pub answer: ::core::option::Option<query_reply::Answer>,
 }
 /// Nested message and enum types in `QueryReply`.
@@ -74,6 +79,8 @@ pub mod query_reply {
         Started(super::Nothing),
         #[prost(message, tag = "1004")]
         Tenants(super::QueryTenants),
+        #[prost(message, tag = "1020")]
+        Sparkplug(super::QuerySparkplugViews),
     }
 }
 /// What the node would decide about a PUBLISH or SUBSCRIBE. A session that fits the description supplies its login.
@@ -2662,6 +2669,25 @@ pub struct LastMessage {
     /// Milliseconds since 1970.
     #[prost(uint64, tag = "6")]
     pub at: u64,
+}
+/// Decodes the Sparkplug messages of an earlier answer, whose own type cannot grow.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QuerySparkplug {
+    /// The samples of the last read of this watch. They are decoded only once.
+    #[prost(fixed64, optional, tag = "1")]
+    pub watch: ::core::option::Option<u64>,
+    /// Without `watch`: the retained messages of at most 100 topics.
+    #[prost(string, repeated, tag = "2")]
+    pub retained: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QuerySparkplugViews {
+    /// JSON objects with `sparkplug` or `sparkplug_error`. The key is the XXH3 of the first 2 KiB of the payload, with the XXH3 of
+    /// the topic as its seed.
+    #[prost(map = "fixed64, string", tag = "1")]
+    pub views: ::std::collections::HashMap<u64, ::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LevelQuestion {

@@ -8,6 +8,7 @@ use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{Silent, TopicSample, TopicSamples, WatchQuestion};
 use serde_json::{Value, json};
+use sparkplug::{Decoded, NodeViews};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::api::{Api, QueryScope, ensure_complete};
@@ -17,6 +18,7 @@ use crate::failure::Failure;
 use crate::output::json;
 use crate::payload;
 use crate::session::CommandContext;
+use crate::sparkplug_views;
 use crate::table::{self, Layout};
 use crate::text::printable;
 
@@ -47,6 +49,8 @@ fn parse_filter(text: &str) -> Result<String, &'static str> {
 #[derive(Default)]
 struct Totals {
     topics: BTreeMap<String, TopicSample>,
+    /// The last messages of the Sparkplug topics among them.
+    decoded: BTreeMap<String, Decoded>,
     omitted: u64,
     is_estimate: bool,
     /// The nodes that missed a read.
@@ -95,17 +99,24 @@ impl Totals {
             self.unresponsive.retain(|known| known.node != silent.node);
             self.unresponsive.push(silent.clone());
         }
+        let views = sparkplug_views::of_samples(api, question.watch, &gathered.answers).await;
         let of_node = |(_, answer)| if let Answer::TopicSamples(samples) = answer { Some(samples) } else { None };
-        self.add(gathered.answers.into_iter().filter_map(of_node).sum());
+        self.add(gathered.answers.into_iter().filter_map(of_node).sum(), &views);
         Ok(())
     }
 
-    fn add(&mut self, TopicSamples { rows, omitted, is_estimate }: TopicSamples) {
+    fn add(&mut self, TopicSamples { rows, omitted, is_estimate }: TopicSamples, views: &NodeViews) {
         self.topics.values_mut().for_each(|sample| sample.rate = 0.0);
         (self.omitted, self.is_estimate) = (self.omitted + omitted, self.is_estimate || is_estimate);
         for row in rows {
             if self.topics.len() < MAX_TOPICS || self.topics.contains_key(row.topic()) {
-                self.topics.entry(row.topic().to_owned()).or_default().add(row);
+                let total = self.topics.entry(row.topic().to_owned()).or_default();
+                total.add(row);
+                if let Some(last) = &total.last
+                    && let Some(decoded) = views.decode(&last.topic, &last.payload, last.size)
+                {
+                    self.decoded.insert(last.topic.clone(), decoded);
+                }
             } else {
                 self.omitted += row.messages;
             }
@@ -132,7 +143,7 @@ impl Totals {
             if by_rate {
                 rows.sort_by(|a, b| b.rate.total_cmp(&a.rate));
             }
-            print_table(rows.into_iter().take(crate::terminal::size().1), layout, &mut drawn)?;
+            print_table(rows.into_iter().take(crate::terminal::size().1), &self.decoded, layout, &mut drawn)?;
             terminal.show(&drawn)?;
             match timeout_at(next, terminal.key()).await {
                 Ok(None | Some(b'q' | 0x03 | 0x04)) => return Ok(()),
@@ -157,11 +168,11 @@ impl Totals {
 
     fn print(&self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         if session.global.output == Format::Json {
-            let topics = Vec::from_iter(self.topics.values().map(to_json));
+            let topics = Vec::from_iter(self.topics.values().map(|it| to_json(it, self.decoded.get(it.topic()))));
             let document = json!({ "topics": topics, "omitted": self.omitted, "estimated": self.is_estimate });
             return json(session.out, &document);
         }
-        print_table(self.topics.values(), session.layout(), session.out)?;
+        print_table(self.topics.values(), &self.decoded, session.layout(), session.out)?;
         if self.topics.is_empty() {
             writeln!(session.err, "Nothing was published. `brokerctl retainer topics` lists retained messages.")?;
         }
@@ -169,10 +180,10 @@ impl Totals {
     }
 }
 
-fn to_json(sample: &TopicSample) -> Value {
+fn to_json(sample: &TopicSample, decoded: Option<&Decoded>) -> Value {
     let last = sample.last.clone().unwrap_or_default();
     let (name, payload) = payload::json_field(&last.payload, last.size > last.payload.len() as u64);
-    json!({
+    let mut object = json!({
         "topic": last.topic,
         "messages": sample.messages,
         "rate": sample.rate,
@@ -182,17 +193,21 @@ fn to_json(sample: &TopicSample) -> Value {
         "size": last.size,
         "truncated": last.size > last.payload.len() as u64,
         name: payload,
-    })
+    });
+    decoded.iter().for_each(|decoded| decoded.add_to(&mut object));
+    object
 }
 
 fn print_table<'a>(
     rows: impl Iterator<Item = &'a TopicSample>,
+    decoded: &BTreeMap<String, Decoded>,
     layout: Layout,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let mut table = table::Writer::new(out, &["TOPIC", "PER_SECOND", "MESSAGES", "LAST_VALUE"], layout);
     for (row, last) in rows.filter_map(|row| Some((row, row.last.as_ref()?))) {
-        let value = payload::line(&last.payload, last.size > last.payload.len() as u64);
+        let raw = || payload::line(&last.payload, last.size > last.payload.len() as u64);
+        let value = decoded.get(&last.topic).map_or_else(raw, Decoded::line);
         table.push(vec![last.topic.clone(), format!("{:.1}", row.rate), row.messages.to_string(), value])?;
     }
     table.flush()

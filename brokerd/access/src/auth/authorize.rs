@@ -42,6 +42,7 @@ pub enum Verdict {
 
 pub(super) enum Decision<'r> {
     /// Only nodes publish to `$SYS` and `$rule`, and to `$presence` if `mqtt.presence` is on. Only bridges read `$rule`.
+    /// With `sparkplug.aware`, only nodes publish certificates.
     System,
     NoRules,
     /// The client's login grants access, with `authz.trust_login`.
@@ -164,7 +165,23 @@ impl Policy {
             && self.decide(&Check::new("", &identity, Action::Publish("\u{1}")), CacheView::default(), is_open)
     }
 
+    #[inline]
     pub(super) fn decide<T>(
+        &self,
+        check: &Check<'_>,
+        known: CacheView<'_>,
+        say: impl Fn(Decision<'_>) -> T + Copy,
+    ) -> T {
+        if matches!(check.action, Action::Subscribe(_))
+            && let Some(original) = self.blocking_original(check, known)
+        {
+            return self.decide_alone(&Check { action: Action::Subscribe(&original), ..*check }, known, say);
+        }
+        self.decide_alone(check, known, say)
+    }
+
+    /// Decides without the original topics of Sparkplug certificates.
+    pub(super) fn decide_alone<T>(
         &self,
         check: &Check<'_>,
         known: CacheView<'_>,
@@ -209,7 +226,7 @@ impl Policy {
             Action::Publish(topic) => Action::Publish(mqtt::topic::parse_delayed(topic).map_or(topic, |it| it.1)),
             Action::Subscribe(_) | Action::Receive(_) => action,
         };
-        if matches!(action, Action::Publish(topic) if self.is_system_topic(topic)) {
+        if matches!(action, Action::Publish(topic) if self.is_system_topic(topic) || self.is_certificate_topic(topic)) {
             return say(Decision::System);
         }
         if !self.restricts_subscribers() || check.identity.principal.is_bridge() {

@@ -80,14 +80,15 @@ impl Policy {
     /// Why a check fails, in one line.
     #[must_use]
     pub fn cause(&self, check: &Check<'_>, known: CacheView<'_>) -> String {
-        match self.explain_decision(check, known) {
+        let cause = match self.explain_decision(check, known) {
             AuthzExplanation { source: Some((section, _)), why, .. } => format!("`{section}` {why}"),
             AuthzExplanation { rule: Some(DecidingRule { is_in_file: true, number, .. }), .. } => {
                 format!("line {number} of `auth.acl_file` denies it")
             }
             AuthzExplanation { rule: Some(_), .. } => "a rule of the user database denies it".into(),
             AuthzExplanation { why, .. } => why.into(),
-        }
+        };
+        self.note_about_original(check, known).map(|note| format!("{note}: {cause}")).unwrap_or(cause)
     }
 
     fn explain_decision(&self, check: &Check<'_>, known: CacheView<'_>) -> AuthzExplanation {
@@ -98,6 +99,7 @@ impl Policy {
                 (Decision::Unmatched { is_allowed: false }, Some(true)) => {
                     "no rule matches, and the `acl` of its token or login grants nothing without `authz.trust_login`"
                 }
+                (Decision::System, _) if self.forges_certificate(check) => super::sparkplug_certificates::RESERVED,
                 _ => explained.why,
             };
             AuthzExplanation { why, ..explained }
@@ -108,6 +110,7 @@ impl Policy {
         let Check { client_id, identity, .. } = *check;
         let mut explained = self.explain_decision(check, known);
         explained.remedy = (!explained.is_allowed).then(|| self.remedy_for(check, known));
+        explained.notes.extend(self.note_about_original(check, known));
         if !self.knows(&identity.principal) {
             explained.notes.push("this user does not exist or is disabled, and cannot log in".into());
         }

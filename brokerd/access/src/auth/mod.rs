@@ -41,6 +41,7 @@ mod remedy;
 mod scope;
 mod scram;
 mod source_error;
+mod sparkplug_certificates;
 mod stored_login;
 mod throttle;
 mod user_db;

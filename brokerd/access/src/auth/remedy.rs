@@ -67,6 +67,10 @@ impl Policy {
             }
             Decision::Matched(whose, rule) => change_rule_remedy(client_id, identity, whose, rule.line()),
             Decision::Unmatched { .. } => self.add_rule_remedy(client_id, identity),
+            Decision::System if self.forges_certificate(check) => Remedy::new(
+                "Only the broker may publish below `$sparkplug/certificates`: change the client.",
+                command_with_name("brokerctl clients show", client_id, "brokerctl clients list"),
+            ),
             Decision::System | Decision::NoRules | Decision::Login => Remedy::new(
                 "Only the broker may publish below `$SYS` and `$presence`, or use `$rule`: change the client.",
                 command_with_name("brokerctl clients show", client_id, "brokerctl clients list"),

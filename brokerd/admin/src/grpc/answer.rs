@@ -56,7 +56,7 @@ pub struct ThisNode {
     /// Used if the node cannot reload.
     settings: Vec<Setting>,
     reloading: OnceLock<Weak<dyn Reloading>>,
-    stored_data: Option<StoredData>,
+    pub(super) stored_data: Option<StoredData>,
     pub(super) outside: Option<Outside>,
     pub(super) identities: Option<Identities>,
     pub(super) audit: Option<Audit>,

@@ -8,7 +8,9 @@ use brokerd_access::identities::admins::Login;
 use brokerd_base::audit::Audit;
 use brokerd_cluster::Member;
 use brokerd_engine::worker::TenantUsage;
-use proto::admin::{AskPart, AskRequest, History, HistoryQuestion, QueryTenantPage, QueryTenants};
+use proto::admin::{
+    AskPart, AskRequest, History, HistoryQuestion, QuerySparkplug, QuerySparkplugViews, QueryTenantPage, QueryTenants,
+};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -17,7 +19,7 @@ use super::answer::ThisNode;
 use super::fanout::{Fanout, can_answer};
 use super::nodes::Nodes;
 use super::role::Role;
-use super::tenants;
+use super::{sparkplug_views, tenants};
 
 /// Limit for unread pages. Until they are read, no node is asked for more.
 const BUFFERED_PAGES: usize = 2;
@@ -107,6 +109,11 @@ impl Asker {
     #[must_use]
     pub fn serving_peers(&self) -> Vec<String> {
         self.members().into_iter().filter(|it| !it.is_self && can_answer(it)).map(|it| it.name).collect()
+    }
+
+    /// Decoded Sparkplug messages. There are none if the node does not answer, or has an earlier version.
+    pub async fn sparkplug(&self, node: &str, query: QuerySparkplug) -> QuerySparkplugViews {
+        sparkplug_views::of_node(&self.this, node, query).await.unwrap_or_default()
     }
 
     /// A page of tenants, with the values of all nodes added up.

@@ -31,6 +31,7 @@ mod select;
 mod service;
 mod sessions;
 mod socket;
+mod sparkplug_views;
 mod store_state;
 mod stored_data;
 mod tenants;

@@ -15,7 +15,7 @@ use super::caller::Principal;
 use super::permissions::AuditDetails;
 use super::role::Need;
 use super::service::Service;
-use super::{authz, tenants};
+use super::{authz, sparkplug_views, tenants};
 
 /// Timeout for a request to another node, which may wait for an external source.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,7 +32,7 @@ impl Query for Service {
         let (need, question) = match &request.question {
             Some(question @ Question::Access(_)) => (Need::Secure, question),
             Some(question @ (Question::Refusals(_) | Question::Tenants(_))) => (Need::See, question),
-            Some(question @ Question::Rebalance(_)) => (Need::Operate, question),
+            Some(question @ (Question::Rebalance(_) | Question::Sparkplug(_))) => (Need::Operate, question),
             _ => return Err(Status::unimplemented(UNSUPPORTED)),
         };
         let change = matches!(question, Question::Rebalance(_)).then(|| ("rebalance start", String::new()));
@@ -91,6 +91,9 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
             let mut refusals = QueryRefusals::default();
             refusals.rows = this.local.refusals(client_id).await.into_iter().map(refusal_row).collect();
             Answer::Refusals(refusals)
+        }
+        Question::Sparkplug(query) => {
+            sparkplug_views::of_this_node(this, query).await.map_or_else(Answer::Error, Answer::Sparkplug)
         }
         Question::Rebalance(part) => rebalance(this, part)
             .await

@@ -10,7 +10,7 @@ use super::answer::{refusal, single_page};
 use super::stored_data::StoredData;
 
 /// Topics and branches on a page of a level.
-const PAGE_SIZE: usize = 100;
+pub(super) const PAGE_SIZE: usize = 100;
 
 impl StoredData {
     pub(super) async fn watch_topics(&self, question: wire::WatchQuestion) -> NodeAnswer {

@@ -52,6 +52,12 @@ impl ActiveRules {
         self.set.has_events() || self.trials.iter().any(|trial| trial.rule.has_events())
     }
 
+    /// Whether a rule or a trial decodes Sparkplug B.
+    #[must_use]
+    pub fn needs_births(&self) -> bool {
+        self.set.rules().iter().any(|rule| rule.needs_births()) || self.trials.iter().any(|it| it.rule.needs_births())
+    }
+
     /// The events about messages that a rule or a trial selects.
     #[must_use]
     pub fn message_events(&self) -> Vec<MessageEvent> {

@@ -7,6 +7,7 @@ mod message_trace;
 mod received;
 pub mod sampler;
 mod sent;
+mod sparkplug_samples;
 mod subject;
 
 use std::net::IpAddr;
@@ -23,6 +24,7 @@ use mqtt::MessageId;
 use parking_lot::RwLock;
 pub use received::{describe_connect, describe_packet, disconnect_reason};
 pub use sent::{Sent, for_each_sent};
+pub use sparkplug_samples::SparkplugSample;
 pub use subject::Subject;
 use tokio::time::Instant;
 

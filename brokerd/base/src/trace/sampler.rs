@@ -4,6 +4,8 @@
 use mqtt::{Message, Qos, Time, topic};
 use platform::hash::HashMap;
 
+use super::sparkplug_samples::{SparkplugSample, SparkplugSamples};
+
 pub const MAX_WATCHES: usize = 8;
 /// Longer payloads are cut.
 pub const MAX_PAYLOAD: usize = 2048;
@@ -33,6 +35,9 @@ struct Watch {
     random: u64,
     since: Time,
     samples: Samples,
+    sparkplug: SparkplugSamples,
+    /// Belongs to the samples of the last read.
+    sparkplug_of_read: Vec<SparkplugSample>,
 }
 
 /// What was published between two reads.
@@ -69,14 +74,33 @@ impl Sampler {
         !self.watches.is_empty()
     }
 
-    #[inline(never)]
     pub fn note(&mut self, topic: &str, message: &Message, now: Time) {
+        self.note_with(topic, message, now, || None);
+    }
+
+    /// Like [`Self::note`]. Calls `sparkplug` only for a sampled message, and returns how many of its results did not fit.
+    #[inline]
+    pub fn note_with(
+        &mut self,
+        topic: &str,
+        message: &Message,
+        now: Time,
+        mut sparkplug: impl FnMut() -> Option<SparkplugSample>,
+    ) -> u64 {
+        let mut dropped = 0;
         for watch in self.watches.iter_mut().filter(|watch| topic.starts_with(&*watch.prefix)) {
             match watch.skip.checked_sub(1) {
                 Some(skip) => watch.skip = skip,
-                None => watch.sample(topic, message, now),
+                None => {
+                    if watch.sample(topic, message, now)
+                        && let Some(sample) = sparkplug()
+                    {
+                        dropped += u64::from(!watch.sparkplug.replace(topic, sample));
+                    }
+                }
             }
         }
+        dropped
     }
 
     /// Takes the samples since the last read. The first read starts the watch, and so does one with another filter.
@@ -86,9 +110,16 @@ impl Sampler {
         if self.watches.len() == MAX_WATCHES {
             return Err(TooManyWatches);
         }
-        self.watches.push(Watch::new(id, filter, now));
-        let earlier = earlier.filter(|watch| *watch.filter == *filter);
+        let mut earlier = earlier.filter(|watch| *watch.filter == *filter);
+        let sparkplug_of_read = earlier.as_mut().map(|watch| watch.sparkplug.take()).unwrap_or_default();
+        self.watches.push(Watch { sparkplug_of_read, ..Watch::new(id, filter, now) });
         Ok(earlier.map_or_else(Samples::default, |watch| Samples { millis: now.since(watch.since), ..watch.samples }))
+    }
+
+    /// Takes the Sparkplug messages among the samples of the last read.
+    pub fn take_sparkplug(&mut self, id: u64) -> Vec<SparkplugSample> {
+        let watch = self.watches.iter_mut().find(|watch| watch.id == id);
+        watch.map(|watch| std::mem::take(&mut watch.sparkplug_of_read)).unwrap_or_default()
     }
 
     pub fn end(&mut self, id: u64) {
@@ -115,15 +146,18 @@ impl Watch {
             random: id ^ now.0,
             since: now,
             samples: Samples::default(),
+            sparkplug: SparkplugSamples::default(),
+            sparkplug_of_read: Vec::new(),
         }
     }
 
+    /// Returns whether the message is now the sample of its topic.
     #[cold]
-    fn sample(&mut self, name: &str, message: &Message, now: Time) {
+    fn sample(&mut self, name: &str, message: &Message, now: Time) -> bool {
         let weight = u64::from(self.stride);
         self.choose_next();
         if !topic::matches(&self.filter, name) {
-            return;
+            return false;
         }
         let (whole, topics) = (message.payload(), &mut self.samples.topics);
         let (qos, retain, after) = (message.qos, message.retain, now.since(self.since));
@@ -137,7 +171,9 @@ impl Watch {
             topics.insert(name.into(), Sample { payload: shown.to_vec(), ..new });
         } else {
             self.samples.omitted += weight;
+            return false;
         }
+        true
     }
 
     /// The gaps are random, because equal gaps would always hit the same of several alternating publishers.
@@ -199,6 +235,16 @@ mod tests {
         let samples = sample("#", large.into_iter().chain((0..MAX_TOPICS + 4).map(empty)));
         assert_eq!((samples.topics.len(), samples.omitted), (MAX_TOPICS, 1 + 5));
         assert_eq!((samples.topics["large"].payload.len(), samples.topics["large"].size), (MAX_PAYLOAD, 5000));
+    }
+
+    #[test]
+    fn whole_sparkplug_messages_are_bounded() {
+        let (mut sampler, message) =
+            (Sampler::default(), std::sync::Arc::new(Message::new("", &[], &vec![0; 3 << 20])));
+        sampler.read(1, "#", Time(0)).unwrap();
+        let whole = || Some(SparkplugSample::new(message.clone(), None));
+        assert_eq!(["a", "b", "a", "c"].map(|topic| sampler.note_with(topic, &message, Time(1), whole)), [0, 0, 0, 1]);
+        assert_eq!((sampler.read(1, "#", Time(2)).unwrap().topics.len(), sampler.take_sparkplug(1).len()), (3, 2));
     }
 
     #[test]

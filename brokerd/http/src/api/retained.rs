@@ -14,6 +14,7 @@ use crate::call::{Call, excerpt};
 use crate::list::JsonRows;
 use crate::listings::PageRequest;
 use crate::node::Node;
+use crate::sparkplug_views;
 
 pub(super) const FILTERS: &[&str] = &["page", "limit", "_page", "_limit", "topic"];
 
@@ -37,15 +38,21 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let topic = call.path_arg();
     let said = node.ask(Question::RetainedMessage(topic.to_owned()), node.local_target()).await?.pop();
-    match said {
-        Some((_, Reply::RetainedMessage(found))) if !found.is_missing => Ok(answer::ok(&json!({
-            "topic": topic,
-            "qos": found.qos,
-            "publish_at": nonzero(found.at),
-            "payload": STANDARD.encode(found.payload),
-        }))),
-        _ => Err(retained_not_found(topic)),
+    let found = match said {
+        Some((_, Reply::RetainedMessage(found))) if !found.is_missing => found,
+        _ => return Err(retained_not_found(topic)),
+    };
+    let mut object = json!({
+        "topic": topic,
+        "qos": found.qos,
+        "publish_at": nonzero(found.at),
+        "payload": STANDARD.encode(&found.payload),
+    });
+    let views = sparkplug_views::of_retained(node, vec![topic]).await;
+    if let Some(decoded) = views.decode(topic, &found.payload, found.payload.len() as u64) {
+        decoded.add_to(&mut object);
     }
+    Ok(answer::ok(&object))
 }
 
 fn retained_not_found(topic: &str) -> ApiError {

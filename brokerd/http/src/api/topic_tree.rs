@@ -6,17 +6,26 @@ use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{LastMessage, LevelQuestion, TopicSample, TopicSamples, WatchQuestion};
 use serde_json::{Value, json};
+use sparkplug::NodeViews;
 
 use super::time::Timestamp;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::node::{Node, poll_nodes};
+use crate::sparkplug_views;
 
 /// The timeout for each node. An unresponsive node must not let the watch expire on the others.
 const TIMEOUT_MS: u32 = 2000;
 
-fn message(LastMessage { topic, payload, size, qos, retain, at }: LastMessage) -> Value {
-    json!({ "topic": topic, "payload": STANDARD.encode(payload), "size": size, "qos": qos, "retain": retain, "publish_at": Timestamp(at) })
+fn message(LastMessage { topic, payload, size, qos, retain, at }: LastMessage, views: &NodeViews) -> Value {
+    let mut object = json!({
+        "topic": topic, "payload": STANDARD.encode(&payload),
+        "size": size, "qos": qos, "retain": retain, "publish_at": Timestamp(at),
+    });
+    if let Some(decoded) = views.decode(&topic, &payload, size) {
+        decoded.add_to(&mut object);
+    }
+    object
 }
 
 pub(super) async fn samples(node: &Node, call: &Call) -> Result<Answer, ApiError> {
@@ -31,10 +40,11 @@ pub(super) async fn samples(node: &Node, call: &Call) -> Result<Answer, ApiError
     if let (true, Some((_, why))) = (said.is_empty(), silent.first()) {
         return Err(ApiError::unavailable("BUSY", why));
     }
+    let views = sparkplug_views::of_samples(node, watch, &said).await;
     let of_node = |(_, said)| if let Reply::TopicSamples(samples) = said { Some(samples) } else { None };
     let TopicSamples { rows, omitted, is_estimate } = said.into_iter().filter_map(of_node).sum();
     let row = |TopicSample { last, messages, rate }| {
-        let mut row = message(last.unwrap_or_default());
+        let mut row = message(last.unwrap_or_default(), &views);
         (row["messages"], row["rate"]) = (messages.into(), rate.into());
         row
     };
@@ -53,6 +63,7 @@ pub(super) async fn retained(node: &Node, call: &Call) -> Result<Answer, ApiErro
     let Some((_, Reply::RetainedLevel(level))) = node.ask(question, node.local_target()).await?.pop() else {
         return Err(ApiError::unsupported_answer());
     };
-    let (data, next) = (Vec::from_iter(level.messages.into_iter().map(message)), Some(level.next));
+    let views = sparkplug_views::of_retained(node, level.messages.iter().map(|it| &*it.topic).collect()).await;
+    let (data, next) = (Vec::from_iter(level.messages.into_iter().map(|it| message(it, &views))), Some(level.next));
     Ok(answer::ok(&json!({ "data": data, "branches": level.branches, "next": next.filter(|next| !next.is_empty()) })))
 }

@@ -6,6 +6,7 @@ mod encodings;
 mod formats;
 mod numbers;
 mod patterns;
+mod sparkplug_b;
 mod texts;
 mod types;
 
@@ -45,12 +46,16 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Function> {
     [types::ALL, numbers::ALL, texts::ALL, patterns::ALL, formats::ALL, collections::ALL, encodings::ALL, dates::ALL]
         .into_iter()
         .flatten()
+        .chain(sparkplug_b::ALL)
 }
 
 pub(crate) fn find(name: &str) -> Result<&'static Function, String> {
     all().find(|function| function.name == name).ok_or_else(|| {
         if crate::input::field_names().any(|field| field == name) {
             return format!("`{name}` is a field: write it without parentheses");
+        }
+        if let Some(verb @ ("decode" | "encode")) = name.strip_prefix("sparkplug_") {
+            return format!("`{name}` is deprecated in EMQX: use `spb_{verb}`, which has `bytes_value` in base64");
         }
         let remedy = suggestion(name, all().map(|function| function.name), "docs/rules.md lists the functions");
         format!("`{}` is no function of brokerd: {remedy}", excerpt(name))

@@ -233,6 +233,7 @@ impl<'t> Parser<'t> {
             (Implementation::Plain(_), _) => None,
         };
         let regex = regex.transpose().map_err(|why| self.scanner.error_at(at, why))?.map(Box::new);
+        self.needs_births |= function.needs_births();
         Ok(Expr::Call { function, arguments, regex, span: at..self.scanner.end })
     }
 }

@@ -9,6 +9,7 @@ mod language;
 mod numbers;
 mod patterns;
 mod random;
+mod sparkplug_b;
 mod templates;
 
 use std::sync::Arc;

@@ -166,6 +166,10 @@ pub(crate) fn metrics_page() -> String {
     for (name, help) in brokerd::broker::tenant_metrics() {
         let _ = writeln!(page, "| `{name}` | {help} |");
     }
+    page.push_str("\n## Sparkplug\n\nThis metric appears with its first count.\n\n| in Prometheus | what it counts |\n|---|---|\n");
+    for (name, help) in brokerd::broker::sparkplug_metrics() {
+        let _ = writeln!(page, "| `{name}` | {help} |");
+    }
     let _ = write!(page, "\n## Histograms, in seconds\n\n| in Prometheus | what it measures |\n|---|---|\n");
     for (name, help) in metrics::spans() {
         let _ = writeln!(page, "| `brokerd_{}` | {help} |", name.replace('.', "_"));

@@ -185,7 +185,7 @@ impl Policy {
         is_trial: bool,
     ) -> DecisionCache {
         let (client, mut decisions) = (Arc::new(client), DecisionCache::default());
-        for _ in self.permissions.backends() {
+        for _ in 0..self.permissions.backends().count() * (1 + self.original_filters(check).len()) {
             let Some(mut question) = self.question(check, CacheView::any(&decisions)) else { break };
             question.is_simulated = is_trial;
             let answers = self.ask(client.clone(), vec![question]).await;

@@ -9,6 +9,7 @@ use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Claim, Epoch, Grant, Loss, Refusal, Service};
 use mqtt::ReasonCode;
 use mqtt::session::{Negotiated, Will};
+use sparkplug::{Kind, Topic};
 use store::{Sid, StoreError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
@@ -151,8 +152,11 @@ fn admit_to_tenant(
     let permit = shared.tenants.admit(tenant, is_takeover)?;
     // A will cannot be refused when it is due. One that replaces a retained message is the usual status of a device.
     let is_new = |topic: &str| shared.retained.matching(topic, None, 1, shared.now()).messages.is_empty();
-    let adds_retained =
-        |will: &Will| will.message.retain && !will.message.payload().is_empty() && is_new(will.message.topic());
+    let adds_certificate = |topic: Topic<'_>| topic.kind == Kind::Birth && shard.policy().has_certificate(&topic);
+    let adds_retained = |Will { message, .. }: &Will| {
+        message.retain && !message.payload().is_empty() && is_new(message.topic())
+            || Topic::parse(message.topic()).is_some_and(adds_certificate)
+    };
     if permit.tenant().is_storage_full() && client.will.as_ref().is_some_and(adds_retained) {
         permit.tenant().count_refused_message();
         return Err(format!(

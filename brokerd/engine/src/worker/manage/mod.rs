@@ -14,6 +14,7 @@ pub(crate) mod redirect_clients;
 pub(crate) mod restore;
 pub(crate) mod retained;
 pub(crate) mod review;
+pub(crate) mod sparkplug_samples;
 pub(crate) mod subscribe;
 pub(crate) mod tenants;
 pub mod view;

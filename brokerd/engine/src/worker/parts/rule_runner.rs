@@ -16,6 +16,7 @@ use rules::{
     Verdict,
 };
 use serde_json::{Value, json};
+use sparkplug::Birth;
 
 use crate::worker::parts::message_events::WaitingEvent;
 use crate::worker::parts::presence::{NODE_FAILED, scope};
@@ -50,6 +51,10 @@ impl RuleRunner {
         self.active.as_ref().is_some_and(|active| active.has_events())
     }
 
+    pub(crate) fn needs_births(&self) -> bool {
+        self.active.as_ref().is_some_and(|active| active.needs_births())
+    }
+
     pub(crate) fn needed_message_events(&self) -> Vec<MessageEvent> {
         self.active.as_ref().map(|active| active.message_events()).unwrap_or_default()
     }
@@ -73,8 +78,7 @@ impl RuleRunner {
     pub(crate) fn run(
         &self,
         sessions: &Sessions,
-        message: &Message,
-        topic: &str,
+        (message, topic, birth): (&Message, &str, Option<&Birth>),
         sender: Sender<'_>,
         limits: &codec::Limits,
         now: Time,
@@ -101,7 +105,9 @@ impl RuleRunner {
             node: &self.node,
         };
         let scope = client.map(|(_, identity)| ScopeOf(identity));
-        self.evaluate(Input::Message(&publication), details_of(scope.as_ref()), limits, publication.at)
+        let mut details = details_of(scope.as_ref());
+        details.birth = birth;
+        self.evaluate(Input::Message(&publication), details, limits, publication.at)
     }
 
     pub(crate) fn run_message_event(
@@ -352,7 +358,8 @@ mod tests {
         assert!(runner.may_match("in/1", || false) && !runner.may_match("other", || false));
         let limits = crate::worker::settings::settings(&config, Arc::default()).decode;
         let message = Message::new("in/1", &[], b"x");
-        let (ruled, steps) = runner.run(&Sessions::default(), &message, "in/1", Sender::Operator, &limits, Time(0));
+        let (ruled, steps) =
+            runner.run(&Sessions::default(), (&message, "in/1", None), Sender::Operator, &limits, Time(0));
         let topics: Vec<_> = ruled.unwrap().outputs.iter().map(|output| output.message.topic().to_owned()).collect();
         assert_eq!((topics, steps > 0, counters.get(Metric::RulesMatched)), (vec!["out".to_owned()], true, 1));
     }

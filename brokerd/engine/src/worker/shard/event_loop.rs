@@ -13,7 +13,7 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::parts::indexing::{MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, PostponedWork};
 use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::entry::NEVER;
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, observe};
 
 /// Milliseconds between two sweeps.
 const SWEEP_INTERVAL: u64 = 1000;
@@ -153,6 +153,10 @@ impl Shard {
             self.limits.queue.slow_qos0 = !self.shared.overload.sheds(Step::WaitingQos0);
             self.release_memory();
             self.tracer.topic_sampler().expire(self.turn.now);
+            if self.births.is_on() {
+                observe::configure(self);
+                self.births.sweep(&self.sessions, self.turn.now);
+            }
             if !std::mem::take(&mut self.needs_sweep) {
                 return 0; // skip the scan if all sessions are idle
             }

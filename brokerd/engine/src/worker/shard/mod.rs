@@ -19,6 +19,7 @@ pub(crate) mod flush;
 pub(crate) mod groups;
 pub(crate) mod mapping;
 pub(crate) mod members;
+pub(crate) mod observe;
 pub(crate) mod operate;
 pub(crate) mod outbox;
 pub(crate) mod packets;
@@ -55,6 +56,7 @@ use crate::worker::mailbox::Mail;
 use crate::worker::mailbox::command::Command;
 use crate::worker::parts::authorizer::Authorizer;
 use crate::worker::parts::backpressure::Backpressure;
+use crate::worker::parts::births::Births;
 use crate::worker::parts::client_log::ClientLog;
 use crate::worker::parts::delayed::DelayedMessages;
 use crate::worker::parts::fan_outs::FanOuts;
@@ -120,6 +122,7 @@ pub(crate) struct Shard {
     outbox_receipts: OutboxReceipts,
     recovered: RecoveredState,
     rule_runner: RuleRunner,
+    births: Births,
     takeovers: Takeovers,
     tracer: Tracer,
     wills: SentWills,
@@ -159,6 +162,7 @@ impl Shard {
             outbox_receipts: OutboxReceipts::default(),
             recovered: RecoveredState::default(),
             rule_runner: RuleRunner::new(worker, shared.node.clone(), counters.clone(), shared.traces.clone()),
+            births: Births::default(),
             takeovers: Takeovers::new(workers),
             tracer: Tracer::new(&shared.traces),
             wills: SentWills::default(),
@@ -284,6 +288,7 @@ impl Shard {
 
     pub(crate) fn reload_rules(&mut self) {
         self.rule_runner.set_rules(self.shared.rulebook.active());
+        observe::configure(self);
         self.configure_events();
     }
 

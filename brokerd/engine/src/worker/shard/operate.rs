@@ -14,8 +14,8 @@ use store::{Op, Stamp, Store, Stored};
 use tokio::sync::oneshot;
 
 use crate::worker::journal::records;
-use crate::worker::shard::Shard;
 use crate::worker::shard::review::MAX_CLOSED_PER_TURN;
+use crate::worker::shard::{Shard, observe};
 use crate::worker::shared::Shared;
 use crate::worker::turn::ConfirmWaiter;
 
@@ -235,7 +235,9 @@ impl Shard {
     }
 
     pub(crate) fn read_samples(&mut self, watch: u64, filter: &str) -> Result<Samples, TooManyWatches> {
-        self.tracer.topic_sampler().read(watch, filter, self.turn.now)
+        let samples = self.tracer.topic_sampler().read(watch, filter, self.turn.now);
+        observe::configure(self);
+        samples
     }
 
     /// The number of sessions, and of those without a connection.

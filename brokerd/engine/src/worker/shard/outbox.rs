@@ -13,7 +13,7 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::parts::outbox::{OutboxRow, Receivers, needs_commit};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::route::RoutingResult;
-use crate::worker::shard::{Shard, wills};
+use crate::worker::shard::{Shard, observe, wills};
 use crate::worker::turn::ConfirmWaiter;
 
 /// How often parked messages check whether their member has moved.
@@ -82,6 +82,9 @@ impl Shard {
     ) -> RoutingResult {
         let row = self.store_row(message, Receivers::All { retained_at, from: None, publisher: None, ticket });
         self.outbox.push(row);
+        if self.births.is_on() {
+            observe::accepted(self, message, message.topic(), None);
+        }
         RoutingResult { ticket, is_all_local: true, is_in_outbox: true }
     }
 

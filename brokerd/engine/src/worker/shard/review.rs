@@ -16,7 +16,7 @@ use crate::worker::parts::authorizer::review::{ReviewOutcome, priority};
 use crate::worker::parts::client_log::REVOKED;
 use crate::worker::parts::delayed::DelayedMessage;
 use crate::worker::sessions::entry::Entry;
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, observe};
 
 /// The pause before failed reviews are repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -218,7 +218,9 @@ impl Shard {
     }
 
     pub(crate) fn reload_policy(&mut self) -> Arc<Policy> {
-        self.authorizer.replace_policy(self.shared.access.rules())
+        let former = self.authorizer.replace_policy(self.shared.access.rules());
+        observe::configure(self);
+        former
     }
 
     pub(crate) fn review_page(&mut self, place: u32) -> (Option<u32>, ReviewCounts) {

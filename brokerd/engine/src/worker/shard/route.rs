@@ -23,8 +23,8 @@ use crate::worker::parts::fan_outs::may_be_sliced;
 use crate::worker::parts::message_events::{RULE_PUBLISHER, fits_with_publisher};
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, Sender};
 use crate::worker::sessions::entry::Entry;
-use crate::worker::shard::Shard;
 use crate::worker::shard::groups::group_assignment_for_peer;
+use crate::worker::shard::{Shard, observe};
 
 #[derive(Default)]
 pub(crate) struct RoutingResult {
@@ -154,11 +154,16 @@ impl Shard {
         publisher: Option<u64>,
         ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
     ) -> RoutingResult {
-        if self.turn.service.is_replicated() && self.needs_outbox(message) {
+        let routed = if self.turn.service.is_replicated() && self.needs_outbox(message) {
             let ticket = ticket(self, 1);
-            return self.route_via_outbox(message, retained_at, (from, publisher), ticket);
+            self.route_via_outbox(message, retained_at, (from, publisher), ticket)
+        } else {
+            self.route_now(message, topic, retained_at, from, publisher, ticket)
+        };
+        if self.births.is_on() {
+            observe::accepted(self, message, topic, from);
         }
-        self.route_now(message, topic, retained_at, from, publisher, ticket)
+        routed
     }
 
     #[inline]
@@ -172,9 +177,6 @@ impl Shard {
         ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
     ) -> RoutingResult {
         let span = self.tracer.span_of(message).map(|span| (span, wall_nanos()));
-        if self.tracer.topic_sampler().is_on() {
-            self.tracer.topic_sampler().note(topic, message, self.turn.now);
-        }
         let mut matches = std::mem::take(&mut self.turn.matches);
         matches.clear();
         self.shared.index.matches(topic, &mut matches);

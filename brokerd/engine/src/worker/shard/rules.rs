@@ -19,8 +19,8 @@ use crate::worker::mailbox::Mail;
 use crate::worker::parts::indexing::PostponedWork;
 use crate::worker::parts::message_events::{RULE_PUBLISHER, fits_with_publisher};
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, RuleResult, Sender};
-use crate::worker::shard::Shard;
 use crate::worker::shard::route::RoutingResult;
+use crate::worker::shard::{Shard, observe};
 use crate::worker::turn::ConfirmWaiter;
 
 /// The work for an event about a message, apart from the steps of its rules.
@@ -48,8 +48,9 @@ impl Shard {
 
     #[inline(never)]
     fn run_matching(&mut self, message: &Message, topic: &str, sender: Sender<'_>) -> Option<Box<RuleResult>> {
-        let (ruled, steps) =
-            self.rule_runner.run(&self.sessions, message, topic, sender, &self.shared.settings.decode, self.turn.now);
+        let birth = observe::birth_for_rules(self, topic, sender);
+        let (input, limits) = ((message, topic, birth.as_deref()), &self.shared.settings.decode);
+        let (ruled, steps) = self.rule_runner.run(&self.sessions, input, sender, limits, self.turn.now);
 
         if let Sender::Connected(slot) = sender
             && let Some(session) = self.sessions.handle(slot)
@@ -163,7 +164,15 @@ impl Shard {
 
     /// Returns the message to route, and when it was retained.
     fn prepare_output(&mut self, active: &ActiveRules, output: Output) -> Option<(SharedMessage, u64)> {
-        let Output { rule, mut message, expires_in, .. } = self.rule_runner.take_routable(active, output)?;
+        let Output { rule, mut message, expires_in, destination } = self.rule_runner.take_routable(active, output)?;
+        // A client can choose the topic of an output through a placeholder.
+        if self.births.is_on()
+            && matches!(destination, Destination::Subscribers { .. })
+            && self.authorizer.policy().is_certificate_topic(message.topic())
+        {
+            self.rule_runner.record_lost(active, rule, &message, ReasonCode::NotAuthorized);
+            return None;
+        }
         self.assign_id(&mut message);
         message.expires_at = expires_in.map(|seconds| self.turn.now.after_secs(seconds.into()));
         if topic::is_delayed(message.topic()) {

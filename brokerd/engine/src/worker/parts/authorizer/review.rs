@@ -1,5 +1,7 @@
 //! Finds the subscriptions and queued messages that a session may no longer have.
 
+use std::cell::LazyCell;
+
 use brokerd_access::auth::{Action, AuthzQuery, CacheView, Check, DecisionCache, RecheckVerdict};
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
@@ -139,6 +141,14 @@ impl Authorizer {
             return HashSet::default();
         }
         let (remaining, denied) = (FilterSet::new(entry.session.subscriptions()), FilterSet::new(denied.iter()));
+        // A wildcard right after the mountpoint does not match the client's topics with `$`, such as certificates.
+        let literal = LazyCell::new(|| {
+            FilterSet::new(entry.session.subscriptions().filter(|it| !entry.is_wildcard_of_mountpoint(&it.filter)))
+        });
+        let is_subscribed = |topic: &str| match entry.identity.own_topic(topic).starts_with('$') {
+            true => literal.matches(topic),
+            false => remaining.matches(topic),
+        };
         let is_denied = |topic: &&str| {
             let check = entry.access_check(Action::Subscribe(topic), Qos::AtMostOnce, false);
             match self.policy.recheck(&check, cached_answers(entry, offline, now)) {
@@ -146,7 +156,7 @@ impl Authorizer {
                 result => denied.matches(topic) || findings.record(result),
             }
         };
-        topics.into_iter().filter(|topic| !remaining.matches(topic)).filter(is_denied).map(Into::into).collect()
+        topics.into_iter().filter(|topic| !is_subscribed(topic)).filter(is_denied).map(Into::into).collect()
     }
 
     /// Returns whether the will is denied. A will is also checked when it is due. But a stopping node cannot query
