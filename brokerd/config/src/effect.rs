@@ -70,6 +70,7 @@ const LIVE_KEYS: &[&str] = &[
     "history",
     "bridges",
     "rules",
+    "sparkplug",
     "log.filter",
     "log.format",
 ];

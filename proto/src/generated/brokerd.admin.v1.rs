@@ -8,7 +8,7 @@ pub struct QueryRequest {
     pub node: ::prost::alloc::string::String,
     #[prost(
         oneof = "query_request::Question",
-        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008"
+        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020"
     )]
     pub question: ::core::option::Option<query_request::Question>,
 }
@@ -36,6 +36,8 @@ pub mod query_request {
         LocalHistories(super::Nothing),
         #[prost(message, tag = "1008")]
         HistoryScan(super::QueryHistoryScan),
+        #[prost(message, tag = "1020")]
+        Sparkplug(super::QuerySparkplug),
     }
 }
 /// Starts the part of one node in a rebalance. A `DrainOrder` shows its progress and stops it.
@@ -68,7 +70,7 @@ pub struct QueryMove {
 pub struct QueryReply {
     #[prost(
         oneof = "query_reply::Answer",
-        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008"
+        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020"
     )]
     pub answer: ::core::option::Option<query_reply::Answer>,
 }
@@ -96,6 +98,8 @@ pub mod query_reply {
         History(super::QueryHistoryPage),
         #[prost(message, tag = "1008")]
         HistoryScan(super::QueryHistoryScanned),
+        #[prost(message, tag = "1020")]
+        Sparkplug(super::QuerySparkplugViews),
     }
 }
 /// What the node would decide about a PUBLISH or SUBSCRIBE. A session that fits the description supplies its login.
@@ -2846,6 +2850,25 @@ pub struct LastMessage {
     /// Milliseconds since 1970.
     #[prost(uint64, tag = "6")]
     pub at: u64,
+}
+/// Decodes the Sparkplug messages of an earlier answer, whose own type cannot grow.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QuerySparkplug {
+    /// The samples of the last read of this watch. They are decoded only once.
+    #[prost(fixed64, optional, tag = "1")]
+    pub watch: ::core::option::Option<u64>,
+    /// Without `watch`: the retained messages of at most 100 topics.
+    #[prost(string, repeated, tag = "2")]
+    pub retained: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QuerySparkplugViews {
+    /// JSON objects with `sparkplug` or `sparkplug_error`. The key is the XXH3 of the first 2 KiB of the payload, with the XXH3 of
+    /// the topic as its seed.
+    #[prost(map = "fixed64, string", tag = "1")]
+    pub views: ::std::collections::HashMap<u64, ::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LevelQuestion {

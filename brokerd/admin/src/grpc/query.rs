@@ -15,7 +15,7 @@ use super::caller::Principal;
 use super::permissions::AuditDetails;
 use super::role::Need;
 use super::service::Service;
-use super::{authz, tenants};
+use super::{authz, sparkplug_views, tenants};
 use crate::history::SearchError;
 
 /// Timeout for a request to another node, which may wait for an external source.
@@ -35,7 +35,9 @@ impl Query for Service {
             Some(question @ (Question::Refusals(_) | Question::Tenants(_) | Question::Histories(_))) => {
                 (Need::See, question)
             }
-            Some(question @ (Question::Rebalance(_) | Question::History(_))) => (Need::Operate, question),
+            Some(question @ (Question::Rebalance(_) | Question::History(_) | Question::Sparkplug(_))) => {
+                (Need::Operate, question)
+            }
             _ => return Err(Status::unimplemented(UNSUPPORTED)),
         };
         let change = matches!(question, Question::Rebalance(_)).then(|| ("rebalance start", String::new()));
@@ -111,6 +113,9 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
             let mut refusals = QueryRefusals::default();
             refusals.rows = this.local.refusals(client_id).await.into_iter().map(refusal_row).collect();
             Answer::Refusals(refusals)
+        }
+        Question::Sparkplug(query) => {
+            sparkplug_views::of_this_node(this, query).await.map_or_else(Answer::Error, Answer::Sparkplug)
         }
         Question::Rebalance(part) => rebalance(this, part)
             .await
