@@ -11,6 +11,7 @@ mod filter;
 mod json;
 mod messages;
 mod node_views;
+mod recorded;
 mod scan;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ pub use error::Error;
 pub use filter::original_filters;
 pub use json::{from_json, to_json};
 pub use node_views::NodeViews;
+pub use recorded::RecordedBirths;
 pub use scan::count_elements;
 pub use topic::{Kind, Topic, birth_topic, is_below_certificates};
 pub use view::{MetricView, View};

@@ -69,7 +69,7 @@ async fn payloads_and_names_stay_text() {
     assert!(table.stderr.starts_with("The history air is complete since 20"), "{table:?}");
     let csv = site.node.ctl().table(&["history", "#", "-o", "csv"]).await.stdout;
     let ends = Vec::from_iter(csv.lines().filter_map(|line| Some(line.split_once(",'=cmd,,1,false,")?.1)));
-    assert_eq!(ends, ["1,,/w==", "5,\\u{1b}[2J\\u{a},G1sySgo=", "4,'=1+1,"], "{csv}");
+    assert_eq!(ends, ["1,,/w==,", "5,\\u{1b}[2J\\u{a},G1sySgo=,", "4,'=1+1,,"], "{csv}");
 }
 
 #[tokio::test]
@@ -146,4 +146,31 @@ async fn imported_messages_precede_those_of_the_new_node() {
     new.node.ctl().run(&["data", "import", &archive]).await.ok();
     assert!(rows(&new.node, "#").await == expected);
     assert!(rows(&new.node, "").await[0]["complete_since"].as_u64() > expected[700]["at"].as_u64());
+}
+
+#[tokio::test]
+async fn sparkplug_aliases_get_the_names_of_their_time() {
+    let encode = |metric| sparkplug::from_json(json!({ "metrics": [metric] }).to_string().as_bytes()).unwrap();
+    let birth = |name| encode(json!({"name": name, "alias": 1, "datatype": 1, "int_value": 0}));
+    let (data, topic) = (encode(json!({"alias": 1, "int_value": 251})), "spBv1.0/g/NDATA/n");
+    let mut site = Site::start(on_disk(), "sparkplug.aware = true").await;
+    let shown = async |node: &Node| {
+        let table = node.ctl().table(&["history", topic, "--no-headers"]).await.stdout;
+        Vec::from_iter(table.lines().map(|line| line.split_once(" pump ").unwrap().1.trim().to_owned()))
+    };
+    site.pump.publish("spBv1.0/g/NBIRTH/n", &birth("Unrecorded"), 1).await;
+    site.reload("sparkplug.aware = true\nhistory.all.topic = ['#']").await;
+    site.pump.publish(topic, &data, 1).await;
+    assert_eq!(shown(&site.node).await, ["Unrecorded=-5"]);
+    for name in ["Speed", "Level"] {
+        site.pump.publish("spBv1.0/g/NBIRTH/n", &birth(name), 1).await;
+        site.pump.publish_numbers("other", 0..1200).await;
+        site.pump.publish(topic, &data, 1).await;
+    }
+    assert_eq!(shown(&site.node).await, ["Level=-5", "Speed=-5", "#1=251"]);
+    site.pump.publish(topic, b"\xff", 1).await;
+    site.node.kill9();
+    site.node.restart().await;
+    assert_eq!(shown(&site.node).await[1..], ["Level=-5", "Speed=-5", "#1=251"]);
+    assert!(rows(&site.node, topic).await[0]["sparkplug_error"].is_string());
 }

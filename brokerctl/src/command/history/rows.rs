@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use proto::admin::{QueryHistoryPage, QueryRecorded};
 use serde_json::{Value, json};
+use sparkplug::{Decoded, RecordedBirths};
 
 use crate::args::Format;
 use crate::failure::Failure;
@@ -15,7 +16,7 @@ use crate::text::{escaped, printable};
 use crate::time::rfc3339;
 
 const CSV_COLUMNS: &[&str] =
-    &["at", "topic", "clientid", "username", "qos", "retain", "size", "payload", "payload_base64"];
+    &["at", "topic", "clientid", "username", "qos", "retain", "size", "payload", "payload_base64", "sparkplug"];
 /// A cell of a table shows less than this.
 const CELL_BYTES: usize = 2048;
 
@@ -35,13 +36,15 @@ impl<'a> Rows<'a> {
     }
 
     pub(super) fn print(&mut self, page: &QueryHistoryPage) -> Result<(), Failure> {
+        let births = RecordedBirths::parse(&page.births);
         for row in &page.rows {
+            let decoded = births.decode(&row.topic, &row.payload, row.size, row.birth);
             match self {
-                Self::Table(table) => table.push(table_cells(row))?,
-                Self::Csv(table) => table.push(csv_cells(row))?,
+                Self::Table(table) => table.push(table_cells(row, decoded))?,
+                Self::Csv(table) => table.push(csv_cells(row, decoded))?,
                 Self::Json { out, is_first } => {
                     out.write_all(if std::mem::take(is_first) { b"[\n" } else { b",\n" })?;
-                    out.write_all(escaped(&object(row).to_string()).as_bytes())?;
+                    out.write_all(escaped(&object(row, decoded).to_string()).as_bytes())?;
                 }
             }
         }
@@ -57,14 +60,15 @@ impl<'a> Rows<'a> {
     }
 }
 
-fn table_cells(row: &QueryRecorded) -> Vec<String> {
+fn table_cells(row: &QueryRecorded, decoded: Option<Decoded>) -> Vec<String> {
     let start = &row.payload[..row.payload.len().min(CELL_BYTES)];
     let publisher = row.client_id.as_deref().unwrap_or("-").to_owned();
-    vec![rfc3339(row.at), row.topic.clone(), publisher, payload::line(start, (start.len() as u64) < row.size)]
+    let payload = decoded.map_or_else(|| payload::line(start, (start.len() as u64) < row.size), |it| it.line());
+    vec![rfc3339(row.at), row.topic.clone(), publisher, payload]
 }
 
 /// CSV escapes invisible characters, so such a text is also given in base64.
-fn csv_cells(row: &QueryRecorded) -> Vec<String> {
+fn csv_cells(row: &QueryRecorded, decoded: Option<Decoded>) -> Vec<String> {
     let text = std::str::from_utf8(&row.payload).ok();
     let is_exact = text.is_some_and(|text| printable(text) == text);
     vec![
@@ -77,12 +81,13 @@ fn csv_cells(row: &QueryRecorded) -> Vec<String> {
         row.size.to_string(),
         text.unwrap_or_default().to_owned(),
         if is_exact { String::new() } else { STANDARD.encode(&row.payload) },
+        decoded.map(|it| it.line()).unwrap_or_default(),
     ]
 }
 
-fn object(row: &QueryRecorded) -> Value {
+fn object(row: &QueryRecorded, decoded: Option<Decoded>) -> Value {
     let (name, payload) = payload::json_field(&row.payload, (row.payload.len() as u64) < row.size);
-    json!({
+    let mut object = json!({
         "at": row.at,
         "topic": row.topic,
         "clientid": row.client_id,
@@ -91,5 +96,7 @@ fn object(row: &QueryRecorded) -> Value {
         "retain": row.retain,
         "size": row.size,
         name: payload,
-    })
+    });
+    decoded.inspect(|it| it.add_to(&mut object));
+    object
 }

@@ -1,6 +1,7 @@
 //! Message histories: keeps each on one node of the cluster, and searches them. A history is a persistent session
 //! without a client, so stores, replicas, drains and backups treat it like any other.
 
+mod births;
 mod cursor;
 mod merge;
 mod recorder;
@@ -8,6 +9,7 @@ mod scan;
 mod search;
 mod survey;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +37,8 @@ pub struct Histories {
     /// As of the last check.
     local: Mutex<Vec<HistoryStatus>>,
     scans: Semaphore,
+    /// By the name of the history.
+    births: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<births::BirthIndex>>>>,
 }
 
 impl Histories {
@@ -47,7 +51,8 @@ impl Histories {
         alarms: Arc<Board>,
     ) -> Arc<Self> {
         let scans = Semaphore::new(scan::MAX_SCANS);
-        Arc::new(Self { node, workers, cluster, drain, alarms, missing: <_>::default(), local: <_>::default(), scans })
+        let (missing, local, births) = Default::default();
+        Arc::new(Self { node, workers, cluster, drain, alarms, missing, local, scans, births })
     }
 
     /// The histories of this node about a second ago, for metrics.

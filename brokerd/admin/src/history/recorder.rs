@@ -90,7 +90,9 @@ impl Histories {
                 }
             }
         }
-        *self.local.lock() = self.workers.local_histories().await;
+        let local = self.workers.local_histories().await;
+        self.births.lock().retain(|name, _| local.iter().any(|it| it.name == *name));
+        *self.local.lock() = local;
         self.alarms.report("history", alarms, Instant::now());
     }
 
@@ -113,6 +115,7 @@ impl Histories {
             .open()
             .await
             .map_err(|why| Description::new(format!("the history {name} cannot begin: {why}"), remedy))?;
+        self.births.lock().remove(name); // a new session uses the same sequence numbers again
         tracing::info!(history = name, "this node records a history");
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Searches one history of this node for a short time.
 
 use std::ops::Range;
+use std::task::Poll;
 use std::time::Duration;
 
 use brokerd_engine::worker::{HistoryError, HistoryMessage};
@@ -9,8 +10,10 @@ use mqtt::{Message, topic};
 use prost::Message as _;
 use proto::admin::{QueryHistoryScan, QueryHistoryScanned, QueryRecorded};
 use tokio::time::{Instant, timeout};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::Histories;
+use super::births::BirthFinder;
 
 /// Further scans wait, so that searches leave the store's reader to reconnecting clients.
 pub(super) const MAX_SCANS: usize = 2;
@@ -21,6 +24,7 @@ pub(super) const MAX_ROWS: u32 = 1000;
 /// The last row of a page may exceed this. The whole page must fit the 4 MiB of a gRPC client.
 pub(super) const PAGE_BYTES: usize = 512 << 10;
 const MAX_PAYLOAD: usize = 2 << 20;
+const MAX_BIRTH: usize = 1 << 20;
 const MAX_UNREADABLE: usize = 10_000;
 
 impl Histories {
@@ -32,6 +36,9 @@ impl Histories {
     async fn scan_now(&self, scan: &QueryHistoryScan) -> Result<QueryHistoryScanned, HistoryError> {
         let (history, deadline) = (self.workers.history(&scan.name), Instant::now() + SCAN_TIME);
         let in_time = history.seqs_between(scan.since, scan.until).await.ok_or(HistoryError::NotHere)?;
+        let present = history.seqs_between(0, u64::MAX).await.ok_or(HistoryError::NotHere)?;
+        let index = self.births.lock().entry(scan.name.clone()).or_default().clone();
+        let births = BirthFinder { history: &history, index: &index, present, deadline };
         let mut left = in_time.start.max(scan.from_seq)..in_time.end.min(scan.to_seq);
         let (mut found, mut bytes) = (QueryHistoryScanned::default(), 0);
         'page: while !left.is_empty() {
@@ -45,12 +52,12 @@ impl Histories {
                     None => found.unreadable.push(seq),
                     Some(message) if is_selected(scan, &message) => {
                         // Only a further match ends the page, so that the last page has no successor.
-                        if found.rows.len() >= scan.limit.clamp(1, MAX_ROWS) as usize || bytes >= PAGE_BYTES {
+                        let is_full = found.rows.len() >= scan.limit.clamp(1, MAX_ROWS) as usize || bytes >= PAGE_BYTES;
+                        if is_full || !found.births.is_empty() && Instant::now() >= deadline {
                             break 'page;
                         }
-                        let row = to_row(seq, at, &message);
-                        bytes += row.encoded_len();
-                        found.rows.push(row);
+                        let Poll::Ready(birth) = births.find(message.topic(), seq, at).await? else { break 'page };
+                        bytes += add_row(&mut found, to_row(seq, at, &message), birth.as_deref());
                     }
                     Some(_) => {}
                 }
@@ -63,6 +70,20 @@ impl Histories {
         Range { start: found.from_seq, end: found.to_seq } = left;
         Ok(found)
     }
+}
+
+/// Returns the added bytes.
+fn add_row(found: &mut QueryHistoryScanned, mut row: QueryRecorded, birth: Option<&Message>) -> usize {
+    let mut bytes = row.encoded_len();
+    if let Some(birth) = birth.map(Message::payload).filter(|birth| birth.len() <= MAX_BIRTH) {
+        row.birth = xxh3_64(birth).max(1);
+        found.births.entry(row.birth).or_insert_with(|| {
+            bytes += birth.len();
+            birth.to_vec()
+        });
+    }
+    found.rows.push(row);
+    bytes
 }
 
 fn is_selected(scan: &QueryHistoryScan, message: &Message) -> bool {

@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use brokerd_admin::history::SearchError;
 use proto::admin::{QueryHistory, QueryHistorySearch, QueryRecorded};
 use serde_json::{Value, json};
+use sparkplug::RecordedBirths;
 
 use super::time::{Timestamp, nonzero, restore_plus};
 use crate::answer::{self, Answer, ApiError};
@@ -28,8 +29,8 @@ fn history(history: &QueryHistory) -> Value {
     })
 }
 
-fn message(row: &QueryRecorded) -> Value {
-    json!({
+fn message(row: &QueryRecorded, births: &RecordedBirths) -> Value {
+    let mut message = json!({
         "topic": row.topic,
         "payload": STANDARD.encode(&row.payload),
         "size": row.size,
@@ -38,7 +39,9 @@ fn message(row: &QueryRecorded) -> Value {
         "publish_at": Timestamp(row.at),
         "clientid": row.client_id,
         "username": row.username,
-    })
+    });
+    births.decode(&row.topic, &row.payload, row.size, row.birth).inspect(|decoded| decoded.add_to(&mut message));
+    message
 }
 
 pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, ApiError> {
@@ -53,8 +56,9 @@ pub(super) async fn search(node: &Node, call: &Call) -> Result<Answer, ApiError>
         SearchError::NoHistory(why) => ApiError::not_found("NO_HISTORY", why),
         other => ApiError::unavailable("HISTORY_UNAVAILABLE", other.to_string()),
     })?;
+    let births = RecordedBirths::parse(&page.births);
     Ok(answer::ok(&json!({
-        "data": Vec::from_iter(page.rows.iter().map(message)),
+        "data": Vec::from_iter(page.rows.iter().map(|row| message(row, &births))),
         "next": Some(&page.next).filter(|next| !next.is_empty()),
         "remaining": page.remaining,
         "unreadable": page.unreadable,

@@ -14,8 +14,8 @@ use tokio::sync::oneshot;
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
 use crate::worker::sessions::message_history::{MARKER_PREFIX, SESSION_PREFIX};
-use crate::worker::shard::Shard;
 use crate::worker::shard::history::{HistoryStatus, LocalHistory, recorded_time};
+use crate::worker::shard::{Shard, observe};
 use crate::worker::workers::Workers;
 
 const FETCH_BYTES: usize = 2 << 20;
@@ -215,6 +215,14 @@ impl HistoryHandle<'_> {
             next = chunk.partition_point(|one| one.seq <= last);
         }
         Ok(chunk.iter().all(|one| one.body.is_some()))
+    }
+
+    /// The Sparkplug certificate for the aliases on a topic, unless it is newer than `at`.
+    pub async fn certificate(&self, topic: &str, at: UnixMillis) -> Option<SharedMessage> {
+        let (certificates, now) =
+            self.step(|it| Some((observe::births(it.shard()).certificates()?, it.clock().now))).await?;
+        let (birth, micros) = certificates.get(&sparkplug::Topic::parse(topic)?, now)?;
+        (micros / 1000 <= at).then_some(birth)
     }
 
     /// Ends the import of an archive. The messages before `first_archived` are newer, so they move to the end.
