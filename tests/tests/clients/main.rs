@@ -10,3 +10,4 @@ mod nginx;
 mod npm;
 mod paho;
 mod rumqttc;
+mod sparkplug_b;

@@ -92,6 +92,13 @@ async fn mqtt_action_sends_rows_that_clients_cannot_forge() {
 }
 
 #[tokio::test]
+async fn rule_keeps_its_sparkplug_functions() {
+    let saved = r#"rule_engine.rules.r { sql = "SELECT spb_encode(spb_decode(payload)) AS p FROM \"t\"", actions = [{function = console}] }"#;
+    let config = written_config(migrate(ports::free(), saved).await.0.path());
+    assert!(config.lines().any(|line| line.starts_with("sql = 'SELECT spb_encode(spb_decode(")), "{config}");
+}
+
+#[tokio::test]
 async fn rule_follows_a_renamed_source() {
     let saved = r#"connectors.mqtt.c.server = "127.0.0.2"
         sources.mqtt."a.b" { connector = c, parameters { topic = "orders/#", qos = 2 } }
