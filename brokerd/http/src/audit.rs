@@ -51,8 +51,9 @@ impl PendingAuditEntry {
         let status = answer.as_ref().map_or_else(|refusal| refusal.status, |answer| answer.status());
         log(route, call, path, who, status);
         let is_login = route.need == Need::Nothing;
-        // Publishing is too frequent for the audit log, and password guessing could fill it.
-        if route.need == Need::Publish || is_login && answer.is_err() {
+        let is_page = call.caller.as_ref().is_some_and(|caller| caller.auth_method == AuthMethod::Cookie);
+        // Scripts publish too often for the audit log, and password guessing could fill it.
+        if route.need == Need::Publish && !is_page || is_login && answer.is_err() {
             return;
         }
         let Some(audit) = node.asker.audit() else { return };
@@ -62,7 +63,6 @@ impl PendingAuditEntry {
             self.subject += &if more > 0 { format!(" and {more} more") } else { String::new() };
             self.names.clone_from(names);
         }
-        let is_page = call.caller.as_ref().is_some_and(|caller| caller.auth_method == AuthMethod::Cookie);
         audit.note(Change {
             at: wall_millis(),
             who: if is_login { self.subject.clone() } else { who.to_owned() },
