@@ -28,6 +28,7 @@ mod prometheus;
 mod publish;
 mod retained;
 mod rule_engine;
+mod rule_reference;
 mod rule_tests;
 mod settings;
 mod status;
@@ -166,6 +167,7 @@ routes! {
     DELETE "/rules/{}"                          Govern  &[]                    => rule_engine::remove;
     GET    "/rules/{}/metrics"                  See     &[]                    => rule_engine::metrics;
     PUT    "/rules/{}/metrics/reset"            Govern  &[]                    => rule_engine::reset;
+    GET    "/rule_reference"                    See     &[]                    => rule_reference::get;
     POST   "/rule_test"                         See     &["details"]           => rule_tests::test;
     POST   "/rule_try"                          Govern  &[]                    => rule_tests::try_live;
 
