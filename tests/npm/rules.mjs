@@ -88,7 +88,7 @@ do {
 assert.match(await result.innerText(), /onerror=alert\(1\)> 35/);
 
 await click('Save');
-await see('This rule is enabled');
+await see('This rule is running');
 const { actions } = await api('GET', '/rules/hot');
 assert.deepEqual(actions, [{ function: 'republish', args: { direct_dispatch: true, topic: 'alarms', payload: `${MARKUP} \${celsius}` } }, 'http:shop']);
 
@@ -119,7 +119,7 @@ await go('#/rules?enable=false');
 await heading('1 matching rule');
 await page.getByRole('link', { name: 'hot' }).click();
 await click('Enable');
-await see('This rule is enabled');
+await see('This rule is running');
 await click('Delete');
 await page.locator('dialog').getByRole('button', { name: 'Delete' }).click();
 await heading('1 rule');

@@ -35,10 +35,9 @@ macro_rules! files {
 files! {
     "/" = "index.html": HTML,
     "/icon.svg" = "icon.svg": IMAGE,
-    "/secrets.js" = "secrets.js": SCRIPT,
     "/style.css" = "style.css": STYLE,
-    "/main.js" = "main.js": SCRIPT,
     "/access.js" = "access.js": SCRIPT,
+    "/alarm-link.js" = "alarm-link.js": SCRIPT,
     "/api.js" = "api.js": SCRIPT,
     "/bans.js" = "bans.js": SCRIPT,
     "/bridges.js" = "bridges.js": SCRIPT,
@@ -48,7 +47,9 @@ files! {
     "/dom.js" = "dom.js": SCRIPT,
     "/forms.js" = "forms.js": SCRIPT,
     "/history.js" = "history.js": SCRIPT,
+    "/login-sources.js" = "login-sources.js": SCRIPT,
     "/login.js" = "login.js": SCRIPT,
+    "/main.js" = "main.js": SCRIPT,
     "/mqtt.js" = "mqtt.js": SCRIPT,
     "/now.js" = "now.js": SCRIPT,
     "/parts.js" = "parts.js": SCRIPT,
@@ -56,14 +57,16 @@ files! {
     "/plot.js" = "plot.js": SCRIPT,
     "/rule-actions.js" = "rule-actions.js": SCRIPT,
     "/rule-editor.js" = "rule-editor.js": SCRIPT,
+    "/rule-reference.js" = "rule-reference.js": SCRIPT,
     "/rule-test.js" = "rule-test.js": SCRIPT,
     "/rules.js" = "rules.js": SCRIPT,
+    "/secrets.js" = "secrets.js": SCRIPT,
     "/subscriptions.js" = "subscriptions.js": SCRIPT,
     "/system.js" = "system.js": SCRIPT,
     "/tenants.js" = "tenants.js": SCRIPT,
     "/topics.js" = "topics.js": SCRIPT,
-    "/tree.js" = "tree.js": SCRIPT,
     "/tree-model.js" = "tree-model.js": SCRIPT,
+    "/tree.js" = "tree.js": SCRIPT,
     "/users.js" = "users.js": SCRIPT,
     "/watch.js" = "watch.js": SCRIPT,
     "/words.js" = "words.js": SCRIPT,
@@ -130,9 +133,9 @@ mod tests {
         }
     }
 
-    /// For slow connections, and without compression. A third of it is the editor of rules and the topic tree.
+    /// For slow connections, and without compression. Almost half of it is the views Rules and Topics.
     #[test]
     fn the_page_is_small() {
-        assert!(FILES.iter().map(|file| file.bytes.len()).sum::<usize>() < 180 * 1024);
+        assert!(FILES.iter().map(|file| file.bytes.len()).sum::<usize>() < 230 * 1024);
     }
 }

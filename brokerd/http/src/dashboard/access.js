@@ -4,6 +4,7 @@ import { call, get } from './api.js';
 import { bans } from './bans.js';
 import { confirm, foreign, h } from './dom.js';
 import { button, form, once, table, then } from './forms.js';
+import { loginSources } from './login-sources.js';
 import { VIEWERS, withTabs } from './parts.js';
 import { users } from './users.js';
 import { lasted, some, when } from './words.js';
@@ -13,6 +14,7 @@ const LIMIT = 50;
 export const draw = withTabs('access', 'Access', {
   users: ['MQTT users', ['administrator', 'security'], users],
   bans: ['Bans', VIEWERS, bans],
+  sources: ['Login sources', VIEWERS, loginSources],
   keys: ['API keys', ['administrator'], keys],
   certificates: ['Certificates', VIEWERS, certificates],
   audit: ['Audit log', ['administrator', 'security'], audit],
@@ -64,7 +66,7 @@ const WORDS = new Map(Object.entries({
   'post /banned': 'banned', 'delete /banned/{}/{}': 'lifted the ban on', 'post /authorization/sources/{}/rules/{}': 'added rules', 'put /authorization/sources/{}/rules/{}/{}': 'changed rules', 'delete /authorization/sources/{}/rules/{}': 'removed rules', 'delete /authorization/sources/{}/rules/{}/{}': 'removed rules',
   'post /rules': 'added rule', 'put /rules/{}': 'changed rule', 'delete /rules/{}': 'deleted rule', 'put /rules/{}/metrics/reset': 'reset the counts of rule', 'post /rule_try': 'tried a rule on live traffic',
   'post /bridges/{}/rejected/retry': 'retried rejected messages of', 'post /bridges/{}/rejected/drop': 'deleted rejected messages of',
-  'post /listeners/{}/{}': 'controlled listener', 'delete /mqtt/retainer/message/{}': 'deleted retained message', 'delete /mqtt/retainer/messages': 'deleted all retained messages',
+  'post /publish': 'published to', 'post /listeners/{}/{}': 'controlled listener', 'delete /mqtt/retainer/message/{}': 'deleted retained message', 'delete /mqtt/retainer/messages': 'deleted all retained messages',
 }));
 
 /** Who did what, in words. @param {any} it @returns {import('./dom.js').Child[]} */
@@ -82,7 +84,7 @@ async function audit(_, query) {
     location.hash = at({ subject: String(given.get('subject')).trim() });
   }, h('label', null, 'Changed user, client or other name (* matches any text)', h('input', { name: 'subject', value: subject, type: 'search', autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })), h('button', { class: 'main' }, 'Search'));
   const rows = data.map((/** @type {any} */ it) => h('tr', null, h('td', { class: 'small name' }, when(it.created_at)), h('td', { class: 'wide' }, deed(it), it.detail && h('span', { class: 'small' }, ' (', foreign(it.detail), ')')),
-    h('td', null, it.failure ? h('span', { class: 'warn' }, 'failed: ', foreign(it.failure)) : 'done'), h('td', { class: 'small' }, foreign(it.source_ip)), h('td', { class: 'small' }, it.node)));
+    h('td', null, it.failure ? h('span', { class: 'warn' }, 'failed: ', foreign(it.failure)) : 'done'), h('td', { class: 'small name' }, foreign(it.source_ip)), h('td', { class: 'small name' }, it.node)));
   const to = (/** @type {number} */ number, /** @type {string} */ name) => h('a', { href: at({ subject, page: String(number) }) }, name);
   const pager = h('span', { class: 'row small' }, page > 1 && to(page - 1, 'Newer'), meta.hasnext && to(page + 1, 'Older'));
   return [search, h('section', { class: 'card' }, h('header', null, h('h2', null, some(meta.count, 'change')), pager), data.length ? table(['Time', 'Change', 'Result', 'From', 'Node'], rows)

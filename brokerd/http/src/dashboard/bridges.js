@@ -11,6 +11,9 @@ import { count, lasted, some, when } from './words.js';
 const PATH = '#/system/bridges';
 const LIMIT = 50;
 
+/** In the words of brokerctl. The API has those of EMQX. @param {{node: string | null, status: string}} bridge */
+const state = ({ node, status }) => (!node ? 'standby: no node runs it' : status === 'connected' ? 'up' : 'down');
+
 /** @param {any[]} all @param {boolean} mayOpen whether the role may see dead letters */
 export function bridgeTable(all, mayOpen) {
   const rejected = (/** @type {any} */ it) => (it.rejected && mayOpen
@@ -18,7 +21,7 @@ export function bridgeTable(all, mayOpen) {
     : count(it.rejected));
   const rows = all.map((it) => h('tr', null,
     h('td', { class: 'wide' }, h('strong', null, it.name), h('small', null, ' ', foreign(it.address))),
-    h('td', { class: 'wide' }, h('span', { class: it.status === 'connected' ? 'good' : 'bad' }, it.node ? it.status : 'no node runs it'), ' ', sentence(it.reason)),
+    h('td', { class: 'wide' }, h('span', { class: it.status === 'connected' ? 'good' : 'bad' }, state(it)), ' ', sentence(it.reason)),
     h('td', { class: 'name' }, it.node ?? '–'),
     h('td', { class: 'name' }, count(it.waiting), it.oldest === null ? '' : h('small', null, ` for ${lasted(it.oldest * 1000)}`)),
     ...[it.sent, it.received, it.dropped].map((value) => h('td', { class: 'name' }, count(value))),

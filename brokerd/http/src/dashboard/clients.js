@@ -22,7 +22,7 @@ export async function list(main, query) {
     const given = new FormData(/** @type {HTMLFormElement} */ (event.target));
     location.hash = `#/clients?${new URLSearchParams([...given].map(([name, value]) => [name, String(value)]))}`;
   } },
-  h('label', { class: 'narrow' }, 'Search by', select),
+  h('label', { class: 'narrow long' }, 'Search by', select),
   h('label', null, 'Text', h('input', { name: 'text', value: text, type: 'search', autocomplete: 'off', spellcheck: 'false', autofocus: true })),
   h('label', { class: 'narrow' }, 'State', states), h('button', { class: 'main' }, 'Search'));
   const found = h('section', { class: 'card', 'aria-live': 'polite' }, h('p', { class: 'note' }, 'Searching…'));
@@ -46,7 +46,7 @@ function rows({ data, meta }, query) {
       h('td', { class: 'wide' }, h('a', { href: `#/clients/${encodeURIComponent(it.clientid)}` }, foreign(it.clientid))),
       h('td', { class: it.username ? '' : 'none' }, it.username ? foreign(it.username) : ''),
       h('td', null, h('span', { class: it.connected ? 'good' : 'small' }, it.connected ? 'connected' : 'offline')),
-      h('td', null, it.node), h('td', { class: 'small' }, foreign(it.ip_address)),
+      h('td', { class: 'name' }, it.node), h('td', { class: 'small name' }, foreign(it.ip_address)),
       h('td', { class: 'n' }, count(it.subscriptions_cnt)),
       h('td', { class: 'n' }, count(it.mqueue_len)),
       h('td', { class: 'n' }, count(it.mqueue_dropped)))))))];

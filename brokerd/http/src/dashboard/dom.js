@@ -43,6 +43,8 @@ function fill(element, attributes, children) {
 }
 
 const LONGEST = 200;
+/** A table does not wrap a name of this length. */
+const SHORT = 20;
 
 /** What somebody else wrote: control characters are shown, its direction is its own, and it ends somewhere. @param {unknown} text @param {number} [most] */
 export function foreign(text, most = LONGEST) {
@@ -50,7 +52,7 @@ export function foreign(text, most = LONGEST) {
   const cut = all.length > most ? `${all.slice(0, most)}…` : all;
   const seen = cut.replace(/[\u0000-\u001f\u007f]/g, (c) => (c === '\u007f' ? '␡' : String.fromCharCode(0x2400 + c.charCodeAt(0))))
     .replace(/[\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g, '�');
-  return h('bdi', { class: 'id' }, seen);
+  return h('bdi', { class: seen.length > SHORT ? 'id' : 'id short' }, seen);
 }
 
 /** A sentence of the broker, in which names stand in backticks. @param {string} text */

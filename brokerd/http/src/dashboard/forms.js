@@ -4,7 +4,7 @@ import { problem } from './clients.js';
 import { foreign, h } from './dom.js';
 
 /** @param {string[]} heads @param {HTMLElement[]} rows @param {string} [label] */
-export const table = (heads, rows, label = 'Table') => h('div', { class: 'scroll', tabindex: '0', role: 'region', 'aria-label': label }, h('table', { class: 'cards' }, h('thead', null, h('tr', null, heads.map((name) => h('th', { scope: 'col' }, name)))), h('tbody', null, rows)));
+export const table = (heads, rows, label = 'Table') => h('div', { class: 'scroll', tabindex: '0', role: 'region', 'aria-label': label }, h('table', { class: 'cards' }, h('thead', null, h('tr', null, heads.map((name) => h('th', { scope: 'col', class: name === 'Actions' && 'acts' }, name)))), h('tbody', null, rows)));
 
 /** A secret is here, and then nowhere. @param {string} whose @param {string} secret */
 export const once = (whose, secret) => h('div', { class: 'card once', role: 'status' }, h('p', null, 'Copy the secret of ', foreign(whose), ' now. It is not stored and will not be shown again.'), h('code', { tabindex: '0' }, secret));

@@ -56,6 +56,13 @@ function gaps(past) {
   }).map((at) => svg('rect', { class: 'gap', x: (at * WIDTH / length).toFixed(1), y: 0, width: (WIDTH / length + 0.2).toFixed(1), height: HEIGHT }));
 }
 
+/** Leaves out the time before the first metric, so that the lines of a new cluster fill their charts. @param {Past} past @returns {Past} */
+function sinceFirstMetric(past) {
+  const start = Math.max(0, sum(past, 'live_connections.count').findIndex((value) => value !== null));
+  const nodes = past.nodes.map((of) => ({ ...of, series: Object.fromEntries(Object.entries(of.series).map(([name, line]) => [name, line.slice(start)])) }));
+  return { ...past, from: past.from + start * past.step, nodes };
+}
+
 /** @param {HTMLElement} main @param {URLSearchParams} query */
 export async function draw(main, query) {
   const range = Number(query.get('range') ?? 3600);
@@ -63,7 +70,7 @@ export async function draw(main, query) {
   const at = (/** @type {number} */ seconds, /** @type {string} */ of) => `#/history?${new URLSearchParams({ range: String(seconds), node: of })}`;
   const tabs = h('div', { class: 'tabs' }, RANGES.map(([seconds, name]) => h('a', { href: at(seconds, node), 'aria-current': seconds === range && 'true' }, name)));
   const view = h('div', { class: 'charts' }, h('p', { class: 'small' }, 'Loading from all nodes…'));
-  main.replaceChildren(h('div', { class: 'row' }, h('h1', { class: 'small' }, 'History of the cluster'), tabs), view);
+  main.replaceChildren(h('div', { class: 'row' }, h('h1', { class: 'small' }, 'History of the metrics'), tabs), view);
   try {
     const [past, alarms] = await Promise.all([get('/history', { latest: range }), get('/alarms', { activated: 'false', limit: 10000 })]);
     const names = /** @type {Past} */ (past).nodes.map((of) => of.node);
@@ -78,8 +85,9 @@ export async function draw(main, query) {
   }
 }
 
-/** @param {HTMLElement} view @param {Past} past @param {any[]} alarms @param {string} chosen a node, `*` for each, or nothing for their sum */
-function show(view, past, alarms, chosen) {
+/** @param {HTMLElement} view @param {Past} period @param {any[]} alarms @param {string} chosen a node, `*` for each, or nothing for their sum */
+function show(view, period, alarms, chosen) {
+  const past = sinceFirstMetric(period);
   const missing = past.nodes.filter((of) => of.missing);
   const parts = chosen ? past.nodes.filter((of) => chosen === '*' || of.node === chosen).map((of) => ({ ...past, nodes: [of] })) : [past];
   const lines = CHARTS.map(([name, unit, of, say]) => {
@@ -102,7 +110,7 @@ function show(view, past, alarms, chosen) {
   });
   const length = Math.max(1, ...lines.map((line) => line.values.length));
   const [first, middle] = [past.from, past.from + (length * past.step) / 2];
-  const began = alarms.filter((alarm) => Date.parse(alarm.deactivate_at) > past.from)
+  const began = alarms.filter((alarm) => Date.parse(alarm.deactivate_at) > period.from)
     .sort((a, b) => Date.parse(b.activate_at) - Date.parse(a.activate_at)).slice(0, 50);
   const grid = h('div', { class: 'two' }, lines.map((line) => {
     line.card.append(h('div', { class: 'axis small' }, h('span', null, when(first)), h('span', null, when(middle)), h('span', null, 'now')), line.legend);
@@ -116,7 +124,8 @@ function show(view, past, alarms, chosen) {
   });
   grid.addEventListener('pointerleave', () => lines.forEach((line) => line.point(null)));
   const shaded = gaps(past).length;
-  view.replaceChildren(...[...missing.map((of) => h('p', { class: 'problem' }, h('strong', null, of.node), ' is missing from these charts: ', sentence(of.missing ?? ''))), grid,
+  view.replaceChildren(...[...missing.map((of) => h('p', { class: 'problem' }, h('strong', null, of.node), ' is missing from these charts: ', sentence(of.missing ?? ''))),
+    h('p', { class: 'small' }, past.from > period.from && `The metrics begin at ${when(past.from)}. `, 'Earlier messages are under Topics, in Stored messages.'), grid,
     shaded && !chosen ? h('p', { class: 'small' }, 'In shaded periods a node reported no data. The lines then show only the other nodes.') : '',
     h('section', { class: 'card' }, h('header', null, h('h2', null, 'Past alarms')), began.length
       ? table(['Began', 'Alarm', 'Node', 'Lasted'], began.map((alarm) => h('tr', null, h('td', { class: 'small name' }, when(alarm.activate_at)),

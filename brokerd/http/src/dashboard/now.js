@@ -2,6 +2,7 @@
 // What is wrong, what to do first, and how the cluster does, as it comes.
 import { line } from './chart.js';
 import { deed } from './access.js';
+import { alarmLink } from './alarm-link.js';
 import { get } from './api.js';
 import { bridgeTable } from './bridges.js';
 import * as dead from './dead.js';
@@ -115,6 +116,15 @@ function head(look) {
     h('time', { class: 'small' }, when(look.at)));
 }
 
+/** @param {Alarm} alarm */
+function nextStep(alarm) {
+  const link = alarmLink(alarm, role);
+  return h('p', { class: 'next small' }, 'Next: ', link && [link, ', or run '], h('code', null, alarm.next));
+}
+
+/** @param {string} name @param {string} subject */
+export const hasAlarm = (name, subject) => last?.alarms.some((alarm) => alarm.name === name && alarm.subject === subject) ?? false;
+
 /** @param {Look} look */
 function alarms(look) {
   const rows = look.alarms.map((alarm) => h('li', { class: alarm.severity === 'critical' ? 'critical' : '' },
@@ -124,7 +134,7 @@ function alarms(look) {
     [Object.entries(alarm.fields ?? {}).map((it) => it.join(': ').replaceAll('_', ' ')).join(', '), alarm.remedy]
       .map((text) => text ? h('p', { class: 'next small' }, sentence(text)) : null),
     alarm.name === 'member_down' && dead.loss(alarm.subject, look),
-    alarm.next && h('p', { class: 'next small' }, 'Next: ', h('code', null, alarm.next))));
+    alarm.next && nextStep(alarm)));
   return h('ul', { class: 'alarms', 'aria-label': 'Alarms', hidden: !rows.length }, rows);
 }
 

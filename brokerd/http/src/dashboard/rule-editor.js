@@ -4,9 +4,10 @@ import { call, Refused } from './api.js';
 import { h, sentence } from './dom.js';
 import { card, field, textField } from './forms.js';
 import { actionsEditor } from './rule-actions.js';
+import { reference } from './rule-reference.js';
 
 /** @typedef {{sql: string, actions: import('./rule-actions.js').Action[], on_error?: string | null}} Logic */
-/** @typedef {Logic & {id: string, description: string, enable: boolean, from: string[], origin: string, error: string | null, metrics?: Record<string, number>}} Rule */
+/** @typedef {Logic & {id: string, name?: string, description: string, enable: boolean, from: string[], origin: string, error: string | null, metrics?: Record<string, number>}} Rule */
 
 /** @type {Rule} */
 export const NEW_RULE = { id: '', description: '', sql: 'SELECT *\nFROM "t/#"', actions: [], enable: true, from: ['t/#'], origin: 'cluster', error: null };
@@ -33,7 +34,7 @@ export function editor(rule) {
 
   const buttons = h('div', { class: 'row' }, h('button', { class: 'main' }, 'Save'), h('button', { type: 'button', onclick: () => close(null) }, 'Cancel'));
   const form = /** @type {HTMLFormElement} */ (h('form', { class: 'stack', onsubmit: save }, isNew && id,
-    field('Description (optional)', { name: 'description', value: rule.description }), sql, actions.element, onError,
+    field('Description (optional)', { name: 'description', value: rule.description }), sql, reference(sqlInput), actions.element, onError,
     isNew && h('label', { class: 'check' }, h('input', { type: 'checkbox', name: 'enable', checked: true }), 'Enabled'), buttons));
 
   /** Also removes the last mistake, because the broker is about to check the rule again. */

@@ -4,6 +4,7 @@ import { call, get, Refused } from './api.js';
 import { problem } from './clients.js';
 import { confirm, foreign, h, morph, sentence } from './dom.js';
 import { card, field, form, table, textBlock } from './forms.js';
+import { hasAlarm } from './now.js';
 import { describe } from './rule-actions.js';
 import { editor, NEW_RULE } from './rule-editor.js';
 import { tester } from './rule-test.js';
@@ -56,8 +57,17 @@ function update(old, ...children) {
 }
 
 const back = () => h('p', { class: 'small' }, h('a', { href: '#/rules' }, 'All rules'));
-/** @param {Rule} rule */
-const state = ({ enable, error }) => h('span', { class: error ? 'bad' : enable ? 'good' : 'warn' }, error ? 'not running' : enable ? 'enabled' : 'disabled');
+
+/** Begins with the word of brokerctl. @param {Rule} rule @param {Metrics | undefined} metrics */
+function state({ id, enable, error }, metrics) {
+  const shown = (/** @type {string} */ tone, /** @type {string} */ text) => h('span', { class: tone }, text);
+  if (!enable) return shown('warn', 'disabled');
+  if (error) return shown('bad', 'invalid');
+  const isAll = (/** @type {string} */ part, /** @type {string} */ whole) => metrics?.[part] && metrics[part] >= metrics[whole];
+  if (isAll('failed.exception', 'matched') || isAll('actions.failed', 'actions.total')) return shown('bad', 'running, always fails');
+  return hasAlarm('rule_failing', id) ? shown('warn', 'running, with errors') : shown('good', 'running');
+}
+
 /** @param {Metrics | undefined} metrics */
 const counters = (metrics) => Object.entries(COUNTERS).map(([key]) => h('td', { class: key.match(/exception|actions.failed/) && metrics?.[key] ? 'n bad' : 'n' }, count(metrics?.[key])));
 
@@ -84,9 +94,10 @@ function list(root, query, me) {
 
 /** @param {Rule} rule */
 const row = (rule) => h('tr', null,
-  h('td', { class: 'wide' }, h('a', { href: `#/rules/${encodeURIComponent(rule.id)}` }, foreign(rule.id)), rule.error && h('p', { class: 'small' }, sentence(rule.error))),
+  h('td', { class: 'wide' }, h('a', { href: `#/rules/${encodeURIComponent(rule.id)}` }, foreign(rule.id)),
+    rule.name && rule.name !== rule.id && h('p', { class: 'small' }, foreign(rule.name).textContent), rule.error && h('p', { class: 'small' }, sentence(rule.error))),
   h('td', { class: 'wide' }, rule.from.map((source) => h('div', null, foreign(source)))),
-  h('td', { class: 'name' }, state(rule)), h('td', { class: 'small name' }, rule.origin), counters(rule.metrics));
+  h('td', { class: 'name' }, state(rule, rule.metrics)), h('td', { class: 'small name' }, rule.origin), counters(rule.metrics));
 
 /** The open editor of a rule, or else a new one. @param {string} key @param {Rule} rule */
 function draft(key, rule) {
@@ -169,7 +180,7 @@ function one(root, id, me) {
     rule = stored;
     if (!summary.parentNode) build();
     toggle.textContent = rule.enable ? 'Disable' : 'Enable';
-    update(summary, h('p', null, 'This rule is ', state(rule), ...(rule.error ? [' ', sentence(rule.error)] : ['.']),
+    update(summary, h('p', null, 'This rule is ', state(rule, counted.metrics), ...(rule.error ? [' ', sentence(rule.error)] : ['.']),
       rule.origin === 'configuration' && ' It comes from the configuration file, so it is read-only here.'));
     update(definition, definitionCard(rule));
     update(metrics, ...(counted instanceof Node ? [counted] : metricsCards(counted)));
@@ -180,8 +191,8 @@ function one(root, id, me) {
 }
 
 /** @param {Rule} rule */
-const definitionCard = ({ description, sql, actions, on_error }) => card('Definition', h('div', { class: 'stack' },
-  description && h('p', null, foreign(description, 2000).textContent), textBlock(sql), h('h2', null, some(actions.length, 'action')),
+const definitionCard = ({ name, description, sql, actions, on_error }) => card('Definition', h('div', { class: 'stack' },
+  name && h('strong', null, foreign(name).textContent), description && h('p', null, foreign(description, 2000).textContent), textBlock(sql), h('h2', null, some(actions.length, 'action')),
   actions.length > 0 && h('ol', null, actions.map((action) => h('li', null, describe(action)))),
   on_error && h('p', null, 'If the rule fails, the message is published to ', foreign(on_error))));
 

@@ -9,6 +9,7 @@ import { count, size, some } from './words.js';
 
 const PATH = '#/tenants';
 const LIMIT = 50;
+const MAX_LINKS = 12;
 /** The roles that may see users. */
 const SECURITY = ['administrator', 'security'];
 
@@ -80,4 +81,14 @@ async function one(name, me) {
     h('section', { class: 'card' }, h('header', null, h('h2', null, foreign(it.name))),
       h('dl', { class: 'facts' }, facts.map(([title, value]) => h('div', null, h('dt', null, title), h('dd', null, value))))),
     card('By node', table(heads, rows, 'Usage by node'))];
+}
+
+/** Links to the users and groups of each tenant. The list of users works without them. @param {string} current @returns {Promise<Node[]>} */
+export async function tenantLinks(current) {
+  /** @type {{data: Tenant[], meta: {hasnext: boolean}} | null} */
+  const page = await get('/tenants', { limit: MAX_LINKS }).catch(() => null);
+  if (!page?.data.length) return [];
+  const link = (/** @type {string} */ tenant) => h('a', { href: `#/access/users?${new URLSearchParams({ tenant })}`, 'aria-current': tenant === current && 'true' }, tenant ? foreign(tenant, 40) : 'no tenant');
+  return [h('div', { class: 'tabs' }, h('span', { class: 'small' }, 'Users and groups of:'), link(''), page.data.map(({ name }) => link(name)),
+    page.meta.hasnext && h('a', { href: PATH }, 'further tenants'))];
 }

@@ -4,6 +4,7 @@ import { call, get } from './api.js';
 import { ask, confirm, foreign, h } from './dom.js';
 import { button, field, form, once, table, then } from './forms.js';
 import { secrets } from './secrets.js';
+import { tenantLinks } from './tenants.js';
 import { some } from './words.js';
 
 const USERS = '/authentication/password_based%3Abuilt_in_database/users';
@@ -21,7 +22,7 @@ export async function users(body, query) {
   const [page, text, tenant] = [Number(query.get('page') ?? 1), query.get('text') ?? '', query.get('tenant') ?? ''];
   const scope = tenant && `?${new URLSearchParams({ tenant })}`;
   const ofTenant = tenant ? [' of the tenant ', foreign(tenant, 80)] : [];
-  const [{ data, meta }, { data: groups }] = await Promise.all([get(USERS, { page, limit: LIMIT, like_user_id: text, tenant }), get(GROUPS, { limit: MOST, tenant })]);
+  const [{ data, meta }, { data: groups }, tenants] = await Promise.all([get(USERS, { page, limit: LIMIT, like_user_id: text, tenant }), get(GROUPS, { limit: MOST, tenant }), tenantLinks(tenant)]);
   const again = () => users(body, query);
   const names = groups.map((/** @type {Group} */ it) => it.group);
   const rows = data.map((/** @type {User} */ it) => user(body, it, names, again, scope));
@@ -32,7 +33,7 @@ export async function users(body, query) {
   }, h('label', null, 'User name contains', h('input', { name: 'text', value: text, type: 'search', autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
   field('Tenant', { name: 'tenant', value: tenant, placeholder: 'none' }), h('button', null, 'Search'));
   const pager = h('span', { class: 'row small' }, page > 1 && to(page - 1, 'Previous'), meta.hasnext && to(page + 1, 'Next'));
-  return [add(body, names, again, scope), search, h('section', { class: 'card' }, h('header', null, h('h2', null, some(meta.count, text ? 'matching user' : 'MQTT user'), ofTenant), pager), data.length ? table(['Name', 'Groups', 'State', 'Actions'], rows)
+  return [...tenants, add(body, names, again, scope), search, h('section', { class: 'card' }, h('header', null, h('h2', null, some(meta.count, text ? 'matching user' : 'MQTT user'), ofTenant), pager), data.length ? table(['Name', 'Groups', 'State', 'Actions'], rows)
     : h('p', { class: 'note' }, text ? 'No user name contains this text. Capital letters matter.' : 'No MQTT users yet. Users from auth.password_file are not shown here, and each tenant has its own list.')), ...rules(body, groups, again, scope)];
 }
 
@@ -42,7 +43,7 @@ const add = (body, names, again, scope) => form((given) => then(body, async () =
   const made = await call('POST', USERS + scope, { user_id: String(given.get('name')), groups: group ? [group] : [] });
   return once(made.user_id, made.password);
 }, again), h('label', null, 'Name of the device or person', h('input', { name: 'name', required: true, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
-h('label', { class: 'narrow' }, 'Group', h('select', { name: 'group' }, h('option', { value: '' }, 'none: no permissions'), names.map((name) => h('option', { value: name }, name.slice(0, 80))))),
+h('label', { class: 'narrow long' }, 'Group', h('select', { name: 'group' }, h('option', { value: '' }, 'none: no permissions'), names.map((name) => h('option', { value: name }, name.slice(0, 80))))),
 h('button', { class: 'main' }, 'Add user'));
 
 /** @param {HTMLElement} body @param {User} it @param {string[]} names @param {() => Promise<Node[]>} again @param {string} scope */
