@@ -33,9 +33,9 @@ export async function call(method, path, body, reviver) {
   throw new Refused(answer.status, said?.code ?? '', said?.message ?? `The node answered with HTTP status ${answer.status}.`);
 }
 
-/** @param {string} path @param {Record<string, string | number | undefined>} [query] */
-export function get(path, query = {}) {
+/** @param {string} path @param {Record<string, string | number | undefined>} [query] @param {(key: string, value: any) => unknown} [reviver] */
+export function get(path, query = {}, reviver) {
   const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== '');
   const text = new URLSearchParams(given.map(([name, value]) => [name, String(value)])).toString();
-  return call('GET', text ? `${path}?${text}` : path);
+  return call('GET', text ? `${path}?${text}` : path, undefined, reviver);
 }

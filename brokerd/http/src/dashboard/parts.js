@@ -38,5 +38,12 @@ export function pager(path, query, { page, hasnext }) {
 
 /** Puts the fields of a search form into the address. @param {string} path @returns {(given: FormData) => void} */
 export const searchAt = (path) => (given) => {
+  const before = location.hash;
   location.hash = `${path}?${new URLSearchParams([...given].map(([name, value]) => [name, String(value)]))}`;
+  // The same search can have new results.
+  if (location.hash === before) dispatchEvent(new Event('hashchange'));
 };
+
+/** @param {string} label @param {string} name @param {Record<string, string>} options the text of each value @param {string | null} chosen */
+export const selectField = (label, name, options, chosen) => h('label', { class: 'narrow' }, label,
+  h('select', { name }, Object.entries(options).map(([value, text]) => h('option', { value, selected: value === chosen }, text))));

@@ -19,11 +19,11 @@ function bounds(low, high, base) {
   return [bottom, bottom + 2 * step];
 }
 
-/** @param {Line} values @param {(value: number) => number} y */
-function path(values, y) {
+/** @param {Line} values @param {(value: number) => number} y @param {number[]} [positions] */
+function path(values, y, positions) {
   return values.map((value, at) => {
     if (value === null) return '';
-    const place = `${(((at + 0.5) * WIDTH) / values.length).toFixed(1)} ${y(value).toFixed(1)}`;
+    const place = `${((positions?.[at] ?? (at + 0.5) / values.length) * WIDTH).toFixed(1)} ${y(value).toFixed(1)}`;
     // The short stroke shows a value without neighbours.
     return (values[at - 1] ?? null) === null ? `M${place}h1.5` : `L${place}`;
   }).join('');
@@ -31,14 +31,15 @@ function path(values, y) {
 
 /**
  * @param {Line[]} lines
- * @param {{label: string, say: (value: number) => string, isFromZero?: boolean, base?: number, behind?: Element[]}} options
+ * @param {{label: string, say: (value: number) => string, isFromZero?: boolean, base?: number, behind?: Element[], positions?: number[]}} options
+ * `positions` places the values on the x axis, from 0 to 1. Without it, they are evenly spaced.
  */
-export function plot(lines, { label, say, isFromZero = true, base = 1000, behind = [] }) {
+export function plot(lines, { label, say, isFromZero = true, base = 1000, behind = [], positions }) {
   const known = lines.flat().filter((value) => value !== null);
   const [bottom, top] = isFromZero ? bounds(0, Math.max(2, ...known), base) : bounds(Math.min(...known), Math.max(...known), base);
   const y = (/** @type {number} */ value) => HEIGHT * (1 - (value - bottom) / (top - bottom)) || 0;
   const grid = svg('path', { class: 'grid', d: [0, HEIGHT / 2, HEIGHT].map((at) => `M0 ${at}H${WIDTH}`).join('') });
-  const paths = lines.map((line, at) => svg('path', { class: `line c${at}`, d: path(line, y) }));
+  const paths = lines.map((line, at) => svg('path', { class: `line c${at}`, d: path(line, y, positions) }));
   return h('div', { class: 'plot' },
     h('div', { class: 'scale small' }, [top, (top + bottom) / 2, bottom].map((value) => h('span', null, say(value)))),
     svg('svg', { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': label }, ...behind, grid, ...paths));

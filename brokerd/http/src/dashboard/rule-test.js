@@ -4,6 +4,7 @@ import { call, get } from './api.js';
 import { problem } from './clients.js';
 import { foreign, h, sentence } from './dom.js';
 import { card, field, textBlock, textField } from './forms.js';
+import { exactIntegers, indented } from './json.js';
 import { kindOf } from './rule-actions.js';
 import { count, some } from './words.js';
 
@@ -29,12 +30,6 @@ const MAX_SHOWN = 20;
 
 /** A message that an MQTT bridge fetches has its source as its type. @param {string} type */
 const fieldsOf = (type) => (EVENTS[type] ?? EVENTS.message_publish)[1];
-
-/** Keeps the digits of a 64-bit integer, such as a time in nanoseconds, if the browser can. @param {string} _ @param {unknown} value @param {{source?: string}} [context] */
-function exactIntegers(_, value, context) {
-  const { rawJSON } = /** @type {{rawJSON?: (text: string) => unknown}} */ (JSON);
-  return rawJSON && context?.source && Number.isInteger(value) && !Number.isSafeInteger(value) ? rawJSON(context.source) : value;
-}
 
 /**
  * @param {string[]} sources of the rule, for a first input that matches
@@ -107,7 +102,7 @@ function report({ rows, outputs, rejected, reasons, error }) {
   const verdict = error ? h('p', { class: 'problem' }, 'The rule fails: ', sentence(error))
     : h('p', { class: rows.length ? 'good' : 'warn' }, rows.length ? `${some(rows.length, 'row')}, ${some(outputs.length, 'output')}.` : 'No row, so no action runs.');
   return [verdict, rejected && h('p', { class: 'warn' }, 'The message would be rejected.'), ...reasons.map((reason) => h('p', null, sentence(reason))),
-    rows.length > 0 && h('h2', null, 'Rows'), ...rows.slice(0, MAX_SHOWN).map((row) => textBlock(JSON.stringify(row))),
+    rows.length > 0 && h('h2', null, 'Rows'), ...rows.slice(0, MAX_SHOWN).map((row) => textBlock(indented(JSON.stringify(row)))),
     outputs.length > 0 && h('h2', null, 'Outputs'), ...outputs.slice(0, MAX_SHOWN).map(output),
     Math.max(rows.length, outputs.length) > MAX_SHOWN && h('p', { class: 'small' }, `Only the first ${MAX_SHOWN} rows and outputs are shown.`)].filter((it) => it instanceof Node);
 }

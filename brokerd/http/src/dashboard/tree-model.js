@@ -1,9 +1,10 @@
 // @ts-check
 // The topics that the page has learned, as a tree. It draws nothing.
-import { decode } from './payload.js';
+import { decodeMessage } from './payload.js';
+import { matches } from './topic-filter.js';
 
-/** @typedef {{topic: string, payload: string, size: number, qos: number, retain: boolean, publish_at: string}} Message */
-/** @typedef {{payload: import('./payload.js').Payload, qos: number, retain: boolean, at: number}} Last */
+/** @typedef {import('./payload.js').Message} Message */
+/** @typedef {import('./payload.js').Decoded} Decoded */
 
 /** Further live topics are left out. Each one keeps up to 2 KiB of its payload. */
 export const MAX_NODES = 10000;
@@ -11,9 +12,10 @@ export const MAX_NODES = 10000;
 export const PAGE = 100;
 /** Further levels stay part of the last name. */
 const MAX_DEPTH = 32;
-const MAX_VALUES = 120;
-/** The scale of a chart would overflow. */
-const MAX_NUMBER = 1e300;
+/** Earlier messages of one topic. */
+export const MAX_VALUES = 120;
+/** Earlier messages of all topics that are not selected. Each level has an equal share. */
+const MAX_SEEN = 2 * MAX_NODES;
 
 const byName = new Intl.Collator('en', { numeric: true }).compare;
 
@@ -37,16 +39,22 @@ export class Level {
     /** Where the next page of retained topics below begins, if there is one. @type {string | null} */
     this.unloaded = null;
     this.isLoaded = false;
-    /** @type {Last | null} */
+    /** @type {Decoded | null} */
     this.last = null;
-    /** A later message without RETAIN does not replace it. @type {Last | null} */
+    /** A later message without RETAIN does not replace it. @type {Decoded | null} */
     this.retained = null;
     /** Messages a second on this topic, and together with all below it. */
     this.rate = 0;
     this.total = 0;
     this.messages = 0;
-    /** The last payloads that were numbers. @type {number[]} */
-    this.values = [];
+    /** The last messages, the oldest first. @type {Decoded[]} */
+    this.seen = [];
+  }
+
+  /** A topic that was known only for its retained message leaves the tree. */
+  forgetRetained() {
+    if (!this.messages) this.last = null;
+    this.retained = null;
   }
 
   get hasChildren() {
@@ -102,17 +110,6 @@ export class Tree {
     return level !== undefined;
   }
 
-  /** Whether the filter matches the topic, or with `isBranch` some topics below it. @param {string} topic @param {boolean} isBranch */
-  matches(topic, isBranch) {
-    const [wanted, names] = [this.filter.split('/'), topic.split('/')];
-    if (topic.startsWith('$') && /^[#+]/.test(this.filter)) return false;
-    for (const [at, name] of names.entries()) {
-      if (wanted[at] === '#') return true;
-      if (wanted[at] !== '+' && wanted[at] !== name) return false;
-    }
-    return isBranch ? wanted.length > names.length : wanted.length === names.length || wanted[names.length] === '#';
-  }
-
   /** The names that the filter prescribes right below a level. @param {Level} level */
   namesBelow(level) {
     const [wanted, depth] = [this.filter.split('/'), level.parent ? level.topic.split('/').length : 0];
@@ -121,20 +118,21 @@ export class Tree {
   }
 
   /** @param {Message} message */
-  note(message) {
-    const [level, at] = [this.level(message.topic), Date.parse(message.publish_at)];
-    const noted = { payload: decode(message), qos: message.qos, retain: message.retain, at };
+  note(message, isSample = false) {
+    const [level, noted] = [this.level(message.topic), decodeMessage(message)];
+    const { at } = noted;
     // An empty payload deletes the retained message.
     if (message.retain && at >= (level.retained?.at ?? 0)) level.retained = message.payload ? noted : null;
     if (level.last && level.last.at > at) return level;
+    // A retained message can arrive twice: as a sample, and with its level.
+    if (level.last && !isSample && level.last.retain && level.last.payload.bytes.join() === noted.payload.bytes.join()) level.seen.pop();
     level.last = noted;
-    const { kind, text } = level.last.payload;
-    if (kind === 'number' && Math.abs(Number(text)) < MAX_NUMBER) level.values = [...level.values.slice(1 - MAX_VALUES), Number(text)];
+    level.seen = [...level.seen.slice(1 - MAX_VALUES), noted];
     return level;
   }
 
-  /** Adds an answer of `/topic_samples`. The rates are smoothed. @param {{data: (Message & {messages: number, rate: number})[], omitted: number}} samples */
-  addSamples({ data, omitted }) {
+  /** Adds an answer of `/topic_samples`. The rates are smoothed. @param {{data: (Message & {messages: number, rate: number})[], omitted: number}} samples @param {Level | undefined} selected */
+  addSamples({ data, omitted }, selected) {
     this.omitted += omitted;
     /** @type {Map<Level, number>} */
     const rates = new Map();
@@ -143,12 +141,14 @@ export class Tree {
         this.omitted += row.messages;
         continue;
       }
-      const level = this.note(row);
+      const level = this.note(row, true);
       if (!level.messages) level.rate = row.rate;
       level.messages += row.messages;
       rates.set(level, row.rate);
     }
+    const share = Math.max(1, Math.floor(MAX_SEEN / this.levels.length));
     for (const level of this.levels) {
+      if (level !== selected) level.seen.splice(0, level.seen.length - share);
       level.rate += ((rates.get(level) ?? 0) - level.rate) / 4;
       level.total = level.rate;
     }
@@ -158,8 +158,8 @@ export class Tree {
 
   /** Adds an answer of `/mqtt/retainer/tree`. @param {{data: Message[], branches: string[]}} page */
   addRetained({ data, branches }) {
-    for (const message of data) if (this.matches(message.topic, false)) this.note(message);
-    for (const branch of branches.filter((branch) => this.matches(branch, true))) {
+    for (const message of data) if (matches(this.filter, message.topic)) this.note(message);
+    for (const branch of branches.filter((branch) => matches(this.filter, branch, true))) {
       const level = this.level(branch);
       if (!level.isLoaded) level.unloaded = '';
     }

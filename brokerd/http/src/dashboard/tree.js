@@ -3,11 +3,15 @@
 import { get } from './api.js';
 import { problem } from './clients.js';
 import { foreign, h, morph, sentence } from './dom.js';
-import { field, form } from './forms.js';
-import { block, preview } from './payload.js';
-import { plot } from './plot.js';
+import { card, field, form } from './forms.js';
+import { exactIntegers } from './json.js';
+import { preview } from './payload.js';
+import { trackPointer } from './pointer.js';
+import { publishButton } from './publish.js';
+import { TopicDetail } from './topic-detail.js';
+import { isFilter } from './topic-filter.js';
 import { PAGE, Tree } from './tree-model.js';
-import { count, rate, some, when } from './words.js';
+import { rate, some } from './words.js';
 
 /** @typedef {import('./tree-model.js').Level} Level */
 
@@ -15,16 +19,22 @@ const READ_INTERVAL = 1000;
 /** A level with so few children opens by itself, while the tree has few rows. */
 const FEW = 12;
 
-const exact = new Intl.NumberFormat('en', { maximumSignificantDigits: 6 });
-
 class View {
   /** @param {string} filter @param {HTMLElement} element */
   constructor(filter, element) {
     this.tree = new Tree(filter);
     this.element = element;
     this.watch = crypto.getRandomValues(new Uint32Array(1))[0];
-    /** @type {Level | null} */
-    this.selected = null;
+    this.panel = h('section');
+    this.placeholder = card('Last message', h('p', { class: 'note' }, 'Select a topic to see its payload, a chart and earlier values.'));
+    element.append(this.panel, this.placeholder);
+    /** @type {TopicDetail | null} */
+    this.detail = null;
+    this.isPointedAt = trackPointer(this.panel, 'ul');
+    /** The rows below each level. They stay as they are while the pointer is on them. @type {Map<Level, {rows: {level: Level, hasValue: boolean}[], hasMore: boolean}>} */
+    this.layout = new Map();
+    /** How many levels the tree had when the layout was last renewed. */
+    this.levelsLaidOut = 0;
     /** The levels that were opened or closed by hand. @type {Set<Level>} */
     this.chosen = new Set();
     /** The levels that were loaded to learn their size. @type {Set<Level>} */
@@ -34,7 +44,7 @@ class View {
     /** @type {unknown} */
     this.error = null;
     this.isPaused = false;
-    element.addEventListener('click', (event) => this.clicked(event));
+    this.panel.addEventListener('click', (event) => this.clicked(event));
   }
 
   /** Reads samples until another view replaces this one. */
@@ -44,7 +54,7 @@ class View {
     while (this.element.isConnected || isWatching) {
       const isWanted = this.element.isConnected && !document.hidden && !this.isPaused;
       const query = { watch: this.watch, topic: this.tree.filter };
-      if (isWanted) await this.attempt(async () => this.add(await get('/topic_samples', query)));
+      if (isWanted) await this.attempt(async () => this.add(await get('/topic_samples', query, exactIntegers)));
       else if (isWatching) await get('/topic_samples', { ...query, end: 'true' }).catch(() => null);
       isWatching = isWanted;
       await new Promise((resolve) => setTimeout(resolve, READ_INTERVAL));
@@ -54,7 +64,8 @@ class View {
   /** @param {any} samples */
   add(samples) {
     this.state = samples;
-    this.tree.addSamples(samples);
+    this.tree.addSamples(samples, this.detail?.level);
+    this.detail?.refresh();
   }
 
   /** @param {() => Promise<void>} act */
@@ -74,11 +85,16 @@ class View {
   }
 
   /** Loads the next page of the retained topics below a level, or the one topic and branch that the filter names. @param {Level} level */
-  load(level) {
+  load(level, isClicked = false) {
     const [names, above] = [this.tree.namesBelow(level), level.parent ? `${level.topic}/` : ''];
     return this.attempt(async () => {
-      const page = await get('/mqtt/retainer/tree', { prefix: above + names.join('/'), from: level.unloaded ?? '' });
+      const page = await get('/mqtt/retainer/tree', { prefix: above + names.join('/'), from: level.unloaded ?? '' }, exactIntegers);
+      const known = this.tree.levels.length;
       this.tree.addRetained(page);
+      if (isClicked) {
+        this.layout.delete(level);
+        this.levelsLaidOut += this.tree.levels.length - known;
+      }
       [level.unloaded, level.isLoaded] = [names.length ? null : page.next, true];
     });
   }
@@ -86,9 +102,10 @@ class View {
   /** Samples do not tell of a retained message that expires, or that an operator deletes. @param {Level} level */
   checkRetained(level) {
     return this.attempt(async () => {
-      const { data } = await get('/mqtt/retainer/tree', { prefix: level.topic });
+      const { data } = await get('/mqtt/retainer/tree', { prefix: level.topic }, exactIntegers);
       if (data[0]?.topic !== level.topic) level.retained = null;
       else if (!level.retained) this.tree.note(data[0]);
+      this.detail?.draw();
     });
   }
 
@@ -98,37 +115,53 @@ class View {
     if (!button) return;
     const [action, level] = [button.dataset.action, this.tree.levels[Number(button.dataset.level ?? 0)]];
     if (action === 'pause') this.isPaused = !this.isPaused;
+    this.layout.delete(level);
     if (action === 'more') {
       level.shown += PAGE;
-      if (level.unloaded !== null) this.load(level);
+      if (level.unloaded !== null) this.load(level, true);
     }
     if (action === 'select') {
-      this.selected = level.last ? level : this.selected;
-      if (level.last) this.checkRetained(level);
+      if (level.last) this.select(level);
       this.chosen.add(level);
-      level.isOpen = !level.isOpen;
-      if (level.isOpen && !level.isLoaded && level.hasChildren) this.load(level);
+      level.isOpen = level.hasChildren && !level.isOpen;
+      if (level.isOpen && !level.isLoaded && level.hasChildren) this.load(level, true);
     }
     this.draw();
-    if (action === 'select' && level.last && !level.hasChildren) this.element.querySelector('.detail')?.scrollIntoView({ block: 'nearest' });
+    // On a phone, the selected topic may now cover its own row.
+    if (action === 'select' && level.last) button.scrollIntoView({ block: 'nearest' });
   }
 
-  /** @param {Level} level */
-  row(level) {
+  /** @param {Level | null} level */
+  select(level) {
+    if (level) this.checkRetained(level);
+    if (level === this.detail?.level) return;
+    this.detail = level && new TopicDetail(level, { onChange: () => this.draw(), onClose: () => this.select(null) });
+    this.panel.nextElementSibling?.replaceWith(this.detail?.element ?? this.placeholder);
+    this.detail?.draw();
+    this.detail?.refresh();
+    this.draw();
+  }
+
+  /** On a phone, a value takes a second line. @param {{level: Level, hasValue: boolean}} row */
+  row({ level, hasValue }) {
     const isOpen = level.isOpen && level.hasChildren;
     const total = level.total >= 0.05 && h('span', { class: 'small rate' }, `${rate(level.total)} per second`);
-    const attributes = { type: 'button', 'data-action': 'select', 'data-level': level.id, 'aria-current': level === this.selected && 'true' };
+    const attributes = { type: 'button', 'data-action': 'select', 'data-level': level.id, 'aria-current': level === this.detail?.level && 'true' };
     return h('li', null, h('button', { ...attributes, 'aria-expanded': level.hasChildren && String(isOpen) },
       h('strong', null, level.name ? foreign(level.name, 80) : h('em', null, '(empty)')),
-      h('span', { class: 'value' }, level.last ? foreign(preview(level.last.payload)) : ''),
+      h('span', { class: 'value' }, hasValue && foreign(level.last ? preview(level.last.payload) : '')),
       level.retained && h('span', { class: 'small' }, 'retained'), total), isOpen && this.list(level));
   }
 
   /** @param {Level} parent @returns {HTMLElement} */
   list(parent) {
     const children = parent.inOrder();
-    const hasMore = children.length > parent.shown || parent.unloaded !== null;
-    return h('ul', null, children.slice(0, parent.shown).map((level) => this.row(level)),
+    const { rows, hasMore } = this.layout.get(parent) ?? {
+      rows: children.slice(0, parent.shown).map((level) => ({ level, hasValue: level.last !== null })),
+      hasMore: children.length > parent.shown || parent.unloaded !== null,
+    };
+    this.layout.set(parent, { rows, hasMore });
+    return h('ul', null, rows.map((row) => this.row(row)),
       hasMore && h('li', null, h('button', { type: 'button', class: 'more', 'data-action': 'more', 'data-level': parent.id }, 'Show more')));
   }
 
@@ -155,46 +188,37 @@ class View {
     return [
       this.error ? problem(this.error) : null,
       ...silent.map(({ node, reason }) => h('p', { class: 'problem' }, `The topics of ${node} are missing: `, sentence(reason))),
+      this.tree.levels.length > this.levelsLaidOut && h('p', { class: 'small' }, 'New topics appear when you move off the tree.'),
       estimated && h('p', { class: 'small' }, 'The rates are estimates, and rare topics may be missing. Narrow the filter to see all messages.'),
       this.tree.omitted > 0 && h('p', { class: 'small' }, `${some(this.tree.omitted, 'message')} of further topics left out. Narrow the filter to see them.`),
     ];
   }
 
   draw() {
-    this.openFew();
+    if (!this.isPointedAt()) {
+      this.openFew();
+      this.layout.clear();
+      this.levelsLaidOut = this.tree.levels.length;
+    }
     const { root } = this.tree;
     const header = h('header', null, h('h2', null, this.isPaused ? 'Paused' : `${rate(root.total)} messages per second`),
       h('button', { type: 'button', class: 'quiet', 'data-action': 'pause' }, this.isPaused ? 'Resume' : 'Pause'));
-    const tree = h('section', { class: 'card tree', 'aria-label': 'Topic tree' }, header, h('div', { class: 'stack slot' }, this.remarks()),
-      !root.isEmpty ? this.list(root) : h('p', { class: 'note' }, 'No retained messages match. Topics appear here when they are published.'));
-    morph(this.element, h('div', { class: 'pair' }, tree, detail(this.selected)));
+    // Remarks come and go, so they are below the rows.
+    morph(this.panel, h('section', { class: 'card tree', 'aria-label': 'Topic tree' }, header,
+      !root.isEmpty ? this.list(root) : h('p', { class: 'note' }, 'No retained messages match. Topics appear here when they are published.'),
+      h('div', { class: 'stack slot remarks' }, this.remarks())));
   }
-}
-
-/** @param {Level | null} level */
-function detail(level) {
-  const card = { class: 'card detail', 'aria-label': 'Selected topic' };
-  if (!level?.last) return h('section', card, h('header', null, h('h2', null, 'Last message')), h('p', { class: 'note' }, 'Select a topic to see its payload.'));
-  const { topic, values, last, retained } = level;
-  const facts = [['Published', when(last.at)], ['QoS', last.qos], ['Retained', retained ? when(retained.at) : 'nothing'], ['Messages seen', count(level.messages)]];
-  const link = (/** @type {string} */ view, /** @type {string} */ name) => h('a', { href: `#/${view}?${new URLSearchParams({ topic })}` }, name);
-  const label = `The last ${values.length} values`;
-  const chart = values.length > 1 && last.payload.kind === 'number'
-    && h('div', { class: 'output' }, plot([values], { label, say: exact.format, isFromZero: false }), h('p', { class: 'small' }, `${label}, at most one per second.`));
-  return h('section', card, h('header', null, h('h2', null, foreign(topic, 1024))), h('div', { class: 'stack' }, block(last.payload), chart,
-    retained && retained !== last && [h('h3', { class: 'small' }, 'The retained message'), block(retained.payload)].flat()),
-    h('dl', { class: 'facts' }, facts.map(([name, value]) => h('div', null, h('dt', null, name), h('dd', null, value)))),
-    h('p', { class: 'row inner small' }, link('topics/subscriptions', 'Who receives it?'), link('watch', 'Watch every message')));
 }
 
 /** @param {HTMLElement} _ @param {URLSearchParams} query @returns {Promise<Node[]>} */
 export async function tree(_, query) {
   const filter = query.get('filter') || '#';
+  const status = h('div', { class: 'slot', role: 'status' });
   const search = form((given) => {
     location.hash = `#/topics/tree?${new URLSearchParams({ filter: String(given.get('filter')) })}`;
-  }, field('Topic filter', { name: 'filter', value: filter, placeholder: 'plant/+/temperature' }), h('button', { class: 'main' }, 'Show'));
-  if (!/^((\+|[^+#/]*)\/)*(\+|#|[^+#/]*)$/.test(filter)) return [search, problem('This is not a topic filter: + and # must be whole levels, and # must be the last one.')];
+  }, field('Topic filter', { name: 'filter', value: filter, placeholder: 'plant/+/temperature' }), h('button', { class: 'main' }, 'Show'), publishButton('Publish', '', status));
+  if (!isFilter(filter)) return [search, problem('This is not a topic filter: + and # must be whole levels, and # must be the last one.')];
   const element = h('div', { class: 'pair' });
   new View(filter, element).run();
-  return [search, element];
+  return [search, status, element];
 }
