@@ -65,7 +65,7 @@ async function check(where) {
 
 await page.goto(link);
 await page.getByRole('link', { name: 'Topics' }).click();
-// The first live topics move the rows below them, and a click would then hit another topic.
+// The tree adds no rows while the pointer is on it.
 for (const name of ['good', 'temperature', 'firmware']) await level(name).waitFor();
 await level(MARKUP).click();
 await see('"id": 12345678901234567890,');
@@ -82,6 +82,7 @@ await publish('plant/firmware', 'passing');
 await see('The retained message');
 await publish('plant/firmware', '', true);
 await level('firmware').getByText('retained').waitFor({ state: 'detached' });
+await page.mouse.move(0, 0);
 
 // A large level comes in pages, and a filter is searched on the server.
 await go(`#/topics/tree?filter=${encodeURIComponent('fleet/#')}`);
@@ -89,6 +90,7 @@ await level('0').waitFor();
 assert.equal(await level('99').count(), 0);
 await button('Show more').click();
 await level('99').waitFor();
+await page.mouse.move(0, 0);
 await go(`#/topics/tree?filter=${encodeURIComponent('fleet/99/state')}`);
 await level('state').getByText('retained').waitFor();
 await go(`#/topics/tree?filter=${encodeURIComponent('+/98/state')}`);
@@ -124,6 +126,10 @@ await page.getByRole('link', { name: 'Bridges' }).click();
 await reopenUntil('a[aria-label="2 rejected by shop"]');
 await page.getByRole('link', { name: '2 rejected by shop' }).click();
 await see('2 rejected messages');
+await page.getByRole('link', { name: 'Now' }).click();
+await page.getByRole('link', { name: 'open the dead-letter queue' }).click();
+await see('2 rejected messages');
+await see(/^up$/);
 await check('bridges');
 await page.locator('tr', { hasText: `orders/${MARKUP}` }).getByRole('button', { name: 'Show' }).click();
 await page.locator('dialog').getByText(`bad ${MARKUP}`).waitFor();
@@ -141,6 +147,8 @@ await page.getByRole('link', { name: 'History' }).click();
 await page.getByLabel('Nodes', { exact: true }).selectOption('*');
 await reopenUntil('.chart:first-child .legend:has-text("n1: 1")');
 assert.deepEqual(await page.locator('.chart .scale').first().locator('span').allTextContents(), ['2', '1', '0']);
+// The line of a new cluster does not begin at the right edge of an empty hour.
+assert.ok(await page.locator('.chart .line').first().evaluate((line) => line.getBBox().x <= 540));
 await check('history');
 await page.getByRole('link', { name: 'Now' }).click();
 await page.locator('.tiles').waitFor();

@@ -34,7 +34,7 @@ async function tabTo(selector) {
 await page.goto(link);
 await page.waitForSelector('.tiles');
 await look('Now');
-const views = { '#/clients': 'table, .note', '#/topics?topic=a/b': '.card', '#/topics/tree': '.tree', '#/system/listeners': 'table', '#/system/configuration': 'form', '#/history': 'svg', '#/access/certificates': '.card', '#/access/audit': 'table', '#/access/keys': 'form', '#/access/bans': 'form', '#/access/users': 'form' };
+const views = { '#/clients': 'table, .note', '#/topics?topic=a/b': '.card', '#/topics/tree': '.tree', '#/topics/messages': 'pre', '#/system/listeners': 'table', '#/system/configuration': 'form', '#/history': 'svg', '#/access/certificates': '.card', '#/access/audit': 'table', '#/access/keys': 'form', '#/access/bans': 'form', '#/access/users': 'form' };
 for (const [view, sign] of Object.entries(views)) {
   await page.evaluate((hash) => { location.hash = hash; }, view);
   await page.waitForSelector(`main ${sign}`);

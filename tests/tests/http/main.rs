@@ -5,6 +5,7 @@ mod audit;
 mod clients;
 mod cluster;
 mod credentials;
+mod dashboard;
 mod emqx;
 mod guards;
 mod import;
