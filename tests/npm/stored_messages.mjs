@@ -4,6 +4,8 @@
 import assert from 'node:assert/strict';
 import { chart, check, click, dialog, finish, follow, heading, MARKUP, openTree, page, publish, see, select } from './dashboard.mjs';
 
+const isRecording = () => page.evaluate(async () => (await (await fetch('/api/v5/message_histories')).json()).data[0]?.node);
+while (!await isRecording());
 for (let ppm = 1; ppm <= 130; ppm += 1) await publish('sensors/7/air', JSON.stringify({ co2: { ppm } }), true);
 await publish(`sensors/${MARKUP}`, `${MARKUP} ${'x'.repeat(3000)} the end`);
 
@@ -45,7 +47,7 @@ await page.route(/message_history\?/, (route) => {
 });
 await page.getByLabel('Order').selectOption('oldest');
 await click('Search');
-await heading(/Searching for .*: 40 messages/);
+await heading(/Searching: 40 messages, about \d+ left to search/);
 await check('searching');
 await click('Cancel');
 await heading('Search stopped: 40 messages');

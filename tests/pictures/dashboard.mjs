@@ -18,7 +18,7 @@ const timer = setInterval(() => {
   }
 }, 500);
 for (const hall of [1, 2]) await plant.publishAsync(`plant/hall-${hall}/door`, 'closed', { qos: 1, retain: true });
-await page.setViewportSize({ width: 1200, height: 860 });
+await page.setViewportSize({ width: 1200, height: 868 });
 await page.evaluate(() => { window.location.hash = `#/topics/tree?filter=${encodeURIComponent('plant/#')}`; });
 await page.locator('.tree button', { hasText: 'press' }).first().click();
 await page.mouse.move(0, 0);

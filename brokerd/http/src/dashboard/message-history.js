@@ -7,11 +7,11 @@ import { matches } from './topic-filter.js';
 import { MAX_VALUES } from './tree-model.js';
 
 /** @typedef {import('./payload.js').Decoded} Decoded */
-/** @typedef {{name: string, node: string | null, topics: string[], complete_since: string | null}} Coverage */
+/** @typedef {{name: string, node: string | null, topics: string[], complete_since: string | null, resumed_at: string | null}} Coverage */
 /** @typedef {Coverage & {keep_seconds: number, max_bytes: number, messages: number, bytes: number}} History */
 
 /** A click on a rare topic must not search a whole large history. */
-const MAX_REQUESTS = 10;
+const MAX_REQUESTS = 20;
 /** A message can be sampled before it is stored, so one read after it is not enough. */
 const READS_PER_MESSAGE = 3;
 
@@ -21,11 +21,11 @@ export const listHistories = async () => (await get('/message_histories')).data;
 /**
  * The broker searches for a limited time, so a page can be empty although `next` is set.
  * @param {Record<string, string | number | undefined>} query
- * @returns {Promise<{messages: Decoded[], next: string | null, histories: Coverage[]}>}
+ * @returns {Promise<{messages: Decoded[], next: string | null, remaining: number, unreadable: number, histories: Coverage[]}>}
  */
 export async function readPage(query) {
-  const { data, next, histories } = await get('/message_history', query, exactIntegers);
-  return { messages: data.map(decodeMessage), next, histories };
+  const { data, ...rest } = await get('/message_history', query, exactIntegers);
+  return { ...rest, messages: data.map(decodeMessage) };
 }
 
 /** The newest stored messages of one topic. */
@@ -37,6 +37,8 @@ export class TopicHistory {
     this.isRecorded = null;
     /** The oldest first. @type {Decoded[]} */
     this.messages = [];
+    /** Whether a search has ended at `MAX_REQUESTS`. */
+    this.hasGivenUp = false;
     /** @type {Error | null} */
     this.error = null;
     /** @type {Decoded | null} */
@@ -71,6 +73,7 @@ export class TopicHistory {
       found.push(...page.messages);
       cursor = page.next;
     }
+    this.hasGivenUp ||= cursor !== null && found.length < MAX_VALUES;
     // An unfinished search would leave a gap after the known messages.
     const older = cursor === null ? this.messages.filter(({ at }) => at < from) : [];
     this.messages = [...older, ...found.reverse()].slice(-MAX_VALUES);

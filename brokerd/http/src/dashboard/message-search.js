@@ -5,7 +5,7 @@ import { foreign, h } from './dom.js';
 import { button, table } from './forms.js';
 import { readPage } from './message-history.js';
 import { exactTime, preview, publisher, showMessage } from './payload.js';
-import { lasted, some, when } from './words.js';
+import { count, some, when } from './words.js';
 
 const PAGE_SIZE = 100;
 
@@ -16,8 +16,9 @@ const row = (message) => h('tr', null,
   h('td', { class: 'acts' }, button('Show', `the message of ${exactTime(message.at)}`, () => showMessage(message))));
 
 /** @param {import('./message-history.js').Coverage} history */
-const coverage = ({ name, topics, complete_since }) => h('p', null, 'The history ', foreign(name), ' records ', foreign(topics.join(', ')),
-  complete_since && `, and is complete since ${when(complete_since)}`, '.');
+const coverage = ({ name, topics, complete_since, resumed_at }) => h('p', null, 'The history ', foreign(name), ' records ', foreign(topics.join(', ')),
+  complete_since && `, and is complete since ${when(complete_since)}`, '.',
+  resumed_at && ` It may lack QoS 0 messages from a restart or failover at ${when(resumed_at)}.`);
 
 export class MessageSearch {
   /** @param {Record<string, string | undefined>} query the parameters of `/message_history` */
@@ -27,10 +28,13 @@ export class MessageSearch {
     this.starts = [''];
     /** Where the search goes on, or null at its end. @type {string | null} */
     this.cursor = '';
-    /** Identifies the running search, so that a cancelled one ignores its last answer. @type {{startedAt: number} | null} */
+    /** Identifies the running search, so that a cancelled one ignores its last answer. @type {symbol | null} */
     this.running = null;
     /** @type {HTMLElement[]} */
     this.rows = [];
+    this.remaining = 0;
+    /** Messages of this page's period that the store has lost. */
+    this.unreadable = 0;
     const action = (/** @type {string} */ name, /** @type {() => void} */ onclick) => h('button', { type: 'button', onclick }, name);
     this.buttons = {
       previous: action('Previous', () => this.open(this.starts.slice(0, -1))),
@@ -49,13 +53,14 @@ export class MessageSearch {
   /** @param {string[]} starts */
   open(starts) {
     [this.starts, this.cursor, this.rows] = [starts, starts[starts.length - 1], []];
+    [this.remaining, this.unreadable] = [0, 0];
     this.results.replaceChildren();
     this.fill();
   }
 
   /** Searches until the page is full, the history ends, or the user cancels or leaves. */
   async fill() {
-    const mine = { startedAt: performance.now() };
+    const mine = Symbol();
     this.running = mine;
     try {
       do {
@@ -63,8 +68,11 @@ export class MessageSearch {
         const page = await readPage({ ...this.query, cursor: this.cursor ?? '', limit: PAGE_SIZE - this.rows.length });
         if (this.running !== mine) return;
         this.cursor = page.next;
+        this.remaining = page.remaining;
+        this.unreadable += page.unreadable;
         this.rows.push(...page.messages.map(row));
         this.notes.replaceChildren(...page.histories.map(coverage));
+        if (this.unreadable) this.notes.append(h('p', { class: 'bad' }, `The store has lost ${some(this.unreadable, 'message')} of this period.`));
         if (page.messages.length) this.results.replaceChildren(table(['Time', 'Topic', 'Publisher', 'Payload', 'Actions'], this.rows, 'Stored messages'));
       } while (this.cursor !== null && this.rows.length < PAGE_SIZE && this.element.isConnected);
     } catch (error) {
@@ -82,8 +90,9 @@ export class MessageSearch {
   drawStatus() {
     const { running, rows, starts, cursor, buttons } = this;
     const isStopped = !running && cursor !== null && rows.length < PAGE_SIZE;
-    const state = running ? `Searching for ${lasted(performance.now() - running.startedAt)}: ` : isStopped ? 'Search stopped: ' : '';
-    this.title.textContent = `${state}${some(rows.length, 'message')}${starts.length > 1 ? ` on page ${starts.length}` : ''}`;
+    const state = running ? 'Searching: ' : isStopped ? 'Search stopped: ' : '';
+    const left = running && this.remaining ? `, about ${count(this.remaining)} left to search` : '';
+    this.title.textContent = `${state}${some(rows.length, 'message')}${starts.length > 1 ? ` on page ${starts.length}` : ''}${left}`;
     this.progress.hidden = !running;
     buttons.cancel.hidden = !running;
     buttons.resume.hidden = !isStopped;

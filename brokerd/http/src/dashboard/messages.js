@@ -31,7 +31,7 @@ const historyRow = (it) => h('tr', null, h('td', null, foreign(it.name)),
 /** @param {URLSearchParams} query @param {string} topic @param {string} period */
 function searchForm(query, topic, period) {
   const menu = selectField('Period', 'period', PERIODS, period);
-  const times = [['From', 'since'], ['Until', 'until']].map(([label, name]) => field(label, { name, type: 'datetime-local', step: 1, value: query.get(name) }));
+  const times = [['From', 'since'], ['Until', 'until']].map(([label, name]) => field(label, { name, type: 'datetime-local', value: query.get(name) }));
   const showTimes = () => {
     for (const time of times) Object.assign(time, { className: 'narrow long', hidden: menu.querySelector('select')?.value !== 'custom' });
   };

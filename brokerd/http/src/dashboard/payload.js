@@ -75,7 +75,7 @@ export function block({ kind, text, bytes, size: whole, sparkplug, sparkplugErro
   if (sparkplug) return h('div', { class: 'output payload' }, metricsTable(sparkplug), h('p', { class: 'small' }, `Payload: Sparkplug B, ${size(whole)}.`));
   const shown = kind === 'binary' ? bytes.subarray(0, MAX_DUMP) : bytes;
   const body = kind === 'binary' ? dump(shown) : kind === 'JSON' ? indented(text) : text;
-  return h('div', { class: 'output payload' }, sparkplugError && h('p', { class: 'warn' }, 'Cannot decode Sparkplug B: ', sentence(sparkplugError)),
+  return h('div', { class: 'output payload' }, sparkplugError && h('p', { class: 'warn' }, 'No metrics: ', sentence(sparkplugError)),
     kind !== 'empty' && Object.assign(textBlock(body), { tabIndex: 0 }),
     h('p', { class: 'small' }, `Payload: ${kind}, ${size(whole)}.`, whole > shown.length && ` Only the first ${size(shown.length)} are shown.`));
 }

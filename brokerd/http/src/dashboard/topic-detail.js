@@ -58,7 +58,7 @@ export class TopicDetail {
     const isPaused = this.values.isPointedAt();
     this.pausedNote.hidden = !isPaused;
     if (isPaused) return;
-    const [{ last, retained, seen, messages: counted }, { error, isRecorded, messages: stored }] = [this.level, this.history];
+    const [{ last, retained, seen, messages: counted }, { error, isRecorded, hasGivenUp, messages: stored }] = [this.level, this.history];
     this.deleteButton.hidden = !retained;
     morph(this.message, h('div', { class: 'output' },
       last && [block(last.payload), h('p', { class: 'small' }, `Published ${when(last.at)} with QoS ${last.qos}${last === retained ? ', retained' : ''}. ${some(counted, 'message')} seen.`)],
@@ -70,7 +70,7 @@ export class TopicDetail {
       return { ...message, fields };
     });
     morph(this.source, h('p', { class: 'small' }, some(readings.length, 'message'), isStored ? ' from the history.' : ' seen by this page, at most one per second.',
-      isRecorded === false && ' No history records this topic.', error && h('span', { class: 'warn' }, ' The history cannot be read: ', sentence(error.message))));
+      hasGivenUp && ' Search the stored messages for older ones.', isRecorded === false && ' No history records this topic.', error && h('span', { class: 'warn' }, ' The history cannot be read: ', sentence(error.message))));
     this.chart.update(readings);
     this.values.update(readings);
   }
