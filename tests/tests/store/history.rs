@@ -122,3 +122,18 @@ async fn node_without_the_section_records_for_the_others() {
     publish(&other, 10..20).await;
     assert_eq!(numbers(&other, "# --oldest-first").await, Vec::from_iter(0..20));
 }
+
+#[tokio::test]
+async fn history_of_a_joining_node_does_not_replace_that_of_the_cluster() {
+    for (backend, replicas) in [("memory", "0"), ("disk", "0"), ("disk", "1")] {
+        let options = |it| with_history(it).set("persistence.backend", backend).set("persistence.replicas", replicas);
+        let cluster = Cluster::start_with(2, options).await;
+        publish(&cluster.nodes[0], 0..10).await;
+        let new = Node::start(options(NodeOptions::clustered("n3", &[]))).await;
+        assert_eq!(rows(&new, "").await[0]["node"], "n3");
+        new.ctl().run(&["cluster", "join", &cluster.nodes[0].cluster().to_string()]).await.ok();
+        wait_for(&new, "the new node finds the messages", |it| it["messages"] == 10).await;
+        publish(&cluster.nodes[1], 10..20).await;
+        assert_eq!(numbers(&new, "# --oldest-first").await, Vec::from_iter(0..20), "{backend} {replicas}");
+    }
+}

@@ -110,11 +110,15 @@ impl Histories {
         {
             return Ok(());
         }
+        // For a while after a deletion, the registrar would take a session with a low epoch for the deleted one.
+        let is_first = !self.local.lock().iter().any(|it| it.name == name);
+        let lone_member = self.cluster.as_ref().filter(|cluster| is_first && cluster.members().len() == 1);
         let remedy = "Fix that cause. The node tries again every second.";
         history
-            .open()
+            .open(lone_member.is_some())
             .await
             .map_err(|why| Description::new(format!("the history {name} cannot begin: {why}"), remedy))?;
+        lone_member.inspect(|cluster| cluster.claims().announce_all_again());
         self.births.lock().remove(name); // a new session uses the same sequence numbers again
         tracing::info!(history = name, "this node records a history");
         Ok(())

@@ -4,10 +4,12 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use brokerd_access::auth::{Identity, Principal};
-use brokerd_base::registry::Refusal;
+use brokerd_base::registry::{Epoch, Refusal};
+use brokerd_base::time::wall_millis;
 use mqtt::codec::client::{self, ConnectOut};
 use mqtt::codec::{self, Limits};
 use mqtt::session::{Negotiated, ServerLimits, negotiate};
+use store::StoreError;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -16,9 +18,10 @@ use crate::worker::handle::ShardHandle;
 use crate::worker::settings::Settings;
 use crate::worker::shard::history::LocalHistory;
 use crate::worker::transfer::queue::{self, NotAdmitted};
+use crate::worker::transfer::resume;
 
 /// If another node or the shared store has the session, it moves here with its messages.
-pub(crate) async fn open(shard: ShardHandle, client_id: Arc<str>) -> Result<(), String> {
+pub(crate) async fn open(shard: ShardHandle, client_id: Arc<str>, is_before_join: bool) -> Result<(), String> {
     let shared = shard.borrow().shared().clone();
     // Reviews of permissions skip a session without an address, and so never read its queue.
     let identity = Identity::new(Principal::bridge(), Ipv4Addr::UNSPECIFIED.into());
@@ -26,6 +29,9 @@ pub(crate) async fn open(shard: ShardHandle, client_id: Arc<str>) -> Result<(), 
     let id_in_use = || format!("a client has its client id: run `brokerctl sessions delete '{client_id}'`");
     if shard.borrow().client_id_conflict(&client_id, &identity).is_some() {
         return Err(id_in_use());
+    }
+    if is_before_join && !shared.settings.has_replicas && !shared.store.as_ref().is_some_and(|it| it.caps().is_shared) {
+        return open_before_join(&shard, client_id, identity).await.map_err(|error| error.to_string());
     }
     let until = Instant::now() + shared.settings.connect_timeout;
     let permit = queue::admit(&shard, until).await.map_err(NotAdmitted::cause)?;
@@ -45,6 +51,20 @@ pub(crate) async fn open(shard: ShardHandle, client_id: Arc<str>) -> Result<(), 
         error.to_string()
     })?;
     LocalHistory::open(&mut shard.borrow_mut(), client_id, identity, grant.epoch, new_sid);
+    Ok(())
+}
+
+/// When this node joins a cluster that has the same history, the session with the higher epoch deletes the other. That must
+/// be the older one. So this epoch falls with time, and is far below those that registrars grant.
+async fn open_before_join(shard: &ShardHandle, client_id: Arc<str>, identity: Identity) -> Result<(), StoreError> {
+    let epoch = Epoch((1_u64 << 44).saturating_sub(wall_millis()).max(1));
+    let is_new = shard.borrow().sessions().find(&client_id).is_none();
+    let store = shard.borrow().shared().store.clone().filter(|_| is_new);
+    let sid = match store {
+        Some(store) => Some(resume::reserve_sid(shard, &store, &client_id, epoch).await?),
+        None => None,
+    };
+    LocalHistory::open(&mut shard.borrow_mut(), client_id, identity, epoch, sid);
     Ok(())
 }
 

@@ -120,7 +120,11 @@ pub(crate) enum Task {
     /// A connection whose session belongs to this worker.
     Attach(Box<ClientHandover>),
     /// Begins the history with this client id.
-    OpenHistory(Arc<str>, oneshot::Sender<Result<(), String>>),
+    OpenHistory {
+        client_id: Arc<str>,
+        is_before_join: bool,
+        done: oneshot::Sender<Result<(), String>>,
+    },
     /// Messages of a failed node for sessions that moved here. The result says whether they are stored.
     Rematch(Vec<SharedMessage>, oneshot::Sender<bool>),
     /// Decides about the sessions that their new owners have not fetched.

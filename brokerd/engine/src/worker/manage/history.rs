@@ -120,14 +120,15 @@ impl HistoryHandle<'_> {
         self.workers.call(0, locate).await.unwrap_or(HistoryLocation::Running) // a stopping node must not begin it
     }
 
-    /// Begins the history on this node. It records nothing before [`Self::configure`].
+    /// Begins the history on this node. It records nothing before [`Self::configure`]. With `is_before_join`, it will not
+    /// replace an older history of other nodes, and the caller must announce the session.
     ///
     /// # Errors
     /// Why this node cannot have the session now.
-    pub async fn open(&self) -> Result<(), String> {
+    pub async fn open(&self, is_before_join: bool) -> Result<(), String> {
         let (done, result) = oneshot::channel();
         let mailbox = self.workers.mailboxes.get(self.workers.worker_of(&self.client_id));
-        mailbox.spawn(Task::OpenHistory(self.client_id.clone(), done));
+        mailbox.spawn(Task::OpenHistory { client_id: self.client_id.clone(), is_before_join, done });
         result.await.unwrap_or_else(|_| Err("the node is stopping".to_owned()))
     }
 

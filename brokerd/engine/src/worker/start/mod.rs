@@ -261,7 +261,9 @@ fn spawn_task(shard: ShardHandle, task: Task) {
         Task::Listen(accepting) => spawn_local(accepting),
         Task::Handshake(accepted) => spawn_local(handshake::handle_connection(shard, accepted)),
         Task::Attach(handover) => spawn_local(attach::attach_handover(shard, *handover)),
-        Task::OpenHistory(client_id, done) => spawn_with_reply(history::open(shard, client_id), done),
+        Task::OpenHistory { client_id, is_before_join, done } => {
+            spawn_with_reply(history::open(shard, client_id, is_before_join), done)
+        }
         Task::Rematch(messages, done) => spawn_local(relay::rematch(shard, messages, done)),
         Task::ResolveUnclaimed => spawn_local(unclaimed::resolve_all(shard)),
         Task::LoadMembers(members) => spawn_local(resume::load_group_member_queues(shard, members)),
