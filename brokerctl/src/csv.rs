@@ -32,11 +32,34 @@ pub(crate) fn line<'a>(out: &mut dyn Write, cells: impl Iterator<Item = Value<'a
 /// always restores the text. Some spreadsheets ignore spaces before these characters.
 const FORMULA_PREFIXES: [char; 5] = ['=', '+', '-', '@', '\''];
 
+/// Like [`line()`] for the data of devices. A negative number stays a number.
+pub(crate) fn data_line(out: &mut dyn Write, cells: &[impl AsRef<str>]) -> Result<(), Failure> {
+    let mut line = String::new();
+    for (number, cell) in cells.iter().map(AsRef::as_ref).enumerate() {
+        line.extend((number > 0).then_some(','));
+        if is_negative_number(cell) { line.push_str(cell) } else { push(&mut line, cell) }
+    }
+    Ok(write!(out, "{line}\r\n")?)
+}
+
+/// Whether a reader of [`data_line`] gets exactly this text.
+pub(crate) fn is_unchanged(text: &str) -> bool {
+    is_negative_number(text) || !may_be_formula(text) && printable(text) == text
+}
+
+fn is_negative_number(text: &str) -> bool {
+    text.starts_with('-') && text.parse::<f64>().is_ok_and(f64::is_finite)
+}
+
+/// A dash alone stands for a missing value in tables, and is no formula.
+fn may_be_formula(text: &str) -> bool {
+    text.trim_start().starts_with(FORMULA_PREFIXES) && text != "-"
+}
+
 fn push(line: &mut String, text: &str) {
     // Escape invisible characters as in tables. These include line ends, so that each row stays one line.
     let text = printable(text);
-    // A dash alone stands for a missing value in tables, and is no formula.
-    let mark = if text.trim_start().starts_with(FORMULA_PREFIXES) && text != "-" { "'" } else { "" };
+    let mark = if may_be_formula(&text) { "'" } else { "" };
     if text.contains([',', '"']) {
         line.extend(["\"", mark, &text.replace('"', "\"\""), "\""]);
     } else {

@@ -20,7 +20,7 @@ pub(crate) enum Audit {
     /// List changes on all nodes, newest first
     ///
     /// The list contains changes made through brokerctl, the HTTP API and the dashboard. It
-    /// contains neither secrets nor published messages. Each node keeps its own audit log, up to 80
+    /// contains neither secrets nor payloads. Each node keeps its own audit log, up to 80
     /// MiB, in the `audit` directory under node.data_dir.
     ///
     /// `--filter subject=NAME` finds every change to a user, including imports and bulk changes.

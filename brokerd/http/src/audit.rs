@@ -73,7 +73,12 @@ impl PendingAuditEntry {
             detail: self.detail,
             names: if is_login { Vec::new() } else { self.names },
             is_bulk: false,
-            failure: answer.as_ref().err().map(|refusal| refusal.message.clone()).unwrap_or_default(),
+            failure: match answer {
+                Err(refusal) => refusal.message.clone(),
+                // These routes refuse in EMQX's form, which is no `ApiError`.
+                Ok(_) if route.need == Need::Publish && !status.is_success() => status.to_string(),
+                Ok(_) => String::new(),
+            },
             status: status.as_u16().into(),
             took_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
         });

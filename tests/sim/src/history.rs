@@ -33,7 +33,8 @@ pub(crate) async fn read(broker: &Broker) -> Option<Recorded> {
     }
 }
 
-/// Uses the last health check of each node. Returns a problem unless exactly one node has the history.
+/// Uses the last health check of each node. Returns a problem unless exactly one node has the history, and no
+/// message is still to arrive.
 pub(crate) fn observe(world: &mut World, theme: StoryFamily) -> Option<String> {
     let copies: Vec<Recorded> = world.nodes.iter().filter_map(|node| node.process.as_ref()?.history()).collect();
     let [recorded] = &copies[..] else { return Some(format!("{} nodes have the history", copies.len())) };
@@ -51,5 +52,5 @@ pub(crate) fn observe(world: &mut World, theme: StoryFamily) -> Option<String> {
     observed
         .excused_wills
         .extend((0..observed.messages.len()).filter(of_clean_session).map(|it| (it, NAME.to_owned())));
-    None
+    crate::check::missing_messages(observed).pop().map(|violation| violation.text)
 }

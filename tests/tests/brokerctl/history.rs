@@ -61,7 +61,7 @@ async fn search_selects_by_topic_publisher_and_time() {
 async fn payloads_and_names_stay_text() {
     let site = Site::start(NodeOptions::single("n1"), AIR).await;
     let mut client = Raw::connect(site.node.mqtt(), &Connect::v5("=cmd")).await;
-    for payload in [&b"=1+1"[..], b"\x1b[2J\n", b"\xff"] {
+    for payload in [&b"-2.5"[..], b"=1+1", b"\x1b[2J\n", b"\xff"] {
         client.publish("sensors/\u{202e}", payload, 1).await;
     }
     let table = site.node.ctl().table(&["history", "#"]).await;
@@ -69,7 +69,7 @@ async fn payloads_and_names_stay_text() {
     assert!(table.stderr.starts_with("The history air is complete since 20"), "{table:?}");
     let csv = site.node.ctl().table(&["history", "#", "-o", "csv"]).await.stdout;
     let ends = Vec::from_iter(csv.lines().filter_map(|line| Some(line.split_once(",'=cmd,,1,false,")?.1)));
-    assert_eq!(ends, ["1,,/w==,", "5,\\u{1b}[2J\\u{a},G1sySgo=,", "4,'=1+1,,"], "{csv}");
+    assert_eq!(ends, ["1,,/w==,", "5,\\u{1b}[2J\\u{a},G1sySgo=,", "4,'=1+1,PTErMQ==,", "4,-2.5,,"], "{csv}");
 }
 
 #[tokio::test]
@@ -109,6 +109,10 @@ async fn reloads_begin_change_and_end_a_history() {
     let mut site = Site::start(NodeOptions::single("n1"), "").await;
     site.pump.publish_retained("sensors/7", b"0", 1).await;
     site.reload(AIR).await;
+    for verb in ["del $history/air sensors/#", "add $history/air other 1"] {
+        let words = Vec::from_iter(["subscriptions"].into_iter().chain(verb.split(' ')));
+        assert!(matches!(site.node.ctl().run(&words).await.code, 1 | 4), "{verb}");
+    }
     site.pump.publish("sensors/7", b"1", 1).await;
     assert_eq!(Raw::try_connect(site.node.mqtt(), &Connect::v5("$history/air")).await.1.code, 0x87);
     site.reload("[history.air]\ntopic = ['valves/#']").await;
@@ -173,4 +177,9 @@ async fn sparkplug_aliases_get_the_names_of_their_time() {
     site.node.restart().await;
     assert_eq!(shown(&site.node).await[1..], ["Level=-5", "Speed=-5", "#1=251"]);
     assert!(rows(&site.node, topic).await[0]["sparkplug_error"].is_string());
+    // A rebirth may have been missed in this gap.
+    site.reload("").await;
+    site.reload("history.all.topic = ['#']").await;
+    Raw::connect(site.node.mqtt(), &Connect::v5("pump")).await.publish(topic, &data, 1).await;
+    assert_eq!(shown(&site.node).await[0], "#1=251");
 }

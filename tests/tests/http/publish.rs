@@ -99,3 +99,14 @@ async fn idle_store_answers_publish_without_subscribers() {
     let answer = api_as(&node, "publisher").call("POST", "/api/v5/publish", Some(message)).await;
     assert_eq!(answer.status, 202, "{answer:?}");
 }
+
+#[tokio::test]
+async fn sparkplug_certificates_cannot_be_published() {
+    let logins = super::Logins::new();
+    let options = logins.enable_http(tests::node::NodeOptions::single("n1")).set("sparkplug.aware", "true");
+    let node = tests::node::Node::start(options).await;
+    for prefix in ["", "$delayed/1/"] {
+        let body = json!({ "topic": format!("{prefix}$sparkplug/certificates/spBv1.0/g/NBIRTH/n"), "payload": "x" });
+        assert_eq!(super::api_as(&node, "operator").call("POST", "/api/v5/publish", Some(body)).await.status, 400);
+    }
+}

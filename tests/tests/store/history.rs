@@ -137,3 +137,37 @@ async fn history_of_a_joining_node_does_not_replace_that_of_the_cluster() {
         assert_eq!(numbers(&new, "# --oldest-first").await, Vec::from_iter(0..20), "{backend} {replicas}");
     }
 }
+
+#[tokio::test]
+async fn suspended_node_admits_the_gap() {
+    let options = |it| with_history(it).set("persistence.backend", "memory");
+    let mut cluster = Cluster::start_with(2, options).await;
+    let (owner, other) = (take_owner(&mut cluster).await, &cluster.nodes[0]);
+    publish(other, 0..1).await;
+    let before = rows(other, "#").await[0]["at"].as_u64();
+    owner.pause();
+    tests::cluster::wait_for_states(other, &[(owner.name(), "down"), (other.name(), "up")]).await;
+    owner.resume();
+    wait_for(other, "the history shows the gap", |it| it["complete_since"].as_u64() > before && it["messages"] == 1)
+        .await;
+}
+
+#[tokio::test]
+async fn qos_0_flows_during_an_outage_and_leaves_a_gap() {
+    let mut server = StoreServer::start(Backend::Redis);
+    let options = with_history(server.options(NodeOptions::single("n1"))).set("persistence.pending_bytes", "4MiB");
+    let node = Node::start(options).await;
+    publish(&node, 0..1).await;
+    let before = rows(&node, "#").await[0]["at"].as_u64();
+    let mut client = Raw::connect(node.mqtt(), &Connect::v5("live")).await;
+    client.subscribe("sensors/#", 0).await;
+    server.kill();
+    client.publish("sensors/7", b"1", 0).await;
+    client.receive().await;
+    super::outage::wait_for_state(&node, "down").await;
+    for _ in 0..100 {
+        client.publish("sensors/7", &vec![0; 100_000], 0).await;
+        client.receive().await;
+    }
+    wait_for(&node, "the history shows the gap", |it| it["complete_since"].as_u64() > before).await;
+}

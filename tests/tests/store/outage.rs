@@ -21,7 +21,7 @@ async fn store_state(node: &Node) -> Result<String, String> {
     state.and_then(|state| state.as_str()).map(str::to_owned).ok_or_else(|| status.to_string())
 }
 
-async fn wait_for_state(node: &Node, expected: &str) {
+pub(super) async fn wait_for_state(node: &Node, expected: &str) {
     eventually(LOAD_TIMEOUT, &format!("brokerctl status says that the store is {expected}"), async || {
         let state = store_state(node).await?;
         if state == expected { Ok(()) } else { Err(state) }

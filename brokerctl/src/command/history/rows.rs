@@ -10,10 +10,10 @@ use sparkplug::{Decoded, RecordedBirths};
 
 use crate::args::Format;
 use crate::failure::Failure;
-use crate::payload;
 use crate::table::{Layout, Writer};
-use crate::text::{escaped, printable};
+use crate::text::escaped;
 use crate::time::rfc3339;
+use crate::{csv, payload};
 
 const CSV_COLUMNS: &[&str] =
     &["at", "topic", "clientid", "username", "qos", "retain", "size", "payload", "payload_base64", "sparkplug"];
@@ -22,7 +22,7 @@ const CELL_BYTES: usize = 2048;
 
 pub(super) enum Rows<'a> {
     Table(Writer<'a>),
-    Csv(Writer<'a>),
+    Csv { out: &'a mut dyn Write, header_is_due: bool },
     Json { out: &'a mut dyn Write, is_first: bool },
 }
 
@@ -30,18 +30,23 @@ impl<'a> Rows<'a> {
     pub(super) fn new(out: &'a mut dyn Write, format: Format, layout: Layout) -> Self {
         match format {
             Format::Json => Self::Json { out, is_first: true },
-            Format::Table if layout.is_csv => Self::Csv(Writer::new(out, CSV_COLUMNS, layout)),
+            Format::Table if layout.is_csv => Self::Csv { out, header_is_due: layout.has_header },
             Format::Table => Self::Table(Writer::new(out, &["TIME", "TOPIC", "PUBLISHER", "PAYLOAD"], layout)),
         }
     }
 
     pub(super) fn print(&mut self, page: &QueryHistoryPage) -> Result<(), Failure> {
+        if let Self::Csv { out, header_is_due } = self
+            && std::mem::take(header_is_due)
+        {
+            csv::data_line(*out, CSV_COLUMNS)?;
+        }
         let births = RecordedBirths::parse(&page.births);
         for row in &page.rows {
             let decoded = births.decode(&row.topic, &row.payload, row.size, row.birth);
             match self {
                 Self::Table(table) => table.push(table_cells(row, decoded))?,
-                Self::Csv(table) => table.push(csv_cells(row, decoded))?,
+                Self::Csv { out, .. } => csv::data_line(*out, &csv_cells(row, decoded))?,
                 Self::Json { out, is_first } => {
                     out.write_all(if std::mem::take(is_first) { b"[\n" } else { b",\n" })?;
                     out.write_all(escaped(&object(row, decoded).to_string()).as_bytes())?;
@@ -49,8 +54,8 @@ impl<'a> Rows<'a> {
             }
         }
         match self {
-            Self::Table(table) | Self::Csv(table) => table.flush(),
-            Self::Json { out, .. } => Ok(out.flush()?),
+            Self::Table(table) => table.flush(),
+            Self::Csv { out, .. } | Self::Json { out, .. } => Ok(out.flush()?),
         }
     }
 
@@ -67,10 +72,10 @@ fn table_cells(row: &QueryRecorded, decoded: Option<Decoded>) -> Vec<String> {
     vec![rfc3339(row.at), row.topic.clone(), publisher, payload]
 }
 
-/// CSV escapes invisible characters, so such a text is also given in base64.
+/// CSV escapes formulas and invisible characters, so such a text is also given in base64.
 fn csv_cells(row: &QueryRecorded, decoded: Option<Decoded>) -> Vec<String> {
     let text = std::str::from_utf8(&row.payload).ok();
-    let is_exact = text.is_some_and(|text| printable(text) == text);
+    let is_exact = text.is_some_and(csv::is_unchanged);
     vec![
         rfc3339(row.at),
         row.topic.clone(),

@@ -29,6 +29,8 @@ pub(super) struct BirthFinder<'a> {
     pub(super) index: &'a tokio::sync::Mutex<BirthIndex>,
     /// The sequence numbers of the whole history.
     pub(super) present: Range<u64>,
+    /// A rebirth may be missing before this message.
+    pub(super) last_gap: u64,
     pub(super) deadline: Instant,
 }
 
@@ -56,8 +58,10 @@ impl BirthFinder<'_> {
         {
             return Ok(Poll::Ready(Some(certificate)));
         }
-        let earlier = |index: &BirthIndex| index.births.range((hash, 0)..(hash, seq)).next_back().map(|(_, seq)| *seq);
-        if !self.extend(&mut index, |index| earlier(index).is_some()).await? {
+        let first = if self.last_gap <= seq { self.last_gap } else { 0 };
+        let earlier =
+            |index: &BirthIndex| index.births.range((hash, first)..(hash, seq)).next_back().map(|(_, seq)| *seq);
+        if !self.extend(&mut index, |index| earlier(index).is_some() || index.read.start <= first).await? {
             return Ok(Poll::Pending);
         }
         let Some(seq) = earlier(&index) else { return Ok(Poll::Ready(None)) };

@@ -20,6 +20,8 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The registrar begins a history at once, but it may lack the section. Other nodes wait this long, or up to twice as long.
 const REGISTRAR_WAIT_MS: u64 = 3000;
 const ALARM_DELAY: Duration = Duration::from_secs(5);
+/// Peers close their links to a node that is silent for about this long.
+const SUSPENSION: Duration = Duration::from_millis(1500);
 
 /// When this node begins each history that no node has. If two nodes do, the session only moves.
 #[derive(Default)]
@@ -35,13 +37,8 @@ impl MissingHistories {
 impl Histories {
     /// Call this once, when the node has joined its cluster.
     pub async fn start(self: &Arc<Self>, is_store_shared: bool) {
-        // Peers have queued only a limited amount for this node, and these messages get the time of their late arrival.
-        let lacks_failover =
-            |it: &brokerd_cluster::Cluster| it.service() == Service::Unreplicated && it.members().len() > 1;
-        if !is_store_shared && self.cluster.as_ref().is_some_and(lacks_failover) {
-            for history in self.workers.local_histories().await {
-                self.workers.history(&history.name).mark_gap().await;
-            }
+        if !is_store_shared && self.has_unreplicated_peers() {
+            self.mark_gaps().await;
         }
         self.apply().await;
     }
@@ -60,7 +57,30 @@ impl Histories {
                 self.check().await;
             }
         };
-        stop.run_until_cancelled(Box::pin(checking)).await;
+        stop.run_until_cancelled(Box::pin(async { tokio::join!(checking, self.watch_for_gaps()) })).await;
+    }
+
+    /// This loop waits for no peer and no store, so its own delay shows a suspension of the node.
+    async fn watch_for_gaps(&self) {
+        let mut last = Instant::now();
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let was_suspended = std::mem::replace(&mut last, Instant::now()).elapsed() > CHECK_INTERVAL + SUSPENSION;
+            if self.workers.take_history_drops() || was_suspended && self.has_unreplicated_peers() {
+                self.mark_gaps().await;
+            }
+        }
+    }
+
+    /// Such peers go on without this node. They drop its QoS 0 messages, and queue only a limited amount of the others.
+    fn has_unreplicated_peers(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|it| it.service() == Service::Unreplicated && it.members().len() > 1)
+    }
+
+    async fn mark_gaps(&self) {
+        for history in self.workers.local_histories().await {
+            self.workers.history(&history.name).mark_gap().await;
+        }
     }
 
     async fn trim(&self) {

@@ -37,8 +37,9 @@ impl Histories {
         let (history, deadline) = (self.workers.history(&scan.name), Instant::now() + SCAN_TIME);
         let in_time = history.seqs_between(scan.since, scan.until).await.ok_or(HistoryError::NotHere)?;
         let present = history.seqs_between(0, u64::MAX).await.ok_or(HistoryError::NotHere)?;
+        let last_gap = history.last_gap().await.ok_or(HistoryError::NotHere)?;
         let index = self.births.lock().entry(scan.name.clone()).or_default().clone();
-        let births = BirthFinder { history: &history, index: &index, present, deadline };
+        let births = BirthFinder { history: &history, index: &index, present, last_gap, deadline };
         let mut left = in_time.start.max(scan.from_seq)..in_time.end.min(scan.to_seq);
         let (mut found, mut bytes) = (QueryHistoryScanned::default(), 0);
         'page: while !left.is_empty() {

@@ -153,6 +153,10 @@ async fn publish(node: &Node, ready: ValidatedPublish) -> (StatusCode, Value) {
         Ok(Some(Published::Refused(ReasonCode::PayloadFormatInvalid))) => {
             (StatusCode::BAD_REQUEST, json!({ "reason_code": 153, "message": "a rule rejects this message" }))
         }
+        Ok(Some(Published::Refused(ReasonCode::TopicNameInvalid))) => {
+            let why = "with `sparkplug.aware`, only the broker publishes certificates: publish the birth instead";
+            (StatusCode::BAD_REQUEST, json!({ "reason_code": 144, "code": BAD_TOPIC, "message": why }))
+        }
         Ok(Some(Published::Refused(reason))) => refused(
             reason as u8,
             "the store of this node does not answer, or a rule cannot run: see `brokerctl status`",

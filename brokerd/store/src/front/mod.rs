@@ -223,6 +223,12 @@ impl Store {
         self.queue.is_half_full()
     }
 
+    /// Whether the store is out of space, or is down with its queue a quarter full. Cheap enough for every message.
+    #[must_use]
+    pub fn should_shed_load(&self) -> bool {
+        self.is_out_of_room() || self.queue.is_quarter_full() && self.queue.state() != State::Ok
+    }
+
     /// Whether the store has no space for additions. Cheap enough for every message.
     #[must_use]
     pub fn is_out_of_room(&self) -> bool {

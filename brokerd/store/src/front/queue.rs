@@ -80,6 +80,7 @@ pub(super) struct Queue {
     pending: Mutex<QueueState>,
     /// A lock-free flag for frequent checks: whether the queue has reached half of its limits.
     is_half_full: AtomicBool,
+    is_quarter_full: AtomicBool,
     state: Mutex<State>,
     /// The start of the backend's current operation.
     busy_since: Mutex<Option<Instant>>,
@@ -125,7 +126,7 @@ impl Queue {
         waiting.ops += item.ops;
         waiting.bytes += item.bytes;
         waiting.items.push_back(item);
-        self.update_half_full(&waiting);
+        self.update_fill_flags(&waiting);
         if waiting.items.len() == 1 {
             waiting.delay = Duration::MAX;
         }
@@ -169,7 +170,7 @@ impl Queue {
         waiting.ops -= ops;
         waiting.bytes -= bytes;
         let taken: Vec<Item> = waiting.items.drain(..count).collect();
-        self.update_half_full(&waiting);
+        self.update_fill_flags(&waiting);
         let told = if taken.is_empty() { Vec::new() } else { std::mem::take(&mut waiting.on_taken) };
         drop(waiting);
         told.into_iter().for_each(|tell| tell());
@@ -190,7 +191,7 @@ impl Queue {
         let (questions, batches): (VecDeque<Item>, VecDeque<Item>) = waited.partition(|item| item.work.is_request());
         waiting.items = batches;
         waiting.ops -= questions.iter().map(|item| item.ops).sum::<usize>();
-        self.update_half_full(&waiting);
+        self.update_fill_flags(&waiting);
         drop(waiting);
         questions.into_iter().for_each(|item| item.work.refuse(trouble));
     }
@@ -241,9 +242,15 @@ impl Queue {
         self.is_half_full.load(Relaxed)
     }
 
-    fn update_half_full(&self, waiting: &QueueState) {
-        let is_half_full = waiting.ops * 2 >= self.settings.max_ops || waiting.bytes * 2 >= self.settings.max_bytes;
-        self.is_half_full.store(is_half_full, Relaxed);
+    pub(super) fn is_quarter_full(&self) -> bool {
+        self.is_quarter_full.load(Relaxed)
+    }
+
+    fn update_fill_flags(&self, waiting: &QueueState) {
+        let Settings { max_ops, max_bytes, .. } = self.settings;
+        let fills = |part: usize| waiting.ops * part >= max_ops || waiting.bytes * part >= max_bytes;
+        self.is_half_full.store(fills(2), Relaxed);
+        self.is_quarter_full.store(fills(4), Relaxed);
     }
 
     pub(super) fn close(&self) {

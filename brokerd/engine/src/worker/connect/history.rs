@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use brokerd_access::auth::{Identity, Principal};
-use brokerd_base::registry::{Epoch, Refusal};
+use brokerd_base::registry::{Epoch, Refusal, Service};
 use brokerd_base::time::wall_millis;
 use mqtt::codec::client::{self, ConnectOut};
 use mqtt::codec::{self, Limits};
@@ -30,11 +30,13 @@ pub(crate) async fn open(shard: ShardHandle, client_id: Arc<str>, is_before_join
     if shard.borrow().client_id_conflict(&client_id, &identity).is_some() {
         return Err(id_in_use());
     }
-    if is_before_join && !shared.settings.has_replicas && !shared.store.as_ref().is_some_and(|it| it.caps().is_shared) {
-        return open_before_join(&shard, client_id, identity).await.map_err(|error| error.to_string());
-    }
     let until = Instant::now() + shared.settings.connect_timeout;
     let permit = queue::admit(&shard, until).await.map_err(NotAdmitted::cause)?;
+    let is_store_shared = shared.store.as_ref().is_some_and(|store| store.caps().is_shared);
+    if is_before_join && shared.cluster.is_alone() && !is_store_shared && shared.forward.service() != Service::Degraded
+    {
+        return open_before_join(&shard, client_id, identity).await.map_err(|error| error.to_string());
+    }
     let ClaimOutcome { granted, new_sid, ownership, .. } =
         claim_session(&shard, &terms, &identity, permit.is_replicated).await;
     let grant = granted.map_err(|refusal| match refusal {

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use brokerd_base::router::Matches;
 use brokerd_base::time::Reading;
@@ -70,6 +71,18 @@ impl Workers {
     #[must_use]
     pub fn history(&self, name: &str) -> HistoryHandle<'_> {
         HistoryHandle { workers: self, client_id: format!("{SESSION_PREFIX}{name}").into() }
+    }
+
+    /// Whether a history has missed a message since the last call, because the store was down or full.
+    #[must_use]
+    pub fn take_history_drops(&self) -> bool {
+        self.histories.has_dropped.swap(false, Ordering::Relaxed)
+    }
+
+    /// Commands for clients must leave such a session alone.
+    pub(crate) async fn is_history(&self, client_id: &str) -> bool {
+        client_id.starts_with(SESSION_PREFIX)
+            && self.with_entry(client_id, |entry, _| entry.session.is_history()).await == Some(true)
     }
 
     /// The histories on this node, except those that are moving. Without any, no worker wakes up.
@@ -143,6 +156,11 @@ impl HistoryHandle<'_> {
         }
     }
 
+    /// The sequence number of the first message after its last gap. Removed messages count as a gap.
+    pub async fn last_gap(&self) -> Option<u64> {
+        self.step(|it| it.first_seq_after_gap()).await
+    }
+
     /// Records that messages before now may be missing.
     pub async fn mark_gap(&self) {
         self.step(|it| it.mark_gap()).await;
@@ -154,8 +172,11 @@ impl HistoryHandle<'_> {
     }
 
     async fn commit(&self) -> bool {
-        match self.step(|it| it.sid().map(|_| it.shard().when_committed())).await {
-            Some(committed) => committed.await == Ok(true),
+        let step =
+            self.step(|it| Some((it.sid().and(it.shard().shared().store.clone())?, it.shard().when_committed())));
+        match step.await {
+            // With `persistence.commit = "none"`, a commit is reported before it is written.
+            Some((store, committed)) => committed.await == Ok(true) && store.flush().await.is_ok(),
             None => true,
         }
     }
@@ -190,10 +211,16 @@ impl HistoryHandle<'_> {
                 return Ok((chunk, clock));
             }
             // The newest messages may not be committed yet, and the oldest may have been removed meanwhile.
-            self.commit().await;
+            let is_committed = self.commit().await;
             self.load_bodies(&mut chunk).await?;
             let present = self.seqs_between(0, UnixMillis::MAX).await.ok_or(HistoryError::NotHere)?;
             chunk.retain(|one| one.body.is_some() || one.seq >= present.start);
+            if let Some(lost) = chunk.iter().rfind(|one| one.body.is_none()).cloned() {
+                if !is_committed && self.step(|it| Some(it.is_store_down())).await != Some(false) {
+                    return Err(StoreError::Unavailable("the newest messages are not stored yet".into()).into());
+                }
+                self.step(move |it| it.mark_lost(&lost)).await;
+            }
             if !chunk.is_empty() {
                 return Ok((chunk, clock));
             }
@@ -226,11 +253,13 @@ impl HistoryHandle<'_> {
         (micros / 1000 <= at).then_some(birth)
     }
 
-    /// Ends the import of an archive. The messages before `first_archived` are newer, so they move to the end.
+    /// Ends the import of an archive. The messages before `first_archived` are newer, so they move to the end. It is 0
+    /// if the archive has added nothing to an existing history.
     ///
     /// # Errors
     /// If the store fails.
     pub async fn finish_import(&self, first_archived: u64) -> Result<(), HistoryError> {
+        self.step(move |it| if first_archived > 0 { it.mark_end_of_archive() } else { it.mark_gap() }).await;
         loop {
             let (newer, _) = self.read_chunk(0..first_archived, false).await?;
             let Some(next) = newer.last().map(|last| last.seq + 1) else { break };
@@ -238,6 +267,6 @@ impl HistoryHandle<'_> {
             self.step(move |it| it.append_archived(bodies, next)).await;
             self.commit().await;
         }
-        self.step(|it| it.repair_times().and_then(|()| it.mark_gap())).await.ok_or(HistoryError::NotHere)
+        self.step(|it| it.repair_times()).await.ok_or(HistoryError::NotHere)
     }
 }

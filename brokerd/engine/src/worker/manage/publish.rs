@@ -24,7 +24,12 @@ impl Workers {
     /// Publishes a message that expires after `expires_in` seconds. Messages with the same `name` keep their order,
     /// because `name` selects the worker like a client id. Returns `None` if the node stops meanwhile.
     pub async fn publish(&self, name: &str, message: Message, expires_in: Option<u32>) -> Option<Published> {
-        let publish = move |shard: &mut Shard| shard.publish_for_operator(message, expires_in);
+        let publish = move |shard: &mut Shard| {
+            if shard.policy().is_certificate_topic(message.topic()) {
+                return Err(ReasonCode::TopicNameInvalid);
+            }
+            shard.publish_for_operator(message, expires_in)
+        };
         let (heard, kept) = match self.call(self.worker_of(name), publish).await? {
             Ok(routed) => routed,
             Err(reason) => return Some(Published::Refused(reason)),

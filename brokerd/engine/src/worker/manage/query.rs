@@ -135,7 +135,7 @@ impl Workers {
     /// Ends a session (MQTT 5: DISCONNECT 0x98). A bridge only connects again, and keeps its queue. Returns whether the
     /// session existed.
     pub async fn kick(&self, client_id: &str) -> bool {
-        self.end_session(client_id, false).await
+        !self.is_history(client_id).await && self.end_session(client_id, false).await
     }
 
     /// Ends a session, even that of a bridge. The dead-letter queue of a bridge is deleted too.

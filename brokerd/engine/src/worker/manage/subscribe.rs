@@ -10,6 +10,9 @@ use crate::worker::workers::Workers;
 impl Workers {
     /// The filter gets the client's mountpoint. Returns the reason if the subscription was refused, or `None` if the client has no session here.
     pub async fn subscribe(&self, client_id: &str, filter: String, qos: u8) -> Option<Result<(), &'static str>> {
+        if self.is_history(client_id).await {
+            return Some(Err("this is the session of a history: change `topic` in its section instead"));
+        }
         let filter = match topic::valid_filter(&filter) {
             true => self.with_entry(client_id, move |entry, _| entry.mounted(&filter)).await?,
             false => filter,
@@ -56,6 +59,9 @@ impl Workers {
 
     /// Returns whether there was such a subscription, or `None` if the client has no session here.
     pub async fn unsubscribe(&self, client_id: &str, filter: String) -> Option<bool> {
+        if self.is_history(client_id).await {
+            return None;
+        }
         let unsubscribe = move |shard: &mut Shard, slot| shard.unsubscribe_for_operator(slot, &filter);
         self.with_session(client_id, unsubscribe).await
     }

@@ -2,6 +2,7 @@
 //! the messages, and moves with them.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
 
 use brokerd_access::auth::Identity;
 use brokerd_config::History;
@@ -25,6 +26,8 @@ pub(crate) struct HistoryRegistry {
     pub(crate) configured: Mutex<Vec<History>>,
     /// The names of those with a session on this node. Some may have left.
     pub(crate) present: Mutex<BTreeSet<String>>,
+    /// Whether a history has missed a message, and does not show that gap yet.
+    pub(crate) has_dropped: AtomicBool,
 }
 
 impl HistoryRegistry {

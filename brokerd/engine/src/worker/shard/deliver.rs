@@ -2,6 +2,7 @@
 //! as the client takes them.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Service, is_from_outbox, is_will};
@@ -187,7 +188,7 @@ impl Shard {
             let Some(entry) = self.sessions.at(slot) else {
                 continue;
             };
-            if !merge_subscriptions(&mut delivery, of_session, entry, from == Some(slot), check) {
+            if !merge_subscriptions(&mut delivery, of_session, entry, from == Some(slot), check, self) {
                 if from == Some(slot) {
                     self.counters.inc(Metric::DeliveryDroppedNoLocal);
                     if self.message_events.is_on() {
@@ -395,6 +396,7 @@ fn merge_subscriptions(
     entry: &Entry,
     is_own: bool,
     check: bool,
+    shard: &Shard,
 ) -> bool {
     let check = check.then_some(&entry.session);
     let unusual = WILDCARD_OF_MOUNTPOINT | if is_own { Subscriber::NO_LOCAL } else { 0 };
@@ -407,8 +409,24 @@ fn merge_subscriptions(
         set_options(delivery, one.qos, one.flags);
         return check.is_none_or(|session| session.is_subscribed(one.serial));
     }
+    if entry.session.is_history() && is_dropped_for_history(shard, &delivery.message) {
+        return false;
+    }
     let is_hidden = entry.is_hidden_from_wildcards(&delivery.message);
     merge_several(delivery, of_session, if is_hidden { unusual } else { unusual & !WILDCARD_OF_MOUNTPOINT }, check)
+}
+
+/// Nothing refuses QoS 0 while the store is down or full. Its changes would pile up, until all publishers are paused.
+#[inline(never)]
+fn is_dropped_for_history(shard: &Shard, message: &Message) -> bool {
+    let is_dropped =
+        message.qos == Qos::AtMostOnce && shard.shared.store.as_ref().is_some_and(|store| store.should_shed_load());
+    if is_dropped {
+        shard.counters.inc(Metric::DeliveryDropped);
+        shard.counters.inc(Metric::DeliveryDroppedQos0);
+        shard.shared.histories.has_dropped.store(true, Ordering::Relaxed);
+    }
+    is_dropped
 }
 
 #[inline(always)]

@@ -25,6 +25,8 @@ const CHUNK_MESSAGES: usize = 512;
 const CHUNK_BYTES: usize = 1 << 20;
 /// A recorded time may differ from the age of its message by this many milliseconds. Otherwise, a clock was set.
 const CLOCK_TOLERANCE: u64 = 1000;
+/// A history is complete this many milliseconds after a missing message, because both clocks are rounded.
+const ROUNDING: u64 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -137,10 +139,33 @@ impl<'a> LocalHistory<'a> {
         self.update(|state| (state.complete_since, state.first_seq) = (wall_millis(), next_seq))
     }
 
+    /// Records that the store lacks this message. After a restart, nothing else would show that.
+    pub(crate) fn mark_lost(&mut self, lost: &Recorded) -> Option<()> {
+        let since = self.clock().to_wall(lost.arrived_at) + ROUNDING;
+        self.update(|state| {
+            if state.first_seq <= lost.seq {
+                (state.complete_since, state.first_seq) = (since.max(state.complete_since), lost.seq + 1);
+            }
+        })
+    }
+
+    pub(crate) fn is_store_down(&self) -> bool {
+        self.shard.shared.store.as_ref().is_some_and(|store| matches!(store.state(), State::Down(_)))
+    }
+
+    /// Records a gap between the archived messages and the history's own, which will follow them.
+    pub(crate) fn mark_end_of_archive(&mut self) -> Option<()> {
+        let own = (self.complete_since()?, self.session()?.last_seq() + 1);
+        self.update(|state| (state.complete_since, state.first_seq) = own)
+    }
+
+    pub(crate) fn first_seq_after_gap(&mut self) -> Option<u64> {
+        Some(HistoryState::of(self.session()?).first_seq)
+    }
+
     /// Removes some messages that are too old or do not fit. Returns whether more are left.
     pub(crate) fn trim(&mut self) -> Option<bool> {
-        let is_store_down = self.shard.shared.store.as_ref().is_some_and(|it| matches!(it.state(), State::Down(_)));
-        if is_store_down || !self.shard.service().is_serving() || self.shard.wakeup.is_importing {
+        if self.is_store_down() || !self.shard.service().is_serving() || self.shard.wakeup.is_importing {
             return None;
         }
         let (clock, complete_since, is_stored) = (self.clock(), self.complete_since()?, self.sid().is_some());
@@ -152,7 +177,7 @@ impl<'a> LocalHistory<'a> {
         let first_seq = session.history().seq_at(cutoff);
         if first_seq > session.history().seq_at(Time(0)) {
             let since = complete_since.max(clock.to_wall(cutoff));
-            self.update(|state| (state.complete_since, state.first_seq) = (since, first_seq))?;
+            self.update(|state| (state.complete_since, state.first_seq) = (since, first_seq.max(state.first_seq)))?;
         }
         let mut removed = 0;
         self.shard.step_session(self.slot, |it, _, _, out| removed = it.history().trim(first_seq, TRIM_MESSAGES, out));
@@ -163,8 +188,7 @@ impl<'a> LocalHistory<'a> {
         let (clock, session) = (self.clock(), self.session()?);
         let state = HistoryState::of(session);
         let oldest = session.history().range(&(0..u64::MAX)).next().filter(|(oldest, _)| oldest.seq > state.first_seq);
-        // A full history may have dropped other messages of the same millisecond, and both clocks are rounded.
-        let after_drops = oldest.map_or(0, |(oldest, _)| clock.to_wall(oldest.arrived_at) + 2);
+        let after_drops = oldest.map_or(0, |(oldest, _)| clock.to_wall(oldest.arrived_at) + ROUNDING);
         Some(state.complete_since.min(clock.wall).max(after_drops))
     }
 
