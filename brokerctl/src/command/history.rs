@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
-use proto::admin::{QueryHistory, QueryHistoryPage, QueryHistorySearch};
+use proto::admin::{Nothing, QueryHistory, QueryHistoryPage, QueryHistorySearch};
 use proto::time::parse_moment;
 
 use self::rows::Rows;
@@ -64,7 +64,11 @@ impl History {
         // Other nouns have this verb. With any option, `list` is a topic.
         let has_options = [&self.since, &self.until, &self.client, &self.history].iter().any(|it| it.is_some());
         let Some(filter) = self.filter.filter(|it| it != "list" || has_options || self.oldest_first) else {
-            return list::print(session).await;
+            let mut api = Api::connect(&session.global).await?;
+            let Answer::Histories(all) = ask(&mut api, Question::Histories(Nothing {})).await? else {
+                return Err(Failure::unexpected());
+            };
+            return list::print(session, &all.rows);
         };
         let mut search = QueryHistorySearch::default();
         (search.filter, search.client_id, search.newest_first) = (filter, self.client, !self.oldest_first);

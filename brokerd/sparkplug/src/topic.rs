@@ -53,7 +53,7 @@ impl<'a> Topic<'a> {
     /// Whether its metrics may lack their names and datatypes.
     #[must_use]
     pub const fn needs_birth(&self) -> bool {
-        matches!(self.kind, Kind::Data | Kind::Command)
+        matches!(self.kind, Kind::Data | Kind::Command | Kind::Death)
     }
 
     /// The topic of the birth of this edge node or device.

@@ -205,17 +205,19 @@ impl HandOver for PeerHandOver {
 /// Creates the drain. It moves offline sessions to other nodes only if each node has its own store. In a shared store
 /// they stay, and others take them over once this node is gone.
 pub(super) fn drain(config: &Config, base: &NodeParts, cluster: Option<&Cluster>, listeners: &Arc<Listeners>) -> Drain {
-    let peers = cluster.filter(|_| base.shared_store().is_none()).cloned();
-    let sessions =
-        peers.map(|cluster| Arc::new(PeerHandOver { workers: base.workers.clone(), cluster }) as Arc<dyn HandOver>);
-    Drain::new(DrainParts {
+    let peers = cluster
+        .cloned()
+        .map(|cluster| Arc::new(PeerHandOver { workers: base.workers.clone(), cluster }) as Arc<dyn HandOver>);
+    let (sessions, history_peers) = if base.shared_store().is_none() { (peers, None) } else { (None, peers) };
+    let parts = DrainParts {
         workers: base.workers.clone(),
         listeners: listeners.clone(),
         rate: config.node.drain_rate,
         // Without `health.listen`, no load balancer can see that the node is not ready.
         wait: config.health.listen.map_or(Duration::ZERO, |_| config.node.drain_wait),
         sessions,
-    })
+    };
+    Drain::with_history_peers(parts, history_peers)
 }
 
 pub(super) fn outside(

@@ -74,6 +74,26 @@ async fn history_fails_over_in_mariadb() {
 }
 
 #[tokio::test]
+async fn history_in_a_database_moves_before_its_node_leaves() {
+    let server = StoreServer::start(Backend::Redis);
+    let mut cluster = Cluster::start_with(2, |it| with_history(server.options(it))).await;
+    let (owner, other) = (take_owner(&mut cluster).await, &cluster.nodes[0]);
+    let (has_left, mut count) = (std::cell::Cell::new(false), 0);
+    let leaving = async {
+        owner.ctl().run(&["cluster", "leave"]).await.ok();
+        has_left.set(true);
+    };
+    let publishing = async {
+        while !has_left.get() {
+            publish(other, count..count + 10).await;
+            count += 10;
+        }
+    };
+    tokio::join!(publishing, leaving);
+    assert_eq!(numbers(other, "# --oldest-first").await, Vec::from_iter(0..count));
+}
+
+#[tokio::test]
 async fn history_without_a_replica_waits_for_its_node() {
     let options = |it| with_history(it).set("persistence.backend", "disk").set("persistence.replicas", "0");
     let mut cluster = Cluster::start_with(2, options).await;

@@ -1,11 +1,8 @@
 //! Lists the histories.
 
-use proto::admin::query_reply::Answer;
-use proto::admin::query_request::Question;
-use proto::admin::{Nothing, QueryHistory};
+use proto::admin::QueryHistory;
 use serde_json::{Value, json};
 
-use crate::api::Api;
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
@@ -16,18 +13,14 @@ use crate::time::rfc3339;
 const NONE: &str = "No histories. Add a section such as [history.air] with topic = [\"sensors/#\"] to the configuration, \
                     and run `brokerctl conf reload`.";
 
-pub(super) async fn print(session: &mut CommandContext<'_>) -> Result<(), Failure> {
-    let mut api = Api::connect(&session.global).await?;
-    let Answer::Histories(all) = super::ask(&mut api, Question::Histories(Nothing {})).await? else {
-        return Err(Failure::unexpected());
-    };
+pub(super) fn print(session: &mut CommandContext<'_>, all: &[QueryHistory]) -> Result<(), Failure> {
     if session.global.output == Format::Json {
-        return json(session.out, &Vec::from_iter(all.rows.iter().map(object)));
+        return json(session.out, &Vec::from_iter(all.iter().map(object)));
     }
-    if all.rows.is_empty() {
+    if all.is_empty() {
         paragraph(session.err, NONE)?;
     }
-    session.table(&["NAME", "NODE", "MESSAGES", "FULL", "COMPLETE SINCE", "TOPICS"]).print(all.rows.iter().map(cells))
+    session.table(&["NAME", "NODE", "MESSAGES", "FULL", "COMPLETE SINCE", "TOPICS"]).print(all.iter().map(cells))
 }
 
 fn topics(history: &QueryHistory) -> Vec<&str> {

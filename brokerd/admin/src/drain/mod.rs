@@ -95,6 +95,8 @@ pub struct Drain(Arc<Inner>);
 
 struct Inner {
     parts: DrainParts,
+    /// Takes the histories, if the other sessions stay in a shared store.
+    history_peers: Option<Arc<dyn HandOver>>,
     progress: Mutex<Progress>,
     phase_changed: Notify,
     /// Limits concurrent moves of single sessions.
@@ -108,9 +110,23 @@ struct Inner {
 impl Drain {
     #[must_use]
     pub fn new(parts: DrainParts) -> Self {
+        Self::with_history_peers(parts, None)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_history_peers(parts: DrainParts, history_peers: Option<Arc<dyn HandOver>>) -> Self {
         let (progress, closed, task) = (Mutex::default(), Mutex::default(), AsyncMutex::default());
         let move_permits = Arc::new(Semaphore::new(sessions::MAX_SINGLE_TRANSFERS));
-        Self(Arc::new(Inner { parts, progress, phase_changed: Notify::new(), move_permits, closed, task }))
+        Self(Arc::new(Inner {
+            parts,
+            history_peers,
+            progress,
+            phase_changed: Notify::new(),
+            move_permits,
+            closed,
+            task,
+        }))
     }
 
     #[must_use]
@@ -288,7 +304,7 @@ impl Drain {
             progress.phase = phase;
             progress.since = wall_millis();
             self.0.phase_changed.notify_waiters();
-            if let Some(sessions) = &self.0.parts.sessions {
+            if let Some(sessions) = self.0.parts.sessions.as_ref().or(self.0.history_peers.as_ref()) {
                 sessions.set_draining(matches!(phase, Phase::Waiting | Phase::Moving | Phase::Drained));
             }
         }

@@ -70,7 +70,7 @@ fn moved_to(pass: &[TransferCounts], node: &str) -> u64 {
 impl Drain {
     /// Moves offline sessions as `order` specifies. Sessions that no node accepts stay on this node.
     pub(super) async fn move_sessions(&self, order: &Order) {
-        let Some(peers) = &self.0.parts.sessions else { return };
+        let Some(peers) = &self.0.parts.sessions else { return self.move_histories(order).await };
         let (mut planned, mut refusals) = (order.quotas.clone(), Refusals::default());
         let (mut failures, mut timeouts, mut is_confirmed) = (0, 0, true);
         while failures < MAX_FAILED_PASSES && !peers.others().is_empty() {
@@ -111,6 +111,20 @@ impl Drain {
             if !given.is_empty() || is_confirmed && self.0.parts.workers.count().await.total > 0 {
                 sleep(RETRY_DELAY * (1 << failures)).await;
                 failures += 1;
+            }
+        }
+    }
+
+    /// A history has no client that would take it out of a shared store, and it must go on recording.
+    async fn move_histories(&self, order: &Order) {
+        let Some(peers) = self.0.history_peers.as_ref().filter(|_| !order.is_rebalance()) else { return };
+        let workers = &self.0.parts.workers;
+        for history in workers.local_histories().await {
+            let client_id = workers.history(&history.name).client_id().clone();
+            for node in peers.others().into_iter().filter(|node| order.allows_successor(node)) {
+                if self.count_moved(peers.hand_over(client_id.clone(), node).await.into()) > 0 {
+                    break;
+                }
             }
         }
     }

@@ -139,6 +139,7 @@ impl Histories {
             .await
             .map_err(|why| Description::new(format!("the history {name} cannot begin: {why}"), remedy))?;
         lone_member.inspect(|cluster| cluster.claims().announce_all_again());
+        history.mark_gap().await; // a shared store may have had it, while no node was recording
         self.births.lock().remove(name); // a new session uses the same sequence numbers again
         tracing::info!(history = name, "this node records a history");
         Ok(())

@@ -220,6 +220,7 @@ impl Monitor {
             let is_over = status.unlinked_since.is_some_and(|since| now.duration_since(since) > LEFT_MEMBER_TTL);
             if is_over {
                 core.forget(peer);
+                core.refuse_orphans(&peer.name); // it still runs, so no node takes over its sessions
             }
             return;
         }

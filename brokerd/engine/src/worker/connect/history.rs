@@ -9,7 +9,7 @@ use brokerd_base::time::wall_millis;
 use mqtt::codec::client::{self, ConnectOut};
 use mqtt::codec::{self, Limits};
 use mqtt::session::{Negotiated, ServerLimits, negotiate};
-use store::StoreError;
+use store::{State, StoreError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -29,6 +29,9 @@ pub(crate) async fn open(shard: ShardHandle, client_id: Arc<str>, is_before_join
     let id_in_use = || format!("a client has its client id: run `brokerctl sessions delete '{client_id}'`");
     if shard.borrow().client_id_conflict(&client_id, &identity).is_some() {
         return Err(id_in_use());
+    }
+    if let Some(State::Down(why)) = shared.store.as_ref().map(|store| store.state()) {
+        return Err(StoreError::Unavailable(why).to_string()); // a claim would take it from its node for nothing
     }
     let until = Instant::now() + shared.settings.connect_timeout;
     let permit = queue::admit(&shard, until).await.map_err(NotAdmitted::cause)?;

@@ -28,6 +28,8 @@ pub(crate) struct HistoryRegistry {
     pub(crate) present: Mutex<BTreeSet<String>>,
     /// Whether a history has missed a message, and does not show that gap yet.
     pub(crate) has_dropped: AtomicBool,
+    /// The names of those whose last check found a partition. Their gap ends at the next check.
+    pub(crate) partitioned: Mutex<BTreeSet<String>>,
 }
 
 impl HistoryRegistry {

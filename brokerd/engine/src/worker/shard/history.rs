@@ -110,7 +110,10 @@ impl<'a> LocalHistory<'a> {
             self.mark_gap()?;
             since = SINCE_CREATION;
         }
-        if self.is_partitioned() {
+        let (is_partitioned, partitioned) = (self.is_partitioned(), &self.shard.shared.histories.partitioned);
+        let was_partitioned = partitioned.lock().remove(&wanted.name);
+        partitioned.lock().extend(is_partitioned.then(|| wanted.name.clone()));
+        if is_partitioned || was_partitioned {
             self.mark_gap()?;
         }
         let mut version = 0;

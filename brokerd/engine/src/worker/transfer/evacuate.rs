@@ -1,6 +1,7 @@
 //! Transfers offline sessions from a draining node to other nodes. The drain decides where they go.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use brokerd_base::registry::{Claim, Holder, Owned};
 use tokio::sync::oneshot;
@@ -10,6 +11,7 @@ use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
 use crate::worker::parts::takeover::claims::{ClaimKind, default_claim, holder_of, ownership_of};
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::message_history::SESSION_PREFIX;
 use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
 use crate::worker::transfer::claiming::ActiveClaim;
@@ -114,6 +116,11 @@ impl Workers {
 
     /// See [`brokerd_base::registry::Owners::taken`].
     pub(crate) async fn take_offered(&self, owned: Owned, session_expiry: u32, from: String) -> bool {
+        if let Some(name) = owned.client_id.strip_prefix(SESSION_PREFIX)
+            && self.is_store_shared.load(Ordering::Relaxed)
+        {
+            return self.history(name).open(false).await.is_ok();
+        }
         let worker = self.mailboxes.worker_of(&owned.client_id);
         let (done, is_done) = oneshot::channel();
         self.mailboxes.get(worker).spawn(Task::Take(Box::new(owned), session_expiry, from, done));
