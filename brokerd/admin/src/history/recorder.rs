@@ -22,6 +22,8 @@ const REGISTRAR_WAIT_MS: u64 = 3000;
 const ALARM_DELAY: Duration = Duration::from_secs(5);
 /// Peers close their links to a node that is silent for about this long.
 const SUSPENSION: Duration = Duration::from_millis(1500);
+/// After a suspension, they still drop its QoS 0 messages until their links are open again.
+const RECONNECT_TIME: Duration = Duration::from_millis(3500);
 
 /// When this node begins each history that no node has. If two nodes do, the session only moves.
 #[derive(Default)]
@@ -62,11 +64,14 @@ impl Histories {
 
     /// This loop waits for no peer and no store, so its own delay shows a suspension of the node.
     async fn watch_for_gaps(&self) {
-        let mut last = Instant::now();
+        let (mut last, mut gap_ends) = (Instant::now(), Instant::now());
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let was_suspended = std::mem::replace(&mut last, Instant::now()).elapsed() > CHECK_INTERVAL + SUSPENSION;
-            if self.workers.take_history_drops() || was_suspended && self.has_unreplicated_peers() {
+            if was_suspended && self.has_unreplicated_peers() {
+                gap_ends = last + RECONNECT_TIME;
+            }
+            if self.workers.take_history_drops() || last < gap_ends {
                 self.mark_gaps().await;
             }
         }
