@@ -10,6 +10,7 @@ use mqtt::{MessageId, PacketId, Qos};
 
 use crate::embedded::replica::Outgoing;
 use crate::error::StoreError;
+use crate::new_sessions::NewSessions;
 use crate::note::Note;
 use crate::op::{Entry, Op, Outcome};
 use crate::record::{SessionRecord, Sid, Stamp, UnixMillis};
@@ -198,6 +199,18 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
             }
         }
         Ok(sids)
+    }
+
+    /// Like [`Self::claim_many`], and saves the records of the new sessions.
+    async fn insert_sessions(&self, sessions: &NewSessions) -> Result<Vec<Sid>, StoreError> {
+        let sids = self.claim_many(&Vec::from_iter(sessions.iter().map(|one| one.claim()))).await?;
+        let mut ops = Vec::new();
+        for (session, &sid) in sessions.iter().zip(&sids) {
+            let record = session.record.map(crate::format::decode_session).transpose();
+            let record = record.map_err(|error| StoreError::Refused(error.to_string()))?.map(Box::new);
+            ops.extend(record.map(|record| Op::SaveSession { sid, epoch: session.epoch, record }));
+        }
+        self.apply(&[&ops], true).await.map(|_| sids)
     }
 
     /// Raises the epoch of all sessions of this node. The server then refuses all pending batches of an earlier

@@ -19,6 +19,7 @@ pub mod lookup;
 mod metered;
 #[cfg(feature = "mysql")]
 mod mysql;
+mod new_sessions;
 mod note;
 mod op;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "redis"))]
@@ -51,6 +52,7 @@ pub use error::{State, StoreError};
 pub use front::{Batch, Coming, Commit, Done, Settings, Store};
 #[cfg(feature = "mysql")]
 pub use mysql::{mysql, mysql_with};
+pub use new_sessions::NewSessions;
 pub use note::{Groups, Label, Missed, Note, NoteKey, Receipts, Receiver, Unsettled};
 pub use op::{Body, Entry, Op, Outcome};
 #[cfg(feature = "postgres")]

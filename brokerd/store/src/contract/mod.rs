@@ -62,6 +62,7 @@ checks! {
     owners::only_one_of_many_claims_at_an_epoch_wins,
     owners::batched_claims_get_individual_results,
     owners::many_claims_begin_empty_sessions,
+    owners::inserted_sessions_replace_earlier_ones,
     owners::a_clean_start_gets_an_empty_session,
     owners::fence_refuses_the_previous_process,
     owners::stale_claim_of_former_owner_is_refused,

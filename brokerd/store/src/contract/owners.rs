@@ -34,6 +34,26 @@ pub(super) async fn many_claims_begin_empty_sessions(place: Box<dyn Place>) {
     }
 }
 
+pub(super) async fn inserted_sessions_replace_earlier_ones(place: Box<dyn Place>) {
+    let store = place.open().await;
+    let old = claim(&store, "two", 1).await;
+    apply(&store, &[enqueue_inline(old, 1)]).await;
+    let store = reopen_or_keep(&*place, store).await;
+    let (mut new, mut outdated) = (crate::NewSessions::new("a"), crate::NewSessions::new("a"));
+    let expected = [("two", Some(record("two"))), ("one", None), ("three", Some(record("three")))];
+    expected.iter().for_each(|(name, record)| new.push(name, 2, record.as_ref()));
+    let sids = store.insert_sessions(&new).await.unwrap();
+    outdated.push("one", 1, None);
+    assert_eq!(store.insert_sessions(&outdated).await, Err(StoreError::Fenced { stored: 2 }));
+    assert_eq!(apply(&store, &[enqueue_inline(old, 2)]).await.fenced, [old]);
+    let store = reopen_or_keep(&*place, store).await;
+    assert_eq!(sids.len(), expected.len());
+    for ((name, record), sid) in expected.into_iter().zip(sids) {
+        let claimed = store.claim(&new_claim(name, 3)).await.unwrap();
+        assert_eq!((claimed.sid, claimed.record, claimed.queue), (sid, record, Vec::new()));
+    }
+}
+
 pub(super) async fn the_same_claim_again_is_granted(place: Box<dyn Place>) {
     let store = place.open().await;
     let first = store.claim(&new_claim("one", 1)).await.unwrap();

@@ -12,6 +12,7 @@ use super::engine::Engine;
 use super::replica::Outgoing;
 use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
+use crate::new_sessions::NewSessions;
 use crate::note::Note;
 use crate::op::{Op, Outcome};
 use crate::record::{Sid, UnixMillis};
@@ -33,6 +34,10 @@ impl<E: Engine> Backend for Embedded<E> {
 
     async fn claim_many(&self, claims: &[Claim]) -> Result<Vec<Sid>, StoreError> {
         self.claim_new(claims)
+    }
+
+    async fn insert_sessions(&self, sessions: &NewSessions) -> Result<Vec<Sid>, StoreError> {
+        self.insert_new(sessions)
     }
 
     async fn fetch(&self, sid: Sid, after: u64, max_n: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError> {

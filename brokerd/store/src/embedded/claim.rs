@@ -33,7 +33,7 @@ impl<E: Engine> Embedded<E> {
     }
 
     /// Validates a claim. Returns the client's existing session, if any.
-    fn validate_claim(&self, claim: &Claim, live: &MemIndex) -> Result<Option<Sid>, StoreError> {
+    pub(super) fn validate_claim(&self, claim: &Claim, live: &MemIndex) -> Result<Option<Sid>, StoreError> {
         let known = self.engine.get(Table::Sessions, &keys::client_key(&claim.client_id))?;
         let known = known.and_then(|value| value.try_into().ok()).map(|value| Sid(u64::from_be_bytes(value)));
         // A session without an owner is being removed.
@@ -56,6 +56,7 @@ impl<E: Engine> Embedded<E> {
                 }
                 let sid = Sid(live.next_sid);
                 live.next_sid += 1;
+                live.clients.add(&claim.client_id);
                 self.engine.put(batch, Table::Sessions, &keys::client_key(&claim.client_id), &sid.0.to_be_bytes());
                 sid
             }

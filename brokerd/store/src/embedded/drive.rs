@@ -6,9 +6,10 @@ use platform::simulation::{self, Change, Tables};
 
 use super::disk::space::DiskSpace;
 use super::disk::{Disk, DiskSettings};
-use super::engine::{Engine, Range, RowVisitor, remove_up_to};
+use super::engine::{Engine, Range, RowVisitor, commit_sorted, remove_up_to};
 use super::keys::Table;
 use super::memory::is_empty;
+use super::replica::rows::SortedRows;
 use super::write_back::WriteBack;
 use crate::error::StoreError;
 
@@ -95,6 +96,13 @@ impl Engine for DiskEngine {
             _ => unreachable!("{WRONG_ENGINE_MESSAGE}"),
         }
         Ok(())
+    }
+
+    fn ingest(&self, rows: &SortedRows) -> Result<(), StoreError> {
+        match self {
+            Self::Real(disk) => disk.ingest(rows),
+            Self::Simulated(_) => commit_sorted(self, rows),
+        }
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::keys::Table;
 use super::replica::Outgoing;
+use super::replica::rows::SortedRows;
 use crate::error::StoreError;
 
 pub(crate) type Range<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
@@ -20,6 +21,10 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync + 'static {
     fn remove(&self, batch: &mut Self::Batch, table: Table, key: &[u8]);
     /// Applies all changes or none. With `is_durable`, they survive a power cut once this returns.
     fn commit(&self, batch: Self::Batch, is_durable: bool) -> Result<(), StoreError>;
+    /// Has the effect of a durable commit of these rows, but may be faster.
+    fn ingest(&self, rows: &SortedRows) -> Result<(), StoreError> {
+        commit_sorted(self, rows)
+    }
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
     fn scan(&self, table: Table, range: Range<'_>, visit: RowVisitor<'_>) -> Result<(), StoreError>;
     fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError>;
@@ -52,4 +57,10 @@ pub(super) fn remove_up_to<E: Engine + ?Sized>(engine: &E, table: Table, last: &
         ControlFlow::Continue(())
     })?;
     engine.commit(batch, false)
+}
+
+pub(super) fn commit_sorted<E: Engine + ?Sized>(engine: &E, rows: &SortedRows) -> Result<(), StoreError> {
+    let mut batch = engine.batch();
+    rows.iter().for_each(|(key, value)| engine.put(&mut batch, Table::Sessions, key, value));
+    engine.commit(batch, true)
 }

@@ -9,6 +9,7 @@ use platform::hash::HashMap;
 
 use super::engine::Engine;
 use super::keys::{self, GARBAGE, OWNER, Table};
+use super::seen_clients::SeenClients;
 use crate::error::StoreError;
 use crate::format::Reader;
 use crate::record::Sid;
@@ -35,6 +36,7 @@ pub(super) enum RefScan {
 #[derive(Debug)]
 pub(super) struct MemIndex {
     pub(super) owners: HashMap<Sid, Owner>,
+    pub(super) clients: SeenClients,
     pub(super) next_sid: u64,
     /// The number of entries that refer to each message.
     pub(super) references: HashMap<MessageId, u32>,
@@ -53,6 +55,7 @@ impl Default for MemIndex {
     fn default() -> Self {
         Self {
             owners: HashMap::default(),
+            clients: SeenClients::default(),
             next_sid: 1,
             references: HashMap::default(),
             session_refs: HashMap::default(),
@@ -68,6 +71,7 @@ impl Default for MemIndex {
 impl MemIndex {
     pub(super) fn load<E: Engine>(engine: &E) -> Result<Self, StoreError> {
         let mut live = Self { ref_scan: RefScan::Below([0; 16]), ..Self::default() };
+        let mut has_unreadable_owner = false;
         engine.scan(
             Table::Sessions,
             (Bound::Included(&[GARBAGE]), Bound::Excluded(&[OWNER + 1])),
@@ -80,12 +84,19 @@ impl MemIndex {
                         // If the owner is unreadable, any epoch can claim the session.
                         let epoch = Reader::after_version(value).and_then(|mut reader| reader.u64()).unwrap_or(0);
                         live.owners.insert(sid, Owner { epoch, ..Owner::default() });
+                        match client_of_owner(value) {
+                            Some(client_id) => live.clients.add(client_id),
+                            None => has_unreadable_owner = true,
+                        }
                     }
                     _ => {}
                 }
                 ControlFlow::Continue(())
             },
         )?;
+        if has_unreadable_owner {
+            live.clients = SeenClients::all();
+        }
         // A power cut may have undone a claim but left rows. Do not reuse its number for another session.
         for table in [Table::Queue, Table::Flight] {
             let last = engine.last_key(table)?.map_or(0, |key| keys::parse_row(&key).0.0);
@@ -127,4 +138,10 @@ impl MemIndex {
     pub(super) fn knows_all_references(&self) -> bool {
         !matches!(self.ref_scan, RefScan::Below(_))
     }
+}
+
+fn client_of_owner(row: &[u8]) -> Option<&str> {
+    let mut reader = Reader::after_version(row).ok()?;
+    let (_epoch, _node) = (reader.u64().ok()?, reader.str().ok()?);
+    reader.str().ok()
 }

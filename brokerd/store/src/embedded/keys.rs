@@ -87,7 +87,8 @@ pub(crate) fn parse_tagged_key(key: &[u8]) -> Sid {
 /// The key of a client. If a client identifier is too long for the tag, the key has its SHA-256 instead, after a byte
 /// that no identifier contains.
 pub(crate) fn client_key(client_id: &str) -> Vec<u8> {
-    let mut key = vec![CLIENT];
+    let mut key = Vec::with_capacity(1 + client_id.len());
+    key.push(CLIENT);
     if client_id.len() < MAX_LENGTH {
         key.extend_from_slice(client_id.as_bytes());
     } else {

@@ -9,12 +9,14 @@ mod drive;
 mod engine;
 mod expire;
 mod index;
+mod insert;
 mod keys;
 mod maintain;
 mod memory;
 pub(crate) mod read;
 mod reopen;
 pub(crate) mod replica;
+mod seen_clients;
 mod unfinished;
 mod write_back;
 

@@ -19,6 +19,7 @@ use super::write_back::WriteBack;
 use super::{DISK_CAPS, Embedded};
 use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
+use crate::new_sessions::NewSessions;
 use crate::note::Note;
 use crate::op::{Op, Outcome};
 use crate::record::{Sid, UnixMillis};
@@ -116,6 +117,10 @@ impl Backend for ReopeningDisk {
 
     async fn claim_many(&self, claims: &[Claim]) -> Result<Vec<Sid>, StoreError> {
         self.write(|store| store.claim_new(claims))
+    }
+
+    async fn insert_sessions(&self, sessions: &NewSessions) -> Result<Vec<Sid>, StoreError> {
+        self.write(|store| store.insert_new(sessions))
     }
 
     async fn fetch(&self, sid: Sid, after: u64, max_n: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError> {

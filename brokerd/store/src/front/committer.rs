@@ -126,6 +126,10 @@ impl Committer {
                     let result = self.call_backend(|| self.backend.claim_many(&many)).await;
                     self.reply(result, answer);
                 }
+                Work::Insert(sessions, answer) => {
+                    let result = self.call_backend(|| self.backend.insert_sessions(&sessions)).await;
+                    self.reply(result, answer);
+                }
                 Work::Fence(node, answer) => {
                     let result = self.call_backend(|| self.backend.fence(&node)).await;
                     self.reply(result, answer);

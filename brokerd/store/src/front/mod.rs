@@ -21,6 +21,7 @@ use platform::hash::HashSet;
 use crate::backend::{Backend, Caps, Claim, Claimed, Expired};
 use crate::embedded::replica::Outgoing;
 use crate::error::{State, StoreError};
+use crate::new_sessions::NewSessions;
 use crate::op::{Op, Outcome};
 use crate::record::{Sid, UnixMillis};
 use crate::stats::Stats;
@@ -266,6 +267,15 @@ impl Store {
             return Err(StoreError::Refused("the claims must be clean, and for different clients".into()));
         }
         self.request(|answer| Work::ClaimMany(claims, answer)).await
+    }
+
+    /// Like [`Self::claim_many`], and saves the records of the new sessions. A disk is fastest with several megabytes at a
+    /// time. Other work waits meanwhile. A replica has the sessions once a later batch is confirmed.
+    ///
+    /// # Errors
+    /// `Fenced` for the first claim that is not granted, or a failure of the store.
+    pub async fn insert_sessions(&self, sessions: NewSessions) -> Result<Vec<Sid>, StoreError> {
+        self.request(|answer| Work::Insert(Box::new(sessions), answer)).await
     }
 
     /// Fences off pending changes of this node's earlier process: see [`Backend::fence`].

@@ -10,6 +10,7 @@ use super::counters::Counters;
 use super::{Batch, Settings};
 use crate::backend::{Claim, Claimed, Expired};
 use crate::error::{State, StoreError};
+use crate::new_sessions::NewSessions;
 use crate::op::Op;
 use crate::record::{Sid, UnixMillis};
 use crate::stats::Stats;
@@ -30,6 +31,7 @@ pub(super) enum Work {
     Batch(Batch),
     Claim(Claim, ReplyTx<Claimed>),
     ClaimMany(Vec<Claim>, ReplyTx<Vec<Sid>>),
+    Insert(Box<NewSessions>, ReplyTx<Vec<Sid>>),
     Expire(UnixMillis, usize, ReplyTx<Expired>),
     Fence(Box<str>, ReplyTx<()>),
     Flush(ReplyTx<()>),
@@ -47,7 +49,7 @@ impl Work {
         match self {
             Self::Batch(batch) => (batch.done)(Err(error.clone())),
             Self::Claim(_, answer) => drop(answer.send(Err(error.clone()))),
-            Self::ClaimMany(_, answer) => drop(answer.send(Err(error.clone()))),
+            Self::ClaimMany(_, answer) | Self::Insert(_, answer) => drop(answer.send(Err(error.clone()))),
             Self::Expire(_, _, answer) => drop(answer.send(Err(error.clone()))),
             Self::Fence(_, answer) | Self::Flush(answer) | Self::Refill { answer, .. } => {
                 drop(answer.send(Err(error.clone())));

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mqtt::{Message, Qos};
-use store::{Backend, Body, Claim, DiskSettings, Entry, Op, Sid, Stamp};
+use store::{Backend, Body, Claim, DiskSettings, Entry, NewSessions, Op, Sid, Stamp};
 
 const BATCHES: u64 = 40;
 const BATCH_SIZE: u64 = 10;
@@ -158,6 +158,26 @@ async fn damaged_batch_is_set_aside_alone() {
     assert!(found.is_sorted() && found.last() == Some(&((BATCHES - 1) * BATCH_SIZE)));
     let aside = std::fs::read_dir(directory.path().join("broken")).unwrap().count();
     assert_eq!(aside, 1, "what was broken is kept");
+}
+
+#[tokio::test]
+async fn journal_does_not_undo_an_ingestion() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = open(directory.path());
+    // The journal has a row and a tombstone for a client that the ingested file has too.
+    write_batch(&store, claim(&store).await, 7).await;
+    let mut sessions = NewSessions::new("a");
+    sessions.push("one", 1, None);
+    (0..200).for_each(|number| sessions.push(&format!("{number:10000}"), 1, None));
+    let sids = store.insert_sessions(&sessions).await.unwrap();
+    write_batch(&store, sids[0], 0).await;
+    store.apply(&[&[Op::DropSession { sid: sids[1], epoch: 1 }]], true).await.unwrap();
+    let mut files = snapshot(directory.path());
+    assert!(journal(&mut files).len() < sessions.bytes() / 10, "the sessions have bypassed the journal");
+    let directory = restore(&files);
+    assert!(seqs(directory.path()).await.into_iter().eq(1..=BATCH_SIZE));
+    let heads = open(directory.path()).scan_sessions(None, 1000, false).await.unwrap().items;
+    assert_eq!(Vec::from_iter(heads.iter().map(|head| head.sid)), [&sids[..1], &sids[2..]].concat());
 }
 
 async fn retain(store: &Arc<dyn Backend>, topic: &str, payload: &[u8]) {

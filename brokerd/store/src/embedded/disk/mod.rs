@@ -2,6 +2,7 @@
 
 mod compact;
 mod damage;
+mod ingest;
 mod journal;
 mod lock;
 mod mark;
@@ -22,6 +23,7 @@ use parking_lot::Mutex;
 use super::engine::{Engine, Range, RowVisitor};
 use super::keys::{BATCH, TABLES, Table};
 use super::memory::is_empty;
+use super::replica::rows::SortedRows;
 use crate::error::StoreError;
 use compact::Compaction;
 use mark::{BatchPosition, DirectoryMark};
@@ -105,8 +107,8 @@ impl Disk {
         }
     }
 
-    /// Deletes the files that no table uses any more. The engine does so only when it flushes a later change.
-    fn delete_unused_files(&self, changed: Table) -> Result<(), StoreError> {
+    /// Changes a table and flushes it. Only then does the engine delete unused files, and start a compaction that is due.
+    fn force_flush(&self, changed: Table) -> Result<(), StoreError> {
         const UNUSED_KEY: &[u8] = &[u8::MAX];
         let mut batch = self.batch();
         self.remove(&mut batch, changed, UNUSED_KEY);
@@ -124,7 +126,7 @@ impl Disk {
         let fits = || self.space.compaction_budget() > self.table(Table::Sessions).tree.active_memtable().size();
         if swept_at.is_none_or(|at| at.elapsed() >= SWEEP_INTERVAL) && fits() {
             *swept_at = Some(Instant::now());
-            let _ = self.delete_unused_files(Table::Sessions); // `mark_dead` has logged any failure
+            let _ = self.force_flush(Table::Sessions); // `mark_dead` has logged any failure
         }
     }
 
@@ -174,6 +176,10 @@ impl Engine for Disk {
         Ok(())
     }
 
+    fn ingest(&self, rows: &SortedRows) -> Result<(), StoreError> {
+        self.ingest_or_commit(rows)
+    }
+
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.check_alive()?;
         let table = self.table(table);
@@ -215,7 +221,7 @@ impl Engine for Disk {
     fn discard(&self, table: Table, last: &[u8]) -> Result<(), StoreError> {
         self.check_alive()?;
         self.table(table).tree.drop_range::<&[u8], _>(..=last).map_err(|error| self.mark_dead(&error.into()))?;
-        self.delete_unused_files(Table::Quarantine) // it is empty in a replica, so its compactions cost nothing
+        self.force_flush(Table::Quarantine) // it is empty in a replica, so its compactions cost nothing
     }
 
     fn has_space(&self) -> bool {

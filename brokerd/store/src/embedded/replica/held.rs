@@ -45,6 +45,10 @@ pub trait ReplicaStore: std::fmt::Debug + Send + Sync {
     fn take(&self, piece: &RowChunk, ahead: i64) -> Result<ChunkAck, StoreError>;
     /// The number of the last commit. `None` until the replica is complete.
     fn commits(&self) -> Option<u64>;
+    /// A number that changes whenever the sessions or their queues change. `None` if the replica cannot tell.
+    fn position(&self) -> Option<u64> {
+        None
+    }
     /// Refuses all further chunks. Returns the last clock offset (`ahead`).
     fn seal(&self) -> Result<i64, StoreError>;
     /// Sessions after `after`, with their queues.
@@ -221,7 +225,7 @@ impl<E: Engine> ReplicaStore for Replica<E> {
                     rows::write(&mut rows, Table::Sessions, &[COMPLETE], Some(&ahead.to_be_bytes()));
                 }
                 // After a failed write, later chunks would follow a gap, so the replica is sealed.
-                rows::apply(&self.store.engine, &rows, self.is_durable && is_complete)
+                rows::ingest_or_apply(&self.store.engine, &rows.into(), self.is_durable && is_complete)
                     .inspect_err(|_| stream.is_sealed = true)?;
                 stream.written = stream.received;
                 if is_complete {
@@ -234,6 +238,11 @@ impl<E: Engine> ReplicaStore for Replica<E> {
 
     fn commits(&self) -> Option<u64> {
         Some(self.commits.load(Relaxed)).filter(|commits| *commits != INCOMPLETE)
+    }
+
+    fn position(&self) -> Option<u64> {
+        let written = self.stream.lock().written;
+        self.moved().is_none().then_some(written)
     }
 
     fn seal(&self) -> Result<i64, StoreError> {

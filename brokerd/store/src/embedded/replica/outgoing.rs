@@ -65,6 +65,8 @@ struct State {
     phase: Phase,
     /// Counts the initial syncs that were started.
     generation: u64,
+    /// Groups of rows that precede `rows`. The replica writes each in a commit of its own.
+    groups: VecDeque<Bytes>,
     /// The buffered rows of complete commits.
     rows: Vec<u8>,
     /// The unsent rest of the rows that are being split into chunks, and whether they complete the initial sync.
@@ -89,6 +91,7 @@ pub struct Outgoing {
     is_on: AtomicBool,
     /// See [`Outgoing::suspend`].
     is_suspended: AtomicBool,
+    is_closed: AtomicBool,
     /// See [`Outgoing::count_commits`].
     is_counting: AtomicBool,
     is_in_view: AtomicBool,
@@ -125,6 +128,13 @@ impl Outgoing {
         self.is_suspended.store(is_suspended, Relaxed);
         let waiting = if is_suspended { std::mem::take(&mut self.state.lock().waiting) } else { VecDeque::new() };
         waiting.into_iter().for_each(|(_, reply)| reply(false));
+    }
+
+    /// Suspends the stream because its sender has ended. A full buffer then no longer holds up the last commits.
+    pub fn close(&self) {
+        self.suspend(true);
+        self.is_closed.store(true, Relaxed);
+        self.drained.notify_one();
     }
 
     /// Starts to count durable commits. A store without replicas skips this, and saves a row per commit.
@@ -252,7 +262,7 @@ impl Outgoing {
     /// Waits while the buffer is over its limit. The committer calls this, so a slow replica slows publishers like a
     /// slow disk. The replica node writes on a separate thread, so two nodes never wait for each other.
     pub(crate) async fn wait_for_capacity(&self) {
-        while self.state.lock().bytes() > MAX_BUFFERED {
+        while self.state.lock().bytes() > MAX_BUFFERED && !self.is_closed.load(Relaxed) {
             self.drained.notified().await;
         }
     }
@@ -274,6 +284,12 @@ impl Outgoing {
     /// Adds the rows of a commit.
     pub(super) fn write(&self, rows: Vec<u8>) {
         self.state.lock().write(rows);
+        self.changed.notify_one();
+    }
+
+    /// Adds rows that must not share a commit with others, so that the replica node can ingest them.
+    pub(super) fn write_alone(&self, rows: Bytes) {
+        self.state.lock().write_alone(rows);
         self.changed.notify_one();
     }
 
@@ -304,7 +320,7 @@ impl Outgoing {
 
 impl State {
     fn bytes(&self) -> usize {
-        self.rows.len() + self.sending.0.len()
+        self.groups.iter().map(Bytes::len).sum::<usize>() + self.rows.len() + self.sending.0.len()
     }
 
     fn wants_sync_rows(&self) -> bool {
@@ -319,7 +335,18 @@ impl State {
         if self.rows.is_empty() { self.rows = rows } else { self.rows.append(&mut rows) }
     }
 
+    fn write_alone(&mut self, rows: Bytes) {
+        if !matches!(self.phase, Phase::Off) {
+            self.written += rows.len() as u64;
+            let earlier = std::mem::take(&mut self.rows).into();
+            self.groups.extend([earlier, rows].into_iter().filter(|group: &Bytes| !group.is_empty()));
+        }
+    }
+
     fn next(&mut self) -> Option<RowChunk> {
+        if let Some(group) = self.groups.pop_front_if(|_| self.sending.0.is_empty()) {
+            self.sending = (group, self.is_sync_sent);
+        }
         if self.sending.0.is_empty() {
             let is_whole = matches!(self.phase, Phase::Synced);
             if self.rows.is_empty() && (self.is_sync_sent || !is_whole) {

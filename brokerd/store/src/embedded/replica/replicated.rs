@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use super::outgoing::Outgoing;
-use super::rows;
+use super::rows::{self, SortedRows};
 use crate::embedded::engine::{Engine, Range, RowVisitor};
 use crate::embedded::keys::{COMMITS, Table};
 use crate::error::StoreError;
@@ -89,6 +89,16 @@ impl<E: Engine> Engine for ReplicatingEngine<E> {
             self.outgoing.set_commits(commits);
         }
         Ok(())
+    }
+
+    fn ingest(&self, rows: &SortedRows) -> Result<(), StoreError> {
+        self.outgoing.write_alone(rows.bytes().clone());
+        // Nobody repeats a failed ingestion, and other sessions will get its ids.
+        self.engine.ingest(rows).inspect_err(|_| {
+            let mut removals = Vec::new();
+            rows.iter().for_each(|(key, _)| rows::write(&mut removals, Table::Sessions, key, None));
+            self.outgoing.write(removals);
+        })
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {

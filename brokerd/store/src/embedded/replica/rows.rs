@@ -2,6 +2,8 @@
 
 use std::ops::{Bound, ControlFlow};
 
+use bytes::Bytes;
+
 use super::outgoing::Next;
 use crate::embedded::engine::Engine;
 use crate::embedded::keys::{BATCH, MAX_LENGTH, TABLES, Table};
@@ -11,6 +13,9 @@ use crate::format::{DecodeError, Reader};
 
 /// The bytes read at a time. Commits wait during the read.
 const PAGE_SIZE: usize = 256 << 10;
+
+/// Fewer sorted rows are not worth a file of their own. The pages of an initial sync stay below this size.
+pub(in crate::embedded) const MIN_INGESTED_BYTES: usize = 2 << 20;
 
 /// The value length that marks a removed row.
 const REMOVED: u32 = u32::MAX;
@@ -28,6 +33,32 @@ pub(in crate::embedded) struct Row<'a> {
 impl Row<'_> {
     pub(in crate::embedded) fn encoded_len(&self) -> usize {
         HEADER_LEN + self.key.len() + self.value.map_or(0, <[u8]>::len)
+    }
+}
+
+/// Encoded rows of [`Table::Sessions`] with ascending keys. None of them is a removal, or belongs into the log.
+pub(crate) struct SortedRows(Bytes);
+
+impl SortedRows {
+    /// `None` for any other rows. The disk engine would panic at a key that is out of order.
+    pub(in crate::embedded) fn new(encoded: Bytes) -> Option<Self> {
+        let (mut reader, mut last) = (Reader::new(&encoded), &[][..]);
+        while let Some(Row { table, key, value }) = read(&mut reader).ok()? {
+            if table != Table::Sessions || value.is_none() || key <= last || is_cached(table, key) {
+                return None;
+            }
+            last = key;
+        }
+        Some(Self(encoded))
+    }
+
+    pub(in crate::embedded) const fn bytes(&self) -> &Bytes {
+        &self.0
+    }
+
+    pub(in crate::embedded) fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let mut reader = Reader::new(&self.0);
+        std::iter::from_fn(move || read(&mut reader).ok()?.and_then(|row| Some((row.key, row.value?))))
     }
 }
 
@@ -75,6 +106,12 @@ pub(super) fn read_page<E: Engine>(
         None => Some((table + 1, None)).filter(|(table, _)| *table < TABLES.len()),
     };
     Ok((read, next))
+}
+
+/// Like [`apply`], but ingests the rows if the other node has done so.
+pub(super) fn ingest_or_apply<E: Engine>(engine: &E, written: &Bytes, is_durable: bool) -> Result<(), StoreError> {
+    let sorted = (written.len() >= MIN_INGESTED_BYTES).then(|| SortedRows::new(written.clone())).flatten();
+    sorted.map_or_else(|| apply(engine, written, is_durable), |rows| engine.ingest(&rows))
 }
 
 /// Writes rows of another node to an engine, in one commit.

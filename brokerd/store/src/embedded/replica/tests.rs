@@ -18,6 +18,7 @@ use crate::embedded::index::MemIndex;
 use crate::embedded::keys::TABLES;
 use crate::embedded::memory::Memory;
 use crate::embedded::{DISK_CAPS, DiskSettings, Embedded};
+use crate::new_sessions::NewSessions;
 use crate::op::{Body, Entry, Op};
 use crate::record::Sid;
 
@@ -52,6 +53,13 @@ fn enqueue(sid: Sid, seq: u64, size: usize) -> Op {
     let qos = Qos::AtLeastOnce;
     let entry = Entry { qos, retain: false, subscription_ids: Box::default(), shared: None, expires_at: None, body };
     Op::Enqueue { sid, epoch: 1, seq, entry }
+}
+
+/// Each session takes 100 kB.
+fn large_sessions(clients: std::ops::Range<u64>) -> NewSessions {
+    let mut sessions = NewSessions::new("a");
+    clients.for_each(|client| sessions.push(&(client.to_string() + &"x".repeat(50_000)), 1, None));
+    sessions
 }
 
 /// Random numbers from a seed (splitmix64).
@@ -91,6 +99,7 @@ async fn assert_converges<E: Engine>(seeds: std::ops::Range<u64>, empty: impl Fn
                     copies.start();
                     held = empty();
                 }
+                1 if step % 8 == 0 => drop(store.insert_new(&large_sessions(random.below(9)..26)).unwrap()),
                 0..=4 => {
                     let sid = claim(&store, random.below(5));
                     seq += 1;
@@ -298,4 +307,65 @@ mod deprecated {
         copies.acked(piece.at + piece.rows.len() as u64);
         assert!(timeout(limit, copied).await.is_ok());
     }
+}
+
+#[tokio::test]
+async fn inserted_sessions_share_no_chunk_with_other_commits() {
+    let copies = Arc::<Outgoing>::default();
+    let store = store(&copies);
+    copies.start();
+    claim(&store, 1);
+    store.insert_new(&large_sessions(0..3)).unwrap();
+    while store.maintain_some().unwrap() {}
+    let mut chunks = Vec::new();
+    while let Some(RowChunk { rows, is_whole, .. }) = next_chunk(&copies).await {
+        chunks.push((rows.len() / 100_000, is_whole));
+    }
+    assert_eq!(chunks, [(0, false), (3, false), (3, true)], "the initial sync ends with the last chunk");
+}
+
+#[test]
+fn client_is_not_inserted_twice() {
+    let (store, mut sessions) = (store(&Arc::default()), NewSessions::new("a"));
+    ["a", "b", "a"].into_iter().for_each(|client_id| sessions.push(client_id, 1, None));
+    assert!(matches!(store.insert_new(&sessions), Err(crate::StoreError::Refused(_))));
+    assert!(replicated_rows(&store.engine).is_empty());
+}
+
+#[test]
+fn many_ingestions_do_not_halt_the_disk() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = Disk::open(&DiskSettings { reserve: 0, ..DiskSettings::new(directory.path().into()) }).unwrap();
+    let store = Embedded::new(disk, DISK_CAPS, MemIndex::default());
+    // Each insertion adds two runs: its own, and one with the removals of the sessions that it replaces.
+    for _ in 0..20 {
+        let sids = store.insert_new(&large_sessions(0..22)).unwrap();
+        assert!(store.session_page(None, 100, false).unwrap().items.iter().map(|head| head.sid).eq(sids));
+    }
+}
+
+#[tokio::test]
+async fn failed_ingestion_leaves_no_sessions_in_the_replica() {
+    let (directory, copies) = (tempfile::tempdir().unwrap(), Arc::<Outgoing>::default());
+    let disk = Disk::open(&DiskSettings { reserve: 0, ..DiskSettings::new(directory.path().into()) }).unwrap();
+    let store = Embedded::new(ReplicatingEngine::new(disk, copies.clone()), DISK_CAPS, MemIndex::default());
+    let held = Replica::open(Memory::default(), "replica".into(), false).unwrap();
+    copies.start();
+    std::fs::remove_dir_all(directory.path().join("keyspaces")).unwrap();
+    store.insert_new(&large_sessions(0..22)).unwrap_err();
+    while let Some(chunk) = next_chunk(&copies).await {
+        held.take(&chunk, 0).unwrap();
+    }
+    assert!(held.position() > Some(0) && replicated_rows(&held.store.engine).is_empty());
+}
+
+#[tokio::test]
+async fn closed_stream_does_not_block_the_committer() {
+    let copies = Outgoing::default();
+    copies.start();
+    copies.write_alone(vec![0; 9 << 20].into());
+    let mut waiting = std::pin::pin!(copies.wait_for_capacity());
+    assert_eq!(poll_once(&mut waiting).await, None);
+    copies.close();
+    assert_eq!(poll_once(waiting).await, Some(()));
 }

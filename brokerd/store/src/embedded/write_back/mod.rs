@@ -17,7 +17,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::engine::{Engine, Range, RowVisitor};
 use super::keys::{COMMITS, Table};
-use super::replica::rows::Row;
+use super::replica::rows::{Row, SortedRows};
 use crate::error::StoreError;
 use cache::Cache;
 use key::Position;
@@ -246,6 +246,11 @@ impl<E: Engine> Engine for WriteBack<E> {
             return self.tables.commit(batch.tables, is_durable);
         }
         self.commit_within(self.limits, batch, is_durable)
+    }
+
+    fn ingest(&self, rows: &SortedRows) -> Result<(), StoreError> {
+        let _committing = self.written.lock();
+        self.tables.ingest(rows)
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
