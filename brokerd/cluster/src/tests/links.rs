@@ -390,6 +390,8 @@ async fn routes_of_down_peer_expire_after_grace() {
     let settings = |settings: &mut brokerd_config::Cluster| {
         settings.down_after = Duration::from_millis(100);
         settings.route_grace = Duration::from_millis(300);
+        // The kill looks like a partition if it resets the link, or if no connection is refused in time.
+        settings.away_time = settings.route_grace;
     };
     let a = Node::start_with("a", NodeOptions { settings, ..NodeOptions::default() }).await;
     let b = Node::start("b").await;
