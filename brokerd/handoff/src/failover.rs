@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use brokerd_base::registry::{Candidate, Epoch};
 use bytes::Bytes;
 use store::{Label, Note, Op};
 use tokio::task::JoinSet;
@@ -12,14 +11,9 @@ use tracing::Instrument;
 
 use super::in_doubt::InDoubt;
 use super::node::{Handoff, Role, Round, State, names};
-use super::pipeline::pipelined;
 use super::timeouts;
 use super::view::{Member, View};
-use super::wire::{self, DuplicateCheck, Session, Step};
-
-/// The most sessions in one request, and the most bytes of their client ids.
-const PAGE_SESSIONS: usize = 4096;
-const PAGE_BYTES: usize = 256 << 10;
+use super::wire::Step;
 
 enum RoundWork {
     Step(Step),
@@ -159,44 +153,6 @@ impl Handoff {
         self.parts.network.pin(names(&view.members), view.round, announces_all);
     }
 
-    /// Resolves sessions that are in two stores, because a move was interrupted or two clusters have merged.
-    async fn resolve_duplicates(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
-        let host = &self.parts.host;
-        let mut candidates = host.candidates(own.joined > view.served_round).await.into_iter();
-        let requests = std::iter::from_fn(|| {
-            let (mut page, mut bytes) =
-                (DuplicateCheck { round: view.round, node: own.name.clone(), sessions: Vec::new() }, 0);
-            while page.sessions.len() < PAGE_SESSIONS
-                && bytes < PAGE_BYTES
-                && let Some(candidate) = candidates.next()
-            {
-                bytes += candidate.client_id.len();
-                page.sessions.push(to_wire(&candidate));
-            }
-            (!page.sessions.is_empty()).then(|| wire::encode_protobuf(wire::DUPLICATE_CHECK, &page))
-        });
-        let contest = |request| async {
-            for answer in self.request_members(view, |name| name != own.name, request).await? {
-                let losers = wire::read_protobuf::<DuplicateCheck>(wire::DUPLICATE_CHECK, &answer)?.sessions;
-                if !losers.is_empty() {
-                    host.concede(losers.into_iter().map(from_wire).collect(), view.is_merge).await;
-                }
-            }
-            Some(())
-        };
-        pipelined(requests, contest).await
-    }
-
-    pub(super) async fn on_duplicate_check(&self, request: DuplicateCheck) -> Option<DuplicateCheck> {
-        let DuplicateCheck { round, node, sessions } = request;
-        let is_merge =
-            self.state.lock().saved.view.as_ref().filter(|view| view.round == round && !view.is_settled())?.is_merge;
-        let theirs = sessions.into_iter().map(from_wire).collect();
-        let losers = self.parts.host.contest(theirs, self.name() < &*node, is_merge).await;
-        let sessions = losers.iter().map(to_wire).collect();
-        self.unless_stopping(Some(DuplicateCheck { sessions, ..DuplicateCheck::default() }))
-    }
-
     /// Ends a round: the loaded sessions belong to this node, and the replayed messages are acknowledged.
     async fn resume(self: &Arc<Self>, view: &View, own: &Member) {
         let label = Label { cluster: view.cluster, store: own.store };
@@ -224,12 +180,4 @@ impl Handoff {
 pub(super) fn is_current(state: &State, view: &View) -> bool {
     state.role == Role::Member
         && state.saved.view.as_ref().is_some_and(|now| (now.cluster, now.round) == (view.cluster, view.round))
-}
-
-fn to_wire(candidate: &Candidate) -> Session {
-    Session { client_id: candidate.client_id.to_string(), epoch: candidate.epoch.0, queued: candidate.queued }
-}
-
-fn from_wire(session: Session) -> Candidate {
-    Candidate { client_id: session.client_id.into(), epoch: Epoch(session.epoch), queued: session.queued }
 }

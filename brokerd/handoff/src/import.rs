@@ -1,5 +1,6 @@
 //! Imports the replica of a failed node into the local store, and cleans up after an import that has not settled.
 
+mod plan;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -8,13 +9,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use brokerd_base::registry::{Candidate, Epoch};
+use plan::{Batch, PendingWrites, Planner};
+use platform::hash::HashSet;
 use store::{Delayed, Missed, MovedMessages, Note, Op, ReplicaStore, SessionHead, StoreError, Unsettled};
 use tokio::time::Instant;
-pub(super) use transfer::read_replica;
-use transfer::{PAGE_SESSIONS, PendingWrites, Transfer, anchor_client_id, import_owner_name, is_moved, moved_sessions};
+use transfer::{Transfer, anchor_client_id, import_owner_name, is_moved, moved_sessions};
 
+use super::client_filter;
 use super::load::StoreContents;
 use super::node::{Handoff, State};
+use super::read_ahead::{PAGE_SESSIONS, SessionPages, read_replica};
 use super::timeouts;
 use super::view::{StoreEntry, View};
 
@@ -22,6 +26,15 @@ use super::view::{StoreEntry, View};
 pub(super) fn complete_session_filter(view: &View) -> impl Fn(&SessionHead) -> bool + use<> {
     let marks: BTreeSet<Box<str>> = view.stores.iter().map(|store| import_owner_name(view.cluster, store.id)).collect();
     move |head| head.record.is_some() && !marks.contains(&head.node)
+}
+
+/// The sessions that an import has yet to copy.
+struct Source<'a> {
+    pages: SessionPages,
+    held: &'a Arc<dyn ReplicaStore>,
+    view: &'a View,
+    /// The hashes of the clients on this node, if the workers can list them. No stored session begins during a round.
+    local_clients: Option<HashSet<u64>>,
 }
 
 impl Handoff {
@@ -34,14 +47,17 @@ impl Handoff {
         view: &View,
         contents: &mut StoreContents,
     ) -> Result<(), StoreError> {
-        let mut transfer = Transfer::begin(&self.parts.store, held, view.cluster, store.id).await?;
+        let (mut transfer, mut planner) = Transfer::begin(&self.parts.store, held, view.cluster, store.id).await?;
+        let local_clients = self.parts.host.client_hashes(client_filter::hash).await.map(HashSet::from_iter);
+        self.parts.host.commit().await; // the store may still have sessions that the workers have ended
+        let source = Source { pages: self.take_sessions(store, held).await, held, view, local_clients };
         let copy = async {
             transfer.copy_bodies().await?;
-            self.import_sessions(&mut transfer, held, view, &mut contents.sessions).await?;
+            self.import_sessions(&mut transfer, &mut planner, source, &mut contents.sessions).await?;
             import_delayed_and_notes(&mut transfer, held, contents).await
         };
         let result = copy.await;
-        let result = transfer.end(result).await;
+        let result = transfer.end(planner, result).await;
         let mut state = self.state.lock();
         if let Some(held) = store.replica.as_ref().and_then(|replica| state.replicas.get_mut(&replica.id)) {
             held.is_parked = result.is_err();
@@ -52,40 +68,57 @@ impl Handoff {
     async fn import_sessions(
         &self,
         transfer: &mut Transfer<'_>,
-        held: &Arc<dyn ReplicaStore>,
-        view: &View,
-        imported: &mut Vec<SessionHead>,
+        planner: &mut Planner,
+        mut source: Source<'_>,
+        imported: &mut Vec<Vec<SessionHead>>,
     ) -> Result<(), StoreError> {
-        let (is_whole, claimer, mut plan) =
-            (complete_session_filter(view), transfer.claimer(), PendingWrites::default());
-        let mut next = Some(read_replica(held, |held| held.sessions(None, PAGE_SESSIONS)).await?);
-        while let Some(store::Page { mut items, next: after }) = next {
-            items.retain_mut(|head| is_whole(head) && transfer.prepare(head));
-            // Three pages are in flight, because each stage mostly waits for another thread or for the replica node.
-            let (copied, claimed, page) = tokio::join!(
+        let (mut batch, mut writes) = (self.read_batch(&mut source, planner).await?, PendingWrites::default());
+        while !batch.is_empty() {
+            // Three batches are in flight, because each stage mostly waits for another thread or for the replica node.
+            let (copied, sids, next) = tokio::join!(
                 biased;
-                transfer.copy_sessions(plan),
-                async { claimer.claim(self.resolve_conflicts(items, view.is_merge).await).await },
-                read_replica(held, move |held| after.map(|after| held.sessions(Some(after), PAGE_SESSIONS)).transpose()),
+                transfer.copy_sessions(writes),
+                self.parts.store.insert_sessions(batch.new),
+                self.read_batch(&mut source, planner),
             );
-            plan = transfer.plan(claimed?, imported)?;
-            next = copied.and(page)?;
+            writes = planner.plan(batch.heads, sids?, imported)?;
+            batch = copied.and(next)?;
         }
-        transfer.copy_sessions(plan).await
+        transfer.copy_sessions(writes).await
+    }
+
+    /// The batch is empty at the end of the replica.
+    async fn read_batch(&self, source: &mut Source<'_>, planner: &Planner) -> Result<Batch, StoreError> {
+        let (is_whole, mut batch) = (complete_session_filter(source.view), planner.new_batch());
+        while !batch.is_full()
+            && let Some(mut page) = source.pages.next(source.held).await?
+        {
+            page.retain_mut(|head| is_whole(head) && planner.prepare(head));
+            self.resolve_conflicts(&mut page, source).await;
+            planner.add(&mut batch, page);
+            tokio::task::yield_now().await; // a page that was read ahead takes no wait
+        }
+        Ok(batch)
     }
 
     /// A store holds one session for each client, so conflicts with local sessions are resolved before the import.
-    async fn resolve_conflicts(&self, mut heads: Vec<SessionHead>, counts_loss: bool) -> Vec<SessionHead> {
+    async fn resolve_conflicts(&self, heads: &mut Vec<SessionHead>, source: &Source<'_>) {
+        let may_conflict = |head: &&SessionHead| {
+            source.local_clients.as_ref().is_none_or(|local| local.contains(&client_filter::hash(&head.client_id)))
+        };
         let candidate = |head: &SessionHead| Candidate {
             client_id: (*head.client_id).into(),
             epoch: Epoch(head.epoch),
             queued: head.queue.len() as u64,
         };
-        let losers = self.parts.host.contest(heads.iter().map(candidate).collect(), true, counts_loss).await;
+        let candidates: Vec<_> = heads.iter().filter(may_conflict).map(candidate).collect();
+        if candidates.is_empty() {
+            return;
+        }
+        let losers = self.parts.host.contest(candidates, true, source.view.is_merge).await;
         let losers: BTreeSet<&str> = losers.iter().map(|loser| &*loser.client_id).collect();
         heads.retain(|head| !losers.contains(&*head.client_id));
         self.parts.host.commit().await; // a deletion that fails here fails the import too
-        heads
     }
 
     /// The store goes offline, unless it has another copy. This node offers the replica again later.

@@ -2,9 +2,12 @@
 //! `view`, `controller`, `coordinator`, `failover` and `load`.
 
 mod alarms;
+mod client_filter;
+mod compare;
 mod compat;
 mod controller;
 mod coordinator;
+mod early_routes;
 mod failover;
 mod import;
 mod in_doubt;
@@ -14,6 +17,7 @@ mod paxos;
 mod pipeline;
 mod ports;
 mod raft;
+mod read_ahead;
 mod receiver;
 mod rejoin;
 mod replay;

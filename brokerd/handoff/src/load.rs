@@ -18,7 +18,8 @@ const PAGE_SIZE: usize = 1000;
 /// The contents of a store, with times on this node's wall clock.
 #[derive(Default)]
 pub(super) struct StoreContents {
-    pub(super) sessions: Vec<SessionHead>,
+    /// In pages, which go to the workers without another copy.
+    pub(super) sessions: Vec<Vec<SessionHead>>,
     pub(super) delayed: Vec<Delayed>,
     pub(super) notes: Vec<Note>,
 }
@@ -82,12 +83,12 @@ impl Handoff {
             self.abandon_import(store, contents).await;
             return None;
         }
-        tracing::info!(node = store.node, sessions = contents.sessions.len(), took = ?began.elapsed(), "imported the replica of a failed node");
+        tracing::info!(node = store.node, sessions = count(&contents.sessions), took = ?began.elapsed(), "imported the replica of a failed node");
         Some(ImportedReplica { store: store.clone(), contents })
     }
 
     async fn adopt(&self, ImportedReplica { store, contents }: ImportedReplica) {
-        self.add_to_metric(Metric::SessionAdopted, contents.sessions.len() as u64);
+        self.add_to_metric(Metric::SessionAdopted, count(&contents.sessions) as u64);
         self.add_to_metric(Metric::DelayedAdopted, contents.delayed.len() as u64);
         self.hand_to_workers(store.id, false, contents).await;
     }
@@ -126,7 +127,7 @@ impl Handoff {
         self.set_label(Label { cluster: view.cluster, store: own.store }).await?;
         if let Some(contents) = contents {
             tracing::info!(
-                sessions = contents.sessions.len(),
+                sessions = count(&contents.sessions),
                 delayed = contents.delayed.len(),
                 "restored sessions and messages from the store"
             );
@@ -160,7 +161,7 @@ impl Handoff {
         self.set_label(Label { cluster: view.cluster, store: 0 }).await?; // half a store must not count as a copy
         let StoreContents { sessions, delayed, notes } = self.read_local(view).await?;
         tracing::info!(
-            sessions = sessions.len(),
+            sessions = count(&sessions),
             "other nodes have the sessions of this node: deleting their earlier state here"
         );
         let notes = notes.iter().filter(|note| !matches!(note, Note::Label(_))).map(|note| Op::DropNote(note.key()));
@@ -170,11 +171,11 @@ impl Handoff {
     /// Deletes these items, except sessions that are part of a replica: see [`Self::set_aside_for_replica`].
     pub(super) async fn delete(
         &self,
-        sessions: &[SessionHead],
+        sessions: &[Vec<SessionHead>],
         delayed: &[Delayed],
         more: impl Iterator<Item = Op>,
     ) -> Result<(), StoreError> {
-        let sessions = sessions.iter().filter(|head| !self.set_aside_for_replica(head));
+        let sessions = sessions.iter().flatten().filter(|head| !self.set_aside_for_replica(head));
         let sessions = sessions.map(|head| Op::DropSession { sid: head.sid, epoch: head.epoch });
         let ops: Vec<Op> = sessions.chain(delayed.iter().map(|one| Op::DropDelayed(one.id))).chain(more).collect();
         for ops in ops.chunks(PAGE_SIZE) {
@@ -195,8 +196,8 @@ impl Handoff {
         loop {
             let (whole, left): (Vec<_>, Vec<_>) =
                 page.items.into_iter().partition(|head| is_whole(head) && !self.set_aside_for_replica(head));
-            self.delete(&left, &[], std::iter::empty()).await?;
-            contents.sessions.extend(whole);
+            self.delete(&[left], &[], std::iter::empty()).await?;
+            contents.sessions.push(whole);
             let Some(after) = page.next else { break };
             page = store.scan_sessions(Some(after), PAGE_SIZE, true).await?;
         }
@@ -210,11 +211,8 @@ impl Handoff {
 
     async fn hand_to_workers(&self, store: u64, is_own: bool, contents: StoreContents) {
         let StoreContents { sessions, delayed, notes } = contents;
-        let (receipts, mut sessions) = (Arc::new(Receipts::of(&notes)), sessions.into_iter());
-        let pages = std::iter::from_fn(|| {
-            Some(sessions.by_ref().take(PAGE_SIZE).collect::<Vec<_>>()).filter(|page| !page.is_empty())
-        });
-        pipelined(pages, |page| async {
+        let receipts = Arc::new(Receipts::of(&notes));
+        pipelined(sessions.into_iter().filter(|page| !page.is_empty()), |page| async {
             self.parts.host.load_sessions(page, receipts.clone()).await;
             Some(())
         })
@@ -225,4 +223,8 @@ impl Handoff {
         round.loaded.insert(store, receipts);
         round.in_doubt.extend(in_doubt);
     }
+}
+
+fn count(pages: &[Vec<SessionHead>]) -> usize {
+    pages.iter().map(Vec::len).sum()
 }

@@ -57,6 +57,7 @@ pub(super) struct State {
     pub(super) is_copying: bool,
     /// The replicas on this node, by their ids.
     pub(super) replicas: BTreeMap<u64, HeldReplica>,
+    pub(super) read_ahead: Option<super::read_ahead::ReadAhead>,
     /// The nodes that an operator has removed, while the view still has them.
     pub(super) removed: Vec<String>,
     /// The nodes that have answered the last request with the view of an unrelated cluster.

@@ -35,6 +35,9 @@ pub trait Host: Send + Sync {
     fn load_delayed(&self, delayed: Vec<Delayed>) -> Boxed<'_, ()>;
     fn await_routes(&self) -> Boxed<'_, bool>;
     fn candidates(&self, all: bool) -> Boxed<'_, Vec<Candidate>>;
+    fn client_hashes(&self, _hash: fn(&str) -> u64) -> Boxed<'_, Option<Vec<u64>>> {
+        Box::pin(std::future::ready(None))
+    }
     fn contest(&self, theirs: Vec<Candidate>, wins_ties: bool, counts_loss: bool) -> Boxed<'_, Vec<Candidate>>;
     fn concede(&self, losers: Vec<Candidate>, counts_loss: bool) -> Boxed<'_, ()>;
     fn replay(&self, messages: Arc<[Replayed]>) -> Boxed<'_, Vec<(usize, u64)>>;
@@ -63,6 +66,10 @@ pub trait Network: Send + Sync {
     fn set_members(&self, members: &[Member], former: &[Former]);
     fn set_offline(&self, nodes: Vec<String>);
     fn seal_routes(&self, _node: &str, _filters: Vec<String>, _is_last: bool) {}
+    fn refuses_connections(&self, _node: &str) -> bool {
+        false
+    }
+    fn expect_routes(&self, _filters: &[Arc<str>], _is_expected: bool) {}
     fn set_importing(&self, _is_importing: bool) {}
     fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)>;
     fn flush_members(&self) -> Boxed<'_, ()>;

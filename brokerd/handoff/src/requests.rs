@@ -27,6 +27,7 @@ impl Handoff {
                 wire::DUPLICATE_CHECK => {
                     Some(encode_protobuf(kind, &self.on_duplicate_check(read_protobuf(kind, &request)?).await?))
                 }
+                wire::CLIENTS => Some(encode_protobuf(kind, &self.on_clients(read_protobuf(kind, &request)?).await?)),
                 wire::FILTERS => Some(encode_protobuf(kind, &self.on_filters(read_protobuf(kind, &request)?)?)),
                 wire::REPLAY => Some(encode_protobuf(kind, &self.on_replay(read_protobuf(kind, &request)?).await?)),
                 _ => None,
@@ -145,7 +146,8 @@ impl Handoff {
         if current.is_some() {
             self.update(|state| state.round.target = state.round.target.max(step));
             let done = self.wait_for(|state| (state.round.done >= step || round(state) != current).then_some(()));
-            let _ = tokio::time::timeout(timeouts::STEP_TIMEOUT, done).await; // the coordinator polls again
+            let limit = if step == Step::Quiesce { timeouts::QUIESCE_TIMEOUT } else { timeouts::STEP_TIMEOUT };
+            let _ = tokio::time::timeout(limit, done).await; // the coordinator polls again
         }
     }
 }

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use brokerd_base::registry::{Audience, Service};
-use mqtt::session::Granted;
-use store::{Groups, Note, ReplicaStore, StoreError};
+use store::{Groups, Note, Page, ReplicaStore, StoreError};
 use tokio::time::Instant;
 
-use super::import::read_replica;
 use super::in_doubt::InDoubt;
 use super::node::{Handoff, Role, State};
+use super::pipeline::pipelined;
+use super::read_ahead::{filters_of, read_replica};
 use super::replay::{first_page, restore_order};
 use super::view::{StoreEntry, View};
 use super::wire::{self, FilterPage, Step};
@@ -28,26 +28,29 @@ impl Handoff {
     pub(super) async fn seal(self: &Arc<Self>, view: &View) -> Option<()> {
         let Some(store) = self.store_to_import(view) else { return Some(()) };
         // Without the last page, the members stay paused. The import then meets the same error, and reports it.
-        self.send_sealed(view, &self.replica_of(store)?).await.unwrap_or(Some(()))
+        self.send_sealed(view, store, &self.replica_of(store)?).await.unwrap_or(Some(()))
     }
 
     /// `None` if a member has not answered.
     async fn send_sealed(
         self: &Arc<Self>,
         view: &View,
+        store: &StoreEntry,
         held: &Arc<dyn ReplicaStore>,
     ) -> Result<Option<()>, StoreError> {
         let (ahead, notes) = read_replica(held, |held| Ok((held.seal()?, held.notes()?))).await?;
-        let (mut filters, mut from) = (Vec::new(), Some(None));
-        while let Some(after) = from {
-            let next = read_replica(held, move |held| {
-                held.subscriptions(after, PAGE_SESSIONS).map(|page| (filters_of(&page.items), page.next))
+        let (first, mut cursor) = self.take_filters(store, held).await;
+        let mut unsent = Some(first);
+        while let Some(filters) = unsent {
+            let next = cursor.read(held, |held, after| {
+                let Page { items, next } = held.subscriptions(after, PAGE_SESSIONS)?;
+                Ok(Page { items: filters_of(items.iter()), next })
             });
-            let (next, sent) = tokio::join!(biased; next, self.send_filters(view, filters, false));
+            let (next, sent) = tokio::join!(biased; next, self.send_filters(view, filters));
             if sent.is_none() {
                 return Ok(None);
             }
-            (filters, from) = next.map(|(filters, next)| (filters, next.map(Some)))?;
+            unsent = next?;
         }
         let finish = async {
             let outbox = self.outbox_messages(&notes, ahead);
@@ -60,7 +63,7 @@ impl Handoff {
                 }
                 rest = &rest[page.len()..];
             }
-            self.send_filters(view, filters, true).await
+            self.send_page(view, Vec::new(), true).await
         };
         Ok(finish.await)
     }
@@ -80,19 +83,24 @@ impl Handoff {
         outbox
     }
 
-    async fn send_filters(self: &Arc<Self>, view: &View, mut filters: Vec<String>, mut is_end_due: bool) -> Option<()> {
-        while !filters.is_empty() || is_end_due {
-            let (mut page, mut bytes) = (FilterPage { round: view.round, ..FilterPage::default() }, 0);
+    async fn send_filters(self: &Arc<Self>, view: &View, filters: Vec<String>) -> Option<()> {
+        let mut filters = filters.into_iter();
+        let pages = std::iter::from_fn(|| {
+            let (mut page, mut bytes) = (Vec::new(), 0);
             while bytes < PAGE_BYTES
-                && let Some(filter) = filters.pop()
+                && let Some(filter) = filters.next()
             {
                 bytes += filter.len();
-                page.filters.push(filter);
+                page.push(filter);
             }
-            page.is_last = filters.is_empty() && std::mem::take(&mut is_end_due);
-            self.request_members(view, |_| true, wire::encode_protobuf(wire::FILTERS, &page)).await?;
-        }
-        Some(())
+            (!page.is_empty()).then_some(page)
+        });
+        pipelined(pages, |page| self.send_page(view, page, false)).await
+    }
+
+    async fn send_page(self: &Arc<Self>, view: &View, filters: Vec<String>, is_last: bool) -> Option<()> {
+        let page = wire::encode_protobuf(wire::FILTERS, &FilterPage { round: view.round, filters, is_last });
+        self.request_members(view, |_| true, page).await.map(drop)
     }
 
     pub(super) fn on_filters(&self, FilterPage { round, filters, is_last }: FilterPage) -> Option<()> {
@@ -125,11 +133,4 @@ impl Handoff {
             state.since = Instant::now();
         }
     }
-}
-
-/// The unique filters, in the form that routes use.
-fn filters_of(subscriptions: &[Granted]) -> Vec<String> {
-    let unique: platform::hash::HashSet<&str> =
-        subscriptions.iter().map(|it| it.exclusive().unwrap_or(&it.filter)).collect();
-    unique.into_iter().map(str::to_owned).collect()
 }

@@ -82,6 +82,7 @@ impl Handoff {
             intent: super::wire::StopIntent::Stays,
             replication: Replication::None,
             replicas: opened.0,
+            read_ahead: None,
             removed: Vec::new(),
             unrelated: Vec::new(),
             is_nudged: false,
@@ -113,12 +114,15 @@ impl Handoff {
         let tasks = async {
             let work =
                 [brokerd_base::boxed(self.clone().coordinate()), brokerd_base::boxed(self.clone().run_round_steps())];
-            let upkeep =
-                [brokerd_base::boxed(self.clone().replicate()), brokerd_base::boxed(self.clone().watch_links())];
+            let upkeep = [
+                brokerd_base::boxed(self.clone().replicate()),
+                brokerd_base::boxed(self.clone().watch_links()),
+                brokerd_base::boxed(self.clone().read_ahead()),
+            ];
             work.into_iter().chain(upkeep).collect::<tokio::task::JoinSet<()>>().join_all().await;
         };
         stop.run_until_cancelled(tasks).await;
-        self.outgoing.suspend(true); // the rest of the stop waits for no replica
+        self.outgoing.close(); // the rest of the stop waits for no replica
     }
 
     /// Completes when the node serves, or knows that it cannot.

@@ -4,21 +4,24 @@
 use std::future::ready;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use brokerd_base::metrics::Metrics;
-use brokerd_base::registry::{Boxed, Candidate, Replayed, Service, outbox_id};
+use brokerd_base::registry::{Boxed, Candidate, Epoch, Replayed, Service, outbox_id};
 use brokerd_base::router::{Outbound, Outcome, Ticket};
 use brokerd_base::time::NodeClock;
 use bytes::Bytes;
 use mqtt::message::SharedMessage;
+use mqtt::session::Granted;
 use mqtt::{Message, Version};
 use parking_lot::Mutex;
 use platform::watch;
 use store::{
-    Claim, Delayed, DiskReplicas, DiskSettings, Label, Note, Op, Receipts, ReplicaStore, Replicas, SessionHead,
+    Delayed, DiskReplicas, DiskSettings, Label, NewSessions, Note, Op, Receipts, ReplicaStore, Replicas, SessionHead,
     SessionRecord, Settings, Store, Unsettled,
 };
+use tokio::sync::mpsc;
 
 use super::node::{HeldReplica, Role};
 use super::wire::Step;
@@ -27,14 +30,34 @@ use super::*;
 const OWN_STORE: u64 = 1;
 const FAILED_STORE: u64 = 2;
 const REPLICA: u64 = 3;
+const LOCAL_CLIENT: &str = "local";
+
+type RouteCall = Option<(Vec<Arc<str>>, bool)>;
 
 /// Records the calls whose order matters.
 #[derive(Clone, Default)]
-struct Calls(Arc<Mutex<Vec<&'static str>>>);
+struct Calls {
+    order: Arc<Mutex<Vec<&'static str>>>,
+    arguments: Arc<Mutex<Arguments>>,
+    candidates: Vec<Candidate>,
+    /// The node that answers all requests.
+    peer: Option<Arc<Handoff>>,
+    is_earlier_version: bool,
+    /// Gets each call of `expect_routes`. `None` stands for a check of the failed node.
+    routes: Option<mpsc::Sender<RouteCall>>,
+    is_refusing: Arc<AtomicBool>,
+}
+
+#[derive(Default)]
+struct Arguments {
+    sealed_filters: Vec<String>,
+    loaded_clients: Vec<String>,
+    contested_clients: Vec<String>,
+}
 
 impl Calls {
     fn record<T: Default + Send + 'static>(&self, call: &'static str) -> Boxed<'static, T> {
-        self.0.lock().push(call);
+        self.order.lock().push(call);
         ready_default()
     }
 }
@@ -62,7 +85,8 @@ impl Host for Calls {
     fn begin_tenure(&self, _: u64) -> Boxed<'_, ()> {
         ready_default()
     }
-    fn load_sessions(&self, _: Vec<SessionHead>, _: Arc<Receipts>) -> Boxed<'_, ()> {
+    fn load_sessions(&self, heads: Vec<SessionHead>, _: Arc<Receipts>) -> Boxed<'_, ()> {
+        self.arguments.lock().loaded_clients.extend(heads.into_iter().map(|head| head.client_id.into()));
         self.record("load sessions")
     }
     fn load_delayed(&self, _: Vec<Delayed>) -> Boxed<'_, ()> {
@@ -72,10 +96,16 @@ impl Host for Calls {
         Box::pin(ready(true))
     }
     fn candidates(&self, _: bool) -> Boxed<'_, Vec<Candidate>> {
-        self.record("compare")
+        self.order.lock().push("compare");
+        Box::pin(ready(self.candidates.clone()))
     }
-    fn contest(&self, _: Vec<Candidate>, _: bool, _: bool) -> Boxed<'_, Vec<Candidate>> {
-        ready_default()
+    fn client_hashes(&self, hash: fn(&str) -> u64) -> Boxed<'_, Option<Vec<u64>>> {
+        Box::pin(ready((!self.is_earlier_version).then(|| vec![hash(LOCAL_CLIENT)])))
+    }
+    /// The local session always wins.
+    fn contest(&self, theirs: Vec<Candidate>, _: bool, _: bool) -> Boxed<'_, Vec<Candidate>> {
+        self.arguments.lock().contested_clients.extend(theirs.iter().map(|one| one.client_id.to_string()));
+        Box::pin(ready(theirs))
     }
     fn concede(&self, _: Vec<Candidate>, _: bool) -> Boxed<'_, ()> {
         ready_default()
@@ -114,20 +144,28 @@ impl Network for Calls {
     fn misses_member(&self) -> bool {
         false
     }
-    fn ask<'a>(&'a self, _: &'a str, _: Bytes, _: Duration) -> Boxed<'a, Option<Bytes>> {
-        ready_default()
+    fn ask<'a>(&'a self, _: &'a str, request: Bytes, _: Duration) -> Boxed<'a, Option<Bytes>> {
+        Box::pin(async { Some(self.peer.clone()?.answer(request).await) })
     }
     fn set_service(&self, _: Service) {}
     fn set_members(&self, _: &[Member], _: &[Former]) {}
     fn set_offline(&self, _: Vec<String>) {}
-    fn seal_routes(&self, _: &str, _: Vec<String>, is_last: bool) {
-        self.0.lock().extend(is_last.then_some("seal routes"));
+    fn seal_routes(&self, _: &str, filters: Vec<String>, is_last: bool) {
+        self.arguments.lock().sealed_filters.extend(filters);
+        self.order.lock().extend(is_last.then_some("seal routes"));
+    }
+    fn refuses_connections(&self, _: &str) -> bool {
+        self.routes.as_ref().unwrap().try_send(None).unwrap();
+        self.is_refusing.load(Relaxed)
+    }
+    fn expect_routes(&self, filters: &[Arc<str>], is_expected: bool) {
+        self.routes.as_ref().unwrap().try_send(Some((filters.to_vec(), is_expected))).unwrap();
     }
     fn set_importing(&self, is_importing: bool) {
-        self.0.lock().push(if is_importing { "route" } else { "pause" });
+        self.order.lock().push(if is_importing { "route" } else { "pause" });
     }
     fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)> {
-        self.0.lock().push("take held messages");
+        self.order.lock().push("take held messages");
         Vec::new()
     }
     fn flush_members(&self) -> Boxed<'_, ()> {
@@ -149,37 +187,57 @@ fn memory_store() -> Store {
     Store::embedded(store::copied_memory(), Settings::default()).unwrap()
 }
 
-/// A replica with one session, and one message in its outbox.
-async fn replica(replicas: &dyn Replicas) -> Arc<dyn ReplicaStore> {
-    let owner = memory_store();
-    let outgoing = owner.copies().unwrap();
-    outgoing.count_commits();
-    let claim = Claim { client_id: "display".into(), epoch: 1, node: "failed".into(), is_clean: true, held: None };
-    let sid = owner.claim(claim).await.unwrap().sid;
-    let record = Box::new(SessionRecord {
-        client_id: "display".into(),
-        version: Version::V5,
-        expiry: 60,
-        detached_at: None,
-        principal: None,
-        ip: None,
-        subscriptions: Vec::new(),
-        will: None,
-        next_seq: 1,
-        first_serial: 1,
-        serials: 0,
-    });
-    let mut message = Message::new("t", &[], b"");
-    message.id = outbox_id(7, 0, 1);
-    let row = Unsettled { message: message.into(), expires_at: None, retained_at: 0, publisher: 0, group: None };
-    let ops = vec![Op::SaveSession { sid, epoch: 1, record }, Op::PutNote(Box::new(Note::Outbox(row)))];
-    owner.write(ops).await.unwrap();
-    let held = replicas.open("failed").unwrap();
-    outgoing.start();
-    while held.commits().is_none() {
-        held.take(&outgoing.next().await, 0).unwrap();
+/// The store that will fail, and its replica.
+struct FailingStore {
+    owner: Store,
+    held: Arc<dyn ReplicaStore>,
+}
+
+impl FailingStore {
+    /// It has one session, and one message in its outbox.
+    async fn new(replicas: &dyn Replicas) -> Self {
+        let (owner, held) = (memory_store(), Arc::<dyn ReplicaStore>::from(replicas.open("failed").unwrap()));
+        let outgoing = owner.copies().unwrap();
+        outgoing.count_commits();
+        let mut message = Message::new("t", &[], b"");
+        message.id = outbox_id(7, 0, 1);
+        let row = Unsettled { message: message.into(), expires_at: None, retained_at: 0, publisher: 0, group: None };
+        owner.write(vec![Op::PutNote(Box::new(Note::Outbox(row)))]).await.unwrap();
+        outgoing.start();
+        while held.commits().is_none() {
+            held.take(&outgoing.next().await, 0).unwrap();
+        }
+        let this = Self { owner, held };
+        this.add_sessions(&["display".into()]).await;
+        this
     }
-    held.into()
+
+    /// Each session subscribes to its client id.
+    async fn add_sessions(&self, clients: &[String]) {
+        let mut sessions = NewSessions::new("failed");
+        for client_id in clients {
+            let subscription = Granted { filter: client_id.as_str().into(), options: <_>::default(), id: 0, serial: 1 };
+            let record = SessionRecord {
+                client_id: client_id.as_str().into(),
+                version: Version::V5,
+                expiry: 60,
+                detached_at: None,
+                principal: None,
+                ip: None,
+                subscriptions: vec![subscription],
+                will: None,
+                next_seq: 1,
+                first_serial: 1,
+                serials: 1,
+            };
+            sessions.push(client_id, 1, Some(&record));
+        }
+        self.owner.insert_sessions(sessions).await.unwrap();
+        let before = self.held.position();
+        while self.held.position() == before {
+            self.held.take(&self.owner.copies().unwrap().next().await, 0).unwrap();
+        }
+    }
 }
 
 /// The view after the fence.
@@ -197,7 +255,7 @@ fn view() -> View {
     View { cluster: 1, number: 2, round: 2, served_round: 1, members, stores: vec![own, failed], ..View::default() }
 }
 
-async fn importer(directory: &std::path::Path, calls: &Calls) -> Arc<Handoff> {
+async fn importer(directory: &std::path::Path, calls: &Calls) -> (Arc<Handoff>, FailingStore) {
     let settings = DiskSettings { reserve: 0, ..DiskSettings::new(directory.into()) };
     let (replicas, wait) = (Arc::new(DiskReplicas { settings, is_durable: false }), Duration::from_secs(600));
     let parts = Parts {
@@ -214,22 +272,26 @@ async fn importer(directory: &std::path::Path, calls: &Calls) -> Arc<Handoff> {
         alarms: Arc::default(),
         counters: Metrics::default().block(),
     };
-    let (handoff, data) = (Handoff::new(parts, None).await.unwrap(), replica(&*replicas).await);
+    let (handoff, failing) = (Handoff::new(parts, None).await.unwrap(), FailingStore::new(&*replicas).await);
     handoff.update(|state| {
-        let held =
-            HeldReplica { store: FAILED_STORE, data, sender: None, created_in: 1, backoff: None, is_parked: false };
-        state.replicas.insert(REPLICA, held);
+        state.replicas.insert(REPLICA, HeldReplica::new(FAILED_STORE, failing.held.clone(), None, 1));
         (state.role, state.saved.view, state.round.served) = (Role::Member, Some(view()), 1);
         state.label = Some(Label { cluster: 1, store: OWN_STORE });
     });
-    handoff
+    tokio::spawn(handoff.clone().run_round_steps());
+    (handoff, failing)
+}
+
+async fn take_steps_up_to(handoff: &Handoff, step: Step) {
+    handoff.update(|state| state.round.target = step);
+    let done = handoff.wait_for(|state| (state.round.done == step).then_some(()));
+    tokio::time::timeout(Duration::from_secs(60), done).await.unwrap();
 }
 
 #[tokio::test]
 async fn members_route_only_between_the_seal_and_the_load() {
     let (directory, calls) = (tempfile::tempdir().unwrap(), Calls::default());
-    let handoff = importer(directory.path(), &calls).await;
-    tokio::spawn(handoff.clone().run_round_steps());
+    let (handoff, _) = importer(directory.path(), &calls).await;
     let steps: [(Step, &[&str]); 7] = [
         (Step::Quiesce, &["quiesce"]),
         // New messages must not overtake the outbox.
@@ -245,9 +307,93 @@ async fn members_route_only_between_the_seal_and_the_load() {
         (Step::Replay, &["replay outbox"]),
     ];
     for (step, expected) in steps {
-        handoff.update(|state| state.round.target = step);
-        let done = handoff.wait_for(|state| (state.round.done == step).then_some(()));
-        tokio::time::timeout(Duration::from_secs(60), done).await.unwrap();
-        assert_eq!(std::mem::take(&mut *calls.0.lock()), expected, "{step:?}");
+        take_steps_up_to(&handoff, step).await;
+        assert_eq!(std::mem::take(&mut *calls.order.lock()), expected, "{step:?}");
     }
+}
+
+/// Fails over a store that gets some sessions before its replica is read ahead, and some afterwards.
+async fn fail_over(early: &[String], late: &[String]) -> Arguments {
+    let (directory, calls) = (tempfile::tempdir().unwrap(), Calls::default());
+    let (handoff, failing) = importer(directory.path(), &calls).await;
+    failing.add_sessions(early).await;
+    handoff.read_first_sessions(REPLICA, |_| ()).await.unwrap();
+    if !late.is_empty() {
+        failing.add_sessions(late).await;
+    }
+    take_steps_up_to(&handoff, Step::Import).await;
+    take_steps_up_to(&handoff, Step::Load).await;
+    let arguments = std::mem::take(&mut *calls.arguments.lock());
+    let stored = handoff.parts.store.scan_sessions(None, usize::MAX, false).await.unwrap().items;
+    assert!(
+        stored
+            .into_iter()
+            .map(|head| head.record.unwrap().client_id.into_string())
+            .eq(arguments.loaded_clients.clone())
+    );
+    arguments
+}
+
+#[tokio::test]
+async fn change_after_the_read_ahead_is_imported() {
+    let arguments = fail_over(&["early".into()], &["late".into()]).await;
+    assert_eq!(arguments.sealed_filters, ["display", "early", "late"]);
+    assert_eq!(arguments.loaded_clients, ["display", "early", "late"]);
+}
+
+#[tokio::test]
+async fn several_batches_are_imported_whole() {
+    // The first page alone exceeds the limit of a batch.
+    let clients = Vec::from_iter((0..3100).map(|number| format!("{number:1100}")));
+    let arguments = fail_over(&clients, &[]).await;
+    assert!(arguments.sealed_filters[1..] == clients && arguments.loaded_clients[1..] == clients);
+}
+
+#[tokio::test]
+async fn only_clients_with_a_local_session_are_contested() {
+    let arguments = fail_over(&[LOCAL_CLIENT.into()], &[]).await;
+    assert_eq!(arguments.contested_clients, [LOCAL_CLIENT]);
+    assert_eq!(arguments.loaded_clients, ["display"]);
+}
+
+#[tokio::test]
+async fn peer_compares_only_its_own_clients_unless_it_has_an_earlier_version() {
+    let clients = Vec::from_iter((0..5000).map(|number| number.to_string()).chain([LOCAL_CLIENT.into()]));
+    let candidate = |id: &String| Candidate { client_id: id.as_str().into(), epoch: Epoch(1), queued: 0 };
+    let mut view = view();
+    view.members.push(Member { name: "peer".into(), ..Member::default() });
+    for (is_earlier_version, expected) in [(false, &clients[5000..]), (true, &clients[..])] {
+        let (directory, of_peer) = (tempfile::tempdir().unwrap(), Calls { is_earlier_version, ..Calls::default() });
+        let peer = Some(importer(&directory.path().join("peer"), &of_peer).await.0);
+        let calls = Calls { peer, candidates: clients.iter().map(candidate).collect(), ..Calls::default() };
+        let (handoff, _) = importer(&directory.path().join("own"), &calls).await;
+        handoff.resolve_duplicates(&view, &view.members[0]).await.unwrap();
+        assert!(of_peer.arguments.lock().contested_clients == expected, "earlier version: {is_earlier_version}");
+    }
+}
+
+#[tokio::test]
+async fn false_suspicion_leaves_no_routes_and_no_sessions() {
+    let (directory, (routes_tx, mut routes_rx)) = (tempfile::tempdir().unwrap(), mpsc::channel(100));
+    let calls = Calls { routes: Some(routes_tx), ..Calls::default() };
+    let (handoff, failing) = importer(directory.path(), &calls).await;
+    failing.add_sessions(&["$share/group/t".into()]).await;
+    let mut view = View { served_round: 2, ..view() };
+    view.stores[1].importer = None;
+    view.members.push(Member { name: "failed".into(), store: FAILED_STORE, ..Member::default() });
+    handoff.update(|state| state.saved.view = Some(view));
+    tokio::spawn(handoff.clone().read_ahead());
+    let mut next = async || tokio::time::timeout(Duration::from_secs(60), routes_rx.recv()).await.unwrap().unwrap();
+    assert_eq!([next().await, next().await], [None, None], "a silent node may only be busy");
+    calls.is_refusing.store(true, Relaxed);
+    let mut next_change = async || loop {
+        if let Some(change) = next().await {
+            break change;
+        }
+    };
+    assert_eq!(next_change().await, (vec!["display".into()], true));
+    assert!(handoff.state.lock().read_ahead.is_some());
+    handoff.update(|state| state.links.0.push(("failed".into(), 0)));
+    assert_eq!(next_change().await, (vec!["display".into()], false));
+    assert!(handoff.state.lock().read_ahead.is_none());
 }

@@ -29,6 +29,12 @@ pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A poll waits this long for a step. Meanwhile, the coordinator cannot notice another failure.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// The same for the step Quiesce. A member whose replica was on the failed node needs another view to finish it.
+pub(super) const QUIESCE_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// A link that has merely broken is open again after this time, and no replica is read for it.
+pub(super) const READ_AHEAD_DELAY: Duration = Duration::from_millis(200);
+
 /// The pause after an attempt without progress. It doubles, because a cluster may lack its majority for days.
 pub(super) const RETRY: std::ops::RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_millis(500);
 

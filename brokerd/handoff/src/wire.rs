@@ -14,6 +14,7 @@ pub(super) const CHUNK: u8 = 2;
 pub(super) const DUPLICATE_CHECK: u8 = 3;
 pub(super) const REPLAY: u8 = 4;
 pub(super) const FILTERS: u8 = 6;
+pub(super) const CLIENTS: u8 = 7;
 pub(super) const RAFT: u8 = 16;
 
 /// Every request carries the view of its sender, so a node that lags catches up first.

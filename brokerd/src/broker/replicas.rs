@@ -177,7 +177,10 @@ impl Host for Node {
     }
 
     fn load_sessions(&self, heads: Vec<SessionHead>, receipts: Arc<Receipts>) -> Boxed<'_, ()> {
-        Box::pin(self.workers.load_sessions(heads, receipts))
+        Box::pin(async {
+            let _batch = self.cluster.batch_routes();
+            self.workers.load_sessions(heads, receipts).await;
+        })
     }
 
     fn load_delayed(&self, delayed: Vec<Delayed>) -> Boxed<'_, ()> {
@@ -190,6 +193,10 @@ impl Host for Node {
 
     fn candidates(&self, all: bool) -> Boxed<'_, Vec<Candidate>> {
         Box::pin(self.workers.candidates(all))
+    }
+
+    fn client_hashes(&self, hash: fn(&str) -> u64) -> Boxed<'_, Option<Vec<u64>>> {
+        Box::pin(async move { Some(self.workers.client_hashes(hash).await) })
     }
 
     fn contest(&self, theirs: Vec<Candidate>, wins_ties: bool, counts_loss: bool) -> Boxed<'_, Vec<Candidate>> {
@@ -287,6 +294,14 @@ impl Network for Node {
 
     fn seal_routes(&self, node: &str, filters: Vec<String>, is_last: bool) {
         self.cluster.seal_routes(node, filters, is_last);
+    }
+
+    fn refuses_connections(&self, node: &str) -> bool {
+        self.cluster.refuses_connections(node)
+    }
+
+    fn expect_routes(&self, filters: &[Arc<str>], is_expected: bool) {
+        self.cluster.expect_routes(filters, is_expected);
     }
 
     fn set_importing(&self, is_importing: bool) {

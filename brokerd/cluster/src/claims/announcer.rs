@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::engine::Announcement;
 use super::rows::SHARDS;
-use super::scan::{ScanPage, ScanRequest};
+use super::scan::{PAGES_AHEAD, ScanPage, ScanRequest};
 use super::wire::{PAGE_ITEMS, id_pages, owned_to_wire};
 use super::{Claims, MAX_EVENTS, RETRY_DELAYS};
 
@@ -68,7 +68,7 @@ impl Claims {
         if what.base.is_none() {
             self.announce_page(peer, what, Vec::new()).await?;
         }
-        let (pages, mut pages_rx) = mpsc::channel(1);
+        let (pages, mut pages_rx) = mpsc::channel(PAGES_AHEAD);
         let order = ScanRequest { peer: peer.to_owned(), view: what.view.clone(), base: what.base.clone(), pages };
         self.scans.send(order).await.map_err(|_| Interrupted::NoResponse)?;
         loop {

@@ -462,7 +462,10 @@ impl Claims {
     async fn add_local_rows(&self, announced: &[Owned]) {
         let Some(owners) = self.owners.get() else { return };
         let mut unknown: Vec<_> = announced.iter().map(|one| one.client_id.clone()).collect();
-        unknown.retain(|client_id| self.engine.lock().rows.get(client_id).is_none());
+        {
+            let engine = self.engine.lock();
+            unknown.retain(|client_id| engine.rows.get(client_id).is_none());
+        }
         let local = timeout(self.timeout(), owners.owned_among(unknown)).await.unwrap_or_default();
         for Owned { client_id, epoch, holder } in local {
             let mut engine = self.engine.lock();

@@ -1,5 +1,5 @@
 //! Reads the sessions and wills of this node for announcements. A change of the view concerns every peer, so one pass
-//! serves all peers that wait. Holds at most two pages for each of them.
+//! serves all peers that wait. Holds a few pages for each of them.
 
 use std::sync::{Arc, Weak};
 
@@ -14,6 +14,8 @@ use super::send_wills::MAX_WILL_BYTES;
 use super::view::View;
 use super::wire::{PAGE_BYTES, PAGE_ITEMS};
 
+/// The pages that are read at a time, and that wait for one peer. With one, the workers and the peers would take turns.
+pub(super) const PAGES_AHEAD: usize = 8;
 /// How many sessions are searched for wills at a time, and the bytes of a page of wills. Wills may be large.
 const WILLS_BATCH: usize = 256;
 pub(super) const WILL_PAGE_BYTES: usize = 512 << 10;
@@ -45,7 +47,7 @@ trait ScanItem: Sized {
 impl ScanItem for Owned {
     const PAGE_BYTES: usize = PAGE_BYTES;
     fn read(owners: &dyn LocalSessions, cursor: u64) -> Boxed<'_, (Vec<Self>, Option<u64>)> {
-        owners.owned(cursor, PAGE_ITEMS)
+        owners.owned(cursor, PAGES_AHEAD * PAGE_ITEMS)
     }
     fn receiver<'v>(&self, view: &'v View, _: &str) -> Option<&'v str> {
         Some(view.registrar(&self.client_id))

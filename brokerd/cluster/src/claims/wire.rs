@@ -160,7 +160,7 @@ pub(super) fn check_page(owned: &[pb::Owned]) -> Result<(), String> {
 
 pub(super) fn owned_to_wire(owned: impl IntoIterator<Item = Owned>) -> Vec<pb::Owned> {
     let to_wire = |Owned { client_id, epoch, holder }: Owned| {
-        let client_id = client_id.to_string();
+        let client_id = String::from(&*client_id);
         pb::Owned { client_id, epoch: epoch.0, holder: holder.0, clean_since: 0 }
     };
     owned.into_iter().map(to_wire).collect()

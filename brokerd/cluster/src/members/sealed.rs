@@ -1,6 +1,8 @@
 //! The routes and the queue of a fenced node while its replica is imported. Only messages for the sessions in that
 //! replica wait for the import.
 
+use std::sync::Arc;
+
 use brokerd_base::router::{Index, Matches, Outbound, Outcome, PeerSlot, Weight, is_full_queue_filter};
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
@@ -20,8 +22,10 @@ impl Core {
         let Some(slot) = slot.filter(|slot| !self.hot.sealed_peers().contains(*slot)) else { return };
         let index = PeerIndex { global: &self.parts.index, peer: slot };
         filters.retain(|filter| mqtt::topic::valid_filter(filter) && !is_full_queue_filter(filter));
+        let mut exact = Vec::with_capacity(filters.len());
+        filters.retain(|filter| index.fingerprint(filter).map(|fingerprint| exact.push(fingerprint)).is_none());
+        index.global.add_fingerprints(&exact, slot);
         filters.iter().for_each(|filter| index.set(filter, Some(OFFLINE_MEMBER)));
-        filters.retain(|filter| index.fingerprint(filter).is_none());
         let sealed =
             self.agreed.lock().sealed_filters_mut(node, self.hot.failing_over_peers()).and_then(|(_, sealed)| {
                 sealed.extend(filters);
@@ -34,6 +38,17 @@ impl Core {
         outdated.for_each(|it| index.set(it, None));
         self.release_unmatched(slot);
         self.hot.set_sealed(slot);
+    }
+
+    /// The lock of the index orders these changes with those of the subscribers.
+    pub(crate) fn expect_routes(&self, filters: &[Arc<str>], is_expected: bool) {
+        for filter in filters.iter().filter(|filter| mqtt::topic::valid_filter(filter)) {
+            self.parts.index.with_presence(filter, |has_subscriber| {
+                if !has_subscriber {
+                    self.routes.change(filter, is_expected);
+                }
+            });
+        }
     }
 
     /// Holds a peer's will for the sealed replica too. No publisher would repeat it if that peer failed before the step

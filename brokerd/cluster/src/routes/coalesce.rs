@@ -1,9 +1,10 @@
 //! Decides when new rows are sent to the peers. Each flush costs a frame to every peer, and an acknowledgement from
 //! each. A large cluster therefore batches rows while clients subscribe in quick succession.
 
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use super::Routes;
+use super::{FRAME_ROWS, Routes};
 
 /// Every row is sent at once if there are no more peers than this.
 const SMALL_CLUSTER_PEERS: u32 = 8;
@@ -24,7 +25,33 @@ pub(crate) fn flush_interval(peers: u32, lease: Duration) -> Duration {
     longest / u32::try_from(parts).unwrap_or(u32::MAX).max(1)
 }
 
+/// While this exists, the peers get only full frames.
+pub(crate) struct RouteBatch<'a>(&'a Routes);
+
+impl Drop for RouteBatch<'_> {
+    fn drop(&mut self) {
+        if self.0.batches.fetch_sub(1, SeqCst) == 1 {
+            self.0.changed.notify_one();
+        }
+    }
+}
+
 impl Routes {
+    pub(crate) fn batch(&self) -> RouteBatch<'_> {
+        self.batches.fetch_add(1, SeqCst);
+        RouteBatch(self)
+    }
+
+    pub(super) fn is_batching(&self) -> bool {
+        self.batches.load(SeqCst) > 0
+    }
+
+    pub(super) fn wake_flusher(&self, version: u64) {
+        if !self.is_batching() || version.is_multiple_of(FRAME_ROWS as u64) {
+            self.changed.notify_one();
+        }
+    }
+
     /// Wakes the feeds for changes: at once after an idle period, otherwise after `pause`.
     pub(crate) async fn run_flusher(&self, pause: impl Fn() -> Duration) {
         loop {
@@ -53,6 +80,22 @@ mod tests {
         {
             assert_eq!(flush_interval(peers, ms(lease)), ms(expected), "{peers} peers, {lease} ms");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn batch_holds_back_a_short_frame_until_it_ends() {
+        let (routes, mut feed) = (Routes::new(), crate::routes::RouteFeed::Live(0));
+        let mut next = || routes.next(&mut feed).map(|frame| frame.rows.len());
+        let is_woken = async || tokio::time::timeout(ms(1), routes.changed.notified()).await.is_ok();
+        let batches = (routes.batch(), routes.batch());
+        for number in 0..=FRAME_ROWS {
+            routes.change(&number.to_string().into(), true);
+        }
+        assert_eq!((is_woken().await, next(), next()), (true, Some(FRAME_ROWS), None));
+        drop(batches.0);
+        assert_eq!((is_woken().await, next()), (false, None));
+        drop(batches.1);
+        assert_eq!((is_woken().await, next()), (true, Some(1)));
     }
 
     #[tokio::test(start_paused = true)]

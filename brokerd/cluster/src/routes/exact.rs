@@ -50,7 +50,9 @@ impl ExactFilters {
 
     /// Adds a filter of a snapshot, which contains each filter once.
     pub(super) fn add_from_snapshot(&mut self, filter: &str, fingerprint: Fingerprint, index: &PeerIndex<'_>) {
-        self.index_insert(fingerprint, index);
+        if index.global.add_fingerprint(fingerprint, index.peer) {
+            self.sum = self.sum.wrapping_add(fingerprint.get());
+        }
         if !self.listed.insert(fingerprint) {
             *self.collisions.entry(fingerprint).or_default() += 1;
         }
@@ -64,15 +66,21 @@ impl ExactFilters {
         self.is_unconfirmed = true;
     }
 
-    pub(super) fn add(&mut self, filter: &str, fingerprint: Fingerprint, index: &PeerIndex<'_>) {
-        let is_first = self.index_insert(fingerprint, index) || self.to_remove.remove(&fingerprint);
-        if !is_first && self.is_unconfirmed {
-            return; // most likely a repetition
+    /// Adds the filters, and empties the list.
+    pub(super) fn add_all(&mut self, filters: &mut Vec<(String, Fingerprint)>, index: &PeerIndex<'_>) {
+        let fingerprints: Vec<_> = filters.iter().map(|(_, fingerprint)| *fingerprint).collect();
+        let are_new = index.global.add_fingerprints(&fingerprints, index.peer);
+        for ((filter, fingerprint), is_new) in filters.drain(..).zip(are_new) {
+            if is_new {
+                self.sum = self.sum.wrapping_add(fingerprint.get());
+            } else if !self.to_remove.remove(&fingerprint) {
+                if self.is_unconfirmed {
+                    continue; // most likely a repetition
+                }
+                *self.collisions.entry(fingerprint).or_default() += 1;
+            }
+            self.add_to_digest(&filter);
         }
-        if !is_first {
-            *self.collisions.entry(fingerprint).or_default() += 1;
-        }
-        self.add_to_digest(filter);
     }
 
     pub(super) fn remove(&mut self, filter: &str, fingerprint: Fingerprint, index: &PeerIndex<'_>) {
@@ -115,14 +123,6 @@ impl ExactFilters {
     fn add_to_digest(&mut self, filter: &str) {
         self.filters += 1;
         self.hash = self.hash.wrapping_add(digest(filter));
-    }
-
-    fn index_insert(&mut self, fingerprint: Fingerprint, index: &PeerIndex<'_>) -> bool {
-        let is_new = index.global.add_fingerprint(fingerprint, index.peer);
-        if is_new {
-            self.sum = self.sum.wrapping_add(fingerprint.get());
-        }
-        is_new
     }
 
     fn index_remove(&mut self, fingerprint: Fingerprint, index: &PeerIndex<'_>) -> bool {
@@ -196,7 +196,7 @@ mod tests {
         fn change(&mut self, which: usize) {
             let (filter, fingerprint) = &self.filters[which];
             let is_there = self.own.rows.contains(filter);
-            self.own.change(filter, !is_there, digest(filter));
+            self.own.change(filter, !is_there);
             match self.present.iter().position(|one| one == fingerprint) {
                 Some(place) if is_there => drop(self.present.swap_remove(place)),
                 _ => self.present.push(*fingerprint),

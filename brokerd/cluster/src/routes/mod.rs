@@ -13,6 +13,7 @@ pub(super) mod sum;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use brokerd_base::router::Weight;
 use parking_lot::Mutex;
@@ -66,12 +67,22 @@ impl LocalTable {
         self.rows.len()
     }
 
-    pub(super) fn change(&mut self, filter: &Arc<str>, present: bool, digest: u128) -> u64 {
-        if present && self.rows.insert(filter.clone()) {
-            self.head.hash = self.head.hash.wrapping_add(digest);
-        } else if !present && self.rows.remove(filter) {
-            self.head.hash = self.head.hash.wrapping_sub(digest);
+    /// Adds or removes a row, unless that was done before. Returns a version that has the change.
+    pub(super) fn change(&mut self, filter: &Arc<str>, present: bool) -> u64 {
+        if self.set_row(filter, present) { self.append(filter, present) } else { self.head.version }
+    }
+
+    /// Returns whether the rows have changed.
+    fn set_row(&mut self, filter: &Arc<str>, present: bool) -> bool {
+        let has_changed = if present { self.rows.insert(filter.clone()) } else { self.rows.remove(filter) };
+        if has_changed {
+            let (hash, digest) = (self.head.hash, digest(filter));
+            self.head.hash = if present { hash.wrapping_add(digest) } else { hash.wrapping_sub(digest) };
         }
+        has_changed
+    }
+
+    fn append(&mut self, filter: &Arc<str>, present: bool) -> u64 {
         self.head.version += 1;
         self.log_bytes += ENTRY_BYTES + filter.len();
         self.log.push_back((filter.clone(), present));
@@ -99,19 +110,20 @@ impl LocalTable {
     }
 
     /// Sets the weight of a shared group. This counts as a change even if the row stays.
-    pub(super) fn change_group(&mut self, group: &Arc<str>, weight: Weight, digest: u128) -> u64 {
+    pub(super) fn change_group(&mut self, group: &Arc<str>, weight: Weight) -> u64 {
         if weight.total > 0 {
             self.weights.insert(group.clone(), weight);
         } else {
             self.weights.remove(group);
         }
-        self.change(group, weight.total > 0, digest)
+        self.set_row(group, weight.total > 0);
+        self.append(group, weight.total > 0)
     }
 
     /// A row as sent, with the current weight even for older changes.
     fn row(&self, filter: &Arc<str>, present: bool) -> Row {
         let Weight { ready, online, total } = self.weights.get(filter).copied().unwrap_or_default();
-        Row { filter: filter.to_string(), present, online, total, behind: online - ready, ..Row::default() }
+        Row { filter: String::from(&**filter), present, online, total, behind: online - ready, ..Row::default() }
     }
 
     /// The rows after a filter that fit a frame, in order, and whether more may follow.
@@ -135,25 +147,25 @@ pub(super) struct Routes {
     table: Mutex<LocalTable>,
     changed: Notify,
     flush_tx: watch::Sender<()>,
+    /// The number of open [`coalesce::RouteBatch`]es.
+    batches: AtomicUsize,
 }
 
 impl Routes {
     pub(super) fn new() -> Self {
         let table = Mutex::new(LocalTable::new(LOG_BYTES));
-        Self { table, changed: Notify::new(), flush_tx: watch::Sender::default() }
+        Self { table, changed: Notify::new(), flush_tx: watch::Sender::default(), batches: AtomicUsize::new(0) }
     }
 
     pub(super) fn change(&self, filter: &Arc<str>, present: bool) -> u64 {
-        let digest = digest(filter);
-        let version = self.table.lock().change(filter, present, digest);
-        self.changed.notify_one();
+        let version = self.table.lock().change(filter, present);
+        self.wake_flusher(version);
         version
     }
 
     pub(super) fn change_group(&self, group: &Arc<str>, weight: Weight) -> u64 {
-        let digest = digest(group);
-        let version = self.table.lock().change_group(group, weight, digest);
-        self.changed.notify_one();
+        let version = self.table.lock().change_group(group, weight);
+        self.wake_flusher(version);
         version
     }
 
@@ -169,10 +181,6 @@ impl Routes {
         self.table.lock().rows.iter().cloned().collect()
     }
 
-    pub(super) fn has(&self, filter: &Arc<str>) -> bool {
-        self.table.lock().rows.contains(filter)
-    }
-
     /// Signals when rows should be sent.
     pub(super) fn watch(&self) -> watch::Receiver<()> {
         self.flush_tx.subscribe()
@@ -184,7 +192,9 @@ impl Routes {
 
     /// The next frame of a feed. Locks the table for one frame only.
     pub(super) fn next(&self, feed: &mut RouteFeed) -> Option<Rows> {
-        feed.next(&self.table.lock())
+        let table = self.table.lock();
+        let is_short = matches!(feed, RouteFeed::Live(after) if table.head.version < *after + FRAME_ROWS as u64);
+        if is_short && self.is_batching() { None } else { feed.next(&table) }
     }
 }
 
@@ -242,7 +252,7 @@ mod tests {
     use super::*;
 
     fn write(table: &mut LocalTable, filter: &str, present: bool) {
-        table.change(&filter.into(), present, digest(filter));
+        table.change(&filter.into(), present);
     }
     fn pull(version: u64, snapshot: bool) -> Pull {
         Pull { generation: 1, version, snapshot }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use brokerd_base::router::Weight;
+use brokerd_base::router::{Fingerprint, Weight};
 use hashbrown::hash_map::Entry;
 use mqtt::topic;
 use platform::hash::HashMap;
@@ -135,20 +135,27 @@ impl RemoteRoutes {
         if !is_next {
             return Err(BadRows::Gap { after: frame.after, applied: self.version });
         }
+        let mut added = Vec::with_capacity(frame.rows.len());
         for row in frame.rows {
-            self.apply_row(row, index);
+            self.apply_row(row, &mut added, index);
             self.version += 1;
             if let Some(theirs) = self.awaited.take_if(|theirs| theirs.version == self.version) {
+                self.exact.add_all(&mut added, index);
                 self.confirm(theirs, index);
             }
         }
+        self.exact.add_all(&mut added, index);
         Ok(())
     }
 
-    fn apply_row(&mut self, row: Row, index: &PeerIndex<'_>) {
+    /// New filters without a wildcard collect in `added`, because the index adds many at once faster.
+    fn apply_row(&mut self, row: Row, added: &mut Vec<(String, Fingerprint)>, index: &PeerIndex<'_>) {
         match (index.fingerprint(&row.filter), row.present) {
-            (Some(fingerprint), true) => self.exact.add(&row.filter, fingerprint, index),
-            (Some(fingerprint), false) => self.exact.remove(&row.filter, fingerprint, index),
+            (Some(fingerprint), true) => added.push((row.filter, fingerprint)),
+            (Some(fingerprint), false) => {
+                self.exact.add_all(added, index);
+                self.exact.remove(&row.filter, fingerprint, index);
+            }
             (None, true) => self.insert_filter(row, index),
             (None, false) if self.texts.remove(row.filter.as_str()).is_some() => {
                 self.hash = self.hash.wrapping_sub(digest(&row.filter));

@@ -38,6 +38,13 @@ impl Cluster {
         self.shared.core.routes.head().version
     }
 
+    /// Sends new routes only in full frames, until the result is dropped. SUBACKs wait meanwhile.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn batch_routes(&self) -> impl Sized + Send + '_ {
+        self.shared.core.routes.batch()
+    }
+
     /// See [`Self::ready`].
     #[must_use]
     pub fn is_ready(&self) -> bool {
@@ -89,6 +96,20 @@ impl Cluster {
         if is_last {
             self.shared.claims.send_wills_of(node);
         }
+    }
+
+    /// Whether nothing listens at the address of a peer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn refuses_connections(&self, node: &str) -> bool {
+        self.shared.core.peer(node).is_some_and(|peer| peer.status.lock().refused_since.is_some())
+    }
+
+    /// Announces routes before they have a subscriber, or withdraws those that still have none. Not for shared groups.
+    #[doc(hidden)]
+    pub fn expect_routes(&self, filters: &[Arc<str>], is_expected: bool) {
+        let _batch = self.batch_routes();
+        self.shared.core.expect_routes(filters, is_expected);
     }
 
     /// Lets the workers route during a pause, if [`Self::seal_routes`] has had its last page.

@@ -111,9 +111,7 @@ impl Core {
         let differing: Vec<&Arc<str>> = live.symmetric_difference(&announced).collect();
         for filter in &differing {
             index.with_presence(filter, |is_present| {
-                if self.routes.has(filter) != is_present {
-                    self.routes.change(filter, is_present);
-                }
+                self.routes.change(filter, is_present);
             });
         }
         tracing::warn!(differing = differing.len(), "announced differing routes again on request of an operator");

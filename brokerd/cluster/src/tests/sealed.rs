@@ -21,13 +21,14 @@ async fn only_messages_for_the_sealed_replica_wait() {
     a.core.retire(&a.peer(&b));
     a.core.hot.set_importing(true);
 
-    a.core.seal_routes("b", vec!["confirmed/+".into(), "not#valid".into()], false);
+    a.core.seal_routes("b", vec!["confirmed/+".into(), "exact".into(), "not#valid".into()], false);
     assert!(!a.core.routes_during_import() && a.settled().is_empty(), "a page is missing");
     for _repeated in 0..2 {
         a.core.seal_routes("b", vec!["$share/g/t".into()], true);
     }
     assert!(a.core.routes_during_import());
     assert_eq!(["confirmed/+", "$share/g/t", "#"].map(|it| index.holders(it).1.contains(slot)), [true, true, false]);
+    assert!(index.holders("exact").1.contains(slot));
     assert_eq!(a.settled(), [(1, Outcome::Done)]);
 
     a.core.hot.set_failing_over(a.slot(&c), true);
@@ -68,4 +69,21 @@ async fn full_queue_concerns_only_its_peer() {
     connect(&[&a, &b, &c]).await;
     a.forward(&b, "x", 1..500);
     assert_eq!([&b, &c].map(|peer| a.core.is_any_congested(PeerSet::default().with(a.slot(peer)))), [true, false]);
+}
+
+#[tokio::test]
+async fn expected_route_stays_only_if_it_gets_a_subscriber() {
+    let (a, b) = (Node::start("a").await, Node::start("b").await);
+    connect(&[&a, &b]).await;
+    let filters = ["earlier", "loaded", "unused", "unused/+", "not#valid"].map(Into::into);
+    let held =
+        || filters.each_ref().map(|it: &std::sync::Arc<str>| b.core.parts.index.holders(it).1.contains(b.slot(&a)));
+    a.subscribe("earlier", 1);
+    a.core.expect_routes(&filters, true);
+    b.until("it has the routes", || held() == [true, true, true, true, false]).await;
+    assert_eq!(a.subscribe("loaded", 2), 4, "the route is not sent again");
+    a.core.expect_routes(&filters, false);
+    b.until("the unused routes are gone", || held() == [true, true, false, false, false]).await;
+    a.unsubscribe("loaded", 2);
+    b.until("the route ends with its subscriber", || !held()[1]).await;
 }

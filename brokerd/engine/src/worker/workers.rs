@@ -198,7 +198,8 @@ impl Workers {
         client_id: fn(&I) -> &str,
         step: impl Fn(&mut Shard, Vec<I>) -> T + Clone + Send + 'static,
     ) -> Vec<T> {
-        let mut parts: Vec<Vec<I>> = self.worker_ids().map(|_| Vec::new()).collect();
+        let share = items.len() / self.mailboxes.iter().len().max(1);
+        let mut parts: Vec<Vec<I>> = self.worker_ids().map(|_| Vec::with_capacity(share + share / 4)).collect();
         items.into_iter().for_each(|item| parts[usize::from(self.worker_of(client_id(&item)))].push(item));
         let parts = Arc::new(parking_lot::Mutex::new(parts));
         let take = move |shard: &mut Shard| {

@@ -14,7 +14,8 @@ use store::{
 };
 use tempfile::TempDir;
 
-use super::transfer::{PAGE_SESSIONS, Transfer, is_moved};
+use super::transfer::{Transfer, is_moved};
+use crate::read_ahead::PAGE_SESSIONS;
 use crate::view::{StoreEntry, View};
 
 const STORE: u64 = 7;
@@ -118,13 +119,17 @@ async fn failed_node() -> (TempDir, Sessions) {
 }
 
 async fn import(own: &Store, held: &Arc<dyn ReplicaStore>, cluster: u64) -> Result<Vec<SessionHead>, StoreError> {
-    let (mut transfer, mut imported) = (Transfer::begin(own, held, cluster, STORE).await?, Vec::new());
+    let ((mut transfer, mut planner), mut imported) = (Transfer::begin(own, held, cluster, STORE).await?, Vec::new());
     transfer.copy_bodies().await?;
     let mut heads = held.sessions(None, PAGE_SESSIONS)?.items;
-    heads.retain_mut(|head| transfer.prepare(head));
-    let plan = transfer.plan(transfer.claimer().claim(heads).await?, &mut imported)?;
-    let result = transfer.copy_sessions(plan).await;
-    transfer.end(result).await.map(|()| imported)
+    heads.retain_mut(|head| planner.prepare(head));
+    let mut batch = planner.new_batch();
+    planner.add(&mut batch, heads);
+    let writes = planner.plan(batch.heads, own.insert_sessions(batch.new).await?, &mut imported)?;
+    let early = own.scan_sessions(None, PAGE_SESSIONS, true).await?.items;
+    assert!(early.iter().all(|head| head.record.is_none() || !head.received.is_empty()), "a record comes last");
+    let result = transfer.copy_sessions(writes).await;
+    transfer.end(planner, result).await.map(|()| imported.concat())
 }
 
 async fn assert_imported(own: &Store, imported: Vec<SessionHead>, expected: &Sessions) {

@@ -2,7 +2,7 @@
 //! replica releases the messages that the local store has, and the next transfer continues an interrupted one.
 //! docs/contributing/decisions/0053-a-replica-import-moves-messages-if-space-is-short.md
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mqtt::Qos;
@@ -11,10 +11,10 @@ use store::{
 };
 use tokio::time::{Instant, sleep};
 
+use super::plan::{PendingWrites, Planner, QueueTarget, last_message, local_time};
+use crate::read_ahead::{PAGE_SESSIONS, read_replica};
 use crate::timeouts;
 
-/// The sessions that are read and claimed at a time.
-pub(super) const PAGE_SESSIONS: usize = 1000;
 /// The limits of a commit, because the workers' commits wait behind it. A larger message gets its own commit.
 const WRITE_OPS: usize = 4096;
 const WRITE_BYTES: usize = 1 << 20;
@@ -57,64 +57,14 @@ pub(super) async fn moved_sessions(
     }
 }
 
-pub(crate) async fn read_replica<T: Send + 'static>(
-    held: &Arc<dyn ReplicaStore>,
-    read: impl FnOnce(&dyn ReplicaStore) -> Result<T, StoreError> + Send + 'static,
-) -> Result<T, StoreError> {
-    let held = held.clone();
-    brokerd_base::blocking(move || read(&*held)).await.map_err(|aborted| StoreError::Down(aborted.to_string()))?
-}
-
-/// Where the queue of a session goes.
-struct QueueTarget {
-    sid: Sid,
-    epoch: u64,
-    /// The local store already has the entries up to this sequence number.
-    after: u64,
-}
-
-/// Claims the next page of sessions while the transfer writes the last one.
-pub(super) struct SessionClaimer<'a> {
-    own: &'a Store,
-    mark: Box<str>,
-    /// The clients that an interrupted transfer has claimed.
-    resumed: BTreeSet<Box<str>>,
-}
-
-/// Prepared sessions, and the numbers of the new ones among them.
-pub(super) struct ClaimedSessions {
-    heads: Vec<SessionHead>,
-    sids: Vec<Sid>,
-}
-
-impl SessionClaimer<'_> {
-    pub(super) async fn claim(&self, heads: Vec<SessionHead>) -> Result<ClaimedSessions, StoreError> {
-        let new = heads.iter().filter(|head| !self.resumed.contains(&head.client_id));
-        let claims = new.map(|head| claim(head.client_id.clone(), head.epoch, &self.mark)).collect();
-        Ok(ClaimedSessions { sids: self.own.claim_many(claims).await?, heads })
-    }
-}
-
-/// The writes that a page of claimed sessions still needs in the local store.
-#[derive(Default)]
-pub(super) struct PendingWrites {
-    states: Vec<Op>,
-    targets: BTreeMap<Sid, QueueTarget>,
-    records: Vec<Op>,
-}
-
 pub(super) struct Transfer<'a> {
     own: &'a Store,
     replica: &'a Arc<dyn ReplicaStore>,
-    mark: Box<str>,
     /// How far the wall clock of the replica is ahead.
     clock_offset: i64,
     /// A session without a record, and its last entry. It refers to all shared messages, which would otherwise be
     /// deleted before their queues arrive. It also proves that this store is the target of the moved messages.
     anchor: (Sid, u64),
-    /// The sessions of an interrupted transfer, by client id, and the last session of the replica that it has reached.
-    resumed: BTreeMap<Box<str>, SessionHead>,
-    last_source: Sid,
     is_moving: bool,
     /// What the local store has committed, and how many bytes of that the replica still has.
     copied: MovedMessages,
@@ -127,7 +77,7 @@ impl<'a> Transfer<'a> {
         replica: &'a Arc<dyn ReplicaStore>,
         cluster: u64,
         store: u64,
-    ) -> Result<Self, StoreError> {
+    ) -> Result<(Self, Planner), StoreError> {
         let (clock_offset, is_short) =
             read_replica(replica, |held| Ok((held.seal()?, held.is_short_of_space()))).await?;
         let (moved, is_stale) = (replica.moved(), replica.commits() == Some(0));
@@ -145,20 +95,20 @@ impl<'a> Transfer<'a> {
             }
             // Its mark names no cluster, so that it can always replace the anchor of a failed import.
             None => {
-                (own.claim(claim(anchor_client_id(store), ANCHOR_EPOCH, &import_owner_name(0, store))).await?.sid, 0)
+                let (client_id, node) = (anchor_client_id(store), import_owner_name(0, store));
+                (own.claim(Claim { client_id, epoch: ANCHOR_EPOCH, node, is_clean: true, held: None }).await?.sid, 0)
             }
         };
         let mut copied = moved.unwrap_or_default();
         copied.target = copied.target.max(anchor.0);
         let last_source = if is_stale { Sid::default() } else { copied.entry.0 };
         let is_moving = moved.is_some() || is_short && own.caps().survives != Survives::Nothing;
-        let mark = import_owner_name(cluster, store);
-        Ok(Self { own, replica, mark, clock_offset, anchor, resumed, last_source, is_moving, copied, unreleased: 0 })
+        let planner = Planner { mark: import_owner_name(cluster, store), clock_offset, resumed, last_source };
+        Ok((Self { own, replica, clock_offset, anchor, is_moving, copied, unreleased: 0 }, planner))
     }
 
-    /// Converts a time of the replica to this node's wall clock.
     pub(super) const fn local_time(&self, at: u64) -> u64 {
-        at.saturating_add_signed(self.clock_offset.saturating_neg())
+        local_time(at, self.clock_offset)
     }
 
     /// Copies the shared messages. Call this before [`Self::copy_sessions`].
@@ -186,60 +136,6 @@ impl<'a> Transfer<'a> {
             page = self.write_messages(ops, copied, read_page(Some(last))).await?;
         }
         Ok(())
-    }
-
-    /// Converts the times of a session, and adds the entries that an interrupted transfer has moved. Returns false if the
-    /// session has ended since, or has lost against another one.
-    pub(super) fn prepare(&self, head: &mut SessionHead) -> bool {
-        head.queue.iter_mut().for_each(|waiting| waiting.expires_at = waiting.expires_at.map(|at| self.local_time(at)));
-        let earlier = self.resumed.get(&head.client_id);
-        if let Some(earlier) = earlier {
-            let last = last_message(earlier);
-            head.queue.retain(|waiting| waiting.is_released || waiting.seq > last);
-            head.queue.extend(earlier.queue.iter().filter(|waiting| !is_replayed(earlier, waiting.seq)));
-            head.queue.sort_by_key(|waiting| waiting.seq);
-            head.queue.dedup_by_key(|waiting| waiting.seq);
-            head.epoch = earlier.epoch;
-        }
-        if let Some(record) = &mut head.record {
-            record.detached_at = record.detached_at.map(|at| self.local_time(at));
-            record.next_seq = record.next_seq.max(head.queue.last().map_or(0, |last| last.seq.saturating_add(1)));
-        }
-        earlier.is_some() || head.sid > self.last_source
-    }
-
-    pub(super) fn claimer(&self) -> SessionClaimer<'a> {
-        SessionClaimer { own: self.own, mark: self.mark.clone(), resumed: self.resumed.keys().cloned().collect() }
-    }
-
-    /// Adds claimed sessions to `imported` under their ids in the local store. Returns what is left to write for them.
-    pub(super) fn plan(
-        &mut self,
-        claimed: ClaimedSessions,
-        imported: &mut Vec<SessionHead>,
-    ) -> Result<PendingWrites, StoreError> {
-        let ClaimedSessions { heads, sids } = claimed;
-        let mut sids = sids.into_iter();
-        let (mut states, mut records, mut targets) = (Vec::new(), Vec::with_capacity(heads.len()), BTreeMap::new());
-        for head in heads {
-            let (earlier, epoch) = (self.resumed.remove(&head.client_id), head.epoch);
-            let Some(sid) = earlier.as_ref().map(|earlier| earlier.sid).or_else(|| sids.next()) else {
-                return Err(StoreError::Damaged("the replica".into(), "a client has two sessions".into()));
-            };
-            if let Some(earlier) = &earlier {
-                let replayed = earlier.queue.iter().filter(|waiting| is_replayed(earlier, waiting.seq));
-                states.extend(replayed.map(|waiting| Op::Ack { sid, epoch, seq: waiting.seq }));
-            }
-            let after = earlier.as_ref().map_or(0, last_message);
-            if last_message(&head) > after {
-                targets.insert(head.sid, QueueTarget { sid, epoch, after });
-            }
-            let head = SessionHead { sid, node: self.mark.clone(), ..head };
-            states.extend(in_flight_ops(&head));
-            records.extend(head.record.clone().map(|record| Op::SaveSession { sid, epoch, record: Box::new(record) }));
-            imported.push(head);
-        }
-        Ok(PendingWrites { states, targets, records })
     }
 
     pub(super) async fn copy_sessions(
@@ -328,8 +224,9 @@ impl<'a> Transfer<'a> {
         read_replica(self.replica, move |held| held.release(copied)).await
     }
 
-    /// Deletes the transfer's temporary state. `result` is the result of the copy.
-    pub(super) async fn end(mut self, result: Result<(), StoreError>) -> Result<(), StoreError> {
+    /// Deletes the transfer's temporary state. `result` is the result of the copy. This always commits a change, and
+    /// thus waits until this node's own replica has the inserted sessions.
+    pub(super) async fn end(mut self, planner: Planner, result: Result<(), StoreError>) -> Result<(), StoreError> {
         if result.is_ok() && self.is_moving && self.unreleased > 0 {
             self.release().await?;
         }
@@ -337,8 +234,9 @@ impl<'a> Transfer<'a> {
             return result.and(self.own.write(vec![Op::DropSession { sid: self.anchor.0, epoch: ANCHOR_EPOCH }]).await);
         }
         result?;
-        let losers = self.resumed.values().map(|head| Op::DropSession { sid: head.sid, epoch: head.epoch }).collect();
-        self.write(losers).await
+        let mut ops = planner.into_deletions();
+        ops.push(Op::Ack { sid: self.anchor.0, epoch: ANCHOR_EPOCH, seq: 0 }); // no entry has this number
+        self.write(ops).await
     }
 }
 
@@ -363,28 +261,4 @@ async fn commit(own: &Store, ops: Vec<Op>) -> Result<(), StoreError> {
         return Err(StoreError::Unavailable("a session was deleted during its import".into()));
     }
     if outcome.is_full { Err(StoreError::Full) } else { Ok(()) }
-}
-
-fn claim(client_id: Box<str>, epoch: u64, mark: &str) -> Claim {
-    Claim { client_id, epoch, node: mark.into(), is_clean: true, held: None }
-}
-
-fn last_message(head: &SessionHead) -> u64 {
-    head.queue.iter().rfind(|waiting| !waiting.is_released).map_or(0, |waiting| waiting.seq)
-}
-
-/// Whether an entry was added after the import, by a round that did not settle. The next round replays it again.
-fn is_replayed(earlier: &SessionHead, seq: u64) -> bool {
-    earlier.record.as_ref().is_some_and(|record| seq >= record.next_seq)
-}
-
-fn in_flight_ops(head: &SessionHead) -> impl Iterator<Item = Op> {
-    let (sid, epoch) = (head.sid, head.epoch);
-    let sent = head.queue.iter().filter_map(move |waiting| {
-        waiting.packet_id.map(|packet_id| match waiting.is_released {
-            true => Op::Released { sid, epoch, seq: waiting.seq, packet_id },
-            false => Op::Sent { sid, epoch, seq: waiting.seq, packet_id },
-        })
-    });
-    sent.chain(head.received.iter().map(move |packet_id| Op::Received { sid, epoch, packet_id: *packet_id }))
 }

@@ -240,7 +240,7 @@ impl Index {
 }
 
 fn has_wildcard(filter: &str) -> bool {
-    filter.contains(['+', '#'])
+    filter.bytes().fold(false, |found, byte| found | matches!(byte, b'+' | b'#')) // without a branch, it is vectorized
 }
 
 fn add_matches(row: &Row, found: &mut Matches) {

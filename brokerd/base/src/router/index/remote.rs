@@ -53,6 +53,19 @@ impl Index {
         self.exact[fingerprint.shard()].write(|rows| rows.remote.insert(fingerprint, peer))
     }
 
+    /// Like [`Self::add_fingerprint`] for each. Locks a shard only once, so that the cache misses in it overlap.
+    pub fn add_fingerprints(&self, fingerprints: &[Fingerprint], peer: PeerSlot) -> Vec<bool> {
+        let mut by_shard: Vec<_> = fingerprints.iter().copied().enumerate().collect();
+        by_shard.sort_by_key(|(_, fingerprint)| fingerprint.shard());
+        let mut is_new = vec![false; fingerprints.len()];
+        for same in by_shard.chunk_by(|one, next| one.1.shard() == next.1.shard()) {
+            self.exact[same[0].1.shard()].write(|rows| {
+                same.iter().for_each(|(place, fingerprint)| is_new[*place] = rows.remote.insert(*fingerprint, peer));
+            });
+        }
+        is_new
+    }
+
     /// Returns whether the peer had it.
     pub fn remove_fingerprint(&self, fingerprint: Fingerprint, peer: PeerSlot) -> bool {
         self.exact[fingerprint.shard()].write(|rows| rows.remote.remove(fingerprint, peer))

@@ -42,7 +42,7 @@ impl Engine {
     /// Decodes sessions, and records the clean starts that the peer knows of.
     pub(in crate::claims) fn decode_owned(&mut self, sent: Vec<pb::Owned>) -> Vec<Owned> {
         for pb::Owned { client_id, clean_since, .. } in &sent {
-            if self.clock.merge(*clean_since).is_ok() {
+            if *clean_since != 0 && self.clock.merge(*clean_since).is_ok() {
                 self.ended.record_clean_start(client_id, Epoch(*clean_since));
             }
         }

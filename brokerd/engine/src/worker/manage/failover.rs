@@ -81,6 +81,16 @@ impl Workers {
         self.call_all(list).await.into_iter().flatten().collect()
     }
 
+    /// The hashes of the client ids of all sessions.
+    pub async fn client_hashes(&self, hash: fn(&str) -> u64) -> Vec<u64> {
+        let list = move |shard: &mut Shard| {
+            let mut hashes = Vec::with_capacity(shard.sessions().len());
+            shard.sessions().visit_page(0, usize::MAX, |_, entry| hashes.push(hash(entry.session.client_id())));
+            hashes
+        };
+        self.call_all(list).await.concat()
+    }
+
     /// Compares sessions of another store with local ones. Deletes the local losers, and returns the remote losers.
     pub async fn contest(&self, theirs: Vec<Candidate>, wins_ties: bool, counts_loss: bool) -> Vec<Candidate> {
         let contest = move |shard: &mut Shard, theirs| shard.resolve_conflicts(theirs, wins_ties, counts_loss);

@@ -86,11 +86,10 @@ impl Shard {
     /// another client has claimed meanwhile.
     pub(super) fn claim_exclusives(&mut self, slot: u32) {
         let Some(entry) = self.sessions.at(slot) else { return };
-        let client_id = entry.session.client_id().clone();
         let filters: Vec<String> =
             entry.session.subscriptions().filter_map(|granted| granted.exclusive().map(str::to_owned)).collect();
         for filter in filters {
-            let key = exclusive_key(&filter);
+            let (key, client_id) = (exclusive_key(&filter), self.sessions.client_id(slot));
             match self.shared.exclusives.reserve(&key, &client_id) {
                 Reservation::Held => continue,
                 Reservation::Taken => {
@@ -100,7 +99,7 @@ impl Shard {
                 Reservation::Claim => {}
             }
             let claim = exclusive_claim(&key, &client_id);
-            let (cluster, client_id) = (self.shared.cluster.clone(), client_id.clone());
+            let cluster = self.shared.cluster.clone();
             self.spawn(async move {
                 let granted = cluster.claim(claim).await.ok().map(|grant| grant.epoch);
                 Command::ExclusiveReclaimed { client_id, filter, granted }

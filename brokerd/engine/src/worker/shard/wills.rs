@@ -300,12 +300,16 @@ impl Shard {
         self.wills.add_waiter(&client_id, &Arc::new(done));
     }
 
-    /// The wills and last events of up to `limit` sessions, and the slot to continue from.
+    /// The wills and last events of up to `limit` sessions, and the slot to continue from. Skips pages without any.
     pub(crate) fn wills_to_replicate(&self, from: u32, limit: usize) -> (Vec<LastWill>, Option<u32>) {
-        let mut wills = Vec::new();
-        let next = self.sessions.visit_page(from, limit, |_, entry| {
-            wills.extend(self.replicated_will(entry).into_iter().chain(self.presence.last_will(entry)));
-        });
+        const MAX_PAGES: usize = 16;
+        let (mut wills, mut next) = (Vec::new(), Some(from));
+        for _ in 0..MAX_PAGES {
+            let Some(from) = next.filter(|_| wills.is_empty()) else { break };
+            next = self.sessions.visit_page(from, limit, |_, entry| {
+                wills.extend(self.replicated_will(entry).into_iter().chain(self.presence.last_will(entry)));
+            });
+        }
         (wills, next)
     }
 

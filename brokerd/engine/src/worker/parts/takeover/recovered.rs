@@ -16,14 +16,14 @@ type ConnectedAtFailure = Vec<(Arc<str>, Epoch)>;
 
 #[derive(Default)]
 pub(crate) struct RecoveredState {
-    sessions: HashMap<u32, RecoveredSession>,
+    sessions: BySlot<RecoveredSession>,
     /// The sessions that have come to this worker since a store went offline. The worker's watermarks do not show which
     /// messages of that store's outbox they have received.
     newcomers: HashMap<u32, RecoveredSession>,
     delayed: Vec<Delayed>,
     connected: ConnectedAtFailure,
     /// The sessions of the last view change, while other nodes send the wills of the failed node.
-    recent: HashMap<u32, SessionHandle>,
+    recent: BySlot<SessionHandle>,
     view_changes: u64,
 }
 
@@ -33,6 +33,30 @@ struct RecoveredSession {
     receipts: Arc<Receipts>,
     /// The messages that were replayed to it since. A view change may start over.
     replayed: Option<Box<DuplicateFilter>>,
+}
+
+/// Loaded sessions get consecutive slots. A hash map would cost a cache miss for each of them.
+struct BySlot<T>(Vec<Option<T>>);
+
+impl<T> Default for BySlot<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T> BySlot<T> {
+    fn insert(&mut self, slot: u32, value: T) {
+        self.0.resize_with(self.0.len().max(slot as usize + 1), || None);
+        self.0[slot as usize] = Some(value);
+    }
+
+    fn get(&self, slot: u32) -> Option<&T> {
+        self.0.get(slot as usize)?.as_ref()
+    }
+
+    fn get_mut(&mut self, slot: u32) -> Option<&mut T> {
+        self.0.get_mut(slot as usize)?.as_mut()
+    }
 }
 
 impl RecoveredState {
@@ -62,15 +86,15 @@ impl RecoveredState {
     ) -> Option<bool> {
         let newcomer = self.newcomers.get_mut(&handle.slot).filter(|_| audience != Audience::Recovered);
         let session =
-            self.sessions.get_mut(&handle.slot).into_iter().chain(newcomer).find(|one| one.handle == handle)?;
+            self.sessions.get_mut(handle.slot).into_iter().chain(newcomer).find(|one| one.handle == handle)?;
         let is_stored =
             is_from_outbox(id) && session.receipts.has(id, |workers| worker_for_id(client_id, workers.into()));
         Some(!is_stored && session.replayed.get_or_insert_default().insert((id, None)) != InsertResult::Duplicate)
     }
 
     pub(crate) fn is_recently_recovered(&self, handle: SessionHandle) -> bool {
-        self.recent.get(&handle.slot) == Some(&handle)
-            || self.sessions.get(&handle.slot).is_some_and(|one| one.handle == handle)
+        self.recent.get(handle.slot) == Some(&handle)
+            || self.sessions.get(handle.slot).is_some_and(|one| one.handle == handle)
     }
 
     pub(crate) const fn view_changes(&self) -> u64 {
@@ -80,18 +104,18 @@ impl RecoveredState {
     /// Does nothing if a later change has ended since.
     pub(crate) fn forget_recent(&mut self, changes: u64) {
         if self.view_changes == changes {
-            self.recent = HashMap::default();
+            self.recent = BySlot::default();
         }
     }
 
     /// Ends the view change. Returns the delayed messages and the interrupted clients that waited for its end.
     pub(crate) fn finish(&mut self, has_offline_store: bool) -> (Vec<Delayed>, ConnectedAtFailure) {
         let Self { sessions, newcomers, delayed, connected, mut recent, view_changes } = std::mem::take(self);
-        recent.extend(sessions.iter().map(|(slot, one)| (*slot, one.handle)));
+        sessions.0.iter().flatten().for_each(|one| recent.insert(one.handle.slot, one.handle));
         (self.recent, self.view_changes) = (recent, view_changes + 1);
         if has_offline_store {
             self.newcomers = newcomers;
-            self.newcomers.extend(sessions);
+            self.newcomers.extend(sessions.0.into_iter().flatten().map(|one| (one.handle.slot, one)));
         }
         (delayed, connected)
     }
