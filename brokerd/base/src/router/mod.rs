@@ -8,6 +8,8 @@ mod partition_log;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+#[doc(hidden)]
+pub use groups::{GroupFlags, MemberId, MemberState, derived_key};
 pub use groups::{GroupTarget, Groups, Presence, SelectionInput, Strategy, Target, Weight, publisher_key};
 pub use index::{Counts, Fingerprint, Index, full_queue_filter, is_full_queue_filter};
 use mqtt::message::SharedMessage;
@@ -187,6 +189,11 @@ pub trait Forward: Send + Sync {
     /// The weight of a shared group on this node has changed. Called in the same way as [`Forward::route_changed`].
     fn group_changed(&self, group: &Arc<str>, weight: Weight) -> u64 {
         self.route_changed(group, weight.total > 0)
+    }
+    /// Like [`Forward::group_changed`], with the states of the members.
+    #[doc(hidden)]
+    fn members_changed(&self, group: &Arc<str>, weight: Weight, _: GroupFlags) -> u64 {
+        self.group_changed(group, weight)
     }
     /// Requests a call of [`Mailboxes::settled`] when every peer that can reach this node either uses the routes of
     /// `version` or floods. If that is already so, returns true and makes no call.

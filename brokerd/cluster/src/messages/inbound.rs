@@ -99,6 +99,7 @@ pub(crate) struct LocalContext<'a> {
     pub(crate) index: &'a Index,
     pub(crate) mailboxes: &'a dyn Mailboxes,
     pub(crate) node: &'a str,
+    pub(crate) up: PeerSet,
 }
 
 /// The shared groups that this node must serve. These are the groups that the sender names. For a flooded message, they
@@ -121,10 +122,13 @@ fn groups_to_serve(
 }
 
 /// The delivery for a shared group. Without a local member, a worker looks for one on another node.
-fn for_group(incoming: &ReceivedMessage<'_>, index: &Index, group: Arc<str>) -> (u16, Delivery) {
+fn for_group(incoming: &ReceivedMessage<'_>, here: &LocalContext<'_>, group: Arc<str>) -> (u16, Delivery) {
     let (message, key) = (incoming.message.clone(), incoming.sent.publisher_key);
-    let terms = SelectionInput { topic: message.topic(), key, peers: PeerSet::default(), here: true };
-    let subscribers = match index.groups().choose_in(&group, &terms) {
+    let groups = here.index.groups();
+    // The member for this key may have just left, and its successor may be on any node.
+    let peers = if groups.goes_by_key() && incoming.sent.hops == 0 { here.up } else { PeerSet::default() };
+    let terms = SelectionInput { topic: message.topic(), key, peers, here: true };
+    let subscribers = match groups.choose_in(&group, &terms) {
         Some(Target::Here(member)) => Subscribers::from([member]),
         _ => Subscribers::new(),
     };
@@ -148,7 +152,7 @@ pub(crate) fn deliver(
     for incoming in messages {
         let message = &incoming.message;
         for group in groups_to_serve(incoming, here, &rivals) {
-            let (worker, delivery) = for_group(incoming, index, group);
+            let (worker, delivery) = for_group(incoming, here, group);
             if let Some(batch) = batches.get_mut(usize::from(worker)) {
                 batch.push(delivery);
             }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Boxed, Service};
 use brokerd_base::router::{
-    Delivery, Forward, GroupDelivery, LogEntry, LogRead, Mailboxes, NodeTag, OnDelivered, Outbound, Outcome, PeerSet,
-    PeerSlot, Subscribers, Ticket, Weight,
+    Delivery, Forward, GroupDelivery, GroupFlags, LogEntry, LogRead, Mailboxes, NodeTag, OnDelivered, Outbound,
+    Outcome, PeerSet, PeerSlot, Subscribers, Ticket, Weight,
 };
 use proto::peer::frame::Body;
 use tokio::time::Instant;
@@ -128,7 +128,11 @@ impl Forward for Core {
     }
 
     fn group_changed(&self, group: &Arc<str>, weight: Weight) -> u64 {
-        self.routes.change_group(group, weight)
+        self.members_changed(group, weight, GroupFlags::default())
+    }
+
+    fn members_changed(&self, group: &Arc<str>, weight: Weight, flags: GroupFlags) -> u64 {
+        self.routes.change_group(group, weight, flags)
     }
 
     fn when_live(&self, version: u64, ticket: Ticket) -> bool {

@@ -313,8 +313,12 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     let retained = messages.iter().filter(|incoming| incoming.message.retain && incoming.sent.stamp != 0);
     let retained = retained.map(|incoming| replica::change(&incoming.message, incoming.sent.stamp));
     core.replica.apply(retained, Some(done.clone()));
-    let here =
-        LocalContext { index: &core.parts.index, mailboxes: &*core.parts.mailboxes, node: &core.parts.identity.node };
+    let here = LocalContext {
+        index: &core.parts.index,
+        mailboxes: &*core.parts.mailboxes,
+        node: &core.parts.identity.node,
+        up: core.hot.up_peers(),
+    };
     inbound::deliver(&messages, &here, |sent| core.other_flooded_peers(sent), &done);
 }
 

@@ -10,12 +10,12 @@ pub(super) mod peer_index;
 pub(super) mod remote;
 pub(super) mod sum;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use brokerd_base::router::Weight;
+use brokerd_base::router::{GroupFlags, MemberId, Weight};
 use parking_lot::Mutex;
 use platform::hash::HashMap;
 use platform::watch;
@@ -43,13 +43,24 @@ pub(super) fn digest(filter: &str) -> u128 {
     whole.as_ref().first_chunk::<16>().map_or(0, |bytes| u128::from_be_bytes(*bytes))
 }
 
+#[derive(Clone, Copy, Debug)]
+enum Change {
+    Row { present: bool },
+    Member(GroupFlags),
+}
+
+/// A shared group, and one of its members.
+type MemberKey = (Arc<str>, MemberId);
+
 /// The rows and their log. Versions count changes, so the last log entry has version `head.version`.
 #[derive(Debug, Default)]
 pub(super) struct LocalTable {
     head: TableHead,
     rows: BTreeSet<Arc<str>>,
-    weights: HashMap<Arc<str>, Weight>,
-    log: VecDeque<(Arc<str>, bool)>,
+    weights: HashMap<Arc<str>, (Weight, GroupFlags)>,
+    /// With a hash strategy, each member has a further row of its group. These rows are not part of the digest.
+    members: BTreeMap<MemberKey, GroupFlags>,
+    log: VecDeque<(Arc<str>, Change)>,
     log_bytes: usize,
     log_limit: usize,
 }
@@ -69,7 +80,7 @@ impl LocalTable {
 
     /// Adds or removes a row, unless that was done before. Returns a version that has the change.
     pub(super) fn change(&mut self, filter: &Arc<str>, present: bool) -> u64 {
-        if self.set_row(filter, present) { self.append(filter, present) } else { self.head.version }
+        if self.set_row(filter, present) { self.append(filter, Change::Row { present }) } else { self.head.version }
     }
 
     /// Returns whether the rows have changed.
@@ -82,12 +93,14 @@ impl LocalTable {
         has_changed
     }
 
-    fn append(&mut self, filter: &Arc<str>, present: bool) -> u64 {
+    fn append(&mut self, filter: &Arc<str>, change: Change) -> u64 {
         self.head.version += 1;
         self.log_bytes += ENTRY_BYTES + filter.len();
-        self.log.push_back((filter.clone(), present));
+        self.log.push_back((filter.clone(), change));
         // A peer that is behind by more changes than there are rows is better served by a snapshot.
-        while self.log_bytes > self.log_limit || self.log.len() > self.rows.len().max(MIN_LOG_CHANGES) {
+        while self.log_bytes > self.log_limit
+            || self.log.len() > (self.rows.len() + self.members.len()).max(MIN_LOG_CHANGES)
+        {
             let Some((oldest, _)) = self.log.pop_front() else { break };
             self.log_bytes -= ENTRY_BYTES + oldest.len();
         }
@@ -99,31 +112,57 @@ impl LocalTable {
         let behind = usize::try_from(self.head.version.checked_sub(after)?).ok()?;
         let start = self.log.len().checked_sub(behind)?;
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        for (filter, present) in self.log.range(start..) {
+        for (filter, change) in self.log.range(start..) {
             if rows.len() == FRAME_ROWS || bytes > FRAME_BYTES {
                 break;
             }
             bytes += filter.len();
-            rows.push(self.row(filter, *present));
+            rows.push(self.row(filter, *change));
         }
         Some(rows)
     }
 
-    /// Sets the weight of a shared group. This counts as a change even if the row stays.
-    pub(super) fn change_group(&mut self, group: &Arc<str>, weight: Weight) -> u64 {
-        if weight.total > 0 {
-            self.weights.insert(group.clone(), weight);
+    /// Sets the weight of a shared group, or the state of a member. This counts as a change even if the row stays.
+    pub(super) fn change_group(&mut self, group: &Arc<str>, weight: Weight, flags: GroupFlags) -> u64 {
+        if let Some((id, state)) = flags.member() {
+            match state {
+                Some(_) => self.members.insert((group.clone(), id), flags),
+                None => self.members.remove(&(group.clone(), id)),
+            };
+            return self.append(group, Change::Member(flags));
+        }
+        let present = weight.total > 0;
+        if present {
+            self.weights.insert(group.clone(), (weight, flags));
         } else {
             self.weights.remove(group);
         }
-        self.set_row(group, weight.total > 0);
-        self.append(group, weight.total > 0)
+        self.set_row(group, present);
+        self.append(group, Change::Row { present })
     }
 
     /// A row as sent, with the current weight even for older changes.
-    fn row(&self, filter: &Arc<str>, present: bool) -> Row {
-        let Weight { ready, online, total } = self.weights.get(filter).copied().unwrap_or_default();
-        Row { filter: String::from(&**filter), present, online, total, behind: online - ready, ..Row::default() }
+    fn row(&self, filter: &Arc<str>, change: Change) -> Row {
+        let (Weight { ready, online, total }, summary) = self.weights.get(filter).copied().unwrap_or_default();
+        let (present, flags) = match change {
+            Change::Row { present } => (present, summary),
+            Change::Member(flags) => (true, flags),
+        };
+        Row { filter: String::from(&**filter), present, online, total, behind: online - ready, flags: flags.bits() }
+    }
+
+    /// The rows of the members from `start` on that fit a frame, and the start of the next frame.
+    fn member_page(&self, start: &MemberKey) -> (Vec<Row>, Option<MemberKey>) {
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        for (key, flags) in self.members.range(start..) {
+            if rows.len() == FRAME_ROWS || bytes > FRAME_BYTES {
+                return (rows, Some(key.clone()));
+            }
+            bytes += key.0.len();
+            rows.push(self.row(&key.0, Change::Member(*flags)));
+        }
+        (rows, None)
     }
 
     /// The rows after a filter that fit a frame, in order, and whether more may follow.
@@ -163,8 +202,8 @@ impl Routes {
         version
     }
 
-    pub(super) fn change_group(&self, group: &Arc<str>, weight: Weight) -> u64 {
-        let version = self.table.lock().change_group(group, weight);
+    pub(super) fn change_group(&self, group: &Arc<str>, weight: Weight, flags: GroupFlags) -> u64 {
+        let version = self.table.lock().change_group(group, weight, flags);
         self.wake_flusher(version);
         version
     }
@@ -203,6 +242,8 @@ pub(super) enum RouteFeed {
     /// A snapshot in the order of the set. `end` is the version at its start. The changes after `end` correct rows that
     /// change meanwhile.
     Snapshot { end: u64, after: Option<Arc<str>> },
+    /// The last part of a snapshot, with the members of shared groups.
+    Members { end: u64, start: MemberKey },
     /// Changes after this version.
     Live(u64),
 }
@@ -229,17 +270,26 @@ impl RouteFeed {
             }
             *self = Self::snapshot(table);
         }
-        let Self::Snapshot { end, after } = self else {
-            return None;
+        let first = matches!(self, Self::Snapshot { after: None, .. });
+        let members_from =
+            |end, start: Option<MemberKey>| start.map_or(Self::Live(end), |start| Self::Members { end, start });
+        let (version, rows, next) = match self {
+            Self::Live(_) => return None,
+            Self::Snapshot { end, after } => {
+                let (page, more) = table.page(after.as_ref());
+                let next = match page.last() {
+                    Some(last) if more => Self::Snapshot { end: *end, after: Some(last.clone()) },
+                    _ => members_from(*end, table.members.keys().next().cloned()),
+                };
+                (*end, page.iter().map(|filter| table.row(filter, Change::Row { present: true })).collect(), next)
+            }
+            Self::Members { end, start } => {
+                let (rows, start) = table.member_page(start);
+                (*end, rows, members_from(*end, start))
+            }
         };
-        let (end, first) = (*end, after.is_none());
-        let (page, more) = table.page(after.as_ref());
-        let rows = page.iter().map(|filter| table.row(filter, true)).collect();
-        *self = match page.last() {
-            Some(last) if more => Self::Snapshot { end, after: Some(last.clone()) },
-            _ => Self::Live(end),
-        };
-        Some(Rows { snapshot: true, first, last: !more, after: 0, version: end, rows })
+        *self = next;
+        Some(Rows { snapshot: true, first, last: matches!(self, Self::Live(_)), after: 0, version, rows })
     }
 }
 

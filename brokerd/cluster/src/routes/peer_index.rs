@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use brokerd_base::router::{Fingerprint, Index, PeerSlot, Weight};
+use brokerd_base::router::{Fingerprint, GroupFlags, Index, PeerSlot, Weight};
 use mqtt::topic::is_shared;
 use platform::hash::HashSet;
 
@@ -26,6 +26,10 @@ impl PeerIndex<'_> {
             (Some(weight), true) => index.groups().set_remote(filter, peer, weight),
             (None, true) => index.groups().remove_remote(filter, peer),
         }
+    }
+
+    pub(crate) fn set_group(&self, group: &str, weight: Weight, flags: GroupFlags) {
+        self.global.groups().apply_remote(group, self.peer, weight, flags);
     }
 
     /// The filters of the peer whose text is known here or in `names`. The last line counts the others.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use brokerd_base::router::{Fingerprint, Weight};
+use brokerd_base::router::{Fingerprint, GroupFlags, MemberId, Weight};
 use hashbrown::hash_map::Entry;
 use mqtt::topic;
 use platform::hash::HashMap;
@@ -45,6 +45,8 @@ pub(crate) struct RemoteRoutes {
     exact: ExactFilters,
     /// The other rows, each with the number of the snapshot that last contained it.
     texts: HashMap<Box<str>, u32>,
+    /// The same for the members of shared groups.
+    members: HashMap<(Box<str>, MemberId), u32>,
     /// The sum of the digests of `texts`.
     hash: u128,
     snapshot_id: u32,
@@ -116,6 +118,9 @@ impl RemoteRoutes {
 
     fn remove_stale_filters(&mut self, index: &PeerIndex<'_>) {
         let (mark, hash) = (self.snapshot_id, &mut self.hash);
+        for ((group, id), _) in self.members.extract_if(|_, seen| *seen != mark) {
+            index.set_group(&group, Weight::default(), GroupFlags::for_member(id, None));
+        }
         self.texts.retain(|filter, seen| {
             let is_current = *seen == mark;
             if !is_current {
@@ -168,16 +173,26 @@ impl RemoteRoutes {
     fn insert_filter(&mut self, row: Row, index: &PeerIndex<'_>) {
         let online = row.online.min(row.total);
         let weight = Weight { ready: online.saturating_sub(row.behind), online, total: row.total };
-        match self.texts.entry(row.filter.into_boxed_str()) {
-            Entry::Occupied(mut known) => {
-                *known.get_mut() = self.snapshot_id;
-                if topic::is_shared(known.key()) {
-                    index.set(known.key(), Some(weight)); // the weight may have changed
-                }
-            }
+        let flags = GroupFlags::from_bits(row.flags);
+        let filter = row.filter.into_boxed_str();
+        let is_shared = topic::is_shared(&filter);
+        if is_shared {
+            index.set_group(&filter, weight, flags);
+        }
+        if is_shared && let Some((id, state)) = flags.member() {
+            match state {
+                Some(_) => self.members.insert((filter, id), self.snapshot_id),
+                None => self.members.remove(&(filter, id)),
+            };
+            return;
+        }
+        match self.texts.entry(filter) {
+            Entry::Occupied(mut known) => *known.get_mut() = self.snapshot_id,
             Entry::Vacant(new) => {
                 self.hash = self.hash.wrapping_add(digest(new.key()));
-                index.set(new.key(), Some(weight));
+                if !is_shared {
+                    index.set(new.key(), Some(weight));
+                }
                 new.insert(self.snapshot_id);
             }
         }

@@ -21,6 +21,7 @@ mod packets;
 mod persistence;
 mod queue;
 mod queue_bound;
+mod reclaim;
 mod sending;
 mod state;
 mod subscription_table;
@@ -32,11 +33,9 @@ mod window;
 #[cfg(test)]
 mod tests;
 
-use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use crate::codec;
-use crate::message::SharedMessage;
 use crate::{Message, PacketId, ReasonCode, Time, Version};
 
 pub use authentication::{Authentication, Verdict};
@@ -54,6 +53,8 @@ pub use outputs::{Closing, Event, LargePayload, Outputs, Tally};
 pub use persistence::{MessageMeta, SessionSnapshot, Stage};
 pub use queue::Priorities;
 pub use queue_bound::{QueueLimits, WhenFull};
+#[doc(hidden)]
+pub use reclaim::Reclaim;
 pub use subscriptions::{Ended, Granted, Requested};
 pub use timeouts::Due;
 pub use will::Will;
@@ -271,21 +272,6 @@ impl Session {
         if let Some(connection) = &mut self.connection {
             connection.has_backpressure = is_flowing;
         }
-    }
-
-    /// Takes back the queued messages of a shared subscription, for another member of the group. With `in_flight`, this
-    /// includes unacknowledged QoS 1 messages.
-    #[must_use]
-    pub fn reclaim(&mut self, serial: u32, in_flight: bool, out: &mut Outputs) -> Vec<SharedMessage> {
-        let serial = NonZeroU32::new(serial);
-        serial.map_or_else(Vec::new, |serial| self.outbound.reclaim(serial, in_flight, (usize::MAX, usize::MAX), out))
-    }
-
-    /// Like [`Self::reclaim`] with `in_flight`, but stops at `most` messages, or once it has `bytes` bytes.
-    #[must_use]
-    pub fn reclaim_some(&mut self, serial: u32, most: usize, bytes: usize, out: &mut Outputs) -> Vec<SharedMessage> {
-        let serial = NonZeroU32::new(serial);
-        serial.map_or_else(Vec::new, |serial| self.outbound.reclaim(serial, true, (most, bytes), out))
     }
 
     /// Whether nothing is queued, in flight, or waiting for an acknowledgement. [`Self::rest`] then has no effect.

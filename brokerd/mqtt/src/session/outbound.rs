@@ -117,7 +117,7 @@ impl Outbound {
                 out.drop_delivery(DropReason::Qos0, delivery);
                 return;
             }
-            let bound = limits.queue.bound(false, delivery.published_qos());
+            let bound = limits.queue.bound(false, delivery.published_qos()).at_least(&self.queue);
             self.enqueue(delivery.clone(), &limits.queue, bound, self.holds_bodies, now, out);
             return;
         };
@@ -130,7 +130,14 @@ impl Outbound {
         } else if delivery.qos == Qos::AtMostOnce && !limits.queue.slow_qos0 && !connection.is_on_hold {
             out.drop_delivery(DropReason::Qos0, delivery);
         } else {
-            let bound = limits.queue.bound(connection.has_backpressure, delivery.published_qos());
+            let mut bound = limits.queue.bound(connection.has_backpressure, delivery.published_qos());
+            if !connection.has_backpressure || limits.queue.flowing_bytes == 0 {
+                let oldest = self.queue.front().and_then(|entry| entry.body.as_ref());
+                // A member of a group may hold the jobs of members that have left.
+                if delivery.shared.is_some() || oldest.is_some_and(|oldest| oldest.shared.is_some()) {
+                    bound = bound.at_least(&self.queue);
+                }
+            }
             self.enqueue(delivery.clone(), &limits.queue, bound, true, now, out);
         }
     }
@@ -168,49 +175,6 @@ impl Outbound {
         self.queue.push(place, rank, &limits.priorities);
         let is_half_full = self.queue.len() * 2 >= limits.depth || self.queue.bytes() * 2 >= limits.bytes;
         out.fills |= is_held && (is_first || is_half_full) || limits.refuses(self.queue.bytes());
-    }
-
-    /// Takes back queued messages of a shared subscription, in order. With `in_flight`, unacknowledged QoS 1 messages
-    /// precede them. QoS 2 messages stay once they were sent, because another member could receive a duplicate (5.0
-    /// section 4.8.2).
-    pub(super) fn reclaim(
-        &mut self,
-        serial: NonZeroU32,
-        in_flight: bool,
-        (most, bytes): (usize, usize),
-        out: &mut Outputs,
-    ) -> Vec<SharedMessage> {
-        let is_its = |place: &Entry| place.body.as_ref().is_some_and(|body| body.shared == Some(serial));
-        let (mut count, mut size) = (0, 0);
-        let mut takes = |place: &Entry| {
-            let is_taken = count < most && size < bytes && is_its(place);
-            if is_taken {
-                (count, size) = (count + 1, size + place.size);
-            }
-            is_taken
-        };
-        let mut reclaimed = Vec::new();
-        if in_flight {
-            let (mut at, sent) = (0, usize::from(self.sent));
-            self.in_flight.retain(|one| {
-                let is_taken = one.entry.qos == Qos::AtLeastOnce && !one.is_released && takes(&one.entry);
-                self.sent -= u16::from(is_taken && at < sent);
-                at += 1;
-                if is_taken {
-                    record_removal(&one.entry, &mut out.changes);
-                    reclaimed.extend(one.entry.body.as_ref().map(|delivery| delivery.message.clone()));
-                }
-                !is_taken
-            });
-        }
-        if !self.queue.iter().any(is_its) {
-            return reclaimed;
-        }
-        for place in self.queue.extract_in_order(takes) {
-            record_removal(&place, &mut out.changes);
-            reclaimed.extend(place.body.map(|delivery| delivery.message));
-        }
-        reclaimed
     }
 
     /// Sends messages in flight again, then queued ones, as far as window and write buffer allow.

@@ -6,6 +6,7 @@ use std::num::NonZeroU32;
 
 use super::entry::Entry;
 use super::lazy::EmptyValue;
+use super::reclaim::Reclaim;
 use crate::{Time, topic};
 
 /// The rules that let some messages leave a queue before others.
@@ -171,19 +172,30 @@ impl Queue {
 
     /// Removes all selected messages, and returns them in sending order.
     pub(super) fn extract(&mut self, is_taken: impl Fn(&Entry) -> bool) -> Vec<Entry> {
-        if self.iter().any(&is_taken) { self.extract_in_order(is_taken) } else { Vec::new() }
+        if !self.iter().any(&is_taken) {
+            return Vec::new();
+        }
+        self.extract_in_order(|place| if is_taken(place) { Reclaim::Take } else { Reclaim::Keep })
     }
 
-    /// Like [`Self::extract`], but calls the predicate once for each message, in sending order.
-    pub(super) fn extract_in_order(&mut self, mut is_taken: impl FnMut(&Entry) -> bool) -> Vec<Entry> {
+    /// Like [`Self::extract`], but asks once for each message, in sending order. The messages after a stop cost no time.
+    pub(super) fn extract_in_order(&mut self, mut decide: impl FnMut(&Entry) -> Reclaim) -> Vec<Entry> {
         let mut taken = Vec::new();
         for list in self.lists() {
-            for place in std::mem::take(list) {
-                if is_taken(&place) {
-                    taken.push(place);
-                } else {
-                    list.push_back(place);
+            let mut kept = 0;
+            while kept < list.len() {
+                match decide(&list[0]) {
+                    Reclaim::Take => taken.extend(list.pop_front()),
+                    Reclaim::Keep => {
+                        list.rotate_left(1);
+                        kept += 1;
+                    }
+                    Reclaim::Stop => break,
                 }
+            }
+            list.rotate_right(kept);
+            if list.len() < list.capacity() / 4 {
+                list.shrink_to(list.len() * 2);
             }
         }
         if let Some(ranked) = &mut self.ranked {

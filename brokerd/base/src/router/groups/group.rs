@@ -1,37 +1,43 @@
-//! One shared group: its local members, the number of members on each peer, and the round-robin state.
+//! One shared group: its members on this node and on peers, and the choice among them.
 
-use std::cmp::Ordering;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use foldhash::fast::FixedState;
-use platform::hash::{HashMap, RandomState};
+use mqtt::topic::parse_share;
+use platform::hash::RandomState;
 
-use super::super::{PeerSet, PeerSlot, Subscriber};
+use super::super::{PeerSet, PeerSlot};
+use super::local::LocalMembers;
+use super::state::{GroupFlags, MemberId, MemberState, Summary};
 use super::{Presence, SelectionInput, Strategy, Target, Weight};
 
-/// The worker of a session, and its slot there.
-type SessionKey = (u16, u32);
+#[derive(Debug)]
+struct Remote {
+    peer: PeerSlot,
+    weight: Weight,
+    summary: Summary,
+    /// Older nodes announce only their weight.
+    has_only_weight: bool,
+    /// Peers name their members only with a hash strategy.
+    members: BTreeMap<MemberId, MemberState>,
+}
 
-/// Up to this many members are searched one by one. A table would take more memory than the group, and there may be a
-/// million groups.
-const MAX_UNINDEXED: usize = 8;
-
-/// The members are ordered by their [`Presence`].
 #[derive(Debug, Default)]
 pub(super) struct Group {
     pub(super) shared_filter: Arc<str>,
     /// The version of the route that announced the group to peers.
     pub(super) version: u64,
-    members: Vec<Subscriber>,
-    /// Where the ready members end in the list, and where the connected ones end.
-    ends: [usize; 2],
-    /// The positions in `members`, if there are more than `MAX_UNINDEXED`.
-    positions: Option<Box<HashMap<SessionKey, usize>>>,
-    remote: Vec<(PeerSlot, Weight)>,
-    announced: Weight,
+    pub(super) local: LocalMembers,
+    /// Sorted by peer.
+    remote: Vec<Remote>,
+    announced: (Weight, Summary),
+    /// The position of the first wildcard in the filter.
+    wildcard_at: Option<u16>,
     /// One counter chooses among nodes, the other among local members. With a common counter, some members would never
     /// be chosen.
     node_counter: AtomicU64,
@@ -42,190 +48,149 @@ pub(super) struct Group {
 
 impl Group {
     pub(super) fn new(shared_filter: Arc<str>) -> Self {
-        Self { shared_filter, ..Self::default() }
+        let wildcard_at = parse_share(&shared_filter).and_then(|(_, filter)| filter.find(['+', '#'])?.try_into().ok());
+        Self { shared_filter, wildcard_at, ..Self::default() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.members.is_empty() && self.remote.is_empty()
+        self.local.len() == 0 && self.remote.is_empty()
     }
 
-    pub(super) fn weight(&self) -> Weight {
-        let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-        let [ready, online] = self.ends.map(count);
-        Weight { ready, online, total: count(self.members.len()) }
-    }
-
-    /// Adds a connected member, or replaces it. Returns whether it is new.
-    pub(super) fn put(&mut self, member: Subscriber) -> bool {
-        let key = key(&member);
-        if let Some(place) = self.position(key) {
-            self.members[place] = member;
-            if self.presence_index_at(place) == Presence::Away as usize {
-                self.set_presence(key, Presence::Ready);
-            }
-            return false;
-        }
-        if self.members.is_empty() {
-            self.members.reserve_exact(1); // most groups never have another member here
-        }
-        self.members.push(member);
-        match &mut self.positions {
-            Some(places) => drop(places.insert(key, self.members.len() - 1)),
-            None if self.members.len() > MAX_UNINDEXED => {
-                let places = self.members.iter().enumerate().map(|(place, member)| (self::key(member), place));
-                self.positions = Some(Box::new(places.collect()));
-            }
-            None => {}
-        }
-        self.set_presence(key, Presence::Ready);
-        true
-    }
-
-    pub(super) fn remove(&mut self, key: SessionKey) -> bool {
-        self.set_presence(key, Presence::Away);
-        let Some(place) = self.position(key) else { return false };
-        self.swap(place, self.members.len() - 1);
-        self.members.pop();
-        if let Some(places) = &mut self.positions {
-            places.remove(&key);
-        }
-        self.positions.take_if(|places| places.len() <= MAX_UNINDEXED / 2);
-        true
-    }
-
-    fn position(&self, key: SessionKey) -> Option<usize> {
-        match &self.positions {
-            Some(places) => places.get(&key).copied(),
-            None => self.members.iter().position(|member| self::key(member) == key),
-        }
-    }
-
-    fn presence_index_at(&self, place: usize) -> usize {
-        self.ends.iter().filter(|end| place >= **end).count()
-    }
-
-    /// Moves a member across the section boundaries between its old presence and the new one.
-    pub(super) fn set_presence(&mut self, key: SessionKey, presence: Presence) {
-        let Some(mut place) = self.position(key) else { return };
-        loop {
-            let now = self.presence_index_at(place);
-            let next = match now.cmp(&(presence as usize)) {
-                Ordering::Equal => return,
-                Ordering::Less => {
-                    self.ends[now] -= 1;
-                    self.ends[now]
+    pub(super) fn set_remote(&mut self, peer: PeerSlot, weight: Weight, flags: GroupFlags) {
+        let summary = flags.summary().unwrap_or_else(|| Summary::from_weight(weight));
+        let has_only_weight = flags.summary().is_none();
+        let mut remote = Remote { peer, weight, summary, has_only_weight, members: BTreeMap::new() };
+        match self.remote.binary_search_by_key(&peer, |remote| remote.peer) {
+            Ok(at) => {
+                if !has_only_weight {
+                    remote.members = std::mem::take(&mut self.remote[at].members);
                 }
-                Ordering::Greater => {
-                    self.ends[now - 1] += 1;
-                    self.ends[now - 1] - 1
-                }
-            };
-            self.swap(place, next);
-            place = next;
-        }
-    }
-
-    fn swap(&mut self, one: usize, other: usize) {
-        self.members.swap(one, other);
-        if let Some(places) = &mut self.positions {
-            for place in [one, other] {
-                places.insert(key(&self.members[place]), place);
+                self.remote[at] = remote;
+            }
+            Err(at) => {
+                self.remote.reserve_exact(1); // there may be a million groups, each on few nodes
+                self.remote.insert(at, remote);
             }
         }
     }
 
-    pub(super) fn set_remote(&mut self, peer: PeerSlot, weight: Weight) {
-        self.remove_remote(peer);
-        self.remote.push((peer, weight));
-        self.remote.sort_unstable_by_key(|(peer, _)| *peer);
+    pub(super) fn set_remote_member(&mut self, peer: PeerSlot, id: MemberId, state: Option<MemberState>) {
+        let Some(remote) = self.remote.iter_mut().find(|remote| remote.peer == peer) else { return };
+        match state {
+            Some(state) => remote.members.insert(id, state),
+            None => remote.members.remove(&id),
+        };
     }
 
     pub(super) fn remove_remote(&mut self, peer: PeerSlot) {
-        self.remote.retain(|(known, _)| *known != peer);
-    }
-
-    pub(super) fn remote_weight(&self, peer: PeerSlot) -> Option<Weight> {
-        self.remote.iter().find(|(known, _)| *known == peer).map(|(_, weight)| *weight)
+        self.remote.retain(|remote| remote.peer != peer);
     }
 
     pub(super) fn peers(&self) -> PeerSet {
-        self.remote.iter().fold(PeerSet::default(), |peers, (peer, _)| peers.with(*peer))
+        self.remote.iter().fold(PeerSet::default(), |peers, remote| peers.with(remote.peer))
+    }
+
+    fn on_peers(&self, peers: PeerSet) -> impl Iterator<Item = &Remote> {
+        self.remote.iter().filter(move |remote| peers.contains(remote.peer))
     }
 
     pub(super) fn has_member(&self, presence: Presence, peers: PeerSet, here: bool) -> bool {
-        let mut there = self.remote.iter().filter(|(peer, _)| peers.contains(*peer));
-        (here && self.weight().count_at_least(presence) > 0)
-            || there.any(|(_, weight)| weight.count_at_least(presence) > 0)
+        (here && self.local.weight().count_at_least(presence) > 0)
+            || self.on_peers(peers).any(|remote| remote.weight.count_at_least(presence) > 0)
     }
 
-    /// Announces the weight to peers only if that matters. Either the first member of a presence came or the last one
-    /// left, or a count is off by more than an eighth. So a reconnect storm in a large group causes few announcements.
-    pub(super) fn announce_if_changed(&mut self, announce: &impl Fn(Weight) -> u64) -> Option<u64> {
-        let (now, told) = (self.weight(), self.announced);
-        let is_off = |now: u32, told: u32| (now == 0) != (told == 0) || now.abs_diff(told) > told / 8;
-        if !Presence::ALL.iter().any(|presence| is_off(now.count_at_least(*presence), told.count_at_least(*presence))) {
+    /// Announces the members to peers only if that matters. Either the best state has changed, or a count is off by more
+    /// than an eighth. So a reconnect storm in a large group causes few announcements.
+    pub(super) fn announce_if_changed(&mut self, announce: &impl Fn(Weight, GroupFlags) -> u64) -> Option<u64> {
+        let weight = self.local.weight();
+        let summary = self.local.summary();
+        let (old_weight, old_summary) = self.announced;
+        let is_off = |now: u32, old: u32| now.abs_diff(old) > old / 8;
+        let has_changed = summary.best != old_summary.best
+            || summary.best_unmounted != old_summary.best_unmounted
+            || is_off(summary.count, old_summary.count)
+            || Presence::ALL.iter().any(|it| is_off(weight.count_at_least(*it), old_weight.count_at_least(*it)));
+        if !has_changed {
             return None;
         }
-        self.announced = now;
-        Some(announce(now))
+        self.announced = (weight, summary);
+        Some(announce(weight, GroupFlags::for_summary(summary)))
     }
 
-    /// Chooses among the members with the best presence that exists.
+    /// Whether the members of [`MemberId::is_mounted`] cannot get this topic.
+    pub(super) fn is_hidden(&self, topic: &str) -> bool {
+        self.wildcard_at.is_some_and(|at| topic.as_bytes().get(usize::from(at)).is_none_or(|first| *first == b'$'))
+    }
+
+    pub(super) fn best_state(&self, is_hidden: bool, peers: PeerSet, here: bool) -> Option<MemberState> {
+        let local = if here { self.local.best_for(is_hidden) } else { None };
+        self.on_peers(peers).filter_map(|remote| remote.summary.best_for(is_hidden)).chain(local).min()
+    }
+
     pub(super) fn choose(
         &self,
         strategy: Strategy,
         random: &RandomState,
         terms: &SelectionInput<'_>,
-    ) -> Option<Target> {
-        let best = *Presence::ALL.iter().find(|presence| self.has_member(**presence, terms.peers, terms.here))?;
-        self.pick(best, strategy, random, terms)
+    ) -> Option<(Target, MemberState)> {
+        match strategy {
+            Strategy::RoundRobin => self.choose_by_number(terms, false, |turn| turn.fetch_add(1, Relaxed)),
+            Strategy::Local => self.choose_by_number(terms, true, |turn| turn.fetch_add(1, Relaxed)),
+            Strategy::Random => self.choose_by_number(terms, false, |turn| random.hash_one(turn.fetch_add(1, Relaxed))),
+            // The first in the list stays the first until it leaves.
+            Strategy::Sticky => self.choose_by_number(terms, false, |_| 0),
+            Strategy::HashClientId => self.choose_by_key(terms, terms.key),
+            Strategy::HashTopic => self.choose_by_key(terms, FixedState::default().hash_one(terms.topic)),
+        }
     }
 
-    /// Chooses the node by its number of members with at least this presence, then the member.
-    fn pick(
+    /// Chooses the member with the highest score in the best tier. All nodes get the same result.
+    fn choose_by_key(&self, terms: &SelectionInput<'_>, key: u64) -> Option<(Target, MemberState)> {
+        if self.on_peers(terms.peers).any(|remote| remote.has_only_weight && remote.weight.online > 0) {
+            return self.choose_by_number(terms, false, |_| key >> 1);
+        }
+        let is_hidden = self.is_hidden(terms.topic);
+        let states: &[MemberState] = if terms.here { &MemberState::ALL } else { &[] };
+        let local = states.iter().flat_map(|state| {
+            self.local.in_state(*state).iter().map(|member| (member.id, *state, Target::Here(member.subscriber)))
+        });
+        let remote = self
+            .on_peers(terms.peers)
+            .flat_map(|remote| remote.members.iter().map(|(id, state)| (*id, *state, Target::There(remote.peer))));
+        let candidates = local.chain(remote).filter(|(id, ..)| !(is_hidden && id.is_mounted()));
+        let best_tier = self.best_state(is_hidden, terms.peers, terms.here)?.tier();
+        match candidates.min_by_key(|(id, state, _)| (state.tier(), Reverse(id.score(key)))) {
+            Some((_, state, target)) if state.tier() <= best_tier => Some((target, state)),
+            // The best members have no names, such as those in the replica of a failed node.
+            _ => self.choose_by_number(terms, false, |_| key >> 1),
+        }
+    }
+
+    /// Chooses a node by its number of members in the best state, then the member. `number` gets a counter of turns.
+    fn choose_by_number(
         &self,
-        presence: Presence,
-        strategy: Strategy,
-        random: &RandomState,
         terms: &SelectionInput<'_>,
-    ) -> Option<Target> {
-        let peers = || self.remote.iter().filter(|(peer, _)| terms.peers.contains(*peer));
-        let count = |weight: Weight| u64::from(weight.count_at_least(presence));
-        let here = if terms.here { count(self.weight()) } else { 0 };
-        let there: u64 = peers().map(|(_, weight)| count(*weight)).sum();
-        let member = || {
-            let number = selection_number(strategy, random, terms, &self.member_counter).checked_rem(here)?;
-            self.members.get(usize::try_from(number).ok()?).copied().map(Target::Here)
-        };
-        let prefers_here = strategy == Strategy::Local && here > 0;
-        if there == 0 || prefers_here {
-            return member();
-        }
-        let mut number = selection_number(strategy, random, terms, &self.node_counter) % (here + there);
-        if number < here {
-            return member();
-        }
-        number -= here;
-        for (peer, weight) in peers() {
-            if number < count(*weight) {
-                return Some(Target::There(*peer));
+        prefers_here: bool,
+        number: impl Fn(&AtomicU64) -> u64,
+    ) -> Option<(Target, MemberState)> {
+        let is_hidden = self.is_hidden(terms.topic);
+        let best = self.best_state(is_hidden, terms.peers, terms.here)?;
+        let peers = || self.on_peers(terms.peers).filter(|remote| remote.summary.best_for(is_hidden) == Some(best));
+        let local = if terms.here { self.local.in_state(best) } else { &[] };
+        let unmounted = || local.iter().filter(|member| !member.id.is_mounted());
+        let here = if is_hidden { unmounted().count() } else { local.len() } as u64;
+        let there: u64 = peers().map(|remote| u64::from(remote.summary.count)).sum();
+        let stays_here = there == 0 || prefers_here && here > 0;
+        if !stays_here && let Some(mut rest) = (number(&self.node_counter) % (here + there)).checked_sub(here) {
+            for remote in peers() {
+                match rest.checked_sub(remote.summary.count.into()) {
+                    Some(less) => rest = less,
+                    None => return Some((Target::There(remote.peer), best)),
+                }
             }
-            number -= count(*weight);
         }
-        None
+        let at = number(&self.member_counter).checked_rem(here)? as usize;
+        let member = if is_hidden { unmounted().nth(at) } else { local.get(at) }?;
+        Some((Target::Here(member.subscriber), best))
     }
-}
-
-fn selection_number(strategy: Strategy, random: &RandomState, terms: &SelectionInput<'_>, turn: &AtomicU64) -> u64 {
-    match strategy {
-        Strategy::RoundRobin | Strategy::Local => turn.fetch_add(1, Relaxed),
-        Strategy::Random => random.hash_one(turn.fetch_add(1, Relaxed)),
-        Strategy::Sticky => 0, // the first in the list stays the first until it leaves
-        Strategy::HashClientId => terms.key,
-        Strategy::HashTopic => FixedState::default().hash_one(terms.topic),
-    }
-}
-
-fn key(member: &Subscriber) -> SessionKey {
-    (member.worker, member.session)
 }

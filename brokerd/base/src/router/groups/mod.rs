@@ -5,6 +5,8 @@
 //! shard. A match takes the read locks of at most two shards, and none if there are no groups.
 
 mod group;
+mod local;
+mod state;
 #[cfg(test)]
 mod tests;
 
@@ -14,10 +16,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use foldhash::fast::FixedState;
 use group::Group;
+use local::{Member, SessionKey};
 use mqtt::topic::parse_share;
 use mqtt::trie::Trie;
 use parking_lot::{RwLock, RwLockReadGuard};
 use platform::hash::RandomState;
+pub use state::{GroupFlags, MemberId, MemberState};
 
 use super::{PeerSet, PeerSlot, Subscriber};
 
@@ -102,6 +106,19 @@ pub fn publisher_key(client_id: &str) -> u64 {
     FixedState::default().hash_one(client_id)
 }
 
+/// The key of a message that the broker makes for a client, such as an event or the output of a rule. It selects the same
+/// member as the client's [`publisher_key`], but No Local does not take it for the client.
+#[doc(hidden)]
+#[must_use]
+pub fn derived_key(client_id: &str) -> u64 {
+    publisher_key(client_id) ^ 1
+}
+
+/// Adapts a function that announces only weights.
+fn only_weights(announce: impl Fn(Weight) -> u64) -> impl Fn(Weight, GroupFlags) -> u64 {
+    move |weight, flags| if flags.member().is_none() { announce(weight) } else { 0 }
+}
+
 #[derive(Debug, Default)]
 struct Shard {
     /// By filter. Several groups can have the same filter.
@@ -151,30 +168,50 @@ impl Groups {
     /// Adds a connected member, or replaces its subscription. If peers must know the new weight, `announce` is called
     /// under the shard's lock, and returns the version of that change. Returns the version that announced the group.
     pub fn subscribe(&self, text: &Arc<str>, member: Subscriber, announce: impl Fn(Weight) -> u64) -> u64 {
+        let id = MemberId::new(&format!("{}/{}", member.worker, member.session), false);
+        let state = self.with_group(text, |group| group.local.state_of((member.worker, member.session))).flatten();
+        let state = state.filter(|state| !state.is_offline()).unwrap_or(MemberState::Ready);
+        self.join(text, member, id, state, only_weights(announce))
+    }
+
+    /// Like [`Self::subscribe`], for a member that all nodes know by its id.
+    #[doc(hidden)]
+    pub fn join(
+        &self,
+        text: &Arc<str>,
+        subscriber: Subscriber,
+        id: MemberId,
+        state: MemberState,
+        announce: impl Fn(Weight, GroupFlags) -> u64,
+    ) -> u64 {
         let joined = self.update_group(text, true, |group| {
-            let before = group.weight().total;
-            if group.put(member) {
+            self.local.fetch_add(usize::from(group.local.len() == 0), Ordering::Relaxed);
+            if group.local.put(Member { subscriber, id }) {
                 self.members.fetch_add(1, Ordering::Relaxed);
             }
-            let version = group.announce_if_changed(&announce);
-            if before == 0 {
-                self.local.fetch_add(1, Ordering::Relaxed);
-                group.version = version.unwrap_or(group.version);
-            }
+            let version = self.change_state(group, (subscriber.worker, subscriber.session), state, &announce);
+            group.version = group.version.max(version);
             group.version
         });
         joined.unwrap_or(0)
     }
 
     pub fn unsubscribe(&self, text: &Arc<str>, worker: u16, session: u32, announce: impl Fn(Weight) -> u64) -> bool {
+        self.leave(text, (worker, session), only_weights(announce))
+    }
+
+    /// Undoes [`Self::join`]. `member` is the worker and the slot of a session.
+    #[doc(hidden)]
+    pub fn leave(&self, text: &Arc<str>, member: (u16, u32), announce: impl Fn(Weight, GroupFlags) -> u64) -> bool {
         let left = self.update_group(text, false, |group| {
-            let was_member = group.remove((worker, session));
-            if was_member {
-                self.members.fetch_sub(1, Ordering::Relaxed);
-                self.local.fetch_sub(usize::from(group.weight().total == 0), Ordering::Relaxed);
-                group.announce_if_changed(&announce);
+            let Some(id) = group.local.remove(member) else { return false };
+            self.members.fetch_sub(1, Ordering::Relaxed);
+            self.local.fetch_sub(usize::from(group.local.len() == 0), Ordering::Relaxed);
+            if self.goes_by_key() {
+                announce(group.local.weight(), GroupFlags::for_member(id, None));
             }
-            was_member
+            group.announce_if_changed(&announce);
+            true
         });
         left.unwrap_or(false)
     }
@@ -188,14 +225,47 @@ impl Groups {
         presence: Presence,
         announce: impl Fn(Weight) -> u64,
     ) {
-        self.update_group(text, false, |group| {
-            group.set_presence((worker, session), presence);
-            group.announce_if_changed(&announce);
-        });
+        self.set_state(text, (worker, session), MemberState::from_presence(presence), only_weights(announce));
+    }
+
+    #[doc(hidden)]
+    pub fn set_state(
+        &self,
+        text: &Arc<str>,
+        member: (u16, u32),
+        state: MemberState,
+        announce: impl Fn(Weight, GroupFlags) -> u64,
+    ) {
+        self.update_group(text, false, |group| self.change_state(group, member, state, &announce));
+    }
+
+    /// Returns the version of the last announcement, or 0. Peers learn of a group before they learn of its members.
+    fn change_state(
+        &self,
+        group: &mut Group,
+        member: SessionKey,
+        state: MemberState,
+        announce: &impl Fn(Weight, GroupFlags) -> u64,
+    ) -> u64 {
+        let Some(id) = group.local.set_state(member, state) else { return 0 };
+        let version = group.announce_if_changed(announce).unwrap_or(0);
+        if !self.goes_by_key() {
+            return version;
+        }
+        version.max(announce(group.local.weight(), GroupFlags::for_member(id, Some(state))))
     }
 
     pub fn set_remote(&self, text: &str, peer: PeerSlot, weight: Weight) {
-        self.update_group(&Arc::from(text), true, |group| group.set_remote(peer, weight));
+        self.apply_remote(text, peer, weight, GroupFlags::default());
+    }
+
+    /// Applies an announcement of a peer.
+    #[doc(hidden)]
+    pub fn apply_remote(&self, text: &str, peer: PeerSlot, weight: Weight, flags: GroupFlags) {
+        self.update_group(&Arc::from(text), true, |group| match flags.member() {
+            Some((id, state)) => group.set_remote_member(peer, id, state),
+            None => group.set_remote(peer, weight, flags),
+        });
     }
 
     pub fn remove_remote(&self, text: &str, peer: PeerSlot) {
@@ -203,7 +273,7 @@ impl Groups {
     }
 
     pub fn clear_remote(&self, peer: PeerSlot) {
-        for group in self.shared_filters(|group| group.remote_weight(peer).is_some()) {
+        for group in self.shared_filters(|group| group.peers().contains(peer)) {
             self.remove_remote(&group, peer);
         }
     }
@@ -211,7 +281,7 @@ impl Groups {
     /// Adds the target for each group whose filter matches to `found`.
     pub fn choose(&self, terms: &SelectionInput<'_>, found: &mut Vec<GroupTarget>) {
         self.each_match(terms.topic, |group| {
-            if let Some(target) = group.choose(self.strategy, &self.random, terms) {
+            if let Some((target, _)) = group.choose(self.strategy, &self.random, terms) {
                 found.push(GroupTarget { group: group.shared_filter.clone(), target });
             }
         });
@@ -228,7 +298,7 @@ impl Groups {
     pub fn peers_of_orphaned_groups(&self, topic: &str, living: PeerSet) -> PeerSet {
         let mut peers = PeerSet::default();
         self.each_match(topic, |group| {
-            if group.weight().total == 0 && group.peers().intersection(living).is_empty() {
+            if group.local.len() == 0 && group.peers().intersection(living).is_empty() {
                 peers = peers.union(group.peers());
             }
         });
@@ -236,7 +306,20 @@ impl Groups {
     }
 
     pub fn choose_in(&self, text: &str, terms: &SelectionInput<'_>) -> Option<Target> {
+        self.choose_with_state(text, terms).map(|(target, _)| target)
+    }
+
+    /// Like [`Self::choose_in`], with the state of the chosen member.
+    #[doc(hidden)]
+    pub fn choose_with_state(&self, text: &str, terms: &SelectionInput<'_>) -> Option<(Target, MemberState)> {
         self.with_group(text, |group| group.choose(self.strategy, &self.random, terms))?
+    }
+
+    /// The best state among the members on these peers, and on this node if `here` is set. With a topic, only the members
+    /// that can get it count.
+    #[doc(hidden)]
+    pub fn best_state(&self, text: &str, topic: Option<&str>, peers: PeerSet, here: bool) -> Option<MemberState> {
+        self.with_group(text, |group| group.best_state(topic.is_some_and(|topic| group.is_hidden(topic)), peers, here))?
     }
 
     /// The groups that this node must serve for a flooded message. They match the topic, have a local member, and are
@@ -252,11 +335,12 @@ impl Groups {
         let mut mine = Vec::new();
         self.each_match(topic, |group| {
             let rank = |name: &str| FixedState::default().hash_one((&*group.shared_filter, name));
+            let has_member = |peers, here| group.best_state(group.is_hidden(topic), peers, here).is_some();
             let falls_here = || {
-                let holds = |slot: &PeerSlot| group.remote_weight(*slot).is_some();
+                let holds = |slot: &PeerSlot| has_member(PeerSet::default().with(*slot), false);
                 rivals.iter().filter(|(slot, _)| holds(slot)).all(|(_, name)| rank(name) < rank(own))
             };
-            if group.weight().total > 0 && !is_served(&group.shared_filter) && falls_here() {
+            if has_member(PeerSet::default(), true) && !is_served(&group.shared_filter) && falls_here() {
                 mine.push(group.shared_filter.clone());
             }
         });
@@ -277,9 +361,15 @@ impl Groups {
         self.with_group(text, begin).is_some_and(|begun| begun.is_ok())
     }
 
+    /// Ends the interval of [`Self::begin_redistribution`] at this time instead.
+    #[doc(hidden)]
+    pub fn end_redistribution(&self, text: &str, at: mqtt::Time) {
+        self.with_group(text, |group| group.next_redistribution.store(at.0, Ordering::Relaxed));
+    }
+
     /// The number of members here, and the peers with members.
     pub fn holders(&self, text: &str) -> (usize, PeerSet) {
-        self.with_group(text, |group| (group.weight().total as usize, group.peers())).unwrap_or_default()
+        self.with_group(text, |group| (group.local.len(), group.peers())).unwrap_or_default()
     }
 
     pub fn members(&self) -> usize {
@@ -294,7 +384,7 @@ impl Groups {
 
     /// All groups, or only those with a member here.
     pub(super) fn all(&self, only_local: bool) -> Vec<Arc<str>> {
-        self.shared_filters(|group| !only_local || group.weight().total > 0)
+        self.shared_filters(|group| !only_local || group.local.len() > 0)
     }
 
     pub(super) fn of_peer(&self, peer: PeerSlot) -> Vec<Arc<str>> {

@@ -6,15 +6,16 @@ use brokerd_access::auth::{Conversation, DecisionCache, Identity, QueryResults, 
 use brokerd_base::registry::batch::Moved;
 use brokerd_base::registry::{Boxed, Deletion, Epoch, Fetch, Fetched, LastWill, Owned};
 use brokerd_base::router::Outcome;
+use mqtt::Time;
 use mqtt::message::SharedMessage;
-use mqtt::{MessageId, Time};
-use store::{SessionHead, Sid};
+use store::SessionHead;
 use tokio::sync::oneshot;
 
 use crate::worker::journal::batches::UnreplicatedReceipts;
 use crate::worker::mailbox::new_connections::{AcceptedSocket, ClientHandover};
 use crate::worker::parts::authorizer::Requester;
 use crate::worker::parts::authorizer::pending::QueueKey;
+use crate::worker::parts::groups::redistribution::Handover;
 use crate::worker::parts::presence::InterruptedClients;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::exclusive::ExclusiveClaim;
@@ -44,17 +45,12 @@ pub(crate) enum Command {
         client_id: Arc<str>,
         filter: String,
     },
-    /// Checks whether a member of a group has reached this number of deliveries.
-    CheckMember(SessionHandle, u64),
-    /// Reassigns some messages of offline group members.
-    Redistribute,
-    /// Other members have `count` messages of a member, or have refused them.
-    Reassigned {
-        key: (Sid, u64),
-        count: u64,
-        outcome: Outcome,
-    },
-    SettleGroupRow(MessageId, Outcome),
+    /// Checks the progress of a group's member.
+    CheckMember(SessionHandle),
+    /// Moves some jobs of slow and offline members. The time identifies the timer.
+    Redistribute(Time),
+    /// Other members have these jobs, or have refused them.
+    HandedOver(Handover, Outcome),
     /// Routes the rows of the outbox whose members have moved.
     Unpark,
     /// The store has these deliveries, but its replica does not.

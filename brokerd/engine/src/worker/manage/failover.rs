@@ -11,6 +11,7 @@ use store::{Receipts, SessionHead};
 
 use crate::worker::shard::Shard;
 use crate::worker::shard::failover::to_candidate;
+use crate::worker::shard::groups::FIRST_HOP_OF_MOVE;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
 impl Workers {
@@ -135,7 +136,7 @@ impl Workers {
         let pass = move |shard: &mut Shard| {
             shard.begin_turn();
             for (message, group, key) in messages {
-                shard.redispatch(&message, &GroupDelivery { group, key, hops: 0, floor: 0 }, None);
+                shard.redispatch(&message, &GroupDelivery { group, key, hops: FIRST_HOP_OF_MOVE, floor: 0 }, None);
             }
         };
         self.call(0, pass).await;

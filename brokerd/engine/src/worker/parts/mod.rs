@@ -8,7 +8,7 @@ pub(crate) mod client_log;
 pub(crate) mod delayed;
 pub(crate) mod exclusives;
 pub(crate) mod fan_outs;
-pub(crate) mod group_members;
+pub(crate) mod groups;
 pub(crate) mod indexing;
 pub(crate) mod intake;
 pub(crate) mod message_events;

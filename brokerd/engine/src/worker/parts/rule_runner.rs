@@ -6,6 +6,7 @@ use std::sync::Arc;
 use brokerd_access::auth::{Identity, Principal};
 use brokerd_base::metrics::{Counters, Metric};
 use brokerd_base::registry::ClientEvent;
+use brokerd_base::router::derived_key;
 use brokerd_base::rulebook::ActiveRules;
 use brokerd_base::time::wall_millis;
 use brokerd_base::trace::{EventContext, Traces};
@@ -206,9 +207,10 @@ impl RuleRunner {
             self.counters.inc(Metric::MessagesDropped);
             self.counters.inc(Metric::DroppedRejected);
         }
+        let key = || input.publisher().map(|client| derived_key(client.client_id));
         (
             (is_rejected || !outputs.is_empty())
-                .then(|| Box::new(RuleResult { active: active.clone(), outputs, is_rejected })),
+                .then(|| Box::new(RuleResult { active: active.clone(), outputs, is_rejected, key: key() })),
             steps,
         )
     }
@@ -271,6 +273,8 @@ pub(crate) struct RuleResult {
     pub(crate) active: Arc<ActiveRules>,
     pub(crate) outputs: Vec<Output>,
     pub(crate) is_rejected: bool,
+    /// With `hash_clientid`, the outputs go to the same member as the messages of their client.
+    pub(crate) key: Option<u64>,
 }
 
 /// An event with the fields of EMQX. An event about subscriptions becomes one for each filter.

@@ -174,9 +174,7 @@ impl Shard {
                 arrival.record_collected(delivery.copy_id());
             }
             if !self.arrivals.is_duplicate(session, delivery.copy_id(), &self.counters) {
-                self.step_session(session.slot, |session, limits, now, out| {
-                    session.deliver(&delivery, limits, now, out)
-                });
+                self.deliver_late(session.slot, &delivery);
             }
         }
         (after.max(page.up_to), 0)

@@ -82,9 +82,6 @@ impl Shard {
         self.set_quota(slot);
         let version = negotiated.version;
         let needs_review = resumed.is_some() && self.authorizer.policy().restricts_subscribers();
-        if resumed.is_some() && !needs_review {
-            self.set_member_online(slot);
-        }
         self.set_persistent(slot, place, negotiated.session_expiry > 0);
         self.step_session(slot, |session, limits, now, out| {
             out.promises = promises;
@@ -96,6 +93,8 @@ impl Shard {
         });
         if needs_review {
             self.begin_review(slot);
+        } else if resumed.is_some() {
+            self.set_member_online(slot);
         }
         self.store_will(slot);
         for metric in [Metric::ConnackSent, Metric::PacketsSent, Metric::ClientConnected] {

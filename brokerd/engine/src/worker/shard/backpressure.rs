@@ -41,6 +41,7 @@ impl Shard {
             let lost = all_lost - std::mem::replace(&mut self.turn.reported_drops, all_lost);
             self.log().lost_messages(slot, lost);
         }
+        self.update_member(slot);
         let Some(entry) = self.sessions.at(slot) else { return };
         if entry.queue_limits_index() != 0 {
             return self.check_custom_queue(slot);
@@ -49,9 +50,6 @@ impl Shard {
             return;
         }
         let (queue, limits, wait) = (QueueState::new(entry), &self.limits.queue, self.shared.settings.queue_wait);
-        if queue.messages > 0 {
-            self.members.check_soon(slot, queue.is_filled_to_quarters(2, limits));
-        }
         if let Some(change) = self.backpressure.update(entry.handle(slot), queue, limits, wait, self.turn.now) {
             self.apply_flow_change(slot, change);
         }
@@ -86,6 +84,7 @@ impl Shard {
     fn apply_flow_change(&mut self, slot: u32, FlowChange { is_flowing, mut released }: FlowChange) {
         if let Some((entry, is_flowing)) = self.sessions.at_mut(slot).zip(is_flowing) {
             entry.session.flow(is_flowing);
+            self.update_member(slot);
         }
         released.tickets.sort_unstable_by_key(|ticket| ticket.worker);
         for of_worker in released.tickets.chunk_by(|a, b| a.worker == b.worker) {

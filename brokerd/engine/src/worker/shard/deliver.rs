@@ -22,7 +22,7 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::settings::custom_queues::NEEDS_RECEIPT;
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, reassign};
 
 pub(crate) const REPLAY_PAGE_SIZE: usize = 64;
 /// Pages per client before other clients get their turn.
@@ -198,6 +198,10 @@ impl Shard {
                 continue;
             }
             if !self.arrivals.is_empty() && self.arrivals.intercept(entry.handle(slot), &delivery, from, &self.counters)
+            {
+                continue;
+            }
+            if !self.members.is_empty() && entry.session.has_backlog() && reassign::displace_jobs(self, slot, &delivery)
             {
                 continue;
             }

@@ -211,7 +211,7 @@ impl Shard {
         true
     }
 
-    fn groups_of(&self, slot: u32) -> Vec<Granted> {
+    pub(super) fn groups_of(&self, slot: u32) -> Vec<Granted> {
         self.sessions.at(slot).map(|entry| entry.session.shared_subscriptions().cloned().collect()).unwrap_or_default()
     }
 

@@ -13,7 +13,7 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::parts::indexing::{MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, PostponedWork};
 use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::entry::NEVER;
-use crate::worker::shard::{Shard, observe};
+use crate::worker::shard::{Shard, observe, reassign, redistribute};
 
 /// Milliseconds between two sweeps.
 const SWEEP_INTERVAL: u64 = 1000;
@@ -77,7 +77,6 @@ impl Shard {
 
     /// Sends the output of the turn, then continues postponed index changes.
     pub(super) fn end_turn(&mut self) {
-        self.watch_members();
         if !self.journal.delay.is_empty() {
             self.release_due_batches();
         }
@@ -174,6 +173,7 @@ impl Shard {
             });
             if queued > 0 {
                 self.step_session(slot, |session, _, now, out| session.drop_expired(now, out));
+                self.update_member(slot);
             }
             looked += 1 + queued;
             slot += 1;
@@ -248,13 +248,9 @@ impl Shard {
                 }
             }
             Command::ExclusiveLost { client_id, filter } => self.handle_exclusive_lost(&client_id, &filter),
-            Command::CheckMember(member, due) => self.check_member(member, due),
-            Command::Redistribute => self.redistribute(),
-            Command::Reassigned { key, count, outcome } => self.finish_reassign(key, count, outcome),
-            Command::SettleGroupRow(id, outcome) => {
-                self.count_store_refusals(outcome.is_refusal().into());
-                self.delete_routed_row(id);
-            }
+            Command::CheckMember(member) => self.check_member(member),
+            Command::Redistribute(due) => redistribute::run_pass(self, due),
+            Command::HandedOver(handover, outcome) => self.finish_handover(handover, outcome),
             Command::Unpark => self.unpark_rows(),
             Command::AwaitReplica(receipts) => {
                 self.journal.unreplicated.push(receipts);
@@ -318,6 +314,7 @@ impl Shard {
         for slot in slots {
             self.disconnect(slot, mqtt::ReasonCode::ServerShuttingDown);
             self.send_will_at_shutdown(slot);
+            reassign::rescue_at_shutdown(self, slot);
         }
         self.finish_all_pending();
         self.forget_wills_in_flight();

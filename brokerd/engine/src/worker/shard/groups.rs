@@ -7,23 +7,45 @@ use std::sync::Arc;
 use brokerd_base::metrics::Metric;
 use brokerd_base::router;
 use brokerd_base::router::{
-    GroupDelivery, GroupTarget, Mailboxes, OnDelivered, Outbound, PeerSet, PeerSlot, Presence, SelectionInput, Share,
-    Subscriber, Target, Ticket, publisher_key,
+    GroupDelivery, GroupTarget, Mailboxes, MemberState, OnDelivered, Outbound, PeerSet, PeerSlot, SelectionInput,
+    Share, Subscriber, Target, Ticket, publisher_key,
 };
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
 use mqtt::session::Delivery;
 
+use crate::worker::parts::groups::job_key;
+use crate::worker::parts::groups::members::{has_capacity_for, is_queue_full};
 use crate::worker::parts::tracer::deliveries::BeforeDelivery;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
-use crate::worker::shard::Shard;
+use crate::worker::shard::members::{queue_limits, state_at_qos};
+use crate::worker::shard::{Shard, reassign, redistribute};
 use crate::worker::turn::ConfirmWaiter;
 
-/// After this many hops, a message stays with any member, even if another member is in a better state.
-const MAX_SELECTIVE_HOPS: u8 = 4;
+/// The hops of a new job count from 0. Those of a job that has left a queue count from here. No queue drops such a job.
+pub(crate) const FIRST_HOP_OF_MOVE: u8 = 16;
+/// The same for a job that is sent again, because a store has refused it.
+pub(super) const FIRST_HOP_OF_RETRY: u8 = 2 * FIRST_HOP_OF_MOVE;
+/// After this many hops, a job stays with any member, even if another member is in a better state.
+const MAX_SELECTIVE_HOPS: u8 = 6;
 /// Ends the search for a group whose last member has gone. Each hop follows a member that has moved or left, so a group
 /// with members needs far fewer.
-const MAX_HOPS: u8 = 32;
+const MAX_HOPS: u8 = 3 * FIRST_HOP_OF_MOVE;
+
+/// The number at which a job has begun to count its hops.
+pub(super) const fn first_hop(hops: u8) -> u8 {
+    hops - hops % FIRST_HOP_OF_MOVE
+}
+
+/// What happens to a job at its chosen member.
+enum Placement {
+    /// The policy of the queue applies if it is full.
+    WithinLimits,
+    BeyondLimits,
+    OtherMember,
+    /// Only a member on this peer has capacity, and the peer is down.
+    DownPeer(PeerSlot),
+}
 
 impl Shard {
     /// Chooses a member of each matching group. Returns the publisher's key, which `known` may already contain.
@@ -39,10 +61,17 @@ impl Shard {
         if groups.is_empty() {
             return known.unwrap_or(0);
         }
-        let publisher = from.filter(|_| groups.goes_by_publisher()).and_then(|slot| self.sessions.at(slot));
-        let key = known.or_else(|| Some(publisher_key(publisher?.session.client_id()))).unwrap_or(0);
+        let key = known.or_else(|| self.key_of_publisher(from)).unwrap_or(0);
         groups.choose(&SelectionInput { topic, key, peers: up, here: true }, chosen);
         key
+    }
+
+    /// `None` unless the strategy needs it.
+    pub(super) fn key_of_publisher(&self, from: Option<u32>) -> Option<u64> {
+        if !self.shared.index.groups().goes_by_publisher() {
+            return None;
+        }
+        Some(publisher_key(self.sessions.at(from?)?.session.client_id()))
     }
 
     pub(super) fn deliver_to_groups(
@@ -111,25 +140,20 @@ impl Shard {
         for_group: &GroupDelivery,
         done: Option<&Arc<OnDelivered>>,
     ) {
-        let mut is_offline = false;
-        let is_here = |member: &&Subscriber| {
-            let entry = self.sessions.at(member.session);
-            entry.is_some_and(|entry| {
-                is_offline = entry.conn.is_none();
-                let better = match entry.conn {
-                    None => Some(Presence::Behind),
-                    Some(_) => {
-                        (self.members.is_skipped(entry.handle(member.session)) == Some(true)).then_some(Presence::Ready)
-                    }
-                };
-                let is_others = for_group.hops < MAX_SELECTIVE_HOPS
-                    && better.is_some_and(|it| self.has_member(&for_group.group, it));
-                let has_left = entry.is_departing && self.takeovers.is_move_confirmed(entry.session.client_id());
-                entry.session.is_subscribed(member.serial) && !is_others && !has_left
-            })
-        };
-        let Some(member) = member.filter(is_here) else {
-            return self.redispatch(message, for_group, done);
+        let Some(member) = member else { return self.redispatch(message, for_group, done) };
+        if !self.fan_outs.is_empty() {
+            self.catch_up(member.session);
+        }
+        let state = self.update_member(member.session);
+        let may_exceed = match place(self, message, member, state, for_group) {
+            Placement::WithinLimits => false,
+            Placement::BeyondLimits => true,
+            // The outbox could not store the job either. Its sender still has it, and waits for `done`.
+            Placement::OtherMember if done.is_some() && self.turn.may_route && self.store_refusal().is_some() => {
+                return self.choose_other_member(message, for_group, done);
+            }
+            Placement::OtherMember => return self.redispatch(message, for_group, done),
+            Placement::DownPeer(peer) => return self.queue_for_peer_member(peer, message, for_group.clone()),
         };
         if self.turn.service.is_replicated() && message.qos != Qos::AtMostOnce {
             // Of the two sessions that exist during a move, one is deleted.
@@ -139,24 +163,19 @@ impl Shard {
             self.record_group_receipt(message, for_group);
             self.confirm_after_commit(done.cloned());
         }
-        if !self.fan_outs.is_empty() {
-            self.catch_up(member.session);
-        }
-        if member.flags & WILDCARD_OF_MOUNTPOINT != 0
-            && self.sessions.at(member.session).is_some_and(|entry| entry.is_hidden_from_wildcards(message))
-        {
-            return;
-        }
-        if is_offline {
-            self.track_offline_message(&for_group.group, member.session);
-        }
         let retain = message.retain && member.flags & Subscriber::RETAIN_AS_PUBLISHED != 0;
         let subscription_ids =
             if member.subscription_id == 0 { Box::default() } else { [member.subscription_id].into() };
         let (qos, shared) = (message.qos.min(member.qos), NonZeroU32::new(member.serial));
-        let delivery = Delivery { message: message.clone(), qos, retain, subscription_ids, shared };
+        let needs_key = self.shared.index.groups().goes_by_publisher()
+            && (qos != Qos::AtMostOnce || !self.can_send_now(member.session));
+        let job = if needs_key { job_key::attach(message, for_group.key) } else { message.clone() };
+        let delivery = Delivery { message: job, qos, retain, subscription_ids, shared };
         let before = self.tracer.is_on().then(|| BeforeDelivery::new(&self.sessions, member.session, self.out.tally));
         let give = |shard: &mut Self| {
+            if may_exceed {
+                return shard.deliver_beyond_limits(member.session, &delivery);
+            }
             shard
                 .step_session(member.session, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
         };
@@ -167,6 +186,37 @@ impl Shard {
         if let Some(before) = before {
             let step = (&before, &self.out.tally);
             self.tracer.delivered_to_member(&self.sessions, member.session, step, message, &for_group.group);
+        }
+        if state.is_some_and(MemberState::is_offline) {
+            self.update_member(member.session);
+            redistribute::add_source_of(self, &for_group.group, member.session);
+        }
+    }
+
+    /// Delivers a message that must not push another one out of the queue. The only limit is that for a client for which
+    /// publishers wait.
+    pub(super) fn deliver_beyond_limits(&mut self, slot: u32, delivery: &Delivery) {
+        let extra_bytes = self.shared.settings.max_partial_bytes;
+        self.step_session(slot, |session, limits, now, out| {
+            if has_capacity_for(session, &limits.queue, delivery.message.heap_size()) {
+                return session.deliver(delivery, limits, now, out);
+            }
+            let mut limits = limits.clone();
+            limits.queue.depth = usize::MAX;
+            limits.queue.bytes = limits.queue.bytes.saturating_add(extra_bytes);
+            limits.queue.flowing_bytes = limits.queue.flowing_bytes.max(limits.queue.bytes);
+            session.deliver(delivery, &limits, now, out);
+            out.fills = true;
+        });
+    }
+
+    /// Delivers a message that the session's previous node had accepted for it.
+    pub(super) fn deliver_late(&mut self, slot: u32, delivery: &Delivery) {
+        if delivery.shared.is_some() {
+            self.deliver_beyond_limits(slot, delivery);
+            redistribute::add_source(self, slot, false);
+        } else if !reassign::displace_jobs(self, slot, delivery) {
+            self.step_session(slot, |session, limits, now, out| session.deliver(delivery, limits, now, out));
         }
     }
 
@@ -244,6 +294,42 @@ impl Shard {
                 self.flush_soon();
             }
         }
+    }
+}
+
+/// Decides with the member's true `state`. The node that has chosen it may have known an older one.
+fn place(
+    shard: &Shard,
+    job: &SharedMessage,
+    member: &Subscriber,
+    state: Option<MemberState>,
+    GroupDelivery { group, key, hops, .. }: &GroupDelivery,
+) -> Placement {
+    let Some((entry, state)) = shard.sessions.at(member.session).zip(state) else { return Placement::OtherMember };
+    let has_left = entry.is_departing && shard.takeovers.is_move_confirmed(entry.session.client_id());
+    let is_hidden = member.flags & WILDCARD_OF_MOUNTPOINT != 0 && entry.is_hidden_from_wildcards(job);
+    if has_left || is_hidden || !entry.session.is_subscribed(member.serial) {
+        return Placement::OtherMember;
+    }
+    // A queue that is not full takes one job of any size.
+    if state.tier() == MemberState::Ready {
+        return Placement::BeyondLimits;
+    }
+    let limits = queue_limits(&shard.shared, entry);
+    let state = state_at_qos(state, member.qos, limits);
+    let best = shard.best_member_state(group, Some(job.topic())).unwrap_or(state);
+    if best.tier() < state.tier() && hops - first_hop(*hops) < MAX_SELECTIVE_HOPS {
+        return Placement::OtherMember;
+    }
+    if *hops >= FIRST_HOP_OF_MOVE || best.has_capacity() || !is_queue_full(&entry.session, limits) {
+        return Placement::BeyondLimits;
+    }
+    let on_down_peers = SelectionInput { topic: job.topic(), key: *key, peers: shard.turn.down, here: false };
+    match shard.shared.index.groups().choose_with_state(group, &on_down_peers) {
+        Some((Target::There(peer), state)) if state.has_capacity() && job.qos != Qos::AtMostOnce => {
+            Placement::DownPeer(peer)
+        }
+        _ => Placement::WithinLimits,
     }
 }
 

@@ -27,6 +27,8 @@ pub(crate) mod packets;
 pub(crate) mod pending;
 pub(crate) mod publish;
 pub(crate) mod read;
+pub(crate) mod reassign;
+pub(crate) mod redistribute;
 pub(crate) mod restore;
 pub(crate) mod review;
 pub(crate) mod route;
@@ -61,7 +63,8 @@ use crate::worker::parts::births::Births;
 use crate::worker::parts::client_log::ClientLog;
 use crate::worker::parts::delayed::DelayedMessages;
 use crate::worker::parts::fan_outs::FanOuts;
-use crate::worker::parts::group_members::GroupMembers;
+use crate::worker::parts::groups::members::GroupMembers;
+use crate::worker::parts::groups::redistribution::Redistribution;
 use crate::worker::parts::indexing::Indexing;
 use crate::worker::parts::intake::Intake;
 use crate::worker::parts::message_events::MessageEvents;
@@ -117,6 +120,7 @@ pub(crate) struct Shard {
     indexing: Indexing,
     intake: Intake,
     members: GroupMembers,
+    redistribution: Redistribution,
     message_events: MessageEvents,
     outbox: Outbox,
     presence: PresenceEvents,
@@ -156,7 +160,8 @@ impl Shard {
             fan_outs: FanOuts::new(),
             indexing: Indexing::default(),
             intake: Intake::new(shared.settings.max_partial_bytes / workers),
-            members: GroupMembers::default(),
+            members: GroupMembers::new(shared.index.groups().goes_by_key()),
+            redistribution: Redistribution::default(),
             message_events: MessageEvents::new(),
             outbox: Outbox::new(shared.origin, worker),
             presence: PresenceEvents::new(shared.node.clone()),

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::worker::journal::records;
 use crate::worker::shard::review::MAX_CLOSED_PER_TURN;
-use crate::worker::shard::{Shard, observe};
+use crate::worker::shard::{Shard, observe, redistribute};
 use crate::worker::shared::Shared;
 use crate::worker::turn::ConfirmWaiter;
 
@@ -222,7 +222,7 @@ impl Shard {
             out.fills = true;
         });
         if is_offline {
-            self.track_offline_member(slot, false);
+            redistribute::add_source(self, slot, false);
         }
         deliveries.len() as u64
     }

@@ -10,8 +10,10 @@ use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos};
 
 use crate::worker::mailbox::command::Command;
+use crate::worker::parts::groups::redistribution::{Handover, StoredJobs};
 use crate::worker::parts::outbox::{OutboxRow, Receivers, needs_commit};
 use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::groups::first_hop;
 use crate::worker::shard::route::RoutingResult;
 use crate::worker::shard::{Shard, observe, wills};
 use crate::worker::turn::ConfirmWaiter;
@@ -54,6 +56,8 @@ impl Shard {
                 .settled(self.worker, ticket.iter().map(|ticket| (ticket.token, Outcome::Full)).collect());
             return RoutingResult { ticket, ..RoutingResult::default() };
         }
+        // The publisher's session may have ended when the row is routed.
+        let publisher = publisher.or_else(|| self.key_of_publisher(from));
         let receivers =
             Receivers::All { retained_at, from: from.and_then(|slot| self.sessions.handle(slot)), publisher, ticket };
         self.turn.is_urgent |= self.is_urgent(message, from);
@@ -78,9 +82,10 @@ impl Shard {
         &mut self,
         message: &SharedMessage,
         retained_at: u64,
+        publisher: Option<u64>,
         ticket: Option<Ticket>,
     ) -> RoutingResult {
-        let row = self.store_row(message, Receivers::All { retained_at, from: None, publisher: None, ticket });
+        let row = self.store_row(message, Receivers::All { retained_at, from: None, publisher, ticket });
         self.outbox.push(row);
         if self.births.is_on() {
             observe::accepted(self, message, message.topic(), None);
@@ -97,7 +102,7 @@ impl Shard {
         done: Option<&Arc<OnDelivered>>,
     ) {
         self.record_group_receipt(message, for_group);
-        let hops = if moving.is_some() { 0 } else { for_group.hops };
+        let hops = if moving.is_some() { first_hop(for_group.hops) } else { for_group.hops };
         let row = self.store_row(message, Receivers::Group(GroupDelivery { hops, ..for_group.clone() }));
         self.confirm_after_commit(done.cloned());
         match moving {
@@ -174,7 +179,9 @@ impl Shard {
                 self.shared.mailboxes.settled(self.worker, ticket.iter().map(|it| (it.token, Outcome::Done)).collect());
             }
             Receivers::Group(for_group) => {
-                let done = self.on_delivered(move |outcome| Command::SettleGroupRow(id, outcome));
+                let handover =
+                    Handover { stored: StoredJobs::InOutbox(id), jobs: vec![(message.clone(), for_group.clone())] };
+                let done = self.on_delivered(move |outcome| Command::HandedOver(handover, outcome));
                 let for_group = GroupDelivery { floor: self.outbox.lowest_open_number(), ..for_group };
                 self.choose_other_member(&message, &for_group, Some(&done));
             }

@@ -17,7 +17,7 @@ use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::message_history::{self, HistoryState};
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, redistribute};
 
 #[derive(Debug, Default)]
 pub struct Restored {
@@ -115,8 +115,7 @@ impl Shard {
         let entry = self.sessions.at(slot);
         let granted: Vec<_> = entry.map(|entry| entry.session.subscriptions().cloned().collect()).unwrap_or_default();
         let version = granted.iter().map(|granted| self.add_to_index(slot, granted)).max();
-        self.set_member_offline(slot);
-        self.track_offline_member(slot, self.shared.store.is_some());
+        redistribute::add_source(self, slot, self.shared.store.is_some());
         version.unwrap_or(0)
     }
 
@@ -152,7 +151,7 @@ impl Shard {
     pub(crate) fn next_unloaded_message(&mut self, session: SessionHandle, after: u64) -> Option<(Sid, u64)> {
         let entry = self.sessions.get(session).filter(|entry| entry.conn.is_none())?;
         if self.takeovers.is_moving_or_claimed(entry) {
-            self.track_offline_member(session.slot, true); // the move or the CONNECT may fail
+            redistribute::add_source(self, session.slot, true); // the move or the CONNECT may fail
             return None;
         }
         let next = (entry.sid()?, self.sessions.get_mut(session)?.session.missing_after(after)?);

@@ -205,6 +205,7 @@ impl Shard {
         findings.messages = entry.session.drop_forbidden(|topic| forbidden.contains(topic), &mut self.out) as u64;
         entry.history.add_dropped(findings.messages);
         self.record_changes(slot);
+        self.update_member(slot);
         self.counters.add(Metric::DeliveryDropped, findings.messages);
         self.counters.add(Metric::DeliveryDroppedForbidden, findings.messages);
     }

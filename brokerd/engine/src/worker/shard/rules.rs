@@ -128,15 +128,16 @@ impl Shard {
             |shard: &mut Self, count| ticket.inspect(|ticket| shard.turn.expect_more_confirmations(*ticket, count));
         let mut routed = route(self, &mut share);
         let (is_in_outbox, to_pause) = (routed.is_in_outbox, self.backpressure.slot_to_pause());
+        let key = if self.shared.index.groups().goes_by_publisher() { ruled.key } else { None };
         for output in ruled.outputs {
             let Some((message, retained_at)) = self.prepare_output(&ruled.active, output) else { continue };
             // The original is not routed again after a crash, so its outputs belong into the same commit.
             let of_output = if is_in_outbox && message.qos != Qos::AtMostOnce {
                 let ticket = share(self, 1);
-                self.store_in_outbox(&message, retained_at, ticket)
+                self.store_in_outbox(&message, retained_at, key, ticket)
             } else {
                 // No Local does not apply, because the rule is the publisher.
-                self.route(&message, message.topic(), retained_at, None, None, share)
+                self.route(&message, message.topic(), retained_at, None, key, share)
             };
             routed.is_all_local &= of_output.is_all_local || message.qos == Qos::AtMostOnce;
             routed.ticket = routed.ticket.or(of_output.ticket);

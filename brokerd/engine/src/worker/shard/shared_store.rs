@@ -203,9 +203,11 @@ impl Shard {
                 tracing::warn!(client = &*relayed.client_id, "cannot read an entry from another node");
                 continue;
             };
-            let is_wanted = self.arrivals.was_subscribed(&self.sessions, slot, delivery.message.topic());
+            // No other member of the group has this copy.
+            let is_wanted = delivery.shared.is_some()
+                || self.arrivals.was_subscribed(&self.sessions, slot, delivery.message.topic());
             if is_wanted && !self.arrivals.is_duplicate(session, delivery.copy_id(), &self.counters) {
-                self.step_session(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+                self.deliver_late(slot, &delivery);
             }
         }
         self.confirm_after_commit(Some(done));

@@ -72,7 +72,7 @@ impl Shard {
         if has_changes {
             self.record_step(slot, self.out.tally.acked != acked);
         }
-        if self.out.fills || !self.backpressure.is_idle() {
+        if self.out.fills || !self.backpressure.is_idle() || self.members.has_draining() {
             self.out.fills = false;
             self.check_queue(slot);
         }

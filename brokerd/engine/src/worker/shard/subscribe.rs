@@ -174,7 +174,7 @@ impl Shard {
     }
 
     /// Adds a subscription to the index. Returns the version of its route.
-    pub(super) fn add_to_index(&self, slot: u32, granted: &Granted) -> u64 {
+    pub(super) fn add_to_index(&mut self, slot: u32, granted: &Granted) -> u64 {
         if is_full_queue_filter(&granted.filter) {
             return 0; // these filters are reserved for the broker's full queues
         }
@@ -189,8 +189,7 @@ impl Shard {
             subscriber.flags |= WILDCARD_OF_MOUNTPOINT;
         }
         if granted.is_shared() {
-            let announce = |weight| shared.forward.group_changed(&granted.filter, weight);
-            return shared.index.groups().subscribe(&granted.filter, subscriber, announce);
+            return self.join_group(granted, subscriber);
         }
         let filter = granted.exclusive().map_or_else(|| granted.filter.clone(), Arc::from);
         let first = || shared.forward.route_changed(&filter, true);
@@ -274,8 +273,8 @@ impl Shard {
 
     pub(super) fn unindex(&self, slot: u32, filter: &Arc<str>) {
         if is_shared(filter) {
-            let announce = |weight| self.shared.forward.group_changed(filter, weight);
-            self.shared.index.groups().unsubscribe(filter, self.worker, slot, announce);
+            let announce = |weight, flags| self.shared.forward.members_changed(filter, weight, flags);
+            self.shared.index.groups().leave(filter, (self.worker, slot), announce);
             return;
         }
         let exclusive = parse_exclusive(filter).map(Arc::from);
@@ -294,6 +293,11 @@ impl Shard {
         self.end_refusing(slot);
         for granted in of_others {
             self.unindex(slot, &granted.filter);
+        }
+        if let Some(entry) =
+            self.sessions.at(slot).filter(|entry| entry.session.shared_subscriptions().next().is_none())
+        {
+            self.members.remove(entry.handle(slot));
         }
         let room = self.indexing.reserve(MAX_CHANGES_PER_TURN);
         let taken = self.continue_unindex(slot, gone, room);

@@ -228,7 +228,8 @@ impl Shard {
         let ticket = |shard: &mut Self, count| Some(shard.turn.add_waiter(ConfirmWaiter::Redispatched(done), count));
         let to_pause = self.backpressure.slot_to_pause();
         let message = Arc::new(message);
-        self.route(&message, message.topic(), 0, None, None, ticket);
+        let key = if self.shared.index.groups().goes_by_publisher() { presence::key_of(&message) } else { None };
+        self.route(&message, message.topic(), 0, None, key, ticket);
         self.backpressure.set_slot_to_pause(to_pause);
     }
 

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use crate::worker::handle::ShardHandle;
 use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::redistribute;
 use crate::worker::shard::restore::StoreNeed;
 
 const PAGE_SIZE: usize = 256;
@@ -89,7 +90,7 @@ pub(crate) async fn load_group_member_queues(shard: ShardHandle, members: Vec<Se
             let is_unsettled =
                 shard.sessions().get(session).is_some_and(|entry| shard.takeovers().is_moving_or_claimed(entry));
             let last = loaded.ok().filter(|_| !is_unsettled);
-            shard.track_offline_member(session.slot, last.is_none());
+            redistribute::add_source(&mut shard, session.slot, last.is_none());
             let Some(last) = last else { break };
             after = last;
             shard.unload_bodies(session.slot);

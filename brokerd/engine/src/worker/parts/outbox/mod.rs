@@ -143,9 +143,13 @@ impl Outbox {
         (OutboxRow { message, receivers, batch: Some(batch) }, Op::PutNote(Box::new(Note::Outbox(unsettled))))
     }
 
+    pub(crate) fn is_open(&self, id: MessageId) -> bool {
+        is_from_outbox(id) && self.stored.contains_key(&id.sequence)
+    }
+
     /// Returns the deletion that `batch` has to store, if any. The row stays open until that batch is committed.
     pub(crate) fn begin_delete(&mut self, id: MessageId, batch: u64) -> Option<Op> {
-        (is_from_outbox(id) && self.stored.contains_key(&id.sequence)).then(|| {
+        self.is_open(id).then(|| {
             self.deleting.push_back((batch, id.sequence));
             Op::DropNote(NoteKey::Outbox(id))
         })

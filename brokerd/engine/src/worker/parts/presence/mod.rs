@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use brokerd_base::metrics::Counters;
 use brokerd_base::registry::{ClientEvent, Epoch, EventDetails, LastWill, event_id, last_event_key, order_text};
+use brokerd_base::router::derived_key;
 use brokerd_base::time::wall_millis;
 use brokerd_config::HIDDEN_EVENTS;
 use mqtt::session::{Closing, Will};
@@ -207,6 +208,11 @@ pub(crate) fn with_filters<'f>(
         }
     }
     events
+}
+
+/// With `hash_clientid`, an event goes to the same member of a group as the messages of its client.
+pub(crate) fn key_of(event: &Message) -> Option<u64> {
+    Some(derived_key(&ClientEvent::from_json(event.payload())?.client))
 }
 
 /// The last event of a connection has no number. Only rules see an event that is not public.

@@ -1,0 +1,5 @@
+//! A worker's state for shared groups. A *job* is a message for one member of a group.
+
+pub(crate) mod job_key;
+pub(crate) mod members;
+pub(crate) mod redistribution;

@@ -1,0 +1,231 @@
+//! Moves the jobs of slow and offline members to members with short queues. The other jobs stay where they are.
+//!
+//! Each node moves one batch of a group at a time, and waits for its confirmation. A short queue has capacity for a batch of
+//! every node.
+
+use std::sync::{Arc, Weak};
+
+use brokerd_base::router::{MemberState, OnDelivered, SelectionInput, Target};
+use mqtt::session::Reclaim;
+use mqtt::{Message, Time};
+
+use crate::worker::mailbox::command::{Command, Task};
+use crate::worker::parts::groups::job_key;
+use crate::worker::parts::groups::redistribution::{Activity, BATCH_TIMEOUT, Batch};
+use crate::worker::shard::Shard;
+use crate::worker::shard::reassign::Undelivered;
+
+/// Groups, sessions and jobs in one turn, because other clients wait meanwhile.
+const MAX_WORK_PER_TURN: usize = 2048;
+/// Milliseconds for a peer to announce the states of its members, after it has confirmed a batch.
+const ANNOUNCEMENT_DELAY: u64 = 5;
+
+/// What the current batch may still take.
+struct Budget {
+    jobs: usize,
+    bytes: usize,
+    /// See [`MAX_WORK_PER_TURN`].
+    work: usize,
+}
+
+impl Budget {
+    const fn is_spent(&self) -> bool {
+        self.jobs == 0 || self.bytes == 0 || self.work == 0
+    }
+}
+
+/// Remembers a member whose jobs may move. With `lacks_bodies`, they have to be read from the store first.
+pub(crate) fn add_source(shard: &mut Shard, slot: u32, lacks_bodies: bool) {
+    let Some(entry) = shard.sessions.at(slot) else { return };
+    let (in_flight, _, queued, _) = entry.session.depths();
+    if in_flight + queued == 0 {
+        return;
+    }
+    let mut is_new = false;
+    for granted in entry.session.shared_subscriptions() {
+        is_new |= shard.redistribution.add_source(&granted.filter, slot);
+        if lacks_bodies {
+            shard.redistribution.add_unloaded(slot);
+        }
+    }
+    if is_new {
+        schedule(shard, Activity::Waiting);
+    }
+}
+
+/// Like [`add_source`] for one group.
+#[cold]
+pub(super) fn add_source_of(shard: &mut Shard, group: &Arc<str>, slot: u32) {
+    if shard.redistribution.add_source(group, slot) {
+        schedule(shard, Activity::Waiting);
+    }
+}
+
+/// Like [`add_source`], but moves the first batch at once, so that few newer jobs overtake it.
+pub(super) fn begin(shard: &mut Shard, slot: u32) {
+    add_source(shard, slot, false);
+    if !may_move(shard) {
+        return;
+    }
+    let mut work = MAX_WORK_PER_TURN;
+    for granted in shard.groups_of(slot) {
+        if move_batch(shard, &granted.filter, Some(slot), &mut work) == Activity::Moved {
+            schedule(shard, Activity::Moved);
+        }
+    }
+}
+
+/// Handles the timer: moves the next batch of each group.
+pub(super) fn run_pass(shard: &mut Shard, due: Time) {
+    if !shard.redistribution.end_timer(due) {
+        return;
+    }
+    shard.begin_turn();
+    let now = shard.turn.now;
+    let groups = shard.shared.index.groups();
+    for group in shard.redistribution.take_confirmed_batches(shard.outbox.lowest_open_number(), now) {
+        let delay = if groups.holders(&group).1.is_empty() { 0 } else { ANNOUNCEMENT_DELAY };
+        groups.end_redistribution(&group, now.after_millis(delay));
+    }
+    let mut activity = Activity::Idle;
+    if may_move(shard) {
+        activity = load_bodies(shard);
+        let mut work = MAX_WORK_PER_TURN;
+        while let Some(group) = shard.redistribution.next_group() {
+            work -= 1;
+            activity = activity.min(move_batch(shard, &group, None, &mut work));
+            if work == 0 {
+                activity = activity.min(Activity::Waiting);
+                break;
+            }
+        }
+    }
+    schedule(shard, activity);
+}
+
+/// A stopping worker would miss the confirmations, so its stored sessions keep their jobs.
+fn may_move(shard: &mut Shard) -> bool {
+    shard.wakeup.runs_timers()
+        && !shard.is_stopping
+        && shard.turn.service.is_serving()
+        && shard.store_refusal().is_none()
+}
+
+fn schedule(shard: &mut Shard, activity: Activity) {
+    if let Some((delay, due)) = shard.redistribution.next_timer(activity, shard.turn.now) {
+        shard.schedule(delay, Command::Redistribute(due));
+    }
+}
+
+/// Starts a task that reads the jobs of offline members from the store.
+fn load_bodies(shard: &mut Shard) -> Activity {
+    let members =
+        shard.redistribution.take_members_to_load(&shard.sessions, |entry| shard.takeovers.is_moving_or_claimed(entry));
+    if members.is_empty() {
+        return Activity::Idle;
+    }
+    shard.shared.mailboxes.get(shard.worker).spawn(Task::LoadMembers(members));
+    Activity::Waiting
+}
+
+/// Whether a member in this state takes moved jobs. Even a slow member is better than an offline one.
+fn takes_jobs(state: MemberState, is_source_offline: bool) -> bool {
+    state == MemberState::Ready || state == MemberState::Behind && is_source_offline
+}
+
+/// Moves jobs of the member `only`, or of all sources of the group.
+fn move_batch(shard: &mut Shard, group: &Arc<str>, only: Option<u32>, work: &mut usize) -> Activity {
+    let now = shard.turn.now;
+    let groups = shard.shared.index.groups();
+    let (members_here, peers) = groups.holders(group);
+    if members_here == 0 {
+        shard.redistribution.remove_group(group);
+        return Activity::Idle;
+    }
+    let Some(best) = shard.best_member_state(group, None).filter(|best| takes_jobs(*best, true)) else {
+        return Activity::Idle;
+    };
+    if !groups.begin_redistribution(group, now, BATCH_TIMEOUT) {
+        return Activity::Waiting;
+    }
+    // A short queue is at least half empty. All nodes together use half of that.
+    let parts = 4 * (1 + peers.len() as usize);
+    let limits = &shard.limits.queue;
+    let mut budget = Budget { jobs: (limits.depth / parts).max(1), bytes: (limits.bytes / parts).max(1), work: *work };
+    let mut confirmations = Vec::new();
+    for _ in 0..only.map_or_else(|| shard.redistribution.source_count(group), |_| 1) {
+        if budget.is_spent() {
+            break;
+        }
+        budget.work -= 1;
+        let Some(slot) = only.or_else(|| shard.redistribution.next_source(group)) else { break };
+        confirmations.extend(move_jobs(shard, group, slot, best, &mut budget));
+    }
+    *work = budget.work;
+    if confirmations.is_empty() {
+        shard.shared.index.groups().end_redistribution(group, now);
+        return Activity::Idle;
+    }
+    let last_row = shard.outbox.last_number();
+    shard.redistribution.add_batch(Batch { group: group.clone(), confirmations, last_row, sent_at: now });
+    Activity::Moved
+}
+
+/// Moves those jobs of one member that another member takes. `best` is the best state in the group.
+fn move_jobs(
+    shard: &mut Shard,
+    group: &Arc<str>,
+    slot: u32,
+    best: MemberState,
+    budget: &mut Budget,
+) -> Option<Weak<OnDelivered>> {
+    let source = shard
+        .sessions
+        .at_mut(slot)
+        .filter(|entry| entry.conn.is_none() || shard.members.offers_jobs(entry.handle(slot)));
+    let Some((serial, entry)) = source.and_then(|entry| Some((entry.session.subscription_to(group)?.serial, entry)))
+    else {
+        shard.redistribution.remove_source(group, slot);
+        return None;
+    };
+    let is_offline = entry.conn.is_none();
+    // The jobs of a moving session move with it, and its other node may have them too.
+    if shard.takeovers.is_moving_or_claimed(entry) || !takes_jobs(best, is_offline) {
+        return None;
+    }
+    let groups = shard.shared.index.groups();
+    let peers = shard.shared.forward.up();
+    let is_source = |target| matches!(target, Target::Here(it) if it.worker == shard.worker && it.session == slot);
+    let state_of_receiver = |job: &Message| {
+        if !groups.goes_by_key() {
+            return groups.best_state(group, Some(job.topic()), peers, true);
+        }
+        let terms = SelectionInput { topic: job.topic(), key: job_key::read(job), peers, here: true };
+        groups.choose_with_state(group, &terms).filter(|(target, _)| !is_source(*target)).map(|(_, state)| state)
+    };
+    // The next check of a connected member offers its own share again.
+    let mut has_more = is_offline && budget.is_spent();
+    let decide = |job: &Message| {
+        if budget.is_spent() {
+            return Reclaim::Stop;
+        }
+        budget.work -= 1;
+        let receiver = state_of_receiver(job);
+        has_more |= is_offline || receiver.is_some();
+        if !receiver.is_some_and(|state| takes_jobs(state, is_offline)) {
+            return Reclaim::Keep;
+        }
+        budget.jobs -= 1;
+        budget.bytes = budget.bytes.saturating_sub(job.heap_size());
+        Reclaim::Take
+    };
+    let jobs = entry.session.reclaim_where(serial, is_offline, decide, &mut shard.out);
+    if !has_more {
+        shard.redistribution.remove_source(group, slot);
+    }
+    if jobs.is_empty() {
+        return None;
+    }
+    let left = Undelivered { by_group: vec![(group.clone(), jobs)], removals: shard.out.changes.drain(..).collect() };
+    shard.reassign(slot, Some(left))
+}
