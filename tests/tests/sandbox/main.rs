@@ -2,6 +2,7 @@
 
 mod cluster;
 mod exclusive;
+mod group_backlog;
 mod owners;
 mod partitions;
 mod replay;

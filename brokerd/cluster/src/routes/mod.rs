@@ -348,6 +348,43 @@ mod tests {
     }
 
     #[test]
+    fn snapshot_replaces_the_members_of_a_group() {
+        use brokerd_base::router::{MemberState, PeerSet, SelectionInput, Strategy, Subscriber, Target};
+
+        let table = Mutex::new(LocalTable::new(LOG_BYTES));
+        let group = Arc::from("$share/g/t");
+        let [owner, peer] = [Strategy::HashClientId; 2].map(Index::new);
+        let announce = |weight, flags| table.lock().change_group(&group, weight, flags);
+        let join = |index: &Index, session: u32, announce: &dyn Fn(Weight, GroupFlags) -> u64| {
+            let member =
+                Subscriber { session, serial: 1, subscription_id: 0, worker: 0, qos: mqtt::Qos::AtLeastOnce, flags: 0 };
+            index.groups().join(
+                &group,
+                member,
+                MemberId::new(&session.to_string(), false),
+                MemberState::Ready,
+                announce,
+            );
+        };
+        let mut remote = RemoteRoutes::default();
+        let mut keys_sent_to_owner = || {
+            let table = table.lock();
+            drain(&mut RouteFeed::snapshot(&table), &table, &mut remote, &peer);
+            assert_eq!(remote.head(), table.head());
+            let terms = |key: u64| SelectionInput { topic: "t", key: 2 * key, peers: PeerSet(1), here: true };
+            (0..200)
+                .filter(|key| matches!(peer.groups().choose_in(&group, &terms(*key)), Some(Target::There(_))))
+                .count()
+        };
+        // The owner's members need three frames.
+        (0..6_000).for_each(|session| join(&owner, session, &announce));
+        (6_000..12_000).for_each(|session| join(&peer, session, &|_, _| 0));
+        assert!((85..115).contains(&keys_sent_to_owner()));
+        (1..6_000).for_each(|session| assert!(owner.groups().leave(&group, (0, session), announce)));
+        assert!(keys_sent_to_owner() < 2);
+    }
+
+    #[test]
     fn log_is_bounded_under_churn() {
         let mut table = LocalTable::new(LOG_BYTES);
         let (mut remote, index, mut feed) =

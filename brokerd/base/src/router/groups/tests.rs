@@ -221,3 +221,64 @@ fn reconnect_storm_causes_few_announcements() {
     }
     assert!(rows.get() < 150, "{} rows for 2,000 changes", rows.get());
 }
+
+/// Adds a member, and applies its announcements to `peer`, which knows this node as peer 0.
+fn join(groups: &Groups, peer: &Groups, session: u32, is_mounted: bool, state: MemberState) {
+    let text = Arc::from("$share/g/acme/#");
+    let announce = |weight, flags: GroupFlags| {
+        peer.apply_remote(&text, PeerSlot(0), weight, GroupFlags::from_bits(flags.bits()));
+        1
+    };
+    groups.join(&text, member(0, session), MemberId::new(&format!("w{session}"), is_mounted), state, announce);
+}
+
+fn session_for(groups: &Groups, key: u64) -> u32 {
+    match groups.choose_in("$share/g/acme/#", &SelectionInput { key, ..selection("acme/t") }) {
+        Some(Target::Here(member)) => member.session,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn hash_moves_only_the_share_of_a_changed_member() {
+    let assignment = |sessions: &[u32]| -> Vec<u32> {
+        let [groups, peer] = [Strategy::HashClientId; 2].map(Groups::new);
+        sessions.iter().for_each(|session| join(&groups, &peer, *session, false, MemberState::Ready));
+        (0..5_000).map(|device| session_for(&groups, publisher_key(&format!("d{device}")))).collect()
+    };
+    let four = assignment(&[0, 1, 2, 3]);
+    assert_eq!(four, assignment(&[3, 1, 0, 2]));
+    let five = assignment(&[4, 3, 2, 1, 0]);
+    assert!(four.iter().zip(&five).all(|(before, after)| after == before || *after == 4));
+    for session in 0..5 {
+        let share = five.iter().filter(|chosen| **chosen == session).count();
+        assert!((900..1_100).contains(&share), "member {session} has {share} of 5,000");
+    }
+}
+
+#[test]
+fn offline_member_with_capacity_precedes_a_full_one() {
+    for strategy in [Strategy::RoundRobin, Strategy::Local, Strategy::Sticky, Strategy::HashTopic] {
+        let [here, there] = [strategy; 2].map(Groups::new);
+        join(&here, &there, 0, false, MemberState::Full);
+        join(&there, &here, 1, false, MemberState::Offline);
+        assert_eq!(tally(&here, &with_peers("acme/t", &[0]), 9), [("peer 0".to_owned(), 9)].into());
+        join(&there, &here, 1, false, MemberState::OfflineFull);
+        assert_eq!(tally(&here, &with_peers("acme/t", &[0]), 9), [("member 0".to_owned(), 9)].into());
+    }
+}
+
+#[test]
+fn dollar_topic_skips_the_wildcard_of_a_mountpoint() {
+    for strategy in [Strategy::RoundRobin, Strategy::Local, Strategy::HashTopic] {
+        let [here, there] = [strategy; 2].map(Groups::new);
+        join(&here, &there, 0, true, MemberState::Ready);
+        join(&there, &here, 1, true, MemberState::Ready);
+        assert_eq!(here.choose_in("$share/g/acme/#", &with_peers("acme/$aws/1", &[0])), None);
+        join(&there, &here, 2, false, MemberState::Offline);
+        for topic in ["acme/$aws/1", "acme"] {
+            assert_eq!(tally(&here, &with_peers(topic, &[0]), 9), [("peer 0".to_owned(), 9)].into());
+            assert_eq!(tally(&there, &with_peers(topic, &[0]), 9), [("member 2".to_owned(), 9)].into());
+        }
+    }
+}

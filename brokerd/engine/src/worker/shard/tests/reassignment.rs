@@ -96,10 +96,13 @@ fn reassigned_messages_stay_until_peer_answers() {
         shard.shared.index.groups().set_remote(GROUP, PeerSlot(0), Weight { ready: 1, online: 1, total: 1 });
     });
     drop(leaver);
-    node.wait_until("the peer has it", || peer.0.lock().len() == 3);
-    assert_eq!(queued(&node, &store, 1), 3, "the peer may not have kept it");
-    for ticket in std::mem::take(&mut *peer.0.lock()) {
-        node.workers.mailboxes().settled(ticket.worker, vec![(ticket.token, Outcome::Full)]);
+    for attempt in ["the peer has it", "the peer has it again"] {
+        node.wait_until(attempt, || peer.0.lock().len() == 3);
+        assert_eq!(queued(&node, &store, 1), 3, "the peer may not have kept it");
+        let tickets = std::mem::take(&mut *peer.0.lock());
+        for ticket in tickets {
+            node.workers.mailboxes().settled(ticket.worker, vec![(ticket.token, Outcome::Full)]);
+        }
     }
     node.wait_until("it is gone", || queued(&node, &store, 1) == 0);
     assert_eq!(node.metric(Metric::StoreRefused), 3);
