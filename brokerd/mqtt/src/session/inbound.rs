@@ -1,7 +1,7 @@
 //! Publications from the client. Owns the packet identifiers that the *client* uses. Never selects receivers, and never
 //! acknowledges a message before the router has answered.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use super::connection::{Connection, Topic};
 use super::lazy::{EmptyValue, Lazy};
@@ -23,18 +23,28 @@ pub(super) struct Inbound {
 struct InboundState {
     /// Pending acknowledgements, in the order of the PUBLISH packets. They leave in this order [MQTT-4.6.0-2, -3].
     acks: VecDeque<PendingAck>,
-    /// QoS 2 identifiers without a PUBREL. A PUBLISH with one of them is a duplicate.
-    awaiting_release: BTreeSet<PacketId>,
-    /// The number of QoS 1 messages in `acks`.
-    qos1_count: usize,
+    /// QoS 2 identifiers without a PUBREL, with their tokens. A PUBLISH with one of them is a duplicate.
+    awaiting_release: BTreeMap<PacketId, u64>,
     /// How many identifiers awaited their PUBREL when the connection began. They do not count against the client's
     /// quota.
     carried_over: usize,
 }
 
+impl InboundState {
+    /// A burst can leave thousands of acknowledgements pending, so this does not scan them.
+    fn find(&mut self, token: u64) -> Option<&mut PendingAck> {
+        let is_oldest = self.acks.front()?.token == token;
+        let at = if is_oldest { 0 } else { self.acks.binary_search_by_key(&token, |owed| owed.token).ok()? };
+        self.acks.get_mut(at)
+    }
+
+    fn pending_pubrec(&mut self, id: PacketId) -> Option<&mut PendingAck> {
+        self.find(*self.awaiting_release.get(&id)?)
+    }
+}
+
 impl EmptyValue for InboundState {
-    const EMPTY: &'static Self =
-        &Self { acks: VecDeque::new(), awaiting_release: BTreeSet::new(), qos1_count: 0, carried_over: 0 };
+    const EMPTY: &'static Self = &Self { acks: VecDeque::new(), awaiting_release: BTreeMap::new(), carried_over: 0 };
 
     fn is_empty(&self) -> bool {
         self.acks.is_empty() && self.awaiting_release.is_empty()
@@ -57,12 +67,13 @@ struct PendingAck {
 
 impl Inbound {
     pub(super) fn restore(received: impl IntoIterator<Item = PacketId>) -> Self {
-        let pending = InboundState { awaiting_release: received.into_iter().collect(), ..InboundState::default() };
+        let awaiting_release = received.into_iter().map(|id| (id, 0)).collect(); // tokens begin at 1
+        let pending = InboundState { awaiting_release, ..InboundState::default() };
         Self { pending: pending.into(), ..Self::default() }
     }
 
     pub(super) fn unreleased(&self) -> impl Iterator<Item = PacketId> {
-        self.pending.awaiting_release.iter().copied()
+        self.pending.awaiting_release.keys().copied()
     }
 
     pub(super) fn publish(
@@ -78,23 +89,21 @@ impl Inbound {
             out.events.push(Event::Publish(message, None));
             return Ok(());
         };
-        if publish.qos == Qos::ExactlyOnce && self.pending.awaiting_release.contains(&id) {
+        if publish.qos == Qos::ExactlyOnce && self.pending.awaiting_release.contains_key(&id) {
             self.handle_duplicate(id, connection.recipient(), out);
             return Ok(());
         }
         let pending = &mut *self.pending;
-        let unfinished = pending.qos1_count + pending.awaiting_release.len();
-        let most = pending.carried_over + usize::from(connection.our_receive_maximum);
-        if connection.version == Version::V5 && unfinished >= most {
-            return Err(Violation::ReceiveMaximumExceeded); // [MQTT-3.3.4-9]
-        }
+        let token = self.last_token + 1;
+        // Too many QoS 1 messages only pause reading. A pause cannot limit QoS 2, because PUBRELs must be read.
         if publish.qos == Qos::ExactlyOnce {
-            pending.awaiting_release.insert(id); // before routing, to detect a duplicate
-        } else {
-            pending.qos1_count += 1;
+            let most = pending.carried_over + usize::from(connection.our_receive_maximum);
+            if connection.version == Version::V5 && pending.awaiting_release.len() >= most {
+                return Err(Violation::ReceiveMaximumExceeded); // [MQTT-3.3.4-7]
+            }
+            pending.awaiting_release.insert(id, token); // before routing, to detect a duplicate
         }
-        self.last_token += 1;
-        let token = self.last_token;
+        self.last_token = token;
         pending.acks.push_back(PendingAck {
             token,
             id,
@@ -111,8 +120,7 @@ impl Inbound {
     /// Answers a repeated QoS 2 PUBLISH [MQTT-4.3.3-10]. If the original is still being routed, its acknowledgement
     /// serves both.
     fn handle_duplicate(&mut self, id: PacketId, to: Recipient, out: &mut Outputs) {
-        let under_way = self.pending.acks.iter_mut().find(|owed| owed.id == id && owed.qos == Qos::ExactlyOnce);
-        match under_way {
+        match self.pending.pending_pubrec(id) {
             Some(owed) => owed.is_awaited = true,
             None => send_ack(AckKind::PubRec, id, ReasonCode::Success, to, out),
         }
@@ -121,9 +129,8 @@ impl Inbound {
     /// Reports the QoS 2 identifier of a stored session, together with the receivers' copies. So the identifier is
     /// stored before the acknowledgement leaves.
     pub(super) fn record_qos_2_id(&mut self, token: u64, out: &mut Outputs) {
-        let is_it = |owed: &&mut PendingAck| owed.token == token && owed.qos == Qos::ExactlyOnce;
-        let owed = self.pending.existing().and_then(|open| open.acks.iter_mut().find(is_it));
-        if let Some(owed) = owed.filter(|owed| !owed.is_recorded) {
+        let owed = self.pending.existing().and_then(|open| open.find(token));
+        if let Some(owed) = owed.filter(|owed| owed.qos == Qos::ExactlyOnce && !owed.is_recorded) {
             owed.is_recorded = true;
             out.changes.push(Change::Received(owed.id));
         }
@@ -139,7 +146,7 @@ impl Inbound {
         out: &mut Outputs,
     ) {
         let Some(open) = self.pending.existing() else { return };
-        let Some(owed) = open.acks.iter_mut().find(|owed| owed.token == token) else { return };
+        let Some(owed) = open.find(token) else { return };
         owed.reason = Some(reason);
         while let Some((owed, answer)) = open.acks.front().and_then(|owed| Some((owed, owed.reason?))) {
             match owed.qos {
@@ -152,8 +159,7 @@ impl Inbound {
                 // Report this only now. If the node crashes earlier, it has acknowledged nothing, and the client sends
                 // the message again.
                 Qos::ExactlyOnce if is_kept && !owed.is_recorded => out.changes.push(Change::Received(owed.id)),
-                Qos::ExactlyOnce => {}
-                _ => open.qos1_count -= 1,
+                _ => {}
             }
             if let Some(to) = to.filter(|_| owed.is_awaited) {
                 let kind = if owed.qos == Qos::ExactlyOnce { AckKind::PubRec } else { AckKind::PubAck };
@@ -171,12 +177,11 @@ impl Inbound {
         to: Recipient,
         out: &mut Outputs,
     ) -> Result<(), Violation> {
-        let open = self.pending.existing();
-        if open.as_ref().is_some_and(|open| open.acks.iter().any(|owed| owed.id == id && owed.qos == Qos::ExactlyOnce))
-        {
+        let mut open = self.pending.existing();
+        if open.as_mut().is_some_and(|open| open.pending_pubrec(id).is_some()) {
             return Err(Violation::AckOutOfTurn); // the client answers a PUBREC that was not sent yet
         }
-        let is_known = open.is_some_and(|open| open.awaiting_release.remove(&id));
+        let is_known = open.is_some_and(|open| open.awaiting_release.remove(&id).is_some());
         let reason = if is_known {
             if is_kept {
                 out.changes.push(Change::Finished(id));
@@ -202,7 +207,6 @@ impl Inbound {
     /// Ends the connection. The client repeats a QoS 1 message as a new one, but a QoS 2 message keeps its identity.
     pub(super) fn detach(&mut self) {
         let Some(open) = self.pending.existing() else { return };
-        open.qos1_count = 0;
         open.acks.retain_mut(|owed| {
             owed.is_awaited = false;
             owed.qos == Qos::ExactlyOnce

@@ -82,13 +82,24 @@ impl Session {
         serial.wrapping_sub(self.subscriptions.first_serial) <= serials
     }
 
-    /// Whether the client must not be read, because it still waits for too many acknowledgements or SUBACKs. For 3.x,
-    /// which has no Receive Maximum, this is back-pressure.
+    /// Whether the client must not be read, because it still waits for too many acknowledgements or SUBACKs. This is
+    /// back-pressure for 3.x, which has no Receive Maximum, and for clients that ignore it.
     #[must_use]
     pub fn owes_too_many(&self) -> bool {
         self.connection.as_ref().is_some_and(|connection| {
             self.inbound.pending_acks().max(self.subscriptions.pending_subacks.into())
                 >= usize::from(connection.our_receive_maximum)
+        })
+    }
+
+    /// Whether the client may be read despite [`Self::owes_too_many`], to get its acknowledgements. They follow its
+    /// publications in the stream. No correct client has more publications open than there are packet identifiers.
+    #[must_use]
+    pub fn may_read_ahead(&self) -> bool {
+        self.connection.as_ref().is_some_and(|connection| {
+            self.outbound.sent > 0
+                && self.inbound.pending_acks() <= usize::from(u16::MAX)
+                && self.subscriptions.pending_subacks < connection.our_receive_maximum
         })
     }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use brokerd_base::router::{Matches, OnDelivered, Outcome, PeerSet, Subscriber, Target, Ticket};
 use mqtt::Time;
-use mqtt::session::QueueLimits;
+use mqtt::session::{QueueLimits, Session};
 use parking_lot::Mutex;
 use platform::hash::{HashMap, HashSet};
 
@@ -18,6 +18,8 @@ use crate::worker::sessions::timers::Timers;
 
 /// Minimum milliseconds between checks of a slow session.
 const SLOW_CHECK_INTERVAL: u64 = 10_000;
+/// Publications between two checks that show a burst. The packet identifiers limit how often a client can do that.
+const MIN_BURST_PROGRESS: usize = 250;
 
 /// The sessions of all workers for which publishers wait, by worker and slot.
 #[derive(Default)]
@@ -41,12 +43,14 @@ pub(crate) struct QueueState {
     pub(crate) bytes: usize,
     /// The number of messages delivered to the client so far.
     pub(crate) delivered: u64,
+    /// The acknowledgements that the client waits for.
+    pub(crate) owed: usize,
 }
 
 impl QueueState {
     pub(crate) fn new(entry: &Entry) -> Self {
         let (_, _, messages, bytes) = entry.session.depths();
-        Self { messages, bytes, delivered: entry.history.delivered }
+        Self { messages, bytes, delivered: entry.history.delivered, owed: entry.session.owed() }
     }
 
     pub(crate) const fn is_filled_to_quarters(self, quarters: usize, limits: &QueueLimits) -> bool {
@@ -75,6 +79,8 @@ struct Backlog {
     goal: u64,
     /// Bytes written since the last check. This counts too, because large messages are few.
     written: usize,
+    /// The highest [`QueueState::owed`] at any check.
+    most_owed: usize,
     /// Whether no publisher waits for the session.
     is_slow: bool,
     /// Deliveries from other nodes that wait for it.
@@ -113,6 +119,14 @@ impl Backpressure {
     #[inline]
     pub(crate) fn backlog_count(&self) -> usize {
         self.all.count.load(Ordering::Relaxed)
+    }
+
+    /// Whether to stop reading a client until it has its acknowledgements. If publishers wait for the client's queue,
+    /// the client may be one of them, and a pause would keep that queue from draining.
+    #[inline]
+    pub(crate) fn must_await_acks(&self, slot: u32, session: &Session) -> bool {
+        let is_awaited = || self.backlogs.get(&slot).is_some_and(|backlog| !backlog.is_slow);
+        session.owes_too_many() && !(session.may_read_ahead() && is_awaited())
     }
 
     /// Returns the receivers for which a publisher must wait. Also pauses `publisher` if one of them is nearly full.
@@ -171,8 +185,10 @@ impl Backpressure {
         match self.backlogs.get(&session.slot) {
             None if queue.is_filled_to_quarters(2, limits) && wait > 0 => {
                 let (check_at, goal) = (now.after_millis(wait), queue.required_deliveries(limits));
-                self.backlogs
-                    .insert(key.1, Backlog { check_at, goal, written: 0, is_slow: false, receipts: Vec::new() });
+                self.backlogs.insert(
+                    key.1,
+                    Backlog { check_at, goal, written: 0, most_owed: queue.owed, is_slow: false, receipts: Vec::new() },
+                );
                 self.checks.set(check_at, session);
                 self.all.sessions.lock().insert(key, WaitingPublishers::default());
                 self.all.count.fetch_add(1, Ordering::Relaxed);
@@ -211,7 +227,11 @@ impl Backpressure {
             let backlog = self.backlogs.get_mut(&session.slot).filter(|backlog| backlog.check_at == until);
             let Some((backlog, queue)) = backlog.zip(queue_of(session.slot)) else { continue };
             let written = std::mem::take(&mut backlog.written);
-            let keeps_up = !backlog.is_slow && (queue.delivered >= backlog.goal || written >= limits.bytes / 4);
+            let has_received = queue.delivered >= backlog.goal || written >= limits.bytes / 4;
+            // The client's acknowledgements are behind its own burst, which the worker is still reading.
+            let is_bursting = queue.owed >= backlog.most_owed + MIN_BURST_PROGRESS;
+            backlog.most_owed = backlog.most_owed.max(queue.owed);
+            let keeps_up = !backlog.is_slow && (has_received || is_bursting);
             // A slow client is checked again too, so that its alarm stays.
             backlog.check_at = now.after_millis(if keeps_up { wait } else { wait.max(SLOW_CHECK_INTERVAL) });
             self.checks.set(backlog.check_at, session);
@@ -306,7 +326,7 @@ mod tests {
     const TICKET: Ticket = Ticket { worker: 0, token: 7 };
 
     const fn queue(messages: usize, delivered: u64) -> QueueState {
-        QueueState { messages, bytes: 0, delivered }
+        QueueState { messages, bytes: 0, delivered, owed: 0 }
     }
 
     /// The reader's queue is half full, and one publication waits for it.
@@ -332,6 +352,15 @@ mod tests {
         assert!(backpressure.update(READER, queue(25, 175), &limits, 1000, Time(2)).is_none());
         let released = backpressure.update(READER, queue(24, 176), &limits, 1000, Time(3)).unwrap().released;
         assert_eq!((released.tickets.len(), released.are_paused, backpressure.backlog_count()), (1, true, 0));
+    }
+
+    #[test]
+    fn subscriber_is_not_slow_while_its_burst_is_read() {
+        let (mut backpressure, limits, _) = with_backlog();
+        for (now, owed, is_slow) in [(1000, 5000, false), (2000, 9000, false), (3000, 9001, true)] {
+            let state = QueueState { owed, ..queue(owed, 0) };
+            assert_eq!(backpressure.next_slow_session(|_| Some(state), &limits, 1000, Time(now)).is_some(), is_slow);
+        }
     }
 
     #[test]

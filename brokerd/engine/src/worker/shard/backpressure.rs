@@ -54,6 +54,8 @@ impl Shard {
         }
         if let Some(change) = self.backpressure.update(entry.handle(slot), queue, limits, wait, self.turn.now) {
             self.apply_flow_change(slot, change);
+        } else if entry.session.owes_too_many() && !self.indexing.is_busy_with(entry.handle(slot)) {
+            self.resume_reading(slot); // publishers may have begun to wait for its acknowledgements
         }
     }
 
@@ -180,7 +182,7 @@ impl Shard {
         let Some(conn) = entry.conn.as_mut().filter(|conn| conn.owes_acks) else {
             return;
         };
-        if !entry.session.owes_too_many() {
+        if !self.backpressure.must_await_acks(slot, &entry.session) {
             conn.owes_acks = false;
             self.intake.schedule_read(conn, session);
             entry.session.heard(self.turn.now);

@@ -266,8 +266,12 @@ impl Shard {
     #[inline]
     fn decode_limits(&self, slot: u32) -> Limits {
         let mut limits = self.shared.settings.decode;
-        let conn = self.sessions.conn(slot);
-        if let Some(limit) = conn.and_then(|conn| conn.connected.through().max_packet_size()) {
+        let Some(entry) = self.sessions.at(slot) else { return limits };
+        if entry.is_bridge() {
+            // The bridge has applied these limits before it added its loop marker.
+            limits.max_packet_size = u32::MAX;
+            limits.max_user_properties = usize::MAX;
+        } else if let Some(limit) = entry.conn.as_ref().and_then(|conn| conn.connected.through().max_packet_size()) {
             limits.max_packet_size = limit;
         }
         limits
@@ -303,7 +307,8 @@ impl Shard {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
-        let is_owed = entry.session.owes_too_many() || self.indexing.is_busy_with(entry.handle(slot));
+        let is_owed =
+            self.backpressure.must_await_acks(slot, &entry.session) || self.indexing.is_busy_with(entry.handle(slot));
         if let Some(conn) = &mut entry.conn {
             conn.owes_acks = is_owed;
             if is_congested {

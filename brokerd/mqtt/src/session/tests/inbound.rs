@@ -150,14 +150,27 @@ fn expired_qos_2_exchange_is_completed() {
 const RECEIVE_MAX_CLOSE: &str = "close Violation(ReceiveMaximumExceeded)";
 
 #[test]
-fn qos_1_above_receive_maximum_is_a_violation() {
+fn qos_1_above_receive_maximum_pauses_reading() {
     let mut pair = SessionFixture::v5();
     for id in 1..=4 {
         pair.feed(publish(Version::V5, Q1, id, "x"));
     }
     assert_eq!(pair.events().len(), 4);
     pair.feed(publish(Version::V5, Q1, 5, "x"));
-    assert_eq!(pair.events(), [RECEIVE_MAX_CLOSE]);
+    assert_eq!(pair.events(), ["publish t=x q1 token 5"]);
+    assert!(pair.session.owes_too_many() && !pair.session.may_read_ahead());
+}
+
+#[test]
+fn reading_ahead_ends_with_the_packet_identifiers() {
+    let mut pair = SessionFixture::v5();
+    pair.deliver(Q1, "in flight");
+    for id in 1..=u16::MAX {
+        pair.feed(publish(Version::V5, Q1, id, "x"));
+    }
+    assert!(pair.session.may_read_ahead());
+    pair.feed(publish(Version::V5, Q1, 1, "x"));
+    assert!(!pair.session.may_read_ahead());
 }
 
 #[test]
@@ -178,9 +191,9 @@ fn a_qos_2_message_counts_until_pubcomp() {
     for id in 1..=4 {
         pair.feed(publish(Version::V5, Q2, id, "x")).route_all();
     }
-    pair.feed(pubrel(2)).feed(publish(Version::V5, Q1, 9, "y"));
-    assert_eq!(pair.events(), ["publish t=y q1 token 5"], "PUBCOMP made room");
-    pair.feed(publish(Version::V5, Q1, 10, "y"));
+    pair.feed(pubrel(2)).feed(publish(Version::V5, Q2, 9, "y"));
+    assert_eq!(pair.events(), ["publish t=y q2 token 5"], "PUBCOMP made room");
+    pair.feed(publish(Version::V5, Q2, 10, "y"));
     assert_eq!(pair.events(), [RECEIVE_MAX_CLOSE]);
 }
 
@@ -202,8 +215,8 @@ fn receive_quota_resets_on_reconnect() {
         pair.feed(publish(Version::V5, Q2, id, "x")).route_all();
     }
     pair.reconnect();
-    pair.feed(publish(Version::V5, Q1, 9, "y"));
-    assert_eq!(pair.events(), ["publish t=y q1 token 5"], "5.0 section 4.9: the quota begins anew");
+    pair.feed(publish(Version::V5, Q2, 9, "y"));
+    assert_eq!(pair.events(), ["publish t=y q2 token 5"], "5.0 section 4.9: the quota begins anew");
 }
 
 #[test]

@@ -156,7 +156,6 @@ impl World {
         self.pair.feed(publish(version, qos, id, "x"));
         let events = self.pair.events();
         let is_known = qos == Q2 && self.exchanges.contains(&id);
-        let unfinished = self.pending_acks.iter().filter(|owed| owed.qos == Q1).count() + self.exchanges.len();
         if is_known {
             assert_eq!(events, Vec::<String>::new(), "a QoS 2 message is routed once");
             match self.pending_acks.iter_mut().find(|owed| owed.id == id && owed.qos == Q2) {
@@ -165,7 +164,7 @@ impl World {
             }
         } else if qos == Q0 {
             assert_eq!(events, ["publish t=x q0"]);
-        } else if version == Version::V5 && unfinished >= 4 + self.carried_over {
+        } else if version == Version::V5 && qos == Q2 && self.exchanges.len() >= 4 + self.carried_over {
             assert_eq!(events, ["close Violation(ReceiveMaximumExceeded)"]);
             self.close(Closing::Violation(Violation::ReceiveMaximumExceeded));
         } else {

@@ -154,3 +154,23 @@ fn qos_0_publisher_is_paused_by_full_queue() {
     taking.join().unwrap();
     assert_eq!(node.metric(Metric::DeliveryDropped), 0);
 }
+
+/// The client's PUBACKs follow its whole burst in the stream, and its publications wait for these PUBACKs.
+#[test]
+fn burst_to_own_subscription_loses_nothing() {
+    const BURST: u16 = 20_000;
+    let node = Node::new(&["persistence.queue_wait=1m"]);
+    for version in [V5, Version::V311] {
+        let mut client = node.client(Connect { client_id: "echo", ..Connect::new(version) });
+        client.subscribe("t", 1);
+        client.send(Vec::from_iter((1..=BURST).flat_map(|id| publish(version, Q1, id, "x"))));
+        let mut received = 0;
+        for _ in 0..2 * BURST {
+            if let Some(id) = client.line().strip_prefix("PUBLISH t=x q1 #") {
+                client.send(puback(id.parse().unwrap()));
+                received += 1;
+            }
+        }
+        assert_eq!(received, BURST);
+    }
+}
