@@ -102,7 +102,7 @@ impl Inbox {
 /// Encodes a message for this broker, and returns its QoS there.
 ///
 /// # Errors
-/// The packet would make this broker close the connection at every attempt.
+/// The message exceeds a limit of this broker.
 pub(crate) fn encode(
     message: &Message,
     (topic, properties): (&str, &[u8]),
@@ -121,14 +121,19 @@ pub(crate) fn encode(
         expiry: message.seconds_left(now),
         ..PublishOut::default()
     };
-    let (length, most) = (codec::publish_len(Version::V5, &publish), terms.limits.max_packet_size);
+    // The loop marker and the prefix must not make a message too large.
+    let original = PublishOut { topic: message.topic_bytes(), properties: message.properties(), ..publish };
+    let packet_len = codec::publish_len(Version::V5, &publish);
+    let (length, most) = (codec::publish_len(Version::V5, &original).min(packet_len), terms.limits.max_packet_size);
     if length > most as usize {
         return Err(format!("it has {length} bytes, and `mqtt.max_packet_size` allows {most}"));
     }
-    let mut packet = Vec::with_capacity(length);
+    let mut packet = Vec::with_capacity(packet_len);
     if !codec::publish(&mut packet, Version::V5, &publish) {
         return Err("its topic is too long with the prefix".to_owned());
     }
-    codec::decode(Version::V5, &packet, &terms.limits).map_err(|violation| violation.to_string())?;
+    let max_user_properties = terms.limits.max_user_properties.saturating_add(1);
+    let limits = codec::Limits { max_packet_size: u32::MAX, max_user_properties, ..terms.limits };
+    codec::decode(Version::V5, &packet, &limits).map_err(|violation| violation.to_string())?;
     Ok((packet, qos))
 }

@@ -24,9 +24,6 @@ use crate::peering::{handshake, ticket_keys};
 use crate::routes::peer_index::PeerIndex;
 use crate::routes::remote::RemoteRoutes;
 
-/// The same value as a node's `mqtt.max_packet_size`.
-const MAX_PACKET_SIZE: u32 = 1 << 20;
-
 /// Reads all frames of a trusted link and applies each of them like a node.
 ///
 /// # Panics
@@ -53,7 +50,7 @@ async fn read_frames(bytes: &[u8]) {
 }
 
 fn check_message(sent: &proto::peer::Message) {
-    if let Ok(message) = inbound::decode(sent, Time(1_000_000), MAX_PACKET_SIZE) {
+    if let Ok(message) = inbound::decode(sent, Time(1_000_000)) {
         assert!(mqtt::topic::valid_name(message.topic()), "{message:?}");
         assert_eq!((message.topic_bytes(), message.payload()), (&*sent.topic, &*sent.payload));
         assert_eq!(message.properties(), &*sent.properties);

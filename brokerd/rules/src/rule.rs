@@ -250,7 +250,6 @@ impl Rule {
     }
 }
 
-/// Other nodes refuse a larger message.
 fn fits_packet_size(message: &Message, limits: Limits) -> bool {
     message.properties().len() + message.payload().len() <= limits.max_packet_size
 }
@@ -258,7 +257,10 @@ fn fits_packet_size(message: &Message, limits: Limits) -> bool {
 fn check_output(output: Output, budget: &mut Budget) -> Result<Output> {
     budget.step(STEPS_PER_OUTPUT)?;
     budget.charge_scan(output.message.topic_bytes().len())?;
-    if output.destination != Destination::Console && !fits_packet_size(&output.message, budget.limits) {
+    // The row for a bridge has metadata beside the payload, and is never a packet for a client. The budget limits it.
+    if matches!(output.destination, Destination::Subscribers { .. })
+        && !fits_packet_size(&output.message, budget.limits)
+    {
         return Err(Failure::new("an output is larger than mqtt.max_packet_size"));
     }
     Ok(output)

@@ -165,9 +165,6 @@ impl Reloader {
         let old = std::mem::replace(&mut *self.running.lock(), next.clone());
         let config = next.config();
         telemetry::reconfigure(&old.config().log, &config.log);
-        if let Some(cluster) = cluster {
-            cluster.raise_max_packet_size(config.mqtt.max_packet_size);
-        }
         self.retained.set_limits(retained_limits(config));
         tenants::configure(next.extensions(), &self.workers, &self.retained);
         let loaded = self.access.commit(rules);

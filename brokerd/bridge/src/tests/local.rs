@@ -90,9 +90,8 @@ impl LocalBroker {
     }
 
     pub(super) fn handle_publish(&mut self, packet: &[u8]) {
-        let Ok(Packet::Publish(publish)) = codec::decode(Version::V5, packet, &LOCAL_TERMS.limits) else {
-            panic!("{packet:?}")
-        };
+        let limits = Limits { max_packet_size: u32::MAX, max_user_properties: usize::MAX, ..LOCAL_TERMS.limits };
+        let Ok(Packet::Publish(publish)) = codec::decode(Version::V5, packet, &limits) else { panic!("{packet:?}") };
         let mut message = Message::new(publish.topic, publish.properties.as_bytes(), publish.payload);
         (message.qos, message.retain) = (publish.qos, publish.retain);
         let id = publish.packet_id.unwrap();

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
 use super::Claims;
-use super::send_wills::MAX_WILL_BYTES;
+use super::send_wills::is_small_enough;
 use super::view::View;
 use super::wire::{PAGE_BYTES, PAGE_ITEMS};
 
@@ -66,7 +66,7 @@ impl ScanItem for LastWill {
         owners.wills(cursor, WILLS_BATCH)
     }
     fn receiver<'v>(&self, view: &'v View, owner: &str) -> Option<&'v str> {
-        view.will_sender(owner, &self.client_id).filter(|_| self.size() <= MAX_WILL_BYTES)
+        view.will_sender(owner, &self.client_id).filter(|_| is_small_enough(self))
     }
     fn bytes(&self) -> usize {
         self.size()

@@ -28,6 +28,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RETRIES: u32 = 10;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// Counts only the message, as the receiver does. With the node's overhead, the will of a full CONNECT would not fit.
+pub(super) fn is_small_enough(last: &LastWill) -> bool {
+    last.will.message.heap_size() - mqtt::Message::OVERHEAD <= MAX_WILL_BYTES
+}
+
 impl Claims {
     fn wills_request(&self, wills: &[LastWill], withdrawn: Vec<Owned>) -> request::What {
         let wills = wills.iter().map(encode_will).collect();
@@ -42,7 +47,7 @@ impl Claims {
         let mut pages = HashMap::<&str, (Vec<LastWill>, usize)>::default();
         for will in wills {
             let Some(executor) = view.will_sender(&self.node, &will.client_id) else { return };
-            if will.size() > MAX_WILL_BYTES {
+            if !is_small_enough(&will) {
                 self.increment_metric(Metric::WillsRefused);
                 continue;
             }

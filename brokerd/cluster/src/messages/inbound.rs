@@ -23,8 +23,6 @@ pub(crate) enum BadMessage {
     Qos(u32),
     #[error("worker {0}")]
     Worker(u32),
-    #[error("properties and payload have {0} bytes, more than `mqtt.max_packet_size`")]
-    TooLarge(usize),
 }
 
 /// Encodes messages for a frame. Copies their bytes once, into a shared allocation. Does not list flooded peers.
@@ -67,12 +65,9 @@ pub(crate) fn encode(messages: &[Outbound], now: Time) -> Vec<peer::Message> {
     messages.iter().map(encode).collect()
 }
 
-pub(crate) fn decode(sent: &peer::Message, now: Time, max_packet_size: u32) -> Result<Message, BadMessage> {
-    // The topic does not count. The client may have sent an alias or a shorter name that was rewritten.
-    let size = sent.properties.len() + sent.payload.len();
-    if size > max_packet_size as usize {
-        return Err(BadMessage::TooLarge(size));
-    }
+/// Only the frame limits the size. The sender has accepted the message under its own `mqtt.max_packet_size`, and may
+/// have added metadata since.
+pub(crate) fn decode(sent: &peer::Message, now: Time) -> Result<Message, BadMessage> {
     let topic = std::str::from_utf8(&sent.topic).ok().filter(|topic| topic::valid_name(topic));
     let topic = topic.ok_or(BadMessage::Topic)?;
     if !codec::check_forwardable(&sent.properties) {
@@ -202,7 +197,7 @@ mod tests {
         let other = Arc::new(Message::new("other", &[], b"x"));
         let sent = sent(&[other, Arc::new(message.clone())], Time(1_000), 42);
         assert_eq!((sent.expires_in, sent.stamp), (Some(4_000), 42));
-        let arrived = decode(&sent, Time(90_000), 1_000).unwrap();
+        let arrived = decode(&sent, Time(90_000)).unwrap();
         assert_eq!(arrived.expires_at, Some(Time(94_000)), "on the receiver's clock");
         message.expires_at = arrived.expires_at;
         assert_eq!(arrived, message);
@@ -214,21 +209,19 @@ mod tests {
         let bad = |change: fn(&mut peer::Message)| {
             let mut sent = good.clone();
             change(&mut sent);
-            decode(&sent, Time(0), 16).unwrap_err()
+            decode(&sent, Time(0)).unwrap_err()
         };
-        assert!(decode(&good, Time(0), 8).is_ok());
+        assert!(decode(&good, Time(0)).is_ok());
         assert_eq!(bad(|sent| sent.topic = "a/#".into()), BadMessage::Topic);
         assert_eq!(bad(|sent| sent.properties = vec![0x23, 0, 1].into()), BadMessage::Properties);
         assert_eq!(bad(|sent| sent.qos = 3), BadMessage::Qos(3));
         assert_eq!(bad(|sent| sent.worker = 70_000), BadMessage::Worker(70_000));
-        assert_eq!(bad(|sent| sent.payload = vec![0; 24].into()), BadMessage::TooLarge(24));
     }
 
     #[test]
-    fn topic_alias_does_not_enlarge_message() {
+    fn longest_topic_is_accepted() {
         let (topic, payload) = ("t".repeat(usize::from(u16::MAX)), [0; 1_000]);
         let sent = sent(&[Arc::new(Message::new(&topic, &[], &payload))], Time(0), 0);
-        assert_eq!(decode(&sent, Time(0), 1_000).unwrap().topic(), topic);
-        assert_eq!(decode(&sent, Time(0), 999).unwrap_err(), BadMessage::TooLarge(1_000));
+        assert_eq!(decode(&sent, Time(0)).unwrap().topic(), topic);
     }
 }

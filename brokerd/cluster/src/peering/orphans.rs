@@ -243,7 +243,7 @@ impl Core {
     pub(crate) async fn on_rematch(&self, body: Bytes) -> Bytes {
         let Ok(forward) = Forward::decode(body) else { return Bytes::new() };
         let now = self.time();
-        let read = |sent| inbound::decode(sent, now, self.parts.max_packet_size()).ok().map(Arc::new);
+        let read = |sent| inbound::decode(sent, now).ok().map(Arc::new);
         let messages: Vec<SharedMessage> = forward.messages.iter().filter_map(read).collect();
         let is_kept = messages.len() == forward.messages.len() && self.rematch_local(messages).await;
         Bytes::from_static(if is_kept { &[1] } else { &[0] })

@@ -166,11 +166,10 @@ fn decode(core: &Core, body: Bytes, after: MessageId) -> Option<LogRead> {
     };
     let mut entries = Vec::new();
     for (sent, position) in page.messages.iter().zip(page.positions) {
-        match inbound::decode(sent, core.time(), core.parts.max_packet_size()) {
+        match inbound::decode(sent, core.time()) {
             Ok(message) => {
                 entries.push(LogEntry::new(decode_message_id(position)?, Arc::new(message), sent.publisher_key))
             }
-            Err(inbound::BadMessage::TooLarge(_)) => core.parts.counters.add(Metric::DeliveryDroppedTooLarge, 1),
             Err(_) => core.parts.counters.add(Metric::PublishError, 1),
         }
     }

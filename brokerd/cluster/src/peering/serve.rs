@@ -26,7 +26,7 @@ use crate::links::lateness::FrameDelayMeter;
 use crate::links::requests::MAX_IN_FLIGHT;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
-use crate::messages::inbound::{BadMessage, LocalContext, ReceivedMessage};
+use crate::messages::inbound::{LocalContext, ReceivedMessage};
 use crate::messages::{inbound, replica};
 use crate::routes::RouteFeed;
 
@@ -267,10 +267,10 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
         return;
     }
     core.parts.counters.add(Metric::MessagesForwardReceived, forward.messages.len() as u64);
-    let (now, max_packet_size) = (core.time(), core.parts.max_packet_size());
+    let now = core.time();
     let mut messages = Vec::with_capacity(forward.messages.len());
     for sent in &forward.messages {
-        match inbound::decode(sent, now, max_packet_size) {
+        match inbound::decode(sent, now) {
             Ok(message) if is_duplicate(core, &message, sent) => {}
             Ok(message) => {
                 let message = Arc::new(message);
@@ -283,9 +283,7 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
                 if sent.stamp != 0 {
                     core.replica.reject(&peer.name, sent, &bad);
                 }
-                let is_large = matches!(bad, BadMessage::TooLarge(_));
-                let metric = if is_large { Metric::DeliveryDroppedTooLarge } else { Metric::PublishError };
-                core.parts.counters.add(metric, 1);
+                core.parts.counters.add(Metric::PublishError, 1);
                 tracing::debug!(peer = %peer.name, "dropped a message: {bad}");
             }
         }

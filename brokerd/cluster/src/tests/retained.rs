@@ -319,17 +319,17 @@ async fn invalid_message_does_not_block_others() {
 }
 
 #[tokio::test]
-async fn oversized_message_is_fetched_once() {
+async fn invalid_message_is_fetched_once() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
-    write_isolated(&a, "large", &"x".repeat((1 << 20) + 1));
+    write_isolated(&a, "wildcard/+", "x");
     connect(&[&a, &b]).await;
-    b.until("it has refused it", || b.count("delivery.dropped.too_large") == 1).await;
+    b.until("it has refused it", || b.count("packets.publish.error") == 1).await;
     for _ in 0..3 {
         compare(&b, &a).await;
     }
     write(&a, "behind", "x", 1);
     a.until("what came behind it is acknowledged", || a.settled() == [(1, Outcome::Done)]).await;
-    assert_eq!((contents(&b), b.count("delivery.dropped.too_large")), (vec!["behind=x".to_owned()], 1));
+    assert_eq!((contents(&b), b.count("packets.publish.error")), (vec!["behind=x".to_owned()], 1));
 }
 
 #[tokio::test]

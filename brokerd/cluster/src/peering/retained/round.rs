@@ -249,11 +249,11 @@ impl Round<'_> {
             let now = core.time();
             let mut changes = Vec::with_capacity(answer.messages.len());
             for sent in &answer.messages {
-                match inbound::decode(sent, now, core.parts.max_packet_size()) {
+                match inbound::decode(sent, now) {
                     Ok(message) => changes.push(change(&Arc::new(message), sent.stamp)),
                     Err(bad) => {
                         self.replica.reject(&self.peer.name, sent, &bad);
-                        core.parts.counters.add(Metric::DeliveryDroppedTooLarge, 1);
+                        core.parts.counters.add(Metric::PublishError, 1);
                         self.refused += 1;
                     }
                 }

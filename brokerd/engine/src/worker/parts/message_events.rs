@@ -196,7 +196,7 @@ fn is_of_node(message: &Message) -> bool {
     ["$SYS/", rules::TOPIC_PREFIX].iter().any(is_below) || event_order(message.id).is_some()
 }
 
-/// Whether other nodes would accept the message if it named this publisher.
+/// Whether nodes of earlier versions would accept the message if it named this publisher.
 pub(crate) fn fits_with_publisher(message: &Message, publisher: Publisher<'_>, max_packet_size: u32) -> bool {
     /// The property without the two names.
     const MAX_OVERHEAD: usize = 15;
