@@ -4,15 +4,21 @@
 use std::sync::Arc;
 
 use brokerd_access::auth::Identity;
-use brokerd_base::registry::Epoch;
+use brokerd_base::registry::{Epoch, Holder};
 use mqtt::{Message, MessageId};
 use platform::hash::HashMap;
 use tokio::sync::oneshot;
 
 use crate::worker::sessions::entry::Entry;
 
+/// Makes an id unique that consists of this node and an epoch. Two registrars can grant one epoch to different clients.
+pub(crate) fn with_client(id: MessageId, client_id: &str) -> MessageId {
+    MessageId { origin: id.origin ^ Holder::of(client_id).0, ..id }
+}
+
 #[derive(Default)]
 pub(crate) struct SentWills {
+    /// Each id depends on its client: see [`with_client`].
     clients: HashMap<MessageId, Arc<str>>,
     awaited: HashMap<Arc<str>, AwaitedWills>,
     /// Wills that another node may have sent. This node is querying its peers about them.

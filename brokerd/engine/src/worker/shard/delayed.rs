@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use brokerd_access::auth::Identity;
 use brokerd_base::metrics::Metric;
-use brokerd_base::registry::{Service, delayed_id, is_delayed, is_sent_once, is_will};
+use brokerd_base::registry::{Epoch, Service, delayed_id, is_delayed, is_sent_once, is_will, stored_will_id};
 use brokerd_base::time::wall_millis;
+use mqtt::publisher::Publisher;
 use mqtt::{Message, MessageId, Qos, ReasonCode, Time};
 use store::Op;
 
@@ -16,6 +17,7 @@ use crate::worker::journal::records;
 use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
 use crate::worker::parts::delayed::{DelayedMessage, OPERATOR_CLIENT_ID, parse_delay};
 use crate::worker::parts::rule_runner::RULE_CLIENT_ID;
+use crate::worker::parts::sent_wills::with_client;
 use crate::worker::shard::Shard;
 use crate::worker::turn::ConfirmWaiter;
 
@@ -35,7 +37,8 @@ impl Shard {
             self.counters.inc(Metric::MessagesDropped);
             return ReasonCode::TopicNameInvalid;
         };
-        let mut later = Message::new(inner, message.properties(), message.payload());
+        // The publisher is named again when the message is due.
+        let mut later = Message::new(inner, Publisher::split(message.properties()).1, message.payload());
         (later.qos, later.retain, later.expires_at) = (message.qos, message.retain, message.expires_at);
         if let Err(limit) = self.delayed.reserve(later.heap_size(), self.shared.settings.delayed) {
             self.counters.inc(Metric::MessagesDropped);
@@ -90,9 +93,9 @@ impl Shard {
         self.publish_once(message.id, &client_id, &identity, message);
     }
 
-    /// Publishes a message that the store may hold under `id`. The stored copy stays, and counts towards the limits,
-    /// until all receivers have the message. A crash in between causes a duplicate, never a loss. A stopping node does
-    /// not wait.
+    /// Publishes a will or a delayed message. Its stored copy stays until all receivers have the message, and a delayed
+    /// message counts towards the limits for as long. A crash in between causes a duplicate, never a loss. A stopping
+    /// node does not wait.
     pub(super) fn publish_once(&mut self, id: MessageId, client_id: &str, identity: &Identity, message: Message) {
         // Another node may have considered this one dead and published the message.
         let is_only_here = self.turn.service.is_replicated() && is_delayed(message.id);
@@ -116,8 +119,9 @@ impl Shard {
             Some(_) if !is_kept_first => {
                 if is_will {
                     self.wills.record_sent(id, client_id);
+                } else {
+                    self.delayed.add_to_budget(size);
                 }
-                self.delayed.add_to_budget(size);
                 return;
             }
             Some(ticket) => drop(self.turn.cancel_wait(ticket)),
@@ -127,21 +131,30 @@ impl Shard {
     }
 
     pub(super) fn finish_publish_once(&mut self, id: MessageId, size: usize) {
-        self.delayed.release(size);
+        if !is_will(id) {
+            self.delayed.release(size);
+        }
         // A fenced node abandons its waits. The other node then sends the will to the receivers that lack it.
         let service = self.shared.forward.service();
         let is_over = service.is_replicated() && service != Service::Refusing;
         if let Some(client_id) = self.wills.client_of(id).filter(|_| is_over) {
-            self.shared.cluster.withdraw(client_id, brokerd_base::registry::Epoch(id.sequence));
+            self.shared.cluster.withdraw(client_id, Epoch(id.sequence));
         }
         self.forget_delayed(id);
     }
 
-    pub(super) fn forget_delayed(&mut self, id: MessageId) {
-        self.delayed.forget_restored(id);
+    /// Releases the nodes that wait for a client's will, or for another of its last messages.
+    pub(super) fn end_wait_for_will(&mut self, id: MessageId) {
         if let Some((client_id, epoch)) = self.wills.record_delivered(id) {
             self.shared.cluster.release(&client_id, epoch);
         }
+    }
+
+    pub(super) fn forget_delayed(&mut self, id: MessageId) {
+        self.end_wait_for_will(id);
+        // The row of a will names its node instead of its client.
+        let id = if is_will(id) { stored_will_id(&self.shared.node, Epoch(id.sequence)) } else { id };
+        self.delayed.forget_restored(id);
         // A commit would fail, and close the connections of clean sessions that wait for it.
         let is_refused = is_will(id) && self.turn.service == Service::Refusing;
         if self.shared.store.is_some() && !is_refused {
@@ -167,7 +180,7 @@ impl Shard {
                 if self.authorizer.pending().iter(&(client_id.clone(), false)).any(|it| it.message.id == message.id) {
                     return;
                 }
-                self.wills.record_sent(message.id, client_id);
+                self.wills.record_sent(with_client(message.id, client_id), client_id);
                 // The record of its session no longer has the will, and no other node does.
                 if is_stored && (self.wills_move_with_sessions() || self.shared.cluster.is_alone()) {
                     self.delayed.add_restored(message.id);
@@ -181,7 +194,7 @@ impl Shard {
             }
             PendingKind::Unread => {
                 self.assign_id(message);
-                self.wills.record_sent(message.id, client_id);
+                self.wills.record_sent(with_client(message.id, client_id), client_id);
             }
             PendingKind::Delayed { .. } => {}
         }

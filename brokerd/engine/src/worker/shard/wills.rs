@@ -24,7 +24,7 @@ use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
 use crate::worker::parts::presence;
 use crate::worker::parts::presence::{InterruptedClients, RECONNECT_GRACE_SECS};
 use crate::worker::parts::rule_runner::Sender;
-use crate::worker::parts::sent_wills::DueWill;
+use crate::worker::parts::sent_wills::{DueWill, with_client};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
 use crate::worker::turn::ConfirmWaiter;
@@ -103,7 +103,7 @@ impl Shard {
 
     pub(super) fn withdraw_will(&mut self, client_id: &Arc<str>, epoch: Epoch) {
         self.shared.cluster.withdraw(client_id, epoch);
-        self.forget_delayed(stored_will_id(&self.shared.node, epoch));
+        self.forget_delayed(will_id(client_id, epoch));
     }
 
     /// Forgets stored wills whose delivery is in progress. The node stops, and receivers get them before it ends.
@@ -125,7 +125,7 @@ impl Shard {
         }
         let (cluster, client_id, epoch) = (self.shared.cluster.clone(), will.client_id.clone(), will.epoch);
         self.decide_will(&client_id, false); // the will of an earlier connection is void by now
-        self.wills.record_sent(stored_will_id(&self.shared.node, epoch), &client_id);
+        self.wills.record_sent(will_id(&client_id, epoch), &client_id);
         self.wills.add_undecided(will);
         self.spawn(async move { Command::DecideWill { is_due: !cluster.is_back(&client_id, epoch).await, client_id } });
     }
@@ -152,12 +152,12 @@ impl Shard {
     }
 
     pub(super) fn publish_will(&mut self, DueWill { client_id, identity, epoch, mut message, is_stored }: DueWill) {
-        let (is_replicated, id) = (self.turn.service.is_replicated(), stored_will_id(&self.shared.node, epoch));
+        let (is_replicated, id) = (self.turn.service.is_replicated(), will_id(&client_id, epoch));
         // No other node sends the will of a replicated session. So it is a delayed message that is due now.
         message.id = if is_stored && is_replicated {
-            delayed_id(&self.shared.node, epoch.0)
+            with_client(delayed_id(&self.shared.node, epoch.0), &client_id)
         } else {
-            will_id(&client_id, epoch)
+            id
         };
         self.publish_once(id, &client_id, &identity, message);
         // With replicas, the other node keeps a will until all receivers have it.

@@ -191,3 +191,28 @@ fn client_and_subscription_pages_are_complete() {
     assert_eq!(node.runtime.block_on(node.workers.subscriptions_of("client-3")).map(|rows| rows.len()), Some(2));
     drop(clients);
 }
+
+#[test]
+fn wills_with_equal_epochs_release_both_clients() {
+    let peer = Arc::new(peers::MockPeer::default());
+    peer.is_up.store(true, std::sync::atomic::Ordering::Relaxed);
+    let store = Arc::new(store::Store::embedded(store::memory(), store::Settings::default()).unwrap());
+    let node = Node::with_dependencies(&["mqtt.max_delayed=1"], |_| peer.clone(), standalone(), Some(store));
+    let ids = ["a", "b"].map(|prefix| node.client_id_on_worker(0, prefix));
+    let clients = ids.map(|client_id| node.client(Connect { client_id, ..Connect::new(V5) }.will(0)));
+    node.call(0, move |shard| {
+        for id in ids {
+            shard.sessions.by_id_mut(id).unwrap().will_epoch = brokerd_base::registry::Epoch(7);
+        }
+    });
+    drop(clients);
+    node.wait_until("both wills are sent", || peer.publish_tickets.lock().len() == 2);
+    let waiter = Arc::new(tokio::sync::oneshot::channel().0);
+    let waiting = Arc::downgrade(&waiter);
+    node.call(0, move |shard| ids.iter().for_each(|id| shard.wills.add_waiter(id, &waiter)));
+    assert_eq!(waiting.strong_count(), 2);
+    let has_capacity = node.call(0, |shard| shard.delayed.has_capacity(1, shard.shared.settings.delayed));
+    assert!(has_capacity, "wills are no delayed messages");
+    peers::confirm_tickets(&node.workers.mailboxes(), &peer.publish_tickets);
+    node.wait_until("no takeover waits", || waiting.strong_count() == 0);
+}
