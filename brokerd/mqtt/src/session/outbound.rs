@@ -117,7 +117,7 @@ impl Outbound {
                 out.drop_delivery(DropReason::Qos0, delivery);
                 return;
             }
-            let bound = limits.queue.bound(false, delivery.published_qos());
+            let bound = limits.queue.bound(false, delivery.published_qos()).at_least(&self.queue);
             self.enqueue(delivery.clone(), &limits.queue, bound, self.holds_bodies, now, out);
             return;
         };

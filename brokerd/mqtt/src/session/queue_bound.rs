@@ -42,6 +42,8 @@ pub enum WhenFull {
 pub(super) struct QueueCapacity {
     messages: usize,
     bytes: usize,
+    /// The queue may stay this large, whatever `bytes` says.
+    accepted_bytes: usize,
 }
 
 impl QueueLimits {
@@ -51,9 +53,9 @@ impl QueueLimits {
             WhenFull::DropOldest | WhenFull::DropNewest => is_flowing,
         };
         if is_awaited && self.flowing_bytes > 0 {
-            return QueueCapacity { messages: usize::MAX, bytes: self.flowing_bytes };
+            return QueueCapacity { messages: usize::MAX, bytes: self.flowing_bytes, accepted_bytes: 0 };
         }
-        QueueCapacity { messages: self.depth, bytes: self.bytes }
+        QueueCapacity { messages: self.depth, bytes: self.bytes, accepted_bytes: 0 }
     }
 
     /// Whether new messages must be refused, with this many bytes in the queue.
@@ -64,12 +66,19 @@ impl QueueLimits {
 }
 
 impl QueueCapacity {
+    /// Lets a queue keep the size that it has reached while publishers waited for its client. Otherwise one message
+    /// during a reconnect, a move or a failover would drop thousands.
+    pub(super) fn at_least(self, queue: &Queue) -> Self {
+        Self { messages: self.messages.max(queue.len()), accepted_bytes: queue.bytes(), ..self }
+    }
+
     /// Whether a message of this size fits. One message may exceed the whole limit and does not count, because it could
     /// never be queued otherwise.
     fn has_capacity(self, queue: &mut Queue, size: usize) -> bool {
         let excess = (queue.bytes() + size).saturating_sub(self.bytes);
         let exempt = excess.max(self.bytes.saturating_add(1));
-        queue.len() < self.messages && (excess == 0 || size >= exempt || queue.has_size_at_least(exempt))
+        let fits = excess == 0 || queue.bytes() + size <= self.accepted_bytes;
+        queue.len() < self.messages && (fits || size >= exempt || queue.has_size_at_least(exempt))
     }
 }
 

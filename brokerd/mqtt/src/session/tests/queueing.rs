@@ -173,3 +173,18 @@ fn refusing_queue_accepts_messages_in_transit() {
     }
     assert_eq!((pair.take_counts().queue_full, pair.session.depths().2), (3, 4));
 }
+
+#[test]
+fn backlog_is_not_trimmed_when_its_connection_ends() {
+    for (depth, bytes) in [(5, 1 << 20), (100, 700)] {
+        let mut pair = SessionFixture::v5();
+        pair.limits.queue = QueueLimits { depth, bytes, flowing_bytes: 1 << 20, ..pair.limits.queue.clone() };
+        for _ in 0..50 {
+            pair.deliver(Q1, "x");
+        }
+        let _ = pair.drop_connection();
+        let before = pair.session.depths();
+        pair.deliver(Q1, "y");
+        assert_eq!((pair.take_counts().queue_full, pair.session.depths()), (1, before));
+    }
+}
