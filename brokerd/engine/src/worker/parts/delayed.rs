@@ -1,5 +1,5 @@
 //! Delayed publications to `$delayed/<seconds>/<topic>`. The receiving worker holds a message until it is due. The
-//! limits apply to the whole node.
+//! limits apply to the whole node. Messages from a failed node raise them, so that a failover refuses no publisher.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -8,9 +8,10 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use brokerd_access::auth::Identity;
+use brokerd_base::registry::delayed_message_origin;
 use brokerd_base::time::wall_millis;
 use mqtt::{Message, MessageId, Time, topic};
-use platform::hash::HashSet;
+use platform::hash::{HashMap, HashSet};
 
 use crate::worker::parts::client_log::limit_texts::limit_text;
 use crate::worker::settings::DelayLimits;
@@ -28,11 +29,25 @@ pub(crate) const OPERATOR_CLIENT_ID: &str = "";
 pub(crate) struct DelayedBudget {
     messages: AtomicUsize,
     bytes: AtomicUsize,
+    /// The part of both totals that other nodes have accepted.
+    adopted_messages: AtomicUsize,
+    adopted_bytes: AtomicUsize,
 }
 
 impl DelayedBudget {
     pub(crate) fn messages(&self) -> usize {
         self.messages.load(Relaxed)
+    }
+
+    /// The part of these totals that counts against the limits.
+    fn without_adopted(&self, (messages, bytes): (usize, usize)) -> (usize, usize) {
+        let messages = messages.saturating_sub(self.adopted_messages.load(Relaxed));
+        (messages, bytes.saturating_sub(self.adopted_bytes.load(Relaxed)))
+    }
+
+    fn remove_adopted(&self, size: usize) {
+        self.adopted_messages.fetch_sub(1, Relaxed);
+        self.adopted_bytes.fetch_sub(size, Relaxed);
     }
 }
 
@@ -76,6 +91,10 @@ pub(crate) struct DelayedMessages {
     last_number: u64,
     /// Messages taken from the store, so that none is taken twice.
     restored: HashSet<MessageId>,
+    /// The origin in the ids of the messages that this node accepts.
+    origin: u64,
+    /// The sizes of the restored messages with another origin.
+    adopted: HashMap<MessageId, usize>,
     /// Since when due messages wait for a full store, and when to check again.
     full_since: Option<Time>,
     not_before: Time,
@@ -95,17 +114,18 @@ pub(crate) fn parse_delay(name: &str, now: u64) -> Option<(u64, &str)> {
 }
 
 impl DelayedMessages {
-    pub(crate) fn new(budget: Arc<DelayedBudget>) -> Self {
-        Self { budget, ..Self::default() }
+    pub(crate) fn new(budget: Arc<DelayedBudget>, node: &str) -> Self {
+        Self { budget, origin: delayed_message_origin(node), ..Self::default() }
     }
 
     pub(crate) fn has_capacity(&self, size: usize, limits: DelayLimits) -> bool {
-        self.budget.messages() < limits.messages && self.budget.bytes.load(Relaxed).saturating_add(size) <= limits.bytes
+        let (messages, bytes) = self.budget.without_adopted((self.budget.messages(), self.budget.bytes.load(Relaxed)));
+        messages < limits.messages && bytes.saturating_add(size) <= limits.bytes
     }
 
     /// Reserves capacity for a new message. An error describes the limit that the node has reached.
     pub(crate) fn reserve(&self, size: usize, limits: DelayLimits) -> Result<(), String> {
-        let (messages, bytes) = self.add_to_budget(size);
+        let (messages, bytes) = self.budget.without_adopted(self.add_to_budget(size));
         if messages < limits.messages && bytes.saturating_add(size) <= limits.bytes {
             return Ok(());
         }
@@ -130,6 +150,10 @@ impl DelayedMessages {
     }
 
     pub(crate) fn push(&mut self, due: Time, message: Message, client_id: Arc<str>, identity: Identity) {
+        if message.id.origin != self.origin && self.adopted.insert(message.id, message.heap_size()).is_none() {
+            self.budget.adopted_messages.fetch_add(1, Relaxed);
+            self.budget.adopted_bytes.fetch_add(message.heap_size(), Relaxed);
+        }
         self.last_number += 1;
         self.heap.push(DelayedMessage {
             due,
@@ -192,6 +216,9 @@ impl DelayedMessages {
 
     pub(crate) fn forget_restored(&mut self, id: MessageId) {
         self.restored.remove(&id);
+        if let Some(size) = self.adopted.remove(&id) {
+            self.budget.remove_adopted(size);
+        }
     }
 
     /// Makes the restored messages older, and calls `save` for each of them.
@@ -220,6 +247,7 @@ impl DelayedMessages {
 
     pub(crate) fn clear(&mut self) {
         self.restored.clear();
+        self.adopted.drain().for_each(|(_, size)| self.budget.remove_adopted(size));
         self.drop_where(|_| true);
     }
 }
@@ -238,13 +266,29 @@ mod tests {
     #[test]
     fn budget_is_shared_by_workers() {
         let (first, limits) = (DelayedMessages::default(), DelayLimits { messages: 2, bytes: 100 });
-        let second = DelayedMessages::new(first.budget.clone());
+        let second = DelayedMessages::new(first.budget.clone(), "n1");
         assert!(first.reserve(60, limits).is_ok());
         assert!(second.reserve(41, limits).unwrap_err().contains("`mqtt.max_delayed_bytes` allows 100"));
         assert!(second.reserve(40, limits).is_ok());
         assert!(first.reserve(0, limits).unwrap_err().starts_with("2 messages"));
         first.release(60);
         assert!(!first.has_capacity(61, limits) && first.has_capacity(60, limits));
+    }
+
+    #[test]
+    fn adopted_message_raises_the_limits_until_it_is_published() {
+        let mut delayed = DelayedMessages::new(Arc::default(), "n1");
+        let mut message = Message::new("t", &[], b"");
+        let id = brokerd_base::registry::delayed_id("n2", 1);
+        message.id = id;
+        let size = message.heap_size();
+        let limits = DelayLimits { messages: 1, bytes: size };
+        delayed.add_to_budget(size);
+        delayed.push(Time(1), message, "pump".into(), testing::anonymous());
+        assert!(delayed.reserve(size, limits).is_ok());
+        delayed.release(size);
+        delayed.forget_restored(id);
+        assert!(!delayed.has_capacity(0, limits));
     }
 
     #[test]

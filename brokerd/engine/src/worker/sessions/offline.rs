@@ -1,34 +1,88 @@
-//! Counts sessions without a connection, for the worker and for the whole node. The limit applies to the node.
+//! Counts sessions without a connection. `persistence.max_offline_sessions` applies to the node, and only to sessions
+//! that clients have left on it. A failover, a drain or a restart must not make the node end sessions.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use mqtt::ReasonCode;
+use mqtt::session::Closing;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LimitState {
+    /// The node got the session without its client. It never counts here, so a sleeping device may wake and sleep again.
+    Exempt,
+    /// The session counts once its client leaves.
+    Limited,
+    Counted,
+}
+
 #[derive(Debug)]
 pub(crate) struct OfflineCount {
     local: usize,
+    /// By slot. Slots beyond the end are exempt.
+    states: Vec<LimitState>,
+    /// The counted sessions of all workers.
     node_total: Arc<AtomicUsize>,
 }
 
 impl OfflineCount {
     pub(crate) const fn new(node_total: Arc<AtomicUsize>) -> Self {
-        Self { local: 0, node_total }
+        Self { local: 0, states: Vec::new(), node_total }
     }
 
+    /// All offline sessions of this worker, whether they count or not.
     pub(crate) const fn local(&self) -> usize {
         self.local
     }
 
-    /// Adds a session. Returns the node's new total, which differs for simultaneous calls.
-    pub(crate) fn add(&mut self) -> usize {
+    /// Adds an offline session, without counting it against the limit.
+    pub(crate) const fn add(&mut self) {
         self.local += 1;
-        self.node_total.fetch_add(1, Relaxed) + 1
     }
 
-    pub(crate) fn remove(&mut self) {
-        if let Some(left) = self.local.checked_sub(1) {
-            self.local = left;
+    /// Makes the limit apply to a session, because its client has created it or brought it to this node.
+    pub(crate) fn apply_limit(&mut self, slot: u32) {
+        self.states.resize(self.states.len().max(slot as usize + 1), LimitState::Exempt);
+        self.change(slot, LimitState::Exempt, LimitState::Limited);
+    }
+
+    /// Counts an offline session, unless it is exempt. Returns the node's new total, which differs for simultaneous calls.
+    pub(crate) fn count(&mut self, slot: u32) -> Option<usize> {
+        self.change(slot, LimitState::Limited, LimitState::Counted).then(|| self.node_total.fetch_add(1, Relaxed) + 1)
+    }
+
+    /// An offline session gets a connection.
+    pub(crate) fn resume(&mut self, slot: u32) {
+        self.local = self.local.saturating_sub(1);
+        if self.change(slot, LimitState::Counted, LimitState::Limited) {
             self.node_total.fetch_sub(1, Relaxed);
         }
     }
+
+    /// An offline session ends, or leaves the node.
+    pub(crate) fn remove(&mut self, slot: u32) {
+        self.resume(slot);
+        self.change(slot, LimitState::Limited, LimitState::Exempt);
+    }
+
+    fn change(&mut self, slot: u32, from: LimitState, to: LimitState) -> bool {
+        let Some(state) = self.states.get_mut(slot as usize).filter(|it| **it == from) else { return false };
+        *state = to;
+        true
+    }
+}
+
+/// Whether the node has ended the connection for its own reasons, or for another connection of the client.
+pub(crate) const fn is_interruption(closing: Closing) -> bool {
+    matches!(
+        closing,
+        Closing::Redirected
+            | Closing::Server(
+                ReasonCode::SessionTakenOver
+                    | ReasonCode::ServerShuttingDown
+                    | ReasonCode::ServerBusy
+                    | ReasonCode::ImplementationSpecificError
+            )
+    )
 }

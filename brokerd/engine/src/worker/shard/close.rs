@@ -8,6 +8,7 @@ use mqtt::{ReasonCode, Version, codec};
 use crate::worker::parts::client_log::refusal::Refusal;
 use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::offline::{OfflineCount, is_interruption};
 use crate::worker::shard::Shard;
 
 /// Minimum bytes per second of an unfinished packet for its client to count as alive. Even the slowest modems exceed
@@ -70,7 +71,9 @@ impl Shard {
         if let Some(ticket) = conn.partial.take().and_then(|partial| partial.id) {
             self.intake.partials.lock().release(ticket);
         }
-        let offline = self.offline.add();
+        self.offline.add();
+        let counts = entry.session.expiry() > 0 && !entry.is_bridge() && !is_interruption(closing);
+        let offline = if counts { self.offline.count(slot) } else { None };
         let keep_alive = entry.session.connection().map_or(0, |connection| connection.keep_alive);
         entry.history.record_disconnect(wall_millis(), &conn.connected, keep_alive);
         self.intake.rate_limits.forget(entry.handle(slot));
@@ -100,10 +103,9 @@ impl Shard {
             None if will_is_deleted => self.withdraw_will(&client_id, epoch),
             None => self.replicate_will(slot),
         }
-        // After a takeover, the client is already connected again, so the limit for offline sessions does not apply.
         let is_staying = closing != Closing::Server(ReasonCode::SessionTakenOver);
         let most = self.shared.settings.max_offline_sessions;
-        let is_crowded = !is_over && is_staying && offline > most && !has_own_queue;
+        let is_crowded = offline.is_some_and(|total| total > most) && !has_own_queue;
         if is_crowded {
             let limit = format!("`persistence.max_offline_sessions` allows {most}");
             self.log().node_limit("sessions without a connection", &limit);
@@ -118,6 +120,10 @@ impl Shard {
             self.save_session(slot);
             self.arm_timer(slot);
         }
+    }
+
+    pub(crate) const fn offline_mut(&mut self) -> &mut OfflineCount {
+        &mut self.offline
     }
 
     /// Ends a session without a connection. Publishes its pending will and removes its subscriptions.
@@ -137,7 +143,7 @@ impl Shard {
         self.unstore_session(slot);
         self.unindex_all(slot, &of_others, gone);
         self.sessions.remove(slot);
-        self.offline.remove();
+        self.offline.remove(slot);
         self.counters.inc(why);
         self.reassign(slot, left);
         if let Some(will) = will {
@@ -201,7 +207,7 @@ impl Shard {
             return None;
         }
         self.delete_will(slot);
-        self.offline.remove();
+        self.offline.resume(slot);
         Some(slot)
     }
 }

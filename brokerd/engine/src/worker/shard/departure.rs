@@ -180,7 +180,7 @@ impl Shard {
         self.backpressure.forget(session);
         self.unindex_all(slot, &of_others, gone);
         self.sessions.remove(slot);
-        self.offline.remove();
+        self.offline.remove(slot);
         self.sweep_timers();
         Some((client_id, epoch))
     }

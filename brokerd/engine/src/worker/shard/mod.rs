@@ -152,7 +152,7 @@ impl Shard {
             arrivals: Arrivals::default(),
             authorizer: Authorizer::new(shared.access.rules()),
             backpressure: Backpressure::new(worker, shared.backlogs.clone()),
-            delayed: DelayedMessages::new(shared.delayed.clone()),
+            delayed: DelayedMessages::new(shared.delayed.clone(), &shared.node),
             fan_outs: FanOuts::new(),
             indexing: Indexing::default(),
             intake: Intake::new(shared.settings.max_partial_bytes / workers),

@@ -111,6 +111,10 @@ impl Workers {
             let boxes = self.mailboxes.clone();
             store.when_late(move || boxes.iter().for_each(|mailbox| mailbox.post(Mail::StoreTimeout)));
         }
+        // A member of a cluster cannot tell which of its stored sessions it has taken over.
+        if config.cluster.secret.is_none() {
+            self.count_restored_sessions(&restored, config.persistence.max_offline_sessions);
+        }
         let (mut restored, mut waits) = (restored.into_iter(), Vec::new());
         for worker in 0..self.mailboxes.iter().len() {
             let worker = u16::try_from(worker).map_err(std::io::Error::other)?;
@@ -136,6 +140,25 @@ impl Workers {
         }
         self.mailboxes.open();
         Ok(())
+    }
+
+    /// Makes each worker apply `persistence.max_offline_sessions` to its stored sessions, before it gets a client.
+    fn count_restored_sessions(&self, restored: &[Restored], limit: usize) {
+        let was_offline = |head: &store::SessionHead| head.record.as_ref().is_some_and(|it| it.detached_at.is_some());
+        // Clients alone cannot exceed the limit. The stop has disconnected some of them, and no record shows which.
+        let is_within_limit = restored.iter().flat_map(|it| &it.sessions).filter(|it| was_offline(it)).count() <= limit;
+        for (mailbox, restored) in self.mailboxes.iter().zip(restored) {
+            let sessions = Vec::from_iter(restored.sessions.iter().map(|head| (head.sid, was_offline(head))));
+            mailbox.post(Mail::Call(Box::new(move |shard: &mut Shard| {
+                for (sid, was_offline) in sessions {
+                    let Some(slot) = shard.sessions().find_by_sid(sid) else { continue };
+                    shard.offline_mut().apply_limit(slot);
+                    if was_offline && is_within_limit {
+                        shard.offline_mut().count(slot);
+                    }
+                }
+            })));
+        }
     }
 
     /// Disconnects all clients (MQTT 5: 0x8B), publishes their wills, and ends the threads. The second round makes each
