@@ -14,6 +14,7 @@ mod kill_other_side;
 mod kill_rounds;
 mod kill_shared;
 mod kill_sink;
+mod limits;
 mod lost_node;
 mod operators_files;
 mod outage;

@@ -67,8 +67,6 @@ pub(crate) struct LocalState {
 pub(crate) struct Dependencies {
     pub(crate) identity: Identity,
     pub(crate) settings: config::Cluster,
-    /// The highest `mqtt.max_packet_size` since the start.
-    pub(crate) max_packet_size: std::sync::atomic::AtomicU32,
     pub(crate) version: String,
     pub(crate) time: NodeClock,
     pub(crate) clock: Arc<Clock>,
@@ -81,12 +79,6 @@ pub(crate) struct Dependencies {
     pub(crate) has_replicas: bool,
     pub(crate) alarms: Arc<Board>,
     pub(crate) tickets: Tickets,
-}
-
-impl Dependencies {
-    pub(crate) fn max_packet_size(&self) -> u32 {
-        self.max_packet_size.load(std::sync::atomic::Ordering::Relaxed)
-    }
 }
 
 pub(crate) struct Core {

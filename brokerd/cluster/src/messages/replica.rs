@@ -135,7 +135,7 @@ impl RetainedReplica {
         })
     }
 
-    /// Remembers a retained message that this node can never store, because its `mqtt.max_packet_size` is lower.
+    /// Remembers a retained message that this node can never store, because it is invalid.
     /// Otherwise every comparison would fetch the message again.
     pub(crate) fn reject(&self, peer: &str, sent: &proto::peer::Message, bad: &BadMessage) {
         let mut unfit = self.rejected.lock();
@@ -148,11 +148,6 @@ impl RetainedReplica {
             let topic = String::from_utf8_lossy(&sent.topic);
             tracing::warn!(peer, %topic, "cannot store a retained message of another node: {bad}");
         }
-    }
-
-    /// Lets the next comparison fetch the messages that were too large.
-    pub(crate) fn clear_rejected(&self) {
-        self.rejected.lock().clear();
     }
 
     /// Whether this node would refuse the message again. Either the message is invalid here, or its stamp is still too

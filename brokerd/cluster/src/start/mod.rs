@@ -66,6 +66,7 @@ pub struct Inputs {
     pub retained: RetainedParts,
     pub mailboxes: Arc<dyn Mailboxes>,
     pub metrics: Metrics,
+    /// Unused: a node accepts every message that a peer has accepted.
     pub max_packet_size: u32,
     pub version: String,
     /// Whether all nodes share a store, so that another node can take over the sessions of a failed one.
@@ -132,7 +133,6 @@ impl Cluster {
         let parts = Dependencies {
             identity,
             settings: inputs.settings,
-            max_packet_size: inputs.max_packet_size.into(),
             version: inputs.version,
             time: inputs.time,
             clock: inputs.clock,
@@ -319,14 +319,8 @@ impl Cluster {
         Ok(ids)
     }
 
-    /// Accepts larger messages from peers. The limit never falls, because peers may still hold messages that they have
-    /// acknowledged under the earlier one.
-    pub fn raise_max_packet_size(&self, bytes: u32) {
-        let core = &self.shared.core;
-        if core.parts.max_packet_size.fetch_max(bytes, std::sync::atomic::Ordering::Relaxed) < bytes {
-            core.replica.clear_rejected();
-        }
-    }
+    /// Does nothing: a node accepts every message that a peer has accepted.
+    pub fn raise_max_packet_size(&self, _bytes: u32) {}
 
     /// Why this node must not serve clients: the cluster that it should join refuses it.
     #[must_use]

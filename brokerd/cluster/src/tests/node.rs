@@ -212,7 +212,6 @@ impl Node {
             identity: Identity::new(name, plan.cluster, Ring::derive(plan.secret, [], plan.cluster)).unwrap(),
             clock: Arc::new(Clock::new(0, settings.max_clock_skew)),
             settings,
-            max_packet_size: (1 << 20).into(),
             version: "test".to_owned(),
             time: brokerd_base::time::NodeClock::start(),
             index: Arc::new(Index::default()),
