@@ -76,6 +76,17 @@ async fn failover_fills_no_limit() {
 }
 
 #[tokio::test]
+async fn session_that_follows_its_client_fills_no_limit() {
+    let cluster = Cluster::start_with(2, |node| limited(node).set("persistence.replicas", "0")).await;
+    let (full, other) = (&cluster.nodes[0], &cluster.nodes[1]);
+    assert!(keeps_new_session(full, "a").await && keeps_new_session(full, "b").await);
+    assert!(keeps_new_session(other, "c").await);
+    for client_id in ["c", "a"].repeat(2) {
+        assert!(visit(full, client_id).await, "{client_id}");
+    }
+}
+
+#[tokio::test]
 async fn drain_fills_no_limit() {
     let adjust = |node| limited(node).set("persistence.replicas", "0").set("node.drain_on_stop", "30s");
     assert_limits_ignore_takeover(Cluster::start_with(2, adjust).await, false).await;

@@ -62,7 +62,6 @@ pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: Aut
     };
     // A new user must not get the session of a deleted user with the same name.
     negotiated.clean_start |= shard.borrow().has_former_session(&client_id);
-    let former_session = shard.borrow().sessions().find_entry(&client_id).map(|(slot, entry)| entry.handle(slot));
     let claimed = claim_own_session(&shard, &transport, &mut negotiated, &identity).await;
     let (taken, in_progress, waking) = match claimed {
         Ok(taken) => taken,
@@ -126,9 +125,6 @@ pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: Aut
     };
     match attached {
         Some(slot) => {
-            if shard.borrow().sessions().handle(slot) != former_session {
-                shard.borrow_mut().offline_mut().apply_limit(slot);
-            }
             access.note_connect(client.tenant(), client.own_client_id(&client_id));
             permit.into_iter().for_each(|permit| shard.borrow_mut().hold_permit(slot, permit));
             shard.borrow_mut().start_reading(slot, &unread);

@@ -18,7 +18,7 @@ pub(crate) fn with_client(id: MessageId, client_id: &str) -> MessageId {
 
 #[derive(Default)]
 pub(crate) struct SentWills {
-    /// Each id depends on its client: see [`with_client`].
+    /// No id consists of an epoch alone, because two clients may have the same one.
     clients: HashMap<MessageId, Arc<str>>,
     awaited: HashMap<Arc<str>, AwaitedWills>,
     /// Wills that another node may have sent. This node is querying its peers about them.

@@ -1,5 +1,5 @@
 //! Counts sessions without a connection. `persistence.max_offline_sessions` applies to the node, and only to sessions
-//! that clients have left on it. A failover, a drain or a restart must not make the node end sessions.
+//! that clients have created on it. A failover, a drain or a restart must not make the node end sessions.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -10,7 +10,7 @@ use mqtt::session::Closing;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LimitState {
-    /// The node got the session without its client. It never counts here, so a sleeping device may wake and sleep again.
+    /// The session may have come from another node. It never counts here, so a sleeping device may wake and sleep again.
     Exempt,
     /// The session counts once its client leaves.
     Limited,
@@ -41,7 +41,7 @@ impl OfflineCount {
         self.local += 1;
     }
 
-    /// Makes the limit apply to a session, because its client has created it or brought it to this node.
+    /// Makes the limit apply to a session, because its client has created it on this node.
     pub(crate) fn apply_limit(&mut self, slot: u32) {
         self.states.resize(self.states.len().max(slot as usize + 1), LimitState::Exempt);
         self.change(slot, LimitState::Exempt, LimitState::Limited);

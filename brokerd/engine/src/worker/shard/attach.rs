@@ -62,6 +62,9 @@ impl Shard {
                 SessionHistory::new(now, now),
             ),
         };
+        if resumed.is_none() {
+            self.offline.apply_limit(slot);
+        }
         let mountpoint = identity.mountpoint().cloned();
         let mut terms = negotiated.clone();
         if terms.is_assigned {

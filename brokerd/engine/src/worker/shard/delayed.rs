@@ -17,7 +17,6 @@ use crate::worker::journal::records;
 use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
 use crate::worker::parts::delayed::{DelayedMessage, OPERATOR_CLIENT_ID, parse_delay};
 use crate::worker::parts::rule_runner::RULE_CLIENT_ID;
-use crate::worker::parts::sent_wills::with_client;
 use crate::worker::shard::Shard;
 use crate::worker::turn::ConfirmWaiter;
 
@@ -176,11 +175,14 @@ impl Shard {
         // A node that gets the client waits for all messages that are recorded in `wills`.
         match *kind {
             PendingKind::Will { epoch, is_stored, .. } => {
-                message.id = delayed_id(&self.shared.node, epoch.0);
-                if self.authorizer.pending().iter(&(client_id.clone(), false)).any(|it| it.message.id == message.id) {
+                let is_same =
+                    |it: &PendingPublish| matches!(it.kind, PendingKind::Will { epoch: other, .. } if other == epoch);
+                if self.authorizer.pending().iter(&(client_id.clone(), false)).any(is_same) {
                     return;
                 }
-                self.wills.record_sent(with_client(message.id, client_id), client_id);
+                // Two clients may have the same epoch, but each will needs its own row.
+                message.id = delayed_id(&self.shared.node, self.shared.hybrid_clock.now());
+                self.wills.record_sent(message.id, client_id);
                 // The record of its session no longer has the will, and no other node does.
                 if is_stored && (self.wills_move_with_sessions() || self.shared.cluster.is_alone()) {
                     self.delayed.add_restored(message.id);
@@ -194,7 +196,7 @@ impl Shard {
             }
             PendingKind::Unread => {
                 self.assign_id(message);
-                self.wills.record_sent(with_client(message.id, client_id), client_id);
+                self.wills.record_sent(message.id, client_id);
             }
             PendingKind::Delayed { .. } => {}
         }

@@ -16,7 +16,7 @@ use crate::worker::parts::authorizer::pending::{
     MAX_PENDING_PER_TURN, NextStep, PendingKind, PendingPublish, QueueKey,
 };
 use crate::worker::parts::delayed::DelayedMessage;
-use crate::worker::parts::sent_wills::{DueWill, with_client};
+use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::connection::Conn;
 use crate::worker::settings::client_topics::ClientTopics;
 use crate::worker::shard::Shard;
@@ -101,7 +101,7 @@ impl Shard {
         if matches!(kind, PendingKind::Delayed { .. }) || self.delayed.is_restored(id) {
             self.forget_delayed(id);
         }
-        self.end_wait_for_will(with_client(id, client_id));
+        self.end_wait_for_will(id);
         self.flush_soon();
     }
 
@@ -120,8 +120,8 @@ impl Shard {
 
     /// The majority has the wills and the delayed messages of a fenced node.
     pub(super) fn evict_pending(&mut self) {
-        for (client_id, PendingPublish { kind, message, .. }) in self.authorizer.pending().take_all() {
-            self.wills.record_delivered(with_client(message.id, &client_id));
+        for (_, PendingPublish { kind, message, .. }) in self.authorizer.pending().take_all() {
+            self.wills.record_delivered(message.id);
             match kind {
                 PendingKind::Delayed { .. } => self.delayed.release(message.heap_size()),
                 PendingKind::Unread => self.counters.inc(Metric::MessagesDropped),
