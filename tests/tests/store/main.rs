@@ -23,4 +23,5 @@ mod raft;
 mod released;
 mod replica_nodes;
 mod replicas;
+mod retained_replay;
 mod tenants;

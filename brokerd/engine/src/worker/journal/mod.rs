@@ -12,8 +12,9 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use brokerd_base::router::OnDelivered;
+use mqtt::MessageId;
 use platform::hash::HashSet;
-use store::Op;
+use store::{Op, Sid};
 use tokio::sync::oneshot;
 
 use crate::worker::journal::batches::{ReadyBatch, UnreplicatedReceipts};
@@ -29,6 +30,9 @@ pub(crate) struct Journal {
     pub(crate) ops: Vec<Op>,
     /// Sessions whose records are saved at the end of the turn.
     pub(crate) unsaved: HashSet<SessionHandle>,
+    /// The queue entries of this turn that replays of retained messages have made at QoS 2. They must be committed
+    /// together with their cursors, so no transaction takes them.
+    pub(crate) replayed: HashSet<(Sid, u64)>,
     /// Confirmations for the deliveries of this turn that came from other workers or nodes.
     pub(crate) receipts: Vec<Arc<OnDelivered>>,
     pub(crate) unreplicated: Vec<UnreplicatedReceipts>,
@@ -94,7 +98,7 @@ impl Journal {
     /// Commits the changes since `mark` together with a transaction of another worker.
     pub(crate) fn join_transaction(&mut self, transaction: Arc<Transaction>, worker: u16, mark: usize) {
         if let Some(transactions) = &self.transactions {
-            transactions.join(&transaction, worker, transaction::extract_ops(&mut self.ops, mark, |_| true));
+            transactions.join(&transaction, worker, transaction::extract_ops(&mut self.ops, mark, |_, _| true));
             self.joined.push(transaction);
         }
     }
@@ -111,9 +115,11 @@ impl Journal {
             && let Some(transactions) = &self.transactions
         {
             let transaction = self.transaction.get_or_insert_with(|| transactions.open());
-            transaction.add(transaction::extract_ops(&mut self.ops, 0, |id| (id.origin, id.worker) == by));
+            let is_its = |id: MessageId, entry| (id.origin, id.worker) == by && !self.replayed.contains(&entry);
+            transaction.add(transaction::extract_ops(&mut self.ops, 0, is_its));
             self.joined.push(transaction.clone());
         }
+        self.replayed.clear();
     }
 
     pub(crate) const fn transaction(&self) -> Option<&Arc<Transaction>> {

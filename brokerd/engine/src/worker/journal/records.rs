@@ -11,6 +11,7 @@ use mqtt::{Message, Time};
 use store::{Body, Op, SessionRecord, Stored, UnixMillis};
 
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::replays::RetainedReplays;
 
 /// Converts a queued message. The body may later be moved to a shared record. Only a message that expires needs the clock.
 pub(crate) fn to_entry(delivery: Delivery, clock: impl FnOnce() -> Reading) -> store::Entry {
@@ -56,7 +57,7 @@ pub(crate) fn identity(principal: Option<Box<str>>, ip: Option<IpAddr>) -> Ident
 
 pub(crate) fn to_record(entry: &Entry, clock: Reading) -> SessionRecord {
     let kept = entry.session.kept();
-    SessionRecord {
+    let mut record = SessionRecord {
         client_id: (&**entry.session.client_id()).into(),
         version: kept.version,
         expiry: kept.expiry,
@@ -68,10 +69,13 @@ pub(crate) fn to_record(entry: &Entry, clock: Reading) -> SessionRecord {
         next_seq: kept.last_seq + 1,
         first_serial: kept.first_serial,
         serials: kept.serials,
-    }
+    };
+    entry.replays.add_to(&mut record);
+    record
 }
 
-pub(crate) fn from_record(record: SessionRecord, clock: Reading) -> (Identity, SessionSnapshot) {
+pub(crate) fn from_record(mut record: SessionRecord, clock: Reading) -> (Identity, SessionSnapshot, RetainedReplays) {
+    let replays = RetainedReplays::take_from(&mut record);
     let identity = identity(record.principal, record.ip);
     let kept = SessionSnapshot {
         version: record.version,
@@ -83,7 +87,7 @@ pub(crate) fn from_record(record: SessionRecord, clock: Reading) -> (Identity, S
         serials: record.serials,
         last_seq: record.next_seq.saturating_sub(1),
     };
-    (identity, kept)
+    (identity, kept, replays)
 }
 
 pub(crate) fn qos2_receipt_ops(ops: &[Op]) -> Vec<Op> {

@@ -127,11 +127,12 @@ impl Transaction {
 
 /// Extracts the operations that belong in a transaction: QoS 2 entries, receipts and retained messages. QoS 1 entries
 /// stay in the journal, which keeps their order. So do messages that came by another path and fail `is_its`.
-pub(crate) fn extract_ops(ops: &mut Vec<Op>, from: usize, is_its: impl Fn(MessageId) -> bool) -> Vec<Op> {
+pub(crate) fn extract_ops(ops: &mut Vec<Op>, from: usize, is_its: impl Fn(MessageId, (Sid, u64)) -> bool) -> Vec<Op> {
     let is_added = |op: &mut Op| match op {
         Op::Received { .. } | Op::PutRetained { .. } => true,
-        Op::Enqueue { entry, .. } => {
-            matches!(&entry.body, Body::Inline(message) if message.qos == Qos::ExactlyOnce && is_its(message.id))
+        Op::Enqueue { sid, seq, entry, .. } => {
+            let Body::Inline(message) = &entry.body else { return false };
+            message.qos == Qos::ExactlyOnce && is_its(message.id, (*sid, *seq))
         }
         _ => false,
     };
@@ -144,6 +145,8 @@ mod tests {
     use store::Entry;
 
     use super::*;
+    use crate::worker::journal::Journal;
+    use crate::worker::journal::transactions::Transactions;
 
     fn enqueue(published: Qos, qos: Qos, worker: u16) -> Op {
         let mut message = Message::new("t", &[], b"x");
@@ -156,6 +159,18 @@ mod tests {
     }
 
     #[test]
+    fn replayed_entry_stays_in_the_batch_of_its_cursor() {
+        let store = store::Store::embedded(store::memory(), store::Settings::default());
+        let mut journal = Journal::new(false, store.ok().map(|store| Transactions::new(Arc::new(store), |_| {})));
+        journal.begin_transaction();
+        journal.ops.push(enqueue(Qos::ExactlyOnce, Qos::ExactlyOnce, 1));
+        journal.replayed.insert((Sid(1), 1));
+        journal.split_transaction((0, 1));
+        assert!(journal.transaction().is_some() && journal.replayed.is_empty());
+        assert_eq!(journal.ops.len(), 1);
+    }
+
+    #[test]
     fn transaction_takes_only_its_own_changes() {
         let (one, two) = (Qos::AtLeastOnce, Qos::ExactlyOnce);
         let ack = || Op::Ack { sid: Sid(1), epoch: 1, seq: 1 };
@@ -165,7 +180,7 @@ mod tests {
             vec![enqueue(two, two, 1), ack(), enqueue(two, one, 1), enqueue(one, one, 1), enqueue(two, two, 2), retain];
         // When a publisher repeats a PUBLISH, the receipt confirms it. So all its effects must be stored by then.
         assert!(matches!(
-            extract_ops(&mut ops, 1, |id| id.worker == 1)[..],
+            extract_ops(&mut ops, 1, |id, _| id.worker == 1)[..],
             [Op::Enqueue { .. }, Op::PutRetained { .. }]
         ));
         assert!(matches!(ops[..], [Op::Enqueue { .. }, Op::Ack { .. }, Op::Enqueue { .. }, Op::Enqueue { .. }]));

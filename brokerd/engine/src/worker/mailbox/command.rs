@@ -77,6 +77,8 @@ pub(crate) enum Command {
     PublishInterrupted(InterruptedClients),
     /// Ends the duplicate filter of a session that has moved here.
     EndArrival(SessionHandle),
+    /// Continues the retained messages of a session, which a full store has paused.
+    ResumeReplay(SessionHandle),
     /// Drops the sender when the shared store has all changes of a session that departed at this time.
     FlushDeparted(SessionHandle, Arc<oneshot::Sender<()>>, Time),
     /// Checks whether the new owner of a session is still fetching it.

@@ -7,6 +7,7 @@ use store::{SessionRecord, Stored};
 
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::replays::RetainedReplays;
 use crate::worker::shard::Shard;
 use crate::worker::shard::history::LocalHistory;
 use crate::worker::shared::Shared;
@@ -48,7 +49,8 @@ impl Workers {
 
     /// Gives a session the subscriptions of its archived predecessor, as far as its client may have them. Returns false if the
     /// session is not a successor: it belongs to another user, or began with a clean start.
-    pub async fn merge_subscriptions(&self, record: SessionRecord) -> bool {
+    pub async fn merge_subscriptions(&self, mut record: SessionRecord) -> bool {
+        RetainedReplays::take_from(&mut record); // an added subscription gets all its retained messages
         let SessionRecord { client_id, principal, mut subscriptions, .. } = record;
         let missing = move |entry: &Entry, _: &Shared| {
             let present: platform::hash::HashSet<_> = entry.session.subscriptions().map(|it| &it.filter).collect();

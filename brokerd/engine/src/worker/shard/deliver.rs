@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Service, is_from_outbox, is_will};
@@ -19,19 +20,22 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::parts::fan_outs::{Slice, may_be_sliced};
 use crate::worker::parts::tracer::deliveries::BeforeDelivery;
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::replays::{REPLAY_PAGE_SIZE, RetainedReplay};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::settings::custom_queues::NEEDS_RECEIPT;
 use crate::worker::shard::Shard;
 
-pub(crate) const REPLAY_PAGE_SIZE: usize = 64;
-/// Pages per client before other clients get their turn.
-const MAX_REPLAY_PAGES: usize = 8;
+/// Retained messages per client before other clients get their turn.
+const REPLAY_BUDGET: usize = 8 * REPLAY_PAGE_SIZE;
+const FULL_STORE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) enum ReplayProgress {
     Done,
     /// Sent a full page, or as many messages as fitted.
     More,
+    /// Looked up the only topic of a filter without wildcards.
+    Single,
     /// Found less than a page, because few topics match. Other clients get their turn first.
     Sparse,
 }
@@ -233,30 +237,31 @@ impl Shard {
     /// Sends queued messages, then retained messages, as far as the write buffer has capacity.
     pub(super) fn refill_output(&mut self, slot: u32) {
         self.step_session(slot, |session, limits, now, out| session.pump(limits, now, out));
-        for _ in 0..MAX_REPLAY_PAGES {
-            if !self.can_send_now(slot) {
+        let mut used = 0;
+        while used < REPLAY_BUDGET {
+            if !self.can_replay(slot) {
                 return;
             }
             match self.replay_page(slot) {
                 ReplayProgress::Done => return,
-                ReplayProgress::More => {}
+                ReplayProgress::More => used += REPLAY_PAGE_SIZE,
+                ReplayProgress::Single => used += 1,
                 ReplayProgress::Sparse => break,
             }
         }
         self.mark_dirty(slot);
     }
 
-    /// Whether the write buffer and the queue would let a message be sent at once.
-    pub(super) fn can_send_now(&self, slot: u32) -> bool {
+    /// Whether the session has a retained message to send, and the capacity to send it at once.
+    fn can_replay(&self, slot: u32) -> bool {
         let room = self.shared.settings.session.write_buffer;
         self.sessions.at(slot).is_some_and(|entry| {
             entry.conn.as_ref().is_some_and(|conn| conn.wire.len() < room && conn.large.is_none())
-                && !entry.session.has_backlog()
+                && entry.replays.can_continue(&entry.session)
         })
     }
 
-    /// Sends as much of a page of retained messages as fits. The rest stays in the store. One message is always sent,
-    /// because the queue may be shorter than a page.
+    /// Sends as much of a page of retained messages as fits. The rest stays in the store.
     fn replay_page(&mut self, slot: u32) -> ReplayProgress {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return ReplayProgress::Done;
@@ -275,6 +280,17 @@ impl Shard {
         let (mut after, mut sent, count) = (page.next, 0, page.messages.len());
         let is_sparse = after.is_some() && count < replay.page_size;
         let is_wildcard = entry.is_wildcard_of_mountpoint(filter);
+        // A QoS 2 message is sent only after its commit. A full store would refuse the message, but move the cursor.
+        if entry.sid().is_some()
+            && page.messages.iter().any(|message| message.qos.min(granted.options.qos) == Qos::ExactlyOnce)
+            && self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room())
+        {
+            entry.replays.set_paused(true);
+            let session = entry.handle(slot);
+            self.schedule(FULL_STORE_RETRY_DELAY, Command::ResumeReplay(session));
+            return ReplayProgress::Done;
+        }
+        let mut has_qos2 = false;
         for message in page.messages {
             let qos = message.qos.min(granted.options.qos);
             let subscription_ids = if granted.id == 0 { Box::default() } else { Box::from([granted.id]) };
@@ -285,23 +301,43 @@ impl Shard {
             }
             if !(is_wildcard && self.sessions.at(slot).is_some_and(|entry| entry.is_hidden_from_wildcards(&message))) {
                 self.step_session(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+                if qos == Qos::ExactlyOnce
+                    && let Some(entry) = self.sessions.at(slot)
+                    && let Some(sid) = entry.sid()
+                {
+                    self.journal.replayed.insert((sid, entry.session.last_seq()));
+                    has_qos2 = true;
+                }
             }
             sent += 1;
-            if sent < count && !self.can_send_now(slot) {
+            if sent < count && !self.can_replay(slot) {
                 after = Some(message.topic().to_owned());
                 break;
             }
         }
         if let Some(entry) = self.sessions.at_mut(slot) {
-            let is_cut = sent < count;
-            match (after, entry.replays.get_mut(serial)) {
-                (Some(after), Some(replay)) => {
-                    (replay.after, replay.page_size) = (Some(after), if is_cut { sent } else { REPLAY_PAGE_SIZE });
-                }
-                _ => entry.replays.remove(serial),
+            let page_size = if sent < count { sent } else { REPLAY_PAGE_SIZE };
+            entry.replays.advance(serial, after.map(|after| RetainedReplay { after: Some(after), page_size }));
+            // A crash repeats the messages since the last save. QoS 2 does not allow that.
+            if entry.replays.reaches_checkpoint(sent, entry.session.subscribed()) || has_qos2 {
+                self.save_session(slot);
             }
         }
-        if is_sparse { ReplayProgress::Sparse } else { ReplayProgress::More }
+        if is_sparse {
+            ReplayProgress::Sparse
+        } else if filter.contains(['+', '#']) {
+            ReplayProgress::More
+        } else {
+            ReplayProgress::Single
+        }
+    }
+
+    pub(super) fn resume_replay(&mut self, session: SessionHandle) {
+        self.begin_turn();
+        if let Some(entry) = self.sessions.get_mut(session) {
+            entry.replays.set_paused(false);
+            self.refill_output(session.slot);
+        }
     }
 
     pub(super) fn begin_arrival(&mut self, slot: u32, after: u64, is_collecting: bool) {

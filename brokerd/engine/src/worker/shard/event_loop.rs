@@ -274,6 +274,7 @@ impl Shard {
             Command::RedeliverWill(will) => self.redeliver_will(&will),
             Command::PublishInterrupted(former) => self.publish_failure_events(former),
             Command::EndArrival(session) => self.end_arrival(session),
+            Command::ResumeReplay(session) => self.resume_replay(session),
             Command::FlushDeparted(session, done, since) => self.flush_departed(session, done, since),
             Command::CheckDeparture(session) => self.check_departure(session),
             Command::DropDeparted(session) => self.drop_departed(session),

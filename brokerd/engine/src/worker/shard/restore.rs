@@ -70,7 +70,7 @@ impl Shard {
             return None; // after an import, the client may already have a new session
         }
         let (was_connected, detached_at) = (record.detached_at.is_none(), record.detached_at.unwrap_or(clock.wall));
-        let (identity, kept) = records::from_record(record, clock);
+        let (identity, kept, replays) = records::from_record(record, clock);
         let messages = head.queue.into_iter().map(|waiting| to_message_meta(waiting, clock));
         let mut session = Session::restore(client_id, kept, head.received, messages, clock.now);
         if message_history::recognize(&mut session, &identity) {
@@ -79,6 +79,9 @@ impl Shard {
         self.counters.inc(Metric::SessionRestored);
         let (slot, version) =
             self.insert_offline(session, identity, Some(head.sid), (Epoch(head.epoch), stay), detached_at);
+        if let Some(entry) = self.sessions.at_mut(slot) {
+            entry.replays = replays;
+        }
         if was_connected || stay != MoveState::Loaded {
             self.save_session(slot); // the store may still show it as connected
         }

@@ -49,7 +49,7 @@ impl Shard {
         let (has_changes, whose) = (!out.changes.is_empty(), entry.handle(slot));
         if promises {
             // The client can neither publish nor receive more until this output is committed.
-            self.turn.is_urgent |= entry.waits_for_acks() || entry.session.has_backlog();
+            self.turn.is_urgent |= entry.waits_for_acks() || entry.session.has_backlog() || !entry.replays.is_empty();
         }
         if let Some(conn) = &mut entry.conn {
             std::mem::swap(&mut conn.wire, &mut out.wire);
@@ -59,7 +59,8 @@ impl Shard {
             if promises && conn.add_barrier(before) {
                 self.turn.new_barriers.push(whose);
             }
-            if conn.is_drained() {
+            // An acknowledgement has no output, but frees a place in the window for the next retained message.
+            if conn.is_drained() && !entry.replays.can_continue(&entry.session) {
                 self.buffer_pool.put(std::mem::take(&mut conn.wire));
             } else if !conn.is_blocked && !std::mem::replace(&mut conn.is_dirty, true) {
                 self.turn.dirty.push(whose);

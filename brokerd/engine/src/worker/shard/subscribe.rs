@@ -11,7 +11,7 @@ use brokerd_base::router::{Subscriber, is_full_queue_filter};
 use mqtt::packet::{Subscription, SubscriptionOptions};
 use mqtt::session::{Ended, FilterBatch, Granted, Requested};
 use mqtt::topic::{abbreviate_queue, is_shared, parse_exclusive};
-use mqtt::{PacketId, ReasonCode, RetainHandling, topic};
+use mqtt::{PacketId, ReasonCode, RetainHandling, Time, topic};
 use platform::hash::HashSet;
 
 use crate::worker::mailbox::command::AfterAuthz;
@@ -21,14 +21,16 @@ use crate::worker::parts::indexing::{
     MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, PendingSuback, PostponedWork, SubscribeProgress, UnsubscribeProgress,
 };
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::replays::RetainedReplay;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::settings::custom_queues::{BRIDGE_NOTES, NEEDS_RECEIPT};
 use crate::worker::settings::rewrite::fill_placeholders;
 use crate::worker::shard::Shard;
-use crate::worker::shard::deliver::REPLAY_PAGE_SIZE;
+use crate::worker::shared::Shared;
 use crate::worker::turn::ConfirmWaiter;
+
+/// For how many filters of a SUBSCRIBE [`needs_replay`] searches the retained messages. More would delay other clients.
+const MAX_RETAINED_PROBES: usize = 16;
 
 impl Shard {
     /// Activates the subscriptions of a SUBSCRIBE. `epoch` identifies the requesting connection. The SUBACK waits until
@@ -168,6 +170,12 @@ impl Shard {
         };
         if wants_retained && !granted.is_shared() {
             // Shared subscriptions get no retained messages (MQTT 5, 4.8.2).
+            if let Some(entry) = self.sessions.at_mut(slot)
+                && entry.session.expiry() > 0
+                && needs_replay(&self.shared, entry, &granted, answer.replays.len(), self.turn.now)
+            {
+                entry.replays.request(granted.serial);
+            }
             answer.replays.push(granted);
         }
         Ok(version)
@@ -202,17 +210,19 @@ impl Shard {
             return;
         };
         let is_waiting = entry.conn.is_some() && entry.epoch == answer.epoch;
-        for granted in answer.replays {
-            let replay = RetainedReplay { after: None, page_size: REPLAY_PAGE_SIZE };
+        let mut needs_save = false;
+        for (index, granted) in answer.replays.iter().enumerate() {
             if !entry.session.is_subscribed(granted.serial) {
-                continue;
+                entry.replays.remove(granted.serial);
+            } else if entry.replays.is_requested(granted.serial)
+                || needs_replay(&self.shared, entry, granted, index, self.turn.now)
+            {
+                // If the requesting connection has ended, the client may have subscribed again meanwhile.
+                needs_save |= entry.replays.start(granted.serial, is_waiting);
             }
-            if is_waiting {
-                entry.replays.get_or_init().insert(granted.serial, replay);
-            } else {
-                // The client may have subscribed again meanwhile.
-                entry.replays.get_or_init().entry(granted.serial).or_insert(replay);
-            }
+        }
+        if needs_save && !entry.is_departing {
+            self.save_session(session.slot);
         }
         if !is_waiting {
             self.resume_reading(session.slot);
@@ -374,6 +384,17 @@ impl Shard {
     pub(super) fn find_subscription(&self, slot: u32, filter: &str) -> Option<Granted> {
         self.sessions.at(slot)?.session.subscription_to(filter).cloned()
     }
+}
+
+/// Whether the filter at `index` of a SUBSCRIBE gets a replay. The end of a replay costs a stored session another commit,
+/// and most filters match no retained message.
+fn needs_replay(shared: &Shared, entry: &Entry, granted: &Granted, index: usize, now: Time) -> bool {
+    if entry.sid().is_none() || index >= MAX_RETAINED_PROBES {
+        return true;
+    }
+    let filter = granted.plain();
+    let page = shared.retained_for(filter).matching(filter, None, 1, now);
+    !page.messages.is_empty() || page.next.is_some()
 }
 
 fn subscriber(worker: u16, slot: u32, granted: &Granted) -> Subscriber {

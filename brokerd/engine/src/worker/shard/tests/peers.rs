@@ -215,3 +215,25 @@ fn full_disk_of_peer_is_reported_to_publisher() {
         assert_eq!(node.metric(Metric::StoreRefused), 1);
     }
 }
+
+/// The client gets Session Present after the restart, so it need not subscribe again.
+#[test]
+fn retained_messages_survive_a_stop_before_the_suback() {
+    let store = Arc::new(store::Store::embedded(store::memory(), store::Settings::default()).unwrap());
+    let connect = Connect { client_id: "a", ..Connect::persistent(V5) };
+    let mut retained = publish_with(V5, Q1, 1, false, "t", &[], "x");
+    retained[0] |= 1;
+    let node = Node::with_dependencies(&[], |_| Arc::new(MockPeer::default()), standalone(), Some(store.clone()));
+    node.connect_as("publisher").send(&retained).line();
+    assert!(node.client(connect.clone()).send(subscribe(V5, 1, 0, &[("t", 1)])).until_pong().is_empty());
+    node.runtime.block_on(node.workers.commit());
+    drop(node);
+
+    let node = Node::with_store(store.clone());
+    node.connect_as("publisher").send(&retained).line();
+    let sessions = node.runtime.block_on(store.scan_sessions(None, 10, true)).unwrap().items;
+    node.runtime.block_on(node.workers.load_sessions(sessions, Arc::default()));
+    node.runtime.block_on(node.workers.resume(Some(Vec::new())));
+    assert!(node.client(connect).line().contains("t=x"));
+    assert_eq!(node.with_entry("a", |entry| entry.session.subscribed()), Some(1));
+}

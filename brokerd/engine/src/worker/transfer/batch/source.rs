@@ -39,6 +39,7 @@ fn size_in_batch(entry: &Entry) -> Option<usize> {
     let mut size = bytes
         + messages * ITEM_OVERHEAD
         + session.client_id().len()
+        + entry.replays.size_in_record()
         + session.will().map_or(0, |will| will.message.heap_size());
     for granted in session.subscriptions() {
         size += granted.filter.len() + ITEM_OVERHEAD;
