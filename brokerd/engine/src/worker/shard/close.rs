@@ -115,7 +115,10 @@ impl Shard {
         } else {
             if is_staying {
                 self.set_member_offline(slot);
-                self.unload_bodies(slot);
+                // A full store may lack the last messages, such as retained ones that no publisher sends again.
+                if self.store_refusal().is_none() {
+                    self.unload_bodies(slot);
+                }
             }
             self.save_session(slot);
             self.arm_timer(slot);

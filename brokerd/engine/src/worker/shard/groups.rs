@@ -167,8 +167,7 @@ impl Shard {
         let subscription_ids =
             if member.subscription_id == 0 { Box::default() } else { [member.subscription_id].into() };
         let (qos, shared) = (message.qos.min(member.qos), NonZeroU32::new(member.serial));
-        let needs_key = self.shared.index.groups().goes_by_publisher()
-            && (qos != Qos::AtMostOnce || !self.can_send_now(member.session));
+        let needs_key = self.shared.index.groups().goes_by_publisher();
         let job = if needs_key { job_key::attach(message, for_group.key) } else { message.clone() };
         let delivery = Delivery { message: job, qos, retain, subscription_ids, shared };
         let before = self.tracer.is_on().then(|| BeforeDelivery::new(&self.sessions, member.session, self.out.tally));
