@@ -9,11 +9,13 @@ use brokerd_base::tickets::Tickets;
 use brokerd_config::{self as config, Kind};
 use files::pem::Facts;
 use rustls::crypto::ring;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 use rustls::{RootCertStore, ServerConfig};
 
 use super::expiry;
+use super::removed_cas::RemovedCas;
 use super::resumption::ValidatingTicketer;
 use super::tls_files::{self, FileError, TlsFiles, file_error};
 use super::verifier::ExplainingVerifier;
@@ -34,6 +36,7 @@ pub(super) struct LoadedTls {
     /// Expiry in seconds since 1970, or 0 if unreadable.
     pub(super) expires: i64,
     pub(super) contents: TlsFiles,
+    pub(super) removed_cas: RemovedCas,
     files: Vec<FileStamp>,
 }
 
@@ -51,7 +54,18 @@ impl FileStamp {
 impl LoadedTls {
     fn new(config: ServerConfig, contents: TlsFiles, files: Vec<FileStamp>) -> Self {
         let own = contents.certified.cert.first().and_then(|own| Facts::of(own));
-        Self { config: Arc::new(config), expires: own.map_or(0, |own| *own.in_force.end()), contents, files }
+        Self {
+            config: Arc::new(config),
+            expires: own.map_or(0, |own| *own.in_force.end()),
+            contents,
+            removed_cas: RemovedCas::default(),
+            files,
+        }
+    }
+
+    /// Call this before these files replace `former`, whose clients are still connected.
+    pub(super) fn follow(&mut self, former: &Self) {
+        self.removed_cas.follow(&former.removed_cas, &former.contents.authorities, &self.contents.authorities);
     }
 
     /// An unusable file is tried again, because corrected permissions do not change its stamp.
@@ -83,8 +97,25 @@ pub(super) fn load(
     // Taken before reading, so that a concurrent change causes another reload.
     let files = paths.into_iter().flatten().map(|path| FileStamp::read(path)).collect();
     let contents = TlsFiles::read(tls, former)?;
-    let config = server_config(kind, tls, tickets, &contents)?;
-    Ok(LoadedTls::new(config, contents, files))
+    let verifier = client_verifier(tls, &contents)?;
+    let config = server_config(kind, tls, tickets, &contents, verifier.clone())?;
+    Ok(LoadedTls { removed_cas: RemovedCas::new(verifier), ..LoadedTls::new(config, contents, files) })
+}
+
+/// `None` without `client_ca`.
+fn client_verifier(tls: &config::Tls, contents: &TlsFiles) -> Result<Option<Arc<dyn ClientCertVerifier>>, FileError> {
+    let Some(path) = &tls.client_ca else { return Ok(None) };
+    let TlsFiles { authorities, waiting, revocations, .. } = contents.clone();
+    // webpki needs a CA even if none is trusted yet. `ExplainingVerifier` then refuses every certificate.
+    let anchors = if authorities.is_empty() { &waiting } else { &authorities };
+    let mut roots = RootCertStore::empty();
+    for anchor in anchors {
+        roots.add(anchor.clone()).map_err(file_error("client_ca", path))?;
+    }
+    let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::new(ring::default_provider()));
+    let builder = if tls.require_client_certificate { builder } else { builder.allow_unauthenticated() };
+    let inner = builder.build().map_err(file_error("client_ca", path))?;
+    Ok(Some(Arc::new(ExplainingVerifier { inner, authorities, revocations })))
 }
 
 fn server_config(
@@ -92,29 +123,19 @@ fn server_config(
     tls: &config::Tls,
     tickets: &Tickets,
     contents: &TlsFiles,
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
 ) -> Result<ServerConfig, FileError> {
     let TlsFiles { certified, authorities, revocations, .. } = contents.clone();
     let provider = Arc::new(ring::default_provider());
-    let builder = ServerConfig::builder_with_provider(provider.clone());
+    let builder = ServerConfig::builder_with_provider(provider);
     let builder = builder.with_safe_default_protocol_versions().map_err(file_error("certificate", &tls.certificate))?;
     // Tickets are valid only among listeners with the same rules for client certificates.
     // CRLs are not part of `trust`, or each new CRL would cost every client a full handshake.
     let mut trust = vec![u8::from(tls.require_client_certificate)];
-    let builder = match &tls.client_ca {
+    authorities.iter().for_each(|authority| trust.extend_from_slice(authority));
+    let builder = match verifier {
         None => builder.with_no_client_auth(),
-        Some(path) => {
-            let mut roots = RootCertStore::empty();
-            for authority in &authorities {
-                trust.extend_from_slice(authority);
-                roots.add(authority.clone()).map_err(file_error("client_ca", path))?;
-            }
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-            let verifier =
-                if tls.require_client_certificate { verifier } else { verifier.allow_unauthenticated() }.build();
-            let verifier = verifier.map_err(file_error("client_ca", path))?;
-            let verifier = ExplainingVerifier { inner: verifier, authorities, revocations: revocations.clone() };
-            builder.with_client_cert_verifier(Arc::new(verifier))
-        }
+        Some(verifier) => builder.with_client_cert_verifier(verifier),
     };
     // Unlike `with_single_cert`, this also accepts certificates of version 1, as OpenSSL clients do.
     let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));

@@ -243,8 +243,8 @@ impl Listeners {
         Self { saved_crls: Some(Arc::new(Lock::new(saved))), ..self }
     }
 
-    /// Reloads all certificates and revocation lists. Existing connections stay, unless they are revoked. An unusable
-    /// or outdated file keeps its former content, and all others are applied.
+    /// Reloads all certificates and revocation lists. Existing connections stay, unless they are revoked or have lost
+    /// their CA. An unusable or outdated file keeps its former content, and all others are applied.
     ///
     /// # Errors
     /// Names the listener, the key and the problem of each such file.
@@ -278,7 +278,7 @@ impl Listeners {
         (!all.is_empty()).then(|| all.join("; "))
     }
 
-    /// Applies the current revocation lists to open connections, and saves them.
+    /// Applies the current CAs and revocation lists to open connections, and saves the lists.
     pub(super) async fn apply_revocations(&self) {
         let (saved, listeners) = (self.saved_crls.clone(), self.iter());
         let saving = saved.map(|saved| brokerd_base::blocking(move || saved.lock().write(listeners)));
@@ -289,7 +289,7 @@ impl Listeners {
     }
 
     async fn close_revoked(&self) {
-        if !self.iter().any(|listener| listener.crl().is_some()) {
+        if !self.iter().any(|listener| listener.crl().is_some() || listener.removed_cas().is_some()) {
             return;
         }
         let clients = self.clients.clone();

@@ -10,12 +10,14 @@ mod in_process;
 mod rate;
 mod refusal_log;
 mod reload;
+mod removed_cas;
 mod resumption;
 mod saved_crls;
 mod service;
 mod tls_files;
 mod verifier;
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -94,6 +96,25 @@ impl Listener {
         revocations.is_some_and(|it| it.revokes(chain.iter().map(AsRef::as_ref)))
     }
 
+    /// Whether a chain that this listener has accepted is revoked now, or has lost its CA.
+    fn distrusts(&self, chain: &[impl AsRef<[u8]>]) -> bool {
+        self.is_chain_revoked(chain) || self.removed_cas().is_some_and(|removed| removed.distrusts(chain))
+    }
+
+    /// `None` if no CA was removed.
+    fn removed_cas(&self) -> Option<removed_cas::RemovedCas> {
+        let loaded = self.tls.as_ref()?.read();
+        (!loaded.removed_cas.is_empty()).then(|| loaded.removed_cas.clone())
+    }
+
+    /// The public keys of the CAs whose clients it accepts now.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn client_ca_keys(&self) -> BTreeSet<Vec<u8>> {
+        let authorities = self.tls_files().map(|files| files.authorities).unwrap_or_default();
+        authorities.iter().filter_map(|ca| Some(files::pem::Facts::of(ca)?.public_key.to_vec())).collect()
+    }
+
     fn new(config: config::Listener, tls: Option<certificate::LoadedTls>) -> Self {
         let handshakes = config.tls.as_ref().map(|tls| Arc::new(Semaphore::new(tls.max_handshakes)));
         Self {
@@ -107,7 +128,10 @@ impl Listener {
     }
 
     /// Creates a listener that takes over the state, the counters and the clients of this one.
-    fn create_successor(&self, config: config::Listener, tls: Option<certificate::LoadedTls>) -> Arc<Self> {
+    fn create_successor(&self, config: config::Listener, mut tls: Option<certificate::LoadedTls>) -> Arc<Self> {
+        if let Some((new, former)) = tls.as_mut().zip(self.tls.as_ref()) {
+            new.follow(&former.read());
+        }
         let successor = Arc::new(Self { shared: self.shared.clone(), ..Self::new(config, tls) });
         *self.shared.latest.lock() = Arc::downgrade(&successor);
         successor
@@ -169,7 +193,8 @@ impl Listener {
         self.config.tls.as_ref()?.crl.as_deref()
     }
     fn replace_tls(&self, new: Option<certificate::LoadedTls>) {
-        if let Some((tls, new)) = self.tls.as_ref().zip(new) {
+        if let Some((tls, mut new)) = self.tls.as_ref().zip(new) {
+            new.follow(&tls.read());
             *tls.write() = new;
         }
     }
@@ -301,11 +326,11 @@ impl Connected {
     pub fn peername(&self) -> String {
         self.listener.peername(self.peer())
     }
-    /// Whether the current revocation lists of the listener revoke the client's certificate. They may be newer than the
+    /// Whether the client's certificate is revoked, or its CA was removed. The listener's files may be newer than the
     /// handshake.
     #[must_use]
     pub fn is_revoked(&self, transport: &Transport) -> bool {
-        transport.has_chain(|chain| self.listener.latest().is_chain_revoked(chain))
+        transport.has_chain(|chain| self.listener.latest().distrusts(chain))
     }
 
     /// The arguments of [`Listeners::revoke`], for use after the connection ends. `None` without a client certificate.
@@ -333,11 +358,12 @@ impl Connected {
 }
 
 impl Listeners {
-    /// Whether a listener's CRLs revoke a client's certificates. If this node has no such listener, all CRLs apply.
+    /// Whether a listener has revoked a client's certificates, or removed their CA. If this node has no such listener, all
+    /// CRLs apply.
     #[must_use]
     pub fn revoke(&self, id: &str, chain: &[Vec<u8>]) -> bool {
         match self.iter().find(|listener| listener.id() == id) {
-            Some(listener) => listener.is_chain_revoked(chain),
+            Some(listener) => listener.distrusts(chain),
             None => self.iter().any(|listener| listener.is_chain_revoked(chain)),
         }
     }

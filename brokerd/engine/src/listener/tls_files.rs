@@ -9,6 +9,8 @@ use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 
+use super::removed_cas::CaIdentity;
+
 /// The configuration key, the file, and what is wrong with it.
 pub(super) type FileError = (&'static str, PathBuf, String);
 
@@ -17,6 +19,8 @@ pub(super) struct TlsFiles {
     pub(super) certified: Arc<CertifiedKey>,
     /// Sorted, because nodes may list them in different orders.
     pub(super) authorities: Vec<CertificateDer<'static>>,
+    /// New CAs that are not trusted until the CRL file is usable.
+    pub(super) waiting: Vec<CertificateDer<'static>>,
     pub(super) revocations: Arc<Revocations>,
     /// Errors that would prevent the node from starting.
     pub(super) unusable: Vec<FileError>,
@@ -42,25 +46,33 @@ impl TlsFiles {
             return Ok(Self { authorities, unusable, ..Self::from_certificate(certified) });
         };
         let (file, error) = Revocations::read_usable(path, &authorities);
+        let mut waiting = Vec::new();
         if let Some(error) = &error {
             // A new CA is trusted only once it has a CRL. Otherwise its revoked clients could connect.
             let known = &fall_back(file_error("crl", path)(error))?.authorities;
-            authorities
-                .retain(|ca| known.contains(ca) || matches!(error, CrlError::UnknownIssuer(_)) && file.has_list_of(ca));
-            if authorities.is_empty() {
-                authorities.clone_from(known);
-            }
+            let known: Vec<_> = known.iter().map(CaIdentity::of).collect();
+            (authorities, waiting) = authorities.into_iter().partition(|ca| {
+                known.contains(&CaIdentity::of(ca))
+                    || matches!(error, CrlError::UnknownIssuer(_)) && file.has_list_of(ca)
+            });
         }
         let (revocations, outdated) = match former {
             Some(former) => former.revocations.merged_with(&file, &authorities),
             None => (file, None),
         };
         let outdated = outdated.filter(|_| error.is_none()).map(file_error("crl", path));
-        Ok(Self { certified, authorities, revocations: Arc::new(revocations), unusable, outdated })
+        Ok(Self { certified, authorities, waiting, revocations: Arc::new(revocations), unusable, outdated })
     }
 
     pub(super) fn from_certificate(certified: Arc<CertifiedKey>) -> Self {
-        Self { certified, authorities: Vec::new(), revocations: Arc::default(), unusable: Vec::new(), outdated: None }
+        Self {
+            certified,
+            authorities: Vec::new(),
+            waiting: Vec::new(),
+            revocations: Arc::default(),
+            unusable: Vec::new(),
+            outdated: None,
+        }
     }
 
     pub(super) fn problems(&self) -> impl Iterator<Item = &FileError> {

@@ -91,6 +91,12 @@ impl ClientCertVerifier for ExplainingVerifier {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        if self.authorities.is_empty() {
+            return Err(RejectReason(
+                "has no trusted CA, because new CAs need a usable `crl`: correct that file".into(),
+            )
+            .into());
+        }
         if let Some(facts) = Facts::of(own) {
             // RFC 8446, 4.4.2.2: such a certificate gets the alert `unsupported_certificate`.
             if facts.version != 3 {

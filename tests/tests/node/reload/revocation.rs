@@ -531,3 +531,65 @@ async fn leftover_list_does_not_keep_its_ca_trusted() {
     reload_tls(&one.node, "not among the client CAs").await;
     assert_eq!(accepted_clients(&one.node, &pki, "good new").await, "new");
 }
+
+fn bundle(pki: &Pki, cas: &[&str]) -> String {
+    cas.iter().map(|name| pki.read(&format!("{name}.pem"))).collect()
+}
+
+#[tokio::test]
+async fn every_kind_of_reload_closes_the_clients_of_a_removed_ca() {
+    let pki = pki();
+    // The removed CA has the name of one that stays. `plant` leaves the file too, but its root stays.
+    pki.ca("ca+old", None, 1);
+    pki.ca("hall", Some("ca+old"), 2);
+    pki.ca("plant", Some("ca"), 4);
+    pki.client("old", "hall", 2);
+    pki.client("pump", "plant", 2);
+    let config = listener(&pki, "tls", false) + &listener(&pki, "wss", false);
+    let one = ConfiguredNode::start(&config).await;
+    let mut good = connect(&one.node, &client(&pki, &["good"], &TLS13), "good").await.unwrap();
+    let mut pump = connect(&one.node, &client(&pki, &["pump", "plant"], &TLS13), "pump").await.unwrap();
+    for (way, version) in [("tls", &TLS12), ("signal", &TLS13), ("conf", &TLS12), ("path", &TLS13)] {
+        pki.write("trusted.pem", bundle(&pki, &["ca", "ca+old", "plant"]));
+        reload_tls(&one.node, "").await;
+        let old = client(&pki, &["old", "hall"], version);
+        let full = connect(&one.node, &old, "full").await.unwrap();
+        let resumed = connect(&one.node, &old, "resumed").await.unwrap();
+        assert_eq!(resumed.get_ref().1.handshake_kind(), Some(HandshakeKind::Resumed));
+        let web = connect_web_socket(&one.node, &old, "web").await;
+        pki.write("trusted.pem", pki.read("ca.pem"));
+        match way {
+            "tls" => reload_tls(&one.node, "").await,
+            "signal" => one.node.sighup(),
+            "conf" => drop(one.reload(&config).await),
+            _ => drop(one.reload(&config.replace("trusted.pem", "ca.pem")).await),
+        }
+        for stream in [full, resumed, web] {
+            expect_revoked(stream).await;
+        }
+        assert!(connect(&one.node, &old, "again").await.is_err(), "{way}");
+        expect_open(&mut good).await;
+        expect_open(&mut pump).await;
+    }
+}
+
+#[tokio::test]
+async fn unusable_list_keeps_a_renewed_ca_and_no_replaced_one() {
+    let pki = pki();
+    pki.openssl("req -x509 -config ca.cnf -subj /CN=ca -key ca.key -out renewed.pem");
+    pki.ca("next", None, 1);
+    pki.client("new", "next", 2);
+    let one = ConfiguredNode::start(&listener(&pki, "tls", true)).await;
+    let mut good = connect(&one.node, &client(&pki, &["good"], &TLS13), "good").await.unwrap();
+    pki.write("lists.crl", "");
+    pki.write("trusted.pem", bundle(&pki, &["renewed", "next"]));
+    reload_tls(&one.node, "lists.crl").await;
+    expect_open(&mut good).await;
+    pki.write("trusted.pem", pki.read("next.pem"));
+    reload_tls(&one.node, "lists.crl").await;
+    assert_eq!(accepted_clients(&one.node, &pki, "good new").await, "");
+    expect_revoked(good).await;
+    pki.write("lists.crl", pki.crl("next", [], ""));
+    reload_tls(&one.node, "").await;
+    assert_eq!(accepted_clients(&one.node, &pki, "good new").await, "new");
+}

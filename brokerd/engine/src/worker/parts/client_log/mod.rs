@@ -30,7 +30,7 @@ const QUICK_TAKEOVER: u64 = 10_000;
 pub(crate) const REFUSED: &str = "a client is refused";
 pub(crate) const SESSION_UNREACHABLE: &str = "its session may be on a node that this one does not reach";
 pub(crate) const SESSION_OF_OTHER_USER: &str = "another user has a session of this client id";
-pub(crate) const REVOKED: &str = "its certificate or its CA was revoked";
+pub(crate) const REVOKED: &str = "its certificate or its CA was revoked, or its CA was removed from client_ca";
 pub(crate) const WILL_DENIED: &str = "not authorized to publish the will";
 
 /// Everything that the log lines and alarms about clients need.
