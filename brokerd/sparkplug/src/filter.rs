@@ -9,7 +9,7 @@ const CERTIFICATE_FILTERS: [&[&str]; 2] = [
 
 /// Filters for the original topics of the certificates that `filter` matches, unless it matches those topics too.
 ///
-/// A `+` stands for `$sparkplug` only after levels that `is_mountpoint` accepts, because no other prefix has certificates.
+/// A `+` stands for `$sparkplug` only after levels that `is_mountpoint` accepts.
 #[must_use]
 pub fn original_filters(filter: &str, is_mountpoint: impl Fn(&[&str]) -> bool) -> Vec<String> {
     let mut originals = Vec::new();

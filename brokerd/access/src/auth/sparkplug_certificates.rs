@@ -1,6 +1,10 @@
-//! Access to the copies of births under `$sparkplug/certificates/`. Deliveries are not checked, so a subscription that can
+//! Access to the copies of births under `$sparkplug/certificates/`. A subscription that can
 //! receive certificates also needs the permission for their original topics. That holds while `sparkplug.aware` is off too,
 //! because certificates stay retained.
+//!
+//! A `+` can stand for `$sparkplug` after any prefix, because mountpoints change, and differ between nodes. But a filter such
+//! as `plant/+/+/+/+/+/rpm` must not need a permission for births. So it is checked for the current mountpoints, and the
+//! certificates below other prefixes are hidden from it.
 
 use sparkplug::Topic;
 
@@ -8,6 +12,8 @@ use super::acl::topic_of;
 use super::{Action, CacheView, Check, Policy, Verdict};
 
 pub(super) const RESERVED: &str = "only nodes can publish below `$sparkplug/certificates`";
+/// A filter with these levels is meant for certificates, so it is checked for every prefix.
+const TELLING_LEVELS: &str = "/certificates/spBv1.0/";
 
 impl Policy {
     /// Whether this topic is reserved for the certificates that nodes publish.
@@ -17,11 +23,32 @@ impl Policy {
         self.scopes.settings.sparkplug_aware && sparkplug::is_below_certificates(topic)
     }
 
-    /// Whether the node retains the birth for this topic. Subscriptions are checked only for the prefixes accepted here.
+    /// Whether the node retains the birth for this topic.
     #[must_use]
     pub fn has_certificate(&self, topic: &Topic<'_>) -> bool {
-        let is_mountpoint = |prefix: &str| self.is_mountpoint(&Vec::from_iter(prefix.split('/')));
-        self.scopes.settings.sparkplug_aware && topic.prefix.strip_suffix('/').is_none_or(is_mountpoint)
+        self.scopes.settings.sparkplug_aware && self.is_current_prefix(topic.prefix)
+    }
+
+    /// Whether a subscription can match certificates for which it is not checked. It must not receive those of
+    /// [`Self::is_unchecked_certificate`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_match_unchecked_certificates(filter: &str) -> bool {
+        let filter = topic_of(Action::Subscribe(filter));
+        let originals = |after_any_prefix| sparkplug::original_filters(filter, |_| after_any_prefix).len();
+        filter.contains("/+/") && !filter.contains(TELLING_LEVELS) && originals(true) > originals(false)
+    }
+
+    /// Whether this is the topic of a certificate below a mountpoint that this node does not have now.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_unchecked_certificate(&self, topic: &str) -> bool {
+        let prefix = || Topic::parse(topic)?.prefix.strip_suffix("$sparkplug/certificates/");
+        self.restricts_subscribers() && topic.contains('$') && prefix().is_some_and(|it| !self.is_current_prefix(it))
+    }
+
+    fn is_current_prefix(&self, prefix: &str) -> bool {
+        prefix.strip_suffix('/').is_none_or(|levels| self.is_mountpoint(&Vec::from_iter(levels.split('/'))))
     }
 
     fn is_mountpoint(&self, levels: &[&str]) -> bool {
@@ -39,7 +66,8 @@ impl Policy {
         let (group, filter) = whole.split_at(whole.len() - topic_of(check.action).len());
         // A wildcard in the client's own first level does not match `$sparkplug` [MQTT-4.7.2-1].
         let own_levels = || check.identity.mountpoint().map_or(0, |prefix| prefix.matches('/').count());
-        let originals = sparkplug::original_filters(filter, |it| it.len() > own_levels() && self.is_mountpoint(it));
+        let is_checked = |prefix: &[&str]| filter.contains(TELLING_LEVELS) || self.is_mountpoint(prefix);
+        let originals = sparkplug::original_filters(filter, |it| it.len() > own_levels() && is_checked(it));
         originals.iter().map(|original| [group, original].concat()).collect()
     }
 
