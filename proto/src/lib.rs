@@ -10,6 +10,8 @@ mod alarm;
 pub mod endpoint;
 #[cfg(feature = "lists")]
 pub mod lists;
+#[doc(hidden)]
+pub mod passwords;
 /// Frames between nodes.
 pub mod peer {
     include!("generated/brokerd.peer.v1.rs");

@@ -48,6 +48,19 @@ async fn import_keeps_groups_and_rules() {
     assert_eq!(code("eve", "secret").await, 0);
 }
 
+#[tokio::test]
+async fn hash_becomes_a_password_only_if_confirmed() {
+    let node = Node::start(Logins::new().enable_http(NodeOptions::single("n1").set("auth.identities", "true"))).await;
+    let api = api_as(&node, "security");
+    let bcrypt = format!("$2b$10${}", "a".repeat(53));
+    for hash in [&bcrypt, "pbkdf2_sha256$1$a$b", "$argon2id$v=19$m=8,t=1,p=1$a$b"] {
+        let users = Some(json!([{ "user_id": "ann", "password": hash }]));
+        let refused = api.call("POST", &format!("{PATH}/import_users?type=plain"), users.clone()).await;
+        assert!(refused.status == 400 && refused.text.contains("looks like a hash") && !refused.text.contains(hash));
+        assert_eq!(api.call("POST", &format!("{PATH}/import_users?type=plain&hash=plain"), users).await.status, 200);
+    }
+}
+
 /// The command of EMQX's manual.
 #[tokio::test]
 async fn curl_uploads_a_table() {

@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{IdentitiesImported, IdentityImport, ImportedIdentity};
+use proto::passwords::looks_like_hash;
 use serde_json::json;
 
 use super::authenticator::check_path_id;
@@ -22,18 +23,22 @@ use file::User;
 const MAX_USERS: usize = 1000;
 const NO_ALGORITHM: &str =
     "nothing was done: name the hash algorithm with `hash`, as in hash=sha256:prefix, which is EMQX's default";
+const HASHED: &str = "has a `password` that looks like a hash: name its column password_hash and use type=hash, or add \
+                      hash=plain if it is not one";
 
 /// The form of the imported passwords.
 enum PasswordType {
-    Plain,
-    /// Hashes by this algorithm, if it is known. bcrypt hashes need none.
+    /// With `hash=plain`, the caller confirms that no password is a hash.
+    Plain { is_confirmed: bool },
+    /// Hashes by this algorithm, if it is known. Hashes that name their algorithm need none.
     Hash(Option<String>),
 }
 
 impl PasswordType {
     fn parse(call: &Call) -> Result<Self, ApiError> {
         match (call.param("type")?, call.param("hash")?) {
-            (Some("plain"), None) => Ok(Self::Plain),
+            (Some("plain"), None) => Ok(Self::Plain { is_confirmed: false }),
+            (Some("plain"), Some("plain")) => Ok(Self::Plain { is_confirmed: true }),
             (Some("plain"), Some(_)) => Err(ApiError::bad_param("`hash` does not apply to plain passwords")),
             (None | Some("hash"), algorithm) => Ok(Self::Hash(algorithm.map(str::to_owned))),
             (Some(other), _) => {
@@ -47,12 +52,16 @@ impl PasswordType {
         let User { name, password, hash, salt } = user;
         let hash = match self {
             _ if name.is_empty() => return Err(user_error(at, "has no `user_id`")),
-            Self::Plain if password.is_empty() => return Err(user_error(at, "has no `password`")),
-            Self::Plain if !hash.is_empty() => return Err(user_error(at, "has a `password_hash`: use type=hash")),
-            Self::Plain => String::new(),
+            Self::Plain { .. } if password.is_empty() => return Err(user_error(at, "has no `password`")),
+            Self::Plain { .. } if !hash.is_empty() => {
+                return Err(user_error(at, "has a `password_hash`: use type=hash"));
+            }
+            Self::Plain { is_confirmed: false } if looks_like_hash(password) => return Err(user_error(at, HASHED)),
+            Self::Plain { .. } => String::new(),
             Self::Hash(_) if hash.is_empty() => return Err(user_error(at, "has no `password_hash`")),
             Self::Hash(_) if !password.is_empty() => return Err(user_error(at, "has a `password`: use type=plain")),
-            Self::Hash(_) if hash.starts_with("$2") => hash.clone(),
+            Self::Hash(_) if hash.starts_with("$2") || looks_like_hash(hash) => hash.clone(),
+            Self::Hash(Some(algorithm)) if algorithm == "bcrypt" => return Err(user_error(at, "has no bcrypt hash")),
             Self::Hash(Some(algorithm)) => format!("${algorithm}${salt}${hash}"),
             Self::Hash(None) => return Err(ApiError::bad_param(NO_ALGORITHM)),
         };
@@ -86,7 +95,7 @@ pub(super) async fn import(node: &Node, call: &Call) -> Result<Answer, ApiError>
             row.about = find(node, "", &row.name).await?.about;
         }
     }
-    if matches!(secret, PasswordType::Plain) {
+    if matches!(secret, PasswordType::Plain { .. }) {
         for (row, user) in rows.iter_mut().zip(&users) {
             row.hash = hash_password(Some(user.password.clone()), false).await?;
         }

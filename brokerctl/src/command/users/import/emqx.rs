@@ -3,6 +3,7 @@
 //! or `password_hash` and `salt`. The files do not name the hash algorithm.
 
 use proto::admin::{IdentityAbout, ImportedIdentity};
+use proto::passwords::looks_like_hash;
 use serde_json::Value;
 
 use super::parsed::{ImportEntry, ParsedImport};
@@ -99,7 +100,7 @@ fn identity(
         }
         _ if !password.is_empty() => (String::new(), Some(password)),
         Some(PLAIN) => (String::new(), Some(without_salt(&password_hash, &salt)?)),
-        _ if password_hash.starts_with("$2") || is_pbkdf2(&password_hash) => (password_hash, None),
+        _ if password_hash.starts_with("$2") || looks_like_hash(&password_hash) => (password_hash, None),
         Some("bcrypt") => return Err("its hash is not a bcrypt hash".into()),
         Some(algorithm) => (format!("${algorithm}${salt}${password_hash}"), None),
         None => return Err(NO_ALGORITHM.into()),
@@ -109,16 +110,10 @@ fn identity(
     Ok((ImportedIdentity { name, hash, about, ..ImportedIdentity::default() }, password))
 }
 
-/// The hashes of mosquitto-go-auth and Django name their algorithm.
-fn is_pbkdf2(text: &str) -> bool {
-    ["PBKDF2$", "pbkdf2_sha1$", "pbkdf2_sha256$"].iter().any(|start| text.starts_with(start))
-}
-
-/// Databases often have hashes in a column `password`. Imported as plain text, the hash itself would log in.
+/// A bare digest counts only if the operator has named an algorithm.
 fn looks_hashed(password: &str, hash: Option<&str>) -> bool {
     let is_digest = password.len() >= 32 && password.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let is_bcrypt = password.len() == 60 && password.starts_with("$2");
-    hash != Some(PLAIN) && (is_bcrypt || is_pbkdf2(password) || is_digest && hash.is_some())
+    hash != Some(PLAIN) && (looks_like_hash(password) || is_digest && hash.is_some())
 }
 
 /// EMQX adds the salt before or after the password even in plain text.

@@ -1,5 +1,7 @@
 //! Reads a list of users in JSON or CSV, from the body or from the file in a form.
 
+use std::collections::HashSet;
+
 use hyper::header::CONTENT_TYPE;
 use serde_json::{Map, Value};
 
@@ -74,6 +76,8 @@ fn csv(text: &str) -> ParsedRecords {
     let names = reader.headers().map_err(|_| "the first line is not a header in CSV")?.clone();
     // Otherwise a space belongs to the password.
     let is_spaced = names.iter().skip(1).all(|name| name.starts_with(' '));
+    let names: Vec<String> = names.iter().map(|name| name.trim().to_lowercase()).collect();
+    check_header(&names)?;
     let mut rows = Vec::new();
     for record in reader.records() {
         let record = record.map_err(|_| "the file is not CSV")?;
@@ -91,10 +95,28 @@ fn csv(text: &str) -> ParsedRecords {
         if is_spaced && record.iter().any(|field| field.starts_with(" \"")) {
             return Err(format!("line {line} has a space before a quote: remove the spaces after the commas"));
         }
-        let value = |field: &str| Value::from(field.strip_prefix(' ').filter(|_| is_spaced).unwrap_or(field));
-        rows.push(names.iter().zip(&record).map(|(name, field)| (name.trim().to_lowercase(), value(field))).collect());
+        let value = |name: &str, field: &str| match name {
+            "password" if is_spaced => Value::from(field.strip_prefix(' ').unwrap_or(field)),
+            "password" => Value::from(field),
+            _ => Value::from(field.trim()),
+        };
+        let fields = names.iter().zip(&record).map(|(name, field)| (name.clone(), value(name, field)));
+        rows.push(fields.filter(|(_, value)| value != "").collect());
     }
     Ok(rows)
+}
+
+/// Errors do not quote the line: without a header, it has a password.
+fn check_header(names: &[String]) -> Result<(), String> {
+    let mut known = HashSet::new();
+    // A later column would replace the value of an earlier one.
+    if let Some(at) = names.iter().position(|name| !name.is_empty() && !known.insert(name.as_str())) {
+        return Err(format!("column {} has the same name as an earlier one: delete one of them", at + 1));
+    }
+    if known.contains("user_id") && (known.contains("password") || known.contains("password_hash")) {
+        return Ok(());
+    }
+    Err("the file has no header with `user_id`, and `password` or `password_hash`: begin it with such a line".into())
 }
 
 #[cfg(test)]
@@ -111,7 +133,7 @@ mod tests {
     #[test]
     fn json_and_csv_give_same_users() {
         let json = r#"[{"user_id": "ann", "password": "a,b", "is_superuser": false}, {"user_id": "bob", "salt": "s"}]"#;
-        let csv = "User_ID, password, salt, is_superuser\r\nann,\"a,b\",, false\r\n \r\nbob, , s,\r\n";
+        let csv = "User_ID, password, salt, is_superuser\r\nann,\"a,b\",, false\r\n \r\nbob , , s,\r\n";
         let form = |text| {
             let head =
                 "Content-Disposition: form-data; name=\"filename\"; filename=\"users\"\r\nContent-Type: text/csv";
@@ -134,6 +156,10 @@ mod tests {
             ("application/json", r#"{"password": "1234"}"#, "line 1 is not a list"),
             ("text/csv", "user_id,password\na,\"1234\nb,c\n", "line 2 has a quote that does not end"),
             ("text/csv", "user_id,password\na,b,1234\n", "line 2 has more or fewer columns"),
+            ("text/csv", "", "has no header"),
+            ("text/csv", "ann,1234\nbob,x\n", "has no header"),
+            ("text/csv", "user_id,password,Password\na,b,1234\n", "column 3 has the same name"),
+            ("text/csv", "user_id,password,,\na,b,1234,\n", "user 1 has the unknown field"),
             ("multipart/form-data; boundary=x", "--x\r\n; name=\"other\"\r\n\r\n1234\r\n--x--", "the field `filename`"),
         ] {
             let why = users(kind, body).unwrap_err();
