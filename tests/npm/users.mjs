@@ -30,6 +30,7 @@ await search('<img', 1);
 assert.match(await rows.first().innerText(), /<img src=x onerror=alert\(1\)>/);
 
 await search('pump-42', 1);
+await rows.first().getByText('allow all all own/#').waitFor();
 await page.getByRole('button', { name: 'Groups pump-42' }).click();
 await page.locator('dialog').getByLabel('pumps').check();
 await page.getByRole('button', { name: 'Save' }).click();

@@ -61,6 +61,9 @@ async fn dashboard_finds_users_and_replaces_secrets_in_browser() {
     }
     let mistyped = api.call("POST", USERS, Some(json!({ "user_id": "fan", "groups": ["pmups"] }))).await;
     assert_eq!((mistyped.status, &mistyped.json["message"]), (404, &json!("there is no group `pmups`")));
+    let own = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&own, "allow all all own/#\n").unwrap();
+    node.ctl().run(&["users", "rules", "pump-42", own.path().to_str().unwrap()]).await.ok();
     node.ctl().run(&["admins", "add", "ann", "secret"]).await.ok();
     let link = node.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
     tests::npm::run_browser("users.mjs", &[&link]).await;

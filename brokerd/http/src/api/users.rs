@@ -47,6 +47,9 @@ struct User<'a> {
     is_superuser: bool,
     enable: bool,
     groups: &'a [String],
+    /// The user's own rules, as lines of an ACL file.
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    rules: &'a [String],
     /// Whether the user may do everything, because neither it nor its groups have rules. Earlier versions created such
     /// users.
     unrestricted: bool,
@@ -57,8 +60,9 @@ struct User<'a> {
 
 fn user(row: &Identity) -> User<'_> {
     let groups = row.about.as_ref().map_or(&[][..], |about| &about.groups);
+    let rules = row.about.as_ref().map_or(&[][..], |about| &about.rules);
     let (user_id, enable, unrestricted) = (row.name.as_str(), !row.is_disabled, row.is_unrestricted);
-    User { user_id, is_superuser: false, enable, groups, unrestricted, password: "" }
+    User { user_id, is_superuser: false, enable, groups, rules, unrestricted, password: "" }
 }
 
 pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {

@@ -12,10 +12,12 @@ const GROUPS = '/authorization/sources/built_in_database/rules/groups';
 const LIMIT = 50;
 /** Groups that are offered and listed. */
 const MOST = 500;
+/** Rules that the row of a user shows. */
+const MAX_RULES = 5;
 
 /** @typedef {{topic: string, permission: string, action: string, only?: string}} Rule */
 /** @typedef {{group: string, rules: Rule[]}} Group */
-/** @typedef {{user_id: string, enable: boolean, groups: string[], unrestricted: boolean}} User */
+/** @typedef {{user_id: string, enable: boolean, groups: string[], rules?: string[], unrestricted: boolean}} User */
 
 /** @param {HTMLElement} body @param {URLSearchParams} query @returns {Promise<Node[]>} */
 export async function users(body, query) {
@@ -33,7 +35,7 @@ export async function users(body, query) {
   }, h('label', null, 'User name contains', h('input', { name: 'text', value: text, type: 'search', autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
   field('Tenant', { name: 'tenant', value: tenant, placeholder: 'none' }), h('button', null, 'Search'));
   const pager = h('span', { class: 'row small' }, page > 1 && to(page - 1, 'Previous'), meta.hasnext && to(page + 1, 'Next'));
-  return [...tenants, add(body, names, again, scope), search, h('section', { class: 'card' }, h('header', null, h('h2', null, some(meta.count, text ? 'matching user' : 'MQTT user'), ofTenant), pager), data.length ? table(['Name', 'Groups', 'State', 'Actions'], rows)
+  return [...tenants, add(body, names, again, scope), search, h('section', { class: 'card' }, h('header', null, h('h2', null, some(meta.count, text ? 'matching user' : 'MQTT user'), ofTenant), pager), data.length ? table(['Name', 'Groups and rules', 'State', 'Actions'], rows)
     : h('p', { class: 'note' }, text ? 'No user name contains this text. Capital letters matter.' : 'No MQTT users yet. Users from auth.password_file are not shown here, and each tenant has its own list.')), ...rules(body, groups, again, scope)];
 }
 
@@ -43,16 +45,19 @@ const add = (body, names, again, scope) => form((given) => then(body, async () =
   const made = await call('POST', USERS + scope, { user_id: String(given.get('name')), groups: group ? [group] : [] });
   return once(made.user_id, made.password);
 }, again), h('label', null, 'Name of the device or person', h('input', { name: 'name', required: true, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
-h('label', { class: 'narrow long' }, 'Group', h('select', { name: 'group' }, h('option', { value: '' }, 'none: no permissions'), names.map((name) => h('option', { value: name }, name.slice(0, 80))))),
+h('label', { class: 'narrow long' }, 'Group', h('select', { name: 'group' }, h('option', { value: '' }, 'none'), names.map((name) => h('option', { value: name }, name.slice(0, 80))))),
 h('button', { class: 'main' }, 'Add user'));
 
 /** @param {HTMLElement} body @param {User} it @param {string[]} names @param {() => Promise<Node[]>} again @param {string} scope */
 function user(body, it, names, again, scope) {
   const path = `${USERS}/${encodeURIComponent(it.user_id)}`;
   const put = (/** @type {unknown} */ what) => then(body, () => call('PUT', path + scope, what).then(() => null), again);
-  const none = h('span', { class: 'warn' }, it.unrestricted ? 'none: full access' : 'none: no permissions');
+  const none = h('span', { class: 'warn' }, it.unrestricted ? 'none: full access' : 'no group: other access rules decide');
+  const own = it.rules ?? [];
+  const lines = own.slice(0, MAX_RULES).map((rule) => h('div', { class: 'small' }, foreign(rule)));
+  const more = own.length > MAX_RULES && h('div', { class: 'small' }, `and ${own.length - MAX_RULES} more`);
   const groups = it.groups.flatMap((name, at) => [at > 0 && ', ', foreign(name, 80)]);
-  return h('tr', null, h('td', { class: 'wide' }, foreign(it.user_id)), h('td', null, it.groups.length ? groups : none),
+  return h('tr', null, h('td', { class: 'wide' }, foreign(it.user_id)), h('td', null, lines, more, it.groups.length || own.length ? groups : none),
     h('td', null, h('span', { class: it.enable ? 'good' : 'warn' }, it.enable ? 'enabled' : 'disabled')),
     h('td', { class: 'acts' }, h('span', { class: 'row end' },
       button('Groups', it.user_id, async () => {
