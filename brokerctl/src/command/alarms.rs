@@ -50,6 +50,7 @@ enum Action {
     /// - `made_twice`: both sides of a network partition created the same user
     /// - `authenticator`: a login service is not responding, or the password file is empty
     /// - `authorizer`: a source of permissions is not responding, or the ACL file is empty
+    /// - `access_differs`: two nodes have different access rules
     /// - `otel`: the OpenTelemetry collector does not accept data
     /// - `bridge_down`: a bridge has no connection, lacks a subscription, or its
     ///   messages do not move

@@ -57,6 +57,15 @@ impl fmt::Display for Variable {
     }
 }
 
+impl fmt::Display for Mountpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.levels.iter().try_for_each(|Level { before, variable, after }| match variable {
+            Some(variable) => write!(f, "{before}{variable}{after}/"),
+            None => write!(f, "{before}/"),
+        })
+    }
+}
+
 impl Level {
     fn parse(text: &str) -> Result<Self, String> {
         if ["%c", "%u"].iter().any(|other| text.contains(other)) {

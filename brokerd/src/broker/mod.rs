@@ -279,6 +279,7 @@ impl Broker {
         if cluster.is_some() {
             tasks.spawn(boxed(rules.clone().run_sync(upkeep.clone())));
             tasks.spawn(boxed(orphans.watch(bridges.clone(), asker.clone(), upkeep.clone())));
+            tasks.spawn(boxed(asker.clone().watch_access_rules(base.alarms.clone(), upkeep.clone())));
             let rulebook = base.workers.rulebook().clone();
             tasks.spawn(boxed(rule_engine::watch(rulebook, asker.clone(), base.alarms.clone(), upkeep.clone())));
         }

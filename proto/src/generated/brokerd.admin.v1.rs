@@ -8,7 +8,7 @@ pub struct QueryRequest {
     pub node: ::prost::alloc::string::String,
     #[prost(
         oneof = "query_request::Question",
-        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020"
+        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030"
     )]
     pub question: ::core::option::Option<query_request::Question>,
 }
@@ -38,6 +38,9 @@ pub mod query_request {
         HistoryScan(super::QueryHistoryScan),
         #[prost(message, tag = "1020")]
         Sparkplug(super::QuerySparkplug),
+        /// Only for other nodes.
+        #[prost(message, tag = "1030")]
+        AccessDigests(super::Nothing),
     }
 }
 /// Starts the part of one node in a rebalance. A `DrainOrder` shows its progress and stops it.
@@ -70,7 +73,7 @@ pub struct QueryMove {
 pub struct QueryReply {
     #[prost(
         oneof = "query_reply::Answer",
-        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020"
+        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030"
     )]
     pub answer: ::core::option::Option<query_reply::Answer>,
 }
@@ -100,7 +103,19 @@ pub mod query_reply {
         HistoryScan(super::QueryHistoryScanned),
         #[prost(message, tag = "1020")]
         Sparkplug(super::QuerySparkplugViews),
+        #[prost(message, tag = "1030")]
+        AccessDigests(super::QueryAccessDigests),
     }
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryAccessDigests {
+    /// A SHA-256 for each key of the configuration that decides access. Nodes compare the keys that both have.
+    #[prost(map = "string, bytes", tag = "1")]
+    pub digests: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::vec::Vec<u8>,
+    >,
 }
 /// What the node would decide about a PUBLISH or SUBSCRIBE. A session that fits the description supplies its login.
 #[non_exhaustive]

@@ -55,33 +55,34 @@ fn reference_allows(file: &str, client: &str, user: Option<&str>, name: &str) ->
             _ => brokerd::config::Network::parse(words.next()?)?.contains(IP),
         };
         let is_about = matches!(words.next()?, "publish" | "all");
-        if concerns && is_about && words.any(|pattern| pattern_matches(pattern, client, user, name)) {
+        if concerns && is_about && words.any(|pattern| pattern_matches(pattern, allows, client, user, name)) {
             return Some(allows);
         }
     }
     Some(false)
 }
 
-/// Whether the topic matches the pattern with its variables replaced. Unsafe values never match.
-fn pattern_matches(pattern: &str, client: &str, user: Option<&str>, name: &str) -> bool {
+/// Whether the topic matches the pattern with its variables replaced. A missing or unsafe value never matches in an `allow`.
+/// In a `deny`, the levels from the first such value to the last stand for any levels of the topic.
+fn pattern_matches(pattern: &str, allows: bool, client: &str, user: Option<&str>, name: &str) -> bool {
     let mut levels = Vec::new();
     for (at, level) in pattern.split('/').enumerate() {
-        let value = match level {
-            "%c" => Some(client),
-            "%u" => Some(match user {
-                Some(user) => user,
-                None => return false,
-            }),
-            _ => None,
-        };
         // Guards against CVE-2017-7650, and against access to `$SYS` through a client id.
-        let is_more = |value: &str| value.contains(['+', '#', '/', '\0']) || (at == 0 && value.starts_with('$'));
-        if value.is_some_and(is_more) {
-            return false;
-        }
-        levels.push(value.unwrap_or(level));
+        let is_safe = |value: &&str| !(value.contains(['+', '#', '/', '\0']) || (at == 0 && value.starts_with('$')));
+        levels.push(match level {
+            "%c" => Some(client).filter(is_safe),
+            "%u" => user.filter(is_safe),
+            _ if level.starts_with("${") => None, // this client has no tenant and no attributes
+            _ => Some(level),
+        });
     }
-    topic::matches(&levels.join("/"), name)
+    let matches =
+        |levels: &[Option<&str>]| topic::matches(&Vec::from_iter(levels.iter().flatten().copied()).join("/"), name);
+    let Some(first) = levels.iter().position(Option::is_none) else { return matches(&levels) };
+    let last = levels.iter().rposition(Option::is_none).unwrap_or(first);
+    let of_topic: Vec<_> = name.split('/').map(Some).collect();
+    let mut values = (first..of_topic.len()).map(|end| &of_topic[first..=end]);
+    !allows && values.any(|value| matches(&[&levels[..first], value, &levels[last + 1..]].concat()))
 }
 
 /// Checks that the parser loses no user, or that its error names an existing line.

@@ -10,6 +10,7 @@ use brokerd_config::{
 use files::pem::{Facts, distinguished_name, subject_field};
 use regex::Regex;
 
+use super::dropped_attributes::DroppedAttributes;
 use super::scope::{Attributes, Scope, split_client_id, tenant_client_id};
 use super::{Access, Authenticated, Credentials, Identity, Policy, Principal};
 
@@ -22,6 +23,7 @@ pub const OF_ITS_LISTENER: &str = "of its listener";
 pub(super) struct ScopeRules {
     pub(super) settings: Extensions,
     attributes: Vec<(ClientAttribute, Option<Regex>)>,
+    dropped: DroppedAttributes,
 }
 
 impl ScopeRules {
@@ -29,7 +31,7 @@ impl ScopeRules {
         // The configuration has refused invalid patterns.
         let compile = |it: &ClientAttribute| Some((it.clone(), it.regex.as_deref().map(Regex::new).transpose().ok()?));
         let attributes = settings.client_attributes.iter().filter_map(compile).collect();
-        Arc::new(Self { settings: settings.clone(), attributes })
+        Arc::new(Self { settings: settings.clone(), attributes, dropped: DroppedAttributes::default() })
     }
 
     /// `None` if a reload has removed the listener.
@@ -152,6 +154,7 @@ impl Applicant {
         }
         let name = self.policy.trusted_name(&proven.principal, username);
         let attributes = self.attributes(name, of_login);
+        attributes.dropped().for_each(|name| self.policy.scopes.dropped.report(name, &self.client_id));
         let tenant = self.tenant(&attributes)?;
         let mountpoint = mountpoint_of(&self.listener, name, &self.client_id, &tenant, &attributes)?;
         let has_separate_id = self.policy.has_separate_ids() && !tenant.is_empty();

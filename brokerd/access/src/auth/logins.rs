@@ -16,7 +16,7 @@ use super::{Access, AccessError, Loaded, Policy};
 
 #[derive(Default)]
 pub(super) struct LoginSources {
-    config: config::Auth,
+    pub(super) config: config::Auth,
     pub(super) files: AuthFiles,
     /// The sources to try if a listener names none.
     pub(super) default_sources: Arc<[Authenticator]>,

@@ -16,6 +16,8 @@ mod client_rules;
 mod context;
 mod credentials;
 mod deprecated;
+mod digests;
+mod dropped_attributes;
 mod explain;
 mod external_auth;
 mod fair_queue;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use brokerd_config::NoMatch;
 
+use super::acl::Acl;
 use super::authorize::Decision;
 use super::permissions::{AuthzReply, Source};
 use super::user_db::LoginOrigin;
@@ -42,6 +43,7 @@ impl Policy {
                 RecheckVerdict::Allow
             }
             _ if identity.context().is_none() && known.uses_certificate() => RecheckVerdict::Allow,
+            _ if may_lack_tenant(check) && known.uses_tenant() => RecheckVerdict::Allow,
             _ if self.has_lost_acl => RecheckVerdict::Suspended,
             Decision::Unmatched { .. } if self.has_only_blank_acl(check) => RecheckVerdict::Suspended,
             _ => RecheckVerdict::Deny,
@@ -107,15 +109,12 @@ impl Policy {
         self.user_db.as_ref()?.client_permissions(client_id, identity, true)
     }
 
-    /// Whether a rule may depend on attributes or a tenant that this node does not know. A will or a delayed message
-    /// carries them.
+    /// Whether a rule may depend on attributes or a tenant that this node does not know.
     fn unknown_attribute_may_allow(&self, check: &Check<'_>) -> bool {
-        // The name of a user contains its tenant.
-        let lacks_tenant = check.identity.principal.name().is_none() && check.identity.scope().is_none();
-        !matches!(check.action, Action::Publish(_))
-            && check.identity.known_login().is_none()
-            && (self.acl.as_ref().is_some_and(|acl| acl.uses_attributes || acl.uses_tenant && lacks_tenant)
-                || self.permissions_of(check).is_some_and(|rights| rights.uses_attributes()))
+        let is_uncertain = |acl: &Acl| acl.uses_attributes || acl.uses_tenant && may_lack_tenant(check);
+        may_lack_attributes(check)
+            && (self.acl.as_deref().is_some_and(is_uncertain)
+                || self.permissions_of(check).is_some_and(|rights| rights.acls().any(is_uncertain)))
     }
 
     /// Whether this node does not know the client's login, and the user's tokens from before `at` are revoked. `at` is in
@@ -197,4 +196,14 @@ impl Policy {
         next.is_some()
             || rights.any(|it| it.first_match(&subject, action).flatten().is_some_and(|(_, rule)| rule.allows()))
     }
+}
+
+/// A restored session lacks its attributes. A will or a delayed message carries them.
+fn may_lack_attributes(check: &Check<'_>) -> bool {
+    !matches!(check.action, Action::Publish(_)) && check.identity.known_login().is_none()
+}
+
+/// The name of a user contains its tenant.
+fn may_lack_tenant(check: &Check<'_>) -> bool {
+    may_lack_attributes(check) && check.identity.principal.name().is_none() && check.identity.scope().is_none()
 }

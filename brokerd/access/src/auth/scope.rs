@@ -13,14 +13,15 @@ use super::{Identity, Principal};
 use crate::identities::split_tenant;
 
 /// A longer value is dropped, because every session keeps its attributes.
-const MAX_VALUE_LEN: usize = 1024;
+pub(super) const MAX_VALUE_LEN: usize = 1024;
 /// Begins the stored owner of a session that has a scope. No user name begins with NUL, so earlier versions give such a
 /// session to nobody. A stored format.
 const STORED_MARK: &str = "\0scope\0";
 
-/// Names with their values.
+/// Names with their values. A name without a value has broken a limit. It stays, so that denials still apply to it, and
+/// no less trusted source fills it in.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Attributes(Vec<(Box<str>, Box<str>)>);
+pub(super) struct Attributes(Vec<(Box<str>, Option<Box<str>>)>);
 
 impl Attributes {
     /// Takes the texts, numbers and booleans of an object. Like EMQX, it ignores everything else.
@@ -32,13 +33,28 @@ impl Attributes {
         attributes
     }
 
-    /// Does nothing if the attribute has a value already, or breaks a limit.
+    /// Does nothing if the name is known already, or invalid.
     pub(super) fn add(&mut self, name: &str, value: &str) {
-        let fits = self.0.len() < MAX_CLIENT_ATTRIBUTES && is_attribute_name(name) && value.len() <= MAX_VALUE_LEN;
-        if fits && self.get(name).is_none() {
-            self.0.reserve_exact(1);
-            self.0.push((name.into(), value.into()));
+        if self.has_overflowed() || !is_attribute_name(name) || self.0.iter().any(|(known, _)| **known == *name) {
+            return;
         }
+        let fits = self.0.len() < MAX_CLIENT_ATTRIBUTES && value.len() <= MAX_VALUE_LEN;
+        self.0.reserve_exact(1);
+        self.0.push((name.into(), fits.then(|| value.into())));
+    }
+
+    /// Only the first name beyond the limit is kept.
+    fn has_overflowed(&self) -> bool {
+        self.0.len() > MAX_CLIENT_ATTRIBUTES
+    }
+
+    /// Whether the client may have a value for this name that has broken a limit.
+    pub(super) fn has_dropped(&self, name: &str) -> bool {
+        self.dropped().any(|dropped| dropped == name) || self.has_overflowed() && self.get(name).is_none()
+    }
+
+    pub(super) fn dropped(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| &**name)
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {
@@ -46,7 +62,7 @@ impl Attributes {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(name, value)| (&**name, &**value))
+        self.0.iter().filter_map(|(name, value)| Some((&**name, value.as_deref()?)))
     }
 }
 
@@ -121,6 +137,10 @@ impl Identity {
 
     pub(super) fn attribute(&self, name: &str) -> Option<&str> {
         self.scope()?.attributes.get(name)
+    }
+
+    pub(super) fn has_dropped(&self, attribute: &str) -> bool {
+        self.scope().is_some_and(|scope| scope.attributes.has_dropped(attribute))
     }
 
     /// The id of this client's session, which is unique in the cluster.

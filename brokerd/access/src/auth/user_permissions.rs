@@ -62,8 +62,8 @@ impl UserPermissions {
         (found.is_some() || rules.iter().any(|rules| rules.denies_unmatched)).then_some(found)
     }
 
-    pub(super) fn uses_attributes(&self) -> bool {
-        self.rules.iter().flat_map(|rules| rules.iter()).any(|rules| rules.acl.uses_attributes)
+    pub(super) fn acls(&self) -> impl Iterator<Item = &Acl> {
+        self.rules.iter().flat_map(|rules| rules.iter()).map(|rules| &rules.acl)
     }
 
     fn has_rules_or_rates(&self) -> bool {

@@ -3,10 +3,11 @@
 //! Each line is `name:hash`, as `brokerctl passwd` and mosquitto write it. Spaces around either part, empty lines, and
 //! lines that begin with `#` are ignored. [`hash`](super::hash) lists the supported hashes.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use hashbrown::HashMap;
 
+use super::digests::{Digest, digest_of};
 use super::file::BadLine;
 use super::hash::Hash;
 
@@ -19,6 +20,7 @@ pub(super) struct Users {
     /// The index in `hashes`.
     names: HashMap<Arc<str>, u32>,
     hashes: Vec<Arc<str>>,
+    digest: OnceLock<Digest>,
 }
 
 impl Users {
@@ -70,6 +72,15 @@ impl Users {
 
     pub(super) fn len(&self) -> usize {
         self.names.len()
+    }
+
+    /// Only the names count, because the same password has another hash with each salt.
+    pub(super) fn digest(&self) -> Digest {
+        *self.digest.get_or_init(|| {
+            let mut names: Vec<&str> = self.names.keys().map(|name| &**name).collect();
+            names.sort_unstable();
+            digest_of(names)
+        })
     }
 
     pub(super) fn contains(&self, name: &str) -> bool {

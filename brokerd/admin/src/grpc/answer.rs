@@ -261,7 +261,7 @@ impl ThisNode {
             | Question::RoutesOf(_)
             | Question::RoutesFix(_)
             | Question::ReloadSecrets(_)) => match &self.outside {
-                Some(outside) => outside.reply(about_the_cluster).await,
+                Some(outside) => outside.reply(self, about_the_cluster).await,
                 None => refusal("this node is not in a cluster"),
             },
             Question::LogBy(filter) => match telemetry::set_filter(&filter) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::identities::admins::Login;
+use brokerd_base::alarms::Board;
 use brokerd_base::audit::Audit;
 use brokerd_cluster::Member;
 use brokerd_engine::worker::TenantUsage;
@@ -13,13 +14,14 @@ use proto::admin::{
 };
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::answer::ThisNode;
 use super::fanout::{Fanout, can_answer};
 use super::nodes::Nodes;
 use super::role::Role;
-use super::{sparkplug_views, tenants};
+use super::{access_differences, sparkplug_views, tenants};
 use crate::history::Histories;
 
 /// Limit for unread pages. Until they are read, no node is asked for more.
@@ -134,6 +136,12 @@ impl Asker {
     /// Why the answer was not complete within `timeout`.
     pub async fn active_tenants_of(&self, node: &str, timeout: Duration) -> Result<Vec<TenantUsage>, String> {
         tenants::active_on_peer(&self.this, node, timeout).await
+    }
+
+    /// Raises an alarm for each node whose access rules differ from those of this node, until `stop`.
+    #[doc(hidden)]
+    pub async fn watch_access_rules(self, alarms: Arc<Board>, stop: CancellationToken) {
+        stop.run_until_cancelled(access_differences::watch(&self.this, &alarms)).await;
     }
 
     /// Sends a request and handles it on the caller's runtime. Dropping the reply cancels it.

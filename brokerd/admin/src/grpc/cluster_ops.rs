@@ -14,7 +14,8 @@ use proto::admin::drain_order::What;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 
-use super::answer::{UNSUPPORTED, command_result, refusal, single_page, split_error};
+use super::access_differences::Comparison;
+use super::answer::{ThisNode, UNSUPPORTED, command_result, refusal, single_page, split_error};
 use super::convert;
 use super::topics::NameCache;
 use crate::doctor::{Finding, Report};
@@ -75,13 +76,17 @@ pub(super) fn alarms(alarms: Vec<Alarm>) -> wire::Alarms {
 pub struct Listing(pub(super) NameCache);
 
 impl Outside {
-    pub(super) async fn reply(&self, question: Question) -> NodeAnswer {
+    pub(super) async fn reply(&self, this: &ThisNode, question: Question) -> NodeAnswer {
         match question {
             Question::Drain(order) => single_page(Answer::Drain(self.control_drain(&order).await)),
             Question::Forget(forget) => self.forget(&forget),
             Question::Alarms(_) => single_page(Answer::Alarms(self.active_alarms())),
             Question::PastAlarms(_) => single_page(Answer::Alarms(self.alarm_history.past_alarms())),
-            Question::Doctor(_) => single_page(Answer::Findings(findings((self.doctor)().await))),
+            Question::Doctor(_) => {
+                let (mut report, access) = tokio::join!((self.doctor)(), Comparison::run(this));
+                access.add_to(&mut report);
+                single_page(Answer::Findings(findings(report)))
+            }
             Question::RouteSums(_) => self.route_sums().await,
             Question::RoutesOf(list) => self.routes_of(&list).await,
             Question::RoutesFix(owner) => self.fix_routes(owner).await,

@@ -1,5 +1,6 @@
 //! This node's data about itself, collected from its modules. Never asks another node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use brokerd_access::auth::Policy;
@@ -135,6 +136,11 @@ pub trait Local: Send + Sync {
     fn rules(&self) -> Boxed<'_, Option<Arc<Policy>>> {
         Box::pin(std::future::ready(None))
     }
+    /// A digest for each key of the configuration that decides access.
+    #[doc(hidden)]
+    fn access_digests(&self) -> Boxed<'_, BTreeMap<String, Vec<u8>>> {
+        Box::pin(std::future::ready(BTreeMap::new()))
+    }
     fn explain(&self, _request: AccessRequest) -> Boxed<'_, Option<Explanation>> {
         Box::pin(std::future::ready(None))
     }
@@ -244,6 +250,13 @@ impl Local for LocalParts {
     }
     fn rules(&self) -> Boxed<'_, Option<Arc<Policy>>> {
         Box::pin(self.workers.rules())
+    }
+    fn access_digests(&self) -> Boxed<'_, BTreeMap<String, Vec<u8>>> {
+        Box::pin(async {
+            let Some(policy) = self.workers.rules().await else { return BTreeMap::new() };
+            let listeners = self.control.iter().map(|it| (it.config.clone(), it.client_ca_keys()));
+            brokerd_base::blocking(move || policy.digests(&listeners.collect::<Vec<_>>())).await.unwrap_or_default()
+        })
     }
     fn explain(&self, request: AccessRequest) -> Boxed<'_, Option<Explanation>> {
         Box::pin(self.workers.explain(request))

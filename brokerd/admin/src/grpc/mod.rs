@@ -1,6 +1,7 @@
 //! The management API. Answers brokerctl for this node, and for the cluster by asking the other nodes. Makes no
 //! decisions: it asks other modules and converts their answers.
 
+mod access_differences;
 mod admins;
 mod alarm_history;
 mod answer;

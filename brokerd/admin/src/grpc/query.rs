@@ -15,7 +15,7 @@ use super::caller::Principal;
 use super::permissions::AuditDetails;
 use super::role::Need;
 use super::service::Service;
-use super::{authz, sparkplug_views, tenants};
+use super::{access_differences, authz, sparkplug_views, tenants};
 use crate::history::SearchError;
 
 /// Timeout for a request to another node, which may wait for an external source.
@@ -109,6 +109,7 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
         Question::Access(access) => {
             authz::decide(&*this.local, &this.settings(), access).await.map_or_else(Answer::Error, Answer::Access)
         }
+        Question::AccessDigests(_) => Answer::AccessDigests(access_differences::of_this_node(this).await),
         Question::Refusals(client_id) => {
             let mut refusals = QueryRefusals::default();
             refusals.rows = this.local.refusals(client_id).await.into_iter().map(refusal_row).collect();

@@ -5,6 +5,8 @@ mod backends;
 mod bridges;
 mod dashboard;
 mod databases;
+mod denials;
+mod differences;
 mod limits;
 mod listeners;
 mod load;

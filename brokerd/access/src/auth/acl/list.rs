@@ -1,6 +1,7 @@
 //! The rules for one user, client or network, or for everybody.
 
 use super::index::{Index, PatternPosition};
+use super::pattern::Placeholder;
 use super::rule_action::RuleAction;
 use super::{Action, Rule, Subject, topic_of};
 
@@ -20,6 +21,8 @@ struct Indexes {
     covering: Index,
     deny_subscribe: Index,
     deny_receive: Index,
+    /// The denials with each placeholder, in rule order. An index misses them if a gap stands for several levels.
+    denials: Vec<(Placeholder, Vec<PatternPosition>)>,
 }
 
 impl Indexes {
@@ -32,6 +35,17 @@ impl Indexes {
             (true, _) | (false, RuleAction::Publish | RuleAction::Within | RuleAction::Exactly) => &mut self.covering,
         };
         (0..).zip(&rule.patterns).for_each(|(at, pattern)| index.add((number, at), pattern));
+        if rule.allows {
+            return;
+        }
+        for (at, pattern) in (0..).zip(&rule.patterns) {
+            for placeholder in pattern.placeholders() {
+                match self.denials.iter_mut().find(|(known, _)| *known == placeholder) {
+                    Some((_, positions)) => positions.push((number, at)),
+                    None => self.denials.push((placeholder, vec![(number, at)])),
+                }
+            }
+        }
     }
 }
 
@@ -42,7 +56,8 @@ impl RuleList {
             indexes.add(number, &all[number as usize]);
         } else if self.rules.iter().map(|number| all[*number as usize].patterns.len()).sum::<usize>() > MAX_UNINDEXED {
             let [covering, deny_subscribe, deny_receive] = [false, true, true].map(Index::new);
-            let indexes = self.indexes.insert(Box::new(Indexes { covering, deny_subscribe, deny_receive }));
+            let indexes =
+                self.indexes.insert(Box::new(Indexes { covering, deny_subscribe, deny_receive, denials: Vec::new() }));
             self.rules.iter().for_each(|number| indexes.add(*number, &all[*number as usize]));
         }
     }
@@ -69,5 +84,9 @@ impl RuleList {
         let denying =
             if matches!(action, Action::Receive(_)) { &indexes.deny_receive } else { &indexes.deny_subscribe };
         denying.find(topic_of(action), best, &fits);
+        for (_, positions) in indexes.denials.iter().filter(|(placeholder, _)| placeholder.is_gap(subject)) {
+            let mut earlier = positions.iter().copied().take_while(|place| best.is_none_or(|best| *place < best));
+            *best = earlier.find(|place| fits(*place)).or(*best);
+        }
     }
 }

@@ -12,6 +12,7 @@ mod tests;
 mod words;
 
 use std::net::IpAddr;
+use std::sync::OnceLock;
 
 use brokerd_config::Network;
 use hashbrown::HashMap;
@@ -21,6 +22,7 @@ pub(super) use pattern::Pattern;
 use rule_action::RuleAction;
 pub(super) use words::{quoted, split_words};
 
+use super::digests::{Digest, digest_of};
 use super::{Action, Identity, split_client_id};
 
 #[derive(Clone, Copy, Debug)]
@@ -59,10 +61,11 @@ enum ClientSelector {
 
 impl ClientSelector {
     /// Checks the conditions that the index of names has not checked.
-    fn matches(&self, subject: &Subject<'_>) -> bool {
+    fn matches(&self, subject: &Subject<'_>, allows: bool) -> bool {
         match self {
             Self::All | Self::Client(_) | Self::User(_) => true,
             Self::ClientContaining(set) => set.chars().any(|c| subject.client_id.contains(c)),
+            Self::Attribute(wanted) if subject.identity.is_some_and(|it| it.has_dropped(&wanted.0)) => !allows,
             Self::Attribute(wanted) => subject.identity.and_then(|it| it.attribute(&wanted.0)) == Some(&wanted.1),
             Self::Tenant(name) => subject.identity.is_some_and(|it| it.tenant() == &**name),
             Self::Ip(range) => range.contains(subject.ip),
@@ -91,6 +94,7 @@ pub(super) struct Acl {
     pub(super) user_deny_line: Option<usize>,
     /// The first line that denies what an earlier line allows, and that earlier line.
     pub(super) shadowed_deny: Option<(usize, usize)>,
+    digest: OnceLock<Digest>,
 }
 
 impl Acl {
@@ -120,6 +124,11 @@ impl Acl {
 
     pub(super) fn len(&self) -> usize {
         self.rules.len()
+    }
+
+    /// Comments, spaces and needless quotes do not count.
+    pub(super) fn digest(&self) -> Digest {
+        *self.digest.get_or_init(|| digest_of(self.rules.iter().map(Rule::to_string)))
     }
 
     pub(super) fn users(&self) -> impl Iterator<Item = &str> {
@@ -179,7 +188,8 @@ impl Rule {
     }
 
     fn needs_user_name(&self) -> bool {
-        matches!(self.selector, ClientSelector::User(_)) || self.patterns.iter().all(Pattern::needs_user_name)
+        matches!(self.selector, ClientSelector::User(_))
+            || self.allows && self.patterns.iter().all(Pattern::needs_user_name)
     }
 
     fn matches(&self, subject: &Subject<'_>, action: Action<'_>) -> bool {
@@ -189,6 +199,13 @@ impl Rule {
     fn matches_any(&self, patterns: &[Pattern], subject: &Subject<'_>, action: Action<'_>) -> bool {
         let Some(fits) = self.action.matcher(self.allows, action) else { return false };
         let asked = topic_of(action);
-        self.selector.matches(subject) && patterns.iter().any(|pattern| fits(pattern, subject, asked))
+        let matches = |pattern: &Pattern| {
+            if !self.allows && pattern.has_gap(subject) {
+                pattern.overlaps(subject, asked)
+            } else {
+                fits(pattern, subject, asked)
+            }
+        };
+        self.selector.matches(subject, self.allows) && patterns.iter().any(matches)
     }
 }

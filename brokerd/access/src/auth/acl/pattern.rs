@@ -1,8 +1,13 @@
 //! Matches the topic filters of rules with the topics and filters of clients. The values of placeholders are never
 //! pasted into the filter: each value is compared as one literal level.
+//!
+//! A placeholder without a usable value is a *gap*. An `allow` with a gap matches nothing. In a `deny`, the gap stands for
+//! every value, which is one or more levels.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
+use std::ops::ControlFlow;
+use std::str::Split;
 
 use brokerd_config::{attribute_name, has_foreign_value};
 
@@ -23,13 +28,25 @@ pub(in crate::auth) struct Pattern {
     has_placeholders: bool,
 }
 
+/// A placeholder at its level of a pattern.
 #[derive(Debug, PartialEq, Eq)]
+pub(super) struct Placeholder(usize, Level);
+
+impl Placeholder {
+    pub(super) fn is_gap(&self, subject: &Subject<'_>) -> bool {
+        self.1.is_gap(self.0, subject)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Level {
     /// `+`
     Any,
     /// Its name.
     Attribute(Box<str>),
     ClientId,
+    /// A level that a database has for a client who lacks its value.
+    Gap,
     Literal(Box<str>),
     /// `#`
     Rest,
@@ -83,11 +100,21 @@ impl Pattern {
             .then(|| Self { levels: text.split('/').map(level).collect(), has_placeholders: false })
     }
 
+    /// Makes a gap of each level that contains `mark`.
+    pub(in crate::auth) fn open_gaps(&mut self, mark: char) {
+        for level in &mut self.levels {
+            if matches!(level, Level::Literal(text) if text.contains(mark)) {
+                *level = Level::Gap;
+                self.has_placeholders = true;
+            }
+        }
+    }
+
     /// Whether this pattern matches every topic that `filter` matches. A topic name is a filter that matches only
     /// itself.
     pub(in crate::auth) fn covers(&self, subject: &Subject<'_>, filter: &str) -> bool {
         // [MQTT-4.7.2-1]: a wildcard in the first level does not match topics that begin with `$`.
-        if !self.has_safe_placeholder_values(subject) || (filter.starts_with('$') && self.begins_with_wildcard()) {
+        if self.has_gap(subject) || (filter.starts_with('$') && self.begins_with_wildcard()) {
             return false;
         }
         let mut asked = filter.split('/');
@@ -105,8 +132,7 @@ impl Pattern {
     }
 
     pub(in crate::auth) fn is_exactly(&self, subject: &Subject<'_>, filter: &str) -> bool {
-        self.has_safe_placeholder_values(subject)
-            && self.levels.iter().map(|level| level.text(subject)).eq(filter.split('/').map(Some))
+        !self.has_gap(subject) && self.levels.iter().map(|level| level.text(subject)).eq(filter.split('/').map(Some))
     }
 
     /// Whether this pattern matches everything that `other` matches, for any client.
@@ -114,36 +140,38 @@ impl Pattern {
         self.covers(&PLACEHOLDER_SUBJECT, &other.to_string())
     }
 
+    /// Whether a topic can match both this pattern and `filter`. Only denials ask this, so gaps match.
     pub(in crate::auth) fn overlaps(&self, subject: &Subject<'_>, filter: &str) -> bool {
-        let asks_for_all = filter.starts_with(['+', '#']);
-        let is_system = |level: &Level| level.value(subject).is_some_and(|value| value.starts_with('$'));
-        let apart = (filter.starts_with('$') && self.begins_with_wildcard())
-            || (asks_for_all && self.levels.first().is_some_and(is_system));
-        if !self.has_safe_placeholder_values(subject) || apart {
+        let is_system = matches!(self.levels.first(), Some(Level::Literal(text)) if text.starts_with('$'));
+        if (filter.starts_with('$') && self.begins_with_wildcard()) || (is_system && filter.starts_with(['+', '#'])) {
             return false;
         }
         let mut asked = filter.split('/');
-        for level in &self.levels {
-            match (level, asked.next()) {
-                (Level::Rest, _) | (_, Some("#")) => return true,
-                (Level::Any, Some(_)) | (_, Some("+")) => {}
-                (level, Some(asked)) if level.value(subject) == Some(asked) => {}
-                _ => return false,
+        let mut gaps = self.gaps(subject);
+        let Some(first) = gaps.next() else { return overlap(&self.levels, subject, asked) };
+        if let ControlFlow::Break(overlaps) = skip_overlapping(&self.levels[..first], subject, &mut asked) {
+            return overlaps;
+        }
+        // Several gaps count as one, so that the time stays linear in the length of the filter.
+        let tail = &self.levels[gaps.last().unwrap_or(first) + 1..];
+        while let Some(level) = asked.next() {
+            if level == "#" || overlap(tail, subject, asked.clone()) {
+                return true;
             }
         }
-        asked.next().is_none_or(|level| level == "#")
+        false
     }
 
-    /// The levels without a last `#`, and with `+` for each placeholder.
+    /// The levels before a `#` or a [`Level::Gap`], with `+` for each placeholder.
     pub(super) fn index_levels(&self) -> impl Iterator<Item = &str> {
         self.levels.iter().map_while(|level| match level {
             Level::Literal(text) => Some(&**text),
-            Level::Rest => None,
+            Level::Rest | Level::Gap => None,
             _ => Some("+"),
         })
     }
 
-    /// Whether the pattern matches nothing for a client without a user name.
+    /// Whether the pattern has a gap for a client without a user name.
     pub(super) fn needs_user_name(&self) -> bool {
         self.levels.contains(&Level::User) || self.levels.contains(&Level::UserOfTenant)
     }
@@ -160,19 +188,39 @@ impl Pattern {
         matches!(self.levels.first(), Some(Level::Any | Level::Rest))
     }
 
-    /// Whether all values that this pattern needs exist, and are single levels without special meaning. Otherwise a
-    /// client with the id `#` could access everything (CVE-2017-7650), and one with the id `$SYS` the broker's own
-    /// topics.
-    fn has_safe_placeholder_values(&self, subject: &Subject<'_>) -> bool {
-        if !self.has_placeholders {
-            return true;
-        }
-        let is_safe =
-            |at: usize, value: &str| !(value.contains(['+', '#', '/', '\0']) || at == 0 && value.starts_with('$'));
-        let mut levels = self.levels.iter().enumerate();
-        levels
-            .all(|(at, level)| !level.is_placeholder() || level.value(subject).is_some_and(|value| is_safe(at, value)))
+    pub(super) fn placeholders(&self) -> impl Iterator<Item = Placeholder> {
+        let placeholders = self.levels.iter().enumerate().filter(|(_, level)| level.is_placeholder());
+        placeholders.map(|(at, level)| Placeholder(at, level.clone()))
     }
+
+    pub(super) fn has_gap(&self, subject: &Subject<'_>) -> bool {
+        self.has_placeholders && self.gaps(subject).next().is_some()
+    }
+
+    fn gaps(&self, subject: &Subject<'_>) -> impl Iterator<Item = usize> {
+        (0..self.levels.len()).filter(move |at| self.levels[*at].is_gap(*at, subject))
+    }
+}
+
+/// Whether a topic matches both `levels`, which have no gap, and `asked`.
+fn overlap(levels: &[Level], subject: &Subject<'_>, mut asked: Split<'_, char>) -> bool {
+    match skip_overlapping(levels, subject, &mut asked) {
+        ControlFlow::Break(overlaps) => overlaps,
+        ControlFlow::Continue(()) => asked.next().is_none_or(|level| level == "#"),
+    }
+}
+
+/// Takes one level from `asked` for each of `levels`. Stops with the result if later levels cannot change it.
+fn skip_overlapping(levels: &[Level], subject: &Subject<'_>, asked: &mut Split<'_, char>) -> ControlFlow<bool> {
+    for level in levels {
+        match (level, asked.next()) {
+            (Level::Rest, _) | (_, Some("#")) => return ControlFlow::Break(true),
+            (Level::Any, Some(_)) | (_, Some("+")) => {}
+            (level, Some(asked)) if level.value(subject) == Some(asked) => {}
+            _ => return ControlFlow::Break(false),
+        }
+    }
+    ControlFlow::Continue(())
 }
 
 impl fmt::Display for Pattern {
@@ -193,17 +241,24 @@ impl Level {
         !matches!(self, Self::Any | Self::Literal(_) | Self::Rest)
     }
 
+    /// A value must be a single level without special meaning. Otherwise a client with the id `#` could access everything
+    /// (CVE-2017-7650), and one with the id `$SYS` the broker's own topics.
+    fn is_gap(&self, at: usize, subject: &Subject<'_>) -> bool {
+        let is_unsafe = |value: &str| value.contains(['+', '#', '/', '\0']) || at == 0 && value.starts_with('$');
+        self.is_placeholder() && self.value(subject).is_none_or(is_unsafe)
+    }
+
     /// The text of this level; `None` for wildcards, and for a placeholder whose value the client lacks.
     fn value<'a>(&'a self, subject: &Subject<'a>) -> Option<&'a str> {
         match self {
             Self::Literal(text) => Some(text),
             Self::ClientId => Some(subject.client_id),
-            // In the ACL file, a user name has its tenant and matches nothing, because two tenants would share the topic.
+            // In the ACL file, a user name has its tenant and is a gap, because two tenants would share the topic.
             Self::User if subject.identity.is_none_or(|it| it.mountpoint().is_none()) => subject.user,
             Self::User | Self::UserOfTenant => subject.user.map(plain_name),
             Self::Tenant => Some(subject.identity?.tenant()).filter(|value| !value.is_empty()),
             Self::Attribute(name) => subject.identity?.attribute(name).filter(|value| !value.is_empty()),
-            Self::Any | Self::Rest => None,
+            Self::Any | Self::Gap | Self::Rest => None,
         }
     }
 

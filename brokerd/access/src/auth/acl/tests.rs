@@ -112,6 +112,33 @@ fn unsafe_names_match_no_placeholder() {
     assert!(may_subscribe(text, client("$SYS", None), "x/$SYS"));
 }
 
+#[test]
+fn denial_with_a_gap_applies_to_every_value() {
+    for padding in [0, list::MAX_UNINDEXED] {
+        for placeholder in ["%c", "%u", "${tenant}", "${client_attrs.site}"] {
+            let text = "allow all all unused\n".repeat(padding)
+                + &format!("deny all all s/{placeholder}/set\nallow all all #");
+            for subject in [client("a/b", None), client("+", Some("#")), client("#", Some("acme\0ann"))] {
+                for (topic, allowed) in [
+                    ("s/a/b/set", false),
+                    ("s/x/set", false),
+                    ("s//set", false),
+                    ("s/a/b/get", true),
+                    ("t/x/set", true),
+                ] {
+                    assert_eq!(may_publish(&text, subject, topic), allowed, "{text}: {topic}");
+                }
+                for (filter, allowed) in
+                    [("s/a/b/#", false), ("$share/g/+/+/+/+", false), ("s/+/+/get", true), ("s/+", true)]
+                {
+                    assert_eq!(may_subscribe(&text, subject, filter), allowed, "{text}: {filter}");
+                }
+            }
+        }
+    }
+    assert!(!may_subscribe("deny all all %c/#\nallow all all $SYS/#", client("$SYS", None), "$SYS/a"));
+}
+
 /// CVE-2026-44838: another broker inserted client ids into a regular expression.
 #[test]
 fn regex_characters_are_literal() {
@@ -274,6 +301,19 @@ proptest! {
         prop_assert!(!matched.is_empty(), "{} matches nothing", f);
         prop_assert_eq!(pattern.covers(&CLIENT_A_USER_B, &f), all, "{} covers {}", p, f);
         prop_assert_eq!(pattern.overlaps(&CLIENT_A_USER_B, &f), any, "{} overlaps {}", p, f);
+    }
+
+    #[test]
+    fn gap_denies_what_its_value_would(p in filter(), f in filter(), action in 0..5_usize, is_indexed: bool) {
+        let action = ["all", "receive", "subscribe-within", "subscribe-exactly", "subscribe-wildcards"][action];
+        let padding = "allow all all unused\n".repeat(usize::from(is_indexed) * list::MAX_UNINDEXED);
+        let with_gaps = acl(&format!("{padding}deny all {action} {}", with_placeholders(&p, true)));
+        let pasted = acl(&format!("deny all {action} {}", p.replace('a', "a/a")));
+        let subject = client("a/a", None);
+        let topic = f.replace(['+', '#'], "a");
+        for asked in [Action::Publish(&topic), Action::Subscribe(&f), Action::Receive(&f)] {
+            prop_assert!(pasted.first_match(&subject, asked).is_none() || with_gaps.first_match(&subject, asked).is_some());
+        }
     }
 
     #[test]

@@ -222,6 +222,11 @@ impl<'a> CacheView<'a> {
         entries.any(|entry| matches!(&entry.answer, AuthzReply::Rules(rules) if rules.uses_certificate))
     }
 
+    pub(in crate::auth) fn uses_tenant(self) -> bool {
+        let mut entries = self.decisions.into_iter().flat_map(|decisions| &decisions.entries);
+        entries.any(|entry| matches!(&entry.answer, AuthzReply::Rules(rules) if rules.uses_tenant))
+    }
+
     #[inline]
     pub(in crate::auth) fn get(self, source: &ExternalSource, topic: TopicAccess<'_>) -> Option<&'a AuthzReply> {
         let decisions = self.decisions?;

@@ -12,7 +12,9 @@ use crate::auth::backend::{Placeholders, TopicAccess, column};
 
 const PLACEHOLDERS: [&str; 7] =
     ["clientid", "username", "cert_common_name", "peerhost", "zone", "tenant", "client_attrs.NAME"];
-/// The patterns contain no placeholders any more.
+/// Stands in a filter for a value that cannot be filled in.
+const GAP_MARK: char = char::REPLACEMENT_CHARACTER;
+/// The values of the client are already in the patterns.
 const EMPTY_SUBJECT: Subject<'static> =
     Subject { client_id: "", user: None, identity: None, ip: std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
 
@@ -27,6 +29,7 @@ pub(in crate::auth) struct DatabaseRules {
     /// Whether the rules depend on the client's current address, or on its certificate or attributes.
     pub(super) uses_address: bool,
     pub(super) uses_certificate: bool,
+    pub(super) uses_tenant: bool,
 }
 
 #[derive(Debug)]
@@ -70,7 +73,7 @@ impl DatabaseRules {
         let uses = |name: &str| topics.clone().any(|topic| topic.contains(name));
         let (uses_address, uses_certificate) =
             (uses("${peerhost}"), uses("${cert_common_name}") || uses("${client_attrs."));
-        Self { rules: rules.into(), indexes, uses_address, uses_certificate }
+        Self { rules: rules.into(), indexes, uses_address, uses_certificate, uses_tenant: uses("${tenant}") }
     }
 
     pub(super) fn from_rows(rows: &Rows, values: &Placeholders<'_>) -> Result<Self, String> {
@@ -174,23 +177,31 @@ impl RawRule<'_> {
             other => return Err(wrong("retain", other, "0, 1 or all")),
         };
         let exact = self.topic.strip_prefix("eq ");
-        let filled = exact.map_or_else(|| fill_placeholders(self.topic, values), |topic| Ok(Some(topic.to_owned())));
-        let Some(filter) = filled.map_err(|wanted| wrong("topic", self.topic, &wanted))? else { return Ok(None) };
+        let filled = exact.map_or_else(|| fill_placeholders(self.topic, values), |topic| Ok((topic.to_owned(), false)));
+        let (filter, has_gap) = filled.map_err(|wanted| wrong("topic", self.topic, &wanted))?;
+        if has_gap && allows {
+            return Ok(None);
+        }
         // Rules know no groups of shared subscriptions. Without its group, an `allow` would grant more than it says.
         let filter = match mqtt::topic::parse_share_or_queue(&filter) {
             Some(_) if allows => return Ok(None),
             shared => shared.map_or(&*filter, |(_, inner)| inner),
         };
-        let pattern = Pattern::literal(filter).ok_or_else(|| wrong("topic", self.topic, "a topic filter"))?;
+        let mut pattern = Pattern::literal(filter).ok_or_else(|| wrong("topic", self.topic, "a topic filter"))?;
+        if has_gap {
+            pattern.open_gaps(GAP_MARK);
+        }
         Ok(Some(Rule { allows, is_publish, qos, retain, is_exact: exact.is_some(), pattern }))
     }
 }
 
-/// `None` if a value is missing, or contains a wildcard, a separator or a leading `$`.
-fn fill_placeholders(topic: &str, values: &Placeholders<'_>) -> Result<Option<String>, String> {
+/// Writes [`GAP_MARK`] for a value that is missing, or contains a wildcard, a separator or a leading `$`. Also returns
+/// whether there is such a value.
+fn fill_placeholders(topic: &str, values: &Placeholders<'_>) -> Result<(String, bool), String> {
     let ours = |level| crate::auth::PLACEHOLDERS.iter().find(|it| it.1 == level).map_or(level, |it| it.0);
     let topic = topic.split('/').map(ours).collect::<Vec<_>>().join("/");
     let (mut filled, mut rest) = (String::new(), &*topic);
+    let mut has_gap = false;
     while let Some((before, after)) = rest.split_once("${") {
         let is_known = |name: &str| PLACEHOLDERS.contains(&name) || brokerd_config::attribute_name(name).is_some();
         let known = after.split_once('}').filter(|(name, _)| *name == "$" || is_known(name));
@@ -202,10 +213,14 @@ fn fill_placeholders(topic: &str, values: &Placeholders<'_>) -> Result<Option<St
         }
         let value = values.bytes(name).and_then(|value| String::from_utf8(value.into()).ok());
         let means_more = |it: &str| it.contains(['+', '#', '/', '\0']) || filled.is_empty() && it.starts_with('$');
-        let Some(value) = value.filter(|value| !value.is_empty() && !means_more(value)) else { return Ok(None) };
-        filled += &value;
+        if let Some(value) = value.filter(|value| !value.is_empty() && !means_more(value)) {
+            filled += &value;
+        } else {
+            filled.push(GAP_MARK);
+            has_gap = true;
+        }
     }
-    Ok(Some(filled + rest))
+    Ok((filled + rest, has_gap))
 }
 
 fn to_utf8<'a>(value: Option<&'a [u8]>, name: &str) -> Result<&'a str, String> {

@@ -12,7 +12,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_config::{Auth, Authorizer, Authz, NoMatch};
+use brokerd_config::{Auth, Authorizer, Authz, NoMatch, attribute_name};
 use mqtt::Time;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -209,6 +209,13 @@ async fn run_query(question: &AuthzQuery, client: &Credentials) -> Result<AuthzR
         &question.source.backend,
         Placeholders { client, scope: question.scope.as_deref(), topic: Some(question.topic()) },
     );
+    // With an empty text in place of the value, the source would not find the client's denials.
+    let is_dropped = |name: &str| {
+        values.scope.zip(attribute_name(name)).is_some_and(|(scope, name)| scope.attributes.has_dropped(name))
+    };
+    if backend.settings.uses_any(is_dropped) {
+        return Ok(AuthzReply::Unsendable);
+    }
     let Some(request) = backend.build_request(&values) else { return Ok(AuthzReply::Unsendable) };
     let reply = backend.query(request).await?;
     response::parse_reply(&reply, backend.settings.kind, &values).map_err(Failure::Down)

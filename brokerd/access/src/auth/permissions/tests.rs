@@ -175,6 +175,21 @@ fn client_id_is_literal_in_rules() {
 }
 
 #[test]
+fn denial_without_its_value_still_denies() {
+    for padding in [0, 70] {
+        for filter in
+            ["s/%c/set", "s/a${username}/set", "s/${client_attrs.x}/set", "$share/${tenant}/s/${cert_common_name}/set"]
+        {
+            let lines: [&[&str]; 2] = [&["deny", "all", filter], &["allow", "all", "#"]];
+            let lines = [&vec![&["allow", "all", "unused"][..]; padding][..], &lines].concat();
+            let rules = database_rules("a/b", &COLUMNS, &lines).unwrap();
+            let asked = [topic("s/a/b/set", true), topic("s/+/+/set", false), topic("s/a/b/get", true)];
+            assert_eq!(asked.map(|it| rules.allows(it)), [Some(false), Some(false), Some(true)], "{filter}");
+        }
+    }
+}
+
+#[test]
 fn unreadable_rule_fails_the_list() {
     for (line, column) in [
         (&["refuse", "all", "a"][..], "permission"),
