@@ -105,6 +105,49 @@ async fn certificate_stays_below_its_mountpoint() {
     outside.expect_silence().await;
 }
 
+/// Filters that match the certificate of the tenant but not its birth, and that ordinary topics match too.
+const VAGUE_FILTERS: [&str; 3] = ["t/+/+/certificates/#", "t/+/+/+/+/+/+/+", "$share/s/t/acme/+/certificates/#"];
+const TELLING_FILTER: &str = "t/+/+/certificates/spBv1.0/#";
+
+#[tokio::test]
+async fn node_without_the_mountpoint_protects_its_certificates() {
+    let filters = [VAGUE_FILTERS[0], VAGUE_FILTERS[1], TELLING_FILTER].join(" ");
+    let acl = file(&format!("allow client spy subscribe {filters}\ndeny client spy all #\n{ALLOW_ALL}"));
+    let options = with_acl(NodeOptions::clustered("n1", &[]), &acl).set("listeners.tcp.default.mountpoint", "t/acme/");
+    let plant = Plant::start(options, AWARE).await;
+    let other = Node::start(with_acl(NodeOptions::clustered("n2", &[plant.node.cluster()]), &acl)).await;
+    tests::cluster::wait_for_states(&plant.node, &[("n1", "up"), ("n2", "up")]).await;
+    let mut edge = plant.client("edge").await;
+    let mut host = Raw::connect(other.mqtt(), &Connect::v5("host")).await;
+    assert_eq!(host.subscribe(TELLING_FILTER, 0).await, 0);
+    // From the second round on, a certificate is retained too.
+    for filter in VAGUE_FILTERS {
+        let mut spy = Raw::connect(other.mqtt(), &Connect::v5("spy")).await;
+        assert_eq!([spy.subscribe(TELLING_FILTER, 0).await, spy.subscribe(filter, 0).await], [NOT_AUTHORIZED, 0]);
+        edge.publish(BIRTH, &birth("a"), 1).await;
+        assert_eq!(host.receive().await.payload, birth("a"));
+        edge.publish("a/certificates/b/c/d/e", b"ordinary", 1).await;
+        assert_eq!(spy.receive().await.payload, b"ordinary", "{filter}");
+    }
+}
+
+#[tokio::test]
+async fn queued_certificate_is_revoked_after_its_mountpoint_is_gone() {
+    let acl = file(ALLOW_ALL);
+    let options = with_acl(single(), &acl).set("listeners.tcp.all.bind", "127.0.0.1:0");
+    let plant = Plant::start(options, &format!("{AWARE}listeners.tcp.default.mountpoint = 't/acme/'")).await;
+    let resume = async || Raw::connect(plant.node.listener("tcp:all"), &Connect::v5("spy").persistent()).await;
+    let mut spy = resume().await;
+    assert_eq!(spy.subscribe(VAGUE_FILTERS[0], 1).await, 1);
+    spy.disconnect().await;
+    let mut edge = plant.client("edge").await;
+    edge.publish(BIRTH, &birth("a"), 1).await;
+    edge.publish("a/certificates", b"ordinary", 1).await;
+    std::fs::write(&acl, format!("deny client spy subscribe t/acme/spBv1.0/g/#\n{ALLOW_ALL}")).unwrap();
+    plant.reload("").await;
+    assert_eq!(resume().await.receive().await.payload, b"ordinary");
+}
+
 #[tokio::test]
 async fn clients_cannot_forge_or_delete_certificates() {
     let rule = r#"[rules.copy]

@@ -1,5 +1,6 @@
 //! Turns the topics that a client sends into those of the broker: first `[[rewrite]]`, then the client's mountpoint.
 
+use brokerd_access::auth::Policy;
 use mqtt::Message;
 use mqtt::mountpoint::{begins_with_wildcard, is_hidden_from_wildcards, mount_filter, mount_topic};
 
@@ -8,6 +9,10 @@ use crate::worker::settings::rewrite::{ClientNames, Rewrite};
 
 /// A flag of a subscriber in the index: its client has a mountpoint, and begins the filter with a wildcard.
 pub(crate) const WILDCARD_OF_MOUNTPOINT: u8 = 1 << 6;
+/// Another flag: a `+` of the filter can match Sparkplug certificates whose permission was not checked.
+const WILDCARD_OF_CERTIFICATE: u8 = 1 << 5;
+/// A subscriber with one of these flags does not get every topic that its filter matches.
+pub(crate) const WILDCARD_FLAGS: u8 = WILDCARD_OF_MOUNTPOINT | WILDCARD_OF_CERTIFICATE;
 
 /// The results can exceed the length that MQTT allows. The caller must then refuse the packet.
 #[derive(Clone, Copy)]
@@ -55,12 +60,27 @@ impl Entry {
         self.identity.mountpoint().map_or_else(|| filter.to_owned(), |mountpoint| mount_filter(mountpoint, filter))
     }
 
-    pub(crate) fn is_wildcard_of_mountpoint(&self, filter: &str) -> bool {
-        self.identity.mountpoint().is_some_and(|mountpoint| begins_with_wildcard(mountpoint, filter))
+    /// The [`WILDCARD_FLAGS`] of a subscription.
+    pub(crate) fn wildcard_flags(&self, filter: &str) -> u8 {
+        let mut flags = 0;
+        if self.identity.mountpoint().is_some_and(|mountpoint| begins_with_wildcard(mountpoint, filter)) {
+            flags |= WILDCARD_OF_MOUNTPOINT;
+        }
+        if Policy::may_match_unchecked_certificates(filter) && !self.identity.principal.is_bridge() {
+            flags |= WILDCARD_OF_CERTIFICATE;
+        }
+        flags
     }
 
-    /// Whether a subscription with [`WILDCARD_OF_MOUNTPOINT`] matches this message only because of the mountpoint.
-    pub(crate) fn is_hidden_from_wildcards(&self, message: &Message) -> bool {
-        self.identity.mountpoint().is_some_and(|mountpoint| is_hidden_from_wildcards(mountpoint, message.topic_bytes()))
+    /// Those of `flags` whose subscriptions must not get this message.
+    pub(crate) fn hiding_flags(&self, flags: u8, message: &Message, policy: &Policy) -> u8 {
+        let mut hiding = 0;
+        if self.identity.mountpoint().is_some_and(|it| is_hidden_from_wildcards(it, message.topic_bytes())) {
+            hiding |= flags & WILDCARD_OF_MOUNTPOINT;
+        }
+        if flags & WILDCARD_OF_CERTIFICATE != 0 && policy.is_unchecked_certificate(message.topic()) {
+            hiding |= WILDCARD_OF_CERTIFICATE;
+        }
+        hiding
     }
 }

@@ -22,7 +22,7 @@ use crate::worker::parts::tracer::deliveries::BeforeDelivery;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::replays::{REPLAY_PAGE_SIZE, RetainedReplay};
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
+use crate::worker::settings::client_topics::WILDCARD_FLAGS;
 use crate::worker::settings::custom_queues::NEEDS_RECEIPT;
 use crate::worker::shard::{Shard, reassign};
 
@@ -283,7 +283,7 @@ impl Shard {
         let page = self.shared.retained_for(filter).matching(filter, replay.after.as_deref(), replay.page_size, now);
         let (mut after, mut sent, count) = (page.next, 0, page.messages.len());
         let is_sparse = after.is_some() && count < replay.page_size;
-        let is_wildcard = entry.is_wildcard_of_mountpoint(filter);
+        let flags = entry.wildcard_flags(filter);
         // A QoS 2 message is sent only after its commit. A full store would refuse the message, but move the cursor.
         if entry.sid().is_some()
             && page.messages.iter().any(|message| message.qos.min(granted.options.qos) == Qos::ExactlyOnce)
@@ -303,7 +303,7 @@ impl Shard {
             if needs_receipts {
                 Receipt::sign(&mut delivery, wall_millis());
             }
-            if !(is_wildcard && self.sessions.at(slot).is_some_and(|entry| entry.is_hidden_from_wildcards(&message))) {
+            if self.sessions.at(slot).is_some_and(|entry| entry.hiding_flags(flags, &message, self.policy()) == 0) {
                 self.step_session(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
                 if qos == Qos::ExactlyOnce
                     && let Some(entry) = self.sessions.at(slot)
@@ -439,10 +439,11 @@ fn merge_subscriptions(
     shard: &Shard,
 ) -> bool {
     let check = check.then_some(&entry.session);
-    let unusual = WILDCARD_OF_MOUNTPOINT | if is_own { Subscriber::NO_LOCAL } else { 0 };
+    let unusual = WILDCARD_FLAGS | if is_own { Subscriber::NO_LOCAL } else { 0 };
     // Nearly always, one plain subscription matches.
     if let [one] = of_session
-        && (one.flags & unusual == 0 || !is_own && !entry.is_hidden_from_wildcards(&delivery.message))
+        && (one.flags & unusual == 0
+            || !is_own && entry.hiding_flags(one.flags, &delivery.message, shard.policy()) == 0)
         && one.subscription_id == 0
         && delivery.subscription_ids.is_empty()
     {
@@ -452,8 +453,9 @@ fn merge_subscriptions(
     if entry.session.is_history() && is_dropped_for_history(shard, &delivery.message) {
         return false;
     }
-    let is_hidden = entry.is_hidden_from_wildcards(&delivery.message);
-    merge_several(delivery, of_session, if is_hidden { unusual } else { unusual & !WILDCARD_OF_MOUNTPOINT }, check)
+    let flags = of_session.iter().fold(0, |flags, one| flags | one.flags);
+    let hiding = entry.hiding_flags(flags, &delivery.message, shard.policy());
+    merge_several(delivery, of_session, hiding | (unusual & Subscriber::NO_LOCAL), check)
 }
 
 /// Nothing refuses QoS 0 while the store is down or full. Its changes would pile up, until all publishers are paused.

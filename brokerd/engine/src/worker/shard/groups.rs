@@ -43,6 +43,8 @@ enum Placement {
     WithinLimits,
     BeyondLimits,
     OtherMember,
+    /// The group's filter must not get this topic.
+    Forbidden,
     /// Only a member on this peer has capacity, and the peer is down.
     DownPeer(PeerSlot),
 }
@@ -153,6 +155,7 @@ impl Shard {
                 return self.choose_other_member(message, for_group, done);
             }
             Placement::OtherMember => return self.redispatch(message, for_group, done),
+            Placement::Forbidden => return,
             Placement::DownPeer(peer) => return self.queue_for_peer_member(peer, message, for_group.clone()),
         };
         if self.turn.service.is_replicated() && message.qos != Qos::AtMostOnce {
@@ -306,9 +309,13 @@ fn place(
 ) -> Placement {
     let Some((entry, state)) = shard.sessions.at(member.session).zip(state) else { return Placement::OtherMember };
     let has_left = entry.is_departing && shard.takeovers.is_move_confirmed(entry.session.client_id());
-    let is_hidden = member.flags & WILDCARD_OF_MOUNTPOINT != 0 && entry.is_hidden_from_wildcards(job);
-    if has_left || is_hidden || !entry.session.is_subscribed(member.serial) {
+    if has_left || !entry.session.is_subscribed(member.serial) {
         return Placement::OtherMember;
+    }
+    match entry.hiding_flags(member.flags, job, shard.policy()) {
+        0 => {}
+        WILDCARD_OF_MOUNTPOINT => return Placement::OtherMember,
+        _ => return Placement::Forbidden,
     }
     // A queue that is not full takes one job of any size.
     if state.tier() == MemberState::Ready {

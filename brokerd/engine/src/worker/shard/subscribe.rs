@@ -22,7 +22,6 @@ use crate::worker::parts::indexing::{
 };
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::settings::custom_queues::{BRIDGE_NOTES, NEEDS_RECEIPT};
 use crate::worker::settings::rewrite::fill_placeholders;
 use crate::worker::shard::Shard;
@@ -193,9 +192,7 @@ impl Shard {
             }
             subscriber.flags |= NEEDS_RECEIPT;
         }
-        if self.sessions.at(slot).is_some_and(|entry| entry.is_wildcard_of_mountpoint(&granted.filter)) {
-            subscriber.flags |= WILDCARD_OF_MOUNTPOINT;
-        }
+        subscriber.flags |= self.sessions.at(slot).map_or(0, |entry| entry.wildcard_flags(granted.plain()));
         if granted.is_shared() {
             return self.join_group(granted, subscriber);
         }

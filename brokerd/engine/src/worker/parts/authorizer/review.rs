@@ -141,13 +141,14 @@ impl Authorizer {
             return HashSet::default();
         }
         let (remaining, denied) = (FilterSet::new(entry.session.subscriptions()), FilterSet::new(denied.iter()));
-        // A wildcard right after the mountpoint does not match the client's topics with `$`, such as certificates.
+        // Some wildcards do not match the client's topics with `$`, or certificates below an unknown mountpoint.
         let literal = LazyCell::new(|| {
-            FilterSet::new(entry.session.subscriptions().filter(|it| !entry.is_wildcard_of_mountpoint(&it.filter)))
+            FilterSet::new(entry.session.subscriptions().filter(|it| entry.wildcard_flags(it.plain()) == 0))
         });
-        let is_subscribed = |topic: &str| match entry.identity.own_topic(topic).starts_with('$') {
-            true => literal.matches(topic),
-            false => remaining.matches(topic),
+        let is_subscribed = |topic: &str| {
+            let is_hidden =
+                entry.identity.own_topic(topic).starts_with('$') || self.policy.is_unchecked_certificate(topic);
+            if is_hidden { literal.matches(topic) } else { remaining.matches(topic) }
         };
         let is_denied = |topic: &&str| {
             let check = entry.access_check(Action::Subscribe(topic), Qos::AtMostOnce, false);
