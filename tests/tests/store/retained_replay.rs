@@ -142,14 +142,11 @@ async fn full_queue_drops_no_retained_message() {
     reader.resume(&node, RETAINED).await;
 }
 
-#[tokio::test]
-async fn qos2_replay_waits_for_disk_space() {
-    if !mounts_are_allowed() {
-        return;
-    }
+/// Fills the disk during a replay. Returns the file that fills it.
+async fn replay_on_full_disk(qos: u8) -> (Node, Reader, std::path::PathBuf) {
     let options = on_disk().set("persistence.disk.reserve", "128MiB");
     let node = Node::start(options.with_mounts("mount -t tmpfs -o size=256m tmpfs \"$DATA\"")).await;
-    let mut reader = Reader::begin(&node, 2).await;
+    let mut reader = Reader::begin(&node, qos).await;
     let filler = node.mounted_data_dir().join("filler");
     std::fs::write(&filler, vec![0; 140 << 20]).unwrap();
     let mut publisher = connect(&node, &Connect::v5("publisher")).await;
@@ -165,6 +162,26 @@ async fn qos2_replay_waits_for_disk_space() {
         }
     }
     assert!(reader.counts.len() < RETAINED);
+    (node, reader, filler)
+}
+
+#[tokio::test]
+async fn qos1_replay_survives_a_reconnect_on_a_full_disk() {
+    if !mounts_are_allowed() {
+        return;
+    }
+    let (node, mut reader, _filler) = replay_on_full_disk(1).await;
+    reader.client.send(&packet::DISCONNECT).await;
+    while reader.client.next_packet().await.is_some() {}
+    reader.resume(&node, RETAINED).await;
+}
+
+#[tokio::test]
+async fn qos2_replay_waits_for_disk_space() {
+    if !mounts_are_allowed() {
+        return;
+    }
+    let (_node, mut reader, filler) = replay_on_full_disk(2).await;
     std::fs::remove_file(filler).unwrap();
     reader.receive_until(RETAINED).await;
 }
