@@ -340,11 +340,20 @@ impl DataDir {
             std::fs::rename(&new, &path)?;
             File::open(&self.path)?.sync_all()
         };
-        written().map_err(|error| self.io_error("write", name, error))
+        retry_without_ballast(&self.path, written).map_err(|error| self.io_error("write", name, error))
     }
 
     fn io_error(&self, what: &'static str, name: &str, error: io::Error) -> Error {
         Error::Io { dir: self.path.clone(), what, file: self.path.join(name), error }
+    }
+}
+
+/// The disk store preallocates a file, so that the node can still start after another program has filled the disk.
+fn retry_without_ballast(dir: &Path, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    let release = || OpenOptions::new().write(true).truncate(true).open(dir.join("store/ballast"))?.sync_all();
+    match write() {
+        Err(error) if error.kind() == io::ErrorKind::StorageFull && release().is_ok() => write(),
+        result => result,
     }
 }
 
@@ -391,8 +400,8 @@ fn lock(dir: &Path) -> Result<File, Error> {
         }
         Err(error) => return Err(failed("lock")(error.into())),
     }
-    let written = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
-    written.map_err(failed("write"))?;
+    let write = || file.set_len(0).and_then(|()| writeln!(&file, "{}", std::process::id()));
+    retry_without_ballast(dir, write).map_err(failed("write"))?;
     Ok(file)
 }
 

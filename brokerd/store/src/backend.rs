@@ -257,6 +257,11 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
         false
     }
 
+    /// The bytes of wills and due delayed messages that the store can take now, even if it is full. Must return at once.
+    fn space_for_due_messages(&self) -> u64 {
+        if self.is_full() { 0 } else { u64::MAX }
+    }
+
     /// The outgoing replication stream, if this backend supports replicas.
     fn copies(&self) -> Option<&Arc<Outgoing>> {
         None

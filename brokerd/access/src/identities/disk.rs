@@ -13,8 +13,9 @@ use super::Identities;
 use super::table::{PreparedRow, Table};
 
 const PAGE_SIZE: usize = 1000;
-/// Free bytes to leave on the disk. Sessions leave more, so a revocation still fits after they have filled the disk.
-const RESERVED_BYTES: u64 = 16 << 20;
+/// The store keeps only the few megabytes free that it needs itself. Sessions leave more, so a revocation still fits
+/// after they have filled the disk.
+const RESERVED_BYTES: u64 = 0;
 
 impl Identities {
     /// Reads the rows in this directory, and stores further changes there. Returns the number of rows.

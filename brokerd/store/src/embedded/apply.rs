@@ -6,6 +6,7 @@ use mqtt::message::SharedMessage;
 use mqtt::{MessageId, PacketId};
 use platform::hash::{HashMap, HashSet};
 
+use super::admission::Admission;
 use super::engine::Engine;
 use super::index::MemIndex;
 use super::keys::{self, GARBAGE, OWNER, SESSION, Table};
@@ -36,7 +37,7 @@ struct Commit<'a, E: Engine> {
 impl<E: Engine> Embedded<E> {
     pub(super) fn apply_all(&self, batches: &[&[Op]], is_durable: bool) -> Result<Vec<Outcome>, StoreError> {
         let mut live = self.index.lock();
-        let has_room = self.engine.has_space();
+        let mut admission = Admission::new(&self.engine);
         let mut commit = Commit {
             engine: &self.engine,
             index: &mut live,
@@ -48,7 +49,7 @@ impl<E: Engine> Embedded<E> {
             retained: HashMap::default(),
             scratch: Vec::new(),
         };
-        let outcomes = batches.iter().map(|ops| commit.add(ops, has_room)).collect::<Result<_, _>>()?;
+        let outcomes = batches.iter().map(|ops| commit.add(ops, admission.admit(ops))).collect::<Result<_, _>>()?;
         let batch = commit.finish();
         self.engine.commit(batch, is_durable)?;
         self.update_stats(&live);

@@ -3,7 +3,7 @@ use super::engine::Engine;
 use super::index::{MemIndex, Owner};
 use super::keys::{self, OWNER, SESSION, Table};
 use super::unfinished::UnfinishedDeliveries;
-use super::{Embedded, read};
+use super::{Embedded, admission, read};
 use crate::backend::{Claim, Claimed};
 use crate::error::StoreError;
 use crate::format;
@@ -14,6 +14,9 @@ impl<E: Engine> Embedded<E> {
         let mut live = self.index.lock();
         let mut batch = self.engine.batch();
         let known = self.validate_claim(claim, &live)?;
+        if known.is_none() && !admission::admits_session(&self.engine, claim) {
+            return Err(StoreError::Full);
+        }
         let sid = self.assign(claim, known, &mut batch, &mut live);
         // This need not be durable. A claim matters only with later changes, and these follow in the same journal.
         self.engine.commit(batch, false)?;

@@ -149,6 +149,13 @@ impl Engine for DiskEngine {
         }
     }
 
+    fn space(&self) -> Option<&DiskSpace> {
+        match self {
+            Self::Real(disk) => disk.space(),
+            Self::Simulated(_) => None,
+        }
+    }
+
     fn has_space(&self) -> bool {
         match self {
             Self::Real(disk) => disk.has_space(),

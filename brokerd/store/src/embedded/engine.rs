@@ -3,6 +3,7 @@
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
+use super::disk::space::DiskSpace;
 use super::keys::Table;
 use super::replica::Outgoing;
 use super::replica::rows::SortedRows;
@@ -39,6 +40,10 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync + 'static {
         None
     }
     fn has_space(&self) -> bool;
+    /// `None` unless the tables are on a real disk.
+    fn space(&self) -> Option<&DiskSpace> {
+        None
+    }
     /// Whether the disk lacks the space for a second copy of the tables.
     fn is_short_of_space(&self) -> bool {
         false

@@ -1,6 +1,7 @@
 //! The embedded stores `memory` and `disk`. Both share the same rules over ordered tables, and differ only in the
 //! storage engine. Call them only from threads that may block.
 
+mod admission;
 mod apply;
 mod backend;
 mod claim;

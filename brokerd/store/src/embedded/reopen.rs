@@ -168,6 +168,10 @@ impl Backend for ReopeningDisk {
         !self.space.is_available() // also while the engine is closed for lack of space
     }
 
+    fn space_for_due_messages(&self) -> u64 {
+        self.space.budget_with_half_of_reserve()
+    }
+
     fn copies(&self) -> Option<&Arc<Outgoing>> {
         Some(&self.outgoing)
     }

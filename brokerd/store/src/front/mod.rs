@@ -236,6 +236,12 @@ impl Store {
         self.backend.is_full()
     }
 
+    /// See [`Backend::space_for_due_messages`].
+    #[must_use]
+    pub fn space_for_due_messages(&self) -> u64 {
+        self.backend.space_for_due_messages()
+    }
+
     #[must_use]
     pub fn state(&self) -> State {
         let state = self.queue.state();

@@ -36,6 +36,7 @@ async fn write_batch(store: &Arc<dyn Backend>, sid: Sid, batch: u64) {
     store.apply(&[&ops], true).await.unwrap();
 }
 
+/// Omits the ballast, which has no content and grows in the background.
 fn snapshot(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
     let mut open = vec![directory.to_owned()];
@@ -44,7 +45,7 @@ fn snapshot(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
             let path = file.unwrap().path();
             if path.is_dir() {
                 open.push(path);
-            } else {
+            } else if !path.ends_with("ballast") {
                 let mut bytes = std::fs::read(&path).unwrap();
                 if path.extension().is_some_and(|extension| extension == "jnl") {
                     bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));

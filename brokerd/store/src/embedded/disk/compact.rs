@@ -1,7 +1,7 @@
 //! Frees the space of removed entries by compacting the queue table. The engine does so only when it writes more data.
 //!
 //! Only one compaction runs at a time. It starts only if it frees about as much as it rewrites, and if the disk has
-//! space for the rewritten data beside the old files.
+//! space for the rewritten data beside the old files. Only normal mode uses it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -12,9 +12,10 @@ use fjall::{AbstractTree, Keyspace};
 use parking_lot::Mutex;
 
 use super::super::keys::BATCH;
+use super::low_space::Sizes;
 use super::space::DiskSpace;
 
-/// With fewer removed entries, compaction does not pay, unless the disk is full. Large entries may have filled it.
+/// With fewer removed entries, compaction does not pay.
 const MIN_REMOVED: usize = 200_000;
 /// The size of a row without its value.
 const ROW_OVERHEAD: u64 = 32;
@@ -46,10 +47,9 @@ struct Compactor {
 impl Compactor {
     /// Whether to compact. A removed entry occupies two rows until then, itself and its tombstone. Compaction starts
     /// when they fill half of the table.
-    fn is_due(&self, table: &Keyspace, room: &DiskSpace) -> bool {
+    fn is_due(&self, table: &Keyspace) -> bool {
         let removed = self.removed.load(Relaxed);
-        let is_worth_it = removed >= MIN_REMOVED || (removed > 0 && !room.is_available());
-        is_worth_it && removed.saturating_mul(4) >= table.approximate_len() && !self.is_closing.load(Relaxed)
+        removed >= MIN_REMOVED && removed.saturating_mul(4) >= table.approximate_len() && !self.is_closing.load(Relaxed)
     }
 
     /// `looked` is the number of removed entries at the last check.
@@ -67,11 +67,11 @@ impl Compactor {
     }
 
     /// While queues are being emptied, a compaction would slow their clients, and copy entries that are about to go.
-    fn wait_for_calm(&self, room: &DiskSpace) {
+    fn wait_for_calm(&self) {
         let mut before = 0;
         for _ in 0..MAX_CALM_CHECKS {
             let removed = self.removed.load(Relaxed);
-            if removed < before + CALM_REMOVALS || !room.is_available() || self.is_closing.load(Relaxed) {
+            if removed < before + CALM_REMOVALS || self.is_closing.load(Relaxed) {
                 return;
             }
             before = removed;
@@ -107,25 +107,23 @@ impl Compactor {
     }
 
     fn run(&self, table: &Keyspace, marks: &Keyspace, room: &DiskSpace) {
-        let mut is_said = false;
-        while self.is_due(table, room) {
-            self.wait_for_calm(room);
+        while self.is_due(table) {
+            self.wait_for_calm();
             let looked = self.removed.load(Relaxed);
-            let has_room = live_rows_fit(table, room.compaction_budget(), &self.is_closing);
+            // A change to low-space mode would abort the compaction.
+            let budget = room.free_bytes().saturating_sub(Sizes::low_space_below(table.disk_space(), room.threshold()));
+            let has_room = live_rows_fit(table, budget, &self.is_closing);
             if self.is_closing.load(Relaxed) {
                 break;
             }
             if matches!(has_room, Ok(false)) {
-                if !std::mem::replace(&mut is_said, true) {
-                    tracing::warn!(
-                        "not enough space to compact the queues on disk: delivered messages still take space"
-                    );
-                }
                 self.wait_for_removals(looked);
                 continue;
             }
             self.removed.store(0, Relaxed);
-            if let Err(error) = has_room.and_then(|_| self.compact(table, marks)) {
+            if let Err(error) = has_room.and_then(|_| self.compact(table, marks))
+                && !self.is_closing.load(Relaxed)
+            {
                 tracing::error!(%error, "cannot compact the queues on disk");
             }
         }
@@ -144,7 +142,8 @@ fn live_rows_fit(table: &Keyspace, bytes: u64, is_closing: &AtomicBool) -> fjall
         return Ok(true);
     }
     let mut staying = 0;
-    for row in table.iter() {
+    // `iter` would read a snapshot, and the store keeps no old versions for those.
+    for row in table.range::<&[u8], _>(..) {
         staying += u64::from(row.size()?) + ROW_OVERHEAD;
         if staying > bytes || is_closing.load(Relaxed) {
             return Ok(false);
@@ -154,8 +153,12 @@ fn live_rows_fit(table: &Keyspace, bytes: u64, is_closing: &AtomicBool) -> fjall
 }
 
 impl Compaction {
-    pub(super) fn record_removal(&self) {
-        self.state.removed.fetch_add(1, Relaxed);
+    pub(super) fn record_removals(&self, entries: usize) {
+        self.state.removed.fetch_add(entries, Relaxed);
+    }
+
+    pub(super) fn begin_closing(&self) {
+        self.state.is_closing.store(true, Relaxed);
     }
 
     /// Records that the engine has failed. A compaction may then wait for threads that have ended.
@@ -164,7 +167,7 @@ impl Compaction {
     }
 
     pub(super) fn start_if_due(&self, table: &Keyspace, marks: &Keyspace, room: &Arc<DiskSpace>) {
-        if !self.state.is_due(table, room) || self.state.is_running.swap(true, Relaxed) {
+        if !self.state.is_due(table) || self.state.is_running.swap(true, Relaxed) {
             return;
         }
         let (table, marks) = (table.clone(), marks.clone());
@@ -183,7 +186,7 @@ impl Compaction {
 impl Drop for Compaction {
     /// Waits for the compaction, so that the directory can be reopened.
     fn drop(&mut self) {
-        self.state.is_closing.store(true, Relaxed);
+        self.begin_closing();
         let Some(thread) = self.thread.lock().take() else { return };
         thread.thread().unpark();
         let until = Instant::now() + TIMEOUT;
@@ -201,6 +204,7 @@ impl Drop for Compaction {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use crate::embedded::disk::instance::Mode;
     use crate::embedded::disk::{Disk, DiskSettings};
     use crate::embedded::engine::Engine;
     use crate::embedded::keys::Table;
@@ -211,8 +215,10 @@ mod tests {
     fn compaction_needs_space_for_live_rows() {
         let directory = tempfile::tempdir().unwrap();
         let disk = Disk::open(&DiskSettings { reserve: 0, ..DiskSettings::new(directory.path().into()) }).unwrap();
-        let table = disk.table(Table::Queue);
-        let change = |change: &dyn Fn(&mut fjall::OwnedWriteBatch, &[u8])| {
+        let instance = disk.shared.instance().unwrap();
+        assert_eq!(instance.mode, Mode::Normal, "the temporary directory needs more free space");
+        let table = instance.table(Table::Queue);
+        let change = |change: &dyn Fn(&mut <Disk as Engine>::Batch, &[u8])| {
             let mut batch = disk.batch();
             (0..20).for_each(|n| change(&mut batch, &[n]));
             disk.commit(batch, true).unwrap();
@@ -229,16 +235,11 @@ mod tests {
         assert_eq!((fits(9), fits(11), fits(30)), (false, true, true));
 
         let need = Compactor { removed: MIN_REMOVED.into(), ..Compactor::default() };
-        need.run(table, disk.table(Table::Sessions), &disk.space);
+        need.run(table, instance.table(Table::Sessions), &disk.shared.space);
         assert!(table.disk_space() < 11 * ROW_SIZE as u64);
         let files = std::fs::read_dir(table.path().join("tables")).unwrap();
         let bytes: u64 = files.map(|file| file.unwrap().metadata().unwrap().len()).sum();
         assert!(bytes < 12 * ROW_SIZE as u64, "{bytes} bytes are still there");
         assert_eq!(need.removed.load(Relaxed), 0);
-
-        let full = DiskSpace::new(directory.path().into(), u64::MAX);
-        assert_eq!(full.compaction_budget(), 0, "half of the reserve is not there either");
-        need.removed.store(10, Relaxed);
-        assert!(!need.is_due(table, &disk.space) && need.is_due(table, &full), "ten large ones are worth it there");
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use fjall::{AbstractTree, PersistMode};
 
 use super::Disk;
+use super::instance::{Instance, Mode};
 use crate::embedded::engine::commit_sorted;
 use crate::embedded::keys::Table;
 use crate::embedded::replica::rows::{MIN_INGESTED_BYTES, SortedRows};
@@ -17,26 +18,33 @@ const MAX_RUNS: usize = 24;
 
 impl Disk {
     pub(super) fn ingest_or_commit(&self, rows: &SortedRows) -> Result<(), StoreError> {
-        self.check_alive()?;
-        let runs = || self.table(Table::Sessions).tree.l0_run_count();
-        if rows.bytes().len() < MIN_INGESTED_BYTES || runs() >= MAX_RUNS {
+        let instance = self.shared.instance()?;
+        let runs = instance.table(Table::Sessions).tree.l0_run_count();
+        if rows.bytes().len() < MIN_INGESTED_BYTES || runs >= MAX_RUNS || instance.mode == Mode::LowSpace {
+            drop(instance);
             return commit_sorted(self, rows);
         }
-        self.write_file(rows).map_err(|error| self.mark_dead(&error))?;
-        self.space.refresh();
-        if runs() >= COMPACTION_RUNS {
-            let _ = self.force_flush(Table::Sessions); // the rows are stored, and `mark_dead` has logged any failure
+        self.write_file(&instance, rows).map_err(|error| self.shared.mark_dead(&error))?;
+        self.shared.space.refresh();
+        if instance.table(Table::Sessions).tree.l0_run_count() >= COMPACTION_RUNS {
+            let _ = self.start_compaction(&instance); // the rows are stored, and `mark_dead` has logged any failure
         }
         Ok(())
     }
 
-    fn write_file(&self, rows: &SortedRows) -> fjall::Result<()> {
+    /// The engine starts a compaction only after a flush. The mark of an empty batch gives it something to flush.
+    fn start_compaction(&self, instance: &Instance) -> Result<(), StoreError> {
+        self.write_batch(instance, Vec::new(), false)?;
+        instance.table(Table::Sessions).rotate_memtable().map(drop).map_err(|error| self.shared.mark_dead(&error))
+    }
+
+    fn write_file(&self, instance: &Instance, rows: &SortedRows) -> fjall::Result<()> {
         // An ingestion also flushes this table. After a power cut, the other tables must have the same batches.
-        self.database.persist(PersistMode::SyncData)?;
+        instance.database.persist(PersistMode::SyncData)?;
         self.synced.store(self.written.load(Relaxed), Relaxed);
         // `Keyspace::start_ingestion` would rewrite all sessions after every second file. It would also lock out
         // concurrent commits, which `WriteBack` does here. Only a compaction still writes, and only the batch mark.
-        let mut file = self.table(Table::Sessions).tree.ingestion()?;
+        let mut file = instance.table(Table::Sessions).tree.ingestion()?;
         rows.iter().try_for_each(|(key, value)| file.write(key, value))?;
         Ok(file.finish()?)
     }

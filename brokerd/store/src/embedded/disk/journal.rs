@@ -9,7 +9,7 @@
 use std::fs::File;
 use std::io::{Read, Result, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -32,8 +32,8 @@ const MARK_OFFSET: usize = HEADER_LEN + ITEM_HEADER + 1;
 const SECTOR: usize = 512;
 const QUARANTINE_DIR: &str = "broken";
 
-/// Returns whether a durable batch is lost.
-pub(super) fn repair(directory: &Path, mark: &DirectoryMark) -> Result<bool> {
+/// The journals, from the oldest on. The engine numbers them, and syncs one before it begins the next.
+pub(super) fn list(directory: &Path) -> Result<Vec<PathBuf>> {
     let mut journals = Vec::new();
     for file in std::fs::read_dir(directory)? {
         let path = file?.path();
@@ -41,16 +41,51 @@ pub(super) fn repair(directory: &Path, mark: &DirectoryMark) -> Result<bool> {
             journals.push(path);
         }
     }
-    // The engine numbers its journals, and syncs one before it begins the next.
-    let newest = journals.iter().max_by_key(|path| (path.as_os_str().len(), *path));
+    journals.sort_by_key(|path| (path.as_os_str().len(), path.clone()));
+    Ok(journals)
+}
+
+pub(super) fn allocated_bytes(directory: &Path) -> Result<u64> {
+    list(directory)?.iter().map(|path| Ok(path.metadata()?.blocks() * SECTOR as u64)).sum()
+}
+
+/// The size of a batch whose rows have these lengths.
+pub(super) fn batch_bytes(rows: impl Iterator<Item = usize>) -> u64 {
+    let frame = MARK_OFFSET + BatchPosition::ROW_LEN + HEADER_LEN;
+    (frame + rows.map(|len| ITEM_HEADER + len).sum::<usize>()) as u64
+}
+
+/// Empties the journals after a flush of all tables. An open engine must have found its journal when it started,
+/// because only then does it write in append mode.
+pub(super) fn clear(directory: &Path) -> Result<()> {
+    let journals = list(directory)?;
+    let Some((newest, older)) = journals.split_last() else { return Ok(()) };
+    // The replay of a journal without the later ones could restore deleted rows.
+    for path in older {
+        std::fs::remove_file(path)?;
+        File::open(directory)?.sync_all()?;
+    }
+    truncate(newest, 0)
+}
+
+fn truncate(path: &Path, len: usize) -> Result<()> {
+    let file = File::options().write(true).open(path)?;
+    file.set_len(len as u64)?;
+    file.sync_all()
+}
+
+/// Returns whether a durable batch is lost. An incomplete last write is saved only if `spare` bytes are plenty for it.
+pub(super) fn repair(directory: &Path, mark: &DirectoryMark, spare: u64) -> Result<bool> {
+    let journals = list(directory)?;
+    let newest = journals.last();
     let mut has_gap = false;
     for path in &journals {
-        has_gap |= repair_file(directory, path, mark, Some(path) == newest)?;
+        has_gap |= repair_file(directory, path, mark, Some(path) == newest, spare)?;
     }
     Ok(has_gap)
 }
 
-fn repair_file(directory: &Path, path: &Path, mark: &DirectoryMark, is_newest: bool) -> Result<bool> {
+fn repair_file(directory: &Path, path: &Path, mark: &DirectoryMark, is_newest: bool, spare: u64) -> Result<bool> {
     let bytes = read(path)?;
     let (broken, end) = find_damage(&bytes, mark, is_newest);
     if broken.is_empty() {
@@ -58,15 +93,22 @@ fn repair_file(directory: &Path, path: &Path, mark: &DirectoryMark, is_newest: b
     }
     let has_gap = broken.iter().any(|part| part.end != end);
     let aside = directory.join(QUARANTINE_DIR);
-    std::fs::create_dir_all(&aside)?;
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     for part in &broken {
         let (from, len) = (part.start, part.len());
         let kept = aside.join(format!("{name}.{from}"));
-        std::fs::write(&kept, &bytes[part.clone()])?;
         let is_last = part.end == end;
+        if is_last && 2 * len as u64 > spare {
+            tracing::error!(journal = %path.display(), from, len, "dropped an incomplete last write");
+            continue;
+        }
+        std::fs::create_dir_all(&aside)?;
+        std::fs::write(&kept, &bytes[part.clone()])?;
         let what = if is_last { "dropped an incomplete last write" } else { "set aside a damaged write" };
         tracing::error!(journal = %path.display(), from, len, kept = %kept.display(), "{what}");
+    }
+    if !has_gap {
+        return truncate(path, broken[0].start).map(|()| false); // a full disk has no space for a copy
     }
     let mut whole = Vec::with_capacity(end);
     let mut from = 0;
@@ -194,7 +236,7 @@ fn intact_batch_len(bytes: &[u8]) -> Option<usize> {
     is_whole.then_some(at + 13)
 }
 
-fn from_le(bytes: &[u8]) -> usize {
+pub(super) fn from_le(bytes: &[u8]) -> usize {
     bytes.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte))
 }
 

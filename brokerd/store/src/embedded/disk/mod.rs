@@ -1,38 +1,43 @@
 //! Stores tables on disk with fjall. Never retries a failed write, because the state of the engine is then unknown.
 
+mod ballast;
 mod compact;
 mod damage;
 mod ingest;
+mod instance;
 mod journal;
 mod lock;
+mod low_space;
 mod mark;
 mod open;
 mod rewrite;
+mod shared;
 pub(super) mod size;
 pub(super) mod space;
 
 use std::ops::{Bound, ControlFlow};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use fjall::{AbstractTree, Database, Keyspace, OwnedWriteBatch as WriteBatch, PersistMode};
-use parking_lot::Mutex;
+use fjall::{AbstractTree, OwnedWriteBatch as WriteBatch, PersistMode, SeqNo, Slice};
 
 use super::engine::{Engine, Range, RowVisitor};
-use super::keys::{BATCH, TABLES, Table};
+use super::keys::{BATCH, Table};
 use super::memory::is_empty;
 use super::replica::rows::SortedRows;
 use crate::error::StoreError;
-use compact::Compaction;
+use instance::{Instance, Mode};
+use low_space::SpaceThread;
 use mark::{BatchPosition, DirectoryMark};
+use shared::{MAX_RUNS, Shared};
 use space::DiskSpace;
 
 /// The journals of a store, which take space beside its tables.
 const JOURNAL_BYTES: u64 = 128 << 20;
-/// How often a full store may flush a table just to get old files deleted.
-const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a commit waits for a compaction that has fallen behind.
+const MAX_STALL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub struct DiskSettings {
@@ -56,123 +61,125 @@ impl DiskSettings {
     }
 }
 
+/// The new value of a row, or `None` for its removal.
+type RowChange = (Table, Slice, Option<Slice>);
+
 pub(super) struct Disk {
-    compaction: Compaction,
-    database: Database,
-    tables: [Keyspace; TABLES.len()],
+    thread: SpaceThread,
+    shared: Arc<Shared>,
     mark: DirectoryMark,
     /// The numbers of the last batch, and of the last durable one.
     written: AtomicU64,
     synced: AtomicU64,
-    space: Arc<DiskSpace>,
-    is_dead: AtomicBool,
     /// Whether the repair of the journal has lost a durable batch.
     pub(super) has_gap: bool,
-    /// The number of journals at the last check.
-    journals: AtomicUsize,
-    swept_at: Mutex<Option<Instant>>,
     /// Dropped last, because then another store may open the directory.
     _lock: lock::DirectoryLock,
 }
 
 impl std::fmt::Debug for Disk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Disk").field("room", &self.space).finish_non_exhaustive()
+        f.debug_struct("Disk").field("space", &self.shared.space).finish_non_exhaustive()
     }
 }
 
 impl Disk {
-    fn table(&self, table: Table) -> &Keyspace {
-        &self.tables[table as usize]
-    }
-
     pub(super) fn is_dead(&self) -> bool {
-        self.is_dead.load(Relaxed)
+        self.shared.is_dead.load(Relaxed)
     }
 
-    fn check_alive(&self) -> Result<(), StoreError> {
-        if self.is_dead() { Err(StoreError::Down("an earlier write failed".into())) } else { Ok(()) }
-    }
-
-    /// Flushes all tables whenever a journal is full. A journal is kept, and replayed at startup, while
-    /// any table has some of its changes only in memory.
-    fn release_journals(&self) {
-        let count = self.database.journal_count();
-        if count > self.journals.swap(count, Relaxed) {
-            for table in &self.tables {
-                if let Err(error) = table.rotate_memtable() {
-                    tracing::error!(%error, "cannot write a table to disk");
-                }
+    fn write_batch(&self, instance: &Instance, changes: Vec<RowChange>, is_durable: bool) -> Result<(), StoreError> {
+        let number = self.written.load(Relaxed) + 1;
+        let position = BatchPosition::new(number, self.synced.load(Relaxed));
+        let mut batch = WriteBatch::with_capacity(instance.database.clone(), changes.len() + 1);
+        batch.insert(instance.table(Table::Sessions), [BATCH], position.encode(&self.mark));
+        let mut removed_entries = 0;
+        for (table, key, value) in changes {
+            removed_entries += usize::from(table == Table::Queue && value.is_none());
+            match value {
+                Some(value) => batch.insert(instance.table(table), key, value),
+                None => batch.remove(instance.table(table), key),
             }
         }
-    }
-
-    /// Changes a table and flushes it. Only then does the engine delete unused files, and start a compaction that is due.
-    fn force_flush(&self, changed: Table) -> Result<(), StoreError> {
-        const UNUSED_KEY: &[u8] = &[u8::MAX];
-        let mut batch = self.batch();
-        self.remove(&mut batch, changed, UNUSED_KEY);
-        self.commit(batch, false)?;
-        self.table(changed).rotate_memtable().map(drop).map_err(|error| self.mark_dead(&error))
-    }
-
-    /// A full store writes too little for the engine to delete the input of its last compaction.
-    fn delete_unused_files_if_full(&self) {
-        let has_old_files = |table| self.table(table).tree.version_free_list_len() > 0;
-        if self.space.is_available() || !(has_old_files(Table::Queue) || has_old_files(Table::Bodies)) {
-            return;
+        let mode = if is_durable { PersistMode::SyncData } else { PersistMode::Buffer };
+        batch.durability(Some(mode)).commit().map_err(|error| self.shared.mark_dead(&error))?;
+        instance.compaction.record_removals(removed_entries);
+        self.written.store(number, Relaxed);
+        if is_durable {
+            self.synced.store(number, Relaxed);
         }
-        let mut swept_at = self.swept_at.lock();
-        let fits = || self.space.compaction_budget() > self.table(Table::Sessions).tree.active_memtable().size();
-        if swept_at.is_none_or(|at| at.elapsed() >= SWEEP_INTERVAL) && fits() {
-            *swept_at = Some(Instant::now());
-            let _ = self.force_flush(Table::Sessions); // `mark_dead` has logged any failure
-        }
+        Ok(())
     }
 
-    /// Disables the store after a failed write, because the state of the engine is unknown.
-    fn mark_dead(&self, error: &fjall::Error) -> StoreError {
-        self.is_dead.store(true, Relaxed);
-        self.compaction.record_failure();
-        self.space.refresh(); // the disk may be full
-        tracing::error!(%error, "the store failed and accepts no changes until it is reopened");
-        StoreError::Down(error.to_string())
+    fn commit_in_low_space(
+        &self,
+        instance: &Instance,
+        changes: Vec<RowChange>,
+        is_durable: bool,
+    ) -> Result<(), StoreError> {
+        let shared = &*self.shared;
+        let mut journal_bytes = shared.journal_bytes.lock();
+        shared.release_ballast_if_needed();
+        if instance.halts_writes() {
+            shared.checkpoint(instance, &mut journal_bytes)?;
+            if instance.halts_writes() {
+                return Err(shared.mark_dead(&std::io::Error::other("there is too little space to compact").into()));
+            }
+        }
+        let lengths = changes.iter().map(|(_, key, value)| key.len() + value.as_ref().map_or(0, |value| value.len()));
+        *journal_bytes += journal::batch_bytes(lengths);
+        self.write_batch(instance, changes, is_durable)?;
+        if *journal_bytes >= shared.sizes.journal_limit(shared.space.last_free_bytes()) {
+            let _ = shared.checkpoint(instance, &mut journal_bytes); // the batch is stored, and any failure is logged
+            self.thread.wake();
+        }
+        Ok(())
+    }
+
+    /// Slows down commits that add runs faster than they are merged.
+    fn wait_for_compaction(&self) {
+        let deadline = Instant::now() + MAX_STALL;
+        while self.shared.instance().is_ok_and(|it| it.most_runs() >= MAX_RUNS) && Instant::now() < deadline {
+            std::thread::park_timeout(Duration::from_millis(10));
+        }
     }
 }
 
 impl Engine for Disk {
-    type Batch = WriteBatch;
+    /// The engine's own batch would keep it from being reopened.
+    type Batch = Vec<RowChange>;
 
-    fn batch(&self) -> WriteBatch {
-        let mut batch = self.database.batch();
-        let position = BatchPosition::new(self.written.load(Relaxed) + 1, self.synced.load(Relaxed));
-        batch.insert(self.table(Table::Sessions), [BATCH], position.encode(&self.mark));
-        batch
+    fn batch(&self) -> Self::Batch {
+        Vec::new()
     }
 
-    fn put(&self, batch: &mut WriteBatch, table: Table, key: &[u8], value: &[u8]) {
-        batch.insert(self.table(table), key, value);
+    fn put(&self, batch: &mut Self::Batch, table: Table, key: &[u8], value: &[u8]) {
+        batch.push((table, key.into(), Some(value.into())));
     }
 
-    fn remove(&self, batch: &mut WriteBatch, table: Table, key: &[u8]) {
-        if table == Table::Queue {
-            self.compaction.record_removal();
-        }
-        batch.remove(self.table(table), key);
+    fn remove(&self, batch: &mut Self::Batch, table: Table, key: &[u8]) {
+        batch.push((table, key.into(), None));
     }
 
-    fn commit(&self, batch: WriteBatch, is_durable: bool) -> Result<(), StoreError> {
-        self.check_alive()?;
-        let mode = if is_durable { PersistMode::SyncData } else { PersistMode::Buffer };
-        if batch.len() == 1 {
-            return Ok(()); // only the mark
+    fn commit(&self, batch: Self::Batch, is_durable: bool) -> Result<(), StoreError> {
+        let mut instance = self.shared.instance()?;
+        if batch.is_empty() {
+            return Ok(());
         }
-        batch.durability(Some(mode)).commit().map_err(|error| self.mark_dead(&error))?;
-        let number = self.written.fetch_add(1, Relaxed) + 1;
-        if is_durable {
-            self.synced.store(number, Relaxed);
+        if instance.mode == Mode::LowSpace && instance.most_runs() >= MAX_RUNS {
+            drop(instance);
+            self.wait_for_compaction();
+            instance = self.shared.instance()?;
         }
-        self.space.refresh();
+        match instance.mode {
+            Mode::Normal => self.write_batch(&instance, batch, is_durable)?,
+            Mode::LowSpace => self.commit_in_low_space(&instance, batch, is_durable)?,
+        }
+        let space = &self.shared.space;
+        space.refresh();
+        if instance.mode == Mode::Normal && space.last_free_bytes() < self.shared.low_space_below.load(Relaxed) {
+            self.thread.wake();
+        }
         Ok(())
     }
 
@@ -181,18 +188,18 @@ impl Engine for Disk {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.check_alive()?;
-        let table = self.table(table);
+        let instance = self.shared.instance()?;
+        let table = instance.table(table);
         let value = table.get(key).map_err(|error| damage::read_error(table, &error))?;
         Ok(value.map(|value| value.to_vec()))
     }
 
     fn scan(&self, table: Table, range: Range<'_>, visit: RowVisitor<'_>) -> Result<(), StoreError> {
-        self.check_alive()?;
+        let instance = self.shared.instance()?;
         if is_empty(range) {
             return Ok(());
         }
-        let table = self.table(table);
+        let table = instance.table(table);
         for row in table.range::<&[u8], (Bound<&[u8]>, Bound<&[u8]>)>(range) {
             let (key, value) = row.into_inner().map_err(|error| damage::read_error(table, &error))?;
             if visit(&key, &value) == ControlFlow::Break(()) {
@@ -203,28 +210,44 @@ impl Engine for Disk {
     }
 
     fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError> {
-        let table = self.table(table);
+        let instance = self.shared.instance()?;
+        let table = instance.table(table);
         let last = table.last_key_value().map(|row| row.key()).transpose();
         Ok(last.map_err(|error| damage::read_error(table, &error))?.map(|key| key.to_vec()))
     }
 
     fn reclaim_space(&self) {
-        self.compaction.start_if_due(self.table(Table::Queue), self.table(Table::Sessions), &self.space);
-        self.release_journals();
-        self.delete_unused_files_if_full();
+        if let Ok(instance) = self.shared.instance()
+            && instance.mode == Mode::Normal
+        {
+            instance.compaction.start_if_due(
+                instance.table(Table::Queue),
+                instance.table(Table::Sessions),
+                &self.shared.space,
+            );
+            instance.release_journals();
+        }
     }
 
     fn is_short_of_space(&self) -> bool {
-        !self.space.fits(self.tables.iter().map(Keyspace::disk_space).sum::<u64>() + JOURNAL_BYTES)
+        self.shared.instance().is_ok_and(|instance| !self.shared.space.fits(instance.table_bytes() + JOURNAL_BYTES))
     }
 
     fn discard(&self, table: Table, last: &[u8]) -> Result<(), StoreError> {
-        self.check_alive()?;
-        self.table(table).tree.drop_range::<&[u8], _>(..=last).map_err(|error| self.mark_dead(&error.into()))?;
-        self.force_flush(Table::Quarantine) // it is empty in a replica, so its compactions cost nothing
+        let instance = self.shared.instance()?;
+        let table = instance.table(table);
+        let dropped = table.tree.drop_range::<&[u8], _>(..=last);
+        // The engine would keep the files for snapshots until its next flush.
+        let deleted =
+            dropped.and_then(|()| table.tree.get_version_history_lock().maintenance(table.path(), SeqNo::MAX));
+        deleted.map_err(|error| self.shared.mark_dead(&error.into()))
     }
 
     fn has_space(&self) -> bool {
-        self.space.is_available()
+        self.shared.space.is_available()
+    }
+
+    fn space(&self) -> Option<&DiskSpace> {
+        Some(&self.shared.space)
     }
 }

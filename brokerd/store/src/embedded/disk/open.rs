@@ -3,18 +3,20 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
+use fjall::KeyspaceCreateOptions;
 use fjall::compaction::Leveled;
 use fjall::config::{BlockSizePolicy, FilterPolicy, PinningPolicy};
-use fjall::{Database, Keyspace, KeyspaceCreateOptions};
-use rustix::process::{Resource, getrlimit};
 
-use super::compact::Compaction;
+use super::ballast::Ballast;
+use super::instance::{Instance, Mode, TableOptions};
 use super::lock::DirectoryLock;
+use super::low_space::{Sizes, SpaceThread};
 use super::mark::BatchPosition;
+use super::shared::Shared;
 use super::space::DiskSpace;
-use super::{Disk, DiskSettings};
+use super::{Disk, DiskSettings, journal, size};
 use crate::embedded::engine::Engine;
-use crate::embedded::keys::{BATCH, COMMITS, MOVED_COMMITS, TABLES, Table};
+use crate::embedded::keys::{BATCH, COMMITS, MOVED_COMMITS, Table};
 use crate::error::StoreError;
 
 /// An import frees a replica file by file, so its files have a quarter of the usual size.
@@ -25,7 +27,7 @@ const REPLICA_SESSION_FILES: u8 = 8;
 impl Disk {
     pub(in crate::embedded) fn open_replica(settings: &DiskSettings) -> Result<Self, StoreError> {
         let room = Arc::new(DiskSpace::new(settings.directory.clone(), settings.reserve));
-        Self::open_with(settings, room, false, replica_options)
+        Self::open_with(settings, room, false, replica_options, None)
     }
 
     #[cfg(test)]
@@ -41,58 +43,68 @@ impl Disk {
         room: Arc<DiskSpace>,
         has_failed: bool,
     ) -> Result<Self, StoreError> {
-        Self::open_with(settings, room, has_failed, |settings, _| options(settings))
+        Self::open_with(
+            settings,
+            room,
+            has_failed,
+            |settings, _| options(settings),
+            Some(Ballast::of(&settings.directory)),
+        )
     }
 
     fn open_with(
         settings: &DiskSettings,
         space: Arc<DiskSpace>,
         has_failed: bool,
-        options: fn(&DiskSettings, Table) -> KeyspaceCreateOptions,
+        options: TableOptions,
+        ballast: Option<Ballast>,
     ) -> Result<Self, StoreError> {
         let directory = &settings.directory;
-        std::fs::create_dir_all(directory).map_err(|error| io_error(directory, &error))?;
+        let failed = |error| io_error(directory, &error);
+        std::fs::create_dir_all(directory).map_err(failed)?;
         let lock = lock(directory)?;
-        let mark = super::mark::load_or_create(directory).map_err(|error| io_error(directory, &error))?;
-        let has_gap = super::journal::repair(directory, &mark).map_err(|error| io_error(directory, &error))?;
-        if has_failed {
-            super::rewrite::rewrite_dir(directory).map_err(|error| io_error(directory, &error))?;
+        let sizes = Sizes::new(space.total_bytes(), settings.memtable);
+        let stored = size::allocated_bytes(directory);
+        let working = sizes.working_space(stored, sizes.unit);
+        let spare = space.free_bytes().saturating_sub(working);
+        if spare == 0
+            && let Some(ballast) = &ballast
+        {
+            ballast.release();
         }
-        let database = Database::builder(directory)
-            .cache_size(settings.cache)
-            .max_journaling_size(settings.journal.max(64 << 20))
-            // Two threads are necessary. A worker that writes out a table also adds to the queue that workers empty.
-            // With a single worker and a full queue, it would wait for itself forever.
-            // The first worker also puts each request for a compaction back. Without a third one to take the request, it
-            // would spin for as long as the second one compacts.
-            .worker_threads(3)
-            .manual_journal_persist(true)
-            .max_cached_files(Some(max_open_files()))
-            .open()
-            .map_err(|error| open_error(directory, &error))?;
-        let table = |(table, name)| database.keyspace(name, || options(settings, table));
-        let tables: Result<Vec<Keyspace>, _> = TABLES.into_iter().map(table).collect();
-        let tables = tables.map_err(|error| open_error(directory, &error))?;
+        let mark = super::mark::load_or_create(directory).map_err(failed)?;
+        let has_gap = journal::repair(directory, &mark, spare).map_err(failed)?;
+        if has_failed {
+            super::rewrite::rewrite_dir(directory).map_err(failed)?;
+        }
+        let low_space_below = Sizes::low_space_below(stored, space.threshold());
+        let mode = if space.free_bytes() < low_space_below { Mode::LowSpace } else { Mode::Normal };
+        let open = || Instance::open(settings, options, mode).map_err(|error| open_error(directory, &error));
+        if mode == Mode::LowSpace && journal::list(directory).map_err(failed)?.is_empty() {
+            drop(open()?); // see `journal::clear`
+        }
+        let journal_bytes = journal::allocated_bytes(directory).map_err(failed)?;
+        let instance = open()?;
         // Counting from 0 only makes a later repair more cautious.
-        let last = tables[Table::Sessions as usize].get([BATCH]).ok().flatten();
+        let last = instance.table(Table::Sessions).get([BATCH]).ok().flatten();
         let last = last.and_then(|row| BatchPosition::decode(&row)).unwrap_or_default().number;
-        let Ok(tables) = tables.try_into() else {
-            return Err(StoreError::Open(directory.display().to_string(), "tables are missing".into()));
-        };
-        let disk = Self {
-            database,
-            tables,
-            mark,
-            written: last.into(),
-            synced: last.into(),
+        let shared = Arc::new(Shared {
+            settings: settings.clone(),
+            options,
+            sizes,
+            instance: Some(instance).into(),
+            journal_bytes: journal_bytes.into(),
+            file_changes: 0.into(),
+            low_space_below: low_space_below.into(),
             space,
-            compaction: Compaction::default(),
+            ballast,
             is_dead: false.into(),
-            has_gap,
-            journals: 1.into(),
-            swept_at: None.into(),
-            _lock: lock,
-        };
+            is_closing: false.into(),
+        });
+        shared.space.return_borrowed();
+        shared.measure(&*shared.instance()?);
+        let thread = SpaceThread::start(shared.clone()).map_err(failed)?;
+        let disk = Self { thread, shared, mark, written: last.into(), synced: last.into(), has_gap, _lock: lock };
         if has_gap {
             // Without its commit count, this store counts as stale, and a failover prefers the other copy.
             let mut batch = disk.batch();
@@ -102,13 +114,6 @@ impl Disk {
         }
         Ok(disk)
     }
-}
-
-/// The number of files that may stay open: an eighth of the process's limit. The engine fails if a write finds no free
-/// descriptor.
-fn max_open_files() -> usize {
-    let most = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    usize::try_from(most / 8).unwrap_or(usize::MAX).clamp(16, 900)
 }
 
 fn options(settings: &DiskSettings) -> KeyspaceCreateOptions {

@@ -41,13 +41,13 @@ impl DirectorySize {
     }
 }
 
-/// Counts blocks, because a new journal takes less space than its length.
-fn allocated_bytes(directory: &Path) -> u64 {
+/// Counts blocks, because a new journal takes less space than its length. The ballast is no data.
+pub(super) fn allocated_bytes(directory: &Path) -> u64 {
     let Ok(files) = std::fs::read_dir(directory) else { return 0 };
     let size = |file: DirEntry| match file.metadata() {
         Ok(metadata) if metadata.is_dir() => allocated_bytes(&file.path()),
         Ok(metadata) => metadata.blocks() * 512,
         Err(_) => 0, // deleted meanwhile
     };
-    files.flatten().map(size).sum()
+    files.flatten().filter(|file| file.file_name() != super::ballast::FILE).map(size).sum()
 }

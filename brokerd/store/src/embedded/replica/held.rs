@@ -206,11 +206,13 @@ impl<E: Engine> Replica<E> {
 
 impl<E: Engine> ReplicaStore for Replica<E> {
     fn take(&self, piece: &RowChunk, ahead: i64) -> Result<ChunkAck, StoreError> {
-        if !self.store.engine.has_space() {
+        let mut stream = self.stream.lock();
+        let engine = &self.store.engine;
+        let bytes = (stream.rows.len() + piece.rows.len()) as u64;
+        if !engine.has_space() || engine.space().is_some_and(|space| bytes > space.commit_budget()) {
             let why = "the disk has no free space beyond `persistence.disk.reserve`";
             return Err(StoreError::ReadOnly(self.directory.display().to_string(), why.to_owned()));
         }
-        let mut stream = self.stream.lock();
         if stream.is_sealed || piece.at > stream.received {
             return Ok(ChunkAck::Missing);
         }

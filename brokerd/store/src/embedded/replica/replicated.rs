@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use super::outgoing::Outgoing;
 use super::rows::{self, SortedRows};
+use crate::embedded::disk::space::DiskSpace;
 use crate::embedded::engine::{Engine, Range, RowVisitor};
 use crate::embedded::keys::{COMMITS, Table};
 use crate::error::StoreError;
@@ -115,6 +116,10 @@ impl<E: Engine> Engine for ReplicatingEngine<E> {
 
     fn reclaim_space(&self) {
         self.engine.reclaim_space();
+    }
+
+    fn space(&self) -> Option<&DiskSpace> {
+        self.engine.space()
     }
 
     fn has_space(&self) -> bool {

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::{Mutex, RwLock};
 
+use super::disk::space::DiskSpace;
 use super::engine::{Engine, Range, RowVisitor};
 use super::keys::{COMMITS, Table};
 use super::replica::rows::{Row, SortedRows};
@@ -288,6 +289,10 @@ impl<E: Engine> Engine for WriteBack<E> {
 
     fn reclaim_space(&self) {
         self.tables.reclaim_space();
+    }
+
+    fn space(&self) -> Option<&DiskSpace> {
+        self.tables.space()
     }
 
     fn has_space(&self) -> bool {
