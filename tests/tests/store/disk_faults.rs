@@ -1,6 +1,8 @@
 //! What clients and operators see when the disk store cannot work: no space, no directory, or another process in it.
 //! Also checks that queued messages expire in the store while nobody reads them.
 
+mod recovery;
+
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -161,6 +163,17 @@ fn fill_disk(directory: &Path, left: u64) {
     }
 }
 
+/// Makes the next flush fail, and every attempt to reopen the store. A store on a small disk flushes often.
+fn hide_tables(data: &Path) {
+    std::fs::rename(data.join("store/keyspaces"), data.join("hidden")).expect("the tables are there");
+    File::create(data.join("store/keyspaces")).expect("a file");
+}
+
+fn restore_tables(data: &Path) {
+    std::fs::remove_file(data.join("store/keyspaces")).expect("it is there");
+    std::fs::rename(data.join("hidden"), data.join("store/keyspaces")).expect("the tables are hidden");
+}
+
 #[tokio::test]
 async fn failed_write_acknowledges_nothing() {
     if !mounts_are_allowed() {
@@ -172,7 +185,7 @@ async fn failed_write_acknowledges_nothing() {
     queue_one_message(&node, &mut publisher).await;
     let mut bystander = Raw::connect(node.mqtt(), &Connect::v5("bystander")).await;
     let mut old = Raw::connect(node.mqtt(), &Connect::v311("old")).await;
-    fill_disk(&node.mounted_data_dir(), 256 << 10);
+    hide_tables(&node.mounted_data_dir());
 
     let payload = [b'x'; 20_000];
     let mut acknowledged = 0;
@@ -199,6 +212,7 @@ async fn failed_write_acknowledges_nothing() {
 
     // After a kill, only the data on the file system remains.
     node.pause();
+    restore_tables(&node.mounted_data_dir());
     let saved = tempfile::tempdir().expect("a directory");
     let copy = |from: &Path, to: &Path| Command::new("cp").arg("-rT").args([from, to]).status().expect("cp runs");
     assert!(copy(&node.mounted_data_dir(), saved.path()).success());
@@ -222,7 +236,11 @@ async fn store_recovers_after_lack_of_space() {
     let node = Node::start(options.with_mounts("mount -t tmpfs -o size=96m tmpfs \"$DATA\"")).await;
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
     queue_one_message(&node, &mut publisher).await;
-    fill_disk(&node.mounted_data_dir(), 256 << 10);
+    // Without its ballast, the store cannot complete the next write.
+    node.pause();
+    std::fs::remove_file(node.mounted_data_dir().join("store/ballast")).expect("it is there");
+    fill_disk(&node.mounted_data_dir(), 8 << 10);
+    node.resume();
     let payload = [b'x'; 20_000];
     let mut acknowledged = 0;
     loop {
@@ -350,7 +368,7 @@ async fn replica_takes_over_from_a_store_that_stays_down() {
     let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.timeout(FAILOVER_TIMEOUT);
     publish(&mut pump, 0..10).await;
     queue_one_message(&cluster.nodes[1], &mut pump).await;
-    fill_disk(&cluster.nodes[1].mounted_data_dir(), 256 << 10);
+    hide_tables(&cluster.nodes[1].mounted_data_dir());
     let mut acknowledged = 0;
     while pump.try_publish("t", &[b'x'; 20_000]).await == 0 {
         acknowledged += 1;
@@ -362,7 +380,7 @@ async fn replica_takes_over_from_a_store_that_stays_down() {
     })
     .await;
     publish(&mut pump, 10..20).await;
-    std::fs::remove_file(cluster.nodes[1].mounted_data_dir().join("filler")).expect("it is there");
+    restore_tables(&cluster.nodes[1].mounted_data_dir());
     wait_for_replicas(&cluster, "1").await;
     assert_queued(&cluster, 1, "other", 20).await;
 }

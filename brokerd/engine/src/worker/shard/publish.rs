@@ -60,7 +60,7 @@ impl Shard {
         if topic::is_delayed(topic) {
             return self.publish_delayed(slot, &message, token);
         }
-        if let Some(reason) = token.and_then(|_| self.store_refusal()) {
+        if let Some(reason) = token.and_then(|_| self.store_refusal_of(&message)) {
             self.record_refusal_event(slot, &message, reason);
             return self.refuse_unstored(session, token, reason);
         }
@@ -144,7 +144,7 @@ impl Shard {
         }
         if token.is_none() {
             self.drop_refused_outputs(&mut ruled);
-        } else if let Some(reason) = self.outputs_refusal(&ruled) {
+        } else if let Some(reason) = self.outputs_refusal(&ruled, Some(message)) {
             self.record_refusal_event(session.slot, message, reason);
             return self.refuse_publish(session, token, reason);
         }
@@ -234,7 +234,7 @@ impl Shard {
             return Err(ReasonCode::ServerBusy);
         }
         if let Some(reason) = self
-            .store_refusal()
+            .store_refusal_of(&message)
             .or_else(|| self.cluster_refusal(message.topic()))
             .filter(|_| message.qos != Qos::AtMostOnce)
         {
@@ -259,7 +259,7 @@ impl Shard {
             self.route_only_outputs(*ruled, None);
             return Err(ReasonCode::PayloadFormatInvalid);
         }
-        if let Some(reason) = ruled.as_ref().and_then(|ruled| self.outputs_refusal(ruled)) {
+        if let Some(reason) = ruled.as_ref().and_then(|ruled| self.outputs_refusal(ruled, Some(&message))) {
             return Err(reason);
         }
         let message = Arc::new(self.with_publisher(&message, None).unwrap_or(message));

@@ -70,20 +70,26 @@ impl Shard {
     }
 
     /// Why an output cannot be accepted. The publisher then gets this reason, and no message is routed.
-    pub(super) fn outputs_refusal(&mut self, ruled: &RuleResult) -> Option<ReasonCode> {
-        let reason = ruled.outputs.iter().find_map(|output| self.output_refusal(output))?;
+    pub(super) fn outputs_refusal(&mut self, ruled: &RuleResult, original: Option<&Message>) -> Option<ReasonCode> {
+        let reason = ruled.outputs.iter().find_map(|output| self.output_refusal(output, original))?;
         ruled.outputs.iter().for_each(|output| self.rule_runner.count_failed(&ruled.active, output.rule));
         Some(reason)
     }
 
-    fn output_refusal(&mut self, Output { message, destination, .. }: &Output) -> Option<ReasonCode> {
+    /// A full store must not refuse a deletion because of its outputs, so it judges them by their `original`.
+    fn output_refusal(
+        &mut self,
+        Output { message, destination, .. }: &Output,
+        original: Option<&Message>,
+    ) -> Option<ReasonCode> {
         if *destination == Destination::Nowhere {
             return Some(ReasonCode::ImplementationSpecificError);
         }
         if message.qos == Qos::AtMostOnce {
             return None;
         }
-        let trouble = self.store_refusal().or_else(|| self.cluster_refusal(message.topic()));
+        let trouble =
+            self.store_refusal_of(original.unwrap_or(message)).or_else(|| self.cluster_refusal(message.topic()));
         let mut is_full = || match topic::is_delayed(message.topic()) {
             true => !self.delayed.has_capacity(message.heap_size(), self.shared.settings.delayed),
             false => self.shared.index.has_full_queues() && self.hits_full_queue(message.topic(), None),
@@ -95,7 +101,7 @@ impl Shard {
     pub(super) fn drop_refused_outputs(&mut self, ruled: &mut RuleResult) {
         let RuleResult { active, outputs, .. } = ruled;
         outputs.retain(|output| {
-            self.output_refusal(output)
+            self.output_refusal(output, None)
                 .inspect(|reason| self.rule_runner.record_lost(active, output.rule, &output.message, *reason))
                 .is_none()
         });
@@ -202,7 +208,7 @@ impl Shard {
                 piece.confirmations.push(None);
                 continue;
             };
-            piece.refusal = self.outputs_refusal(&ruled);
+            piece.refusal = self.outputs_refusal(&ruled, None);
             if piece.refusal.is_none() {
                 let (result_tx, confirmation) = oneshot::channel();
                 let ticket = self.turn.add_waiter(ConfirmWaiter::Operator(result_tx), 1);

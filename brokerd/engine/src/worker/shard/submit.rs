@@ -260,6 +260,13 @@ impl Shard {
         }
     }
 
+    /// Like [`Self::store_refusal`], but a full store takes the deletion of a retained message, which frees space.
+    pub(super) fn store_refusal_of(&mut self, message: &mqtt::Message) -> Option<ReasonCode> {
+        let reason = self.store_refusal()?;
+        let is_deletion = message.retain && message.payload().is_empty();
+        if is_deletion && reason == ReasonCode::QuotaExceeded { None } else { Some(reason) }
+    }
+
     /// Returns a receiver that fires when all current changes have reached the store, or `None` if they have.
     pub(crate) fn when_submitted(&mut self) -> Option<oneshot::Receiver<()>> {
         self.journal.when_submitted()

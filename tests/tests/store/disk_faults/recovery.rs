@@ -1,0 +1,156 @@
+//! A node fills a small file system, and recovers by itself after deliveries and deletions.
+
+use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use tests::node::{Node, NodeOptions, mounts_are_allowed};
+use tests::packet::{Connect, Will};
+use tests::raw::Raw;
+use tests::wait::{MAX_WAIT, eventually};
+
+use super::{disk_options, fill_disk};
+
+const VIEWERS: usize = 10;
+const PICTURE_BYTES: usize = 50_000;
+
+/// A file system of 32 MiB that outlives the node. It ends with the process that has mounted it.
+struct Volume {
+    holder: Child,
+    path: PathBuf,
+}
+
+impl Volume {
+    fn mount() -> Option<Self> {
+        if !mounts_are_allowed() {
+            return None;
+        }
+        let script = "mount -t tmpfs -o size=32m tmpfs /mnt && echo mounted && read -r _";
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--mount", "sh", "-c", script]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut holder = command.spawn().expect("unshare runs");
+        assert!(BufReader::new(holder.stdout.take().expect("a pipe")).lines().next().is_some(), "nothing is mounted");
+        Some(Self { path: format!("/proc/{}/root/mnt", holder.id()).into(), holder })
+    }
+
+    fn options(&self) -> NodeOptions {
+        disk_options().set("node.data_dir", &self.path.join("data").display().to_string())
+    }
+}
+
+impl Drop for Volume {
+    fn drop(&mut self) {
+        drop(self.holder.stdin.take());
+        let _ = self.holder.wait();
+    }
+}
+
+async fn viewer(node: &Node, number: usize) -> Raw {
+    Raw::connect(node.mqtt(), &Connect::v5(&format!("viewer{number}")).persistent()).await
+}
+
+/// Queues pictures for the viewers in turn, until one is refused. Returns the number of accepted ones.
+async fn fill_queues(node: &Node) -> usize {
+    for number in 0..VIEWERS {
+        let mut viewer = viewer(node, number).await;
+        viewer.subscribe(&format!("pictures/{number}"), 1).await;
+        viewer.disconnect().await;
+    }
+    let mut camera = Raw::connect(node.mqtt(), &Connect::v5("camera")).await;
+    let mut count = 0;
+    while camera.try_publish(&format!("pictures/{}", count % VIEWERS), &vec![count as u8; PICTURE_BYTES]).await == 0 {
+        count += 1;
+        assert!(count < 1000, "the disk never fills");
+    }
+    count
+}
+
+async fn view(node: &Node, viewers: impl Iterator<Item = usize>, count: usize) {
+    for number in viewers {
+        let mut viewer = viewer(node, number).await;
+        for picture in (number..count).step_by(VIEWERS) {
+            assert!(viewer.receive().await.payload == vec![picture as u8; PICTURE_BYTES], "picture {picture}");
+        }
+        viewer.disconnect().await;
+    }
+}
+
+async fn assert_recovery(node: &Node) {
+    let mut client = Raw::connect(node.mqtt(), &Connect::v5("operator")).await;
+    eventually(MAX_WAIT, "messages are accepted again", async || {
+        if client.try_publish("commands", b"on").await < 0x80 { Ok(()) } else { Err(node.log()) }
+    })
+    .await;
+    assert!(!node.log().contains("the store failed"), "{}", node.log());
+}
+
+#[tokio::test]
+async fn partial_delivery_frees_a_disk_without_a_reserve() {
+    let Some(volume) = Volume::mount() else { return };
+    let node = Node::start(volume.options().set("persistence.disk.reserve", "0")).await;
+    let count = fill_queues(&node).await;
+    assert!(count * PICTURE_BYTES > 20 << 20, "only {count} pictures fit");
+    view(&node, 3..4, count).await;
+    assert_recovery(&node).await;
+    view(&node, (0..3).chain(4..VIEWERS), count).await;
+}
+
+#[tokio::test]
+async fn killed_node_starts_and_recovers_after_another_program_took_the_last_byte() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut node = Node::start(volume.options()).await;
+    let count = fill_queues(&node).await;
+    node.kill9();
+    fill_disk(&volume.path, 0);
+    node.restart().await;
+    view(&node, 0..6, count).await;
+    assert_recovery(&node).await;
+    view(&node, 6..VIEWERS, count).await;
+}
+
+#[tokio::test]
+async fn full_node_stores_a_will() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut node = Node::start(volume.options()).await;
+    let mut watcher = viewer(&node, VIEWERS).await;
+    watcher.subscribe("status", 1).await;
+    let will = Will { qos: 1, ..Will::new("status", "gone") };
+    let device = Raw::connect(node.mqtt(), &Connect::v5("device").will(will)).await;
+    fill_disk(&volume.path, 7 << 20);
+    watcher.subscribe("other", 1).await; // the store checks after every write
+    assert_eq!(watcher.try_publish("commands", b"on").await, 0x97);
+    device.abort();
+    watcher.expect_publish().await;
+    node.terminate().await;
+    node.restart().await;
+    assert_eq!(viewer(&node, VIEWERS).await.receive().await.text(), "gone");
+}
+
+#[tokio::test]
+async fn full_node_accepts_and_queues_empty_retained_messages() {
+    const TOPICS: usize = 200;
+    let Some(volume) = Volume::mount() else { return };
+    let mut node = Node::start(volume.options()).await;
+    let mut client = Raw::connect(node.mqtt(), &Connect::v5("owner").persistent()).await;
+    for number in 0..TOPICS {
+        client.publish_retained(&format!("maps/{number}"), &vec![1; PICTURE_BYTES], 1).await;
+    }
+    let mut watcher = viewer(&node, VIEWERS).await;
+    const QOS_1_WITHOUT_RETAINED: u8 = 0x21;
+    watcher.subscribe("maps/#", QOS_1_WITHOUT_RETAINED).await;
+    watcher.disconnect().await;
+    fill_queues(&node).await;
+    fill_disk(&volume.path, 4 << 20);
+    for number in 0..TOPICS {
+        client.publish_retained(&format!("maps/{number}"), b"", 1 + (number % 2) as u8).await;
+    }
+    assert_recovery(&node).await;
+
+    node.restart().await;
+    let mut watcher = viewer(&node, VIEWERS).await;
+    for number in 0..TOPICS {
+        assert_eq!(watcher.receive().await.topic, format!("maps/{number}"));
+    }
+    watcher.subscribe("maps/+", 1).await;
+    watcher.expect_silence().await;
+}
