@@ -18,8 +18,12 @@ use crate::worker::settings::DelayLimits;
 
 /// The longest delay, 497 days as in EMQX. A larger number is a time in seconds since 1970.
 const MAX_DELAY_SECS: u64 = 42_949_670;
-/// How many milliseconds due messages wait for a full store. After that they are published anyway, because they may be
-/// what fills the store.
+/// How many milliseconds due messages wait for a full store. After that they use its reserve, because they may be what
+/// fills the store.
+const MIN_STORE_WAIT: u64 = 10_000;
+/// The milliseconds that the store gets to write due messages, before its free space is trusted again.
+const STORE_WINDOW: u64 = 250;
+/// If no due message fits for this many milliseconds, all are published anyway.
 const MAX_STORE_WAIT: u64 = 60_000;
 /// Stands for the client id in delayed messages of operators, to whom no rules apply. No client has an empty id.
 pub(crate) const OPERATOR_CLIENT_ID: &str = "";
@@ -98,6 +102,16 @@ pub(crate) struct DelayedMessages {
     /// Since when due messages wait for a full store, and when to check again.
     full_since: Option<Time>,
     not_before: Time,
+    /// When a due message last fitted into the store, and the bytes of those in that [`STORE_WINDOW`].
+    fitted_at: Time,
+    window_bytes: u64,
+}
+
+pub(crate) struct StoreSpace {
+    pub(crate) is_full: bool,
+    /// What the due messages of all workers may add.
+    pub(crate) bytes: u64,
+    pub(crate) workers: u64,
 }
 
 /// The topic to which `name` publishes later. `None` if `name` is no valid `$delayed/...`, or the time is too far away.
@@ -192,16 +206,29 @@ impl DelayedMessages {
         self.not_before = self.not_before.max(until);
     }
 
-    /// Pauses due messages while the store is full, because offline sessions would miss them. All of them wait, so that
-    /// their order is kept.
-    pub(crate) fn pause_for_store(&mut self, now: Time, is_full: impl FnOnce() -> bool) {
+    /// Pauses due messages unless the store has space for the next one, because offline sessions would miss it. All of
+    /// them wait, so that their order is kept.
+    pub(crate) fn pause_for_store(&mut self, now: Time, space: impl FnOnce() -> StoreSpace) {
         if self.next_due().is_none_or(|first| first > now) {
             return;
         }
-        if !is_full() {
-            self.full_since = None;
-        } else if now.since(*self.full_since.get_or_insert(now)) < MAX_STORE_WAIT {
+        let size = self.heap.peek().map_or(0, |first| first.message.heap_size() as u64);
+        let space = space();
+        self.full_since = space.is_full.then(|| self.full_since.unwrap_or(now));
+        if self.full_since.is_some_and(|since| now.since(since) < MIN_STORE_WAIT) {
             self.not_before = now.after_secs(1);
+            return;
+        }
+        if now.0 / STORE_WINDOW != self.fitted_at.0 / STORE_WINDOW {
+            self.window_bytes = 0;
+        }
+        // The other workers publish too, and queue entries take space beside the message.
+        let fits = 2 * space.workers * self.window_bytes + size <= space.bytes;
+        if fits || (!space.is_full && self.window_bytes == 0) {
+            self.fitted_at = now;
+            self.window_bytes += size;
+        } else if self.full_since.is_none_or(|since| now.since(since.max(self.fitted_at)) < MAX_STORE_WAIT) {
+            self.not_before = now.after_millis(STORE_WINDOW);
         }
     }
 
@@ -296,9 +323,23 @@ mod tests {
         let mut delayed = DelayedMessages::default();
         [(5, "second"), (5, "third"), (1, "first")].into_iter().for_each(|(at, topic)| push(&mut delayed, at, topic));
         for (now, expected) in [(10, &[][..]), (10 + MAX_STORE_WAIT, &["first", "second", "third"])] {
-            delayed.pause_for_store(Time(now), || true);
+            delayed.pause_for_store(Time(now), || StoreSpace { is_full: true, bytes: 0, workers: 1 });
             let due: Vec<_> = std::iter::from_fn(|| delayed.pop_due(Time(now))).collect();
             assert_eq!(due.iter().map(|it| it.message.topic()).collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
+    fn due_messages_pass_a_full_store_as_fast_as_its_reserve_allows() {
+        let mut delayed = DelayedMessages::default();
+        (0..3).for_each(|_| push(&mut delayed, 1, "t"));
+        let bytes = delayed.iter().next().unwrap().message.heap_size() as u64;
+        for (now, expected) in [(10, 0), (10 + MIN_STORE_WAIT, 1), (10 + MAX_STORE_WAIT, 1)] {
+            let due = std::iter::from_fn(|| {
+                delayed.pause_for_store(Time(now), || StoreSpace { is_full: true, bytes, workers: 1 });
+                delayed.pop_due(Time(now))
+            });
+            assert_eq!(due.count(), expected, "at {now}");
         }
     }
 

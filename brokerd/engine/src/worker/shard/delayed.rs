@@ -15,7 +15,7 @@ use store::Op;
 
 use crate::worker::journal::records;
 use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
-use crate::worker::parts::delayed::{DelayedMessage, OPERATOR_CLIENT_ID, parse_delay};
+use crate::worker::parts::delayed::{DelayedMessage, OPERATOR_CLIENT_ID, StoreSpace, parse_delay};
 use crate::worker::parts::rule_runner::RULE_CLIENT_ID;
 use crate::worker::shard::Shard;
 use crate::worker::turn::ConfirmWaiter;
@@ -61,9 +61,14 @@ impl Shard {
     }
 
     pub(super) fn publish_due_delayed(&mut self) {
-        self.delayed
-            .pause_for_store(self.turn.now, || self.shared.store.as_ref().is_some_and(|it| it.is_out_of_room()));
         for _ in 0..MAX_DUE_PER_TURN {
+            if let Some(store) = &self.shared.store {
+                self.delayed.pause_for_store(self.turn.now, || StoreSpace {
+                    is_full: store.is_out_of_room(),
+                    bytes: store.space_for_due_messages(),
+                    workers: self.shared.mailboxes.iter().len() as u64,
+                });
+            }
             let Some(held) = self.delayed.pop_due(self.turn.now) else {
                 return;
             };
