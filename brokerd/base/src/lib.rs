@@ -8,6 +8,7 @@ mod compat;
 pub mod datadir;
 pub mod http_client;
 pub mod limits;
+mod log_limit;
 pub mod metrics;
 pub mod notify;
 pub mod overload;
@@ -25,4 +26,6 @@ pub mod trace;
 
 pub use background::{BackgroundThread, lower_priority};
 pub use compat::*;
+#[doc(hidden)]
+pub use log_limit::LogLimit;
 pub use tasks::{Aborted, blocking, boxed};

@@ -8,7 +8,6 @@ pub mod discovery;
 pub mod fuzz;
 pub mod gossip;
 mod links;
-mod log_limit;
 mod members;
 mod messages;
 mod monitor;

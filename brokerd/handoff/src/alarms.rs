@@ -80,7 +80,8 @@ impl Handoff {
             );
             found.push(AlarmCause::critical("view_conflict", self.name(), what, STATUS_COMMAND));
         }
-        if let Some(error) = &state.save_error {
+        if let Some(error) = state.save_error.as_deref().or_else(|| state.is_disk_hanging().then_some("its disk hangs"))
+        {
             let what = Description::new(
                 format!("this node cannot vote, so the cluster may not survive another failure: {error}"),
                 "Free some space in `node.data_dir`, or repair its disk.",
@@ -99,6 +100,10 @@ impl Handoff {
             view.members.iter().chain(&view.witnesses).map(|member| &*member.name).filter(is_missing).collect();
         let more = if missing.len() > MAX_NAMES { " and others" } else { "" };
         let what = match missing.is_empty() {
+            true if state.role == Role::Joining => Description::new(
+                "this node refuses persistent sessions and messages at QoS 1 and 2, because it has not been able to join",
+                "Check the links between all nodes, and the disk and the log of this node. It tries again by itself.",
+            ),
             true => Description::new(
                 "this node refuses persistent sessions and messages at QoS 1 and 2, because the change of the view does not end",
                 "Check the links between all nodes, and look for a node with a hanging or full disk.",

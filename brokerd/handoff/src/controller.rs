@@ -17,6 +17,8 @@ pub(super) struct PollResult<'a> {
     pub(super) statuses: &'a [Status],
     /// Whether links are still opening. No member is fenced for a missing link then.
     pub(super) awaits_links: bool,
+    /// The member that holds up the others.
+    pub(super) stalled: Option<&'a Member>,
 }
 
 /// The next view. `None` if nothing has to change, or if a member has neither answered nor failed.
@@ -101,6 +103,14 @@ fn remove(view: &mut View, name: &str, departure: Departure) {
     }
 }
 
+/// A stalled node still has its data, even in memory. So its stores go offline instead of being given up.
+fn remove_stalled(view: &mut View, member: &Member) {
+    for store in &mut view.stores {
+        store.is_durable |= store.id == member.store || store.importer.as_ref() == Some(&member.name);
+    }
+    remove(view, &member.name, Departure::Fenced);
+}
+
 /// Removes members until all remaining members have answered and have links to each other.
 fn remove_members(view: &mut View, survey: &PollResult<'_>) -> Option<()> {
     for member in view.members.clone() {
@@ -110,6 +120,9 @@ fn remove_members(view: &mut View, survey: &PollResult<'_>) -> Option<()> {
             (None, None) if survey.is_removed(&member.name) => remove(view, &member.name, Departure::Fenced),
             _ => {}
         }
+    }
+    if let Some(member) = survey.stalled {
+        remove_stalled(view, member);
     }
     while let Some(name) = worst_connected(view, survey) {
         if survey.awaits_links {
@@ -156,7 +169,8 @@ fn joiners<'a>(view: &View, survey: &'a PollResult<'_>) -> Option<Vec<&'a Status
     let wants_in = |status: &&Status| {
         view.member(&status.name).is_none() && status.departure.is_none() && !was_member(status) && !status.is_clearing
     };
-    for status in survey.statuses.iter().filter(wants_in) {
+    let delayed: Vec<&String> = all.iter().flat_map(|&member| &member.delayed_joiners).collect();
+    for status in survey.statuses.iter().filter(wants_in).filter(|status| !delayed.contains(&&status.name)) {
         let fits = |other: &&Status| {
             let are_linked =
                 is_linked(status, &other.name, other.generation) && is_linked(other, &status.name, status.generation);
@@ -207,7 +221,8 @@ fn assign_stores(view: &mut View, joiners: &[&Status], survey: &PollResult<'_>) 
         match best.filter(|best| best.0 >= store.commits || is_hopeless) {
             Some((commits, true, name)) => {
                 owners.push((name.clone(), store.id));
-                view.stores.push(StoreEntry { node: name.clone(), commits, ..store });
+                let is_durable = survey.by_name(name).is_some_and(|owner| owner.is_durable);
+                view.stores.push(StoreEntry { node: name.clone(), commits, is_durable, ..store });
             }
             Some((_, false, name)) => {
                 has_moved = true;

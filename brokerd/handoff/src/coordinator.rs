@@ -13,6 +13,7 @@ use super::ports::Contact;
 use super::raft::{Quorum, ViewDecision};
 use super::timeouts;
 use super::view::{Member, View, new_id};
+use super::watchdog::Watchdog;
 use super::wire::{Command, Status, Step};
 
 /// What a coordinator remembers between two attempts.
@@ -21,6 +22,7 @@ struct RoundProgress {
     /// The round, and the step that the members are to take.
     step: (u64, Step),
     attempt: u64,
+    watchdog: Watchdog,
 }
 
 impl Handoff {
@@ -138,8 +140,9 @@ impl Handoff {
         };
         let cluster = new_id(self.name(), network.generation(), format_args!("cluster/{}", wall_millis()));
         let empty = View { cluster, founded: wall_millis(), ..View::default() };
-        let first = controller::next_view(&empty, &PollResult { statuses: &statuses, awaits_links: false })
-            .filter(|_| may_found);
+        let first =
+            controller::next_view(&empty, &PollResult { statuses: &statuses, awaits_links: false, stalled: None })
+                .filter(|_| may_found);
         let first = first.map(|first| ViewDecision::first(first, statuses.iter().all(|status| status.allows_raft)));
         first.map(|first| self.update(|state| self.install_view(state, first))).is_some()
     }
@@ -159,10 +162,13 @@ impl Handoff {
         if let (Some(partner), [own]) = (self.lost_partner(view), &mut statuses[..]) {
             own.removed.push(partner);
         }
-        let survey = PollResult { statuses: &statuses, awaits_links: self.awaits_links(&self.state.lock()) };
+        let awaits_links = self.awaits_links(&self.state.lock());
+        let mut survey = PollResult { statuses: &statuses, awaits_links, stalled: None };
         if !self.has_majority(view, &statuses) {
+            progress.watchdog = Watchdog::default();
             return self.force_view(view, contacts, &survey);
         }
+        survey.stalled = self.find_stalled(view, &statuses, &mut progress.watchdog);
         if let Some(next) = controller::next_view(view, &survey).or_else(|| self.renumbered_view(view, &statuses)) {
             // The partner may have continued alone.
             return !pair_is_incomplete(view, &statuses)
@@ -181,6 +187,26 @@ impl Handoff {
                 !departing.any(|it| view.find_process(&it.name, it.generation).is_some())
             }
         }
+    }
+
+    fn find_stalled<'v>(&self, view: &'v View, statuses: &[Status], watchdog: &mut Watchdog) -> Option<&'v Member> {
+        // A fenced node may lack the link to a healthy member.
+        view.member(self.name())?;
+        let member = watchdog.observe(view, statuses, self.parts.timeouts.stall(), Instant::now())?;
+        let status = status_of(statuses, member);
+        if status.is_none() && !self.state.lock().links.0.contains(&(member.name.clone(), member.generation)) {
+            return None; // the controller decides about broken links
+        }
+        if let Some(count) = self.logs.stall.record() {
+            let finished_step = status.map(|status| tracing::field::debug(status.step));
+            tracing::warn!(
+                count,
+                node = member.name,
+                finished_step,
+                "a node holds up the change of the view: fencing it"
+            );
+        }
+        Some(member)
     }
 
     fn has_majority(&self, view: &View, statuses: &[Status]) -> bool {

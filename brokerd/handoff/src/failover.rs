@@ -21,6 +21,8 @@ enum RoundWork {
     Resume,
     /// This node is not a member yet, and its store is outdated.
     Clear,
+    /// This node is not a member yet, and its last load has failed.
+    Check,
 }
 
 impl Handoff {
@@ -37,15 +39,23 @@ impl Handoff {
                         sleep(timeouts::STEP_TIMEOUT).await;
                     }
                 }
+                (RoundWork::Check, _) => {
+                    if self.check_before_joining().await.is_none() {
+                        drop(stepping);
+                        sleep(timeouts::CHECK_RETRY_DELAY).await;
+                    }
+                }
                 (_, None) => {}
                 (RoundWork::Resume, Some(own)) => self.resume(&view, own).instrument(span).await,
                 (RoundWork::Step(step), Some(own)) => {
                     let began = Instant::now();
                     if self.unless_stopping(self.take_step(step, &view, own).instrument(span).await).is_none() {
+                        self.progress.fail();
                         drop(stepping);
                         sleep(timeouts::TICK).await;
                         continue;
                     }
+                    self.progress.set_awaited(Vec::new());
                     tracing::debug!(round = view.round, ?step, took = ?began.elapsed(), "took a step of a round");
                     self.update(|state| {
                         state.round.done = if is_current(state, &view) { step } else { state.round.done }
@@ -56,6 +66,9 @@ impl Handoff {
     }
 
     fn next_work(&self, state: &State) -> Option<(RoundWork, View)> {
+        if state.role == Role::Joining && state.needs_check {
+            return Some((RoundWork::Check, state.saved.view.clone().unwrap_or_default()));
+        }
         if state.role == Role::Joining && super::rejoin::must_clear_store(state, &self.parts.network.contacts()) {
             return Some((RoundWork::Clear, state.saved.view.clone()?));
         }
@@ -95,9 +108,32 @@ impl Handoff {
         let mut asked = JoinSet::new();
         for member in view.members.iter().filter(|member| is_asked(&member.name)) {
             let (this, node, request) = (self.clone(), member.name.clone(), request.clone());
-            asked.spawn(brokerd_base::boxed(async move { this.ask(&node, request, timeouts::PAGE_TIMEOUT).await }));
+            asked.spawn(brokerd_base::boxed(
+                async move { (this.ask(&node, request, timeouts::PAGE_TIMEOUT).await, node) },
+            ));
         }
-        asked.join_all().await.into_iter().map(|answer| answer.filter(|answer| !answer.is_empty())).collect()
+        let mut answers = Vec::new();
+        let mut silent = Vec::new();
+        for (answer, node) in asked.join_all().await {
+            match answer {
+                Some(answer) if !answer.is_empty() => answers.push(answer),
+                _ => silent.push(node),
+            }
+        }
+        let is_complete = silent.is_empty();
+        self.progress.set_awaited(silent);
+        if is_complete {
+            self.progress.advance();
+        }
+        is_complete.then_some(answers)
+    }
+
+    async fn flush_members(&self, view: &View) -> Option<()> {
+        let report = |awaited| {
+            self.progress.advance();
+            self.progress.set_awaited(awaited);
+        };
+        self.unless_round_ends(view, self.parts.network.flush_members_reporting(&report)).await
     }
 
     async fn take_step(self: &Arc<Self>, step: Step, view: &View, own: &Member) -> Option<()> {
@@ -106,19 +142,19 @@ impl Handoff {
             Step::None => Some(()),
             Step::Quiesce => {
                 self.unless_round_ends(view, host.quiesce()).await?;
-                self.unless_round_ends(view, network.flush_members()).await
+                self.flush_members(view).await
             }
             Step::Seal => self.unless_round_ends(view, self.seal(view)).await?,
-            Step::Import => self.import_early(view).await,
+            Step::Import => self.progress.track(self.import_early(view)).await,
             Step::Flush => {
                 self.unless_round_ends(view, host.quiesce()).await?;
                 let missed = host.take_missed().await.into_iter().map(InDoubt::for_offline_store);
                 let in_doubt = missed.chain(network.take_in_doubt().into_iter().map(InDoubt::unacknowledged));
                 self.state.lock().round.in_doubt.extend(in_doubt);
-                self.unless_round_ends(view, network.flush_members()).await
+                self.flush_members(view).await
             }
             Step::Load => {
-                self.load_stores(view, own).await?;
+                self.progress.track(self.load_stores(view, own)).await?;
                 // This also waits until the leases of fenced nodes have ended.
                 self.unless_round_ends(view, host.await_routes()).await?.then_some(())
             }
@@ -131,7 +167,7 @@ impl Handoff {
             Step::Replay => {
                 self.pin_registrars(view);
                 self.unless_round_ends(view, self.replay(view)).await??;
-                self.persist_for_offline_stores(view).await
+                self.progress.track(self.persist_for_offline_stores(view)).await
             }
         }
     }

@@ -11,11 +11,13 @@ mod early_routes;
 mod failover;
 mod import;
 mod in_doubt;
+mod join_backoff;
 mod load;
 mod node;
 mod paxos;
 mod pipeline;
 mod ports;
+mod progress;
 mod raft;
 mod read_ahead;
 mod receiver;
@@ -25,12 +27,14 @@ mod requests;
 mod saved;
 mod seal;
 mod sender;
+mod service;
 mod start;
 mod stopping;
 #[cfg(test)]
 mod tests;
 mod timeouts;
 mod view;
+mod watchdog;
 mod wire;
 
 pub use compat::*;

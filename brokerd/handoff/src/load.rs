@@ -35,7 +35,13 @@ impl Handoff {
     pub(super) async fn load_stores(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
         if self.state.lock().label.is_none_or(|label| label.store != own.store) || !self.state.lock().is_loaded {
             let loaded = self.load_local(view, own).await;
-            loaded.inspect_err(|error| tracing::error!(%error, "cannot load the sessions of this node")).ok()?;
+            self.state.lock().needs_check = loaded.is_err();
+            if let Err(error) = loaded {
+                if let Some(count) = self.logs.load.record() {
+                    tracing::error!(count, %error, "cannot load the sessions of this node");
+                }
+                return None;
+            }
         }
         let is_own = |store: &&StoreEntry| store.importer.as_ref() == Some(&own.name);
         let (early, mut outbox) = (self.state.lock().round.imported.take(), Vec::new());
@@ -79,7 +85,9 @@ impl Handoff {
     async fn copy_replica(&self, store: &StoreEntry, view: &View) -> Option<ImportedReplica> {
         let (held, began, mut contents) = (self.replica_of(store)?, Instant::now(), StoreContents::default());
         if let Err(error) = self.import(store, &held, view, &mut contents).await {
-            tracing::error!(%error, node = store.node, "cannot import the replica of a failed node");
+            if let Some(count) = self.logs.import.record() {
+                tracing::error!(count, %error, node = store.node, "cannot import the replica of a failed node");
+            }
             self.abandon_import(store, contents).await;
             return None;
         }
@@ -158,14 +166,33 @@ impl Handoff {
 
     /// Deletes the sessions that other nodes have taken over from the replica.
     pub(super) async fn clear_local_store(&self, view: &View) -> Result<(), StoreError> {
+        let is_retry = self.state.lock().label.is_some_and(|label| label.store == 0);
         self.set_label(Label { cluster: view.cluster, store: 0 }).await?; // half a store must not count as a copy
         let StoreContents { sessions, delayed, notes } = self.read_local(view).await?;
-        tracing::info!(
-            sessions = count(&sessions),
-            "other nodes have the sessions of this node: deleting their earlier state here"
-        );
+        if !is_retry {
+            tracing::info!(
+                sessions = count(&sessions),
+                "other nodes have the sessions of this node: deleting their earlier state here"
+            );
+        }
         let notes = notes.iter().filter(|note| !matches!(note, Note::Label(_))).map(|note| Op::DropNote(note.key()));
         self.delete(&sessions, &delayed, notes).await
+    }
+
+    /// Reads everything that a load reads. It changes nothing, because commits would make a stale store look current.
+    pub(super) async fn check_local_store(&self) -> Result<(), StoreError> {
+        let store = &self.parts.store;
+        store.flush().await?;
+        store.notes().await?;
+        let mut after = None;
+        while let Some(next) = store.scan_sessions(after, PAGE_SIZE, true).await?.next {
+            after = Some(next);
+        }
+        let mut after = None;
+        while let Some(next) = store.scan_delayed(after, PAGE_SIZE).await?.next {
+            after = Some(next);
+        }
+        Ok(())
     }
 
     /// Deletes these items, except sessions that are part of a replica: see [`Self::set_aside_for_replica`].

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use brokerd_base::LogLimit;
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::Service;
 use parking_lot::Mutex;
@@ -11,9 +12,12 @@ use store::{Label, NoteKey, Outgoing, Receipts};
 use tokio::time::Instant;
 
 use super::in_doubt::InDoubt;
+use super::join_backoff::JoinBackoff;
 use super::ports::{Contact, Parts};
+use super::progress::Progress;
 use super::raft::{self, ViewDecision};
 use super::saved::ViewFile;
+use super::service::Availability;
 use super::timeouts;
 use super::view::{Departure, Member, Replica, StoreEntry, View};
 use super::wire::{MergedCluster, Status, Step, StopIntent};
@@ -32,6 +36,20 @@ pub struct Handoff {
     pub(super) step_lock: tokio::sync::Mutex<()>,
     /// Held while a replica is created.
     pub(super) open_lock: Mutex<()>,
+    pub(super) progress: Progress,
+    pub(super) logs: RetryLogs,
+}
+
+/// One limit for each error that a retry loop can repeat.
+#[derive(Default)]
+pub(super) struct RetryLogs {
+    pub(super) load: LogLimit,
+    pub(super) prepare_join: LogLimit,
+    pub(super) import: LogLimit,
+    pub(super) send_replica: LogLimit,
+    pub(super) store_replica: LogLimit,
+    pub(super) start_raft: LogLimit,
+    pub(super) stall: LogLimit,
 }
 
 pub(super) struct State {
@@ -40,7 +58,9 @@ pub(super) struct State {
     pub(super) last_saved: Option<(u64, u64)>,
     pub(super) role: Role,
     pub(super) service: Service,
-    /// When the node began to join, or last stopped serving.
+    pub(super) availability: Availability,
+    pub(super) is_replica_suspended: bool,
+    /// When the node began to join, or when its pause began.
     pub(super) since: Instant,
     pub(super) label: Option<Label>,
     /// Whether the workers have the sessions of the local store.
@@ -48,6 +68,9 @@ pub(super) struct State {
     /// Whether the store may have sessions from before this node's membership.
     pub(super) has_sessions: bool,
     pub(super) store_down_since: Option<Instant>,
+    /// Whether the last load of the local store has failed. This node then joins again only after its store has passed a check.
+    pub(super) needs_check: bool,
+    pub(super) join_backoff: JoinBackoff,
     pub(super) round: Round,
     /// Whether the network was told that an import runs.
     pub(super) is_importing: bool,
@@ -75,11 +98,23 @@ pub(super) struct State {
     pub(super) lost: Vec<(String, Instant)>,
     /// Why the last save of the view has failed.
     pub(super) save_error: Option<String>,
+    /// When the running save began.
+    pub(super) saving_since: Option<Instant>,
 }
 
 impl State {
     pub(super) fn raft_report(&self) -> Option<raft::LogReport> {
-        Some(self.saved.raft.as_ref()?.report(self.saved.directory, self.save_error.is_none()))
+        Some(
+            self.saved
+                .raft
+                .as_ref()?
+                .report(self.saved.directory, self.save_error.is_none() && !self.is_disk_hanging()),
+        )
+    }
+
+    /// Each view change tests the disk, even if the store is idle.
+    pub(super) fn is_disk_hanging(&self) -> bool {
+        self.saving_since.is_some_and(|since| since.elapsed() >= timeouts::SAVE_TIMEOUT)
     }
 
     /// The view, while this node is a member or is waiting for a view without it.
@@ -177,6 +212,10 @@ impl Handoff {
         view.store(self.own_member(view)?.store)
     }
 
+    pub(super) fn is_durable(&self) -> bool {
+        self.parts.store.caps().survives != store::Survives::Nothing
+    }
+
     pub(super) fn add_to_metric(&self, metric: Metric, count: u64) {
         let _one_thread = self.state.lock();
         self.parts.counters.add(metric, count);
@@ -205,7 +244,12 @@ impl Handoff {
 
     /// Writes the file `view` if it has changed. Returns false if that fails.
     pub(super) async fn save(self: &Arc<Self>) -> bool {
-        let mut written = self.saved_text.clone().lock_owned().await;
+        let written = self.saved_text.clone().lock_owned().await;
+        // The task keeps the lock, because the write goes on if the caller is cancelled.
+        tokio::spawn(self.clone().write_view(written)).await.unwrap_or(false)
+    }
+
+    async fn write_view(self: Arc<Self>, mut written: tokio::sync::OwnedMutexGuard<String>) -> bool {
         let (text, reserve) = {
             let saved = &self.state.lock().saved;
             (saved.encode(), saved.reserved_size())
@@ -217,11 +261,14 @@ impl Handoff {
         let this = self.clone();
         let write = move || {
             let padded = text.clone() + &" ".repeat(reserve.saturating_sub(text.len()));
-            this.parts.host.save(&padded).or_else(|_| this.parts.host.save(&text)).map(|()| *written = text)
+            this.parts.host.save(&padded).or_else(|_| this.parts.host.save(&text)).map(|()| text)
         };
-        // The thread keeps the lock, because it goes on writing if the caller is cancelled.
-        match brokerd_base::blocking(write).await {
-            Ok(Ok(())) => {
+        self.state.lock().saving_since = Some(Instant::now());
+        let result = brokerd_base::blocking(write).await;
+        self.state.lock().saving_since = None;
+        match result {
+            Ok(Ok(text)) => {
+                *written = text;
                 self.state.lock().save_error = None;
                 return true;
             }
@@ -286,8 +333,13 @@ impl Handoff {
         }
         let before = state.saved.view.take();
         let is_member = self.own_member(&view).is_some();
+        if let Some(before) = before.as_ref().filter(|_| state.role == Role::Member) {
+            let was_pause_long = state.since.elapsed() >= self.parts.timeouts.stall();
+            state.join_backoff.on_view(before, &view, was_pause_long, Instant::now());
+        }
         if before.as_ref().is_none_or(|before| (before.cluster, before.round) != (view.cluster, view.round)) {
             (state.round.target, state.round.done) = (Step::None, Step::None);
+            self.progress.set_awaited(Vec::new());
             log_round(before.as_ref(), &view);
         }
         state.role = match state.role {
@@ -319,72 +371,6 @@ impl Handoff {
             None => has_waited,
         };
         view.members.iter().filter(is_down).collect()
-    }
-
-    fn service(&self, state: &State) -> Service {
-        let limits = &self.parts.timeouts;
-        let paused_for = |limit| {
-            let is_brief = state.service.is_serving() || state.since.elapsed() < limit;
-            if is_brief { Service::Paused } else { Service::Refusing }
-        };
-        let view = match (state.role, &state.saved.view) {
-            (Role::Unreplicated, _) => return Service::Unreplicated,
-            (Role::Member, Some(view)) => view,
-            (Role::Joining, None) => return Service::Paused,
-            // Absent members are fenced after `join`, which takes a moment.
-            (Role::Joining, Some(_)) if state.service != Service::Refusing => {
-                return paused_for(limits.join + limits.links);
-            }
-            (Role::Leaving(Departure::Left), _) => return Service::Paused,
-            _ => return Service::Refusing,
-        };
-        let contacts = self.parts.network.contacts();
-        let down = self.down_members(state, view, &contacts);
-        let answers = |voter: &Member| {
-            view.members.contains(voter) && !down.contains(&voter)
-                || contacts.iter().any(|contact| contact.name == voter.name && contact.is_linked)
-        };
-        if view.voters().count() > 1 && !view.is_majority(answers) {
-            Service::Refusing
-        } else if !down.is_empty() || !view.is_settled() || state.round.served != view.round {
-            paused_for(limits.pause.max(limits.pair + limits.links))
-        } else if view.offline().next().is_some() {
-            Service::Degraded
-        } else {
-            Service::Serving
-        }
-    }
-
-    pub(super) fn update_service(&self, state: &mut State) {
-        self.extend_pause(state);
-        let mut service = self.service(state);
-        self.update_importing(state, service);
-        let named = state.saved.view.as_ref().and_then(|view| self.own_store(view)?.replica.as_ref());
-        self.outgoing.set_named(
-            service.is_serving()
-                && matches!(&state.replication, Replication::InSync { replica, .. } if named == Some(replica)),
-        );
-        let has_majority = service != Service::Refusing;
-        if state.role == Role::Member && state.service == Service::Refusing && has_majority {
-            state.since = Instant::now();
-            service = self.service(state);
-        }
-        if service == state.service {
-            return;
-        }
-        if state.service.is_serving() {
-            state.since = Instant::now();
-        }
-        tracing::info!(?service, "the service for persistent sessions has changed");
-        let was_refusing = std::mem::replace(&mut state.service, service) == Service::Refusing;
-        match &state.round.pinned {
-            Some(_) if !has_majority => self.parts.network.unpin(),
-            Some((round, members)) if was_refusing => self.parts.network.pin(names(members), *round, false),
-            _ => {}
-        }
-        self.parts.network.set_service(service);
-        // A stopping node still waits for its last commits, and a loading one for its import.
-        self.outgoing.suspend(!has_majority && (state.role == Role::Fenced || state.round.target == state.round.done));
     }
 
     /// Whether links are still opening.
@@ -439,13 +425,15 @@ impl Handoff {
             down: self.down_members(&state, &view, &contacts).iter().map(|member| member.name.clone()).collect(),
             store,
             commits: self.outgoing.commits(),
-            is_durable: self.parts.store.caps().survives != store::Survives::Nothing,
+            is_durable: self.is_durable(),
             replicas: offered.filter_map(|(id, held)| Some((*id, held.data.commits()?))).collect(),
             replica,
             needs_view,
             step: state.round.done,
+            progress: Some(self.progress.report()),
+            delayed_joiners: state.join_backoff.delayed(Instant::now()),
             can_seal: true,
-            is_clearing: super::rejoin::must_clear_store(&state, &contacts),
+            is_clearing: state.needs_check || super::rejoin::must_clear_store(&state, &contacts),
             intent: state.intent,
             departure: match state.role {
                 Role::Leaving(departure) => Some(departure),

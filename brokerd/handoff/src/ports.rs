@@ -73,6 +73,9 @@ pub trait Network: Send + Sync {
     fn set_importing(&self, _is_importing: bool) {}
     fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)>;
     fn flush_members(&self) -> Boxed<'_, ()>;
+    fn flush_members_reporting<'a>(&'a self, _report: &'a (dyn Fn(Vec<String>) + Sync)) -> Boxed<'a, ()> {
+        self.flush_members()
+    }
     fn retain(&self, message: &SharedMessage, stamp: u64);
     fn forget_owners(&self, removed: &[String]);
     fn pin(&self, members: Vec<String>, round: u64, announces_all: bool);

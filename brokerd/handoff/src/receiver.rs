@@ -96,11 +96,16 @@ impl Handoff {
         if !is_owner(&self.state.lock(), store, generation) {
             return ChunkResponse::default(); // one of the two nodes lags, or the sender is fenced
         }
+        if at == 0 && self.state.lock().is_disk_hanging() {
+            return ChunkResponse { has_failed: true, ..ChunkResponse::default() }; // each attempt would block a thread
+        }
         match brokerd_base::blocking(take).await {
             Ok(Ok(Some(ChunkAck::UpTo(up_to)))) => ChunkResponse { up_to: Some(up_to), ..ChunkResponse::default() },
             Ok(Ok(Some(ChunkAck::Missing) | None)) => ChunkResponse { is_missing: true, ..ChunkResponse::default() },
             Ok(Err(error)) => {
-                tracing::error!(%error, "cannot store a replica of another node's sessions");
+                if let Some(count) = self.logs.store_replica.record() {
+                    tracing::error!(count, %error, "cannot store a replica of another node's sessions");
+                }
                 self.add_to_metric(Metric::CopiesDropped, 1);
                 self.update(|state| state.replicas.get_mut(&replica).into_iter().for_each(|held| held.sender = None));
                 ChunkResponse { has_failed: true, ..ChunkResponse::default() }

@@ -1,4 +1,5 @@
 //! A node that returns after its failover deletes its outdated store before it joins, so that no member waits for that.
+//! For the same reason, a node that could not load its store checks it first.
 
 use std::sync::Arc;
 
@@ -38,9 +39,20 @@ impl Handoff {
     pub(super) async fn clear_before_joining(self: &Arc<Self>, view: &View) -> Option<()> {
         // A saved view may be older than the store.
         (self.poll_members(view).await.len() == view.members.len()).then_some(())?;
-        let cleared = self.clear_local_store(view).await;
-        cleared.inspect_err(|error| tracing::debug!(%error, "cannot delete the outdated sessions yet")).ok()?;
+        self.clear_local_store(view).await.inspect_err(|error| self.log_unusable_store(error)).ok()?;
         self.update(|state| (state.is_loaded, state.has_sessions, state.is_nudged) = (true, false, true));
         Some(())
+    }
+
+    pub(super) async fn check_before_joining(&self) -> Option<()> {
+        self.check_local_store().await.inspect_err(|error| self.log_unusable_store(error)).ok()?;
+        self.update(|state| state.needs_check = false);
+        Some(())
+    }
+
+    fn log_unusable_store(&self, error: &store::StoreError) {
+        if let Some(count) = self.logs.prepare_join.record() {
+            tracing::error!(count, %error, "this node cannot join until its store works: check its disk");
+        }
     }
 }

@@ -20,7 +20,7 @@ enum DropReason {
     Gone,
     /// Its node is missing a chunk, or a node in another zone has joined.
     Replaced,
-    /// Its node cannot write it.
+    /// Its node cannot write it, or its disk hangs.
     Failed,
 }
 
@@ -62,7 +62,9 @@ impl Handoff {
             self.drop_replica(&own, &replica).await;
             unfit.retain(|_, (until, _)| Instant::now() < *until + *timeouts::REPLICA_BACKOFF.end());
             if ended == DropReason::Failed {
-                tracing::warn!(holder = target.name, "a node accepts no replica of this node's sessions");
+                if let Some(count) = self.logs.send_replica.record() {
+                    tracing::warn!(count, holder = target.name, "a node accepts no replica of this node's sessions");
+                }
                 let pause = unfit.get(&target.name).map_or(*timeouts::REPLICA_BACKOFF.start(), |(_, pause)| {
                     (*pause * 2).min(*timeouts::REPLICA_BACKOFF.end())
                 });
@@ -122,20 +124,29 @@ impl Handoff {
         }
     }
 
-    /// Sends a chunk until the replica node has it. Only a view change stops the retries to a silent node.
+    /// Sends a chunk until the replica node has it. Only a view change stops the retries to a node without a link.
     async fn send_chunk(&self, own: &Member, replica: &Replica, piece: &RowChunk) -> Result<u64, DropReason> {
         let RowChunk { at, rows, ends, is_whole } = piece.clone();
         let wall = self.parts.time.read().wall;
         let Member { store, generation, .. } = *own;
         let request = ChunkRequest { store, replica: replica.id, generation, at, rows, ends, is_whole, wall };
         let request = wire::encode_protobuf(wire::CHUNK, &request);
+        let mut ignored_for = Duration::ZERO;
         loop {
+            let sent_at = Instant::now();
             let answer = self.parts.network.ask(&replica.node, request.clone(), timeouts::REQUEST_TIMEOUT).await;
             match answer.and_then(|answer| wire::read_protobuf(wire::CHUNK, &answer)) {
                 Some(ChunkResponse { up_to: Some(up_to), .. }) => return Ok(up_to),
                 Some(ChunkResponse { has_failed: true, .. }) => return Err(DropReason::Failed),
                 Some(ChunkResponse { is_missing: true, .. }) => return Err(DropReason::Replaced),
                 _ => sleep(timeouts::TICK).await,
+            }
+            let is_linked = self.state.lock().links.0.iter().any(|(name, _)| *name == replica.node);
+            // An attempt takes longer only if this node was suspended.
+            let waited = sent_at.elapsed().min(timeouts::REQUEST_TIMEOUT);
+            ignored_for = if is_linked { ignored_for + waited } else { Duration::ZERO };
+            if ignored_for >= self.parts.timeouts.chunk() {
+                return Err(DropReason::Failed);
             }
         }
     }
@@ -153,14 +164,14 @@ impl Handoff {
             let is_named = view.store(own.store).is_some_and(|store| store.replica.as_ref() == Some(replica));
             (!is_named && reported < Some(view.number)).then_some(true)
         };
-        if !self.wait_for(is_dropped).await {
-            // Another node may have imported the replica, which lacks these changes.
-            self.outgoing.suspend(true);
-        }
-        self.outgoing.stop();
+        let is_owner = self.wait_for(is_dropped).await;
         self.update(|state| {
+            if !is_owner {
+                // Another node may have imported the replica, which lacks these changes.
+                self.suspend_replica(state, true);
+            }
+            self.outgoing.stop();
             state.replication = Replication::None;
-            self.outgoing.suspend(state.service == brokerd_base::registry::Service::Refusing);
         });
     }
 }

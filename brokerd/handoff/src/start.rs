@@ -8,10 +8,13 @@ use store::{Label, Note, Store, StoreError};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::node::{Handoff, Replication, Role, Round, State, linked_peers};
+use super::join_backoff::JoinBackoff;
+use super::node::{Handoff, Replication, RetryLogs, Role, Round, State, linked_peers};
 use super::ports::Parts;
+use super::progress::Progress;
 use super::receiver::Opened;
 use super::saved::ViewFile;
+use super::service::Availability;
 use super::timeouts;
 use super::view::{Departure, new_id};
 
@@ -72,6 +75,8 @@ impl Handoff {
             saved,
             role,
             service,
+            availability: Availability::NotMember,
+            is_replica_suspended: false,
             since: Instant::now(),
             label,
             is_loaded: label.is_none(),
@@ -94,6 +99,9 @@ impl Handoff {
             last_saved: None,
             save_error: None,
             store_down_since: None,
+            saving_since: None,
+            needs_check: false,
+            join_backoff: JoinBackoff::default(),
         };
         let (changed, step_lock) = (watch::Sender::new(()), tokio::sync::Mutex::default());
         Ok(Arc::new(Self {
@@ -105,6 +113,8 @@ impl Handoff {
             saved_text: Arc::new(written.into()),
             step_lock,
             open_lock: ().into(),
+            progress: Progress::default(),
+            logs: RetryLogs::default(),
         }))
     }
 
@@ -117,6 +127,7 @@ impl Handoff {
             let upkeep = [
                 brokerd_base::boxed(self.clone().replicate()),
                 brokerd_base::boxed(self.clone().watch_links()),
+                brokerd_base::boxed(self.clone().save_views()),
                 brokerd_base::boxed(self.clone().read_ahead()),
             ];
             work.into_iter().chain(upkeep).collect::<tokio::task::JoinSet<()>>().join_all().await;
@@ -200,9 +211,6 @@ impl Handoff {
             self.raft.drop_outdated();
             self.report_alarms();
             self.delete_replicas().await;
-            if !self.save_is_current() {
-                self.save().await;
-            }
             let is_calm = self.state.lock().service == Service::Serving;
             tokio::select! {
                 biased;
@@ -210,6 +218,18 @@ impl Handoff {
                 _ = changes.changed() => {}
                 () = tokio::time::sleep(timeouts::TICK), if !is_calm => {}
             }
+        }
+    }
+
+    /// Runs in its own task, because the other tasks have to notice a hanging disk.
+    async fn save_views(self: Arc<Self>) {
+        let mut links = self.parts.network.changes();
+        let mut changes = self.changed.subscribe();
+        loop {
+            if !self.save_is_current() {
+                self.save().await;
+            }
+            tokio::select! { biased; Ok(()) = links.changed() => {} _ = changes.changed() => {} }
         }
     }
 
@@ -248,11 +268,9 @@ impl Handoff {
         state.removed.retain(|removed| {
             self.parts.network.contacts().iter().all(|contact| contact.name != *removed || !contact.is_linked)
         });
-        let is_store_down = matches!(self.parts.store.state(), store::State::Down(_));
+        let is_store_down =
+            matches!(self.parts.store.state(), store::State::Down(_)) || state.is_disk_hanging() && self.is_durable();
         state.store_down_since = is_store_down.then(|| state.store_down_since.unwrap_or_else(Instant::now));
-        // The coordinator of a joining node keeps running anyway.
-        let has_changed = has_changed
-            || state.role == Role::Member && state.service.is_serving() && self.must_leave_for_failed_store(&state);
         self.update_service(&mut state);
         if has_changed || before != (state.service, state.role) {
             self.changed.send_replace(());
@@ -261,7 +279,6 @@ impl Handoff {
 
     /// Discards everything that this process had as a member. The view decides again what becomes of its store.
     async fn rejoin(self: &Arc<Self>) {
-        self.outgoing.suspend(true);
         let _stepping = self.step_lock.lock().await;
         let is_outdated = self.state.lock().label.is_some();
         if is_outdated {

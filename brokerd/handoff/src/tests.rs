@@ -312,6 +312,30 @@ async fn members_route_only_between_the_seal_and_the_load() {
     }
 }
 
+#[tokio::test]
+async fn overdue_round_still_commits_and_reports_its_progress() {
+    let directory = tempfile::tempdir().unwrap();
+    let (handoff, _) = importer(directory.path(), &Calls::default()).await;
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(3600)).await;
+    tokio::time::resume();
+    handoff.update(|_| ());
+    assert_eq!(handoff.state.lock().service, Service::Refusing);
+    take_steps_up_to(&handoff, Step::Load).await;
+    let report = handoff.progress.report();
+    assert!(report.advances > 1 && report.failures == 0, "{report:?}");
+}
+
+#[tokio::test]
+async fn node_whose_load_has_failed_checks_its_store_before_it_joins() {
+    let directory = tempfile::tempdir().unwrap();
+    let (handoff, _) = importer(directory.path(), &Calls::default()).await;
+    handoff.update(|state| (state.role, state.needs_check) = (Role::Joining, true));
+    assert!(handoff.status().unwrap().is_clearing);
+    handoff.wait_for(|state| (!state.needs_check).then_some(())).await;
+    assert!(!handoff.status().unwrap().is_clearing);
+}
+
 /// Fails over a store that gets some sessions before its replica is read ahead, and some afterwards.
 async fn fail_over(early: &[String], late: &[String]) -> Arguments {
     let (directory, calls) = (tempfile::tempdir().unwrap(), Calls::default());

@@ -17,6 +17,30 @@ pub struct Timeouts {
     pub pause: Duration,
 }
 
+impl Timeouts {
+    /// A member that holds up a view change for this long, without any progress, is fenced.
+    pub(super) fn stall(&self) -> Duration {
+        self.links.saturating_mul(10).max(MIN_STALL_TIMEOUT)
+    }
+
+    /// A replica is dropped if its node has a link, but confirms no chunk. That must happen before its owner looks stalled.
+    pub(super) fn chunk(&self) -> Duration {
+        self.stall() / 2
+    }
+}
+
+/// Longer than a store needs to fail and to leave by itself. Two stalls still end before the default `cluster.route_grace`.
+const MIN_STALL_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A disk hangs if it needs longer for the file `view`. A store has the same limit.
+pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a node whose joins fail is not admitted. It doubles, because each attempt pauses the cluster.
+pub(super) const JOIN_BACKOFF: std::ops::RangeInclusive<Duration> = Duration::from_secs(30)..=Duration::from_secs(300);
+
+/// The pause after a failed check of the local store. Each check reads the whole store.
+pub(super) const CHECK_RETRY_DELAY: Duration = Duration::from_secs(2);
+
 /// For a request about the view. It may wait for a disk, and a late answer only delays a decision.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 

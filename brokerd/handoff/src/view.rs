@@ -64,7 +64,7 @@ pub struct StoreEntry {
     pub importer: Option<String>,
     /// Whether it has not served yet.
     pub is_new: bool,
-    /// Whether it outlives its process.
+    /// Whether it outlives the membership of its owner: it is on disk, or a stalled node has it.
     pub is_durable: bool,
 }
 

@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::paxos::Ballot;
+use super::progress::ProgressReport;
 use super::raft::{LogReport, ViewDecision};
 use super::view::{Departure, Replica};
 
@@ -127,10 +128,15 @@ pub(super) struct Status {
     /// It can stop waiting for an unwanted replica only when a later view lacks it.
     pub(super) needs_view: bool,
     pub(super) step: Step,
+    /// `None` from an earlier version.
+    pub(super) progress: Option<ProgressReport>,
+    /// The nodes that must not join yet, because their last joins have failed.
+    #[serde(default)]
+    pub(super) delayed_joiners: Vec<String>,
     /// Whether it knows the steps before `Flush`.
     #[serde(default)]
     pub(super) can_seal: bool,
-    /// Whether it deletes its outdated store, and joins afterwards.
+    /// Whether it deletes its outdated store or checks its store, and joins afterwards.
     #[serde(default)]
     pub(super) is_clearing: bool,
     #[serde(default)]

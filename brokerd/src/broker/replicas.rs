@@ -317,6 +317,10 @@ impl Network for Node {
         Box::pin(self.cluster.flush_members())
     }
 
+    fn flush_members_reporting<'a>(&'a self, report: &'a (dyn Fn(Vec<String>) + Sync)) -> Boxed<'a, ()> {
+        Box::pin(self.cluster.flush_members_reporting(report))
+    }
+
     fn retain(&self, message: &SharedMessage, stamp: u64) {
         self.cluster.retain(message, stamp);
     }

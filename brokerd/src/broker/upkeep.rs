@@ -73,6 +73,7 @@ impl PeriodicMaintenance {
 /// Runs until `stop`, and once more after it.
 pub(super) async fn run(upkeep: PeriodicMaintenance, stop: CancellationToken) {
     let upkeep = Arc::new(upkeep);
+    let save_log = brokerd_base::LogLimit::default();
     let mut is_stopping = false;
     while !is_stopping {
         tokio::select! {
@@ -84,7 +85,11 @@ pub(super) async fn run(upkeep: PeriodicMaintenance, stop: CancellationToken) {
         let upkeep = upkeep.clone();
         match brokerd_base::blocking(move || upkeep.run_once()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::error!(%error, "cannot save the node's clock"),
+            Ok(Err(error)) => {
+                if let Some(count) = save_log.record() {
+                    tracing::error!(count, %error, "cannot save the node's clock");
+                }
+            }
             Err(error) => tracing::error!(%error, "upkeep failed"),
         }
     }

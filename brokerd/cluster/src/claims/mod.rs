@@ -33,6 +33,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use brokerd_base::LogLimit;
 use brokerd_base::metrics::{Counters, Metric};
 use brokerd_base::registry::{
     Boxed, Claim, Clock, ClusterRegistry, Deletion, Epoch, Fetch, Fetched, Grant, Holder, LastWill, LocalSessions,
@@ -52,7 +53,6 @@ use self::view::View;
 pub(super) use self::view::fnv1a;
 use self::wire::owned_from_wire;
 use super::AskError;
-use super::log_limit::LogLimit;
 
 const MAX_BACKGROUND_TASKS: usize = 1_024;
 /// Limit for concurrent claims that are broadcast because a live registrar was slow. More would delay further claims.
@@ -139,6 +139,7 @@ pub struct Claims {
     /// CONNECT.
     refusal_log: LogLimit,
     ignored_log: LogLimit,
+    withdrawal_log: LogLimit,
     /// The runtime for this module's tasks, whichever thread starts them.
     runtime: Handle,
     this: Weak<Self>,
@@ -173,6 +174,7 @@ impl Claims {
             broadcasts: Arc::new(Semaphore::new(MAX_BROADCASTS)),
             refusal_log: LogLimit::default(),
             ignored_log: LogLimit::default(),
+            withdrawal_log: LogLimit::default(),
             runtime: Handle::current(),
             this: this.clone(),
         });
@@ -307,8 +309,8 @@ impl Claims {
             Err(reason) => Err(reason),
         };
         let what = what.unwrap_or_else(|reason| {
-            if self.refusal_log.allows(tokio::time::Instant::now()) {
-                tracing::warn!(node = from, reason, "refused a request about client ids");
+            if let Some(count) = self.refusal_log.record() {
+                tracing::warn!(count, node = from, reason, "refused a request about client ids");
             }
             reply::What::Refused(Refused { reason })
         });
@@ -550,8 +552,13 @@ impl ClusterRegistry for Claims {
 
     fn withdraw(&self, client_id: &Arc<str>, epoch: Epoch) {
         let (client_id, holder) = (client_id.clone(), Holder::default());
-        if self.events.try_send(ClaimEvent::Withdrawn(Owned { client_id, epoch, holder })).is_err() {
-            tracing::warn!("too many withdrawn wills to report: if this node fails, other nodes may send some of them");
+        if self.events.try_send(ClaimEvent::Withdrawn(Owned { client_id, epoch, holder })).is_err()
+            && let Some(count) = self.withdrawal_log.record()
+        {
+            tracing::warn!(
+                count,
+                "too many withdrawn wills to report: if this node fails, other nodes may send some of them"
+            );
         }
     }
 

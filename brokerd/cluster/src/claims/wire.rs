@@ -46,8 +46,8 @@ impl Claims {
     pub(super) fn filter_refusal(&self, node: &str, answer: reply::What) -> Option<reply::What> {
         match answer {
             reply::What::Refused(Refused { reason }) => {
-                if self.ignored_log.allows(Instant::now()) {
-                    tracing::warn!(node, reason, "ignored an answer about a client id");
+                if let Some(count) = self.ignored_log.record() {
+                    tracing::warn!(count, node, reason, "ignored an answer about a client id");
                 }
                 None
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use async_trait::async_trait;
+use brokerd_base::LogLimit;
 use brokerd_base::metrics::{Counters, Metric};
 use brokerd_base::time;
 use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport};
@@ -21,7 +22,6 @@ use super::datagrams::{DatagramReader, DatagramSocket};
 use super::probes::{PROBE_TAG, Probes};
 use super::seal::{MAX_DATAGRAM, OVERHEAD, Opener, Rejected, Sealer};
 use super::suppression::ExchangeLimiter;
-use crate::log_limit::LogLimit;
 use crate::secret::Ring;
 
 pub(super) struct SealedTransport(Mutex<Option<SealedSocket>>);
@@ -48,6 +48,7 @@ impl SealedTransport {
             opener,
             counters,
             log_limit: LogLimit::default(),
+            send_log: LogLimit::default(),
             received: vec![0; usize::from(u16::MAX) + 1].into_boxed_slice(),
             sealed: Vec::new(),
             being_decoded: None,
@@ -73,6 +74,7 @@ struct SealedSocket {
     opener: Opener,
     counters: Arc<Counters>,
     log_limit: LogLimit,
+    send_log: LogLimit,
     received: Box<[u8]>,
     sealed: Vec<u8>,
     /// The sender and length of the datagram in the codec. Kept here to survive a cancelled `recv`.
@@ -96,8 +98,10 @@ impl SealedSocket {
             Rejected::Replayed | Rejected::Stale => self.counters.inc(Metric::GossipReplayed),
             _ => {}
         }
-        if !told.is_empty() && self.log_limit.allows(Instant::now()) {
-            tracing::warn!(%from, "rejected gossip {told}");
+        if !told.is_empty()
+            && let Some(count) = self.log_limit.record()
+        {
+            tracing::warn!(count, %from, "rejected gossip {told}");
         }
     }
 
@@ -111,7 +115,14 @@ impl SealedSocket {
                 self.opener.ignore_session(sealer.session());
                 *self.shared.sealer.lock() = sealer;
             }
-            None => tracing::error!("the system provides no random numbers: gossip keeps its present session key"),
+            None => {
+                if let Some(count) = self.send_log.record() {
+                    tracing::error!(
+                        count,
+                        "the system provides no random numbers: gossip keeps its present session key"
+                    );
+                }
+            }
         }
     }
 
@@ -158,7 +169,9 @@ impl Socket for SealedSocket {
         if !self.shared.sealer.lock().seal(plain, &mut self.sealed) {
             self.counters.inc(Metric::GossipRejected);
             let limit = MAX_DATAGRAM - OVERHEAD;
-            tracing::warn!(%to, bytes = plain.len(), limit, "dropped a gossip message that is too large for a datagram");
+            if let Some(count) = self.send_log.record() {
+                tracing::warn!(count, %to, bytes = plain.len(), limit, "dropped a gossip message that is too large for a datagram");
+            }
             return Ok(SendOutcome { num_bytes_sent: 0 });
         }
         // Treat an unreachable network like a lost datagram.

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use brokerd_base::LogLimit;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use platform::hash::HashMap;
@@ -13,7 +14,6 @@ use tokio::time::Instant;
 
 use super::frames::MAX_BODY;
 use crate::AskError;
-use crate::log_limit::LogLimit;
 
 /// The limit for open requests to a peer, and for requests from a peer in progress here.
 pub(crate) const MAX_IN_FLIGHT: usize = 256;
@@ -77,8 +77,14 @@ impl PendingRequests {
     /// and a retry would close them again.
     pub(crate) fn fits(&self, node: &str, kind: u32, bytes: usize) -> bool {
         let fits = bytes <= MAX_BODY;
-        if !fits && self.1.allows(Instant::now()) {
-            tracing::error!(peer = node, kind, bytes, "dropped a request or an answer that is too long for a link");
+        if !fits && let Some(count) = self.1.record() {
+            tracing::error!(
+                count,
+                peer = node,
+                kind,
+                bytes,
+                "dropped a request or an answer that is too long for a link"
+            );
         }
         fits
     }

@@ -119,8 +119,8 @@ impl Core {
         let free = (0..PeerSet::CAPACITY as u8).map(PeerSlot).find(|slot| !taken.contains(*slot));
         let Some(slot) = free else {
             let why = format!("a node can have at most {} peers, and `{name}` would exceed that", PeerSet::CAPACITY);
-            if self.full_log.allows(now) {
-                tracing::error!("{why}");
+            if let Some(count) = self.full_log.record() {
+                tracing::error!(count, "{why}");
             }
             return Err(Refusal(Reason::Full, why));
         };

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use brokerd_base::LogLimit;
 use brokerd_base::alarms::Board;
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::Clock;
@@ -31,7 +32,6 @@ use super::roster::Roster;
 use super::stalls::StallDetector;
 use crate::gossip::{Probes, PublishedState};
 use crate::links::identity::Identity;
-use crate::log_limit::LogLimit;
 use crate::messages::held::HeldMessagesByNode;
 use crate::messages::hot::{ForwardingState, SharedCounters};
 use crate::messages::partition_log::PartitionLog;
@@ -126,6 +126,8 @@ pub(crate) struct Core {
     pub(crate) agreed: Mutex<AgreedMembers>,
     session: AtomicU64,
     pub(super) full_log: LogLimit,
+    pub(crate) bad_routes_log: LogLimit,
+    differing_routes_log: LogLimit,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -182,6 +184,8 @@ impl Core {
             agreed: Mutex::default(),
             session: AtomicU64::new(0),
             full_log: LogLimit::default(),
+            bad_routes_log: LogLimit::default(),
+            differing_routes_log: LogLimit::default(),
         }
     }
 
@@ -349,8 +353,9 @@ impl Core {
         remote.invalidate();
         drop(remote);
         self.end_lease(peer);
-        tracing::warn!(peer = %peer.name, ?applied, theirs = ?head, "its routes here differ from its own: requesting \
-                                                                     all of them");
+        if let Some(count) = self.differing_routes_log.record() {
+            tracing::warn!(count, peer = %peer.name, ?applied, theirs = ?head, "its routes here differ from its own: requesting all of them");
+        }
         true
     }
 }

@@ -106,8 +106,10 @@ impl Queue {
         self.framed + self.waiting.len() as u64
     }
     pub(crate) fn is_acked_up_to(&self, mark: u64) -> bool {
-        let first = self.sent.iter().find(|sent| !sent.is_done).map_or(self.framed, |sent| sent.from);
-        self.is_empty() || first >= mark
+        self.is_empty() || self.first_unacked() >= mark
+    }
+    pub(crate) fn first_unacked(&self) -> u64 {
+        self.sent.iter().find(|sent| !sent.is_done).map_or(self.framed, |sent| sent.from)
     }
 
     #[cfg(test)]

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use brokerd_base::LogLimit;
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::Clock;
 use brokerd_base::retain::{Change, Content, Full, Retained, RetainedWriter, Stamp, digest};
@@ -12,11 +13,9 @@ use mqtt::message::SharedMessage;
 use parking_lot::Mutex;
 use platform::hash::{HashMap, HashSet};
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 use super::hot::SharedCounters;
 use super::inbound::BadMessage;
-use crate::log_limit::LogLimit;
 
 /// Limit for remembered sync points: all nodes of a cluster, and some former ones.
 const MAX_SYNC_POINTS: usize = 256;
@@ -124,8 +123,9 @@ impl RetainedReplica {
     fn apply_one(&self, change: &Change) -> Result<Option<Content>, Metric> {
         self.clock.merge(change.stamp.hlc).map_err(|_| Metric::RetainedUnbelieved)?;
         self.store.merge(change, self.clock.now()).map_err(|Full| {
-            if self.full_log.allows(Instant::now()) {
+            if let Some(count) = self.full_log.record() {
                 tracing::error!(
+                    count,
                     topic = &*change.topic,
                     "cannot store retained messages of other nodes: `persistence.max_retained` or `max_retained_bytes` \
                      is reached"
@@ -144,9 +144,9 @@ impl RetainedReplica {
         }
         unfit.insert(digest(&sent.topic, Stamp { hlc: sent.stamp, node: sent.origin }));
         drop(unfit);
-        if self.rejected_log.allows(Instant::now()) {
+        if let Some(count) = self.rejected_log.record() {
             let topic = String::from_utf8_lossy(&sent.topic);
-            tracing::warn!(peer, %topic, "cannot store a retained message of another node: {bad}");
+            tracing::warn!(count, peer, %topic, "cannot store a retained message of another node: {bad}");
         }
     }
 

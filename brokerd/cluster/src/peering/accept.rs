@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::LogLimit;
 use brokerd_base::metrics::Metric;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use super::{handshake, serve};
 use crate::links::port::PeerListener;
-use crate::log_limit::LogLimit;
 use crate::members::core::Core;
 
 /// Limit for concurrent handshakes. Further connections are closed.
@@ -21,14 +20,15 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: PeerListener) {
     let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
     let mut links = JoinSet::new();
     let quiet = LogLimit::default();
+    let accept_log = LogLimit::default();
     loop {
         let accepted = tokio::select! {
             biased;
             Some(refused) = links.join_next() => {
                 if let Ok(Some(refused)) = refused {
                     core.parts.counters.add(Metric::PeerRefused, 1);
-                    if quiet.allows(Instant::now()) {
-                        tracing::warn!("closed a connection to the peer port: {refused}");
+                    if let Some(count) = quiet.record() {
+                        tracing::warn!(count, "closed a connection to the peer port: {refused}");
                     }
                 }
                 continue;
@@ -39,7 +39,9 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: PeerListener) {
             Ok(socket) => socket,
             Err(error) => {
                 // For example, no more file descriptors. This may pass, or needs the operator.
-                tracing::error!("cannot accept connections of peers: {error}");
+                if let Some(count) = accept_log.record() {
+                    tracing::error!(count, "cannot accept connections of peers: {error}");
+                }
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }

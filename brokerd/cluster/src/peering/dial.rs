@@ -205,7 +205,9 @@ pub(crate) fn apply_rows(core: &Core, peer: &Peer, rows: Rows) -> io::Result<()>
         }
         Err(bad) => {
             core.end_lease(peer);
-            tracing::warn!(peer = %peer.name, "its routes are inconsistent: {bad}");
+            if let Some(count) = core.bad_routes_log.record() {
+                tracing::warn!(count, peer = %peer.name, "its routes are inconsistent: {bad}");
+            }
             Err(io::Error::new(io::ErrorKind::InvalidData, bad.to_string()))
         }
     }

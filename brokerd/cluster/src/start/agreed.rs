@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::Cluster;
 use crate::links::requests::Kind;
 use crate::members::peer::Peer;
+use crate::messages::queue::Queue;
 use crate::messages::replica;
 use crate::{AskError, Contact, Departure, Process, RequestHandler};
 
@@ -141,16 +142,36 @@ impl Cluster {
 
     /// Completes when the members have acknowledged what is in their queues now, and this node has their routes.
     pub async fn flush_members(&self) {
+        self.flush_members_reporting(&drop).await;
+    }
+
+    /// Like [`Self::flush_members`]. After each advance, `report` gets the members that this node still waits for.
+    #[doc(hidden)]
+    pub async fn flush_members_reporting(&self, report: &(dyn Fn(Vec<String>) + Sync)) {
         let core = &self.shared.core;
         let marked = |peer: Arc<Peer>| (core.hot.with_queue(peer.slot, |queue| queue.position()).0, peer);
-        for (mark, peer) in core.all_peers().into_iter().map(marked).collect::<Vec<_>>() {
-            let is_flushed = || {
-                core.hot.with_queue(peer.slot, |queue| queue.is_acked_up_to(mark)).0
-                    && core.hot.is_in_sync(peer.slot, Instant::now())
-            };
-            while core.is_member(&peer) && !is_flushed() {
-                tokio::time::sleep(Duration::from_millis(2)).await;
+        let mut awaited: Vec<_> = core.all_peers().into_iter().map(marked).collect();
+        let mut reported = Vec::new();
+        loop {
+            let mut positions = Vec::new();
+            awaited.retain(|(mark, peer)| {
+                let unacked = |queue: &mut Queue| (!queue.is_acked_up_to(*mark)).then(|| queue.first_unacked());
+                let message = core.hot.with_queue(peer.slot, unacked).0;
+                let routes = (!core.hot.is_in_sync(peer.slot, Instant::now())).then(|| peer.remote.lock().len());
+                let is_awaited = core.is_member(peer) && (message.is_some() || routes.is_some());
+                if is_awaited {
+                    positions.push((message, routes));
+                }
+                is_awaited
+            });
+            if positions != reported {
+                reported = positions;
+                report(awaited.iter().map(|(_, peer)| peer.name.to_string()).collect());
             }
+            if awaited.is_empty() {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
 

@@ -24,7 +24,8 @@ fn link(all: &mut [Status]) {
 }
 
 fn decide(view: &View, statuses: &[Status]) -> Option<View> {
-    next_view(view, &PollResult { statuses, awaits_links: false }).inspect(|next| assert!(next.is_valid(), "{next:?}"))
+    next_view(view, &PollResult { statuses, awaits_links: false, stalled: None })
+        .inspect(|next| assert!(next.is_valid(), "{next:?}"))
 }
 
 /// A serving cluster in which each store has 10 commits, and a replica on the next node.
@@ -68,11 +69,35 @@ fn silent_member_is_awaited_until_it_is_down() {
     let (view, mut all) = cluster(&["a", "b", "c"]);
     assert_eq!(decide(&view, &all[..2]), None);
     fail(&mut all, "c");
-    assert_eq!(next_view(&view, &PollResult { statuses: &all, awaits_links: true }), None);
+    assert_eq!(next_view(&view, &PollResult { statuses: &all, awaits_links: true, stalled: None }), None);
     let after = decide(&view, &all).unwrap();
     assert_eq!(importers(&after), [("c", "a")]);
     assert_eq!(after.store(all[1].store).unwrap().replica, None);
     assert_eq!(settled_view(&after).stores.len(), 2);
+}
+
+#[test]
+fn stalled_member_keeps_the_last_copies_even_in_memory() {
+    let (mut view, mut all) = cluster(&["a", "b", "c", "d", "e"]);
+    view.stores.iter_mut().for_each(|store| store.is_durable = false);
+    all[0].is_durable = false;
+    all[0].replica = None;
+    fail(&mut all, "e");
+    let view = decide(&view, &all).unwrap();
+    assert_eq!(importers(&view), [("e", "a")]);
+    let poll = PollResult { statuses: &all, awaits_links: false, stalled: view.member("a") };
+    let view = settled_view(&next_view(&view, &poll).unwrap());
+    assert_eq!(Vec::from_iter(view.offline().map(|store| &store.node)), ["a", "e"]);
+
+    let stalled = all.remove(0);
+    restart(&mut all, stalled);
+    all[0].delayed_joiners.push("a".into());
+    assert_eq!(decide(&view, &all), None);
+    all[0].delayed_joiners.clear();
+    let view = decide(&view, &all).unwrap();
+    assert_eq!(importers(&view), [("e", "a")]);
+    assert!(view.abandoned.is_empty() && view.offline().next().is_none());
+    assert!(!view.store(view.member("a").unwrap().store).unwrap().is_durable);
 }
 
 #[test]

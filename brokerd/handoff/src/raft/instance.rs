@@ -37,7 +37,13 @@ impl InstanceSlot {
             let (storage, peers) = (Storage::open(handoff, group, directory)?, Peers::new(handoff, group));
             storage.save().await.ok()?; // Raft assumes that everything it reads is durable
             let raft = Raft::new(directory, config().into(), peers.clone(), storage.clone(), storage.clone());
-            let raft = Box::pin(raft).await.inspect_err(|error| tracing::error!(%error, "cannot start Raft")).ok()?;
+            let raft = Box::pin(raft).await;
+            if let Err(error) = &raft
+                && let Some(count) = handoff.logs.start_raft.record()
+            {
+                tracing::error!(count, %error, "cannot start Raft");
+            }
+            let raft = raft.ok()?;
             let election_timeout = Mutex::new(*timeouts::ELECTION.start());
             *slot = Some(Arc::new(Instance { raft, storage, peers, election_timeout }));
         }
