@@ -1,5 +1,7 @@
 //! Connects the cluster to the rest of the node: seeds, generations, the data directory.
 
+mod peer_retained;
+
 use std::sync::Arc;
 
 use brokerd_base::datadir::{self, DataDir};
@@ -7,6 +9,7 @@ use brokerd_base::time::wall_nanos;
 use brokerd_cluster::{Cluster, Inputs, RetainedParts, StartError};
 use brokerd_config::Config;
 
+use self::peer_retained::PeerRetainedWriter;
 use super::{NodeParts, VERSION};
 
 /// Starts the cluster of a node with a secret. `has_retained` means that retained messages were restored from an
@@ -59,7 +62,9 @@ fn retained(base: &NodeParts, has_retained: bool) -> RetainedParts {
     let marks = base.data.retained().filter(|_| ended.is_some());
     let (since, horizon) = marks.unwrap_or_else(|| (base.clock.now(), 0));
     base.retained.raise_horizon(horizon);
-    RetainedParts { store: base.retained.clone(), keeper: base.retained_writer(), since, ended }
+    let keeper = base.retained_writer().zip(base.store.clone());
+    let keeper = keeper.map(|(writer, store)| Arc::new(PeerRetainedWriter::new(writer, store)) as _);
+    RetainedParts { store: base.retained.clone(), keeper, since, ended }
 }
 
 fn next_generation(data: &DataDir, before: u64) -> u64 {
