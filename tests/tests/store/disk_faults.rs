@@ -301,6 +301,34 @@ fn loop_mount_script(image: &Path) -> Option<String> {
 }
 
 #[tokio::test]
+async fn hanging_disk_stops_no_retained_message_of_another_node() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let Some(mount) = loop_mount_script(&directory.path().join("image")) else {
+        println!("SKIPPED: no file systems of one's own here");
+        return;
+    };
+    let on_disk = |options: NodeOptions| {
+        options.set("persistence.backend", "disk").set("persistence.replicas", "0").set("persistence.disk.reserve", "0")
+    };
+    let healthy = Node::start(on_disk(NodeOptions::clustered("n1", &[]))).await;
+    let hanging = Node::start(on_disk(NodeOptions::clustered("n2", &[healthy.cluster()])).with_mounts(&mount)).await;
+    let cluster = Cluster { nodes: vec![healthy, hanging] };
+    cluster.wait_until_all_up().await;
+    let mut publisher =
+        Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("publisher")).await.timeout(FAILOVER_TIMEOUT);
+    let Some(_frozen) = FrozenFileSystem::freeze(&cluster.nodes[1].mounted_data_dir()) else {
+        println!("SKIPPED: file systems cannot be frozen here");
+        return;
+    };
+    // The first message meets a store that is not known to be down yet.
+    for id in [1, 2] {
+        publisher.send(&PublishOut { retain: true, ..PublishOut::new("t", b"on", 1, id) }.encode(Version::V5)).await;
+        let answer = publisher.next_packet().await;
+        assert!(matches!(answer, Some(Packet::Puback(_, ..0x80))), "{answer:?}");
+    }
+}
+
+#[tokio::test]
 async fn hanging_disk_is_reported_until_it_recovers() {
     let directory = tempfile::tempdir().expect("a directory");
     let Some(mount) = loop_mount_script(&directory.path().join("image")) else {

@@ -84,7 +84,10 @@ impl Claims {
             return;
         }
         let Ok(permit) = self.background.clone().try_acquire_owned() else {
-            return tracing::warn!(node = executor, "too many withdrawn wills to report");
+            if let Some(count) = self.withdrawal_log.record() {
+                tracing::warn!(count, node = executor, "too many withdrawn wills to report");
+            }
+            return;
         };
         let (claims, executor) = (Arc::downgrade(self), executor.to_owned());
         self.runtime.spawn(brokerd_base::boxed(async move {
