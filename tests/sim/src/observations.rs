@@ -67,6 +67,8 @@ pub(crate) struct Observations {
     pub(crate) partitions_before_stops: Vec<Millis>,
     /// At least this many deliveries were acknowledged without a write.
     pub(crate) unwritten: u64,
+    /// The theme `backlog` has its own clients and checker.
+    pub(crate) backlog: crate::backlog::Record,
     /// Violations that were detected during the run.
     pub(crate) violations: Vec<Violation>,
 }

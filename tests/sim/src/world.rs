@@ -1,6 +1,7 @@
 //! The nodes, the clients and the network between them. Runs whatever is due next.
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -29,7 +30,9 @@ pub(crate) struct World {
     queue: EventQueue,
     random: Random,
     gossip: Rc<RefCell<Gossip>>,
-    sockets: Sockets,
+    pub(crate) sockets: Sockets,
+    /// The client, socket and bytes of each [`Event::ToClient`], if a theme runs its own clients.
+    pub(crate) inbox: VecDeque<(usize, u64, Option<Vec<u8>>)>,
 }
 
 pub(crate) struct Node {
@@ -60,6 +63,7 @@ impl World {
             pace: ActivityLevel::Calm,
             gossip: Rc::new(RefCell::new(Gossip::new(nodes, queue.clone(), random.fork()))),
             sockets: Sockets::new(queue.clone(), random.fork()),
+            inbox: VecDeque::new(),
             queue,
             random,
         }
@@ -201,6 +205,9 @@ impl World {
             Event::ClientTick { client } => {
                 let pause = self.with_client(client, Client::tick);
                 self.queue.add(clock::now() + pause, Event::ClientTick { client });
+            }
+            Event::ToClient { client, socket, bytes } if self.clients.is_empty() => {
+                self.inbox.push_back((client, socket, bytes));
             }
             Event::ToClient { client, socket, bytes } => {
                 self.with_client(client, |client, context| client.receive(socket, bytes, context));
