@@ -23,9 +23,18 @@ pub(super) struct Limits {
 }
 
 pub(super) fn violations(record: &Record, limits: Limits) -> Vec<Violation> {
-    let losses = Guarantee::NoLoss.violations(forbidden_drops(record, limits));
+    let drops = [Scope::Jobs, Scope::AllMessages].into_iter().find_map(|scope| forbidden_drops(record, limits, scope));
+    let losses = Guarantee::NoLoss.violations(drops);
     let duplicates = Guarantee::NoDuplicate.violations(duplicates(record));
     losses.chain(duplicates).chain(Guarantee::Shared.violations(changed_assignment(record))).collect()
+}
+
+/// Which losses are counted. An ordinary message may cause a drop in its member's queue, because it has no other queue
+/// to go to. But that must not cost a job while the group has capacity.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Jobs,
+    AllMessages,
 }
 
 /// The state of the group at a moment when it became fuller.
@@ -54,27 +63,28 @@ fn publishing(message: &Message) -> Range<Millis> {
 }
 
 /// The highest n for which this message may have caused the n-th drop.
-fn excess(message: &Message, levels: &[Level], limits: Limits) -> usize {
+fn excess(message: &Message, levels: &[Level], limits: Limits, scope: Scope) -> usize {
     let time = publishing(message);
     let of_level = |level: &Level| match message.target {
-        Target::Group => level.backlog.saturating_sub(level.capacity),
-        Target::Member => level.backlog.saturating_sub(limits.depth), // it has no other queue to go to
+        Target::Member if scope == Scope::AllMessages => level.backlog.saturating_sub(limits.depth),
+        Target::Member | Target::Group => level.backlog.saturating_sub(level.capacity),
     };
     levels.iter().filter(|level| time.contains(&level.at)).map(of_level).max().unwrap_or(0)
 }
 
-fn forbidden_drops(record: &Record, limits: Limits) -> Option<String> {
+fn forbidden_drops(record: &Record, limits: Limits, scope: Scope) -> Option<String> {
     let messages = &record.messages;
     let is_lost =
         |number: &usize| messages[*number].acknowledged_at.is_some() && messages[*number].deliveries.is_empty();
-    let lost: Vec<usize> = (0..messages.len()).filter(is_lost).collect();
+    let counts = |number: &usize| scope == Scope::AllMessages || messages[*number].target == Target::Group;
+    let lost: Vec<usize> = (0..messages.len()).filter(is_lost).filter(counts).collect();
     if lost.is_empty() {
         return None;
     }
     let departures = record.memberships.iter().map(|member| member.time.end);
     let moments = messages.iter().map(|message| message.sent_at).chain(departures);
     let levels: Vec<Level> = moments.map(|at| level(record, limits, at)).collect();
-    let excesses: Vec<usize> = messages.iter().map(|message| excess(message, &levels, limits)).collect();
+    let excesses: Vec<usize> = messages.iter().map(|message| excess(message, &levels, limits, scope)).collect();
     for (earlier, &number) in lost.iter().enumerate() {
         // The n-th drop cannot precede the n-th of the lost messages. It and all later drops each need their own cause.
         let is_cause = |(message, excess): &(&Message, &usize)| {

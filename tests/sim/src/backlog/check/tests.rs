@@ -81,8 +81,8 @@ fn earlier_overflow_excuses_no_later_loss() {
 }
 
 #[test]
-fn ordinary_message_allows_one_drop_if_its_queue_may_be_full() {
-    for (ordinary, lost, is_allowed) in [(5, &[5][..], true), (5, &[0, 1], false), (2, &[2], false)] {
+fn ordinary_message_may_find_its_queue_full_but_costs_no_job() {
+    for (ordinary, lost, is_allowed) in [(5, &[5][..], true), (5, &[0], false), (2, &[2], false)] {
         let mut record = backlog(6, lost);
         record.messages[ordinary].target = Target::Member;
         assert_eq!(violated(&record).is_empty(), is_allowed, "{ordinary}, {lost:?}");
