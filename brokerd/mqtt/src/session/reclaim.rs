@@ -1,5 +1,6 @@
 //! Takes messages of a shared subscription back from a session, for other members of the group.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 
 use super::entry::Entry;
@@ -69,6 +70,14 @@ impl Session {
             }
         }
         reclaimed
+    }
+
+    /// The serials of the shared subscriptions that have unacknowledged QoS 1 messages.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reclaimable_in_flight(&self) -> BTreeSet<u32> {
+        let unacknowledged = self.outbound.in_flight.iter().filter(|one| one.entry.qos == Qos::AtLeastOnce);
+        unacknowledged.filter_map(|one| Some(one.entry.body.as_ref()?.shared?.get())).collect()
     }
 
     /// See [`Self::flow`].

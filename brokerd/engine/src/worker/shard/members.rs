@@ -52,6 +52,7 @@ impl Shard {
         if self.update_member(slot).is_some() {
             redistribute::begin(self, slot);
         }
+        redistribute::return_to_former_groups(self, slot);
     }
 
     /// Call this after a change of a session's queue or connection. Returns `None` if the session is no member.

@@ -26,6 +26,7 @@ pub(crate) struct Undelivered {
 
 impl Shard {
     /// Takes all undelivered jobs of these subscriptions from the session. `in_flight` includes unacknowledged ones.
+    /// Otherwise these stay until the connection ends.
     pub(super) fn take_undelivered(
         &mut self,
         slot: u32,
@@ -33,9 +34,15 @@ impl Shard {
         in_flight: bool,
     ) -> Option<Undelivered> {
         let entry = self.sessions.at_mut(slot)?;
+        let mut groups: Vec<Granted> = granted.into_iter().filter(Granted::is_shared).collect();
+        if in_flight && entry.conn.is_none() {
+            groups.extend(self.members.former.take(entry.handle(slot)));
+        } else if !in_flight && !groups.is_empty() {
+            self.members.former.add(entry.handle(slot), &groups, &entry.session.reclaimable_in_flight());
+        }
         let out = &mut self.out;
         let of = |granted: Granted| (granted.filter, entry.session.reclaim(granted.serial, in_flight, out));
-        let by_group = granted.into_iter().filter(Granted::is_shared).map(of).collect();
+        let by_group = groups.into_iter().map(of).collect();
         Some(Undelivered { by_group, removals: out.changes.drain(..).collect() })
     }
 
@@ -142,7 +149,7 @@ impl Shard {
 pub(super) fn rescue_at_shutdown(shard: &mut Shard, slot: u32) {
     let is_ending =
         |entry: &Entry| entry.sid().is_none() && !shard.takeovers.is_move_confirmed(entry.session.client_id());
-    if shard.members.is_empty() || !shard.sessions.at(slot).is_some_and(is_ending) {
+    if shard.shared.index.groups().is_empty() || !shard.sessions.at(slot).is_some_and(is_ending) {
         return;
     }
     let mut groups = shard.groups_of(slot);

@@ -75,6 +75,26 @@ pub(super) fn begin(shard: &mut Shard, slot: u32) {
     }
 }
 
+/// Returns the unacknowledged jobs of an offline session to the groups that it has left, if these have capacity.
+pub(super) fn return_to_former_groups(shard: &mut Shard, slot: u32) {
+    let Some(session) = shard.sessions.handle(slot) else { return };
+    let groups = shard.members.former.take(session);
+    if groups.is_empty() {
+        return;
+    }
+    let is_staying = shard.sessions.at(slot).is_some_and(|entry| !shard.takeovers.is_moving_or_claimed(entry));
+    if is_staying && may_move(shard) {
+        let mut receivers = groups.clone();
+        receivers
+            .retain(|granted| shard.best_member_state(&granted.filter, None).is_some_and(MemberState::has_capacity));
+        let left = shard.take_undelivered(slot, receivers, true);
+        shard.reassign(slot, left);
+    }
+    if let Some(entry) = shard.sessions.get(session) {
+        shard.members.former.add(session, &groups, &entry.session.reclaimable_in_flight());
+    }
+}
+
 /// Handles the timer: moves the next batch of each group.
 pub(super) fn run_pass(shard: &mut Shard, due: Time) {
     if !shard.redistribution.end_timer(due) {

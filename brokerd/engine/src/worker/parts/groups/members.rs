@@ -4,6 +4,7 @@ use brokerd_base::router::MemberState;
 use mqtt::session::{QueueLimits, Session};
 use platform::hash::HashMap;
 
+use crate::worker::parts::groups::former::FormerGroups;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
 
@@ -63,6 +64,7 @@ impl Member {
 }
 
 pub(crate) struct GroupMembers {
+    pub(crate) former: FormerGroups,
     goes_by_key: bool,
     members: HashMap<SessionHandle, Member>,
     /// The number of connected members with a long queue. Any acknowledgement may change their state.
@@ -71,7 +73,7 @@ pub(crate) struct GroupMembers {
 
 impl GroupMembers {
     pub(crate) fn new(goes_by_key: bool) -> Self {
-        Self { goes_by_key, members: HashMap::default(), draining: 0 }
+        Self { former: FormerGroups::default(), goes_by_key, members: HashMap::default(), draining: 0 }
     }
 
     #[inline]

@@ -212,9 +212,9 @@ mod tests {
         let done = OnDelivered::new(|_| ());
         let confirmations = vec![Arc::downgrade(&done)];
         part.add_batch(Batch { group: "g".into(), confirmations, last_row: 5, sent_at: Time(0) });
-        assert_eq!(part.take_confirmed_batches(6, Time(1)), []);
+        assert!(part.take_confirmed_batches(6, Time(1)).is_empty());
         drop(done);
-        assert_eq!(part.take_confirmed_batches(5, Time(1)), []);
-        assert_eq!(part.take_confirmed_batches(6, Time(1)), ["g".into()]);
+        assert!(part.take_confirmed_batches(5, Time(1)).is_empty());
+        assert_eq!(part.take_confirmed_batches(6, Time(1)), [Arc::<str>::from("g")]);
     }
 }

@@ -234,3 +234,36 @@ fn unsubscribe_reassigns_queued_messages() {
     assert_eq!(leaver.until_pong(), Vec::<String>::new());
     assert_eq!(payloads(&mut other), ["5", "6", "7"]);
 }
+
+#[test]
+fn unacknowledged_jobs_return_to_a_group_that_the_client_has_left() {
+    for connect in [Node::connect_as, persistent_client] {
+        let node = Node::new(&[]);
+        let mut leaver = connect(&node, node.client_id_on_worker(0, "leaver"));
+        leaver.subscribe("$share/g/t", 1);
+        let mut other = node.connect_as(node.client_id_on_worker(0, "other"));
+        send(&mut other, Q1, 0..3);
+        assert_eq!(payloads(&mut leaver), numbers(3));
+        other.subscribe("$share/g/t", 1);
+        leaver.send(unsubscribe(V5, 2, &["$share/g/t"])).send(puback(1)).until_pong();
+        drop(leaver);
+        node.wait_until("the jobs have moved", || node.metric(Metric::SharedRedispatched) == 2);
+        assert_eq!(payloads(&mut other), ["1", "2"]);
+    }
+}
+
+#[test]
+fn ordinary_message_does_not_trim_the_jobs_of_a_departed_member() {
+    let node = Node::new(&["mqtt.max_inflight=1", "persistence.queue_depth=10", "persistence.queue_wait=0s"]);
+    let [mut leaver, mut member, mut publisher] =
+        ["leaver", "member", "publisher"].map(|name| node.connect_as(node.client_id_on_worker(0, name)));
+    leaver.subscribe("$share/g/t", 1);
+    member.subscribe("t", 1);
+    send(&mut publisher, Q1, 0..10);
+    member.send(subscribe(V5, 2, 1, &[("$share/g/t", 1)])).until_pong();
+    leaver.send(unsubscribe(V5, 2, &["$share/g/t"])).until_pong();
+    let queued = || node.with_entry(node.client_id_on_worker(0, "member"), |entry| entry.session.depths().2);
+    assert_eq!(queued(), Some(18));
+    send(&mut publisher, Q1, [10]);
+    assert_eq!(queued(), Some(18));
+}
