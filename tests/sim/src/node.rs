@@ -50,6 +50,10 @@ pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Running
         "cluster.secret=only-for-simulated-nodes".into(),
     ];
     set.extend(story.has_history.then(|| format!("history.{}.topic=['m/#']", history::NAME)));
+    set.extend(story.backlog.iter().flat_map(crate::backlog::Plan::settings));
+    if story.nodes == 1 {
+        set.retain(|setting| !setting.starts_with("cluster."));
+    }
     let sources = Sources {
         set,
         node_name: Some(format!("n{}", node + 1)),

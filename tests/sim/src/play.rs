@@ -37,6 +37,9 @@ struct StoryRunner {
 }
 
 pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> Observations {
+    if let Some(plan) = &story.backlog {
+        return crate::backlog::play(story, plan, root, random);
+    }
     let mut play = StoryRunner { theme: story.theme, world: World::new(story, root, random.fork()), random };
     if story.theme == StoryFamily::Firewall {
         play.world.network.enable_firewall();
@@ -160,7 +163,9 @@ impl StoryRunner {
                 self.run_with_busy_clients(fault.lasts - busy)
             }
             StoryFamily::Overlap => self.pause_repeatedly(fault),
-            StoryFamily::Upgrade | StoryFamily::History => self.world.run_for(fault.lasts - busy),
+            StoryFamily::Upgrade | StoryFamily::History | StoryFamily::Backlog => {
+                self.world.run_for(fault.lasts - busy)
+            }
         }
         tracing::warn!("the fault ends");
         self.end_fault(fault, snapshot);

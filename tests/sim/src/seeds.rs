@@ -76,8 +76,10 @@ fn play_and_check(story: &Story, root: &Path, random: Random, log_filter: Option
     Outcome {
         violations,
         log: log.into_iter().map(|line| line.replace(&root, "")).collect(),
-        acknowledged: observed.messages.iter().filter(|message| message.acknowledged_at.is_some()).count(),
-        deliveries: observed.subscriptions.values().map(|subscription| subscription.arrivals.len()).sum(),
+        acknowledged: observed.messages.iter().filter(|message| message.acknowledged_at.is_some()).count()
+            + observed.backlog.acknowledged(),
+        deliveries: observed.subscriptions.values().map(|subscription| subscription.arrivals.len()).sum::<usize>()
+            + observed.backlog.deliveries(),
         unwritten: observed.unwritten as usize,
         virtual_time: Duration::from_millis(clock::now()),
         ..Outcome::default()

@@ -33,10 +33,12 @@ pub enum StoryFamily {
     Partition,
     /// A story of another family, with a message history.
     History,
+    /// A shared group has slow consumers and nearly full queues, and its members change.
+    Backlog,
 }
 
 impl StoryFamily {
-    pub const ALL: [(&str, Self); 11] = [
+    pub const ALL: [(&str, Self); 12] = [
         ("faults", Self::Faults),
         ("overlap", Self::Overlap),
         ("import", Self::Import),
@@ -48,6 +50,7 @@ impl StoryFamily {
         ("firewall", Self::Firewall),
         ("partition", Self::Partition),
         ("history", Self::History),
+        ("backlog", Self::Backlog),
     ];
 }
 
@@ -67,6 +70,7 @@ pub(crate) struct Story {
     /// `persistence.commit_delay`. With a long one, more faults meet batches that wait.
     pub(crate) commit_delay: Millis,
     pub(crate) has_history: bool,
+    pub(crate) backlog: Option<crate::backlog::Plan>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -152,6 +156,7 @@ impl FaultKind {
 impl Story {
     pub(crate) fn new(theme: StoryFamily, mut random: Random) -> Self {
         let nodes = match theme {
+            StoryFamily::Backlog => return crate::backlog::story(random),
             StoryFamily::History => {
                 use StoryFamily::*;
                 let theme = random.pick(&[Faults, Faults, Drain, Drain, Import, Offline, Shutdown, Partition]);
@@ -184,7 +189,15 @@ impl Story {
             StoryFamily::Partition => random.pick(&[Storage::Memory, Storage::Disk]),
             _ => Storage::Replicas,
         };
-        Self { theme, storage, nodes, faults, commit_delay: random.pick(&[1, 1, 40]), has_history: false }
+        Self {
+            theme,
+            storage,
+            nodes,
+            faults,
+            commit_delay: random.pick(&[1, 1, 40]),
+            has_history: false,
+            backlog: None,
+        }
     }
 }
 
@@ -194,7 +207,7 @@ impl Fault {
         let Self { node, .. } = any;
         let (lasts, delay) = (5000 + any.lasts % 4000, 100 + any.lasts % 300);
         match theme {
-            StoryFamily::Faults | StoryFamily::History => any,
+            StoryFamily::Faults | StoryFamily::History | StoryFamily::Backlog => any,
             StoryFamily::Import => {
                 let second = if nodes == 5 { FaultKind::KillInImport } else { FaultKind::Kill };
                 let kind = random.pick(&[FaultKind::Kill, FaultKind::Isolation, FaultKind::OneWayLoss, second]);
@@ -302,6 +315,7 @@ impl fmt::Display for Fault {
 impl fmt::Display for Story {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} nodes, {:?}, commit delay {} ms", self.nodes, self.storage, self.commit_delay)?;
+        self.backlog.iter().try_for_each(|plan| write!(f, ", {plan}"))?;
         self.faults.iter().try_for_each(|fault| write!(f, ", {fault}"))
     }
 }

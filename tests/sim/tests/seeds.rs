@@ -100,3 +100,8 @@ fn a_seed_gives_the_same_log_twice() {
 fn history_has_each_acknowledged_message_once_and_in_order() {
     assert_guarantees(StoryFamily::History, 0..8);
 }
+
+#[test]
+fn group_with_a_backlog_drops_only_what_its_limits_allow() {
+    assert_guarantees(StoryFamily::Backlog, 0..20);
+}

@@ -245,7 +245,8 @@ impl Session {
 
     /// Sends a message to the client, or queues it.
     pub fn deliver(&mut self, delivery: &Delivery, limits: &SessionLimits, now: Time, out: &mut Outputs) {
-        self.outbound.send_or_queue(delivery, self.connection.as_deref_mut(), limits, now, out);
+        let is_member = || self.subscriptions.shared_or_exclusive().any(Granted::is_shared);
+        self.outbound.send_or_queue(delivery, self.connection.as_deref_mut(), is_member, limits, now, out);
     }
 
     /// Sends waiting messages, as far as window and write buffer allow. Call this after flushing the write buffer.

@@ -105,6 +105,7 @@ impl Outbound {
         &mut self,
         delivery: &Delivery,
         connection: Option<&mut Connection>,
+        is_member: impl FnOnce() -> bool,
         limits: &SessionLimits,
         now: Time,
         out: &mut Outputs,
@@ -132,9 +133,9 @@ impl Outbound {
         } else {
             let mut bound = limits.queue.bound(connection.has_backpressure, delivery.published_qos());
             if !connection.has_backpressure || limits.queue.flowing_bytes == 0 {
-                let oldest = self.queue.front().and_then(|entry| entry.body.as_ref());
+                let is_over_limit = self.queue.len() > limits.queue.depth || self.queue.bytes() > limits.queue.bytes;
                 // A member of a group may hold the jobs of members that have left.
-                if delivery.shared.is_some() || oldest.is_some_and(|oldest| oldest.shared.is_some()) {
+                if is_over_limit && (delivery.shared.is_some() || is_member()) {
                     bound = bound.at_least(&self.queue);
                 }
             }
