@@ -91,6 +91,11 @@ impl Disk {
         self.syncs.lock().finished_at
     }
 
+    pub(crate) fn hang_for(&self, time: Millis) {
+        let syncs = &mut *self.syncs.lock();
+        syncs.finished_at = syncs.finished_at.max(clock::now() + time);
+    }
+
     pub(crate) fn slow_down(&self, delay: Millis) {
         self.syncs.lock().delay = delay;
     }

@@ -14,6 +14,8 @@ use crate::random::Random;
 /// The default of `cluster.gossip_interval`, and the silence after which gossip then reports a death.
 const INTERVAL: Millis = 1000;
 const FAILURE_TIMEOUT: Millis = 12_000;
+/// A node neither lists, contacts nor mentions a member that has been silent for this time.
+pub(crate) const FORGET_AFTER: Millis = 900_000;
 /// A node contacts a new member after this time, to get its second heartbeat.
 const FIRST_CONTACT_DELAY: Millis = 50;
 
@@ -35,6 +37,14 @@ struct Entry {
     heartbeat: u64,
     /// When the heartbeat last rose. `None` after the first one.
     heard_at: Option<Millis>,
+    /// When this node got this entry.
+    updated_at: Millis,
+}
+
+impl Entry {
+    fn is_listed(&self) -> bool {
+        self.member.is_alive || clock::now() < self.updated_at + FORGET_AFTER
+    }
 }
 
 impl Gossip {
@@ -45,7 +55,10 @@ impl Gossip {
 
     pub(crate) fn start(&mut self, node: usize, member: Member) -> watch::Receiver<Vec<Member>> {
         let (list, lists) = watch::channel(vec![member.clone()]);
-        self.views[node] = Some(View { known: [(node, Entry { member, heartbeat: 0, heard_at: None })].into(), list });
+        self.views[node] = Some(View {
+            known: [(node, Entry { member, heartbeat: 0, heard_at: None, updated_at: clock::now() })].into(),
+            list,
+        });
         lists
     }
 
@@ -86,7 +99,7 @@ impl Gossip {
         let states = sender.known.clone();
         let Some(view) = &mut self.views[to] else { return };
         let version = |known: &Entry| (known.member.generation, known.heartbeat);
-        for (node, new) in states.into_iter().filter(|(node, _)| *node != to) {
+        for (node, new) in states.into_iter().filter(|(node, new)| *node != to && new.is_listed()) {
             let heard_at = match view.known.get(&node) {
                 Some(old) if version(old) >= version(&new) => continue,
                 Some(old) if old.member.generation == new.member.generation => Some(clock::now()),
@@ -95,7 +108,7 @@ impl Gossip {
                     None
                 }
             };
-            view.known.insert(node, Entry { heard_at, ..new });
+            view.known.insert(node, Entry { heard_at, updated_at: clock::now(), ..new });
         }
         view.announce(to);
     }
@@ -107,7 +120,12 @@ impl View {
     }
 
     fn other_nodes(&self, node: usize, is_alive: bool) -> Vec<usize> {
-        let members = self.known.values().map(|known| &known.member).filter(|member| member.is_alive == is_alive);
+        let members = self
+            .known
+            .values()
+            .filter(|known| known.is_listed())
+            .map(|known| &known.member)
+            .filter(|member| member.is_alive == is_alive);
         members.map(|member| node_at(member.address)).filter(|other| *other != node).collect()
     }
 
@@ -116,7 +134,7 @@ impl View {
         for (node, known) in &mut self.known {
             known.member.is_alive = *node == own || known.heard_at.is_some_and(|at| now < at + FAILURE_TIMEOUT);
         }
-        let members = || self.known.values().map(|known| &known.member);
+        let members = || self.known.values().filter(|known| known.is_listed()).map(|known| &known.member);
         if !members().eq(self.list.borrow().iter()) {
             self.list.send_replace(members().cloned().collect());
         }

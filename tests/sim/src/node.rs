@@ -42,6 +42,7 @@ pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Running
         "persistence.disk.reserve=0".into(),
         "persistence.queue_depth=100000".into(),
         "sys.interval=0s".into(),
+        format!("mqtt.session_expiry={}", crate::client::SESSION_EXPIRY_SECONDS),
         // Every other output has QoS 1, as those for bridges have.
         "rules.copy.sql=SELECT CASE int(payload) mod 2 WHEN 0 THEN qos ELSE 1 END AS qos FROM \"m/#\"".into(),
         "rules.copy.actions=[{function='republish',args={topic='copy/${topic}',qos='${qos}'}}]".into(),
@@ -112,7 +113,7 @@ impl Process {
         let until = self.machine.instant(now);
         self.enter(|| self.tasks.block_on(&self.runtime, async { tokio::time::sleep_until(until).await }));
         let synced_at = self.machine.disk.borrow().synced_at();
-        self.step = if synced_at >= now { synced_at - now + 1 } else { (self.step * 4).min(MAX_STEP) };
+        self.step = if synced_at >= now { synced_at - now + 1 } else { self.step * 4 }.min(MAX_STEP);
         (self.time, self.due) = (now, Some(now + self.step));
         true
     }

@@ -1,5 +1,6 @@
 //! Plays a story: starts the cluster and its clients, causes one fault at a time, and lets the clients finish.
 
+pub(crate) mod outage;
 pub(crate) mod partition;
 
 use std::path::Path;
@@ -27,6 +28,8 @@ const BUSY_TIME: Millis = 600;
 /// An isolated node learns within this time that it was fenced.
 const REJOIN_TIME: Millis = 2000;
 
+/// Some faults end in two phases. The second one may outlast `cluster.route_grace`, but does not take hours.
+const MAX_SECOND_PHASE: Millis = 90_000;
 /// A stopping node gives its load balancer a quarter of `node.drain_on_stop`.
 const DRAIN_WAIT: Millis = 1250;
 
@@ -52,6 +55,8 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> Observatio
 
     if story.theme == StoryFamily::Partition {
         partition::play(&mut play, story);
+    } else if story.theme == StoryFamily::Outage && !outage::is_lossless(story) {
+        outage::play_without_messages(&mut play, story.faults[0]);
     } else if play.recover() {
         play.add_clients();
         if story.faults.iter().enumerate().all(|(number, fault)| play.run_fault(number, *fault)) {
@@ -142,7 +147,12 @@ impl StoryRunner {
         if may_leave_store_offline
             || matches!(
                 fault.kind,
-                FaultKind::SpreadingIsolation | FaultKind::KillInImport | FaultKind::DoubleKill | FaultKind::StopAll
+                FaultKind::SpreadingIsolation
+                    | FaultKind::KillInImport
+                    | FaultKind::DoubleKill
+                    | FaultKind::StopAll
+                    | FaultKind::HangInFailover
+                    | FaultKind::HangInJoin
             )
         {
             self.world.observed.double_faults.push(began..clock::now());
@@ -159,6 +169,7 @@ impl StoryRunner {
             StoryFamily::Import | StoryFamily::Drain | StoryFamily::Offline | StoryFamily::Partition => {
                 self.run_with_busy_clients(fault.lasts - busy)
             }
+            StoryFamily::Outage => outage::endure(self, fault, fault.lasts - busy),
             StoryFamily::Overlap => self.pause_repeatedly(fault),
             StoryFamily::Upgrade | StoryFamily::History => self.world.run_for(fault.lasts - busy),
         }
@@ -178,9 +189,10 @@ impl StoryRunner {
         let (Some(will), Some(own_node)) = (clients[clean_client].will(), clients[clean_client].node()) else { return };
         let may_be_lost = Exception::BothWillNodesFailed.applies_if(match kind {
             FaultKind::PowerCut | FaultKind::StopAll => true,
-            FaultKind::KillInImport | FaultKind::DoubleKill | FaultKind::SpreadingIsolation => {
-                own_node == node || own_node == peer
-            }
+            FaultKind::KillInImport
+            | FaultKind::DoubleKill
+            | FaultKind::SpreadingIsolation
+            | FaultKind::HangInFailover => own_node == node || own_node == peer,
             FaultKind::MovingIsolation => own_node == peer,
             _ => false,
         });
@@ -272,7 +284,20 @@ impl StoryRunner {
                 let held = NetworkPath { is_down: false, delay: fault.lasts };
                 (0..world.nodes.len()).filter(|peer| *peer != node).for_each(|peer| both_ways(peer, held));
             }
-            FaultKind::Blackout => self.set_all_paths(blocked),
+            FaultKind::Blackout | FaultKind::PartialRepair => self.set_all_paths(blocked),
+            FaultKind::HangingDisk => world.nodes[node].disk.borrow().hang_for(fault.lasts),
+            FaultKind::HangInJoin => {
+                world.crash(node, Crash::Process);
+                world.run_for(self.random.pick(&[100, 5000]));
+                world.start(node);
+                world.run_for(self.random.within(0..600));
+                self.begin_fault(Fault { kind: FaultKind::HangingDisk, ..fault });
+            }
+            FaultKind::HangInFailover => {
+                world.crash(peer, Crash::Process);
+                world.run_for(self.random.within(1900..2400));
+                self.begin_fault(Fault { kind: FaultKind::HangingDisk, ..fault });
+            }
             FaultKind::BrokenLink => both_ways(peer, blocked),
             FaultKind::SpreadingIsolation => {
                 both_ways(peer, blocked);
@@ -287,6 +312,7 @@ impl StoryRunner {
 
     fn end_fault(&mut self, fault: Fault, snapshot: Image) {
         let Fault { kind, node, peer, lasts, .. } = fault;
+        let lasts = lasts.min(MAX_SECOND_PHASE);
         match kind {
             FaultKind::Kill | FaultKind::MachineFailure | FaultKind::InterruptedStop => self.world.start(node),
             FaultKind::EmptyDisk | FaultKind::OldDisk => {
@@ -317,7 +343,15 @@ impl StoryRunner {
                 self.end_fault(second, snapshot);
             }
             FaultKind::Pause => self.world.with_process(node, Process::resume),
-            FaultKind::Stutter => {}
+            FaultKind::Stutter | FaultKind::HangingDisk | FaultKind::HangInJoin => {}
+            FaultKind::HangInFailover => self.world.start(peer),
+            FaultKind::PartialRepair => {
+                let isolation = Fault { kind: FaultKind::Isolation, ..fault };
+                self.set_all_paths(NetworkPath::default());
+                self.begin_fault(isolation);
+                outage::endure(self, isolation, lasts);
+                self.end_fault(isolation, snapshot);
+            }
             FaultKind::Sigterm => {
                 self.await_stop(node);
                 self.world.start(node);
@@ -367,7 +401,8 @@ impl StoryRunner {
     /// Waits until all nodes are healthy in several checks in a row, because a node may not have noticed the fault yet.
     fn recover(&mut self) -> bool {
         let mut healthy_checks = 0;
-        let has_recovered = self.wait(RECOVERY_TIMEOUT, Guarantee::Recovery, |world| {
+        let timeout = if self.theme == StoryFamily::Outage { outage::RECOVERY_TIMEOUT } else { RECOVERY_TIMEOUT };
+        let has_recovered = self.wait(timeout, Guarantee::Recovery, |world| {
             (0..world.nodes.len()).for_each(|node| world.with_process(node, Process::request_health));
             world.run_for(100);
             let problem = world.nodes.iter().enumerate().find_map(|(number, node)| {

@@ -6,7 +6,7 @@ use crate::clock::{Millis, seconds};
 use crate::random::Random;
 
 /// Two nodes that do not hear each other for longer may both serve, and lose messages by design.
-const MAX_PAIR_PARTITION: Millis = 15_000;
+pub(crate) const MAX_PAIR_PARTITION: Millis = 15_000;
 const MAX_FAULT_TIME: Millis = 30_000;
 
 /// A family of stories. All but the first repeat a situation that random faults rarely cause.
@@ -33,10 +33,12 @@ pub enum StoryFamily {
     Partition,
     /// A story of another family, with a message history.
     History,
+    /// A fault lasts about as long as one of the timeouts, up to hours. Disks may hang.
+    Outage,
 }
 
 impl StoryFamily {
-    pub const ALL: [(&str, Self); 11] = [
+    pub const ALL: [(&str, Self); 12] = [
         ("faults", Self::Faults),
         ("overlap", Self::Overlap),
         ("import", Self::Import),
@@ -48,6 +50,7 @@ impl StoryFamily {
         ("firewall", Self::Firewall),
         ("partition", Self::Partition),
         ("history", Self::History),
+        ("outage", Self::Outage),
     ];
 }
 
@@ -125,6 +128,14 @@ pub(crate) enum FaultKind {
     TwoStops,
     /// All nodes get SIGTERM, shortly after each other.
     StopAll,
+    /// All links fail. Those of the node return later than the others.
+    PartialRepair,
+    /// No sync of the node's disk ends.
+    HangingDisk,
+    /// The node is killed and starts again. Its disk hangs from about the time when it joins.
+    HangInJoin,
+    /// The peer is killed. The node's disk hangs from about the time of the failover.
+    HangInFailover,
 }
 
 impl FaultKind {
@@ -134,6 +145,7 @@ impl FaultKind {
             self,
             KillInImport
                 | KillInDrain
+                | HangInFailover
                 | DoubleKill
                 | SpreadingIsolation
                 | MovingIsolation
@@ -145,13 +157,14 @@ impl FaultKind {
 
     pub(crate) const fn only_blocks_links(self) -> bool {
         use FaultKind::*;
-        matches!(self, Isolation | MovingIsolation | Blackout | BrokenLink)
+        matches!(self, Isolation | MovingIsolation | Blackout | PartialRepair | BrokenLink)
     }
 }
 
 impl Story {
     pub(crate) fn new(theme: StoryFamily, mut random: Random) -> Self {
         let nodes = match theme {
+            StoryFamily::Outage => return crate::play::outage::story(random),
             StoryFamily::History => {
                 use StoryFamily::*;
                 let theme = random.pick(&[Faults, Faults, Drain, Drain, Import, Offline, Shutdown, Partition]);
@@ -194,7 +207,7 @@ impl Fault {
         let Self { node, .. } = any;
         let (lasts, delay) = (5000 + any.lasts % 4000, 100 + any.lasts % 300);
         match theme {
-            StoryFamily::Faults | StoryFamily::History => any,
+            StoryFamily::Faults | StoryFamily::History | StoryFamily::Outage => any,
             StoryFamily::Import => {
                 let second = if nodes == 5 { FaultKind::KillInImport } else { FaultKind::Kill };
                 let kind = random.pick(&[FaultKind::Kill, FaultKind::Isolation, FaultKind::OneWayLoss, second]);
@@ -244,7 +257,7 @@ impl Fault {
         }
     }
 
-    fn new(nodes: usize, random: &mut Random) -> Self {
+    pub(crate) fn new(nodes: usize, random: &mut Random) -> Self {
         use FaultKind::*;
         let kind = random.pick(&[
             Kill,
@@ -285,7 +298,7 @@ impl fmt::Display for Fault {
         match kind {
             PowerCut | Blackout | StopAll => write!(f, "{kind:?}"),
             KillInImport | KillInDrain | TwoStops | MovingIsolation | SpreadingIsolation | DoubleKill | BrokenLink
-            | OneWayLoss | SlowLink => {
+            | OneWayLoss | SlowLink | HangInFailover => {
                 write!(f, "{kind:?} n{}-n{}", node + 1, peer + 1)
             }
             _ => write!(f, "{kind:?} n{}", node + 1),

@@ -86,6 +86,31 @@ fn sessions_that_move_in_a_partition_lose_nothing() {
 }
 
 #[test]
+fn link_that_fails_for_longer_than_a_pause_heals() {
+    assert_guarantees(StoryFamily::Outage, 75..76);
+}
+
+#[test]
+fn majority_serves_after_all_links_have_failed_for_longer_than_a_pause() {
+    assert_guarantees(StoryFamily::Outage, 25..26);
+}
+
+#[test]
+fn hanging_disk_stops_no_other_node() {
+    assert_guarantees(StoryFamily::Outage, 64..65);
+}
+
+#[test]
+fn member_that_stalls_a_failover_is_fenced() {
+    assert_guarantees(StoryFamily::Outage, 1340..1341);
+}
+
+#[test]
+fn short_and_long_outages_end_in_a_recovery() {
+    assert_guarantees(StoryFamily::Outage, 0..5);
+}
+
+#[test]
 fn a_seed_gives_the_same_log_twice() {
     for seed in 0..2 {
         let [first, second] = [seed; 2].map(|seed| sim::run(StoryFamily::Faults, seed, Some("trace")).log);

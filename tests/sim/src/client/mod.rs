@@ -14,6 +14,11 @@ use crate::sockets::Sockets;
 
 const KEEP_ALIVE_SECONDS: u16 = 20;
 const PING_INTERVAL: Millis = 5000;
+/// Longer than any story.
+pub(crate) const SESSION_EXPIRY_SECONDS: u32 = 86_400;
+/// The longest time between two actions of an idle client. It still pings within its keep alive.
+pub(crate) const IDLE_TICK: Millis = 15_000;
+const SESSION_EXPIRY_INTERVAL: u8 = 0x11;
 const WILL_DELAY_INTERVAL: u8 = 0x18;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +48,8 @@ pub(crate) enum Role {
 /// What the story wants from all clients now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ActivityLevel {
+    /// Act rarely, because a fault lasts for a long time.
+    Idle,
     Calm,
     /// Publish and roam more often, because a fault begins or ends.
     Busy,
@@ -200,14 +207,14 @@ impl Client {
             }
             State::Offline { .. } | State::Online(_) | State::Gone => {}
         }
-        self.random.within(20..300)
+        self.random.within(if context.pace == ActivityLevel::Idle { IDLE_TICK / 2..IDLE_TICK } else { 20..300 })
     }
 
     fn act(&mut self, context: &mut Context<'_>) {
         let (roams_one_in, publishes_one_in) = match context.pace {
             ActivityLevel::Impatient => (4, 2),
             ActivityLevel::Busy => (12, 2),
-            ActivityLevel::Calm | ActivityLevel::Ending => (80, 12),
+            ActivityLevel::Idle | ActivityLevel::Calm | ActivityLevel::Ending => (80, 12),
         };
         let is_ending = context.pace == ActivityLevel::Ending;
         if self.exit == PlannedExit::Vanishes || (self.exit != PlannedExit::Never && is_ending) {
@@ -266,7 +273,10 @@ impl Client {
         self.session.moves += u32::from(self.last_node.replace(node).is_some_and(|last| last != node));
         let mut connect = Connect::new(self.version, &self.name).keep_alive(KEEP_ALIVE_SECONDS);
         if self.role.is_persistent() {
-            connect = connect.persistent();
+            connect.clean = false;
+            if self.version == Version::V5 {
+                connect.properties.extend(packet::property_u32(SESSION_EXPIRY_INTERVAL, SESSION_EXPIRY_SECONDS));
+            }
         }
         let mut will = None;
         if let Role::WillOwner { will_delay, is_persistent } = self.role {
