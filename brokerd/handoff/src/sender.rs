@@ -131,6 +131,7 @@ impl Handoff {
         let Member { store, generation, .. } = *own;
         let request = ChunkRequest { store, replica: replica.id, generation, at, rows, ends, is_whole, wall };
         let request = wire::encode_protobuf(wire::CHUNK, &request);
+        let limit = if at == 0 { self.parts.timeouts.first_chunk() } else { self.parts.timeouts.chunk() };
         let mut ignored_for = Duration::ZERO;
         loop {
             let sent_at = Instant::now();
@@ -145,7 +146,10 @@ impl Handoff {
             // An attempt takes longer only if this node was suspended.
             let waited = sent_at.elapsed().min(timeouts::REQUEST_TIMEOUT);
             ignored_for = if is_linked { ignored_for + waited } else { Duration::ZERO };
-            if ignored_for >= self.parts.timeouts.chunk() {
+            if at == 0 && is_linked {
+                self.progress.advance(); // a step may wait for this chunk, and this node is not the cause
+            }
+            if ignored_for >= limit {
                 return Err(DropReason::Failed);
             }
         }

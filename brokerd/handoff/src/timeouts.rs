@@ -27,6 +27,11 @@ impl Timeouts {
     pub(super) fn chunk(&self) -> Duration {
         self.stall() / 2
     }
+
+    /// The first chunk creates the replica, which takes dozens of syncs. A node whose disk hangs refuses it sooner.
+    pub(super) fn first_chunk(&self) -> Duration {
+        self.stall().saturating_mul(6)
+    }
 }
 
 /// Longer than a store needs to fail and to leave by itself. Two stalls still end before the default `cluster.route_grace`.
