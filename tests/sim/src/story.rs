@@ -6,7 +6,7 @@ use crate::clock::{Millis, seconds};
 use crate::random::Random;
 
 /// Two nodes that do not hear each other for longer may both serve, and lose messages by design.
-const MAX_PAIR_PARTITION: Millis = 15_000;
+pub(crate) const MAX_PAIR_PARTITION: Millis = 15_000;
 const MAX_FAULT_TIME: Millis = 30_000;
 
 /// A family of stories. All but the first repeat a situation that random faults rarely cause.
@@ -35,10 +35,12 @@ pub enum StoryFamily {
     History,
     /// A shared group has slow consumers and nearly full queues, and its members change.
     Backlog,
+    /// A fault lasts about as long as one of the timeouts, up to hours. Disks may hang.
+    Outage,
 }
 
 impl StoryFamily {
-    pub const ALL: [(&str, Self); 12] = [
+    pub const ALL: [(&str, Self); 13] = [
         ("faults", Self::Faults),
         ("overlap", Self::Overlap),
         ("import", Self::Import),
@@ -51,6 +53,7 @@ impl StoryFamily {
         ("partition", Self::Partition),
         ("history", Self::History),
         ("backlog", Self::Backlog),
+        ("outage", Self::Outage),
     ];
 }
 
@@ -129,6 +132,14 @@ pub(crate) enum FaultKind {
     TwoStops,
     /// All nodes get SIGTERM, shortly after each other.
     StopAll,
+    /// All links fail. Those of the node return later than the others.
+    PartialRepair,
+    /// No sync of the node's disk ends.
+    HangingDisk,
+    /// The node is killed and starts again. Its disk hangs from about the time when it joins.
+    HangInJoin,
+    /// The peer is killed. The node's disk hangs from about the time of the failover.
+    HangInFailover,
 }
 
 impl FaultKind {
@@ -138,6 +149,7 @@ impl FaultKind {
             self,
             KillInImport
                 | KillInDrain
+                | HangInFailover
                 | DoubleKill
                 | SpreadingIsolation
                 | MovingIsolation
@@ -149,7 +161,7 @@ impl FaultKind {
 
     pub(crate) const fn only_blocks_links(self) -> bool {
         use FaultKind::*;
-        matches!(self, Isolation | MovingIsolation | Blackout | BrokenLink)
+        matches!(self, Isolation | MovingIsolation | Blackout | PartialRepair | BrokenLink)
     }
 }
 
@@ -157,6 +169,7 @@ impl Story {
     pub(crate) fn new(theme: StoryFamily, mut random: Random) -> Self {
         let nodes = match theme {
             StoryFamily::Backlog => return crate::backlog::story(random),
+            StoryFamily::Outage => return crate::play::outage::story(random),
             StoryFamily::History => {
                 use StoryFamily::*;
                 let theme = random.pick(&[Faults, Faults, Drain, Drain, Import, Offline, Shutdown, Partition]);
@@ -207,7 +220,7 @@ impl Fault {
         let Self { node, .. } = any;
         let (lasts, delay) = (5000 + any.lasts % 4000, 100 + any.lasts % 300);
         match theme {
-            StoryFamily::Faults | StoryFamily::History | StoryFamily::Backlog => any,
+            StoryFamily::Faults | StoryFamily::History | StoryFamily::Outage | StoryFamily::Backlog => any,
             StoryFamily::Import => {
                 let second = if nodes == 5 { FaultKind::KillInImport } else { FaultKind::Kill };
                 let kind = random.pick(&[FaultKind::Kill, FaultKind::Isolation, FaultKind::OneWayLoss, second]);
@@ -257,7 +270,7 @@ impl Fault {
         }
     }
 
-    fn new(nodes: usize, random: &mut Random) -> Self {
+    pub(crate) fn new(nodes: usize, random: &mut Random) -> Self {
         use FaultKind::*;
         let kind = random.pick(&[
             Kill,
@@ -298,7 +311,7 @@ impl fmt::Display for Fault {
         match kind {
             PowerCut | Blackout | StopAll => write!(f, "{kind:?}"),
             KillInImport | KillInDrain | TwoStops | MovingIsolation | SpreadingIsolation | DoubleKill | BrokenLink
-            | OneWayLoss | SlowLink => {
+            | OneWayLoss | SlowLink | HangInFailover => {
                 write!(f, "{kind:?} n{}-n{}", node + 1, peer + 1)
             }
             _ => write!(f, "{kind:?} n{}", node + 1),

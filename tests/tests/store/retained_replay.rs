@@ -171,7 +171,7 @@ async fn qos1_replay_survives_a_reconnect_on_a_full_disk() {
         return;
     }
     let (node, mut reader, _filler) = replay_on_full_disk(1).await;
-    reader.client.send(&packet::DISCONNECT).await;
+    reader.client.send(packet::DISCONNECT).await;
     while reader.client.next_packet().await.is_some() {}
     reader.resume(&node, RETAINED).await;
 }
