@@ -1,5 +1,6 @@
 //! Decides which additions of a commit the store has space for. Changes that add nothing are always applied.
 
+use mqtt::MessageId;
 use mqtt::message::SharedMessage;
 
 use super::disk::space::DiskSpace;
@@ -11,6 +12,19 @@ use crate::op::{Body, Entry, Op};
 const SESSION_BYTES: usize = 256;
 /// The ids of delayed messages and wills have the two highest worker numbers.
 const DELAYED_OR_WILL: u16 = u16::MAX - 1;
+
+/// No delayed message has this id, so its deletion changes nothing.
+const RESERVE_MARK: MessageId = MessageId { origin: 0, worker: 1, sequence: 0 };
+
+impl Op {
+    /// Lets its batch use [`crate::Store::space_for_due_messages`], because the batch moves messages that were accepted
+    /// earlier.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn use_reserve() -> Self {
+        Self::DropDelayed(RESERVE_MARK)
+    }
+}
 
 pub(super) struct Admission<'a> {
     space: Option<&'a DiskSpace>,
@@ -51,7 +65,8 @@ impl<'a> Admission<'a> {
             return space.admit_to_reserve(bytes);
         }
         // A batch has one outcome, so its other messages are admitted too.
-        let has_accepted = ops.iter().filter_map(queued_message).any(|message| message.id.worker >= DELAYED_OR_WILL);
+        let has_accepted = ops.iter().filter_map(queued_message).any(|message| message.id.worker >= DELAYED_OR_WILL)
+            || ops.iter().any(|op| matches!(op, Op::DropDelayed(RESERVE_MARK)));
         (has_deletion || has_accepted) && self.admitted + bytes <= space.budget_with_half_of_reserve()
     }
 }

@@ -1,12 +1,14 @@
 //! A node fills a small file system, and recovers by itself after deliveries and deletions.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use tests::node::{Node, NodeOptions, mounts_are_allowed};
-use tests::packet::{Connect, Will};
+use tests::packet::{Connect, Version, Will, subscribe};
 use tests::raw::Raw;
+use tests::read::Packet;
 use tests::wait::{MAX_WAIT, eventually};
 
 use super::{disk_options, fill_disk};
@@ -106,6 +108,31 @@ async fn killed_node_starts_and_recovers_after_another_program_took_the_last_byt
     view(&node, 0..6, count).await;
     assert_recovery(&node).await;
     view(&node, 6..VIEWERS, count).await;
+}
+
+#[tokio::test]
+async fn new_member_gets_the_backlog_that_fills_the_disk() {
+    let Some(volume) = Volume::mount() else { return };
+    let node = Node::start(volume.options().set("persistence.queue_bytes", "1GiB")).await;
+    let mut offline = viewer(&node, 0).await;
+    offline.subscribe("$share/g/pictures/+", 1).await;
+    offline.disconnect().await;
+    let mut camera = Raw::connect(node.mqtt(), &Connect::v5("camera")).await;
+    let mut count = 0;
+    while camera.try_publish(&format!("pictures/{count}"), &vec![0; PICTURE_BYTES]).await == 0 {
+        count += 1;
+        assert!(count < 1000, "the disk never fills");
+    }
+    let mut member = viewer(&node, 1).await;
+    member.send(&subscribe(Version::V5, 1, &[("$share/g/pictures/+", 1)])).await;
+    let mut missing: BTreeSet<_> = (0..count).map(|number| format!("pictures/{number}")).collect();
+    while !missing.is_empty() {
+        if let Packet::Publish(picture) = member.expect().await {
+            assert!(missing.remove(&picture.topic), "{} has come twice", picture.topic);
+            member.complete_delivery(&picture).await;
+        }
+    }
+    assert_recovery(&node).await;
 }
 
 #[tokio::test]

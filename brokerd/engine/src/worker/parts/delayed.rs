@@ -23,8 +23,6 @@ const MAX_DELAY_SECS: u64 = 42_949_670;
 const MIN_STORE_WAIT: u64 = 10_000;
 /// The milliseconds that the store gets to write due messages, before its free space is trusted again.
 const STORE_WINDOW: u64 = 250;
-/// If no due message fits for this many milliseconds, all are published anyway.
-const MAX_STORE_WAIT: u64 = 60_000;
 /// Stands for the client id in delayed messages of operators, to whom no rules apply. No client has an empty id.
 pub(crate) const OPERATOR_CLIENT_ID: &str = "";
 
@@ -227,7 +225,7 @@ impl DelayedMessages {
         if fits || (!space.is_full && self.window_bytes == 0) {
             self.fitted_at = now;
             self.window_bytes += size;
-        } else if self.full_since.is_none_or(|since| now.since(since.max(self.fitted_at)) < MAX_STORE_WAIT) {
+        } else {
             self.not_before = now.after_millis(STORE_WINDOW);
         }
     }
@@ -319,11 +317,13 @@ mod tests {
     }
 
     #[test]
-    fn due_messages_wait_limited_time_for_full_store() {
+    fn due_messages_wait_until_the_store_has_space() {
         let mut delayed = DelayedMessages::default();
         [(5, "second"), (5, "third"), (1, "first")].into_iter().for_each(|(at, topic)| push(&mut delayed, at, topic));
-        for (now, expected) in [(10, &[][..]), (10 + MAX_STORE_WAIT, &["first", "second", "third"])] {
-            delayed.pause_for_store(Time(now), || StoreSpace { is_full: true, bytes: 0, workers: 1 });
+        for (now, bytes, expected) in
+            [(10, 0, &[][..]), (900_000, 0, &[]), (901_000, 1000, &["first", "second", "third"])]
+        {
+            delayed.pause_for_store(Time(now), || StoreSpace { is_full: true, bytes, workers: 1 });
             let due: Vec<_> = std::iter::from_fn(|| delayed.pop_due(Time(now))).collect();
             assert_eq!(due.iter().map(|it| it.message.topic()).collect::<Vec<_>>(), expected);
         }
@@ -334,7 +334,7 @@ mod tests {
         let mut delayed = DelayedMessages::default();
         (0..3).for_each(|_| push(&mut delayed, 1, "t"));
         let bytes = delayed.iter().next().unwrap().message.heap_size() as u64;
-        for (now, expected) in [(10, 0), (10 + MIN_STORE_WAIT, 1), (10 + MAX_STORE_WAIT, 1)] {
+        for (now, expected) in [(10, 0), (10 + MIN_STORE_WAIT, 1), (2 * MIN_STORE_WAIT, 1)] {
             let due = std::iter::from_fn(|| {
                 delayed.pause_for_store(Time(now), || StoreSpace { is_full: true, bytes, workers: 1 });
                 delayed.pop_due(Time(now))

@@ -166,6 +166,12 @@ impl Shard {
             self.record_group_receipt(message, for_group);
             self.confirm_after_commit(done.cloned());
         }
+        let is_offline = state.is_some_and(MemberState::is_offline);
+        // The publisher of a redirected job may have its acknowledgement already.
+        let is_accepted = for_group.hops >= FIRST_HOP_OF_MOVE || for_group.hops > 0 && !is_offline;
+        if is_accepted && self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room()) {
+            self.push_op(store::Op::use_reserve());
+        }
         let retain = message.retain && member.flags & Subscriber::RETAIN_AS_PUBLISHED != 0;
         let subscription_ids =
             if member.subscription_id == 0 { Box::default() } else { [member.subscription_id].into() };
@@ -189,7 +195,7 @@ impl Shard {
             let step = (&before, &self.out.tally);
             self.tracer.delivered_to_member(&self.sessions, member.session, step, message, &for_group.group);
         }
-        if state.is_some_and(MemberState::is_offline) {
+        if is_offline {
             self.update_member(member.session);
             redistribute::add_source_of(self, &for_group.group, member.session);
         }

@@ -60,8 +60,10 @@ impl Shard {
         if self.members.is_empty() {
             return None;
         }
-        let lacks_store = self.sessions.at(slot)?.sid().is_some() && self.store_refusal().is_some();
+        let space = redistribute::space_for_moves(self);
         let entry = self.sessions.at(slot)?;
+        // Only a connected member can free the reserve of a full disk again.
+        let lacks_store = entry.sid().is_some() && space.is_some_and(|bytes| bytes == 0 || entry.conn.is_none());
         let limits = queue_limits(&self.shared, entry);
         let update = self.members.update(slot, entry, limits, lacks_store)?;
         if update.has_changed {

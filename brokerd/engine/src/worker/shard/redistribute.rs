@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use brokerd_base::router::{MemberState, OnDelivered, SelectionInput, Target};
 use mqtt::session::Reclaim;
 use mqtt::{Message, Time};
+use store::State;
 
 use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::parts::groups::job_key;
@@ -24,6 +25,8 @@ const ANNOUNCEMENT_DELAY: u64 = 5;
 struct Budget {
     jobs: usize,
     bytes: usize,
+    /// See [`space_for_moves`]. The last job may exceed `bytes`, but not this.
+    space: usize,
     /// See [`MAX_WORK_PER_TURN`].
     work: usize,
 }
@@ -128,7 +131,18 @@ fn may_move(shard: &mut Shard) -> bool {
     shard.wakeup.runs_timers()
         && !shard.is_stopping
         && shard.turn.service.is_serving()
-        && shard.store_refusal().is_none()
+        && space_for_moves(shard) != Some(0)
+}
+
+/// The bytes of jobs that may move while the store refuses new messages. A backlog may be what fills the disk, so its jobs
+/// use the reserve. `None` if the store refuses nothing.
+pub(super) fn space_for_moves(shard: &mut Shard) -> Option<usize> {
+    shard.store_refusal()?;
+    let store = shard.shared.store.as_ref()?;
+    let has_reserve = store.is_out_of_room() && !matches!(store.state(), State::Down(_));
+    // With replicas, a job is in the outbox and in its new queue.
+    let bytes = if has_reserve { store.space_for_due_messages() / 2 } else { 0 };
+    Some(usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
 fn schedule(shard: &mut Shard, activity: Activity) {
@@ -170,8 +184,10 @@ fn move_batch(shard: &mut Shard, group: &Arc<str>, only: Option<u32>, work: &mut
     }
     // A short queue is at least half empty. All nodes together use half of that.
     let parts = 4 * (1 + peers.len() as usize);
+    let space = space_for_moves(shard).unwrap_or(usize::MAX);
     let limits = &shard.limits.queue;
-    let mut budget = Budget { jobs: (limits.depth / parts).max(1), bytes: (limits.bytes / parts).max(1), work: *work };
+    let mut budget =
+        Budget { jobs: (limits.depth / parts).max(1), bytes: (limits.bytes / parts).max(1), space, work: *work };
     let mut confirmations = Vec::new();
     for _ in 0..only.map_or_else(|| shard.redistribution.source_count(group), |_| 1) {
         if budget.is_spent() {
@@ -235,6 +251,8 @@ fn move_jobs(
         if !receiver.is_some_and(|state| takes_jobs(state, is_offline)) {
             return Reclaim::Keep;
         }
+        let Some(space) = budget.space.checked_sub(job.heap_size()) else { return Reclaim::Keep };
+        budget.space = space;
         budget.jobs -= 1;
         budget.bytes = budget.bytes.saturating_sub(job.heap_size());
         Reclaim::Take

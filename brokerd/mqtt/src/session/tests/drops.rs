@@ -1,5 +1,6 @@
 use super::packets::*;
 use super::*;
+use crate::message::SharedMessage;
 use crate::packet::AckKind;
 
 /// The reason, the payload, and the payload of the message that took its place.
