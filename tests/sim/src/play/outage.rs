@@ -47,7 +47,7 @@ pub(crate) fn story(mut random: Random) -> Story {
     // The next node often has the replica. A node that has lost its replica does not leave by itself.
     let peer = if kind == HangInFailover && random.one_in(2) { (any.node + 1) % nodes } else { any.peer };
     let faults = vec![Fault { kind, lasts, peer, ..any }];
-    Story { theme: StoryFamily::Outage, storage, nodes, faults, commit_delay: 1, has_history: false }
+    Story { backlog: None, theme: StoryFamily::Outage, storage, nodes, faults, commit_delay: 1, has_history: false }
 }
 
 /// Whether the manual promises that the fault loses no message.
