@@ -6,6 +6,7 @@ mod bulk_moves;
 mod disk_faults;
 mod doctor;
 mod down_at_start;
+mod ended_members;
 mod failover;
 mod history;
 mod kill_bridge;

@@ -22,11 +22,12 @@ use crate::worker::mailbox::new_connections::{AuthenticatedClient, ClientHandove
 use crate::worker::parts::client_log::{ClientInfo, REVOKED, SESSION_OF_OTHER_USER};
 use crate::worker::parts::takeover::claims::ClaimKind;
 use crate::worker::parts::tenants::tenant::ConnectionPermit;
+use crate::worker::shard::reassign;
 use crate::worker::shared::Shared;
 use crate::worker::transfer::claiming::ActiveClaim;
 use crate::worker::transfer::queue::{ConnectPermit, NotAdmitted};
 use crate::worker::transfer::wake::WakePermit;
-use crate::worker::transfer::{queue, replicated, resume, shared_store, unreplicated, wake};
+use crate::worker::transfer::{queue, replicated, resume, shared_store, stored_jobs, unreplicated, wake};
 
 /// The shortest pause between two attempts of a CONNECT.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -319,6 +320,10 @@ async fn prepare_session(
     claiming: &mut ActiveClaim,
 ) -> Result<Option<Sid>, StoreError> {
     let store = shard.borrow().shared().store.clone();
+    let member = reassign::with_unread_jobs(&shard.borrow(), &negotiated.client_id);
+    if let Some(member) = member {
+        stored_jobs::load(shard, member).await; // the CONNECT may end the session
+    }
     // The registrar names no other node if the session was here. But another node may have fetched it since.
     if claim.known != Epoch::default() && !claim.clean_start {
         grant.previous.get_or_insert_with(|| shard.borrow().shared().node.to_string());

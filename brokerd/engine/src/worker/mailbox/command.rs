@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use brokerd_access::auth::{Conversation, DecisionCache, Identity, QueryResults, Step};
 use brokerd_base::registry::batch::Moved;
-use brokerd_base::registry::{Boxed, Deletion, Epoch, Fetch, Fetched, LastWill, Owned};
+use brokerd_base::registry::{Boxed, Deletion, Epoch, Fetch, Fetched, LastWill, Loss, Owned};
 use brokerd_base::router::Outcome;
 use mqtt::Time;
 use mqtt::message::SharedMessage;
@@ -129,6 +129,8 @@ pub(crate) enum Task {
     ResolveUnclaimed,
     /// Loads the bodies of messages for offline members of shared groups.
     LoadMembers(Vec<SessionHandle>),
+    /// Loads the jobs of a member, and then ends its session for a clean start on another node.
+    ReleaseMember(Box<str>, Loss, oneshot::Sender<()>),
     /// Adopts a session of a failed node. The result comes when other nodes know its routes.
     Adopt(Box<SessionHead>, oneshot::Sender<bool>),
     /// Another node owns a session now, and requests a page of it.

@@ -62,6 +62,7 @@ impl Shard {
                 SessionHistory::new(now, now),
             ),
         };
+        self.members.set_unread_jobs(self.sessions.handle(slot)?, false);
         if resumed.is_none() {
             self.offline.apply_limit(slot);
         }

@@ -19,7 +19,7 @@ use crate::worker::parts::takeover::arrivals::gap_marker;
 use crate::worker::parts::takeover::claims::{default_claim, ownership_of};
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, reassign};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// With a shared store: how long a departed session stays if its new owner does not confirm it.
@@ -54,6 +54,9 @@ impl Shard {
     /// Handles the notification that another node owns the client id. `done` is dropped when all receivers have the
     /// will of the old connection. If the session moves, `done` also waits until the store has all its changes.
     pub(crate) fn handle_superseded(&mut self, client_id: &str, loss: Loss, done: oneshot::Sender<()>) {
+        if loss.is_clean && reassign::with_unread_jobs(self, client_id).is_some() {
+            return self.shared.mailboxes.get(self.worker).spawn(Task::ReleaseMember(client_id.into(), loss, done));
+        }
         let done = Arc::new(done);
         self.begin_turn();
         self.takeovers.take_unfinished(client_id); // another node finds the session now
@@ -101,9 +104,11 @@ impl Shard {
         } else if is_kept && self.takeovers.is_move_confirmed(client_id) {
             self.drop_moved(slot); // its new node ends it
         } else if self.sessions.get(session).is_some() {
+            let shares_jobs = is_store_shared && !self.groups_of(slot).is_empty();
             self.end_session(slot, Metric::SessionDiscarded);
-            if self.turn.service.is_replicated() && is_stored {
-                self.submit(); // the session must not return with a failover
+            // The session must not return with a failover. Nor must its new node find its jobs, and hand them over again.
+            if (self.turn.service.is_replicated() || shares_jobs) && is_stored {
+                self.submit();
                 self.journal.moves.flush_waiters.push_back((self.journal.last_batch(), done.clone()));
             }
         }
@@ -290,6 +295,8 @@ impl Shard {
         if is_connected {
             self.counters.inc(Metric::SessionTakenover);
             self.disconnect(slot, ReasonCode::SessionTakenOver);
+        } else if entry.session.is_over(self.turn.now) && reassign::with_unread_jobs(self, &fetch.client_id).is_some() {
+            return Err(Fetched::Busy);
         } else if self.wakeup.timers_started {
             self.handle_timeout(slot); // it may have expired before its timer has run
         }

@@ -22,6 +22,9 @@ const SWEEP_BATCH: usize = 16 * 1024;
 /// Smaller tables are not worth shrinking.
 const MIN_SHRINK_SLOTS: usize = 1024;
 
+/// Milliseconds until an expired member of a group checks again whether its jobs are loaded for the other members.
+const UNREAD_JOBS_DELAY: u64 = 500;
+
 impl Shard {
     /// Runs one round. Returns how long the worker may sleep.
     pub(crate) fn run_once(&mut self, sockets: &Sockets) -> Duration {
@@ -135,6 +138,11 @@ impl Shard {
             let Some((at, session)) = self.timers.pop_due(now) else { break };
             // An earlier timer may have superseded this one.
             let Some(entry) = self.sessions.get_mut(session).filter(|entry| entry.timer_at == at) else { continue };
+            if self.members.has_unread_jobs(session) && entry.session.is_over(now) {
+                entry.timer_at = now.after_millis(UNREAD_JOBS_DELAY);
+                self.timers.set(entry.timer_at, session);
+                continue;
+            }
             entry.timer_at = NEVER;
             self.handle_timeout(session.slot);
             self.arm_timer(session.slot);

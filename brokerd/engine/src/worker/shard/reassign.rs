@@ -7,12 +7,14 @@ use brokerd_base::router::{GroupDelivery, MemberState, OnDelivered, Outcome};
 use mqtt::message::SharedMessage;
 use mqtt::session::{Change, Delivery, Granted, Reclaim, WhenFull};
 use mqtt::{Message, Qos};
+use store::Sid;
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::members::has_capacity_for;
 use crate::worker::parts::groups::redistribution::{Handover, StoredJobs};
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::groups::{FIRST_HOP_OF_MOVE, FIRST_HOP_OF_RETRY};
 use crate::worker::shard::members::queue_limits;
@@ -55,11 +57,7 @@ impl Shard {
         let Undelivered { by_group, removals } = left?;
         let mut jobs = Vec::new();
         for (group, messages) in by_group {
-            for job in messages {
-                let key = job_key::read(&job);
-                let for_group = GroupDelivery { group: group.clone(), key, hops: FIRST_HOP_OF_MOVE, floor: 0 };
-                jobs.push((job_key::detach(job), for_group));
-            }
+            jobs.extend(messages.into_iter().map(|job| begin_move(group.clone(), job)));
         }
         if jobs.is_empty() {
             return None;
@@ -143,6 +141,39 @@ impl Shard {
         self.out.changes.extend(gone);
         self.record_changes(slot);
     }
+}
+
+fn begin_move(group: Arc<str>, job: SharedMessage) -> (SharedMessage, GroupDelivery) {
+    let key = job_key::read(&job);
+    (job_key::detach(job), GroupDelivery { group, key, hops: FIRST_HOP_OF_MOVE, floor: 0 })
+}
+
+/// Gives jobs from a session without a node to their groups.
+pub(crate) fn hand_over_orphans(shard: &mut Shard, jobs: impl Iterator<Item = (Arc<str>, SharedMessage)>) {
+    shard.begin_turn();
+    let jobs = jobs.map(|(group, job)| begin_move(group, job)).collect();
+    shard.hand_over(Handover { stored: StoredJobs::Nowhere, jobs });
+}
+
+/// The client's session, if it must not end yet, because only the store has some of its jobs.
+pub(crate) fn with_unread_jobs(shard: &Shard, client_id: &str) -> Option<SessionHandle> {
+    if shard.members.is_empty() {
+        return None;
+    }
+    let (slot, entry) = shard.sessions.find_entry(client_id)?;
+    Some(entry.handle(slot)).filter(|session| !entry.is_moving() && shard.members.has_unread_jobs(*session))
+}
+
+/// The first message after `after` without a body. If there is none, all jobs of the member count as read.
+pub(crate) fn next_unread(shard: &mut Shard, session: SessionHandle, after: u64) -> Option<(Sid, u64)> {
+    let entry = shard.sessions.get_mut(session).filter(|entry| entry.conn.is_none());
+    let Some(next) = entry.and_then(|entry| Some((entry.sid()?, entry.session.missing_after(after)?))) else {
+        shard.members.set_unread_jobs(session, false);
+        return None;
+    };
+    shard.begin_turn();
+    shard.submit();
+    Some(next)
 }
 
 /// Gives the jobs of a session that ends with the process to members on other nodes.

@@ -49,6 +49,7 @@ pub(crate) fn add_source(shard: &mut Shard, slot: u32, lacks_bodies: bool) {
         is_new |= shard.redistribution.add_source(&granted.filter, slot);
         if lacks_bodies {
             shard.redistribution.add_unloaded(slot);
+            shard.members.set_unread_jobs(entry.handle(slot), true);
         }
     }
     if is_new {
@@ -111,8 +112,11 @@ pub(super) fn run_pass(shard: &mut Shard, due: Time) {
         groups.end_redistribution(&group, now.after_millis(delay));
     }
     let mut activity = Activity::Idle;
-    if may_move(shard) {
+    let is_store_down = shard.shared.store.as_ref().is_some_and(|store| matches!(store.state(), State::Down(_)));
+    if shard.wakeup.runs_timers() && shard.turn.service.is_serving() && !is_store_down {
         activity = load_bodies(shard);
+    }
+    if may_move(shard) {
         let mut work = MAX_WORK_PER_TURN;
         while let Some(group) = shard.redistribution.next_group() {
             work -= 1;

@@ -17,7 +17,7 @@ use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::message_history::{self, HistoryState};
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::{Shard, redistribute};
+use crate::worker::shard::{Shard, reassign, redistribute};
 
 #[derive(Debug, Default)]
 pub struct Restored {
@@ -157,10 +157,7 @@ impl Shard {
             redistribute::add_source(self, session.slot, true); // the move or the CONNECT may fail
             return None;
         }
-        let next = (entry.sid()?, self.sessions.get_mut(session)?.session.missing_after(after)?);
-        self.begin_turn();
-        self.submit();
-        Some(next)
+        reassign::next_unread(self, session, after)
     }
 
     /// Stores the session from now on under `place`, or stops storing it.

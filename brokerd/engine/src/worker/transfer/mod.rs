@@ -15,6 +15,7 @@ pub(crate) mod resume;
 pub(crate) mod retry_late;
 pub(crate) mod serve;
 pub(crate) mod shared_store;
+pub(crate) mod stored_jobs;
 pub(crate) mod unclaimed;
 pub(crate) mod unreplicated;
 pub(crate) mod wake;

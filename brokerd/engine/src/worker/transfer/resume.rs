@@ -14,8 +14,8 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::redistribute;
 use crate::worker::shard::restore::StoreNeed;
 
-const PAGE_SIZE: usize = 256;
-const PAGE_BYTES: usize = 1 << 20;
+pub(super) const PAGE_SIZE: usize = 256;
+pub(super) const PAGE_BYTES: usize = 1 << 20;
 
 /// Prepares the store for a CONNECT. Returns the number for a new stored session, if one is needed. The caller must use
 /// the result before its next await.
@@ -40,7 +40,7 @@ pub(crate) async fn await_submitted(shard: &ShardHandle) {
 
 /// Reads committed messages. Recent ones may still wait for other workers and not be in the store's queue yet, so these
 /// are awaited first. Returns the number of the last message of the page.
-async fn load_page(
+pub(super) async fn load_page(
     shard: &ShardHandle,
     store: &Store,
     session: SessionHandle,

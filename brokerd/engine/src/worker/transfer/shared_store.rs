@@ -7,7 +7,7 @@ use std::time::Duration;
 use brokerd_base::registry::{Claim, Epoch, Grant, Owned};
 use brokerd_base::router::Outcome;
 use brokerd_base::time::wall_millis;
-use mqtt::session::Negotiated;
+use mqtt::session::{Granted, Negotiated};
 use store::{Claimed, Op, SessionHead, Sid, State, Store, StoreError};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -17,7 +17,7 @@ use crate::worker::handle::ShardHandle;
 use crate::worker::mailbox::command::Task;
 use crate::worker::parts::takeover::claims::{ClaimKind, default_claim};
 use crate::worker::transfer::claiming::ActiveClaim;
-use crate::worker::transfer::resume;
+use crate::worker::transfer::{resume, stored_jobs};
 use crate::worker::workers::Workers;
 
 /// How often to request a higher epoch from the registrar if the store has a newer one.
@@ -100,7 +100,7 @@ async fn claim_in_store(
     mut claim: Claim,
     grant: &mut Grant,
 ) -> Result<Option<Claimed>, StoreError> {
-    let mut is_clean = negotiated.clean_start;
+    let mut is_clean = negotiated.clean_start && !may_have_orphaned_jobs(shard, negotiated);
     let mut fenced = StoreError::Full;
     for _ in 0..MAX_ATTEMPTS {
         shard.borrow().check_not_superseded(&negotiated.client_id, grant.epoch)?;
@@ -108,8 +108,15 @@ async fn claim_in_store(
         let Some(step) = step else { return Ok(None) };
         resume::await_submitted(shard).await; // earlier changes must reach the store first
         match store.claim(step).await {
-            // The session expired while no node had it.
-            Ok(claimed) if claimed.record.as_ref().is_some_and(has_ended) => is_clean = true,
+            // The session has expired, or ends with this CONNECT, while no node has it.
+            Ok(claimed)
+                if claimed.record.as_ref().is_some_and(|record| negotiated.clean_start || has_ended(record)) =>
+            {
+                if shard.borrow().sessions().by_id(&negotiated.client_id).is_none_or(|entry| entry.is_departing) {
+                    stored_jobs::rescue_orphan(shard, store, &claimed).await?;
+                }
+                is_clean = true;
+            }
             Ok(claimed) => return Ok(Some(claimed)),
             Err(StoreError::Fenced { stored }) => {
                 fenced = StoreError::Fenced { stored };
@@ -125,6 +132,14 @@ async fn claim_in_store(
         }
     }
     Err(fenced)
+}
+
+/// Whether a clean start must look at the stored session first, because a failed node may have left jobs in it.
+fn may_have_orphaned_jobs(shard: &ShardHandle, client: &Negotiated) -> bool {
+    let shard = shard.borrow();
+    !client.is_assigned
+        && !shard.shared().index.groups().is_empty()
+        && shard.sessions().by_id(&client.client_id).is_none()
 }
 
 fn has_ended(record: &store::SessionRecord) -> bool {
@@ -145,7 +160,7 @@ pub(crate) async fn adopt_session(shard: ShardHandle, head: SessionHead) -> bool
     let Some(store) = shard.borrow().shared().store.clone() else { return true };
     let client_id: Arc<str> = (*head.client_id).into();
     let Some(record) = &head.record else { return true };
-    let is_over = has_ended(record) && record.will.is_none();
+    let is_over = has_ended(record) && record.will.is_none() && !record.subscriptions.iter().any(Granted::is_shared);
     if is_over || !shard.borrow().lacks_session(&client_id) {
         return true;
     }

@@ -53,6 +53,8 @@ struct Member {
     /// From half of the limit, until the queue is below a quarter again.
     has_long_queue: bool,
     progress: Progress,
+    /// Whether only the store may have some of its jobs, as after a restart.
+    has_unread_jobs: bool,
     /// Exists while a check is scheduled.
     interval: Option<Interval>,
 }
@@ -88,7 +90,13 @@ impl GroupMembers {
 
     pub(crate) fn insert(&mut self, session: SessionHandle) {
         let progress = Progress::default();
-        let member = Member { state: MemberState::Ready, has_long_queue: false, progress, interval: None };
+        let member = Member {
+            state: MemberState::Ready,
+            has_long_queue: false,
+            progress,
+            has_unread_jobs: false,
+            interval: None,
+        };
         self.members.entry(session).or_insert(member);
     }
 
@@ -96,6 +104,16 @@ impl GroupMembers {
         if let Some(member) = self.members.remove(&session) {
             self.draining -= usize::from(member.is_draining());
         }
+    }
+
+    pub(crate) fn set_unread_jobs(&mut self, session: SessionHandle, has_unread_jobs: bool) {
+        if let Some(member) = self.members.get_mut(&session) {
+            member.has_unread_jobs = has_unread_jobs;
+        }
+    }
+
+    pub(crate) fn has_unread_jobs(&self, session: SessionHandle) -> bool {
+        self.members.get(&session).is_some_and(|member| member.has_unread_jobs)
     }
 
     /// A new connection does not inherit the slowness of the last one.
