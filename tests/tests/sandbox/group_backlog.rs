@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tests::packet::Connect;
+use tests::packet::{Connect, property_u32};
 use tests::raw::Raw;
 use tests::read::{Packet, Publish};
 use tests::sandbox::Sandbox;
@@ -91,6 +91,25 @@ async fn ordinary_message_pushes_a_job_to_a_member_with_capacity() {
     publisher.publish_numbers("jobs/1", 0..21).await;
     publisher.publish_numbers("tasks/full", 0..5).await;
     consume(&mut [full], 26).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_jobs_wait_for_the_member_that_takes_them() {
+    const MAXIMUM_PACKET_SIZE: u8 = 0x27;
+    let sandbox = Sandbox::start(3).await;
+    let large = member(&sandbox, 2, persistent("large")).await;
+    let mut small = Vec::new();
+    for node in 0..2 {
+        let connect = Connect::v5(&format!("small{node}")).property(property_u32(MAXIMUM_PACKET_SIZE, 200));
+        small.push(member(&sandbox, node, connect).await);
+    }
+    let mut publisher = client(&sandbox, 0, "publisher").await;
+    for number in 0..40 {
+        publisher.publish(&format!("jobs/{number}"), &vec![0; [10, 500][number % 2]], 1).await;
+    }
+    large.abort();
+    consume(&mut small, 20).await;
+    consume(&mut [Raw::connect(sandbox.nodes[2].mqtt, &persistent("large")).await], 20).await;
 }
 
 /// Asserts that each device, the last level of a topic, has one member. Returns that member for each device.

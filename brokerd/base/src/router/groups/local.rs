@@ -20,6 +20,8 @@ const STATES: usize = MemberState::ALL.len();
 pub(super) struct Member {
     pub(super) subscriber: Subscriber,
     pub(super) id: MemberId,
+    /// See [`super::Groups::set_max_size`].
+    pub(super) max_size: u32,
 }
 
 impl Member {
@@ -75,6 +77,18 @@ impl LocalMembers {
 
     pub(super) fn state_of(&self, key: SessionKey) -> Option<MemberState> {
         self.position(key).map(|position| MemberState::ALL[self.section_at(position)])
+    }
+
+    pub(super) fn set_max_size(&mut self, key: SessionKey, max_size: u32) {
+        if let Some(position) = self.position(key) {
+            self.list[position].max_size = max_size;
+        }
+    }
+
+    /// The member in the best state that takes a packet of this size.
+    pub(super) fn first_for_size(&self, size: usize, is_hidden: bool) -> Option<Subscriber> {
+        let takes_it = |member: &&Member| size <= member.max_size as usize && !(is_hidden && member.id.is_mounted());
+        self.list.iter().find(takes_it).map(|member| member.subscriber)
     }
 
     /// Adds a member in the worst state, or replaces its subscription. Returns whether it is new.

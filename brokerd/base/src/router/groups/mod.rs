@@ -186,7 +186,7 @@ impl Groups {
     ) -> u64 {
         let joined = self.update_group(text, true, |group| {
             self.local.fetch_add(usize::from(group.local.len() == 0), Ordering::Relaxed);
-            if group.local.put(Member { subscriber, id }) {
+            if group.local.put(Member { subscriber, id, max_size: u32::MAX }) {
                 self.members.fetch_add(1, Ordering::Relaxed);
             }
             let version = self.change_state(group, (subscriber.worker, subscriber.session), state, &announce);
@@ -237,6 +237,18 @@ impl Groups {
         announce: impl Fn(Weight, GroupFlags) -> u64,
     ) {
         self.update_group(text, false, |group| self.change_state(group, member, state, &announce));
+    }
+
+    /// Sets the largest packet for [`Self::local_member_for`]. Peers do not learn it.
+    #[doc(hidden)]
+    pub fn set_max_size(&self, text: &Arc<str>, member: (u16, u32), max_size: u32) {
+        self.update_group(text, false, |group| group.local.set_max_size(member, max_size));
+    }
+
+    /// The best member on this node for a packet that is too large for some.
+    #[doc(hidden)]
+    pub fn local_member_for(&self, text: &str, topic: &str, size: usize) -> Option<Subscriber> {
+        self.with_group(text, |group| group.local.first_for_size(size, group.is_hidden(topic)))?
     }
 
     /// Returns the version of the last announcement, or 0. Peers learn of a group before they learn of its members.

@@ -19,7 +19,7 @@ use crate::worker::parts::groups::members::{has_capacity_for, is_queue_full};
 use crate::worker::parts::tracer::deliveries::BeforeDelivery;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::shard::members::{queue_limits, state_at_qos};
-use crate::worker::shard::{Shard, reassign, redistribute};
+use crate::worker::shard::{Shard, large_jobs, reassign, redistribute};
 use crate::worker::turn::ConfirmWaiter;
 
 /// The hops of a new job count from 0. Those of a job that has left a queue count from here. No queue drops such a job.
@@ -43,6 +43,8 @@ enum Placement {
     WithinLimits,
     BeyondLimits,
     OtherMember,
+    /// The job goes on with these hops: see [`large_jobs`].
+    TooLarge(u8),
     /// The group's filter must not get this topic.
     Forbidden,
     /// Only a member on this peer has capacity, and the peer is down.
@@ -155,6 +157,9 @@ impl Shard {
                 return self.choose_other_member(message, for_group, done);
             }
             Placement::OtherMember => return self.redispatch(message, for_group, done),
+            Placement::TooLarge(hops) => {
+                return self.redispatch(message, &GroupDelivery { hops, ..for_group.clone() }, done);
+            }
             Placement::Forbidden => return,
             Placement::DownPeer(peer) => return self.queue_for_peer_member(peer, message, for_group.clone()),
         };
@@ -165,6 +170,11 @@ impl Shard {
             }
             self.record_group_receipt(message, for_group);
             self.confirm_after_commit(done.cloned());
+        }
+        if large_jobs::is_searching(for_group.hops)
+            && let Some(session) = self.sessions.handle(member.session)
+        {
+            self.members.keep_large_jobs(session, message.payload().len(), self.turn.now);
         }
         let is_offline = state.is_some_and(MemberState::is_offline);
         // The publisher of a redirected job may have its acknowledgement already.
@@ -253,7 +263,9 @@ impl Shard {
         // Read first, so that a peer that is returning right now is in one of the two sets.
         let away = if message.qos == Qos::AtMostOnce { PeerSet::default() } else { forward.away() };
         let terms = SelectionInput { topic: message.topic(), key: *key, peers: forward.up(), here: !self.is_stopping };
-        let target = groups.choose_in(group, &terms);
+        let for_size =
+            if large_jobs::is_searching(*hops) { large_jobs::next_target(self, message, group) } else { None };
+        let target = for_size.or_else(|| groups.choose_in(group, &terms));
         if target.is_none()
             && let Some(Target::There(peer)) =
                 groups.choose_in(group, &SelectionInput { peers: away, here: false, ..terms })
@@ -311,8 +323,9 @@ fn place(
     job: &SharedMessage,
     member: &Subscriber,
     state: Option<MemberState>,
-    GroupDelivery { group, key, hops, .. }: &GroupDelivery,
+    for_group: &GroupDelivery,
 ) -> Placement {
+    let GroupDelivery { group, key, hops, .. } = for_group;
     let Some((entry, state)) = shard.sessions.at(member.session).zip(state) else { return Placement::OtherMember };
     let has_left = entry.is_departing && shard.takeovers.is_move_confirmed(entry.session.client_id());
     if has_left || !entry.session.is_subscribed(member.serial) {
@@ -322,6 +335,11 @@ fn place(
         0 => {}
         WILDCARD_OF_MOUNTPOINT => return Placement::OtherMember,
         _ => return Placement::Forbidden,
+    }
+    if let Some(hops) =
+        large_jobs::hops_for_search(shard, job, large_jobs::max_size(entry, member.subscription_id), for_group)
+    {
+        return Placement::TooLarge(hops);
     }
     // A queue that is not full takes one job of any size.
     if state.tier() == MemberState::Ready {
@@ -333,7 +351,8 @@ fn place(
     if best.tier() < state.tier() && hops - first_hop(*hops) < MAX_SELECTIVE_HOPS {
         return Placement::OtherMember;
     }
-    if *hops >= FIRST_HOP_OF_MOVE || best.has_capacity() || !is_queue_full(&entry.session, limits) {
+    let fits_elsewhere = best.has_capacity() && !large_jobs::is_searching(*hops);
+    if *hops >= FIRST_HOP_OF_MOVE || fits_elsewhere || !is_queue_full(&entry.session, limits) {
         return Placement::BeyondLimits;
     }
     let on_down_peers = SelectionInput { topic: job.topic(), key: *key, peers: shard.turn.down, here: false };

@@ -10,7 +10,7 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
-use crate::worker::shard::{Shard, redistribute};
+use crate::worker::shard::{Shard, large_jobs, redistribute};
 use crate::worker::shared::Shared;
 
 /// Milliseconds between checks of a member with waiting messages, if `persistence.queue_wait` is 0.
@@ -37,12 +37,20 @@ impl Shard {
         let state = state_at_qos(state, member.qos, queue_limits(&self.shared, entry));
         let id = MemberId::new(entry.session.client_id(), member.flags & WILDCARD_OF_MOUNTPOINT != 0);
         let announce = |weight, flags| self.shared.forward.members_changed(&granted.filter, weight, flags);
-        self.shared.index.groups().join(&granted.filter, member, id, state, announce)
+        let version = self.shared.index.groups().join(&granted.filter, member, id, state, announce);
+        self.index_max_size(session.slot, entry, granted);
+        version
+    }
+
+    fn index_max_size(&self, slot: u32, entry: &Entry, granted: &Granted) {
+        let max_size = large_jobs::max_size(entry, granted.id);
+        self.shared.index.groups().set_max_size(&granted.filter, (self.worker, slot), max_size);
     }
 
     pub(super) fn set_member_online(&mut self, slot: u32) {
-        if let Some(session) = self.sessions.handle(slot) {
-            self.members.reset_progress(session);
+        if let Some(entry) = self.sessions.at(slot) {
+            entry.session.shared_subscriptions().for_each(|granted| self.index_max_size(slot, entry, granted));
+            self.members.reset_progress(entry.handle(slot));
             self.update_member(slot);
         }
     }

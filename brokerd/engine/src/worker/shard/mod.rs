@@ -18,6 +18,7 @@ pub(crate) mod failover;
 pub(crate) mod flush;
 pub(crate) mod groups;
 pub(crate) mod history;
+pub(crate) mod large_jobs;
 pub(crate) mod mapping;
 pub(crate) mod members;
 pub(crate) mod observe;

@@ -15,6 +15,7 @@ use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::redistribution::{Activity, BATCH_TIMEOUT, Batch};
 use crate::worker::shard::Shard;
 use crate::worker::shard::reassign::Undelivered;
+use crate::worker::shared::Shared;
 
 /// Groups, sessions and jobs in one turn, because other clients wait meanwhile.
 const MAX_WORK_PER_TURN: usize = 2048;
@@ -233,16 +234,7 @@ fn move_jobs(
     if shard.takeovers.is_moving_or_claimed(entry) || !takes_jobs(best, is_offline) {
         return None;
     }
-    let groups = shard.shared.index.groups();
-    let peers = shard.shared.forward.up();
-    let is_source = |target| matches!(target, Target::Here(it) if it.worker == shard.worker && it.session == slot);
-    let state_of_receiver = |job: &Message| {
-        if !groups.goes_by_key() {
-            return groups.best_state(group, Some(job.topic()), peers, true);
-        }
-        let terms = SelectionInput { topic: job.topic(), key: job_key::read(job), peers, here: true };
-        groups.choose_with_state(group, &terms).filter(|(target, _)| !is_source(*target)).map(|(_, state)| state)
-    };
+    let kept_size = shard.members.kept_size(entry.handle(slot), shard.turn.now);
     // The next check of a connected member offers its own share again.
     let mut has_more = is_offline && budget.is_spent();
     let decide = |job: &Message| {
@@ -250,9 +242,9 @@ fn move_jobs(
             return Reclaim::Stop;
         }
         budget.work -= 1;
-        let receiver = state_of_receiver(job);
+        let receiver = state_of_receiver(&shard.shared, group, job, (shard.worker, slot));
         has_more |= is_offline || receiver.is_some();
-        if !receiver.is_some_and(|state| takes_jobs(state, is_offline)) {
+        if job.payload().len() >= kept_size || !receiver.is_some_and(|state| takes_jobs(state, is_offline)) {
             return Reclaim::Keep;
         }
         let Some(space) = budget.space.checked_sub(job.heap_size()) else { return Reclaim::Keep };
@@ -270,4 +262,18 @@ fn move_jobs(
     }
     let left = Undelivered { by_group: vec![(group.clone(), jobs)], removals: shard.out.changes.drain(..).collect() };
     shard.reassign(slot, Some(left))
+}
+
+/// The state of the member that would get a job. `None` if the hash selects the job's `source` itself.
+fn state_of_receiver(shared: &Shared, group: &str, job: &Message, source: (u16, u32)) -> Option<MemberState> {
+    let groups = shared.index.groups();
+    let peers = shared.forward.up();
+    if !groups.goes_by_key() {
+        return groups.best_state(group, Some(job.topic()), peers, true);
+    }
+    let terms = SelectionInput { topic: job.topic(), key: job_key::read(job), peers, here: true };
+    match groups.choose_with_state(group, &terms)? {
+        (Target::Here(member), _) if (member.worker, member.session) == source => None,
+        (_, state) => Some(state),
+    }
 }

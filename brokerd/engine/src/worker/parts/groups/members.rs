@@ -1,6 +1,7 @@
 //! Derives the state of each group member from its connection, its queue and its progress.
 
 use brokerd_base::router::MemberState;
+use mqtt::Time;
 use mqtt::session::{QueueLimits, Session};
 use platform::hash::HashMap;
 
@@ -10,6 +11,8 @@ use crate::worker::sessions::table::SessionHandle;
 
 /// With a hash strategy, a member keeps its share until it has received nothing in this many checks.
 const MAX_IDLE_CHECKS: u8 = 5;
+/// Seconds until a member offers jobs again that were too large for another member.
+const LARGE_JOBS_RETRY_SECS: u64 = 5;
 
 /// Whether a further message would make the queue drop one.
 pub(crate) fn is_queue_full(session: &Session, limits: &QueueLimits) -> bool {
@@ -55,6 +58,8 @@ struct Member {
     progress: Progress,
     /// Whether only the store may have some of its jobs, as after a restart.
     has_unread_jobs: bool,
+    /// It offers no payloads of this size or more, until this time.
+    kept_size: (usize, Time),
     /// Exists while a check is scheduled.
     interval: Option<Interval>,
 }
@@ -95,6 +100,7 @@ impl GroupMembers {
             has_long_queue: false,
             progress,
             has_unread_jobs: false,
+            kept_size: (usize::MAX, Time(0)),
             interval: None,
         };
         self.members.entry(session).or_insert(member);
@@ -114,6 +120,24 @@ impl GroupMembers {
 
     pub(crate) fn has_unread_jobs(&self, session: SessionHandle) -> bool {
         self.members.get(&session).is_some_and(|member| member.has_unread_jobs)
+    }
+
+    /// The member has got a job that was too large for another. Such jobs would only come back if they moved.
+    pub(crate) fn keep_large_jobs(&mut self, session: SessionHandle, size: usize, now: Time) {
+        if let Some(member) = self.members.get_mut(&session) {
+            member.kept_size = match member.kept_size {
+                (kept, until) if now < until => (kept.min(size), until),
+                _ => (size, now.after_secs(LARGE_JOBS_RETRY_SECS)),
+            };
+        }
+    }
+
+    /// The smallest payload that the member does not offer.
+    pub(crate) fn kept_size(&self, session: SessionHandle, now: Time) -> usize {
+        match self.members.get(&session).map(|member| member.kept_size) {
+            Some((size, until)) if now < until => size,
+            _ => usize::MAX,
+        }
     }
 
     /// A new connection does not inherit the slowness of the last one.
