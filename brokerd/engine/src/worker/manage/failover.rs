@@ -3,15 +3,16 @@
 
 use std::sync::Arc;
 
-use brokerd_base::registry::{Candidate, Replayed};
+use brokerd_base::registry::{Candidate, Epoch, Loss, Replayed};
 use brokerd_base::router::{GroupDelivery, Mailboxes, Outcome, SelectionInput, Ticket};
 use mqtt::MessageId;
 use mqtt::message::SharedMessage;
 use store::{Receipts, SessionHead};
 
-use crate::worker::shard::Shard;
-use crate::worker::shard::failover::to_candidate;
+use crate::worker::shard::failover::{ENDED_BY_CLEAN_START, to_candidate};
 use crate::worker::shard::groups::FIRST_HOP_OF_MOVE;
+use crate::worker::shard::{Shard, reassign};
+use crate::worker::transfer::stored_jobs;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
 impl Workers {
@@ -55,9 +56,13 @@ impl Workers {
     /// Loads stored sessions. They receive messages, but do nothing else before [`Self::resume`].
     pub async fn load_sessions(&self, heads: Vec<SessionHead>, receipts: Arc<Receipts>) {
         let load = move |shard: &mut Shard, heads: Vec<SessionHead>| {
-            heads.into_iter().for_each(|head| shard.load_session(head, &receipts))
+            heads.into_iter().filter_map(|head| shard.load_session(head, &receipts)).collect::<Vec<_>>()
         };
-        self.call_sharded(heads, |head| &head.client_id, load).await;
+        for ended in self.call_sharded(heads, |head| &head.client_id, load).await {
+            for head in ended {
+                stored_jobs::end_imported(self, head).await;
+            }
+        }
     }
 
     pub async fn load_delayed(&self, delayed: Vec<store::Delayed>) {
@@ -101,8 +106,12 @@ impl Workers {
     /// Deletes sessions that have lost against those of another store.
     pub async fn concede(&self, losers: Vec<Candidate>, counts_loss: bool) {
         let concede = move |shard: &mut Shard, losers: Vec<Candidate>| {
-            for Candidate { client_id, epoch, .. } in losers {
-                if let Some(slot) = shard.sessions().find_if(&client_id, |entry| entry.epoch == epoch) {
+            for Candidate { client_id, epoch, queued } in losers {
+                let Some(slot) = shard.sessions().find_if(&client_id, |entry| entry.epoch == epoch) else { continue };
+                if queued == ENDED_BY_CLEAN_START && reassign::with_unread_jobs(shard, &client_id).is_some() {
+                    let loss = Loss { epoch: Epoch(epoch.0 + 1), is_clean: true, is_awaited: false, is_alone: false };
+                    shard.handle_superseded(&client_id, loss, tokio::sync::oneshot::channel().0);
+                } else {
                     shard.drop_superseded(slot, counts_loss);
                 }
             }

@@ -15,6 +15,9 @@ use crate::worker::parts::takeover::recovered::RecoveredState;
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::shard::Shard;
 
+/// Replaces `queued` in a candidate that has lost against a clean session, which cannot have its jobs.
+pub(crate) const ENDED_BY_CLEAN_START: u64 = u64::MAX;
+
 impl Shard {
     pub(crate) fn apply_service_state(&mut self) {
         self.begin_turn();
@@ -34,30 +37,36 @@ impl Shard {
         self.route_outbox();
     }
 
-    pub(crate) fn load_session(&mut self, head: SessionHead, receipts: &Arc<Receipts>) {
+    /// Returns the session if a clean start has ended it, and the caller must give its jobs to their groups.
+    pub(crate) fn load_session(&mut self, head: SessionHead, receipts: &Arc<Receipts>) -> Option<SessionHead> {
         let (client_id, epoch) = (Arc::<str>::from(&*head.client_id), Epoch(head.epoch));
         let existing = self.sessions.find(&client_id);
         let has_later = existing.and_then(|slot| self.sessions.at(slot)).is_some_and(|entry| entry.epoch > epoch);
         let has_ended = self.shared.cluster.clean_since(&client_id) > epoch;
         self.counters.add(Metric::SessionDiscarded, has_ended.into());
         if has_later || has_ended {
-            return self.push_op(Op::DropSession { sid: head.sid, epoch: head.epoch }); // a clean start has ended it
+            // A later stored session may be a copy of this one, with the same jobs.
+            let may_have_moved = existing.and_then(|slot| self.sessions.at(slot)?.sid()).is_some();
+            let is_member = head.record.iter().flat_map(|record| &record.subscriptions).any(|it| it.is_shared());
+            if is_member && !may_have_moved && !head.queue.is_empty() {
+                return Some(head);
+            }
+            self.push_op(Op::DropSession { sid: head.sid, epoch: head.epoch });
+            return None;
         }
         if let Some(slot) = existing {
             self.drop_superseded(slot, false);
         }
         let was_connected = head.record.as_ref().is_some_and(|record| record.detached_at.is_none());
-        let Some(handle) =
-            self.restore_session(head, MoveState::Loaded).and_then(|(slot, _)| self.sessions.handle(slot))
-        else {
-            return;
-        };
+        let (slot, _) = self.restore_session(head, MoveState::Loaded)?;
+        let handle = self.sessions.handle(slot)?;
         self.restore_exclusives(handle.slot);
         self.delete_watermarks();
         self.recovered.add_session(handle, receipts.clone());
         if was_connected && self.presence.is_on() {
             self.recovered.add_connected(client_id, epoch);
         }
+        None
     }
 
     /// The stored watermarks are not valid for a session from another store. After a further failure, they would hide
@@ -179,7 +188,7 @@ impl Shard {
         wins_ties: bool,
         counts_loss: bool,
     ) -> Vec<Candidate> {
-        theirs.retain(|other| {
+        theirs.retain_mut(|other| {
             let Some(slot) = self.sessions.find(&other.client_id) else { return false };
             if counts_loss {
                 self.prefer_longer_bridge_queue(slot, other);
@@ -188,6 +197,8 @@ impl Shard {
             let wins = (own.epoch, own.queued, wins_ties) > (other.epoch, other.queued, !wins_ties);
             if !wins {
                 self.drop_superseded(slot, counts_loss);
+            } else if self.sessions.at(slot).is_some_and(|entry| entry.sid().is_none() && entry.clean_start) {
+                other.queued = ENDED_BY_CLEAN_START;
             }
             wins
         });

@@ -7,13 +7,13 @@ use brokerd_base::router::{GroupDelivery, MemberState, OnDelivered, Outcome};
 use mqtt::message::SharedMessage;
 use mqtt::session::{Change, Delivery, Granted, Reclaim, WhenFull};
 use mqtt::{Message, Qos};
-use store::Sid;
+use store::{Sid, State};
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::members::has_capacity_for;
 use crate::worker::parts::groups::redistribution::{Handover, StoredJobs};
-use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::groups::{FIRST_HOP_OF_MOVE, FIRST_HOP_OF_RETRY};
@@ -104,7 +104,10 @@ impl Shard {
             StoredJobs::InOutbox(id) => self.outbox.is_open(id),
             StoredJobs::InQueue(_) | StoredJobs::Nowhere => true,
         };
-        let may_retry = is_still_here && self.turn.service.is_serving();
+        // All members share a database that is down, and their nodes keep trying to write the jobs.
+        let is_database_down = self.journal.moves.is_store_shared
+            && self.shared.store.as_ref().is_some_and(|store| matches!(store.state(), State::Down(_)));
+        let may_retry = is_still_here && !is_database_down && self.turn.service.is_serving();
         let count = handover.jobs.len();
         handover.jobs.retain(|(job, GroupDelivery { group, hops, .. })| {
             let has_capacity =
@@ -149,9 +152,9 @@ fn begin_move(group: Arc<str>, job: SharedMessage) -> (SharedMessage, GroupDeliv
 }
 
 /// Gives jobs from a session without a node to their groups.
-pub(crate) fn hand_over_orphans(shard: &mut Shard, jobs: impl Iterator<Item = (Arc<str>, SharedMessage)>) {
+pub(crate) fn hand_over_orphans(shard: &mut Shard, jobs: Vec<(Arc<str>, SharedMessage)>) {
     shard.begin_turn();
-    let jobs = jobs.map(|(group, job)| begin_move(group, job)).collect();
+    let jobs = jobs.into_iter().map(|(group, job)| begin_move(group, job)).collect();
     shard.hand_over(Handover { stored: StoredJobs::Nowhere, jobs });
 }
 
@@ -161,7 +164,8 @@ pub(crate) fn with_unread_jobs(shard: &Shard, client_id: &str) -> Option<Session
         return None;
     }
     let (slot, entry) = shard.sessions.find_entry(client_id)?;
-    Some(entry.handle(slot)).filter(|session| !entry.is_moving() && shard.members.has_unread_jobs(*session))
+    let is_only_copy = !entry.is_departing && matches!(entry.move_state, MoveState::Settled | MoveState::Loaded);
+    Some(entry.handle(slot)).filter(|session| is_only_copy && shard.members.has_unread_jobs(*session))
 }
 
 /// The first message after `after` without a body. If there is none, all jobs of the member count as read.

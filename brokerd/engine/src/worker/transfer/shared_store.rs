@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use crate::worker::handle::ShardHandle;
 use crate::worker::mailbox::command::Task;
 use crate::worker::parts::takeover::claims::{ClaimKind, default_claim};
+use crate::worker::shard::reassign;
 use crate::worker::transfer::claiming::ActiveClaim;
 use crate::worker::transfer::{resume, stored_jobs};
 use crate::worker::workers::Workers;
@@ -113,7 +114,9 @@ async fn claim_in_store(
                 if claimed.record.as_ref().is_some_and(|record| negotiated.clean_start || has_ended(record)) =>
             {
                 if shard.borrow().sessions().by_id(&negotiated.client_id).is_none_or(|entry| entry.is_departing) {
-                    stored_jobs::rescue_orphan(shard, store, &claimed).await?;
+                    let shared = shard.borrow().shared().clone();
+                    let jobs = stored_jobs::read(&shared, &claimed).await?;
+                    reassign::hand_over_orphans(&mut shard.borrow_mut(), jobs);
                 }
                 is_clean = true;
             }
