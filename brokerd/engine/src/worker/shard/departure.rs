@@ -216,10 +216,6 @@ impl Shard {
         true
     }
 
-    pub(super) fn groups_of(&self, slot: u32) -> Vec<Granted> {
-        self.sessions.at(slot).map(|entry| entry.session.shared_subscriptions().cloned().collect()).unwrap_or_default()
-    }
-
     /// Withdraws a departing session from its shared groups. A plain subscriber gets later messages on both nodes, but
     /// a group's message goes to one member only, and would be deleted with the session here.
     fn leave_groups(&self, slot: u32) {

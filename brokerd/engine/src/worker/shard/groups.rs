@@ -18,7 +18,7 @@ use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::members::{has_capacity_for, is_queue_full};
 use crate::worker::parts::tracer::deliveries::BeforeDelivery;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
-use crate::worker::shard::members::{queue_limits, state_at_qos};
+use crate::worker::shard::member_state::{queue_limits, state_at_qos};
 use crate::worker::shard::{Shard, large_jobs, reassign, redistribute};
 use crate::worker::turn::ConfirmWaiter;
 

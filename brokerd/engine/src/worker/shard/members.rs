@@ -1,32 +1,13 @@
-//! Keeps the states of this worker's group members current in the index, from where they reach all nodes.
-
-use std::time::Duration;
+//! Handles members of shared groups that join, connect, disconnect or fall behind.
 
 use brokerd_base::router::{MemberId, MemberState, Subscriber};
-use mqtt::Qos;
-use mqtt::session::{Granted, QueueLimits};
+use mqtt::session::Granted;
 
-use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
+use crate::worker::shard::member_state::{queue_limits, state_at_qos};
 use crate::worker::shard::{Shard, large_jobs, redistribute};
-use crate::worker::shared::Shared;
-
-/// Milliseconds between checks of a member with waiting messages, if `persistence.queue_wait` is 0.
-const CHECK_INTERVAL: u64 = 1_000;
-
-pub(super) fn queue_limits<'s>(shared: &'s Shared, entry: &Entry) -> &'s QueueLimits {
-    match entry.queue_limits_index() {
-        0 => &shared.settings.session.queue,
-        own => &shared.settings.custom_queues.limits_for_tag(own).queue,
-    }
-}
-
-/// An offline member would drop the jobs of a subscription at QoS 0.
-pub(super) fn state_at_qos(state: MemberState, qos: Qos, limits: &QueueLimits) -> MemberState {
-    if state.is_offline() && qos == Qos::AtMostOnce && !limits.qos0 { MemberState::OfflineFull } else { state }
-}
 
 impl Shard {
     /// Adds a shared subscription to the index. Returns the version of its route.
@@ -63,31 +44,6 @@ impl Shard {
         redistribute::return_to_former_groups(self, slot);
     }
 
-    /// Call this after a change of a session's queue or connection. Returns `None` if the session is no member.
-    pub(super) fn update_member(&mut self, slot: u32) -> Option<MemberState> {
-        if self.members.is_empty() {
-            return None;
-        }
-        let space = redistribute::space_for_moves(self);
-        let entry = self.sessions.at(slot)?;
-        // Only a connected member can free the reserve of a full disk again.
-        let lacks_store = entry.sid().is_some() && space.is_some_and(|bytes| bytes == 0 || entry.conn.is_none());
-        let limits = queue_limits(&self.shared, entry);
-        let update = self.members.update(slot, entry, limits, lacks_store)?;
-        if update.has_changed {
-            for Granted { filter, options, .. } in entry.session.shared_subscriptions() {
-                let state = state_at_qos(update.state, options.qos, limits);
-                let announce = |weight, flags| self.shared.forward.members_changed(filter, weight, flags);
-                self.shared.index.groups().set_state(filter, (self.worker, slot), state, announce);
-            }
-        }
-        if update.needs_check {
-            let wait = Some(self.shared.settings.queue_wait).filter(|wait| *wait > 0).unwrap_or(CHECK_INTERVAL);
-            self.schedule(Duration::from_millis(wait), Command::CheckMember(entry.handle(slot)));
-        }
-        Some(update.state)
-    }
-
     pub(super) fn check_member(&mut self, member: SessionHandle) {
         self.begin_turn();
         let Some(entry) = self.sessions.get(member) else { return };
@@ -96,6 +52,10 @@ impl Shard {
         if self.members.offers_jobs(member) {
             redistribute::begin(self, member.slot);
         }
+    }
+
+    pub(super) fn groups_of(&self, slot: u32) -> Vec<Granted> {
+        self.sessions.at(slot).map(|entry| entry.session.shared_subscriptions().cloned().collect()).unwrap_or_default()
     }
 
     /// The best state among a group's members on all nodes. With a topic, only the members that can get it count.

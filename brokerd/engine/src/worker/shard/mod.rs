@@ -20,6 +20,7 @@ pub(crate) mod groups;
 pub(crate) mod history;
 pub(crate) mod large_jobs;
 pub(crate) mod mapping;
+pub(crate) mod member_state;
 pub(crate) mod members;
 pub(crate) mod observe;
 pub(crate) mod operate;

@@ -17,7 +17,7 @@ use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::groups::{FIRST_HOP_OF_MOVE, FIRST_HOP_OF_RETRY};
-use crate::worker::shard::members::queue_limits;
+use crate::worker::shard::member_state::queue_limits;
 
 /// Jobs that a member has not delivered.
 pub(crate) struct Undelivered {

@@ -14,6 +14,7 @@ use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::redistribution::{Activity, BATCH_TIMEOUT, Batch};
 use crate::worker::shard::Shard;
+use crate::worker::shard::member_state::space_for_moves;
 use crate::worker::shard::reassign::Undelivered;
 use crate::worker::shared::Shared;
 
@@ -137,17 +138,6 @@ fn may_move(shard: &mut Shard) -> bool {
         && !shard.is_stopping
         && shard.turn.service.is_serving()
         && space_for_moves(shard) != Some(0)
-}
-
-/// The bytes of jobs that may move while the store refuses new messages. A backlog may be what fills the disk, so its jobs
-/// use the reserve. `None` if the store refuses nothing.
-pub(super) fn space_for_moves(shard: &mut Shard) -> Option<usize> {
-    shard.store_refusal()?;
-    let store = shard.shared.store.as_ref()?;
-    let has_reserve = store.is_out_of_room() && !matches!(store.state(), State::Down(_));
-    // With replicas, a job is in the outbox and in its new queue.
-    let bytes = if has_reserve { store.space_for_due_messages() / 2 } else { 0 };
-    Some(usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
 fn schedule(shard: &mut Shard, activity: Activity) {

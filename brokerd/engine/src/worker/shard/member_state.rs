@@ -1,0 +1,66 @@
+//! Keeps the states of this worker's group members current in the index, from where they reach all nodes.
+
+use std::time::Duration;
+
+use brokerd_base::router::MemberState;
+use mqtt::Qos;
+use mqtt::session::{Granted, QueueLimits};
+use store::State;
+
+use crate::worker::mailbox::command::Command;
+use crate::worker::sessions::entry::Entry;
+use crate::worker::shard::Shard;
+use crate::worker::shared::Shared;
+
+/// Milliseconds between checks of a member with waiting messages, if `persistence.queue_wait` is 0.
+const CHECK_INTERVAL: u64 = 1_000;
+
+pub(super) fn queue_limits<'s>(shared: &'s Shared, entry: &Entry) -> &'s QueueLimits {
+    match entry.queue_limits_index() {
+        0 => &shared.settings.session.queue,
+        own => &shared.settings.custom_queues.limits_for_tag(own).queue,
+    }
+}
+
+/// An offline member would drop the jobs of a subscription at QoS 0.
+pub(super) fn state_at_qos(state: MemberState, qos: Qos, limits: &QueueLimits) -> MemberState {
+    if state.is_offline() && qos == Qos::AtMostOnce && !limits.qos0 { MemberState::OfflineFull } else { state }
+}
+
+/// The bytes of jobs that may move while the store refuses new messages. A backlog may be what fills the disk, so its jobs
+/// use the reserve. `None` if the store refuses nothing.
+pub(super) fn space_for_moves(shard: &mut Shard) -> Option<usize> {
+    shard.store_refusal()?;
+    let store = shard.shared.store.as_ref()?;
+    let has_reserve = store.is_out_of_room() && !matches!(store.state(), State::Down(_));
+    // With replicas, a job is in the outbox and in its new queue.
+    let bytes = if has_reserve { store.space_for_due_messages() / 2 } else { 0 };
+    Some(usize::try_from(bytes).unwrap_or(usize::MAX))
+}
+
+impl Shard {
+    /// Call this after a change of a session's queue or connection. Returns `None` if the session is no member.
+    pub(super) fn update_member(&mut self, slot: u32) -> Option<MemberState> {
+        if self.members.is_empty() {
+            return None;
+        }
+        let space = space_for_moves(self);
+        let entry = self.sessions.at(slot)?;
+        // Only a connected member can free the reserve of a full disk again.
+        let lacks_store = entry.sid().is_some() && space.is_some_and(|bytes| bytes == 0 || entry.conn.is_none());
+        let limits = queue_limits(&self.shared, entry);
+        let update = self.members.update(slot, entry, limits, lacks_store)?;
+        if update.has_changed {
+            for Granted { filter, options, .. } in entry.session.shared_subscriptions() {
+                let state = state_at_qos(update.state, options.qos, limits);
+                let announce = |weight, flags| self.shared.forward.members_changed(filter, weight, flags);
+                self.shared.index.groups().set_state(filter, (self.worker, slot), state, announce);
+            }
+        }
+        if update.needs_check {
+            let wait = Some(self.shared.settings.queue_wait).filter(|wait| *wait > 0).unwrap_or(CHECK_INTERVAL);
+            self.schedule(Duration::from_millis(wait), Command::CheckMember(entry.handle(slot)));
+        }
+        Some(update.state)
+    }
+}
