@@ -5,7 +5,7 @@ mod plan;
 mod tests;
 mod transfer;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use brokerd_base::registry::{Candidate, Epoch};
@@ -116,8 +116,15 @@ impl Handoff {
             return;
         }
         let losers = self.parts.host.contest(candidates, true, source.view.is_merge).await;
-        let losers: BTreeSet<&str> = losers.iter().map(|loser| &*loser.client_id).collect();
-        heads.retain(|head| !losers.contains(&*head.client_id));
+        let losers: BTreeMap<&str, u64> = losers.iter().map(|loser| (&*loser.client_id, loser.queued)).collect();
+        heads.retain(|head| match losers.get(&*head.client_id) {
+            None => true,
+            // The load ends this session, and gives its messages to the other members of its groups.
+            Some(&Candidate::ENDED_BY_CLEAN_START) => {
+                !head.queue.is_empty() && head.record.iter().flat_map(|it| &it.subscriptions).any(|it| it.is_shared())
+            }
+            Some(_) => false,
+        });
         self.parts.host.commit().await; // a deletion that fails here fails the import too
     }
 

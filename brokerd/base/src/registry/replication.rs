@@ -46,6 +46,12 @@ pub struct Candidate {
     pub queued: u64,
 }
 
+impl Candidate {
+    /// Replaces `queued` in a candidate that has lost against a clean session, which cannot have its messages.
+    #[doc(hidden)]
+    pub const ENDED_BY_CLEAN_START: u64 = u64::MAX;
+}
+
 /// A message that is routed again after a failure.
 #[derive(Clone, Debug)]
 pub struct Replayed {

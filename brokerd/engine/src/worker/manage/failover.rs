@@ -9,7 +9,7 @@ use mqtt::MessageId;
 use mqtt::message::SharedMessage;
 use store::{Receipts, SessionHead};
 
-use crate::worker::shard::failover::{ENDED_BY_CLEAN_START, to_candidate};
+use crate::worker::shard::failover::to_candidate;
 use crate::worker::shard::groups::FIRST_HOP_OF_MOVE;
 use crate::worker::shard::{Shard, reassign};
 use crate::worker::transfer::stored_jobs;
@@ -108,7 +108,8 @@ impl Workers {
         let concede = move |shard: &mut Shard, losers: Vec<Candidate>| {
             for Candidate { client_id, epoch, queued } in losers {
                 let Some(slot) = shard.sessions().find_if(&client_id, |entry| entry.epoch == epoch) else { continue };
-                if queued == ENDED_BY_CLEAN_START && reassign::with_unread_jobs(shard, &client_id).is_some() {
+                if queued == Candidate::ENDED_BY_CLEAN_START && reassign::with_unread_jobs(shard, &client_id).is_some()
+                {
                     let loss = Loss { epoch: Epoch(epoch.0 + 1), is_clean: true, is_awaited: false, is_alone: false };
                     shard.handle_superseded(&client_id, loss, tokio::sync::oneshot::channel().0);
                 } else {

@@ -15,9 +15,6 @@ use crate::worker::parts::takeover::recovered::RecoveredState;
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::shard::Shard;
 
-/// Replaces `queued` in a candidate that has lost against a clean session, which cannot have its jobs.
-pub(crate) const ENDED_BY_CLEAN_START: u64 = u64::MAX;
-
 impl Shard {
     pub(crate) fn apply_service_state(&mut self) {
         self.begin_turn();
@@ -198,7 +195,7 @@ impl Shard {
             if !wins {
                 self.drop_superseded(slot, counts_loss);
             } else if self.sessions.at(slot).is_some_and(|entry| entry.sid().is_none() && entry.clean_start) {
-                other.queued = ENDED_BY_CLEAN_START;
+                other.queued = Candidate::ENDED_BY_CLEAN_START;
             }
             wins
         });

@@ -5,7 +5,7 @@ use std::time::Duration;
 use brokerd_base::router::MemberState;
 use mqtt::Qos;
 use mqtt::session::{Granted, QueueLimits};
-use store::State;
+use store::{State, Store};
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::Entry;
@@ -33,9 +33,12 @@ pub(super) fn space_for_moves(shard: &mut Shard) -> Option<usize> {
     shard.store_refusal()?;
     let store = shard.shared.store.as_ref()?;
     let has_reserve = store.is_out_of_room() && !matches!(store.state(), State::Down(_));
-    // With replicas, a job is in the outbox and in its new queue.
-    let bytes = if has_reserve { store.space_for_due_messages() / 2 } else { 0 };
-    Some(usize::try_from(bytes).unwrap_or(usize::MAX))
+    Some(if has_reserve { space_in(store) } else { 0 })
+}
+
+/// The bytes of jobs that one commit can take. With replicas, a job is in the outbox and in its new queue.
+pub(super) fn space_in(store: &Store) -> usize {
+    usize::try_from(store.space_for_due_messages() / 2).unwrap_or(usize::MAX)
 }
 
 impl Shard {

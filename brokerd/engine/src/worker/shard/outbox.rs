@@ -179,8 +179,11 @@ impl Shard {
                 self.shared.mailboxes.settled(self.worker, ticket.iter().map(|it| (it.token, Outcome::Done)).collect());
             }
             Receivers::Group(for_group) => {
-                let handover =
-                    Handover { stored: StoredJobs::InOutbox(id), jobs: vec![(message.clone(), for_group.clone())] };
+                let handover = Handover {
+                    stored: StoredJobs::InOutbox(id),
+                    peers: self.turn.up,
+                    jobs: vec![(message.clone(), for_group.clone())],
+                };
                 let done = self.on_delivered(move |outcome| Command::HandedOver(handover, outcome));
                 let for_group = GroupDelivery { floor: self.outbox.lowest_open_number(), ..for_group };
                 self.choose_other_member(&message, &for_group, Some(&done));

@@ -7,7 +7,7 @@ use brokerd_base::router::{GroupDelivery, MemberState, OnDelivered, Outcome};
 use mqtt::message::SharedMessage;
 use mqtt::session::{Change, Delivery, Granted, Reclaim, WhenFull};
 use mqtt::{Message, Qos};
-use store::{Sid, State};
+use store::Sid;
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::parts::groups::job_key;
@@ -72,7 +72,7 @@ impl Shard {
             }
         };
         self.check_queue(slot); // it has capacity again, and its publishers may no longer need to wait
-        Some(self.hand_over(Handover { stored, jobs }))
+        Some(self.hand_over(Handover { stored, jobs, peers: self.turn.up }))
     }
 
     fn hand_over(&mut self, handover: Handover) -> Weak<OnDelivered> {
@@ -104,10 +104,10 @@ impl Shard {
             StoredJobs::InOutbox(id) => self.outbox.is_open(id),
             StoredJobs::InQueue(_) | StoredJobs::Nowhere => true,
         };
-        // All members share a database that is down, and their nodes keep trying to write the jobs.
-        let is_database_down = self.journal.moves.is_store_shared
-            && self.shared.store.as_ref().is_some_and(|store| matches!(store.state(), State::Down(_)));
-        let may_retry = is_still_here && !is_database_down && self.turn.service.is_serving();
+        // A shared database is the same for all members. Their nodes keep trying to write the jobs, unless they fail.
+        let is_still_writing =
+            self.journal.moves.is_store_shared && handover.peers.intersection(self.turn.alive) == handover.peers;
+        let may_retry = is_still_here && !is_still_writing && self.turn.service.is_serving();
         let count = handover.jobs.len();
         handover.jobs.retain(|(job, GroupDelivery { group, hops, .. })| {
             let has_capacity =
@@ -155,7 +155,7 @@ fn begin_move(group: Arc<str>, job: SharedMessage) -> (SharedMessage, GroupDeliv
 pub(crate) fn hand_over_orphans(shard: &mut Shard, jobs: Vec<(Arc<str>, SharedMessage)>) {
     shard.begin_turn();
     let jobs = jobs.into_iter().map(|(group, job)| begin_move(group, job)).collect();
-    shard.hand_over(Handover { stored: StoredJobs::Nowhere, jobs });
+    shard.hand_over(Handover { stored: StoredJobs::Nowhere, jobs, peers: shard.turn.up });
 }
 
 /// The client's session, if it must not end yet, because only the store has some of its jobs.

@@ -14,7 +14,7 @@ use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::redistribution::{Activity, BATCH_TIMEOUT, Batch};
 use crate::worker::shard::Shard;
-use crate::worker::shard::member_state::space_for_moves;
+use crate::worker::shard::member_state::{space_for_moves, space_in};
 use crate::worker::shard::reassign::Undelivered;
 use crate::worker::shared::Shared;
 
@@ -27,7 +27,7 @@ const ANNOUNCEMENT_DELAY: u64 = 5;
 struct Budget {
     jobs: usize,
     bytes: usize,
-    /// See [`space_for_moves`]. The last job may exceed `bytes`, but not this.
+    /// See [`space_in`]. The last job may exceed `bytes`, but not this.
     space: usize,
     /// See [`MAX_WORK_PER_TURN`].
     work: usize,
@@ -179,7 +179,7 @@ fn move_batch(shard: &mut Shard, group: &Arc<str>, only: Option<u32>, work: &mut
     }
     // A short queue is at least half empty. All nodes together use half of that.
     let parts = 4 * (1 + peers.len() as usize);
-    let space = space_for_moves(shard).unwrap_or(usize::MAX);
+    let space = shard.shared.store.as_deref().map_or(usize::MAX, space_in);
     let limits = &shard.limits.queue;
     let mut budget =
         Budget { jobs: (limits.depth / parts).max(1), bytes: (limits.bytes / parts).max(1), space, work: *work };

@@ -5,7 +5,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use brokerd_base::router::{GroupDelivery, OnDelivered};
+use brokerd_base::router::{GroupDelivery, OnDelivered, PeerSet};
 use mqtt::message::SharedMessage;
 use mqtt::session::Change;
 use mqtt::{MessageId, Time};
@@ -42,6 +42,8 @@ impl Activity {
 pub(crate) struct Handover {
     pub(crate) stored: StoredJobs,
     pub(crate) jobs: Vec<(SharedMessage, GroupDelivery)>,
+    /// The peers that may have got them.
+    pub(crate) peers: PeerSet,
 }
 
 #[derive(Clone, Copy)]
