@@ -39,6 +39,9 @@ impl InboundState {
     }
 
     fn pending_pubrec(&mut self, id: PacketId) -> Option<&mut PendingAck> {
+        if self.acks.is_empty() {
+            return None; // as at most PUBRELs, which saves the lookup
+        }
         self.find(*self.awaiting_release.get(&id)?)
     }
 }

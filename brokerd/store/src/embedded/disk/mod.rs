@@ -63,6 +63,8 @@ impl DiskSettings {
 
 /// The new value of a row, or `None` for its removal.
 type RowChange = (Table, Slice, Option<Slice>);
+/// Most commits are one record of the log, and need no allocation.
+type RowChanges = smallvec::SmallVec<[RowChange; 4]>;
 
 pub(super) struct Disk {
     thread: SpaceThread,
@@ -88,7 +90,7 @@ impl Disk {
         self.shared.is_dead.load(Relaxed)
     }
 
-    fn write_batch(&self, instance: &Instance, changes: Vec<RowChange>, is_durable: bool) -> Result<(), StoreError> {
+    fn write_batch(&self, instance: &Instance, changes: RowChanges, is_durable: bool) -> Result<(), StoreError> {
         let number = self.written.load(Relaxed) + 1;
         let position = BatchPosition::new(number, self.synced.load(Relaxed));
         let mut batch = WriteBatch::with_capacity(instance.database.clone(), changes.len() + 1);
@@ -114,7 +116,7 @@ impl Disk {
     fn commit_in_low_space(
         &self,
         instance: &Instance,
-        changes: Vec<RowChange>,
+        changes: RowChanges,
         is_durable: bool,
     ) -> Result<(), StoreError> {
         let shared = &*self.shared;
@@ -147,10 +149,10 @@ impl Disk {
 
 impl Engine for Disk {
     /// The engine's own batch would keep it from being reopened.
-    type Batch = Vec<RowChange>;
+    type Batch = RowChanges;
 
     fn batch(&self) -> Self::Batch {
-        Vec::new()
+        RowChanges::new()
     }
 
     fn put(&self, batch: &mut Self::Batch, table: Table, key: &[u8], value: &[u8]) {
