@@ -19,6 +19,7 @@ pub(super) enum DiskEngine {
     Simulated(Arc<dyn Tables>),
 }
 
+#[allow(clippy::large_enum_variant, reason = "a box would cost each commit an allocation")]
 pub(super) enum Batch {
     Real(<Disk as Engine>::Batch),
     Simulated(Vec<Change>),
