@@ -205,6 +205,10 @@ impl Shard {
             {
                 continue;
             }
+            if !delivery.subscription_ids.is_empty() && entry.session.is_history() {
+                record_in_history(self, slot, &delivery);
+                continue;
+            }
             if !self.members.is_empty() && entry.session.has_backlog() && reassign::displace_jobs(self, slot, &delivery)
             {
                 continue;
@@ -456,6 +460,14 @@ fn merge_subscriptions(
     let flags = of_session.iter().fold(0, |flags, one| flags | one.flags);
     let hiding = entry.hiding_flags(flags, &delivery.message, shard.policy());
     merge_several(delivery, of_session, hiding | (unusual & Subscriber::NO_LOCAL), check)
+}
+
+/// The time of the turn may be long before that in the receipt. The history would then claim to be complete too early.
+#[cold]
+#[inline(never)]
+fn record_in_history(shard: &mut Shard, slot: u32, delivery: &Delivery) {
+    let now = shard.shared.now();
+    shard.step_session(slot, |session, limits, _, out| session.deliver(delivery, limits, now, out));
 }
 
 /// Nothing refuses QoS 0 while the store is down or full. Its changes would pile up, until all publishers are paused.
