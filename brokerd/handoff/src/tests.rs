@@ -316,10 +316,8 @@ async fn members_route_only_between_the_seal_and_the_load() {
 async fn overdue_round_still_commits_and_reports_its_progress() {
     let directory = tempfile::tempdir().unwrap();
     let (handoff, _) = importer(directory.path(), &Calls::default()).await;
-    tokio::time::pause();
-    tokio::time::advance(Duration::from_secs(3600)).await;
-    tokio::time::resume();
-    handoff.update(|_| ());
+    // Advancing the runtime's clock would not advance that of the store's thread.
+    handoff.update(|state| state.since -= Duration::from_secs(3600));
     assert_eq!(handoff.state.lock().service, Service::Refusing);
     take_steps_up_to(&handoff, Step::Load).await;
     let report = handoff.progress.report();
