@@ -17,8 +17,10 @@ use super::scan::WILL_PAGE_BYTES;
 use super::wills::OrphanedWill;
 use super::wire::{decode_will, encode_will, id_pages, owned_from_wire, owned_to_wire};
 
-/// Larger wills stay on their own node.
-pub(super) const MAX_WILL_BYTES: usize = 256 << 10;
+/// Larger wills stay on their own node. A will must fit into one request, with a mountpoint and a login.
+pub(super) const MAX_WILL_BYTES: usize = 4 << 20;
+/// Version 0.4.0 refuses a whole request if one of its wills is larger.
+const MAX_SHARED_WILL_BYTES: usize = 256 << 10;
 /// How long a due will waits until all nodes have announced their sessions. One of them may have the client.
 pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a CONNECT waits for another node to store its will. A silent node gets the will later.
@@ -28,9 +30,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RETRIES: u32 = 10;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Counts only the message, as the receiver does. With the node's overhead, the will of a full CONNECT would not fit.
+/// Counts only the message, as the receiver does.
+fn message_bytes(last: &LastWill) -> usize {
+    last.will.message.heap_size() - mqtt::Message::OVERHEAD
+}
+
 pub(super) fn is_small_enough(last: &LastWill) -> bool {
-    last.will.message.heap_size() - mqtt::Message::OVERHEAD <= MAX_WILL_BYTES
+    message_bytes(last) <= MAX_WILL_BYTES
 }
 
 impl Claims {
@@ -71,11 +77,20 @@ impl Claims {
 
     /// Returns false if the node did not answer. A new announcement then repeats everything.
     pub(super) async fn replicate_to(self: &Arc<Self>, executor: &str, wills: &[LastWill], until: Instant) -> bool {
-        let is_told = self.call_raw(executor, self.wills_request(wills, Vec::new()), until).await.is_some();
-        if !is_told {
-            self.announce_again(executor);
+        let may_share = |will: &LastWill| message_bytes(will) <= MAX_SHARED_WILL_BYTES;
+        for together in wills.chunk_by(|one, next| may_share(one) && may_share(next)) {
+            match self.call_raw(executor, self.wills_request(together, Vec::new()), until).await {
+                None => {
+                    self.announce_again(executor);
+                    return false;
+                }
+                Some(reply::What::Refused(_)) if !together.iter().all(may_share) => {
+                    self.increment_metric(Metric::WillsRefused);
+                }
+                Some(_) => {}
+            }
         }
-        is_told
+        true
     }
 
     pub(super) async fn withdraw_wills_from(self: &Arc<Self>, executor: &str, mut withdrawn: Vec<Owned>) {

@@ -33,6 +33,13 @@ pub(super) struct OrphanedWill {
 /// The order in which wills are due. The number distinguishes equal times.
 type DueKey = (Instant, u64);
 
+/// How many nodes share the wills of the cluster, and the most that ever did.
+#[derive(Clone, Copy, Default)]
+struct NodeCount {
+    now: usize,
+    peak: usize,
+}
+
 #[derive(Default)]
 pub(super) struct Wills {
     by_owner: HashMap<Arc<str>, HashMap<Arc<str>, StoredWill>>,
@@ -40,7 +47,10 @@ pub(super) struct Wills {
     by_client: HashMap<Arc<str>, DueKey>,
     sequence: u64,
     bytes: usize,
+    /// The part of `bytes` that is in `due`.
+    due_bytes: usize,
     limit: usize,
+    nodes: NodeCount,
     /// Withdrawn wills, which an announcement in progress must not restore.
     withdrawn: Recent<MessageId, ()>,
 }
@@ -55,6 +65,16 @@ impl Wills {
         (self.by_owner.values().map(HashMap::len).sum::<usize>() + self.due.len(), self.bytes)
     }
 
+    pub(super) fn set_node_count(&mut self, now: usize) {
+        self.nodes = NodeCount { now, peak: self.nodes.peak.max(now) };
+    }
+
+    /// The remaining nodes take the share of a lost one. Until its wills are published, these count only beyond the limit.
+    fn capacity(&self) -> usize {
+        let share = self.limit.saturating_mul(self.nodes.peak).checked_div(self.nodes.now).unwrap_or(self.limit);
+        share.saturating_add(self.due_bytes.min(self.limit))
+    }
+
     /// Stores or updates a node's will. Returns false if that would exceed the limit.
     pub(super) fn insert(&mut self, owner: &str, instance: u64, will: LastWill) -> bool {
         let (client_id, epoch) = (will.client_id.clone(), will.epoch);
@@ -67,7 +87,7 @@ impl Wills {
             return true; // a late message about an earlier connection
         }
         let freed = known.map_or(0, |held| held.will.size());
-        if self.bytes - freed + will.size() > self.limit {
+        if self.bytes - freed + will.size() > self.capacity() {
             self.remove(owner, &client_id, epoch); // the will that it replaces is void in any case
             return false;
         }
@@ -110,7 +130,7 @@ impl Wills {
 
     /// Drops all wills after this node has left. Other nodes send them.
     pub(super) fn clear(&mut self) {
-        *self = Self::new(self.limit);
+        *self = Self { nodes: self.nodes, ..Self::new(self.limit) };
     }
 
     pub(super) fn on_owner_lost(&mut self, owner: &str) {
@@ -134,6 +154,7 @@ impl Wills {
         self.sequence += 1;
         let turn = (due.unwrap_or(now + delay).max(now), self.sequence);
         let can_be_cancelled = !delay.is_zero();
+        self.due_bytes += will.size();
         self.by_client.insert(will.client_id.clone(), turn);
         self.due.insert(turn, OrphanedWill { will, owner: owner.clone(), can_be_cancelled });
     }
@@ -141,6 +162,7 @@ impl Wills {
     fn remove_due(&mut self, turn: DueKey) -> Option<OrphanedWill> {
         let orphan = self.due.remove(&turn)?;
         self.bytes -= orphan.will.size();
+        self.due_bytes -= orphan.will.size();
         if self.by_client.get(&orphan.will.client_id) == Some(&turn) {
             self.by_client.remove(&orphan.will.client_id);
         }

@@ -187,6 +187,7 @@ impl Engine {
         for gone in self.view.names().filter(|name| !view.contains(name)) {
             self.wills.on_owner_lost(gone);
         }
+        self.wills.set_node_count(view.len());
 
         let again = self.ended.on_view(&self.view, &view);
         self.view = Arc::new(view);

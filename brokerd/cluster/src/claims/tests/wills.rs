@@ -294,6 +294,37 @@ async fn wills_over_the_limit_are_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn will_of_a_full_connect_is_replicated_with_its_mountpoint_and_login() {
+    let mut sim = Sim::start(&["a", "b"]).await;
+    let mut will = last_will("pump", sim.claim("a", "pump").await.epoch, 0);
+    will.will.message = MqttMessage::new("will", &[], &vec![0; (256 + 64 + 48) << 10]);
+    sim.replicate_will("a", will).await;
+    sim.remove_node("a");
+    sim.settle().await;
+    assert_eq!(sim.sent_wills(), ["pump"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn remaining_nodes_hold_the_wills_of_a_failed_one() {
+    let mut sim = Sim::start(&NAMES).await;
+    let connect = async |sim: &Sim, name: &str, id: &str| {
+        let mut will = last_will(id, sim.claim(name, id).await.epoch, 60);
+        will.will.message = MqttMessage::new("will", &[], &vec![0; 60 << 10]);
+        sim.replicate_will(name, will).await;
+    };
+    for number in 0..22 {
+        connect(&sim, "a", &format!("pump-{number}")).await;
+    }
+    connect(&sim, "c", "orphan").await;
+    assert_eq!(sim.stored_wills(), 23);
+    sim.remove_node("c");
+    sim.settle().await;
+    // 22 such wills are more than the limit of one node.
+    assert_eq!(sim.nodes["b"].counters.get(Metric::WillsRefused), 0);
+    assert_eq!(sim.stored_wills(), 23);
+}
+
+#[tokio::test(start_paused = true)]
 async fn invalid_will_or_clock_is_refused() {
     let sim = Sim::start(&["a", "b"]).await;
     let good = wire::encode_will(&last_will("pump", Epoch(wall_micros()), 0));
@@ -301,7 +332,7 @@ async fn invalid_will_or_clock_is_refused() {
         |will| will.topic = "a/#".into(),
         |will| will.topic.clear(),
         |will| will.properties = vec![0x23, 0, 1],
-        |will| will.payload = vec![0; 300 << 10],
+        |will| will.payload = vec![0; 4 << 20],
         |will| will.qos = 3,
         |will| will.ip = vec![1; 5],
         |will| will.client_id = "x".repeat(65_536),
