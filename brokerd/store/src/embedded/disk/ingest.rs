@@ -34,7 +34,7 @@ impl Disk {
 
     /// The engine starts a compaction only after a flush. The mark of an empty batch gives it something to flush.
     fn start_compaction(&self, instance: &Instance) -> Result<(), StoreError> {
-        self.write_batch(instance, super::RowChanges::new(), false)?;
+        self.write_batch(instance, &mut Vec::new(), false)?;
         instance.table(Table::Sessions).rotate_memtable().map(drop).map_err(|error| self.shared.mark_dead(&error))
     }
 

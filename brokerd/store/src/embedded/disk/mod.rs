@@ -22,6 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use fjall::{AbstractTree, OwnedWriteBatch as WriteBatch, PersistMode, SeqNo, Slice};
+use parking_lot::Mutex;
 
 use super::engine::{Engine, Range, RowVisitor};
 use super::keys::{BATCH, Table};
@@ -61,10 +62,10 @@ impl DiskSettings {
     }
 }
 
-/// The new value of a row, or `None` for its removal.
-type RowChange = (Table, Slice, Option<Slice>);
-/// Most commits are one record of the log, and need no allocation.
-type RowChanges = smallvec::SmallVec<[RowChange; 4]>;
+/// The new values of rows, or `None` for a removal.
+type RowChanges = Vec<(Table, Slice, Option<Slice>)>;
+/// A larger list is freed after its commit.
+const MAX_REUSED_CHANGES: usize = 1024;
 
 pub(super) struct Disk {
     thread: SpaceThread,
@@ -73,6 +74,8 @@ pub(super) struct Disk {
     /// The numbers of the last batch, and of the last durable one.
     written: AtomicU64,
     synced: AtomicU64,
+    /// The empty list of the last commit, which saves the next one an allocation.
+    spare_changes: Mutex<RowChanges>,
     /// Whether the repair of the journal has lost a durable batch.
     pub(super) has_gap: bool,
     /// Dropped last, because then another store may open the directory.
@@ -90,13 +93,13 @@ impl Disk {
         self.shared.is_dead.load(Relaxed)
     }
 
-    fn write_batch(&self, instance: &Instance, changes: RowChanges, is_durable: bool) -> Result<(), StoreError> {
+    fn write_batch(&self, instance: &Instance, changes: &mut RowChanges, is_durable: bool) -> Result<(), StoreError> {
         let number = self.written.load(Relaxed) + 1;
         let position = BatchPosition::new(number, self.synced.load(Relaxed));
         let mut batch = WriteBatch::with_capacity(instance.database.clone(), changes.len() + 1);
         batch.insert(instance.table(Table::Sessions), [BATCH], position.encode(&self.mark));
         let mut removed_entries = 0;
-        for (table, key, value) in changes {
+        for (table, key, value) in changes.drain(..) {
             removed_entries += usize::from(table == Table::Queue && value.is_none());
             match value {
                 Some(value) => batch.insert(instance.table(table), key, value),
@@ -116,7 +119,7 @@ impl Disk {
     fn commit_in_low_space(
         &self,
         instance: &Instance,
-        changes: RowChanges,
+        changes: &mut RowChanges,
         is_durable: bool,
     ) -> Result<(), StoreError> {
         let shared = &*self.shared;
@@ -152,7 +155,7 @@ impl Engine for Disk {
     type Batch = RowChanges;
 
     fn batch(&self) -> Self::Batch {
-        RowChanges::new()
+        std::mem::take(&mut self.spare_changes.lock())
     }
 
     fn put(&self, batch: &mut Self::Batch, table: Table, key: &[u8], value: &[u8]) {
@@ -163,7 +166,7 @@ impl Engine for Disk {
         batch.push((table, key.into(), None));
     }
 
-    fn commit(&self, batch: Self::Batch, is_durable: bool) -> Result<(), StoreError> {
+    fn commit(&self, mut batch: Self::Batch, is_durable: bool) -> Result<(), StoreError> {
         let mut instance = self.shared.instance()?;
         if batch.is_empty() {
             return Ok(());
@@ -174,8 +177,11 @@ impl Engine for Disk {
             instance = self.shared.instance()?;
         }
         match instance.mode {
-            Mode::Normal => self.write_batch(&instance, batch, is_durable)?,
-            Mode::LowSpace => self.commit_in_low_space(&instance, batch, is_durable)?,
+            Mode::Normal => self.write_batch(&instance, &mut batch, is_durable)?,
+            Mode::LowSpace => self.commit_in_low_space(&instance, &mut batch, is_durable)?,
+        }
+        if batch.capacity() <= MAX_REUSED_CHANGES {
+            *self.spare_changes.lock() = batch;
         }
         let space = &self.shared.space;
         space.refresh();

@@ -104,7 +104,17 @@ impl Disk {
         shared.space.return_borrowed();
         shared.measure(&*shared.instance()?);
         let thread = SpaceThread::start(shared.clone()).map_err(failed)?;
-        let disk = Self { thread, shared, mark, written: last.into(), synced: last.into(), has_gap, _lock: lock };
+        let spare_changes = parking_lot::Mutex::default();
+        let disk = Self {
+            thread,
+            shared,
+            mark,
+            written: last.into(),
+            synced: last.into(),
+            spare_changes,
+            has_gap,
+            _lock: lock,
+        };
         if has_gap {
             // Without its commit count, this store counts as stale, and a failover prefers the other copy.
             let mut batch = disk.batch();
