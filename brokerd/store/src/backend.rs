@@ -230,6 +230,23 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
         with_queues: bool,
     ) -> Result<Page<SessionHead, Sid>, StoreError>;
 
+    /// Returns up to `limit` of the sessions that [`Self::expire`] would drop at `now`, without their queues.
+    async fn expired_sessions(&self, now: UnixMillis, limit: usize) -> Result<Vec<SessionHead>, StoreError> {
+        let has_ended =
+            |head: &SessionHead| head.record.as_ref().and_then(SessionRecord::ends_at).is_some_and(|at| at <= now);
+        let mut expired = Vec::new();
+        let mut after = None;
+        loop {
+            let page = self.scan_sessions(after, limit, false).await?;
+            expired.extend(page.items.into_iter().filter(has_ended));
+            after = page.next;
+            if after.is_none() || expired.len() >= limit {
+                expired.truncate(limit);
+                return Ok(expired);
+            }
+        }
+    }
+
     /// Returns retained messages after a topic, in any stable order. Names that begin with `+` are not topics; they
     /// must directly follow the cursor `+`, with no other names between them.
     async fn scan_retained(&self, after: Option<&str>, limit: usize) -> Result<Page<Retained, Box<str>>, StoreError>;

@@ -5,6 +5,9 @@ use std::net::IpAddr;
 use mqtt::Version;
 use mqtt::session::{Granted, Will};
 
+/// The client id of a placeholder begins with this.
+const PLACEHOLDER_PREFIX: &str = "$ended/";
+
 /// Milliseconds since 1970. The caller reads the clock, and must expect it to jump.
 pub type UnixMillis = u64;
 
@@ -54,5 +57,21 @@ impl SessionRecord {
     pub fn ends_at(&self) -> Option<UnixMillis> {
         let at = self.detached_at.filter(|_| self.expiry != u32::MAX)?;
         Some(at.saturating_add(u64::from(self.expiry) * 1000))
+    }
+
+    /// The record of a session that has ended at `now`, but keeps messages for other clients. Saving it renames the stored
+    /// session, so that a new session of its client does not delete these messages. `random` makes the name unique.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_placeholder(self, now: UnixMillis, random: u64) -> Self {
+        let client_id = format!("{PLACEHOLDER_PREFIX}{random:016x}").into();
+        Self { client_id, expiry: 0, detached_at: Some(now), subscriptions: Vec::new(), will: None, ..self }
+    }
+
+    /// See [`Self::into_placeholder`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_placeholder(&self) -> bool {
+        self.expiry == 0 && self.client_id.starts_with(PLACEHOLDER_PREFIX)
     }
 }

@@ -55,6 +55,8 @@ checks! {
     sessions::a_dropped_session_leaves_nothing,
     sessions::sessions_are_listed_page_by_page_with_their_queues,
     sessions::a_session_expires_exactly_on_time,
+    sessions::expired_sessions_are_listed_and_stay,
+    sessions::a_placeholder_outlives_a_clean_start_of_its_client,
     sessions::a_message_expires_but_not_in_flight,
     owners::the_higher_epoch_wins_a_claim,
     owners::the_same_claim_again_is_granted,

@@ -160,6 +160,41 @@ pub(super) async fn a_session_expires_exactly_on_time(place: Box<dyn Place>) {
     assert_eq!(store.claim(&new_claim("away", 2)).await.unwrap().record, None);
 }
 
+pub(super) async fn expired_sessions_are_listed_and_stay(place: Box<dyn Place>) {
+    let store = place.open().await;
+    for (name, detached_at) in [("connected", None), ("a", Some(1_000)), ("later", Some(1_001)), ("b", Some(500))] {
+        let sid = claim(&store, name, 1).await;
+        let record = Box::new(SessionRecord { detached_at, expiry: 60, ..record(name) });
+        apply(&store, &[Op::SaveSession { sid, epoch: 1, record }]).await;
+    }
+    assert_eq!(store.expired_sessions(61_000, 1).await.unwrap().len(), 1);
+    let expired = store.expired_sessions(61_000, 3).await.unwrap();
+    let mut names: Vec<&str> = expired.iter().map(|head| &*head.record.as_ref().unwrap().client_id).collect();
+    names.sort_unstable();
+    assert_eq!(names, ["a", "b"]);
+}
+
+pub(super) async fn a_placeholder_outlives_a_clean_start_of_its_client(place: Box<dyn Place>) {
+    let store = place.open().await;
+    let sid = claim(&store, "one", 1).await;
+    let placeholder = record("one").into_placeholder(1_000, 0xab);
+    let rename = |sid, epoch, record: &SessionRecord| Op::SaveSession { sid, epoch, record: Box::new(record.clone()) };
+    apply(&store, &[enqueue_inline(sid, 1), rename(sid, 1, &placeholder)]).await;
+    let new = store.claim(&crate::Claim { is_clean: true, ..new_claim("one", 2) }).await.unwrap().sid;
+    run_maintenance(&store).await;
+    assert_ne!(new, sid);
+    assert_eq!(seqs(&store, sid).await, [1]);
+    let heads = store.scan_sessions(None, 10, false).await.unwrap().items;
+    assert_eq!(heads.iter().map(|head| &*head.client_id).collect::<Vec<_>>(), ["$ended/00000000000000ab", "one"]);
+    let adopted = store.claim(&new_claim(&placeholder.client_id, 2)).await.unwrap();
+    assert_eq!((adopted.sid, adopted.record), (sid, Some(placeholder)));
+
+    let short_lived = record("one").into_placeholder(1_000, 0xcd);
+    let drop = |sid| Op::DropSession { sid, epoch: 2 };
+    apply(&store, &[drop(sid), rename(new, 2, &short_lived), drop(new)]).await;
+    assert_eq!(store.scan_sessions(None, 10, false).await.unwrap().items, []);
+}
+
 pub(super) async fn a_message_expires_but_not_in_flight(place: Box<dyn Place>) {
     let store = place.open().await;
     let sid = claim(&store, "one", 1).await;

@@ -31,6 +31,8 @@ struct Commit<'a, E: Engine> {
     /// Messages that may have no references after this commit.
     maybe_unused: Vec<MessageId>,
     retained: HashMap<Box<str>, Option<Stamp>>,
+    /// Sessions that this commit renames, with their new client ids. Reads from the engine still see the old ones.
+    renamed: Vec<(Sid, Box<str>)>,
     scratch: Vec<u8>,
 }
 
@@ -47,6 +49,7 @@ impl<E: Engine> Embedded<E> {
             released: HashSet::default(),
             maybe_unused: Vec::new(),
             retained: HashMap::default(),
+            renamed: Vec::new(),
             scratch: Vec::new(),
         };
         let outcomes = batches.iter().map(|ops| commit.add(ops, admission.admit(ops))).collect::<Result<_, _>>()?;
@@ -103,9 +106,17 @@ impl<E: Engine> Commit<'_, E> {
             }
             Op::SaveSession { sid, epoch, record } => {
                 self.raise_epoch(*sid, *epoch);
+                if record.is_placeholder() {
+                    self.rename(*sid, *epoch, &record.client_id)?;
+                }
                 self.put(Table::Sessions, &keys::tagged_key(SESSION, *sid), |out| format::encode_session(record, out));
             }
-            Op::DropSession { sid, .. } => drop_session(self.engine, &mut self.batch, self.index, *sid)?,
+            Op::DropSession { sid, .. } => {
+                if let Some((_, client_id)) = self.renamed.iter().rfind(|(renamed, _)| renamed == sid) {
+                    self.engine.remove(&mut self.batch, Table::Sessions, &keys::client_key(client_id));
+                }
+                drop_session(self.engine, &mut self.batch, self.index, *sid)?;
+            }
             Op::PutRetained { topic, stamp, message, expires_at } => {
                 if self.is_newest_retained(topic, *stamp) {
                     self.put(Table::Retained, topic.as_bytes(), |out| {
@@ -254,6 +265,18 @@ impl<E: Engine> Commit<'_, E> {
         self.put(Table::Sessions, &key, |out| read::encode_owner(epoch, &node, &client_id, out));
     }
 
+    #[cold]
+    fn rename(&mut self, sid: Sid, epoch: u64, client_id: &str) -> Result<(), StoreError> {
+        let Some(node) = release_client_id(self.engine, &mut self.batch, sid)? else { return Ok(()) };
+        self.index.clients.add(client_id);
+        self.engine.put(&mut self.batch, Table::Sessions, &keys::client_key(client_id), &sid.0.to_be_bytes());
+        self.put(Table::Sessions, &keys::tagged_key(OWNER, sid), |out| {
+            read::encode_owner(epoch, &node, client_id, out)
+        });
+        self.renamed.push((sid, client_id.into()));
+        Ok(())
+    }
+
     fn is_newest_retained(&self, topic: &str, stamp: Stamp) -> bool {
         let known = match self.retained.get(topic) {
             Some(known) => *known,
@@ -292,19 +315,20 @@ pub(super) fn drop_session<E: Engine>(
     live: &mut MemIndex,
     sid: Sid,
 ) -> Result<(), StoreError> {
-    let owner = keys::tagged_key(OWNER, sid);
-    if let Some((_, _, client_id)) =
-        ignore_damage(engine.get(Table::Sessions, &owner))?.and_then(|value| read::decode_owner(&value).ok())
-    {
-        let client = keys::client_key(&client_id);
-        let is_its =
-            ignore_damage(engine.get(Table::Sessions, &client))?.is_some_and(|value| *value == sid.0.to_be_bytes());
-        if is_its {
-            engine.remove(batch, Table::Sessions, &client);
-        }
-    }
+    release_client_id(engine, batch, sid)?;
     discard_session(engine, batch, live, sid);
     Ok(())
+}
+
+/// Removes the row that leads from a client to this session. Returns the session's node, if that is readable.
+fn release_client_id<E: Engine>(engine: &E, batch: &mut E::Batch, sid: Sid) -> Result<Option<Box<str>>, StoreError> {
+    let owner = ignore_damage(engine.get(Table::Sessions, &keys::tagged_key(OWNER, sid)))?;
+    let Some((_, node, client_id)) = owner.and_then(|value| read::decode_owner(&value).ok()) else { return Ok(None) };
+    let client = keys::client_key(&client_id);
+    if ignore_damage(engine.get(Table::Sessions, &client))?.is_some_and(|value| *value == sid.0.to_be_bytes()) {
+        engine.remove(batch, Table::Sessions, &client);
+    }
+    Ok(Some(node))
 }
 
 /// Like [`drop_session`], but leaves the row of the client to the caller.

@@ -10,7 +10,7 @@ use super::unwind::catch_panic;
 use super::{Store, closed};
 use crate::backend::{Delayed, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
-use crate::record::Sid;
+use crate::record::{Sid, UnixMillis};
 
 /// The capacity of the thread's read queue.
 const MAX_WAITING: usize = 1024;
@@ -82,6 +82,12 @@ impl Store {
     ) -> Result<Page<SessionHead, Sid>, StoreError> {
         let backend = self.backend.clone();
         self.reads.run(async move { backend.scan_sessions(after, limit, with_queues).await }).await
+    }
+
+    /// See [`crate::Backend::expired_sessions`].
+    pub async fn expired_sessions(&self, now: UnixMillis, limit: usize) -> Result<Vec<SessionHead>, StoreError> {
+        let backend = self.backend.clone();
+        self.reads.run(async move { backend.expired_sessions(now, limit).await }).await
     }
 
     /// See [`crate::Backend::scan_retained`].

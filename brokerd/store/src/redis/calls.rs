@@ -144,6 +144,7 @@ impl<'a> ScriptCall<'a> {
 fn step_count(op: &Op) -> usize {
     match op {
         Op::AckRange { first, last, .. } if is_short_range(*first, *last) => (*first..=*last).count(),
+        Op::SaveSession { record, .. } if record.is_placeholder() => 2,
         _ => 1,
     }
 }
@@ -179,6 +180,9 @@ fn write_op(op: &Op, command: &mut Cmd, scratch: &mut Vec<u8>) {
         Op::SaveSession { record, .. } => {
             format::encode_session(record, scratch);
             put("V", scratch, rows::score(record.ends_at()).as_bytes());
+            if record.is_placeholder() {
+                put("N", record.client_id.as_bytes(), b"");
+            }
         }
         Op::DropSession { .. } => put("D", b"", b""),
         Op::PutRetained { topic, stamp, message, expires_at } => {

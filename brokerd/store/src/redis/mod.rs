@@ -206,6 +206,10 @@ impl Backend for Server {
         self.retry_once(async || self.session_page(&self.reader().await?, after, limit, with_queues).await).await
     }
 
+    async fn expired_sessions(&self, now: UnixMillis, limit: usize) -> Result<Vec<SessionHead>, StoreError> {
+        self.retry_once(|| self.expired_heads(now, limit)).await
+    }
+
     async fn scan_retained(&self, after: Option<&str>, limit: usize) -> Result<Page<Retained, Box<str>>, StoreError> {
         self.retry_once(|| self.retained_page(after, limit)).await
     }

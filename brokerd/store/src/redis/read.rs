@@ -15,7 +15,7 @@ use crate::backend::{Delayed, Page, Retained, SessionHead, Stored, Waiting};
 use crate::error::StoreError;
 use crate::format::{self, InFlight};
 use crate::op::Body;
-use crate::record::Sid;
+use crate::record::{Sid, UnixMillis};
 
 const PAGE_ROWS: usize = 1000;
 /// The approximate number of message bytes in a call.
@@ -74,6 +74,19 @@ impl Server {
             items.extend(self.read_session_heads(reader, some, with_queues).await?);
         }
         Ok(Page { items, next })
+    }
+
+    pub(super) async fn expired_heads(&self, now: UnixMillis, limit: usize) -> Result<Vec<SessionHead>, StoreError> {
+        let reader = self.reader().await?;
+        let mut command = redis::cmd("ZRANGEBYSCORE");
+        command.arg(self.key("ends")).arg("-inf").arg(now).arg("LIMIT").arg(0).arg(limit);
+        let found: Vec<Vec<u8>> = reader.query(command).await?;
+        let sids: Vec<Sid> = found.iter().filter_map(|sid| rows::read_sid(sid)).collect();
+        let mut heads = Vec::with_capacity(sids.len());
+        for some in sids.chunks(SESSIONS_PER_CALL) {
+            heads.extend(self.read_session_heads(&reader, some, false).await?);
+        }
+        Ok(heads)
     }
 
     /// Reads the current state of sessions. Leaves out ended ones.

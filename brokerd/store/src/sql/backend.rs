@@ -61,6 +61,10 @@ impl<S: Server> Backend for SqlBackend<S> {
         Ok(retry_once(|| self.session_page(after, limit, with_queues)).await?)
     }
 
+    async fn expired_sessions(&self, now: UnixMillis, limit: usize) -> Result<Vec<SessionHead>, StoreError> {
+        Ok(retry_once(|| self.expired_heads(now, limit)).await?)
+    }
+
     async fn scan_retained(&self, after: Option<&str>, limit: usize) -> Result<Page<Retained, Box<str>>, StoreError> {
         Ok(retry_once(|| self.retained_page(after, limit)).await?)
     }

@@ -85,6 +85,8 @@ pub(super) struct WritePlan {
     pub(super) received: BTreeMap<(i64, i64), RowChange<()>>,
     pub(super) messages: BTreeMap<[u8; 18], Vec<u8>>,
     pub(super) records: BTreeMap<i64, RecordRow>,
+    /// The new client ids of sessions that become placeholders.
+    pub(super) renamed: BTreeMap<i64, Box<str>>,
     pub(super) retained: BTreeMap<[u8; 32], RetainedChange>,
     pub(super) delayed: BTreeMap<[u8; 18], RowChange<Vec<u8>>>,
 }
@@ -133,8 +135,14 @@ impl WritePlan {
             Op::AckRange { sid, first, last, .. } => self.acknowledge_range(*sid, *first, *last),
             Op::Received { sid, packet_id, .. } => self.received_row(*sid, packet_id.get()).insert = Some(()),
             Op::ReceivedReleased { sid, packet_id, .. } => self.received_row(*sid, packet_id.get()).delete(),
-            Op::SaveSession { sid, record, .. } => drop(self.records.insert(signed(sid.0), RecordRow::new(record))),
+            Op::SaveSession { sid, record, .. } => {
+                self.records.insert(signed(sid.0), RecordRow::new(record));
+                if record.is_placeholder() {
+                    self.renamed.insert(signed(sid.0), record.client_id.clone());
+                }
+            }
             Op::DropSession { sid, .. } => {
+                self.renamed.remove(&signed(sid.0));
                 self.records.remove(&signed(sid.0)); // its other rows are removed in the background
                 self.dropped.insert(signed(sid.0));
             }

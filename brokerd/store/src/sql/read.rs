@@ -15,7 +15,7 @@ use crate::backend::{Delayed, Page, Retained, SessionHead, Stored, Waiting};
 use crate::format;
 use crate::format::{decode_delayed, decode_retained};
 use crate::op::Body;
-use crate::record::Sid;
+use crate::record::{Sid, UnixMillis};
 
 /// The running sum of `size` limits the result to the requested bytes and one entry.
 const SELECT_ENTRIES: &str = "SELECT e.seq, e.body, m.mid, m.body FROM (SELECT seq, body, mid, SUM(size) OVER (ORDER BY seq) - size \
@@ -23,6 +23,8 @@ const SELECT_ENTRIES: &str = "SELECT e.seq, e.body, m.mid, m.body FROM (SELECT s
     LEFT JOIN brokerd_message m ON m.mid = e.mid WHERE e.above < ? ORDER BY e.seq";
 const SELECT_SESSIONS: &str = "SELECT s.sid, s.client_id, s.epoch, s.node, r.body FROM brokerd_session s \
     LEFT JOIN brokerd_record r ON r.sid = s.sid WHERE s.sid > ? ORDER BY s.sid LIMIT ?";
+const SELECT_EXPIRED: &str = "SELECT s.sid, s.client_id, s.epoch, s.node, r.body FROM brokerd_record r \
+    JOIN brokerd_session s ON s.sid = r.sid WHERE r.ends_at <= ? ORDER BY r.ends_at LIMIT ?";
 const SELECT_WAITING: &str =
     "SELECT sid, seq, qos, size, expires_at FROM brokerd_queue WHERE sid BETWEEN ? AND ? ORDER BY sid, seq";
 const SELECT_IN_FLIGHT: &str = "SELECT sid, seq, packet_id, released FROM brokerd_flight WHERE sid BETWEEN ? AND ?";
@@ -93,6 +95,13 @@ impl<S: Server> SqlBackend<S> {
         }
         connection.release();
         Ok(Page { items, next: last.filter(|_| reply.rows.len() >= limit).map(Sid) })
+    }
+
+    pub(super) async fn expired_heads(&self, now: UnixMillis, limit: usize) -> Result<Vec<SessionHead>, Fault> {
+        let mut connection = self.pool.reader().await?;
+        let reply = connection.query(Statement::Text(SELECT_EXPIRED, vec![int(now), int(limit as u64)])).await?;
+        connection.release();
+        Ok(reply.rows.iter().filter_map(|row| self.parse_session_head(row)).collect())
     }
 
     fn parse_session_head(&self, row: &Row) -> Option<SessionHead> {

@@ -1,12 +1,14 @@
 //! Turns a plan into statements: first deletions, then insertions. One statement covers many rows.
 
-use super::plan::{RowChange, WritePlan};
+use super::plan::{RowChange, WritePlan, hash};
 use super::statement::{
     Column, DELAYED_TABLE, GARBAGE_TABLE, IN_FLIGHT_TABLE, MESSAGE_TABLE, OnConflict, QUEUE_TABLE, RECEIVED_TABLE,
-    RECORD_TABLE, RETAINED_TABLE, SESSION_BY_SID_TABLE, Statement, Table,
+    RECORD_TABLE, RETAINED_TABLE, SESSION_BY_SID_TABLE, Statement, Table, Value,
 };
 
 type Blob = Option<Vec<u8>>;
+
+const RENAME_SESSION: &str = "UPDATE brokerd_session SET client = ?, client_id = ? WHERE sid = ?";
 
 impl WritePlan {
     /// Returns the statements for one transaction, and the position of the one that inserts messages. Existing messages
@@ -14,6 +16,11 @@ impl WritePlan {
     pub(super) fn into_statements(self, half_age: i64) -> (Vec<Statement>, Option<usize>) {
         let mut out = Vec::new();
         self.removals(&mut out);
+        for (sid, client_id) in &self.renamed {
+            let key = Value::Bytes(hash(client_id).to_vec());
+            let name = Value::Bytes(client_id.as_bytes().to_vec());
+            out.push(Statement::Text(RENAME_SESSION, vec![key, name, Value::Int(*sid)]));
+        }
         let message_at = self.push_message_statements(half_age, &mut out);
         self.additions(&mut out);
         (out, message_at)

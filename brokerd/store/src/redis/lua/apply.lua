@@ -40,6 +40,12 @@ function make.V(sid, record, at)
   call('HSET', P .. 'session:' .. sid, 'record', record)
   if at == '' then call('ZREM', ENDS, sid) else call('ZADD', ENDS, at, sid) end
 end
+-- Follows the SaveSession of a placeholder, and gives the session its new client id.
+function make.N(sid, client)
+  release_client_id(sid)
+  call('HSET', P .. 'clients', client, sid)
+  call('HSET', P .. 'session:' .. sid, 'client', client)
+end
 -- DropSession
 function make.D(sid) drop_session(sid) end
 

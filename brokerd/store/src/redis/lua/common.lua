@@ -51,12 +51,17 @@ local function entries(sid, first, last)
   return call('ZRANGEBYLEX', P .. 'queue:' .. sid, '[' .. first, '(' .. last .. '\255')
 end
 
+-- Returns the client id that no longer leads to this session.
+local function release_client_id(sid)
+  local client = call('HGET', P .. 'session:' .. sid, 'client')
+  if client and call('HGET', P .. 'clients', client) == sid then call('HDEL', P .. 'clients', client) end
+  return client
+end
+
 -- The session is gone at once; its queue goes piece by piece: sweep.lua.
 local function drop_session(sid)
-  local session = P .. 'session:' .. sid
-  local client = call('HGET', session, 'client')
-  if client and call('HGET', P .. 'clients', client) == sid then call('HDEL', P .. 'clients', client) end
-  call('DEL', session)
+  local client = release_client_id(sid)
+  call('DEL', P .. 'session:' .. sid)
   call('ZREM', P .. 'sessions', sid)
   call('ZREM', ENDS, sid)
   call('SADD', P .. 'garbage', sid)
