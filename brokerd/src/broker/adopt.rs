@@ -46,7 +46,7 @@ impl Adopter {
                 tracing::debug!(%error, "cannot read the heartbeats of nodes in the store");
                 continue;
             }
-            let live = self.live_nodes();
+            let live = live_nodes(&self.cluster);
             let dead: BTreeSet<String> =
                 self.absent_nodes(&live).into_iter().filter(|node| heartbeats.is_silent(node)).collect();
             let is_patient = begun.elapsed() >= self.down_after;
@@ -66,13 +66,6 @@ impl Adopter {
             }
             self.release_messages().await;
         }
-    }
-
-    /// The nodes that keep their own sessions.
-    fn live_nodes(&self) -> BTreeSet<String> {
-        let members = self.cluster.members().into_iter();
-        let is_live = |state| matches!(state, MemberState::Up | MemberState::Joining);
-        members.filter(|member| member.is_self || is_live(member.state)).map(|member| member.name).collect()
     }
 
     /// Takes over this node's part of the sessions of dead nodes. Includes nodes never seen here, once their waiting
@@ -121,7 +114,7 @@ impl Adopter {
             tracing::info!(sessions = count, delayed, "took over the data of failed nodes");
         }
         // A returning node keeps its sessions, and messages held for it must wait.
-        if are_settled && self.live_nodes() == *live {
+        if are_settled && live_nodes(&self.cluster) == *live {
             dead.iter().for_each(|node| claims.set_adopted(node));
         }
         Ok(())
@@ -164,4 +157,11 @@ impl Adopter {
             }
         }
     }
+}
+
+/// The nodes that keep their own sessions.
+pub(super) fn live_nodes(cluster: &Cluster) -> BTreeSet<String> {
+    let is_live = |state| matches!(state, MemberState::Up | MemberState::Joining);
+    let members = cluster.members().into_iter();
+    members.filter(|member| member.is_self || is_live(member.state)).map(|member| member.name).collect()
 }

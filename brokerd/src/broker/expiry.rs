@@ -1,5 +1,6 @@
 //! Removes expired sessions and messages without an owner from a shared store. One node does this for all. It never
-//! removes a connected session, and gives the owner time to remove its own.
+//! removes a connected session, and gives the owner time to remove its own. It adopts a session that may have a will or
+//! jobs of a group, so that a worker ends the session.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +8,11 @@ use std::time::Duration;
 use brokerd_base::metrics::{Counters, Metric};
 use brokerd_base::time;
 use brokerd_cluster::Cluster;
-use store::{Store, StoreError};
+use brokerd_engine::worker::Workers;
+use store::{Op, SessionHead, SessionRecord, Store, StoreError};
 use tokio_util::sync::CancellationToken;
+
+use super::adopt::live_nodes;
 
 const PERIOD: Duration = Duration::from_secs(5);
 /// Nodes remove their own expired sessions. After this additional time, a session has no owner.
@@ -22,6 +26,7 @@ pub(super) struct Expirer {
     pub(super) store: Arc<Store>,
     /// Without a cluster, this node is responsible.
     pub(super) cluster: Option<Cluster>,
+    pub(super) workers: Workers,
     pub(super) node: String,
     pub(super) counters: Arc<Counters>,
 }
@@ -43,13 +48,49 @@ impl Expirer {
     async fn sweep(&self) -> Result<(), StoreError> {
         let now = time::wall().saturating_sub(GRACE);
         let now = u64::try_from(now.as_millis()).unwrap_or_default();
+        let Some(until) = self.end_sessions(now).await? else { return Ok(()) };
         loop {
-            let expired = self.store.expire(now, BATCH_SIZE).await?;
+            let expired = self.store.expire(until, BATCH_SIZE).await?;
             self.counters.add(Metric::StoreSessionsExpired, expired.sessions.len() as u64);
             self.counters.add(Metric::StoreMessagesExpired, expired.messages.len() as u64);
             if expired.is_round {
                 return Ok(());
             }
+        }
+    }
+
+    /// Returns the time up to which no expired session is left, if that is known.
+    async fn end_sessions(&self, now: u64) -> Result<Option<u64>, StoreError> {
+        loop {
+            let expired = self.store.expired_sessions(now, BATCH_SIZE).await?;
+            let is_last_page = expired.len() < BATCH_SIZE;
+            let mut until = now;
+            let mut deletions = Vec::new();
+            for head in expired {
+                match head.record.as_ref().filter(|record| Workers::may_have_messages_for_others(record)) {
+                    Some(record) => {
+                        until = until.min(record.ends_at().unwrap_or(now).saturating_sub(1));
+                        self.adopt(head).await;
+                    }
+                    None => deletions.push(Op::DropSession { sid: head.sid, epoch: head.epoch }),
+                }
+            }
+            let count = deletions.len();
+            if count > 0 {
+                self.store.write(deletions).await?;
+                self.counters.add(Metric::StoreSessionsExpired, count as u64);
+            }
+            if is_last_page || count == 0 {
+                return Ok(is_last_page.then_some(until));
+            }
+        }
+    }
+
+    /// No registrar knows a placeholder, so none would refuse the claim while its node is still handing over the jobs.
+    async fn adopt(&self, head: SessionHead) {
+        let is_live = *head.node == *self.node || self.cluster.iter().any(|it| live_nodes(it).contains(&*head.node));
+        if !(is_live && head.record.as_ref().is_some_and(SessionRecord::is_placeholder)) {
+            self.workers.adopt(head).await;
         }
     }
 }
@@ -58,7 +99,8 @@ impl Expirer {
 pub(super) mod tests {
     #![allow(clippy::unwrap_used)]
     use brokerd_base::metrics::Metrics;
-    use store::{Batch, Claim, Op, SessionRecord};
+    use brokerd_config::{Sources, load};
+    use store::{Batch, Claim};
 
     use super::*;
 
@@ -102,7 +144,10 @@ pub(super) mod tests {
             store_orphan(&store, &format!("old-{number}"), 1, 1_000).await;
         }
         let counters = Metrics::default().block();
-        let expirer = Expirer { store: store.clone(), cluster: None, node: "n".into(), counters: counters.clone() };
+        let sources = Sources { set: vec!["node.data_dir=/nowhere".into()], ..Sources::default() };
+        let workers = Workers::new(&load(&Sources { node_name: Some("n".into()), ..sources }).unwrap().node);
+        let expirer =
+            Expirer { store: store.clone(), cluster: None, workers, node: "n".into(), counters: counters.clone() };
         expirer.sweep().await.unwrap();
         let mut left = Vec::new();
         let mut after = None;

@@ -64,7 +64,11 @@ pub(super) fn listeners(config: &Config, base: &NodeParts) -> anyhow::Result<Arc
     let listeners = Listeners::bind(&config.listeners, Arc::new(base.workers.clone()), base.tickets.clone())?;
     let listeners = Arc::new(listeners.with_data_dir(base.data.path()));
     let weak = Arc::downgrade(&listeners);
-    base.access.check_certificates_with(move |id, chain| weak.upgrade().is_some_and(|all| all.revoke(id, chain)));
+    base.access.check_chains_with(move |chain| {
+        let Some(all) = weak.upgrade() else { return false };
+        all.revoke(&chain.listener, &chain.certificates)
+            || all.has_removed_ca(&chain.listener, &chain.certificates, &chain.trusted_cas)
+    });
     Ok(listeners)
 }
 

@@ -26,7 +26,8 @@ pub(super) fn start_maintenance(
     tasks.spawn(boxed(external_auth::run(access, workers, alarms, stop.clone())));
     if let Some(store) = base.shared_store() {
         let (cluster, node, counters) = (cluster.cloned(), base.name.clone(), base.metrics.block());
-        tasks.spawn(boxed(expiry::Expirer { store, cluster, node, counters }.run(stop.clone())));
+        let workers = base.workers.clone();
+        tasks.spawn(boxed(expiry::Expirer { store, cluster, workers, node, counters }.run(stop.clone())));
     }
     if let (Some(cluster), Some(store)) = (cluster, base.shared_store()) {
         let (cluster, workers, clock) = (cluster.clone(), base.workers.clone(), base.clock.clone());

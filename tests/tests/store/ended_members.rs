@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use tests::cluster::Cluster;
+use tests::clock::Clock;
+use tests::cluster::{Cluster, metric};
+use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, property_u32};
 use tests::raw::Raw;
 use tests::stores::{Backend, StoreServer};
+use tests::wait::{MAX_WAIT, eventually};
 
 use crate::lost_node::{FAILOVER_TIMEOUT, wait_for_replicas};
 
@@ -42,11 +45,27 @@ async fn assert_jobs_survive(mut cluster: Cluster, end: End) {
         End::CleanStart => Some(Raw::connect(survivor, &connect).await),
         End::CleanSession(node) => Some(Raw::connect(cluster.nodes[node].mqtt(), &Connect::v5("ends")).await),
     };
-    let mut other = Raw::connect(survivor, &Connect::v5("other").persistent()).await.timeout(FAILOVER_TIMEOUT);
+    assert_other_gets(&cluster.nodes[0], JOBS).await;
+}
+
+async fn assert_other_gets(node: &Node, jobs: u32) {
+    let mut other = Raw::connect(node.mqtt(), &Connect::v5("other").persistent()).await.timeout(FAILOVER_TIMEOUT);
     let mut received = BTreeSet::new();
-    while received.len() < JOBS as usize {
+    while received.len() < jobs as usize {
         received.insert(other.receive().await.payload);
     }
+}
+
+/// Leaves `other` as an offline member, and returns the member `ends`, to which all jobs were sent or are queued.
+async fn member_with_jobs(node: &Node, jobs: u32, expiry: u32) -> Raw {
+    let mut other = Raw::connect(node.mqtt(), &Connect::v5("other").persistent()).await;
+    other.subscribe(GROUP, 1).await;
+    other.disconnect().await;
+    let connect = Connect::v5("ends").property(property_u32(SESSION_EXPIRY_INTERVAL, expiry));
+    let mut member = Raw::connect(node.mqtt(), &connect).await;
+    member.subscribe(GROUP, 1).await;
+    Raw::connect(node.mqtt(), &Connect::v5("publisher")).await.publish_numbers("jobs", 0..jobs).await;
+    member
 }
 
 #[tokio::test]
@@ -64,4 +83,66 @@ async fn jobs_in_a_replica_outlive_their_session() {
         wait_for_replicas(&cluster, "1").await;
         assert_jobs_survive(cluster, end).await;
     }
+}
+
+/// The nodes that follow have other names and no directories, like new containers.
+#[tokio::test]
+async fn jobs_in_a_database_outlive_a_session_that_expired_while_no_node_ran() {
+    let run = async |backend, is_clustered| {
+        let store = StoreServer::start(backend);
+        let mut old = Node::start(store.options(NodeOptions::single("old"))).await;
+        let mut member = member_with_jobs(&old, JOBS, 10).await;
+        member.send(tests::packet::DISCONNECT).await;
+        while member.next_packet().await.is_some() {}
+        Raw::connect(old.mqtt(), &Connect::v5("publisher")).await.publish_retained("committed", b"x", 1).await;
+        old.kill9();
+        let clock = Clock::with_offset(50);
+        let options = if is_clustered { NodeOptions::clustered("new", &[]) } else { NodeOptions::single("new") };
+        let new = Node::start(store.options(options).with_clock(&clock)).await;
+        eventually(MAX_WAIT, "the expired session has ended", async || {
+            let ended = metric(&new, "session.terminated").await + metric(&new, "store.expired.sessions").await;
+            if ended > 0 { Ok(()) } else { Err(new.log()) }
+        })
+        .await;
+        assert_other_gets(&new, JOBS).await;
+    };
+    tokio::join!(run(Backend::Redis, false), run(Backend::Postgres, true));
+}
+
+async fn leave_with_unacknowledged_jobs(node: &Node, jobs: u32) -> Raw {
+    let mut member = member_with_jobs(node, jobs, 600).await;
+    for _ in 0..jobs {
+        member.expect_publish().await;
+    }
+    member.unsubscribe(GROUP).await;
+    member
+}
+
+#[tokio::test]
+async fn unacknowledged_jobs_return_to_a_former_group_after_a_restart() {
+    let mut node = Node::start(NodeOptions::single("n").set("persistence.backend", "disk")).await;
+    let _member = leave_with_unacknowledged_jobs(&node, 5).await;
+    node.restart().await;
+    assert_other_gets(&node, 5).await;
+}
+
+#[tokio::test]
+async fn unacknowledged_jobs_return_to_a_former_group_after_a_failover() {
+    let mut cluster = Cluster::start_with(3, |node| node.set("persistence.backend", "disk")).await;
+    wait_for_replicas(&cluster, "1").await;
+    let _member = leave_with_unacknowledged_jobs(&cluster.nodes[1], 5).await;
+    cluster.nodes[1].kill9();
+    assert_other_gets(&cluster.nodes[0], 5).await;
+}
+
+/// The group is full when the member moves, so its jobs move with it.
+#[tokio::test]
+async fn unacknowledged_jobs_return_to_a_former_group_after_a_move() {
+    let cluster = Cluster::start_with(2, |node| node.set("persistence.queue_depth", "5")).await;
+    let [first, second] = &cluster.nodes[..] else { unreachable!() };
+    let _member = leave_with_unacknowledged_jobs(first, 5).await;
+    Raw::connect(first.mqtt(), &Connect::v5("publisher")).await.publish_numbers("jobs", 5..10).await;
+    let _moved = Raw::connect(second.mqtt(), &Connect::v5("ends").persistent()).await;
+    second.ctl().run(&["sessions", "delete", "ends"]).await.ok();
+    assert_other_gets(first, 10).await;
 }

@@ -22,18 +22,35 @@ pub(super) struct LoginContext {
 }
 
 /// A client's certificate chain in DER, leaf first, and the listener that verified it.
+#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct CertChain {
-    pub(super) listener: String,
-    pub(super) certificates: Vec<Vec<u8>>,
+#[non_exhaustive]
+pub struct CertChain {
+    pub listener: String,
+    pub certificates: Vec<Vec<u8>>,
+    /// Digests of the listener's CAs that the chain names. They let any later process notice that a CA was removed.
+    pub trusted_cas: Vec<Vec<u8>>,
 }
 
-pub(super) type RevocationCheck = Box<dyn Fn(&str, &[Vec<u8>]) -> bool + Send + Sync>;
+impl CertChain {
+    #[must_use]
+    pub const fn new(listener: String, certificates: Vec<Vec<u8>>, trusted_cas: Vec<Vec<u8>>) -> Self {
+        Self { listener, certificates, trusted_cas }
+    }
+}
+
+pub(super) type RevocationCheck = Box<dyn Fn(&CertChain) -> bool + Send + Sync>;
 
 impl Access {
     /// Sets the function that checks a listener's id and a client's chain against the revocation lists. Only the first
     /// call counts.
     pub fn check_certificates_with(&self, is_revoked: impl Fn(&str, &[Vec<u8>]) -> bool + Send + Sync + 'static) {
+        self.check_chains_with(move |chain| is_revoked(&chain.listener, &chain.certificates));
+    }
+
+    /// Like [`Self::check_certificates_with`], and the function also gets the CAs of a chain.
+    #[doc(hidden)]
+    pub fn check_chains_with(&self, is_revoked: impl Fn(&CertChain) -> bool + Send + Sync + 'static) {
         self.rules().logins.is_revoked.get_or_init(|| Box::new(is_revoked));
     }
 }
@@ -41,10 +58,16 @@ impl Access {
 impl Identity {
     /// Makes later publications depend on the client's certificates. `chain` returns the listener's id and the certificates.
     pub fn note_certificate(&mut self, chain: impl FnOnce() -> Option<(String, Vec<Vec<u8>>)>) {
+        self.note_chain(|| chain().map(|(listener, certificates)| CertChain::new(listener, certificates, Vec::new())));
+    }
+
+    /// Like [`Self::note_certificate`], and they also depend on the CAs of the chain.
+    #[doc(hidden)]
+    pub fn note_chain(&mut self, chain: impl FnOnce() -> Option<CertChain>) {
         if let Some(proof) = self.login.as_mut().filter(|proof| proof.chain.is_none())
-            && let Some((listener, certificates)) = chain()
+            && let Some(chain) = chain()
         {
-            Arc::make_mut(proof).chain = Some(Arc::new(CertChain { listener, certificates }));
+            Arc::make_mut(proof).chain = Some(Arc::new(chain));
         }
     }
 
@@ -62,9 +85,7 @@ impl Identity {
 impl Policy {
     pub(super) fn has_revoked_certificate(&self, identity: &Identity) -> bool {
         let chain = identity.login.as_ref().and_then(|proof| proof.chain.as_ref());
-        chain
-            .zip(self.logins.is_revoked.get())
-            .is_some_and(|(it, is_revoked)| is_revoked(&it.listener, &it.certificates))
+        chain.zip(self.logins.is_revoked.get()).is_some_and(|(chain, is_revoked)| is_revoked(chain))
     }
 
     /// Records the connection in the identity, if external sources need it. `claimed` is the user name in the CONNECT.

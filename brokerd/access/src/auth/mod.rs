@@ -62,6 +62,7 @@ use auth_files::AuthFiles;
 pub use authorize::{Check, Verdict};
 use brokerd_config as config;
 pub use client_rules::check_client_id;
+pub use context::CertChain;
 pub use credentials::{Connection, Credentials};
 pub use explain::{AuthzExplanation, DecidingRule};
 use external_auth::LoginExpiries;

@@ -48,6 +48,9 @@ struct StoredLogin {
     /// The client's attributes, as `name=value`.
     #[prost(string, repeated, tag = 10)]
     attributes: Vec<String>,
+    /// See [`CertChain::trusted_cas`].
+    #[prost(bytes, repeated, tag = 11)]
+    trusted_cas: Vec<Vec<u8>>,
 }
 
 /// The attributes that a token or a backend provided.
@@ -109,6 +112,7 @@ impl StoredLogin {
         }
         if let Some(chain) = &proof.chain {
             (login.listener, login.certificates) = (chain.listener.clone(), truncate_chain(&chain.certificates));
+            login.trusted_cas.clone_from(&chain.trusted_cas);
         }
         (login != Self::default()).then_some(login)
     }
@@ -160,8 +164,8 @@ impl Policy {
 
     fn restore_login(&self, identity: &Identity, message: &Message) -> Option<LoginRecord> {
         let login = StoredLogin::from_message(message)?;
-        let (context, StoredLogin { credential, external, tenant, listener, certificates, attributes, .. }) =
-            (login.context(), login);
+        let context = login.context();
+        let StoredLogin { credential, external, tenant, listener, certificates, attributes, trusted_cas, .. } = login;
         let topic = self.topic_for_rules(identity, topic_without_delay(message));
         let row = || self.user_row(identity.principal.full_name()?);
         let proof = match external {
@@ -177,7 +181,7 @@ impl Policy {
             None if row().is_some() => return None,
             None => LoginRecord::new(LoginOrigin::LOCAL),
         };
-        let chain = (!certificates.is_empty()).then(|| Arc::new(CertChain { listener, certificates }));
+        let chain = (!certificates.is_empty()).then(|| Arc::new(CertChain { listener, certificates, trusted_cas }));
         let stored = identity.scope().map(|scope| Scope::clone(scope));
         let mut scope = stored.unwrap_or_else(|| Scope { tenant: tenant.into(), ..Scope::default() });
         attributes

@@ -14,8 +14,8 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 use rustls::{RootCertStore, ServerConfig};
 
+use super::client_cas::ClientCas;
 use super::expiry;
-use super::removed_cas::RemovedCas;
 use super::resumption::ValidatingTicketer;
 use super::tls_files::{self, FileError, TlsFiles, file_error};
 use super::verifier::ExplainingVerifier;
@@ -36,7 +36,7 @@ pub(super) struct LoadedTls {
     /// Expiry in seconds since 1970, or 0 if unreadable.
     pub(super) expires: i64,
     pub(super) contents: TlsFiles,
-    pub(super) removed_cas: RemovedCas,
+    pub(super) client_cas: Arc<ClientCas>,
     files: Vec<FileStamp>,
 }
 
@@ -58,14 +58,14 @@ impl LoadedTls {
             config: Arc::new(config),
             expires: own.map_or(0, |own| *own.in_force.end()),
             contents,
-            removed_cas: RemovedCas::default(),
+            client_cas: Arc::default(),
             files,
         }
     }
 
     /// Call this before these files replace `former`, whose clients are still connected.
     pub(super) fn follow(&mut self, former: &Self) {
-        self.removed_cas.follow(&former.removed_cas, &former.contents.authorities, &self.contents.authorities);
+        Arc::make_mut(&mut self.client_cas).follow(&former.client_cas);
     }
 
     /// An unusable file is tried again, because corrected permissions do not change its stamp.
@@ -99,7 +99,8 @@ pub(super) fn load(
     let contents = TlsFiles::read(tls, former)?;
     let verifier = client_verifier(tls, &contents)?;
     let config = server_config(kind, tls, tickets, &contents, verifier.clone())?;
-    Ok(LoadedTls { removed_cas: RemovedCas::new(verifier), ..LoadedTls::new(config, contents, files) })
+    let client_cas = Arc::new(ClientCas::new(&contents.authorities, verifier));
+    Ok(LoadedTls { client_cas, ..LoadedTls::new(config, contents, files) })
 }
 
 /// `None` without `client_ca`.

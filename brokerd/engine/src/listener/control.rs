@@ -289,7 +289,7 @@ impl Listeners {
     }
 
     async fn close_revoked(&self) {
-        if !self.iter().any(|listener| listener.crl().is_some() || listener.removed_cas().is_some()) {
+        if !self.iter().any(|listener| listener.crl().is_some() || listener.has_removed_cas()) {
             return;
         }
         let clients = self.clients.clone();

@@ -4,13 +4,13 @@
 mod accept;
 mod bind;
 mod certificate;
+mod client_cas;
 mod control;
 mod expiry;
 mod in_process;
 mod rate;
 mod refusal_log;
 mod reload;
-mod removed_cas;
 mod resumption;
 mod saved_crls;
 mod service;
@@ -98,13 +98,16 @@ impl Listener {
 
     /// Whether a chain that this listener has accepted is revoked now, or has lost its CA.
     fn distrusts(&self, chain: &[impl AsRef<[u8]>]) -> bool {
-        self.is_chain_revoked(chain) || self.removed_cas().is_some_and(|removed| removed.distrusts(chain))
+        self.is_chain_revoked(chain) || self.client_cas().is_some_and(|cas| cas.distrusts(chain))
     }
 
-    /// `None` if no CA was removed.
-    fn removed_cas(&self) -> Option<removed_cas::RemovedCas> {
-        let loaded = self.tls.as_ref()?.read();
-        (!loaded.removed_cas.is_empty()).then(|| loaded.removed_cas.clone())
+    /// `None` without TLS.
+    fn client_cas(&self) -> Option<Arc<client_cas::ClientCas>> {
+        Some(self.tls.as_ref()?.read().client_cas.clone())
+    }
+
+    fn has_removed_cas(&self) -> bool {
+        self.client_cas().is_some_and(|cas| cas.has_removed())
     }
 
     /// The public keys of the CAs whose clients it accepts now.
@@ -333,11 +336,16 @@ impl Connected {
         transport.has_chain(|chain| self.listener.latest().distrusts(chain))
     }
 
-    /// The arguments of [`Listeners::revoke`], for use after the connection ends. `None` without a client certificate.
-    pub(crate) fn chain(&self, transport: &Transport) -> Option<(String, Vec<Vec<u8>>)> {
+    /// The client's certificates, for use after the connection ends. `None` without any.
+    pub(crate) fn certificates(&self, transport: &Transport) -> Option<Vec<Vec<u8>>> {
         let chain = std::cell::OnceCell::<Vec<Vec<u8>>>::new();
         transport.has_chain(|all| chain.set(all.iter().map(|it| it.to_vec()).collect()).is_ok());
-        chain.into_inner().filter(|chain| !chain.is_empty()).map(|chain| (self.listener(), chain))
+        chain.into_inner().filter(|chain| !chain.is_empty())
+    }
+
+    /// The digests of the listener's CAs that a chain names, for [`Listeners::has_removed_ca`].
+    pub(crate) fn trusted_cas(&self, chain: &[Vec<u8>]) -> Vec<Vec<u8>> {
+        self.listener.latest().client_cas().map(|cas| cas.named_by(chain)).unwrap_or_default()
     }
 
     /// Whether the listener was stopped after the client had connected.
@@ -366,6 +374,15 @@ impl Listeners {
             Some(listener) => listener.distrusts(chain),
             None => self.iter().any(|listener| listener.is_chain_revoked(chain)),
         }
+    }
+
+    /// Whether a listener has lost one of the CAs that it had for a chain, and the chain leads to no remaining one. Unlike
+    /// [`Self::revoke`], this also finds CAs that were removed before the node started.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_removed_ca(&self, id: &str, chain: &[Vec<u8>], trusted_cas: &[Vec<u8>]) -> bool {
+        let cas = self.iter().find(|listener| listener.id() == id).and_then(|listener| listener.client_cas());
+        cas.is_some_and(|cas| !cas.has_all(trusted_cas) && !cas.verifies(chain))
     }
 }
 

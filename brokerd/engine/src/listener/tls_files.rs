@@ -9,7 +9,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 
-use super::removed_cas::CaIdentity;
+use super::client_cas::CaIdentity;
 
 /// The configuration key, the file, and what is wrong with it.
 pub(super) type FileError = (&'static str, PathBuf, String);

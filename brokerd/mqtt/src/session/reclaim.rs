@@ -72,12 +72,13 @@ impl Session {
         reclaimed
     }
 
-    /// The serials of the shared subscriptions that have unacknowledged QoS 1 messages.
+    /// The serials of the shared subscriptions whose messages [`Self::reclaim`] can take. Only loaded bodies count.
     #[doc(hidden)]
     #[must_use]
-    pub fn reclaimable_in_flight(&self) -> BTreeSet<u32> {
-        let unacknowledged = self.outbound.in_flight.iter().filter(|one| one.entry.qos == Qos::AtLeastOnce);
-        unacknowledged.filter_map(|one| Some(one.entry.body.as_ref()?.shared?.get())).collect()
+    pub fn reclaimable_serials(&self) -> BTreeSet<u32> {
+        let in_flight = self.outbound.in_flight.iter().map(|one| &one.entry);
+        let entries = in_flight.filter(|entry| entry.qos == Qos::AtLeastOnce).chain(self.outbound.queue.iter());
+        entries.filter_map(|entry| Some(entry.body.as_ref()?.shared?.get())).collect()
     }
 
     /// See [`Self::flow`].

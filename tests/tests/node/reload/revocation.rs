@@ -486,6 +486,37 @@ async fn revocation_covers_stored_wills_and_delayed() {
 }
 
 #[tokio::test]
+async fn ca_that_is_removed_during_a_stop_covers_stored_wills_and_delayed() {
+    let pki = pki();
+    // The removed CA has the name of the one that stays.
+    pki.ca("ca+old", None, 1);
+    pki.client("old", "ca+old", 2);
+    pki.write("trusted.pem", bundle(&pki, &["ca", "ca+old"]));
+    let mut it =
+        ConfiguredNode::start(&format!("persistence.backend = 'disk'\n{}", listener(&pki, "tls", false))).await;
+    for name in ["old", "good"] {
+        let mut stream = handshake(&it.node, "tls:a", &client(&pki, &[name], &TLS13)).await.unwrap();
+        send_and_read_reply(&mut stream, &super::lost_permissions::with_delayed_will(name).encode()).await.unwrap();
+        let delayed = super::PublishOut::new("$delayed/2/later", name.as_bytes(), 1, 1).encode(super::Version::V5);
+        send_and_read_reply(&mut stream, &delayed).await.unwrap();
+    }
+    let reader = Connect::v5("reader").persistent();
+    let mut first = tests::raw::Raw::connect(it.node.mqtt(), &reader).await;
+    first.subscribe("later", 1).await;
+    first.subscribe("door", 1).await;
+    it.node.kill9();
+    pki.write("trusted.pem", pki.read("ca.pem"));
+    it.node.restart().await;
+    let mut reader = tests::raw::Raw::connect(it.node.mqtt(), &reader).await;
+    assert_eq!(reader.receive().await.text(), "good");
+    for name in ["old", "good"] {
+        it.node.ctl().run(&["sessions", "delete", name]).await.ok();
+    }
+    assert_eq!(reader.receive().await.text(), "good");
+    expect_metric(&it.node, "packets.publish.auth_error", 2).await;
+}
+
+#[tokio::test]
 async fn crl_from_before_ca_restore_is_refused() {
     let pki = pki();
     pki.write("lists.crl", pki.numbered_crl("ca", &[], 9, 1));

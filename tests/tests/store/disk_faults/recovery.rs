@@ -135,6 +135,49 @@ async fn new_member_gets_the_backlog_that_fills_the_disk() {
     assert_recovery(&node).await;
 }
 
+/// The disk has no space for a second copy of the jobs, so tsuccessor new member has them only in memory.
+#[tokio::test]
+async fn jobs_that_leave_a_member_on_a_full_disk_survive_a_crash() {
+    const JOBS: usize = 100;
+    for end in ["clean start", "deletion", "unsubscribe"] {
+        let Some(volume) = Volume::mount() else { return };
+        let mut node = Node::start(volume.options().set("mqtt.max_inflight", "1")).await;
+        let mut successor = viewer(&node, 1).await;
+        successor.subscribe("$share/g/pictures/+", 1).await;
+        successor.disconnect().await;
+        let mut member = viewer(&node, 0).await;
+        member.subscribe("$share/g/pictures/+", 1).await;
+        member.subscribe("$share/g/first", 1).await;
+        let mut camera = Raw::connect(node.mqtt(), &Connect::v5("camera")).await;
+        camera.publish("first", b"fills the window", 1).await;
+        member.expect_publish().await;
+        for number in 0..JOBS {
+            camera.publish(&format!("pictures/{number}"), &vec![0; PICTURE_BYTES], 1).await;
+        }
+        fill_disk(&volume.path, 4 << 20);
+        member.subscribe("other", 1).await; // the store checks after every write
+        match end {
+            "clean start" => {
+                drop(Raw::connect(node.mqtt(), &Connect { clean: true, ..Connect::v5("viewer0").persistent() }).await)
+            }
+            "deletion" => drop(node.ctl().run(&["sessions", "delete", "viewer0"]).await.ok()),
+            _ => drop(member.unsubscribe("$share/g/pictures/+").await),
+        }
+        camera.publish_retained("committed", b"", 1).await;
+        node.restart().await;
+
+        let mut successor = viewer(&node, 1).await;
+        let mut missing: BTreeSet<_> = (0..JOBS).map(|number| format!("pictures/{number}")).collect();
+        if end == "unsubscribe" {
+            node.ctl().run(&["sessions", "delete", "viewer0"]).await.ok();
+        }
+        while !missing.is_empty() {
+            missing.remove(&successor.receive().await.topic);
+        }
+        assert_recovery(&node).await;
+    }
+}
+
 #[tokio::test]
 async fn full_node_stores_a_will() {
     let Some(volume) = Volume::mount() else { return };

@@ -22,12 +22,12 @@ use crate::worker::mailbox::new_connections::{AuthenticatedClient, ClientHandove
 use crate::worker::parts::client_log::{ClientInfo, REVOKED, SESSION_OF_OTHER_USER};
 use crate::worker::parts::takeover::claims::ClaimKind;
 use crate::worker::parts::tenants::tenant::ConnectionPermit;
-use crate::worker::shard::reassign;
+use crate::worker::shard::close;
 use crate::worker::shared::Shared;
 use crate::worker::transfer::claiming::ActiveClaim;
 use crate::worker::transfer::queue::{ConnectPermit, NotAdmitted};
 use crate::worker::transfer::wake::WakePermit;
-use crate::worker::transfer::{queue, replicated, resume, shared_store, stored_jobs, unreplicated, wake};
+use crate::worker::transfer::{queue, replicated, resume, shared_store, unreplicated, wake};
 
 /// The shortest pause between two attempts of a CONNECT.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -320,17 +320,20 @@ async fn prepare_session(
     claiming: &mut ActiveClaim,
 ) -> Result<Option<Sid>, StoreError> {
     let store = shard.borrow().shared().store.clone();
-    let member = reassign::with_unread_jobs(&shard.borrow(), &negotiated.client_id);
-    if let Some(member) = member {
-        stored_jobs::load(shard, member).await; // the CONNECT may end the session
+    // Clients that need nothing from the store may still connect.
+    if store.is_some() && negotiated.session_expiry > 0 && shard.borrow().is_store_far_behind() {
+        return Err(StoreError::Full);
+    }
+    let must_follow = close::end_member_before_claim(&mut shard.borrow_mut(), negotiated, grant.epoch);
+    // A shared store does this before each claim.
+    if must_follow && negotiated.session_expiry > 0 {
+        resume::with_timeout(shard, resume::await_submitted(shard)).await?;
     }
     // The registrar names no other node if the session was here. But another node may have fetched it since.
     if claim.known != Epoch::default() && !claim.clean_start {
         grant.previous.get_or_insert_with(|| shard.borrow().shared().node.to_string());
     }
     match store {
-        // Clients that need nothing from the store may still connect.
-        Some(_) if negotiated.session_expiry > 0 && shard.borrow().is_store_far_behind() => Err(StoreError::Full),
         Some(store) if store.caps().is_shared => {
             shared_store::prepare_connect(shard, &store, negotiated, claim, grant, claiming).await
         }

@@ -24,7 +24,7 @@ use crate::worker::mailbox::new_connections::{AcceptedSocket, AuthenticatedClien
 use crate::worker::parts::client_log::refusal::Refusal;
 use crate::worker::parts::client_log::{ClientInfo, REFUSED, WILL_DENIED, limit_texts};
 use crate::worker::parts::intake::PreConnectMemory;
-use crate::worker::sessions::access::connection_info;
+use crate::worker::sessions::access::{cert_chain, connection_info};
 use crate::worker::settings::rewrite::ClientNames;
 
 /// A login that takes less time is not checked for a closed socket, because no client gives up this soon.
@@ -348,7 +348,7 @@ async fn check_will(
         || identity.attributes().next().is_some()
         || identity.has_unstored_tenant()
     {
-        identity.note_certificate(|| connected.chain(transport));
+        identity.note_chain(|| cert_chain(connected, transport));
         *will = identity.attach_login(&negotiated.client_id, will);
     }
     let check = Check::new(&negotiated.client_id, &identity, Action::Publish(will.topic()));

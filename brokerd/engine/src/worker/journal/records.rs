@@ -4,13 +4,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use brokerd_access::auth::Identity;
-use brokerd_base::time::Reading;
+use brokerd_base::time::{Reading, wall_millis};
 use bytes::Bytes;
-use mqtt::session::{Delivery, SessionSnapshot};
+use mqtt::session::{Delivery, MessageMeta, SessionSnapshot, Stage};
 use mqtt::{Message, Time};
-use store::{Body, Op, SessionRecord, Stored, UnixMillis};
+use store::{Body, Op, SessionRecord, Stored, UnixMillis, Waiting};
 
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::former_groups::{self, Membership};
 use crate::worker::sessions::replays::RetainedReplays;
 
 /// Converts a queued message. The body may later be moved to a shared record. Only a message that expires needs the clock.
@@ -55,7 +56,14 @@ pub(crate) fn identity(principal: Option<Box<str>>, ip: Option<IpAddr>) -> Ident
     Identity::of_stored_owner(principal.as_deref(), ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)))
 }
 
-pub(crate) fn to_record(entry: &Entry, clock: Reading) -> SessionRecord {
+/// What a record has beside the state of MQTT.
+#[derive(Default)]
+pub(crate) struct RecordExtras {
+    pub(crate) replays: RetainedReplays,
+    pub(crate) former_groups: Vec<Membership>,
+}
+
+pub(crate) fn to_record(entry: &Entry, former_groups: &[Membership], clock: Reading) -> SessionRecord {
     let kept = entry.session.kept();
     let mut record = SessionRecord {
         client_id: (&**entry.session.client_id()).into(),
@@ -71,11 +79,13 @@ pub(crate) fn to_record(entry: &Entry, clock: Reading) -> SessionRecord {
         serials: kept.serials,
     };
     entry.replays.add_to(&mut record);
+    former_groups::add_to(&mut record, former_groups);
     record
 }
 
-pub(crate) fn from_record(mut record: SessionRecord, clock: Reading) -> (Identity, SessionSnapshot, RetainedReplays) {
+pub(crate) fn from_record(mut record: SessionRecord, clock: Reading) -> (Identity, SessionSnapshot, RecordExtras) {
     let replays = RetainedReplays::take_from(&mut record);
+    let extras = RecordExtras { replays, former_groups: former_groups::take_from(&mut record) };
     let identity = identity(record.principal, record.ip);
     let kept = SessionSnapshot {
         version: record.version,
@@ -87,7 +97,7 @@ pub(crate) fn from_record(mut record: SessionRecord, clock: Reading) -> (Identit
         serials: record.serials,
         last_seq: record.next_seq.saturating_sub(1),
     };
-    (identity, kept, replays)
+    (identity, kept, extras)
 }
 
 pub(crate) fn qos2_receipt_ops(ops: &[Op]) -> Vec<Op> {
@@ -117,4 +127,19 @@ pub(crate) fn put_delayed(message: &Message, due: Time, client_id: &str, identit
         principal: principal(identity),
         ip: ip(identity),
     }))
+}
+
+pub(crate) fn to_message_meta(waiting: Waiting, clock: Reading) -> MessageMeta {
+    let stage = match waiting.packet_id {
+        None => Stage::Queued,
+        Some(id) if waiting.is_released => Stage::Released(id),
+        Some(id) => Stage::Sent(id),
+    };
+    let expires_at = waiting.expires_at.map(|at| clock.to_time(at));
+    MessageMeta { seq: waiting.seq, qos: waiting.qos, size: waiting.size as usize, expires_at, stage }
+}
+
+/// Only for a shared store, which uses the wall clock.
+pub(crate) fn has_ended(record: &SessionRecord) -> bool {
+    record.ends_at().is_some_and(|at| at <= wall_millis())
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use brokerd_access::auth::{Conversation, DecisionCache, Identity, QueryResults, Step};
 use brokerd_base::registry::batch::Moved;
-use brokerd_base::registry::{Boxed, Deletion, Epoch, Fetch, Fetched, LastWill, Loss, Owned};
+use brokerd_base::registry::{Boxed, Deletion, Epoch, Fetch, Fetched, LastWill, Owned};
 use brokerd_base::router::Outcome;
 use mqtt::Time;
 use mqtt::message::SharedMessage;
@@ -15,7 +15,7 @@ use crate::worker::journal::batches::UnreplicatedReceipts;
 use crate::worker::mailbox::new_connections::{AcceptedSocket, ClientHandover};
 use crate::worker::parts::authorizer::Requester;
 use crate::worker::parts::authorizer::pending::QueueKey;
-use crate::worker::parts::groups::redistribution::Handover;
+use crate::worker::parts::groups::handovers::{Handover, UnreadJobs};
 use crate::worker::parts::presence::InterruptedClients;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::exclusive::ExclusiveClaim;
@@ -129,8 +129,8 @@ pub(crate) enum Task {
     ResolveUnclaimed,
     /// Loads the bodies of messages for offline members of shared groups.
     LoadMembers(Vec<SessionHandle>),
-    /// Loads the jobs of a member, and then ends its session for a clean start on another node.
-    ReleaseMember(Box<str>, Loss, oneshot::Sender<()>),
+    /// Reads the jobs of an ended session from the store, and gives them to their groups.
+    HandOverStored(UnreadJobs),
     /// Adopts a session of a failed node. The result comes when other nodes know its routes.
     Adopt(Box<SessionHead>, oneshot::Sender<bool>),
     /// Another node owns a session now, and requests a page of it.

@@ -11,8 +11,7 @@ use store::{Receipts, SessionHead};
 
 use crate::worker::shard::failover::to_candidate;
 use crate::worker::shard::groups::FIRST_HOP_OF_MOVE;
-use crate::worker::shard::{Shard, reassign};
-use crate::worker::transfer::stored_jobs;
+use crate::worker::shard::{Shard, ended_members};
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
 impl Workers {
@@ -56,13 +55,9 @@ impl Workers {
     /// Loads stored sessions. They receive messages, but do nothing else before [`Self::resume`].
     pub async fn load_sessions(&self, heads: Vec<SessionHead>, receipts: Arc<Receipts>) {
         let load = move |shard: &mut Shard, heads: Vec<SessionHead>| {
-            heads.into_iter().filter_map(|head| shard.load_session(head, &receipts)).collect::<Vec<_>>()
+            heads.into_iter().for_each(|head| shard.load_session(head, &receipts));
         };
-        for ended in self.call_sharded(heads, |head| &head.client_id, load).await {
-            for head in ended {
-                stored_jobs::end_imported(self, head).await;
-            }
-        }
+        self.call_sharded(heads, |head| &head.client_id, load).await;
     }
 
     pub async fn load_delayed(&self, delayed: Vec<store::Delayed>) {
@@ -108,8 +103,7 @@ impl Workers {
         let concede = move |shard: &mut Shard, losers: Vec<Candidate>| {
             for Candidate { client_id, epoch, queued } in losers {
                 let Some(slot) = shard.sessions().find_if(&client_id, |entry| entry.epoch == epoch) else { continue };
-                if queued == Candidate::ENDED_BY_CLEAN_START && reassign::with_unread_jobs(shard, &client_id).is_some()
-                {
+                if queued == Candidate::ENDED_BY_CLEAN_START && ended_members::has_unread_jobs(shard, slot) {
                     let loss = Loss { epoch: Epoch(epoch.0 + 1), is_clean: true, is_awaited: false, is_alone: false };
                     shard.handle_superseded(&client_id, loss, tokio::sync::oneshot::channel().0);
                 } else {

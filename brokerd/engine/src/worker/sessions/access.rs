@@ -1,6 +1,6 @@
 //! A connection's state for re-authentication and for external sources of permissions. Most connections have none.
 
-use brokerd_access::auth::{Connection, Conversation, DecisionCache};
+use brokerd_access::auth::{CertChain, Connection, Conversation, DecisionCache};
 use mqtt::Version;
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
@@ -30,4 +30,11 @@ pub(crate) fn connection_info(connected: &Connected, transport: &Transport, vers
         certificate: transport.certificate(),
         is_mqtt_31: version == Version::V31,
     })
+}
+
+/// `None` without a client certificate.
+pub(crate) fn cert_chain(connected: &Connected, transport: &Transport) -> Option<CertChain> {
+    let certificates = connected.certificates(transport)?;
+    let trusted_cas = connected.trusted_cas(&certificates);
+    Some(CertChain::new(connected.listener(), certificates, trusted_cas))
 }

@@ -17,6 +17,9 @@ use crate::worker::settings::custom_queues::{CustomQueues, QueueProblems};
 /// How long duplicates are filtered after a session has arrived.
 const DEDUP_WINDOW: Duration = Duration::from_secs(30);
 
+/// How long after `cluster.down_after` the nodes may take to adopt a session from a shared store.
+const ADOPTION_TIME: Duration = Duration::from_secs(30);
+
 pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueProblems>) -> Settings {
     let (mqtt, persistence) = (&config.mqtt, &config.persistence);
     let capabilities = Capabilities {
@@ -83,6 +86,7 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueProblems>) -> S
         connect_timeout: mqtt.connect_timeout,
         dedup_window: DEDUP_WINDOW,
         offline_time: config.cluster.away_time,
+        adoption_wait: u64::try_from((config.cluster.down_after + ADOPTION_TIME).as_millis()).unwrap_or(u64::MAX),
         has_replicas: persistence.copies > 0 && config.cluster.secret.is_some(),
         max_offline_sessions: persistence.max_offline_sessions,
         queue_wait: u64::try_from(persistence.queue_wait.as_millis()).unwrap_or(u64::MAX),
@@ -119,6 +123,8 @@ pub(crate) struct Settings {
     pub(crate) dedup_window: Duration,
     /// How long a moved session waits for the messages of an unreachable node.
     pub(crate) offline_time: Duration,
+    /// How many milliseconds the jobs of an ended session wait for a member that only a shared store has yet.
+    pub(crate) adoption_wait: u64,
     /// Whether other nodes can serve this node's sessions from a replica.
     pub(crate) has_replicas: bool,
     pub(crate) max_offline_sessions: usize,

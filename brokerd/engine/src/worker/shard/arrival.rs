@@ -14,11 +14,11 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::worker::journal::records;
+use crate::worker::journal::records::RecordExtras;
 use crate::worker::parts::takeover::late_messages::MAX_SESSIONS;
 use crate::worker::parts::takeover::seen::DuplicateFilter;
 use crate::worker::parts::takeover::watermarks::Watermarks;
 use crate::worker::sessions::entry::MoveState;
-use crate::worker::sessions::replays::RetainedReplays;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::turn::ConfirmWaiter;
@@ -26,7 +26,7 @@ use crate::worker::turn::ConfirmWaiter;
 /// A session that is built from the pages of another node.
 pub(crate) struct FetchedSession {
     pub(crate) session: Session,
-    pub(crate) replays: RetainedReplays,
+    pub(crate) extras: RecordExtras,
     pub(crate) identity: Identity,
     pub(crate) sid: Option<Sid>,
     pub(crate) epoch: Epoch,
@@ -45,7 +45,7 @@ impl Shard {
     /// Makes a session live, unless a later one exists. Returns its handle, and the version of its routes.
     pub(crate) fn insert_fetched(&mut self, fetched: FetchedSession) -> Option<(SessionHandle, u64)> {
         self.begin_turn();
-        let FetchedSession { session, replays, identity, sid, epoch, .. } = fetched;
+        let FetchedSession { session, extras, identity, sid, epoch, .. } = fetched;
         let client_id = session.client_id().clone();
         if self.sessions.by_id(&client_id).is_some_and(|entry| entry.epoch > epoch) {
             sid.into_iter().for_each(|sid| self.push_op(Op::DropSession { sid, epoch: epoch.0 }));
@@ -57,10 +57,7 @@ impl Shard {
         } else {
             MoveState::Settled
         };
-        let (slot, version) = self.insert_offline(session, identity, sid, (epoch, stay), fetched.detached_at);
-        if let Some(entry) = self.sessions.at_mut(slot) {
-            entry.replays = replays;
-        }
+        let (slot, version) = self.insert_offline(session, identity, extras, sid, (epoch, stay), fetched.detached_at);
         self.save_session(slot);
         self.begin_arrival(slot, fetched.last_seq, true);
         if let Some(Unfetched { node, after }) = fetched.unfetched {

@@ -1,15 +1,17 @@
 //! Closes connections and ends sessions. Never waits for a client.
 
 use brokerd_base::metrics::Metric;
+use brokerd_base::registry::Epoch;
 use brokerd_base::time::wall_millis;
-use mqtt::session::{Closing, Due, Granted};
+use mqtt::session::{Closing, Due, Granted, Negotiated};
 use mqtt::{ReasonCode, Version, codec};
 
 use crate::worker::parts::client_log::refusal::Refusal;
 use crate::worker::parts::sent_wills::DueWill;
+use crate::worker::sessions::access::cert_chain;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::offline::{OfflineCount, is_interruption};
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, ended_members, handover};
 
 /// Minimum bytes per second of an unfinished packet for its client to count as alive. Even the slowest modems exceed
 /// this.
@@ -65,7 +67,7 @@ impl Shard {
         };
         let Some(mut conn) = entry.conn.take() else { return };
         if closing != Closing::Normal && entry.session.will().is_some() {
-            entry.identity.note_certificate(|| conn.connected.chain(&conn.transport));
+            entry.identity.note_chain(|| cert_chain(&conn.connected, &conn.transport));
         }
         conn.transport.close();
         if let Some(ticket) = conn.partial.take().and_then(|partial| partial.id) {
@@ -131,6 +133,7 @@ impl Shard {
 
     /// Ends a session without a connection. Publishes its pending will and removes its subscriptions.
     pub(crate) fn end_session(&mut self, slot: u32, why: Metric) {
+        let jobs = ended_members::take_jobs(self, slot);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -142,13 +145,14 @@ impl Shard {
         if entry.is_departing {
             self.takeovers.end_departure(&client_id);
         }
-        let left = self.take_undelivered(slot, of_others.iter().cloned(), true);
         self.unstore_session(slot);
         self.unindex_all(slot, &of_others, gone);
         self.sessions.remove(slot);
         self.offline.remove(slot);
         self.counters.inc(why);
-        self.reassign(slot, left);
+        if let Some(jobs) = jobs {
+            handover::send(self, jobs);
+        }
         if let Some(will) = will {
             self.send_own_will(will);
         }
@@ -213,6 +217,31 @@ impl Shard {
         self.offline.resume(slot);
         Some(slot)
     }
+}
+
+/// Ends a member's session before its client claims a new one in the store, because that claim would delete its jobs.
+/// Returns whether the claim must follow the current changes.
+pub(crate) fn end_member_before_claim(shard: &mut Shard, client: &Negotiated, epoch: Epoch) -> bool {
+    let now = shard.shared.now();
+    let replaced = shard.sessions.find_if(&client.client_id, |entry| {
+        let is_own = entry.sid().is_some() && entry.epoch < epoch && !entry.is_moving();
+        is_own && (client.clean_start || entry.conn.is_none() && entry.session.is_over(now))
+    });
+    let member = replaced.filter(|slot| ended_members::may_have_jobs(shard, *slot));
+    if let Some(slot) = member {
+        shard.begin_turn();
+        if client.clean_start {
+            shard.prepare_existing_session(slot, true);
+        } else {
+            shard.end_session(slot, Metric::SessionTerminated);
+        }
+    }
+    let must_follow = member.is_some() || shard.reassignments.has_placeholders();
+    if must_follow {
+        shard.begin_turn();
+        shard.submit();
+    }
+    must_follow
 }
 
 /// Whether the client has been sending one large packet. It may take many keep alive periods and leaves no room for a

@@ -19,7 +19,7 @@ use crate::worker::parts::takeover::arrivals::gap_marker;
 use crate::worker::parts::takeover::claims::{default_claim, ownership_of};
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::{Shard, reassign};
+use crate::worker::shard::{Shard, ended_members};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// With a shared store: how long a departed session stays if its new owner does not confirm it.
@@ -54,9 +54,6 @@ impl Shard {
     /// Handles the notification that another node owns the client id. `done` is dropped when all receivers have the
     /// will of the old connection. If the session moves, `done` also waits until the store has all its changes.
     pub(crate) fn handle_superseded(&mut self, client_id: &str, loss: Loss, done: oneshot::Sender<()>) {
-        if loss.is_clean && reassign::with_unread_jobs(self, client_id).is_some() {
-            return self.shared.mailboxes.get(self.worker).spawn(Task::ReleaseMember(client_id.into(), loss, done));
-        }
         let done = Arc::new(done);
         self.begin_turn();
         self.takeovers.take_unfinished(client_id); // another node finds the session now
@@ -104,7 +101,7 @@ impl Shard {
         } else if is_kept && self.takeovers.is_move_confirmed(client_id) {
             self.drop_moved(slot); // its new node ends it
         } else if self.sessions.get(session).is_some() {
-            let shares_jobs = is_store_shared && !self.groups_of(slot).is_empty();
+            let shares_jobs = is_store_shared && ended_members::may_have_jobs(self, slot);
             self.end_session(slot, Metric::SessionDiscarded);
             // The session must not return with a failover. Nor must its new node find its jobs, and hand them over again.
             if (self.turn.service.is_replicated() || shares_jobs) && is_stored {
@@ -291,8 +288,6 @@ impl Shard {
         if is_connected {
             self.counters.inc(Metric::SessionTakenover);
             self.disconnect(slot, ReasonCode::SessionTakenOver);
-        } else if entry.session.is_over(self.turn.now) && reassign::with_unread_jobs(self, &fetch.client_id).is_some() {
-            return Err(Fetched::Busy);
         } else if self.wakeup.timers_started {
             self.handle_timeout(slot); // it may have expired before its timer has run
         }
@@ -333,7 +328,10 @@ impl Shard {
         let Some(entry) = self.sessions.at(slot) else { return };
         let write = || {
             let mut record = Vec::new();
-            store::encode_session(&records::to_record(entry, clock), &mut record);
+            store::encode_session(
+                &records::to_record(entry, self.members.former.of(entry.handle(slot)), clock),
+                &mut record,
+            );
             record.into()
         };
         let record = self.takeovers.encoded_record(&fetch.client_id, fetch.offset, write);

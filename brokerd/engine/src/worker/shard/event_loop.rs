@@ -13,7 +13,7 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::parts::indexing::{MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, PostponedWork};
 use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::entry::NEVER;
-use crate::worker::shard::{Shard, observe, reassign, redistribute};
+use crate::worker::shard::{Shard, handover, observe, reassign, redistribute};
 
 /// Milliseconds between two sweeps.
 const SWEEP_INTERVAL: u64 = 1000;
@@ -21,9 +21,6 @@ const SWEEP_INTERVAL: u64 = 1000;
 const SWEEP_BATCH: usize = 16 * 1024;
 /// Smaller tables are not worth shrinking.
 const MIN_SHRINK_SLOTS: usize = 1024;
-
-/// Milliseconds until an expired member of a group checks again whether its jobs are loaded for the other members.
-const UNREAD_JOBS_DELAY: u64 = 500;
 
 impl Shard {
     /// Runs one round. Returns how long the worker may sleep.
@@ -138,11 +135,6 @@ impl Shard {
             let Some((at, session)) = self.timers.pop_due(now) else { break };
             // An earlier timer may have superseded this one.
             let Some(entry) = self.sessions.get_mut(session).filter(|entry| entry.timer_at == at) else { continue };
-            if self.members.has_unread_jobs(session) && entry.session.is_over(now) {
-                entry.timer_at = now.after_millis(UNREAD_JOBS_DELAY);
-                self.timers.set(entry.timer_at, session);
-                continue;
-            }
             entry.timer_at = NEVER;
             self.handle_timeout(session.slot);
             self.arm_timer(session.slot);
@@ -258,7 +250,7 @@ impl Shard {
             Command::ExclusiveLost { client_id, filter } => self.handle_exclusive_lost(&client_id, &filter),
             Command::CheckMember(member) => self.check_member(member),
             Command::Redistribute(due) => redistribute::run_pass(self, due),
-            Command::HandedOver(handover, outcome) => self.finish_handover(handover, outcome),
+            Command::HandedOver(handover, outcome) => handover::finish(self, handover, outcome),
             Command::Unpark => self.unpark_rows(),
             Command::AwaitReplica(receipts) => {
                 self.journal.unreplicated.push(receipts);

@@ -13,7 +13,7 @@ use crate::worker::parts::outbox::Receivers;
 use crate::worker::parts::outbox::outbox_receipts::OutboxReceipts;
 use crate::worker::parts::takeover::recovered::RecoveredState;
 use crate::worker::sessions::entry::{Entry, MoveState};
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, ended_members};
 
 impl Shard {
     pub(crate) fn apply_service_state(&mut self) {
@@ -34,8 +34,7 @@ impl Shard {
         self.route_outbox();
     }
 
-    /// Returns the session if a clean start has ended it, and the caller must give its jobs to their groups.
-    pub(crate) fn load_session(&mut self, head: SessionHead, receipts: &Arc<Receipts>) -> Option<SessionHead> {
+    pub(crate) fn load_session(&mut self, head: SessionHead, receipts: &Arc<Receipts>) {
         let (client_id, epoch) = (Arc::<str>::from(&*head.client_id), Epoch(head.epoch));
         let existing = self.sessions.find(&client_id);
         let has_later = existing.and_then(|slot| self.sessions.at(slot)).is_some_and(|entry| entry.epoch > epoch);
@@ -44,26 +43,23 @@ impl Shard {
         if has_later || has_ended {
             // A later stored session may be a copy of this one, with the same jobs.
             let may_have_moved = existing.and_then(|slot| self.sessions.at(slot)?.sid()).is_some();
-            let is_member = head.record.iter().flat_map(|record| &record.subscriptions).any(|it| it.is_shared());
-            if is_member && !may_have_moved && !head.queue.is_empty() {
-                return Some(head);
+            if may_have_moved || !ended_members::end_orphan(self, &head) {
+                self.push_op(Op::DropSession { sid: head.sid, epoch: head.epoch });
             }
-            self.push_op(Op::DropSession { sid: head.sid, epoch: head.epoch });
-            return None;
+            return;
         }
         if let Some(slot) = existing {
             self.drop_superseded(slot, false);
         }
         let was_connected = head.record.as_ref().is_some_and(|record| record.detached_at.is_none());
-        let (slot, _) = self.restore_session(head, MoveState::Loaded)?;
-        let handle = self.sessions.handle(slot)?;
+        let Some((slot, _)) = self.restore_session(head, MoveState::Loaded) else { return };
+        let Some(handle) = self.sessions.handle(slot) else { return };
         self.restore_exclusives(handle.slot);
         self.delete_watermarks();
         self.recovered.add_session(handle, receipts.clone());
         if was_connected && self.presence.is_on() {
             self.recovered.add_connected(client_id, epoch);
         }
-        None
     }
 
     /// The stored watermarks are not valid for a session from another store. After a further failure, they would hide
@@ -173,6 +169,8 @@ impl Shard {
         self.journal.unreplicated.clear();
         self.refuse_rows(|_| true);
         self.outbox.clear();
+        self.reassignments.clear();
+        self.redistribution.waiting.clear();
         self.outbox_receipts = OutboxReceipts::default();
         self.recovered = RecoveredState::default();
         self.evict_pending();

@@ -24,8 +24,6 @@ use crate::worker::turn::ConfirmWaiter;
 
 /// The hops of a new job count from 0. Those of a job that has left a queue count from here. No queue drops such a job.
 pub(crate) const FIRST_HOP_OF_MOVE: u8 = 16;
-/// The same for a job that is sent again, because a store has refused it.
-pub(super) const FIRST_HOP_OF_RETRY: u8 = 2 * FIRST_HOP_OF_MOVE;
 /// After this many hops, a job stays with any member, even if another member is in a better state.
 const MAX_SELECTIVE_HOPS: u8 = 6;
 /// Ends the search for a group whose last member has gone. Each hop follows a member that has moved or left, so a group
@@ -130,8 +128,12 @@ impl Shard {
     pub(super) fn queue_for_peer_member(&mut self, peer: PeerSlot, message: &SharedMessage, for_group: GroupDelivery) {
         let GroupDelivery { group, key, hops, floor } = for_group;
         let share = Share { serve: vec![group], key, hops, floor, only_groups: true, waits: true, ..Share::default() };
-        let outbound =
-            Outbound { message: message.clone(), ticket: None, share: Some(Arc::new(share)), retained_at: 0 };
+        let outbound = Outbound {
+            message: job_key::detach(message.clone()),
+            ticket: None,
+            share: Some(Arc::new(share)),
+            retained_at: 0,
+        };
         self.turn.push_to_peer(peer, outbound);
         self.flush_soon();
     }
@@ -308,8 +310,12 @@ impl Shard {
                 let ticket = (message.qos != Qos::AtMostOnce).then(|| self.turn.add_waiter(waiting, 1));
                 let GroupDelivery { group, key, hops, floor } = for_group;
                 let share = Share { serve: vec![group], key, hops, floor, only_groups: true, ..Share::default() };
-                let outbound =
-                    Outbound { message: message.clone(), ticket, share: Some(Arc::new(share)), retained_at: 0 };
+                let outbound = Outbound {
+                    message: job_key::detach(message.clone()),
+                    ticket,
+                    share: Some(Arc::new(share)),
+                    retained_at: 0,
+                };
                 self.turn.push_to_peer(peer, outbound);
                 self.flush_soon();
             }

@@ -13,6 +13,7 @@ use mqtt::session::{Delivery, Granted, Recorded, Session};
 use mqtt::{Receipt, Time, Version};
 use store::{Sid, State, UnixMillis};
 
+use crate::worker::journal::records::RecordExtras;
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::message_history::{
     HistoryState, MARKER_PREFIX, SESSION_PREFIX, SINCE_CREATION, recorded_filters,
@@ -74,7 +75,16 @@ impl<'a> LocalHistory<'a> {
             empty.expiry = u32::MAX;
             let mut session = Session::restore(client_id, empty, [], [], now);
             session.number();
-            shard.insert_offline(session, identity, new_sid, (epoch, MoveState::Settled), shard.shared.clock().wall).0
+            shard
+                .insert_offline(
+                    session,
+                    identity,
+                    RecordExtras::default(),
+                    new_sid,
+                    (epoch, MoveState::Settled),
+                    shard.shared.clock().wall,
+                )
+                .0
         });
         shard.sessions.at_mut(slot).into_iter().for_each(|entry| entry.epoch = entry.epoch.max(epoch));
         shard.save_session(slot);

@@ -58,6 +58,17 @@ impl Shard {
         self.sessions.at(slot).map(|entry| entry.session.shared_subscriptions().cloned().collect()).unwrap_or_default()
     }
 
+    /// Call this when the node starts, or adopts a session. A shared store may then have further sessions without a node.
+    pub(super) fn expect_adopted_members(&mut self) {
+        if self.journal.moves.is_store_shared {
+            self.members.incomplete_until = self.turn.now.after_millis(self.shared.settings.adoption_wait);
+        }
+    }
+
+    pub(crate) fn may_lack_members(&self) -> bool {
+        self.shared.now() < self.members.incomplete_until
+    }
+
     /// The best state among a group's members on all nodes. With a topic, only the members that can get it count.
     pub(super) fn best_member_state(&self, group: &str, topic: Option<&str>) -> Option<MemberState> {
         self.shared.index.groups().best_state(group, topic, self.shared.forward.up(), !self.is_stopping)

@@ -12,11 +12,13 @@ pub(crate) mod close;
 pub(crate) mod delayed;
 pub(crate) mod deliver;
 pub(crate) mod departure;
+pub(crate) mod ended_members;
 pub(crate) mod event_loop;
 pub(crate) mod exclusive;
 pub(crate) mod failover;
 pub(crate) mod flush;
 pub(crate) mod groups;
+pub(crate) mod handover;
 pub(crate) mod history;
 pub(crate) mod large_jobs;
 pub(crate) mod mapping;
@@ -66,6 +68,7 @@ use crate::worker::parts::client_log::ClientLog;
 use crate::worker::parts::delayed::DelayedMessages;
 use crate::worker::parts::fan_outs::FanOuts;
 use crate::worker::parts::groups::members::GroupMembers;
+use crate::worker::parts::groups::reassignments::Reassignments;
 use crate::worker::parts::groups::redistribution::Redistribution;
 use crate::worker::parts::indexing::Indexing;
 use crate::worker::parts::intake::Intake;
@@ -123,6 +126,7 @@ pub(crate) struct Shard {
     intake: Intake,
     members: GroupMembers,
     redistribution: Redistribution,
+    reassignments: Reassignments,
     message_events: MessageEvents,
     outbox: Outbox,
     presence: PresenceEvents,
@@ -164,6 +168,7 @@ impl Shard {
             intake: Intake::new(shared.settings.max_partial_bytes / workers),
             members: GroupMembers::new(shared.index.groups().goes_by_key()),
             redistribution: Redistribution::default(),
+            reassignments: Reassignments::default(),
             message_events: MessageEvents::new(),
             outbox: Outbox::new(shared.origin, worker),
             presence: PresenceEvents::new(shared.node.clone()),

@@ -10,12 +10,13 @@ use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos};
 
 use crate::worker::mailbox::command::Command;
-use crate::worker::parts::groups::redistribution::{Handover, StoredJobs};
+use crate::worker::parts::groups::handovers::{Handover, MovingJob, StoredJobs};
+use crate::worker::parts::groups::job_key;
 use crate::worker::parts::outbox::{OutboxRow, Receivers, needs_commit};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::groups::first_hop;
 use crate::worker::shard::route::RoutingResult;
-use crate::worker::shard::{Shard, observe, wills};
+use crate::worker::shard::{Shard, handover, observe, wills};
 use crate::worker::turn::ConfirmWaiter;
 
 /// How often parked messages check whether their member has moved.
@@ -103,7 +104,10 @@ impl Shard {
     ) {
         self.record_group_receipt(message, for_group);
         let hops = if moving.is_some() { first_hop(for_group.hops) } else { for_group.hops };
-        let row = self.store_row(message, Receivers::Group(GroupDelivery { hops, ..for_group.clone() }));
+        let row = self.store_row(
+            &job_key::detach(message.clone()),
+            Receivers::Group(GroupDelivery { hops, ..for_group.clone() }),
+        );
         self.confirm_after_commit(done.cloned());
         match moving {
             None => self.outbox.push(row),
@@ -179,14 +183,9 @@ impl Shard {
                 self.shared.mailboxes.settled(self.worker, ticket.iter().map(|it| (it.token, Outcome::Done)).collect());
             }
             Receivers::Group(for_group) => {
-                let handover = Handover {
-                    stored: StoredJobs::InOutbox(id),
-                    peers: self.turn.up,
-                    jobs: vec![(message.clone(), for_group.clone())],
-                };
-                let done = self.on_delivered(move |outcome| Command::HandedOver(handover, outcome));
                 let for_group = GroupDelivery { floor: self.outbox.lowest_open_number(), ..for_group };
-                self.choose_other_member(&message, &for_group, Some(&done));
+                let job = MovingJob::new(message, for_group, self.shared.index.groups().goes_by_publisher());
+                handover::route(self, Handover::new(StoredJobs::InOutbox(id), vec![job]));
             }
             Receivers::All { retained_at, from, publisher, ticket } => {
                 let from = from.filter(|from| self.sessions.get(*from).is_some()).map(|from| from.slot);

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
 use crate::worker::parts::rule_runner::{RuleResult, Sender};
+use crate::worker::sessions::access::cert_chain;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::route::{RoutingResult, is_bridge_status};
@@ -166,7 +167,7 @@ impl Shard {
             return;
         };
         if let Some(conn) = &entry.conn {
-            entry.identity.note_certificate(|| conn.connected.chain(&conn.transport));
+            entry.identity.note_chain(|| cert_chain(&conn.connected, &conn.transport));
         }
         let (session, is_v5) = (entry.handle(slot), entry.session.version() == Version::V5);
         let (client_id, identity) = (entry.session.client_id().clone(), entry.identity.clone());

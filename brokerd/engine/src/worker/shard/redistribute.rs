@@ -13,9 +13,10 @@ use store::State;
 use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::redistribution::{Activity, BATCH_TIMEOUT, Batch};
-use crate::worker::shard::Shard;
+use crate::worker::sessions::former_groups::Membership;
 use crate::worker::shard::member_state::{space_for_moves, space_in};
-use crate::worker::shard::reassign::Undelivered;
+use crate::worker::shard::reassign::{self, Undelivered};
+use crate::worker::shard::{Shard, ended_members, handover};
 use crate::worker::shared::Shared;
 
 /// Groups, sessions and jobs in one turn, because other clients wait meanwhile.
@@ -49,10 +50,11 @@ pub(crate) fn add_source(shard: &mut Shard, slot: u32, lacks_bodies: bool) {
     let mut is_new = false;
     for granted in entry.session.shared_subscriptions() {
         is_new |= shard.redistribution.add_source(&granted.filter, slot);
-        if lacks_bodies {
-            shard.redistribution.add_unloaded(slot);
-            shard.members.set_unread_jobs(entry.handle(slot), true);
-        }
+    }
+    if lacks_bodies && ended_members::may_have_jobs(shard, slot) {
+        shard.redistribution.add_unloaded(slot);
+        shard.members.set_unread_jobs(entry.handle(slot), true);
+        is_new = true;
     }
     if is_new {
         schedule(shard, Activity::Waiting);
@@ -84,21 +86,17 @@ pub(super) fn begin(shard: &mut Shard, slot: u32) {
 /// Returns the unacknowledged jobs of an offline session to the groups that it has left, if these have capacity.
 pub(super) fn return_to_former_groups(shard: &mut Shard, slot: u32) {
     let Some(session) = shard.sessions.handle(slot) else { return };
-    let groups = shard.members.former.take(session);
+    let mut groups = shard.members.former.of(session).to_vec();
     if groups.is_empty() {
         return;
     }
     let is_staying = shard.sessions.at(slot).is_some_and(|entry| !shard.takeovers.is_moving_or_claimed(entry));
     if is_staying && may_move(shard) {
-        let mut receivers = groups.clone();
-        receivers
-            .retain(|granted| shard.best_member_state(&granted.filter, None).is_some_and(MemberState::has_capacity));
-        let left = shard.take_undelivered(slot, receivers, true);
+        groups.retain(|it| shard.best_member_state(&it.group, None).is_some_and(MemberState::has_capacity));
+        let left = shard.take_undelivered(slot, groups, true);
         shard.reassign(slot, left);
     }
-    if let Some(entry) = shard.sessions.get(session) {
-        shard.members.former.add(session, &groups, &entry.session.reclaimable_in_flight());
-    }
+    reassign::update_former_groups(shard, slot, Vec::new());
 }
 
 /// Handles the timer: moves the next batch of each group.
@@ -113,10 +111,10 @@ pub(super) fn run_pass(shard: &mut Shard, due: Time) {
         let delay = if groups.holders(&group).1.is_empty() { 0 } else { ANNOUNCEMENT_DELAY };
         groups.end_redistribution(&group, now.after_millis(delay));
     }
-    let mut activity = Activity::Idle;
+    let mut activity = handover::continue_waiting(shard, MAX_WORK_PER_TURN);
     let is_store_down = shard.shared.store.as_ref().is_some_and(|store| matches!(store.state(), State::Down(_)));
     if shard.wakeup.runs_timers() && shard.turn.service.is_serving() && !is_store_down {
-        activity = load_bodies(shard);
+        activity = activity.min(load_bodies(shard));
     }
     if may_move(shard) {
         let mut work = MAX_WORK_PER_TURN;
@@ -140,7 +138,7 @@ fn may_move(shard: &mut Shard) -> bool {
         && space_for_moves(shard) != Some(0)
 }
 
-fn schedule(shard: &mut Shard, activity: Activity) {
+pub(super) fn schedule(shard: &mut Shard, activity: Activity) {
     if let Some((delay, due)) = shard.redistribution.next_timer(activity, shard.turn.now) {
         shard.schedule(delay, Command::Redistribute(due));
     }
@@ -250,7 +248,7 @@ fn move_jobs(
     if jobs.is_empty() {
         return None;
     }
-    let left = Undelivered { by_group: vec![(group.clone(), jobs)], removals: shard.out.changes.drain(..).collect() };
+    let left = Undelivered::new(vec![(Membership { group: group.clone(), serial }, jobs)], &mut shard.out);
     shard.reassign(slot, Some(left))
 }
 

@@ -7,17 +7,17 @@ use std::sync::Arc;
 use brokerd_access::auth::Identity;
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Epoch, stored_will_id};
-use brokerd_base::time::{Reading, wall_millis};
-use mqtt::session::{MessageMeta, Negotiated, Session, SessionSnapshot, Stage, Will};
+use brokerd_base::time::wall_millis;
+use mqtt::session::{Negotiated, Session, SessionSnapshot, Will};
 use mqtt::{Time, Version};
-use store::{Op, SessionHead, Sid, UnixMillis, Waiting};
+use store::{Op, SessionHead, Sid, UnixMillis};
 
-use crate::worker::journal::records;
+use crate::worker::journal::records::{self, RecordExtras};
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::message_history::{self, HistoryState};
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::{Shard, reassign, redistribute};
+use crate::worker::shard::{Shard, redistribute};
 
 #[derive(Debug, Default)]
 pub struct Restored {
@@ -47,6 +47,7 @@ pub struct RestoredSession {
 impl Shard {
     pub(crate) fn restore(&mut self, restored: Restored) {
         self.begin_turn();
+        self.expect_adopted_members();
         if self.presence.is_on() || self.wakeup.is_importing {
             self.presence.add_interrupted(&restored.sessions);
         }
@@ -70,18 +71,15 @@ impl Shard {
             return None; // after an import, the client may already have a new session
         }
         let (was_connected, detached_at) = (record.detached_at.is_none(), record.detached_at.unwrap_or(clock.wall));
-        let (identity, kept, replays) = records::from_record(record, clock);
-        let messages = head.queue.into_iter().map(|waiting| to_message_meta(waiting, clock));
+        let (identity, kept, extras) = records::from_record(record, clock);
+        let messages = head.queue.into_iter().map(|waiting| records::to_message_meta(waiting, clock));
         let mut session = Session::restore(client_id, kept, head.received, messages, clock.now);
         if message_history::recognize(&mut session, &identity) {
             HistoryState { resumed_at: wall_millis(), ..HistoryState::of(&session) }.write(&mut session);
         }
         self.counters.inc(Metric::SessionRestored);
         let (slot, version) =
-            self.insert_offline(session, identity, Some(head.sid), (Epoch(head.epoch), stay), detached_at);
-        if let Some(entry) = self.sessions.at_mut(slot) {
-            entry.replays = replays;
-        }
+            self.insert_offline(session, identity, extras, Some(head.sid), (Epoch(head.epoch), stay), detached_at);
         if was_connected || stay != MoveState::Loaded {
             self.save_session(slot); // the store may still show it as connected
         }
@@ -94,6 +92,7 @@ impl Shard {
         &mut self,
         mut session: Session,
         identity: Identity,
+        extras: RecordExtras,
         sid: Option<Sid>,
         (epoch, stay): (Epoch, MoveState),
         detached_at: UnixMillis,
@@ -106,6 +105,8 @@ impl Shard {
             self.insert_session(session, identity, SessionHistory::new(0, wall_millis().saturating_sub(gone_for)));
         if let Some(entry) = self.sessions.at_mut(slot) {
             (entry.epoch, entry.will_epoch, entry.move_state) = (epoch, epoch, stay);
+            entry.replays = extras.replays;
+            self.members.former.set(entry.handle(slot), extras.former_groups);
         }
         self.sessions.set_sid(slot, sid);
         self.offline.add();
@@ -147,7 +148,7 @@ impl Shard {
         };
         let session = Session::restore(client_id, session, [], [], clock.now);
         let identity = records::identity(kept.principal, kept.ip);
-        self.insert_offline(session, identity, None, (epoch, MoveState::Settled), clock.wall);
+        self.insert_offline(session, identity, RecordExtras::default(), None, (epoch, MoveState::Settled), clock.wall);
     }
 
     /// The first message after `after` without a body, if the session is still offline.
@@ -157,7 +158,16 @@ impl Shard {
             redistribute::add_source(self, session.slot, true); // the move or the CONNECT may fail
             return None;
         }
-        reassign::next_unread(self, session, after)
+        let entry = self.sessions.get_mut(session)?;
+        let Some(next) = entry.sid().zip(entry.session.missing_after(after)) else {
+            self.members.set_unread_jobs(session, false);
+            self.begin_turn();
+            redistribute::return_to_former_groups(self, session.slot);
+            return None;
+        };
+        self.begin_turn();
+        self.submit();
+        Some(next)
     }
 
     /// Stores the session from now on under `place`, or stops storing it.
@@ -259,14 +269,4 @@ impl Shard {
         message.id = kept.id;
         self.delayed.push(clock.to_time(kept.due), message, (*kept.client_id).into(), identity);
     }
-}
-
-fn to_message_meta(waiting: Waiting, clock: Reading) -> MessageMeta {
-    let stage = match waiting.packet_id {
-        None => Stage::Queued,
-        Some(id) if waiting.is_released => Stage::Released(id),
-        Some(id) => Stage::Sent(id),
-    };
-    let expires_at = waiting.expires_at.map(|at| clock.to_time(at));
-    MessageMeta { seq: waiting.seq, qos: waiting.qos, size: waiting.size as usize, expires_at, stage }
 }

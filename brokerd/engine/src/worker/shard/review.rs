@@ -16,6 +16,8 @@ use crate::worker::parts::authorizer::review::{ReviewOutcome, priority};
 use crate::worker::parts::client_log::REVOKED;
 use crate::worker::parts::delayed::DelayedMessage;
 use crate::worker::sessions::entry::Entry;
+use crate::worker::shard::handover;
+use crate::worker::shard::reassign::{self, memberships};
 use crate::worker::shard::{Shard, observe};
 
 /// The pause before failed reviews are repeated.
@@ -180,9 +182,13 @@ impl Shard {
         let denied = self.authorizer.revoke_subscriptions(entry, offline, self.turn.now, &mut findings);
         if !denied.is_empty() {
             // A revoked member may never acknowledge its messages.
-            let left = self.take_undelivered(slot, denied.iter().cloned(), true);
+            let left = self.take_undelivered(slot, memberships(&denied), true);
+            let jobs = reassign::prepare(self, slot, left);
             self.unsubscribe(slot, &denied);
-            self.reassign(slot, left);
+            if let Some(jobs) = jobs {
+                self.check_queue(slot);
+                handover::send(self, jobs);
+            }
             findings.subscriptions = denied.len() as u64;
             self.counters.add(Metric::AuthorizationRevoked, findings.subscriptions);
         }
@@ -212,8 +218,9 @@ impl Shard {
 
     /// Removes the queued messages of the subscriptions that a denied SUBSCRIBE has ended.
     pub(super) fn clean_up_revoked(&mut self, slot: u32, denied: &[Granted]) {
-        let left = self.take_undelivered(slot, denied.iter().cloned(), true);
+        let left = self.take_undelivered(slot, memberships(denied), true);
         self.reassign(slot, left);
+        reassign::update_former_groups(self, slot, memberships(denied));
         self.drop_denied_messages(slot, None, denied, &mut ReviewOutcome::default());
         self.counters.add(Metric::AuthorizationRevoked, denied.len() as u64);
     }

@@ -13,7 +13,7 @@ use store::{Claimed, Op, SessionHead, Sid, StoreError};
 
 use crate::worker::journal::batches::CommitResult;
 use crate::worker::journal::moves::PendingResult;
-use crate::worker::journal::records::{decode_delivery, encode_entry};
+use crate::worker::journal::records::{self, decode_delivery, encode_entry};
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::SessionHandle;
@@ -288,6 +288,10 @@ impl Shard {
             return None;
         }
         self.counters.inc(Metric::SessionAdopted);
+        self.begin_turn();
+        if !claimed.record.as_ref().is_some_and(records::has_ended) {
+            self.expect_adopted_members();
+        }
         let came = self.restore_claimed(client_id, claimed, epoch, false);
         // The will belongs to the previous connection. With the same epoch, a second copy from a returning node is
         // recognized as a duplicate.

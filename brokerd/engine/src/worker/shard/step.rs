@@ -9,7 +9,7 @@ use brokerd_base::router::{OnDelivered, Ticket};
 use mqtt::message::SharedMessage;
 use mqtt::session::{Change, Outputs, Session, SessionLimits, Tally};
 use mqtt::{Qos, Time};
-use store::{Op, Stamp};
+use store::{Op, SessionRecord, Sid, Stamp};
 
 use crate::worker::journal::{Journal, records};
 use crate::worker::shard::Shard;
@@ -200,9 +200,19 @@ impl Shard {
         let Some(sid) = entry.sid() else { return };
         entry.session.keep(false);
         let (epoch, session) = (entry.epoch.0, entry.handle(slot));
+        let record = self.reassignments.has_open(sid).then(|| records::to_record(entry, &[], self.shared.clock()));
         self.sessions.set_sid(slot, None);
         self.journal.unsaved.remove(&session);
-        self.push_op(Op::DropSession { sid, epoch });
+        match record {
+            Some(record) => self.keep_as_placeholder(sid, epoch, record),
+            None => self.push_op(Op::DropSession { sid, epoch }),
+        }
+    }
+
+    pub(super) fn keep_as_placeholder(&mut self, sid: Sid, epoch: u64, record: SessionRecord) {
+        let placeholder = record.into_placeholder(self.shared.clock().wall, platform::random());
+        self.journal.ops.extend(self.reassignments.keep_as_placeholder(sid, epoch, placeholder));
+        self.flush_soon();
     }
 
     /// Confirms deliveries from other workers or nodes once this turn's batch is committed.

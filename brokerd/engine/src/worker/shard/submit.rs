@@ -49,8 +49,8 @@ impl Shard {
                 continue;
             };
             let Some(sid) = entry.sid() else { continue };
-            let op = Op::SaveSession { sid, epoch: entry.epoch.0, record: Box::new(records::to_record(entry, clock)) };
-            self.journal.ops.push(op);
+            let record = Box::new(records::to_record(entry, self.members.former.of(session), clock));
+            self.journal.ops.push(Op::SaveSession { sid, epoch: entry.epoch.0, record });
         }
         if self.outbox_receipts.has_unsaved() && !self.journal.ops.is_empty() {
             self.outbox_receipts.save_watermarks(self.receiver_id(), &mut self.journal.ops);

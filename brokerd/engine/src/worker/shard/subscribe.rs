@@ -25,6 +25,7 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::settings::custom_queues::{BRIDGE_NOTES, NEEDS_RECEIPT};
 use crate::worker::settings::rewrite::fill_placeholders;
 use crate::worker::shard::Shard;
+use crate::worker::shard::reassign;
 use crate::worker::shared::Shared;
 use crate::worker::turn::ConfirmWaiter;
 
@@ -248,8 +249,9 @@ impl Shard {
         let filters = gone.iter().map(|granted| (&granted.filter, granted.options.qos));
         self.publish_subscriptions(slot, "unsubscribed", filters);
         // Messages in flight stay, because the client already has them.
-        let left = self.take_undelivered(slot, gone.iter().cloned(), false);
+        let left = self.take_undelivered(slot, reassign::memberships(gone), false);
         self.reassign(slot, left);
+        reassign::update_former_groups(self, slot, reassign::memberships(gone));
     }
 
     /// Handles an UNSUBSCRIBE that is too large for one step.

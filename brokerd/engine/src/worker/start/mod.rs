@@ -289,9 +289,7 @@ fn spawn_task(shard: ShardHandle, task: Task) {
         }
         Task::Rematch(messages, done) => spawn_local(relay::rematch(shard, messages, done)),
         Task::ResolveUnclaimed => spawn_local(unclaimed::resolve_all(shard)),
-        Task::ReleaseMember(client_id, loss, done) => {
-            spawn_local(stored_jobs::load_and_release(shard, client_id, loss, done))
-        }
+        Task::HandOverStored(unread) => spawn_local(stored_jobs::hand_over(shard, unread)),
         Task::LoadMembers(members) => spawn_local(resume::load_group_member_queues(shard, members)),
         Task::Adopt(head, done) => spawn_with_reply(shared_store::adopt_session(shard, *head), done),
         Task::Fetch(fetch, done) => spawn_with_reply(serve::serve_page(shard, *fetch), done),

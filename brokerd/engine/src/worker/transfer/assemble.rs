@@ -126,7 +126,7 @@ impl<'a> SessionBuilder<'a> {
             return Err("it belongs to another client");
         }
         let here = self.shard.borrow().shared().clock();
-        let (identity, kept, replays) = records::from_record(record.clone(), clock);
+        let (identity, kept, extras) = records::from_record(record.clone(), clock);
         record.detached_at = Some(kept.detached_at.map_or(here.wall, |at| here.to_wall(at)));
         let received: Vec<PacketId> = received.iter().filter_map(|id| PacketId::new(*id)).collect();
         let mut session = Session::restore(self.client_id.clone(), kept, received.iter().copied(), [], clock.now);
@@ -149,7 +149,7 @@ impl<'a> SessionBuilder<'a> {
         };
         let fetched = FetchedSession {
             session,
-            replays,
+            extras,
             identity,
             sid,
             epoch: self.epoch,

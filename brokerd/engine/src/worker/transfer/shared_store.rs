@@ -6,19 +6,20 @@ use std::time::Duration;
 
 use brokerd_base::registry::{Claim, Epoch, Grant, Owned};
 use brokerd_base::router::Outcome;
-use brokerd_base::time::wall_millis;
-use mqtt::session::{Granted, Negotiated};
-use store::{Claimed, Op, SessionHead, Sid, State, Store, StoreError};
+use mqtt::session::Negotiated;
+use store::{Claimed, Op, SessionHead, SessionRecord, Sid, State, Store, StoreError};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::worker::handle::ShardHandle;
+use crate::worker::journal::records::has_ended;
 use crate::worker::mailbox::command::Task;
 use crate::worker::parts::takeover::claims::{ClaimKind, default_claim};
-use crate::worker::shard::reassign;
+use crate::worker::sessions::former_groups;
+use crate::worker::shard::ended_members;
 use crate::worker::transfer::claiming::ActiveClaim;
-use crate::worker::transfer::{resume, stored_jobs};
+use crate::worker::transfer::resume;
 use crate::worker::workers::Workers;
 
 /// How often to request a higher epoch from the registrar if the store has a newer one.
@@ -114,9 +115,11 @@ async fn claim_in_store(
                 if claimed.record.as_ref().is_some_and(|record| negotiated.clean_start || has_ended(record)) =>
             {
                 if shard.borrow().sessions().by_id(&negotiated.client_id).is_none_or(|entry| entry.is_departing) {
-                    let shared = shard.borrow().shared().clone();
-                    let jobs = stored_jobs::read(&shared, &claimed).await?;
-                    reassign::hand_over_orphans(&mut shard.borrow_mut(), jobs);
+                    let Claimed { sid, record, queue, received } = claimed;
+                    let client_id = (*negotiated.client_id).into();
+                    let node = (*shard.borrow().shared().node).into();
+                    let head = SessionHead { sid, client_id, epoch: grant.epoch.0, node, record, queue, received };
+                    ended_members::end_orphan(&mut shard.borrow_mut(), &head);
                 }
                 is_clean = true;
             }
@@ -141,12 +144,8 @@ async fn claim_in_store(
 fn may_have_orphaned_jobs(shard: &ShardHandle, client: &Negotiated) -> bool {
     let shard = shard.borrow();
     !client.is_assigned
-        && !shard.shared().index.groups().is_empty()
+        && (!shard.shared().index.groups().is_empty() || shard.may_lack_members())
         && shard.sessions().by_id(&client.client_id).is_none()
-}
-
-fn has_ended(record: &store::SessionRecord) -> bool {
-    record.ends_at().is_some_and(|at| at <= wall_millis())
 }
 
 /// Waits until every peer routes to this node or sends it everything, or until `cluster.subscribe_timeout`.
@@ -163,7 +162,7 @@ pub(crate) async fn adopt_session(shard: ShardHandle, head: SessionHead) -> bool
     let Some(store) = shard.borrow().shared().store.clone() else { return true };
     let client_id: Arc<str> = (*head.client_id).into();
     let Some(record) = &head.record else { return true };
-    let is_over = has_ended(record) && record.will.is_none() && !record.subscriptions.iter().any(Granted::is_shared);
+    let is_over = has_ended(record) && !Workers::may_have_messages_for_others(record);
     if is_over || !shard.borrow().lacks_session(&client_id) {
         return true;
     }
@@ -226,6 +225,13 @@ async fn take_orphan(shard: &ShardHandle, store: &Store, client_id: &Arc<str>, e
 }
 
 impl Workers {
+    /// Whether a stored session may have a will, or jobs of a group. Only a node that has the session can end it then.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_have_messages_for_others(record: &SessionRecord) -> bool {
+        record.will.is_some() || !former_groups::all_memberships(record).is_empty()
+    }
+
     /// Takes over a session of a failed node. Completes when every node routes to it, or when another node owns it.
     /// Returns false if the failed node may still own it.
     pub async fn adopt(&self, head: SessionHead) -> bool {

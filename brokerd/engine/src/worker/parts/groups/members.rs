@@ -1,12 +1,14 @@
 //! Derives the state of each group member from its connection, its queue and its progress.
 
+use std::collections::BTreeMap;
+
 use brokerd_base::router::MemberState;
 use mqtt::Time;
 use mqtt::session::{QueueLimits, Session};
 use platform::hash::HashMap;
 
-use crate::worker::parts::groups::former::FormerGroups;
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::former_groups::FormerGroups;
 use crate::worker::sessions::table::SessionHandle;
 
 /// With a hash strategy, a member keeps its share until it has received nothing in this many checks.
@@ -56,8 +58,6 @@ struct Member {
     /// From half of the limit, until the queue is below a quarter again.
     has_long_queue: bool,
     progress: Progress,
-    /// Whether only the store may have some of its jobs, as after a restart.
-    has_unread_jobs: bool,
     /// It offers no payloads of this size or more, until this time.
     kept_size: (usize, Time),
     /// Exists while a check is scheduled.
@@ -72,6 +72,10 @@ impl Member {
 
 pub(crate) struct GroupMembers {
     pub(crate) former: FormerGroups,
+    /// Until then, a shared store may have members that no node has adopted yet.
+    pub(crate) incomplete_until: Time,
+    /// The current and former members, by slot, that may have jobs only in the store, as after a restart.
+    with_unread_jobs: BTreeMap<u32, SessionHandle>,
     goes_by_key: bool,
     members: HashMap<SessionHandle, Member>,
     /// The number of connected members with a long queue. Any acknowledgement may change their state.
@@ -80,7 +84,14 @@ pub(crate) struct GroupMembers {
 
 impl GroupMembers {
     pub(crate) fn new(goes_by_key: bool) -> Self {
-        Self { former: FormerGroups::default(), goes_by_key, members: HashMap::default(), draining: 0 }
+        Self {
+            former: FormerGroups::default(),
+            incomplete_until: Time(0),
+            with_unread_jobs: BTreeMap::new(),
+            goes_by_key,
+            members: HashMap::default(),
+            draining: 0,
+        }
     }
 
     #[inline]
@@ -99,7 +110,6 @@ impl GroupMembers {
             state: MemberState::Ready,
             has_long_queue: false,
             progress,
-            has_unread_jobs: false,
             kept_size: (usize::MAX, Time(0)),
             interval: None,
         };
@@ -113,13 +123,15 @@ impl GroupMembers {
     }
 
     pub(crate) fn set_unread_jobs(&mut self, session: SessionHandle, has_unread_jobs: bool) {
-        if let Some(member) = self.members.get_mut(&session) {
-            member.has_unread_jobs = has_unread_jobs;
+        if has_unread_jobs {
+            self.with_unread_jobs.insert(session.slot, session);
+        } else if self.has_unread_jobs(session) {
+            self.with_unread_jobs.remove(&session.slot);
         }
     }
 
     pub(crate) fn has_unread_jobs(&self, session: SessionHandle) -> bool {
-        self.members.get(&session).is_some_and(|member| member.has_unread_jobs)
+        self.with_unread_jobs.get(&session.slot) == Some(&session)
     }
 
     /// The member has got a job that was too large for another. Such jobs would only come back if they moved.

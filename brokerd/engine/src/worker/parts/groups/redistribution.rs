@@ -5,12 +5,10 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use brokerd_base::router::{GroupDelivery, OnDelivered, PeerSet};
-use mqtt::message::SharedMessage;
-use mqtt::session::Change;
-use mqtt::{MessageId, Time};
-use store::Sid;
+use brokerd_base::router::OnDelivered;
+use mqtt::Time;
 
+use crate::worker::parts::groups::handovers::WaitingHandover;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::{SessionHandle, Sessions};
 
@@ -36,22 +34,6 @@ impl Activity {
             Self::Idle => 500,
         }
     }
-}
-
-/// Jobs that have left a member. Their stored copies stay until other members have confirmed them.
-pub(crate) struct Handover {
-    pub(crate) stored: StoredJobs,
-    pub(crate) jobs: Vec<(SharedMessage, GroupDelivery)>,
-    /// The peers that may have got them.
-    pub(crate) peers: PeerSet,
-}
-
-#[derive(Clone, Copy)]
-pub(crate) enum StoredJobs {
-    Nowhere,
-    /// See [`Redistribution::begin_reassign`].
-    InQueue((Sid, u64)),
-    InOutbox(MessageId),
 }
 
 /// The jobs that a group has moved at once.
@@ -83,9 +65,7 @@ pub(crate) struct Redistribution {
     /// When the next pass is due. Timers with another time are stale.
     due: Option<Time>,
     delay: u64,
-    /// Queue entries that stay stored until other members have the messages, by session and number of the reassignment.
-    reassigning: BTreeMap<(Sid, u64), Vec<Change>>,
-    last_reassignment: u64,
+    pub(crate) waiting: Vec<WaitingHandover>,
 }
 
 impl Redistribution {
@@ -153,7 +133,7 @@ impl Redistribution {
 
     /// Returns the timer that the caller must start, as its delay and its due time.
     pub(crate) fn next_timer(&mut self, activity: Activity, now: Time) -> Option<(Duration, Time)> {
-        if self.sources.is_empty() && self.unloaded.is_empty() && self.batches.is_empty() {
+        if self.sources.is_empty() && self.unloaded.is_empty() && self.batches.is_empty() && self.waiting.is_empty() {
             return None;
         }
         let activity = if self.batches.is_empty() { activity } else { activity.min(Activity::Waiting) };
@@ -170,21 +150,6 @@ impl Redistribution {
     /// Returns whether this was the current timer.
     pub(crate) fn end_timer(&mut self, due: Time) -> bool {
         self.due.take_if(|current| *current == due).is_some()
-    }
-
-    /// Returns the key under which [`Self::end_reassign`] returns these entries.
-    pub(crate) fn begin_reassign(&mut self, sid: Sid, entries: Vec<Change>) -> (Sid, u64) {
-        self.last_reassignment += 1;
-        self.reassigning.insert((sid, self.last_reassignment), entries);
-        (sid, self.last_reassignment)
-    }
-
-    pub(crate) fn end_reassign(&mut self, key: (Sid, u64)) -> Option<Vec<Change>> {
-        self.reassigning.remove(&key)
-    }
-
-    pub(crate) fn end_all_reassigns(&mut self, sid: Sid) -> Vec<Change> {
-        self.reassigning.extract_if((sid, 0)..=(sid, u64::MAX), |_, _| true).flat_map(|(_, entries)| entries).collect()
     }
 }
 

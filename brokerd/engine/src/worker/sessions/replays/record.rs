@@ -1,78 +1,39 @@
-//! The cursors in a session's record. They have the form of subscriptions, which earlier versions can read.
-//! docs/contributing/decisions/0065-retained-cursors-are-part-of-the-session.md
+//! The cursors in a session's record.
 
-use std::fmt::Write;
-
-use mqtt::packet::SubscriptionOptions;
-use mqtt::session::Granted;
 use store::SessionRecord;
 
 use super::{RetainedReplay, RetainedReplays};
-
-/// Earlier versions add no subscription below `$full-queue/` to their index, so these get no route and no message.
-const PREFIX: &str = "$full-queue/retained/";
-/// Above the range of Subscription Identifiers, so no client can make such a subscription.
-const CURSORS_ID: u32 = u32::MAX;
-/// Archives accept only valid filters, which have at most 65,535 bytes.
-const CHUNK_LEN: usize = 60_000;
+use crate::worker::sessions::record_lists::RETAINED_CURSORS;
 
 impl RetainedReplays {
     /// About how many bytes [`Self::add_to`] adds.
     pub(crate) fn size_in_record(&self) -> usize {
-        self.cursors().map(|(_, after)| PREFIX.len() + 2 * after.map_or(0, str::len)).sum()
+        self.cursors().map(|(_, after)| RETAINED_CURSORS.size_of(after.unwrap_or_default())).sum()
     }
 
     pub(crate) fn add_to(&self, record: &mut SessionRecord) {
-        let mut text = String::new();
-        for (serial, after) in self.cursors() {
-            // Writing to a string cannot fail.
-            let _ = write!(text, "{serial}:");
-            for byte in after.unwrap_or_default().bytes() {
-                let _ = write!(text, "{byte:02x}");
-            }
-            text.push(',');
-        }
-        for (number, chunk) in text.as_bytes().chunks(CHUNK_LEN).enumerate() {
-            // An earlier version must not give the same serial to another subscription.
-            let Some(serials) = record.serials.checked_add(1) else { return };
-            record.serials = serials;
-            record.subscriptions.push(Granted {
-                filter: format!("{PREFIX}{number}/{}", String::from_utf8_lossy(chunk)).into(),
-                options: SubscriptionOptions::default(),
-                id: CURSORS_ID,
-                serial: record.first_serial.wrapping_add(serials),
-            });
-        }
+        RETAINED_CURSORS.add_to(record, self.cursors().map(|(serial, after)| (serial, after.unwrap_or_default())));
     }
 
-    /// Leaves only the real subscriptions in the record. A replay with an unreadable cursor starts over.
+    /// Removes the cursors from the record. A replay with an unreadable cursor starts over.
     pub(crate) fn take_from(record: &mut SessionRecord) -> Self {
-        let is_chunk = |granted: &mut Granted| granted.id == CURSORS_ID && granted.filter.starts_with(PREFIX);
-        let mut text = String::new();
-        for granted in record.subscriptions.extract_if(.., is_chunk) {
-            text.extend(granted.filter.rsplit('/').next());
-        }
         let mut replays = Self::default();
-        for (serial, after) in text.split(',').filter_map(|cursor| cursor.split_once(':')) {
-            if let Ok(serial) = serial.parse() {
-                replays.0.get_or_insert_default().running.insert(serial, RetainedReplay::after(decode_topic(after)));
-            }
+        for (serial, after) in RETAINED_CURSORS.read(record) {
+            replays.0.get_or_insert_default().running.insert(serial, RetainedReplay::after(after));
         }
+        RETAINED_CURSORS.remove_from(record);
         replays
     }
-}
-
-fn decode_topic(hex: &str) -> Option<String> {
-    let byte_at = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
-    let bytes = (0..hex.len()).step_by(2).map(byte_at).collect::<Option<_>>()?;
-    String::from_utf8(bytes).ok().filter(|topic| !topic.is_empty())
 }
 
 #[cfg(test)]
 mod tests {
     use brokerd_base::router::is_full_queue_filter;
+    use mqtt::packet::SubscriptionOptions;
+    use mqtt::session::Granted;
 
     use super::*;
+    use crate::worker::sessions::record_lists::LIST_ID;
 
     fn record_with(filter: &str, id: u32) -> SessionRecord {
         let options = SubscriptionOptions::default();
@@ -139,7 +100,7 @@ mod tests {
 
     #[test]
     fn an_unreadable_cursor_starts_over() {
-        let mut record = record_with("$full-queue/retained/0/1:6é,x:61,2:ff,3", CURSORS_ID);
+        let mut record = record_with("$full-queue/retained/0/1:6é,x:61,2:ff,3", LIST_ID);
         assert!(RetainedReplays::take_from(&mut record).cursors().eq([(1, None), (2, None)]));
     }
 }

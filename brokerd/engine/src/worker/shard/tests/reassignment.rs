@@ -96,16 +96,34 @@ fn reassigned_messages_stay_until_peer_answers() {
         shard.shared.index.groups().set_remote(GROUP, PeerSlot(0), Weight { ready: 1, online: 1, total: 1 });
     });
     drop(leaver);
-    for attempt in ["the peer has it", "the peer has it again"] {
-        node.wait_until(attempt, || peer.0.lock().len() == 3);
+    for outcome in [Outcome::Full, Outcome::Full, Outcome::Done] {
+        node.wait_until("the peer has it", || peer.0.lock().len() == 3);
         assert_eq!(queued(&node, &store, 1), 3, "the peer may not have kept it");
         let tickets = std::mem::take(&mut *peer.0.lock());
         for ticket in tickets {
-            node.workers.mailboxes().settled(ticket.worker, vec![(ticket.token, Outcome::Full)]);
+            node.workers.mailboxes().settled(ticket.worker, vec![(ticket.token, outcome)]);
         }
     }
     node.wait_until("it is gone", || queued(&node, &store, 1) == 0);
-    assert_eq!(node.metric(Metric::StoreRefused), 3);
+}
+
+#[test]
+fn jobs_of_an_ended_session_stay_until_peer_answers() {
+    let (store, peer) = (memory(), Arc::new(SilentPeer::default()));
+    let node = Node::with_dependencies(&[], |_| peer.clone(), standalone(), Some(store.clone()));
+    let _leaver = member(&node, 3);
+    node.call(1, |shard| {
+        shard.shared.index.groups().set_remote(GROUP, PeerSlot(0), Weight { ready: 1, online: 1, total: 1 });
+    });
+    let client_id = node.client_id_on_worker(1, "leaver");
+    let _successor = node.client(Connect { client_id, clean: true, ..Connect::persistent(V5) });
+    node.wait_until("the peer has it", || peer.0.lock().len() == 3);
+    assert_eq!(queued(&node, &store, 1), 3, "a crash would lose them");
+    for ticket in peer.0.lock().drain(..) {
+        node.workers.mailboxes().settled(ticket.worker, vec![(ticket.token, Outcome::Done)]);
+    }
+    node.wait_until("it is gone", || queued(&node, &store, 1) == 0);
+    assert_eq!(node.runtime.block_on(store.scan_sessions(None, 10, false)).unwrap().items.len(), 1);
 }
 
 /// A peer that counts as down. This node knows none of its routes.

@@ -9,6 +9,7 @@ use crate::worker::handle::ShardHandle;
 use crate::worker::parts::takeover::claims::ownership_of;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
+use crate::worker::shard::ended_members::may_have_jobs;
 use crate::worker::transfer::serve;
 use crate::worker::workers::{Cursor, Workers};
 
@@ -56,7 +57,8 @@ fn list_movable(shard: &Shard, mut place: u32, limit: usize) -> MovableSessions 
     while place < end && bytes < MAX_BYTES && found.batch.len() + found.singles.len() < limit {
         if let Some(entry) = shard.sessions().at(place).filter(|entry| entry.conn.is_none()) {
             // Gaps travel with the watermarks, which a batch lacks.
-            match size_in_batch(entry).filter(|_| !shard.arrivals().has_open_gap(entry.handle(place))) {
+            let moves_alone = shard.arrivals().has_open_gap(entry.handle(place)) || may_have_jobs(shard, place);
+            match size_in_batch(entry).filter(|_| !moves_alone) {
                 _ if shard.is_claimed_but_not_fetched(entry) => found.claimed.push(entry.session.client_id().clone()),
                 _ if entry.is_moving() => {}
                 _ if entry.identity.principal.is_bridge() => found.bridges.push(entry.session.client_id().clone()),

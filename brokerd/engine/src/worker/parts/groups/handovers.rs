@@ -1,0 +1,200 @@
+//! Jobs on their way to other members, and those that the store of their new member has refused.
+
+use std::sync::Arc;
+
+use brokerd_base::router::{GroupDelivery, PeerSet};
+use mqtt::message::SharedMessage;
+use mqtt::{MessageId, Qos, Time};
+
+use crate::worker::parts::groups::job_key;
+use crate::worker::parts::groups::reassignments::ReassignmentId;
+use crate::worker::sessions::former_groups::Membership;
+
+/// Milliseconds until a refused job is sent again. The delay doubles, because each attempt may cause a duplicate.
+const FIRST_RETRY_DELAY: u64 = 250;
+const MAX_RETRY_DELAY: u64 = 600_000;
+/// A repeated handover is small, so that it fits the reserve of a full disk.
+const MAX_RETRY_JOBS: usize = 250;
+const MAX_RETRY_BYTES: usize = 256 << 10;
+
+#[derive(Clone, Copy)]
+pub(crate) enum StoredJobs {
+    Nowhere,
+    InQueue(ReassignmentId),
+    InOutbox(MessageId),
+}
+
+/// Entries of a placeholder that may be jobs. Only their bodies tell.
+pub(crate) struct UnreadJobs {
+    pub(crate) id: ReassignmentId,
+    /// In ascending order.
+    pub(crate) seqs: Vec<u64>,
+    pub(crate) groups: Vec<Membership>,
+}
+
+pub(crate) struct MovingJob {
+    /// Only the receiver shares this copy. So its reference count shows whether the receiver is still working on it.
+    pub(crate) message: SharedMessage,
+    pub(crate) for_group: GroupDelivery,
+    /// An earlier handover may have the only stored copy of the job, and waits until this reference is gone.
+    _earlier: Option<SharedMessage>,
+    /// Whether a member on this node has got the job.
+    is_local: bool,
+}
+
+impl MovingJob {
+    /// With `needs_key`, the copy has the form in which a member keeps it.
+    pub(crate) fn new(job: SharedMessage, for_group: GroupDelivery, needs_key: bool) -> Self {
+        let (mut message, earlier) = match Arc::strong_count(&job) {
+            1 => (job, None),
+            _ => (Arc::new((*job).clone()), Some(job)),
+        };
+        if needs_key {
+            message = job_key::attach(&message, for_group.key);
+        }
+        Self { message, for_group, _earlier: earlier, is_local: false }
+    }
+
+    fn is_in_use(&self) -> bool {
+        Arc::strong_count(&self.message) > 1
+    }
+}
+
+/// Jobs that have left a member. Their stored copies stay until other members have stored or acknowledged them.
+pub(crate) struct Handover {
+    /// The parts of a repeated handover share this, and the last one deletes the copies.
+    pub(crate) stored: Arc<StoredJobs>,
+    pub(crate) jobs: Vec<MovingJob>,
+    /// The peers that may have got the jobs.
+    pub(crate) peers: PeerSet,
+    /// Whether this node's store may refuse a second copy of the jobs.
+    pub(crate) lacks_space: bool,
+    pub(crate) refusals: u32,
+}
+
+impl Handover {
+    pub(crate) fn new(stored: StoredJobs, jobs: Vec<MovingJob>) -> Self {
+        Self { stored: Arc::new(stored), jobs, peers: PeerSet::default(), lacks_space: false, refusals: 0 }
+    }
+}
+
+/// A handover that waits. It is unknown which of its jobs a store has refused, so all count as refused.
+pub(crate) struct WaitingHandover {
+    handover: Handover,
+    due: Time,
+}
+
+impl WaitingHandover {
+    /// The new members have the jobs only in memory.
+    pub(crate) fn refused(mut handover: Handover, now: Time) -> Self {
+        let delay = FIRST_RETRY_DELAY.saturating_mul(2_u64.saturating_pow(handover.refusals)).min(MAX_RETRY_DELAY);
+        handover.refusals = handover.refusals.saturating_add(1);
+        handover.jobs.retain(|job| job.message.qos != Qos::AtMostOnce);
+        for job in &mut handover.jobs {
+            job.is_local = handover.peers.is_empty();
+        }
+        Self { handover, due: now.after_millis(delay) }
+    }
+
+    /// No member has the jobs yet.
+    pub(crate) const fn unsent(handover: Handover, now: Time) -> Self {
+        Self { handover, due: now }
+    }
+
+    pub(crate) const fn was_refused(&self) -> bool {
+        self.handover.refusals > 0
+    }
+
+    pub(crate) fn stored(&self) -> StoredJobs {
+        *self.handover.stored
+    }
+
+    /// Forgets the jobs that members on this node have finished. No peer reports that, so other jobs are sent again once
+    /// `may_send` allows it. With `repeats_local`, so are the unfinished ones on this node. Returns the next jobs to send.
+    pub(crate) fn advance(
+        &mut self,
+        now: Time,
+        repeats_local: bool,
+        mut may_send: impl FnMut(&MovingJob) -> bool,
+    ) -> Option<Handover> {
+        if now < self.due {
+            return None;
+        }
+        let jobs = &mut self.handover.jobs;
+        jobs.retain_mut(|job| {
+            job.is_local |= job.is_in_use();
+            !job.is_local || job.is_in_use()
+        });
+        let mut bytes = 0;
+        let is_next = |job: &mut MovingJob| {
+            let is_next = bytes < MAX_RETRY_BYTES && (repeats_local || !job.is_local) && may_send(job);
+            if is_next {
+                bytes += job.message.heap_size();
+            }
+            is_next
+        };
+        let next: Vec<MovingJob> = jobs.extract_if(.., is_next).take(MAX_RETRY_JOBS).collect();
+        if next.is_empty() {
+            return None;
+        }
+        Some(Handover { stored: self.handover.stored.clone(), jobs: next, ..self.handover })
+    }
+
+    pub(crate) const fn is_finished(&self) -> bool {
+        self.handover.jobs.is_empty()
+    }
+
+    pub(crate) fn into_stored(self) -> Arc<StoredJobs> {
+        self.handover.stored
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mqtt::Message;
+
+    use super::*;
+
+    fn job(message: SharedMessage) -> MovingJob {
+        MovingJob::new(message, GroupDelivery { group: "g".into(), key: 7, hops: 0, floor: 0 }, true)
+    }
+
+    fn handover(jobs: usize, peers: PeerSet) -> Handover {
+        let mut message = Message::new("t", &[], b"x");
+        message.qos = Qos::AtLeastOnce;
+        let jobs = (0..jobs).map(|_| job(Arc::new(message.clone()))).collect();
+        Handover { peers, ..Handover::new(StoredJobs::Nowhere, jobs) }
+    }
+
+    fn repeated(waiting: &mut WaitingHandover, now: u64, has_capacity: bool) -> usize {
+        waiting.advance(Time(now), false, |_| has_capacity).map_or(0, |part| part.jobs.len())
+    }
+
+    #[test]
+    fn local_job_waits_for_its_last_member_and_is_not_repeated() {
+        for peers in [PeerSet::default(), PeerSet(1)] {
+            let handover = handover(1, peers);
+            let in_queue = job_key::attach(&handover.jobs[0].message, 7);
+            let mut waiting = WaitingHandover::refused(handover, Time(0));
+            assert_eq!((repeated(&mut waiting, 250, true), waiting.is_finished()), (0, false));
+            let moves_on = job(in_queue);
+            assert_eq!((repeated(&mut waiting, 300, true), waiting.is_finished()), (0, false));
+            drop(moves_on);
+            assert_eq!((repeated(&mut waiting, 350, true), waiting.is_finished()), (0, true));
+        }
+    }
+
+    #[test]
+    fn remote_jobs_are_repeated_in_parts_once_a_member_has_capacity() {
+        let mut waiting = WaitingHandover::refused(handover(300, PeerSet(1)), Time(0));
+        assert_eq!([repeated(&mut waiting, 249, true), repeated(&mut waiting, 250, false)], [0, 0]);
+        assert_eq!([repeated(&mut waiting, 300, true), repeated(&mut waiting, 350, true)], [250, 50]);
+        assert!(waiting.is_finished());
+    }
+
+    #[test]
+    fn delay_doubles_up_to_its_limit() {
+        let due = |refusals| WaitingHandover::refused(Handover { refusals, ..handover(1, PeerSet(1)) }, Time(0)).due.0;
+        assert_eq!([0, 1, 2, 20, u32::MAX].map(due), [250, 500, 1_000, 600_000, 600_000]);
+    }
+}

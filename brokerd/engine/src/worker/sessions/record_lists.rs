@@ -1,0 +1,73 @@
+//! Lists of serials and texts in a session's record. They have the form of subscriptions, which earlier versions can read.
+//! docs/contributing/decisions/0065-retained-cursors-are-part-of-the-session.md
+
+use std::fmt::Write;
+
+use mqtt::packet::SubscriptionOptions;
+use mqtt::session::Granted;
+use store::SessionRecord;
+
+/// Above the range of Subscription Identifiers, so no client can make such a subscription.
+pub(super) const LIST_ID: u32 = u32::MAX;
+/// Archives accept only valid filters, which have at most 65,535 bytes.
+const CHUNK_LEN: usize = 60_000;
+
+/// A list, named by the prefix of its filters. Earlier versions add no subscription below `$full-queue/` to their index,
+/// so these get no route and no message.
+#[derive(Clone, Copy)]
+pub(super) struct RecordList(&'static str);
+
+pub(super) const RETAINED_CURSORS: RecordList = RecordList("$full-queue/retained/");
+pub(super) const FORMER_GROUPS: RecordList = RecordList("$full-queue/groups/");
+
+impl RecordList {
+    /// About how many bytes an item adds to a record.
+    pub(super) const fn size_of(self, item: &str) -> usize {
+        self.0.len() + 2 * item.len()
+    }
+
+    pub(super) fn add_to<'a>(self, record: &mut SessionRecord, items: impl Iterator<Item = (u32, &'a str)>) {
+        let mut text = String::new();
+        for (serial, item) in items {
+            // Writing to a string cannot fail.
+            let _ = write!(text, "{serial}:");
+            for byte in item.bytes() {
+                let _ = write!(text, "{byte:02x}");
+            }
+            text.push(',');
+        }
+        for (number, chunk) in text.as_bytes().chunks(CHUNK_LEN).enumerate() {
+            // An earlier version must not give the same serial to another subscription.
+            let Some(serials) = record.serials.checked_add(1) else { return };
+            record.serials = serials;
+            record.subscriptions.push(Granted {
+                filter: format!("{}{number}/{}", self.0, String::from_utf8_lossy(chunk)).into(),
+                options: SubscriptionOptions::default(),
+                id: LIST_ID,
+                serial: record.first_serial.wrapping_add(serials),
+            });
+        }
+    }
+
+    /// An empty or unreadable text is `None`.
+    pub(super) fn read(self, record: &SessionRecord) -> Vec<(u32, Option<String>)> {
+        let chunks = record.subscriptions.iter().filter(|granted| self.is_chunk(granted));
+        let text: String = chunks.filter_map(|granted| granted.filter.rsplit('/').next()).collect();
+        let items = text.split(',').filter_map(|item| item.split_once(':'));
+        items.filter_map(|(serial, hex)| Some((serial.parse().ok()?, decode_text(hex)))).collect()
+    }
+
+    pub(super) fn remove_from(self, record: &mut SessionRecord) {
+        record.subscriptions.retain(|granted| !self.is_chunk(granted));
+    }
+
+    fn is_chunk(self, granted: &Granted) -> bool {
+        granted.id == LIST_ID && granted.filter.starts_with(self.0)
+    }
+}
+
+fn decode_text(hex: &str) -> Option<String> {
+    let byte_at = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+    let bytes = (0..hex.len()).step_by(2).map(byte_at).collect::<Option<_>>()?;
+    String::from_utf8(bytes).ok().filter(|text| !text.is_empty())
+}

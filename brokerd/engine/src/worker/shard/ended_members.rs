@@ -1,0 +1,89 @@
+//! Keeps the jobs of a session that ends. The store has them in a placeholder until other members do.
+
+use mqtt::Qos;
+use mqtt::message::SharedMessage;
+use mqtt::session::{MessageMeta, Stage};
+use store::{SessionHead, SessionRecord, Sid};
+
+use crate::worker::journal::records;
+use crate::worker::mailbox::command::Task;
+use crate::worker::parts::groups::handovers::{Handover, StoredJobs, UnreadJobs};
+use crate::worker::parts::groups::reassignments::ReassignmentId;
+use crate::worker::sessions::entry::MoveState;
+use crate::worker::sessions::former_groups::{self, Membership};
+use crate::worker::shard::{Shard, handover, reassign};
+
+/// Whether the session is or was a member, and the store may have jobs of it.
+pub(crate) fn may_have_jobs(shard: &Shard, slot: u32) -> bool {
+    let Some(entry) = shard.sessions.at(slot) else { return false };
+    entry.session.shared_subscriptions().next().is_some() || !shard.members.former.of(entry.handle(slot)).is_empty()
+}
+
+/// Takes the jobs of a session that is about to end. Send them once the session has left its groups.
+pub(super) fn take_jobs(shard: &mut Shard, slot: u32) -> Option<Handover> {
+    let groups = reassign::all_memberships(shard, slot);
+    if groups.is_empty() {
+        return None;
+    }
+    if let Some(entry) = shard.sessions.at(slot).filter(|_| has_unread_jobs(shard, slot))
+        && let Some(sid) = entry.sid()
+    {
+        let (messages, _) = entry.session.page(0, usize::MAX - 1, usize::MAX);
+        let unread = messages.into_iter().filter(|(_, body)| body.is_none()).map(|(message, _)| message);
+        read_later(shard, sid, unread, groups.clone());
+    }
+    let left = shard.take_undelivered(slot, groups, true);
+    reassign::prepare(shard, slot, left)
+}
+
+/// Whether some jobs of the session may be only in this node's store.
+pub(crate) fn has_unread_jobs(shard: &Shard, slot: u32) -> bool {
+    shard.sessions.at(slot).is_some_and(|entry| {
+        let is_only_copy = !entry.is_departing && matches!(entry.move_state, MoveState::Settled | MoveState::Loaded);
+        is_only_copy && shard.members.has_unread_jobs(entry.handle(slot))
+    })
+}
+
+/// Ends a stored session that no worker has. Returns false if it has no jobs, and the caller must delete it.
+pub(crate) fn end_orphan(shard: &mut Shard, head: &SessionHead) -> bool {
+    let Some(record) = &head.record else { return false };
+    let clock = shard.shared.clock();
+    let messages = head.queue.iter().map(|waiting| records::to_message_meta(*waiting, clock));
+    read_later(shard, head.sid, messages, former_groups::all_memberships(record));
+    let has_jobs = shard.reassignments.has_open(head.sid);
+    if has_jobs {
+        let next_seq = record.next_seq.max(head.queue.last().map_or(0, |last| last.seq + 1));
+        shard.keep_as_placeholder(head.sid, head.epoch, SessionRecord { next_seq, ..record.clone() });
+    }
+    has_jobs
+}
+
+fn read_later(shard: &mut Shard, sid: Sid, messages: impl Iterator<Item = MessageMeta>, groups: Vec<Membership>) {
+    // The client may have a QoS 2 message that was sent.
+    let may_move = |message: &MessageMeta| message.qos != Qos::ExactlyOnce || message.stage == Stage::Queued;
+    let mut seqs: Vec<u64> = messages.filter(may_move).map(|message| message.seq).collect();
+    if seqs.is_empty() || groups.is_empty() {
+        return;
+    }
+    seqs.sort_unstable();
+    let id = shard.reassignments.begin(sid, seqs.clone(), groups.clone());
+    shard.shared.mailboxes.get(shard.worker).spawn(Task::HandOverStored(UnreadJobs { id, seqs, groups }));
+}
+
+/// Whether this node still has to hand these jobs over. Otherwise its store has another owner.
+pub(crate) fn is_responsible(shard: &Shard, id: ReassignmentId) -> bool {
+    shard.reassignments.is_open(id)
+}
+
+/// Whether one of these groups has no known member, although a shared store may have one.
+pub(crate) fn awaits_members(shard: &Shard, groups: &[Membership]) -> bool {
+    shard.may_lack_members() && groups.iter().any(|it| shard.best_member_state(&it.group, None).is_none())
+}
+
+/// Gives the jobs that were read from a placeholder to their groups.
+pub(crate) fn hand_over_stored(shard: &mut Shard, id: ReassignmentId, jobs: Vec<(&Membership, SharedMessage)>) {
+    shard.begin_turn();
+    let jobs: Vec<_> = jobs.into_iter().map(|(of, job)| handover::begin_move(shard, of.group.clone(), job)).collect();
+    let lacks_space = handover::lacks_space(shard, &jobs);
+    handover::send(shard, Handover { lacks_space, ..Handover::new(StoredJobs::InQueue(id), jobs) });
+}
