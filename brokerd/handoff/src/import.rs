@@ -84,6 +84,7 @@ impl Handoff {
             writes = planner.plan(batch.heads, sids?, imported)?;
             batch = copied.and(next)?;
         }
+        imported.push(planner.take_placeholders());
         transfer.copy_sessions(writes).await
     }
 
@@ -120,9 +121,7 @@ impl Handoff {
         heads.retain(|head| match losers.get(&*head.client_id) {
             None => true,
             // The load ends this session, and gives its messages to the other members of its groups.
-            Some(&Candidate::ENDED_BY_CLEAN_START) => {
-                !head.queue.is_empty() && head.record.iter().flat_map(|it| &it.subscriptions).any(|it| it.is_shared())
-            }
+            Some(&Candidate::ENDED_BY_CLEAN_START) => !head.queue.is_empty(),
             Some(_) => false,
         });
         self.parts.host.commit().await; // a deletion that fails here fails the import too

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tests::clock::Clock;
-use tests::cluster::{Cluster, metric};
+use tests::cluster::{Cluster, metric, wait_for_states};
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, property_u32};
 use tests::raw::Raw;
@@ -145,4 +145,22 @@ async fn unacknowledged_jobs_return_to_a_former_group_after_a_move() {
     let _moved = Raw::connect(second.mqtt(), &Connect::v5("ends").persistent()).await;
     second.ctl().run(&["sessions", "delete", "ends"]).await.ok();
     assert_other_gets(first, 10).await;
+}
+
+#[tokio::test]
+async fn jobs_for_a_member_on_a_down_node_stay_stored() {
+    let mut cluster =
+        Cluster::start_with(2, |node| node.set("persistence.backend", "disk").set("persistence.replicas", "0")).await;
+    let mut other = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("other").persistent()).await;
+    other.subscribe(GROUP, 1).await;
+    other.disconnect().await;
+    let mut member = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("ends").persistent()).await;
+    member.subscribe(GROUP, 1).await;
+    Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("publisher")).await.publish_numbers("jobs", 0..JOBS).await;
+    cluster.nodes[0].kill9();
+    wait_for_states(&cluster.nodes[1], &[("n1", "down"), ("n2", "up")]).await;
+    Raw::connect(cluster.nodes[1].mqtt(), &Connect { clean: true, ..Connect::v5("ends").persistent() }).await;
+    cluster.nodes[1].restart().await;
+    cluster.nodes[0].restart().await;
+    assert_other_gets(&cluster.nodes[0], JOBS).await;
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use store::{NewSessions, Op, SessionHead, Sid, StoreError};
+use store::{NewSessions, Op, SessionHead, SessionRecord, Sid, StoreError};
 
 /// The size of a batch. The workers' commits wait behind it, but each batch adds a file to the store.
 const BATCH_BYTES: usize = 9 << 20;
@@ -120,6 +120,12 @@ impl Planner {
         }
         imported.append(&mut pages);
         Ok(writes)
+    }
+
+    /// Takes the sessions of an interrupted transfer that have ended since, but still have jobs for other members.
+    pub(super) fn take_placeholders(&mut self) -> Vec<SessionHead> {
+        let is_placeholder = |head: &SessionHead| head.record.as_ref().is_some_and(SessionRecord::is_placeholder);
+        self.resumed.extract_if(.., |_, head| is_placeholder(head)).map(|(_, head)| head).collect()
     }
 
     /// Deletes the sessions of an interrupted transfer that this one has not continued.

@@ -15,7 +15,7 @@ use crate::worker::journal::batches::UnreplicatedReceipts;
 use crate::worker::mailbox::new_connections::{AcceptedSocket, ClientHandover};
 use crate::worker::parts::authorizer::Requester;
 use crate::worker::parts::authorizer::pending::QueueKey;
-use crate::worker::parts::groups::handovers::{Handover, UnreadJobs};
+use crate::worker::parts::groups::handovers::UnreadJobs;
 use crate::worker::parts::presence::InterruptedClients;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::exclusive::ExclusiveClaim;
@@ -49,8 +49,8 @@ pub(crate) enum Command {
     CheckMember(SessionHandle),
     /// Moves some jobs of slow and offline members. The time identifies the timer.
     Redistribute(Time),
-    /// Other members have these jobs, or have refused them.
-    HandedOver(Handover, Outcome),
+    /// Other members have the jobs of this handover, or have refused them.
+    HandedOver(u64, Outcome),
     /// Routes the rows of the outbox whose members have moved.
     Unpark,
     /// The store has these deliveries, but its replica does not.

@@ -7,9 +7,10 @@ use store::{SessionRecord, Stored};
 
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::former_groups;
 use crate::worker::sessions::replays::RetainedReplays;
-use crate::worker::shard::Shard;
 use crate::worker::shard::history::LocalHistory;
+use crate::worker::shard::{Shard, ended_members};
 use crate::worker::shared::Shared;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
@@ -51,6 +52,7 @@ impl Workers {
     /// session is not a successor: it belongs to another user, or began with a clean start.
     pub async fn merge_subscriptions(&self, mut record: SessionRecord) -> bool {
         RetainedReplays::take_from(&mut record); // an added subscription gets all its retained messages
+        let former = former_groups::take_from(&mut record);
         let SessionRecord { client_id, principal, mut subscriptions, .. } = record;
         let missing = move |entry: &Entry, _: &Shared| {
             let present: platform::hash::HashSet<_> = entry.session.subscriptions().map(|it| &it.filter).collect();
@@ -59,6 +61,9 @@ impl Workers {
             (!entry.clean_start && records::principal(&entry.identity) == principal).then_some(subscriptions)
         };
         let Some(missing) = self.with_entry(&client_id, missing).await.flatten() else { return false };
+        if !former.is_empty() {
+            self.with_session(&client_id, |shard, slot| ended_members::add_former_groups(shard, slot, former)).await;
+        }
         for Granted { filter, options, .. } in missing {
             self.add_subscription(&client_id, filter.to_string(), options.qos as u8, true).await; // logs and counts a refusal
         }

@@ -236,7 +236,7 @@ pub(crate) fn end_member_before_claim(shard: &mut Shard, client: &Negotiated, ep
             shard.end_session(slot, Metric::SessionTerminated);
         }
     }
-    let must_follow = member.is_some() || shard.reassignments.has_placeholders();
+    let must_follow = member.is_some() || shard.reassignments.placeholder_count() > 0;
     if must_follow {
         shard.begin_turn();
         shard.submit();

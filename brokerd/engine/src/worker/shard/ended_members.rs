@@ -2,7 +2,7 @@
 
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
-use mqtt::session::{MessageMeta, Stage};
+use mqtt::session::{Delivery, MessageMeta, Stage};
 use store::{SessionHead, SessionRecord, Sid};
 
 use crate::worker::journal::records;
@@ -32,8 +32,12 @@ pub(super) fn take_jobs(shard: &mut Shard, slot: u32) -> Option<Handover> {
         let unread = messages.into_iter().filter(|(_, body)| body.is_none()).map(|(message, _)| message);
         read_later(shard, sid, unread, groups.clone());
     }
+    let is_from_store = shard
+        .sessions
+        .at(slot)
+        .is_some_and(|entry| entry.history.last_connection().is_none() && entry.session.is_over(shard.turn.now));
     let left = shard.take_undelivered(slot, groups, true);
-    reassign::prepare(shard, slot, left)
+    Some(Handover { is_from_store, ..reassign::prepare(shard, slot, left)? })
 }
 
 /// Whether some jobs of the session may be only in this node's store.
@@ -75,15 +79,38 @@ pub(crate) fn is_responsible(shard: &Shard, id: ReassignmentId) -> bool {
     shard.reassignments.is_open(id)
 }
 
-/// Whether one of these groups has no known member, although a shared store may have one.
-pub(crate) fn awaits_members(shard: &Shard, groups: &[Membership]) -> bool {
-    shard.may_lack_members() && groups.iter().any(|it| shard.best_member_state(&it.group, None).is_none())
-}
-
 /// Gives the jobs that were read from a placeholder to their groups.
 pub(crate) fn hand_over_stored(shard: &mut Shard, id: ReassignmentId, jobs: Vec<(&Membership, SharedMessage)>) {
     shard.begin_turn();
     let jobs: Vec<_> = jobs.into_iter().map(|(of, job)| handover::begin_move(shard, of.group.clone(), job)).collect();
     let lacks_space = handover::lacks_space(shard, &jobs);
-    handover::send(shard, Handover { lacks_space, ..Handover::new(StoredJobs::InQueue(id), jobs) });
+    handover::send(
+        shard,
+        Handover { lacks_space, is_from_store: true, ..Handover::new(StoredJobs::InQueue(id), jobs) },
+    );
+}
+
+/// Gives archived jobs to the groups that their session had left. Returns the other messages.
+pub(super) fn merge_former_jobs(shard: &mut Shard, slot: u32, messages: Vec<Delivery>) -> Vec<Delivery> {
+    let Some(session) = shard.sessions.handle(slot) else { return messages };
+    let former = shard.members.former.of(session);
+    let mut others = Vec::new();
+    let mut jobs = Vec::new();
+    for delivery in messages {
+        match former.iter().find(|it| delivery.shared.is_some_and(|serial| serial.get() == it.serial)) {
+            Some(it) => jobs.push(handover::begin_move(shard, it.group.clone(), delivery.message)),
+            None => others.push(delivery),
+        }
+    }
+    if !jobs.is_empty() {
+        handover::send(shard, Handover::new(StoredJobs::Nowhere, jobs));
+    }
+    others
+}
+
+/// Lets [`merge_former_jobs`] recognize the jobs of an archived session's former groups.
+pub(crate) fn add_former_groups(shard: &mut Shard, slot: u32, mut groups: Vec<Membership>) {
+    let Some(session) = shard.sessions.handle(slot) else { return };
+    groups.extend_from_slice(shard.members.former.of(session));
+    shard.members.former.set(session, groups);
 }

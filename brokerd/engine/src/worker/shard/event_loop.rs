@@ -250,7 +250,7 @@ impl Shard {
             Command::ExclusiveLost { client_id, filter } => self.handle_exclusive_lost(&client_id, &filter),
             Command::CheckMember(member) => self.check_member(member),
             Command::Redistribute(due) => redistribute::run_pass(self, due),
-            Command::HandedOver(handover, outcome) => handover::finish(self, handover, outcome),
+            Command::HandedOver(number, outcome) => handover::finish(self, number, outcome),
             Command::Unpark => self.unpark_rows(),
             Command::AwaitReplica(receipts) => {
                 self.journal.unreplicated.push(receipts);

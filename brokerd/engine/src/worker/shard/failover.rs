@@ -170,7 +170,7 @@ impl Shard {
         self.refuse_rows(|_| true);
         self.outbox.clear();
         self.reassignments.clear();
-        self.redistribution.waiting.clear();
+        self.handovers.clear();
         self.outbox_receipts = OutboxReceipts::default();
         self.recovered = RecoveredState::default();
         self.evict_pending();

@@ -35,6 +35,15 @@ pub(super) const fn first_hop(hops: u8) -> u8 {
     hops - hops % FIRST_HOP_OF_MOVE
 }
 
+/// Where a job has gone.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Destination {
+    ThisNode,
+    Peer,
+    /// Its group has no member.
+    Nowhere,
+}
+
 /// What happens to a job at its chosen member.
 enum Placement {
     /// The policy of the queue applies if it is full.
@@ -156,7 +165,8 @@ impl Shard {
             Placement::BeyondLimits => true,
             // The outbox could not store the job either. Its sender still has it, and waits for `done`.
             Placement::OtherMember if done.is_some() && self.turn.may_route && self.store_refusal().is_some() => {
-                return self.choose_other_member(message, for_group, done);
+                self.choose_other_member(message, for_group, done);
+                return;
             }
             Placement::OtherMember => return self.redispatch(message, for_group, done),
             Placement::TooLarge(hops) => {
@@ -259,7 +269,7 @@ impl Shard {
         message: &SharedMessage,
         for_group: &GroupDelivery,
         done: Option<&Arc<OnDelivered>>,
-    ) {
+    ) -> Destination {
         let GroupDelivery { group, key, hops, floor } = for_group;
         let (groups, forward) = (self.shared.index.groups(), &self.shared.forward);
         // Read first, so that a peer that is returning right now is in one of the two sets.
@@ -272,7 +282,8 @@ impl Shard {
             && let Some(Target::There(peer)) =
                 groups.choose_in(group, &SelectionInput { peers: away, here: false, ..terms })
         {
-            return self.queue_for_peer_member(peer, message, for_group.clone());
+            self.queue_for_peer_member(peer, message, for_group.clone());
+            return Destination::Peer;
         }
         // A member may have moved to a peer whose latest routes have not arrived. That peer may still count as down.
         let target = target.or_else(|| forward.flood().iter().next().map(Target::There));
@@ -280,7 +291,8 @@ impl Shard {
             && *hops < MAX_HOPS
             && let Some(peer) = away.iter().next()
         {
-            return self.queue_for_peer_member(peer, message, GroupDelivery { hops: hops + 1, ..for_group.clone() });
+            self.queue_for_peer_member(peer, message, GroupDelivery { hops: hops + 1, ..for_group.clone() });
+            return Destination::Peer;
         }
         let Some(target) = target.filter(|_| *hops < MAX_HOPS) else {
             tracing::debug!(
@@ -291,7 +303,7 @@ impl Shard {
             );
             self.counters.inc(Metric::MessagesDropped);
             self.counters.inc(Metric::DroppedNoSubscribers);
-            return;
+            return Destination::Nowhere;
         };
         self.counters.inc(Metric::SharedRedispatched);
         let for_group = GroupDelivery { group: group.clone(), key: *key, hops: hops + 1, floor: *floor };
@@ -318,8 +330,10 @@ impl Shard {
                 };
                 self.turn.push_to_peer(peer, outbound);
                 self.flush_soon();
+                return Destination::Peer;
             }
         }
+        Destination::ThisNode
     }
 }
 

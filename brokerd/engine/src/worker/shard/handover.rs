@@ -6,13 +6,14 @@ use std::sync::{Arc, Weak};
 use brokerd_base::router::{GroupDelivery, OnDelivered, Outcome};
 use mqtt::message::SharedMessage;
 use mqtt::session::Change;
+use store::Sid;
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::parts::groups::handovers::{Handover, MovingJob, StoredJobs, WaitingHandover};
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::reassignments::Deletion;
 use crate::worker::parts::groups::redistribution::Activity;
-use crate::worker::shard::groups::FIRST_HOP_OF_MOVE;
+use crate::worker::shard::groups::{Destination, FIRST_HOP_OF_MOVE};
 use crate::worker::shard::member_state::space_in;
 use crate::worker::shard::{Shard, redistribute};
 
@@ -27,69 +28,82 @@ pub(super) fn lacks_space(shard: &Shard, jobs: &[MovingJob]) -> bool {
     shard.shared.store.as_deref().is_some_and(|store| bytes > space_in(store))
 }
 
+/// Whether a group has no member that could take a job now, but may have one on a node that is down or has not started.
+fn awaits_member(shard: &Shard, group: &str, is_from_store: bool) -> bool {
+    let may_be_elsewhere = !shard.turn.service.is_replicated() && !shard.shared.forward.away().is_empty()
+        || is_from_store && shard.may_lack_members();
+    may_be_elsewhere && shard.best_member_state(group, None).is_none()
+}
+
 /// The result lives until the receivers have answered.
 pub(super) fn send(shard: &mut Shard, handover: Handover) -> Weak<OnDelivered> {
-    // A store refuses a whole batch, with the changes of other clients. Small parts in later turns may even fit.
-    if handover.lacks_space && matches!(*handover.stored, StoredJobs::InQueue(_)) && !shard.is_stopping {
+    let lacks_member = || {
+        let mut groups = handover.jobs.chunk_by(|one, next| one.for_group.group == next.for_group.group);
+        groups.any(|jobs| awaits_member(shard, &jobs[0].for_group.group, handover.is_from_store))
+    };
+    // A store refuses a whole batch, with the changes of other clients. Small parts in later turns may even fit. A worker
+    // that stops would miss the answers, and leaves the jobs in the store.
+    if matches!(*handover.stored, StoredJobs::InQueue(_))
+        && (handover.lacks_space || shard.is_stopping || lacks_member())
+    {
         wait(shard, WaitingHandover::unsent(handover, shard.turn.now));
         return Weak::new();
     }
     send_now(shard, handover)
 }
 
-/// If all receivers belong to this worker, one commit stores the jobs and deletes their old copies.
 fn send_now(shard: &mut Shard, mut handover: Handover) -> Weak<OnDelivered> {
     shard.flush_soon();
-    let is_replicated = shard.turn.service.is_replicated();
-    if is_replicated && !handover.lacks_space {
-        // Each job gets a row in the outbox, which is a handover of its own.
-        handover.jobs.iter().for_each(|job| shard.redispatch(&job.message, &job.for_group, None));
-        release(shard, handover.stored);
-        return Weak::new();
-    }
-    if is_replicated {
-        // The old copies take the place of rows in the outbox, which the store would refuse.
-        if !shard.turn.may_route {
-            wait(shard, WaitingHandover::unsent(handover, shard.turn.now));
+    if shard.turn.service.is_replicated() {
+        if !handover.lacks_space || matches!(*handover.stored, StoredJobs::Nowhere) {
+            // Each job gets a row in the outbox, which is a handover of its own. The same commit deletes the old copy.
+            handover.jobs.iter().for_each(|job| shard.redispatch(&job.message, &job.for_group, None));
+            release(shard, handover.stored);
             return Weak::new();
         }
-        // A receipt for its former row would hide the job as a duplicate.
+        // The old copies take the place of such rows. A receipt for its former row would hide a job as a duplicate.
         handover.jobs.iter_mut().for_each(|job| shard.assign_id(Arc::make_mut(&mut job.message)));
     }
-    let may_share_commit = !handover.lacks_space && Arc::strong_count(&handover.stored) == 1;
-    let stored = *handover.stored;
+    let is_stored = !matches!(*handover.stored, StoredJobs::Nowhere);
+    let needs_outcome = is_stored || handover.lacks_space;
     let done = route(shard, handover);
-    if may_share_commit && Arc::strong_count(&done) == 1 {
-        delete(shard, stored);
-    } else {
-        shard.confirm_after_commit(Some(done.clone()));
+    if needs_outcome {
+        shard.confirm_after_commit(Some(done.clone())); // for the receivers on this worker
     }
     Arc::downgrade(&done)
 }
 
 /// Gives each job to a member. [`finish`] follows once the result and its clones are dropped.
 pub(super) fn route(shard: &mut Shard, mut handover: Handover) -> Arc<OnDelivered> {
-    handover.peers = shard.turn.up;
-    let jobs: Vec<_> = handover.jobs.iter().map(|job| (job.message.clone(), job.for_group.clone())).collect();
-    let done = shard.on_delivered(move |outcome| Command::HandedOver(handover, outcome));
-    jobs.iter().for_each(|(job, for_group)| shard.choose_other_member(job, for_group, Some(&done)));
+    let number = shard.handovers.next_number();
+    let done = shard.on_delivered(move |outcome| Command::HandedOver(number, outcome));
+    for job in &mut handover.jobs {
+        job.is_local = shard.choose_other_member(&job.message, &job.for_group, Some(&done)) != Destination::Peer;
+    }
+    shard.handovers.add_sent(number, handover);
     done
 }
 
 /// Other members have the jobs. After a refusal, some may have them only in memory.
-pub(super) fn finish(shard: &mut Shard, handover: Handover, outcome: Outcome) {
-    if !outcome.is_refusal() {
-        return release(shard, handover.stored);
+pub(super) fn finish(shard: &mut Shard, number: u64, outcome: Outcome) {
+    let Some(handover) = shard.handovers.take_sent(number) else { return };
+    if outcome.is_refusal() {
+        shard.begin_turn();
+        wait(shard, WaitingHandover::refused(handover, shard.turn.now));
+    } else {
+        release(shard, handover.stored);
     }
-    shard.begin_turn();
-    // A shared database is the same for all members. Their nodes keep trying to write the jobs, unless they fail.
-    let is_still_writing = shard.journal.moves.is_store_shared
-        && !is_store_full(shard)
-        && handover.peers.intersection(shard.turn.alive) == handover.peers;
-    if is_still_writing {
-        return release(shard, handover.stored);
-    }
-    wait(shard, WaitingHandover::refused(handover, shard.turn.now));
+}
+
+/// Leaves the jobs that wait in the stored queue of a session to its next owner.
+pub(super) fn abandon_waiting(shard: &mut Shard, sid: Sid) {
+    shard.handovers.waiting.retain(|waiting| match waiting.stored() {
+        StoredJobs::InQueue(id) if id.sid == sid => {
+            shard.reassignments.end(id);
+            false
+        }
+        _ => true,
+    });
 }
 
 fn is_store_full(shard: &Shard) -> bool {
@@ -97,7 +111,7 @@ fn is_store_full(shard: &Shard) -> bool {
 }
 
 fn wait(shard: &mut Shard, waiting: WaitingHandover) {
-    shard.redistribution.waiting.push(waiting);
+    shard.handovers.waiting.push(waiting);
     redistribute::schedule(shard, Activity::Waiting);
 }
 
@@ -105,7 +119,7 @@ fn wait(shard: &mut Shard, waiting: WaitingHandover) {
 pub(super) fn continue_waiting(shard: &mut Shard, mut most: usize) -> Activity {
     let may_route = shard.turn.may_route && !shard.is_stopping;
     let mut activity = Activity::Idle;
-    for mut waiting in std::mem::take(&mut shard.redistribution.waiting) {
+    for mut waiting in std::mem::take(&mut shard.handovers.waiting) {
         let repeats_local = match waiting.stored() {
             StoredJobs::InOutbox(id) if !shard.outbox.is_open(id) => continue, // the next owner of the store routes it
             // An open row holds up other moves, so it does not wait for a member that may be offline for days.
@@ -113,15 +127,20 @@ pub(super) fn continue_waiting(shard: &mut Shard, mut most: usize) -> Activity {
             StoredJobs::InQueue(_) | StoredJobs::Nowhere => false,
         };
         let was_refused = waiting.was_refused();
+        let is_from_store = waiting.is_from_store();
         let may_send = |job: &MovingJob| {
-            let best = || shard.best_member_state(&job.for_group.group, Some(job.message.topic()));
-            may_route && most > 0 && (!was_refused || best().is_none_or(|state| state.has_capacity()))
+            let group = &job.for_group.group;
+            let may_take = || match shard.best_member_state(group, Some(job.message.topic())) {
+                Some(state) => state.has_capacity() || !was_refused,
+                None => !awaits_member(shard, group, is_from_store),
+            };
+            may_route && most > 0 && may_take()
         };
         let part = waiting.advance(shard.turn.now, repeats_local, may_send);
         if waiting.is_finished() {
             release(shard, waiting.into_stored());
         } else {
-            shard.redistribution.waiting.push(waiting);
+            shard.handovers.waiting.push(waiting);
         }
         if let Some(mut part) = part {
             most = most.saturating_sub(part.jobs.len());

@@ -67,6 +67,7 @@ use crate::worker::parts::births::Births;
 use crate::worker::parts::client_log::ClientLog;
 use crate::worker::parts::delayed::DelayedMessages;
 use crate::worker::parts::fan_outs::FanOuts;
+use crate::worker::parts::groups::handovers::Handovers;
 use crate::worker::parts::groups::members::GroupMembers;
 use crate::worker::parts::groups::reassignments::Reassignments;
 use crate::worker::parts::groups::redistribution::Redistribution;
@@ -127,6 +128,7 @@ pub(crate) struct Shard {
     members: GroupMembers,
     redistribution: Redistribution,
     reassignments: Reassignments,
+    handovers: Handovers,
     message_events: MessageEvents,
     outbox: Outbox,
     presence: PresenceEvents,
@@ -169,6 +171,7 @@ impl Shard {
             members: GroupMembers::new(shared.index.groups().goes_by_key()),
             redistribution: Redistribution::default(),
             reassignments: Reassignments::default(),
+            handovers: Handovers::default(),
             message_events: MessageEvents::new(),
             outbox: Outbox::new(shared.origin, worker),
             presence: PresenceEvents::new(shared.node.clone()),

@@ -14,6 +14,7 @@ use store::{Op, Stamp, Store, Stored};
 use tokio::sync::oneshot;
 
 use crate::worker::journal::records;
+use crate::worker::shard::ended_members;
 use crate::worker::shard::review::MAX_CLOSED_PER_TURN;
 use crate::worker::shard::{Shard, observe, redistribute};
 use crate::worker::shared::Shared;
@@ -206,9 +207,12 @@ impl Shard {
 
     pub(crate) fn merge_messages(&mut self, slot: u32, messages: Vec<Stored>) -> u64 {
         self.begin_turn();
+        let clock = self.shared.clock();
+        let deliveries = messages.into_iter().map(|stored| records::to_delivery(stored, clock)).collect();
+        let mut deliveries = ended_members::merge_former_jobs(self, slot, deliveries);
         let Some(entry) = self.sessions.at(slot) else { return 0 };
-        let (clock, all, is_offline) = (self.shared.clock(), messages.len(), entry.conn.is_none());
-        let mut deliveries: Vec<_> = messages.into_iter().map(|stored| records::to_delivery(stored, clock)).collect();
+        let all = deliveries.len();
+        let is_offline = entry.conn.is_none();
         deliveries.retain_mut(|delivery| entry.is_bridge() || assign_subscriptions(delivery, &entry.session));
         for metric in [Metric::DeliveryDropped, Metric::DeliveryDroppedForbidden] {
             self.counters.add(metric, (all - deliveries.len()) as u64);
@@ -244,7 +248,9 @@ impl Shard {
     pub(crate) fn count_sessions(&self, with_bridges: bool) -> (u64, u64) {
         let hidden = || self.sessions.bridges().filter(|_| !with_bridges);
         let offline = self.offline.local().saturating_sub(hidden().filter(|entry| entry.conn.is_none()).count());
-        ((self.sessions.len() - hidden().count()) as u64, offline as u64)
+        // A node with placeholders is not empty, although no list has them.
+        let placeholders = if with_bridges { self.reassignments.placeholder_count() } else { 0 };
+        ((self.sessions.len() - hidden().count() + placeholders) as u64, (offline + placeholders) as u64)
     }
 
     /// Without `decisions`, the session is on hold until a review has the answers.

@@ -58,8 +58,8 @@ pub(super) fn update_former_groups(shard: &mut Shard, slot: u32, mut groups: Vec
 /// Decides when the stored entries of jobs are removed. `None` without jobs.
 ///
 /// The removal usually waits for the receivers. It happens at once if the session moves, because its new node must not
-/// find the entries. If the store has space, that also applies to a worker that stops and would miss the answers, and to
-/// a node with replicas, where the same commit puts the jobs into the outbox.
+/// find the entries. If the store has space, that also applies with replicas, where the same commit puts the jobs into the
+/// outbox. It also applies to a worker that stops and would miss the answers, unless no other node has a member.
 pub(super) fn prepare(shard: &mut Shard, slot: u32, left: Option<Undelivered>) -> Option<Handover> {
     let Undelivered { by_group, seqs } = left.filter(|left| !left.by_group.is_empty())?;
     let mut jobs = Vec::new();
@@ -69,7 +69,10 @@ pub(super) fn prepare(shard: &mut Shard, slot: u32, left: Option<Undelivered>) -
         groups.push(membership);
     }
     let lacks_space = handover::lacks_space(shard, &jobs);
-    let may_wait = lacks_space || !shard.is_stopping && !shard.turn.service.is_replicated();
+    let may_wait = match shard.is_stopping {
+        true => lacks_space || groups.iter().any(|it| shard.best_member_state(&it.group, None).is_none()),
+        false => lacks_space || !shard.turn.service.is_replicated(),
+    };
     let stored = match shard.sessions.at(slot).filter(|entry| !entry.is_departing).and_then(Entry::sid) {
         Some(sid) if may_wait && !seqs.is_empty() => StoredJobs::InQueue(shard.reassignments.begin(sid, seqs, groups)),
         _ => {
@@ -108,6 +111,7 @@ impl Shard {
     /// Removes reassigned jobs from the stored queue before another node resumes the session from it.
     pub(super) fn remove_reassigned(&mut self, slot: u32) {
         let Some(sid) = self.sessions.at(slot).and_then(Entry::sid) else { return };
+        handover::abandon_waiting(self, sid);
         let seqs = self.reassignments.end_all(sid);
         handover::remove_entries(self, slot, seqs);
     }

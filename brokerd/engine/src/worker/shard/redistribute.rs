@@ -139,7 +139,8 @@ fn may_move(shard: &mut Shard) -> bool {
 }
 
 pub(super) fn schedule(shard: &mut Shard, activity: Activity) {
-    if let Some((delay, due)) = shard.redistribution.next_timer(activity, shard.turn.now) {
+    let has_waiting = !shard.handovers.waiting.is_empty();
+    if let Some((delay, due)) = shard.redistribution.next_timer(activity, has_waiting, shard.turn.now) {
         shard.schedule(delay, Command::Redistribute(due));
     }
 }

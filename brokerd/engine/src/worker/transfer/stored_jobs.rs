@@ -13,14 +13,10 @@ use crate::worker::sessions::former_groups::Membership;
 use crate::worker::shard::ended_members;
 use crate::worker::transfer::resume::{PAGE_BYTES, PAGE_SIZE, await_submitted};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) async fn hand_over(shard: ShardHandle, unread: UnreadJobs) {
     let Some(store) = shard.borrow().shared().store.clone() else { return };
-    while ended_members::awaits_members(&shard.borrow(), &unread.groups) {
-        sleep(POLL_INTERVAL).await;
-    }
     let mut has_failed = false;
     loop {
         let jobs = read(&shard, &store, &unread).await;

@@ -1,8 +1,9 @@
 //! Jobs on their way to other members, and those that the store of their new member has refused.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use brokerd_base::router::{GroupDelivery, PeerSet};
+use brokerd_base::router::GroupDelivery;
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos, Time};
 
@@ -39,7 +40,7 @@ pub(crate) struct MovingJob {
     /// An earlier handover may have the only stored copy of the job, and waits until this reference is gone.
     _earlier: Option<SharedMessage>,
     /// Whether a member on this node has got the job.
-    is_local: bool,
+    pub(crate) is_local: bool,
 }
 
 impl MovingJob {
@@ -65,8 +66,8 @@ pub(crate) struct Handover {
     /// The parts of a repeated handover share this, and the last one deletes the copies.
     pub(crate) stored: Arc<StoredJobs>,
     pub(crate) jobs: Vec<MovingJob>,
-    /// The peers that may have got the jobs.
-    pub(crate) peers: PeerSet,
+    /// Whether their session has ended before it had a client on this node. Other members may then lack a node too.
+    pub(crate) is_from_store: bool,
     /// Whether this node's store may refuse a second copy of the jobs.
     pub(crate) lacks_space: bool,
     pub(crate) refusals: u32,
@@ -74,7 +75,35 @@ pub(crate) struct Handover {
 
 impl Handover {
     pub(crate) fn new(stored: StoredJobs, jobs: Vec<MovingJob>) -> Self {
-        Self { stored: Arc::new(stored), jobs, peers: PeerSet::default(), lacks_space: false, refusals: 0 }
+        Self { stored: Arc::new(stored), jobs, is_from_store: false, lacks_space: false, refusals: 0 }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Handovers {
+    /// Those whose receivers have not answered yet.
+    sent: BTreeMap<u64, Handover>,
+    last_number: u64,
+    pub(crate) waiting: Vec<WaitingHandover>,
+}
+
+impl Handovers {
+    pub(crate) const fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    pub(crate) fn add_sent(&mut self, number: u64, handover: Handover) {
+        self.sent.insert(number, handover);
+    }
+
+    pub(crate) fn take_sent(&mut self, number: u64) -> Option<Handover> {
+        self.sent.remove(&number)
+    }
+
+    /// Leaves the jobs to the next owner of the store.
+    pub(crate) fn clear(&mut self) {
+        *self = Self { last_number: self.last_number, ..Self::default() };
     }
 }
 
@@ -90,9 +119,6 @@ impl WaitingHandover {
         let delay = FIRST_RETRY_DELAY.saturating_mul(2_u64.saturating_pow(handover.refusals)).min(MAX_RETRY_DELAY);
         handover.refusals = handover.refusals.saturating_add(1);
         handover.jobs.retain(|job| job.message.qos != Qos::AtMostOnce);
-        for job in &mut handover.jobs {
-            job.is_local = handover.peers.is_empty();
-        }
         Self { handover, due: now.after_millis(delay) }
     }
 
@@ -103,6 +129,10 @@ impl WaitingHandover {
 
     pub(crate) const fn was_refused(&self) -> bool {
         self.handover.refusals > 0
+    }
+
+    pub(crate) const fn is_from_store(&self) -> bool {
+        self.handover.is_from_store
     }
 
     pub(crate) fn stored(&self) -> StoredJobs {
@@ -121,10 +151,7 @@ impl WaitingHandover {
             return None;
         }
         let jobs = &mut self.handover.jobs;
-        jobs.retain_mut(|job| {
-            job.is_local |= job.is_in_use();
-            !job.is_local || job.is_in_use()
-        });
+        jobs.retain(|job| !job.is_local || job.is_in_use());
         let mut bytes = 0;
         let is_next = |job: &mut MovingJob| {
             let is_next = bytes < MAX_RETRY_BYTES && (repeats_local || !job.is_local) && may_send(job);
@@ -159,11 +186,11 @@ mod tests {
         MovingJob::new(message, GroupDelivery { group: "g".into(), key: 7, hops: 0, floor: 0 }, true)
     }
 
-    fn handover(jobs: usize, peers: PeerSet) -> Handover {
+    fn handover(jobs: usize, is_local: bool) -> Handover {
         let mut message = Message::new("t", &[], b"x");
         message.qos = Qos::AtLeastOnce;
-        let jobs = (0..jobs).map(|_| job(Arc::new(message.clone()))).collect();
-        Handover { peers, ..Handover::new(StoredJobs::Nowhere, jobs) }
+        let jobs = (0..jobs).map(|_| MovingJob { is_local, ..job(Arc::new(message.clone())) }).collect();
+        Handover::new(StoredJobs::Nowhere, jobs)
     }
 
     fn repeated(waiting: &mut WaitingHandover, now: u64, has_capacity: bool) -> usize {
@@ -172,21 +199,19 @@ mod tests {
 
     #[test]
     fn local_job_waits_for_its_last_member_and_is_not_repeated() {
-        for peers in [PeerSet::default(), PeerSet(1)] {
-            let handover = handover(1, peers);
-            let in_queue = job_key::attach(&handover.jobs[0].message, 7);
-            let mut waiting = WaitingHandover::refused(handover, Time(0));
-            assert_eq!((repeated(&mut waiting, 250, true), waiting.is_finished()), (0, false));
-            let moves_on = job(in_queue);
-            assert_eq!((repeated(&mut waiting, 300, true), waiting.is_finished()), (0, false));
-            drop(moves_on);
-            assert_eq!((repeated(&mut waiting, 350, true), waiting.is_finished()), (0, true));
-        }
+        let handover = handover(1, true);
+        let in_queue = job_key::attach(&handover.jobs[0].message, 7);
+        let mut waiting = WaitingHandover::refused(handover, Time(0));
+        assert_eq!((repeated(&mut waiting, 250, true), waiting.is_finished()), (0, false));
+        let moves_on = job(in_queue);
+        assert_eq!((repeated(&mut waiting, 300, true), waiting.is_finished()), (0, false));
+        drop(moves_on);
+        assert_eq!((repeated(&mut waiting, 350, true), waiting.is_finished()), (0, true));
     }
 
     #[test]
     fn remote_jobs_are_repeated_in_parts_once_a_member_has_capacity() {
-        let mut waiting = WaitingHandover::refused(handover(300, PeerSet(1)), Time(0));
+        let mut waiting = WaitingHandover::refused(handover(300, false), Time(0));
         assert_eq!([repeated(&mut waiting, 249, true), repeated(&mut waiting, 250, false)], [0, 0]);
         assert_eq!([repeated(&mut waiting, 300, true), repeated(&mut waiting, 350, true)], [250, 50]);
         assert!(waiting.is_finished());
@@ -194,7 +219,7 @@ mod tests {
 
     #[test]
     fn delay_doubles_up_to_its_limit() {
-        let due = |refusals| WaitingHandover::refused(Handover { refusals, ..handover(1, PeerSet(1)) }, Time(0)).due.0;
+        let due = |refusals| WaitingHandover::refused(Handover { refusals, ..handover(1, false) }, Time(0)).due.0;
         assert_eq!([0, 1, 2, 20, u32::MAX].map(due), [250, 500, 1_000, 600_000, 600_000]);
     }
 }

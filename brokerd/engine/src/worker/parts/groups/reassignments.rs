@@ -61,8 +61,8 @@ impl Reassignments {
         self.open.range(ids_of(sid)).next().is_some()
     }
 
-    pub(crate) fn has_placeholders(&self) -> bool {
-        !self.placeholders.is_empty()
+    pub(crate) fn placeholder_count(&self) -> usize {
+        self.placeholders.len()
     }
 
     /// The changes that turn a stored session into a placeholder, which has only the entries of open reassignments.

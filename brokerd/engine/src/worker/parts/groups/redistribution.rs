@@ -8,7 +8,6 @@ use std::time::Duration;
 use brokerd_base::router::OnDelivered;
 use mqtt::Time;
 
-use crate::worker::parts::groups::handovers::WaitingHandover;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::{SessionHandle, Sessions};
 
@@ -65,7 +64,6 @@ pub(crate) struct Redistribution {
     /// When the next pass is due. Timers with another time are stale.
     due: Option<Time>,
     delay: u64,
-    pub(crate) waiting: Vec<WaitingHandover>,
 }
 
 impl Redistribution {
@@ -132,8 +130,13 @@ impl Redistribution {
     }
 
     /// Returns the timer that the caller must start, as its delay and its due time.
-    pub(crate) fn next_timer(&mut self, activity: Activity, now: Time) -> Option<(Duration, Time)> {
-        if self.sources.is_empty() && self.unloaded.is_empty() && self.batches.is_empty() && self.waiting.is_empty() {
+    pub(crate) fn next_timer(
+        &mut self,
+        activity: Activity,
+        has_other_work: bool,
+        now: Time,
+    ) -> Option<(Duration, Time)> {
+        if self.sources.is_empty() && self.unloaded.is_empty() && self.batches.is_empty() && !has_other_work {
             return None;
         }
         let activity = if self.batches.is_empty() { activity } else { activity.min(Activity::Waiting) };
@@ -162,14 +165,14 @@ mod tests {
     #[test]
     fn idle_passes_slow_down_until_jobs_move() {
         let mut part = Redistribution::default();
-        assert_eq!(part.next_timer(Activity::Moved, Time(0)), None);
+        assert_eq!(part.next_timer(Activity::Moved, false, Time(0)), None);
         part.add_source(&"g".into(), 1);
         for expected in [1, 2, 4, 8, 16, 32, 64, 128, 256, 500] {
-            assert_eq!(part.next_timer(Activity::Idle, Time(0)).unwrap().1, Time(expected));
+            assert_eq!(part.next_timer(Activity::Idle, false, Time(0)).unwrap().1, Time(expected));
             assert!(part.end_timer(Time(expected)));
         }
-        part.next_timer(Activity::Idle, Time(0));
-        assert_eq!(part.next_timer(Activity::Moved, Time(7)).unwrap().1, Time(8));
+        part.next_timer(Activity::Idle, false, Time(0));
+        assert_eq!(part.next_timer(Activity::Moved, false, Time(7)).unwrap().1, Time(8));
         assert!(!part.end_timer(Time(500)));
     }
 
