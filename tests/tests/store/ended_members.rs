@@ -135,16 +135,15 @@ async fn unacknowledged_jobs_return_to_a_former_group_after_a_failover() {
     assert_other_gets(&cluster.nodes[0], 5).await;
 }
 
-/// The group is full when the member moves, so its jobs move with it.
+/// No other member is connected when the member moves, so its jobs move with it.
 #[tokio::test]
 async fn unacknowledged_jobs_return_to_a_former_group_after_a_move() {
-    let cluster = Cluster::start_with(2, |node| node.set("persistence.queue_depth", "5")).await;
+    let cluster = Cluster::start(2).await;
     let [first, second] = &cluster.nodes[..] else { unreachable!() };
     let _member = leave_with_unacknowledged_jobs(first, 5).await;
-    Raw::connect(first.mqtt(), &Connect::v5("publisher")).await.publish_numbers("jobs", 5..10).await;
     let _moved = Raw::connect(second.mqtt(), &Connect::v5("ends").persistent()).await;
     second.ctl().run(&["sessions", "delete", "ends"]).await.ok();
-    assert_other_gets(first, 10).await;
+    assert_other_gets(first, 5).await;
 }
 
 #[tokio::test]

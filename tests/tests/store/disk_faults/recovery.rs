@@ -169,7 +169,8 @@ async fn jobs_that_leave_a_member_on_a_full_disk_survive_a_crash() {
         let mut successor = viewer(&node, 1).await;
         let mut missing: BTreeSet<_> = (0..JOBS).map(|number| format!("pictures/{number}")).collect();
         if end == "unsubscribe" {
-            node.ctl().run(&["sessions", "delete", "viewer0"]).await.ok();
+            // The session still exists, and keeps its jobs until the disk can store a copy.
+            std::fs::remove_file(volume.path.join("filler")).expect("it is there");
         }
         while !missing.is_empty() {
             missing.remove(&successor.receive().await.topic);

@@ -7,7 +7,7 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::shard::member_state::{queue_limits, state_at_qos};
-use crate::worker::shard::{Shard, large_jobs, redistribute};
+use crate::worker::shard::{Shard, ended_members, large_jobs, reassign, redistribute};
 
 impl Shard {
     /// Adds a shared subscription to the index. Returns the version of its route.
@@ -38,10 +38,10 @@ impl Shard {
 
     /// A session has lost its connection but stays. Connected members get its jobs as far as they have capacity.
     pub(super) fn set_member_offline(&mut self, slot: u32) {
-        if self.update_member(slot).is_some() {
+        reassign::update_former_groups(self, slot, Vec::new());
+        if self.update_member(slot).is_some() || ended_members::may_have_jobs(self, slot) {
             redistribute::begin(self, slot);
         }
-        redistribute::return_to_former_groups(self, slot);
     }
 
     pub(super) fn check_member(&mut self, member: SessionHandle) {

@@ -12,7 +12,7 @@ use crate::worker::parts::groups::members::has_capacity_for;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::former_groups::Membership;
 use crate::worker::shard::member_state::queue_limits;
-use crate::worker::shard::{Shard, handover};
+use crate::worker::shard::{Shard, handover, redistribute};
 
 /// Jobs that a member has not delivered.
 pub(crate) struct Undelivered {
@@ -52,7 +52,12 @@ pub(super) fn update_former_groups(shard: &mut Shard, slot: u32, mut groups: Vec
         serials.extend(entry.sid().into_iter().flat_map(|sid| shard.reassignments.groups_of(sid)).map(|it| it.serial));
         groups.retain(|it| serials.contains(&it.serial));
     }
+    let has_jobs_to_return = !groups.is_empty() && entry.conn.is_none();
+    let has_changed = shard.members.former.of(session) != groups;
     shard.members.former.set(session, groups);
+    if has_jobs_to_return && has_changed {
+        redistribute::add_source(shard, slot, false);
+    }
 }
 
 /// Decides when the stored entries of jobs are removed. `None` without jobs.

@@ -13,6 +13,7 @@ use store::State;
 use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::redistribution::{Activity, BATCH_TIMEOUT, Batch};
+use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::former_groups::Membership;
 use crate::worker::shard::member_state::{space_for_moves, space_in};
 use crate::worker::shard::reassign::{self, Undelivered};
@@ -40,7 +41,7 @@ impl Budget {
     }
 }
 
-/// Remembers a member whose jobs may move. With `lacks_bodies`, they have to be read from the store first.
+/// Remembers a current or former member whose jobs may move. With `lacks_bodies`, they have to be read from the store first.
 pub(crate) fn add_source(shard: &mut Shard, slot: u32, lacks_bodies: bool) {
     let Some(entry) = shard.sessions.at(slot) else { return };
     let (in_flight, _, queued, _) = entry.session.depths();
@@ -50,6 +51,9 @@ pub(crate) fn add_source(shard: &mut Shard, slot: u32, lacks_bodies: bool) {
     let mut is_new = false;
     for granted in entry.session.shared_subscriptions() {
         is_new |= shard.redistribution.add_source(&granted.filter, slot);
+    }
+    for former in shard.members.former.of(entry.handle(slot)) {
+        is_new |= shard.redistribution.add_source(&former.group, slot);
     }
     if lacks_bodies && ended_members::may_have_jobs(shard, slot) {
         shard.redistribution.add_unloaded(slot);
@@ -76,27 +80,11 @@ pub(super) fn begin(shard: &mut Shard, slot: u32) {
         return;
     }
     let mut work = MAX_WORK_PER_TURN;
-    for granted in shard.groups_of(slot) {
-        if move_batch(shard, &granted.filter, Some(slot), &mut work) == Activity::Moved {
+    for Membership { group, .. } in reassign::all_memberships(shard, slot) {
+        if move_batch(shard, &group, Some(slot), &mut work) == Activity::Moved {
             schedule(shard, Activity::Moved);
         }
     }
-}
-
-/// Returns the unacknowledged jobs of an offline session to the groups that it has left, if these have capacity.
-pub(super) fn return_to_former_groups(shard: &mut Shard, slot: u32) {
-    let Some(session) = shard.sessions.handle(slot) else { return };
-    let mut groups = shard.members.former.of(session).to_vec();
-    if groups.is_empty() {
-        return;
-    }
-    let is_staying = shard.sessions.at(slot).is_some_and(|entry| !shard.takeovers.is_moving_or_claimed(entry));
-    if is_staying && may_move(shard) {
-        groups.retain(|it| shard.best_member_state(&it.group, None).is_some_and(MemberState::has_capacity));
-        let left = shard.take_undelivered(slot, groups, true);
-        shard.reassign(slot, left);
-    }
-    reassign::update_former_groups(shard, slot, Vec::new());
 }
 
 /// Handles the timer: moves the next batch of each group.
@@ -167,8 +155,14 @@ fn move_batch(shard: &mut Shard, group: &Arc<str>, only: Option<u32>, work: &mut
     let groups = shard.shared.index.groups();
     let (members_here, peers) = groups.holders(group);
     if members_here == 0 {
-        shard.redistribution.remove_group(group);
-        return Activity::Idle;
+        let has_left = |slot| {
+            let former = shard.sessions.handle(slot).map_or(&[][..], |session| shard.members.former.of(session));
+            former.iter().any(|it| it.group == *group)
+        };
+        shard.redistribution.retain_sources(group, has_left);
+        if shard.redistribution.source_count(group) == 0 {
+            return Activity::Idle;
+        }
     }
     let Some(best) = shard.best_member_state(group, None).filter(|best| takes_jobs(*best, true)) else {
         return Activity::Idle;
@@ -209,12 +203,10 @@ fn move_jobs(
     best: MemberState,
     budget: &mut Budget,
 ) -> Option<Weak<OnDelivered>> {
-    let source = shard
-        .sessions
-        .at_mut(slot)
-        .filter(|entry| entry.conn.is_none() || shard.members.offers_jobs(entry.handle(slot)));
-    let Some((serial, entry)) = source.and_then(|entry| Some((entry.session.subscription_to(group)?.serial, entry)))
-    else {
+    let mut memberships = reassign::all_memberships(shard, slot);
+    memberships.retain(|it| it.group == *group);
+    let offers_jobs = |entry: &&mut Entry| entry.conn.is_none() || shard.members.offers_jobs(entry.handle(slot));
+    let Some(entry) = shard.sessions.at_mut(slot).filter(|_| !memberships.is_empty()).filter(offers_jobs) else {
         shard.redistribution.remove_source(group, slot);
         return None;
     };
@@ -226,7 +218,7 @@ fn move_jobs(
     let kept_size = shard.members.kept_size(entry.handle(slot), shard.turn.now);
     // The next check of a connected member offers its own share again.
     let mut has_more = is_offline && budget.is_spent();
-    let decide = |job: &Message| {
+    let mut decide = |job: &Message| {
         if budget.is_spent() {
             return Reclaim::Stop;
         }
@@ -242,15 +234,18 @@ fn move_jobs(
         budget.bytes = budget.bytes.saturating_sub(job.heap_size());
         Reclaim::Take
     };
-    let jobs = entry.session.reclaim_where(serial, is_offline, decide, &mut shard.out);
+    let mut by_group = Vec::new();
+    for membership in memberships {
+        let jobs = entry.session.reclaim_where(membership.serial, is_offline, &mut decide, &mut shard.out);
+        by_group.push((membership, jobs));
+    }
+    let left = Undelivered::new(by_group, &mut shard.out);
+    let confirmation = shard.reassign(slot, Some(left));
     if !has_more {
         shard.redistribution.remove_source(group, slot);
+        reassign::update_former_groups(shard, slot, Vec::new());
     }
-    if jobs.is_empty() {
-        return None;
-    }
-    let left = Undelivered::new(vec![(Membership { group: group.clone(), serial }, jobs)], &mut shard.out);
-    shard.reassign(slot, Some(left))
+    confirmation
 }
 
 /// The state of the member that would get a job. `None` if the hash selects the job's `source` itself.

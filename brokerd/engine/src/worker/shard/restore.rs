@@ -161,8 +161,6 @@ impl Shard {
         let entry = self.sessions.get_mut(session)?;
         let Some(next) = entry.sid().zip(entry.session.missing_after(after)) else {
             self.members.set_unread_jobs(session, false);
-            self.begin_turn();
-            redistribute::return_to_former_groups(self, session.slot);
             return None;
         };
         self.begin_turn();

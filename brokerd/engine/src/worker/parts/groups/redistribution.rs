@@ -78,12 +78,16 @@ impl Redistribution {
 
     pub(crate) fn remove_source(&mut self, group: &str, slot: u32) {
         if self.sources.get_mut(group).is_some_and(|sources| sources.slots.remove(&slot) && sources.slots.is_empty()) {
-            self.remove_group(group);
+            self.sources.remove(group);
         }
     }
 
-    pub(crate) fn remove_group(&mut self, group: &str) {
-        self.sources.remove(group);
+    pub(crate) fn retain_sources(&mut self, group: &str, keep: impl Fn(u32) -> bool) {
+        let Some(sources) = self.sources.get_mut(group) else { return };
+        sources.slots.retain(|slot| keep(*slot));
+        if sources.slots.is_empty() {
+            self.sources.remove(group);
+        }
     }
 
     /// Returns each group in turn, and `None` between two passes.
