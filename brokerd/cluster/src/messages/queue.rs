@@ -147,8 +147,10 @@ impl Queue {
             self.resend_after = None;
         }
         let (mut messages, mut bytes, mut texts) = (Vec::new(), 0, 0);
+        // A peer refuses a frame as a whole, but a full one must accept deletions.
+        let has_deletions = self.waiting.front().is_some_and(is_deletion);
         while messages.len() < MAX_FRAME_MESSAGES && bytes + texts < FRAME_BYTES {
-            let Some(outbound) = self.waiting.pop_front() else {
+            let Some(outbound) = self.waiting.pop_front_if(|next| is_deletion(next) == has_deletions) else {
                 break;
             };
             bytes += cost(&outbound);
@@ -255,6 +257,10 @@ impl ReleaseOutcome {
     }
 }
 
+fn is_deletion(outbound: &Outbound) -> bool {
+    outbound.message.retain && outbound.message.payload().is_empty()
+}
+
 /// At QoS 0, only wills have a ticket.
 fn may_drop(outbound: &Outbound) -> bool {
     outbound.message.qos == Qos::AtMostOnce && outbound.ticket.is_none()
@@ -331,6 +337,19 @@ mod tests {
         assert_eq!([(); 2].map(|()| queue.next().unwrap().may_wait), [false, false]);
         queue.push(&mut vec![outbound(1001, Qos::AtLeastOnce)]);
         assert!(queue.next().unwrap().may_wait);
+    }
+
+    #[test]
+    fn deletions_share_a_frame_only_with_each_other() {
+        let deletion = |token| {
+            let mut message = Message::new("t", &[], &[]);
+            message.retain = true;
+            Outbound { message: Arc::new(message), ..outbound(token, Qos::AtLeastOnce) }
+        };
+        let mut queue = Queue::new(1 << 20);
+        queue.push(&mut vec![outbound(1, Qos::AtLeastOnce), deletion(2), deletion(3), outbound(4, Qos::AtLeastOnce)]);
+        let sizes: Vec<usize> = std::iter::from_fn(|| Some(queue.next()?.messages.len())).collect();
+        assert_eq!(sizes, [1, 2, 1]);
     }
 
     #[test]

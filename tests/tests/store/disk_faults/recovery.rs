@@ -5,8 +5,9 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
+use tests::cluster::Cluster;
 use tests::node::{Node, NodeOptions, mounts_are_allowed};
-use tests::packet::{Connect, Version, Will, subscribe};
+use tests::packet::{Connect, PublishOut, Version, Will, subscribe};
 use tests::raw::Raw;
 use tests::read::Packet;
 use tests::wait::{MAX_WAIT, eventually};
@@ -224,4 +225,31 @@ async fn full_node_accepts_and_queues_empty_retained_messages() {
     }
     watcher.subscribe("maps/+", 1).await;
     watcher.expect_silence().await;
+}
+
+#[tokio::test]
+async fn deletion_through_another_node_is_accepted_between_refused_messages() {
+    let Some(volume) = Volume::mount() else { return };
+    let adjust = |node: NodeOptions| {
+        let node = node.set("persistence.backend", "disk").set("persistence.replicas", "0");
+        if node.name == "n2" {
+            node.set("node.data_dir", &volume.path.join("data").display().to_string())
+        } else {
+            node
+        }
+    };
+    let cluster = Cluster::start_with(2, adjust).await;
+    let mut client = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("owner")).await;
+    client.publish_retained("map", b"old", 1).await;
+    let mut offline = viewer(&cluster.nodes[1], 0).await;
+    offline.subscribe("pictures", 1).await;
+    fill_disk(&volume.path, 4 << 20);
+    offline.subscribe("other", 1).await; // the store checks after every write
+    offline.disconnect().await;
+    let picture = |id| PublishOut::new("pictures", b"x", 1, id);
+    let burst = [picture(1), PublishOut::new("map", b"", 1, 2).retained(), picture(3)];
+    client.send(&burst.map(|publish| publish.encode(Version::V5)).concat()).await;
+    assert_eq!(client.expect().await, Packet::Puback(1, 0x97));
+    assert!(matches!(client.expect().await, Packet::Puback(2, ..0x80)));
+    assert_eq!(client.expect().await, Packet::Puback(3, 0x97));
 }
