@@ -163,3 +163,20 @@ async fn jobs_for_a_member_on_a_down_node_stay_stored() {
     cluster.nodes[0].restart().await;
     assert_other_gets(&cluster.nodes[0], JOBS).await;
 }
+
+#[tokio::test]
+async fn jobs_outlive_a_session_that_was_replaced_while_its_node_was_down() {
+    let mut cluster =
+        Cluster::start_with(2, |node| node.set("persistence.backend", "disk").set("persistence.replicas", "0")).await;
+    let mut member = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("other").persistent()).await;
+    member.subscribe(GROUP, 1).await;
+    Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("publisher")).await.publish_numbers("jobs", 0..JOBS).await;
+    cluster.nodes[1].kill9();
+    wait_for_states(&cluster.nodes[0], &[("n1", "up"), ("n2", "down")]).await;
+    let mut member = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("other").persistent()).await;
+    member.subscribe(GROUP, 1).await;
+    member.disconnect().await;
+    cluster.nodes[1].restart().await;
+    assert_other_gets(&cluster.nodes[0], JOBS).await;
+    assert_eq!(metric(&cluster.nodes[1], "delivery.dropped.superseded").await, 0);
+}

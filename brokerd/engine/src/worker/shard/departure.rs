@@ -405,12 +405,11 @@ impl Shard {
         let Some(entry) = self.sessions.get_mut(session).filter(|entry| entry.is_departing) else {
             return;
         };
-        let (in_flight, _, queued, _) = entry.session.depths();
-        let lost = (in_flight + queued) as u64;
         let client_id = entry.session.client_id().clone();
         if self.takeovers.is_move_confirmed(&client_id) {
             return self.drop_moved(session.slot); // the new owner has the messages, but confirmed that too late
         }
+        let lost = ended_members::count_own_messages(self, session.slot);
         tracing::warn!(client = &*client_id, lost, "deleted a session that another node owns and did not request");
         self.counters.add(Metric::DeliveryDropped, lost);
         self.counters.add(Metric::DroppedSuperseded, lost);

@@ -2,14 +2,14 @@
 
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
-use mqtt::session::{Delivery, MessageMeta, Stage};
+use mqtt::session::{Delivery, MessageMeta, Moving, Stage};
 use store::{SessionHead, SessionRecord, Sid};
 
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
 use crate::worker::parts::groups::handovers::{Handover, StoredJobs, UnreadJobs};
 use crate::worker::parts::groups::reassignments::ReassignmentId;
-use crate::worker::sessions::entry::MoveState;
+use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::former_groups::{self, Membership};
 use crate::worker::shard::{Shard, handover, reassign};
 
@@ -28,9 +28,8 @@ pub(super) fn take_jobs(shard: &mut Shard, slot: u32) -> Option<Handover> {
     if let Some(entry) = shard.sessions.at(slot).filter(|_| has_unread_jobs(shard, slot))
         && let Some(sid) = entry.sid()
     {
-        let (messages, _) = entry.session.page(0, usize::MAX - 1, usize::MAX);
-        let unread = messages.into_iter().filter(|(_, body)| body.is_none()).map(|(message, _)| message);
-        read_later(shard, sid, unread, groups.clone());
+        let unread = all_messages(entry).into_iter().filter(|(_, body)| body.is_none()).map(|(message, _)| message);
+        read_later(shard, sid, unread, groups.clone(), entry.is_departing);
     }
     let is_from_store = shard
         .sessions
@@ -43,9 +42,30 @@ pub(super) fn take_jobs(shard: &mut Shard, slot: u32) -> Option<Handover> {
 /// Whether some jobs of the session may be only in this node's store.
 pub(crate) fn has_unread_jobs(shard: &Shard, slot: u32) -> bool {
     shard.sessions.at(slot).is_some_and(|entry| {
-        let is_only_copy = !entry.is_departing && matches!(entry.move_state, MoveState::Settled | MoveState::Loaded);
-        is_only_copy && shard.members.has_unread_jobs(entry.handle(slot))
+        let is_complete = matches!(entry.move_state, MoveState::Settled | MoveState::Loaded);
+        is_complete && reassign::owns_stored_queue(shard, entry) && shard.members.has_unread_jobs(entry.handle(slot))
     })
+}
+
+/// How many messages would end with the session, apart from unread ones. Its jobs do not.
+pub(super) fn count_own_messages(shard: &Shard, slot: u32) -> u64 {
+    let Some(entry) = shard.sessions.at(slot) else { return 0 };
+    let has_unread_jobs = has_unread_jobs(shard, slot);
+    let is_own = |(message, body): &&Moving| match body {
+        Some(body) => body.shared.is_none() || !may_move(message),
+        None => !has_unread_jobs || !may_move(message),
+    };
+    all_messages(entry).iter().filter(is_own).count() as u64
+}
+
+fn all_messages(entry: &Entry) -> Vec<Moving> {
+    let (in_flight, _, queued, _) = entry.session.depths();
+    entry.session.page(0, in_flight + queued, usize::MAX).0
+}
+
+/// The client may have a QoS 2 message that was sent.
+fn may_move(message: &MessageMeta) -> bool {
+    message.qos != Qos::ExactlyOnce || message.stage == Stage::Queued
 }
 
 /// Ends a stored session that no worker has. Returns false if it has no jobs, and the caller must delete it.
@@ -53,7 +73,7 @@ pub(crate) fn end_orphan(shard: &mut Shard, head: &SessionHead) -> bool {
     let Some(record) = &head.record else { return false };
     let clock = shard.shared.clock();
     let messages = head.queue.iter().map(|waiting| records::to_message_meta(*waiting, clock));
-    read_later(shard, head.sid, messages, former_groups::all_memberships(record));
+    read_later(shard, head.sid, messages, former_groups::all_memberships(record), false);
     let has_jobs = shard.reassignments.has_open(head.sid);
     if has_jobs {
         let next_seq = record.next_seq.max(head.queue.last().map_or(0, |last| last.seq + 1));
@@ -62,16 +82,25 @@ pub(crate) fn end_orphan(shard: &mut Shard, head: &SessionHead) -> bool {
     has_jobs
 }
 
-fn read_later(shard: &mut Shard, sid: Sid, messages: impl Iterator<Item = MessageMeta>, groups: Vec<Membership>) {
-    // The client may have a QoS 2 message that was sent.
-    let may_move = |message: &MessageMeta| message.qos != Qos::ExactlyOnce || message.stage == Stage::Queued;
+fn read_later(
+    shard: &mut Shard,
+    sid: Sid,
+    messages: impl Iterator<Item = MessageMeta>,
+    groups: Vec<Membership>,
+    is_superseded: bool,
+) {
     let mut seqs: Vec<u64> = messages.filter(may_move).map(|message| message.seq).collect();
     if seqs.is_empty() || groups.is_empty() {
         return;
     }
     seqs.sort_unstable();
     let id = shard.reassignments.begin(sid, seqs.clone(), groups.clone());
-    shard.shared.mailboxes.get(shard.worker).spawn(Task::HandOverStored(UnreadJobs { id, seqs, groups }));
+    shard.shared.mailboxes.get(shard.worker).spawn(Task::HandOverStored(UnreadJobs {
+        id,
+        seqs,
+        groups,
+        is_superseded,
+    }));
 }
 
 /// Whether this node still has to hand these jobs over. Otherwise its store has another owner.

@@ -41,6 +41,21 @@ pub(super) fn all_memberships(shard: &Shard, slot: u32) -> Vec<Membership> {
     entry.session.shared_subscriptions().map(Membership::from).chain(former).collect()
 }
 
+/// Like [`all_memberships`] for one group. A client may have left it, and joined again.
+pub(super) fn memberships_in(shard: &Shard, slot: u32, group: &str) -> Vec<Membership> {
+    let Some(entry) = shard.sessions.at(slot) else { return Vec::new() };
+    let former = shard.members.former.of(entry.handle(slot)).iter().filter(|it| *it.group == *group).cloned();
+    entry.session.subscription_to(group).map(Membership::from).into_iter().chain(former).collect()
+}
+
+/// Whether no other node continues with the stored queue of this session. Without a shared store, a node that has claimed
+/// the session may never fetch it.
+pub(super) fn owns_stored_queue(shard: &Shard, entry: &Entry) -> bool {
+    let has_left =
+        || shard.journal.moves.is_store_shared || shard.takeovers.is_move_confirmed(entry.session.client_id());
+    !entry.is_departing || !has_left()
+}
+
 /// Remembers groups that a session has left, and forgets those of which it has no job any more.
 pub(super) fn update_former_groups(shard: &mut Shard, slot: u32, mut groups: Vec<Membership>) {
     let Some(entry) = shard.sessions.at(slot) else { return };
@@ -62,8 +77,8 @@ pub(super) fn update_former_groups(shard: &mut Shard, slot: u32, mut groups: Vec
 
 /// Decides when the stored entries of jobs are removed. `None` without jobs.
 ///
-/// The removal usually waits for the receivers. It happens at once if the session moves, because its new node must not
-/// find the entries. If the store has space, that also applies with replicas, where the same commit puts the jobs into the
+/// The removal usually waits for the receivers. It happens at once if another node continues with the stored
+/// queue. If the store has space, that also applies with replicas, where the same commit puts the jobs into the
 /// outbox. It also applies to a worker that stops and would miss the answers, unless no other node has a member.
 pub(super) fn prepare(shard: &mut Shard, slot: u32, left: Option<Undelivered>) -> Option<Handover> {
     let Undelivered { by_group, seqs } = left.filter(|left| !left.by_group.is_empty())?;
@@ -78,7 +93,7 @@ pub(super) fn prepare(shard: &mut Shard, slot: u32, left: Option<Undelivered>) -
         true => lacks_space || groups.iter().any(|it| shard.best_member_state(&it.group, None).is_none()),
         false => lacks_space || !shard.turn.service.is_replicated(),
     };
-    let stored = match shard.sessions.at(slot).filter(|entry| !entry.is_departing).and_then(Entry::sid) {
+    let stored = match shard.sessions.at(slot).filter(|entry| owns_stored_queue(shard, entry)).and_then(Entry::sid) {
         Some(sid) if may_wait && !seqs.is_empty() => StoredJobs::InQueue(shard.reassignments.begin(sid, seqs, groups)),
         _ => {
             handover::remove_entries(shard, slot, seqs);

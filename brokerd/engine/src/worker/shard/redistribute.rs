@@ -203,8 +203,7 @@ fn move_jobs(
     best: MemberState,
     budget: &mut Budget,
 ) -> Option<Weak<OnDelivered>> {
-    let mut memberships = reassign::all_memberships(shard, slot);
-    memberships.retain(|it| it.group == *group);
+    let memberships = reassign::memberships_in(shard, slot, group);
     let offers_jobs = |entry: &&mut Entry| entry.conn.is_none() || shard.members.offers_jobs(entry.handle(slot));
     let Some(entry) = shard.sessions.at_mut(slot).filter(|_| !memberships.is_empty()).filter(offers_jobs) else {
         shard.redistribution.remove_source(group, slot);

@@ -145,7 +145,7 @@ fn may_have_orphaned_jobs(shard: &ShardHandle, client: &Negotiated) -> bool {
     let shard = shard.borrow();
     !client.is_assigned
         && (!shard.shared().index.groups().is_empty() || shard.may_lack_members())
-        && shard.sessions().by_id(&client.client_id).is_none()
+        && shard.sessions().by_id(&client.client_id).is_none_or(|entry| entry.is_departing)
 }
 
 /// Waits until every peer routes to this node or sends it everything, or until `cluster.subscribe_timeout`.

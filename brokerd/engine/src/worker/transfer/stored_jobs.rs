@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use brokerd_base::metrics::Metric;
 use mqtt::message::SharedMessage;
 use store::{Store, StoreError};
 use tokio::time::sleep;
@@ -24,7 +25,12 @@ pub(crate) async fn hand_over(shard: ShardHandle, unread: UnreadJobs) {
             return;
         }
         match jobs {
-            Ok(jobs) => return ended_members::hand_over_stored(&mut shard.borrow_mut(), unread.id, jobs),
+            Ok(jobs) => {
+                let lost = if unread.is_superseded { (unread.seqs.len() - jobs.len()) as u64 } else { 0 };
+                shard.borrow().counters().add(Metric::DeliveryDropped, lost);
+                shard.borrow().counters().add(Metric::DroppedSuperseded, lost);
+                return ended_members::hand_over_stored(&mut shard.borrow_mut(), unread.id, jobs);
+            }
             Err(error) if !has_failed => {
                 tracing::warn!(%error, "cannot read the messages of an ended member of a group yet");
             }

@@ -31,6 +31,8 @@ pub(crate) struct UnreadJobs {
     /// In ascending order.
     pub(crate) seqs: Vec<u64>,
     pub(crate) groups: Vec<Membership>,
+    /// Whether the client has a later session on another node, and so loses the entries that are no jobs.
+    pub(crate) is_superseded: bool,
 }
 
 pub(crate) struct MovingJob {
