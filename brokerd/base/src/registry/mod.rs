@@ -91,6 +91,12 @@ pub trait ClusterRegistry: Send + Sync {
     fn relay(&self, _: Relayed) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(false))
     }
+    /// Like [`Self::relay`], but tells whether the session is gone. [`RelayResult::NotHere`] is a failure.
+    #[doc(hidden)]
+    fn relay_with_result(&self, relayed: Relayed) -> Boxed<'_, RelayResult> {
+        let is_done = self.relay(relayed);
+        Box::pin(async { if is_done.await { RelayResult::Kept } else { RelayResult::NotHere } })
+    }
     /// Call this after a stored session has moved here, and every node routes to this node. Completes when all messages
     /// that had reached the former node are here, or after a timeout.
     fn collect(&self, _: String, _: Arc<str>, _: Epoch) -> Boxed<'_, ()> {

@@ -37,7 +37,7 @@ use brokerd_base::LogLimit;
 use brokerd_base::metrics::{Counters, Metric};
 use brokerd_base::registry::{
     Boxed, Claim, Clock, ClusterRegistry, Deletion, Epoch, Fetch, Fetched, Grant, Holder, LastWill, LocalSessions,
-    Loss, Owned, Recent, Refusal, Relayed, event_order,
+    Loss, Owned, Recent, Refusal, RelayResult, Relayed, event_order,
 };
 use brokerd_base::router::PeerSet;
 use bytes::Bytes;
@@ -598,7 +598,13 @@ impl ClusterRegistry for Claims {
     }
 
     fn relay(&self, relayed: Relayed) -> Boxed<'_, bool> {
-        self.boxed_with_self(|claims| claims.relay_to_owner(relayed))
+        let result = self.relay_with_result(relayed);
+        Box::pin(async { result.await != RelayResult::NotHere })
+    }
+
+    fn relay_with_result(&self, relayed: Relayed) -> Boxed<'_, RelayResult> {
+        let result = self.boxed_with_self(async |claims| Some(claims.relay_to_owner(relayed).await));
+        Box::pin(async { result.await.unwrap_or(RelayResult::NotHere) })
     }
 
     fn collect(&self, previous: String, client_id: Arc<str>, epoch: Epoch) -> Boxed<'_, ()> {

@@ -21,24 +21,24 @@ const RELAY_RETRY_DELAY: Duration = Duration::from_millis(20);
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Claims {
-    pub(super) async fn relay_to_owner(self: Arc<Self>, relayed: Relayed) -> bool {
+    pub(super) async fn relay_to_owner(self: Arc<Self>, relayed: Relayed) -> RelayResult {
         let Relayed { client_id, sid, entries } = relayed;
         let until = Instant::now() + RELAY_TIMEOUT;
         for page in pages(&entries, Bytes::len) {
             let page = Relayed { client_id: client_id.clone(), sid, entries: page.to_vec() };
-            if !self.relay_page(&page, until).await {
-                return false;
+            let result = self.relay_page(&page, until).await;
+            if result != RelayResult::Kept {
+                return result;
             }
         }
-        true
+        RelayResult::Kept
     }
 
-    async fn relay_page(self: &Arc<Self>, relayed: &Relayed, until: Instant) -> bool {
+    async fn relay_page(self: &Arc<Self>, relayed: &Relayed, until: Instant) -> RelayResult {
         loop {
             match self.relay_once(relayed, until).await {
-                RelayResult::Kept | RelayResult::Gone => return true,
-                RelayResult::NotHere if Instant::now() >= until => return false,
-                RelayResult::NotHere => sleep(RELAY_RETRY_DELAY).await,
+                RelayResult::NotHere if Instant::now() < until => sleep(RELAY_RETRY_DELAY).await,
+                result => return result,
             }
         }
     }

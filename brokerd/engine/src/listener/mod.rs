@@ -381,8 +381,17 @@ impl Listeners {
     #[doc(hidden)]
     #[must_use]
     pub fn has_removed_ca(&self, id: &str, chain: &[Vec<u8>], trusted_cas: &[Vec<u8>]) -> bool {
-        let cas = self.iter().find(|listener| listener.id() == id).and_then(|listener| listener.client_cas());
-        cas.is_some_and(|cas| !cas.has_all(trusted_cas) && !cas.verifies(chain))
+        let lacks_ca = |listener: &Arc<Listener>| {
+            listener.client_cas().is_some_and(|cas| !cas.has_all(trusted_cas) && !cas.verifies(chain))
+        };
+        if let Some(listener) = self.iter().find(|listener| listener.id() == id) {
+            return lacks_ca(&listener);
+        }
+        // The listener may have been renamed. A node that checks no certificates cannot tell.
+        let has_cas =
+            |listener: &Arc<Listener>| listener.config.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
+        let others: Vec<_> = self.iter().filter(has_cas).collect();
+        !others.is_empty() && others.iter().all(lacks_ca)
     }
 }
 

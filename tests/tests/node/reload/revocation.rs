@@ -487,13 +487,17 @@ async fn revocation_covers_stored_wills_and_delayed() {
 
 #[tokio::test]
 async fn ca_that_is_removed_during_a_stop_covers_stored_wills_and_delayed() {
+    tokio::join!(remove_ca_during_a_stop("listeners.tls.a"), remove_ca_during_a_stop("listeners.tls.renamed"));
+}
+
+async fn remove_ca_during_a_stop(later_listener: &str) {
     let pki = pki();
     // The removed CA has the name of the one that stays.
     pki.ca("ca+old", None, 1);
     pki.client("old", "ca+old", 2);
     pki.write("trusted.pem", bundle(&pki, &["ca", "ca+old"]));
-    let mut it =
-        ConfiguredNode::start(&format!("persistence.backend = 'disk'\n{}", listener(&pki, "tls", false))).await;
+    let config = format!("persistence.backend = 'disk'\n{}", listener(&pki, "tls", false));
+    let mut it = ConfiguredNode::start(&config).await;
     for name in ["old", "good"] {
         let mut stream = handshake(&it.node, "tls:a", &client(&pki, &[name], &TLS13)).await.unwrap();
         send_and_read_reply(&mut stream, &super::lost_permissions::with_delayed_will(name).encode()).await.unwrap();
@@ -506,6 +510,7 @@ async fn ca_that_is_removed_during_a_stop_covers_stored_wills_and_delayed() {
     first.subscribe("door", 1).await;
     it.node.kill9();
     pki.write("trusted.pem", pki.read("ca.pem"));
+    it.write(&config.replace("listeners.tls.a", later_listener));
     it.node.restart().await;
     let mut reader = tests::raw::Raw::connect(it.node.mqtt(), &reader).await;
     assert_eq!(reader.receive().await.text(), "good");

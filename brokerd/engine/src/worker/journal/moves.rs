@@ -4,8 +4,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use brokerd_base::registry::RelayResult;
 use brokerd_base::router::OnDelivered;
 use mqtt::ReasonCode;
+use mqtt::message::SharedMessage;
 use platform::hash::HashMap;
 use store::{Op, Sid};
 use tokio::sync::oneshot;
@@ -38,6 +40,17 @@ pub(crate) struct EntryCopy {
     pub(crate) sid: Sid,
     pub(crate) client_id: Arc<str>,
     pub(crate) entry: store::Entry,
+    /// The shared group of a job.
+    pub(crate) group: Option<Arc<str>>,
+}
+
+/// The end of the attempt to pass refused entries on to the new owner of their session.
+pub(crate) struct FinishedRelay {
+    pub(crate) batch: u64,
+    pub(crate) sid: Sid,
+    pub(crate) result: RelayResult,
+    /// The jobs among the entries, with their groups.
+    pub(crate) jobs: Vec<(Arc<str>, SharedMessage)>,
 }
 
 #[derive(Default)]
@@ -58,8 +71,8 @@ impl Moves {
         Self { is_store_shared, ..Self::default() }
     }
 
-    pub(crate) fn copy_entry(&mut self, sid: Sid, client_id: &Arc<str>, entry: &store::Entry) {
-        self.new_copies.push(EntryCopy { sid, client_id: client_id.clone(), entry: entry.clone() });
+    pub(crate) fn copy_entry(&mut self, sid: Sid, client_id: &Arc<str>, entry: &store::Entry, group: Option<Arc<str>>) {
+        self.new_copies.push(EntryCopy { sid, client_id: client_id.clone(), entry: entry.clone(), group });
     }
 
     pub(crate) fn end_batch(&mut self, batch: u64) {

@@ -12,6 +12,7 @@ use store::SessionHead;
 use tokio::sync::oneshot;
 
 use crate::worker::journal::batches::UnreplicatedReceipts;
+use crate::worker::journal::moves::FinishedRelay;
 use crate::worker::mailbox::new_connections::{AcceptedSocket, ClientHandover};
 use crate::worker::parts::authorizer::Requester;
 use crate::worker::parts::authorizer::pending::QueueKey;
@@ -56,6 +57,8 @@ pub(crate) enum Command {
     /// The store has these deliveries, but its replica does not.
     AwaitReplica(UnreplicatedReceipts),
     /// The messages that the shared store refused in a batch were relayed to their new owner, or the relay failed.
+    RelayEnded(FinishedRelay),
+    /// The same, after other members have got the jobs that found no owner.
     Relayed {
         batch: u64,
         is_done: bool,

@@ -215,7 +215,7 @@ impl Shard {
 
     /// Withdraws a departing session from its shared groups. A plain subscriber gets later messages on both nodes, but
     /// a group's message goes to one member only, and would be deleted with the session here.
-    fn leave_groups(&self, slot: u32) {
+    pub(super) fn leave_groups(&self, slot: u32) {
         for granted in self.groups_of(slot) {
             self.unindex(slot, &granted.filter);
         }

@@ -13,7 +13,7 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::parts::indexing::{MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, PostponedWork};
 use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::entry::NEVER;
-use crate::worker::shard::{Shard, handover, observe, reassign, redistribute};
+use crate::worker::shard::{Shard, handover, observe, reassign, redistribute, shared_store};
 
 /// Milliseconds between two sweeps.
 const SWEEP_INTERVAL: u64 = 1000;
@@ -257,11 +257,8 @@ impl Shard {
                 self.begin_turn();
                 self.confirm_unreplicated();
             }
-            Command::Relayed { batch, is_done } => {
-                self.begin_turn();
-                self.journal.moves.finish_relay(batch, is_done);
-                self.finish_commits();
-            }
+            Command::RelayEnded(relay) => shared_store::end_relay(self, relay),
+            Command::Relayed { batch, is_done } => shared_store::confirm_relay(self, batch, is_done),
             Command::DecideWill { client_id, is_due } => {
                 self.begin_turn();
                 self.decide_will(&client_id, is_due);

@@ -65,7 +65,7 @@ fn send_now(shard: &mut Shard, mut handover: Handover) -> Weak<OnDelivered> {
         handover.jobs.iter_mut().for_each(|job| shard.assign_id(Arc::make_mut(&mut job.message)));
     }
     let is_stored = !matches!(*handover.stored, StoredJobs::Nowhere);
-    let needs_outcome = is_stored || handover.lacks_space;
+    let needs_outcome = is_stored || handover.lacks_space || handover.receipt.is_some();
     let done = route(shard, handover);
     if needs_outcome {
         shard.confirm_after_commit(Some(done.clone())); // for the receivers on this worker

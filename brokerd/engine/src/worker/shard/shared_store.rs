@@ -9,15 +9,16 @@ use brokerd_base::router::OnDelivered;
 use mqtt::ReasonCode;
 use mqtt::message::SharedMessage;
 use platform::hash::HashMap;
-use store::{Claimed, Op, SessionHead, Sid, StoreError};
+use store::{Body, Claimed, Op, SessionHead, Sid, StoreError};
 
 use crate::worker::journal::batches::CommitResult;
-use crate::worker::journal::moves::PendingResult;
+use crate::worker::journal::moves::{FinishedRelay, PendingResult};
 use crate::worker::journal::records::{self, decode_delivery, encode_entry};
 use crate::worker::mailbox::command::Command;
+use crate::worker::parts::groups::handovers::{Handover, StoredJobs};
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, handover};
 
 impl Shard {
     /// Whether this client has no session here, and is not connecting.
@@ -141,14 +142,15 @@ impl Shard {
             return 0;
         }
         let copies = self.journal.moves.take_copies(batch);
-        let mut relays: HashMap<Sid, Relayed> = HashMap::default();
+        let mut relays: HashMap<Sid, (Relayed, Vec<_>)> = HashMap::default();
         for copy in copies.into_iter().filter(|copy| fenced.contains(&copy.sid)) {
-            let relayed = relays.entry(copy.sid).or_insert_with(|| Relayed {
-                client_id: copy.client_id.clone(),
-                sid: copy.sid.0,
-                entries: Vec::new(),
+            let (relayed, jobs) = relays.entry(copy.sid).or_insert_with(|| {
+                (Relayed { client_id: copy.client_id.clone(), sid: copy.sid.0, entries: Vec::new() }, Vec::new())
             });
             relayed.entries.push(encode_entry(&copy.entry));
+            if let (Some(group), Body::Inline(job)) = (copy.group, copy.entry.body) {
+                jobs.push((group, job));
+            }
         }
         for sid in fenced {
             if !self.journal.moves.arrived_after(*sid, batch) {
@@ -156,10 +158,13 @@ impl Shard {
             }
         }
         let count = relays.len();
-        for (_, relayed) in relays {
+        for (sid, (relayed, jobs)) in relays {
             self.counters.add(Metric::MessagesRelayed, relayed.entries.len() as u64);
             let cluster = self.shared.cluster.clone();
-            self.spawn(async move { Command::Relayed { batch, is_done: cluster.relay(relayed).await } });
+            self.spawn(async move {
+                let result = cluster.relay_with_result(relayed).await;
+                Command::RelayEnded(FinishedRelay { batch, sid, result, jobs })
+            });
         }
         count
     }
@@ -300,4 +305,26 @@ impl Shard {
         }
         came
     }
+}
+
+/// Jobs whose session has ended, or has no owner that answers, go to other members. Their senders wait for that.
+pub(super) fn end_relay(shard: &mut Shard, FinishedRelay { batch, sid, result, jobs }: FinishedRelay) {
+    let is_done = result != RelayResult::NotHere;
+    if result == RelayResult::Kept || jobs.is_empty() {
+        return confirm_relay(shard, batch, is_done);
+    }
+    shard.begin_turn();
+    let is_departing = |slot: &u32| shard.sessions.at(*slot).is_some_and(|entry| entry.is_departing);
+    if let Some(slot) = shard.sessions.find_by_sid(sid).filter(is_departing) {
+        shard.leave_groups(slot);
+    }
+    let jobs = jobs.into_iter().map(|(group, job)| handover::begin_move(shard, group, job)).collect();
+    let receipt = Some(shard.on_delivered(move |_| Command::Relayed { batch, is_done }));
+    handover::send(shard, Handover { receipt, ..Handover::new(StoredJobs::Nowhere, jobs) });
+}
+
+pub(super) fn confirm_relay(shard: &mut Shard, batch: u64, is_done: bool) {
+    shard.begin_turn();
+    shard.journal.moves.finish_relay(batch, is_done);
+    shard.finish_commits();
 }

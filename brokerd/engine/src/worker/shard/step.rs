@@ -149,7 +149,9 @@ impl Shard {
                     }
                     let queued = records::to_entry(delivery, || self.shared.clock());
                     if moves.is_store_shared {
-                        moves.copy_entry(sid, entry.session.client_id(), &queued);
+                        let granted = queued.shared.and_then(|serial| entry.session.subscription(serial.get()));
+                        let group = granted.map(|granted| granted.filter.clone());
+                        moves.copy_entry(sid, entry.session.client_id(), &queued, group);
                     }
                     ops.push(Op::Enqueue { sid, epoch, seq, entry: queued });
                     ops.extend(id.map(|packet_id| Op::Sent { sid, epoch, seq, packet_id }));

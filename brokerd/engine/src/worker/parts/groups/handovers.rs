@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use brokerd_base::router::GroupDelivery;
+use brokerd_base::router::{GroupDelivery, OnDelivered};
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos, Time};
 
@@ -73,11 +73,13 @@ pub(crate) struct Handover {
     /// Whether this node's store may refuse a second copy of the jobs.
     pub(crate) lacks_space: bool,
     pub(crate) refusals: u32,
+    /// Dropped at the first answer of the receivers.
+    pub(crate) receipt: Option<Arc<OnDelivered>>,
 }
 
 impl Handover {
     pub(crate) fn new(stored: StoredJobs, jobs: Vec<MovingJob>) -> Self {
-        Self { stored: Arc::new(stored), jobs, is_from_store: false, lacks_space: false, refusals: 0 }
+        Self { stored: Arc::new(stored), jobs, is_from_store: false, lacks_space: false, refusals: 0, receipt: None }
     }
 }
 
@@ -120,6 +122,7 @@ impl WaitingHandover {
     pub(crate) fn refused(mut handover: Handover, now: Time) -> Self {
         let delay = FIRST_RETRY_DELAY.saturating_mul(2_u64.saturating_pow(handover.refusals)).min(MAX_RETRY_DELAY);
         handover.refusals = handover.refusals.saturating_add(1);
+        handover.receipt = None;
         handover.jobs.retain(|job| job.message.qos != Qos::AtMostOnce);
         Self { handover, due: now.after_millis(delay) }
     }
@@ -166,7 +169,7 @@ impl WaitingHandover {
         if next.is_empty() {
             return None;
         }
-        Some(Handover { stored: self.handover.stored.clone(), jobs: next, ..self.handover })
+        Some(Handover { stored: self.handover.stored.clone(), jobs: next, receipt: None, ..self.handover })
     }
 
     pub(crate) const fn is_finished(&self) -> bool {
