@@ -180,3 +180,34 @@ async fn jobs_outlive_a_session_that_was_replaced_while_its_node_was_down() {
     assert_other_gets(&cluster.nodes[0], JOBS).await;
     assert_eq!(metric(&cluster.nodes[1], "delivery.dropped.superseded").await, 0);
 }
+
+/// A CONNECT that moves a session waits for a killed node, until that counts as down.
+#[tokio::test]
+async fn session_does_not_expire_while_its_connect_waits() {
+    let run = async |backend| {
+        let store = StoreServer::start(backend);
+        let mut cluster = Cluster::start_with(3, |node| store.options(node).set("persistence.replicas", "0")).await;
+        let connect = |number: usize| Connect::v5(&format!("pump{number}"));
+        let mut clients = Vec::new();
+        for number in 0..6 {
+            let connect = connect(number).property(property_u32(SESSION_EXPIRY_INTERVAL, 1));
+            clients.push(Raw::connect(cluster.nodes[0].mqtt(), &connect).await);
+        }
+        cluster.nodes[1].kill9();
+        let [first, last] = [0, 2].map(|node| cluster.nodes[node].mqtt());
+        let mut moves = tokio::task::JoinSet::new();
+        for number in 0..6 {
+            moves.spawn(async move {
+                let topic = format!("commands/{number}");
+                let mut client = Raw::connect(last, &connect(number).persistent()).await;
+                client.subscribe(&topic, 1).await;
+                client.publish(&topic, b"on", 1).await;
+                let (mut client, connack) = Raw::connect_with_ack(first, &connect(number).persistent()).await;
+                assert!(connack.session_present, "pump{number} in {backend:?}");
+                assert_eq!(client.receive().await.text(), "on");
+            });
+        }
+        moves.join_all().await;
+    };
+    tokio::join!(run(Backend::Redis), run(Backend::Disk));
+}

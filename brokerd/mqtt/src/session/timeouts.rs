@@ -63,6 +63,14 @@ impl Session {
         ends.then(|| self.detached_at.after_secs(u64::from(self.expiry)))
     }
 
+    /// Lets a session without a connection last at least until `at`.
+    #[doc(hidden)]
+    pub fn postpone_expiry(&mut self, at: Time) {
+        if let Some(expires_at) = self.expires_at().filter(|expires_at| *expires_at < at) {
+            self.detached_at = self.detached_at.after_millis(at.since(expires_at));
+        }
+    }
+
     /// Corrects the times of a restored session that is `millis` older than assumed. This applies to its messages up to
     /// `last_seq`. It also applies to the offline time, if that still began at `detached_at`. Returns whether the
     /// offline time was corrected.

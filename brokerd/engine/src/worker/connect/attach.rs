@@ -294,6 +294,10 @@ pub(super) async fn claim_session(
         // Meanwhile, the session may have ended, or lost its connection and unloaded its message bodies.
         new_sid = resume::prepare_connect(shard, store, negotiated, will_epoch).await;
     }
+    let slot = shard.borrow().sessions().find(&negotiated.client_id);
+    if let Some(slot) = slot {
+        close::keep_for_claim(&mut shard.borrow_mut(), slot);
+    }
     let ownership = claiming.end(granted.as_ref().ok().map(|grant| grant.epoch));
     ClaimOutcome { granted, new_sid, will_epoch, ownership }
 }

@@ -19,8 +19,10 @@ use crate::worker::parts::takeover::late_messages::MAX_SESSIONS;
 use crate::worker::parts::takeover::seen::DuplicateFilter;
 use crate::worker::parts::takeover::watermarks::Watermarks;
 use crate::worker::sessions::entry::MoveState;
+use crate::worker::sessions::former_groups::Membership;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::Shard;
+use crate::worker::shard::close::CLAIM_GRACE;
+use crate::worker::shard::{Shard, ended_members};
 use crate::worker::turn::ConfirmWaiter;
 
 /// A session that is built from the pages of another node.
@@ -45,13 +47,15 @@ impl Shard {
     /// Makes a session live, unless a later one exists. Returns its handle, and the version of its routes.
     pub(crate) fn insert_fetched(&mut self, fetched: FetchedSession) -> Option<(SessionHandle, u64)> {
         self.begin_turn();
-        let FetchedSession { session, extras, identity, sid, epoch, .. } = fetched;
+        let FetchedSession { mut session, extras, identity, sid, epoch, .. } = fetched;
         let client_id = session.client_id().clone();
         if self.sessions.by_id(&client_id).is_some_and(|entry| entry.epoch > epoch) {
             sid.into_iter().for_each(|sid| self.push_op(Op::DropSession { sid, epoch: epoch.0 }));
             return None;
         }
         self.drop_outdated_session(&client_id);
+        // It must outlast its move, even if it has expired while it waited for that.
+        session.postpone_expiry(self.turn.now.after_millis(CLAIM_GRACE));
         let stay = if fetched.is_in_batch || self.turn.service.is_replicated() {
             MoveState::Incomplete
         } else {
@@ -145,10 +149,11 @@ impl Shard {
     }
 
     /// Delivers late messages from the previous node, unless the client has unsubscribed here. Returns the number of
-    /// the last complete message, and the received bytes of the next one.
+    /// the last complete message, and the received bytes of the next one. If the session has ended, its jobs go to `groups`.
     pub(crate) fn deliver_late_messages(
         &mut self,
         session: SessionHandle,
+        groups: &[Membership],
         page: MovingPage,
         piece: &mut Vec<u8>,
         mut after: u64,
@@ -170,8 +175,11 @@ impl Shard {
             let delivery = records::decode_delivery(piece, clock).ok();
             piece.clear();
             after = message.seq;
-            let is_there = self.sessions.get_mut(session).is_some();
-            let Some(delivery) = delivery.filter(|delivery| is_there && is_wanted(self, delivery)) else { continue };
+            if self.sessions.get(session).is_none() {
+                ended_members::return_jobs(self, groups, delivery.into_iter().collect());
+                continue;
+            }
+            let Some(delivery) = delivery.filter(|delivery| is_wanted(self, delivery)) else { continue };
             if let Some(arrival) = self.arrivals.get_mut(session) {
                 arrival.record_collected(delivery.copy_id());
             }

@@ -22,7 +22,7 @@ use crate::worker::shard::Shard;
 use crate::worker::shard::route::is_bridge_status;
 
 impl Shard {
-    /// Returns the session's slot, or `None` if a later CONNECT with the same client id came first.
+    /// Returns the session's slot, or `None` if a later CONNECT with the same client id came first, or the session has just ended.
     pub(crate) fn attach(
         &mut self,
         mut transport: Transport,
@@ -47,6 +47,11 @@ impl Shard {
         // not have it.
         let is_new = negotiated.clean_start || place.is_some();
         let resumed = existing.and_then(|slot| self.prepare_existing_session(slot, is_new));
+        if resumed.is_none() && place.is_none() && negotiated.session_expiry > 0 && self.shared.store.is_some() {
+            // The session has ended since the store was prepared. A new one would not be stored, so the client must try again.
+            self.release_unused_claim(&negotiated.client_id, epoch, false);
+            return None;
+        }
         self.mark_pending_wills_outdated(&negotiated.client_id);
         let now = wall_millis();
         let slot = match resumed {

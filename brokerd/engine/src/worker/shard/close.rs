@@ -17,6 +17,9 @@ use crate::worker::shard::{Shard, ended_members, handover};
 /// this.
 const MIN_BYTES_PER_SEC: u64 = 128;
 
+/// Milliseconds by which the expiry of a claimed session is postponed at a time.
+pub(super) const CLAIM_GRACE: u64 = 100;
+
 impl Shard {
     /// Closes a connection. MQTT 5 clients get a DISCONNECT with the reason. Flushes the buffer once without waiting,
     /// because a client that does not read could otherwise keep its connection forever.
@@ -163,6 +166,7 @@ impl Shard {
     }
 
     pub(super) fn handle_timeout(&mut self, slot: u32) {
+        keep_for_claim(self, slot);
         let (now, write_buffer) = (self.turn.now, self.shared.settings.session.write_buffer);
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_moving()) else {
             return;
@@ -219,9 +223,22 @@ impl Shard {
     }
 }
 
+/// A session does not expire while a claim that came in time waits for the store or for other nodes. Its end would release
+/// the epoch of that claim, and leave the client without a place in the store.
+pub(crate) fn keep_for_claim(shard: &mut Shard, slot: u32) {
+    let Some(entry) = shard.sessions.at_mut(slot).filter(|entry| entry.conn.is_none()) else { return };
+    let since = shard.takeovers.pending_claims().since(entry.session.client_id());
+    if since.is_some_and(|since| !entry.session.is_over(since)) {
+        entry.session.postpone_expiry(shard.shared.now().after_millis(CLAIM_GRACE));
+    }
+}
+
 /// Ends a member's session before its client claims a new one in the store, because that claim would delete its jobs.
 /// Returns whether the claim must follow the current changes.
 pub(crate) fn end_member_before_claim(shard: &mut Shard, client: &Negotiated, epoch: Epoch) -> bool {
+    if let Some(slot) = shard.sessions.find(&client.client_id) {
+        keep_for_claim(shard, slot);
+    }
     let now = shard.shared.now();
     let replaced = shard.sessions.find_if(&client.client_id, |entry| {
         let is_own = entry.sid().is_some() && entry.epoch < epoch && !entry.is_moving();

@@ -99,7 +99,7 @@ impl Shard {
                 self.flush_departed(session, done.clone(), self.turn.now);
             }
         } else if is_kept && self.takeovers.is_move_confirmed(client_id) {
-            self.drop_moved(slot); // its new node ends it
+            drop_confirmed(self, slot); // its new node ends it
         } else if self.sessions.get(session).is_some() {
             let shares_jobs = is_store_shared && ended_members::may_have_jobs(self, slot);
             self.end_session(slot, Metric::SessionDiscarded);
@@ -317,7 +317,10 @@ impl Shard {
             0 => entry.session.page(fetch.after, PAGE_MESSAGES, PAGE_BYTES),
             _ => (Vec::new(), true),
         };
-        let is_member = entry.session.shared_subscriptions().next().is_some();
+        if let Some((last, _)) = messages.last() {
+            self.takeovers.record_sent(&fetch.client_id, last.seq);
+        }
+        let is_member = ended_members::may_have_jobs(self, slot);
         let needs_commit = is_member && self.turn.service.is_replicated() && fetch.after != Fetch::NO_MESSAGE;
         Ok(DraftPage { page, sid: entry.sid(), messages, has_more, needs_commit, is_stored: false, clock })
     }
@@ -407,7 +410,7 @@ impl Shard {
         };
         let client_id = entry.session.client_id().clone();
         if self.takeovers.is_move_confirmed(&client_id) {
-            return self.drop_moved(session.slot); // the new owner has the messages, but confirmed that too late
+            return drop_confirmed(self, session.slot); // the new owner has the session, but did not ask for its deletion
         }
         let lost = ended_members::count_own_messages(self, session.slot);
         tracing::warn!(client = &*client_id, lost, "deleted a session that another node owns and did not request");
@@ -468,5 +471,14 @@ impl Shard {
             entry.epoch = entry.epoch.max(epoch);
         }
         is_kept
+    }
+}
+
+/// Deletes a session that is live on its new node, but may have ended there before it had fetched all jobs.
+fn drop_confirmed(shard: &mut Shard, slot: u32) {
+    let unsent = ended_members::unsent_messages(shard, slot);
+    shard.drop_moved(slot);
+    if let Some((groups, messages)) = unsent {
+        ended_members::return_jobs(shard, &groups, messages);
     }
 }

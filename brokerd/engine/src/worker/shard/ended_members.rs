@@ -119,14 +119,12 @@ pub(crate) fn hand_over_stored(shard: &mut Shard, id: ReassignmentId, jobs: Vec<
     );
 }
 
-/// Gives archived jobs to the groups that their session had left. Returns the other messages.
-pub(super) fn merge_former_jobs(shard: &mut Shard, slot: u32, messages: Vec<Delivery>) -> Vec<Delivery> {
-    let Some(session) = shard.sessions.handle(slot) else { return messages };
-    let former = shard.members.former.of(session);
+/// Gives the jobs of these groups, which no queue has, to their members. Returns the other messages.
+pub(super) fn return_jobs(shard: &mut Shard, groups: &[Membership], messages: Vec<Delivery>) -> Vec<Delivery> {
     let mut others = Vec::new();
     let mut jobs = Vec::new();
     for delivery in messages {
-        match former.iter().find(|it| delivery.shared.is_some_and(|serial| serial.get() == it.serial)) {
+        match groups.iter().find(|it| delivery.shared.is_some_and(|serial| serial.get() == it.serial)) {
             Some(it) => jobs.push(handover::begin_move(shard, it.group.clone(), delivery.message)),
             None => others.push(delivery),
         }
@@ -135,6 +133,20 @@ pub(super) fn merge_former_jobs(shard: &mut Shard, slot: u32, messages: Vec<Deli
         handover::send(shard, Handover::new(StoredJobs::Nowhere, jobs));
     }
     others
+}
+
+/// The messages that reached a moving member after its last page, and its groups.
+pub(super) fn unsent_messages(shard: &Shard, slot: u32) -> Option<(Vec<Membership>, Vec<Delivery>)> {
+    let entry = shard.sessions.at(slot).filter(|_| may_have_jobs(shard, slot))?;
+    let sent = shard.takeovers.last_sent_seq(entry.session.client_id())?;
+    let unsent = all_messages(entry).into_iter().filter(|(message, _)| message.seq > sent);
+    Some((reassign::all_memberships(shard, slot), unsent.filter_map(|(_, body)| body).collect()))
+}
+
+/// Gives archived jobs to the groups that their session had left. Returns the other messages.
+pub(super) fn merge_former_jobs(shard: &mut Shard, slot: u32, messages: Vec<Delivery>) -> Vec<Delivery> {
+    let former = shard.sessions.handle(slot).map(|session| shard.members.former.of(session).to_vec());
+    return_jobs(shard, &former.unwrap_or_default(), messages)
 }
 
 /// Lets [`merge_former_jobs`] recognize the jobs of an archived session's former groups.

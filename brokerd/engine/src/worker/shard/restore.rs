@@ -17,6 +17,7 @@ use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::message_history::{self, HistoryState};
 use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::close::keep_for_claim;
 use crate::worker::shard::{Shard, redistribute};
 
 #[derive(Debug, Default)]
@@ -194,6 +195,9 @@ impl Shard {
     pub(crate) fn store_need(&mut self, negotiated: &Negotiated, after: u64) -> StoreNeed {
         self.begin_turn();
         let existing = self.sessions.find(&negotiated.client_id).filter(|_| !negotiated.clean_start);
+        if let Some(slot) = existing {
+            keep_for_claim(self, slot);
+        }
         let found = existing.and_then(|slot| Some((slot, self.sessions.at_mut(slot)?)));
         let Some((slot, entry)) = found.filter(|(_, entry)| !entry.is_replaced_at_connect(self.turn.now)) else {
             return if negotiated.session_expiry == 0 { StoreNeed::Nothing } else { StoreNeed::NewSid };

@@ -18,6 +18,7 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::parts::groups::handovers::{Handover, StoredJobs};
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::close::keep_for_claim;
 use crate::worker::shard::{Shard, handover};
 
 impl Shard {
@@ -40,6 +41,9 @@ impl Shard {
     pub(crate) fn begin_store_claim(&mut self, client_id: &str, epoch: Epoch, is_clean: bool) -> Option<store::Claim> {
         self.begin_turn();
         self.submit();
+        if let Some(slot) = self.sessions.find(client_id) {
+            keep_for_claim(self, slot);
+        }
         let now = self.turn.now;
         let entry = self.sessions.by_id_mut(client_id).filter(|entry| !entry.is_departing);
         let (mut is_clean, mut held) = (is_clean, None);

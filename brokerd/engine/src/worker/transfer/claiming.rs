@@ -35,7 +35,8 @@ impl ActiveClaim {
 
     /// The caller asks the registrar, and then calls [`Self::record_answer`].
     pub(crate) fn begin(shard: &ShardHandle, client_id: Arc<str>, kind: ClaimKind) -> Self {
-        let number = shard.borrow_mut().takeovers_mut().begin_claim(&client_id, kind);
+        let now = shard.borrow().shared().now();
+        let number = shard.borrow_mut().takeovers_mut().begin_claim(&client_id, kind, now);
         Self { shard: shard.clone(), client_id, kind, number, transfer: None }
     }
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 
 use brokerd_access::auth::Principal;
 use brokerd_base::registry::{Claim, Epoch, Holder, Owned};
+use mqtt::Time;
 use platform::hash::HashMap;
 
 use crate::worker::sessions::entry::Entry;
@@ -23,6 +24,8 @@ pub(crate) struct PendingClaims {
 #[derive(Debug, Default)]
 struct ClientIdClaims {
     claims: usize,
+    /// When the first of them began.
+    since: Time,
     /// The highest epoch under which another node got the id meanwhile.
     superseded: Epoch,
     /// The highest epoch of a clean start meanwhile, on any node.
@@ -31,8 +34,9 @@ struct ClientIdClaims {
 
 impl PendingClaims {
     /// Returns the number of the claim.
-    pub(super) fn begin(&mut self, client_id: &Arc<str>) -> u64 {
-        self.ids.entry(client_id.clone()).or_default().claims += 1;
+    pub(super) fn begin(&mut self, client_id: &Arc<str>, now: Time) -> u64 {
+        let first = || ClientIdClaims { since: now, ..ClientIdClaims::default() };
+        self.ids.entry(client_id.clone()).or_insert_with(first).claims += 1;
         self.last += 1;
         self.open.push_back(self.last);
         self.last
@@ -68,6 +72,11 @@ impl PendingClaims {
 
     pub(crate) fn has(&self, client_id: &str) -> bool {
         self.ids.contains_key(client_id)
+    }
+
+    /// Since when the id is claimed.
+    pub(crate) fn since(&self, client_id: &str) -> Option<Time> {
+        self.ids.get(client_id).map(|pending| pending.since)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -148,12 +157,12 @@ mod tests {
     #[test]
     fn id_lost_during_claim_is_remembered() {
         let (mut claims, id) = (PendingClaims::default(), Arc::from("pump"));
-        let [first, second] = [(), ()].map(|()| claims.begin(&id));
+        let [first, second] = [(), ()].map(|()| claims.begin(&id, Time(0)));
         claims.supersede("pump", Epoch(7));
         claims.supersede("pump", Epoch(5));
         claims.supersede("other", Epoch(9));
         assert_eq!((claims.end(&id, first, None), claims.end(&id, second, Some(Epoch(6)))), (Epoch(7), Epoch(7)));
-        let third = claims.begin(&id);
+        let third = claims.begin(&id, Time(0));
         assert_eq!(claims.end(&id, third, Some(Epoch(8))), Epoch(0));
         assert!(claims.ids.is_empty() && claims.open.is_empty());
     }
@@ -161,7 +170,7 @@ mod tests {
     #[test]
     fn outdated_claim_has_lost() {
         let (mut claims, id) = (PendingClaims::default(), Arc::from("pump"));
-        let [first, second] = [(), ()].map(|()| claims.begin(&id));
+        let [first, second] = [(), ()].map(|()| claims.begin(&id, Time(0)));
         assert_eq!(claims.end(&id, second, Some(Epoch(5))), Epoch(0), "the later one");
         assert_eq!(claims.end(&id, first, Some(Epoch(4))), Epoch(5));
     }

@@ -74,6 +74,8 @@ struct Departure {
     fetchers: Vec<Epoch>,
     /// The highest epoch under which a node has searched for it.
     search_epoch: Epoch,
+    /// The number of the last message that a page has had.
+    last_sent_seq: u64,
     /// Whether the session is live on its new owner.
     is_confirmed: bool,
     /// The encoded record, kept while it is sent in chunks. Encoding it again could give a different result.
@@ -180,6 +182,16 @@ impl Takeovers {
         now.since(leaving.since)
     }
 
+    pub(crate) fn record_sent(&mut self, client_id: &str, seq: u64) {
+        if let Some(leaving) = self.departures.get_mut(client_id) {
+            leaving.last_sent_seq = leaving.last_sent_seq.max(seq);
+        }
+    }
+
+    pub(crate) fn last_sent_seq(&self, client_id: &str) -> Option<u64> {
+        self.departures.get(client_id).map(|leaving| leaving.last_sent_seq)
+    }
+
     /// The highest epoch under which a node has begun to fetch the session. That node may have a later state of it.
     pub(crate) fn last_fetcher(&self, client_id: &str) -> Option<Epoch> {
         self.departures.get(client_id)?.fetchers.iter().copied().max()
@@ -237,11 +249,11 @@ impl Takeovers {
     }
 
     /// Returns the number of the claim. A claim for a client is open until [`Self::answer_claim`].
-    pub(crate) fn begin_claim(&mut self, client_id: &Arc<str>, by: ClaimKind) -> u64 {
+    pub(crate) fn begin_claim(&mut self, client_id: &Arc<str>, by: ClaimKind, now: Time) -> u64 {
         if by == ClaimKind::Adoption {
-            return self.adopting.begin(client_id);
+            return self.adopting.begin(client_id, now);
         }
-        let number = self.pending.begin(client_id);
+        let number = self.pending.begin(client_id, now);
         self.unanswered.entry(client_id.clone()).or_default().push(number);
         number
     }
@@ -342,7 +354,7 @@ mod tests {
     fn claim_fails_after_later_owner() {
         let (mut takeovers, client_id) = (Takeovers::new(1), Arc::<str>::from("pump"));
         let [client, adoption] =
-            [ClaimKind::Client, ClaimKind::Adoption].map(|by| takeovers.begin_claim(&client_id, by));
+            [ClaimKind::Client, ClaimKind::Adoption].map(|by| takeovers.begin_claim(&client_id, by, Time(0)));
         assert!(takeovers.is_busy("pump", Epoch(1)));
         takeovers.answer_claim("pump", client, None);
         assert!(!takeovers.is_busy("pump", Epoch(1)) && takeovers.pending_claims().has("pump"));

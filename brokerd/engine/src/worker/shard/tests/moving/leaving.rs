@@ -182,7 +182,8 @@ fn group_member_moves_only_after_commit() {
 fn rematch_ignores_later_claims() {
     let (node, _others) = node_with_session(false);
     let workers = node.workers.clone();
-    let begin = || workers.call(0, |shard| shard.takeovers.begin_claim(&"restless".into(), ClaimKind::Client));
+    let begin =
+        || workers.call(0, |shard| shard.takeovers.begin_claim(&"restless".into(), ClaimKind::Client, mqtt::Time(0)));
     node.runtime.block_on(async {
         let first = begin().await.unwrap();
         // Polled here and first, so that the worker gets this request before the later ones.
