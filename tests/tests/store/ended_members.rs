@@ -1,4 +1,4 @@
-//! A group gets the jobs of a member whose session ends while only the store has them.
+//! Sessions that end at an awkward moment. A group gets the jobs of its member, even if only the store has them.
 
 use std::collections::BTreeSet;
 

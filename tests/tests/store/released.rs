@@ -121,3 +121,17 @@ async fn entries_of_a_released_directory_keep_their_names() {
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("does not recognize")).collect();
     assert!(matches!(warnings[..], [only] if only.contains("members.brokerd")), "{log}");
 }
+
+/// The offline member `ends` has the jobs `one` and `two`. Its record names no former groups.
+#[tokio::test]
+async fn jobs_of_a_released_directory_outlive_their_session() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().display().to_string();
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/released/d0a5c69/group.tar.gz");
+    assert!(Command::new("tar").args(["xzf", archive, "-C", &data]).status().unwrap().success());
+    let node = Node::start(options("disk", &[]).set("node.data_dir", &data)).await;
+    node.ctl().run(&["subscriptions", "add", "other", "$share/g/jobs", "1"]).await.ok();
+    node.ctl().run(&["sessions", "delete", "ends"]).await.ok();
+    let mut other = Raw::connect(node.mqtt(), &Connect::v5("other").persistent()).await;
+    assert_eq!([other.receive().await.text(), other.receive().await.text()], ["one", "two"]);
+}

@@ -65,3 +65,32 @@ fn read(record: &SessionRecord) -> impl Iterator<Item = Membership> + use<> {
     let items = FORMER_GROUPS.read(record).into_iter();
     items.filter_map(|(serial, group)| Some(Membership { group: group?.into(), serial }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_format_does_not_change() {
+        let mut record = SessionRecord {
+            client_id: "c".into(),
+            version: mqtt::Version::V5,
+            expiry: 60,
+            detached_at: None,
+            principal: None,
+            ip: None,
+            subscriptions: Vec::new(),
+            will: None,
+            next_seq: 1,
+            first_serial: 0,
+            serials: 2,
+        };
+        let groups = [Membership { group: "$share/g/#".into(), serial: 2 }];
+        add_to(&mut record, &groups);
+        let added = &record.subscriptions[0];
+        assert_eq!(&*added.filter, "$full-queue/groups/0/2:2473686172652f672f23,");
+        assert_eq!((added.id, added.serial), (u32::MAX, 3));
+        assert_eq!(take_from(&mut record), groups);
+        assert_eq!(record.subscriptions, []);
+    }
+}
