@@ -211,3 +211,28 @@ async fn session_does_not_expire_while_its_connect_waits() {
     };
     tokio::join!(run(Backend::Redis), run(Backend::Disk));
 }
+
+/// The killed node records the owners of some client ids, so the claims of these clients wait.
+#[tokio::test]
+async fn session_in_a_database_does_not_expire_while_its_own_node_claims_it() {
+    let store = StoreServer::start(Backend::Redis);
+    let mut cluster = Cluster::start_with(2, |node| store.options(node)).await;
+    let address = cluster.nodes[0].mqtt();
+    let connect = |number: usize| Connect::v5(&format!("pump{number}"));
+    let mut clients = Vec::new();
+    for number in 0..8 {
+        let connect = connect(number).property(property_u32(SESSION_EXPIRY_INTERVAL, 1));
+        clients.push(Raw::connect(address, &connect).await);
+    }
+    cluster.nodes[1].kill9();
+    let mut returns = tokio::task::JoinSet::new();
+    for (number, mut client) in clients.into_iter().enumerate() {
+        returns.spawn(async move {
+            client.send(tests::packet::DISCONNECT).await;
+            while client.next_packet().await.is_some() {}
+            let (_, connack) = Raw::connect_with_ack(address, &connect(number).persistent()).await;
+            assert!(connack.session_present, "pump{number}");
+        });
+    }
+    returns.join_all().await;
+}

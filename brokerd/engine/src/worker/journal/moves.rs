@@ -51,6 +51,7 @@ pub(crate) struct FinishedRelay {
     pub(crate) result: RelayResult,
     /// The jobs among the entries, with their groups.
     pub(crate) jobs: Vec<(Arc<str>, SharedMessage)>,
+    pub(crate) has_only_jobs: bool,
 }
 
 #[derive(Default)]

@@ -19,10 +19,9 @@ use crate::worker::parts::takeover::late_messages::MAX_SESSIONS;
 use crate::worker::parts::takeover::seen::DuplicateFilter;
 use crate::worker::parts::takeover::watermarks::Watermarks;
 use crate::worker::sessions::entry::MoveState;
-use crate::worker::sessions::former_groups::Membership;
 use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::Shard;
 use crate::worker::shard::close::CLAIM_GRACE;
-use crate::worker::shard::{Shard, ended_members};
 use crate::worker::turn::ConfirmWaiter;
 
 /// A session that is built from the pages of another node.
@@ -149,11 +148,10 @@ impl Shard {
     }
 
     /// Delivers late messages from the previous node, unless the client has unsubscribed here. Returns the number of
-    /// the last complete message, and the received bytes of the next one. If the session has ended, its jobs go to `groups`.
+    /// the last complete message, and the received bytes of the next one.
     pub(crate) fn deliver_late_messages(
         &mut self,
         session: SessionHandle,
-        groups: &[Membership],
         page: MovingPage,
         piece: &mut Vec<u8>,
         mut after: u64,
@@ -175,11 +173,8 @@ impl Shard {
             let delivery = records::decode_delivery(piece, clock).ok();
             piece.clear();
             after = message.seq;
-            if self.sessions.get(session).is_none() {
-                ended_members::return_jobs(self, groups, delivery.into_iter().collect());
-                continue;
-            }
-            let Some(delivery) = delivery.filter(|delivery| is_wanted(self, delivery)) else { continue };
+            let is_there = self.sessions.get_mut(session).is_some();
+            let Some(delivery) = delivery.filter(|delivery| is_there && is_wanted(self, delivery)) else { continue };
             if let Some(arrival) = self.arrivals.get_mut(session) {
                 arrival.record_collected(delivery.copy_id());
             }

@@ -49,6 +49,10 @@ impl Shard {
         let resumed = existing.and_then(|slot| self.prepare_existing_session(slot, is_new));
         if resumed.is_none() && place.is_none() && negotiated.session_expiry > 0 && self.shared.store.is_some() {
             // The session has ended since the store was prepared. A new one would not be stored, so the client must try again.
+            tracing::info!(
+                client = &*negotiated.client_id,
+                "closed a connection whose session ended during its CONNECT"
+            );
             self.release_unused_claim(&negotiated.client_id, epoch, false);
             return None;
         }

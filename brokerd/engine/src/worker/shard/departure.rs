@@ -19,7 +19,7 @@ use crate::worker::parts::takeover::arrivals::gap_marker;
 use crate::worker::parts::takeover::claims::{default_claim, ownership_of};
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::{Shard, ended_members};
+use crate::worker::shard::{Shard, ended_members, handover};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// With a shared store: how long a departed session stays if its new owner does not confirm it.
@@ -317,9 +317,6 @@ impl Shard {
             0 => entry.session.page(fetch.after, PAGE_MESSAGES, PAGE_BYTES),
             _ => (Vec::new(), true),
         };
-        if let Some((last, _)) = messages.last() {
-            self.takeovers.record_sent(&fetch.client_id, last.seq);
-        }
         let is_member = ended_members::may_have_jobs(self, slot);
         let needs_commit = is_member && self.turn.service.is_replicated() && fetch.after != Fetch::NO_MESSAGE;
         Ok(DraftPage { page, sid: entry.sid(), messages, has_more, needs_commit, is_stored: false, clock })
@@ -476,9 +473,9 @@ impl Shard {
 
 /// Deletes a session that is live on its new node, but may have ended there before it had fetched all jobs.
 fn drop_confirmed(shard: &mut Shard, slot: u32) {
-    let unsent = ended_members::unsent_messages(shard, slot);
+    let jobs = ended_members::take_unfetched_jobs(shard, slot);
     shard.drop_moved(slot);
-    if let Some((groups, messages)) = unsent {
-        ended_members::return_jobs(shard, &groups, messages);
+    if let Some(jobs) = jobs {
+        handover::send(shard, jobs);
     }
 }

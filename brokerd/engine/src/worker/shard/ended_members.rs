@@ -119,12 +119,39 @@ pub(crate) fn hand_over_stored(shard: &mut Shard, id: ReassignmentId, jobs: Vec<
     );
 }
 
-/// Gives the jobs of these groups, which no queue has, to their members. Returns the other messages.
-pub(super) fn return_jobs(shard: &mut Shard, groups: &[Membership], messages: Vec<Delivery>) -> Vec<Delivery> {
+fn group_of<'a>(delivery: &Delivery, groups: &'a [Membership]) -> Option<&'a Membership> {
+    groups.iter().find(|it| delivery.shared.is_some_and(|serial| serial.get() == it.serial))
+}
+
+/// Takes the jobs that have reached a moving member late, and that its new node may lack.
+pub(super) fn take_unfetched_jobs(shard: &mut Shard, slot: u32) -> Option<Handover> {
+    let entry = shard.sessions.at(slot).filter(|_| may_have_jobs(shard, slot))?;
+    let fetched = shard.takeovers.fetched_seq(entry.session.client_id())?;
+    let groups = reassign::all_memberships(shard, slot);
+    let mut seqs = Vec::new();
+    let mut jobs = Vec::new();
+    for (message, body) in all_messages(entry).into_iter().filter(|(message, _)| message.seq > fetched) {
+        let Some((membership, body)) = body.and_then(|body| Some((group_of(&body, &groups)?, body))) else { continue };
+        seqs.push(message.seq);
+        jobs.push(handover::begin_move(shard, membership.group.clone(), body.message));
+    }
+    if jobs.is_empty() {
+        return None;
+    }
+    let stored = match entry.sid() {
+        Some(sid) => StoredJobs::InQueue(shard.reassignments.begin(sid, seqs, groups)),
+        None => StoredJobs::Nowhere,
+    };
+    Some(Handover { lacks_space: handover::lacks_space(shard, &jobs), ..Handover::new(stored, jobs) })
+}
+
+/// Gives archived jobs to the groups that their session had left. Returns the other messages.
+pub(super) fn merge_former_jobs(shard: &mut Shard, slot: u32, messages: Vec<Delivery>) -> Vec<Delivery> {
+    let Some(session) = shard.sessions.handle(slot) else { return messages };
     let mut others = Vec::new();
     let mut jobs = Vec::new();
     for delivery in messages {
-        match groups.iter().find(|it| delivery.shared.is_some_and(|serial| serial.get() == it.serial)) {
+        match group_of(&delivery, shard.members.former.of(session)) {
             Some(it) => jobs.push(handover::begin_move(shard, it.group.clone(), delivery.message)),
             None => others.push(delivery),
         }
@@ -133,20 +160,6 @@ pub(super) fn return_jobs(shard: &mut Shard, groups: &[Membership], messages: Ve
         handover::send(shard, Handover::new(StoredJobs::Nowhere, jobs));
     }
     others
-}
-
-/// The messages that reached a moving member after its last page, and its groups.
-pub(super) fn unsent_messages(shard: &Shard, slot: u32) -> Option<(Vec<Membership>, Vec<Delivery>)> {
-    let entry = shard.sessions.at(slot).filter(|_| may_have_jobs(shard, slot))?;
-    let sent = shard.takeovers.last_sent_seq(entry.session.client_id())?;
-    let unsent = all_messages(entry).into_iter().filter(|(message, _)| message.seq > sent);
-    Some((reassign::all_memberships(shard, slot), unsent.filter_map(|(_, body)| body).collect()))
-}
-
-/// Gives archived jobs to the groups that their session had left. Returns the other messages.
-pub(super) fn merge_former_jobs(shard: &mut Shard, slot: u32, messages: Vec<Delivery>) -> Vec<Delivery> {
-    let former = shard.sessions.handle(slot).map(|session| shard.members.former.of(session).to_vec());
-    return_jobs(shard, &former.unwrap_or_default(), messages)
 }
 
 /// Lets [`merge_former_jobs`] recognize the jobs of an archived session's former groups.

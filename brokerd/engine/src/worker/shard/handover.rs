@@ -120,6 +120,10 @@ pub(super) fn continue_waiting(shard: &mut Shard, mut most: usize) -> Activity {
     let may_route = shard.turn.may_route && !shard.is_stopping;
     let mut activity = Activity::Idle;
     for mut waiting in std::mem::take(&mut shard.handovers.waiting) {
+        if most == 0 {
+            shard.handovers.waiting.push(waiting);
+            continue;
+        }
         let repeats_local = match waiting.stored() {
             StoredJobs::InOutbox(id) if !shard.outbox.is_open(id) => continue, // the next owner of the store routes it
             // An open row holds up other moves, so it does not wait for a member that may be offline for days.
@@ -128,13 +132,20 @@ pub(super) fn continue_waiting(shard: &mut Shard, mut most: usize) -> Activity {
         };
         let was_refused = waiting.was_refused();
         let is_from_store = waiting.is_from_store();
+        let mut blocked_group = None;
         let may_send = |job: &MovingJob| {
             let group = &job.for_group.group;
-            let may_take = || match shard.best_member_state(group, Some(job.message.topic())) {
+            if !may_route || blocked_group.as_ref() == Some(group) {
+                return false;
+            }
+            let may_take = match shard.best_member_state(group, Some(job.message.topic())) {
                 Some(state) => state.has_capacity() || !was_refused,
                 None => !awaits_member(shard, group, is_from_store),
             };
-            may_route && most > 0 && may_take()
+            if !may_take {
+                blocked_group = Some(group.clone());
+            }
+            may_take
         };
         let part = waiting.advance(shard.turn.now, repeats_local, may_send);
         if waiting.is_finished() {

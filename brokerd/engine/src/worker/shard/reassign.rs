@@ -35,7 +35,7 @@ pub(super) fn memberships(granted: &[Granted]) -> Vec<Membership> {
 }
 
 /// The groups that a session has, and those that it has left with jobs.
-pub(crate) fn all_memberships(shard: &Shard, slot: u32) -> Vec<Membership> {
+pub(super) fn all_memberships(shard: &Shard, slot: u32) -> Vec<Membership> {
     let Some(entry) = shard.sessions.at(slot) else { return Vec::new() };
     let former = shard.members.former.of(entry.handle(slot)).iter().cloned();
     entry.session.shared_subscriptions().map(Membership::from).chain(former).collect()

@@ -154,7 +154,7 @@ fn move_batch(shard: &mut Shard, group: &Arc<str>, only: Option<u32>, work: &mut
     let now = shard.turn.now;
     let groups = shard.shared.index.groups();
     let (members_here, peers) = groups.holders(group);
-    if members_here == 0 {
+    if members_here == 0 && only.is_none() {
         let has_left = |slot| {
             let former = shard.sessions.handle(slot).map_or(&[][..], |session| shard.members.former.of(session));
             former.iter().any(|it| it.group == *group)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Epoch, RelayResult, Relayed, Service};
-use brokerd_base::router::OnDelivered;
+use brokerd_base::router::{OnDelivered, Outcome};
 use mqtt::ReasonCode;
 use mqtt::message::SharedMessage;
 use platform::hash::HashMap;
@@ -166,8 +166,9 @@ impl Shard {
             self.counters.add(Metric::MessagesRelayed, relayed.entries.len() as u64);
             let cluster = self.shared.cluster.clone();
             self.spawn(async move {
+                let has_only_jobs = jobs.len() == relayed.entries.len();
                 let result = cluster.relay_with_result(relayed).await;
-                Command::RelayEnded(FinishedRelay { batch, sid, result, jobs })
+                Command::RelayEnded(FinishedRelay { batch, sid, result, jobs, has_only_jobs })
             });
         }
         count
@@ -312,7 +313,8 @@ impl Shard {
 }
 
 /// Jobs whose session has ended, or has no owner that answers, go to other members. Their senders wait for that.
-pub(super) fn end_relay(shard: &mut Shard, FinishedRelay { batch, sid, result, jobs }: FinishedRelay) {
+pub(super) fn end_relay(shard: &mut Shard, relay: FinishedRelay) {
+    let FinishedRelay { batch, sid, result, jobs, has_only_jobs } = relay;
     let is_done = result != RelayResult::NotHere;
     if result == RelayResult::Kept || jobs.is_empty() {
         return confirm_relay(shard, batch, is_done);
@@ -323,7 +325,9 @@ pub(super) fn end_relay(shard: &mut Shard, FinishedRelay { batch, sid, result, j
         shard.leave_groups(slot);
     }
     let jobs = jobs.into_iter().map(|(group, job)| handover::begin_move(shard, group, job)).collect();
-    let receipt = Some(shard.on_delivered(move |_| Command::Relayed { batch, is_done }));
+    let is_done = is_done || has_only_jobs;
+    let answer = move |outcome: Outcome| Command::Relayed { batch, is_done: is_done && !outcome.is_refusal() };
+    let receipt = Some(shard.on_delivered(answer));
     handover::send(shard, Handover { receipt, ..Handover::new(StoredJobs::Nowhere, jobs) });
 }
 

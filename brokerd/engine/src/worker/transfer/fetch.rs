@@ -1,6 +1,5 @@
 //! Fetches a session from another node page by page, then makes it live.
 
-use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +9,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::worker::handle::ShardHandle;
 use crate::worker::parts::takeover::TransferResult;
-use crate::worker::sessions::former_groups::Membership;
-use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::reassign;
 use crate::worker::transfer::assemble::SessionBuilder;
 use crate::worker::transfer::retry_late::fetch_all_late;
 use crate::worker::transfer::shared_store::await_routes;
@@ -27,18 +23,12 @@ pub(crate) struct SessionFetcher {
     pub(crate) store: Option<Arc<Store>>,
     pub(crate) client_id: Arc<str>,
     pub(crate) epoch: Epoch,
-    /// The groups that get the late jobs if the session ends before it has them. With replicas, there are no late jobs.
-    pub(crate) groups: RefCell<Vec<Membership>>,
 }
 
 impl SessionFetcher {
     pub(crate) fn new(shard: &ShardHandle, client_id: &Arc<str>, epoch: Epoch) -> Self {
         let store = shard.borrow().shared().store.clone();
-        Self { shard: shard.clone(), store, client_id: client_id.clone(), epoch, groups: RefCell::default() }
-    }
-
-    pub(crate) fn note_groups(&self, session: SessionHandle) {
-        self.groups.replace(reassign::all_memberships(&self.shard.borrow(), session.slot));
+        Self { shard: shard.clone(), store, client_id: client_id.clone(), epoch }
     }
 
     pub(crate) async fn fetch_from(&self, node: &str, mut until: Instant) -> TransferResult {
@@ -48,7 +38,6 @@ impl SessionFetcher {
         };
         let after = building.last_seq();
         if let Some((session, version, incoming)) = building.activate() {
-            self.note_groups(session);
             await_routes(&self.shard, version).await;
             if self.collect_late(node, session, (version, after), until).await {
                 self.release_source(node, incoming).await;

@@ -57,7 +57,6 @@ impl SessionFetcher {
 
     /// Asks the previous node again. False if it does not answer. `after` becomes the number of the last message.
     pub(crate) async fn retry_late(&self, node: &str, session: SessionHandle, after: &mut u64, until: Instant) -> bool {
-        self.note_groups(session);
         match self.deliver_remaining_messages(node, session, after, true, until).await {
             Ok(()) => {
                 self.shard.borrow_mut().sort_loaded_queue(&self.client_id);
@@ -82,14 +81,13 @@ impl SessionFetcher {
         loop {
             let page = self.fetch_page(node, next.clone(), until).await?;
             next.is_drained = false;
+            // The previous node must keep these messages. It gives the jobs among them to their groups.
+            if !page.messages.is_empty() && self.shard.borrow().sessions().get(session).is_none() {
+                return Err(TransferResult::NotFound);
+            }
             let is_last = page.is_last;
-            (next.after, next.offset) = self.shard.borrow_mut().deliver_late_messages(
-                session,
-                &self.groups.borrow(),
-                page,
-                &mut piece,
-                next.after,
-            );
+            (next.after, next.offset) =
+                self.shard.borrow_mut().deliver_late_messages(session, page, &mut piece, next.after);
             *after = next.after;
             if is_last {
                 return Ok(());

@@ -111,9 +111,7 @@ async fn claim_in_store(
         resume::await_submitted(shard).await; // earlier changes must reach the store first
         match store.claim(step).await {
             // The session has expired, or ends with this CONNECT, while no node has it.
-            Ok(claimed)
-                if claimed.record.as_ref().is_some_and(|record| negotiated.clean_start || has_ended(record)) =>
-            {
+            Ok(claimed) if ends_at_connect(shard, negotiated, &claimed) => {
                 if shard.borrow().sessions().by_id(&negotiated.client_id).is_none_or(|entry| entry.is_departing) {
                     let Claimed { sid, record, queue, received } = claimed;
                     let client_id = (*negotiated.client_id).into();
@@ -138,6 +136,14 @@ async fn claim_in_store(
         }
     }
     Err(fenced)
+}
+
+/// The stored record does not show that this node has postponed the expiry of its own session.
+fn ends_at_connect(shard: &ShardHandle, client: &Negotiated, claimed: &Claimed) -> bool {
+    let shard = shard.borrow();
+    let entry = shard.sessions().by_id(&client.client_id);
+    let is_here = entry.is_some_and(|entry| !entry.is_departing && entry.sid() == Some(claimed.sid));
+    claimed.record.as_ref().is_some_and(|record| client.clean_start || !is_here && has_ended(record))
 }
 
 /// Whether a clean start must look at the stored session first, because a failed node may have left jobs in it.

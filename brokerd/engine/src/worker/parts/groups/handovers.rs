@@ -14,6 +14,8 @@ use crate::worker::sessions::former_groups::Membership;
 /// Milliseconds until a refused job is sent again. The delay doubles, because each attempt may cause a duplicate.
 const FIRST_RETRY_DELAY: u64 = 250;
 const MAX_RETRY_DELAY: u64 = 600_000;
+/// Milliseconds between two checks of a handover that cannot go on, because each check visits all its jobs.
+const CHECK_INTERVAL: u64 = 250;
 /// A repeated handover is small, so that it fits the reserve of a full disk.
 const MAX_RETRY_JOBS: usize = 250;
 const MAX_RETRY_BYTES: usize = 256 << 10;
@@ -73,7 +75,7 @@ pub(crate) struct Handover {
     /// Whether this node's store may refuse a second copy of the jobs.
     pub(crate) lacks_space: bool,
     pub(crate) refusals: u32,
-    /// Dropped at the first answer of the receivers.
+    /// Gets the first answer of the receivers.
     pub(crate) receipt: Option<Arc<OnDelivered>>,
 }
 
@@ -122,7 +124,9 @@ impl WaitingHandover {
     pub(crate) fn refused(mut handover: Handover, now: Time) -> Self {
         let delay = FIRST_RETRY_DELAY.saturating_mul(2_u64.saturating_pow(handover.refusals)).min(MAX_RETRY_DELAY);
         handover.refusals = handover.refusals.saturating_add(1);
-        handover.receipt = None;
+        if let Some(receipt) = handover.receipt.take() {
+            receipt.fail();
+        }
         handover.jobs.retain(|job| job.message.qos != Qos::AtMostOnce);
         Self { handover, due: now.after_millis(delay) }
     }
@@ -167,6 +171,7 @@ impl WaitingHandover {
         };
         let next: Vec<MovingJob> = jobs.extract_if(.., is_next).take(MAX_RETRY_JOBS).collect();
         if next.is_empty() {
+            self.due = now.after_millis(CHECK_INTERVAL);
             return None;
         }
         Some(Handover { stored: self.handover.stored.clone(), jobs: next, receipt: None, ..self.handover })
@@ -209,16 +214,16 @@ mod tests {
         let mut waiting = WaitingHandover::refused(handover, Time(0));
         assert_eq!((repeated(&mut waiting, 250, true), waiting.is_finished()), (0, false));
         let moves_on = job(in_queue);
-        assert_eq!((repeated(&mut waiting, 300, true), waiting.is_finished()), (0, false));
+        assert_eq!((repeated(&mut waiting, 500, true), waiting.is_finished()), (0, false));
         drop(moves_on);
-        assert_eq!((repeated(&mut waiting, 350, true), waiting.is_finished()), (0, true));
+        assert_eq!((repeated(&mut waiting, 750, true), waiting.is_finished()), (0, true));
     }
 
     #[test]
     fn remote_jobs_are_repeated_in_parts_once_a_member_has_capacity() {
         let mut waiting = WaitingHandover::refused(handover(300, false), Time(0));
         assert_eq!([repeated(&mut waiting, 249, true), repeated(&mut waiting, 250, false)], [0, 0]);
-        assert_eq!([repeated(&mut waiting, 300, true), repeated(&mut waiting, 350, true)], [250, 50]);
+        assert_eq!([repeated(&mut waiting, 500, true), repeated(&mut waiting, 750, true)], [250, 50]);
         assert!(waiting.is_finished());
     }
 

@@ -74,8 +74,8 @@ struct Departure {
     fetchers: Vec<Epoch>,
     /// The highest epoch under which a node has searched for it.
     search_epoch: Epoch,
-    /// The number of the last message that a page has had.
-    last_sent_seq: u64,
+    /// The new owner has the messages up to this number, because it has asked for later ones.
+    fetched_seq: u64,
     /// Whether the session is live on its new owner.
     is_confirmed: bool,
     /// The encoded record, kept while it is sent in chunks. Encoding it again could give a different result.
@@ -176,20 +176,17 @@ impl Takeovers {
             leaving.fetchers.insert(0, fetch.epoch);
         }
         leaving.is_confirmed |= fetch.is_drained;
+        if leaving.is_confirmed && fetch.after != Fetch::NO_MESSAGE {
+            leaving.fetched_seq = leaving.fetched_seq.max(fetch.after);
+        }
         if !fetch.is_head {
             leaving.record = Bytes::new(); // the new owner has the whole record
         }
         now.since(leaving.since)
     }
 
-    pub(crate) fn record_sent(&mut self, client_id: &str, seq: u64) {
-        if let Some(leaving) = self.departures.get_mut(client_id) {
-            leaving.last_sent_seq = leaving.last_sent_seq.max(seq);
-        }
-    }
-
-    pub(crate) fn last_sent_seq(&self, client_id: &str) -> Option<u64> {
-        self.departures.get(client_id).map(|leaving| leaving.last_sent_seq)
+    pub(crate) fn fetched_seq(&self, client_id: &str) -> Option<u64> {
+        self.departures.get(client_id).map(|leaving| leaving.fetched_seq)
     }
 
     /// The highest epoch under which a node has begun to fetch the session. That node may have a later state of it.

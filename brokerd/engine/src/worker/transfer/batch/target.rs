@@ -192,8 +192,7 @@ impl BatchMove {
             match fetched {
                 Fetched::Page(page) if page.is_last && page.messages.is_empty() => {}
                 Fetched::Page(page) if page.is_last => {
-                    last =
-                        self.shard.borrow_mut().deliver_late_messages(one.session, &[], *page, &mut Vec::new(), last).0
+                    last = self.shard.borrow_mut().deliver_late_messages(one.session, *page, &mut Vec::new(), last).0
                 }
                 _ => {
                     let taking = SessionFetcher::new(&self.shard, &one.owned.client_id, one.owned.epoch);
