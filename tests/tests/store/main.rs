@@ -27,3 +27,4 @@ mod replica_nodes;
 mod replicas;
 mod retained_replay;
 mod tenants;
+mod unsent_jobs;

@@ -27,6 +27,7 @@ mod state;
 mod subscription_table;
 mod subscriptions;
 mod timeouts;
+mod unsent;
 mod will;
 mod window;
 
@@ -57,6 +58,8 @@ pub use queue_bound::{QueueLimits, WhenFull};
 pub use reclaim::Reclaim;
 pub use subscriptions::{Ended, Granted, Requested};
 pub use timeouts::Due;
+#[doc(hidden)]
+pub use unsent::{WriteBuffer, WritePosition};
 pub use will::Will;
 
 pub use crate::compat::in_session::*;

@@ -190,7 +190,7 @@ impl Outbound {
         while out.has_capacity(limits.write_buffer) && !connection.is_on_hold {
             // The window has no holes while messages must be sent again.
             if usize::from(self.sent) < self.in_flight.len()
-                && let Some(again) = self.in_flight.get(usize::from(self.sent))
+                && let Some(again) = self.in_flight.get_mut(usize::from(self.sent))
             {
                 if self.sent >= connection.window || again.is_body_missing() {
                     return;
@@ -334,11 +334,12 @@ const fn id_distance(from: u16, to: u16) -> u16 {
 }
 
 /// Returns false if the message no longer fits the client's limits.
-fn resend(in_flight: &InFlight, connection: &mut Connection, now: Time, out: &mut Outputs) -> bool {
+fn resend(in_flight: &mut InFlight, connection: &mut Connection, now: Time, out: &mut Outputs) -> bool {
     if in_flight.is_released {
         send_ack(AckKind::PubRel, in_flight.id, ReasonCode::Success, connection.recipient(), out);
         return true;
     }
+    let dup = !std::mem::take(&mut in_flight.is_unsent);
     let body = in_flight.entry.body.as_ref();
-    body.is_some_and(|delivery| send(delivery, Some(in_flight.id), true, connection, now, out))
+    body.is_some_and(|delivery| send(delivery, Some(in_flight.id), dup, connection, now, out))
 }

@@ -7,8 +7,8 @@ use super::entry::Entry;
 use super::outbound::Outbound;
 use super::queue_bound::record_removal;
 use super::{Outputs, Session};
+use crate::Message;
 use crate::message::SharedMessage;
-use crate::{Message, Qos};
 
 /// What happens to one message in [`Session::reclaim_where`].
 #[doc(hidden)]
@@ -25,7 +25,7 @@ pub enum Reclaim {
 
 impl Session {
     /// Takes back the queued messages of a shared subscription, for another member of the group. With `in_flight`, this
-    /// includes unacknowledged QoS 1 messages.
+    /// includes unacknowledged QoS 1 messages, and QoS 2 messages that no socket has taken.
     #[must_use]
     pub fn reclaim(&mut self, serial: u32, in_flight: bool, out: &mut Outputs) -> Vec<SharedMessage> {
         self.reclaim_where(serial, in_flight, |_| Reclaim::Take, out)
@@ -76,8 +76,8 @@ impl Session {
     #[doc(hidden)]
     #[must_use]
     pub fn reclaimable_serials(&self) -> BTreeSet<u32> {
-        let in_flight = self.outbound.in_flight.iter().map(|one| &one.entry);
-        let entries = in_flight.filter(|entry| entry.qos == Qos::AtLeastOnce).chain(self.outbound.queue.iter());
+        let in_flight = self.outbound.in_flight.iter().filter(|one| one.may_move()).map(|one| &one.entry);
+        let entries = in_flight.chain(self.outbound.queue.iter());
         entries.filter_map(|entry| Some(entry.body.as_ref()?.shared?.get())).collect()
     }
 
@@ -90,7 +90,6 @@ impl Session {
 }
 
 impl Outbound {
-    /// QoS 2 messages stay once they were sent, because another member could receive a duplicate (5.0 section 4.8.2).
     fn reclaim_in_flight(
         &mut self,
         mut decide: impl FnMut(&Entry) -> Reclaim,
@@ -100,7 +99,7 @@ impl Outbound {
         let sent = usize::from(self.sent);
         let mut at = 0;
         self.in_flight.retain(|one| {
-            let is_taken = one.entry.qos == Qos::AtLeastOnce && !one.is_released && decide(&one.entry) == Reclaim::Take;
+            let is_taken = one.may_move() && decide(&one.entry) == Reclaim::Take;
             self.sent -= u16::from(is_taken && at < sent);
             at += 1;
             if is_taken {

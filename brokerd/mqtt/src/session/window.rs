@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use super::entry::Entry;
 use super::lazy::EmptyValue;
-use crate::PacketId;
+use crate::{PacketId, Qos};
 
 /// How many more holes than messages are allowed.
 const MAX_EXCESS_TOMBSTONES: usize = 64;
@@ -16,6 +16,8 @@ pub(super) struct InFlight {
     pub(super) id: PacketId,
     /// Whether the client sent PUBREC. The body is then gone, and PUBREL is repeated instead.
     pub(super) is_released: bool,
+    /// See [`super::unsent`].
+    pub(super) is_unsent: bool,
     /// Whether the message was acknowledged and left a hole.
     is_hole: bool,
     pub(super) entry: Entry,
@@ -23,7 +25,12 @@ pub(super) struct InFlight {
 
 impl InFlight {
     pub(super) const fn new(id: PacketId, is_released: bool, entry: Entry) -> Self {
-        Self { id, is_released, is_hole: false, entry }
+        Self { id, is_released, is_unsent: false, is_hole: false, entry }
+    }
+
+    /// QoS 2 messages stay once they were sent, because another member could receive a duplicate (5.0 section 4.8.2).
+    pub(super) fn may_move(&self) -> bool {
+        !self.is_released && (self.entry.qos == Qos::AtLeastOnce || self.is_unsent)
     }
 
     pub(super) const fn is_body_missing(&self) -> bool {
@@ -138,7 +145,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::Qos;
 
     fn message(id: u16) -> InFlight {
         InFlight::new(PacketId::new(id).unwrap(), false, Entry::without_body(0, Qos::AtLeastOnce, 0, None))

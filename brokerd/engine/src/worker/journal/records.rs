@@ -7,12 +7,14 @@ use brokerd_access::auth::Identity;
 use brokerd_base::time::{Reading, wall_millis};
 use bytes::Bytes;
 use mqtt::session::{Delivery, MessageMeta, SessionSnapshot, Stage};
-use mqtt::{Message, Time};
+use mqtt::{Message, PacketId, Time};
 use store::{Body, Op, SessionRecord, Stored, UnixMillis, Waiting};
 
+use crate::worker::parts::groups::members::GroupMembers;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::former_groups::{self, Membership};
 use crate::worker::sessions::replays::RetainedReplays;
+use crate::worker::sessions::unsent_jobs;
 
 /// Converts a queued message. The body may later be moved to a shared record. Only a message that expires needs the clock.
 pub(crate) fn to_entry(delivery: Delivery, clock: impl FnOnce() -> Reading) -> store::Entry {
@@ -61,9 +63,21 @@ pub(crate) fn identity(principal: Option<Box<str>>, ip: Option<IpAddr>) -> Ident
 pub(crate) struct RecordExtras {
     pub(crate) replays: RetainedReplays,
     pub(crate) former_groups: Vec<Membership>,
+    pub(crate) unsent_jobs: Vec<PacketId>,
 }
 
-pub(crate) fn to_record(entry: &Entry, former_groups: &[Membership], clock: Reading) -> SessionRecord {
+impl RecordExtras {
+    /// Leaves only the client's own subscriptions in the record.
+    pub(crate) fn take_from(record: &mut SessionRecord) -> Self {
+        Self {
+            replays: RetainedReplays::take_from(record),
+            former_groups: former_groups::take_from(record),
+            unsent_jobs: unsent_jobs::take_from(record),
+        }
+    }
+}
+
+pub(crate) fn to_record(entry: &Entry, slot: u32, members: &GroupMembers, clock: Reading) -> SessionRecord {
     let kept = entry.session.kept();
     let mut record = SessionRecord {
         client_id: (&**entry.session.client_id()).into(),
@@ -79,13 +93,13 @@ pub(crate) fn to_record(entry: &Entry, former_groups: &[Membership], clock: Read
         serials: kept.serials,
     };
     entry.replays.add_to(&mut record);
-    former_groups::add_to(&mut record, former_groups);
+    former_groups::add_to(&mut record, members.former.of(entry.handle(slot)));
+    unsent_jobs::add_to(&mut record, members.unsent.of(entry.handle(slot)));
     record
 }
 
 pub(crate) fn from_record(mut record: SessionRecord, clock: Reading) -> (Identity, SessionSnapshot, RecordExtras) {
-    let replays = RetainedReplays::take_from(&mut record);
-    let extras = RecordExtras { replays, former_groups: former_groups::take_from(&mut record) };
+    let extras = RecordExtras::take_from(&mut record);
     let identity = identity(record.principal, record.ip);
     let kept = SessionSnapshot {
         version: record.version,

@@ -5,10 +5,8 @@ use std::sync::Arc;
 use mqtt::session::Granted;
 use store::{SessionRecord, Stored};
 
-use crate::worker::journal::records;
+use crate::worker::journal::records::{self, RecordExtras};
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::former_groups;
-use crate::worker::sessions::replays::RetainedReplays;
 use crate::worker::shard::history::LocalHistory;
 use crate::worker::shard::{Shard, ended_members};
 use crate::worker::shared::Shared;
@@ -51,8 +49,8 @@ impl Workers {
     /// Gives a session the subscriptions of its archived predecessor, as far as its client may have them. Returns false if the
     /// session is not a successor: it belongs to another user, or began with a clean start.
     pub async fn merge_subscriptions(&self, mut record: SessionRecord) -> bool {
-        RetainedReplays::take_from(&mut record); // an added subscription gets all its retained messages
-        let former = former_groups::take_from(&mut record);
+        // An added subscription gets all its retained messages, and merged messages count as not sent.
+        let former = RecordExtras::take_from(&mut record).former_groups;
         let SessionRecord { client_id, principal, mut subscriptions, .. } = record;
         let missing = move |entry: &Entry, _: &Shared| {
             let present: platform::hash::HashSet<_> = entry.session.subscriptions().map(|it| &it.filter).collect();

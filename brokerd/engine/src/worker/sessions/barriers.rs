@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use mqtt::session::WritePosition;
+
 /// Positions in the write buffer. To keep the order, no byte after the first barrier may be sent.
 #[derive(Debug, Default)]
 pub(crate) struct OutputBarriers {
@@ -9,6 +11,8 @@ pub(crate) struct OutputBarriers {
     barriers: VecDeque<(u64, usize)>,
     /// The position of this turn's first barrier. Its batch does not exist yet.
     unbound: Option<usize>,
+    /// Differs from the default only while output waits, and so takes no space in the other connections.
+    pub(crate) position: WritePosition,
 }
 
 impl OutputBarriers {
@@ -50,7 +54,13 @@ impl OutputBarriers {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.barriers.is_empty() && self.unbound.is_none()
+        self.barriers.is_empty() && self.unbound.is_none() && self.position == WritePosition::default()
+    }
+
+    /// Removes all barriers.
+    pub(crate) fn clear(&mut self) {
+        self.barriers.clear();
+        self.unbound = None;
     }
 }
 

@@ -1,7 +1,7 @@
 //! The connection of a session: its transport and buffers.
 
 use mio::Registry;
-use mqtt::session::LargePayload;
+use mqtt::session::{LargePayload, Session, WriteBuffer, WritePosition};
 
 use crate::listener::Connected;
 use crate::transport::Transport;
@@ -111,11 +111,36 @@ impl Conn {
     }
 
     /// Drops the output that still waits for a commit, because the connection ends.
-    pub(crate) fn drop_held_output(&mut self) {
+    pub(crate) fn drop_held_output(&mut self, session: &mut Session) {
         let free = self.sendable();
+        session.discard_output(self.buffer(), WritePosition::between(free));
         self.wire.truncate(free);
         self.large.take_if(|large| large.at > free);
+        if let Some(held) = &mut self.barriers {
+            held.clear();
+        }
+    }
+
+    /// Tells the session which packets the socket will never take, after it has taken `taken` bytes of the buffer.
+    #[cold]
+    pub(crate) fn abandon_output(&self, taken: usize, session: &mut Session) {
+        let buffer = self.buffer();
+        session.discard_output(buffer, buffer.advance(self.position(), taken));
+    }
+
+    /// Empties the connection's output, and returns its buffer.
+    pub(crate) fn take_buffer(&mut self) -> Vec<u8> {
         self.barriers = None;
+        self.large = None;
+        std::mem::take(&mut self.wire)
+    }
+
+    fn position(&self) -> WritePosition {
+        self.barriers.as_ref().map(|held| held.position).unwrap_or_default()
+    }
+
+    fn buffer(&self) -> WriteBuffer<'_> {
+        WriteBuffer::new(&self.wire, self.large.as_deref())
     }
 
     /// Whether no byte of the CONNACK is written or may be written. Nothing else may precede it [MQTT-3.2.0-1].
@@ -145,17 +170,27 @@ impl Conn {
     pub(crate) fn record_written(&mut self, taken: usize, written: usize) -> usize {
         let Some(large) = self.large.as_mut().filter(|large| large.at == taken) else { return written };
         large.written += written;
-        self.large.take_if(|large| large.written == large.message.payload().len());
+        if large.written == large.message.payload().len() {
+            self.large = None;
+            self.barriers.get_or_insert_default().position = WritePosition::between(taken);
+        }
         0
     }
 
     pub(crate) fn drain(&mut self, written: usize) {
+        // A barrier is between two packets, so most calls need no search.
+        let position = if written == self.sendable() && self.large.is_none() {
+            WritePosition::default()
+        } else {
+            self.buffer().advance(self.position(), written).without(written)
+        };
         self.wire.drain(..written);
         if let Some(large) = &mut self.large {
             large.at -= written;
         }
-        if let Some(held) = &mut self.barriers {
-            held.advance(written);
-        }
+        let held = self.barriers.get_or_insert_default();
+        held.advance(written);
+        held.position = position;
+        self.barriers.take_if(|held| held.is_empty());
     }
 }

@@ -1,14 +1,12 @@
 //! The groups that sessions have left while they had jobs. A job names only the serial of its subscription, so it could
-//! not return to its group without this table. The record of a session has its part of the table.
+//! not return to its group without this list. The record of a session has it too.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mqtt::session::Granted;
 use store::SessionRecord;
 
 use crate::worker::sessions::record_lists::FORMER_GROUPS;
-use crate::worker::sessions::table::SessionHandle;
 
 /// A current or former shared subscription of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,28 +18,6 @@ pub(crate) struct Membership {
 impl From<&Granted> for Membership {
     fn from(granted: &Granted) -> Self {
         Self { group: granted.filter.clone(), serial: granted.serial }
-    }
-}
-
-/// Sessions are identified by slot, so that those that have moved cannot pile up. A session has at most one membership
-/// here for each of its jobs.
-#[derive(Default)]
-pub(crate) struct FormerGroups(BTreeMap<u32, (SessionHandle, Vec<Membership>)>);
-
-impl FormerGroups {
-    pub(crate) fn of(&self, session: SessionHandle) -> &[Membership] {
-        match self.0.get(&session.slot) {
-            Some((owner, groups)) if *owner == session => groups,
-            _ => &[],
-        }
-    }
-
-    pub(crate) fn set(&mut self, session: SessionHandle, groups: Vec<Membership>) {
-        if groups.is_empty() {
-            self.0.remove(&session.slot);
-        } else {
-            self.0.insert(session.slot, (session, groups));
-        }
     }
 }
 
@@ -69,22 +45,11 @@ fn read(record: &SessionRecord) -> impl Iterator<Item = Membership> + use<> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::worker::sessions::record_lists::tests::record;
 
     #[test]
     fn the_format_does_not_change() {
-        let mut record = SessionRecord {
-            client_id: "c".into(),
-            version: mqtt::Version::V5,
-            expiry: 60,
-            detached_at: None,
-            principal: None,
-            ip: None,
-            subscriptions: Vec::new(),
-            will: None,
-            next_seq: 1,
-            first_serial: 0,
-            serials: 2,
-        };
+        let mut record = record();
         let groups = [Membership { group: "$share/g/#".into(), serial: 2 }];
         add_to(&mut record, &groups);
         let added = &record.subscriptions[0];

@@ -17,5 +17,7 @@ pub(crate) mod paused;
 pub(crate) mod publish_rhythm;
 pub(crate) mod record_lists;
 pub(crate) mod replays;
+pub(crate) mod side_lists;
 pub(crate) mod table;
 pub(crate) mod timers;
+pub(crate) mod unsent_jobs;

@@ -19,6 +19,7 @@ pub(super) struct RecordList(&'static str);
 
 pub(super) const RETAINED_CURSORS: RecordList = RecordList("$full-queue/retained/");
 pub(super) const FORMER_GROUPS: RecordList = RecordList("$full-queue/groups/");
+pub(super) const UNSENT_JOBS: RecordList = RecordList("$full-queue/unsent/");
 
 impl RecordList {
     /// About how many bytes an item adds to a record.
@@ -70,4 +71,25 @@ fn decode_text(hex: &str) -> Option<String> {
     let byte_at = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
     let bytes = (0..hex.len()).step_by(2).map(byte_at).collect::<Option<_>>()?;
     String::from_utf8(bytes).ok().filter(|text| !text.is_empty())
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    pub(crate) fn record() -> SessionRecord {
+        SessionRecord {
+            client_id: "c".into(),
+            version: mqtt::Version::V5,
+            expiry: 60,
+            detached_at: None,
+            principal: None,
+            ip: None,
+            subscriptions: Vec::new(),
+            will: None,
+            next_seq: 1,
+            first_serial: 0,
+            serials: 2,
+        }
+    }
 }

@@ -29,7 +29,7 @@ impl Shard {
             return;
         };
         let Some(conn) = &mut entry.conn else { return };
-        conn.drop_held_output();
+        conn.drop_held_output(&mut entry.session);
         let gets_disconnect = entry.session.version() == Version::V5 && !conn.lacks_connack();
         let said = match closing {
             Closing::Violation(violation) => Some(Refusal::from(violation)),
@@ -73,6 +73,8 @@ impl Shard {
             entry.identity.note_chain(|| cert_chain(&conn.connected, &conn.transport));
         }
         conn.transport.close();
+        conn.abandon_output(0, &mut entry.session);
+        self.members.unsent.set(entry.handle(slot), entry.session.unsent_ids());
         if let Some(ticket) = conn.partial.take().and_then(|partial| partial.id) {
             self.intake.partials.lock().release(ticket);
         }

@@ -328,10 +328,7 @@ impl Shard {
         let Some(entry) = self.sessions.at(slot) else { return };
         let write = || {
             let mut record = Vec::new();
-            store::encode_session(
-                &records::to_record(entry, self.members.former.of(entry.handle(slot)), clock),
-                &mut record,
-            );
+            store::encode_session(&records::to_record(entry, slot, &self.members, clock), &mut record);
             record.into()
         };
         let record = self.takeovers.encoded_record(&fetch.client_id, fetch.offset, write);

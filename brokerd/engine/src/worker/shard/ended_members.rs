@@ -1,8 +1,10 @@
 //! Keeps the jobs of a session that ends. The store has them in a placeholder until other members do.
 
-use mqtt::Qos;
+use std::collections::BTreeSet;
+
 use mqtt::message::SharedMessage;
 use mqtt::session::{Delivery, MessageMeta, Moving, Stage};
+use mqtt::{PacketId, Qos};
 use store::{SessionHead, SessionRecord, Sid};
 
 use crate::worker::journal::records;
@@ -11,6 +13,7 @@ use crate::worker::parts::groups::handovers::{Handover, StoredJobs, UnreadJobs};
 use crate::worker::parts::groups::reassignments::ReassignmentId;
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::former_groups::{self, Membership};
+use crate::worker::sessions::unsent_jobs;
 use crate::worker::shard::{Shard, handover, reassign};
 
 /// Whether the session is or was a member, and the store may have jobs of it.
@@ -28,7 +31,9 @@ pub(super) fn take_jobs(shard: &mut Shard, slot: u32) -> Option<Handover> {
     if let Some(entry) = shard.sessions.at(slot).filter(|_| has_unread_jobs(shard, slot))
         && let Some(sid) = entry.sid()
     {
+        let unsent = entry.session.unsent_ids().into_iter().collect();
         let unread = all_messages(entry).into_iter().filter(|(_, body)| body.is_none()).map(|(message, _)| message);
+        let unread = unread.filter(|message| may_move(message, &unsent));
         read_later(shard, sid, unread, groups.clone(), entry.is_departing);
     }
     let is_from_store = shard
@@ -51,9 +56,10 @@ pub(crate) fn has_unread_jobs(shard: &Shard, slot: u32) -> bool {
 pub(super) fn count_own_messages(shard: &Shard, slot: u32) -> u64 {
     let Some(entry) = shard.sessions.at(slot) else { return 0 };
     let has_unread_jobs = has_unread_jobs(shard, slot);
+    let unsent = entry.session.unsent_ids().into_iter().collect();
     let is_own = |(message, body): &&Moving| match body {
-        Some(body) => body.shared.is_none() || !may_move(message),
-        None => !has_unread_jobs || !may_move(message),
+        Some(body) => body.shared.is_none() || !may_move(message, &unsent),
+        None => !has_unread_jobs || !may_move(message, &unsent),
     };
     all_messages(entry).iter().filter(is_own).count() as u64
 }
@@ -64,8 +70,12 @@ fn all_messages(entry: &Entry) -> Vec<Moving> {
 }
 
 /// The client may have a QoS 2 message that was sent.
-fn may_move(message: &MessageMeta) -> bool {
-    message.qos != Qos::ExactlyOnce || message.stage == Stage::Queued
+fn may_move(message: &MessageMeta, unsent: &BTreeSet<PacketId>) -> bool {
+    match message.stage {
+        Stage::Queued => true,
+        Stage::Sent(id) => message.qos != Qos::ExactlyOnce || unsent.contains(&id),
+        Stage::Released(_) => false,
+    }
 }
 
 /// Ends a stored session that no worker has. Returns false if it has no jobs, and the caller must delete it.
@@ -73,6 +83,8 @@ pub(crate) fn end_orphan(shard: &mut Shard, head: &SessionHead) -> bool {
     let Some(record) = &head.record else { return false };
     let clock = shard.shared.clock();
     let messages = head.queue.iter().map(|waiting| records::to_message_meta(*waiting, clock));
+    let unsent = unsent_jobs::of_stored(record, &head.queue).into_iter().collect();
+    let messages = messages.filter(|message| may_move(message, &unsent));
     read_later(shard, head.sid, messages, former_groups::all_memberships(record), false);
     let has_jobs = shard.reassignments.has_open(head.sid);
     if has_jobs {
@@ -89,7 +101,7 @@ fn read_later(
     groups: Vec<Membership>,
     is_superseded: bool,
 ) {
-    let mut seqs: Vec<u64> = messages.filter(may_move).map(|message| message.seq).collect();
+    let mut seqs: Vec<u64> = messages.map(|message| message.seq).collect();
     if seqs.is_empty() || groups.is_empty() {
         return;
     }

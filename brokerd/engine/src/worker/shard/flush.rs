@@ -196,10 +196,11 @@ impl Shard {
             conn.drain(taken);
             return false; // the rest waits for the store
         }
-        (conn.barriers, conn.large) = (None, None);
         let is_broken = conn.is_broken;
-        let buffer = std::mem::take(&mut conn.wire);
-        self.buffer_pool.put(buffer);
+        if is_broken {
+            conn.abandon_output(taken, &mut entry.session);
+        }
+        self.buffer_pool.put(conn.take_buffer());
         !is_broken
     }
 

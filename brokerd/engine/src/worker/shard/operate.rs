@@ -122,7 +122,7 @@ impl Shard {
     fn redirect_client(&mut self, slot: u32, to: &Redirect) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let Some(conn) = &mut entry.conn else { return };
-        conn.drop_held_output();
+        conn.drop_held_output(&mut entry.session);
         if entry.session.version() == Version::V5 && !conn.lacks_connack() {
             let reference = to.references.get(slot as usize % to.references.len().max(1)).map(String::as_str);
             self.counters.inc(Metric::DisconnectSent);

@@ -17,6 +17,7 @@ use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::message_history::{self, HistoryState};
 use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::unsent_jobs;
 use crate::worker::shard::close::keep_for_claim;
 use crate::worker::shard::{Shard, redistribute};
 
@@ -72,7 +73,9 @@ impl Shard {
             return None; // after an import, the client may already have a new session
         }
         let (was_connected, detached_at) = (record.detached_at.is_none(), record.detached_at.unwrap_or(clock.wall));
+        let unsent_jobs = unsent_jobs::of_stored(&record, &head.queue);
         let (identity, kept, extras) = records::from_record(record, clock);
+        let extras = RecordExtras { unsent_jobs, ..extras };
         let messages = head.queue.into_iter().map(|waiting| records::to_message_meta(waiting, clock));
         let mut session = Session::restore(client_id, kept, head.received, messages, clock.now);
         if message_history::recognize(&mut session, &identity) {
@@ -100,6 +103,7 @@ impl Shard {
     ) -> (u32, u64) {
         // A crash may lie several restarts or moves back, and no record shows it.
         session.skip_packet_ids(platform::random() as u16);
+        session.restore_unsent(&extras.unsent_jobs);
         self.shared.histories.register(&mut session, &identity, self.turn.now);
         let gone_for = self.shared.clock().wall.saturating_sub(detached_at);
         let slot =
@@ -108,6 +112,7 @@ impl Shard {
             (entry.epoch, entry.will_epoch, entry.move_state) = (epoch, epoch, stay);
             entry.replays = extras.replays;
             self.members.former.set(entry.handle(slot), extras.former_groups);
+            self.members.unsent.set(entry.handle(slot), extras.unsent_jobs);
         }
         self.sessions.set_sid(slot, sid);
         self.offline.add();

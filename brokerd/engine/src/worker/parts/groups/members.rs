@@ -8,7 +8,8 @@ use mqtt::session::{QueueLimits, Session};
 use platform::hash::HashMap;
 
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::former_groups::FormerGroups;
+use crate::worker::sessions::former_groups::Membership;
+use crate::worker::sessions::side_lists::SideLists;
 use crate::worker::sessions::table::SessionHandle;
 
 /// With a hash strategy, a member keeps its share until it has received nothing in this many checks.
@@ -71,7 +72,11 @@ impl Member {
 }
 
 pub(crate) struct GroupMembers {
-    pub(crate) former: FormerGroups,
+    /// A session has at most one former group for each of its jobs.
+    pub(crate) former: SideLists<Membership>,
+    /// The unsent jobs at the end of each member's last connection. A job that moves stays listed, because it stays stored
+    /// until its next member has it.
+    pub(crate) unsent: SideLists<mqtt::PacketId>,
     /// Until then, a shared store may have members that no node has adopted yet.
     pub(crate) incomplete_until: Time,
     /// The current and former members, by slot, that may have jobs only in the store, as after a restart.
@@ -85,7 +90,8 @@ pub(crate) struct GroupMembers {
 impl GroupMembers {
     pub(crate) fn new(goes_by_key: bool) -> Self {
         Self {
-            former: FormerGroups::default(),
+            former: SideLists::default(),
+            unsent: SideLists::default(),
             incomplete_until: Time(0),
             with_unread_jobs: BTreeMap::new(),
             goes_by_key,

@@ -291,3 +291,25 @@ fn assert_publishers_resume(commit: Commit) {
     }
     node.wait_until("both are read", || !is_paused(0) && !is_paused(1));
 }
+
+#[test]
+fn qos_2_job_that_waited_for_a_commit_goes_to_another_member() {
+    let (node, _store, may) = slow_store(1000);
+    let id = node.client_id_on_worker(0, "leaver");
+    let mut leaver = node.client(persistent(id));
+    leaver.subscribe("$share/g/t", 2);
+    let mut publisher = node.connect_as(node.client_id_on_worker(0, "publisher"));
+    publisher.send(publish(V5, Qos::ExactlyOnce, 1, "sent"));
+    assert!(leaver.line().starts_with("PUBLISH t=sent"));
+    let hangs = node.runtime.block_on(may.acquire()).unwrap();
+    publisher.send(publish(V5, Qos::ExactlyOnce, 2, "held"));
+    node.wait_until("both are in flight", || node.with_entry(id, |entry| entry.session.depths().0) == Some(2));
+    drop(leaver);
+    node.wait_until("it is offline", || node.with_entry(id, |entry| entry.conn.is_none()) == Some(true));
+    drop(hangs);
+    let mut other = node.connect_as("other");
+    other.subscribe("$share/g/t", 2);
+    assert!(other.line().starts_with("PUBLISH t=held"));
+    let lines = node.client(persistent(id)).until_pong();
+    assert!(matches!(&lines[..], [line] if line.starts_with("PUBLISH t=sent")), "{lines:?}");
+}
