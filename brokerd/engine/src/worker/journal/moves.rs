@@ -64,6 +64,8 @@ pub(crate) struct Moves {
     /// Sessions that arrived while earlier batches were unanswered, with the last such batch. Refusals in those batches
     /// concern an earlier ownership of the session.
     arrivals: HashMap<Sid, u64>,
+    /// The last batch that ends a session in a shared store. Until it is committed, another node could resume that session.
+    pub(crate) last_session_end: u64,
     pub(crate) flush_waiters: VecDeque<(u64, Arc<oneshot::Sender<()>>)>,
 }
 

@@ -2,6 +2,7 @@
 
 use brokerd_base::metrics::Metric;
 use brokerd_base::registry::Epoch;
+use brokerd_base::router::OnDelivered;
 use brokerd_base::time::wall_millis;
 use mqtt::session::{Closing, Due, Granted, Negotiated};
 use mqtt::{ReasonCode, Version, codec};
@@ -150,7 +151,11 @@ impl Shard {
         if entry.is_departing {
             self.takeovers.end_departure(&client_id);
         }
+        let is_in_shared_store = entry.sid().is_some() && self.journal.moves.is_store_shared;
         self.unstore_session(slot);
+        if is_in_shared_store {
+            self.journal.moves.last_session_end = self.journal.last_batch() + 1;
+        }
         self.unindex_all(slot, &of_others, gone);
         self.sessions.remove(slot);
         self.offline.remove(slot);
@@ -161,7 +166,12 @@ impl Shard {
         if let Some(will) = will {
             self.send_own_will(will);
         }
-        if !self.wills.record_session_end(&client_id, epoch) {
+        let will_releases = self.wills.record_session_end(&client_id, epoch);
+        if is_in_shared_store && !will_releases {
+            // The next owner must ask this node, and so wait for the commit.
+            let cluster = self.shared.cluster.clone();
+            self.confirm_after_commit(Some(OnDelivered::patient(move |_| cluster.release(&client_id, epoch))));
+        } else if !will_releases {
             self.shared.cluster.release(&client_id, epoch);
         }
         self.sweep_timers();

@@ -80,7 +80,7 @@ impl Shard {
     fn release_session(&mut self, client_id: &str, loss: Loss, done: &Arc<oneshot::Sender<()>>) {
         self.takeovers.record_ownership_loss(client_id, loss);
         let found = self.sessions.find_entry(client_id).filter(|(_, entry)| entry.epoch < loss.epoch);
-        let Some((slot, entry)) = found else { return };
+        let Some((slot, entry)) = found else { return await_session_ends(self, done) };
         if entry.move_state == MoveState::Incomplete {
             return; // its move is aborted
         }
@@ -474,5 +474,17 @@ fn drop_confirmed(shard: &mut Shard, slot: u32) {
     shard.drop_moved(slot);
     if let Some(jobs) = jobs {
         handover::send(shard, jobs);
+    }
+}
+
+/// Holds `done` while a shared store may still have a session that has ended here. Its next node would resume it.
+fn await_session_ends(shard: &mut Shard, done: &Arc<oneshot::Sender<()>>) {
+    if shard.journal.is_batch_finished(shard.journal.moves.last_session_end) {
+        return;
+    }
+    shard.submit();
+    let last = shard.journal.last_batch();
+    if !shard.journal.is_batch_finished(last) {
+        shard.journal.moves.flush_waiters.push_back((last, done.clone()));
     }
 }

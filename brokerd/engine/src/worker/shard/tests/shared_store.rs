@@ -1,11 +1,15 @@
 //! A session in a shared store that another node has owned meanwhile, unknown to this one.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use brokerd_base::metrics::Metric;
-use brokerd_base::registry::{self, Boxed, Epoch, Grant, Refusal, RelayResult, Relayed};
+use brokerd_base::registry::{self, Boxed, Epoch, Grant, Loss, Refusal, RelayResult, Relayed};
 use mqtt::{Message, MessageId};
 use store::{Batch, Body, Claim, Entry, Op, Settings, Store};
+use tokio::sync::{Semaphore, oneshot};
 
 use super::packets::*;
+use super::slow_store::SlowBackend;
 use super::*;
 
 /// Takes the client's session to another node, and queues a message there. `sequence` is the message's number at its
@@ -99,4 +103,38 @@ fn job_for_a_member_that_has_ended_on_another_node_goes_to_its_group() {
     }
     assert_eq!(node.metric(Metric::SessionFenced), 1);
     assert_eq!(node.client(persistent("other")).until_pong().len(), 4);
+}
+
+/// Counts the client ids that this node has released.
+struct CountsReleases(Arc<dyn ClusterRegistry>, AtomicUsize);
+
+impl ClusterRegistry for CountsReleases {
+    fn claim(&self, claim: registry::Claim) -> Boxed<'_, Result<Grant, Refusal>> {
+        self.0.claim(claim)
+    }
+    fn release(&self, _: &Arc<str>, _: Epoch) {
+        self.1.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn next_owner_waits_until_an_ended_session_has_left_the_store() {
+    let commits = Arc::new(Semaphore::new(1));
+    let backend = SlowBackend { inner: store::shared_memory(), ..SlowBackend::new(commits.clone()) };
+    let store = Arc::new(Store::embedded(Arc::new(backend), Settings::default()).unwrap());
+    let registry = Arc::new(CountsReleases(standalone(), AtomicUsize::new(0)));
+    let node = Node::with_dependencies(&[], |_| Arc::new(StandaloneForward), registry.clone(), Some(store.clone()));
+    let mut panel = node.client(Connect { client_id: "panel", ..Connect::persistent(V5) });
+    let hangs = node.runtime.block_on(commits.acquire()).unwrap();
+    panel.send([0xE0, 7, 0, 5, 0x11, 0, 0, 0, 0]); // DISCONNECT with a session expiry of 0
+    node.wait_until("the session has ended", || node.with_entry("panel", |_| ()).is_none());
+    let (done, mut is_done) = oneshot::channel();
+    let loss = Loss { epoch: Epoch(u64::MAX), ..Loss::default() };
+    node.call(node.worker_of("panel"), move |shard| shard.handle_superseded("panel", loss, done));
+    assert_eq!(is_done.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+    assert_eq!(registry.1.load(Ordering::Relaxed), 0);
+    drop(hangs);
+    let _ = node.runtime.block_on(is_done);
+    assert!(node.runtime.block_on(store.scan_sessions(None, 1, false)).unwrap().items.is_empty());
+    node.wait_until("the id is released", || registry.1.load(Ordering::Relaxed) == 1);
 }
