@@ -233,7 +233,7 @@ metrics! {
     StoreLate = "store.late": "Client requests that timed out waiting for the store",
     StorePaused = "store.paused": "Times a publisher was paused because the store was lagging",
     StoreSkipped = "store.skipped": "QoS 1 messages that needed no write, because the subscriber acknowledged them within persistence.write_delay",
-    OutboxFull = "cluster.outbox.full": "Messages that found an outbox full: their publisher was paused, or they were dropped for lack of a majority",
+    OutboxFull = "cluster.outbox.full": "Messages that found an outbox full: their publisher was paused, they were refused for lack of disk space, or they were dropped for lack of a majority",
     CopiesDropped = "store.copies.dropped":
         "Replicas of other nodes' sessions deleted because they were unreadable or the disk was full",
     PublishersWaited = "delivery.publishers_waited": "Times publishers waited for a client whose queue was half full",

@@ -89,7 +89,7 @@ async fn jobs_behind_a_full_socket_outlive_a_drain_and_their_session() {
 #[tokio::test]
 async fn returning_member_gets_its_unsent_jobs_in_order_and_without_dup() {
     let node = Node::start(options(NodeOptions::single("n"))).await;
-    let mut member = StuckMember::join(&node, 30_000).await;
+    let mut member = StuckMember::join(&node, 300_000).await;
     let mut again = Raw::connect(node.mqtt(), &Connect::v5("stuck").persistent()).await;
     let received = member.count_received().await;
     for number in 0..member.jobs {

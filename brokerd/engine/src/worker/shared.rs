@@ -52,6 +52,8 @@ pub(crate) struct Shared {
     pub(crate) backlogs: Arc<NodeBacklogs>,
     /// The number of sessions without a connection, for all workers.
     pub(crate) offline: Arc<AtomicUsize>,
+    /// See [`crate::worker::parts::outbox::uncommitted`].
+    pub(crate) uncommitted_row_bytes: Arc<AtomicUsize>,
     pub(crate) connected: Arc<ConnectedClients>,
     pub(crate) histories: Arc<HistoryRegistry>,
     pub(crate) tenants: Arc<Tenants>,

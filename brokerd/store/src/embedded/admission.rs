@@ -34,16 +34,18 @@ pub(super) struct Admission<'a> {
 }
 
 impl<'a> Admission<'a> {
-    pub(super) fn new(engine: &'a impl Engine) -> Self {
+    pub(super) fn new(engine: &'a impl Engine, batches: &[&[Op]]) -> Self {
         let space = engine.space();
         let budget = if engine.has_space() { space.map_or(u64::MAX, DiskSpace::commit_budget) } else { 0 };
-        Self { space, budget, admitted: 0 }
+        // Notes are never refused, so the other changes must leave space for them.
+        let notes = batches.iter().flat_map(|ops| ops.iter()).filter(|op| matches!(op, Op::PutNote(_)));
+        Self { space, budget, admitted: notes.map(|op| op.size() as u64).sum() }
     }
 
     /// Whether the additions of a batch are applied.
     pub(super) fn admit(&mut self, ops: &[Op]) -> bool {
         let bytes: u64 = ops.iter().filter(|op| op.grows()).map(|op| op.size() as u64).sum();
-        let fits = self.admitted + bytes <= self.budget || self.admit_to_reserve(ops, bytes);
+        let fits = bytes == 0 || self.admitted + bytes <= self.budget || self.admit_to_reserve(ops, bytes);
         if fits {
             self.admitted += bytes;
         }

@@ -39,7 +39,7 @@ struct Commit<'a, E: Engine> {
 impl<E: Engine> Embedded<E> {
     pub(super) fn apply_all(&self, batches: &[&[Op]], is_durable: bool) -> Result<Vec<Outcome>, StoreError> {
         let mut live = self.index.lock();
-        let mut admission = Admission::new(&self.engine);
+        let mut admission = Admission::new(&self.engine, batches);
         let mut commit = Commit {
             engine: &self.engine,
             index: &mut live,

@@ -13,6 +13,7 @@ use tests::read::Packet;
 use tests::wait::{MAX_WAIT, eventually};
 
 use super::{disk_options, fill_disk};
+use crate::lost_node::wait_for_replicas;
 
 const VIEWERS: usize = 10;
 const PICTURE_BYTES: usize = 50_000;
@@ -252,4 +253,43 @@ async fn deletion_through_another_node_is_accepted_between_refused_messages() {
     assert_eq!(client.expect().await, Packet::Puback(1, 0x97));
     assert!(matches!(client.expect().await, Packet::Puback(2, ..0x80)));
     assert_eq!(client.expect().await, Packet::Puback(3, 0x97));
+}
+
+/// With replicas, the publisher's node stores each QoS 2 message before it routes it.
+#[tokio::test]
+async fn burst_at_qos_2_leaves_the_working_space_of_a_node_with_replicas() {
+    const CAMERAS: usize = 60;
+    const LARGE_PICTURE_BYTES: usize = 700_000;
+    let Some(volume) = Volume::mount() else { return };
+    let directory = volume.path.join("data").display().to_string();
+    let is_first = std::cell::Cell::new(true);
+    let cluster = Cluster::start_with(3, |node| {
+        let node = node.set("persistence.backend", "disk").set("persistence.queue_bytes", "64MiB");
+        if is_first.replace(false) { node.set("node.data_dir", &directory) } else { node }
+    })
+    .await;
+    wait_for_replicas(&cluster, "1").await;
+    let [small, other, _] = &cluster.nodes[..] else { unreachable!() };
+    let mut watcher = viewer(other, 0).await;
+    watcher.subscribe("pictures", 2).await;
+    watcher.disconnect().await;
+    let mut cameras = Vec::new();
+    for number in 0..CAMERAS {
+        cameras.push(Raw::connect(small.mqtt(), &Connect::v5(&format!("camera{number}"))).await);
+    }
+    let mut bursts = tokio::task::JoinSet::new();
+    for (number, mut camera) in cameras.into_iter().enumerate() {
+        bursts.spawn(async move {
+            let picture = vec![number as u8; LARGE_PICTURE_BYTES];
+            camera.send(&PublishOut::new("pictures", &picture, 2, 1).encode(Version::V5)).await;
+            matches!(camera.next_packet().await, Some(Packet::Pubrec(_, 0))).then_some(number as u8)
+        });
+    }
+    let mut accepted: BTreeSet<u8> = bursts.join_all().await.into_iter().flatten().collect();
+    assert!(!small.log().contains("the store failed"), "{}", small.log());
+    assert!(!accepted.is_empty());
+    let mut watcher = viewer(other, 0).await;
+    while !accepted.is_empty() {
+        accepted.remove(&watcher.receive().await.payload[0]);
+    }
 }

@@ -19,6 +19,7 @@ use crate::worker::parts::groups::members::{has_capacity_for, is_queue_full};
 use crate::worker::parts::tracer::deliveries::BeforeDelivery;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::shard::member_state::{queue_limits, state_at_qos};
+use crate::worker::shard::outbox::has_space_for_rows;
 use crate::worker::shard::{Shard, large_jobs, reassign, redistribute};
 use crate::worker::turn::ConfirmWaiter;
 
@@ -163,11 +164,6 @@ impl Shard {
         let may_exceed = match place(self, message, member, state, for_group) {
             Placement::WithinLimits => false,
             Placement::BeyondLimits => true,
-            // The outbox could not store the job either. Its sender still has it, and waits for `done`.
-            Placement::OtherMember if done.is_some() && self.turn.may_route && self.store_refusal().is_some() => {
-                self.choose_other_member(message, for_group, done);
-                return;
-            }
             Placement::OtherMember => return self.redispatch(message, for_group, done),
             Placement::TooLarge(hops) => {
                 return self.redispatch(message, &GroupDelivery { hops, ..for_group.clone() }, done);
@@ -257,7 +253,12 @@ impl Shard {
         for_group: &GroupDelivery,
         done: Option<&Arc<OnDelivered>>,
     ) {
-        if self.turn.service.is_replicated() && message.qos != Qos::AtMostOnce {
+        let needs_row = self.turn.service.is_replicated() && message.qos != Qos::AtMostOnce;
+        // A sender that waits for `done` still has the job, so a full disk can do without the row.
+        let may_skip_row = done.is_some() && self.turn.may_route;
+        if needs_row
+            && (!may_skip_row || self.store_refusal().is_none() && has_space_for_rows(self, message.heap_size()))
+        {
             self.queue_for_group(message, for_group, None, done);
         } else {
             self.choose_other_member(message, for_group, done);

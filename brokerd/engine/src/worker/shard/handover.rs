@@ -14,7 +14,7 @@ use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::reassignments::Deletion;
 use crate::worker::parts::groups::redistribution::Activity;
 use crate::worker::shard::groups::{Destination, FIRST_HOP_OF_MOVE};
-use crate::worker::shard::member_state::space_in;
+use crate::worker::shard::outbox::has_space_for_rows;
 use crate::worker::shard::{Shard, redistribute};
 
 pub(super) fn begin_move(shard: &Shard, group: Arc<str>, job: SharedMessage) -> MovingJob {
@@ -24,8 +24,7 @@ pub(super) fn begin_move(shard: &Shard, group: Arc<str>, job: SharedMessage) -> 
 
 /// Whether this node's store may refuse a second copy of these jobs.
 pub(super) fn lacks_space(shard: &Shard, jobs: &[MovingJob]) -> bool {
-    let bytes: usize = jobs.iter().map(|job| job.message.heap_size()).sum();
-    shard.shared.store.as_deref().is_some_and(|store| bytes > space_in(store))
+    !has_space_for_rows(shard, jobs.iter().map(|job| job.message.heap_size()).sum())
 }
 
 /// Whether a group has no member that could take a job now, but may have one on a node that is down or has not started.
@@ -55,13 +54,14 @@ pub(super) fn send(shard: &mut Shard, handover: Handover) -> Weak<OnDelivered> {
 fn send_now(shard: &mut Shard, mut handover: Handover) -> Weak<OnDelivered> {
     shard.flush_soon();
     if shard.turn.service.is_replicated() {
-        if !handover.lacks_space || matches!(*handover.stored, StoredJobs::Nowhere) {
+        let is_only_in_memory = matches!(*handover.stored, StoredJobs::Nowhere);
+        if !handover.lacks_space || is_only_in_memory && (shard.is_stopping || !shard.turn.may_route) {
             // Each job gets a row in the outbox, which is a handover of its own. The same commit deletes the old copy.
             handover.jobs.iter().for_each(|job| shard.redispatch(&job.message, &job.for_group, None));
             release(shard, handover.stored);
             return Weak::new();
         }
-        // The old copies take the place of such rows. A receipt for its former row would hide a job as a duplicate.
+        // The handover keeps the jobs instead. A receipt for its former row would hide a job as a duplicate.
         handover.jobs.iter_mut().for_each(|job| shard.assign_id(Arc::make_mut(&mut job.message)));
     }
     let is_stored = !matches!(*handover.stored, StoredJobs::Nowhere);

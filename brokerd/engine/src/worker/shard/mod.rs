@@ -76,6 +76,7 @@ use crate::worker::parts::intake::Intake;
 use crate::worker::parts::message_events::MessageEvents;
 use crate::worker::parts::outbox::Outbox;
 use crate::worker::parts::outbox::outbox_receipts::OutboxReceipts;
+use crate::worker::parts::outbox::uncommitted::UncommittedRows;
 use crate::worker::parts::presence::PresenceEvents;
 use crate::worker::parts::rule_runner::RuleRunner;
 use crate::worker::parts::sent_wills::SentWills;
@@ -131,6 +132,7 @@ pub(crate) struct Shard {
     handovers: Handovers,
     message_events: MessageEvents,
     outbox: Outbox,
+    uncommitted_rows: UncommittedRows,
     presence: PresenceEvents,
     outbox_receipts: OutboxReceipts,
     recovered: RecoveredState,
@@ -174,6 +176,7 @@ impl Shard {
             handovers: Handovers::default(),
             message_events: MessageEvents::new(),
             outbox: Outbox::new(shared.origin, worker),
+            uncommitted_rows: UncommittedRows::new(shared.uncommitted_row_bytes.clone()),
             presence: PresenceEvents::new(shared.node.clone()),
             outbox_receipts: OutboxReceipts::default(),
             recovered: RecoveredState::default(),

@@ -15,12 +15,28 @@ use crate::worker::parts::groups::job_key;
 use crate::worker::parts::outbox::{OutboxRow, Receivers, needs_commit};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::groups::first_hop;
+use crate::worker::shard::member_state::space_in;
 use crate::worker::shard::route::RoutingResult;
 use crate::worker::shard::{Shard, handover, observe, wills};
 use crate::worker::turn::ConfirmWaiter;
 
 /// How often parked messages check whether their member has moved.
 const PARKING_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Whether the disk can take new rows of this size.
+pub(super) fn has_space_for_rows(shard: &Shard, bytes: usize) -> bool {
+    shard.shared.store.as_deref().is_none_or(|store| bytes + shard.uncommitted_rows.node_bytes() <= space_in(store))
+}
+
+/// Refuses a new message whose row would not fit on the disk. Ask this before the rules run, because the publisher repeats it.
+pub(super) fn space_refusal(shard: &Shard, message: &mqtt::Message) -> Option<mqtt::ReasonCode> {
+    let needs_row = message.qos == Qos::ExactlyOnce && shard.turn.service.is_replicated();
+    if !needs_row || has_space_for_rows(shard, message.heap_size()) {
+        return None;
+    }
+    shard.counters.inc(Metric::OutboxFull);
+    Some(mqtt::ReasonCode::QuotaExceeded)
+}
 
 impl Shard {
     /// The receiving peers, if one is congested. A row is routed in a later turn, which cannot pause its publisher.
@@ -145,7 +161,9 @@ impl Shard {
 
     fn store_row(&mut self, message: &SharedMessage, receivers: Receivers) -> OutboxRow {
         self.turn.is_urgent |= !matches!(receivers, Receivers::All { from: Some(_), .. });
-        let (row, put) = self.outbox.store(message, receivers, self.journal.last_batch() + 1, self.shared.clock());
+        let batch = self.journal.last_batch() + 1;
+        let (row, put) = self.outbox.store(message, receivers, batch, self.shared.clock());
+        self.uncommitted_rows.add(batch, message.heap_size());
         self.push_op(put);
         row
     }
@@ -153,6 +171,7 @@ impl Shard {
     /// Routes the messages whose commit has been answered, unless the node is paused.
     pub(super) fn route_outbox(&mut self) {
         self.outbox.forget_deleted(|batch| self.journal.is_batch_finished(batch));
+        self.uncommitted_rows.forget(|batch| self.journal.is_batch_finished(batch));
         if !self.outbox.has_waiting() {
             return;
         }

@@ -17,6 +17,7 @@ use crate::worker::parts::rule_runner::{RuleResult, Sender};
 use crate::worker::sessions::access::cert_chain;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
+use crate::worker::shard::outbox::space_refusal;
 use crate::worker::shard::route::{RoutingResult, is_bridge_status};
 use crate::worker::turn::ConfirmWaiter;
 
@@ -50,7 +51,7 @@ impl Shard {
         }
         if token.is_some()
             && self.turn.service.is_replicated()
-            && let Some(reason) = self.cluster_refusal(topic)
+            && let Some(reason) = self.cluster_refusal(topic).or_else(|| space_refusal(self, &message))
         {
             self.record_refusal_event(slot, &message, reason);
             return self.refuse_unstored(session, token, reason);
@@ -237,6 +238,7 @@ impl Shard {
         if let Some(reason) = self
             .store_refusal_of(&message)
             .or_else(|| self.cluster_refusal(message.topic()))
+            .or_else(|| space_refusal(self, &message))
             .filter(|_| message.qos != Qos::AtMostOnce)
         {
             return Err(reason);

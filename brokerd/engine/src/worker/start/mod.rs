@@ -90,6 +90,7 @@ impl Workers {
             transactions,
             delayed: self.delayed.clone(),
             backlogs: Arc::default(),
+            uncommitted_row_bytes: Arc::default(),
             offline: Arc::default(),
             connected: self.connected.clone(),
             histories: self.histories.clone(),
