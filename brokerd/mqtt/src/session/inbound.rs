@@ -1,7 +1,7 @@
 //! Publications from the client. Owns the packet identifiers that the *client* uses. Never selects receivers, and never
 //! acknowledges a message before the router has answered.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::connection::{Connection, Topic};
 use super::lazy::{EmptyValue, Lazy};
@@ -79,6 +79,13 @@ impl Inbound {
         self.pending.awaiting_release.keys().copied()
     }
 
+    /// Like [`Self::unreleased`], without the messages that may still be refused or lost.
+    pub(super) fn received(&self) -> impl Iterator<Item = PacketId> {
+        let open = self.pending.acks.iter().filter(|owed| owed.reason.is_none() && !owed.is_recorded);
+        let tokens: BTreeSet<u64> = open.map(|owed| owed.token).collect();
+        self.pending.awaiting_release.iter().filter(move |(_, token)| !tokens.contains(token)).map(|(id, _)| *id)
+    }
+
     pub(super) fn publish(
         &mut self,
         publish: &Publish<'_>,
@@ -150,19 +157,24 @@ impl Inbound {
     ) {
         let Some(open) = self.pending.existing() else { return };
         let Some(owed) = open.find(token) else { return };
+        if owed.reason.is_some_and(ReasonCode::is_error) {
+            return; // a refusal is final
+        }
         owed.reason = Some(reason);
+        // The exchange ends now, even if its PUBREC must wait for earlier ones. If the connection ends meanwhile, the client
+        // repeats the message. It must not count as a duplicate then, because MQTT 3 could only acknowledge it.
+        if owed.qos == Qos::ExactlyOnce && reason.is_error() {
+            let id = owed.id;
+            if owed.is_recorded {
+                out.changes.push(Change::Finished(id));
+            }
+            open.awaiting_release.remove(&id);
+        }
         while let Some((owed, answer)) = open.acks.front().and_then(|owed| Some((owed, owed.reason?))) {
-            match owed.qos {
-                Qos::ExactlyOnce if answer.is_error() => {
-                    open.awaiting_release.remove(&owed.id); // the exchange ends with this PUBREC
-                    if owed.is_recorded {
-                        out.changes.push(Change::Finished(owed.id));
-                    }
-                }
-                // Report this only now. If the node crashes earlier, it has acknowledged nothing, and the client sends
-                // the message again.
-                Qos::ExactlyOnce if is_kept && !owed.is_recorded => out.changes.push(Change::Received(owed.id)),
-                _ => {}
+            // Report this only now. If the node crashes earlier, it has acknowledged nothing, and the client sends the
+            // message again.
+            if owed.qos == Qos::ExactlyOnce && is_kept && !owed.is_recorded && !answer.is_error() {
+                out.changes.push(Change::Received(owed.id));
             }
             if let Some(to) = to.filter(|_| owed.is_awaited) {
                 let kind = if owed.qos == Qos::ExactlyOnce { AckKind::PubRec } else { AckKind::PubAck };

@@ -29,9 +29,10 @@ impl Session {
         }
     }
 
-    /// QoS 2 identifiers of the client whose PUBREL has not come.
+    /// QoS 2 identifiers of the client whose PUBREL has not come. Excludes messages that are neither routed nor stored yet,
+    /// because the next owner would acknowledge their repetition.
     pub fn received_ids(&self) -> impl Iterator<Item = PacketId> {
-        self.inbound.unreleased()
+        self.inbound.received()
     }
 
     /// Returns messages after sequence number `after`, in order, and whether more follow. A page has at most `most`

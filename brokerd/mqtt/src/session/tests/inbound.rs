@@ -131,6 +131,27 @@ fn a_refused_qos_2_message_frees_its_id() {
 }
 
 #[test]
+fn repetition_of_a_refused_qos_2_message_is_routed_while_an_earlier_one_waits() {
+    let mut pair = SessionFixture::v311();
+    pair.feed(publish(Version::V311, Q2, 1, "slow")).feed(publish(Version::V311, Q2, 2, "refused")).events();
+    pair.drop_connection();
+    pair.routed(2, ReasonCode::QuotaExceeded);
+    pair.reconnect();
+    pair.feed(publish(Version::V311, Q2, 1, "slow")).feed(publish(Version::V311, Q2, 2, "refused"));
+    assert_eq!(pair.events(), ["publish t=refused q2 token 3"]);
+    assert_eq!(pair.routed(1, ReasonCode::Success).sent(), ["PUBREC #1"]);
+    assert_eq!(pair.routed(3, ReasonCode::Success).sent(), ["PUBREC #2"]);
+}
+
+#[test]
+fn qos_2_id_moves_with_its_session_only_after_routing() {
+    let mut pair = SessionFixture::v311();
+    pair.feed(publish(Version::V311, Q2, 1, "slow")).feed(publish(Version::V311, Q2, 2, "routed"));
+    pair.routed(2, ReasonCode::Success);
+    assert_eq!(pair.session.received_ids().map(crate::PacketId::get).collect::<Vec<_>>(), [2]);
+}
+
+#[test]
 fn v3_puback_hides_refusal() {
     let mut pair = SessionFixture::v311();
     pair.feed(publish(Version::V311, Q1, 1, "x")).routed(1, ReasonCode::NotAuthorized);

@@ -63,6 +63,12 @@ struct PendingAck {
     is_awaited: bool,
 }
 
+impl PendingAck {
+    fn is_open_exchange(&self, id: u16) -> bool {
+        self.id == id && self.qos == Q2 && self.answer != Some(true)
+    }
+}
+
 /// The client's state for one of our packet identifiers.
 struct Unacked {
     number: u32,
@@ -158,7 +164,7 @@ impl World {
         let is_known = qos == Q2 && self.exchanges.contains(&id);
         if is_known {
             assert_eq!(events, Vec::<String>::new(), "a QoS 2 message is routed once");
-            match self.pending_acks.iter_mut().find(|owed| owed.id == id && owed.qos == Q2) {
+            match self.pending_acks.iter_mut().find(|owed| owed.is_open_exchange(id)) {
                 Some(owed) => owed.is_awaited = true,
                 None => self.expected_acks.push(format!("PUBREC #{id}")),
             }
@@ -179,7 +185,7 @@ impl World {
 
     fn release(&mut self, id: u16) {
         self.pair.feed(pubrel(id));
-        if self.pending_acks.iter().any(|owed| owed.id == id && owed.qos == Q2) {
+        if self.pending_acks.iter().any(|owed| owed.is_open_exchange(id)) {
             assert_eq!(self.pair.events(), ["close Violation(AckOutOfTurn)"], "its PUBREC was not sent yet");
             return self.close(Closing::Violation(Violation::AckOutOfTurn));
         }
@@ -189,12 +195,15 @@ impl World {
 
     fn route(&mut self, token: u64, is_refused: bool) {
         let owed = self.pending_acks.iter_mut().find(|owed| owed.token == token).unwrap();
+        if owed.answer == Some(true) {
+            return;
+        }
         owed.answer = Some(is_refused);
+        if owed.qos == Q2 && is_refused {
+            self.exchanges.remove(&owed.id);
+        }
         while let Some(is_refused) = self.pending_acks.front().and_then(|owed| owed.answer) {
             let owed = self.pending_acks.pop_front().unwrap();
-            if owed.qos == Q2 && is_refused {
-                self.exchanges.remove(&owed.id);
-            }
             if self.is_attached && owed.is_awaited {
                 let name = if owed.qos == Q2 { "PUBREC" } else { "PUBACK" };
                 let code = if is_refused && self.pair.version == Version::V5 { " 0x97" } else { "" };
