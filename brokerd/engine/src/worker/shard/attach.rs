@@ -84,7 +84,7 @@ impl Shard {
         let entry = self.sessions.at_mut(slot)?;
         // Do this before writing or closing, because both register the socket under its slot.
         let is_broken = transport.name(&self.registry, slot).is_err();
-        entry.conn.insert(Conn::new(transport, connected)).is_broken = is_broken;
+        entry.conn = Some(Conn { is_broken, ..Conn::new(transport, connected) });
         if !entry.is_bridge() {
             self.shared.connected.add();
         }
