@@ -10,7 +10,6 @@ use mqtt::session::{Delivery, MessageMeta, SessionSnapshot, Stage};
 use mqtt::{Message, PacketId, Time};
 use store::{Body, Op, SessionRecord, Stored, UnixMillis, Waiting};
 
-use crate::worker::parts::groups::members::GroupMembers;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::former_groups::{self, Membership};
 use crate::worker::sessions::replays::RetainedReplays;
@@ -77,7 +76,12 @@ impl RecordExtras {
     }
 }
 
-pub(crate) fn to_record(entry: &Entry, slot: u32, members: &GroupMembers, clock: Reading) -> SessionRecord {
+pub(crate) fn to_record(
+    entry: &Entry,
+    former_groups: &[Membership],
+    unsent: &[PacketId],
+    clock: Reading,
+) -> SessionRecord {
     let kept = entry.session.kept();
     let mut record = SessionRecord {
         client_id: (&**entry.session.client_id()).into(),
@@ -93,8 +97,8 @@ pub(crate) fn to_record(entry: &Entry, slot: u32, members: &GroupMembers, clock:
         serials: kept.serials,
     };
     entry.replays.add_to(&mut record);
-    former_groups::add_to(&mut record, members.former.of(entry.handle(slot)));
-    unsent_jobs::add_to(&mut record, members.unsent.of(entry.handle(slot)));
+    former_groups::add_to(&mut record, former_groups);
+    unsent_jobs::add_to(&mut record, unsent);
     record
 }
 

@@ -12,7 +12,6 @@ use mqtt::{ReasonCode, Time};
 use store::Sid;
 use tokio::sync::oneshot;
 
-use crate::worker::journal::records;
 use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::parts::takeover::TransferResult;
 use crate::worker::parts::takeover::arrivals::gap_marker;
@@ -328,7 +327,7 @@ impl Shard {
         let Some(entry) = self.sessions.at(slot) else { return };
         let write = || {
             let mut record = Vec::new();
-            store::encode_session(&records::to_record(entry, slot, &self.members, clock), &mut record);
+            store::encode_session(&self.members.record_of(entry, slot, clock), &mut record);
             record.into()
         };
         let record = self.takeovers.encoded_record(&fetch.client_id, fetch.offset, write);

@@ -202,10 +202,7 @@ impl Shard {
         let Some(sid) = entry.sid() else { return };
         entry.session.keep(false);
         let (epoch, session) = (entry.epoch.0, entry.handle(slot));
-        let record = self
-            .reassignments
-            .has_open(sid)
-            .then(|| records::to_record(entry, slot, &self.members, self.shared.clock()));
+        let record = self.reassignments.has_open(sid).then(|| records::to_record(entry, &[], &[], self.shared.clock()));
         self.sessions.set_sid(slot, None);
         self.journal.unsaved.remove(&session);
         match record {

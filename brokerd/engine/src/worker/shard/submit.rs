@@ -49,7 +49,7 @@ impl Shard {
                 continue;
             };
             let Some(sid) = entry.sid() else { continue };
-            let record = Box::new(records::to_record(entry, session.slot, &self.members, clock));
+            let record = Box::new(self.members.record_of(entry, session.slot, clock));
             self.journal.ops.push(Op::SaveSession { sid, epoch: entry.epoch.0, record });
         }
         if self.outbox_receipts.has_unsaved() && !self.journal.ops.is_empty() {

@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 
 use brokerd_base::router::MemberState;
+use brokerd_base::time::Reading;
 use mqtt::Time;
 use mqtt::session::{QueueLimits, Session};
 use platform::hash::HashMap;
+use store::SessionRecord;
 
+use crate::worker::journal::records;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::former_groups::Membership;
 use crate::worker::sessions::side_lists::SideLists;
@@ -98,6 +101,12 @@ impl GroupMembers {
             members: HashMap::default(),
             draining: 0,
         }
+    }
+
+    /// The stored form of a session, with its former groups and its unsent jobs.
+    pub(crate) fn record_of(&self, entry: &Entry, slot: u32, clock: Reading) -> SessionRecord {
+        let session = entry.handle(slot);
+        records::to_record(entry, self.former.of(session), self.unsent.of(session), clock)
     }
 
     #[inline]
