@@ -54,7 +54,7 @@ impl StuckMember {
         let mut other = Raw::connect(node.mqtt(), &Connect::v5("other").persistent()).await;
         let mut numbers = Vec::new();
         for _ in received..self.jobs {
-            numbers.push(number_of(&other.receive().await.text()));
+            numbers.push(number_of(other.receive().await.text()));
         }
         numbers.sort_unstable();
         assert_eq!(numbers, Vec::from_iter(received..self.jobs));
@@ -94,6 +94,6 @@ async fn returning_member_gets_its_unsent_jobs_in_order_and_without_dup() {
     let received = member.count_received().await;
     for number in 0..member.jobs {
         let job = again.expect_publish().await;
-        assert_eq!((number_of(&job.text()), job.dup), (number, number < received));
+        assert_eq!((number_of(job.text()), job.dup), (number, number < received));
     }
 }
