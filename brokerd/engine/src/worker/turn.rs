@@ -156,6 +156,15 @@ impl Turn {
         self.waits.values().map(|wait| &wait.waiting)
     }
 
+    /// The tokens of a session's waiting publications that a receiver has refused.
+    pub(crate) fn refused_publications(&self, publisher: SessionHandle) -> Vec<u64> {
+        let token_of = |wait: &PendingConfirmations| match wait.waiting {
+            ConfirmWaiter::Routed { session, token, .. } if session == publisher => Some(token),
+            _ => None,
+        };
+        self.waits.values().filter(|wait| wait.worst.is_refusal()).filter_map(token_of).collect()
+    }
+
     pub(crate) fn push_to_peer(&mut self, peer: PeerSlot, outbound: Outbound) {
         self.to_peers[usize::from(peer.0)].push(outbound);
         self.peers_waiting = self.peers_waiting.with(peer);

@@ -81,9 +81,13 @@ impl Inbound {
 
     /// Like [`Self::unreleased`], without the messages that may still be refused or lost.
     pub(super) fn received(&self) -> impl Iterator<Item = PacketId> {
-        let open = self.pending.acks.iter().filter(|owed| owed.reason.is_none() && !owed.is_recorded);
+        let open = self.pending.acks.iter().filter(|owed| owed.reason.is_none());
         let tokens: BTreeSet<u64> = open.map(|owed| owed.token).collect();
         self.pending.awaiting_release.iter().filter(move |(_, token)| !tokens.contains(token)).map(|(id, _)| *id)
+    }
+
+    pub(super) fn has_undecided_stored_id(&self) -> bool {
+        self.pending.acks.iter().any(|owed| owed.reason.is_none() && owed.is_recorded)
     }
 
     pub(super) fn publish(

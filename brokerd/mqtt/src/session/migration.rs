@@ -29,10 +29,17 @@ impl Session {
         }
     }
 
-    /// QoS 2 identifiers of the client whose PUBREL has not come. Excludes messages that are neither routed nor stored yet,
+    /// QoS 2 identifiers of the client whose PUBREL has not come. Excludes messages that may still be refused,
     /// because the next owner would acknowledge their repetition.
     pub fn received_ids(&self) -> impl Iterator<Item = PacketId> {
         self.inbound.received()
+    }
+
+    /// Whether a QoS 2 message is stored with its identifier, but a receiver may still refuse it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_undecided_stored_id(&self) -> bool {
+        self.inbound.has_undecided_stored_id()
     }
 
     /// Returns messages after sequence number `after`, in order, and whether more follow. A page has at most `most`

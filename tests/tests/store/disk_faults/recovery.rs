@@ -12,7 +12,7 @@ use tests::raw::Raw;
 use tests::read::Packet;
 use tests::wait::{MAX_WAIT, eventually};
 
-use super::{disk_options, fill_disk};
+use super::{disk_options, fill_disk, metric};
 use crate::lost_node::wait_for_replicas;
 
 const VIEWERS: usize = 10;
@@ -137,7 +137,7 @@ async fn new_member_gets_the_backlog_that_fills_the_disk() {
     assert_recovery(&node).await;
 }
 
-/// The disk has no space for a second copy of the jobs, so tsuccessor new member has them only in memory.
+/// The disk has no space for a second copy of the jobs, so the new member has them only in memory.
 #[tokio::test]
 async fn jobs_that_leave_a_member_on_a_full_disk_survive_a_crash() {
     const JOBS: usize = 100;
@@ -292,4 +292,53 @@ async fn burst_at_qos_2_leaves_the_working_space_of_a_node_with_replicas() {
     while !accepted.is_empty() {
         accepted.remove(&watcher.receive().await.payload[0]);
     }
+}
+
+/// Starts nodes on disk. The first ones are on these volumes.
+async fn cluster_on(volumes: &[&Volume], size: usize, adjust: impl Fn(NodeOptions) -> NodeOptions) -> Cluster {
+    Cluster::start_with(size, |node| {
+        let number: usize = node.name[1..].parse().expect("n1, n2, ...");
+        let node = adjust(node.set("persistence.backend", "disk"));
+        match volumes.get(number - 1) {
+            Some(volume) => node.set("node.data_dir", &volume.path.join("data").display().to_string()),
+            None => node,
+        }
+    })
+    .await
+}
+
+/// A subscriber that reads nothing delays the answer for longer than a move without replicas would wait.
+#[tokio::test]
+async fn publisher_that_changes_nodes_learns_of_a_late_refusal() {
+    let Some(volume) = Volume::mount() else { return };
+    let adjust = |node: NodeOptions| {
+        node.set("persistence.queue_wait", "3s").set("persistence.queue_depth", "4").set("mqtt.max_inflight", "1")
+    };
+    let cluster = cluster_on(&[&volume], 3, adjust).await;
+    wait_for_replicas(&cluster, "1").await;
+    let [full, first, second] = &cluster.nodes[..] else { unreachable!() };
+    let mut offline = viewer(full, 0).await;
+    offline.subscribe("pictures", 2).await;
+    fill_disk(&volume.path, 4 << 20);
+    offline.subscribe("other", 1).await; // the store checks after every write
+    offline.disconnect().await;
+    let mut slow = Raw::connect(first.mqtt(), &Connect::v5("slow")).await;
+    slow.subscribe("+", 1).await;
+    let mut witness = Raw::connect(first.mqtt(), &Connect::v5("witness")).await;
+    witness.subscribe("+", 0).await;
+    let connect = Connect::v5("camera").persistent();
+    let mut camera = Raw::connect(first.mqtt(), &connect).await;
+    for id in 1..=5 {
+        camera.send(&PublishOut::new("filler", b"x", 1, id).encode(Version::V5)).await;
+        witness.receive().await;
+    }
+    slow.ping().await;
+    let picture = PublishOut::new("pictures", b"x", 2, 9).encode(Version::V5);
+    camera.send(&picture).await;
+    witness.receive().await;
+
+    let mut camera = Raw::connect(second.mqtt(), &connect).await;
+    camera.send(&picture).await;
+    assert_eq!(camera.expect().await, Packet::Pubrec(9, 0x97));
+    assert!(metric(first, "delivery.publishers_waited").await > 0);
 }

@@ -18,7 +18,7 @@ use crate::worker::parts::takeover::arrivals::gap_marker;
 use crate::worker::parts::takeover::claims::{default_claim, ownership_of};
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::{Shard, ended_members, handover};
+use crate::worker::shard::{Shard, ended_members, handover, open_publications};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// With a shared store: how long a departed session stays if its new owner does not confirm it.
@@ -29,8 +29,6 @@ const STALE_TAKEOVER_MICROS: u64 = 1_000_000;
 pub(crate) const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a session stays after the last request of an unfinished transfer. Its client was refused and tries again.
 const UNFINISHED_TIMEOUT: Duration = Duration::from_secs(15);
-/// How many milliseconds the transfer waits for the routing of the client's own publications.
-pub(super) const ROUTING_TIMEOUT: u64 = 1_000;
 pub(crate) const PAGE_MESSAGES: usize = 1_024;
 /// Bytes per page. Larger messages are split.
 pub(crate) const PAGE_BYTES: usize = MovingPage::BYTES;
@@ -114,10 +112,10 @@ impl Shard {
     /// after its routing.
     pub(super) fn flush_departed(&mut self, session: SessionHandle, done: Arc<oneshot::Sender<()>>, since: Time) {
         self.begin_turn();
-        let is_owed = self.sessions.get(session).is_some_and(|entry| entry.session.owed() > 0);
-        if is_owed && self.turn.now.since(since) < ROUTING_TIMEOUT {
+        if open_publications::must_wait(self, session, self.turn.now.since(since)) {
             return self.schedule(POLL_INTERVAL, Command::FlushDeparted(session, done, since));
         }
+        open_publications::apply_refusals(self, session);
         self.submit();
         let last = self.journal.last_batch();
         if !self.journal.is_batch_finished(last) {
@@ -299,9 +297,7 @@ impl Shard {
             self.leave_groups(slot); // this is the last fetch, and every node knows the member on its new node
         }
         let clock = self.shared.clock();
-        // A QoS 2 PUBLISH counts as received only after its routing.
-        let is_owed = self.sessions.get(session).is_some_and(|entry| entry.session.owed() > 0);
-        if fetch.is_head && is_owed && waited < ROUTING_TIMEOUT {
+        if fetch.is_head && open_publications::must_wait(self, session, waited) {
             return Err(Fetched::Busy);
         }
         let mut page = MovingPage { wall: clock.wall, ..MovingPage::default() };

@@ -25,6 +25,7 @@ pub(crate) mod mapping;
 pub(crate) mod member_state;
 pub(crate) mod members;
 pub(crate) mod observe;
+pub(crate) mod open_publications;
 pub(crate) mod operate;
 pub(crate) mod outbox;
 pub(crate) mod packets;
