@@ -109,6 +109,23 @@ async fn jobs_in_a_database_outlive_a_session_that_expired_while_no_node_ran() {
     tokio::join!(run(Backend::Redis, false), run(Backend::Postgres, true));
 }
 
+#[tokio::test]
+async fn jobs_of_a_clean_member_outlive_the_stop_of_a_single_node() {
+    let run = async |backend, options| {
+        let store = StoreServer::start(backend);
+        let mut node = Node::start(store.options(options)).await;
+        let _member = member_with_jobs(&node, JOBS, 0).await;
+        node.terminate().await;
+        node.restart().await;
+        assert_other_gets(&node, JOBS).await;
+    };
+    tokio::join!(
+        run(Backend::Disk, NodeOptions::single("n")),
+        run(Backend::Disk, NodeOptions::clustered("n", &[])),
+        run(Backend::Redis, NodeOptions::single("n"))
+    );
+}
+
 async fn leave_with_unacknowledged_jobs(node: &Node, jobs: u32) -> Raw {
     let mut member = member_with_jobs(node, jobs, 600).await;
     for _ in 0..jobs {

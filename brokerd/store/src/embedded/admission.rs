@@ -15,6 +15,7 @@ const DELAYED_OR_WILL: u16 = u16::MAX - 1;
 
 /// No delayed message has this id, so its deletion changes nothing.
 const RESERVE_MARK: MessageId = MessageId { origin: 0, worker: 1, sequence: 0 };
+const WHOLE_RESERVE_MARK: MessageId = MessageId { worker: 2, ..RESERVE_MARK };
 
 impl Op {
     /// Lets its batch use [`crate::Store::space_for_due_messages`], because the batch moves messages that were accepted
@@ -23,6 +24,13 @@ impl Op {
     #[must_use]
     pub const fn use_reserve() -> Self {
         Self::DropDelayed(RESERVE_MARK)
+    }
+
+    /// Lets its batch use all but the store's working space, because its messages would end with the process.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn use_whole_reserve() -> Self {
+        Self::DropDelayed(WHOLE_RESERVE_MARK)
     }
 }
 
@@ -56,6 +64,9 @@ impl<'a> Admission<'a> {
     /// earlier, and nobody would repeat them.
     fn admit_to_reserve(&self, ops: &[Op], bytes: u64) -> bool {
         let Some(space) = self.space else { return false };
+        if ops.iter().any(|op| matches!(op, Op::DropDelayed(WHOLE_RESERVE_MARK))) {
+            return self.admitted + bytes <= space.commit_budget();
+        }
         // A shared message is in the batch of its entries. So is a QoS 2 message, unless it is stored already.
         let has_deletion = ops.iter().any(is_deletion);
         let is_small = |op: &Op| match op {

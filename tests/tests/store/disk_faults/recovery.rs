@@ -342,3 +342,47 @@ async fn publisher_that_changes_nodes_learns_of_a_late_refusal() {
     assert_eq!(camera.expect().await, Packet::Pubrec(9, 0x97));
     assert!(metric(first, "delivery.publishers_waited").await > 0);
 }
+
+/// The receiver has refused the jobs, and forgets them in a crash.
+#[tokio::test]
+async fn jobs_of_a_clean_member_outlive_a_stop_while_both_disks_are_full() {
+    const JOBS: usize = 10;
+    let run = async |replicas, leaves_before_stop| {
+        let Some((first, second)) = Volume::mount().zip(Volume::mount()) else { return };
+        let adjust = |node: NodeOptions| node.set("persistence.replicas", replicas).set("node.drain_on_stop", "0s");
+        let mut cluster = cluster_on(&[&first, &second], if replicas == "1" { 3 } else { 2 }, adjust).await;
+        let [stopping, receiving, ..] = &mut cluster.nodes[..] else { unreachable!() };
+        let mut successor = viewer(receiving, 0).await;
+        successor.subscribe("$share/g/pictures/+", 1).await;
+        successor.disconnect().await;
+        let mut member = Raw::connect(stopping.mqtt(), &Connect::v5("member")).await;
+        member.subscribe("$share/g/pictures/+", 1).await;
+        let mut camera = Raw::connect(stopping.mqtt(), &Connect::v5("camera")).await;
+        for number in 0..JOBS {
+            camera.publish(&format!("pictures/{number}"), &vec![0; PICTURE_BYTES], 1).await;
+            member.expect_publish().await;
+        }
+        fill_disk(&first.path, 4 << 20);
+        fill_disk(&second.path, 4 << 20);
+        camera.publish_retained("the stores check after every write", b"x", 1).await;
+        if leaves_before_stop {
+            member.send(tests::packet::DISCONNECT).await;
+            while member.next_packet().await.is_some() {}
+        }
+        stopping.terminate().await;
+        let log = stopping.log();
+        receiving.kill9();
+        for volume in [&first, &second] {
+            std::fs::remove_file(volume.path.join("filler")).expect("it is there");
+        }
+        tokio::join!(stopping.restart(), receiving.restart());
+
+        let mut successor = viewer(receiving, 0).await;
+        let mut missing: BTreeSet<_> = (0..JOBS).map(|number| format!("pictures/{number}")).collect();
+        while !missing.is_empty() {
+            missing.remove(&successor.receive().await.topic);
+        }
+        assert!(log.contains("stored messages of shared groups"), "{log}");
+    };
+    tokio::join!(run("0", true), run("0", false), run("1", true));
+}

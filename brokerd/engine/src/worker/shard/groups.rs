@@ -20,7 +20,7 @@ use crate::worker::parts::tracer::deliveries::BeforeDelivery;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::shard::member_state::{queue_limits, state_at_qos};
 use crate::worker::shard::outbox::has_space_for_rows;
-use crate::worker::shard::{Shard, large_jobs, reassign, redistribute};
+use crate::worker::shard::{Shard, handover, large_jobs, reassign, redistribute};
 use crate::worker::turn::ConfirmWaiter;
 
 /// The hops of a new job count from 0. Those of a job that has left a queue count from here. No queue drops such a job.
@@ -272,6 +272,10 @@ impl Shard {
         done: Option<&Arc<OnDelivered>>,
     ) -> Destination {
         let GroupDelivery { group, key, hops, floor } = for_group;
+        if handover::must_await_restart(self, message, group) {
+            handover::keep_for_restart(self, message, for_group);
+            return Destination::ThisNode;
+        }
         let (groups, forward) = (self.shared.index.groups(), &self.shared.forward);
         // Read first, so that a peer that is returning right now is in one of the two sets.
         let away = if message.qos == Qos::AtMostOnce { PeerSet::default() } else { forward.away() };

@@ -4,6 +4,7 @@
 use std::sync::{Arc, Weak};
 
 use brokerd_base::router::{GroupDelivery, OnDelivered, Outcome};
+use mqtt::Qos;
 use mqtt::message::SharedMessage;
 use mqtt::session::Change;
 use store::Sid;
@@ -54,18 +55,20 @@ pub(super) fn send(shard: &mut Shard, handover: Handover) -> Weak<OnDelivered> {
 fn send_now(shard: &mut Shard, mut handover: Handover) -> Weak<OnDelivered> {
     shard.flush_soon();
     if shard.turn.service.is_replicated() {
-        let is_only_in_memory = matches!(*handover.stored, StoredJobs::Nowhere);
-        if !handover.lacks_space || is_only_in_memory && (shard.is_stopping || !shard.turn.may_route) {
+        if !handover.lacks_space {
             // Each job gets a row in the outbox, which is a handover of its own. The same commit deletes the old copy.
             handover.jobs.iter().for_each(|job| shard.redispatch(&job.message, &job.for_group, None));
             release(shard, handover.stored);
             return Weak::new();
         }
+        if !shard.turn.may_route {
+            wait(shard, WaitingHandover::unsent(handover, shard.turn.now));
+            return Weak::new();
+        }
         // The handover keeps the jobs instead. A receipt for its former row would hide a job as a duplicate.
         handover.jobs.iter_mut().for_each(|job| shard.assign_id(Arc::make_mut(&mut job.message)));
     }
-    let is_stored = !matches!(*handover.stored, StoredJobs::Nowhere);
-    let needs_outcome = is_stored || handover.lacks_space || handover.receipt.is_some();
+    let needs_outcome = !handover.is_only_in_memory() || handover.lacks_space || handover.receipt.is_some();
     let done = route(shard, handover);
     if needs_outcome {
         shard.confirm_after_commit(Some(done.clone())); // for the receivers on this worker
@@ -73,8 +76,46 @@ fn send_now(shard: &mut Shard, mut handover: Handover) -> Weak<OnDelivered> {
     Arc::downgrade(&done)
 }
 
+/// Sends the job of a committed row of the outbox.
+pub(super) fn send_row(shard: &mut Shard, job: SharedMessage, for_group: GroupDelivery) {
+    let stored = StoredJobs::InOutbox(job.id);
+    let must_stay = must_await_restart(shard, &job, &for_group.group);
+    let job = MovingJob::new(job, for_group, shard.shared.index.groups().goes_by_publisher());
+    let handover = Handover::new(stored, vec![job]);
+    if must_stay {
+        wait(shard, WaitingHandover::unsent(handover, shard.turn.now));
+    } else {
+        route(shard, handover);
+    }
+}
+
+/// Whether this node stops, and the group has members only here or on nodes that are down.
+pub(super) fn must_await_restart(shard: &Shard, job: &SharedMessage, group: &str) -> bool {
+    if !shard.is_stopping || shard.shared.store.is_none() || job.qos == Qos::AtMostOnce {
+        return false;
+    }
+    let topic = Some(job.topic());
+    shard.best_member_state(group, topic).is_none()
+        && shard.shared.index.groups().best_state(group, topic, shard.shared.forward.away(), true).is_some()
+}
+
+/// Keeps a job for [`unstored_jobs`].
+pub(super) fn keep_for_restart(shard: &mut Shard, job: &SharedMessage, for_group: &GroupDelivery) {
+    let job = MovingJob::new(job.clone(), for_group.clone(), shard.shared.index.groups().goes_by_publisher());
+    wait(shard, WaitingHandover::unsent(Handover::new(StoredJobs::Nowhere, vec![job]), shard.turn.now));
+}
+
+pub(crate) fn awaits_answers(shard: &mut Shard) -> bool {
+    shard.handovers.awaits_answers()
+}
+
+/// The jobs that a stopping worker has to store, with their groups.
+pub(crate) fn unstored_jobs(shard: &Shard) -> Vec<(Arc<str>, SharedMessage)> {
+    shard.handovers.unstored_jobs()
+}
+
 /// Gives each job to a member. [`finish`] follows once the result and its clones are dropped.
-pub(super) fn route(shard: &mut Shard, mut handover: Handover) -> Arc<OnDelivered> {
+fn route(shard: &mut Shard, mut handover: Handover) -> Arc<OnDelivered> {
     let number = shard.handovers.next_number();
     let done = shard.on_delivered(move |outcome| Command::HandedOver(number, outcome));
     for job in &mut handover.jobs {

@@ -249,7 +249,10 @@ impl Shard {
         let hidden = || self.sessions.bridges().filter(|_| !with_bridges);
         let offline = self.offline.local().saturating_sub(hidden().filter(|entry| entry.conn.is_none()).count());
         // A node with placeholders is not empty, although no list has them.
-        let placeholders = if with_bridges { self.reassignments.placeholder_count() } else { 0 };
+        let placeholders = match with_bridges {
+            true => self.reassignments.placeholder_count() + usize::from(self.handovers.has_unstored()),
+            false => 0,
+        };
         ((self.sessions.len() - hidden().count() + placeholders) as u64, (offline + placeholders) as u64)
     }
 

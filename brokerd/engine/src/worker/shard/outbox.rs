@@ -10,7 +10,6 @@ use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos};
 
 use crate::worker::mailbox::command::Command;
-use crate::worker::parts::groups::handovers::{Handover, MovingJob, StoredJobs};
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::outbox::{OutboxRow, Receivers, needs_commit};
 use crate::worker::sessions::table::SessionHandle;
@@ -203,8 +202,7 @@ impl Shard {
             }
             Receivers::Group(for_group) => {
                 let for_group = GroupDelivery { floor: self.outbox.lowest_open_number(), ..for_group };
-                let job = MovingJob::new(message, for_group, self.shared.index.groups().goes_by_publisher());
-                handover::route(self, Handover::new(StoredJobs::InOutbox(id), vec![job]));
+                handover::send_row(self, message, for_group);
             }
             Receivers::All { retained_at, from, publisher, ticket } => {
                 let from = from.filter(|from| self.sessions.get(*from).is_some()).map(|from| from.slot);

@@ -34,7 +34,7 @@ use crate::worker::shard::Shard;
 use crate::worker::shard::restore::Restored;
 use crate::worker::shared::Shared;
 use crate::worker::transfer::batch::{source, target};
-use crate::worker::transfer::{evacuate, relay, resume, serve, shared_store, stored_jobs, unclaimed};
+use crate::worker::transfer::{evacuate, relay, resume, serve, shared_store, stored_jobs, unclaimed, unstored_jobs};
 use crate::worker::workers::Workers;
 
 pub struct Dependencies {
@@ -166,21 +166,25 @@ impl Workers {
     /// worker process what the others sent in the first, for stored sessions.
     pub async fn stop(&self) {
         self.is_stopping.store(true, Ordering::Release);
-        for _ in 0..2 {
-            let mut waits = Vec::new();
-            for mailbox in self.mailboxes.iter() {
-                let (done, wait) = oneshot::channel();
-                mailbox.post(Mail::Shutdown(done));
-                waits.push(wait);
-            }
-            for wait in waits {
-                let _ = wait.await; // a worker that has ended has no clients
-            }
-        }
+        shut_down(self).await;
+        unstored_jobs::await_answers(self).await;
+        shut_down(self).await;
         let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {
             let _ = thread.join();
         }
+    }
+}
+
+async fn shut_down(workers: &Workers) {
+    let mut waits = Vec::new();
+    for mailbox in workers.mailboxes.iter() {
+        let (done, wait) = oneshot::channel();
+        mailbox.post(Mail::Shutdown(done));
+        waits.push(wait);
+    }
+    for wait in waits {
+        let _ = wait.await; // a worker that has ended has no clients
     }
 }
 
@@ -257,6 +261,9 @@ async fn mail_loop(shard: ShardHandle, shared: &Shared, mailbox: &Mailbox) {
             let is_second = shard.borrow().is_stopping();
             shard.borrow_mut().shut_down();
             submit_remaining(&shard, shared).await; // from here on, no task waits for another worker
+            if is_second {
+                unstored_jobs::save(&shard, shared).await;
+            }
             let _ = done.send(());
             if is_second {
                 linger::await_lingering(&shard).await;

@@ -18,4 +18,5 @@ pub(crate) mod shared_store;
 pub(crate) mod stored_jobs;
 pub(crate) mod unclaimed;
 pub(crate) mod unreplicated;
+pub(crate) mod unstored_jobs;
 pub(crate) mod wake;

@@ -1,6 +1,6 @@
 //! Jobs on their way to other members, and those that the store of their new member has refused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use brokerd_base::router::{GroupDelivery, OnDelivered};
@@ -42,7 +42,7 @@ pub(crate) struct MovingJob {
     pub(crate) message: SharedMessage,
     pub(crate) for_group: GroupDelivery,
     /// An earlier handover may have the only stored copy of the job, and waits until this reference is gone.
-    _earlier: Option<SharedMessage>,
+    earlier: Option<SharedMessage>,
     /// Whether a member on this node has got the job.
     pub(crate) is_local: bool,
 }
@@ -57,11 +57,12 @@ impl MovingJob {
         if needs_key {
             message = job_key::attach(&message, for_group.key);
         }
-        Self { message, for_group, _earlier: earlier, is_local: false }
+        Self { message, for_group, earlier, is_local: false }
     }
 
-    fn is_in_use(&self) -> bool {
-        Arc::strong_count(&self.message) > 1
+    /// Whether a member on this node has got the job, and has it no more.
+    fn is_finished(&self) -> bool {
+        self.is_local && Arc::strong_count(&self.message) == 1
     }
 }
 
@@ -82,6 +83,10 @@ pub(crate) struct Handover {
 impl Handover {
     pub(crate) fn new(stored: StoredJobs, jobs: Vec<MovingJob>) -> Self {
         Self { stored: Arc::new(stored), jobs, is_from_store: false, lacks_space: false, refusals: 0, receipt: None }
+    }
+
+    pub(crate) fn is_only_in_memory(&self) -> bool {
+        matches!(*self.stored, StoredJobs::Nowhere)
     }
 }
 
@@ -107,9 +112,32 @@ impl Handovers {
         self.sent.remove(&number)
     }
 
-    /// Leaves the jobs to the next owner of the store.
+    pub(crate) fn awaits_answers(&self) -> bool {
+        !self.sent.is_empty()
+    }
+
+    fn unstored(&self) -> impl Iterator<Item = &MovingJob> {
+        let all = self.waiting.iter().map(|waiting| &waiting.handover).chain(self.sent.values());
+        let jobs = all.filter(|handover| handover.is_only_in_memory()).flat_map(|handover| &handover.jobs);
+        jobs.filter(|job| job.message.qos != Qos::AtMostOnce && !job.is_finished())
+    }
+
+    pub(crate) fn has_unstored(&self) -> bool {
+        self.unstored().next().is_some()
+    }
+
+    /// The jobs that would end with this process, with their groups.
+    pub(crate) fn unstored_jobs(&self) -> Vec<(Arc<str>, SharedMessage)> {
+        // A job that has moved on is in two handovers.
+        let moved_on: BTreeSet<_> = self.unstored().filter_map(|job| job.earlier.as_ref()).map(Arc::as_ptr).collect();
+        let jobs = self.unstored().filter(|job| !moved_on.contains(&Arc::as_ptr(&job.message)));
+        jobs.map(|job| (job.for_group.group.clone(), job.message.clone())).collect()
+    }
+
+    /// Leaves the stored jobs to the next owner of the store.
     pub(crate) fn clear(&mut self) {
-        *self = Self { last_number: self.last_number, ..Self::default() };
+        self.sent.clear();
+        self.waiting.retain(|waiting| waiting.handover.is_only_in_memory());
     }
 }
 
@@ -160,7 +188,7 @@ impl WaitingHandover {
             return None;
         }
         let jobs = &mut self.handover.jobs;
-        jobs.retain(|job| !job.is_local || job.is_in_use());
+        jobs.retain(|job| !job.is_finished());
         let mut bytes = 0;
         let is_next = |job: &mut MovingJob| {
             let is_next = bytes < MAX_RETRY_BYTES && (repeats_local || !job.is_local) && may_send(job);
@@ -225,6 +253,18 @@ mod tests {
         assert_eq!([repeated(&mut waiting, 249, true), repeated(&mut waiting, 250, false)], [0, 0]);
         assert_eq!([repeated(&mut waiting, 500, true), repeated(&mut waiting, 750, true)], [250, 50]);
         assert!(waiting.is_finished());
+    }
+
+    #[test]
+    fn stop_stores_each_unfinished_job_once() {
+        let mut handovers = Handovers::default();
+        let refused = handover(3, true);
+        let _in_queue = refused.jobs[0].message.clone();
+        let moves_on = job(refused.jobs[1].message.clone());
+        handovers.waiting.push(WaitingHandover::refused(refused, Time(0)));
+        handovers.add_sent(1, Handover::new(StoredJobs::Nowhere, vec![moves_on]));
+        handovers.add_sent(2, Handover::new(StoredJobs::InOutbox(MessageId::default()), handover(5, false).jobs));
+        assert_eq!(handovers.unstored_jobs().len(), 2);
     }
 
     #[test]
