@@ -97,10 +97,14 @@ struct PendingConfirmations {
     worst: Outcome,
 }
 
+/// Names the PUBACK or PUBREC that a session owes its client. A [`Ticket`] names the wait for the receivers instead.
+#[derive(Clone, Copy)]
+pub(crate) struct AckToken(pub(crate) u64);
+
 /// What waits for confirmations by peers, workers or the store.
 pub(crate) enum ConfirmWaiter {
     /// A client's publication.
-    Routed { session: SessionHandle, token: u64, since: Instant },
+    Routed { session: SessionHandle, token: AckToken, since: Instant },
     /// A delayed message or will of this size.
     Detached { id: MessageId, size: usize },
     /// An operator's message. The sender gets whether all receivers have confirmed it.
@@ -157,7 +161,7 @@ impl Turn {
     }
 
     /// The tokens of a session's waiting publications that a receiver has refused.
-    pub(crate) fn refused_publications(&self, publisher: SessionHandle) -> Vec<u64> {
+    pub(crate) fn refused_publications(&self, publisher: SessionHandle) -> Vec<AckToken> {
         let token_of = |wait: &PendingConfirmations| match wait.waiting {
             ConfirmWaiter::Routed { session, token, .. } if session == publisher => Some(token),
             _ => None,

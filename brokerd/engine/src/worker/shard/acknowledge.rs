@@ -13,7 +13,7 @@ use mqtt::{ReasonCode, Version};
 use crate::worker::journal::moves::PendingResult;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
-use crate::worker::turn::ConfirmWaiter;
+use crate::worker::turn::{AckToken, ConfirmWaiter};
 
 impl Shard {
     /// Releases the output that waited for answered batches, or closes its connections after a failure.
@@ -85,10 +85,10 @@ impl Shard {
     }
 
     /// Sends the acknowledgement of a publication, and those waiting behind it.
-    pub(super) fn ack_publish(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
+    pub(super) fn ack_publish(&mut self, session: SessionHandle, token: Option<AckToken>, reason: ReasonCode) {
         let Some(token) = token else { return };
         if self.sessions.get_mut(session).is_some() {
-            self.step_session(session.slot, |session, _, _, out| session.routed(token, reason, out));
+            self.step_session(session.slot, |session, _, _, out| session.routed(token.0, reason, out));
             self.resume_reading(session.slot);
         }
     }
@@ -96,13 +96,13 @@ impl Shard {
     /// Like [`Self::ack_publish`], once the store and all other receivers have confirmed the publication. A PUBACK then
     /// waits for no later batch. A PUBREC does wait if that batch may store its packet identifier. With replicas, the
     /// identifier was committed with the outbox.
-    fn confirm_publish(&mut self, session: SessionHandle, token: u64) {
+    fn confirm_publish(&mut self, session: SessionHandle, token: AckToken) {
         let has_outbox = self.turn.service.is_replicated();
         if let Some(entry) = self.sessions.get_mut(session) {
             entry.confirmed_at = self.turn.now.0 as u8;
             self.step_session(session.slot, |session, _, _, out| {
                 let pubrecs = out.tally.acks_sent[AckKind::PubRec as usize];
-                session.routed(token, ReasonCode::Success, out);
+                session.routed(token.0, ReasonCode::Success, out);
                 let has_pubrec = out.tally.acks_sent[AckKind::PubRec as usize] != pubrecs;
                 out.promises &= has_pubrec && !(has_outbox && out.changes.is_empty());
             });
@@ -112,12 +112,12 @@ impl Shard {
 
     /// Refuses a publication that was not stored. MQTT 5 clients see this in the acknowledgement. MQTT 3 has no such
     /// code, so the connection is closed without one.
-    pub(super) fn refuse_unstored(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
+    pub(super) fn refuse_unstored(&mut self, session: SessionHandle, token: Option<AckToken>, reason: ReasonCode) {
         self.count_store_refusals(1);
         self.refuse_publish(session, token, reason);
     }
 
-    pub(super) fn refuse_publish(&mut self, session: SessionHandle, token: Option<u64>, reason: ReasonCode) {
+    pub(super) fn refuse_publish(&mut self, session: SessionHandle, token: Option<AckToken>, reason: ReasonCode) {
         let is_v5 = self.sessions.get_mut(session).is_some_and(|entry| entry.session.version() == Version::V5);
         if !is_v5 {
             self.close(session.slot, Closing::Server(reason));
@@ -128,7 +128,7 @@ impl Shard {
     /// Acknowledges a publication that only a peer with a full disk could not store. MQTT 5 clients get an error code.
     /// MQTT 3 clients get a normal acknowledgement. Otherwise they would repeat the message to all other receivers
     /// until the disk has free space.
-    fn ack_despite_full_peer(&mut self, session: SessionHandle, token: u64) {
+    fn ack_despite_full_peer(&mut self, session: SessionHandle, token: AckToken) {
         self.count_store_refusals(1);
         let is_v5 = self.sessions.get(session).is_some_and(|entry| entry.session.version() == Version::V5);
         self.ack_publish(session, Some(token), if is_v5 { ReasonCode::QuotaExceeded } else { ReasonCode::Success });

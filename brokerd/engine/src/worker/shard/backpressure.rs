@@ -22,7 +22,7 @@ impl Shard {
 
     /// Makes a publication wait for these sessions. Sessions that have caught up meanwhile confirm at once.
     pub(super) fn wait_for_receivers(&self, held: &[(u16, u32)], ticket: Option<Ticket>) {
-        let Some(ticket) = ticket.filter(|_| !held.is_empty()) else { return };
+        let Some(ticket) = ticket else { return };
         self.counters.inc(Metric::PublishersWaited);
         let confirmed = self.backpressure.wait_for(held, ticket);
         if !confirmed.is_empty() {

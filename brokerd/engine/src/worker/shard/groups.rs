@@ -8,7 +8,7 @@ use brokerd_base::metrics::Metric;
 use brokerd_base::router;
 use brokerd_base::router::{
     GroupDelivery, GroupTarget, Mailboxes, MemberState, OnDelivered, Outbound, PeerSet, PeerSlot, SelectionInput,
-    Share, Subscriber, Target, Ticket, publisher_key,
+    Share, Subscriber, Target, publisher_key,
 };
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
@@ -84,27 +84,6 @@ impl Shard {
             return None;
         }
         Some(publisher_key(self.sessions.at(from?)?.session.client_id()))
-    }
-
-    pub(super) fn deliver_to_groups(
-        &mut self,
-        message: &SharedMessage,
-        chosen: &[GroupTarget],
-        key: u64,
-        from: Option<u32>,
-        ticket: Option<Ticket>,
-    ) {
-        for GroupTarget { group, target } in chosen {
-            if let Target::Here(member) = target {
-                let for_group =
-                    GroupDelivery { group: group.clone(), key, hops: 0, floor: self.outbox.lowest_open_number() };
-                if member.worker == self.worker {
-                    self.deliver_to_member(message, Some(member), &for_group, None);
-                } else {
-                    self.send_to_worker(member.worker, message, &[*member], Some(for_group), from, ticket);
-                }
-            }
-        }
     }
 
     /// Queues a message for the matching groups that have members only on nodes that are down. Their sessions return

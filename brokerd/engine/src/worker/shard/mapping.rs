@@ -9,6 +9,7 @@ use mqtt::{Message, Qos, ReasonCode};
 
 use crate::worker::settings::client_topics::ClientTopics;
 use crate::worker::shard::Shard;
+use crate::worker::turn::AckToken;
 
 impl Shard {
     /// `is_storage_full` means that the client's tenant has reached `max_stored_bytes`.
@@ -74,7 +75,7 @@ impl Shard {
         self.counters.inc(Metric::MessagesDropped);
         self.log().limit_exceeded(slot, "refused a message", limit);
         if token.is_some() {
-            self.refuse_publish(session, token, ReasonCode::QuotaExceeded);
+            self.refuse_publish(session, token.map(AckToken), ReasonCode::QuotaExceeded);
         }
     }
 }

@@ -30,6 +30,7 @@ pub(crate) mod operate;
 pub(crate) mod outbox;
 pub(crate) mod packets;
 pub(crate) mod pending;
+pub(crate) mod pipeline;
 pub(crate) mod publish;
 pub(crate) mod read;
 pub(crate) mod reassign;

@@ -11,6 +11,7 @@ use sparkplug::{Birth, Kind, Topic};
 use crate::worker::parts::births::{Births, Certificates, Readers, publisher_at};
 use crate::worker::parts::rule_runner::Sender;
 use crate::worker::shard::Shard;
+use crate::worker::shard::pipeline::{self, Origin};
 use crate::worker::turn::ConfirmWaiter;
 
 /// Call this when the rules, the policy or the watches have changed.
@@ -65,22 +66,20 @@ fn replace_certificate(shard: &mut Shard, topic: &str, birth: &Message, from: Op
         tenant.is_some_and(|it| it.is_storage_full()) && size(birth) > former.as_deref().map_or(0, size);
     let mut certificate = Message::new(topic, birth.properties(), birth.payload());
     (certificate.qos, certificate.expires_at) = (birth.qos.min(Qos::AtLeastOnce), birth.expires_at);
-    if exceeds_quota || topic.len() > MAX_TEXT || !retain_and_route(shard, certificate, from) {
+    if exceeds_quota || topic.len() > MAX_TEXT || !publish_certificate(shard, certificate, from) {
         shard.births.count_overflows(1);
         if former.is_some() {
-            retain_and_route(shard, Message::new(topic, birth.properties(), &[]), from);
+            publish_certificate(shard, Message::new(topic, birth.properties(), &[]), from);
         }
     }
 }
 
 /// Returns whether the retained messages had capacity for it.
-fn retain_and_route(shard: &mut Shard, mut message: Message, from: Option<u32>) -> bool {
+fn publish_certificate(shard: &mut Shard, mut message: Message, from: Option<u32>) -> bool {
     message.retain = true;
     shard.assign_id(&mut message);
     let message = Arc::new(message);
-    let Some(retained_at) = shard.retain(&message) else { return false };
     // Peers must confirm it at QoS 1, so that it survives a broken link.
     let ticket = |shard: &mut Shard, count| Some(shard.turn.add_waiter(ConfirmWaiter::Redispatched(None), count));
-    shard.route(&message, message.topic(), retained_at, from, None, ticket);
-    true
+    pipeline::publish(shard, Origin::SparkplugCertificate { from }, &message, message.topic(), ticket).is_ok()
 }

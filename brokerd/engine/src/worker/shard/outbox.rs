@@ -15,7 +15,7 @@ use crate::worker::parts::outbox::{OutboxRow, Receivers, needs_commit};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::groups::first_hop;
 use crate::worker::shard::member_state::space_in;
-use crate::worker::shard::route::RoutingResult;
+use crate::worker::shard::route::{Envelope, RoutingResult};
 use crate::worker::shard::{Shard, handover, observe, wills};
 use crate::worker::turn::ConfirmWaiter;
 
@@ -55,13 +55,8 @@ impl Shard {
 
     /// Takes a message in place of [`Shard::route`]. `ticket` is settled when all receivers have it.
     #[inline(never)]
-    pub(super) fn route_via_outbox(
-        &mut self,
-        message: &SharedMessage,
-        retained_at: u64,
-        (from, publisher): (Option<u32>, Option<u64>),
-        ticket: Option<Ticket>,
-    ) -> RoutingResult {
+    pub(super) fn route_via_outbox(&mut self, envelope: &Envelope<'_>, ticket: Option<Ticket>) -> RoutingResult {
+        let Envelope { message, retained_at, from, publisher, .. } = *envelope;
         let is_stored = needs_commit(message);
         let is_full = self.outbox.is_full();
         self.counters.add(Metric::OutboxFull, is_full.into());
@@ -90,23 +85,18 @@ impl Shard {
         } else if self.outbox.is_full() {
             self.backpressure.set_slot_to_pause(from);
         }
-        RoutingResult { ticket, is_all_local: is_stored, is_in_outbox: is_stored }
+        RoutingResult { ticket, is_all_local: is_stored, is_in_outbox: is_stored, has_rule_outputs: false }
     }
 
     /// Like [`Self::route_via_outbox`], but commits the message in this turn, whatever its QoS.
-    pub(super) fn store_in_outbox(
-        &mut self,
-        message: &SharedMessage,
-        retained_at: u64,
-        publisher: Option<u64>,
-        ticket: Option<Ticket>,
-    ) -> RoutingResult {
+    pub(super) fn store_in_outbox(&mut self, envelope: &Envelope<'_>, ticket: Option<Ticket>) -> RoutingResult {
+        let Envelope { message, topic, retained_at, publisher, .. } = *envelope;
         let row = self.store_row(message, Receivers::All { retained_at, from: None, publisher, ticket });
         self.outbox.push(row);
         if self.births.is_on() {
-            observe::accepted(self, message, message.topic(), None);
+            observe::accepted(self, message, topic, None);
         }
-        RoutingResult { ticket, is_all_local: true, is_in_outbox: true }
+        RoutingResult { ticket, is_all_local: true, is_in_outbox: true, has_rule_outputs: false }
     }
 
     /// Takes a message for another member of a group. With `moving`, it first waits until that session has moved.
@@ -195,7 +185,7 @@ impl Shard {
         match receivers {
             Receivers::Peers => {
                 wills::redeliver_to_recovered(&self.shared.mailboxes, &message);
-                self.send_to_peers(&message, 0, self.turn.up, None, None, |_, _| None);
+                self.send_to_peers(&message, None, self.turn.up, None, None, |_, _| None);
             }
             Receivers::All { ticket, .. } if !self.shared.cluster.is_current(id) => {
                 self.shared.mailboxes.settled(self.worker, ticket.iter().map(|it| (it.token, Outcome::Done)).collect());
@@ -208,7 +198,8 @@ impl Shard {
                 let from = from.filter(|from| self.sessions.get(*from).is_some()).map(|from| from.slot);
                 let wait =
                     |shard: &mut Self, count| Some(shard.turn.add_waiter(ConfirmWaiter::Outbox { id, ticket }, count));
-                let routed = self.route_now(&message, message.topic(), retained_at, from, publisher, wait);
+                let envelope = Envelope { message: &message, topic: message.topic(), retained_at, from, publisher };
+                let routed = self.route_now(&envelope, wait);
                 if batch.is_some() {
                     self.advance_watermark(id);
                 }

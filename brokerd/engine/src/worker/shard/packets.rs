@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
+use crate::worker::turn::AckToken;
 
 impl Shard {
     pub(super) fn handle_packet(&mut self, slot: u32, packet: Packet<'_>) {
@@ -36,7 +37,7 @@ impl Shard {
         let mut events = std::mem::take(&mut self.out.events);
         for event in events.drain(..) {
             match event {
-                Event::Publish(message, token) => self.publish(slot, message, token),
+                Event::Publish(message, token) => self.publish(slot, message, token.map(AckToken)),
                 Event::Subscribe(packet_id, requested) => self.subscribe(slot, Some(packet_id), requested),
                 Event::SubscribeLong(long) => self.handle_large_subscribe(slot, long),
                 Event::Unsubscribe(gone) => self.unsubscribe(slot, &gone),

@@ -1,4 +1,4 @@
-//! Processes a publication of a client or an operator: counts, authorizes, retains and routes it.
+//! Accepts or refuses a publication of a client or an operator, and answers it. `pipeline` does the rest.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -13,20 +13,20 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
-use crate::worker::parts::rule_runner::{RuleResult, Sender};
 use crate::worker::sessions::access::cert_chain;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::outbox::space_refusal;
+use crate::worker::shard::pipeline::{self, Origin, Refusal};
 use crate::worker::shard::route::{RoutingResult, is_bridge_status};
-use crate::worker::turn::ConfirmWaiter;
+use crate::worker::turn::{AckToken, ConfirmWaiter};
 
 /// The message id if there are subscribers, and a receiver for the result if some of them still have to confirm.
 type OperatorResult = (Option<MessageId>, Option<oneshot::Receiver<bool>>);
 
 impl Shard {
-    /// Routes a client's publication. `token` identifies the acknowledgement in the session.
-    pub(super) fn publish(&mut self, slot: u32, mut message: SharedMessage, token: Option<u64>) {
+    /// Routes a client's publication.
+    pub(super) fn publish(&mut self, slot: u32, mut message: SharedMessage, token: Option<AckToken>) {
         self.count_received(&message);
         if let Some(own) = Arc::get_mut(&mut message) {
             self.assign_id(own);
@@ -43,7 +43,7 @@ impl Shard {
             entry.record_publish(self.turn.now);
         }
         let session = entry.handle(slot);
-        let can_be_refused = token.is_some() && entry.session.version() == Version::V5;
+        let is_v5 = entry.session.version() == Version::V5;
         let topic = message.topic(); // call this once, because it validates UTF-8 each time
         let is_allowed = self.authorizer.may_publish(entry, topic);
         if !self.count_authz_decision(is_allowed) {
@@ -70,19 +70,12 @@ impl Shard {
             self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
             return self.refuse_publish(session, token, ReasonCode::QuotaExceeded);
         }
-        if let Some(ruled) = self.run_rules(&message, topic, Sender::Connected(slot)) {
-            return self.publish_with_outputs(session, &message, token, *ruled);
+        let origin = Origin::Client { slot, awaits_ack: token.is_some(), is_v5 };
+        let wait = |shard: &mut Self, count| token.map(|token| shard.publish_ticket(session, token, count));
+        match pipeline::publish(self, origin, &message, topic, wait) {
+            Ok(routed) => self.after_routing(session, token, &routed),
+            Err(refusal) => self.answer_refusal(session, token, &message, refusal),
         }
-        let retained_at = if message.retain { self.retain(&message) } else { Some(0) };
-        if retained_at.is_none() && can_be_refused {
-            self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
-            return self.ack_publish(session, token, ReasonCode::QuotaExceeded);
-        }
-        let ticket = |shard: &mut Self, count| token.map(|token| shard.publish_ticket(session, token, count));
-        // If the message could not be retained and the client cannot be told, at least deliver it to current
-        // subscribers.
-        let routed = self.route(&message, topic, retained_at.unwrap_or(0), Some(slot), None, ticket);
-        self.after_routing(session, token, &routed);
         self.out.messages.give_back(message);
     }
 
@@ -96,9 +89,9 @@ impl Shard {
     }
 
     #[inline(always)]
-    fn after_routing(&mut self, session: SessionHandle, token: Option<u64>, routed: &RoutingResult) {
+    fn after_routing(&mut self, session: SessionHandle, token: Option<AckToken>, routed: &RoutingResult) {
         if let Some(token) = token.filter(|_| routed.is_all_local) {
-            self.step_session(session.slot, |session, _, _, out| session.received(token, out));
+            self.step_session(session.slot, |session, _, _, out| session.received(token.0, out));
         }
         if self.is_store_behind() {
             self.backpressure.set_slot_to_pause(Some(session.slot));
@@ -112,58 +105,33 @@ impl Shard {
 
     /// A ticket that acknowledges a publication after `count` confirmations.
     #[inline]
-    fn publish_ticket(&mut self, session: SessionHandle, token: u64, count: u32) -> Ticket {
+    fn publish_ticket(&mut self, session: SessionHandle, token: AckToken, count: u32) -> Ticket {
         self.turn.add_waiter(ConfirmWaiter::Routed { session, token, since: Instant::now() }, count)
     }
 
     /// Acknowledges a publication once the batch of this turn is confirmed.
-    fn wait_for_batch(&mut self, session: SessionHandle, token: u64) {
+    fn wait_for_batch(&mut self, session: SessionHandle, token: AckToken) {
         let ticket = self.publish_ticket(session, token, 1);
         self.confirm_with_batch(Some(ticket));
     }
 
-    /// The rest of [`Self::publish`] for a message that rules have rejected, or that has rule outputs.
-    #[inline(never)]
-    fn publish_with_outputs(
-        &mut self,
-        session: SessionHandle,
-        message: &SharedMessage,
-        token: Option<u64>,
-        mut ruled: RuleResult,
-    ) {
-        let from = Some(session.slot);
-        let is_v5 = self.sessions.get(session).is_some_and(|entry| entry.session.version() == Version::V5);
-        if ruled.is_rejected {
-            self.route_only_outputs(ruled, from);
-            if let Some(entry) = self.sessions.get_mut(session) {
-                entry.history.record_refusal("publish", message.topic(), "rejected", "a rule has rejected the message");
-            }
-            if !is_v5 && self.shared.settings.deny_disconnects {
-                self.log().closed(session.slot, &"a rule has rejected its message (`mqtt.deny_action`)");
-                return self.close(session.slot, Closing::Server(ReasonCode::PayloadFormatInvalid));
-            }
-            return self.ack_publish(session, token, ReasonCode::PayloadFormatInvalid);
-        }
-        if token.is_none() {
-            self.drop_refused_outputs(&mut ruled);
-        } else if let Some(reason) = self.outputs_refusal(&ruled, Some(message)) {
+    #[cold]
+    fn answer_refusal(&mut self, session: SessionHandle, token: Option<AckToken>, message: &Message, refusal: Refusal) {
+        let reason = refusal.reason();
+        if !matches!(refusal, Refusal::RejectedByRule) {
             self.record_refusal_event(session.slot, message, reason);
             return self.refuse_publish(session, token, reason);
         }
-        let retained_at = if message.retain { self.retain(message) } else { Some(0) };
-        if retained_at.is_none() && token.is_some() && is_v5 {
-            self.record_refusal_event(session.slot, message, ReasonCode::QuotaExceeded);
-            return self.ack_publish(session, token, ReasonCode::QuotaExceeded);
+        let Some(entry) = self.sessions.get_mut(session) else { return };
+        entry.history.record_refusal("publish", message.topic(), "rejected", "a rule has rejected the message");
+        if entry.session.version() != Version::V5 && self.shared.settings.deny_disconnects {
+            self.log().closed(session.slot, &"a rule has rejected its message (`mqtt.deny_action`)");
+            return self.close(session.slot, Closing::Server(reason));
         }
-        let ticket =
-            token.map(|token| self.publish_ticket(session, token, 1)).or_else(|| self.ticket_for_outputs(&ruled));
-        let routed = self.route_with_outputs(ruled, from, ticket, |shard, ticket| {
-            shard.route(message, message.topic(), retained_at.unwrap_or(0), from, None, ticket)
-        });
-        self.after_routing(session, token, &routed);
+        self.ack_publish(session, token, reason);
     }
 
-    fn publish_delayed(&mut self, slot: u32, message: &Message, token: Option<u64>) {
+    fn publish_delayed(&mut self, slot: u32, message: &Message, token: Option<AckToken>) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -178,8 +146,8 @@ impl Shard {
         }
         // The packet identifier belongs into the message's commit, although earlier acknowledgements may still wait.
         if let Some(token) = token.filter(|_| reason == ReasonCode::Success) {
-            self.step_session(slot, |session, _, _, out| session.received(token, out));
-            if self.needs_own_commit(Some(slot), 0) {
+            self.step_session(slot, |session, _, _, out| session.received(token.0, out));
+            if self.needs_own_commit(Some(slot)) {
                 return self.wait_for_batch(session, token);
             }
         }
@@ -191,7 +159,7 @@ impl Shard {
     /// normal one, or are closed if configured. A bridge's status message never closes the connection, because bridges
     /// send it right after connecting.
     #[cold]
-    fn deny_publish(&mut self, session: SessionHandle, token: Option<u64>, message: &Message) {
+    fn deny_publish(&mut self, session: SessionHandle, token: Option<AckToken>, message: &Message) {
         let (topic, verdict) = (message.topic(), self.authorizer.publish_verdict());
         let is_notice = self.sessions.at(session.slot).is_some_and(|it| is_bridge_status(it.identity.own_topic(topic)));
         if !is_notice {
@@ -245,54 +213,44 @@ impl Shard {
         }
         self.assign_id(&mut message);
         message.expires_at = expires_in.map(|seconds| self.turn.now.after_secs(seconds.into()));
-        let is_delayed = topic::is_delayed(message.topic());
-        if is_delayed {
+        let message = Arc::new(message);
+        let (result_tx, result) = oneshot::channel();
+        let mut result_tx = Some(result_tx);
+        let mut wait =
+            |shard: &mut Self, count| Some(shard.turn.add_waiter(ConfirmWaiter::Operator(result_tx.take()?), count));
+        let mut id = Some(message.id);
+        if topic::is_delayed(message.topic()) {
             let nobody = Identity::new(Principal::Anonymous, IpAddr::V4(Ipv4Addr::UNSPECIFIED));
             match self.schedule_delayed(OPERATOR_CLIENT_ID.into(), nobody, &message) {
                 ReasonCode::Success => {}
                 reason => return Err(reason),
             }
-        }
-        let is_kept = message.qos != Qos::AtMostOnce && !is_delayed;
-        if is_kept && self.shared.index.has_full_queues() && self.hits_full_queue(message.topic(), None) {
-            return Err(ReasonCode::QuotaExceeded);
-        }
-        let mut ruled = if is_delayed { None } else { self.run_rules(&message, message.topic(), Sender::Operator) };
-        if let Some(ruled) = ruled.take_if(|ruled| ruled.is_rejected) {
-            self.route_only_outputs(*ruled, None);
-            return Err(ReasonCode::PayloadFormatInvalid);
-        }
-        if let Some(reason) = ruled.as_ref().and_then(|ruled| self.outputs_refusal(ruled, Some(&message))) {
-            return Err(reason);
-        }
-        let message = Arc::new(self.with_publisher(&message, None).unwrap_or(message));
-        let heard = (is_delayed || ruled.is_some() || self.has_subscribers(message.topic())).then_some(message.id);
-        let retained_at = match message.retain && !is_delayed {
-            true => self.retain(&message).ok_or(ReasonCode::QuotaExceeded)?,
-            false => 0,
-        };
-        let (told, kept) = oneshot::channel();
-        let mut told = Some(told);
-        let mut wait =
-            |shard: &mut Self, count| Some(shard.turn.add_waiter(ConfirmWaiter::Operator(told.take()?), count));
-        if let Some(ruled) = ruled {
-            let ticket = wait(self, 1);
-            let routed = self.route_with_outputs(*ruled, None, ticket, |shard, ticket| {
-                shard.route(&message, message.topic(), retained_at, None, None, ticket)
-            });
-            return Ok((heard, routed.ticket.map(|_| kept)));
-        }
-        if !is_delayed && self.route(&message, message.topic(), retained_at, None, None, &mut wait).ticket.is_some() {
-            return Ok((heard, Some(kept)));
+        } else {
+            let topic = message.topic();
+            if message.qos != Qos::AtMostOnce
+                && self.shared.index.has_full_queues()
+                && self.hits_full_queue(topic, None)
+            {
+                return Err(ReasonCode::QuotaExceeded);
+            }
+            let has_subscribers = self.has_subscribers(topic);
+            let routed =
+                pipeline::publish(self, Origin::Operator, &message, topic, &mut wait).map_err(Refusal::reason)?;
+            if !has_subscribers && !routed.has_rule_outputs {
+                id = None;
+            }
+            if routed.ticket.is_some() {
+                return Ok((id, Some(result)));
+            }
         }
         // A client's acknowledgement waits for the turn's batch in the store anyway. This answer must wait for it
         // explicitly.
         if message.qos == Qos::AtMostOnce || self.shared.store.is_none() {
-            return Ok((heard, None));
+            return Ok((id, None));
         }
         let ticket = wait(self, 1);
         self.confirm_with_batch(ticket);
-        Ok((heard, Some(kept)))
+        Ok((id, Some(result)))
     }
 
     fn has_subscribers(&self, topic: &str) -> bool {

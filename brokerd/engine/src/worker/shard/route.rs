@@ -10,7 +10,7 @@ use brokerd_base::retain::Full;
 use brokerd_base::router;
 use brokerd_base::router::{
     GroupDelivery, GroupTarget, LogEntry, Mailboxes, Matches, Outbound, PeerSet, PeerSlot, Share, Subscriber, Target,
-    Ticket, publisher_key,
+    Ticket,
 };
 use brokerd_base::time::wall_nanos;
 use mqtt::message::SharedMessage;
@@ -18,13 +18,36 @@ use mqtt::publisher::Publisher;
 use mqtt::{Message, MessageId, Qos, topic};
 
 use crate::worker::parts::client_log::limit_texts;
-use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
 use crate::worker::parts::fan_outs::may_be_sliced;
-use crate::worker::parts::message_events::{RULE_PUBLISHER, fits_with_publisher};
-use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, Sender};
+use crate::worker::parts::message_events::fits_with_publisher;
+use crate::worker::parts::route_plan::{Dispatch, RoutePlan};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::groups::group_assignment_for_peer;
+use crate::worker::shard::pipeline::{self, Author, Origin};
 use crate::worker::shard::{Shard, observe};
+
+/// A message that is ready for routing.
+#[derive(Clone, Copy)]
+pub(super) struct Envelope<'a> {
+    pub(super) message: &'a SharedMessage,
+    /// That of the message, whose accessor validates UTF-8 each time.
+    pub(super) topic: &'a str,
+    /// The timestamp under which this node has retained the message.
+    pub(super) retained_at: Option<u64>,
+    /// The publisher's session, if it is on this worker.
+    pub(super) from: Option<u32>,
+    /// The publisher's key, for hash strategies, and for No Local if its session may be on another node.
+    pub(super) publisher: Option<u64>,
+}
+
+/// The receivers of a message, beside its [`Matches`].
+#[derive(Clone, Copy)]
+struct Selection {
+    /// The key with which the members of groups were chosen.
+    key: u64,
+    peers: PeerSet,
+    is_queued_for_down_peer: bool,
+}
 
 #[derive(Default)]
 pub(crate) struct RoutingResult {
@@ -34,6 +57,7 @@ pub(crate) struct RoutingResult {
     pub(crate) is_all_local: bool,
     /// Whether this turn commits the message to the outbox.
     pub(crate) is_in_outbox: bool,
+    pub(crate) has_rule_outputs: bool,
 }
 
 impl Shard {
@@ -57,13 +81,8 @@ impl Shard {
             let result = shard.authorizer.recheck_publication(client_id, identity, &message, CacheView::default());
             matches!(result, RecheckVerdict::Allow | RecheckVerdict::Ask(_))
         };
-        let sender = match client_id {
-            OPERATOR_CLIENT_ID => Some(Sender::Operator),
-            RULE_CLIENT_ID => None,
-            _ => Some(Sender::Offline(client_id, identity)),
-        };
-        let is_of_client = matches!(sender, Some(Sender::Offline(..)));
-        if is_of_client && !self.count_authz_decision(is_allowed(self)) {
+        let author = Author::of(client_id, identity);
+        if matches!(author, Author::Client(..)) && !self.count_authz_decision(is_allowed(self)) {
             self.counters.inc(Metric::PublishAuthError);
             return RoutingResult::default();
         }
@@ -71,34 +90,11 @@ impl Shard {
             self.schedule_delayed(client_id.into(), identity.clone(), &message);
             return RoutingResult::default();
         }
-        let ruled = match sender.and_then(|sender| self.run_rules(&message, message.topic(), sender)) {
-            Some(ruled) if ruled.is_rejected => {
-                self.route_only_outputs(*ruled, None);
-                return RoutingResult::default();
-            }
-            ruled => ruled,
-        };
-        let publisher = is_of_client.then(|| Publisher { client_id, username: identity.principal.name() });
-        // The delayed message of a rule may be the output for an event, and must not cause the next one.
-        let publisher = publisher.or((sender.is_none() && self.message_events.is_on()).then_some(RULE_PUBLISHER));
-        let message = Arc::new(self.with_publisher(&message, publisher).unwrap_or(message));
-        let retained_at = if message.retain { self.retain(&message).unwrap_or(0) } else { 0 };
-        // For No Local: the client's session may be on another node by now.
-        let (own, publisher) = (self.sessions.find(client_id), Some(publisher_key(client_id)));
+        let message = Arc::new(message);
         let to_pause = self.backpressure.slot_to_pause();
-        let routed = match ruled {
-            None => self.route(&message, message.topic(), retained_at, own, publisher, ticket),
-            Some(ruled) => {
-                let awaited = ticket(self, 1);
-                let ticket = awaited.or_else(|| self.ticket_for_outputs(&ruled));
-                let routed = self.route_with_outputs(*ruled, None, ticket, |shard, ticket| {
-                    shard.route(&message, message.topic(), retained_at, own, publisher, ticket)
-                });
-                RoutingResult { ticket: routed.ticket.and(awaited), ..routed }
-            }
-        };
+        let routed = pipeline::publish(self, Origin::Detached(author), &message, message.topic(), ticket);
         self.backpressure.set_slot_to_pause(to_pause); // the publisher is gone, so it cannot be paused
-        routed
+        routed.unwrap_or_default()
     }
 
     /// A copy that names the publisher only if a bridge or an event needs it. `None` if the message needs no change.
@@ -142,26 +138,22 @@ impl Shard {
     }
 
     /// Sends a message to all subscribers. A retained message also goes to all connected peers; others get it when they
-    /// compare their retained messages with this node. `retained_at` is its timestamp, or 0. Peers learn the key of
-    /// `publisher`, whose session they may have. `ticket` registers the awaited confirmations of peers, workers and the
-    /// store. It is called only if there are any.
+    /// compare their retained messages with this node. `wait` registers the awaited confirmations of peers, workers and
+    /// the store. It is called only if there are any.
+    #[inline]
     pub(super) fn route(
         &mut self,
-        message: &SharedMessage,
-        topic: &str,
-        retained_at: u64,
-        from: Option<u32>,
-        publisher: Option<u64>,
-        ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
+        envelope: &Envelope<'_>,
+        wait: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
     ) -> RoutingResult {
-        let routed = if self.turn.service.is_replicated() && self.needs_outbox(message) {
-            let ticket = ticket(self, 1);
-            self.route_via_outbox(message, retained_at, (from, publisher), ticket)
+        let routed = if self.turn.service.is_replicated() && self.needs_outbox(envelope.message) {
+            let ticket = wait(self, 1);
+            self.route_via_outbox(envelope, ticket)
         } else {
-            self.route_now(message, topic, retained_at, from, publisher, ticket)
+            self.route_now(envelope, wait)
         };
         if self.births.is_on() {
-            observe::accepted(self, message, topic, from);
+            observe::accepted(self, envelope.message, envelope.topic, envelope.from);
         }
         routed
     }
@@ -169,17 +161,54 @@ impl Shard {
     #[inline]
     pub(super) fn route_now(
         &mut self,
-        message: &SharedMessage,
-        topic: &str,
-        retained_at: u64,
-        from: Option<u32>,
-        publisher: Option<u64>,
-        ticket: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
+        envelope: &Envelope<'_>,
+        wait: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
     ) -> RoutingResult {
-        let span = self.tracer.span_of(message).map(|span| (span, wall_nanos()));
+        let Envelope { message, from, .. } = *envelope;
         let mut matches = std::mem::take(&mut self.turn.matches);
+        let Selection { key, peers, is_queued_for_down_peer } = self.select_receivers(envelope, &mut matches);
+        if message.qos == Qos::ExactlyOnce && !self.turn.service.is_replicated() {
+            self.journal.begin_transaction();
+        }
+        let has_store = self.shared.store.is_some();
+        if has_store && self.is_urgent(message, from) {
+            self.turn.is_urgent = true;
+        }
+        // A will does not wait for slow consumers, because a CONNECT may wait for the will.
+        let is_will = is_will(message.id);
+        let is_filling = self.backpressure.backlog_count() > 0 && !is_will;
+        let slow_receivers = if is_filling { self.slow_receivers(&matches, from) } else { Vec::new() };
+        let plan = RoutePlan {
+            worker: self.worker,
+            has_store,
+            subscribers: &matches.local,
+            groups: &matches.shared,
+            peers,
+            is_fan_out: has_store && matches.local.len() > self.fan_outs.slice_size && may_be_sliced(message),
+            slow_receivers: &slow_receivers,
+            is_ack_late: self.needs_own_commit(from),
+        };
+        let count = if message.qos != Qos::AtMostOnce || is_will { plan.confirmations() } else { 0 };
+        let ticket = if count > 0 { wait(self, count) } else { None };
+        plan.for_each(
+            #[inline(always)]
+            |dispatch| {
+                let ticket = if dispatch.confirmations(has_store) > 0 { ticket } else { None };
+                self.dispatch(dispatch, envelope, &matches, key, ticket);
+            },
+        );
+        let is_all_local = peers.is_empty() && !is_queued_for_down_peer && matches.shared.is_empty();
+        self.turn.matches = matches;
+        RoutingResult { ticket, is_all_local, ..RoutingResult::default() }
+    }
+
+    /// Finds the receivers that can get a message now, and keeps it for those on unreachable nodes.
+    #[inline(always)]
+    fn select_receivers(&mut self, envelope: &Envelope<'_>, matches: &mut Matches) -> Selection {
+        let Envelope { message, topic, retained_at, from, publisher } = *envelope;
+        let span = self.tracer.span_of(message).map(|span| (span, wall_nanos()));
         matches.clear();
-        self.shared.index.matches(topic, &mut matches);
+        self.shared.index.matches(topic, matches);
         if matches.local_filters > 1 {
             matches.local.sort_unstable_by_key(|subscriber| (subscriber.worker, subscriber.session, subscriber.serial));
         } else if self.shared.mailboxes.workers() > 1 {
@@ -196,15 +225,14 @@ impl Shard {
             Target::There(peer) => peers.with(peer),
             Target::Here(_) => peers,
         });
-        let plain = matches.remote.intersection(self.turn.up);
-        let peers = plain.union(self.turn.flood).union(with_members);
+        let peers = matches.remote.intersection(self.turn.up).union(self.turn.flood).union(with_members);
         if self.turn.is_logging && message.qos != Qos::AtMostOnce {
-            self.log_for_partition(message, &mut matches, publisher.unwrap_or(key));
+            self.log_for_partition(message, matches, publisher.unwrap_or(key));
         }
-        let is_kept = !self.turn.down.is_empty()
+        let is_queued_for_down_peer = !self.turn.down.is_empty()
             && message.qos != Qos::AtMostOnce
-            && self.queue_for_down_peers(message, &mut matches, retained_at, key, publisher);
-        if matches.local.is_empty() && matches.shared.is_empty() && peers.is_empty() && !is_kept {
+            && self.queue_for_down_peers(envelope, matches, key);
+        if matches.local.is_empty() && matches.shared.is_empty() && peers.is_empty() && !is_queued_for_down_peer {
             self.counters.inc(Metric::MessagesDropped);
             self.counters.inc(Metric::DroppedNoSubscribers);
             if self.message_events.is_on() {
@@ -212,12 +240,12 @@ impl Shard {
             }
         }
         if self.tracer.is_on() {
-            self.tracer.routed(&self.sessions, &*self.shared.forward, message, from, &matches, peers);
+            self.tracer.routed(&self.sessions, &*self.shared.forward, message, from, matches, peers);
         }
         // Read this after retaining the message here. Peers that connect later find it in their comparison.
-        let peers = if retained_at == 0 { peers } else { peers.union(retaining_peers(&*self.shared.forward)) };
+        let peers = if retained_at.is_none() { peers } else { peers.union(retaining_peers(&*self.shared.forward)) };
         if let Some(span) = span {
-            self.tracer.record_receipt(&self.sessions, span, message, from, &matches, self.shared.forward.names(peers));
+            self.tracer.record_receipt(&self.sessions, span, message, from, matches, self.shared.forward.names(peers));
         }
         if self.turn.service == Service::Degraded
             && message.qos != Qos::AtMostOnce
@@ -226,55 +254,57 @@ impl Shard {
             // A will, an event, or a message that was accepted before the store went offline.
             self.keep_for_offline_store(message, publisher.unwrap_or(key), &matches.shared);
         }
-        let is_all_local = peers.is_empty() && !is_kept && matches.shared.is_empty();
-        let elsewhere = self.worker_confirmations(&matches);
-        if message.qos == Qos::ExactlyOnce && !self.turn.service.is_replicated() {
-            self.journal.begin_transaction();
-        }
-        let is_fan_out =
-            matches.local.len() > self.fan_outs.slice_size && self.shared.store.is_some() && may_be_sliced(message);
-        let count = peers.len() + elsewhere + u32::from(is_fan_out);
-        // A will does not wait for slow consumers, because a CONNECT may wait for the will.
-        let is_will = is_will(message.id);
-        let is_filling = self.backpressure.backlog_count() > 0 && !is_will;
-        let mut held = if is_filling { self.slow_receivers(&matches, from) } else { Vec::new() };
-        if message.qos == Qos::AtMostOnce {
-            held.clear(); // QoS 0 has no acknowledgement that could wait
-        }
-        let count = count + u32::try_from(held.len()).unwrap_or(u32::MAX);
-        if self.shared.store.is_some() && self.is_urgent(message, from) {
-            self.turn.is_urgent = true;
-        }
-        let waits_for_itself = self.needs_own_commit(from, count);
-        let count = count + u32::from(waits_for_itself);
-        let is_awaited = count > 0 && (message.qos != Qos::AtMostOnce || is_will);
-        let ticket = if is_awaited { ticket(self, count) } else { None };
-        let sliced = ticket.filter(|_| is_fan_out).map(|ticket| self.shared.mailboxes.new_receipt(vec![ticket]));
-        for of_worker in matches.local.chunk_by(|a, b| a.worker == b.worker) {
-            let worker = of_worker[0].worker;
-            if worker != self.worker {
-                self.send_to_worker(worker, message, of_worker, None, from, ticket);
-            } else if is_fan_out {
-                self.fan_out(message, of_worker, from, sliced.as_ref());
-            } else if self.presence.admits(message.id, &self.counters) {
-                self.deliver_local(message, of_worker, from, self.indexing.is_behind());
+        Selection { key, peers, is_queued_for_down_peer }
+    }
+
+    /// Carries out one send of a plan. It must confirm `ticket` as often as [`Dispatch::confirmations`] says.
+    #[inline(always)]
+    fn dispatch(
+        &mut self,
+        dispatch: Dispatch<'_>,
+        envelope: &Envelope<'_>,
+        matches: &Matches,
+        key: u64,
+        ticket: Option<Ticket>,
+    ) {
+        let Envelope { message, retained_at, from, publisher, .. } = *envelope;
+        let for_group = |group: &Arc<str>| GroupDelivery {
+            group: group.clone(),
+            key,
+            hops: 0,
+            floor: self.outbox.lowest_open_number(),
+        };
+        match dispatch {
+            Dispatch::OwnSubscribers(subscribers) => {
+                if self.presence.admits(message.id, &self.counters) {
+                    self.deliver_local(message, subscribers, from, self.indexing.is_behind());
+                }
             }
+            Dispatch::FanOut(subscribers) => {
+                let done = ticket.map(|ticket| self.shared.mailboxes.new_receipt(vec![ticket]));
+                self.fan_out(message, subscribers, from, done.as_ref());
+            }
+            Dispatch::OtherWorker(worker, subscribers) => {
+                self.send_to_worker(worker, message, subscribers, None, from, ticket);
+            }
+            Dispatch::OwnMember(group, member) => {
+                self.deliver_to_member(message, Some(member), &for_group(group), None)
+            }
+            Dispatch::OtherMember(group, member) => {
+                self.send_to_worker(member.worker, message, &[*member], Some(for_group(group)), from, ticket);
+            }
+            Dispatch::Peers(peers) => {
+                let only_key = publisher.map(|key| Arc::new(Share { key, ..Share::default() }));
+                let floor = self.outbox.lowest_open_number();
+                let share = |peer, flooded| {
+                    group_assignment_for_peer(peer, matches.remote, flooded, &matches.shared, (key, floor))
+                        .or_else(|| only_key.clone())
+                };
+                self.send_to_peers(message, retained_at, peers, ticket, from, share);
+            }
+            Dispatch::AwaitSlowReceivers(sessions) => self.wait_for_receivers(sessions, ticket),
+            Dispatch::AwaitOwnCommit => self.confirm_with_batch(ticket),
         }
-        self.deliver_to_groups(message, &matches.shared, key, from, ticket);
-        if !peers.is_empty() {
-            let told = publisher.map(|key| Arc::new(Share { key, ..Share::default() }));
-            let floor = self.outbox.lowest_open_number();
-            let share = |peer, flooded| {
-                group_assignment_for_peer(peer, plain, flooded, &matches.shared, (key, floor)).or_else(|| told.clone())
-            };
-            self.send_to_peers(message, retained_at, peers, ticket, from, share);
-        }
-        self.wait_for_receivers(&held, ticket);
-        if waits_for_itself {
-            self.confirm_with_batch(ticket);
-        }
-        self.turn.matches = matches;
-        RoutingResult { ticket, is_all_local, is_in_outbox: false }
     }
 
     /// Records a message that goes to nobody now. `remote` are the peers with subscribers, which are all unreachable.
@@ -291,14 +321,9 @@ impl Shard {
 
     /// Queues a message for the sessions of peers that are down. Returns whether they may have plain subscribers.
     #[cold]
-    fn queue_for_down_peers(
-        &mut self,
-        message: &SharedMessage,
-        matches: &mut Matches,
-        retained_at: u64,
-        key: u64,
-        publisher: Option<u64>,
-    ) -> bool {
+    fn queue_for_down_peers(&mut self, envelope: &Envelope<'_>, matches: &mut Matches, key: u64) -> bool {
+        let Envelope { message, publisher, .. } = *envelope;
+        let retained_at = envelope.retained_at.unwrap_or(0);
         self.queue_for_down_members(message, key, &mut matches.shared);
         let served = || matches.shared.iter().map(|chosen| chosen.group.clone()).collect();
         let unmet = self.shared.forward.unmet().intersection(self.turn.down);
@@ -317,29 +342,15 @@ impl Shard {
     }
 
     /// Whether the acknowledgement needs a confirmation of this worker's own batch. An acknowledgement that is sent in
-    /// this turn waits for the batch anyway. It is sent in a later turn if it waits for other receivers, or for an
-    /// earlier acknowledgement.
-    pub(super) fn needs_own_commit(&self, from: Option<u32>, others: u32) -> bool {
+    /// this turn waits for the batch anyway. It is sent in a later turn if it waits for an earlier acknowledgement.
+    pub(super) fn needs_own_commit(&self, from: Option<u32>) -> bool {
         // A session counts an acknowledgement as sent while it is held, which would hide how many are in flight.
         let has_held_output = |entry: &Entry| entry.conn.as_ref().is_some_and(|conn| conn.is_held_by(u64::MAX));
         let is_behind = |entry: &Entry| entry.session.owed() > 1 || has_held_output(entry);
-        self.shared.store.is_some()
-            && (others > 0 || from.and_then(|slot| self.sessions.at(slot)).is_some_and(is_behind))
+        self.shared.store.is_some() && from.and_then(|slot| self.sessions.at(slot)).is_some_and(is_behind)
     }
 
-    /// How many deliveries other workers must confirm as stored.
-    fn worker_confirmations(&self, matches: &Matches) -> u32 {
-        if self.shared.store.is_none() {
-            return 0;
-        }
-        let others = matches.local.chunk_by(|a, b| a.worker == b.worker).filter(|of| of[0].worker != self.worker);
-        let is_other =
-            |chosen: &&GroupTarget| matches!(chosen.target, Target::Here(member) if member.worker != self.worker);
-        let count = others.count() + matches.shared.iter().filter(is_other).count();
-        u32::try_from(count).unwrap_or(u32::MAX)
-    }
-
-    pub(super) fn send_to_worker(
+    fn send_to_worker(
         &mut self,
         worker: u16,
         message: &SharedMessage,
@@ -354,8 +365,8 @@ impl Shard {
         let (message, subscribers) = (message.clone(), subscribers.into());
         let delivery = router::Delivery { message, subscribers, shared, publisher: 0 };
         self.turn.to_workers[usize::from(worker)].push(delivery);
-        if self.shared.store.is_some() {
-            self.turn.receipts[usize::from(worker)].extend(ticket);
+        if let Some(ticket) = ticket {
+            self.turn.receipts[usize::from(worker)].push(ticket);
         }
         self.flush_soon();
     }
@@ -370,7 +381,7 @@ impl Shard {
     pub(super) fn send_to_peers(
         &mut self,
         message: &SharedMessage,
-        retained_at: u64,
+        retained_at: Option<u64>,
         peers: PeerSet,
         ticket: Option<Ticket>,
         from: Option<u32>,
@@ -382,6 +393,7 @@ impl Shard {
         if self.is_urgent(message, from) {
             self.turn.urgent_peers = self.turn.urgent_peers.union(peers);
         }
+        let retained_at = retained_at.unwrap_or(0);
         let flooded = peers.intersection(self.turn.flood);
         for peer in peers.iter() {
             let share = share(peer, flooded);
@@ -398,7 +410,11 @@ impl Shard {
                     self.journal.transaction().inspect(|transaction| transaction.expect_worker()).cloned();
                 let tickets = std::mem::take(&mut self.turn.receipts[worker]);
                 let done = (!tickets.is_empty()).then(|| self.shared.mailboxes.new_receipt(tickets));
-                done.iter().filter(|_| !self.turn.is_urgent).for_each(|done| done.allow_delay());
+                if let Some(done) = &done
+                    && !self.turn.is_urgent
+                {
+                    done.allow_delay();
+                }
                 let worker = u16::try_from(worker).unwrap_or(0);
                 self.shared.mailboxes.deliver_in_transaction(worker, std::mem::take(batch), done, transaction);
             }

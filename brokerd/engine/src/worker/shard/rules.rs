@@ -1,5 +1,4 @@
-//! Routes the outputs of rules with their original, under one ticket, so that its acknowledgement covers them. Also
-//! runs the rules for events.
+//! Runs the rules for messages and events, and checks their outputs. `pipeline` routes these.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,7 +6,7 @@ use std::time::Duration;
 
 use brokerd_access::auth::{Identity, Principal};
 use brokerd_base::metrics::Metric;
-use brokerd_base::router::{Mailboxes, Outcome, Ticket};
+use brokerd_base::router::Mailboxes;
 use brokerd_base::rulebook::ActiveRules;
 use mqtt::message::SharedMessage;
 use mqtt::packet::AckKind;
@@ -19,8 +18,7 @@ use crate::worker::mailbox::Mail;
 use crate::worker::parts::indexing::PostponedWork;
 use crate::worker::parts::message_events::{RULE_PUBLISHER, fits_with_publisher};
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, RuleResult, Sender};
-use crate::worker::shard::route::RoutingResult;
-use crate::worker::shard::{Shard, observe};
+use crate::worker::shard::{Shard, observe, pipeline};
 use crate::worker::turn::ConfirmWaiter;
 
 /// The work for an event about a message, apart from the steps of its rules.
@@ -107,61 +105,6 @@ impl Shard {
         });
     }
 
-    /// A ticket for outputs without a waiting publisher. Peers must confirm them, so that they survive a broken link.
-    pub(super) fn ticket_for_outputs(&mut self, ruled: &RuleResult) -> Option<Ticket> {
-        let is_needed = ruled.outputs.iter().any(|output| output.message.qos != Qos::AtMostOnce);
-        is_needed.then(|| self.turn.add_waiter(ConfirmWaiter::Redispatched(None), 1))
-    }
-
-    /// Routes the outputs of a rule that has rejected the original.
-    pub(super) fn route_only_outputs(&mut self, mut ruled: RuleResult, from: Option<u32>) {
-        self.drop_refused_outputs(&mut ruled);
-        let ticket = self.ticket_for_outputs(&ruled);
-        self.route_with_outputs(ruled, from, ticket, |_, _| RoutingResult::default());
-    }
-
-    /// Like [`Self::route`], for an original and its outputs. `route` routes the original with the given ticket
-    /// function. `ticket` must wait for one confirmation. It is settled when all receivers have confirmed.
-    pub(super) fn route_with_outputs(
-        &mut self,
-        ruled: RuleResult,
-        from: Option<u32>,
-        ticket: Option<Ticket>,
-        route: impl FnOnce(&mut Self, &mut dyn FnMut(&mut Self, u32) -> Option<Ticket>) -> RoutingResult,
-    ) -> RoutingResult {
-        self.backpressure.take_full_peer_flag();
-        let mut share =
-            |shard: &mut Self, count| ticket.inspect(|ticket| shard.turn.expect_more_confirmations(*ticket, count));
-        let mut routed = route(self, &mut share);
-        let (is_in_outbox, to_pause) = (routed.is_in_outbox, self.backpressure.slot_to_pause());
-        let key = if self.shared.index.groups().goes_by_publisher() { ruled.key } else { None };
-        for output in ruled.outputs {
-            let Some((message, retained_at)) = self.prepare_output(&ruled.active, output) else { continue };
-            // The original is not routed again after a crash, so its outputs belong into the same commit.
-            let of_output = if is_in_outbox && message.qos != Qos::AtMostOnce {
-                let ticket = share(self, 1);
-                self.store_in_outbox(&message, retained_at, key, ticket)
-            } else {
-                // No Local does not apply, because the rule is the publisher.
-                self.route(&message, message.topic(), retained_at, None, key, share)
-            };
-            routed.is_all_local &= of_output.is_all_local || message.qos == Qos::AtMostOnce;
-            routed.ticket = routed.ticket.or(of_output.ticket);
-        }
-        let to_pause = if self.is_congested() { from } else { to_pause };
-        self.backpressure.set_slot_to_pause(to_pause);
-        let Some(ticket) = ticket else { return routed };
-        if self.shared.store.is_some() {
-            self.confirm_with_batch(Some(ticket));
-        } else if routed.ticket.is_some() {
-            self.shared.mailboxes.settled(self.worker, vec![(ticket.token, Outcome::Done)]);
-        } else {
-            self.turn.cancel_wait(ticket);
-            return routed;
-        }
-        RoutingResult { ticket: Some(ticket), ..routed }
-    }
-
     pub(super) fn is_congested(&mut self) -> bool {
         let mailboxes = &self.shared.mailboxes;
         self.outbox.is_full()
@@ -169,8 +112,8 @@ impl Shard {
             || (0..mailboxes.iter().len()).any(|it| mailboxes.is_full(it as u16))
     }
 
-    /// Returns the message to route, and when it was retained.
-    fn prepare_output(&mut self, active: &ActiveRules, output: Output) -> Option<(SharedMessage, u64)> {
+    /// Returns the message to publish now, if any.
+    pub(super) fn prepare_output(&mut self, active: &ActiveRules, output: Output) -> Option<SharedMessage> {
         let Output { rule, mut message, expires_in, destination } = self.rule_runner.take_routable(active, output)?;
         // A client can choose the topic of an output through a placeholder.
         if self.births.is_on()
@@ -190,9 +133,7 @@ impl Shard {
             }
             return None;
         }
-        let message = Arc::new(message);
-        let retained_at = if message.retain { self.retain(&message).unwrap_or(0) } else { 0 };
-        Some((message, retained_at))
+        Some(Arc::new(message))
     }
 
     /// Stops at a refusal, or when the rules have used the step budget of a turn.
@@ -213,7 +154,7 @@ impl Shard {
             if piece.refusal.is_none() {
                 let (result_tx, confirmation) = oneshot::channel();
                 let ticket = self.turn.add_waiter(ConfirmWaiter::Operator(result_tx), 1);
-                let routed = self.route_with_outputs(*ruled, None, Some(ticket), |_, _| RoutingResult::default());
+                let routed = pipeline::route_with_outputs(self, None, *ruled, None, Some(ticket));
                 piece.confirmations.push(routed.ticket.map(|_| confirmation));
             }
         }
@@ -271,7 +212,7 @@ impl Shard {
             steps += STEPS_PER_EVENT + spent;
             if let Some(mut ruled) = ruled {
                 self.prevent_event_loop(&mut ruled, event.message.is_none());
-                self.route_only_outputs(*ruled, None);
+                pipeline::route_only_outputs(self, *ruled, None);
             }
         }
         self.message_events.end_run();

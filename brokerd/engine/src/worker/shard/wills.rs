@@ -27,6 +27,7 @@ use crate::worker::parts::rule_runner::Sender;
 use crate::worker::parts::sent_wills::{DueWill, with_client};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
+use crate::worker::shard::pipeline::{self, Origin};
 use crate::worker::turn::ConfirmWaiter;
 
 /// Events in one turn, so that other clients do not wait long.
@@ -229,7 +230,7 @@ impl Shard {
         let to_pause = self.backpressure.slot_to_pause();
         let message = Arc::new(message);
         let key = if self.shared.index.groups().goes_by_publisher() { presence::key_of(&message) } else { None };
-        self.route(&message, message.topic(), 0, None, key, ticket);
+        let _ = pipeline::publish(self, Origin::PresenceEvent { key }, &message, message.topic(), ticket); // never refused
         self.backpressure.set_slot_to_pause(to_pause);
     }
 
@@ -296,7 +297,7 @@ impl Shard {
             });
         } else if let Some(ruled) = self.run_rules(&message, message.topic(), Sender::Offline(&client_id, &identity)) {
             // The will has arrived here, but its outputs may not have left its node.
-            self.route_only_outputs(*ruled, None);
+            pipeline::route_only_outputs(self, *ruled, None);
         }
         self.wills.add_waiter(&client_id, &Arc::new(done));
     }

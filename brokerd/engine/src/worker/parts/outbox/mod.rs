@@ -33,7 +33,7 @@ pub(crate) struct OutboxRow {
 
 pub(crate) enum Receivers {
     All {
-        retained_at: u64,
+        retained_at: Option<u64>,
         from: Option<SessionHandle>,
         publisher: Option<u64>,
         ticket: Option<Ticket>,
@@ -135,7 +135,7 @@ impl Outbox {
         message.id = outbox_id(self.origin, self.worker, self.last);
         let (expires_at, message) = (records::expiry(&message, clock), Arc::new(message));
         let (retained_at, publisher, group) = match &receivers {
-            Receivers::All { retained_at, publisher, .. } => (*retained_at, publisher.unwrap_or(0), None),
+            Receivers::All { retained_at, publisher, .. } => (retained_at.unwrap_or(0), publisher.unwrap_or(0), None),
             Receivers::Group(for_group) => (0, for_group.key, Some((*for_group.group).into())),
             Receivers::Peers => (0, 0, None),
         };
@@ -248,7 +248,7 @@ mod tests {
     fn floor_rises_only_with_committed_deletions() {
         let (mut outbox, clock) = (Outbox::new(1, 0), Reading { now: mqtt::Time(0), wall: 0 });
         let store = |outbox: &mut Outbox, to| outbox.store(&row(None, 1).message, to, 4, clock).0.message.id;
-        let first = store(&mut outbox, Receivers::All { retained_at: 0, from: None, publisher: None, ticket: None });
+        let first = store(&mut outbox, Receivers::All { retained_at: None, from: None, publisher: None, ticket: None });
         let second =
             store(&mut outbox, Receivers::Group(GroupDelivery { group: "g".into(), key: 0, hops: 0, floor: 0 }));
         assert!(outbox.begin_delete(first, 5).is_some());

@@ -1,0 +1,266 @@
+//! The path of every accepted message: rules, retain, route. Its [`Origin`] decides all that differs.
+
+use std::sync::Arc;
+
+use brokerd_access::auth::Identity;
+use brokerd_base::router::{Mailboxes, Outcome, Ticket, publisher_key};
+use mqtt::message::SharedMessage;
+use mqtt::publisher::Publisher;
+use mqtt::{Message, Qos, ReasonCode};
+
+use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
+use crate::worker::parts::message_events::RULE_PUBLISHER;
+use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, RuleResult, Sender};
+use crate::worker::shard::Shard;
+use crate::worker::shard::route::{Envelope, RoutingResult};
+use crate::worker::turn::ConfirmWaiter;
+
+/// Who publishes a message. Each `key` is that of the client for which the broker publishes.
+#[derive(Clone, Copy)]
+pub(super) enum Origin<'a> {
+    Client {
+        slot: u32,
+        awaits_ack: bool,
+        is_v5: bool,
+    },
+    Operator,
+    /// A will, a delayed message, or a last message of a closed connection.
+    Detached(Author<'a>),
+    RuleOutput {
+        key: Option<u64>,
+        is_original_in_outbox: bool,
+    },
+    PresenceEvent {
+        key: Option<u64>,
+    },
+    SparkplugCertificate {
+        from: Option<u32>,
+    },
+}
+
+/// Who has left a message to the broker.
+#[derive(Clone, Copy)]
+pub(super) enum Author<'a> {
+    Client(&'a str, &'a Identity),
+    Operator,
+    Rule,
+}
+
+/// Why no subscriber gets a message.
+#[derive(Clone, Copy)]
+pub(super) enum Refusal {
+    RejectedByRule,
+    /// The node cannot accept an output of a rule.
+    OutputRefused(ReasonCode),
+    RetainedLimit,
+}
+
+impl Refusal {
+    pub(super) const fn reason(self) -> ReasonCode {
+        match self {
+            Self::RejectedByRule => ReasonCode::PayloadFormatInvalid,
+            Self::OutputRefused(reason) => reason,
+            Self::RetainedLimit => ReasonCode::QuotaExceeded,
+        }
+    }
+}
+
+impl<'a> Author<'a> {
+    pub(super) fn of(client_id: &'a str, identity: &'a Identity) -> Self {
+        match client_id {
+            OPERATOR_CLIENT_ID => Self::Operator,
+            RULE_CLIENT_ID => Self::Rule,
+            _ => Self::Client(client_id, identity),
+        }
+    }
+
+    const fn client_id(self) -> &'a str {
+        match self {
+            Self::Client(client_id, _) => client_id,
+            Self::Operator => OPERATOR_CLIENT_ID,
+            Self::Rule => RULE_CLIENT_ID,
+        }
+    }
+}
+
+impl<'a> Origin<'a> {
+    /// `None` if the rules do not see the message.
+    #[inline(always)]
+    const fn sender(self) -> Option<Sender<'a>> {
+        match self {
+            Self::Client { slot, .. } => Some(Sender::Connected(slot)),
+            Self::Operator | Self::Detached(Author::Operator) => Some(Sender::Operator),
+            Self::Detached(Author::Client(client_id, identity)) => Some(Sender::Offline(client_id, identity)),
+            Self::Detached(Author::Rule)
+            | Self::RuleOutput { .. }
+            | Self::PresenceEvent { .. }
+            | Self::SparkplugCertificate { .. } => None,
+        }
+    }
+
+    /// The connection that pauses if the outputs of rules congest the node.
+    const fn connection(self) -> Option<u32> {
+        if let Self::Client { slot, .. } = self { Some(slot) } else { None }
+    }
+
+    /// Whether the publisher can be told that its message was not retained. If not, current subscribers still get it.
+    const fn learns_of_retained_limit(self) -> bool {
+        match self {
+            Self::Client { awaits_ack, is_v5, .. } => awaits_ack && is_v5,
+            Self::Operator | Self::SparkplugCertificate { .. } => true,
+            Self::Detached(_) | Self::RuleOutput { .. } | Self::PresenceEvent { .. } => false,
+        }
+    }
+
+    /// A copy of the message, if the publisher that it names has to change.
+    #[inline(always)]
+    fn name_publisher(self, shard: &Shard, message: &Message) -> Option<SharedMessage> {
+        let publisher = match self {
+            Self::Operator | Self::Detached(Author::Operator) => None,
+            Self::Detached(Author::Client(client_id, identity)) => {
+                Some(Publisher { client_id, username: identity.principal.name() })
+            }
+            // It may be the output for an event, and must not cause the next one.
+            Self::Detached(Author::Rule) => shard.message_events.is_on().then_some(RULE_PUBLISHER),
+            Self::Client { .. }
+            | Self::RuleOutput { .. }
+            | Self::PresenceEvent { .. }
+            | Self::SparkplugCertificate { .. } => return None,
+        };
+        shard.with_publisher(message, publisher).map(Arc::new)
+    }
+
+    /// See [`Envelope::from`] and [`Envelope::publisher`].
+    #[inline(always)]
+    fn session_and_key(self, shard: &Shard) -> (Option<u32>, Option<u64>) {
+        match self {
+            Self::Client { slot, .. } => (Some(slot), None),
+            Self::Operator => (None, None),
+            Self::Detached(author) => {
+                (shard.sessions.find(author.client_id()), Some(publisher_key(author.client_id())))
+            }
+            Self::RuleOutput { key, .. } | Self::PresenceEvent { key } => (None, key),
+            Self::SparkplugCertificate { from } => (from, None),
+        }
+    }
+}
+
+/// Publishes a message that has its id and its permission. For `wait`, see [`Shard::route`].
+#[inline(always)]
+pub(super) fn publish(
+    shard: &mut Shard,
+    origin: Origin<'_>,
+    message: &SharedMessage,
+    topic: &str,
+    wait: impl FnOnce(&mut Shard, u32) -> Option<Ticket>,
+) -> Result<RoutingResult, Refusal> {
+    let mut outputs = None;
+    if let Some(sender) = origin.sender()
+        && let Some(ruled) = shard.run_rules(message, topic, sender)
+    {
+        outputs = Some(accept_outputs(shard, origin, message, ruled)?);
+    }
+    let named = origin.name_publisher(shard, message);
+    let message = named.as_ref().unwrap_or(message);
+
+    let mut retained_at = None;
+    if message.retain {
+        retained_at = shard.retain(message);
+        if retained_at.is_none() && origin.learns_of_retained_limit() {
+            return Err(Refusal::RetainedLimit);
+        }
+    }
+
+    let (from, publisher) = origin.session_and_key(shard);
+    let envelope = Envelope { message, topic, retained_at, from, publisher };
+    if let Some(ruled) = outputs {
+        let awaited = wait(shard, 1);
+        let ticket = awaited.or_else(|| ticket_for_outputs(shard, &ruled));
+        let routed = route_with_outputs(shard, Some(&envelope), *ruled, origin.connection(), ticket);
+        return Ok(RoutingResult { ticket: routed.ticket.and(awaited), has_rule_outputs: true, ..routed });
+    }
+    // The original is not routed again after a crash, so its outputs belong into the same commit.
+    if matches!(origin, Origin::RuleOutput { is_original_in_outbox: true, .. }) && message.qos != Qos::AtMostOnce {
+        let ticket = wait(shard, 1);
+        return Ok(shard.store_in_outbox(&envelope, ticket));
+    }
+    Ok(shard.route(&envelope, wait))
+}
+
+#[inline(never)]
+fn accept_outputs(
+    shard: &mut Shard,
+    origin: Origin<'_>,
+    original: &Message,
+    mut ruled: Box<RuleResult>,
+) -> Result<Box<RuleResult>, Refusal> {
+    if ruled.is_rejected {
+        route_only_outputs(shard, *ruled, origin.connection());
+        return Err(Refusal::RejectedByRule);
+    }
+    match origin {
+        Origin::Client { awaits_ack: false, .. } => shard.drop_refused_outputs(&mut ruled),
+        Origin::Client { awaits_ack: true, .. } | Origin::Operator => {
+            if let Some(reason) = shard.outputs_refusal(&ruled, Some(original)) {
+                return Err(Refusal::OutputRefused(reason));
+            }
+        }
+        // Nobody would repeat these.
+        Origin::Detached(_)
+        | Origin::RuleOutput { .. }
+        | Origin::PresenceEvent { .. }
+        | Origin::SparkplugCertificate { .. } => {}
+    }
+    Ok(ruled)
+}
+
+/// A ticket for outputs without a waiting publisher. Peers must confirm them, so that they survive a broken link.
+fn ticket_for_outputs(shard: &mut Shard, ruled: &RuleResult) -> Option<Ticket> {
+    let is_needed = ruled.outputs.iter().any(|output| output.message.qos != Qos::AtMostOnce);
+    is_needed.then(|| shard.turn.add_waiter(ConfirmWaiter::Redispatched(None), 1))
+}
+
+/// Routes the outputs for an event, or for a message that is not routed itself.
+pub(super) fn route_only_outputs(shard: &mut Shard, mut ruled: RuleResult, from: Option<u32>) {
+    shard.drop_refused_outputs(&mut ruled);
+    let ticket = ticket_for_outputs(shard, &ruled);
+    route_with_outputs(shard, None, ruled, from, ticket);
+}
+
+/// Routes an original and its outputs under one ticket, so that its acknowledgement covers them. `ticket` must wait for
+/// one confirmation. It is settled when all receivers have confirmed.
+#[inline(never)]
+pub(super) fn route_with_outputs(
+    shard: &mut Shard,
+    original: Option<&Envelope<'_>>,
+    ruled: RuleResult,
+    from: Option<u32>,
+    ticket: Option<Ticket>,
+) -> RoutingResult {
+    shard.backpressure.take_full_peer_flag();
+    let wait = |shard: &mut Shard, count| ticket.inspect(|ticket| shard.turn.expect_more_confirmations(*ticket, count));
+    let mut routed = original.map(|original| shard.route(original, wait)).unwrap_or_default();
+    let to_pause = shard.backpressure.slot_to_pause();
+    let key = if shard.shared.index.groups().goes_by_publisher() { ruled.key } else { None };
+    let origin = Origin::RuleOutput { key, is_original_in_outbox: routed.is_in_outbox };
+    for output in ruled.outputs {
+        if let Some(message) = shard.prepare_output(&ruled.active, output)
+            && let Ok(of_output) = publish(shard, origin, &message, message.topic(), wait)
+        {
+            routed.is_all_local &= of_output.is_all_local || message.qos == Qos::AtMostOnce;
+            routed.ticket = routed.ticket.or(of_output.ticket);
+        }
+    }
+    let to_pause = if shard.is_congested() { from } else { to_pause };
+    shard.backpressure.set_slot_to_pause(to_pause);
+    let Some(ticket) = ticket else { return routed };
+    if shard.shared.store.is_some() {
+        shard.confirm_with_batch(Some(ticket));
+    } else if routed.ticket.is_some() {
+        shard.shared.mailboxes.settled(shard.worker, vec![(ticket.token, Outcome::Done)]);
+    } else {
+        shard.turn.cancel_wait(ticket);
+        return routed;
+    }
+    RoutingResult { ticket: Some(ticket), ..routed }
+}
