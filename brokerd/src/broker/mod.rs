@@ -22,6 +22,7 @@ mod rule_engine;
 mod scale_in;
 mod shutdown;
 mod sparkplug_metrics;
+mod startup;
 mod tasks;
 mod tenants;
 mod upkeep;
@@ -36,13 +37,9 @@ pub use bridging::bridge_metrics;
 use brokerd_access::auth::{Access, Mechanism};
 use brokerd_access::identities::Identities;
 use brokerd_admin::drain::Drain;
-use brokerd_admin::grpc::{
-    Admin, AdminParts, AlarmHistory, Asker, BridgeControl, Nodes, ReloadMode, Reloaded, Reloading, ThisNode,
-};
+use brokerd_admin::grpc::{Admin, AdminParts, AlarmHistory, Nodes, ReloadMode, Reloaded, Reloading, ThisNode};
 use brokerd_admin::health::{Health, Readiness, Subject};
-use brokerd_admin::history::Histories;
 use brokerd_base::alarms::{Board, Repeats};
-use brokerd_base::audit::Audit;
 use brokerd_base::datadir::{self, DataDir, Entry};
 use brokerd_base::metrics::Metrics;
 use brokerd_base::overload::Overload;
@@ -70,9 +67,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 pub use watch::Gauge;
 
-use self::checkup::Checkup;
-use self::late_clock::LateClock;
-use self::reload::{ReloadLock, ReloadTargets, Reloader};
+use self::reload::{ReloadLock, Reloader};
 pub use crate::compat::in_broker::*;
 use crate::sys::{self, Sys};
 
@@ -175,182 +170,7 @@ impl Broker {
         given: StartOptions,
         waiting: Box<dyn FnOnce(&Self) + 'a>,
     ) -> Pin<Box<dyn Future<Output = anyhow::Result<Self>> + 'a>> {
-        Box::pin(Self::build(config, given, waiting))
-    }
-
-    async fn build(
-        config: &Config,
-        mut given: StartOptions,
-        waiting: Box<dyn FnOnce(&Self) + '_>,
-    ) -> anyhow::Result<Self> {
-        let health = bind_health(config)?;
-        let http = Arc::new(Http::start(config).map_err(anyhow::Error::msg)?.map(OnceLock::from).unwrap_or_default());
-        let taken = given.memory.take().unwrap_or_else(|| Box::new(limits::resident));
-        let (settings, origin) = (std::mem::take(&mut given.settings), given.origin.take());
-        let extensions = origin.as_ref().map(|origin| origin.running.extensions().clone()).unwrap_or_default();
-        let mut base =
-            NodeParts::build(config, &extensions, given, health.as_ref().map(Health::sign).unwrap_or_default())?;
-        let listeners = glue::listeners(config, &base)?;
-        let admin_tls = config.admin.tls.as_ref().map(Service::of_admin).transpose().map_err(anyhow::Error::msg)?;
-        listeners.look_after(http.get().and_then(Http::certificate).into_iter().chain(&admin_tls).cloned());
-        try_bind_addresses(config).await?;
-        base.open_store(config).await?;
-        let unfinished_import = import::at_start::PendingImport::begin(config, &base).await?;
-        let retained = persistence::load_retained(&base).await?;
-        let serial = base.retained.serial();
-        replicas::remove_stale(config, &base).await?;
-        let view = replicas::saved_view(&base.data)?;
-        let held = if replicas::are_enabled(config, &base) { Some(replicas::open(config).await) } else { None };
-        let cluster = match config.cluster.secret {
-            Some(_) => Some(clustered::start(config, &base, retained > 0, view.is_some()).await?),
-            None => None,
-        };
-        let handoff = match cluster.as_ref().zip(held) {
-            Some((cluster, held)) => replicas::start(config, &base, cluster, view, held).await?,
-            None => None,
-        };
-        let peers = cluster
-            .as_ref()
-            .and_then(|cluster| user_db::share_with_cluster(base.identities.as_ref(), &base.stored_rules, cluster));
-        rule_engine::load(&base.stored_rules, base.workers.rulebook()).await;
-        let restored = persistence::restore(&base, handoff.is_some()).await?;
-        let late_clock = base.gap.clone().map(|gap| LateClock::new(&base, gap, &restored, serial));
-        base.start_workers(config, cluster.as_ref(), restored).await?;
-        let handoff_stop = CancellationToken::new();
-        handoff.iter().for_each(|handoff| drop(tokio::spawn(boxed(handoff.clone().run(handoff_stop.clone())))));
-        let handoff_stop = handoff_stop.drop_guard();
-        let this_node =
-            ThisNode::new(glue::node_info(&base), Arc::new(glue::local_parts(&base, &listeners))).configured(settings);
-        let drain = glue::drain(config, &base, cluster.as_ref(), &listeners);
-        let checkup = Arc::new(Checkup::new(config, &base, cluster.as_ref()));
-        let outside = glue::outside(config, &base, cluster.as_ref(), handoff.clone(), &drain, checkup.clone());
-        let this_node = this_node.outside(outside);
-        let orphans = Arc::<bridging::Orphans>::default();
-        let is_here = bridging::runs_here_check(&base.workers, cluster.as_ref(), &drain, orphans.clone());
-        let bridges = Bridges::new(config, &base.workers, base.retained.clone(), base.time, is_here);
-        let this_node = this_node.bridging(Some(bridges.clone() as Arc<dyn BridgeControl>));
-        let rules = rule_engine::Rules::new(&base, bridges.clone(), cluster.clone()).await;
-        let this_node = this_node.identifying(base.identities.clone()).ruling(rules.clone());
-        let audit = Audit::new(Entry::Audit.path(&config.node.data_dir), base.metrics.clone());
-        let histories = Histories::new(
-            base.name.clone(),
-            base.workers.clone(),
-            cluster.clone(),
-            drain.clone(),
-            base.alarms.clone(),
-        );
-        let this_node = this_node.auditing(audit).with_histories(histories.clone());
-        let importer = Arc::new(import::Importer::new(config, &base, cluster.as_ref()));
-        let this_node = Arc::new(this_node.keeping(glue::stored_data(&base, importer.clone())));
-        let upkeep = CancellationToken::new();
-        let reached = ReloadTargets {
-            bridges: bridges.clone(),
-            histories: histories.clone(),
-            listeners: listeners.clone(),
-            cluster: cluster.clone(),
-            drain: drain.clone(),
-            http: http.clone(),
-            stop: upkeep.clone(),
-        };
-        let reloader = origin.map(|origin| Reloader::new(origin, &base, reached));
-        reloader.iter().for_each(|reloader| this_node.reloads_with(Arc::<Reloader>::downgrade(reloader)));
-        reloader.iter().for_each(|reloader| checkup.follow(reloader));
-        cluster.iter().for_each(|cluster| cluster.answer_with(this_node.clone()));
-        let membership = cluster.clone().map(|cluster| glue::Membership { cluster, handoff: handoff.clone() });
-        let nodes = membership.map(|membership| Arc::new(membership) as Arc<dyn Nodes>);
-        let admin = base.serve_admin(config, admin_tls, nodes.clone(), &this_node).await?;
-        let asker = Asker::new(this_node.clone(), nodes);
-        let watched = Arc::new(ready::NodeStatus::new(
-            &base,
-            this_node.clone(),
-            drain.clone(),
-            cluster.clone(),
-            handoff.clone(),
-            importer.clone(),
-            bridges.clone(),
-        ));
-        let sys = glue::sys_publisher(&base, this_node, &listeners);
-        let tasks = TaskTracker::new();
-        if let Some(identities) = base.identities.clone() {
-            user_db::set_reviewer(&identities, &base.workers).await;
-            let work = user_db::run(identities.clone(), peers, base.alarms.clone(), upkeep.clone());
-            tasks.spawn(boxed(async move { drop(identities.spawn(work).await) }));
-        }
-        if cluster.is_some() {
-            tasks.spawn(boxed(rules.clone().run_sync(upkeep.clone())));
-            tasks.spawn(boxed(orphans.watch(bridges.clone(), asker.clone(), upkeep.clone())));
-            tasks.spawn(boxed(asker.clone().watch_access_rules(base.alarms.clone(), upkeep.clone())));
-            let rulebook = base.workers.rulebook().clone();
-            tasks.spawn(boxed(rule_engine::watch(rulebook, asker.clone(), base.alarms.clone(), upkeep.clone())));
-        }
-        if let config::Discovery::Kubernetes(settings) = &config.cluster.discovery {
-            tasks.spawn(boxed(scale_in::run(settings.clone(), asker.clone(), upkeep.clone())));
-        }
-        tasks.spawn(boxed(tenants::share_usage(base.workers.clone(), asker.clone(), upkeep.clone())));
-        tasks::start_maintenance(&tasks, &upkeep, config, &base, cluster.as_ref());
-
-        if let Some(late_clock) = late_clock {
-            tasks.spawn(boxed(late_clock.run(upkeep.clone())));
-        }
-        tasks::start_monitors(&tasks, &upkeep, config, &base, &listeners, &watched, taken);
-        let NodeParts { access, workers, metrics, store, reread, reload_lock, joined, identities, alarms, .. } = base;
-        let broker = Self {
-            listeners,
-            metrics,
-            cluster,
-            handoff: handoff.map(|handoff| (handoff, handoff_stop)),
-            admin,
-            bridges,
-            access,
-            workers,
-            store,
-            tasks,
-            upkeep,
-            drain,
-            health,
-            http,
-            reread,
-            reload_lock,
-            reloader,
-            status: watched.clone(),
-        };
-        if broker.cluster.is_some() {
-            waiting(&broker);
-            if let Err(why) = broker.join().await {
-                broker.stop().await;
-                return Err(why);
-            }
-        }
-        if let Some(import) = unfinished_import
-            && let Err(why) = import.finish(&importer).await
-        {
-            broker.stop().await;
-            return Err(why);
-        }
-        importer.record_empty_since().await;
-        if let Some(identities) = identities {
-            identities.wait_until_whole(config.cluster.join_timeout).await;
-            identities.review_everybody().await;
-        }
-        rules.catch_up(config.cluster.join_timeout).await;
-        broker.publish_sys(sys, config.sys.interval).await;
-        broker.bridges.reconfigure(config).await;
-        histories.start(broker.store.as_ref().is_some_and(|store| store.caps().is_shared)).await;
-        broker.tasks.spawn(boxed(histories.run(broker.upkeep.clone())));
-        joined.cancel(); // wills and delayed messages need the queues of new bridges
-        broker.bridges.watch(&broker.tasks, alarms, broker.upkeep.clone());
-        broker.listeners.open().await?;
-        importer.open();
-        if let Some(http) = broker.http.get() {
-            http.serves(asker.clone(), watched.clone(), broker.workers.clone());
-        }
-        if let Some(reloader) = &broker.reloader {
-            reloader.start(asker, watched.clone());
-        }
-        if let Some(health) = &broker.health {
-            health.serves(watched);
-        }
-        Ok(broker)
+        Box::pin(startup::start(config, given, waiting))
     }
 
     async fn join(&self) -> anyhow::Result<()> {
@@ -628,23 +448,6 @@ impl NodeParts {
 
 fn log_certificates(certificates: usize) {
     tracing::info!(certificates, "reloaded certificates");
-}
-
-/// Binds the health endpoint first, so that it can report `starting`.
-fn bind_health(config: &Config) -> anyhow::Result<Option<Health>> {
-    let Some(listen) = config.health.listen else { return Ok(None) };
-    let told = |error| config::unavailable("health.listen", listen.address(), &error);
-    let bound = Health::bind(listen).map(Some);
-    bound.map_err(|error| anyhow::anyhow!("cannot bind `health.listen` = `{listen}`: {}", told(error)))
-}
-
-/// Checks addresses that are bound only after the store is open. A second broker on the same machine thus fails at
-/// once.
-async fn try_bind_addresses(config: &Config) -> anyhow::Result<()> {
-    if config.cluster.secret.is_some() {
-        brokerd_cluster::try_bind(config.cluster.bind).await?;
-    }
-    Ok(brokerd_admin::grpc::try_bind(&config.admin.listen, &proto::endpoint::runtime_dir()).await?)
 }
 
 /// Four fifths of the memory. No limit if its size is unknown.
