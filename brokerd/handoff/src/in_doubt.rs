@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Audience, Replayed};
 use brokerd_base::router::{Outbound, Outcome, Ticket};
+use counters::internal::Counter;
 use store::{Groups, Missed, Note, Op};
 
 use super::node::Handoff;
@@ -135,7 +135,7 @@ impl Handoff {
             kept.push(one);
         }
         self.state.lock().round.in_doubt = kept;
-        self.add_to_metric(Metric::DroppedPeerDown, dropped);
+        self.add_to_metric(Counter::DroppedPeerDown, dropped);
         self.parts.host.settle_tickets(tickets);
         deletions
     }

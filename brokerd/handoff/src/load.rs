@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 use platform::hash::HashSet;
 use store::{Delayed, Label, Note, Op, Receipts, ReplicaStore, SessionHead, StoreError};
 use tokio::time::Instant;
@@ -96,8 +96,8 @@ impl Handoff {
     }
 
     async fn adopt(&self, ImportedReplica { store, contents }: ImportedReplica) {
-        self.add_to_metric(Metric::SessionAdopted, count(&contents.sessions) as u64);
-        self.add_to_metric(Metric::DelayedAdopted, contents.delayed.len() as u64);
+        self.add_to_metric(Counter::SessionAdopted, count(&contents.sessions) as u64);
+        self.add_to_metric(Counter::DelayedAdopted, contents.delayed.len() as u64);
         self.hand_to_workers(store.id, false, contents).await;
     }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use brokerd_base::LogLimit;
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::Service;
+use counters::internal::Counter;
 use parking_lot::Mutex;
 use platform::watch;
 use store::{Label, NoteKey, Outgoing, Receipts};
@@ -216,9 +216,9 @@ impl Handoff {
         self.parts.store.caps().survives != store::Survives::Nothing
     }
 
-    pub(super) fn add_to_metric(&self, metric: Metric, count: u64) {
+    pub(super) fn add_to_metric(&self, metric: Counter, count: u64) {
         let _one_thread = self.state.lock();
-        self.parts.counters.add(metric, count);
+        self.parts.counters.count_many(metric, count);
     }
 
     /// Changes the state, updates the service, and wakes the waiting tasks.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 use store::{ChunkAck, ReplicaStore, Replicas, RowChunk, StoreError};
 
 use super::node::{Handoff, HeldReplica, Role, State};
@@ -106,7 +106,7 @@ impl Handoff {
                 if let Some(count) = self.logs.store_replica.record() {
                     tracing::error!(count, %error, "cannot store a replica of another node's sessions");
                 }
-                self.add_to_metric(Metric::CopiesDropped, 1);
+                self.add_to_metric(Counter::CopiesDropped, 1);
                 self.update(|state| state.replicas.get_mut(&replica).into_iter().for_each(|held| held.sender = None));
                 ChunkResponse { has_failed: true, ..ChunkResponse::default() }
             }

@@ -176,7 +176,7 @@ impl Handoff {
         let deletions = self.fail_in_doubt(unacknowledged);
         if let lost @ 1.. = deletions.len() {
             tracing::warn!(lost, "dropped the messages that waited on this node for an offline store");
-            self.add_to_metric(brokerd_base::metrics::Metric::DroppedPeerDown, lost as u64);
+            self.add_to_metric(counters::internal::Counter::DroppedPeerDown, lost as u64);
             let _ = self.parts.store.write(deletions).await; // else the next load replays them
         }
         self.update(|state| {

@@ -5,10 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::metrics::{Counters, Metric};
+use brokerd_base::metrics::Counters;
 use brokerd_base::time;
 use brokerd_cluster::Cluster;
 use brokerd_engine::worker::Workers;
+use counters::internal::Counter;
 use store::{Op, SessionHead, SessionRecord, Store, StoreError};
 use tokio_util::sync::CancellationToken;
 
@@ -51,8 +52,8 @@ impl Expirer {
         let Some(until) = self.end_sessions(now).await? else { return Ok(()) };
         loop {
             let expired = self.store.expire(until, BATCH_SIZE).await?;
-            self.counters.add(Metric::StoreSessionsExpired, expired.sessions.len() as u64);
-            self.counters.add(Metric::StoreMessagesExpired, expired.messages.len() as u64);
+            self.counters.count_many(Counter::StoreSessionsExpired, expired.sessions.len() as u64);
+            self.counters.count_many(Counter::StoreMessagesExpired, expired.messages.len() as u64);
             if expired.is_round {
                 return Ok(());
             }
@@ -78,7 +79,7 @@ impl Expirer {
             let count = deletions.len();
             if count > 0 {
                 self.store.write(deletions).await?;
-                self.counters.add(Metric::StoreSessionsExpired, count as u64);
+                self.counters.count_many(Counter::StoreSessionsExpired, count as u64);
             }
             if is_last_page || count == 0 {
                 return Ok(is_last_page.then_some(until));
@@ -161,6 +162,6 @@ pub(super) mod tests {
         }
         left.sort();
         assert_eq!(left, ["connected", "goes-on", "its-node-may-end-it-yet", "never-ends"]);
-        assert_eq!(counters.get(Metric::StoreSessionsExpired), 2_501);
+        assert_eq!(counters.value(Counter::StoreSessionsExpired), 2_501);
     }
 }

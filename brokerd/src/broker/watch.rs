@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use brokerd_access::auth::Access;
 use brokerd_base::alarms::{AlarmCause, Board, Description, Repeats, command_with_name};
-use brokerd_base::metrics::{Counters, Metric};
+use brokerd_base::metrics::Counters;
 use brokerd_base::overload::Overload;
 use brokerd_base::{limits, telemetry};
 use brokerd_engine::listener::Listeners;
 use brokerd_engine::worker::Workers;
+use counters::internal::Counter;
 use store::{State, Store};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -74,8 +75,8 @@ pub(super) async fn monitor_descriptors(
     let mut last = None;
     while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
         let refused = listeners.undescribed();
-        let news = refused - counters.get(Metric::DescriptorsRefused);
-        counters.add(Metric::DescriptorsRefused, news);
+        let news = refused - counters.value(Counter::DescriptorsRefused);
+        counters.count_many(Counter::DescriptorsRefused, news);
         let now = Instant::now();
         last = if news > 0 { Some(now) } else { last.filter(|last| now.duration_since(*last) < QUIET_PERIOD) };
         let what = || {
@@ -152,7 +153,7 @@ fn full_queue_alarm(client: String) -> AlarmCause {
 /// Counts log lines that were dropped because nobody read them in time, until `stop`.
 pub(super) async fn count_dropped_log_lines(counters: Arc<Counters>, stop: CancellationToken) {
     while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
-        counters.add(Metric::LogDropped, telemetry::dropped() - counters.get(Metric::LogDropped));
+        counters.count_many(Counter::LogDropped, telemetry::dropped() - counters.value(Counter::LogDropped));
     }
 }
 

@@ -11,10 +11,11 @@ use std::time::Duration;
 use brokerd_admin::health::Subject;
 use brokerd_base::alarms::{AlarmCause, Board, Description, command_with_name};
 use brokerd_base::http_client::escape_for_log;
-use brokerd_base::metrics::{Counters, Metric};
+use brokerd_base::metrics::Counters;
 use brokerd_base::time::wall_nanos;
 use brokerd_base::trace::MessageTraces;
 use brokerd_config::{self as config, Collector, Protocol};
+use counters::internal::Counter;
 use prost::Message;
 use proto::otlp::{AnyValue, InstrumentationScope, KeyValue, PartialSuccess, Resource, any_value};
 use tokio::time::Instant;
@@ -101,7 +102,8 @@ impl Parts {
                 message_traces.lost(count);
             }
         }
-        self.counters.add(Metric::OtelDropped, message_traces.dropped() - self.counters.get(Metric::OtelDropped));
+        self.counters
+            .count_many(Counter::OtelDropped, message_traces.dropped() - self.counters.value(Counter::OtelDropped));
     }
 
     async fn export_metrics(&self, to: &Collector, began: u64, fate: &mut ExportStatus) {
@@ -116,8 +118,8 @@ impl Parts {
     {
         match post::post(to, service, report).await {
             Ok(refused) => {
-                self.counters.inc(Metric::OtelExports);
-                self.counters.add(Metric::OtelRejected, u64::try_from(refused.rejected).unwrap_or(0));
+                self.counters.count(Counter::OtelExports);
+                self.counters.count_many(Counter::OtelRejected, u64::try_from(refused.rejected).unwrap_or(0));
                 let (rejected, is_whole) = (refused.rejected, refused == PartialSuccess::default());
                 let reason = (!is_whole).then_some(refused.error_message);
                 if let Some(reason) = reason.as_deref().filter(|_| reason != fate.last_logged) {
@@ -128,7 +130,7 @@ impl Parts {
                 (fate.error, fate.last_logged) = (None, reason);
             }
             Err(why) => {
-                self.counters.inc(Metric::OtelFailures);
+                self.counters.count(Counter::OtelFailures);
                 fate.error = Some((to.clone(), why));
             }
         }

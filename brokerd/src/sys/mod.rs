@@ -13,10 +13,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::metrics::{Counters, Metric, Metrics};
+use brokerd_base::metrics::{Counters, Metrics};
 use brokerd_base::retain::{Limits, Retained};
 use brokerd_base::router::{Delivery, Index, Mailboxes, Matches};
 use brokerd_base::time::{self, NodeClock};
+use counters::internal::Counter;
 pub use heap::{Heap, heap};
 use load::Loads;
 use mqtt::Message;
@@ -115,7 +116,7 @@ impl Sys {
             message.retain = true;
             let message = Arc::new(message);
             if self.tree.set(message.clone()).is_err() {
-                self.counters.inc(Metric::MessagesDropped);
+                self.counters.count(Counter::MessagesDropped);
             }
             matches.clear();
             self.index.matches(&topic, &mut matches);
@@ -132,7 +133,7 @@ impl Sys {
                 continue;
             }
             if self.mailboxes.is_full(worker) {
-                self.counters.add(Metric::MessagesDropped, batch.len() as u64); // the next round has newer values
+                self.counters.count_many(Counter::MessagesDropped, batch.len() as u64); // the next round has newer values
             } else {
                 self.mailboxes.deliver(worker, batch, None);
             }

@@ -74,6 +74,6 @@ fn steady_rate_becomes_the_load() {
 
 #[test]
 fn store_limits_fit_all_counters() {
-    let topics = brokerd_base::metrics::NAMES.len() + 64;
+    let topics = counters::internal::Counter::ALL.len() + 64;
     assert!(topics * 4 < LIMITS.max_messages && LIMITS.max_messages * 512 <= LIMITS.max_bytes);
 }

@@ -12,10 +12,11 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use counters::internal::Counter;
 pub use files::Page;
 use serde::{Deserialize, Serialize};
 
-use crate::metrics::{Metric, Metrics};
+use crate::metrics::Metrics;
 
 /// Further changes that wait for the disk are dropped, and counted.
 const QUEUE_CAPACITY: usize = 1024;
@@ -183,7 +184,7 @@ fn run_writer(directory: &std::path::Path, waiting: &Receiver<WriterCommand>, me
             }
             WriterCommand::Flush(who) => drop(who.try_send(())),
         }
-        counters.add(Metric::AuditLost, lost.swap(0, Ordering::Relaxed));
+        counters.count_many(Counter::AuditLost, lost.swap(0, Ordering::Relaxed));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use super::{HELP, NAMES};
+use counters::internal::Counter;
 
 const STORE_COUNTERS: &[(&str, &str)] = &[
     ("store.commits", "Commits to the store"),
@@ -55,7 +55,8 @@ const GAUGES: &[(&str, &str)] = &[
 
 /// Every metric: its name, whether it is a counter, and its description.
 pub fn all_metrics() -> impl Iterator<Item = (&'static str, bool, &'static str)> {
-    let counters = NAMES.iter().copied().zip(HELP.iter().copied()).chain(STORE_COUNTERS.iter().copied());
+    let counters =
+        Counter::ALL.iter().map(|counter| (counter.name(), counter.help())).chain(STORE_COUNTERS.iter().copied());
     counters.map(|(name, help)| (name, true, help)).chain(GAUGES.iter().map(|(name, help)| (*name, false, *help)))
 }
 

@@ -13,6 +13,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use counters::internal::Counter;
 use parking_lot::{Mutex, RwLock};
 use platform::watch;
 use ring::digest::{SHA256, digest};
@@ -21,7 +22,7 @@ use tokio::time::Instant;
 
 use self::keys::{KEY_LIFETIME, Key, KeyName, Keys, OpenedTicket, Secret, TrustDigest};
 pub use crate::compat::in_tickets::*;
-use crate::metrics::{Counters, Metric, Metrics};
+use crate::metrics::{Counters, Metrics};
 
 pub struct ExportedKey {
     pub name: KeyName,
@@ -150,11 +151,11 @@ impl ProducesTickets for Ticketer {
         let opened = shared.keys.read().open(&self.trust_digest, cipher, Instant::now());
         let (session, metric) = match opened {
             OpenedTicket::Session { session, is_from_peer: false } => return Some(session),
-            OpenedTicket::Session { session, is_from_peer: true } => (Some(session), Metric::TicketsOfPeers),
-            OpenedTicket::Unknown => (None, Metric::TicketsUnknown),
-            OpenedTicket::Refused => (None, Metric::TicketsRefused),
+            OpenedTicket::Session { session, is_from_peer: true } => (Some(session), Counter::TicketsOfPeers),
+            OpenedTicket::Unknown => (None, Counter::TicketsUnknown),
+            OpenedTicket::Refused => (None, Counter::TicketsRefused),
         };
-        shared.counters.lock().inc(metric);
+        shared.counters.lock().count(metric);
         session
     }
 }

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Claim, ClusterRegistry, Epoch, Grant, Loss, Owned, Refusal};
+use counters::internal::Counter;
 use proto::claims::{self as pb, reply, request};
 use tokio::time::Instant;
 
@@ -75,7 +75,7 @@ impl Claims {
                 _ => break,
             }
         }
-        self.increment_metric(Metric::ClaimsTimedOut);
+        self.increment_metric(Counter::ClaimsTimedOut);
         let mut grant = self.grant_locally(claim)?;
         if claim.clean_start && self.is_pinned() {
             self.engine.lock().ended.record_local_clean_start(&claim.client_id, grant.epoch);

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Epoch, Fetch, Fetched, Holder, MovingMessage, MovingPage, Owned, Unfetched};
+use counters::internal::Counter;
 use proto::claims::page::How;
 use proto::claims::{self as pb, Done, reply, request};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -84,7 +84,7 @@ impl Claims {
         match owners.fetched(decode_fetch(fetch)).await {
             Fetched::NotHere if self.may_miss_sessions() => encode_page(Fetched::Busy),
             page @ Fetched::Page(_) if may_miss_messages => {
-                self.increment_metric(Metric::MovedInPartition);
+                self.increment_metric(Counter::MovedInPartition);
                 encode_page(page)
             }
             fetched => encode_page(fetched),

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Claim, Epoch, Holder};
+use counters::internal::Counter;
 use proto::claims::{self as pb, reply, request};
 use tokio::time::{Instant, timeout_at};
 
@@ -38,7 +38,7 @@ impl Claims {
         peers: Vec<String>,
         until: Instant,
     ) -> LookupResults {
-        self.counters.lock().add(Metric::ClaimsSearched, peers.len() as u64);
+        self.counters.lock().count_many(Counter::ClaimsSearched, peers.len() as u64);
         let view = self.engine.lock().view();
         let question = Arc::new(Query { claims: self.clone(), claim: claim.clone(), view, until });
         // These tasks outlive the claim, so that an overdue lookup keeps its permit of the window.
@@ -71,7 +71,7 @@ impl Query {
     async fn send(self: Arc<Self>, peer: String) -> Option<pb::Found> {
         let Self { claims, claim, view, until } = &*self;
         let Ok(_place) = timeout_at(*until, claims.windows.acquire_lookup(&peer, view.len())).await else {
-            claims.increment_metric(Metric::ClaimsUnsent);
+            claims.increment_metric(Counter::ClaimsUnsent);
             return None;
         };
         // The peer may have announced its sessions during the wait.

@@ -34,13 +34,14 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use brokerd_base::LogLimit;
-use brokerd_base::metrics::{Counters, Metric};
+use brokerd_base::metrics::Counters;
 use brokerd_base::registry::{
     Boxed, Claim, Clock, ClusterRegistry, Deletion, Epoch, Fetch, Fetched, Grant, Holder, LastWill, LocalSessions,
     Loss, Owned, Recent, Refusal, RelayResult, Relayed, event_order,
 };
 use brokerd_base::router::PeerSet;
 use bytes::Bytes;
+use counters::internal::Counter;
 use parking_lot::Mutex;
 use proto::claims::{self as pb, Done, Refused, reply, request};
 use tokio::runtime::Handle;
@@ -518,8 +519,8 @@ impl Claims {
         }
     }
 
-    fn increment_metric(&self, metric: Metric) {
-        self.counters.lock().inc(metric);
+    fn increment_metric(&self, metric: Counter) {
+        self.counters.lock().count(metric);
     }
 }
 
@@ -534,7 +535,7 @@ impl ClusterRegistry for Claims {
     fn release(&self, client_id: &Arc<str>, epoch: Epoch) {
         let (client_id, holder) = (client_id.clone(), Holder::default());
         if self.events.try_send(ClaimEvent::Released(Owned { client_id, epoch, holder })).is_err() {
-            self.increment_metric(Metric::ClaimsLeft); // the row stays until the id is claimed again
+            self.increment_metric(Counter::ClaimsLeft); // the row stays until the id is claimed again
         }
     }
 
@@ -592,7 +593,7 @@ impl ClusterRegistry for Claims {
         if last < Some(epoch) {
             seen.note(id.origin, (epoch, false));
         } else if last > Some(epoch) {
-            self.increment_metric(Metric::LateEvents);
+            self.increment_metric(Counter::LateEvents);
         }
         last <= Some(epoch)
     }

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Claim, Epoch, Loss, Refusal};
+use counters::internal::Counter;
 use proto::claims::{Done, Granted, Lookup, Superseded, reply, request};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -39,7 +39,7 @@ impl Claims {
         let fallback = (!claim.clean_start && claimant != self.node && may_miss_owner()).then(|| self.node.clone());
         let (decided, silent) = self.decide(claimant, claim, start, patience).await.inspect_err(|refusal| {
             if *refusal == Refusal::Held {
-                self.increment_metric(Metric::ClaimsRefused);
+                self.increment_metric(Counter::ClaimsRefused);
             }
         })?;
         let (mut epoch, mut is_silent) = (decided.epoch, decided.is_owner_silent(claimant));
@@ -62,7 +62,7 @@ impl Claims {
         }
         let loss = Loss { epoch, is_clean: claim.clean_start, ..Loss::default() };
         self.send_wills_before_connect(&claim.client_id, loss, is_silent).await;
-        self.increment_metric(Metric::ClaimsGranted);
+        self.increment_metric(Counter::ClaimsGranted);
         self.count_cancelled();
         let (client, previous) = (&*claim.client_id, decided.previous.as_deref());
         tracing::debug!(client, claimant, epoch = epoch.0, previous, "granted a client id");
@@ -76,7 +76,7 @@ impl Claims {
         let cancelled = std::mem::take(&mut self.engine.lock().cancelled);
         self.wills_changed.notify_one(); // a will whose session ended is due now
         if cancelled > 0 {
-            self.counters.lock().add(Metric::WillsCancelled, cancelled);
+            self.counters.lock().count_many(Counter::WillsCancelled, cancelled);
         }
     }
 

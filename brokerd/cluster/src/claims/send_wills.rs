@@ -4,8 +4,8 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{ClusterRegistry, Epoch, LastWill, Loss, Owned, client_of, event_order};
+use counters::internal::Counter;
 use mqtt::MessageId;
 use platform::hash::HashMap;
 use proto::claims::{Done, Entrust, reply, request};
@@ -54,7 +54,7 @@ impl Claims {
         for will in wills {
             let Some(executor) = view.will_sender(&self.node, &will.client_id) else { return };
             if !is_small_enough(&will) {
-                self.increment_metric(Metric::WillsRefused);
+                self.increment_metric(Counter::WillsRefused);
                 continue;
             }
             let (page, bytes) = pages.entry(executor).or_default();
@@ -85,7 +85,7 @@ impl Claims {
                     return false;
                 }
                 Some(reply::What::Refused(_)) if !together.iter().all(may_share) => {
-                    self.increment_metric(Metric::WillsRefused);
+                    self.increment_metric(Counter::WillsRefused);
                 }
                 Some(_) => {}
             }
@@ -172,7 +172,7 @@ impl Claims {
             }
         }
         if refused > 0 {
-            self.counters.lock().add(Metric::WillsRefused, refused);
+            self.counters.lock().count_many(Counter::WillsRefused, refused);
         }
         Ok(reply::What::Done(Done { held: 0 }))
     }
@@ -192,7 +192,7 @@ impl Claims {
             is_first
         };
         if !is_first {
-            self.increment_metric(Metric::DroppedRepeated);
+            self.increment_metric(Counter::DroppedRepeated);
         }
         is_first
     }
@@ -205,7 +205,7 @@ impl Claims {
         if is_latest {
             seen.note(client, event);
         } else {
-            self.increment_metric(Metric::LateEvents);
+            self.increment_metric(Counter::LateEvents);
         }
         is_latest
     }
@@ -216,7 +216,7 @@ impl Claims {
         let due = self.engine.lock().wills.take_for_client(client_id, loss, is_owner_silent);
         let Some(owners) = self.local_sessions().filter(|_| !due.is_empty()) else { return };
         for will in due {
-            self.increment_metric(Metric::WillsSent);
+            self.increment_metric(Counter::WillsSent);
             let _ = timeout(CONNECT_WAIT, owners.send_will(will)).await; // do not wait for slow workers
         }
     }
@@ -226,7 +226,7 @@ impl Claims {
         if can_be_cancelled {
             let (found, _) = self.find_owner(client_of(&will.client_id).into()).await;
             if found.epoch > will.epoch {
-                return self.increment_metric(Metric::WillsCancelled);
+                return self.increment_metric(Counter::WillsCancelled);
             }
         }
         tracing::debug!(
@@ -235,7 +235,7 @@ impl Claims {
             "sending the will of a client whose node has failed"
         );
         if let Some(owners) = self.local_sessions() {
-            self.increment_metric(Metric::WillsSent);
+            self.increment_metric(Counter::WillsSent);
             owners.send_will(will).await;
         }
     }

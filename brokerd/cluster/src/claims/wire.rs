@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Clock, Epoch, Holder, LastWill, Owned};
 use bytes::Bytes;
+use counters::internal::Counter;
 use mqtt::session::Will;
 use mqtt::{Message as MqttMessage, MessageId, Qos, codec, topic};
 use prost::Message;
@@ -61,7 +61,7 @@ impl Claims {
     pub(super) async fn call_raw(&self, node: &str, mut what: request::What, until: Instant) -> Option<reply::What> {
         let began = Instant::now();
         let Ok(_permit) = timeout_at(until, self.windows.acquire(node, &what)).await else {
-            self.increment_metric(Metric::ClaimsUnsent);
+            self.increment_metric(Counter::ClaimsUnsent);
             return log_no_answer(node, &"too many earlier requests are open");
         };
         if let request::What::Claim(claim) = &mut what {

@@ -3,7 +3,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::metrics::{Counters, Metric, Metrics};
+use brokerd_base::metrics::{Counters, Metrics};
+use counters::internal::Counter;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
@@ -77,13 +78,13 @@ impl Node {
     }
 
     fn rejected(&self) -> u64 {
-        self.counters.get(Metric::GossipRejected)
+        self.counters.value(Counter::GossipRejected)
     }
 
     /// Dropped datagrams: all, those of another secret or cluster, and replayed ones.
     fn dropped(&self) -> (u64, u64, u64) {
-        let replayed = self.counters.get(Metric::GossipReplayed);
-        (self.rejected(), self.counters.get(Metric::GossipStranger), replayed)
+        let replayed = self.counters.value(Counter::GossipReplayed);
+        (self.rejected(), self.counters.value(Counter::GossipStranger), replayed)
     }
 }
 

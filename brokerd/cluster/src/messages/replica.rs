@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use brokerd_base::LogLimit;
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::Clock;
 use brokerd_base::retain::{Change, Content, Full, Retained, RetainedWriter, Stamp, digest};
 use brokerd_base::router::OnDelivered;
+use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use parking_lot::Mutex;
 use platform::hash::{HashMap, HashSet};
@@ -100,9 +100,9 @@ impl RetainedReplica {
                 Ok(Some(what)) => kept.push(Change { what, ..change }),
                 Ok(None) => {}
                 Err(metric) => {
-                    self.counters.add(metric, 1);
+                    self.counters.count_many(metric, 1);
                     taken.refused += 1;
-                    taken.store_full += usize::from(matches!(metric, Metric::RetainedFull));
+                    taken.store_full += usize::from(matches!(metric, Counter::RetainedFull));
                 }
             }
         }
@@ -120,8 +120,8 @@ impl RetainedReplica {
     }
 
     /// A stamp too far ahead would win over all writes until that time (cluster-traps 7).
-    fn apply_one(&self, change: &Change) -> Result<Option<Content>, Metric> {
-        self.clock.merge(change.stamp.hlc).map_err(|_| Metric::RetainedUnbelieved)?;
+    fn apply_one(&self, change: &Change) -> Result<Option<Content>, Counter> {
+        self.clock.merge(change.stamp.hlc).map_err(|_| Counter::RetainedUnbelieved)?;
         self.store.merge(change, self.clock.now()).map_err(|Full| {
             if let Some(count) = self.full_log.record() {
                 tracing::error!(
@@ -131,7 +131,7 @@ impl RetainedReplica {
                      is reached"
                 );
             }
-            Metric::RetainedFull
+            Counter::RetainedFull
         })
     }
 
@@ -154,7 +154,7 @@ impl RetainedReplica {
     /// far ahead.
     pub(crate) fn is_rejected(&self, topic: &str, stamp: Stamp) -> bool {
         if self.clock.merge(stamp.hlc).is_err() {
-            self.counters.add(Metric::RetainedUnbelieved, 1);
+            self.counters.count_many(Counter::RetainedUnbelieved, 1);
             return true;
         }
         let unfit = self.rejected.lock();

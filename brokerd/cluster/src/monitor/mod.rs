@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::Boxed;
 use brokerd_base::time::wall_millis;
+use counters::internal::Counter;
 use platform::watch;
 use proto::peer::MemberRow;
 use proto::peer::member_row::State as RowState;
@@ -231,7 +231,7 @@ impl Monitor {
             let down_after = settings.down_after + if status.was_synced { Duration::ZERO } else { core.grace() };
             if has_stopped || (may_judge && status.is_lost(now, settings.peer_timeout, down_after)) {
                 tracing::warn!(peer = %peer.name, has_stopped, "a member is down");
-                core.parts.counters.add(Metric::PeerDown, 1);
+                core.parts.counters.count_many(Counter::PeerDown, 1);
                 peer.status.lock().down_since = Some(now);
                 if (core.parts.sessions_move || is_member) && core.hot.up_peers().contains(peer.slot) {
                     core.hot.set_failing_over(peer.slot, true);

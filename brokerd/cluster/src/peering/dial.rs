@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::router::PeerSet;
+use counters::internal::Counter;
 use proto::peer::frame::Body;
 use proto::peer::refused::Reason;
 use proto::peer::{ForwardAck, Link, Members, Rows, RowsAck};
@@ -69,7 +69,7 @@ pub(crate) async fn run(core: Arc<Core>, peer: Arc<Peer>) {
             core.superseded_tx.send_replace(refused.generation);
         }
         if matches!(&ended, HandshakeError::BadProof) {
-            core.parts.counters.add(Metric::PeerRefused, 1);
+            core.parts.counters.count_many(Counter::PeerRefused, 1);
         }
         tracing::debug!(peer = %peer.name, "the link is closed: {ended}");
         let is_down = peer.status.lock().down_since.is_some();
@@ -178,7 +178,7 @@ async fn read_control(core: &Core, peer: &Peer, mut reader: Reader) -> io::Resul
 }
 
 pub(crate) fn apply_rows(core: &Core, peer: &Peer, rows: Rows) -> io::Result<()> {
-    core.parts.counters.add(Metric::RowsReceived, rows.rows.len() as u64);
+    core.parts.counters.count_many(Counter::RowsReceived, rows.rows.len() as u64);
     if !rows.snapshot {
         let withdrawn = rows.rows.iter().filter(|row| !row.present).map(|row| row.filter.as_str());
         partitions::record_withdrawn_groups(core, withdrawn);
@@ -247,7 +247,7 @@ pub(crate) fn on_lease_response(core: &Core, peer: &Peer, answer: &proto::peer::
 fn on_forward_ack(core: &Core, peer: &Peer, ack: &ForwardAck) {
     let (acked, is_relieved) = core.hot.with_queue(peer.slot, |queue| queue.on_ack(ack));
     let AckOutcome { settled, in_doubt } = acked;
-    core.parts.counters.add(Metric::MessagesForwardAcked, (settled.len() + in_doubt.len()) as u64);
+    core.parts.counters.count_many(Counter::MessagesForwardAcked, (settled.len() + in_doubt.len()) as u64);
     core.hold_orphans(&peer.name, in_doubt);
     settle_tickets(&*core.parts.mailboxes, settled);
     if is_relieved {

@@ -5,12 +5,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Boxed, Service};
 use brokerd_base::router::{
     Delivery, Forward, GroupDelivery, GroupFlags, LogEntry, LogRead, Mailboxes, NodeTag, OnDelivered, Outbound,
     Outcome, PeerSet, PeerSlot, Subscribers, Ticket, Weight,
 };
+use counters::internal::Counter;
 use proto::peer::frame::Body;
 use tokio::time::Instant;
 
@@ -40,7 +40,7 @@ impl Core {
         if self.parts.has_replicas && self.hot.failing_over_peers().contains(peer) {
             // The peer's queue would fill and block the publishers of QoS 0, which need no quorum.
             batch.retain(|outbound| outbound.message.qos != mqtt::Qos::AtMostOnce || outbound.ticket.is_some());
-            self.parts.counters.add(Metric::DroppedPeerDown, count - batch.len() as u64);
+            self.parts.counters.count_many(Counter::DroppedPeerDown, count - batch.len() as u64);
         }
         // Check under the queue's lock whether the peer is up. The queue of a peer that is down is released or offline.
         let (mut released, mut kept) = (ReleaseOutcome::default(), 0);
@@ -64,11 +64,11 @@ impl Core {
             if self.parts.sessions_move {
                 return self.hold_for_slot(peer, std::mem::take(batch));
             }
-            self.parts.counters.add(Metric::MessagesAway, kept);
+            self.parts.counters.count_many(Counter::MessagesAway, kept);
             return self.settle_released(released);
         };
-        self.parts.counters.add(Metric::DroppedPeerQueueFull, dropped);
-        self.parts.counters.add(Metric::MessagesForward, count - dropped);
+        self.parts.counters.count_many(Counter::DroppedPeerQueueFull, dropped);
+        self.parts.counters.count_many(Counter::MessagesForward, count - dropped);
         if may_gather {
             self.hot.flood.set_batched(peer, true);
             return;
@@ -103,7 +103,7 @@ impl Core {
     /// Handles undelivered messages of a failed peer. Publishers stop waiting, except for messages that other members
     /// of shared groups now get.
     pub(crate) fn settle_released(&self, released: ReleaseOutcome) {
-        self.parts.counters.add(Metric::DroppedPeerDown, released.lost);
+        self.parts.counters.count_many(Counter::DroppedPeerDown, released.lost);
         settle_tickets(&*self.parts.mailboxes, released.settled);
         for Outbound { message, ticket, share, .. } in released.for_groups {
             let Some(share) = share else { continue };
@@ -250,7 +250,7 @@ async fn run_barrier(core: &Core) {
         let now = Instant::now();
         let (settled, next) = core.barrier.lock().settle(now);
         let timed_out = settled.iter().filter(|(_, outcome)| *outcome == Outcome::TimedOut).count();
-        core.parts.counters.add(Metric::SubackTimedOut, timed_out as u64);
+        core.parts.counters.count_many(Counter::SubackTimedOut, timed_out as u64);
         settle_tickets(&*core.parts.mailboxes, settled);
         let pause = next.map_or(IDLE_WAIT, |next| next.saturating_duration_since(now));
         tokio::select! {

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::router::{Outbound, Outcome, PeerSet, PeerSlot};
 use bytes::Bytes;
+use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use prost::Message as _;
 use proto::peer::Forward;
@@ -99,7 +99,7 @@ impl Core {
     }
 
     fn refuse_messages(&self, left: Vec<Outbound>) {
-        self.parts.counters.add(Metric::DroppedPeerDown, left.len() as u64);
+        self.parts.counters.count_many(Counter::DroppedPeerDown, left.len() as u64);
         let tickets = left.into_iter().filter_map(|outbound| outbound.ticket).map(|ticket| (ticket, Outcome::Full));
         settle_tickets(&*self.parts.mailboxes, tickets.collect());
     }

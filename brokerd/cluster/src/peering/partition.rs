@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{event_order, is_sent_once};
 use brokerd_base::router::{Forward, LogEntry, LogRead, NodeTag, Outbound};
 use bytes::Bytes;
+use counters::internal::Counter;
 use mqtt::{MessageId, Qos, topic};
 use prost::Message;
 use proto::claims::Mark;
@@ -131,7 +131,7 @@ fn matching_entries(
         after = position;
     }
     if dropped > 0 {
-        core.parts.counters.add(Metric::DroppedPeerDown, dropped);
+        core.parts.counters.count_many(Counter::DroppedPeerDown, dropped);
         tracing::warn!(
             dropped,
             "sessions that moved in a partition may miss messages beyond `cluster.offline_queue`, or of 8 MiB or more"
@@ -170,7 +170,7 @@ fn decode(core: &Core, body: Bytes, after: MessageId) -> Option<LogRead> {
             Ok(message) => {
                 entries.push(LogEntry::new(decode_message_id(position)?, Arc::new(message), sent.publisher_key))
             }
-            Err(_) => core.parts.counters.add(Metric::PublishError, 1),
+            Err(_) => core.parts.counters.count_many(Counter::PublishError, 1),
         }
     }
     Some(LogRead::Page(entries, next))

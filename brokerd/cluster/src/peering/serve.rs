@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{ClusterRegistry, is_sent_once, is_will};
 use brokerd_base::router::OnDelivered;
+use counters::internal::Counter;
 use parking_lot::Mutex;
 use proto::peer::forward_refused::Why;
 use proto::peer::frame::Body;
@@ -132,7 +132,7 @@ pub(crate) fn grant_lease(core: &Core, peer: &Peer, id: u64) -> Head {
     };
     let hash = head.hash.to_be_bytes().to_vec().into();
     let [lease_ms, grace_ms] = [core.lease, grace].map(|time| u32::try_from(time.as_millis()).unwrap_or_default());
-    core.parts.counters.add(Metric::LeaseProlonged, u64::from(grace_ms > 0));
+    core.parts.counters.count_many(Counter::LeaseProlonged, u64::from(grace_ms > 0));
     let takes_pulses = core.probes.read().strong_count() > 0;
     Head { id, generation: core.generation(), version: head.version, hash, lease_ms, takes_pulses, grace_ms }
 }
@@ -216,7 +216,7 @@ async fn write_control(
         while writer.len() < MAX_WRITE_BYTES {
             let rows = outbox.feed.lock().as_mut().and_then(|feed| core.routes.next(feed));
             let Some(rows) = rows else { break };
-            core.parts.counters.add(Metric::RowsSent, rows.rows.len() as u64);
+            core.parts.counters.count_many(Counter::RowsSent, rows.rows.len() as u64);
             writer.push(stamp, Body::Rows(rows))?;
         }
         if !writer.is_flushed() {
@@ -266,7 +266,7 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     if !peer.received.lock().accept(generation, forward.number, forward.ack) {
         return;
     }
-    core.parts.counters.add(Metric::MessagesForwardReceived, forward.messages.len() as u64);
+    core.parts.counters.count_many(Counter::MessagesForwardReceived, forward.messages.len() as u64);
     let now = core.time();
     let mut messages = Vec::with_capacity(forward.messages.len());
     for sent in &forward.messages {
@@ -283,7 +283,7 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
                 if sent.stamp != 0 {
                     core.replica.reject(&peer.name, sent, &bad);
                 }
-                core.parts.counters.add(Metric::PublishError, 1);
+                core.parts.counters.count_many(Counter::PublishError, 1);
                 tracing::debug!(peer = %peer.name, "dropped a message: {bad}");
             }
         }

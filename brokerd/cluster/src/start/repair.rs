@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 
 use super::Cluster;
 use crate::members::core::Core;
@@ -84,7 +84,7 @@ impl Core {
     pub(super) fn force_remove(&self, peer: &Arc<Peer>) {
         self.forget(peer);
         self.refuse_orphans(&peer.name);
-        self.parts.counters.add(Metric::PeerForgotten, 1);
+        self.parts.counters.count_many(Counter::PeerForgotten, 1);
         self.changed.notify_one();
         tracing::warn!(peer = %peer.name, "forgot a peer on request of an operator");
     }

@@ -358,7 +358,7 @@ impl Sim {
     }
 
     fn timed_out_claims(&self) -> u64 {
-        self.nodes.values().map(|node| node.counters.get(Metric::ClaimsTimedOut)).sum()
+        self.nodes.values().map(|node| node.counters.value(Counter::ClaimsTimedOut)).sum()
     }
 }
 

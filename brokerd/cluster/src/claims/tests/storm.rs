@@ -72,7 +72,7 @@ async fn waiting_request_keeps_its_deadline() {
     sleep(TIMEOUT).await;
     let began = Instant::now();
     assert!(ask(TIMEOUT).await.is_none());
-    assert_eq!((began.elapsed(), sim.nodes["a"].counters.get(Metric::ClaimsUnsent)), (TIMEOUT, 1));
+    assert_eq!((began.elapsed(), sim.nodes["a"].counters.value(Counter::ClaimsUnsent)), (TIMEOUT, 1));
 }
 
 /// New ids of one registrar.
@@ -101,7 +101,7 @@ async fn lookups_to_slow_node_are_throttled() {
         }
     }
     connects.join_all().await;
-    let unsent: u64 = sim.nodes.values().map(|node| node.counters.get(Metric::ClaimsUnsent)).sum();
+    let unsent: u64 = sim.nodes.values().map(|node| node.counters.value(Counter::ClaimsUnsent)).sum();
     let shares = 4 * (8_192 / (16 * 15));
     assert_eq!((sim.net.lookups.load(Ordering::Relaxed), unsent as usize), (shares, 1_600 - shares));
 }

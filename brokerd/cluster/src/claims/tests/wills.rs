@@ -257,7 +257,7 @@ async fn duplicate_will_is_detected() {
     sleep_secs(599).await;
     assert!(!claims.is_first_copy(id), "remembered for ten minutes");
     assert!(claims.is_first_copy(MessageId { sequence: 6, ..id }), "of another connection");
-    assert_eq!(sim.nodes["a"].counters.get(Metric::DroppedRepeated), 2);
+    assert_eq!(sim.nodes["a"].counters.value(Counter::DroppedRepeated), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -285,7 +285,7 @@ async fn wills_over_the_limit_are_refused() {
     }
     let (count, bytes) = sim.nodes["b"].claims.engine.lock().wills.usage();
     assert!(count == 5 && bytes <= 1 << 20, "{count} wills of {bytes} bytes");
-    assert_eq!(sim.nodes["b"].counters.get(Metric::WillsRefused), 6);
+    assert_eq!(sim.nodes["b"].counters.value(Counter::WillsRefused), 6);
     for n in 0..8 {
         sim.nodes["a"].claims.withdraw(&format!("pump-{n}").into(), Epoch(wall_micros() + 1));
     }
@@ -320,7 +320,7 @@ async fn remaining_nodes_hold_the_wills_of_a_failed_one() {
     sim.remove_node("c");
     sim.settle().await;
     // 22 such wills are more than the limit of one node.
-    assert_eq!(sim.nodes["b"].counters.get(Metric::WillsRefused), 0);
+    assert_eq!(sim.nodes["b"].counters.value(Counter::WillsRefused), 0);
     assert_eq!(sim.stored_wills(), 23);
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 use mqtt::ReasonCode;
 use mqtt::session::Negotiated;
 use tokio::time::{Instant, sleep_until};
@@ -24,7 +24,7 @@ const REFUSAL_DELAY: Duration = Duration::from_millis(250);
 pub(crate) fn check_address(shard: &ShardHandle, connected: &Connected) -> Result<(), Option<String>> {
     let shard = shard.borrow();
     let Some(ban) = shard.policy().ban_of_address(connected.peer().ip()) else { return Ok(()) };
-    shard.counters().inc(Metric::ClientsBanned);
+    shard.counters().count(Counter::ClientsBanned);
     Err(Some(format!("banned: {ban}")))
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn check_connect(
     let (address, user) = (connected.peer().ip(), client.username.as_deref());
     let of_tenant = || shard.policy().ban_of_tenant(&connected.through().config.tenant, &client.client_id, user);
     if let Some(ban) = shard.policy().ban_of(address, &client.client_id, user).or_else(of_tenant) {
-        shard.counters().inc(Metric::ClientsBanned);
+        shard.counters().count(Counter::ClientsBanned);
         return Err((ReasonCode::Banned.into(), ban.to_string()));
     }
     Ok(())

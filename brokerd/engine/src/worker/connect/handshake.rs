@@ -6,7 +6,7 @@ use std::sync::Arc;
 use brokerd_access::auth::{
     Action, Authenticated, CacheView, Check, Credentials, Denied, Identity, Mechanism, Policy, Principal, Verdict,
 };
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 use mqtt::codec::{Limits, Recipient, Violation};
 use mqtt::session::{Negotiated, Will, negotiate};
 use mqtt::{Message, ReasonCode, codec};
@@ -209,8 +209,8 @@ fn parse_connect(
 ) -> Result<(Negotiated, LoginMethod), (Option<Recipient>, Refusal)> {
     let limits = limits(shard, connected);
     let shard = shard.borrow();
-    shard.counters().inc(Metric::ConnectReceived);
-    shard.counters().inc(Metric::PacketsReceived);
+    shard.counters().count(Counter::ConnectReceived);
+    shard.counters().count(Counter::PacketsReceived);
     let mut server = shard.shared().settings.server.clone();
     server.max_packet_size = limits.max_packet_size;
     if connected.through().is_of_bridges() {
@@ -220,7 +220,7 @@ fn parse_connect(
         server.receive_maximum = u16::MAX; // the remote broker decides how many QoS 2 messages wait for PUBREL
     }
     let mut connect = codec::decode_connect(packet, &limits).map_err(|error| {
-        shard.counters().inc(Metric::ProtocolErrors);
+        shard.counters().count(Counter::ProtocolErrors);
         let maximum_packet_size = error.maximum_packet_size.unwrap_or(u32::MAX);
         let to = |(version, _)| Recipient { maximum_packet_size, ..Recipient::of(version) };
         let mut refusal = Refusal::from(error.violation);
@@ -291,18 +291,18 @@ fn finish_login(
     negotiated: &mut Negotiated,
 ) -> Result<Identity, Option<Refusal>> {
     let shard = shard.borrow();
-    shard.counters().inc(Metric::ClientAuthenticate);
+    shard.counters().count(Counter::ClientAuthenticate);
     let proven = proven.inspect_err(|refusal| {
-        shard.counters().inc(match refusal.as_ref().map(|refusal| refusal.reason) {
-            Some(ReasonCode::ServerBusy | ReasonCode::ServerUnavailable) => Metric::AuthenticationBusy,
-            Some(ReasonCode::ConnectionRateExceeded) => Metric::AuthenticationThrottled,
-            _ => Metric::AuthenticationFailure,
+        shard.counters().count(match refusal.as_ref().map(|refusal| refusal.reason) {
+            Some(ReasonCode::ServerBusy | ReasonCode::ServerUnavailable) => Counter::AuthenticationBusy,
+            Some(ReasonCode::ConnectionRateExceeded) => Counter::AuthenticationThrottled,
+            _ => Counter::AuthenticationFailure,
         });
     })?;
-    shard.counters().inc(Metric::AuthenticationSuccess);
+    shard.counters().count(Counter::AuthenticationSuccess);
     if proven.principal == Principal::Anonymous {
-        shard.counters().inc(Metric::AuthenticationAnonymous);
-        shard.counters().inc(Metric::ClientAuthAnonymous);
+        shard.counters().count(Counter::AuthenticationAnonymous);
+        shard.counters().count(Counter::ClientAuthAnonymous);
     }
     let mut identity = Identity::proven(proven, connected.peer().ip());
     shard.policy().add_client_rules(&negotiated.client_id, &mut identity);
@@ -313,7 +313,7 @@ fn finish_login(
     let has_tenants = || !identity.tenant().is_empty() || shard.policy().extensions().tenants.separate_client_ids;
     let is_checked = !identity.principal.is_bridge() && has_tenants();
     if let Some(ban) = is_checked.then(|| shard.policy().ban_of_client(&negotiated.client_id, &identity)).flatten() {
-        shard.counters().inc(Metric::ClientsBanned);
+        shard.counters().count(Counter::ClientsBanned);
         return Err(Some(Refusal { cause: Some(ban.to_string().into()), ..ReasonCode::Banned.into() }));
     }
     negotiated.client_id = identity.session_id(&negotiated.client_id);
@@ -356,14 +356,14 @@ async fn check_will(
     let mut verdict = rules.check(&check, CacheView::default());
     if verdict == Verdict::Unknown {
         let client = rules.credentials(negotiated.client_id.clone(), &identity, negotiated.username.as_deref());
-        shard.borrow().counters().inc(Metric::AuthorizationAsked);
+        shard.borrow().counters().count(Counter::AuthorizationAsked);
         // Boxed, because every connection has this task, and few need this part.
         let asked = Box::pin(timeout_at(deadline, rules.ask_about(&check, client))).await;
         verdict = asked.map_or(Verdict::Failed, |decisions| rules.check(&check, CacheView::any(&decisions)));
     }
     let shard = shard.borrow();
     if verdict == Verdict::Failed {
-        shard.counters().inc(Metric::AuthorizationErrors);
+        shard.counters().count(Counter::AuthorizationErrors);
         let cause = Some("a source of permissions has not answered about its will".into());
         return Err(Some(Refusal { cause, ..ReasonCode::ServerUnavailable.into() }));
     }

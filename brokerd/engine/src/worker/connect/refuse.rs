@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 use mqtt::codec::{ConnAck, Recipient};
 use mqtt::{ReasonCode, codec};
 use tokio::time::timeout;
@@ -28,9 +28,9 @@ pub(crate) async fn refuse(
     codec::connack(&mut answer, to.version, &connack, Some(to.maximum_packet_size));
     {
         let shard = shard.borrow();
-        shard.counters().inc(Metric::ConnackError);
+        shard.counters().count(Counter::ConnackError);
         if matches!(reason, ReasonCode::BadUserNameOrPassword | ReasonCode::NotAuthorized) {
-            shard.counters().inc(Metric::ConnackAuthError);
+            shard.counters().count(Counter::ConnackAuthError);
             let why = caller.cause.unwrap_or(&refusal.text);
             shard.log().report_wrong_login(caller, why);
         }

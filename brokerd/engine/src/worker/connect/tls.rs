@@ -4,7 +4,7 @@
 use std::io;
 use std::io::ErrorKind;
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 
 use crate::listener::Listener;
 use crate::transport::Transport;
@@ -40,12 +40,12 @@ pub(crate) async fn run_handshake(
     let shard = shard.borrow();
     let counters = shard.counters();
     if has_waited {
-        counters.inc(Metric::TlsWaited);
+        counters.count(Counter::TlsWaited);
     }
-    counters.inc(match &shaken {
-        Ok(()) if transport.is_resumed() => Metric::TlsResumed,
-        Ok(()) => Metric::TlsFull,
-        Err(_) => Metric::TlsFailed,
+    counters.count(match &shaken {
+        Ok(()) if transport.is_resumed() => Counter::TlsResumed,
+        Ok(()) => Counter::TlsFull,
+        Err(_) => Counter::TlsFailed,
     });
     shaken.map_err(|error| match error.kind() {
         ErrorKind::InvalidData | ErrorKind::PermissionDenied => Some(error),

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 use mqtt::codec;
 
 use crate::listener::Connected;
@@ -52,7 +52,7 @@ pub(crate) async fn set_up_layers(
         let pages = listener.pages(shard.borrow().policy().has_users());
         let upgraded = transport.upgraded(path, pages, most, std::mem::take(&mut early)).await;
         transport = upgraded.map_err(|refused| {
-            shard.borrow().counters().inc(Metric::WebSocketRefused);
+            shard.borrow().counters().count(Counter::WebSocketRefused);
             let RefusedUpgrade { transport, why } = refused?;
             close_without_session(shard, transport);
             Some(format!("WebSocket upgrade: {why}"))
@@ -67,7 +67,7 @@ pub(crate) async fn set_up_layers(
         Err(ReadError::Transport(error)) => error.to_string(),
         Err(ReadError::Protocol(violation)) => {
             let shard = shard.borrow();
-            shard.counters().inc(Metric::ProtocolErrors);
+            shard.counters().count(Counter::ProtocolErrors);
             let settings = &shard.shared().settings;
             let limit = limit_texts::packet_limit(violation, greeting.rest(), None, &limits, settings, &listener);
             if let Some(limit) = &limit {
@@ -93,7 +93,7 @@ async fn read_proxy_header(
     connected: &mut Connected,
 ) -> Result<Vec<u8>, Option<String>> {
     let refused = |why: &str| {
-        shard.borrow().counters().inc(Metric::ProxyRefused);
+        shard.borrow().counters().count(Counter::ProxyRefused);
         Err(Some(format!("PROXY protocol: {why}")))
     };
     if !connected.through().trusts(connected.peer().ip()) {

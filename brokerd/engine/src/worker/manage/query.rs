@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::OwnedPage;
+use counters::internal::Counter;
 
 use crate::listener::Connected;
 use crate::worker::manage::view::{ClientView, Count, SubscriptionView};
@@ -151,7 +151,7 @@ impl Workers {
             shard.begin_turn();
             shard.disconnect(slot, mqtt::ReasonCode::AdministrativeAction);
             if even_of_bridge || !shard.sessions().at(slot).is_some_and(Entry::is_bridge) {
-                shard.end_session(slot, Metric::SessionDiscarded);
+                shard.end_session(slot, Counter::SessionDiscarded);
             }
         };
         self.with_session(client_id, kick).await.is_some()

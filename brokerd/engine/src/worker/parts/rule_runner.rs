@@ -4,12 +4,13 @@
 use std::sync::Arc;
 
 use brokerd_access::auth::{Identity, Principal};
-use brokerd_base::metrics::{Counters, Metric};
+use brokerd_base::metrics::Counters;
 use brokerd_base::registry::ClientEvent;
 use brokerd_base::router::derived_key;
 use brokerd_base::rulebook::ActiveRules;
 use brokerd_base::time::wall_millis;
 use brokerd_base::trace::{EventContext, Traces};
+use counters::internal::Counter;
 use mqtt::publisher::Publisher;
 use mqtt::{Message, ReasonCode, Receipt, Time, codec};
 use rules::{
@@ -163,7 +164,7 @@ impl RuleRunner {
             }
             Destination::Console => active.stats[rule].note_failed_action(self.worker),
             _ => {
-                self.counters.inc(Metric::RulesOutputs);
+                self.counters.count(Counter::RulesOutputs);
                 return Some(output);
             }
         }
@@ -186,8 +187,8 @@ impl RuleRunner {
         };
         let mut observe = |place: usize, verdict: Verdict<'_>| {
             let rule = active.set.rules()[place].id();
-            self.counters.inc(Metric::RulesMatched);
-            self.counters.add(Metric::RulesFailed, matches!(verdict, Verdict::Failed(_)).into());
+            self.counters.count(Counter::RulesMatched);
+            self.counters.count_many(Counter::RulesFailed, matches!(verdict, Verdict::Failed(_)).into());
             if active.stats[place].note(self.worker, verdict, input.topic(), now)
                 && let Verdict::Failed(failure) = verdict
             {
@@ -204,8 +205,8 @@ impl RuleRunner {
             rejected_by.is_some(),
         );
         if is_rejected {
-            self.counters.inc(Metric::MessagesDropped);
-            self.counters.inc(Metric::DroppedRejected);
+            self.counters.count(Counter::MessagesDropped);
+            self.counters.count(Counter::DroppedRejected);
         }
         let key = || input.publisher().map(|client| derived_key(client.client_id));
         (
@@ -241,7 +242,7 @@ impl RuleRunner {
     }
 
     pub(crate) fn count_failed(&self, active: &ActiveRules, rule: usize) {
-        self.counters.inc(Metric::RulesOutputsDropped);
+        self.counters.count(Counter::RulesOutputsDropped);
         active.stats[rule].note_failed_action(self.worker);
     }
 }
@@ -365,6 +366,6 @@ mod tests {
         let (ruled, steps) =
             runner.run(&Sessions::default(), (&message, "in/1", None), Sender::Operator, &limits, Time(0));
         let topics: Vec<_> = ruled.unwrap().outputs.iter().map(|output| output.message.topic().to_owned()).collect();
-        assert_eq!((topics, steps > 0, counters.get(Metric::RulesMatched)), (vec!["out".to_owned()], true, 1));
+        assert_eq!((topics, steps > 0, counters.value(Counter::RulesMatched)), (vec!["out".to_owned()], true, 1));
     }
 }

@@ -4,8 +4,9 @@
 
 use std::sync::Weak;
 
-use brokerd_base::metrics::{Metric, Span};
+use brokerd_base::metrics::Span;
 use brokerd_base::router::Outcome;
+use counters::internal::Counter;
 use mqtt::packet::AckKind;
 use mqtt::session::Closing;
 use mqtt::{ReasonCode, Version};
@@ -182,7 +183,7 @@ impl Shard {
         }));
         for session in waiting {
             if self.sessions.get(session).is_some_and(|entry| entry.conn.is_some()) {
-                self.counters.inc(Metric::StoreLate);
+                self.counters.count(Counter::StoreLate);
                 self.close(session.slot, Closing::Server(ReasonCode::ImplementationSpecificError));
             }
         }

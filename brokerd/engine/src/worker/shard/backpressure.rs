@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::router::{Mailboxes, Matches, Outcome, PeerSet, Subscriber, Ticket, full_queue_filter};
+use counters::internal::Counter;
 use mqtt::session::Granted;
 use mqtt::{Qos, topic};
 
@@ -23,7 +23,7 @@ impl Shard {
     /// Makes a publication wait for these sessions. Sessions that have caught up meanwhile confirm at once.
     pub(super) fn wait_for_receivers(&self, held: &[(u16, u32)], ticket: Option<Ticket>) {
         let Some(ticket) = ticket else { return };
-        self.counters.inc(Metric::PublishersWaited);
+        self.counters.count(Counter::PublishersWaited);
         let confirmed = self.backpressure.wait_for(held, ticket);
         if !confirmed.is_empty() {
             self.shared.mailboxes.settled(ticket.worker, confirmed);
@@ -166,8 +166,8 @@ impl Shard {
         let is_refused = !matches.local.iter().all(is_own) || !matches.remote.intersection(self.turn.up).is_empty();
         self.turn.matches = matches;
         if is_refused {
-            self.counters.inc(Metric::MessagesDropped);
-            self.counters.inc(Metric::QueueRefused);
+            self.counters.count(Counter::MessagesDropped);
+            self.counters.count(Counter::QueueRefused);
         }
         is_refused
     }

@@ -1,9 +1,9 @@
 //! Closes connections and ends sessions. Never waits for a client.
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::Epoch;
 use brokerd_base::router::OnDelivered;
 use brokerd_base::time::wall_millis;
+use counters::internal::Counter;
 use mqtt::session::{Closing, Due, Granted, Negotiated};
 use mqtt::{ReasonCode, Version, codec};
 
@@ -38,8 +38,8 @@ impl Shard {
             Closing::Normal | Closing::WithWill | Closing::Redirected | Closing::Lost => None,
         };
         if let Some(Refusal { reason, text, .. }) = said.filter(|_| gets_disconnect) {
-            self.counters.inc(Metric::DisconnectSent);
-            self.counters.inc(Metric::PacketsSent);
+            self.counters.count(Counter::DisconnectSent);
+            self.counters.count(Counter::PacketsSent);
             self.step_session(slot, |session, _, _, out| {
                 let limit = session.connection().map(|connection| connection.maximum_packet_size);
                 codec::disconnect(&mut out.wire, Version::V5, reason, Some(&text), limit);
@@ -91,7 +91,7 @@ impl Shard {
         let will = entry.session.detach(closing, now).map(|message| DueWill::new(entry, message));
         let will_is_deleted = had_will && will.is_none() && entry.session.will().is_none();
         let (is_over, has_own_queue) = (entry.session.expiry() == 0, entry.queue_limits_index() != 0);
-        self.counters.inc(Metric::ClientDisconnected);
+        self.counters.count(Counter::ClientDisconnected);
         if !entry.is_bridge() {
             self.shared.connected.remove();
         }
@@ -119,7 +119,7 @@ impl Shard {
             self.log().node_limit("sessions without a connection", &limit);
         }
         if is_over || is_crowded {
-            self.end_session(slot, Metric::SessionTerminated);
+            self.end_session(slot, Counter::SessionTerminated);
         } else {
             if is_staying {
                 self.set_member_offline(slot);
@@ -138,7 +138,7 @@ impl Shard {
     }
 
     /// Ends a session without a connection. Publishes its pending will and removes its subscriptions.
-    pub(crate) fn end_session(&mut self, slot: u32, why: Metric) {
+    pub(crate) fn end_session(&mut self, slot: u32, why: Counter) {
         let jobs = ended_members::take_jobs(self, slot);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
@@ -159,7 +159,7 @@ impl Shard {
         self.unindex_all(slot, &of_others, gone);
         self.sessions.remove(slot);
         self.offline.remove(slot);
-        self.counters.inc(why);
+        self.counters.count(why);
         if let Some(jobs) = jobs {
             handover::send(self, jobs);
         }
@@ -197,11 +197,11 @@ impl Shard {
                 // Its client was never connected to this node.
                 let is_adopted =
                     will.is_stored && self.turn.service.is_replicated() && entry.history.last_connection().is_none();
-                self.counters.add(Metric::WillsSent, is_adopted.into());
+                self.counters.count_many(Counter::WillsSent, is_adopted.into());
                 self.send_own_will(will);
                 self.save_session(slot);
             }
-            Due::Expired => self.end_session(slot, Metric::SessionTerminated),
+            Due::Expired => self.end_session(slot, Counter::SessionTerminated),
         }
     }
 
@@ -217,7 +217,7 @@ impl Shard {
     pub(super) fn prepare_existing_session(&mut self, slot: u32, clean_start: bool) -> Option<u32> {
         let entry = self.sessions.at(slot)?;
         if entry.conn.is_some() {
-            self.counters.inc(Metric::SessionTakenover);
+            self.counters.count(Counter::SessionTakenover);
             self.log().takeover(slot);
             self.drop_taken_over(slot, clean_start); // [MQTT-3.1.4-3]
         } else {
@@ -226,7 +226,7 @@ impl Shard {
         // A session with expiry 0 has just ended with its connection.
         self.sessions.at(slot)?;
         if clean_start {
-            self.end_session(slot, Metric::SessionDiscarded);
+            self.end_session(slot, Counter::SessionDiscarded);
             return None;
         }
         self.delete_will(slot);
@@ -262,7 +262,7 @@ pub(crate) fn end_member_before_claim(shard: &mut Shard, client: &Negotiated, ep
         if client.clean_start {
             shard.prepare_existing_session(slot, true);
         } else {
-            shard.end_session(slot, Metric::SessionTerminated);
+            shard.end_session(slot, Counter::SessionTerminated);
         }
     }
     let must_follow = member.is_some() || shard.reassignments.placeholder_count() > 0;

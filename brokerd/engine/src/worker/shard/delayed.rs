@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Identity;
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Epoch, Service, delayed_id, is_delayed, is_sent_once, is_will, stored_will_id};
 use brokerd_base::time::wall_millis;
+use counters::internal::Counter;
 use mqtt::publisher::Publisher;
 use mqtt::{Message, MessageId, Qos, ReasonCode, Time};
 use store::Op;
@@ -33,19 +33,19 @@ impl Shard {
         message: &Message,
     ) -> ReasonCode {
         let Some((delay, inner)) = parse_delay(message.topic(), wall_millis() / 1000) else {
-            self.counters.inc(Metric::MessagesDropped);
+            self.counters.count(Counter::MessagesDropped);
             return ReasonCode::TopicNameInvalid;
         };
         // The publisher is named again when the message is due.
         let mut later = Message::new(inner, Publisher::split(message.properties()).1, message.payload());
         (later.qos, later.retain, later.expires_at) = (message.qos, message.retain, message.expires_at);
         if let Err(limit) = self.delayed.reserve(later.heap_size(), self.shared.settings.delayed) {
-            self.counters.inc(Metric::MessagesDropped);
-            self.counters.inc(Metric::DroppedDelayedFull);
+            self.counters.count(Counter::MessagesDropped);
+            self.counters.count(Counter::DroppedDelayedFull);
             self.log().node_limit("delayed messages", &limit);
             return ReasonCode::QuotaExceeded;
         }
-        self.counters.inc(Metric::MessagesDelayed);
+        self.counters.count(Counter::MessagesDelayed);
         let at = self.turn.now.after_secs(delay);
 
         later.id = delayed_id(&self.shared.node, self.shared.hybrid_clock.now());
@@ -195,7 +195,7 @@ impl Shard {
                 }
             }
             PendingKind::Unread if self.authorizer.pending().is_full() => {
-                self.counters.inc(Metric::MessagesDropped);
+                self.counters.count(Counter::MessagesDropped);
                 let limit = format!("a worker keeps {} MiB of them: check the sources of permissions", MAX_BYTES >> 20);
                 return self.log().node_limit("messages of closed connections that wait for a permission", &limit);
             }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Service, is_from_outbox, is_will};
 use brokerd_base::router;
 use brokerd_base::router::{Matches, OnDelivered, Subscriber, publisher_key};
 use brokerd_base::time::{wall_millis, wall_nanos};
 use brokerd_base::trace::MessageTrace;
+use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::session::{Delivery, Session};
 use mqtt::{Message, MessageId, Qos, Receipt};
@@ -194,7 +194,7 @@ impl Shard {
             };
             if !merge_subscriptions(&mut delivery, of_session, entry, from == Some(slot), check, self) {
                 if from == Some(slot) {
-                    self.counters.inc(Metric::DeliveryDroppedNoLocal);
+                    self.counters.count(Counter::DeliveryDroppedNoLocal);
                     if self.message_events.is_on() {
                         self.record_no_local(message, of_session);
                     }
@@ -476,8 +476,8 @@ fn is_dropped_for_history(shard: &Shard, message: &Message) -> bool {
     let is_dropped =
         message.qos == Qos::AtMostOnce && shard.shared.store.as_ref().is_some_and(|store| store.should_shed_load());
     if is_dropped {
-        shard.counters.inc(Metric::DeliveryDropped);
-        shard.counters.inc(Metric::DeliveryDroppedQos0);
+        shard.counters.count(Counter::DeliveryDropped);
+        shard.counters.count(Counter::DeliveryDroppedQos0);
         shard.shared.histories.has_dropped.store(true, Ordering::Relaxed);
     }
     is_dropped

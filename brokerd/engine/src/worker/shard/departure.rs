@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::batch::Moved;
 use brokerd_base::registry::{Claim, Deletion, Epoch, Fetch, Fetched, Loss, MovingPage, Owned};
 use brokerd_base::time::Reading;
+use counters::internal::Counter;
 use mqtt::session::{Granted, Moving};
 use mqtt::{ReasonCode, Time};
 use store::Sid;
@@ -83,7 +83,7 @@ impl Shard {
         }
         let (session, is_stored) = (entry.handle(slot), entry.sid().is_some());
         if entry.conn.is_some() {
-            self.counters.inc(Metric::SessionTakenover);
+            self.counters.count(Counter::SessionTakenover);
             self.drop_taken_over(slot, loss.is_clean);
         }
         let is_store_shared = self.journal.moves.is_store_shared;
@@ -99,7 +99,7 @@ impl Shard {
             drop_confirmed(self, slot); // its new node ends it
         } else if self.sessions.get(session).is_some() {
             let shares_jobs = is_store_shared && ended_members::may_have_jobs(self, slot);
-            self.end_session(slot, Metric::SessionDiscarded);
+            self.end_session(slot, Counter::SessionDiscarded);
             // The session must not return with a failover. Nor must its new node find its jobs, and hand them over again.
             if (self.turn.service.is_replicated() || shares_jobs) && is_stored {
                 self.submit();
@@ -164,7 +164,7 @@ impl Shard {
         }
         self.log().session_state(slot, "deleted a session that has moved");
         let Some((client_id, epoch)) = self.evict_session(slot) else { return };
-        self.counters.inc(Metric::SessionMoved);
+        self.counters.count(Counter::SessionMoved);
         // If the registrar did not learn of the new owner, it still lists this node.
         self.shared.cluster.release(&client_id, epoch);
     }
@@ -283,7 +283,7 @@ impl Shard {
             return Err(Fetched::NotHere);
         }
         if is_connected {
-            self.counters.inc(Metric::SessionTakenover);
+            self.counters.count(Counter::SessionTakenover);
             self.disconnect(slot, ReasonCode::SessionTakenOver);
         } else if self.wakeup.timers_started {
             self.handle_timeout(slot); // it may have expired before its timer has run
@@ -403,9 +403,9 @@ impl Shard {
         }
         let lost = ended_members::count_own_messages(self, session.slot);
         tracing::warn!(client = &*client_id, lost, "deleted a session that another node owns and did not request");
-        self.counters.add(Metric::DeliveryDropped, lost);
-        self.counters.add(Metric::DroppedSuperseded, lost);
-        self.end_session(session.slot, Metric::SessionTerminated);
+        self.counters.count_many(Counter::DeliveryDropped, lost);
+        self.counters.count_many(Counter::DroppedSuperseded, lost);
+        self.end_session(session.slot, Counter::SessionTerminated);
     }
 
     /// Whether another node has claimed a session without fetching it. The session would end with this node.
@@ -439,7 +439,7 @@ impl Shard {
         }
         self.delete_will(slot); // its new owner has it
         self.discard_duplicate_session(slot);
-        self.counters.inc(Metric::SessionMoved);
+        self.counters.count(Counter::SessionMoved);
         Deletion::Deleted
     }
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::overload::Step;
 use brokerd_base::registry::exclusive_key;
+use counters::internal::Counter;
 use mqtt::Time;
 
 use crate::transport::Sockets;
@@ -273,7 +273,7 @@ impl Shard {
             Command::DropDeparted(session) => self.drop_departed(session),
             Command::ForgetRecovered(change) => self.recovered.forget_recent(change),
             Command::AdoptDelayed(stored) => {
-                self.counters.inc(Metric::DelayedAdopted);
+                self.counters.count(Counter::DelayedAdopted);
                 self.restore_delayed(stored);
             }
             Command::AgeDelayed(millis) => self.backdate_delayed(millis),

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Verdict;
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Claim, Epoch, Holder, Owned, Service, exclusive_key};
+use counters::internal::Counter;
 use mqtt::session::{Granted, Requested};
 use mqtt::{PacketId, ReasonCode};
 use platform::hash::HashSet;
@@ -36,7 +36,7 @@ pub(crate) struct ExclusiveClaim {
 impl Shard {
     /// Activates the subscriptions of a SUBSCRIBE, after claiming the exclusive ones.
     pub(super) fn subscribe(&mut self, slot: u32, packet_id: Option<PacketId>, mut requested: Vec<Requested>) {
-        self.counters.add(Metric::SubscribeReceived, u64::from(packet_id.is_some()));
+        self.counters.count_many(Counter::SubscribeReceived, u64::from(packet_id.is_some()));
         let Some(entry) = self.sessions.at(slot) else {
             return;
         };
@@ -128,7 +128,7 @@ impl Shard {
                 Reservation::Claim => drop(keys.insert(key)),
                 Reservation::Taken if keys.contains(&key) => {} // twice in one SUBSCRIBE
                 Reservation::Taken => {
-                    self.counters.inc(Metric::ExclusiveRefused);
+                    self.counters.count(Counter::ExclusiveRefused);
                     refuse_subscription(one, |filter| entry.session.forget_subscription(filter));
                 }
             }
@@ -145,7 +145,7 @@ impl Shard {
                 refused.insert(key);
             }
         }
-        self.counters.add(Metric::ExclusiveRefused, refused.len() as u64);
+        self.counters.count_many(Counter::ExclusiveRefused, refused.len() as u64);
         let Some(entry) = self.sessions.get_mut(session) else {
             return; // the end of the session has released the claims
         };
@@ -180,7 +180,7 @@ impl Shard {
         tracing::warn!(client_id, filter, "another client on another node holds the exclusive subscription");
         entry.session.forget_subscription(&lost.filter);
         self.unsubscribe(slot, &[lost]);
-        self.counters.inc(Metric::ExclusiveLost);
+        self.counters.count(Counter::ExclusiveLost);
     }
 
     /// Returns whether the client has the filter now. Otherwise a granted claim is released.

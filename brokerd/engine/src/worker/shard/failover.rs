@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Audience, Candidate, Epoch, Replayed, Service, is_sent_once};
 use brokerd_base::router::{Matches, Subscriber};
+use counters::internal::Counter;
 use mqtt::{MessageId, ReasonCode};
 use store::{Op, Receipts, SessionHead};
 
@@ -39,7 +39,7 @@ impl Shard {
         let existing = self.sessions.find(&client_id);
         let has_later = existing.and_then(|slot| self.sessions.at(slot)).is_some_and(|entry| entry.epoch > epoch);
         let has_ended = self.shared.cluster.clean_since(&client_id) > epoch;
-        self.counters.add(Metric::SessionDiscarded, has_ended.into());
+        self.counters.count_many(Counter::SessionDiscarded, has_ended.into());
         if has_later || has_ended {
             // A later stored session may be a copy of this one, with the same jobs.
             let may_have_moved = existing.and_then(|slot| self.sessions.at(slot)?.sid()).is_some();
@@ -84,7 +84,7 @@ impl Shard {
     pub(crate) fn drop_superseded(&mut self, slot: u32, counts_loss: bool) {
         let Some(session) = self.sessions.handle(slot) else { return };
         if self.sessions.at(slot).is_some_and(|entry| entry.conn.is_some()) {
-            self.counters.inc(Metric::SessionTakenover);
+            self.counters.count(Counter::SessionTakenover);
             self.disconnect(slot, ReasonCode::SessionTakenOver);
         }
         let Some(Candidate { client_id, queued, .. }) = self.sessions.get(session).map(to_candidate) else { return };
@@ -94,8 +94,8 @@ impl Shard {
                 lost = queued,
                 "deleted a session, because another node has a later one"
             );
-            self.counters.add(Metric::DeliveryDropped, queued);
-            self.counters.add(Metric::DroppedSuperseded, queued);
+            self.counters.count_many(Counter::DeliveryDropped, queued);
+            self.counters.count_many(Counter::DroppedSuperseded, queued);
         }
         self.drop_moved(slot);
     }

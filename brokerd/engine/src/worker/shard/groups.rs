@@ -4,12 +4,12 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::router;
 use brokerd_base::router::{
     GroupDelivery, GroupTarget, Mailboxes, MemberState, OnDelivered, Outbound, PeerSet, PeerSlot, SelectionInput,
     Share, Subscriber, Target, publisher_key,
 };
+use counters::internal::Counter;
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
 use mqtt::session::Delivery;
@@ -285,11 +285,11 @@ impl Shard {
                 topic = message.topic(),
                 "dropped a message: its group has no member"
             );
-            self.counters.inc(Metric::MessagesDropped);
-            self.counters.inc(Metric::DroppedNoSubscribers);
+            self.counters.count(Counter::MessagesDropped);
+            self.counters.count(Counter::DroppedNoSubscribers);
             return Destination::Nowhere;
         };
-        self.counters.inc(Metric::SharedRedispatched);
+        self.counters.count(Counter::SharedRedispatched);
         let for_group = GroupDelivery { group: group.clone(), key: *key, hops: hops + 1, floor: *floor };
         match target {
             Target::Here(member) if member.worker == self.worker => {

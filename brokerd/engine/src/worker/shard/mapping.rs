@@ -1,6 +1,6 @@
 //! Passes on the packets of clients with a mountpoint, a tenant or rewritten topics. Other clients skip this.
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 use mqtt::codec::Violation;
 use mqtt::packet::{Packet, Publish};
 use mqtt::session::Event;
@@ -72,7 +72,7 @@ impl Shard {
         self.intake.rate_limits.tenant(session).into_iter().for_each(|tenant| tenant.count_refused_message());
         self.count_received(&message);
         self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
-        self.counters.inc(Metric::MessagesDropped);
+        self.counters.count(Counter::MessagesDropped);
         self.log().limit_exceeded(slot, "refused a message", limit);
         if token.is_some() {
             self.refuse_publish(session, token.map(AckToken), ReasonCode::QuotaExceeded);

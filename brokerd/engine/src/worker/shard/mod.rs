@@ -52,9 +52,10 @@ use std::time::Duration;
 
 use ::rules::MessageEvent;
 use brokerd_access::auth::{Identity, Policy};
-use brokerd_base::metrics::{Counters, Metric};
+use brokerd_base::metrics::Counters;
 use brokerd_base::registry::Service;
 use brokerd_base::router::{OnDelivered, Outcome, PeerSet};
+use counters::internal::Counter;
 use mio::Registry;
 use mqtt::session::{Outputs, Session, SessionLimits};
 use mqtt::{Message, MessageId, Version};
@@ -202,7 +203,7 @@ impl Shard {
         history: SessionHistory,
     ) -> u32 {
         let session = Session::new(client_id.clone(), version, self.sessions.next_incarnation(), self.turn.now);
-        self.counters.inc(Metric::SessionCreated);
+        self.counters.count(Counter::SessionCreated);
         self.insert_session(session, identity, history)
     }
 

@@ -4,9 +4,9 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use brokerd_access::auth::DecisionCache;
-use brokerd_base::metrics::Metric;
 use brokerd_base::retain::Content;
 use brokerd_base::trace::sampler::{Samples, TooManyWatches};
+use counters::internal::Counter;
 use mqtt::packet::{Subscription, SubscriptionOptions};
 use mqtt::session::{Closing, Delivery, Granted, Session};
 use mqtt::{Message, Qos, ReasonCode, Version, codec, topic};
@@ -125,14 +125,14 @@ impl Shard {
         conn.drop_held_output(&mut entry.session);
         if entry.session.version() == Version::V5 && !conn.lacks_connack() {
             let reference = to.references.get(slot as usize % to.references.len().max(1)).map(String::as_str);
-            self.counters.inc(Metric::DisconnectSent);
-            self.counters.inc(Metric::PacketsSent);
+            self.counters.count(Counter::DisconnectSent);
+            self.counters.count(Counter::PacketsSent);
             self.step_session(slot, |session, _, _, out| {
                 let limit = session.connection().map(|connection| connection.maximum_packet_size);
                 codec::redirect(&mut out.wire, to.reason, reference, limit);
             });
         }
-        self.counters.inc(Metric::ClientSentAway);
+        self.counters.count(Counter::ClientSentAway);
         self.close(slot, Closing::Redirected);
     }
 
@@ -214,8 +214,8 @@ impl Shard {
         let all = deliveries.len();
         let is_offline = entry.conn.is_none();
         deliveries.retain_mut(|delivery| entry.is_bridge() || assign_subscriptions(delivery, &entry.session));
-        for metric in [Metric::DeliveryDropped, Metric::DeliveryDroppedForbidden] {
-            self.counters.add(metric, (all - deliveries.len()) as u64);
+        for metric in [Counter::DeliveryDropped, Counter::DeliveryDroppedForbidden] {
+            self.counters.count_many(metric, (all - deliveries.len()) as u64);
         }
         deliveries.iter_mut().for_each(|delivery| self.assign_id(Arc::make_mut(&mut delivery.message)));
         self.step_session(slot, |session, limits, now, out| {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Service, group_hash, is_from_outbox, is_sent_once};
 use brokerd_base::router::{GroupDelivery, GroupTarget, Mailboxes, OnDelivered, Outcome, Ticket};
+use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos};
 
@@ -33,7 +33,7 @@ pub(super) fn space_refusal(shard: &Shard, message: &mqtt::Message) -> Option<mq
     if !needs_row || has_space_for_rows(shard, message.heap_size()) {
         return None;
     }
-    shard.counters.inc(Metric::OutboxFull);
+    shard.counters.count(Counter::OutboxFull);
     Some(mqtt::ReasonCode::QuotaExceeded)
 }
 
@@ -59,7 +59,7 @@ impl Shard {
         let Envelope { message, retained_at, from, publisher, .. } = *envelope;
         let is_stored = needs_commit(message);
         let is_full = self.outbox.is_full();
-        self.counters.add(Metric::OutboxFull, is_full.into());
+        self.counters.count_many(Counter::OutboxFull, is_full.into());
         if is_full && !is_stored && self.turn.service == Service::Refusing {
             // A will or an event has no publisher that could be paused, and the quorum may be lost for days.
             self.shared
@@ -247,7 +247,7 @@ impl Shard {
     pub(super) fn keep_for_offline_store(&mut self, message: &SharedMessage, publisher: u64, served: &[GroupTarget]) {
         match self.outbox.record_missed(message, publisher, served, self.shared.clock()) {
             Some(put) => self.push_op(put),
-            None => self.counters.inc(Metric::DroppedPeerDown),
+            None => self.counters.count(Counter::DroppedPeerDown),
         }
     }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use brokerd_access::auth::{Conversation, Credentials, Identity, LoginStatus, Step};
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::Epoch;
+use counters::internal::Counter;
 use mqtt::packet::{AckKind, Packet};
 use mqtt::session::{Closing, Event, Verdict};
 use tokio::time::timeout;
@@ -51,29 +51,29 @@ impl Shard {
     }
 
     fn count_packet(&self, packet: &Packet<'_>) {
-        self.counters.inc(match packet {
+        self.counters.count(match packet {
             Packet::Ack(ack) => match ack.kind {
-                AckKind::PubAck => Metric::PubackReceived,
-                AckKind::PubRec => Metric::PubrecReceived,
-                AckKind::PubRel => Metric::PubrelReceived,
-                AckKind::PubComp => Metric::PubcompReceived,
+                AckKind::PubAck => Counter::PubackReceived,
+                AckKind::PubRec => Counter::PubrecReceived,
+                AckKind::PubRel => Counter::PubrelReceived,
+                AckKind::PubComp => Counter::PubcompReceived,
             },
-            Packet::Unsubscribe(_) => Metric::UnsubscribeReceived,
-            Packet::PingReq => Metric::PingreqReceived,
-            Packet::Disconnect(_) => Metric::DisconnectReceived,
-            Packet::Connect(_) => Metric::ConnectReceived,
+            Packet::Unsubscribe(_) => Counter::UnsubscribeReceived,
+            Packet::PingReq => Counter::PingreqReceived,
+            Packet::Disconnect(_) => Counter::DisconnectReceived,
+            Packet::Connect(_) => Counter::ConnectReceived,
             Packet::Publish(_) | Packet::Subscribe(_) | Packet::Auth(_) => return, // counted where they are handled
         });
         match packet {
-            Packet::Unsubscribe(_) => self.counters.inc(Metric::UnsubackSent),
-            Packet::PingReq => self.counters.inc(Metric::PingrespSent),
+            Packet::Unsubscribe(_) => self.counters.count(Counter::UnsubackSent),
+            Packet::PingReq => self.counters.count(Counter::PingrespSent),
             _ => return,
         }
-        self.counters.inc(Metric::PacketsSent);
+        self.counters.count(Counter::PacketsSent);
     }
 
     fn authenticate(&mut self, slot: u32, begins: bool, data: Option<Box<[u8]>>) {
-        self.counters.inc(Metric::AuthReceived);
+        self.counters.count(Counter::AuthReceived);
         let shared = self.shared.clone();
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
@@ -141,10 +141,10 @@ impl Shard {
     }
 
     pub(super) fn apply_auth_verdict(&mut self, slot: u32, verdict: Verdict) {
-        self.counters.inc(match &verdict {
-            Verdict::Continue(_) => Metric::AuthSent,
-            Verdict::Success(_) => Metric::AuthenticationSuccess,
-            Verdict::Failure => Metric::AuthenticationFailure,
+        self.counters.count(match &verdict {
+            Verdict::Continue(_) => Counter::AuthSent,
+            Verdict::Success(_) => Counter::AuthenticationSuccess,
+            Verdict::Failure => Counter::AuthenticationFailure,
         });
         self.step_session(slot, |session, _, _, out| session.authenticated(verdict, out));
         self.handle_events(slot);

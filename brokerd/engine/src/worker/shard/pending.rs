@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::{DecisionCache, Identity};
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 use mqtt::codec::Framed;
 use mqtt::packet::{Packet, Publish};
 use mqtt::session::{Closing, Event, Outputs};
@@ -77,8 +77,8 @@ impl Shard {
         let id = message.id;
         if !is_allowed {
             self.count_authz_decision(false);
-            self.counters.inc(Metric::PublishAuthError);
-            self.counters.inc(Metric::MessagesDropped);
+            self.counters.count(Counter::PublishAuthError);
+            self.counters.count(Counter::MessagesDropped);
         }
         match kind {
             PendingKind::Delayed { number } if is_allowed => {
@@ -124,7 +124,7 @@ impl Shard {
             self.wills.record_delivered(message.id);
             match kind {
                 PendingKind::Delayed { .. } => self.delayed.release(message.heap_size()),
-                PendingKind::Unread => self.counters.inc(Metric::MessagesDropped),
+                PendingKind::Unread => self.counters.count(Counter::MessagesDropped),
                 PendingKind::Will { .. } => {}
             }
         }
@@ -184,7 +184,7 @@ impl Shard {
         }
         let (mut message, identity) = (Arc::unwrap_or_clone(message), entry.identity.clone());
         message.qos = publish.qos;
-        self.counters.inc(Metric::MessagesReceived);
+        self.counters.count(Counter::MessagesReceived);
         self.await_permission(&client_id, PendingPublish { kind: PendingKind::Unread, message, identity, since: now });
         true
     }

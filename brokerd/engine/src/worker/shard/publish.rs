@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use brokerd_access::auth::{Action, Identity, Principal, Verdict};
-use brokerd_base::metrics::Metric;
 use brokerd_base::router::Ticket;
+use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::session::Closing;
 use mqtt::{Message, MessageId, Qos, ReasonCode, Version, topic};
@@ -84,7 +84,7 @@ impl Shard {
         // A bridge of this broker decides by itself which retained messages it fetches back.
         let is_fetched = message.retain && self.sessions.at(slot).is_some_and(|entry| entry.is_bridge());
         let is_echo = !is_fetched && self.intake.is_echo.as_ref().is_some_and(|is_echo| is_echo(message));
-        self.counters.add(Metric::MessagesDropped, is_echo.into());
+        self.counters.count_many(Counter::MessagesDropped, is_echo.into());
         is_echo
     }
 
@@ -167,8 +167,8 @@ impl Shard {
 
             self.record_denial(session.slot, Action::Publish(topic), (message.qos, message.retain), verdict);
         }
-        self.counters.inc(Metric::PublishAuthError);
-        self.counters.inc(Metric::MessagesDropped);
+        self.counters.count(Counter::PublishAuthError);
+        self.counters.count(Counter::MessagesDropped);
         let is_v5 = self.sessions.at(session.slot).is_some_and(|entry| entry.session.version() == Version::V5);
         // A normal acknowledgement would lose a message that is allowed after the outage.
         if !is_v5 && token.is_some() && verdict == Verdict::Failed {
@@ -184,14 +184,14 @@ impl Shard {
 
     pub(super) fn count_received(&self, message: &Message) {
         let by_qos = match message.qos {
-            Qos::AtMostOnce => Metric::MessagesQos0Received,
-            Qos::AtLeastOnce => Metric::MessagesQos1Received,
-            Qos::ExactlyOnce => Metric::MessagesQos2Received,
+            Qos::AtMostOnce => Counter::MessagesQos0Received,
+            Qos::AtLeastOnce => Counter::MessagesQos1Received,
+            Qos::ExactlyOnce => Counter::MessagesQos2Received,
         };
-        for metric in [Metric::PublishReceived, Metric::MessagesReceived, Metric::MessagesPublish, by_qos] {
-            self.counters.inc(metric);
+        for metric in [Counter::PublishReceived, Counter::MessagesReceived, Counter::MessagesPublish, by_qos] {
+            self.counters.count(metric);
         }
-        self.counters.add(Metric::PayloadReceived, message.payload().len() as u64);
+        self.counters.count_many(Counter::PayloadReceived, message.payload().len() as u64);
     }
 
     pub(crate) fn publish_for_operator(

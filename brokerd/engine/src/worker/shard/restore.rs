@@ -1,11 +1,11 @@
 //! Restores stored sessions without the bodies of their messages, and loads these bodies when a client returns.
 
 use brokerd_base::registry::is_will;
+use counters::internal::Counter;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use brokerd_access::auth::Identity;
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Epoch, stored_will_id};
 use brokerd_base::time::wall_millis;
 use mqtt::session::{Negotiated, Session, SessionSnapshot, Will};
@@ -81,7 +81,7 @@ impl Shard {
         if message_history::recognize(&mut session, &identity) {
             HistoryState { resumed_at: wall_millis(), ..HistoryState::of(&session) }.write(&mut session);
         }
-        self.counters.inc(Metric::SessionRestored);
+        self.counters.count(Counter::SessionRestored);
         let (slot, version) =
             self.insert_offline(session, identity, extras, Some(head.sid), (Epoch(head.epoch), stay), detached_at);
         if was_connected || stay != MoveState::Loaded {
@@ -238,7 +238,7 @@ impl Shard {
         let lost = entry.session.forget_missing(&(first..=up_to), &mut self.out);
         if lost > 0 {
             self.record_changes(session.slot);
-            self.counters.add(Metric::StoreLost, lost as u64);
+            self.counters.count_many(Counter::StoreLost, lost as u64);
             tracing::warn!(
                 client = &*self.sessions.client_id(session.slot),
                 lost,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::{DecisionCache, Identity, LoginStatus, Policy};
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 use mqtt::ReasonCode;
 use mqtt::session::Granted;
 use platform::hash::HashMap;
@@ -151,7 +151,7 @@ impl Shard {
         {
             self.delete_will(slot);
             self.save_session(slot);
-            self.counters.inc(Metric::PublishAuthError);
+            self.counters.count(Counter::PublishAuthError);
         }
         let split = self
             .sessions
@@ -190,7 +190,7 @@ impl Shard {
                 handover::send(self, jobs);
             }
             findings.subscriptions = denied.len() as u64;
-            self.counters.add(Metric::AuthorizationRevoked, findings.subscriptions);
+            self.counters.count_many(Counter::AuthorizationRevoked, findings.subscriptions);
         }
         self.drop_denied_messages(slot, offline, &denied, &mut findings);
         findings
@@ -212,8 +212,8 @@ impl Shard {
         entry.history.add_dropped(findings.messages);
         self.record_changes(slot);
         self.update_member(slot);
-        self.counters.add(Metric::DeliveryDropped, findings.messages);
-        self.counters.add(Metric::DeliveryDroppedForbidden, findings.messages);
+        self.counters.count_many(Counter::DeliveryDropped, findings.messages);
+        self.counters.count_many(Counter::DeliveryDroppedForbidden, findings.messages);
     }
 
     /// Removes the queued messages of the subscriptions that a denied SUBSCRIBE has ended.
@@ -222,7 +222,7 @@ impl Shard {
         self.reassign(slot, left);
         reassign::update_former_groups(self, slot, memberships(denied));
         self.drop_denied_messages(slot, None, denied, &mut ReviewOutcome::default());
-        self.counters.add(Metric::AuthorizationRevoked, denied.len() as u64);
+        self.counters.count_many(Counter::AuthorizationRevoked, denied.len() as u64);
     }
 
     pub(crate) fn reload_policy(&mut self) -> Arc<Policy> {
@@ -279,7 +279,7 @@ impl Shard {
         match self.authorizer.policy().standing(entry.session.client_id(), &entry.identity) {
             LoginStatus::Gone => {
                 self.disconnect(slot, ReasonCode::NotAuthorized);
-                self.end_session(slot, Metric::SessionTerminated);
+                self.end_session(slot, Counter::SessionTerminated);
                 reviewed.sessions = 1;
                 reviewed.closed = u64::from(is_connected);
             }
@@ -307,7 +307,7 @@ impl Shard {
             }
             let conn = self.sessions.conn(slot);
             if conn.is_some_and(|conn| conn.connected.is_revoked(&conn.transport)) {
-                self.counters.inc(Metric::TlsRevoked);
+                self.counters.count(Counter::TlsRevoked);
                 self.log().closed(slot, &REVOKED);
                 self.disconnect(slot, ReasonCode::NotAuthorized);
                 closed += 1;
@@ -327,7 +327,7 @@ impl Shard {
         {
             self.delete_will(slot);
             self.save_session(slot);
-            self.counters.inc(Metric::PublishAuthError);
+            self.counters.count(Counter::PublishAuthError);
         }
     }
 
@@ -344,7 +344,7 @@ impl Shard {
         };
         for id in self.delayed.drop_where(is_revoked) {
             self.forget_delayed(id);
-            self.counters.inc(Metric::PublishAuthError);
+            self.counters.count(Counter::PublishAuthError);
         }
     }
 }

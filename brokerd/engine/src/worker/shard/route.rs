@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use brokerd_access::auth::{CacheView, Identity, RecheckVerdict};
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Service, event_order, is_sent_once, is_will};
 use brokerd_base::retain::Full;
 use brokerd_base::router;
@@ -13,6 +12,7 @@ use brokerd_base::router::{
     Ticket,
 };
 use brokerd_base::time::wall_nanos;
+use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::publisher::Publisher;
 use mqtt::{Message, MessageId, Qos, topic};
@@ -62,8 +62,8 @@ pub(crate) struct RoutingResult {
 
 impl Shard {
     pub(crate) fn count_authz_decision(&self, is_allowed: bool) -> bool {
-        self.counters.inc(Metric::ClientAuthorize);
-        self.counters.inc(if is_allowed { Metric::AuthorizationAllow } else { Metric::AuthorizationDeny });
+        self.counters.count(Counter::ClientAuthorize);
+        self.counters.count(if is_allowed { Counter::AuthorizationAllow } else { Counter::AuthorizationDeny });
         is_allowed
     }
 
@@ -83,7 +83,7 @@ impl Shard {
         };
         let author = Author::of(client_id, identity);
         if matches!(author, Author::Client(..)) && !self.count_authz_decision(is_allowed(self)) {
-            self.counters.inc(Metric::PublishAuthError);
+            self.counters.count(Counter::PublishAuthError);
             return RoutingResult::default();
         }
         if topic::is_delayed(message.topic()) {
@@ -119,7 +119,7 @@ impl Shard {
 
     /// Retains a message on this node. Returns its timestamp, under which peers retain it too.
     pub(super) fn retain(&mut self, message: &SharedMessage) -> Option<u64> {
-        self.counters.inc(Metric::MessagesRetained);
+        self.counters.count(Counter::MessagesRetained);
         let clock = &self.shared.hybrid_clock;
         match self.shared.retained.set_at(message.clone(), |floor| clock.above(floor)) {
             Ok((stamp, what)) => {
@@ -129,7 +129,7 @@ impl Shard {
                 Some(stamp.hlc)
             }
             Err(Full) => {
-                self.counters.inc(Metric::RetainedFull);
+                self.counters.count(Counter::RetainedFull);
                 let limit = limit_texts::retained_limit(&self.shared.retained, message.heap_size());
                 self.log().node_limit("retained messages", &limit);
                 None
@@ -233,8 +233,8 @@ impl Shard {
             && message.qos != Qos::AtMostOnce
             && self.queue_for_down_peers(envelope, matches, key);
         if matches.local.is_empty() && matches.shared.is_empty() && peers.is_empty() && !is_queued_for_down_peer {
-            self.counters.inc(Metric::MessagesDropped);
-            self.counters.inc(Metric::DroppedNoSubscribers);
+            self.counters.count(Counter::MessagesDropped);
+            self.counters.count(Counter::DroppedNoSubscribers);
             if self.message_events.is_on() {
                 self.record_no_subscribers(message, from, matches.remote);
             }
@@ -399,7 +399,7 @@ impl Shard {
             let share = share(peer, flooded);
             self.turn.push_to_peer(peer, Outbound { message: message.clone(), ticket, share, retained_at });
         }
-        self.counters.add(Metric::Floods, u64::from(flooded.len()));
+        self.counters.count_many(Counter::Floods, u64::from(flooded.len()));
         self.flush_soon();
     }
 
@@ -448,8 +448,8 @@ impl Shard {
     }
 
     pub(crate) fn count_store_refusals(&self, messages: u64) {
-        self.counters.add(Metric::MessagesDropped, messages);
-        self.counters.add(Metric::StoreRefused, messages);
+        self.counters.count_many(Counter::MessagesDropped, messages);
+        self.counters.count_many(Counter::StoreRefused, messages);
     }
 
     #[cold]

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::{Identity, Principal};
-use brokerd_base::metrics::Metric;
 use brokerd_base::router::Mailboxes;
 use brokerd_base::rulebook::ActiveRules;
+use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::packet::AckKind;
 use mqtt::{Message, PacketId, Qos, ReasonCode, topic};
@@ -54,7 +54,7 @@ impl Shard {
             && let Some(session) = self.sessions.handle(slot)
             && self.rule_runner.spend_step_budget((Some(session), self.turn.now), steps)
         {
-            self.counters.inc(Metric::RulesDeferred);
+            self.counters.count(Counter::RulesDeferred);
             self.indexing.postpone(PostponedWork::Deferred(session));
             self.flush_soon();
         }

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Epoch, RelayResult, Relayed, Service};
 use brokerd_base::router::{OnDelivered, Outcome};
+use counters::internal::Counter;
 use mqtt::ReasonCode;
 use mqtt::message::SharedMessage;
 use platform::hash::HashMap;
@@ -163,7 +163,7 @@ impl Shard {
         }
         let count = relays.len();
         for (sid, (relayed, jobs)) in relays {
-            self.counters.add(Metric::MessagesRelayed, relayed.entries.len() as u64);
+            self.counters.count_many(Counter::MessagesRelayed, relayed.entries.len() as u64);
             let cluster = self.shared.cluster.clone();
             self.spawn(async move {
                 let has_only_jobs = jobs.len() == relayed.entries.len();
@@ -181,7 +181,7 @@ impl Shard {
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_departing) else { return };
         let session = entry.handle(slot);
         entry.session.cancel_will(); // only the new owner may publish it
-        self.counters.inc(Metric::SessionFenced);
+        self.counters.count(Counter::SessionFenced);
         tracing::info!(
             client = &*self.sessions.client_id(slot),
             "this node no longer owns the session in the store: another node has it, or it was lost in a failover"
@@ -297,7 +297,7 @@ impl Shard {
             self.push_op(Op::DropSession { sid: claimed.sid, epoch: epoch.0 }); // it has ended meanwhile
             return None;
         }
-        self.counters.inc(Metric::SessionAdopted);
+        self.counters.count(Counter::SessionAdopted);
         self.begin_turn();
         if !claimed.record.as_ref().is_some_and(records::has_ended) {
             self.expect_adopted_members();

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::retain;
 use brokerd_base::retain::Content;
 use brokerd_base::router::{OnDelivered, Ticket};
+use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::session::{Change, Outputs, Session, SessionLimits, Tally};
 use mqtt::{Qos, Time};
@@ -81,11 +81,11 @@ impl Shard {
 
     /// Adds the results of all steps since the last call to the counters.
     pub(super) fn count_steps(&mut self) {
-        const ACKS_SENT: [Metric; 4] =
-            [Metric::PubackSent, Metric::PubrecSent, Metric::PubrelSent, Metric::PubcompSent];
-        const ACKS_MISSED: [Metric; 4] =
-            [Metric::PubackMissed, Metric::PubrecMissed, Metric::PubrelMissed, Metric::PubcompMissed];
-        const BY_QOS: [Metric; 3] = [Metric::MessagesQos0Sent, Metric::MessagesQos1Sent, Metric::MessagesQos2Sent];
+        const ACKS_SENT: [Counter; 4] =
+            [Counter::PubackSent, Counter::PubrecSent, Counter::PubrelSent, Counter::PubcompSent];
+        const ACKS_MISSED: [Counter; 4] =
+            [Counter::PubackMissed, Counter::PubrecMissed, Counter::PubrelMissed, Counter::PubcompMissed];
+        const BY_QOS: [Counter; 3] = [Counter::MessagesQos0Sent, Counter::MessagesQos1Sent, Counter::MessagesQos2Sent];
         let tally = std::mem::take(&mut self.out.tally);
         self.turn.reported_drops = 0;
         if tally == Tally::default() {
@@ -93,26 +93,26 @@ impl Shard {
         }
         let counters = &self.counters;
         let published = tally.all_published();
-        counters.add(Metric::PublishSent, published);
-        counters.add(Metric::MessagesSent, published);
-        counters.add(Metric::MessagesDelivered, published);
-        counters.add(Metric::PayloadSent, tally.payload_sent);
+        counters.count_many(Counter::PublishSent, published);
+        counters.count_many(Counter::MessagesSent, published);
+        counters.count_many(Counter::MessagesDelivered, published);
+        counters.count_many(Counter::PayloadSent, tally.payload_sent);
         for (metric, count) in BY_QOS.iter().zip(tally.published) {
-            counters.add(*metric, count);
+            counters.count_many(*metric, count);
         }
         for (metric, count) in ACKS_SENT.iter().zip(tally.acks_sent).chain(ACKS_MISSED.iter().zip(tally.acks_missed)) {
-            counters.add(*metric, count);
+            counters.count_many(*metric, count);
         }
-        counters.add(Metric::PacketsSent, published + tally.acks_sent.iter().sum::<u64>());
-        counters.add(Metric::MessagesAcked, tally.acked);
-        counters.add(Metric::DeliveryDropped, tally.all_dropped());
-        counters.add(Metric::DeliveryDroppedQueueFull, tally.queue_full);
-        counters.add(Metric::DeliveryDroppedQos0, tally.qos0_away);
-        counters.add(Metric::DeliveryDroppedTooLarge, tally.too_large);
-        counters.add(Metric::DeliveryDroppedExpired, tally.expired);
+        counters.count_many(Counter::PacketsSent, published + tally.acks_sent.iter().sum::<u64>());
+        counters.count_many(Counter::MessagesAcked, tally.acked);
+        counters.count_many(Counter::DeliveryDropped, tally.all_dropped());
+        counters.count_many(Counter::DeliveryDroppedQueueFull, tally.queue_full);
+        counters.count_many(Counter::DeliveryDroppedQos0, tally.qos0_away);
+        counters.count_many(Counter::DeliveryDroppedTooLarge, tally.too_large);
+        counters.count_many(Counter::DeliveryDroppedExpired, tally.expired);
         if tally.control_character + tally.properties_omitted > 0 {
-            counters.add(Metric::DeliveryDroppedControlCharacter, tally.control_character);
-            counters.add(Metric::DeliveryPropertiesOmitted, tally.properties_omitted);
+            counters.count_many(Counter::DeliveryDroppedControlCharacter, tally.control_character);
+            counters.count_many(Counter::DeliveryPropertiesOmitted, tally.properties_omitted);
         }
         if let Some(session) = self.turn.dropping_client.take() {
             self.log().report_lost_messages(session);
@@ -161,7 +161,7 @@ impl Shard {
                 Change::Gone { seq } => {
                     if is_acknowledgement {
                         promptness.iter_mut().for_each(|promptness| promptness.record_ack(seq, now, limit));
-                        self.counters.add(Metric::StoreSkipped, delay.acknowledge(sid, seq).into());
+                        self.counters.count_many(Counter::StoreSkipped, delay.acknowledge(sid, seq).into());
                     }
                     ops.push(Op::Ack { sid, epoch, seq });
                 }

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use brokerd_access::auth::{Action, Verdict};
-use brokerd_base::metrics::Metric;
 use brokerd_base::overload::Step;
 use brokerd_base::registry::Epoch;
 use brokerd_base::router::{Subscriber, is_full_queue_filter};
+use counters::internal::Counter;
 use mqtt::packet::{Subscription, SubscriptionOptions};
 use mqtt::session::{Ended, FilterBatch, Granted, Requested};
 use mqtt::topic::{abbreviate_queue, is_shared, parse_exclusive};
@@ -55,7 +55,7 @@ impl Shard {
 
     /// Handles a SUBSCRIBE that is too large for one step.
     pub(super) fn handle_large_subscribe(&mut self, slot: u32, long: Box<FilterBatch>) {
-        self.counters.inc(Metric::SubscribeReceived);
+        self.counters.count(Counter::SubscribeReceived);
         let Some(entry) = self.sessions.at(slot) else { return };
         let suback = PendingSuback::new(Some(long.packet_id), entry.epoch, 0, HashSet::default());
         let (session, requested) = (entry.handle(slot), Vec::new().into_iter());
@@ -131,14 +131,14 @@ impl Shard {
         let refusal = if !self.count_authz_decision(verdict == Verdict::Allow) {
             let action = Action::Subscribe(abbreviate_queue(granted.plain()));
             self.log().report_denied(slot, action, granted.options.qos, false);
-            Some((ReasonCode::NotAuthorized, Metric::SubscribeAuthError))
+            Some((ReasonCode::NotAuthorized, Counter::SubscribeAuthError))
         } else if one.is_new && self.shared.overload.sheds(Step::Publishers) {
-            Some((ReasonCode::QuotaExceeded, Metric::SubscriptionsShed))
+            Some((ReasonCode::QuotaExceeded, Counter::SubscriptionsShed))
         } else {
             None
         };
         if let Some((reason, metric)) = refusal {
-            self.counters.inc(metric);
+            self.counters.count(metric);
             if reason == ReasonCode::NotAuthorized {
                 let action = Action::Subscribe(abbreviate_queue(&granted.filter));
                 self.record_denial(slot, action, (granted.options.qos, false), verdict);
@@ -229,8 +229,8 @@ impl Shard {
         let filters = answer.filters.iter().map(|(filter, qos)| (filter, *qos));
         self.publish_subscriptions(session.slot, "subscribed", filters);
         if let Some(packet_id) = answer.packet_id {
-            self.counters.inc(Metric::SubackSent);
-            self.counters.inc(Metric::PacketsSent);
+            self.counters.count(Counter::SubackSent);
+            self.counters.count(Counter::PacketsSent);
             self.step_session(session.slot, |session, _, _, out| session.suback(packet_id, &answer.codes, out));
         }
         self.resume_reading(session.slot);

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Identity;
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{
     ClientEvent, Epoch, LastWill, Service, delayed_id, is_will, last_event_key, stored_will_id, will_id,
 };
 use brokerd_base::router::OnDelivered;
 use brokerd_base::time::wall_millis;
+use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::session::{Closing, Negotiated, Will};
 use mqtt::{Message, MessageId, Qos};
@@ -224,7 +224,7 @@ impl Shard {
         if !mqtt::topic::valid_name(message.topic()) || !self.shared.cluster.is_first_copy(message.id) {
             return; // the client id is too long for a topic, or the client has connected to another node
         }
-        self.counters.inc(Metric::PresenceEvents);
+        self.counters.count(Counter::PresenceEvents);
         // No publisher waits for an event, but peers must confirm it, so that it survives a broken link.
         let ticket = |shard: &mut Self, count| Some(shard.turn.add_waiter(ConfirmWaiter::Redispatched(done), count));
         let to_pause = self.backpressure.slot_to_pause();

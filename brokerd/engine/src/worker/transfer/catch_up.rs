@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::is_sent_once;
 use brokerd_base::router::{LogEntry, LogRead, NodeTag, OnDelivered};
+use counters::internal::Counter;
 use mqtt::MessageId;
 use mqtt::topic::is_shared;
 use tokio::sync::oneshot;
@@ -89,7 +89,7 @@ fn open_gaps(handle: &ShardHandle, session: SessionHandle, unreachable: Vec<Node
         }
         let has_task = shard.arrivals_mut().gaps().for_node(node).is_some();
         if !shard.arrivals_mut().gaps().open(node, session, marks, received) {
-            shard.counters().inc(Metric::LateMessagesMissed);
+            shard.counters().count(Counter::LateMessagesMissed);
             shard.log().node_limit("sessions that moved in a partition", "a worker waits for 1,048,576 logs at most");
         } else if !has_task {
             let reader = LogReader { shard: handle.clone(), node, swept_at: Instant::now(), was_unreachable: true };
@@ -224,7 +224,7 @@ impl LogReader {
 
     fn count_missed(&self, sessions: u64) {
         if sessions > 0 {
-            self.shard.borrow().counters().add(Metric::LateMessagesMissed, sessions);
+            self.shard.borrow().counters().count_many(Counter::LateMessagesMissed, sessions);
             tracing::warn!(
                 sessions,
                 "sessions that moved in a partition no longer wait for the messages of a silent node"

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::Service;
+use counters::internal::Counter;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::worker::handle::ShardHandle;
@@ -58,9 +58,9 @@ impl NotAdmitted {
 pub(crate) async fn admit(shard: &ShardHandle, until: Instant) -> Result<ConnectPermit, NotAdmitted> {
     let late = |_| Err(if current_service(shard).is_serving() { NotAdmitted::Busy } else { NotAdmitted::NoQuorum });
     timeout_at(until, await_permit(shard)).await.unwrap_or_else(late).inspect_err(|refusal| {
-        shard.borrow().counters().inc(match refusal {
-            NotAdmitted::NoQuorum => Metric::NoQuorumRefused,
-            NotAdmitted::Busy => Metric::BusyRefused,
+        shard.borrow().counters().count(match refusal {
+            NotAdmitted::NoQuorum => Counter::NoQuorumRefused,
+            NotAdmitted::Busy => Counter::BusyRefused,
         });
     })
 }

@@ -1,8 +1,8 @@
 //! Transfers a session to the node that its client has connected to, where nodes have separate stores. The session
 //! stays here until that node has it, and accepts late messages.
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Fetch, Fetched, MovingMessage};
+use counters::internal::Counter;
 use mqtt::session::{Delivery, Moving, Stage};
 use platform::hash::HashMap;
 use store::{Store, StoreError};
@@ -82,7 +82,7 @@ async fn fill_page(shard: &ShardHandle, mut draft: DraftPage, offset: usize) -> 
         }
     }
     if lost > 0 {
-        shard.borrow().counters().add(Metric::StoreLost, lost);
+        shard.borrow().counters().count_many(Counter::StoreLost, lost);
         tracing::warn!(lost, "queued messages of a session that is transferred were not found in the store");
     }
     page.is_last = !has_more && !is_cut;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 use mqtt::session::Negotiated;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -47,7 +47,7 @@ pub(crate) async fn admit(
     let messages = queued.min(MAX_WAKING_MESSAGES / 4) as u32;
     let waking = shard.borrow_no_clock().takeovers_mut().connect_queue().waking();
     let Ok(Ok(permit)) = timeout_at(until, waking.acquire_many_owned(messages)).await else {
-        shard.borrow().counters().inc(Metric::BusyRefused);
+        shard.borrow().counters().count(Counter::BusyRefused);
         return Err(NotAdmitted::Busy);
     };
     let (ended_tx, ended_rx) = oneshot::channel();

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use brokerd_base::metrics::{Counters, Metric};
+use brokerd_base::metrics::Counters;
 use brokerd_base::registry::is_sent_once;
 use brokerd_base::router::NodeTag;
+use counters::internal::Counter;
 use mqtt::MessageId;
 use mqtt::session::{CopyId, Delivery};
 use platform::hash::HashMap;
@@ -123,7 +124,7 @@ impl Arrivals {
     pub(crate) fn is_duplicate(&mut self, session: SessionHandle, copy: CopyId, counters: &Counters) -> bool {
         let Some(arrival) = self.get_mut(session).filter(|_| copy.0.sequence != 0) else { return false };
         let noted = arrival.seen.insert(copy);
-        counters.add(Metric::DuplicateFilterFull, u64::from(noted == InsertResult::Unrecorded));
+        counters.count_many(Counter::DuplicateFilterFull, u64::from(noted == InsertResult::Unrecorded));
         noted == InsertResult::Duplicate
     }
 

@@ -1,7 +1,7 @@
 //! Sessions of a failed node in a shared store: which ones this node adopts.
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Boxed, Claim as WireClaim, ClusterRegistry, Epoch, Grant, LocalSessions, Loss, Refusal};
+use counters::internal::Counter;
 use store::{Batch, Claim, Op, SessionHead, Settings, Store};
 
 use super::moving::session;
@@ -30,11 +30,11 @@ fn returning_node_keeps_its_session() {
     let node = Node::with_store(store.clone());
     let (before, after) = node.runtime.block_on(restarted_node_session(&store));
     assert!(!node.runtime.block_on(node.workers.adopt(before)), "what is held for it must wait: its node has it");
-    assert_eq!(node.metric(Metric::SessionAdopted), 0);
+    assert_eq!(node.metric(Counter::SessionAdopted), 0);
     assert!(node.runtime.block_on(node.workers.adopt(after.clone())), "its node has gone again");
-    assert_eq!(node.metric(Metric::SessionAdopted), 1);
+    assert_eq!(node.metric(Counter::SessionAdopted), 1);
     assert!(node.runtime.block_on(node.workers.adopt(after)), "it is here");
-    assert_eq!(node.metric(Metric::SessionAdopted), 1);
+    assert_eq!(node.metric(Counter::SessionAdopted), 1);
 }
 
 /// Grants each claim, but gives the id to another node at once.

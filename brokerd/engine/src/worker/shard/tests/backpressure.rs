@@ -1,6 +1,6 @@
 //! Publishers that are faster than their subscribers.
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 
 use super::packets::*;
 use super::*;
@@ -37,8 +37,8 @@ fn fast_publisher_waits_for_slow_receiver() {
         publish_fast(&mut node.connect_as(node.client_id_on_worker(here, "publisher")), MESSAGES);
         taking.join().unwrap();
     }
-    assert_eq!(node.metric(Metric::DeliveryDropped), 0);
-    assert!(node.metric(Metric::PublishersWaited) > 0);
+    assert_eq!(node.metric(Counter::DeliveryDropped), 0);
+    assert!(node.metric(Counter::PublishersWaited) > 0);
     assert_eq!(node.call(0, |shard| shard.backpressure.backlog_count()), 0);
 }
 
@@ -49,14 +49,14 @@ fn stuck_receiver_delays_publishers_once() {
     silent.subscribe("t", 1);
     let mut publisher = node.connect_as("publisher");
     publish_fast(&mut publisher, 1000);
-    let waited = node.metric(Metric::PublishersWaited);
+    let waited = node.metric(Counter::PublishersWaited);
     assert!((1..=200).contains(&waited), "{waited} publications waited: those that were on their way");
     publish_fast(&mut publisher, 100);
-    assert_eq!(node.metric(Metric::PublishersWaited), waited, "nobody waits for it again");
+    assert_eq!(node.metric(Counter::PublishersWaited), waited, "nobody waits for it again");
     let (_, _, queued, _) = node.with_entry("silent", |entry| entry.session.depths()).unwrap();
     assert_eq!(queued, 50);
     node.wait_until("the rest is dropped, and counted", || {
-        node.metric(Metric::DeliveryDroppedQueueFull) == 1100 - 1 - 50
+        node.metric(Counter::DeliveryDroppedQueueFull) == 1100 - 1 - 50
     });
 }
 
@@ -101,8 +101,8 @@ fn mutual_publishers_do_not_deadlock() {
         })
     });
     threads.into_iter().for_each(|thread| thread.join().unwrap());
-    assert_eq!(node.metric(Metric::DeliveryDropped), 0);
-    assert!(node.metric(Metric::PublishersWaited) > 0);
+    assert_eq!(node.metric(Counter::DeliveryDropped), 0);
+    assert!(node.metric(Counter::PublishersWaited) > 0);
 }
 
 /// Many publishers send one large message each at the same time, to a subscriber that keeps reading.
@@ -134,7 +134,7 @@ fn concurrent_large_messages_all_arrive() {
         sending.into_iter().for_each(|thread| thread.join().unwrap());
         taking.join().unwrap();
     }
-    assert_eq!(node.metric(Metric::DeliveryDropped), 0);
+    assert_eq!(node.metric(Counter::DeliveryDropped), 0);
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn qos_0_publisher_is_paused_by_full_queue() {
         publisher.send(publish(V5, Q0, 0, &format!("{number}-{payload}")));
     }
     taking.join().unwrap();
-    assert_eq!(node.metric(Metric::DeliveryDropped), 0);
+    assert_eq!(node.metric(Counter::DeliveryDropped), 0);
 }
 
 /// The client's PUBACKs follow its whole burst in the stream, and its publications wait for these PUBACKs.

@@ -1,6 +1,6 @@
 //! Limits on the memory of a client that does not read, or that sends incomplete packets.
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 
 use super::packets::*;
 use super::*;
@@ -21,7 +21,7 @@ fn stuck_subscriber_keeps_newest_messages() {
         publisher.send(publish(V5, Q0, 0, &format!("{number}-{payload}")));
     }
     publisher.until_pong();
-    node.wait_until("dropped", || node.metric(Metric::DeliveryDroppedQueueFull) > 0);
+    node.wait_until("dropped", || node.metric(Counter::DeliveryDroppedQueueFull) > 0);
     assert!(buffered_bytes(&node, "slow") <= WRITE_BUFFER + 10_000, "{}", buffered_bytes(&node, "slow"));
     let (_, _, _, queued) = node.with_entry("slow", |entry| entry.session.depths()).unwrap();
     assert!(queued <= 256 << 10, "{queued}");
@@ -139,7 +139,7 @@ fn retained_replay_follows_client_window() {
         }
         assert_eq!(reader.until_pong(), Vec::<String>::new());
     }
-    assert_eq!(node.metric(Metric::DeliveryDropped), 0);
+    assert_eq!(node.metric(Counter::DeliveryDropped), 0);
 }
 
 #[test]

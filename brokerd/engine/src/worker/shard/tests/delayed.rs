@@ -1,6 +1,6 @@
 //! Due messages stay in the store until all receivers have them.
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 use store::{Settings, Store};
 
 use super::packets::*;
@@ -33,5 +33,5 @@ fn killed_worker_leaves_due_message_stored() {
     assert_eq!(node.workers.delayed(), 1, "it takes room");
     drop(held);
     node.wait_until("it waits for its client", || stored_counts(&node, &store) == (0, 1));
-    assert_eq!((node.workers.delayed(), node.metric(Metric::StoreRefused)), (0, 0));
+    assert_eq!((node.workers.delayed(), node.metric(Counter::StoreRefused)), (0, 0));
 }

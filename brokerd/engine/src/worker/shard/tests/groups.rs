@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 
 use super::packets::*;
 use super::*;
@@ -91,7 +91,7 @@ fn shared_subscription_gets_nothing_retained() {
     assert_eq!(member.line(), "UNSUBACK #2 [11, 00]");
     send(&mut publisher, Q0, 0..5);
     assert_eq!(member.until_pong(), Vec::<String>::new());
-    assert_eq!(node.metric(Metric::DroppedNoSubscribers), 6);
+    assert_eq!(node.metric(Counter::DroppedNoSubscribers), 6);
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn unacked_qos_1_goes_to_another_member() {
             got.len() >= 20
         });
         assert_eq!(got, numbers(20), "in their order");
-        assert_eq!(node.metric(Metric::SharedRedispatched), 20);
+        assert_eq!(node.metric(Counter::SharedRedispatched), 20);
         if is_kept {
             assert_eq!(payloads(&mut persistent_client(&node, id)), Vec::<String>::new(), "it is not sent twice");
         }
@@ -191,7 +191,7 @@ fn stuck_member_keeps_only_in_flight_messages() {
         let mut all = [kept.clone(), working].concat();
         all.sort_unstable();
         assert_eq!((kept.len(), all), (5, (0..waiting).collect()), "worker {worker}");
-        assert_eq!(node.metric(Metric::DeliveryDropped), 0);
+        assert_eq!(node.metric(Counter::DeliveryDropped), 0);
     }
 }
 
@@ -247,7 +247,7 @@ fn unacknowledged_jobs_return_to_a_group_that_the_client_has_left() {
         other.subscribe("$share/g/t", 1);
         leaver.send(unsubscribe(V5, 2, &["$share/g/t"])).send(puback(1)).until_pong();
         drop(leaver);
-        node.wait_until("the jobs have moved", || node.metric(Metric::SharedRedispatched) == 2);
+        node.wait_until("the jobs have moved", || node.metric(Counter::SharedRedispatched) == 2);
         assert_eq!(payloads(&mut other), ["1", "2"]);
     }
 }

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Boxed, Claim, Epoch, Grant, LastWill, Refusal};
+use counters::internal::Counter;
 use store::{Batch, Op, Settings, Store};
 use tokio::sync::Semaphore;
 
@@ -50,7 +50,7 @@ fn brief_connection_keeps_queued_messages() {
         assert!(line.starts_with(&format!("PUBLISH t={id} q1")), "{line}");
         panel.send(puback(lines::id_of(&line).unwrap()));
     }
-    assert_eq!(node.metric(Metric::StoreLost), 0);
+    assert_eq!(node.metric(Counter::StoreLost), 0);
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn lost_queue_is_detected_by_pages() {
         panel.send(puback(lines::id_of(&line).unwrap()));
     }
     assert_eq!(panel.until_pong(), Vec::<String>::new());
-    assert_eq!(node.metric(Metric::StoreLost), u64::from(MESSAGES - SURVIVING));
+    assert_eq!(node.metric(Counter::StoreLost), u64::from(MESSAGES - SURVIVING));
     assert_eq!(PAGES - pages.available_permits(), 2, "pages were read");
 }
 
@@ -172,7 +172,7 @@ fn hanging_disk_refuses_connect_in_time() {
         assert!(line.starts_with("CONNACK 0x88"), "{line}");
         assert_eq!(client.next(), None);
     }
-    assert_eq!(node.metric(Metric::StoreLate), 2);
+    assert_eq!(node.metric(Counter::StoreLate), 2);
 
     drop(hangs);
     assert_eq!(pump.line(), "PUBACK #2");

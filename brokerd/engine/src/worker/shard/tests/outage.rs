@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 use store::{Settings, State, Store};
 use tokio::sync::Semaphore;
 
@@ -41,7 +41,7 @@ fn assert_exactly_once(version: Version, receiver_at: u16, trouble: u8) {
     first.send(publish(version, Q2, 1, "x"));
     let end = (version == V5).then(|| "DISCONNECT 0x83".to_owned());
     assert_eq!(first.next().map(|line| line.chars().take(15).collect()), end, "it is not acknowledged");
-    assert!(node.metric(Metric::StoreLate) > 0);
+    assert!(node.metric(Counter::StoreLate) > 0);
 
     link.store(LINK_UP, Ordering::Release);
     let mut again = node.client(publisher);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 use tokio::time::Instant;
 
 use super::packets::*;
@@ -25,8 +25,8 @@ fn fast_publisher_is_read_later() {
     }
     // The burst allows 50 messages. The worker reads the last 512 bytes only after a pause for the earlier ones.
     assert!(begun.elapsed() > Duration::from_millis(100), "all came in {:?}", begun.elapsed());
-    assert!(node.metric(Metric::ClientPaced) > 0);
-    assert_eq!(node.metric(Metric::ListenerPaced), 0);
+    assert!(node.metric(Counter::ClientPaced) > 0);
+    assert_eq!(node.metric(Counter::ListenerPaced), 0);
 }
 
 #[test]
@@ -42,8 +42,8 @@ fn listener_rate_covers_all_clients() {
             assert_eq!(client.line(), "PUBACK #1");
         }
     }
-    assert!(node.metric(Metric::ListenerPaced) > 0);
-    assert_eq!(node.metric(Metric::ClientPaced), 0);
+    assert!(node.metric(Counter::ListenerPaced) > 0);
+    assert_eq!(node.metric(Counter::ClientPaced), 0);
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn low_memory_admits_only_known_clients() {
         assert_eq!(new.next(), None);
     }
     node.client(persistent);
-    assert_eq!(node.metric(Metric::ClientsShed), 2);
+    assert_eq!(node.metric(Counter::ClientsShed), 2);
     node.overload.told(69);
     node.connect_as("new");
 }
@@ -97,7 +97,7 @@ fn low_memory_drops_qos_0_for_slow_clients() {
     node.overload.told(90);
     node.wait_until("shed", || {
         publisher.send(publish(V5, Q0, 0, &payload)).until_pong();
-        node.metric(Metric::DeliveryDroppedQos0) > 0
+        node.metric(Counter::DeliveryDroppedQos0) > 0
     });
     let before = queued();
     publisher.send(publish(V5, Q1, 1, "kept"));
@@ -117,7 +117,7 @@ fn exhausted_memory_pauses_publishers() {
     assert_eq!((listener.until_pong().len(), is_paused(&node, "listener")), (0, false));
     publisher.send(publish(V5, Q0, 0, "2"));
     assert_eq!(listener.line(), "PUBLISH t=2 q0", "it is read again, in time");
-    assert!(node.metric(Metric::PublishersHeld) > 0);
+    assert!(node.metric(Counter::PublishersHeld) > 0);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn exhausted_memory_refuses_subscriptions() {
     let both = subscribe(V5, 2, 0, &[("new", 0), ("old", 1)]);
     client.send(both.clone());
     assert_eq!(client.line(), "SUBACK #2 [97, 01]");
-    assert_eq!(node.metric(Metric::SubscriptionsShed), 1);
+    assert_eq!(node.metric(Counter::SubscriptionsShed), 1);
     node.overload.told(89);
     client.send(both);
     assert_eq!(client.line(), "SUBACK #2 [00, 01]");
@@ -142,7 +142,7 @@ fn oldest_silent_connections_are_evicted() {
     assert_eq!(silent[0].next(), None, "the first is closed");
     assert_eq!(silent[1].next(), None, "and the first of the other worker");
     node.connect_as("comes").until_pong();
-    node.wait_until("all beyond the bound are closed", || node.metric(Metric::PartialDropped) >= 400 - 256);
+    node.wait_until("all beyond the bound are closed", || node.metric(Counter::PartialDropped) >= 400 - 256);
     let mut last = silent.pop().unwrap();
     last.send(Connect { client_id: "last", ..Connect::new(V5) }.bytes());
     assert!(last.line().starts_with("CONNACK 0x00"));

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::router::{Mailboxes, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
+use counters::internal::Counter;
 use parking_lot::Mutex;
 
 use super::packets::*;
@@ -147,7 +147,7 @@ fn forwarded_message_is_counted_once() {
     let mut client = node.connect_as("a");
     client.send(publish(V5, Q0, 0, "x"));
     client.until_pong();
-    assert_eq!((node.metric(Metric::Floods), node.metric(Metric::MessagesForward)), (1, 0));
+    assert_eq!((node.metric(Counter::Floods), node.metric(Counter::MessagesForward)), (1, 0));
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn full_disk_of_peer_is_reported_to_publisher() {
             boxes.settled(ticket.worker, vec![(ticket.token, Outcome::FullThere)]);
         }
         assert_eq!((client.line(), client.until_pong()), (answer.to_owned(), vec![]));
-        assert_eq!(node.metric(Metric::StoreRefused), 1);
+        assert_eq!(node.metric(Counter::StoreRefused), 1);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Messages of departed shared group members stay in the store until other members have them.
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::router::{Outbound, Outcome, PeerSet, PeerSlot, Ticket, Weight};
+use counters::internal::Counter;
 use parking_lot::Mutex;
 use store::{Settings, Store};
 
@@ -71,7 +71,7 @@ fn killed_worker_leaves_reassigned_messages_stored() {
     other.subscribe(GROUP, 1);
     let held = node.block_worker(0);
     drop(leaver);
-    while node.metric(Metric::SharedRedispatched) < 20 {
+    while node.metric(Counter::SharedRedispatched) < 20 {
         node.call(1, |_| ());
     }
     assert_eq!(queued(&node, &store, 1), 20, "worker 0 has not read its mail");
@@ -172,5 +172,5 @@ fn departed_members_message_waits_for_down_peer() {
     });
     let groups: Vec<_> = peer.0.lock().iter().map(|kept| kept.share.as_ref().unwrap().serve.clone()).collect();
     assert_eq!(groups, [[Arc::from(GROUP)]]);
-    assert_eq!(node.metric(Metric::DroppedNoSubscribers), 0);
+    assert_eq!(node.metric(Counter::DroppedNoSubscribers), 0);
 }

@@ -1,6 +1,6 @@
 //! Revoked permissions, and the messages that are already queued for the affected clients.
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 use store::{Settings, Store};
 
 use super::packets::*;
@@ -55,7 +55,7 @@ fn revoke(rules: &AclFile, store: Option<Arc<Store>>) {
     back.send(connect("away").bytes());
     assert!(back.line().starts_with("CONNACK"));
     assert!(back.line().starts_with("PUBLISH open=o q1"));
-    assert_eq!(node.metric(Metric::DeliveryDroppedForbidden), 39);
+    assert_eq!(node.metric(Counter::DeliveryDroppedForbidden), 39);
 }
 
 #[test]

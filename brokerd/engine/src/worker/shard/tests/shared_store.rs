@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{self, Boxed, Epoch, Grant, Loss, Refusal, RelayResult, Relayed};
+use counters::internal::Counter;
 use mqtt::{Message, MessageId};
 use store::{Batch, Body, Claim, Entry, Op, Settings, Store};
 use tokio::sync::{Semaphore, oneshot};
@@ -49,7 +49,7 @@ fn session_resumes_from_the_shared_store() {
     let mut panel = node.client(persistent());
     say(2, "again");
     let came = panel.lines_without_ids();
-    assert_eq!(node.metric(Metric::SessionFenced), 1, "what was here was not gone on with");
+    assert_eq!(node.metric(Counter::SessionFenced), 1, "what was here was not gone on with");
     assert_eq!(came, ["PUBLISH t=here q1", "PUBLISH t=there q1", "PUBLISH t=again q1"]);
 }
 
@@ -101,7 +101,7 @@ fn job_for_a_member_that_has_ended_on_another_node_goes_to_its_group() {
         pump.send(publish(V5, Q1, id, "job"));
         assert!(pump.line().starts_with(&format!("PUBACK #{id}")));
     }
-    assert_eq!(node.metric(Metric::SessionFenced), 1);
+    assert_eq!(node.metric(Counter::SessionFenced), 1);
     assert_eq!(node.client(persistent("other")).until_pong().len(), 4);
 }
 

@@ -1,7 +1,7 @@
 //! Many offline sessions: a message reaches them in slices, and they wake a few at a time.
 
-use brokerd_base::metrics::Metric;
 use brokerd_base::registry::{Epoch, Loss};
+use counters::internal::Counter;
 use store::{Settings, Store};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -127,7 +127,7 @@ fn only_clients_with_queued_messages_wait_for_others_that_wake() {
     let mut late = fleet.connect(0);
     assert!(fleet.connect(1).line().starts_with("CONNACK"));
     assert!(late.line().contains("88"));
-    assert_eq!(fleet.node.metric(Metric::BusyRefused), 1);
+    assert_eq!(fleet.node.metric(Counter::BusyRefused), 1);
     drop(others);
     let mut again = fleet.connect(0);
     assert!(again.line().starts_with("CONNACK") && again.line().contains("own"));

@@ -1,6 +1,6 @@
 //! The write delay: a publisher's PUBACK follows that of the subscriber, or else the write.
 
-use brokerd_base::metrics::Metric;
+use counters::internal::Counter;
 use store::{Settings, Store};
 use tokio::sync::Semaphore;
 
@@ -72,7 +72,7 @@ fn subscribers_puback_replaces_the_write() {
         assert_eq!(publisher.line(), "PUBACK #7");
         drop(no_commits);
         assert_eq!((stored_count(&scene.store), scene.store.stats().ops), (0, changes));
-        assert_eq!(scene.node.metric(Metric::StoreSkipped), 1);
+        assert_eq!(scene.node.metric(Counter::StoreSkipped), 1);
     }
 }
 
@@ -90,7 +90,7 @@ fn unacknowledged_message_is_written_before_puback() {
         assert_eq!(publisher.until_pong(), [""; 0]);
         drop(no_commits);
         assert_eq!(publisher.line(), "PUBACK #7");
-        assert_eq!((stored_count(&scene.store), scene.node.metric(Metric::StoreSkipped)), (1, 0));
+        assert_eq!((stored_count(&scene.store), scene.node.metric(Counter::StoreSkipped)), (1, 0));
     }
 }
 
@@ -106,7 +106,7 @@ fn offline_subscriber_keeps_its_copy() {
     subscriber.line();
     subscriber.send(puback(2));
     assert_eq!(publisher.line(), "PUBACK #7");
-    assert_eq!((stored_count(&scene.store), scene.node.metric(Metric::StoreSkipped)), (1, 1));
+    assert_eq!((stored_count(&scene.store), scene.node.metric(Counter::StoreSkipped)), (1, 1));
 }
 
 /// The PUBACKs for the client must not block the messages that it has to acknowledge.
