@@ -7,3 +7,5 @@ pub mod grpc;
 pub mod health;
 #[doc(hidden)]
 pub mod history;
+#[doc(hidden)]
+pub mod internal;

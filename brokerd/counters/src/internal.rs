@@ -260,4 +260,32 @@ counters! {
         "Spans dropped because the buffer was full or the OpenTelemetry collector did not accept them",
     AuditLost = "audit.lost": "Changes missing from the audit log because the disk was full or did not respond",
     LogDropped = "log.dropped": "Log lines dropped because the log output was not consumed fast enough",
+    ClosedWhileRateLimited = "client.closed_while_rate_limited":
+        "Connections that ended while a rate limit had paused them, so that their last packets were neither read nor acknowledged",
+    InputTruncated = "authorization.unread_input.truncated":
+        "Connections that ended while waiting for a permission, and had sent more than the node reads at that point (up to 2 MiB)",
+    AuthCacheEvicted = "authentication.cache.evicted":
+        "Cached logins and permissions, including those for an outage, that were forgotten to make room: see `auth.cache_size`",
+    LoginTooLarge = "authentication.login.too_large":
+        "Wills and delayed messages that were stored without their client's login, because it exceeded 48 kB",
+    TemplateValuesOmitted = "rules.template_values.omitted":
+        "Values that were too large to be saved with the output of a rule, so that a changed template cannot use them",
+    FanOutsFull = "delivery.fan_outs.full":
+        "Times that a message went to many offline sessions in one commit, because 16 others were waiting",
+    JobMovesRefused = "messages.shared.moves.refused":
+        "Batches of a shared group that wait for another attempt, because the store of their new member refused them",
+    JobMovesPostponed = "messages.shared.moves.postponed":
+        "Batches of a shared group that had to wait for disk space or for a member before they could move",
+    StoreIndexFull = "store.sequence_index.full":
+        "Times that the disk store forgot the queue positions of 900,000 sessions, and had to look them up again",
+    ReadAheadFull = "store.read_ahead.full":
+        "Replicas of suspected nodes that were too large to be read completely before their failover",
+    WillsHeldForFailover = "cluster.wills.held_for_failover":
+        "Copies of wills that were queued for the sessions of a failed node",
+    RecentEntriesEvicted = "cluster.recent_entries.evicted":
+        "Records of ended sessions, sent wills and events that a full table forgot, possibly within their 10 minutes",
+    HistorySearchesRefused = "history.searches.refused":
+        "Searches in a history that were refused because too many were running",
+    BirthIndexFull = "history.birth_index.full":
+        "Lookups of a Sparkplug birth that ended at the limit of the index, so that aliases may lack their names",
 }

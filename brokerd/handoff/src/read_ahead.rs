@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use brokerd_base::registry::Service;
+use counters::internal::Counter;
 use mqtt::session::Granted;
 use store::{Page, ReplicaStore, SessionHead, Sid, StoreError};
 use tokio::sync::mpsc;
@@ -145,6 +146,7 @@ impl Handoff {
             ahead.sessions.pages.push_back(page);
             ahead.sessions.cursor = unread.cursor;
         }
+        self.add_to_metric(Counter::ReadAheadFull, (items >= MAX_ITEMS).into());
         tracing::debug!(items, "read the replica of a suspected node");
         Some(())
     }

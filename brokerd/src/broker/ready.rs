@@ -8,6 +8,7 @@ use brokerd_access::auth::Access;
 use brokerd_admin::drain::Drain;
 use brokerd_admin::grpc::ThisNode;
 use brokerd_admin::health::{Figure, Named, Subject};
+use brokerd_admin::internal::FeatureCounters;
 use brokerd_base::metrics;
 use brokerd_base::overload::Overload;
 use brokerd_base::registry::{Boxed, ClusterRegistry};
@@ -28,6 +29,8 @@ use super::{NodeParts, bridging, history_metrics, rule_engine, tenants};
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(300);
 /// The timeout if no other node has space for a replica.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long `broker metrics` waits for the counters that only workers know.
+const WORKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct NodeStatus {
     this_node: Arc<ThisNode>,
@@ -165,5 +168,26 @@ impl Subject for NodeStatus {
 
     fn of_tenants(&self) -> Boxed<'_, Vec<Named>> {
         Box::pin(async { tenants::metrics::metric_values(&self.workers, self.access.rules().extensions()).await })
+    }
+}
+
+impl FeatureCounters for NodeStatus {
+    fn totals(&self) -> Boxed<'_, Vec<(String, u64)>> {
+        Box::pin(async {
+            let mut totals = Vec::new();
+            // These ask the workers, and the other counters matter most when a worker is stuck.
+            let of_workers = async {
+                let of_tenants = tenants::metrics::last_values(&self.workers).await;
+                (of_tenants, super::sparkplug_metrics::overflows(&self.workers).await)
+            };
+            let (of_tenants, of_sparkplug) = tokio::time::timeout(WORKER_TIMEOUT, of_workers).await.unwrap_or_default();
+            for counter in self.named().into_iter().chain(of_tenants).filter(|metric| metric.is_counter) {
+                let name = counter.name.trim_start_matches("brokerd_").trim_end_matches("_total").replacen('_', ".", 1);
+                totals.push((name, counter.values.iter().map(|(_, value)| value).sum()));
+            }
+            let overflows = tenants::metrics::overflows(&self.workers).into_iter().chain(of_sparkplug);
+            totals.extend(overflows.map(|counter| (counter.name.to_owned(), counter.value)));
+            totals
+        })
     }
 }

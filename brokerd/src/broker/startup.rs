@@ -263,6 +263,7 @@ async fn start_management(
         features.importer.clone(),
         features.bridges.clone(),
     ));
+    brokerd_admin::internal::show_counters(&this_node, Arc::<NodeStatus>::downgrade(&status));
     Ok((admin, Management { this_node, asker, status }))
 }
 

@@ -1,6 +1,7 @@
 //! Caches correct passwords, so that a reconnect storm does not cost one hash per client. The key is a keyed digest of
 //! user, password and stored hash, so an entry becomes invalid when any of them changes. An entry can have a value.
 
+use counters::internal::Counter;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use ring::{hmac, rand};
@@ -96,6 +97,7 @@ impl<T: Clone> LoginCache<T> {
             return;
         }
         if halves.young_weight >= self.half_capacity {
+            Counter::AuthCacheEvicted.count_in_process(halves.old.len() as u64);
             (halves.old, halves.young_weight) = (std::mem::take(&mut halves.young), 0);
         }
         halves.young_weight += (self.weight)(&beside);

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
+use counters::internal::Counter;
 use mqtt::Message;
 use mqtt::publisher::Publisher;
 use prost::Message as _;
@@ -141,7 +142,12 @@ impl Identity {
     pub fn attach_login(&self, client_id: &str, message: &Message) -> Message {
         let login = StoredLogin::new(client_id, self, topic_without_delay(message));
         let text = login.map(|login| BASE64_STANDARD_NO_PAD.encode(login.encode_to_vec()));
-        message.with_publisher(text.as_deref().map(|text| Publisher { client_id: "", username: Some(text) }))
+        let stored =
+            message.with_publisher(text.as_deref().map(|text| Publisher { client_id: "", username: Some(text) }));
+        if text.is_some() && Publisher::split(stored.properties()).0.and_then(|it| it.username) != text.as_deref() {
+            Counter::LoginTooLarge.count_in_process(1);
+        }
+        stored
     }
 }
 

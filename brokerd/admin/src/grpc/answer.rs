@@ -22,6 +22,7 @@ use super::asker::Dashboard;
 use super::bridges::{self, BridgeControl};
 use super::cluster_ops::Outside;
 use super::export::ExportTables;
+use super::feature_counters::{FeatureCounters, all_counters};
 use super::import::Import;
 use super::local::Local;
 use super::nodes::Nodes;
@@ -65,6 +66,7 @@ pub struct ThisNode {
     bridges: Option<Arc<dyn BridgeControl>>,
     rules: Option<Arc<dyn RuleControl>>,
     pub(super) dashboard: OnceLock<Arc<dyn Dashboard>>,
+    pub(super) feature_counters: OnceLock<Weak<dyn FeatureCounters>>,
 }
 
 impl ThisNode {
@@ -87,6 +89,7 @@ impl ThisNode {
             bridges: None,
             rules: None,
             dashboard: OnceLock::new(),
+            feature_counters: OnceLock::new(),
         }
     }
 
@@ -217,7 +220,7 @@ impl ThisNode {
         match question {
             Question::Node(_) => single_page(Answer::Node(self.info())),
             Question::Stats(_) => single_page(Answer::Numbers(convert::named_numbers(self.stats().await))),
-            Question::Metrics(_) => single_page(Answer::Numbers(convert::named_numbers(self.metrics()))),
+            Question::Metrics(_) => single_page(Answer::Numbers(all_counters(self).await)),
             Question::Count(_) => single_page(Answer::Count(self.count_sessions().await)),
             Question::Members(_) => single_page(Answer::Members(self.member_rows())),
             Question::Listeners(_) => {

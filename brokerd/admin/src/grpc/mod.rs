@@ -16,6 +16,7 @@ mod cluster_ops;
 mod convert;
 mod export;
 mod fanout;
+pub(crate) mod feature_counters;
 mod identities;
 mod import;
 mod incoming;

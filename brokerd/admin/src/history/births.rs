@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::task::Poll;
 
 use brokerd_engine::worker::{HistoryError, HistoryHandle};
+use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use sparkplug::{Kind, Topic};
 use tokio::time::Instant;
@@ -79,7 +80,11 @@ impl BirthFinder<'_> {
         loop {
             let (older, newer) = (self.present.start..index.read.start, index.read.end..self.present.end);
             let is_backwards = newer.is_empty();
-            if is_backwards && (older.is_empty() || is_enough(index) || index.births.len() >= MAX_BIRTHS) {
+            if is_backwards && (older.is_empty() || is_enough(index)) {
+                return Ok(true);
+            }
+            if is_backwards && index.births.len() >= MAX_BIRTHS {
+                Counter::BirthIndexFull.count_in_process(1);
                 return Ok(true);
             }
             if has_read && Instant::now() >= self.deadline {

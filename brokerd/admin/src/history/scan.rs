@@ -5,6 +5,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use brokerd_engine::worker::{HistoryError, HistoryMessage};
+use counters::internal::Counter;
 use mqtt::publisher::Publisher;
 use mqtt::{Message, topic};
 use prost::Message as _;
@@ -29,7 +30,10 @@ const MAX_UNREADABLE: usize = 10_000;
 
 impl Histories {
     pub(super) async fn scan(&self, scan: &QueryHistoryScan) -> Result<QueryHistoryScanned, String> {
-        let _permit = timeout(MAX_WAIT, self.scans.acquire()).await.map_err(|_| "too many searches are running")?;
+        let Ok(_permit) = timeout(MAX_WAIT, self.scans.acquire()).await else {
+            Counter::HistorySearchesRefused.count_in_process(1);
+            return Err("too many searches are running".into());
+        };
         Box::pin(self.scan_now(scan)).await.map_err(|error| error.to_string())
     }
 

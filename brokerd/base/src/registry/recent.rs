@@ -3,6 +3,7 @@
 use std::hash::Hash;
 use std::time::Duration;
 
+use counters::internal::Counter;
 use platform::hash::HashMap;
 use tokio::time::Instant;
 
@@ -24,7 +25,11 @@ impl<K, V> Default for Recent<K, V> {
 
 impl<K: Hash + Eq, V> Recent<K, V> {
     pub fn note(&mut self, key: K, value: V) {
-        if self.young.len() >= MAX_ENTRIES || self.rotated_at.elapsed() >= RETENTION {
+        let has_expired = self.rotated_at.elapsed() >= RETENTION;
+        if has_expired || self.young.len() >= MAX_ENTRIES {
+            if !has_expired {
+                Counter::RecentEntriesEvicted.count_in_process(self.old.len() as u64);
+            }
             self.old = std::mem::take(&mut self.young);
             self.rotated_at = Instant::now();
         }
@@ -38,5 +43,20 @@ impl<K: Hash + Eq, V> Recent<K, V> {
     /// All entries, unordered. A key that was inserted again may appear twice.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.old.iter().chain(&self.young)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_table_counts_what_it_forgets() {
+        let mut recent = Recent::default();
+        for key in 0..=2 * MAX_ENTRIES {
+            recent.note(key, ());
+        }
+        assert!(recent.get(&0).is_none());
+        assert_eq!(Counter::RecentEntriesEvicted.total_of_process(), MAX_ENTRIES as u64);
     }
 }

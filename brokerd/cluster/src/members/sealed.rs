@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use brokerd_base::router::{Index, Matches, Outbound, Outcome, PeerSlot, Weight, is_full_queue_filter};
+use counters::internal::Counter;
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
 
@@ -60,6 +61,7 @@ impl Core {
                 self.hot.with_queue(slot, |queue| {
                     if self.hot.failing_over_peers().contains(slot) {
                         queue.push(&mut vec![outbound]);
+                        self.parts.counters.count_many(Counter::WillsHeldForFailover, 1);
                     }
                 });
             }

@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use counters::internal::Counter;
 
 use super::{Key, Scope, Template, escape};
 use crate::budget::Budget;
@@ -91,6 +92,7 @@ impl Writer<'_> {
         if form == OMITTED {
             out.truncate(begin);
             self.has_omitted = true;
+            Counter::TemplateValuesOmitted.count_in_process(1);
         }
         out.extend(form);
         Ok(())

@@ -55,6 +55,11 @@ pub(in crate::broker) async fn metric_values(workers: &Workers, extensions: &Ext
         return Vec::new();
     }
     workers.count_tenant_sessions().await;
+    last_values(workers).await
+}
+
+/// Visits no sessions, so the gauges may be old.
+pub(in crate::broker) async fn last_values(workers: &Workers) -> Vec<Named> {
     let (labeled, mut others): (Vec<_>, Vec<_>) = workers.tenant_usage().await.into_iter().partition(|it| it.has_label);
     others.extend(Some(workers.evicted_tenant_usage()).filter(|it| *it != TenantUsage::default()));
     let named = |(name, help, read): Metric| {

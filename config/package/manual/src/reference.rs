@@ -139,7 +139,8 @@ fn option_row(arg: &Arg) -> String {
 pub(crate) fn metrics_page() -> String {
     let mut page = String::from(
         "# Metrics\n\nPrometheus scrapes all metrics from `/metrics` at `health.listen`. `brokerctl broker metrics` shows the counters, and \
-         `brokerctl broker stats` shows the gauges. `cargo run -p manual -- --reference docs` generates this page.\n",
+         `brokerctl broker stats` shows the gauges. `cargo run -p manual -- --reference docs` generates this page.\n\n\
+         `broker metrics` adds up a counter with labels, and shows `brokerd_tenant_pauses_total` as `tenant.pauses`.\n",
     );
     for (title, is_counter) in [("Counters, since the start", true), ("Gauges", false)] {
         let _ = write!(page, "\n## {title}\n\n| name | in Prometheus | what it counts |\n|---|---|---|\n");

@@ -73,6 +73,7 @@ impl Shard {
         if closing != Closing::Normal && entry.session.will().is_some() {
             entry.identity.note_chain(|| cert_chain(&conn.connected, &conn.transport));
         }
+        self.counters.count_many(Counter::ClosedWhileRateLimited, conn.is_rate_limited.into());
         conn.transport.close();
         conn.abandon_output(0, &mut entry.session);
         self.members.unsent.set(entry.handle(slot), entry.session.unsent_ids());

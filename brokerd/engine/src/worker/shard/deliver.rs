@@ -135,6 +135,7 @@ impl Shard {
         }
         self.deliver_local(message, &now, from, true);
         self.fan_outs.push(Slice { message: message.clone(), subscribers: later, done: done.cloned() });
+        self.counters.count_many(Counter::FanOutsFull, self.fan_outs.is_over_limit().into());
         while self.fan_outs.is_over_limit() && self.deliver_next_slice() {}
     }
 

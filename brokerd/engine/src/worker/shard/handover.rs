@@ -4,6 +4,7 @@
 use std::sync::{Arc, Weak};
 
 use brokerd_base::router::{GroupDelivery, OnDelivered, Outcome};
+use counters::internal::Counter;
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
 use mqtt::session::Change;
@@ -152,6 +153,7 @@ fn is_store_full(shard: &Shard) -> bool {
 }
 
 fn wait(shard: &mut Shard, waiting: WaitingHandover) {
+    shard.counters.count(if waiting.was_refused() { Counter::JobMovesRefused } else { Counter::JobMovesPostponed });
     shard.handovers.waiting.push(waiting);
     redistribute::schedule(shard, Activity::Waiting);
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::{DecisionCache, Identity};
+use brokerd_base::metrics::Counters;
 use counters::internal::Counter;
 use mqtt::codec::Framed;
 use mqtt::packet::{Packet, Publish};
@@ -141,7 +142,8 @@ impl Shard {
         let Some(conn) = entry.conn.as_mut().filter(|conn| conn.awaits_authz && !is_unwanted) else { return };
         let mut limits = self.shared.settings.decode;
         limits.max_packet_size = conn.connected.through().max_packet_size().unwrap_or(limits.max_packet_size);
-        let (bytes, version, mut out) = (read_remaining(conn), entry.session.version(), Outputs::default());
+        let (bytes, version, mut out) =
+            (read_remaining(conn, &self.counters), entry.session.version(), Outputs::default());
         let mut rest = &bytes[..];
         while let Ok(Framed::Packet { len }) = codec::frame(rest, Some(version), &limits)
             && let Ok(packet) = codec::decode(version, &rest[..len], &limits)
@@ -190,12 +192,15 @@ impl Shard {
     }
 }
 
-fn read_remaining(conn: &mut Conn) -> Vec<u8> {
+fn read_remaining(conn: &mut Conn, counters: &Counters) -> Vec<u8> {
     let mut bytes = conn.partial.as_mut().map(|partial| std::mem::take(&mut partial.bytes)).unwrap_or_default();
     let mut buffer = vec![0; READ_BYTES];
     for _ in 0..MAX_READS {
-        let Ok(taken) = conn.transport.try_read(&mut buffer) else { break };
+        let Ok(taken) = conn.transport.try_read(&mut buffer) else { return bytes };
         bytes.extend_from_slice(&buffer[..taken.bytes]);
+    }
+    if conn.transport.try_read(&mut buffer).is_ok_and(|taken| taken.bytes > 0) {
+        counters.count(Counter::InputTruncated);
     }
     bytes
 }

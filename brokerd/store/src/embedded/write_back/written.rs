@@ -2,6 +2,7 @@
 
 use std::ops::{Bound, ControlFlow};
 
+use counters::internal::Counter;
 use platform::hash::HashMap;
 
 use super::key::{Position, Series};
@@ -67,6 +68,7 @@ impl Written {
         if self.ends.len() < MAX_SERIES {
             self.ends.insert(series, end);
         } else {
+            Counter::StoreIndexFull.count_in_process(1);
             (self.ends, self.first_new_session) = (HashMap::default(), u64::MAX);
         }
     }

@@ -1,0 +1,3 @@
+//! Connects the crates of brokerd. Unstable: any release may change or remove these items.
+
+pub use crate::grpc::feature_counters::{FeatureCounters, show_counters};
