@@ -9,6 +9,9 @@ pub mod admin {
 mod alarm;
 pub mod endpoint;
 #[cfg(feature = "lists")]
+#[doc(hidden)]
+pub mod internal;
+#[cfg(feature = "lists")]
 pub mod lists;
 #[doc(hidden)]
 pub mod passwords;

@@ -1,3 +1,4 @@
+mod details;
 mod refusals;
 
 use std::collections::BTreeMap;
@@ -7,7 +8,8 @@ use clap::Subcommand;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{Client, Count, ListQuestion, Nothing};
-use proto::lists::{CLIENTS, Rows};
+use proto::internal::{CLIENT_ROWS, ClientRow};
+use proto::lists::Rows;
 use serde::Serialize;
 
 use super::tenants::hints::explain_missing_client;
@@ -30,11 +32,11 @@ use crate::text::printable;
   brokerctl -o json clients count")]
 pub(crate) enum Clients {
     /// List clients, including disconnected clients with a session
-    #[command(after_help = lists::help(&CLIENTS, "Examples:
+    #[command(after_help = lists::help(&CLIENT_ROWS, "Examples:
   brokerctl clients list --limit 20
   brokerctl clients list --filter 'enqueued_msgs>0' --sort -enqueued_msgs
   brokerctl clients list --filter 'clientid=a* && connected=false' --watch
-  brokerctl clients list --filter 'clientid=@acme:*'
+  brokerctl clients list --filter tenant=acme
   brokerctl -o csv clients list --node n1"))]
     List(ListOptions),
     /// Show all details of a client
@@ -66,7 +68,8 @@ impl Clients {
         };
         let result = match self {
             Self::List(selection) => {
-                lists::list(session, ListQuery::all(&CLIENTS, Question::Clients), &selection).await
+                let all = ListQuery::all(&CLIENT_ROWS, Question::Clients);
+                lists::list(session, ListQuery { complete: Some(details::complete), ..all }, &selection).await
             }
             Self::Show { client_id } => show(session, client_id).await,
             Self::Kick { client_id } => kick(session, client_id).await,
@@ -82,6 +85,8 @@ async fn show(session: &mut CommandContext<'_>, client_id: String) -> Result<(),
     let Some((node, client)) = owner else {
         return Err(gathered.not_found(no_client(&client_id)));
     };
+    let mut client = ClientRow::from(client);
+    details::complete(&mut api, &node, std::slice::from_mut(&mut client), None).await?;
     refusals::show(session, &mut api, &node, &client).await?;
     gathered.ensure_complete()
 }

@@ -5,14 +5,12 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Write};
 use std::rc::Rc;
 
-use proto::admin::NodeAnswer;
-use proto::admin::node_answer::Answer;
 use proto::lists::{List, Rows};
 
+use super::pages::{Page, Pages};
 use super::selection::ListPlan;
 use super::sink::Sink;
 use super::sorted::{Row, Sorter};
-use crate::api::AnswerStream;
 use crate::failure::Failure;
 
 /// Reduces the rows of all nodes, each with the name of its node, to those that are listed.
@@ -51,9 +49,8 @@ impl<'a, R: Rows> Listing<'a, R> {
         Self { plan, limit, is_ordered, skip, skipped: 0, total: 0, seen: 0, printed: 0, exists: false, listed }
     }
 
-    fn filter_page(&mut self, node: &str, answer: NodeAnswer) -> Vec<Row<R>> {
-        self.exists |= matches!(&answer.answer, Some(Answer::Subscriptions(subscriptions)) if subscriptions.found);
-        let rows = answer.answer.map(R::of).unwrap_or_default();
+    fn filter_page(&mut self, Page { node, rows, total, is_found }: Page<R>) -> Vec<Row<R>> {
+        self.exists |= is_found;
         let node: Rc<str> = node.into();
         // Filter again, because nodes of earlier versions return every row.
         let wanted = rows.into_iter().filter(|row| self.plan.filter.matches(row, &node));
@@ -65,24 +62,24 @@ impl<'a, R: Rows> Listing<'a, R> {
         }
         let is_selected = self.plan.select(0).is_some();
         self.exists |= !rows.is_empty();
-        self.total += if is_selected { answer.total.max(rows.len() as u64) } else { answer.total };
+        self.total += if is_selected { total.max(rows.len() as u64) } else { total };
         self.seen += rows.len() as u64;
         rows
     }
 
     /// Prints rows up to the limit. Sorts them, unless the list is too long for that and no order was requested.
-    pub(super) async fn run(&mut self, answers: &mut AnswerStream, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
+    pub(super) async fn run(&mut self, pages: &mut Pages<R>, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
         let kept = self.limit.saturating_add(self.skip);
         let is_short = self.limit > 0 && kept <= MAX_SORTED;
         if self.plan.is_sorted && !is_short {
-            return self.run_external_sort(answers, sink).await;
+            return self.run_external_sort(pages, sink).await;
         }
         let kept = usize::try_from(kept).unwrap_or(usize::MAX);
         let mut rows: Vec<Row<R>> = Vec::new();
         let mut is_streaming = self.is_ordered;
         let ended = loop {
-            match answers.next().await {
-                Ok(Some((node, answer))) => rows.extend(self.filter_page(&node, answer)),
+            match pages.next().await {
+                Ok(Some(page)) => rows.extend(self.filter_page(page)),
                 Ok(None) => break Ok(()),
                 Err(failure) => break Err(failure),
             }
@@ -102,16 +99,14 @@ impl<'a, R: Rows> Listing<'a, R> {
     /// Like [`Self::run`], but merges the rows of all nodes first.
     pub(super) async fn run_merged(
         &mut self,
-        answers: &mut AnswerStream,
+        pages: &mut Pages<R>,
         merge: MergeRowsFn<R>,
         sink: &mut Sink<'_, R>,
     ) -> Result<(), Failure> {
         let mut all = Vec::new();
         let ended = loop {
-            match answers.next().await {
-                Ok(Some((node, answer))) => {
-                    all.extend(answer.answer.into_iter().flat_map(R::of).map(|row| (node.clone(), row)))
-                }
+            match pages.next().await {
+                Ok(Some(page)) => all.extend(page.rows.into_iter().map(|row| (page.node.clone(), row))),
                 Ok(None) => break Ok(()),
                 Err(failure) => break Err(failure),
             }
@@ -127,24 +122,22 @@ impl<'a, R: Rows> Listing<'a, R> {
     /// Runs again, for clients that were moving between nodes during the first run.
     pub(super) async fn rerun_for_moved_clients(
         &mut self,
-        answers: &mut AnswerStream,
+        pages: &mut Pages<R>,
         sink: &mut Sink<'_, R>,
     ) -> Result<(), Failure> {
         let (total, skipped, printed) = (self.total, self.skipped, self.printed);
-        let ended = self.run(answers, sink).await;
+        let ended = self.run(pages, sink).await;
         (self.total, self.skipped) = (total + self.printed - printed, skipped);
         self.seen = self.total;
         ended
     }
 
     /// Like [`Self::run`], for a requested order and more rows than fit into memory.
-    async fn run_external_sort(&mut self, answers: &mut AnswerStream, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
+    async fn run_external_sort(&mut self, pages: &mut Pages<R>, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
         let mut sorter = Sorter::new(&self.plan.order);
         let ended = loop {
-            match answers.next().await {
-                Ok(Some((node, answer))) => {
-                    self.filter_page(&node, answer).into_iter().try_for_each(|row| sorter.push(row))?
-                }
+            match pages.next().await {
+                Ok(Some(page)) => self.filter_page(page).into_iter().try_for_each(|row| sorter.push(row))?,
                 Ok(None) => break Ok(()),
                 Err(failure) => break Err(failure),
             }

@@ -2,6 +2,7 @@
 
 mod listing;
 mod once;
+mod pages;
 mod selection;
 mod sink;
 mod sorted;
@@ -10,6 +11,7 @@ mod watch;
 use proto::lists::Rows;
 
 pub(crate) use once::{ListQuery, limit};
+pub(crate) use pages::Completion;
 pub(crate) use selection::{ListOptions, help};
 pub(crate) use sink::{RowJson, show};
 

@@ -8,6 +8,7 @@ use proto::admin::{ListQuestion, Nothing};
 use proto::lists::{List, Rows};
 
 use super::listing::{Listing, MergeRowsFn};
+use super::pages::{CompleteRowsFn, Pages};
 use super::selection::ListPlan;
 use super::sink::Sink;
 use crate::api::{Api, QueryScope};
@@ -32,6 +33,7 @@ pub(crate) struct ListQuery<R: 'static> {
     pub(crate) is_replicated: bool,
     /// For a short list whose rows depend on those of other nodes. Runs before filters.
     pub(crate) merge: Option<MergeRowsFn<R>>,
+    pub(crate) complete: Option<CompleteRowsFn<R>>,
 }
 
 impl<R> ListQuery<R> {
@@ -45,6 +47,7 @@ impl<R> ListQuery<R> {
             page: None,
             is_replicated: false,
             merge: None,
+            complete: None,
         }
     }
 }
@@ -72,20 +75,23 @@ pub(super) async fn print<R: Rows>(
     let scope = if wanted.page.is_some() || wanted.is_replicated { QueryScope::Local } else { QueryScope::Cluster };
     let has_clients = plan.list.columns.iter().any(|column| column.name == "clientid");
     let moves = if has_clients && scope == QueryScope::Cluster { count_session_moves(&mut api).await? } else { None };
-    let mut answers = api.ask(scope, question.clone(), asked).await?;
+    let pages_of = |answers, api| Pages { answers, api, select: plan.select(0), complete: wanted.complete };
+    let mut pages = pages_of(api.ask(scope, question.clone(), asked).await?, api);
     let global = session.global.clone();
     let mut sink = Sink::new(session, plan.list, &plan.columns)?;
     let mut listing = Listing::new(plan, limit, wanted.page, moves.map(|_| HashSet::new()));
     let mut listed = match wanted.merge {
-        Some(merge) => listing.run_merged(&mut answers, merge, &mut sink).await,
-        None => listing.run(&mut answers, &mut sink).await,
+        Some(merge) => listing.run_merged(&mut pages, merge, &mut sink).await,
+        None => listing.run(&mut pages, &mut sink).await,
     };
     if listed.is_ok() && limit == 0 && moves.is_some() {
         let mut api = Api::connect(&global).await?;
         if self::count_session_moves(&mut api).await? != moves {
-            listed = listing.rerun_for_moved_clients(&mut api.ask(scope, question, asked).await?, &mut sink).await;
+            let mut pages = pages_of(api.ask(scope, question, asked).await?, api);
+            listed = listing.rerun_for_moved_clients(&mut pages, &mut sink).await;
         }
     }
+    let answers = pages.answers;
     if let (true, false, Some(missing)) = (listed.is_ok(), listing.exists, &wanted.missing) {
         return Err(answers.not_found(missing.clone()));
     }

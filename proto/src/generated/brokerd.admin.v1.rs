@@ -8,7 +8,7 @@ pub struct QueryRequest {
     pub node: ::prost::alloc::string::String,
     #[prost(
         oneof = "query_request::Question",
-        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030"
+        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030, 1031"
     )]
     pub question: ::core::option::Option<query_request::Question>,
 }
@@ -41,6 +41,8 @@ pub mod query_request {
         /// Only for other nodes.
         #[prost(message, tag = "1030")]
         AccessDigests(super::Nothing),
+        #[prost(message, tag = "1031")]
+        ClientDetails(super::QueryClientIds),
     }
 }
 /// Starts the part of one node in a rebalance. A `DrainOrder` shows its progress and stops it.
@@ -73,7 +75,7 @@ pub struct QueryMove {
 pub struct QueryReply {
     #[prost(
         oneof = "query_reply::Answer",
-        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030"
+        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030, 1031"
     )]
     pub answer: ::core::option::Option<query_reply::Answer>,
 }
@@ -105,6 +107,8 @@ pub mod query_reply {
         Sparkplug(super::QuerySparkplugViews),
         #[prost(message, tag = "1030")]
         AccessDigests(super::QueryAccessDigests),
+        #[prost(message, tag = "1031")]
+        ClientDetails(super::QueryClientDetailsPage),
     }
 }
 #[non_exhaustive]
@@ -116,6 +120,28 @@ pub struct QueryAccessDigests {
         ::prost::alloc::string::String,
         ::prost::alloc::vec::Vec<u8>,
     >,
+}
+/// At most 1000.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryClientIds {
+    #[prost(string, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// One row for each id, in the same order. The row of an unknown client is empty.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryClientDetailsPage {
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<QueryClientDetails>,
+}
+/// The columns of a client that `Client` lacks.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryClientDetails {
+    /// Empty for a client without a tenant.
+    #[prost(string, optional, tag = "1")]
+    pub tenant: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// What the node would decide about a PUBLISH or SUBSCRIBE. A session that fits the description supplies its login.
 #[non_exhaustive]

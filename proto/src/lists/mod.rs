@@ -1,7 +1,8 @@
 //! The lists of brokerctl. `columns` declares each column once. brokerctl and the nodes derive the table header, the
 //! field in JSON and CSV, the help, `--filter` and `--sort` from it.
 
-mod columns;
+pub(crate) mod client_row;
+pub(crate) mod columns;
 mod condition;
 mod filter;
 mod order;

@@ -1,9 +1,10 @@
 //! The end of `brokerctl clients show`: the requests that the node has recently refused.
 
+use proto::admin::QueryRefusal;
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
-use proto::admin::{Client, QueryRefusal};
-use proto::lists::{CLIENTS, Value};
+use proto::internal::{CLIENT_ROWS, ClientRow};
+use proto::lists::Value;
 use serde::Serialize;
 
 use crate::api::Api;
@@ -41,18 +42,18 @@ pub(super) async fn show(
     session: &mut CommandContext<'_>,
     api: &mut Api,
     node: &str,
-    client: &Client,
+    client: &ClientRow,
 ) -> Result<(), Failure> {
     let rows = match api.query(Some(node.into()), Question::Refusals(client.client_id.clone())).await? {
         Some(Answer::Refusals(refusals)) if !refusals.rows.is_empty() && !session.global.csv => refusals.rows,
-        _ => return lists::show(session, &CLIENTS, node, client),
+        _ => return lists::show(session, &CLIENT_ROWS, node, client),
     };
     if session.global.output == Format::Json {
-        let columns: Vec<_> = CLIENTS.columns.iter().collect();
+        let columns: Vec<_> = CLIENT_ROWS.columns.iter().collect();
         let client = lists::RowJson { columns: &columns, node, row: client };
         return json(session.out, &ClientJson { client, refusals: rows.iter().map(refusal).collect() });
     }
-    lists::show(session, &CLIENTS, node, client)?;
+    lists::show(session, &CLIENT_ROWS, node, client)?;
     writeln!(session.out, "\nRecent refusals:")?;
     for Refusal { at, count, action, topic, result, cause } in rows.iter().map(refusal) {
         let times = if count > 1 { format!(" ({count} times)") } else { String::new() };

@@ -12,6 +12,7 @@ mod bans;
 mod bridges;
 mod caller;
 mod capacity;
+mod client_details;
 mod cluster_ops;
 mod convert;
 mod export;

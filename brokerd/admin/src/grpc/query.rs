@@ -15,7 +15,7 @@ use super::caller::Principal;
 use super::permissions::AuditDetails;
 use super::role::Need;
 use super::service::Service;
-use super::{access_differences, authz, sparkplug_views, tenants};
+use super::{access_differences, authz, client_details, sparkplug_views, tenants};
 use crate::history::SearchError;
 
 /// Timeout for a request to another node, which may wait for an external source.
@@ -32,9 +32,12 @@ impl Query for Service {
         let (who, request) = (Principal::from_request(&request)?, request.into_inner());
         let (need, question) = match &request.question {
             Some(question @ Question::Access(_)) => (Need::Secure, question),
-            Some(question @ (Question::Refusals(_) | Question::Tenants(_) | Question::Histories(_))) => {
-                (Need::See, question)
-            }
+            Some(
+                question @ (Question::Refusals(_)
+                | Question::Tenants(_)
+                | Question::Histories(_)
+                | Question::ClientDetails(_)),
+            ) => (Need::See, question),
             Some(question @ (Question::Rebalance(_) | Question::History(_) | Question::Sparkplug(_))) => {
                 (Need::Operate, question)
             }
@@ -110,6 +113,9 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
             authz::decide(&*this.local, &this.settings(), access).await.map_or_else(Answer::Error, Answer::Access)
         }
         Question::AccessDigests(_) => Answer::AccessDigests(access_differences::of_this_node(this).await),
+        Question::ClientDetails(clients) => {
+            client_details::page(this, &clients.ids).await.map_or_else(Answer::Error, Answer::ClientDetails)
+        }
         Question::Refusals(client_id) => {
             let mut refusals = QueryRefusals::default();
             refusals.rows = this.local.refusals(client_id).await.into_iter().map(refusal_row).collect();

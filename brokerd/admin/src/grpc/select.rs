@@ -8,16 +8,20 @@ use brokerd_base::registry::Boxed;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{AuditRow, Client, NodeAnswer, NodeQuestion, Select, Subscription};
+use proto::internal::{CLIENT_ROWS, ClientRow};
 use proto::lists::{AUDIT, BANS, CLIENTS, Filter, List, Order, RETAINED, Rows, SESSIONS, SUBSCRIPTIONS, TOPICS};
 use tokio::time::Instant;
 
 use super::answer::{ThisNode, refusal};
-use super::fanout;
 use super::page::{MAX_PAGE_BYTES, MAX_PAGE_ROWS};
 use super::topics::NameFilter;
+use super::{client_details, fanout};
 
 /// The longest time spent on one answer, because the caller waits and the node has other work.
 const TIME_BUDGET: Duration = Duration::from_millis(250);
+
+/// Adds the fields that the released rows of a list lack.
+type CompleteRows<R> = for<'a> fn(&'a ThisNode, &'a mut [R]) -> Boxed<'a, ()>;
 
 impl ThisNode {
     /// Returns the selected rows. `None` if this version does not know a column or an operator. The caller then gets
@@ -26,15 +30,19 @@ impl ThisNode {
         match select.list.as_str() {
             // Reading the pages would delete the messages.
             _ if matches!(question, Question::RetainerClean(_)) => Some(refusal("what is removed is not selected so")),
-            "audit" => self.filter_and_sort(&AUDIT, question.clone(), select, Some(audit_stub)).await,
-            "clients" => self.filter_and_sort(&CLIENTS, question.clone(), select, Some(client_stub)).await,
-            "sessions" => self.filter_and_sort(&SESSIONS, question.clone(), select, Some(client_stub)).await,
-            "subscriptions" => {
-                self.filter_and_sort(&SUBSCRIPTIONS, question.clone(), select, Some(subscription_stub)).await
+            "audit" => self.filter_and_sort(&AUDIT, question, select, Some(audit_stub), None).await,
+            "clients" if ClientRow::are_details_selected(select) => {
+                let stub = |client_id: &str| client_stub(client_id).into();
+                self.filter_and_sort(&CLIENT_ROWS, question, select, Some(stub), Some(client_details::complete)).await
             }
-            "topics" => self.filter_and_sort(&TOPICS, question.clone(), select, None).await,
-            "bans" => self.filter_and_sort(&BANS, question.clone(), select, None).await,
-            "retained" => self.filter_and_sort(&RETAINED, question.clone(), select, None).await,
+            "clients" => self.filter_and_sort(&CLIENTS, question, select, Some(client_stub), None).await,
+            "sessions" => self.filter_and_sort(&SESSIONS, question, select, Some(client_stub), None).await,
+            "subscriptions" => {
+                self.filter_and_sort(&SUBSCRIPTIONS, question, select, Some(subscription_stub), None).await
+            }
+            "topics" => self.filter_and_sort(&TOPICS, question, select, None, None).await,
+            "bans" => self.filter_and_sort(&BANS, question, select, None, None).await,
+            "retained" => self.filter_and_sort(&RETAINED, question, select, None, None).await,
             _ => None,
         }
     }
@@ -43,10 +51,12 @@ impl ThisNode {
     async fn filter_and_sort<R: Rows>(
         &self,
         list: &List<R>,
-        mut question: Question,
+        question: &Question,
         select: &Select,
         named: Option<fn(&str) -> R>,
+        complete: Option<CompleteRows<R>>,
     ) -> Option<NodeAnswer> {
+        let mut question = question.clone();
         let filter = Filter::parse(list, &select.filters).ok()?;
         let order = Order::parse(list, &select.sort).ok()?;
         let first = usize::try_from(select.first).ok().filter(|first| *first > 0).unwrap_or(usize::MAX);
@@ -64,7 +74,10 @@ impl ThisNode {
                 return Some(page);
             }
             let before = rows.len();
-            let found = page.answer.map(R::of).unwrap_or_default();
+            let mut found = page.answer.map(R::of).unwrap_or_default();
+            if let Some(complete) = complete {
+                complete(self, &mut found).await;
+            }
             rows.extend(found.into_iter().filter(|row| filter.matches(row, node)));
             matched += (rows.len() - before) as u64;
             if rows.len() > first {

@@ -4,7 +4,7 @@ mod connect;
 mod handle;
 mod journal;
 mod mailbox;
-mod manage;
+pub(crate) mod manage;
 mod parts;
 mod sessions;
 mod settings;

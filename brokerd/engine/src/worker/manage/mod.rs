@@ -2,6 +2,7 @@
 
 pub(crate) mod bridges;
 pub(crate) mod by_client_id;
+pub(crate) mod client_details;
 pub(crate) mod cluster;
 pub(crate) mod explain;
 pub(crate) mod failover;
