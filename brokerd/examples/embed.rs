@@ -5,9 +5,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
-use brokerd::broker::Broker;
-use brokerd::config::{self, Bind, Sources};
+use anyhow::{Context, Result, ensure};
+use brokerd::embed::{Builder, Config};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -19,22 +18,19 @@ async fn main() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let path = directory.path().display();
     // The same settings as with `brokerd --set`. Port 0 lets the kernel choose.
-    let set = vec![
-        "listeners.tcp.default.bind=127.0.0.1:0".to_owned(),
-        format!("node.data_dir={path}/data"),
-        format!("admin.listen=unix:{path}/admin.sock"),
-    ];
-    let sources = Sources { set, node_name: Some("embedded".into()), ..Sources::default() };
-    let config = config::load(&sources).map_err(|problems| anyhow!("invalid configuration: {problems:?}"))?;
+    let config = Config::new()
+        .set("node.name", "embedded")
+        .set("node.data_dir", format!("{path}/data"))
+        .set("admin.listen", format!("unix:{path}/admin.sock"))
+        .set("listeners.tcp.default.bind", "127.0.0.1:0");
 
-    let broker = timeout(TIMEOUT, Broker::start(&config, |_| {})).await.context("the broker did not start")??;
-    let listener = broker.listeners().iter().next().context("the broker has no listener")?;
-    let Bind::Address(bound) = &listener.config.bind else { bail!("the listener has no TCP address") };
-    let outcome = timeout(TIMEOUT, round_trip(bound.address())).await;
+    let broker = timeout(TIMEOUT, Builder::new(config).start()).await.context("the broker did not start")??;
+    let address = broker.listener_address("tcp:default").context("the broker has no such listener")?;
+    let outcome = timeout(TIMEOUT, round_trip(address)).await;
     broker.stop().await;
 
     outcome.context("the broker did not answer")??;
-    println!("the broker on {} delivered the message", bound.address());
+    println!("the broker on {address} delivered the message");
     Ok(())
 }
 

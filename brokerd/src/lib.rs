@@ -1,9 +1,10 @@
-//! The broker as a library, for its program and for tests that run several nodes in one process.
+//! The broker as a library. **New programs use [`embed`].** The other modules stay for programs of earlier releases.
 //! `docs/contributing/modules.md` lists the crates and modules, and their permitted imports.
 
 pub mod broker;
 pub mod cli;
 mod compat;
+pub mod embed;
 pub mod otel;
 pub mod program;
 pub mod sys;

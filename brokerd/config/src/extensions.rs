@@ -43,17 +43,28 @@ impl Extensions {
             let key = if scope.mountpoint.is_some() { "mountpoint" } else { is_dynamic.then_some("tenant")? };
             Some(format!("listeners.{}.{name}.{key}", kind.name()))
         };
+        // Without `..`, so that a new field does not compile before it is listed here.
+        let Self {
+            listeners,
+            client_attributes,
+            tenants,
+            histories,
+            jwt,
+            include_mountpoint,
+            enforce_clientid_override,
+            sparkplug_aware,
+        } = self;
         let others = [
-            (!self.client_attributes.is_empty(), &["client_attrs"][..]),
-            (self.tenants != Tenants::default(), &["tenants."]),
-            (!self.histories.is_empty(), &["history."]),
-            (self.jwt != JwtClaims::default(), &jwt_claims::KEYS),
-            (self.include_mountpoint, &["authz.include_mountpoint"]),
-            (self.enforce_clientid_override, &["auth.enforce_clientid_override"]),
-            (self.sparkplug_aware, &["sparkplug.aware"]),
+            (!client_attributes.is_empty(), &["client_attrs"][..]),
+            (*tenants != Tenants::default(), &["tenants."]),
+            (!histories.is_empty(), &["history."]),
+            (*jwt != JwtClaims::default(), &jwt_claims::KEYS),
+            (*include_mountpoint, &["authz.include_mountpoint"]),
+            (*enforce_clientid_override, &["auth.enforce_clientid_override"]),
+            (*sparkplug_aware, &["sparkplug.aware"]),
         ];
         let mut prefixes = others.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, prefixes)| prefixes);
-        self.listeners.iter().find_map(of_listener).or_else(|| prefixes.find_map(|prefix| r.first_key_with(prefix)))
+        listeners.iter().find_map(of_listener).or_else(|| prefixes.find_map(|prefix| r.first_key_with(prefix)))
     }
 }
 

@@ -97,7 +97,10 @@ pub use unavailable::unavailable;
 pub fn load(sources: &Sources) -> Result<Config, Vec<Problem>> {
     let ((config, extensions), mut reader) = resolve(sources);
     if let Some(key) = extensions.key_in_use(&reader) {
-        reader.refuse(&key, "this program would ignore it: it must use `Running::load` and `StartOptions::origin`");
+        reader.refuse(
+            &key,
+            "this program would ignore it: it must use `brokerd::embed`, or `Running::load` and `StartOptions::origin`",
+        );
     }
     into_result(config, reader)
 }

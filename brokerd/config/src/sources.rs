@@ -8,7 +8,7 @@ use super::{Problem, Source};
 pub struct Sources {
     /// `--config`.
     pub file: Option<FileText>,
-    /// Only `BROKERD_*`, `OTEL_*`, `XDG_STATE_HOME` and `CURSOR_HOME` are used.
+    /// Only `BROKERD_*`, `OTEL_*`, `XDG_STATE_HOME` and `HOME` are used.
     pub environment: Vec<(OsString, OsString)>,
     /// Each `--set`, as typed.
     pub set: Vec<String>,

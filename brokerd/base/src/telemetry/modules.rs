@@ -5,7 +5,7 @@ use std::borrow::Cow;
 /// The modules that have their log names in a crate. `clients` and `trace` are only targets: for clients that connect
 /// and disconnect, and for traces.
 const MODULES_BY_CRATE: &[(&str, &str)] = &[
-    ("brokerd", "broker clients otel program sys trace"),
+    ("brokerd", "broker clients embed otel program sys trace"),
     ("brokerd_access", "identities"),
     ("brokerd_admin", "doctor drain health history"),
     ("brokerd_base", "alarms audit datadir http_client limits notify overload registry retain router rulebook"),
@@ -89,7 +89,8 @@ mod tests {
         let mut paths = ["cluster", "connectors", "handoff", "http"].map(|name| format!("brokerd_{name}")).to_vec();
         for (of, text) in CRATE_ROOT_SOURCES {
             let declared = text.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'));
-            let logging = declared.filter(|module| !matches!(*module, "cli" | "metrics" | "time" | "trace"));
+            let logging =
+                declared.filter(|module| !matches!(*module, "cli" | "internal" | "metrics" | "time" | "trace"));
             paths.extend(logging.map(|module| format!("{of}::{module}")));
         }
         for path in paths {

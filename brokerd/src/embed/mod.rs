@@ -1,0 +1,133 @@
+//! Runs a broker in your program: make a [`Config`], give it to a [`Builder`], and start a [`Broker`].
+//! `examples/embed.rs` is a whole program.
+//!
+//! The broker logs with `tracing`, and handles no signals.
+
+mod config;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_config::Bind;
+pub use config::Config;
+
+use crate::broker::{self, StartOptions};
+
+/// Your own logins, by the enhanced authentication of MQTT 5. See [`Builder::login`].
+pub mod login {
+    pub use brokerd_access::auth::{Conversation, Credentials, Mechanism, Principal, Step};
+}
+
+/// Your own store: implement [`store::Backend`], and wrap it in a [`store::Store`]. See [`Builder::store`].
+pub use store;
+
+/// The text names the key or file, and the remedy.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// One line for each problem.
+    #[error("invalid configuration: {0}")]
+    Config(String),
+    #[error("cannot start the broker: {0}")]
+    Start(String),
+    #[error("cannot reload the configuration: {0}")]
+    Reload(String),
+    #[error("the broker has failed: {0}")]
+    Failed(String),
+}
+
+#[must_use]
+pub struct Builder {
+    config: Config,
+    options: StartOptions,
+}
+
+impl Builder {
+    pub fn new(config: Config) -> Self {
+        Self { config, options: StartOptions::default() }
+    }
+
+    /// Replaces the store of `persistence.backend`.
+    pub fn store(mut self, store: Arc<store::Store>) -> Self {
+        self.options.store = Some(store);
+        self
+    }
+
+    /// Adds a mechanism beside the configured logins.
+    pub fn login(mut self, mechanism: Arc<dyn login::Mechanism>) -> Self {
+        self.options.mechanisms.push(mechanism);
+        self
+    }
+
+    /// Starts a node on the current tokio runtime, with worker threads of its own. Completes when clients can connect.
+    ///
+    /// # Errors
+    /// The configuration is invalid, or an address, file or store is unavailable.
+    pub async fn start(self) -> Result<Broker, Error> {
+        Box::pin(self.start_node()).await // keeps the caller's future small
+    }
+
+    async fn start_node(self) -> Result<Broker, Error> {
+        let origin = self.config.origin()?;
+        let released = origin.running.config().clone();
+        for warning in &released.warnings {
+            tracing::warn!("{warning}");
+        }
+        let options = StartOptions { origin: Some(origin), reread: Some(self.config.into_reread()), ..self.options };
+        match broker::Broker::start_with(&released, options, |_| {}).await {
+            Ok(node) => Ok(Broker { node, drain_on_stop: released.node.drain_on_stop }),
+            Err(error) => Err(Error::Start(format!("{error:#}"))),
+        }
+    }
+}
+
+/// A running node. End it with [`Self::stop`], because a drop does not.
+pub struct Broker {
+    node: broker::Broker,
+    drain_on_stop: Duration,
+}
+
+impl Broker {
+    /// The bound address of a listener such as `tcp:default`. `None` for a Unix socket, or an unknown listener.
+    #[must_use]
+    pub fn listener_address(&self, id: &str) -> Option<SocketAddr> {
+        let listener = self.node.listeners().iter().find(|listener| listener.id() == id)?;
+        let Bind::Address(bound) = &listener.config.bind else { return None };
+        Some(bound.address())
+    }
+
+    /// The value for `brokerctl --endpoint`.
+    #[must_use]
+    pub fn admin_endpoint(&self) -> String {
+        self.node.admin_endpoint()
+    }
+
+    /// The counters and gauges of `docs/metrics.md` that have no label.
+    pub async fn metrics(&self) -> Vec<(&'static str, u64)> {
+        self.node.status().figures().await.into_iter().map(|metric| (metric.name, metric.value)).collect()
+    }
+
+    /// Reads the configuration and its files again, like `brokerctl conf reload`.
+    ///
+    /// # Errors
+    /// A file is invalid, or an address is unavailable. Nothing has changed then.
+    pub async fn reload(&self) -> Result<(), Error> {
+        self.node.reload().await.map(drop).map_err(Error::Reload)
+    }
+
+    /// Completes if the node cannot go on. Stop it then.
+    pub async fn failed(&self) -> Error {
+        Error::Failed(self.node.failed().await)
+    }
+
+    /// Moves clients and sessions to the other nodes, if any, and stops, like SIGTERM.
+    pub async fn stop(self) {
+        tokio::select! {
+            biased;
+            _ = self.node.failed() => {}
+            () = self.node.drain_before_stop(self.drain_on_stop) => {}
+        }
+        self.node.stop().await;
+    }
+}
