@@ -255,10 +255,10 @@ fn view() -> View {
     View { cluster: 1, number: 2, round: 2, served_round: 1, members, stores: vec![own, failed], ..View::default() }
 }
 
-async fn importer(directory: &std::path::Path, calls: &Calls) -> (Arc<Handoff>, FailingStore) {
+fn parts(directory: &std::path::Path, calls: &Calls) -> Parts {
     let settings = DiskSettings { reserve: 0, ..DiskSettings::new(directory.into()) };
     let (replicas, wait) = (Arc::new(DiskReplicas { settings, is_durable: false }), Duration::from_secs(600));
-    let parts = Parts {
+    Parts {
         node: "importer".into(),
         zone: String::new(),
         ip: Ipv4Addr::LOCALHOST.into(),
@@ -268,10 +268,19 @@ async fn importer(directory: &std::path::Path, calls: &Calls) -> (Arc<Handoff>, 
         host: Box::new(calls.clone()),
         network: Box::new(calls.clone()),
         store: Arc::new(memory_store()),
-        replicas: replicas.clone(),
+        replicas,
         alarms: Arc::default(),
         counters: Metrics::default().block(),
-    };
+    }
+}
+
+pub(crate) async fn idle_node(directory: &std::path::Path) -> Arc<Handoff> {
+    Handoff::new(parts(directory, &Calls::default()), None).await.unwrap()
+}
+
+async fn importer(directory: &std::path::Path, calls: &Calls) -> (Arc<Handoff>, FailingStore) {
+    let parts = parts(directory, calls);
+    let replicas = parts.replicas.clone();
     let (handoff, failing) = (Handoff::new(parts, None).await.unwrap(), FailingStore::new(&*replicas).await);
     handoff.update(|state| {
         state.replicas.insert(REPLICA, HeldReplica::new(FAILED_STORE, failing.held.clone(), None, 1));

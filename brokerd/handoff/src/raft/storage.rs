@@ -36,6 +36,9 @@ pub(crate) struct PersistentState {
     /// With `chosen`, this is both the state machine and its snapshot.
     applied: SnapshotMetaOf<Types>,
     chosen: LastDecision,
+    /// What Raft has asked to purge. It may ask before it installs a snapshot, and the file keeps these entries until then.
+    #[serde(skip)]
+    hidden: Option<LogIdOf<Types>>,
     /// Names the only [`Storage`] that has access. The tasks of an earlier one may still run.
     #[serde(skip)]
     owner: Option<u64>,
@@ -48,7 +51,7 @@ impl PersistentState {
         let founders: NodeNames = group.founders.iter().cloned().collect();
         let last_membership = StoredMembership::new(first, Membership::from(founders));
         let applied = SnapshotMeta { last_log_id: first, last_membership };
-        Self { group, vote: None, purged: first, log: Vec::new(), applied, chosen: None, owner: None }
+        Self { group, vote: None, purged: first, log: Vec::new(), applied, chosen: None, hidden: None, owner: None }
     }
 
     /// Writes no applied entries, so that the file stays within its reserved size.
@@ -145,6 +148,7 @@ impl Storage {
         let mut state = handoff.state.lock();
         let stored = state.saved.raft.as_mut().filter(|stored| stored.group.id == group)?;
         stored.owner = Some(id);
+        stored.hidden = None;
         stored.purge(stored.applied.last_log_id);
         Some(Self { handoff: Arc::downgrade(handoff), directory, id, writing: Arc::default() })
     }
@@ -183,7 +187,8 @@ impl RaftLogReader<Types> for Storage {
         range: R,
     ) -> io::Result<Vec<EntryOf<Types>>> {
         self.with_state(|stored| {
-            stored.log.iter().filter(|entry| range.contains(&entry.log_id.index)).cloned().collect()
+            let visible = stored.log.iter().filter(|entry| entry.log_id.index >= stored.hidden.next_index());
+            visible.filter(|entry| range.contains(&entry.log_id.index)).cloned().collect()
         })
     }
 
@@ -196,7 +201,10 @@ impl RaftLogStorage<Types> for Storage {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
-        self.with_state(|stored| LogState { last_purged_log_id: stored.purged, last_log_id: stored.last_entry() })
+        self.with_state(|stored| LogState {
+            last_purged_log_id: stored.purged.max(stored.hidden),
+            last_log_id: stored.last_entry().max(stored.hidden),
+        })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -230,7 +238,10 @@ impl RaftLogStorage<Types> for Storage {
     }
 
     async fn purge(&mut self, up_to: LogIdOf<Types>) -> io::Result<()> {
-        self.with_state(|stored| stored.purge(Some(up_to)))
+        self.with_state(|stored| {
+            stored.hidden = stored.hidden.max(Some(up_to));
+            stored.purge(Some(up_to));
+        })
     }
 }
 
@@ -276,14 +287,43 @@ impl RaftStateMachine<Types> for Storage {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, LastDecision>>> {
-        self.build_snapshot().await.map(Some)
+        let snapshot = self.build_snapshot().await?;
+        Ok(snapshot.meta.last_log_id.is_some().then_some(snapshot))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use openraft::StorageError;
+    use openraft::testing::log::{StoreBuilder, Suite};
+
     use super::*;
     use crate::View;
+
+    /// The suite expects a log without the entry of the founders.
+    struct EmptyStorage;
+
+    type Guard = (Arc<Handoff>, tempfile::TempDir);
+
+    impl StoreBuilder<Types, Storage, Storage, Guard> for EmptyStorage {
+        async fn build(&self) -> Result<(Guard, Storage, Storage), StorageError<Types>> {
+            let directory = tempfile::tempdir().unwrap();
+            let handoff = crate::tests::idle_node(directory.path()).await;
+            let founded = PersistentState::new(Group { id: 1, first_view: 1, founders: vec![(1, "a".into())] });
+            let empty = PersistentState { purged: None, applied: SnapshotMeta::default(), ..founded };
+            handoff.state.lock().saved.raft = Some(empty);
+            let id = handoff.state.lock().saved.directory;
+            let storage = Storage::open(&handoff, 1, id).unwrap();
+            Ok(((handoff, directory), storage.clone(), storage))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn passes_the_test_suite_of_openraft() {
+        Box::pin(Suite::test_all(EmptyStorage)).await.unwrap();
+    }
 
     #[test]
     fn only_the_first_successor_of_a_view_is_chosen() {
