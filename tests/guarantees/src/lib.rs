@@ -79,6 +79,9 @@ pub enum Exception {
     /// delivery.md: "With replicas, a subscriber whose node is failing can get the will of a clean session twice, or
     /// not at all."
     CleanWillMissed,
+    /// history.md: "After such an outage or any network partition, the history keeps its messages, but counts as complete
+    /// only from then on."
+    HistoryGap,
     /// delivery.md: "In these cases, the will of a clean session may arrive twice too."
     CleanWillRepeated,
     /// delivery.md: "brokerd delivers at least once at QoS 1"

@@ -40,7 +40,7 @@ pub(crate) fn missing_messages(observed: &Observations) -> Vec<Violation> {
                 Kind::Delayed | Kind::Will if name == GROUP => continue,
                 Kind::Delayed if Exception::DelayedInMemory.applies_if(observed.stops_node_in_memory) => continue,
                 Kind::Will if !observed.due_wills.contains(&number) => continue,
-                Kind::Will if observed.excused_wills.contains(&(number, name.clone())) => continue,
+                _ if observed.excused.contains(&(number, name.clone())) => continue,
                 Kind::Will => Guarantee::Will,
                 Kind::Plain | Kind::Retained | Kind::Delayed => Guarantee::NoLoss,
             };
@@ -70,7 +70,7 @@ fn check_duplicates(observed: &Observations, name: &str, subscription: &Subscrip
 fn may_be_redelivered(observed: &Observations, message: &Message) -> bool {
     let until = message.acknowledged_at.unwrap_or(Millis::MAX);
     let mut partitions = observed.partitions_before_stops.iter();
-    Exception::MemberNodeFailed.applies_if(partitions.any(|at| (message.sent_at..=until).contains(at)))
+    Exception::MemberNodeFailed.applies_if(partitions.any(|time| (message.sent_at..=until).contains(&time.start)))
 }
 
 fn may_arrive_twice(observed: &Observations, message: &Message, first: &Arrival, second: &Arrival) -> bool {

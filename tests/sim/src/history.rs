@@ -4,11 +4,12 @@ use brokerd::broker::Broker;
 use guarantees::Exception;
 
 use crate::clock::{self, Millis};
-use crate::observations::{Arrival, Kind};
-use crate::story::StoryFamily;
+use crate::observations::{Arrival, Message, Observations};
 use crate::world::World;
 
 pub(crate) const NAME: &str = "history";
+/// A history rounds the time of a gap up to whole seconds.
+const MARKER_PRECISION: Millis = 1000;
 
 #[derive(Clone)]
 pub(crate) struct Recorded {
@@ -35,22 +36,41 @@ pub(crate) async fn read(broker: &Broker) -> Option<Recorded> {
 
 /// Uses the last health check of each node. Returns a problem unless exactly one node has the history, and no
 /// message is still to arrive.
-pub(crate) fn observe(world: &mut World, theme: StoryFamily) -> Option<String> {
+pub(crate) fn observe(world: &mut World) -> Option<String> {
     let copies: Vec<Recorded> = world.nodes.iter().filter_map(|node| node.process.as_ref()?.history()).collect();
     let [recorded] = &copies[..] else { return Some(format!("{} nodes have the history", copies.len())) };
     let observed = &mut world.observed;
     let subscription = observed.subscriptions.entry(NAME.to_owned()).or_default();
-    // In that theme, a node without replicas may stop while it holds messages for the history, which must then admit a gap.
-    subscription.confirmed_at = Some(if theme == StoryFamily::Partition { recorded.complete_since } else { 0 });
+    subscription.confirmed_at = Some(0);
     let arrival = |&(message, qos)| Arrival { message, qos, at: clock::now(), moves: 0, has_dup_flag: false };
     subscription.arrivals = recorded.messages.iter().map(arrival).collect();
-    // The story does not know whether the history was on the failing node.
-    let of_clean_session = |number: &usize| {
-        let message = &observed.messages[*number];
-        Exception::CleanWillMissed.applies_if(message.kind == Kind::Will && !message.is_publisher_persistent)
-    };
-    observed
-        .excused_wills
-        .extend((0..observed.messages.len()).filter(of_clean_session).map(|it| (it, NAME.to_owned())));
+    // Only a partition without replicas may end the completeness, and no later than the recovery.
+    let latest_gap = observed.last_partition_end.or(observed.messages.first().map(|first| first.sent_at))?;
+    if recorded.complete_since > latest_gap + MARKER_PRECISION {
+        return Some(format!(
+            "the history claims a gap at {} without a cause",
+            clock::seconds(recorded.complete_since)
+        ));
+    }
+    for number in 0..observed.messages.len() {
+        let message = &observed.messages[number];
+        let is_admitted = message.sent_at < recorded.complete_since;
+        if Exception::HistoryGap.applies_if(is_admitted && may_have_ended_with_node(observed, message)) {
+            observed.excused.insert((number, NAME.to_owned()));
+        }
+    }
     crate::check::missing_messages(observed).pop().map(|violation| violation.text)
+}
+
+/// Whether the message may have waited behind a partition, on a node that then stopped.
+fn may_have_ended_with_node(observed: &Observations, message: &Message) -> bool {
+    let acknowledged_at = message.acknowledged_at.unwrap_or(Millis::MAX);
+    let mut partitions = observed.partitions_before_stops.iter();
+    message.publisher == crate::play::partition::ROAMING_PUBLISHER
+        && partitions.any(|time| time.start <= acknowledged_at && message.sent_at <= time.end)
+}
+
+/// The node that had the history at the last health check.
+pub(crate) fn node(world: &World) -> Option<usize> {
+    world.nodes.iter().position(|node| node.process.as_ref().is_some_and(|process| process.history().is_some()))
 }

@@ -1,6 +1,6 @@
 //! What the clients have done and seen.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use guarantees::{Guarantee, Violation};
@@ -57,14 +57,16 @@ pub(crate) struct Observations {
     pub(crate) subscriptions: BTreeMap<String, Subscription>,
     /// The wills of the last connections of clients that never return.
     pub(crate) due_wills: Vec<usize>,
-    /// Due wills, each with a subscription that may miss it.
-    pub(crate) excused_wills: Vec<(usize, String)>,
+    /// Messages, each with a subscription that may miss it.
+    pub(crate) excused: BTreeSet<(usize, String)>,
     /// The retained message that each node had at the end.
     pub(crate) retained: BTreeMap<usize, Option<usize>>,
     /// From the failure of one node to that of a second one, if the first failover may not have ended by then.
     pub(crate) double_faults: Vec<Range<Millis>>,
-    /// The start of each partition in which a node without replicas stopped.
-    pub(crate) partitions_before_stops: Vec<Millis>,
+    /// From the start of a partition until a node without replicas has stopped in it.
+    pub(crate) partitions_before_stops: Vec<Range<Millis>>,
+    /// When a cluster without replicas had recovered from its last partition.
+    pub(crate) last_partition_end: Option<Millis>,
     /// At least this many deliveries were acknowledged without a write.
     pub(crate) unwritten: u64,
     /// The theme `backlog` has its own clients and checker.

@@ -8,7 +8,7 @@ use std::path::Path;
 use guarantees::{Exception, Guarantee};
 
 use crate::check;
-use crate::client::{ActivityLevel, Client, Mobility, Role};
+use crate::client::{ActivityLevel, Mobility, Role};
 use crate::clock::{self, Millis};
 use crate::disk::{Crash, Image};
 use crate::network::Path as NetworkPath;
@@ -144,6 +144,7 @@ impl StoryRunner {
         }
         tracing::warn!("fault: {fault}");
         let began = clock::now();
+        let history_node = crate::history::node(&self.world);
         self.begin_fault(fault);
         // A majority of five nodes may start without a store and its replica.
         let may_leave_store_offline = fault.kind == FaultKind::PowerCut && self.world.nodes.len() > 3;
@@ -161,7 +162,7 @@ impl StoryRunner {
             self.world.observed.double_faults.push(began..clock::now());
         }
         self.world.clients[roamer].mobility = Mobility::Stays; // another move would repair what the fault has left
-        self.excuse_clean_session_will(clean_client, fault);
+        self.excuse_clean_session_will(clean_client, history_node, fault);
         self.world.clients[clean_client].leave_permanently();
         let busy = BUSY_TIME.min(fault.lasts);
         self.run_with_busy_clients(busy);
@@ -189,7 +190,8 @@ impl StoryRunner {
     }
 
     /// Records the subscribers that may miss the will of this clean session.
-    fn excuse_clean_session_will(&mut self, clean_client: usize, Fault { kind, node, peer, .. }: Fault) {
+    fn excuse_clean_session_will(&mut self, clean_client: usize, history_node: Option<usize>, fault: Fault) {
+        let Fault { kind, node, peer, .. } = fault;
         let World { clients, observed, .. } = &mut self.world;
         let (Some(will), Some(own_node)) = (clients[clean_client].will(), clients[clean_client].node()) else { return };
         let may_be_lost = Exception::BothWillNodesFailed.applies_if(match kind {
@@ -202,12 +204,13 @@ impl StoryRunner {
             _ => false,
         });
         let is_failing = |at| at == node || (at == peer && kind.may_fail_peer());
-        let may_miss = |client: &Client| {
-            !observed.lacks_replicas && !kind.only_blocks_links() && client.node().is_none_or(is_failing)
-        };
-        let excused =
-            clients.iter().filter(|client| may_be_lost || Exception::CleanWillMissed.applies_if(may_miss(client)));
-        observed.excused_wills.extend(excused.map(|client| (will, client.name.clone())));
+        let subscribers = clients.iter().map(|client| (client.name.as_str(), client.node()));
+        for (name, at) in subscribers.chain([(crate::history::NAME, history_node)]) {
+            let may_miss = !observed.lacks_replicas && !kind.only_blocks_links() && at.is_none_or(is_failing);
+            if may_be_lost || Exception::CleanWillMissed.applies_if(may_miss) {
+                observed.excused.insert((will, name.to_owned()));
+            }
+        }
     }
 
     fn pause_repeatedly(&mut self, Fault { node, lasts, .. }: Fault) {
@@ -447,11 +450,10 @@ impl StoryRunner {
         self.world.run_for(2000); // duplicates may still arrive
         self.wait(10_000, Guarantee::Response, unfinished);
         if self.world.nodes[0].with_history.is_some() {
-            let theme = self.theme;
             self.wait(FINISH_TIMEOUT, Guarantee::SingleOwner, |world| {
                 (0..world.nodes.len()).for_each(|node| world.with_process(node, Process::request_health));
                 world.run_for(500);
-                crate::history::observe(world, theme)
+                crate::history::observe(world)
             });
         }
     }

@@ -9,6 +9,8 @@ use crate::random::Random;
 use crate::story::{Fault, FaultKind, Story};
 
 const PARTITIONED: usize = 0;
+/// The only publisher on the nodes that may stop.
+pub(crate) const ROAMING_PUBLISHER: &str = "near";
 
 pub(crate) fn fault(any: Fault, nodes: usize, random: &mut Random) -> Fault {
     use FaultKind::*;
@@ -42,7 +44,7 @@ fn add_clients(play: &mut StoryRunner) {
         ("qos1", publisher(1), vec![PARTITIONED]),
         ("qos2", publisher(2), vec![PARTITIONED]),
         // It sends no delayed messages, which a node with `memory` loses at its stop.
-        ("near", Role::Publisher { qos: 1, is_persistent: true, kind: Kind::Retained }, others.clone()),
+        (ROAMING_PUBLISHER, Role::Publisher { qos: 1, is_persistent: true, kind: Kind::Retained }, others.clone()),
     ];
     if play.random.one_in(2) {
         clients.push(("offline", Role::Subscriber { is_often_offline: true }, others));
@@ -69,14 +71,16 @@ fn run_fault(play: &mut StoryRunner, fault: Fault) -> bool {
         tracing::warn!("n{} stops", node + 1);
         play.world.with_process(node, crate::node::Process::terminate);
         play.await_stop(node);
-        play.world.observed.partitions_before_stops.push(began);
+        play.world.observed.partitions_before_stops.push(began..crate::clock::now());
     }
     play.world.run_for(fault.lasts - busy);
     heal(play);
     play.set_lag(fault.lag, false);
     stopped.into_iter().for_each(|node| play.world.start(node));
     play.run_with_busy_clients(3 * BUSY_TIME);
-    play.recover()
+    let has_recovered = play.recover();
+    play.world.observed.last_partition_end = Some(crate::clock::now());
+    has_recovered
 }
 
 /// All links return at once, or one by one.
