@@ -9,22 +9,38 @@ permissions:
   contents: read
 
 jobs:
+  list:
+    runs-on: ubuntu-24.04
+    outputs:
+      parts: ${{ steps.list.outputs.parts }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: echo "parts=$(tests/nightly --list | jq --raw-input . | jq --slurp --compact-output .)" >>"$GITHUB_OUTPUT"
+
   nightly:
+    needs: list
+    name: ${{ matrix.part }}
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.list.outputs.parts) }}
     runs-on: ubuntu-24.04
     # The tests install their servers from Debian 12, and some of them make network namespaces.
     container:
       image: rust:1.95-bookworm
       options: --privileged --init
-    timeout-minutes: 360
+    # A part has 30 minutes, and the rest is for its build from nothing.
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
         with:
-          # tests/api/run reads the last release.
+          # tests/api/run and tests/upgrade/run read earlier releases.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - run: tests/nightly
+      - run: tests/nightly ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: nightly-logs
+          name: nightly-${{ matrix.part }}
           path: target/nightly/*.log
