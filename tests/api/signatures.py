@@ -1,6 +1,7 @@
 """Compares what cargo-semver-checks does not: the types in signatures, and items that are re-exported from other crates.
 
-    signatures.py OLD NEW      two directories with the rustdoc JSON of each crate
+    signatures.py OLD NEW                 two directories with the rustdoc JSON of each crate
+    signatures.py --additions OLD NEW     lists the new public items instead
 
 Every difference in a signature counts, except for the names of parameters. Even a more general parameter can break the
 type inference of a caller. The exit status for a break is 100, as in cargo-semver-checks.
@@ -133,12 +134,28 @@ def find_breaks(old, new):
     return sorted(breaks.values())
 
 
+def find_additions(old, new):
+    """Returns one line for each new item, with its shortest path. A new path to an old item is no addition."""
+    known = {key for path, key in new.public.items() if path in old.public}
+    additions = {}
+    for path in sorted(new.public, key=len):
+        if (key := new.public[path]) not in known:
+            cannot_grow = new.inner(key)[0] != "variant" and new.is_exhaustive(key)
+            additions.setdefault(key, f"added: {path}{' (exhaustive)' if cannot_grow else ''}")
+    return sorted(additions.values())
+
+
 def main():
-    if len(sys.argv) != 3:
+    directories = [argument for argument in sys.argv[1:] if argument != "--additions"]
+    if len(directories) != 2:
         sys.exit(__doc__)
-    old, new = Api(sys.argv[1]), Api(sys.argv[2])
+    old, new = map(Api, directories)
     if not old.public:
-        sys.exit(f"{sys.argv[1]} has no rustdoc JSON")
+        sys.exit(f"{directories[0]} has no rustdoc JSON")
+    if "--additions" in sys.argv:
+        additions = find_additions(old, new)
+        print(*additions, f"additions: {len(additions)} public items are new", sep="\n")
+        return
     breaks = find_breaks(old, new)
     print(*breaks, f"signatures: {len(old.public)} public paths compared, {len(breaks)} items broken", sep="\n")
     sys.exit(100 if breaks else 0)
