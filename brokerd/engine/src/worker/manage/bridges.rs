@@ -8,6 +8,7 @@ use mqtt::{Message, PacketId, Receipt};
 use crate::worker::journal::records;
 use crate::worker::parts::intake::EchoCheck;
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
 use crate::worker::workers::Workers;
@@ -92,7 +93,7 @@ impl Workers {
 
     /// Queues messages for one session only. Returns true once they are as durable as that session.
     pub async fn enqueue(&self, session: &str, messages: Vec<Message>) -> bool {
-        let enqueue = move |shard: &mut Shard, slot: u32| shard.enqueue(slot, messages);
+        let enqueue = move |shard: &mut Shard, slot: Slot| shard.enqueue(slot, messages);
         match self.with_session(session, enqueue).await.flatten() {
             Some(stored) => stored.await.unwrap_or(false),
             None => false,

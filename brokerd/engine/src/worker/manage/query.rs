@@ -11,6 +11,7 @@ use crate::worker::manage::view::{ClientView, Count, SubscriptionView};
 use crate::worker::parts::takeover::claims::ownership_of;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::history::{LastConnection, SessionHistory};
+use crate::worker::sessions::table::Slot;
 use crate::worker::settings::custom_queues::DEAD_LETTERS;
 use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
@@ -147,7 +148,7 @@ impl Workers {
     }
 
     pub(crate) async fn end_session(&self, client_id: &str, even_of_bridge: bool) -> bool {
-        let kick = move |shard: &mut Shard, slot: u32| {
+        let kick = move |shard: &mut Shard, slot: Slot| {
             shard.begin_turn();
             shard.disconnect(slot, mqtt::ReasonCode::AdministrativeAction);
             if even_of_bridge || !shard.sessions().at(slot).is_some_and(Entry::is_bridge) {
@@ -160,7 +161,7 @@ impl Workers {
     pub(crate) async fn with_session<T: Send + 'static>(
         &self,
         client_id: &str,
-        question: impl FnOnce(&mut Shard, u32) -> T + Send + 'static,
+        question: impl FnOnce(&mut Shard, Slot) -> T + Send + 'static,
     ) -> Option<T> {
         let worker = self.mailboxes.worker_of(client_id);
         let client_id: Arc<str> = client_id.into();

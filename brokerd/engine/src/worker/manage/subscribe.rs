@@ -4,6 +4,7 @@
 use brokerd_access::auth::{Action, CacheView, Check, RecheckVerdict};
 use mqtt::{Qos, topic};
 
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 use crate::worker::workers::Workers;
 
@@ -28,7 +29,7 @@ impl Workers {
         qos: u8,
         is_restored: bool,
     ) -> Option<Result<(), &'static str>> {
-        let describe = |shard: &mut Shard, slot: u32| {
+        let describe = |shard: &mut Shard, slot: Slot| {
             let entry = shard.sessions().at(slot)?;
             Some((
                 shard.policy().clone(),

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use platform::hash::{HashMap, HashSet};
 
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::sessions::timers::Timers;
 
 /// Minimum milliseconds between checks of a slow session.
@@ -26,7 +26,7 @@ const MIN_BURST_PROGRESS: usize = 250;
 pub(crate) struct NodeBacklogs {
     /// Usually 0, and then nobody takes the lock.
     count: AtomicUsize,
-    sessions: Mutex<HashMap<(u16, u32), WaitingPublishers>>,
+    sessions: Mutex<HashMap<(u16, Slot), WaitingPublishers>>,
 }
 
 #[derive(Default)]
@@ -91,12 +91,12 @@ struct Backlog {
 pub(crate) struct Backpressure {
     worker: u16,
     all: Arc<NodeBacklogs>,
-    backlogs: HashMap<u32, Backlog>,
+    backlogs: HashMap<Slot, Backlog>,
     checks: Timers,
     /// Full queues that refuse messages, with their filters in the index.
-    refusing: HashMap<u32, Vec<Arc<str>>>,
+    refusing: HashMap<Slot, Vec<Arc<str>>>,
     /// The connection that has published to a full queue while its packets were processed.
-    to_pause: Option<u32>,
+    to_pause: Option<Slot>,
     /// Connections that are not read until the full queue has capacity again.
     paused: HashSet<SessionHandle>,
     /// Paused publishers, with the peers whose queues they wait for. Capacity in other queues does not resume them.
@@ -124,19 +124,19 @@ impl Backpressure {
     /// Whether to stop reading a client until it has its acknowledgements. If publishers wait for the client's queue,
     /// the client may be one of them, and a pause would keep that queue from draining.
     #[inline]
-    pub(crate) fn must_await_acks(&self, slot: u32, session: &Session) -> bool {
+    pub(crate) fn must_await_acks(&self, slot: Slot, session: &Session) -> bool {
         let is_awaited = || self.backlogs.get(&slot).is_some_and(|backlog| !backlog.is_slow);
         session.owes_too_many() && !(session.may_read_ahead() && is_awaited())
     }
 
     /// Returns the receivers for which a publisher must wait. Also pauses `publisher` if one of them is nearly full.
-    pub(crate) fn awaited_receivers(&mut self, matches: &Matches, publisher: Option<u32>) -> Vec<(u16, u32)> {
+    pub(crate) fn awaited_receivers(&mut self, matches: &Matches, publisher: Option<Slot>) -> Vec<(u16, Slot)> {
         let members = matches.shared.iter().filter_map(|chosen| match &chosen.target {
             Target::Here(member) => Some(member),
             Target::There(_) => None,
         });
         let (sessions, mut awaited) = (self.all.sessions.lock(), Vec::new());
-        for key in matches.local.iter().chain(members).map(|it| (it.worker, it.session)) {
+        for key in matches.local.iter().chain(members).map(|it| (it.worker, Slot(it.session))) {
             let Some(waiting) = sessions.get(&key) else { continue };
             awaited.push(key);
             self.to_pause = publisher.filter(|_| waiting.are_paused).or(self.to_pause);
@@ -145,7 +145,7 @@ impl Backpressure {
     }
 
     /// Makes a publication wait for these sessions. Returns the confirmations of those that have caught up meanwhile.
-    pub(crate) fn wait_for(&self, awaited: &[(u16, u32)], ticket: Ticket) -> Vec<(u64, Outcome)> {
+    pub(crate) fn wait_for(&self, awaited: &[(u16, Slot)], ticket: Ticket) -> Vec<(u64, Outcome)> {
         let (mut sessions, mut confirmed) = (self.all.sessions.lock(), Vec::new());
         for key in awaited {
             match sessions.get_mut(key) {
@@ -160,13 +160,13 @@ impl Backpressure {
     pub(crate) fn hold_receipt(&mut self, subscribers: &[Subscriber], done: Option<&Arc<OnDelivered>>) {
         let Some(done) = done.filter(|_| !self.is_idle()) else { return };
         for subscriber in subscribers {
-            if let Some(backlog) = self.backlogs.get_mut(&subscriber.session).filter(|it| !it.is_slow) {
+            if let Some(backlog) = self.backlogs.get_mut(&Slot(subscriber.session)).filter(|it| !it.is_slow) {
                 backlog.receipts.push(done.clone());
             }
         }
     }
 
-    pub(crate) fn record_written(&mut self, slot: u32, bytes: usize) {
+    pub(crate) fn record_written(&mut self, slot: Slot, bytes: usize) {
         if let Some(backlog) = self.backlogs.get_mut(&slot) {
             backlog.written += bytes;
         }
@@ -203,7 +203,7 @@ impl Backpressure {
     }
 
     /// A session has caught up, or lost its connection.
-    pub(crate) fn end_backlog(&mut self, slot: u32) -> Option<FlowChange> {
+    pub(crate) fn end_backlog(&mut self, slot: Slot) -> Option<FlowChange> {
         Some(match self.backlogs.remove(&slot)?.is_slow {
             true => FlowChange { is_flowing: Some(true), ..FlowChange::default() },
             false => FlowChange { is_flowing: None, released: self.release_publishers(slot) },
@@ -217,11 +217,11 @@ impl Backpressure {
     /// The next session that is due for a check, and has not kept up. `queue_of` takes a slot.
     pub(crate) fn next_slow_session(
         &mut self,
-        queue_of: impl Fn(u32) -> Option<QueueState>,
+        queue_of: impl Fn(Slot) -> Option<QueueState>,
         limits: &QueueLimits,
         wait: u64,
         now: Time,
-    ) -> Option<(u32, FlowChange)> {
+    ) -> Option<(Slot, FlowChange)> {
         loop {
             let (until, session) = self.checks.pop_due(now)?;
             let backlog = self.backlogs.get_mut(&session.slot).filter(|backlog| backlog.check_at == until);
@@ -247,30 +247,30 @@ impl Backpressure {
         }
     }
 
-    fn release_publishers(&self, slot: u32) -> WaitingPublishers {
+    fn release_publishers(&self, slot: Slot) -> WaitingPublishers {
         let waiting = self.all.sessions.lock().remove(&(self.worker, slot));
         waiting.inspect(|_| _ = self.all.count.fetch_sub(1, Ordering::Relaxed)).unwrap_or_default()
     }
 
-    pub(crate) fn is_refusing(&self, slot: u32) -> bool {
+    pub(crate) fn is_refusing(&self, slot: Slot) -> bool {
         self.refusing.contains_key(&slot)
     }
 
-    pub(crate) fn begin_refusing(&mut self, slot: u32, filters: Vec<Arc<str>>) {
+    pub(crate) fn begin_refusing(&mut self, slot: Slot, filters: Vec<Arc<str>>) {
         self.refusing.insert(slot, filters);
     }
 
     /// Returns the filters to remove from the index.
-    pub(crate) fn end_refusing(&mut self, slot: u32) -> Option<Vec<Arc<str>>> {
+    pub(crate) fn end_refusing(&mut self, slot: Slot) -> Option<Vec<Arc<str>>> {
         self.refusing.remove(&slot)
     }
 
     /// The connection to pause after its current packets.
-    pub(crate) const fn slot_to_pause(&self) -> Option<u32> {
+    pub(crate) const fn slot_to_pause(&self) -> Option<Slot> {
         self.to_pause
     }
 
-    pub(crate) const fn set_slot_to_pause(&mut self, slot: Option<u32>) {
+    pub(crate) const fn set_slot_to_pause(&mut self, slot: Option<Slot>) {
         self.to_pause = slot;
     }
 
@@ -287,7 +287,7 @@ impl Backpressure {
 
     /// Whether this connection has published to a full queue since the last call.
     #[inline]
-    pub(crate) fn must_pause(&mut self, slot: u32) -> bool {
+    pub(crate) fn must_pause(&mut self, slot: Slot) -> bool {
         self.to_pause.take() == Some(slot)
     }
 
@@ -322,7 +322,7 @@ mod tests {
     use super::*;
     use crate::worker::parts::testing;
 
-    const READER: SessionHandle = SessionHandle { slot: 0, incarnation: 1 };
+    const READER: SessionHandle = SessionHandle { slot: Slot(0), incarnation: 1 };
     const TICKET: Ticket = Ticket { worker: 0, token: 7 };
 
     const fn queue(messages: usize, delivered: u64) -> QueueState {
@@ -336,9 +336,11 @@ mod tests {
         matches.local.push(testing::subscriber(READER.slot));
         assert!(backpressure.update(READER, queue(49, 0), &limits, 1000, Time(0)).is_none() && backpressure.is_idle());
         assert!(backpressure.update(READER, queue(50, 0), &limits, 1000, Time(0)).is_none());
-        let awaited = backpressure.awaited_receivers(&matches, Some(1));
+        let awaited = backpressure.awaited_receivers(&matches, Some(Slot(1)));
         assert!(
-            awaited.len() == 1 && backpressure.wait_for(&awaited, TICKET).is_empty() && !backpressure.must_pause(1)
+            awaited.len() == 1
+                && backpressure.wait_for(&awaited, TICKET).is_empty()
+                && !backpressure.must_pause(Slot(1))
         );
         (backpressure, limits, matches)
     }
@@ -347,8 +349,8 @@ mod tests {
     fn publishers_pause_and_resume_at_thresholds() {
         let (mut backpressure, limits, matches) = with_backlog();
         assert!(backpressure.update(READER, queue(200, 0), &limits, 1000, Time(1)).is_none());
-        backpressure.awaited_receivers(&matches, Some(1));
-        assert!(backpressure.must_pause(1));
+        backpressure.awaited_receivers(&matches, Some(Slot(1)));
+        assert!(backpressure.must_pause(Slot(1)));
         assert!(backpressure.update(READER, queue(25, 175), &limits, 1000, Time(2)).is_none());
         let released = backpressure.update(READER, queue(24, 176), &limits, 1000, Time(3)).unwrap().released;
         assert_eq!((released.tickets.len(), released.are_paused, backpressure.backlog_count()), (1, true, 0));
@@ -377,10 +379,10 @@ mod tests {
     fn publisher_stays_paused_while_peer_is_full() {
         let (mut backpressure, mut resumed) = (Backpressure::default(), Vec::new());
         backpressure.pause_for_peers(Some(READER), PeerSet::default().with(PeerSlot(1)));
-        [READER, SessionHandle { slot: 1, ..READER }].into_iter().for_each(|session| backpressure.pause(session));
+        [READER, SessionHandle { slot: Slot(1), ..READER }].into_iter().for_each(|session| backpressure.pause(session));
         for is_congested in [true, false] {
             backpressure.resume_all(|_| is_congested, |session| resumed.push((is_congested, session.slot)));
         }
-        assert_eq!(resumed, [(true, 1), (false, 0)]);
+        assert_eq!(resumed, [(true, Slot(1)), (false, Slot(0))]);
     }
 }

@@ -10,7 +10,7 @@ use mqtt::message::SharedMessage;
 use platform::hash::HashMap;
 use sparkplug::{Birth, Topic};
 
-use crate::worker::sessions::table::{SessionHandle, Sessions};
+use crate::worker::sessions::table::{SessionHandle, Sessions, Slot};
 
 /// For each worker. One birth can exceed it, because its size is unknown until it is parsed.
 const MAX_BYTES: usize = 32 << 20;
@@ -21,7 +21,7 @@ const SWEEP_INTERVAL_MS: u64 = 10_000;
 /// Identifies a connection.
 pub(crate) type Publisher = (SessionHandle, Epoch);
 
-pub(crate) fn publisher_at(sessions: &Sessions, slot: u32) -> Option<Publisher> {
+pub(crate) fn publisher_at(sessions: &Sessions, slot: Slot) -> Option<Publisher> {
     sessions.at(slot).filter(|entry| entry.conn.is_some()).map(|entry| (entry.handle(slot), entry.will_epoch))
 }
 
@@ -182,7 +182,8 @@ mod tests {
 
     #[test]
     fn full_table_refuses_births_until_connections_close() {
-        let (mut births, publisher) = (Births::default(), Some((SessionHandle { slot: 0, incarnation: 1 }, Epoch(1))));
+        let (mut births, publisher) =
+            (Births::default(), Some((SessionHandle { slot: Slot(0), incarnation: 1 }, Epoch(1))));
         births.configure(Readers { rules: true, watches: false }, None);
         let json = serde_json::json!({"metrics": [{"name": "n".repeat(MAX_BYTES / 32)}]});
         let payload = sparkplug::from_json(json.to_string().as_bytes()).unwrap();

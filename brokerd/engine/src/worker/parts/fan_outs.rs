@@ -10,6 +10,8 @@ use brokerd_base::router::{OnDelivered, Subscriber};
 use mqtt::message::SharedMessage;
 use mqtt::{Message, Qos};
 
+use crate::worker::sessions::table::Slot;
+
 /// The sessions that share a commit. Their entries take a few milliseconds.
 const SLICE_SESSIONS: usize = 512;
 /// Beyond this many messages, the oldest goes to all its sessions at once.
@@ -31,7 +33,7 @@ pub(crate) struct Slice {
 struct FanOut {
     message: SharedMessage,
     /// By session and serial.
-    left: BTreeMap<(u32, u32), Subscriber>,
+    left: BTreeMap<(Slot, u32), Subscriber>,
     done: Option<Arc<OnDelivered>>,
 }
 
@@ -65,7 +67,7 @@ impl FanOuts {
     }
 
     pub(crate) fn push(&mut self, Slice { message, subscribers, done }: Slice) {
-        let left = subscribers.into_iter().map(|one| ((one.session, one.serial), one)).collect();
+        let left = subscribers.into_iter().map(|one| ((Slot(one.session), one.serial), one)).collect();
         self.waiting.push_back(FanOut { message, left, done });
     }
 
@@ -74,7 +76,7 @@ impl FanOuts {
         let (oldest, mut subscribers) = (self.waiting.front_mut()?, Vec::<Subscriber>::new());
         while let Some(next) = oldest.left.first_entry()
             && (subscribers.len() < self.slice_size
-                || subscribers.last().is_none_or(|last| last.session == next.key().0))
+                || subscribers.last().is_none_or(|last| Slot(last.session) == next.key().0))
         {
             subscribers.push(next.remove());
         }
@@ -84,7 +86,7 @@ impl FanOuts {
     }
 
     /// The messages that a session still lacks, in order.
-    pub(crate) fn take_for(&mut self, slot: u32) -> Vec<Slice> {
+    pub(crate) fn take_for(&mut self, slot: Slot) -> Vec<Slice> {
         let take = |fan_out: &mut FanOut| {
             let own: Vec<_> =
                 fan_out.left.extract_if((slot, 0)..=(slot, u32::MAX), |_, _| true).map(|(_, one)| one).collect();

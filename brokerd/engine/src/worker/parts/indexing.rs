@@ -8,7 +8,7 @@ use mqtt::session::{Ended, FilterBatch, Granted, Requested};
 use mqtt::{PacketId, ReasonCode};
 use platform::hash::HashSet;
 
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 
 /// Maximum number of changes per turn, which take about a millisecond.
 pub(crate) const MAX_CHANGES_PER_TURN: usize = 1024;
@@ -26,7 +26,7 @@ pub(crate) enum PostponedWork {
     Subscribe(Box<SubscribeProgress>),
     Unsubscribe(UnsubscribeProgress),
     /// Subscriptions of an ended session in this slot.
-    Unindex(u32, Ended),
+    Unindex(Slot, Ended),
     /// A client that has used up its budget of rule steps for the turn, so its other packets wait. The index does not change.
     Deferred(SessionHandle),
 }

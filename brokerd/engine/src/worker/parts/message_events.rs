@@ -210,6 +210,7 @@ mod tests {
 
     use super::*;
     use crate::worker::parts::testing;
+    use crate::worker::sessions::table::Slot;
 
     fn selecting(selected: &[MessageEvent]) -> MessageEvents {
         let mut events = MessageEvents::new();
@@ -227,7 +228,12 @@ mod tests {
         assert_eq!(kinds.map(|kind| events.is_notable_ack(kind)), [true, true, true, false]);
         events.record_dropped(None, &message, "no_subscribers");
         assert!(events.names_publishers() && !events.needs_run());
-        events.record_delivery(testing::sessions(&["pump"]).at(0).unwrap(), None, Some(&message), Qos::AtLeastOnce);
+        events.record_delivery(
+            testing::sessions(&["pump"]).at(Slot(0)).unwrap(),
+            None,
+            Some(&message),
+            Qos::AtLeastOnce,
+        );
         assert_eq!([events.needs_run(), events.needs_run()], [true, false]);
     }
 

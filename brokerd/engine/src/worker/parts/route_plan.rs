@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use brokerd_base::router::{GroupTarget, PeerSet, Subscriber, Target};
 
+use crate::worker::sessions::table::Slot;
+
 /// The receivers of one message.
 pub(crate) struct RoutePlan<'a> {
     /// The worker that routes it.
@@ -18,7 +20,7 @@ pub(crate) struct RoutePlan<'a> {
     /// Whether this worker's offline sessions get the message in later turns.
     pub(crate) is_fan_out: bool,
     /// The sessions for which the publisher has to wait, by worker and slot.
-    pub(crate) slow_receivers: &'a [(u16, u32)],
+    pub(crate) slow_receivers: &'a [(u16, Slot)],
     /// Whether the acknowledgement leaves in a later turn even if no receiver has to confirm.
     pub(crate) is_ack_late: bool,
 }
@@ -31,7 +33,7 @@ pub(crate) enum Dispatch<'a> {
     OwnMember(&'a Arc<str>, &'a Subscriber),
     OtherMember(&'a Arc<str>, &'a Subscriber),
     Peers(PeerSet),
-    AwaitSlowReceivers(&'a [(u16, u32)]),
+    AwaitSlowReceivers(&'a [(u16, Slot)]),
     /// An acknowledgement waits for the commit of its own turn anyway. One that leaves later needs this.
     AwaitOwnCommit,
 }
@@ -118,7 +120,7 @@ mod tests {
         subscribers: Vec<Subscriber>,
         groups: Vec<GroupTarget>,
         peers: PeerSet,
-        slow: Vec<(u16, u32)>,
+        slow: Vec<(u16, Slot)>,
         flags: [bool; 3],
     }
 
@@ -162,7 +164,7 @@ mod tests {
             subscribers.sort_by_key(|it| it.worker);
             let targets = members.into_iter().map(|it| it.map_or(Target::There(PeerSlot(0)), Target::Here));
             let groups = targets.map(|target| GroupTarget { group: "g".into(), target }).collect();
-            let slow = subscribers.iter().take(slow).map(|it| (it.worker, it.session)).collect();
+            let slow = subscribers.iter().take(slow).map(|it| (it.worker, Slot(it.session))).collect();
             Receivers { subscribers, groups, peers: PeerSet(peers), slow, flags }
         }
     }

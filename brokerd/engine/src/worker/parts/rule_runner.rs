@@ -22,7 +22,7 @@ use sparkplug::Birth;
 
 use crate::worker::parts::message_events::WaitingEvent;
 use crate::worker::parts::presence::{NODE_FAILED, scope};
-use crate::worker::sessions::table::{SessionHandle, Sessions};
+use crate::worker::sessions::table::{SessionHandle, Sessions, Slot};
 
 /// Well below the step limit of a rule, so that two expensive messages never share a turn.
 const MAX_STEPS_PER_TURN: usize = rules::MAX_STEPS / 4;
@@ -322,7 +322,7 @@ pub(crate) fn event_contexts(message: &Message, id: u128) -> Vec<Context> {
 /// The publisher of a message.
 #[derive(Clone, Copy)]
 pub(crate) enum Sender<'s> {
-    Connected(u32),
+    Connected(Slot),
     /// The client of a will or a delayed message.
     Offline(&'s str, &'s Identity),
     Operator,
@@ -338,7 +338,7 @@ mod tests {
     fn client_is_deferred_after_step_budget() {
         let mut runner =
             RuleRunner::new(0, "n1".into(), brokerd_base::metrics::Metrics::default().block(), Arc::default());
-        let (pump, half) = (Some(SessionHandle { slot: 0, incarnation: 1 }), MAX_STEPS_PER_TURN / 2);
+        let (pump, half) = (Some(SessionHandle { slot: Slot(0), incarnation: 1 }), MAX_STEPS_PER_TURN / 2);
         let turns = [(pump, 1), (pump, 1), (pump, 1), (pump, 2), (None, 2), (None, 2)];
         assert_eq!(
             turns.map(|(client, now)| runner.spend_step_budget((client, Time(now)), half)),

@@ -11,7 +11,7 @@ use mqtt::session::Session;
 use mqtt::{Qos, Time, Version};
 
 use crate::worker::sessions::history::SessionHistory;
-use crate::worker::sessions::table::Sessions;
+use crate::worker::sessions::table::{Sessions, Slot};
 use crate::worker::settings;
 use crate::worker::settings::Settings;
 
@@ -40,6 +40,6 @@ pub(crate) fn sessions(client_ids: &[&str]) -> Sessions {
     sessions
 }
 
-pub(crate) const fn subscriber(slot: u32) -> Subscriber {
-    Subscriber { session: slot, serial: 1, subscription_id: 0, worker: 0, qos: Qos::AtLeastOnce, flags: 0 }
+pub(crate) const fn subscriber(slot: Slot) -> Subscriber {
+    Subscriber { session: slot.0, serial: 1, subscription_id: 0, worker: 0, qos: Qos::AtLeastOnce, flags: 0 }
 }

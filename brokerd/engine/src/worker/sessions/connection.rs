@@ -9,6 +9,7 @@ use crate::worker::sessions::access::AccessState;
 use crate::worker::sessions::barriers::OutputBarriers;
 use crate::worker::sessions::partials::PartialPacket;
 use crate::worker::sessions::publish_rhythm::PublishRhythm;
+use crate::worker::sessions::table::Slot;
 
 pub(crate) struct Conn {
     pub(crate) transport: Transport,
@@ -79,9 +80,9 @@ impl Conn {
 
     /// Records that the kernel takes no more output. If the socket cannot be registered for write events, the
     /// connection counts as broken.
-    pub(crate) fn block(&mut self, registry: &Registry, slot: u32) {
+    pub(crate) fn block(&mut self, registry: &Registry, slot: Slot) {
         self.is_blocked = true;
-        self.is_broken |= self.transport.tell_when_writable(registry, slot).is_err();
+        self.is_broken |= self.transport.tell_when_writable(registry, slot.0).is_err();
     }
 
     /// Adds a barrier after the first `at` bytes. Returns whether it is the first of this turn.

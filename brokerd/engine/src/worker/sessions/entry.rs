@@ -11,7 +11,7 @@ use crate::worker::sessions::access::{AccessState, connection_info};
 use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::replays::RetainedReplays;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 
 pub(crate) struct Entry {
     pub(crate) session: Session,
@@ -76,7 +76,7 @@ impl Entry {
         Some(Sid(self.raw_sid)).filter(|sid| sid.0 != 0)
     }
 
-    pub(crate) const fn handle(&self, slot: u32) -> SessionHandle {
+    pub(crate) const fn handle(&self, slot: Slot) -> SessionHandle {
         SessionHandle { slot, incarnation: self.incarnation }
     }
 

@@ -4,6 +4,8 @@ use std::hash::BuildHasher;
 
 use hashbrown::HashTable;
 
+use crate::worker::sessions::table::Slot;
+
 #[derive(Default)]
 pub(crate) struct IdIndex {
     table: HashTable<IndexEntry>,
@@ -13,29 +15,29 @@ pub(crate) struct IdIndex {
 /// Contains the hash, so that the table can grow without access to the sessions.
 struct IndexEntry {
     hash: u32,
-    slot: u32,
+    slot: Slot,
 }
 
 impl IdIndex {
     /// Finds the slot of a client id. `is_its` checks whether the session in a slot has this id.
-    pub(crate) fn find(&self, client_id: &str, is_its: impl Fn(u32) -> bool) -> Option<u32> {
+    pub(crate) fn find(&self, client_id: &str, is_its: impl Fn(Slot) -> bool) -> Option<Slot> {
         let hash = self.hash(client_id);
         let place = self.table.find(widen_hash(hash), |place| place.hash == hash && is_its(place.slot))?;
         Some(place.slot)
     }
 
-    pub(crate) fn insert(&mut self, client_id: &str, slot: u32) {
+    pub(crate) fn insert(&mut self, client_id: &str, slot: Slot) {
         let hash = self.hash(client_id);
         self.table.insert_unique(widen_hash(hash), IndexEntry { hash, slot }, |place| widen_hash(place.hash));
     }
 
-    pub(crate) fn remove(&mut self, client_id: &str, slot: u32) {
+    pub(crate) fn remove(&mut self, client_id: &str, slot: Slot) {
         if let Ok(place) = self.table.find_entry(widen_hash(self.hash(client_id)), |place| place.slot == slot) {
             place.remove();
         }
     }
 
-    pub(crate) fn slots(&self) -> impl Iterator<Item = u32> {
+    pub(crate) fn slots(&self) -> impl Iterator<Item = Slot> {
         self.table.iter().map(|place| place.slot)
     }
 
@@ -75,13 +77,13 @@ mod tests {
     fn ids_are_found_after_removals() {
         assert_eq!(size_of::<IndexEntry>(), 8);
         let (mut ids, names) = (IdIndex::default(), (0..5_000).map(|n| format!("device-{n}")).collect::<Vec<_>>());
-        let find = |ids: &IdIndex, at: usize| ids.find(&names[at], |slot| slot as usize == at);
-        (0..5_000).for_each(|at| ids.insert(&names[at], u32::try_from(at).unwrap()));
-        (0..5_000).step_by(3).for_each(|at| ids.remove(&names[at], u32::try_from(at).unwrap()));
-        ids.remove("device-1", 2);
+        let find = |ids: &IdIndex, at: usize| ids.find(&names[at], |slot| slot.0 as usize == at);
+        (0..5_000).for_each(|at| ids.insert(&names[at], Slot(u32::try_from(at).unwrap())));
+        (0..5_000).step_by(3).for_each(|at| ids.remove(&names[at], Slot(u32::try_from(at).unwrap())));
+        ids.remove("device-1", Slot(2));
         ids.shrink_to_fit();
         for at in 0..5_000 {
-            assert_eq!(find(&ids, at), (at % 3 != 0).then(|| u32::try_from(at).unwrap()), "{at}");
+            assert_eq!(find(&ids, at), (at % 3 != 0).then(|| Slot(u32::try_from(at).unwrap())), "{at}");
         }
         assert_eq!(ids.slots().count(), 3_333);
     }

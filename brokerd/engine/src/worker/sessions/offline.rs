@@ -8,6 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use mqtt::ReasonCode;
 use mqtt::session::Closing;
 
+use crate::worker::sessions::table::Slot;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LimitState {
     /// The session may have come from another node. It never counts here, so a sleeping device may wake and sleep again.
@@ -42,18 +44,18 @@ impl OfflineCount {
     }
 
     /// Makes the limit apply to a session, because its client has created it on this node.
-    pub(crate) fn apply_limit(&mut self, slot: u32) {
-        self.states.resize(self.states.len().max(slot as usize + 1), LimitState::Exempt);
+    pub(crate) fn apply_limit(&mut self, slot: Slot) {
+        self.states.resize(self.states.len().max(slot.0 as usize + 1), LimitState::Exempt);
         self.change(slot, LimitState::Exempt, LimitState::Limited);
     }
 
     /// Counts an offline session, unless it is exempt. Returns the node's new total, which differs for simultaneous calls.
-    pub(crate) fn count(&mut self, slot: u32) -> Option<usize> {
+    pub(crate) fn count(&mut self, slot: Slot) -> Option<usize> {
         self.change(slot, LimitState::Limited, LimitState::Counted).then(|| self.node_total.fetch_add(1, Relaxed) + 1)
     }
 
     /// An offline session gets a connection.
-    pub(crate) fn resume(&mut self, slot: u32) {
+    pub(crate) fn resume(&mut self, slot: Slot) {
         self.local = self.local.saturating_sub(1);
         if self.change(slot, LimitState::Counted, LimitState::Limited) {
             self.node_total.fetch_sub(1, Relaxed);
@@ -61,13 +63,13 @@ impl OfflineCount {
     }
 
     /// An offline session ends, or leaves the node.
-    pub(crate) fn remove(&mut self, slot: u32) {
+    pub(crate) fn remove(&mut self, slot: Slot) {
         self.resume(slot);
         self.change(slot, LimitState::Limited, LimitState::Exempt);
     }
 
-    fn change(&mut self, slot: u32, from: LimitState, to: LimitState) -> bool {
-        let Some(state) = self.states.get_mut(slot as usize).filter(|it| **it == from) else { return false };
+    fn change(&mut self, slot: Slot, from: LimitState, to: LimitState) -> bool {
+        let Some(state) = self.states.get_mut(slot.0 as usize).filter(|it| **it == from) else { return false };
         *state = to;
         true
     }

@@ -81,14 +81,15 @@ impl PartialPacketBudget {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::worker::sessions::table::Slot;
 
     fn session(slot: u32) -> PartialOwner {
-        PartialOwner::Session(SessionHandle { slot, incarnation: 1 })
+        PartialOwner::Session(SessionHandle { slot: Slot(slot), incarnation: 1 })
     }
 
     fn slot_of(holder: Option<PartialOwner>) -> Option<u32> {
         match holder {
-            Some(PartialOwner::Session(session)) => Some(session.slot),
+            Some(PartialOwner::Session(session)) => Some(session.slot.0),
             _ => None,
         }
     }

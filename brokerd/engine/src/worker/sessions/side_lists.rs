@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 
 /// Sessions are identified by slot, so that those that have moved cannot pile up.
-pub(crate) struct SideLists<T>(BTreeMap<u32, (SessionHandle, Vec<T>)>);
+pub(crate) struct SideLists<T>(BTreeMap<Slot, (SessionHandle, Vec<T>)>);
 
 impl<T> Default for SideLists<T> {
     fn default() -> Self {

@@ -19,7 +19,7 @@ use crate::worker::parts::takeover::late_messages::MAX_SESSIONS;
 use crate::worker::parts::takeover::seen::DuplicateFilter;
 use crate::worker::parts::takeover::watermarks::Watermarks;
 use crate::worker::sessions::entry::MoveState;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::Shard;
 use crate::worker::shard::close::CLAIM_GRACE;
 use crate::worker::turn::ConfirmWaiter;
@@ -114,7 +114,7 @@ impl Shard {
     /// Delivers an entry of a partition log to one session that is still moving here.
     pub(crate) fn deliver_to_moving_session(&mut self, session: SessionHandle, entry: &LogEntry) {
         let mut subscribers = self.local_subscribers(entry.message.topic());
-        subscribers.retain(|one| self.sessions.handle(one.session) == Some(session));
+        subscribers.retain(|one| self.sessions.handle(Slot(one.session)) == Some(session));
         self.deliver_local(&entry.message, &subscribers, self.find_publisher(&subscribers, entry.publisher), true);
     }
 
@@ -219,7 +219,7 @@ impl Shard {
     }
 
     /// Marks a session as owned by this node for certain, and starts its timers.
-    pub(super) fn confirm_ownership(&mut self, slot: u32) {
+    pub(super) fn confirm_ownership(&mut self, slot: Slot) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         entry.move_state = MoveState::Settled;
         if !entry.is_departing {
@@ -230,7 +230,7 @@ impl Shard {
     }
 
     /// Deletes a session that another store has. The registrar is not notified, because the session has not ended.
-    pub(super) fn discard_duplicate_session(&mut self, slot: u32) {
+    pub(super) fn discard_duplicate_session(&mut self, slot: Slot) {
         self.log().session_state(slot, "discarded a session that another node has");
         self.unstore_session(slot);
         if let Some((client_id, _)) = self.evict_session(slot) {
@@ -271,7 +271,7 @@ impl Shard {
         &mut self,
         node: NodeTag,
         entry: &LogEntry,
-        from: Option<u32>,
+        from: Option<Slot>,
         done: &Arc<OnDelivered>,
     ) -> bool {
         let subscribers = self.local_subscribers(entry.message.topic());
@@ -279,7 +279,7 @@ impl Shard {
         let mut gaps = std::mem::take(self.arrivals.gaps());
         let lacks = |of: &&[Subscriber]| {
             self.sessions
-                .handle(of[0].session)
+                .handle(Slot(of[0].session))
                 .is_some_and(|it| gaps.record_if_missing(node, it, entry.position, entry.message.id))
         };
         let lacking: Vec<_> =

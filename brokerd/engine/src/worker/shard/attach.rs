@@ -18,6 +18,7 @@ use crate::worker::parts::client_log::{ClientInfo, SESSION_OF_OTHER_USER};
 use crate::worker::parts::takeover::claims::{default_claim, holder_of};
 use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::SessionHistory;
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 use crate::worker::shard::route::is_bridge_status;
 
@@ -31,7 +32,7 @@ impl Shard {
         mut identity: Identity,
         epoch: Epoch,
         place: Option<Sid>,
-    ) -> Option<u32> {
+    ) -> Option<Slot> {
         self.authorizer.policy().renew_client_rules(&negotiated.client_id, &mut identity);
         let existing = self.sessions.find(&negotiated.client_id);
         if existing.and_then(|slot| self.sessions.at(slot)).is_some_and(|entry| entry.epoch > epoch) {
@@ -83,7 +84,7 @@ impl Shard {
         let (connack, limit) = (terms.connack(resumed.is_some()), terms.maximum_packet_size);
         let entry = self.sessions.at_mut(slot)?;
         // Do this before writing or closing, because both register the socket under its slot.
-        let is_broken = transport.name(&self.registry, slot).is_err();
+        let is_broken = transport.name(&self.registry, slot.0).is_err();
         entry.conn = Some(Conn { is_broken, ..Conn::new(transport, connected) });
         if !entry.is_bridge() {
             self.shared.connected.add();
@@ -121,7 +122,7 @@ impl Shard {
     }
 
     /// Handles bytes that arrived after the CONNECT, and schedules another read if necessary.
-    pub(crate) fn start_reading(&mut self, slot: u32, rest: &[u8]) {
+    pub(crate) fn start_reading(&mut self, slot: Slot, rest: &[u8]) {
         self.auto_subscribe(slot);
         if !rest.is_empty() {
             self.begin_turn();

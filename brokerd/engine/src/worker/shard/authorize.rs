@@ -9,7 +9,7 @@ use mqtt::packet::{Packet, Publish};
 use crate::worker::mailbox::command::{AfterAuthz, Command, QueryPurpose};
 use crate::worker::parts::authorizer::{Requester, strip_exclusive_prefix};
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::settings::client_topics::ClientTopics;
 use crate::worker::shard::Shard;
 
@@ -24,7 +24,7 @@ impl Shard {
 
     /// Returns false if the packet must stay unread. It is then decoded again, after the answers.
     #[inline(never)]
-    pub(super) fn preauthorize(&mut self, slot: u32, packet: &Packet<'_>) -> bool {
+    pub(super) fn preauthorize(&mut self, slot: Slot, packet: &Packet<'_>) -> bool {
         let Some(entry) = self.sessions.at(slot) else { return true };
         match packet {
             _ if entry.conn.as_ref().is_some_and(|conn| conn.awaits_authz) => false,
@@ -45,7 +45,7 @@ impl Shard {
         }
     }
 
-    fn preauthorize_publish(&mut self, slot: u32, publish: &Publish<'_>) -> bool {
+    fn preauthorize_publish(&mut self, slot: Slot, publish: &Publish<'_>) -> bool {
         let Some(entry) = self.sessions.at_mut(slot) else { return true };
         // The topic must be the one that the session will see: see `Shard::map_and_handle`.
         let topics = ClientTopics { rewrite: &self.shared.rewrite, entry };
@@ -69,7 +69,7 @@ impl Shard {
     /// Queries the sources about filters without a cached answer. Returns false if the client must wait.
     pub(super) fn preauthorize_filters(
         &mut self,
-        slot: u32,
+        slot: Slot,
         filters: &mut dyn Iterator<Item = (String, Qos)>,
         then: AfterAuthz,
     ) -> bool {
@@ -84,14 +84,14 @@ impl Shard {
     }
 
     /// Stops reading a client until its queries are answered.
-    fn pause_for_authz(&mut self, slot: u32, questions: Vec<AuthzQuery>, then: AfterAuthz) {
+    fn pause_for_authz(&mut self, slot: Slot, questions: Vec<AuthzQuery>, then: AfterAuthz) {
         self.sessions.conn_mut(slot).into_iter().for_each(|conn| conn.awaits_authz = true);
         self.query_for_client(slot, questions, |asker| QueryPurpose::Packet(asker, then));
     }
 
     pub(super) fn query_for_client(
         &mut self,
-        slot: u32,
+        slot: Slot,
         questions: Vec<AuthzQuery>,
         purpose: impl FnOnce(Requester) -> QueryPurpose,
     ) {
@@ -167,7 +167,7 @@ impl Shard {
     #[cold]
     pub(super) fn record_denial(
         &mut self,
-        slot: u32,
+        slot: Slot,
         action: Action<'_>,
         (qos, retain): (Qos, bool),
         verdict: Verdict,

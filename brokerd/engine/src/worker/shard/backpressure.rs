@@ -9,19 +9,20 @@ use mqtt::session::Granted;
 use mqtt::{Qos, topic};
 
 use crate::worker::parts::backpressure::{FlowChange, QueueState};
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 
 impl Shard {
     /// Returns the receivers for which the publisher must wait, by worker and slot.
-    pub(super) fn slow_receivers(&mut self, matches: &Matches, from: Option<u32>) -> Vec<(u16, u32)> {
+    pub(super) fn slow_receivers(&mut self, matches: &Matches, from: Option<Slot>) -> Vec<(u16, Slot)> {
         // Keep reading a publisher that has messages in flight itself. Otherwise two clients that send to each other
         // could wait forever.
-        let is_owing = |slot: u32| self.sessions.at(slot).is_some_and(|entry| entry.session.depths().0 > 0);
+        let is_owing = |slot: Slot| self.sessions.at(slot).is_some_and(|entry| entry.session.depths().0 > 0);
         self.backpressure.awaited_receivers(matches, from.filter(|slot| !is_owing(*slot)))
     }
 
     /// Makes a publication wait for these sessions. Sessions that have caught up meanwhile confirm at once.
-    pub(super) fn wait_for_receivers(&self, held: &[(u16, u32)], ticket: Option<Ticket>) {
+    pub(super) fn wait_for_receivers(&self, held: &[(u16, Slot)], ticket: Option<Ticket>) {
         let Some(ticket) = ticket else { return };
         self.counters.count(Counter::PublishersWaited);
         let confirmed = self.backpressure.wait_for(held, ticket);
@@ -31,7 +32,7 @@ impl Shard {
     }
 
     /// Checks the queue of a session after a step that changed it.
-    pub(super) fn check_queue(&mut self, slot: u32) {
+    pub(super) fn check_queue(&mut self, slot: Slot) {
         if self.out.has_drops() {
             self.record_drop_events(slot);
         }
@@ -58,14 +59,14 @@ impl Shard {
     }
 
     #[cold]
-    fn record_drop_events(&mut self, slot: u32) {
+    fn record_drop_events(&mut self, slot: Slot) {
         let (drops, Some(entry)) = (self.out.take_drops(), self.sessions.at(slot)) else { return };
         drops.iter().for_each(|dropped| self.message_events.record_session_drop(entry, dropped));
         self.schedule_message_events();
     }
 
     /// Releases the publishers of a session, because it has caught up or lost its connection.
-    pub(super) fn end_backlog(&mut self, slot: u32) {
+    pub(super) fn end_backlog(&mut self, slot: Slot) {
         if let Some(change) = self.backpressure.end_backlog(slot) {
             self.apply_flow_change(slot, change);
         }
@@ -83,7 +84,7 @@ impl Shard {
         }
     }
 
-    fn apply_flow_change(&mut self, slot: u32, FlowChange { is_flowing, mut released }: FlowChange) {
+    fn apply_flow_change(&mut self, slot: Slot, FlowChange { is_flowing, mut released }: FlowChange) {
         if let Some((entry, is_flowing)) = self.sessions.at_mut(slot).zip(is_flowing) {
             entry.session.flow(is_flowing);
             self.update_member(slot);
@@ -100,7 +101,7 @@ impl Shard {
 
     /// Checks a queue with its own limits after a step that changed it. It accepts messages again when an eighth of it is
     /// free, because each change reaches all nodes.
-    pub(super) fn check_custom_queue(&mut self, slot: u32) {
+    pub(super) fn check_custom_queue(&mut self, slot: Slot) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let (limits, bytes) = (
             &self.shared.settings.custom_queues.limits_for_tag(entry.queue_limits_index()).queue,
@@ -115,7 +116,7 @@ impl Shard {
     }
 
     #[cold]
-    fn begin_refusing(&mut self, slot: u32) {
+    fn begin_refusing(&mut self, slot: Slot) {
         let Some(entry) = self.sessions.at(slot) else { return };
         // Other members get the messages of a shared subscription. QoS 0 is dropped and counted.
         let is_refused = |one: &&Granted| !one.is_shared() && one.options.qos != Qos::AtMostOnce;
@@ -124,7 +125,7 @@ impl Shard {
         let filters: Vec<Arc<str>> = filters.map(Into::into).collect();
         for filter in &filters {
             let subscriber = Subscriber {
-                session: slot,
+                session: slot.0,
                 serial: 0,
                 subscription_id: 0,
                 worker: self.worker,
@@ -141,13 +142,13 @@ impl Shard {
 
     /// Accepts messages again, because the queue has capacity, or because the session or its subscriptions change. A
     /// queue that is still full refuses again after the next message.
-    pub(super) fn end_refusing(&mut self, slot: u32) {
+    pub(super) fn end_refusing(&mut self, slot: Slot) {
         let Some(filters) = self.backpressure.end_refusing(slot) else { return };
         for filter in filters {
             let last = || {
                 self.shared.forward.route_changed(&filter, false);
             };
-            self.shared.index.unsubscribe(&filter, self.worker, slot, last);
+            self.shared.index.unsubscribe(&filter, self.worker, slot.0, last);
         }
         if let Some(entry) = self.sessions.at(slot) {
             let client = &**entry.session.client_id();
@@ -158,11 +159,11 @@ impl Shard {
     /// Whether a full queue refuses this topic. A client never waits for itself: a bridge could not empty its queue if
     /// that queue refused what the bridge fetches.
     #[cold]
-    pub(super) fn hits_full_queue(&mut self, topic: &str, from: Option<u32>) -> bool {
+    pub(super) fn hits_full_queue(&mut self, topic: &str, from: Option<Slot>) -> bool {
         let mut matches = std::mem::take(&mut self.turn.matches);
         matches.clear();
         self.shared.index.full_queues(topic, &mut matches);
-        let is_own = |one: &Subscriber| one.worker == self.worker && Some(one.session) == from;
+        let is_own = |one: &Subscriber| one.worker == self.worker && Some(Slot(one.session)) == from;
         let is_refused = !matches.local.iter().all(is_own) || !matches.remote.intersection(self.turn.up).is_empty();
         self.turn.matches = matches;
         if is_refused {
@@ -173,7 +174,7 @@ impl Shard {
     }
 
     /// Resumes reading a client once it no longer has too many outstanding acknowledgements.
-    pub(super) fn resume_reading(&mut self, slot: u32) {
+    pub(super) fn resume_reading(&mut self, slot: Slot) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -205,7 +206,7 @@ impl Shard {
     }
 
     #[cold]
-    pub(super) fn pause_for_peers(&mut self, from: Option<u32>, peers: PeerSet) {
+    pub(super) fn pause_for_peers(&mut self, from: Option<Slot>, peers: PeerSet) {
         self.backpressure.pause_for_peers(from.and_then(|slot| self.sessions.handle(slot)), peers);
     }
 }

@@ -12,6 +12,7 @@ use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::access::cert_chain;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::offline::{OfflineCount, is_interruption};
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, ended_members, handover};
 
 /// Minimum bytes per second of an unfinished packet for its client to count as alive. Even the slowest modems exceed
@@ -24,7 +25,7 @@ pub(super) const CLAIM_GRACE: u64 = 100;
 impl Shard {
     /// Closes a connection. MQTT 5 clients get a DISCONNECT with the reason. Flushes the buffer once without waiting,
     /// because a client that does not read could otherwise keep its connection forever.
-    pub(super) fn close(&mut self, slot: u32, closing: Closing) {
+    pub(super) fn close(&mut self, slot: Slot, closing: Closing) {
         self.process_input_before_close(slot, closing);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
@@ -53,14 +54,14 @@ impl Shard {
         self.drop_conn(slot, closing);
     }
 
-    pub(crate) fn disconnect(&mut self, slot: u32, reason: ReasonCode) {
+    pub(crate) fn disconnect(&mut self, slot: Slot, reason: ReasonCode) {
         if reason == ReasonCode::SessionTakenOver {
             self.log().report_takeover(slot);
         }
         self.close(slot, Closing::Server(reason));
     }
 
-    fn drop_conn(&mut self, slot: u32, closing: Closing) {
+    fn drop_conn(&mut self, slot: Slot, closing: Closing) {
         let now = self.turn.now;
         let event = self.sessions.at(slot).and_then(|entry| self.presence.event(entry, "disconnected"));
         if self.sessions.at(slot).is_some_and(|entry| entry.history.received > 0) {
@@ -139,7 +140,7 @@ impl Shard {
     }
 
     /// Ends a session without a connection. Publishes its pending will and removes its subscriptions.
-    pub(crate) fn end_session(&mut self, slot: u32, why: Counter) {
+    pub(crate) fn end_session(&mut self, slot: Slot, why: Counter) {
         let jobs = ended_members::take_jobs(self, slot);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
@@ -178,7 +179,7 @@ impl Shard {
         self.sweep_timers();
     }
 
-    pub(super) fn handle_timeout(&mut self, slot: u32) {
+    pub(super) fn handle_timeout(&mut self, slot: Slot) {
         keep_for_claim(self, slot);
         let (now, write_buffer) = (self.turn.now, self.shared.settings.session.write_buffer);
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_moving()) else {
@@ -207,7 +208,7 @@ impl Shard {
     }
 
     /// Closes a connection whose client has connected again. Event rules learn whether that was a clean start.
-    pub(super) fn drop_taken_over(&mut self, slot: u32, is_clean: bool) {
+    pub(super) fn drop_taken_over(&mut self, slot: Slot, is_clean: bool) {
         self.presence.set_closing_for_clean_start(is_clean);
         self.disconnect(slot, ReasonCode::SessionTakenOver);
         self.presence.set_closing_for_clean_start(false);
@@ -215,7 +216,7 @@ impl Shard {
 
     /// Prepares the existing session for a CONNECT. Closes its connection, and ends it for a clean start. Returns its
     /// slot if it continues.
-    pub(super) fn prepare_existing_session(&mut self, slot: u32, clean_start: bool) -> Option<u32> {
+    pub(super) fn prepare_existing_session(&mut self, slot: Slot, clean_start: bool) -> Option<Slot> {
         let entry = self.sessions.at(slot)?;
         if entry.conn.is_some() {
             self.counters.count(Counter::SessionTakenover);
@@ -238,7 +239,7 @@ impl Shard {
 
 /// A session does not expire while a claim that came in time waits for the store or for other nodes. Its end would release
 /// the epoch of that claim, and leave the client without a place in the store.
-pub(crate) fn keep_for_claim(shard: &mut Shard, slot: u32) {
+pub(crate) fn keep_for_claim(shard: &mut Shard, slot: Slot) {
     let Some(entry) = shard.sessions.at_mut(slot).filter(|entry| entry.conn.is_none()) else { return };
     let since = shard.takeovers.pending_claims().since(entry.session.client_id());
     if since.is_some_and(|since| !entry.session.is_over(since)) {

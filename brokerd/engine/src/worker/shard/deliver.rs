@@ -21,7 +21,7 @@ use crate::worker::parts::fan_outs::{Slice, may_be_sliced};
 use crate::worker::parts::tracer::deliveries::BeforeDelivery;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::replays::{REPLAY_PAGE_SIZE, RetainedReplay};
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::settings::client_topics::WILDCARD_FLAGS;
 use crate::worker::settings::custom_queues::NEEDS_RECEIPT;
 use crate::worker::shard::{Shard, reassign};
@@ -84,13 +84,13 @@ impl Shard {
     }
 
     /// The publisher's own session, if it has moved here and uses No Local.
-    pub(super) fn find_publisher(&self, subscribers: &[Subscriber], publisher: u64) -> Option<u32> {
+    pub(super) fn find_publisher(&self, subscribers: &[Subscriber], publisher: u64) -> Option<Slot> {
         let is_own = |one: &&Subscriber| {
-            let entry = self.sessions.at(one.session);
+            let entry = self.sessions.at(Slot(one.session));
             one.flags & Subscriber::NO_LOCAL != 0
                 && entry.is_some_and(|entry| publisher_key(entry.session.client_id()) == publisher)
         };
-        subscribers.iter().filter(|_| publisher != 0).find(is_own).map(|one| one.session)
+        subscribers.iter().filter(|_| publisher != 0).find(is_own).map(|one| Slot(one.session))
     }
 
     /// Delivers to sessions of this worker. `subscribers` is sorted by session if a session can appear twice. `check`
@@ -99,11 +99,11 @@ impl Shard {
         &mut self,
         message: &SharedMessage,
         subscribers: &[Subscriber],
-        from: Option<u32>,
+        from: Option<Slot>,
         check: bool,
     ) {
         if !self.fan_outs.is_empty() {
-            subscribers.iter().for_each(|one| self.catch_up(one.session));
+            subscribers.iter().for_each(|one| self.catch_up(Slot(one.session)));
         }
         if let Some(span) = self.tracer.span_of(message) {
             let deliver = |shard: &mut Self| shard.deliver_to_sessions(message, subscribers, from, check);
@@ -118,7 +118,7 @@ impl Shard {
         &mut self,
         message: &SharedMessage,
         subscribers: &[Subscriber],
-        from: Option<u32>,
+        from: Option<Slot>,
         done: Option<&Arc<OnDelivered>>,
     ) {
         let is_calm = !self.is_stopping && matches!(self.turn.service, Service::Unreplicated | Service::Serving);
@@ -127,8 +127,9 @@ impl Shard {
             return self.deliver_local(message, subscribers, from, true);
         }
         let is_asleep = |entry: &Entry| entry.conn.is_none() && entry.sid().is_some() && !entry.is_moving();
-        let can_wait =
-            |one: &&Subscriber| from != Some(one.session) && self.sessions.at(one.session).is_some_and(is_asleep);
+        let can_wait = |one: &&Subscriber| {
+            from != Some(Slot(one.session)) && self.sessions.at(Slot(one.session)).is_some_and(is_asleep)
+        };
         let (later, now): (Vec<Subscriber>, Vec<Subscriber>) = subscribers.iter().partition(can_wait);
         if later.len() <= self.fan_outs.slice_size {
             return self.deliver_local(message, subscribers, from, true);
@@ -141,7 +142,7 @@ impl Shard {
 
     /// Gives a session the messages of fan-outs now, so that nothing overtakes them and no move leaves them behind.
     #[inline(never)]
-    pub(super) fn catch_up(&mut self, slot: u32) {
+    pub(super) fn catch_up(&mut self, slot: Slot) {
         self.fan_outs.take_for(slot).into_iter().for_each(|slice| self.deliver_slice(slice));
     }
 
@@ -165,7 +166,7 @@ impl Shard {
         &mut self,
         message: &SharedMessage,
         subscribers: &[Subscriber],
-        from: Option<u32>,
+        from: Option<Slot>,
         check: bool,
     ) {
         if self.tracer.is_on() {
@@ -178,7 +179,7 @@ impl Shard {
         &mut self,
         message: &SharedMessage,
         subscribers: &[Subscriber],
-        from: Option<u32>,
+        from: Option<Slot>,
         check: bool,
     ) {
         let mut delivery = Delivery {
@@ -189,7 +190,7 @@ impl Shard {
             shared: None,
         };
         for of_session in subscribers.chunk_by(|a, b| a.session == b.session) {
-            let slot = of_session[0].session;
+            let slot = Slot(of_session[0].session);
             let Some(entry) = self.sessions.at(slot) else {
                 continue;
             };
@@ -223,7 +224,7 @@ impl Shard {
     #[inline(never)]
     fn record_no_local(&mut self, message: &SharedMessage, of_session: &[Subscriber]) {
         if let Some(own) = of_session.iter().find(|one| one.flags & Subscriber::NO_LOCAL != 0)
-            && let Some(entry) = self.sessions.at(own.session)
+            && let Some(entry) = self.sessions.at(Slot(own.session))
         {
             self.message_events.record_delivery(entry, Some("no_local"), Some(message), message.qos.min(own.qos));
             self.schedule_message_events();
@@ -231,12 +232,12 @@ impl Shard {
     }
 
     #[cold]
-    fn deliver_traced(&mut self, message: &SharedMessage, subscribers: &[Subscriber], from: Option<u32>, check: bool) {
+    fn deliver_traced(&mut self, message: &SharedMessage, subscribers: &[Subscriber], from: Option<Slot>, check: bool) {
         let Some(mut outcomes) = self.tracer.begin_delivery(&self.sessions, message, subscribers) else {
             return self.deliver_untraced(message, subscribers, from, check);
         };
         for of_session in subscribers.chunk_by(|a, b| a.session == b.session) {
-            let before = BeforeDelivery::new(&self.sessions, of_session[0].session, self.out.tally);
+            let before = BeforeDelivery::new(&self.sessions, Slot(of_session[0].session), self.out.tally);
             self.deliver_untraced(message, of_session, from, check);
             self.tracer.delivered(&self.sessions, of_session, (&before, &self.out.tally), message, &mut outcomes);
         }
@@ -244,7 +245,7 @@ impl Shard {
     }
 
     /// Sends queued messages, then retained messages, as far as the write buffer has capacity.
-    pub(super) fn refill_output(&mut self, slot: u32) {
+    pub(super) fn refill_output(&mut self, slot: Slot) {
         self.step_session(slot, |session, limits, now, out| session.pump(limits, now, out));
         let mut used = 0;
         while used < REPLAY_BUDGET {
@@ -262,7 +263,7 @@ impl Shard {
     }
 
     /// Whether the session has a retained message to send, and the capacity to send it at once.
-    fn can_replay(&self, slot: u32) -> bool {
+    fn can_replay(&self, slot: Slot) -> bool {
         let room = self.shared.settings.session.write_buffer;
         self.sessions.at(slot).is_some_and(|entry| {
             entry.conn.as_ref().is_some_and(|conn| conn.wire.len() < room && conn.large.is_none())
@@ -271,7 +272,7 @@ impl Shard {
     }
 
     /// Sends as much of a page of retained messages as fits. The rest stays in the store.
-    fn replay_page(&mut self, slot: u32) -> ReplayProgress {
+    fn replay_page(&mut self, slot: Slot) -> ReplayProgress {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return ReplayProgress::Done;
         };
@@ -349,7 +350,7 @@ impl Shard {
         }
     }
 
-    pub(super) fn begin_arrival(&mut self, slot: u32, after: u64, is_collecting: bool) {
+    pub(super) fn begin_arrival(&mut self, slot: Slot, after: u64, is_collecting: bool) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let session = entry.handle(slot);
         self.arrivals.begin(session, after, entry.session.serials(), is_collecting);
@@ -364,7 +365,7 @@ impl Shard {
     }
 
     /// Starts the duplicate filter for a session that was restored with its node. Other nodes may hold messages for it.
-    pub(super) fn start_duplicate_filter(&mut self, slot: u32) {
+    pub(super) fn start_duplicate_filter(&mut self, slot: Slot) {
         let last = self.sessions.at(slot).map(|entry| entry.session.kept().last_seq);
         self.begin_arrival(slot, last.unwrap_or_default(), false);
     }
@@ -397,7 +398,7 @@ impl Shard {
     }
 
     /// What a departing session has received.
-    pub(super) fn watermarks_of(&self, slot: u32) -> Vec<MessageId> {
+    pub(super) fn watermarks_of(&self, slot: Slot) -> Vec<MessageId> {
         let own = MessageId { origin: self.shared.origin, worker: self.worker, sequence: self.last_sequence };
         self.sessions
             .handle(slot)
@@ -466,7 +467,7 @@ fn merge_subscriptions(
 /// The time of the turn may be long before that in the receipt. The history would then claim to be complete too early.
 #[cold]
 #[inline(never)]
-fn record_in_history(shard: &mut Shard, slot: u32, delivery: &Delivery) {
+fn record_in_history(shard: &mut Shard, slot: Slot, delivery: &Delivery) {
     let now = shard.shared.now();
     shard.step_session(slot, |session, limits, _, out| session.deliver(delivery, limits, now, out));
 }

@@ -17,7 +17,7 @@ use crate::worker::parts::takeover::TransferResult;
 use crate::worker::parts::takeover::arrivals::gap_marker;
 use crate::worker::parts::takeover::claims::{default_claim, ownership_of};
 use crate::worker::sessions::entry::{Entry, MoveState};
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::{Shard, ended_members, handover, open_publications};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -124,7 +124,7 @@ impl Shard {
     }
 
     /// Marks an offline session as owned by another node. It stays while messages for it may still arrive here.
-    pub(super) fn mark_departing(&mut self, slot: u32) {
+    pub(super) fn mark_departing(&mut self, slot: Slot) {
         let is_store_shared = self.journal.moves.is_store_shared;
         if is_store_shared {
             self.remove_reassigned(slot);
@@ -148,14 +148,14 @@ impl Shard {
     pub(super) fn drop_departed(&mut self, session: SessionHandle) {
         if self.sessions.get(session).is_some_and(|entry| entry.is_departing) {
             let (worker, slot) = (self.worker, session.slot);
-            tracing::debug!(worker, slot, "no node confirmed a transferred session: deleting it here");
+            tracing::debug!(worker, slot = slot.0, "no node confirmed a transferred session: deleting it here");
             self.drop_moved(slot);
         }
     }
 
     /// Deletes this node's copy of a session that lives on another node. Publishes no will, and does not delete the
     /// session from a shared store.
-    pub(super) fn drop_moved(&mut self, slot: u32) {
+    pub(super) fn drop_moved(&mut self, slot: Slot) {
         self.begin_turn();
         if !self.journal.moves.is_store_shared {
             self.unstore_session(slot);
@@ -170,7 +170,7 @@ impl Shard {
     }
 
     /// Removes an offline session from this worker. The store and other nodes are not notified.
-    pub(super) fn evict_session(&mut self, slot: u32) -> Option<(Arc<str>, Epoch)> {
+    pub(super) fn evict_session(&mut self, slot: Slot) -> Option<(Arc<str>, Epoch)> {
         let entry = self.sessions.at_mut(slot)?;
         let (client_id, session, epoch) = (entry.session.client_id().clone(), entry.handle(slot), entry.epoch);
         entry.session.keep(false);
@@ -192,7 +192,7 @@ impl Shard {
     }
 
     /// Ends the departure of a session. Returns whether there was one.
-    pub(super) fn cancel_departure(&mut self, slot: u32) -> bool {
+    pub(super) fn cancel_departure(&mut self, slot: Slot) -> bool {
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| entry.is_departing) else { return false };
         entry.is_departing = false;
         if entry.sid().is_none() {
@@ -212,7 +212,7 @@ impl Shard {
 
     /// Withdraws a departing session from its shared groups. A plain subscriber gets later messages on both nodes, but
     /// a group's message goes to one member only, and would be deleted with the session here.
-    pub(super) fn leave_groups(&self, slot: u32) {
+    pub(super) fn leave_groups(&self, slot: Slot) {
         for granted in self.groups_of(slot) {
             self.unindex(slot, &granted.filter);
         }
@@ -319,7 +319,7 @@ impl Shard {
 
     /// Adds the session without its messages. The record may span several pages, because clients may have many
     /// subscriptions. The remaining data follows with its last chunk.
-    fn write_session_record(&mut self, slot: u32, fetch: &Fetch, clock: Reading, page: &mut MovingPage) {
+    fn write_session_record(&mut self, slot: Slot, fetch: &Fetch, clock: Reading, page: &mut MovingPage) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let write = || {
             let mut record = Vec::new();
@@ -418,7 +418,7 @@ impl Shard {
     /// Handles the sessions that are still here after their offer. This node takes them back if no other node has them.
     pub(crate) fn finish_session_offer(&mut self, sessions: Vec<(Owned, Moved)>) {
         for (Owned { client_id, epoch, .. }, moved) in sessions {
-            let is_unchanged = |(_, entry): &(u32, &Entry)| entry.epoch == epoch && entry.conn.is_none();
+            let is_unchanged = |(_, entry): &(Slot, &Entry)| entry.epoch == epoch && entry.conn.is_none();
             let Some((slot, entry)) = self.sessions.find_entry(&client_id).filter(is_unchanged) else { continue };
             let session = entry.handle(slot);
             match moved {
@@ -464,7 +464,7 @@ impl Shard {
 }
 
 /// Deletes a session that is live on its new node, but may have ended there before it had fetched all jobs.
-fn drop_confirmed(shard: &mut Shard, slot: u32) {
+fn drop_confirmed(shard: &mut Shard, slot: Slot) {
     let jobs = ended_members::take_unfetched_jobs(shard, slot);
     shard.drop_moved(slot);
     if let Some(jobs) = jobs {

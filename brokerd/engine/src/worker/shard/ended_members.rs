@@ -13,17 +13,18 @@ use crate::worker::parts::groups::handovers::{Handover, StoredJobs, UnreadJobs};
 use crate::worker::parts::groups::reassignments::ReassignmentId;
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::former_groups::{self, Membership};
+use crate::worker::sessions::table::Slot;
 use crate::worker::sessions::unsent_jobs;
 use crate::worker::shard::{Shard, handover, reassign};
 
 /// Whether the session is or was a member, and the store may have jobs of it.
-pub(crate) fn may_have_jobs(shard: &Shard, slot: u32) -> bool {
+pub(crate) fn may_have_jobs(shard: &Shard, slot: Slot) -> bool {
     let Some(entry) = shard.sessions.at(slot) else { return false };
     entry.session.shared_subscriptions().next().is_some() || !shard.members.former.of(entry.handle(slot)).is_empty()
 }
 
 /// Takes the jobs of a session that is about to end. Send them once the session has left its groups.
-pub(super) fn take_jobs(shard: &mut Shard, slot: u32) -> Option<Handover> {
+pub(super) fn take_jobs(shard: &mut Shard, slot: Slot) -> Option<Handover> {
     let groups = reassign::all_memberships(shard, slot);
     if groups.is_empty() {
         return None;
@@ -45,7 +46,7 @@ pub(super) fn take_jobs(shard: &mut Shard, slot: u32) -> Option<Handover> {
 }
 
 /// Whether some jobs of the session may be only in this node's store.
-pub(crate) fn has_unread_jobs(shard: &Shard, slot: u32) -> bool {
+pub(crate) fn has_unread_jobs(shard: &Shard, slot: Slot) -> bool {
     shard.sessions.at(slot).is_some_and(|entry| {
         let is_complete = matches!(entry.move_state, MoveState::Settled | MoveState::Loaded);
         is_complete && reassign::owns_stored_queue(shard, entry) && shard.members.has_unread_jobs(entry.handle(slot))
@@ -53,7 +54,7 @@ pub(crate) fn has_unread_jobs(shard: &Shard, slot: u32) -> bool {
 }
 
 /// How many messages would end with the session, apart from unread ones. Its jobs do not.
-pub(super) fn count_own_messages(shard: &Shard, slot: u32) -> u64 {
+pub(super) fn count_own_messages(shard: &Shard, slot: Slot) -> u64 {
     let Some(entry) = shard.sessions.at(slot) else { return 0 };
     let has_unread_jobs = has_unread_jobs(shard, slot);
     let unsent = entry.session.unsent_ids().into_iter().collect();
@@ -136,7 +137,7 @@ fn group_of<'a>(delivery: &Delivery, groups: &'a [Membership]) -> Option<&'a Mem
 }
 
 /// Takes the jobs that have reached a moving member late, and that its new node may lack.
-pub(super) fn take_unfetched_jobs(shard: &mut Shard, slot: u32) -> Option<Handover> {
+pub(super) fn take_unfetched_jobs(shard: &mut Shard, slot: Slot) -> Option<Handover> {
     let entry = shard.sessions.at(slot).filter(|_| may_have_jobs(shard, slot))?;
     let fetched = shard.takeovers.fetched_seq(entry.session.client_id())?;
     let groups = reassign::all_memberships(shard, slot);
@@ -158,7 +159,7 @@ pub(super) fn take_unfetched_jobs(shard: &mut Shard, slot: u32) -> Option<Handov
 }
 
 /// Gives archived jobs to the groups that their session had left. Returns the other messages.
-pub(super) fn merge_former_jobs(shard: &mut Shard, slot: u32, messages: Vec<Delivery>) -> Vec<Delivery> {
+pub(super) fn merge_former_jobs(shard: &mut Shard, slot: Slot, messages: Vec<Delivery>) -> Vec<Delivery> {
     let Some(session) = shard.sessions.handle(slot) else { return messages };
     let mut others = Vec::new();
     let mut jobs = Vec::new();
@@ -175,7 +176,7 @@ pub(super) fn merge_former_jobs(shard: &mut Shard, slot: u32, messages: Vec<Deli
 }
 
 /// Lets [`merge_former_jobs`] recognize the jobs of an archived session's former groups.
-pub(crate) fn add_former_groups(shard: &mut Shard, slot: u32, mut groups: Vec<Membership>) {
+pub(crate) fn add_former_groups(shard: &mut Shard, slot: Slot, mut groups: Vec<Membership>) {
     let Some(session) = shard.sessions.handle(slot) else { return };
     groups.extend_from_slice(shard.members.former.of(session));
     shard.members.former.set(session, groups);

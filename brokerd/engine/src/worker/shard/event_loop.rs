@@ -13,6 +13,7 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::parts::indexing::{MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, PostponedWork};
 use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::entry::NEVER;
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, handover, observe, reassign, redistribute, shared_store};
 
 /// Milliseconds between two sweeps.
@@ -27,7 +28,7 @@ impl Shard {
     pub(crate) fn run_once(&mut self, sockets: &Sockets) -> Duration {
         self.close_if_suspended();
         for (slot, ready) in sockets.ready() {
-            self.handle_socket_event(slot, ready);
+            self.handle_socket_event(Slot(slot), ready);
         }
         self.read_scheduled();
         if self.next_timeout().is_some_and(|first| first <= self.turn.now) {
@@ -166,14 +167,14 @@ impl Shard {
             if slot >= self.sessions.slot_count() {
                 return 0;
             }
-            let queued = self.sessions.at_mut(slot).map_or(0, |entry| {
+            let queued = self.sessions.at_mut(Slot(slot)).map_or(0, |entry| {
                 entry.session.rest();
                 self.needs_sweep |= !entry.session.is_at_rest();
                 if entry.session.is_history() { 0 } else { entry.session.depths().2 }
             });
             if queued > 0 {
-                self.step_session(slot, |session, _, now, out| session.drop_expired(now, out));
-                self.update_member(slot);
+                self.step_session(Slot(slot), |session, _, now, out| session.drop_expired(now, out));
+                self.update_member(Slot(slot));
             }
             looked += 1 + queued;
             slot += 1;
@@ -295,9 +296,9 @@ impl Shard {
 
     pub(crate) fn close_stopped_listeners(&mut self) {
         self.begin_turn();
-        let conn = |slot: u32| self.sessions.conn(slot);
-        let is_cut_off = |slot: &u32| conn(*slot).is_some_and(|conn| conn.connected.is_cut_off());
-        let slots: Vec<u32> = self.sessions.slots().filter(is_cut_off).collect();
+        let conn = |slot: Slot| self.sessions.conn(slot);
+        let is_cut_off = |slot: &Slot| conn(*slot).is_some_and(|conn| conn.connected.is_cut_off());
+        let slots: Vec<Slot> = self.sessions.slots().filter(is_cut_off).collect();
         for slot in slots {
             self.disconnect(slot, mqtt::ReasonCode::ServerShuttingDown);
         }
@@ -308,7 +309,7 @@ impl Shard {
         self.begin_turn();
         self.is_stopping = true;
         while self.deliver_next_slice() {}
-        let slots: Vec<u32> = self.sessions.slots().collect();
+        let slots: Vec<Slot> = self.sessions.slots().collect();
         for slot in slots {
             self.disconnect(slot, mqtt::ReasonCode::ServerShuttingDown);
             self.send_will_at_shutdown(slot);
@@ -320,7 +321,7 @@ impl Shard {
     }
 
     /// Publishes the will of a session that exists only in memory, because it ends with the process [MQTT-3.1.2-8].
-    fn send_will_at_shutdown(&mut self, slot: u32) {
+    fn send_will_at_shutdown(&mut self, slot: Slot) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return; // it ended with its connection
         };

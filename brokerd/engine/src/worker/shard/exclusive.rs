@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::worker::mailbox::command::Command;
 use crate::worker::parts::exclusives::Reservation;
 use crate::worker::parts::takeover::claims::default_claim;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::Shard;
 
 /// Time limit for all claims of one SUBSCRIBE. Filters not claimed by then are refused.
@@ -35,7 +35,7 @@ pub(crate) struct ExclusiveClaim {
 
 impl Shard {
     /// Activates the subscriptions of a SUBSCRIBE, after claiming the exclusive ones.
-    pub(super) fn subscribe(&mut self, slot: u32, packet_id: Option<PacketId>, mut requested: Vec<Requested>) {
+    pub(super) fn subscribe(&mut self, slot: Slot, packet_id: Option<PacketId>, mut requested: Vec<Requested>) {
         self.counters.count_many(Counter::SubscribeReceived, u64::from(packet_id.is_some()));
         let Some(entry) = self.sessions.at(slot) else {
             return;
@@ -75,7 +75,7 @@ impl Shard {
 
     /// Restores the exclusive filters of a stored session, under its epoch. The registrars learn them with the sessions
     /// of this node, before they grant any claim.
-    pub(super) fn restore_exclusives(&self, slot: u32) {
+    pub(super) fn restore_exclusives(&self, slot: Slot) {
         let Some(entry) = self.sessions.at(slot) else { return };
         for key in entry.session.subscriptions().filter_map(Granted::exclusive).map(exclusive_key) {
             self.shared.exclusives.restore(&key, entry.session.client_id(), entry.epoch);
@@ -84,7 +84,7 @@ impl Shard {
 
     /// Claims the exclusive filters of a session that has arrived from another node. The session loses filters that
     /// another client has claimed meanwhile.
-    pub(super) fn claim_exclusives(&mut self, slot: u32) {
+    pub(super) fn claim_exclusives(&mut self, slot: Slot) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let filters: Vec<String> =
             entry.session.subscriptions().filter_map(|granted| granted.exclusive().map(str::to_owned)).collect();
@@ -109,7 +109,7 @@ impl Shard {
 
     /// Returns the keys to claim. Refuses filters that other clients of this node have. Unauthorized filters are not
     /// reserved, and are refused later.
-    pub(super) fn reserve_exclusives(&mut self, slot: u32, requested: &mut [Requested]) -> HashSet<Arc<str>> {
+    pub(super) fn reserve_exclusives(&mut self, slot: Slot, requested: &mut [Requested]) -> HashSet<Arc<str>> {
         let mut keys = HashSet::default();
         if !self.shared.settings.session.capabilities.exclusive {
             return keys;
@@ -159,7 +159,7 @@ impl Shard {
     }
 
     /// Releases an exclusive filter, so that another client can subscribe to it.
-    pub(super) fn release_exclusive(&self, slot: u32, filter: &str) {
+    pub(super) fn release_exclusive(&self, slot: Slot, filter: &str) {
         let key = exclusive_key(filter);
         if let Some(epoch) = self.shared.exclusives.release(&key, &self.sessions.client_id(slot)) {
             self.shared.cluster.release(&key, epoch);

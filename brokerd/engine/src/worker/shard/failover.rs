@@ -13,6 +13,7 @@ use crate::worker::parts::outbox::Receivers;
 use crate::worker::parts::outbox::outbox_receipts::OutboxReceipts;
 use crate::worker::parts::takeover::recovered::RecoveredState;
 use crate::worker::sessions::entry::{Entry, MoveState};
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, ended_members};
 
 impl Shard {
@@ -70,7 +71,7 @@ impl Shard {
     }
 
     /// A node that ran alone has begun its own session for each bridge. That session is later, but has fewer messages.
-    fn prefer_longer_bridge_queue(&mut self, slot: u32, other: &Candidate) {
+    fn prefer_longer_bridge_queue(&mut self, slot: Slot, other: &Candidate) {
         let is_passed = |entry: &&mut Entry| {
             entry.is_bridge() && entry.epoch <= other.epoch && to_candidate(entry).queued >= other.queued
         };
@@ -81,7 +82,7 @@ impl Shard {
     }
 
     /// Deletes a session because another store has a later one.
-    pub(crate) fn drop_superseded(&mut self, slot: u32, counts_loss: bool) {
+    pub(crate) fn drop_superseded(&mut self, slot: Slot, counts_loss: bool) {
         let Some(session) = self.sessions.handle(slot) else { return };
         if self.sessions.at(slot).is_some_and(|entry| entry.conn.is_some()) {
             self.counters.count(Counter::SessionTakenover);
@@ -112,7 +113,7 @@ impl Shard {
             matches.local.retain(|one| one.worker == self.worker);
             matches.local.sort_unstable_by_key(|one| (one.session, one.serial));
             let of_sessions = matches.local.chunk_by(|one, next| one.session == next.session);
-            let lacking = of_sessions.filter(|of| self.needs_replay(of[0].session, message.id, *audience));
+            let lacking = of_sessions.filter(|of| self.needs_replay(Slot(of[0].session), message.id, *audience));
             let subscribers: Vec<Subscriber> = lacking.flatten().copied().collect();
             self.deliver_local(message, &subscribers, self.find_publisher(&subscribers, *publisher), true);
             if *audience == Audience::Everybody {
@@ -123,7 +124,7 @@ impl Shard {
     }
 
     /// Whether a session lacks a replayed message. Call this once for each replay.
-    fn needs_replay(&mut self, slot: u32, id: MessageId, audience: Audience) -> bool {
+    fn needs_replay(&mut self, slot: Slot, id: MessageId, audience: Audience) -> bool {
         let Some(entry) = self.sessions.at(slot) else { return false };
         let handle = entry.handle(slot);
         let Some(lacks) = self.recovered.needs_replay(handle, entry.session.client_id(), id, audience) else {

@@ -9,7 +9,7 @@ use counters::internal::Counter;
 use tokio::sync::oneshot;
 
 use crate::worker::sessions::connection::Conn;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::Shard;
 
 /// Connections written per turn, and as many again of those left over from earlier turns. Without this limit, a message
@@ -103,7 +103,7 @@ impl Shard {
 
     /// Writes a connection's buffer and refills it from the session's queue, for a few rounds while the kernel takes
     /// everything.
-    pub(super) fn flush_conn(&mut self, slot: u32) {
+    pub(super) fn flush_conn(&mut self, slot: Slot) {
         const ROUNDS: usize = 4;
         for _ in 0..ROUNDS {
             if !self.write_conn(slot) {
@@ -150,7 +150,7 @@ impl Shard {
 
     /// Writes a connection's buffer. Returns whether all of it was written. A failed write does not close the
     /// connection, because input that arrived earlier must still be read.
-    pub(super) fn write_conn(&mut self, slot: u32) -> bool {
+    pub(super) fn write_conn(&mut self, slot: Slot) -> bool {
         let write_buffer = self.shared.settings.session.write_buffer;
         let Some(entry) = self.sessions.at_mut(slot) else { return false };
         let session = entry.handle(slot);

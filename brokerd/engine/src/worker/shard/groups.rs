@@ -17,6 +17,7 @@ use mqtt::session::Delivery;
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::members::{has_capacity_for, is_queue_full};
 use crate::worker::parts::tracer::deliveries::BeforeDelivery;
+use crate::worker::sessions::table::Slot;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::shard::member_state::{queue_limits, state_at_qos};
 use crate::worker::shard::outbox::has_space_for_rows;
@@ -64,7 +65,7 @@ impl Shard {
     pub(super) fn choose_members(
         &self,
         topic: &str,
-        from: Option<u32>,
+        from: Option<Slot>,
         known: Option<u64>,
         up: PeerSet,
         chosen: &mut Vec<GroupTarget>,
@@ -79,7 +80,7 @@ impl Shard {
     }
 
     /// `None` unless the strategy needs it.
-    pub(super) fn key_of_publisher(&self, from: Option<u32>) -> Option<u64> {
+    pub(super) fn key_of_publisher(&self, from: Option<Slot>) -> Option<u64> {
         if !self.shared.index.groups().goes_by_publisher() {
             return None;
         }
@@ -136,10 +137,11 @@ impl Shard {
         done: Option<&Arc<OnDelivered>>,
     ) {
         let Some(member) = member else { return self.redispatch(message, for_group, done) };
+        let slot = Slot(member.session);
         if !self.fan_outs.is_empty() {
-            self.catch_up(member.session);
+            self.catch_up(slot);
         }
-        let state = self.update_member(member.session);
+        let state = self.update_member(slot);
         let may_exceed = match place(self, message, member, state, for_group) {
             Placement::WithinLimits => false,
             Placement::BeyondLimits => true,
@@ -152,14 +154,14 @@ impl Shard {
         };
         if self.turn.service.is_replicated() && message.qos != Qos::AtMostOnce {
             // Of the two sessions that exist during a move, one is deleted.
-            if let Some(entry) = self.sessions.at(member.session).filter(|entry| entry.is_moving()) {
-                return self.queue_for_group(message, for_group, Some(entry.handle(member.session)), done);
+            if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.is_moving()) {
+                return self.queue_for_group(message, for_group, Some(entry.handle(slot)), done);
             }
             self.record_group_receipt(message, for_group);
             self.confirm_after_commit(done.cloned());
         }
         if large_jobs::is_searching(for_group.hops)
-            && let Some(session) = self.sessions.handle(member.session)
+            && let Some(session) = self.sessions.handle(slot)
         {
             self.members.keep_large_jobs(session, message.payload().len(), self.turn.now);
         }
@@ -176,13 +178,12 @@ impl Shard {
         let needs_key = self.shared.index.groups().goes_by_publisher();
         let job = if needs_key { job_key::attach(message, for_group.key) } else { message.clone() };
         let delivery = Delivery { message: job, qos, retain, subscription_ids, shared };
-        let before = self.tracer.is_on().then(|| BeforeDelivery::new(&self.sessions, member.session, self.out.tally));
+        let before = self.tracer.is_on().then(|| BeforeDelivery::new(&self.sessions, slot, self.out.tally));
         let give = |shard: &mut Self| {
             if may_exceed {
-                return shard.deliver_beyond_limits(member.session, &delivery);
+                return shard.deliver_beyond_limits(slot, &delivery);
             }
-            shard
-                .step_session(member.session, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
+            shard.step_session(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
         };
         match self.tracer.span_of(message) {
             None => give(self),
@@ -190,17 +191,17 @@ impl Shard {
         }
         if let Some(before) = before {
             let step = (&before, &self.out.tally);
-            self.tracer.delivered_to_member(&self.sessions, member.session, step, message, &for_group.group);
+            self.tracer.delivered_to_member(&self.sessions, slot, step, message, &for_group.group);
         }
         if is_offline {
-            self.update_member(member.session);
-            redistribute::add_source_of(self, &for_group.group, member.session);
+            self.update_member(slot);
+            redistribute::add_source_of(self, &for_group.group, slot);
         }
     }
 
     /// Delivers a message that must not push another one out of the queue. The only limit is that for a client for which
     /// publishers wait.
-    pub(super) fn deliver_beyond_limits(&mut self, slot: u32, delivery: &Delivery) {
+    pub(super) fn deliver_beyond_limits(&mut self, slot: Slot, delivery: &Delivery) {
         let extra_bytes = self.shared.settings.max_partial_bytes;
         self.step_session(slot, |session, limits, now, out| {
             if has_capacity_for(session, &limits.queue, delivery.message.heap_size()) {
@@ -216,7 +217,7 @@ impl Shard {
     }
 
     /// Delivers a message that the session's previous node had accepted for it.
-    pub(super) fn deliver_late(&mut self, slot: u32, delivery: &Delivery) {
+    pub(super) fn deliver_late(&mut self, slot: Slot, delivery: &Delivery) {
         if delivery.shared.is_some() {
             self.deliver_beyond_limits(slot, delivery);
             redistribute::add_source(self, slot, false);
@@ -330,7 +331,9 @@ fn place(
     for_group: &GroupDelivery,
 ) -> Placement {
     let GroupDelivery { group, key, hops, .. } = for_group;
-    let Some((entry, state)) = shard.sessions.at(member.session).zip(state) else { return Placement::OtherMember };
+    let Some((entry, state)) = shard.sessions.at(Slot(member.session)).zip(state) else {
+        return Placement::OtherMember;
+    };
     let has_left = entry.is_departing && shard.takeovers.is_move_confirmed(entry.session.client_id());
     if has_left || !entry.session.is_subscribed(member.serial) {
         return Placement::OtherMember;

@@ -15,6 +15,7 @@ use crate::worker::parts::groups::handovers::{Handover, MovingJob, StoredJobs, W
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::reassignments::Deletion;
 use crate::worker::parts::groups::redistribution::Activity;
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::groups::{Destination, FIRST_HOP_OF_MOVE};
 use crate::worker::shard::outbox::has_space_for_rows;
 use crate::worker::shard::{Shard, redistribute};
@@ -229,7 +230,7 @@ fn delete(shard: &mut Shard, stored: StoredJobs) {
     }
 }
 
-pub(super) fn remove_entries(shard: &mut Shard, slot: u32, seqs: Vec<u64>) {
+pub(super) fn remove_entries(shard: &mut Shard, slot: Slot, seqs: Vec<u64>) {
     shard.out.changes.extend(seqs.into_iter().map(|seq| Change::Gone { seq }));
     shard.record_changes(slot);
 }

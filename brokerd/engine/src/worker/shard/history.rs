@@ -18,6 +18,7 @@ use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::message_history::{
     HistoryState, MARKER_PREFIX, SESSION_PREFIX, SINCE_CREATION, recorded_filters,
 };
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 
 /// How many messages one step removes, and how many it reads.
@@ -52,11 +53,11 @@ pub struct HistoryStatus {
 /// A history that this node owns for certain.
 pub(crate) struct LocalHistory<'a> {
     shard: &'a mut Shard,
-    slot: u32,
+    slot: Slot,
 }
 
 impl<'a> LocalHistory<'a> {
-    pub(crate) fn at(shard: &'a mut Shard, slot: u32) -> Option<Self> {
+    pub(crate) fn at(shard: &'a mut Shard, slot: Slot) -> Option<Self> {
         shard.begin_turn();
         let entry = shard.sessions.at(slot).filter(|entry| entry.session.is_history())?;
         let is_owned = !shard.takeovers.is_moving_or_claimed(entry) && shard.service() != Service::Refusing;

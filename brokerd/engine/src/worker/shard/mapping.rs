@@ -7,6 +7,7 @@ use mqtt::session::Event;
 use mqtt::topic::{MAX_TEXT, is_delayed};
 use mqtt::{Message, Qos, ReasonCode};
 
+use crate::worker::sessions::table::Slot;
 use crate::worker::settings::client_topics::ClientTopics;
 use crate::worker::shard::Shard;
 use crate::worker::turn::AckToken;
@@ -14,7 +15,7 @@ use crate::worker::turn::AckToken;
 impl Shard {
     /// `is_storage_full` means that the client's tenant has reached `max_stored_bytes`.
     #[inline(always)]
-    pub(super) fn map_and_handle(&mut self, slot: u32, packet: Packet<'_>, is_storage_full: bool) {
+    pub(super) fn map_and_handle(&mut self, slot: Slot, packet: Packet<'_>, is_storage_full: bool) {
         match packet {
             Packet::Publish(publish) => self.map_publish(slot, publish, is_storage_full),
             Packet::Subscribe(_) | Packet::Unsubscribe(_) => self.map_filters(slot, packet),
@@ -23,7 +24,7 @@ impl Shard {
     }
 
     #[inline(always)]
-    fn map_publish(&mut self, slot: u32, publish: Publish<'_>, is_storage_full: bool) {
+    fn map_publish(&mut self, slot: Slot, publish: Publish<'_>, is_storage_full: bool) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let mut buffer = std::mem::take(&mut self.intake.topic_buffer);
         let topic = ClientTopics { rewrite: &self.shared.rewrite, entry }.topic(publish.topic, &mut buffer);
@@ -38,7 +39,7 @@ impl Shard {
     }
 
     #[inline(never)]
-    fn map_filters(&mut self, slot: u32, packet: Packet<'_>) {
+    fn map_filters(&mut self, slot: Slot, packet: Packet<'_>) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let topics = ClientTopics { rewrite: &self.shared.rewrite, entry };
         let (rename, mut bytes) = (|filter: &str| Some(topics.filter(filter)), Vec::new());
@@ -59,7 +60,7 @@ impl Shard {
     /// Refuses a message that a queue or the store would keep. The session sees it first, for its alias and its packet
     /// identifier.
     #[cold]
-    fn publish_without_storing(&mut self, slot: u32, publish: Publish<'_>) {
+    fn publish_without_storing(&mut self, slot: Slot, publish: Publish<'_>) {
         self.step_session(slot, |session, limits, now, out| session.packet(Packet::Publish(publish), limits, now, out));
         let is_refused = |event: &mut Event| matches!(event, Event::Publish(message, _) if needs_storage(message));
         let (Some(Event::Publish(message, token)), Some(entry)) =

@@ -9,6 +9,7 @@ use store::{State, Store};
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
 
@@ -43,7 +44,7 @@ pub(super) fn space_in(store: &Store) -> usize {
 
 impl Shard {
     /// Call this after a change of a session's queue or connection. Returns `None` if the session is no member.
-    pub(super) fn update_member(&mut self, slot: u32) -> Option<MemberState> {
+    pub(super) fn update_member(&mut self, slot: Slot) -> Option<MemberState> {
         if self.members.is_empty() {
             return None;
         }
@@ -57,7 +58,7 @@ impl Shard {
             for Granted { filter, options, .. } in entry.session.shared_subscriptions() {
                 let state = state_at_qos(update.state, options.qos, limits);
                 let announce = |weight, flags| self.shared.forward.members_changed(filter, weight, flags);
-                self.shared.index.groups().set_state(filter, (self.worker, slot), state, announce);
+                self.shared.index.groups().set_state(filter, (self.worker, slot.0), state, announce);
             }
         }
         if update.needs_check {

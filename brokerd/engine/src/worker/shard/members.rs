@@ -4,7 +4,7 @@ use brokerd_base::router::{MemberId, MemberState, Subscriber};
 use mqtt::session::Granted;
 
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::shard::member_state::{queue_limits, state_at_qos};
 use crate::worker::shard::{Shard, ended_members, large_jobs, reassign, redistribute};
@@ -12,7 +12,7 @@ use crate::worker::shard::{Shard, ended_members, large_jobs, reassign, redistrib
 impl Shard {
     /// Adds a shared subscription to the index. Returns the version of its route.
     pub(super) fn join_group(&mut self, granted: &Granted, member: Subscriber) -> u64 {
-        let Some(session) = self.sessions.handle(member.session) else { return 0 };
+        let Some(session) = self.sessions.handle(Slot(member.session)) else { return 0 };
         self.members.insert(session);
         let Some((state, entry)) = self.update_member(session.slot).zip(self.sessions.get(session)) else { return 0 };
         let state = state_at_qos(state, member.qos, queue_limits(&self.shared, entry));
@@ -23,12 +23,12 @@ impl Shard {
         version
     }
 
-    fn index_max_size(&self, slot: u32, entry: &Entry, granted: &Granted) {
+    fn index_max_size(&self, slot: Slot, entry: &Entry, granted: &Granted) {
         let max_size = large_jobs::max_size(entry, granted.id);
-        self.shared.index.groups().set_max_size(&granted.filter, (self.worker, slot), max_size);
+        self.shared.index.groups().set_max_size(&granted.filter, (self.worker, slot.0), max_size);
     }
 
-    pub(super) fn set_member_online(&mut self, slot: u32) {
+    pub(super) fn set_member_online(&mut self, slot: Slot) {
         if let Some(entry) = self.sessions.at(slot) {
             entry.session.shared_subscriptions().for_each(|granted| self.index_max_size(slot, entry, granted));
             self.members.reset_progress(entry.handle(slot));
@@ -37,7 +37,7 @@ impl Shard {
     }
 
     /// A session has lost its connection but stays. Connected members get its jobs as far as they have capacity.
-    pub(super) fn set_member_offline(&mut self, slot: u32) {
+    pub(super) fn set_member_offline(&mut self, slot: Slot) {
         reassign::update_former_groups(self, slot, Vec::new());
         if self.update_member(slot).is_some() || ended_members::may_have_jobs(self, slot) {
             redistribute::begin(self, slot);
@@ -54,7 +54,7 @@ impl Shard {
         }
     }
 
-    pub(super) fn groups_of(&self, slot: u32) -> Vec<Granted> {
+    pub(super) fn groups_of(&self, slot: Slot) -> Vec<Granted> {
         self.sessions.at(slot).map(|entry| entry.session.shared_subscriptions().cloned().collect()).unwrap_or_default()
     }
 

@@ -90,7 +90,7 @@ use crate::worker::parts::tracer::Tracer;
 use crate::worker::sessions::buffers::BufferPool;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::offline::OfflineCount;
-use crate::worker::sessions::table::Sessions;
+use crate::worker::sessions::table::{Sessions, Slot};
 use crate::worker::sessions::timers::Timers;
 use crate::worker::shared::Shared;
 use crate::worker::turn::{Turn, Wakeup};
@@ -201,13 +201,13 @@ impl Shard {
         version: Version,
         identity: Identity,
         history: SessionHistory,
-    ) -> u32 {
+    ) -> Slot {
         let session = Session::new(client_id.clone(), version, self.sessions.next_incarnation(), self.turn.now);
         self.counters.count(Counter::SessionCreated);
         self.insert_session(session, identity, history)
     }
 
-    fn insert_session(&mut self, mut session: Session, identity: Identity, history: SessionHistory) -> u32 {
+    fn insert_session(&mut self, mut session: Session, identity: Identity, history: SessionHistory) -> Slot {
         self.needs_sweep |= !session.is_at_rest();
         session.tag = self.shared.settings.custom_queues.tag_for(session.client_id(), &identity);
         self.sessions.insert(session, identity, history)
@@ -231,7 +231,7 @@ impl Shard {
         })));
     }
 
-    fn mark_dirty(&mut self, slot: u32) {
+    fn mark_dirty(&mut self, slot: Slot) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -268,7 +268,7 @@ impl Shard {
 
     /// Sets the session's timer, unless an earlier one is set. So keep alives need one timer per period, not one per
     /// packet.
-    fn arm_timer(&mut self, slot: u32) {
+    fn arm_timer(&mut self, slot: Slot) {
         // The new owner handles the timeouts of a departing session. A timer here would remain overdue forever.
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_moving()) else {
             return;

@@ -10,6 +10,7 @@ use sparkplug::{Birth, Kind, Topic};
 
 use crate::worker::parts::births::{Births, Certificates, Readers, publisher_at};
 use crate::worker::parts::rule_runner::Sender;
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 use crate::worker::shard::pipeline::{self, Origin};
 use crate::worker::turn::ConfirmWaiter;
@@ -39,7 +40,7 @@ pub(super) fn birth_for_rules(shard: &mut Shard, topic: &str, sender: Sender<'_>
 
 /// Call this if [`Births::is_on`]. The message must be routed first, because its certificate gets a later id.
 #[inline(never)]
-pub(super) fn accepted(shard: &mut Shard, message: &SharedMessage, name: &str, from: Option<u32>) {
+pub(super) fn accepted(shard: &mut Shard, message: &SharedMessage, name: &str, from: Option<Slot>) {
     let (now, Shard { births, tracer, sessions, .. }) = (shard.turn.now, &mut *shard);
     let publisher = || publisher_at(sessions, from?);
     let dropped = tracer.topic_sampler().note_with(name, message, now, || {
@@ -58,7 +59,7 @@ pub(super) fn accepted(shard: &mut Shard, message: &SharedMessage, name: &str, f
 }
 
 /// If the new certificate does not fit, the old one is deleted, because it would give aliases wrong names.
-fn replace_certificate(shard: &mut Shard, topic: &str, birth: &Message, from: Option<u32>) {
+fn replace_certificate(shard: &mut Shard, topic: &str, birth: &Message, from: Option<Slot>) {
     let former = shard.shared.retained.get(topic, shard.turn.now);
     let size = |message: &Message| message.properties().len() + message.payload().len();
     let tenant = from.and_then(|slot| shard.intake.rate_limits.tenant(shard.sessions.handle(slot)?));
@@ -75,7 +76,7 @@ fn replace_certificate(shard: &mut Shard, topic: &str, birth: &Message, from: Op
 }
 
 /// Returns whether the retained messages had capacity for it.
-fn publish_certificate(shard: &mut Shard, mut message: Message, from: Option<u32>) -> bool {
+fn publish_certificate(shard: &mut Shard, mut message: Message, from: Option<Slot>) -> bool {
     message.retain = true;
     shard.assign_id(&mut message);
     let message = Arc::new(message);

@@ -14,6 +14,7 @@ use store::{Op, Stamp, Store, Stored};
 use tokio::sync::oneshot;
 
 use crate::worker::journal::records;
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::ended_members;
 use crate::worker::shard::review::MAX_CLOSED_PER_TURN;
 use crate::worker::shard::{Shard, observe, redistribute};
@@ -57,7 +58,7 @@ impl Shard {
         }
     }
 
-    fn update_queue_tag(&mut self, slot: u32) {
+    fn update_queue_tag(&mut self, slot: Slot) {
         let (Some(entry), queues) = (self.sessions.at_mut(slot), &self.shared.settings.custom_queues) else { return };
         entry.session.tag = queues.tag_for(entry.session.client_id(), &entry.identity);
         if entry.queue_limits_index() == 0 {
@@ -76,7 +77,7 @@ impl Shard {
         let next = self.sessions.visit_page(place, LISTENER_PAGE_SIZE, |slot, _| slots.push(slot));
         for slot in slots {
             if closed >= MAX_CLOSED_PER_TURN {
-                return (Some(slot), closed);
+                return (Some(slot.0), closed);
             }
             let Some(entry) = self.sessions.at_mut(slot) else { continue };
             let Some(conn) = &mut entry.conn else { continue };
@@ -107,8 +108,8 @@ impl Shard {
                 next = at;
                 break;
             }
-            if self.sessions.conn(at).is_some() {
-                slots.push(at);
+            if self.sessions.conn(Slot(at)).is_some() {
+                slots.push(Slot(at));
             }
         }
         for slot in &slots {
@@ -119,12 +120,12 @@ impl Shard {
 
     /// Keeps the will, because a server's DISCONNECT does not delete it (MQTT 5, 3.1.2.5). Without a delay, the will is
     /// published now. Otherwise it waits for the client to reconnect to any node.
-    fn redirect_client(&mut self, slot: u32, to: &Redirect) {
+    fn redirect_client(&mut self, slot: Slot, to: &Redirect) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let Some(conn) = &mut entry.conn else { return };
         conn.drop_held_output(&mut entry.session);
         if entry.session.version() == Version::V5 && !conn.lacks_connack() {
-            let reference = to.references.get(slot as usize % to.references.len().max(1)).map(String::as_str);
+            let reference = to.references.get(slot.0 as usize % to.references.len().max(1)).map(String::as_str);
             self.counters.count(Counter::DisconnectSent);
             self.counters.count(Counter::PacketsSent);
             self.step_session(slot, |session, _, _, out| {
@@ -165,7 +166,7 @@ impl Shard {
         RemovedRetained { ops, next: page.next, store: self.shared.store.clone() }
     }
 
-    pub(crate) fn enqueue(&mut self, slot: u32, messages: Vec<Message>) -> Option<oneshot::Receiver<bool>> {
+    pub(crate) fn enqueue(&mut self, slot: Slot, messages: Vec<Message>) -> Option<oneshot::Receiver<bool>> {
         self.begin_turn();
         if self.store_refusal().is_some() || self.sessions.at(slot)?.is_moving() {
             return None;
@@ -189,7 +190,7 @@ impl Shard {
     pub(crate) fn disconnect_clients(&mut self) {
         self.begin_turn();
         let was_stopping = std::mem::replace(&mut self.is_stopping, true);
-        let is_client = |slot: &u32| self.sessions.at(*slot).is_some_and(|it| it.conn.is_some() && !it.is_bridge());
+        let is_client = |slot: &Slot| self.sessions.at(*slot).is_some_and(|it| it.conn.is_some() && !it.is_bridge());
         for slot in self.sessions.slots().filter(is_client).collect::<Vec<_>>() {
             self.disconnect(slot, ReasonCode::ServerShuttingDown);
         }
@@ -205,7 +206,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn merge_messages(&mut self, slot: u32, messages: Vec<Stored>) -> u64 {
+    pub(crate) fn merge_messages(&mut self, slot: Slot, messages: Vec<Stored>) -> u64 {
         self.begin_turn();
         let clock = self.shared.clock();
         let deliveries = messages.into_iter().map(|stored| records::to_delivery(stored, clock)).collect();
@@ -259,7 +260,7 @@ impl Shard {
     /// Without `decisions`, the session is on hold until a review has the answers.
     pub(crate) fn subscribe_for_operator(
         &mut self,
-        slot: u32,
+        slot: Slot,
         filter: &str,
         qos: Qos,
         decisions: Option<DecisionCache>,
@@ -284,7 +285,7 @@ impl Shard {
         self.find_subscription(slot, filter).map(drop).ok_or(refusal)
     }
 
-    pub(crate) fn unsubscribe_for_operator(&mut self, slot: u32, filter: &str) -> bool {
+    pub(crate) fn unsubscribe_for_operator(&mut self, slot: Slot, filter: &str) -> bool {
         // Operators also copy filters from a list, where they have their mountpoint.
         let mounted = self.sessions.at(slot).and_then(|entry| self.find_subscription(slot, &entry.mounted(filter)));
         let Some(granted) = mounted.or_else(|| self.find_subscription(slot, filter)) else { return false };

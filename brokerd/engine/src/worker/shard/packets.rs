@@ -10,12 +10,12 @@ use mqtt::session::{Closing, Event, Verdict};
 use tokio::time::timeout;
 
 use crate::worker::mailbox::command::Command;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::Shard;
 use crate::worker::turn::AckToken;
 
 impl Shard {
-    pub(super) fn handle_packet(&mut self, slot: u32, packet: Packet<'_>) {
+    pub(super) fn handle_packet(&mut self, slot: Slot, packet: Packet<'_>) {
         self.count_packet(&packet);
         if let Packet::Ack(ack) = &packet
             && self.message_events.is_notable_ack(ack.kind)
@@ -33,7 +33,7 @@ impl Shard {
         }
     }
 
-    pub(super) fn handle_events(&mut self, slot: u32) {
+    pub(super) fn handle_events(&mut self, slot: Slot) {
         let mut events = std::mem::take(&mut self.out.events);
         for event in events.drain(..) {
             match event {
@@ -72,7 +72,7 @@ impl Shard {
         self.counters.count(Counter::PacketsSent);
     }
 
-    fn authenticate(&mut self, slot: u32, begins: bool, data: Option<Box<[u8]>>) {
+    fn authenticate(&mut self, slot: Slot, begins: bool, data: Option<Box<[u8]>>) {
         self.counters.count(Counter::AuthReceived);
         let shared = self.shared.clone();
         let Some(entry) = self.sessions.at_mut(slot) else {
@@ -140,7 +140,7 @@ impl Shard {
         self.apply_auth_verdict(session.slot, verdict);
     }
 
-    pub(super) fn apply_auth_verdict(&mut self, slot: u32, verdict: Verdict) {
+    pub(super) fn apply_auth_verdict(&mut self, slot: Slot, verdict: Verdict) {
         self.counters.count(match &verdict {
             Verdict::Continue(_) => Counter::AuthSent,
             Verdict::Success(_) => Counter::AuthenticationSuccess,

@@ -19,6 +19,7 @@ use crate::worker::parts::authorizer::pending::{
 use crate::worker::parts::delayed::DelayedMessage;
 use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::connection::Conn;
+use crate::worker::sessions::table::Slot;
 use crate::worker::settings::client_topics::ClientTopics;
 use crate::worker::shard::Shard;
 
@@ -131,7 +132,7 @@ impl Shard {
         }
     }
 
-    pub(super) fn process_input_before_close(&mut self, slot: u32, closing: Closing) {
+    pub(super) fn process_input_before_close(&mut self, slot: Slot, closing: Closing) {
         // Such a client is refused, or may have sent newer messages to another node.
         let is_unwanted = matches!(
             closing,
@@ -154,7 +155,7 @@ impl Shard {
     }
 
     /// Returns whether to continue with the next packet.
-    fn process_packet_before_close(&mut self, slot: u32, packet: Packet<'_>, out: &mut Outputs) -> bool {
+    fn process_packet_before_close(&mut self, slot: Slot, packet: Packet<'_>, out: &mut Outputs) -> bool {
         let Some(entry) = self.sessions.at_mut(slot) else { return false };
         let (client_id, now) = (entry.session.client_id().clone(), self.turn.now);
         let publish = match packet {

@@ -11,6 +11,7 @@ use mqtt::{Message, Qos, ReasonCode};
 use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
 use crate::worker::parts::message_events::RULE_PUBLISHER;
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, RuleResult, Sender};
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 use crate::worker::shard::route::{Envelope, RoutingResult};
 use crate::worker::turn::ConfirmWaiter;
@@ -19,7 +20,7 @@ use crate::worker::turn::ConfirmWaiter;
 #[derive(Clone, Copy)]
 pub(super) enum Origin<'a> {
     Client {
-        slot: u32,
+        slot: Slot,
         awaits_ack: bool,
         is_v5: bool,
     },
@@ -34,7 +35,7 @@ pub(super) enum Origin<'a> {
         key: Option<u64>,
     },
     SparkplugCertificate {
-        from: Option<u32>,
+        from: Option<Slot>,
     },
 }
 
@@ -99,7 +100,7 @@ impl<'a> Origin<'a> {
     }
 
     /// The connection that pauses if the outputs of rules congest the node.
-    const fn connection(self) -> Option<u32> {
+    const fn connection(self) -> Option<Slot> {
         if let Self::Client { slot, .. } = self { Some(slot) } else { None }
     }
 
@@ -132,7 +133,7 @@ impl<'a> Origin<'a> {
 
     /// See [`Envelope::from`] and [`Envelope::publisher`].
     #[inline(always)]
-    fn session_and_key(self, shard: &Shard) -> (Option<u32>, Option<u64>) {
+    fn session_and_key(self, shard: &Shard) -> (Option<Slot>, Option<u64>) {
         match self {
             Self::Client { slot, .. } => (Some(slot), None),
             Self::Operator => (None, None),
@@ -221,7 +222,7 @@ fn ticket_for_outputs(shard: &mut Shard, ruled: &RuleResult) -> Option<Ticket> {
 }
 
 /// Routes the outputs for an event, or for a message that is not routed itself.
-pub(super) fn route_only_outputs(shard: &mut Shard, mut ruled: RuleResult, from: Option<u32>) {
+pub(super) fn route_only_outputs(shard: &mut Shard, mut ruled: RuleResult, from: Option<Slot>) {
     shard.drop_refused_outputs(&mut ruled);
     let ticket = ticket_for_outputs(shard, &ruled);
     route_with_outputs(shard, None, ruled, from, ticket);
@@ -234,7 +235,7 @@ pub(super) fn route_with_outputs(
     shard: &mut Shard,
     original: Option<&Envelope<'_>>,
     ruled: RuleResult,
-    from: Option<u32>,
+    from: Option<Slot>,
     ticket: Option<Ticket>,
 ) -> RoutingResult {
     shard.backpressure.take_full_peer_flag();

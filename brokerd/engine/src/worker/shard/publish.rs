@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
 use crate::worker::sessions::access::cert_chain;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::Shard;
 use crate::worker::shard::outbox::space_refusal;
 use crate::worker::shard::pipeline::{self, Origin, Refusal};
@@ -26,7 +26,7 @@ type OperatorResult = (Option<MessageId>, Option<oneshot::Receiver<bool>>);
 
 impl Shard {
     /// Routes a client's publication.
-    pub(super) fn publish(&mut self, slot: u32, mut message: SharedMessage, token: Option<AckToken>) {
+    pub(super) fn publish(&mut self, slot: Slot, mut message: SharedMessage, token: Option<AckToken>) {
         self.count_received(&message);
         if let Some(own) = Arc::get_mut(&mut message) {
             self.assign_id(own);
@@ -80,7 +80,7 @@ impl Shard {
     }
 
     #[inline(never)]
-    fn drops_as_echo(&self, slot: u32, message: &Message) -> bool {
+    fn drops_as_echo(&self, slot: Slot, message: &Message) -> bool {
         // A bridge of this broker decides by itself which retained messages it fetches back.
         let is_fetched = message.retain && self.sessions.at(slot).is_some_and(|entry| entry.is_bridge());
         let is_echo = !is_fetched && self.intake.is_echo.as_ref().is_some_and(|is_echo| is_echo(message));
@@ -131,7 +131,7 @@ impl Shard {
         self.ack_publish(session, token, reason);
     }
 
-    fn publish_delayed(&mut self, slot: u32, message: &Message, token: Option<AckToken>) {
+    fn publish_delayed(&mut self, slot: Slot, message: &Message, token: Option<AckToken>) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };

@@ -18,7 +18,7 @@ use crate::worker::parts::intake::{
 };
 use crate::worker::parts::tenants::tenant::{ConnectionPermit, Tenant};
 use crate::worker::sessions::partials::PartialOwner;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::Shard;
 
 /// How the packets of one read reach their session.
@@ -33,7 +33,7 @@ enum Input {
 
 impl Shard {
     /// Handles an epoll event. It may concern a previous socket in the same slot.
-    pub(super) fn handle_socket_event(&mut self, slot: u32, ready: Ready) {
+    pub(super) fn handle_socket_event(&mut self, slot: Slot, ready: Ready) {
         let Some(conn) = self.sessions.conn_mut(slot) else { return };
         conn.is_eof |= ready.has_ended;
         if conn.is_blocked && ready.is_writable {
@@ -56,7 +56,7 @@ impl Shard {
         }
     }
 
-    pub(super) fn read_conn(&mut self, slot: u32) {
+    pub(super) fn read_conn(&mut self, slot: Slot) {
         let write_buffer = self.shared.settings.session.write_buffer;
         let Some(conn) = self.sessions.conn(slot) else { return };
         if (conn.is_paused() || conn.is_output_full(write_buffer)) && (!conn.is_broken || conn.awaits_authz) {
@@ -76,7 +76,7 @@ impl Shard {
 
     /// Reads a socket once and processes all complete packets. Returns whether the read reached its limit, so that
     /// there may be more input.
-    fn read_once(&mut self, slot: u32) -> bool {
+    fn read_once(&mut self, slot: Slot) -> bool {
         let share = self.fair_read_size();
         let Some(entry) = self.sessions.at(slot) else { return false };
         let Some(conn) = &entry.conn else { return false };
@@ -106,7 +106,7 @@ impl Shard {
 
     /// Reads more of a packet that is larger than the read buffer. The memory grows with the received data, not with
     /// the length in the packet's header.
-    fn read_large_packet(&mut self, slot: u32) -> bool {
+    fn read_large_packet(&mut self, slot: Slot) -> bool {
         let end = self.fair_read_size();
         let Some(conn) = self.sessions.conn_mut(slot) else {
             return false;
@@ -142,13 +142,13 @@ impl Shard {
 
     /// The read found nothing, not even the end of the stream. The reported end belonged to a previous socket in this
     /// slot.
-    fn clear_eof(&mut self, slot: u32) {
+    fn clear_eof(&mut self, slot: Slot) {
         if let Some(conn) = self.sessions.conn_mut(slot) {
             conn.is_eof = false;
         }
     }
 
-    pub(super) fn handle_read_error(&mut self, slot: u32, error: &io::Error) {
+    pub(super) fn handle_read_error(&mut self, slot: Slot, error: &io::Error) {
         if error.kind() == ErrorKind::InvalidData {
             self.log().closed(slot, error);
         }
@@ -163,7 +163,7 @@ impl Shard {
         }
     }
 
-    pub(super) fn restore_partial_packet(&mut self, slot: u32, partial: Vec<u8>) {
+    pub(super) fn restore_partial_packet(&mut self, slot: Slot, partial: Vec<u8>) {
         if let Some(conn) = self.sessions.conn_mut(slot) {
             conn.partial.get_or_insert_default().bytes = partial;
         }
@@ -171,7 +171,7 @@ impl Shard {
 
     /// Keeps the start of an incomplete packet. An idle connection keeps no memory. `is_another` means that a complete
     /// packet preceded it.
-    pub(super) fn keep_partial_packet(&mut self, slot: u32, rest: &[u8], is_another: bool) {
+    pub(super) fn keep_partial_packet(&mut self, slot: Slot, rest: &[u8], is_another: bool) {
         if let Some(conn) = self.sessions.conn_mut(slot) {
             if !rest.is_empty() {
                 let partial = conn.partial.get_or_insert_default();
@@ -187,7 +187,7 @@ impl Shard {
 
     /// Processes the complete packets in `bytes`. `framing` counts the bytes of lower layers. Returns the length of the
     /// processed packets.
-    pub(super) fn handle_input(&mut self, slot: u32, bytes: &[u8], framing: usize) -> usize {
+    pub(super) fn handle_input(&mut self, slot: Slot, bytes: &[u8], framing: usize) -> usize {
         self.close_if_suspended();
         let limits = self.decode_limits(slot);
         let Some(input) = self.input_kind(slot, bytes) else { return 0 };
@@ -232,7 +232,7 @@ impl Shard {
 
     /// `None` if the input must wait.
     #[inline]
-    fn input_kind(&mut self, slot: u32, bytes: &[u8]) -> Option<Input> {
+    fn input_kind(&mut self, slot: Slot, bytes: &[u8]) -> Option<Input> {
         match self.sessions.conn(slot).map_or(0, |conn| conn.max_read) {
             0 => return Some(if self.shared.rewrite.is_empty() { Input::Plain } else { Input::Mapped }),
             size if size < u16::MAX && self.waits_for_tenant_rate(slot, bytes) => return None,
@@ -245,7 +245,7 @@ impl Shard {
 
     /// Pauses the connection if its tenant has no capacity for the messages in `bytes` yet.
     #[inline(never)]
-    fn waits_for_tenant_rate(&mut self, slot: u32, bytes: &[u8]) -> bool {
+    fn waits_for_tenant_rate(&mut self, slot: Slot, bytes: &[u8]) -> bool {
         let (limits, now) = (self.decode_limits(slot), self.turn.now);
         let Some(entry) = self.sessions.at_mut(slot) else { return false };
         let (session, version) = (entry.handle(slot), entry.session.version());
@@ -264,7 +264,7 @@ impl Shard {
     }
 
     #[inline]
-    fn decode_limits(&self, slot: u32) -> Limits {
+    fn decode_limits(&self, slot: Slot) -> Limits {
         let mut limits = self.shared.settings.decode;
         let Some(entry) = self.sessions.at(slot) else { return limits };
         if entry.is_bridge() {
@@ -280,7 +280,7 @@ impl Shard {
     /// Closes a client after a protocol error. `packet` is the offending packet or its start, if that helps to explain
     /// the error.
     #[cold]
-    pub(super) fn handle_violation(&mut self, slot: u32, violation: Violation, packet: &[u8]) {
+    pub(super) fn handle_violation(&mut self, slot: Slot, violation: Violation, packet: &[u8]) {
         self.counters.count(Counter::ProtocolErrors);
         let (limits, version) = (self.decode_limits(slot), self.sessions.at(slot).map(|entry| entry.session.version()));
         let exceeded = self.log().client_info(slot).and_then(|caller| {
@@ -302,7 +302,7 @@ impl Shard {
     }
 
     /// Pauses the client if it published to a full queue, or has too many outstanding acknowledgements.
-    fn after_packets(&mut self, slot: u32) {
+    fn after_packets(&mut self, slot: Slot) {
         let is_congested = self.backpressure.must_pause(slot);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
@@ -332,7 +332,7 @@ impl Shard {
         self.resume_reading(session.slot);
     }
 
-    fn unblock_conn(&mut self, slot: u32) {
+    fn unblock_conn(&mut self, slot: Slot) {
         let (now, write_buffer) = (self.turn.now, self.shared.settings.session.write_buffer);
         let is_traced = self.tracer.is_on() && self.tracer.trace_output(&self.sessions, slot);
         let Some(entry) = self.sessions.at_mut(slot) else {
@@ -353,7 +353,7 @@ impl Shard {
     }
 
     /// Updates the memory of a connection's incomplete packet. `is_another` means that this packet is a new one.
-    fn update_partial_memory(&mut self, slot: u32, is_another: bool) {
+    fn update_partial_memory(&mut self, slot: Slot, is_another: bool) {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
@@ -404,7 +404,7 @@ impl Shard {
     }
 
     /// Records whether a read reached its limit, and returns the same value.
-    fn set_hit_read_limit(&mut self, slot: u32, is_greedy: bool) -> bool {
+    fn set_hit_read_limit(&mut self, slot: Slot, is_greedy: bool) -> bool {
         let conn = self.sessions.conn_mut(slot);
         if let Some(conn) = conn.filter(|conn| conn.is_greedy != is_greedy) {
             conn.is_greedy = is_greedy;
@@ -423,7 +423,7 @@ impl Shard {
     }
 
     /// Applies the rate limits after a read with `messages` publications and `bytes` bytes.
-    fn apply_rate_limits(&mut self, slot: u32, messages: u64, bytes: usize) {
+    fn apply_rate_limits(&mut self, slot: Slot, messages: u64, bytes: usize) {
         let is_held = messages > 0 && self.shared.overload.sheds(Step::Publishers);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
@@ -471,7 +471,7 @@ impl Shard {
     }
 
     /// Counts a new connection for its tenant.
-    pub(crate) fn hold_permit(&mut self, slot: u32, permit: ConnectionPermit) {
+    pub(crate) fn hold_permit(&mut self, slot: Slot, permit: ConnectionPermit) {
         if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.conn.is_some()) {
             self.intake.rate_limits.permits.insert(entry.handle(slot), permit);
             self.set_quota(slot);
@@ -479,7 +479,7 @@ impl Shard {
     }
 
     /// Applies the current rate limits of the identity and its tenant to the connection.
-    pub(super) fn set_quota(&mut self, slot: u32) {
+    pub(super) fn set_quota(&mut self, slot: Slot) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let session = entry.handle(slot);
         let Some(conn) = &mut entry.conn else { return };

@@ -11,6 +11,7 @@ use crate::worker::parts::groups::handovers::{Handover, StoredJobs};
 use crate::worker::parts::groups::members::has_capacity_for;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::former_groups::Membership;
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::member_state::queue_limits;
 use crate::worker::shard::{Shard, handover, redistribute};
 
@@ -35,14 +36,14 @@ pub(super) fn memberships(granted: &[Granted]) -> Vec<Membership> {
 }
 
 /// The groups that a session has, and those that it has left with jobs.
-pub(super) fn all_memberships(shard: &Shard, slot: u32) -> Vec<Membership> {
+pub(super) fn all_memberships(shard: &Shard, slot: Slot) -> Vec<Membership> {
     let Some(entry) = shard.sessions.at(slot) else { return Vec::new() };
     let former = shard.members.former.of(entry.handle(slot)).iter().cloned();
     entry.session.shared_subscriptions().map(Membership::from).chain(former).collect()
 }
 
 /// Like [`all_memberships`] for one group. A client may have left it, and joined again.
-pub(super) fn memberships_in(shard: &Shard, slot: u32, group: &str) -> Vec<Membership> {
+pub(super) fn memberships_in(shard: &Shard, slot: Slot, group: &str) -> Vec<Membership> {
     let Some(entry) = shard.sessions.at(slot) else { return Vec::new() };
     let former = shard.members.former.of(entry.handle(slot)).iter().filter(|it| *it.group == *group).cloned();
     entry.session.subscription_to(group).map(Membership::from).into_iter().chain(former).collect()
@@ -57,7 +58,7 @@ pub(super) fn owns_stored_queue(shard: &Shard, entry: &Entry) -> bool {
 }
 
 /// Remembers groups that a session has left, and forgets those of which it has no job any more.
-pub(super) fn update_former_groups(shard: &mut Shard, slot: u32, mut groups: Vec<Membership>) {
+pub(super) fn update_former_groups(shard: &mut Shard, slot: Slot, mut groups: Vec<Membership>) {
     let Some(entry) = shard.sessions.at(slot) else { return };
     let session = entry.handle(slot);
     groups.extend_from_slice(shard.members.former.of(session));
@@ -80,7 +81,7 @@ pub(super) fn update_former_groups(shard: &mut Shard, slot: u32, mut groups: Vec
 /// The removal usually waits for the receivers. It happens at once if another node continues with the stored
 /// queue. If the store has space, that also applies with replicas, where the same commit puts the jobs into the
 /// outbox. It also applies to a worker that stops and would miss the answers, unless no other node has a member.
-pub(super) fn prepare(shard: &mut Shard, slot: u32, left: Option<Undelivered>) -> Option<Handover> {
+pub(super) fn prepare(shard: &mut Shard, slot: Slot, left: Option<Undelivered>) -> Option<Handover> {
     let Undelivered { by_group, seqs } = left.filter(|left| !left.by_group.is_empty())?;
     let mut jobs = Vec::new();
     let mut groups = Vec::new();
@@ -108,7 +109,7 @@ impl Shard {
     /// these stay until the connection ends.
     pub(super) fn take_undelivered(
         &mut self,
-        slot: u32,
+        slot: Slot,
         groups: Vec<Membership>,
         in_flight: bool,
     ) -> Option<Undelivered> {
@@ -122,14 +123,14 @@ impl Shard {
     }
 
     /// Gives jobs to other members, and removes them from the stored queue. The result lives until they are confirmed.
-    pub(super) fn reassign(&mut self, slot: u32, left: Option<Undelivered>) -> Option<Weak<OnDelivered>> {
+    pub(super) fn reassign(&mut self, slot: Slot, left: Option<Undelivered>) -> Option<Weak<OnDelivered>> {
         let handover = prepare(self, slot, left)?;
         self.check_queue(slot); // it has capacity again, and its publishers may no longer need to wait
         Some(handover::send(self, handover))
     }
 
     /// Removes reassigned jobs from the stored queue before another node resumes the session from it.
-    pub(super) fn remove_reassigned(&mut self, slot: u32) {
+    pub(super) fn remove_reassigned(&mut self, slot: Slot) {
         let Some(sid) = self.sessions.at(slot).and_then(Entry::sid) else { return };
         handover::abandon_waiting(self, sid);
         let seqs = self.reassignments.end_all(sid);
@@ -138,7 +139,7 @@ impl Shard {
 }
 
 /// Gives the jobs of a session that ends with the process to members on other nodes.
-pub(super) fn rescue_at_shutdown(shard: &mut Shard, slot: u32) {
+pub(super) fn rescue_at_shutdown(shard: &mut Shard, slot: Slot) {
     let is_ending =
         |entry: &Entry| entry.sid().is_none() && !shard.takeovers.is_move_confirmed(entry.session.client_id());
     if shard.shared.index.groups().is_empty() || !shard.sessions.at(slot).is_some_and(is_ending) {
@@ -153,7 +154,7 @@ pub(super) fn rescue_at_shutdown(shard: &mut Shard, slot: u32) {
 /// Delivers an ordinary message that would push jobs out of a member's full queue. These jobs go to members with capacity
 /// instead. Returns false if the caller has to deliver the message.
 #[inline(never)]
-pub(super) fn displace_jobs(shard: &mut Shard, slot: u32, delivery: &Delivery) -> bool {
+pub(super) fn displace_jobs(shard: &mut Shard, slot: Slot, delivery: &Delivery) -> bool {
     let Some(entry) = shard.sessions.at(slot) else { return false };
     let limits = queue_limits(&shard.shared, entry);
     let mut needed = delivery.message.heap_size();

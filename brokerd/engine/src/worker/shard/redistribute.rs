@@ -15,6 +15,7 @@ use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::redistribution::{Activity, BATCH_TIMEOUT, Batch};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::former_groups::Membership;
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::member_state::{space_for_moves, space_in};
 use crate::worker::shard::reassign::{self, Undelivered};
 use crate::worker::shard::{Shard, ended_members, handover};
@@ -42,7 +43,7 @@ impl Budget {
 }
 
 /// Remembers a current or former member whose jobs may move. With `lacks_bodies`, they have to be read from the store first.
-pub(crate) fn add_source(shard: &mut Shard, slot: u32, lacks_bodies: bool) {
+pub(crate) fn add_source(shard: &mut Shard, slot: Slot, lacks_bodies: bool) {
     let Some(entry) = shard.sessions.at(slot) else { return };
     let (in_flight, _, queued, _) = entry.session.depths();
     if in_flight + queued == 0 {
@@ -67,14 +68,14 @@ pub(crate) fn add_source(shard: &mut Shard, slot: u32, lacks_bodies: bool) {
 
 /// Like [`add_source`] for one group.
 #[cold]
-pub(super) fn add_source_of(shard: &mut Shard, group: &Arc<str>, slot: u32) {
+pub(super) fn add_source_of(shard: &mut Shard, group: &Arc<str>, slot: Slot) {
     if shard.redistribution.add_source(group, slot) {
         schedule(shard, Activity::Waiting);
     }
 }
 
 /// Like [`add_source`], but moves the first batch at once, so that few newer jobs overtake it.
-pub(super) fn begin(shard: &mut Shard, slot: u32) {
+pub(super) fn begin(shard: &mut Shard, slot: Slot) {
     add_source(shard, slot, false);
     if !may_move(shard) {
         return;
@@ -150,7 +151,7 @@ fn takes_jobs(state: MemberState, is_source_offline: bool) -> bool {
 }
 
 /// Moves jobs of the member `only`, or of all sources of the group.
-fn move_batch(shard: &mut Shard, group: &Arc<str>, only: Option<u32>, work: &mut usize) -> Activity {
+fn move_batch(shard: &mut Shard, group: &Arc<str>, only: Option<Slot>, work: &mut usize) -> Activity {
     let now = shard.turn.now;
     let groups = shard.shared.index.groups();
     let (members_here, peers) = groups.holders(group);
@@ -199,7 +200,7 @@ fn move_batch(shard: &mut Shard, group: &Arc<str>, only: Option<u32>, work: &mut
 fn move_jobs(
     shard: &mut Shard,
     group: &Arc<str>,
-    slot: u32,
+    slot: Slot,
     best: MemberState,
     budget: &mut Budget,
 ) -> Option<Weak<OnDelivered>> {
@@ -248,7 +249,7 @@ fn move_jobs(
 }
 
 /// The state of the member that would get a job. `None` if the hash selects the job's `source` itself.
-fn state_of_receiver(shared: &Shared, group: &str, job: &Message, source: (u16, u32)) -> Option<MemberState> {
+fn state_of_receiver(shared: &Shared, group: &str, job: &Message, source: (u16, Slot)) -> Option<MemberState> {
     let groups = shared.index.groups();
     let peers = shared.forward.up();
     if !groups.goes_by_key() {
@@ -256,7 +257,7 @@ fn state_of_receiver(shared: &Shared, group: &str, job: &Message, source: (u16, 
     }
     let terms = SelectionInput { topic: job.topic(), key: job_key::read(job), peers, here: true };
     match groups.choose_with_state(group, &terms)? {
-        (Target::Here(member), _) if (member.worker, member.session) == source => None,
+        (Target::Here(member), _) if (member.worker, Slot(member.session)) == source => None,
         (_, state) => Some(state),
     }
 }

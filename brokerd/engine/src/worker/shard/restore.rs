@@ -16,7 +16,7 @@ use crate::worker::journal::records::{self, RecordExtras};
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::message_history::{self, HistoryState};
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::sessions::unsent_jobs;
 use crate::worker::shard::close::keep_for_claim;
 use crate::worker::shard::{Shard, redistribute};
@@ -65,7 +65,7 @@ impl Shard {
     }
 
     /// Restores a session with its subscriptions and timers. Returns its slot and the version of its routes.
-    pub(super) fn restore_session(&mut self, head: SessionHead, stay: MoveState) -> Option<(u32, u64)> {
+    pub(super) fn restore_session(&mut self, head: SessionHead, stay: MoveState) -> Option<(Slot, u64)> {
         let record = head.record?; // without a record, the session was never confirmed to its client
         let clock = self.shared.clock();
         let client_id: Arc<str> = (*head.client_id).into();
@@ -100,7 +100,7 @@ impl Shard {
         sid: Option<Sid>,
         (epoch, stay): (Epoch, MoveState),
         detached_at: UnixMillis,
-    ) -> (u32, u64) {
+    ) -> (Slot, u64) {
         // A crash may lie several restarts or moves back, and no record shows it.
         session.skip_packet_ids(platform::random() as u16);
         session.restore_unsent(&extras.unsent_jobs);
@@ -121,7 +121,7 @@ impl Shard {
         (slot, version)
     }
 
-    fn index_all(&mut self, slot: u32) -> u64 {
+    fn index_all(&mut self, slot: Slot) -> u64 {
         let entry = self.sessions.at(slot);
         let granted: Vec<_> = entry.map(|entry| entry.session.subscriptions().cloned().collect()).unwrap_or_default();
         let version = granted.iter().map(|granted| self.add_to_index(slot, granted)).max();
@@ -175,7 +175,7 @@ impl Shard {
     }
 
     /// Stores the session from now on under `place`, or stops storing it.
-    pub(super) fn set_persistent(&mut self, slot: u32, place: Option<Sid>, is_wanted: bool) {
+    pub(super) fn set_persistent(&mut self, slot: Slot, place: Option<Sid>, is_wanted: bool) {
         if !is_wanted {
             self.unstore_session(slot);
         } else if let Some(entry) = self.sessions.at_mut(slot)

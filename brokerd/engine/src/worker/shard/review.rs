@@ -16,6 +16,7 @@ use crate::worker::parts::authorizer::review::{ReviewOutcome, priority};
 use crate::worker::parts::client_log::REVOKED;
 use crate::worker::parts::delayed::DelayedMessage;
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::handover;
 use crate::worker::shard::reassign::{self, memberships};
 use crate::worker::shard::{Shard, observe};
@@ -55,7 +56,7 @@ impl ReviewCounts {
 
 impl Shard {
     /// Returns the numbers of ended subscriptions and dropped messages. External sources answer later, and may end more.
-    pub(super) fn begin_review(&mut self, slot: u32) -> (u64, u64) {
+    pub(super) fn begin_review(&mut self, slot: Slot) -> (u64, u64) {
         if let Some(entry) = self.sessions.at_mut(slot) {
             entry.record_connection(self.authorizer.policy());
         }
@@ -74,7 +75,7 @@ impl Shard {
         }
     }
 
-    pub(super) fn schedule_review(&mut self, slot: u32) {
+    pub(super) fn schedule_review(&mut self, slot: Slot) {
         if let Some(entry) = self.sessions.at(slot).filter(|_| self.authorizer.policy().has_authorizers()) {
             self.authorizer.reviews().add(slot, priority(entry));
             self.start_reviews();
@@ -95,7 +96,7 @@ impl Shard {
     }
 
     /// Each call queries one further source. `decisions` replaces the cache of an offline client.
-    pub(super) fn run_review(&mut self, slot: u32, decisions: DecisionCache) {
+    pub(super) fn run_review(&mut self, slot: Slot, decisions: DecisionCache) {
         // A moving session is reviewed when its client connects.
         let Some(entry) = self.sessions.at(slot).filter(|entry| entry.conn.is_some() || !entry.is_moving()) else {
             return self.authorizer.reviews().succeed(slot);
@@ -114,7 +115,7 @@ impl Shard {
         self.query_sources(client, questions, QueryPurpose::OfflineReview(session, epoch, decisions));
     }
 
-    fn finish_review(&mut self, slot: u32, is_final: bool) {
+    fn finish_review(&mut self, slot: Slot, is_final: bool) {
         self.unpin_authz_answers(slot);
         match self.sessions.at(slot).filter(|_| !is_final) {
             Some(entry) => self.authorizer.reviews().fail(slot, priority(entry)),
@@ -123,7 +124,7 @@ impl Shard {
     }
 
     /// Lets the answers of a review expire.
-    pub(super) fn unpin_authz_answers(&mut self, slot: u32) {
+    pub(super) fn unpin_authz_answers(&mut self, slot: Slot) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let session = entry.handle(slot);
         entry.access_mut().into_iter().for_each(|access| access.is_in_review = false);
@@ -132,7 +133,7 @@ impl Shard {
     }
 
     /// Applies the policy and the cached answers to a session.
-    fn apply_permissions(&mut self, slot: u32, offline: Option<&DecisionCache>) -> ReviewOutcome {
+    fn apply_permissions(&mut self, slot: Slot, offline: Option<&DecisionCache>) -> ReviewOutcome {
         let mut findings = self.revoke_denied(slot, offline);
         if findings.is_conclusive() || findings.is_suspended {
             self.set_on_hold(slot, findings.is_suspended);
@@ -163,7 +164,7 @@ impl Shard {
         findings
     }
 
-    pub(super) fn set_on_hold(&mut self, slot: u32, is_on_hold: bool) {
+    pub(super) fn set_on_hold(&mut self, slot: Slot, is_on_hold: bool) {
         let changes = |entry: &&mut Entry| entry.conn.is_some() && entry.session.is_on_hold() != is_on_hold;
         let Some(entry) = self.sessions.at_mut(slot).filter(changes) else { return };
         entry.session.set_on_hold(is_on_hold);
@@ -173,7 +174,7 @@ impl Shard {
         }
     }
 
-    fn revoke_denied(&mut self, slot: u32, offline: Option<&DecisionCache>) -> ReviewOutcome {
+    fn revoke_denied(&mut self, slot: Slot, offline: Option<&DecisionCache>) -> ReviewOutcome {
         let mut findings = ReviewOutcome::default();
         let Some(entry) = self.sessions.at_mut(slot).filter(|_| self.authorizer.policy().restricts_subscribers())
         else {
@@ -198,7 +199,7 @@ impl Shard {
 
     fn drop_denied_messages(
         &mut self,
-        slot: u32,
+        slot: Slot,
         offline: Option<&DecisionCache>,
         denied: &[Granted],
         findings: &mut ReviewOutcome,
@@ -217,7 +218,7 @@ impl Shard {
     }
 
     /// Removes the queued messages of the subscriptions that a denied SUBSCRIBE has ended.
-    pub(super) fn clean_up_revoked(&mut self, slot: u32, denied: &[Granted]) {
+    pub(super) fn clean_up_revoked(&mut self, slot: Slot, denied: &[Granted]) {
         let left = self.take_undelivered(slot, memberships(denied), true);
         self.reassign(slot, left);
         reassign::update_former_groups(self, slot, memberships(denied));
@@ -238,7 +239,7 @@ impl Shard {
         let (mut reviewed, mut looked_at) = (ReviewCounts::default(), 0);
         for slot in slots {
             if looked_at >= REVIEW_PAGE_SIZE {
-                next = Some(slot);
+                next = Some(slot.0);
                 break;
             }
             let Some(entry) = self.sessions.at(slot) else { continue };
@@ -261,14 +262,14 @@ impl Shard {
         });
         for slot in slots {
             if reviewed.closed >= MAX_CLOSED_PER_TURN {
-                return (Some(slot), reviewed);
+                return (Some(slot.0), reviewed);
             }
             reviewed.add(self.review_session(slot));
         }
         (next, reviewed)
     }
 
-    fn review_session(&mut self, slot: u32) -> ReviewCounts {
+    fn review_session(&mut self, slot: Slot) -> ReviewCounts {
         let mut reviewed = ReviewCounts::default();
         let Some(entry) = self.sessions.at_mut(slot) else { return reviewed };
         self.authorizer.policy().renew(&mut entry.identity);
@@ -303,7 +304,7 @@ impl Shard {
         let next = self.sessions.visit_page(place, REVOCATION_PAGE_SIZE, |slot, _| slots.push(slot));
         for slot in slots {
             if closed >= MAX_CLOSED_PER_TURN {
-                return (Some(slot), closed);
+                return (Some(slot.0), closed);
             }
             let conn = self.sessions.conn(slot);
             if conn.is_some_and(|conn| conn.connected.is_revoked(&conn.transport)) {
@@ -320,7 +321,7 @@ impl Shard {
         (next, closed)
     }
 
-    fn drop_revoked_will(&mut self, slot: u32) {
+    fn drop_revoked_will(&mut self, slot: Slot) {
         let Some(entry) = self.sessions.at(slot).filter(|entry| entry.session.will().is_some()) else { return };
         if entry.conn.is_none()
             && self.authorizer.policy().is_permanently_revoked(entry.session.client_id(), &entry.identity)

@@ -22,6 +22,7 @@ use crate::worker::parts::fan_outs::may_be_sliced;
 use crate::worker::parts::message_events::fits_with_publisher;
 use crate::worker::parts::route_plan::{Dispatch, RoutePlan};
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::groups::group_assignment_for_peer;
 use crate::worker::shard::pipeline::{self, Author, Origin};
 use crate::worker::shard::{Shard, observe};
@@ -35,7 +36,7 @@ pub(super) struct Envelope<'a> {
     /// The timestamp under which this node has retained the message.
     pub(super) retained_at: Option<u64>,
     /// The publisher's session, if it is on this worker.
-    pub(super) from: Option<u32>,
+    pub(super) from: Option<Slot>,
     /// The publisher's key, for hash strategies, and for No Local if its session may be on another node.
     pub(super) publisher: Option<u64>,
 }
@@ -108,7 +109,7 @@ impl Shard {
     }
 
     #[inline(never)]
-    pub(super) fn add_publisher(&self, slot: u32, message: &mut SharedMessage) {
+    pub(super) fn add_publisher(&self, slot: Slot, message: &mut SharedMessage) {
         let entry = self.sessions.at(slot).filter(|entry| !entry.is_bridge());
         let publisher =
             entry.map(|entry| Publisher { client_id: entry.session.client_id(), username: entry.username() });
@@ -310,7 +311,7 @@ impl Shard {
     /// Records a message that goes to nobody now. `remote` are the peers with subscribers, which are all unreachable.
     #[cold]
     #[inline(never)]
-    fn record_no_subscribers(&mut self, message: &SharedMessage, from: Option<u32>, remote: PeerSet) {
+    fn record_no_subscribers(&mut self, message: &SharedMessage, from: Option<Slot>, remote: PeerSet) {
         if remote.is_empty()
             && !(self.turn.service == Service::Degraded && self.may_concern_offline_store(message.topic()))
         {
@@ -343,7 +344,7 @@ impl Shard {
 
     /// Whether the acknowledgement needs a confirmation of this worker's own batch. An acknowledgement that is sent in
     /// this turn waits for the batch anyway. It is sent in a later turn if it waits for an earlier acknowledgement.
-    pub(super) fn needs_own_commit(&self, from: Option<u32>) -> bool {
+    pub(super) fn needs_own_commit(&self, from: Option<Slot>) -> bool {
         // A session counts an acknowledgement as sent while it is held, which would hide how many are in flight.
         let has_held_output = |entry: &Entry| entry.conn.as_ref().is_some_and(|conn| conn.is_held_by(u64::MAX));
         let is_behind = |entry: &Entry| entry.session.owed() > 1 || has_held_output(entry);
@@ -356,7 +357,7 @@ impl Shard {
         message: &SharedMessage,
         subscribers: &[Subscriber],
         shared: Option<GroupDelivery>,
-        from: Option<u32>,
+        from: Option<Slot>,
         ticket: Option<Ticket>,
     ) {
         if self.shared.mailboxes.is_full(worker) {
@@ -373,7 +374,7 @@ impl Shard {
 
     /// Whether a message must wait for neither the link delay nor the commit delay, because that could limit the rate of its
     /// publisher.
-    pub(super) fn is_urgent(&self, message: &Message, from: Option<u32>) -> bool {
+    pub(super) fn is_urgent(&self, message: &Message, from: Option<Slot>) -> bool {
         let publisher = from.and_then(|slot| self.sessions.at(slot));
         publisher.is_none_or(|entry| message.qos != Qos::AtMostOnce && entry.waits_for_acks())
     }
@@ -384,7 +385,7 @@ impl Shard {
         retained_at: Option<u64>,
         peers: PeerSet,
         ticket: Option<Ticket>,
-        from: Option<u32>,
+        from: Option<Slot>,
         share: impl Fn(PeerSlot, PeerSet) -> Option<Arc<Share>>,
     ) {
         if self.shared.forward.is_any_congested(peers) {

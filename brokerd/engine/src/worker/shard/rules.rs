@@ -18,6 +18,7 @@ use crate::worker::mailbox::Mail;
 use crate::worker::parts::indexing::PostponedWork;
 use crate::worker::parts::message_events::{RULE_PUBLISHER, fits_with_publisher};
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, RuleResult, Sender};
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, observe, pipeline};
 use crate::worker::turn::ConfirmWaiter;
 
@@ -164,7 +165,7 @@ impl Shard {
     /// Call this before the session handles the acknowledgement, and forgets the message.
     #[cold]
     #[inline(never)]
-    pub(super) fn record_ack_event(&mut self, slot: u32, kind: AckKind, id: PacketId) {
+    pub(super) fn record_ack_event(&mut self, slot: Slot, kind: AckKind, id: PacketId) {
         if let Some(entry) = self.sessions.at(slot)
             && let Some((qos, body)) = entry.session.acknowledged_by(kind, id)
         {
@@ -176,7 +177,7 @@ impl Shard {
     /// Records that the node has refused a client's message, which the client was allowed to publish.
     #[cold]
     #[inline(never)]
-    pub(super) fn record_refusal_event(&mut self, slot: u32, message: &Message, reason: ReasonCode) {
+    pub(super) fn record_refusal_event(&mut self, slot: Slot, message: &Message, reason: ReasonCode) {
         if self.message_events.selects(MessageEvent::Dropped) {
             let mut message = message.with_publisher(None);
             if message.id.sequence == 0 {

@@ -17,7 +17,7 @@ use crate::worker::journal::records::{self, decode_delivery, encode_entry};
 use crate::worker::mailbox::command::Command;
 use crate::worker::parts::groups::handovers::{Handover, StoredJobs};
 use crate::worker::sessions::entry::MoveState;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::close::keep_for_claim;
 use crate::worker::shard::{Shard, handover};
 
@@ -227,11 +227,11 @@ impl Shard {
     /// Recently arrived sessions that match these messages, and whose queued messages have not been read for comparison
     /// yet.
     pub(crate) fn queues_to_compare(&mut self, messages: &[SharedMessage]) -> Vec<(SessionHandle, Sid)> {
-        let mut slots: Vec<u32> =
-            messages.iter().flat_map(|it| self.local_subscribers(it.topic())).map(|it| it.session).collect();
+        let mut slots: Vec<Slot> =
+            messages.iter().flat_map(|it| self.local_subscribers(it.topic())).map(|it| Slot(it.session)).collect();
         slots.sort_unstable();
         slots.dedup();
-        let unread = |slot: u32| {
+        let unread = |slot: Slot| {
             let entry = self.sessions.at(slot)?;
             let is_unread = self.arrivals.by_slot(&self.sessions, slot).is_some_and(|arrival| !arrival.is_queue_seen());
             Some((entry.handle(slot), entry.sid()?)).filter(|_| is_unread)
@@ -246,8 +246,8 @@ impl Shard {
         for message in messages {
             let (mut subscribers, Self { arrivals, sessions, .. }) = (self.local_subscribers(message.topic()), &*self);
             subscribers.retain(|it| {
-                arrivals.by_slot(sessions, it.session).is_some()
-                    && arrivals.accepts_forwarded(sessions, it.session, it.serial)
+                arrivals.by_slot(sessions, Slot(it.session)).is_some()
+                    && arrivals.accepts_forwarded(sessions, Slot(it.session), it.serial)
             });
             self.deliver_local(message, &subscribers, None, true);
         }
@@ -320,7 +320,7 @@ pub(super) fn end_relay(shard: &mut Shard, relay: FinishedRelay) {
         return confirm_relay(shard, batch, is_done);
     }
     shard.begin_turn();
-    let is_departing = |slot: &u32| shard.sessions.at(*slot).is_some_and(|entry| entry.is_departing);
+    let is_departing = |slot: &Slot| shard.sessions.at(*slot).is_some_and(|entry| entry.is_departing);
     if let Some(slot) = shard.sessions.find_by_sid(sid).filter(is_departing) {
         shard.leave_groups(slot);
     }

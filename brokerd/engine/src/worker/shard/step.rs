@@ -12,6 +12,7 @@ use mqtt::{Qos, Time};
 use store::{Op, SessionRecord, Sid, Stamp};
 
 use crate::worker::journal::{Journal, records};
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 
 impl Shard {
@@ -19,7 +20,7 @@ impl Shard {
     /// Afterwards the connection is scheduled for the flush.
     pub(super) fn step_session(
         &mut self,
-        slot: u32,
+        slot: Slot,
         step: impl FnOnce(&mut Session, &SessionLimits, Time, &mut Outputs),
     ) {
         let Some(entry) = self.sessions.at_mut(slot) else {
@@ -120,13 +121,13 @@ impl Shard {
     }
 
     /// Adds the changes of the last step to the journal, if the session is stored.
-    pub(super) fn record_changes(&mut self, slot: u32) {
+    pub(super) fn record_changes(&mut self, slot: Slot) {
         self.record_step(slot, false);
     }
 
     /// `is_acknowledgement` means that the client has acknowledged a message. Messages that other steps remove may be on
     /// their way to another session, so their write is never saved.
-    fn record_step(&mut self, slot: u32, is_acknowledgement: bool) {
+    fn record_step(&mut self, slot: Slot, is_acknowledgement: bool) {
         let now = self.turn.now;
         let limit = self.journal.delay.current_delay(now, self.shared.settings.write_delay);
         let Some(entry) = self.sessions.at_mut(slot) else {
@@ -173,7 +174,7 @@ impl Shard {
         self.pause_if_store_full(slot);
     }
 
-    pub(super) fn save_session(&mut self, slot: u32) {
+    pub(super) fn save_session(&mut self, slot: Slot) {
         if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.sid().is_some()) {
             self.journal.unsaved.insert(entry.handle(slot));
             self.flush_soon();
@@ -197,7 +198,7 @@ impl Shard {
         });
     }
 
-    pub(super) fn unstore_session(&mut self, slot: u32) {
+    pub(super) fn unstore_session(&mut self, slot: Slot) {
         let Some(entry) = self.sessions.at_mut(slot) else { return };
         let Some(sid) = entry.sid() else { return };
         entry.session.keep(false);
@@ -233,7 +234,7 @@ impl Shard {
     }
 
     /// Drops the message bodies of an offline session that the store has.
-    pub(crate) fn unload_bodies(&mut self, slot: u32) {
+    pub(crate) fn unload_bodies(&mut self, slot: Slot) {
         if let Some(entry) = self.sessions.at_mut(slot).filter(|entry| entry.sid().is_some()) {
             entry.session.unload();
         }

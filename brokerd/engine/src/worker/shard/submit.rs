@@ -17,6 +17,7 @@ use crate::worker::journal::transaction::Transaction;
 use crate::worker::mailbox::Mail;
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::{MoveState, NEVER};
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 
 /// Batches that may wait before the worker refuses a CONNECT that needs the store. Connected clients are not read
@@ -219,7 +220,7 @@ impl Shard {
     }
 
     /// Pauses the client of a changed session while earlier changes wait for the store.
-    pub(super) const fn pause_if_store_full(&mut self, slot: u32) {
+    pub(super) const fn pause_if_store_full(&mut self, slot: Slot) {
         if self.journal.is_refused {
             self.backpressure.set_slot_to_pause(Some(slot));
         }

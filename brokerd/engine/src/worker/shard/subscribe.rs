@@ -21,7 +21,7 @@ use crate::worker::parts::indexing::{
     MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, PendingSuback, PostponedWork, SubscribeProgress, UnsubscribeProgress,
 };
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::settings::custom_queues::{BRIDGE_NOTES, NEEDS_RECEIPT};
 use crate::worker::settings::rewrite::fill_placeholders;
 use crate::worker::shard::Shard;
@@ -38,7 +38,7 @@ impl Shard {
     /// client's change of the same route may still be on its way (cluster-traps 2).
     pub(super) fn activate_subscriptions(
         &mut self,
-        slot: u32,
+        slot: Slot,
         epoch: Epoch,
         packet_id: Option<PacketId>,
         requested: Vec<Requested>,
@@ -54,7 +54,7 @@ impl Shard {
     }
 
     /// Handles a SUBSCRIBE that is too large for one step.
-    pub(super) fn handle_large_subscribe(&mut self, slot: u32, long: Box<FilterBatch>) {
+    pub(super) fn handle_large_subscribe(&mut self, slot: Slot, long: Box<FilterBatch>) {
         self.counters.count(Counter::SubscribeReceived);
         let Some(entry) = self.sessions.at(slot) else { return };
         let suback = PendingSuback::new(Some(long.packet_id), entry.epoch, 0, HashSet::default());
@@ -109,7 +109,7 @@ impl Shard {
     }
 
     /// Returns the version of the route, for which the SUBACK waits.
-    fn subscribe_one(&mut self, slot: u32, one: Requested, answer: &mut PendingSuback) -> Result<u64, ReasonCode> {
+    fn subscribe_one(&mut self, slot: Slot, one: Requested, answer: &mut PendingSuback) -> Result<u64, ReasonCode> {
         let asked = one.outcome.inspect_err(|reason| {
             // Report only the first of several equal refusals in a row.
             if answer.codes.last() != Some(reason)
@@ -182,7 +182,7 @@ impl Shard {
     }
 
     /// Adds a subscription to the index. Returns the version of its route.
-    pub(super) fn add_to_index(&mut self, slot: u32, granted: &Granted) -> u64 {
+    pub(super) fn add_to_index(&mut self, slot: Slot, granted: &Granted) -> u64 {
         if is_full_queue_filter(&granted.filter) {
             return 0; // these filters are reserved for the broker's full queues
         }
@@ -237,7 +237,7 @@ impl Shard {
         self.refill_output(session.slot);
     }
 
-    pub(super) fn unsubscribe(&mut self, slot: u32, gone: &[Granted]) {
+    pub(super) fn unsubscribe(&mut self, slot: Slot, gone: &[Granted]) {
         let of_others: Vec<Granted> = gone.iter().filter(|granted| granted.concerns_others()).cloned().collect();
         self.unindex_all(slot, &of_others, vec![gone.to_vec()].into_iter().flatten());
         if let Some(entry) = self.sessions.at_mut(slot) {
@@ -255,7 +255,7 @@ impl Shard {
     }
 
     /// Handles an UNSUBSCRIBE that is too large for one step.
-    pub(super) fn handle_large_unsubscribe(&mut self, slot: u32, remainder: Box<FilterBatch>) {
+    pub(super) fn handle_large_unsubscribe(&mut self, slot: Slot, remainder: Box<FilterBatch>) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let (session, epoch) = (entry.handle(slot), entry.epoch);
         self.continue_unsubscribe(UnsubscribeProgress { session, epoch, remainder }, MAX_CHANGES_PER_CLIENT);
@@ -280,10 +280,10 @@ impl Shard {
         most
     }
 
-    pub(super) fn unindex(&self, slot: u32, filter: &Arc<str>) {
+    pub(super) fn unindex(&self, slot: Slot, filter: &Arc<str>) {
         if is_shared(filter) {
             let announce = |weight, flags| self.shared.forward.members_changed(filter, weight, flags);
-            self.shared.index.groups().leave(filter, (self.worker, slot), announce);
+            self.shared.index.groups().leave(filter, (self.worker, slot.0), announce);
             return;
         }
         let exclusive = parse_exclusive(filter).map(Arc::from);
@@ -291,14 +291,14 @@ impl Shard {
         let last = || {
             self.shared.forward.route_changed(plain, false);
         };
-        self.shared.index.unsubscribe(plain, self.worker, slot, last);
+        self.shared.index.unsubscribe(plain, self.worker, slot.0, last);
         if let Some(filter) = &exclusive {
             self.release_exclusive(slot, filter);
         }
     }
 
     /// Removes ended subscriptions from the index. Those that affect other clients are removed at once.
-    pub(super) fn unindex_all(&mut self, slot: u32, of_others: &[Granted], gone: Ended) {
+    pub(super) fn unindex_all(&mut self, slot: Slot, of_others: &[Granted], gone: Ended) {
         self.end_refusing(slot);
         for granted in of_others {
             self.unindex(slot, &granted.filter);
@@ -317,14 +317,14 @@ impl Shard {
     }
 
     /// Removes up to `most` subscriptions, and postpones the rest. Returns how many it has visited.
-    pub(super) fn continue_unindex(&mut self, slot: u32, mut gone: Ended, most: usize) -> usize {
+    pub(super) fn continue_unindex(&mut self, slot: Slot, mut gone: Ended, most: usize) -> usize {
         for count in 0..most {
             let Some(granted) = gone.next() else { return count.max(1) };
             if !granted.concerns_others() {
                 let last = || {
                     self.shared.forward.route_changed(&granted.filter, false);
                 };
-                self.shared.index.end(&granted.filter, (self.worker, slot), granted.serial, last);
+                self.shared.index.end(&granted.filter, (self.worker, slot.0), granted.serial, last);
             }
         }
         self.indexing.postpone(PostponedWork::Unindex(slot, gone));
@@ -333,7 +333,7 @@ impl Shard {
 
     /// Makes the automatic subscriptions after CONNACK, without a SUBACK. If external sources must be queried first, it
     /// makes none, and is called again later.
-    pub(super) fn auto_subscribe(&mut self, slot: u32) {
+    pub(super) fn auto_subscribe(&mut self, slot: Slot) {
         let shared = self.shared.clone();
         let wants = |entry: &&mut Entry| !shared.auto_subscribe.is_empty() && !entry.is_bridge();
         let Some(entry) = self.sessions.at_mut(slot).filter(wants) else {
@@ -371,7 +371,7 @@ impl Shard {
 
     pub(super) fn add_auto_subscriptions(
         &mut self,
-        slot: u32,
+        slot: Slot,
         decided: &[AutoSubscribeFilter],
         postponed: Vec<AutoSubscribeFilter>,
     ) {
@@ -384,7 +384,7 @@ impl Shard {
         self.subscribe(slot, None, requested);
     }
 
-    pub(super) fn find_subscription(&self, slot: u32, filter: &str) -> Option<Granted> {
+    pub(super) fn find_subscription(&self, slot: Slot, filter: &str) -> Option<Granted> {
         self.sessions.at(slot)?.session.subscription_to(filter).cloned()
     }
 }
@@ -400,12 +400,12 @@ fn needs_replay(shared: &Shared, entry: &Entry, granted: &Granted, index: usize,
     !page.messages.is_empty() || page.next.is_some()
 }
 
-fn subscriber(worker: u16, slot: u32, granted: &Granted) -> Subscriber {
+fn subscriber(worker: u16, slot: Slot, granted: &Granted) -> Subscriber {
     let SubscriptionOptions { qos, no_local, retain_as_published, .. } = granted.options;
     let no_local = if no_local { Subscriber::NO_LOCAL } else { 0 };
     let as_published = if retain_as_published { Subscriber::RETAIN_AS_PUBLISHED } else { 0 };
     Subscriber {
-        session: slot,
+        session: slot.0,
         serial: granted.serial,
         subscription_id: granted.id,
         worker,

@@ -26,6 +26,7 @@ use crate::worker::parts::presence::{InterruptedClients, RECONNECT_GRACE_SECS};
 use crate::worker::parts::rule_runner::Sender;
 use crate::worker::parts::sent_wills::{DueWill, with_client};
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 use crate::worker::shard::pipeline::{self, Origin};
 use crate::worker::turn::ConfirmWaiter;
@@ -49,7 +50,7 @@ impl Shard {
 
     /// Stores the will of a session that ends with its connection, if no other node could publish it. It is stored as a
     /// delayed message, due when the next process starts. The client may connect even if the store has failed.
-    pub(super) fn store_will(&mut self, slot: u32) {
+    pub(super) fn store_will(&mut self, slot: Slot) {
         let is_up = |store: &Arc<Store>| !matches!(store.state(), State::Down(_));
         let has_store = self.shared.store.as_ref().is_some_and(is_up) && self.store_refusal().is_none();
         if !has_store || !self.turn.service.is_serving() || !self.shared.cluster.is_alone() {
@@ -86,14 +87,14 @@ impl Shard {
         Some(last)
     }
 
-    pub(crate) fn replicate_will(&self, slot: u32) {
+    pub(crate) fn replicate_will(&self, slot: Slot) {
         if let Some(last) = self.sessions.at(slot).and_then(|entry| self.replicated_will(entry)) {
             self.shared.cluster.will_waits(last);
         }
     }
 
     /// Deletes a session's will, or leaves it to another node.
-    pub(super) fn delete_will(&mut self, slot: u32) {
+    pub(super) fn delete_will(&mut self, slot: Slot) {
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| entry.session.will().is_some()) else {
             return;
         };
@@ -168,7 +169,7 @@ impl Shard {
         }
     }
 
-    pub(super) fn publish_connected(&mut self, slot: u32) {
+    pub(super) fn publish_connected(&mut self, slot: Slot) {
         let Some(event) = self.sessions.at(slot).and_then(|entry| self.presence.connected(entry)) else { return };
         self.publish_client_event(slot, event);
         if let Some(last) = self.sessions.at(slot).and_then(|entry| self.presence.last_will(entry)) {
@@ -179,7 +180,7 @@ impl Shard {
     /// Publishes which subscriptions a client has made or ended.
     pub(super) fn publish_subscriptions<'f>(
         &mut self,
-        slot: u32,
+        slot: Slot,
         event: &str,
         filters: impl Iterator<Item = (&'f Arc<str>, Qos)>,
     ) {
@@ -190,7 +191,7 @@ impl Shard {
         }
     }
 
-    fn publish_client_event(&mut self, slot: u32, event: ClientEvent) {
+    fn publish_client_event(&mut self, slot: Slot, event: ClientEvent) {
         if let Some(entry) = self.sessions.at(slot) {
             let (scope, number) = (self.presence.scope_of(entry), self.presence.next_event_number());
             let message = self.event_message(event, scope.as_deref(), entry.will_epoch, Some(number));
@@ -199,7 +200,7 @@ impl Shard {
     }
 
     /// Publishes that a connection has ended. `event` was made before that.
-    pub(super) fn publish_disconnected(&mut self, slot: u32, event: Option<ClientEvent>, closing: Closing) {
+    pub(super) fn publish_disconnected(&mut self, slot: Slot, event: Option<ClientEvent>, closing: Closing) {
         let Some((event, entry)) = event.zip(self.sessions.at(slot)) else { return };
         let (epoch, scope) = (entry.will_epoch, self.presence.scope_of(entry));
         let event = self.presence.disconnected(event, closing);
@@ -266,8 +267,9 @@ impl Shard {
     pub(super) fn redeliver_will(&mut self, will: &SharedMessage) {
         self.begin_turn();
         let mut subscribers = self.local_subscribers(will.topic());
-        subscribers
-            .retain(|one| self.sessions.handle(one.session).is_some_and(|it| self.recovered.is_recently_recovered(it)));
+        subscribers.retain(|one| {
+            self.sessions.handle(Slot(one.session)).is_some_and(|it| self.recovered.is_recently_recovered(it))
+        });
         self.deliver_local(will, &subscribers, None, true);
     }
 

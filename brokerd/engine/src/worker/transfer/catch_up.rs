@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::worker::handle::ShardHandle;
 use crate::worker::parts::takeover::arrivals::Arrival;
 use crate::worker::parts::takeover::gaps::NodeGaps;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::Shard;
 use crate::worker::transfer::fetch::{BUSY_RETRY_DELAY, PAGE_TIMEOUT};
 
@@ -192,7 +192,7 @@ impl LogReader {
     }
 
     /// Delivers at once. The result completes when the store and slow clients are ready for more.
-    fn deliver(&self, entries: impl Iterator<Item = (LogEntry, Option<u32>)>) -> impl Future<Output = ()> {
+    fn deliver(&self, entries: impl Iterator<Item = (LogEntry, Option<Slot>)>) -> impl Future<Output = ()> {
         let (done_tx, done_rx) = oneshot::channel();
         let done = OnDelivered::new(move |outcome| _ = done_tx.send(outcome));
         let mut shard = self.shard.borrow_mut();

@@ -19,7 +19,7 @@ use platform::hash::{HashMap, HashSet};
 use crate::worker::parts::authorizer::pending::{PendingQueues, QueueKey};
 use crate::worker::parts::authorizer::review_queue::ReviewQueue;
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::table::{SessionHandle, Sessions};
+use crate::worker::sessions::table::{SessionHandle, Sessions, Slot};
 
 pub(crate) struct Authorizer {
     /// The worker's own reference, so that a message needs no lock. A review replaces it after a reload.
@@ -165,7 +165,7 @@ impl Authorizer {
     }
 
     /// Begins a request of a connected client to the external sources.
-    pub(crate) fn begin_request(&mut self, entry: &mut Entry, slot: u32) -> Option<(Requester, Credentials)> {
+    pub(crate) fn begin_request(&mut self, entry: &mut Entry, slot: Slot) -> Option<(Requester, Credentials)> {
         let (session, client) = (entry.handle(slot), entry.credentials(&self.policy));
         self.last_connection_id += 1;
         let connection = *entry.conn.as_mut()?.access.get_or_insert_default().id.get_or_insert(self.last_connection_id);
@@ -186,7 +186,7 @@ impl Authorizer {
     }
 
     /// Returns whether a connection must wait for the last messages and the will of its client's previous connection.
-    pub(crate) fn blocks_connection(&mut self, entry: &Entry, slot: u32) -> bool {
+    pub(crate) fn blocks_connection(&mut self, entry: &Entry, slot: Slot) -> bool {
         let must_wait = self.pending.has(entry.session.client_id(), false);
         if must_wait {
             self.waiting_conns.insert(entry.session.client_id().clone(), (entry.handle(slot), entry.will_epoch));
@@ -229,10 +229,10 @@ mod tests {
         let (authorizer, sessions) =
             (with_acl("allow all publish up/#\nallow all subscribe down/#\n"), testing::sessions(&["pump"]));
         assert_eq!(
-            ["up/1", "down/1"].map(|topic| authorizer.may_publish(sessions.at(0).unwrap(), topic)),
+            ["up/1", "down/1"].map(|topic| authorizer.may_publish(sessions.at(Slot(0)).unwrap(), topic)),
             [true, false]
         );
-        let check = |(slot, filter)| authorizer.check_subscription(sessions.at(slot), filter, Qos::AtMostOnce);
+        let check = |(slot, filter)| authorizer.check_subscription(sessions.at(Slot(slot)), filter, Qos::AtMostOnce);
         assert_eq!(
             [(0, "down/1"), (0, "up/1"), (1, "down/1")].map(check),
             [Verdict::Allow, Verdict::Deny, Verdict::Deny]
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn review_ends_only_denied_subscriptions() {
         let (authorizer, mut sessions) = (with_acl("allow all subscribe a\n"), testing::sessions(&["pump"]));
-        let (entry, mut findings) = (sessions.at_mut(0).unwrap(), ReviewOutcome::default());
+        let (entry, mut findings) = (sessions.at_mut(Slot(0)).unwrap(), ReviewOutcome::default());
         let asked = ["a", "b"].map(|filter| Subscription { filter, options: SubscriptionOptions::default() });
         entry.session.request(asked.into_iter(), &testing::settings().session);
         let denied = authorizer.revoke_subscriptions(entry, None, Time(0), &mut findings);

@@ -12,7 +12,7 @@ use platform::hash::HashSet;
 use crate::worker::parts::authorizer::review_queue::Priority;
 use crate::worker::parts::authorizer::{Authorizer, MAX_FILTERS, strip_exclusive_prefix};
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::table::Sessions;
+use crate::worker::sessions::table::{Sessions, Slot};
 
 #[derive(Default)]
 pub(crate) struct ReviewOutcome {
@@ -88,9 +88,10 @@ impl Authorizer {
         let (mut slot, mut questions) = (from, 0);
         while slot < sessions.slot_count().min(from + PERIODIC_SLOTS_PER_SEC) && questions < PERIODIC_QUERIES_PER_SEC {
             let is_due = |entry: &&Entry| entry.conn.is_some() && !self.policy.has_fresh_answers(&entry.identity);
-            let subscriptions = sessions.at(slot).filter(is_due).map_or(0, |it| it.session.subscriptions().count());
+            let subscriptions =
+                sessions.at(Slot(slot)).filter(is_due).map_or(0, |it| it.session.subscriptions().count());
             if subscriptions > 0 {
-                self.reviews.add(slot, Priority::Connected);
+                self.reviews.add(Slot(slot), Priority::Connected);
             }
             (slot, questions) = (slot + 1, questions + subscriptions);
         }

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use mqtt::Time;
 
+use crate::worker::sessions::table::Slot;
+
 /// Concurrent reviews for which no client waits. The limit is low, so that queries for waiting packets are not delayed.
 const MAX_BACKGROUND: usize = 8;
 const MAX_RUNNING: usize = 256;
@@ -25,11 +27,11 @@ pub(crate) enum Priority {
 
 #[derive(Default)]
 pub(crate) struct ReviewQueue {
-    due: BTreeSet<(Priority, u32)>,
-    running: BTreeSet<u32>,
-    failed: BTreeSet<(u32, Priority)>,
+    due: BTreeSet<(Priority, Slot)>,
+    running: BTreeSet<Slot>,
+    failed: BTreeSet<(Slot, Priority)>,
     /// The slot from which failed reviews are repeated, so that all get their turn.
-    next_retry: u32,
+    next_retry: Slot,
     has_timer: bool,
     /// The next slot of the routine pass over all sessions, if one is under way.
     next_routine: Option<u32>,
@@ -37,7 +39,7 @@ pub(crate) struct ReviewQueue {
 }
 
 impl ReviewQueue {
-    pub(crate) fn add(&mut self, slot: u32, priority: Priority) {
+    pub(crate) fn add(&mut self, slot: Slot, priority: Priority) {
         self.due.insert((priority, slot));
     }
 
@@ -54,7 +56,7 @@ impl ReviewQueue {
     }
 
     /// Skips sessions whose review is running. That review may predate a change, so the next one must follow it.
-    pub(crate) fn start_next(&mut self) -> Option<u32> {
+    pub(crate) fn start_next(&mut self) -> Option<Slot> {
         let (priority, slot) = *self.due.iter().find(|(_, slot)| !self.running.contains(slot))?;
         let limit = if priority == Priority::Waiting { MAX_RUNNING } else { MAX_BACKGROUND };
         (self.running.len() < limit).then(|| {
@@ -64,12 +66,12 @@ impl ReviewQueue {
         })
     }
 
-    pub(crate) fn succeed(&mut self, slot: u32) {
+    pub(crate) fn succeed(&mut self, slot: Slot) {
         self.running.remove(&slot);
         self.retry_some(2);
     }
 
-    pub(crate) fn fail(&mut self, slot: u32, priority: Priority) {
+    pub(crate) fn fail(&mut self, slot: Slot, priority: Priority) {
         self.running.remove(&slot);
         self.failed.insert((slot, priority));
     }
@@ -89,7 +91,7 @@ impl ReviewQueue {
             let next = self.failed.range((self.next_retry, Priority::Waiting)..).next().or_else(|| self.failed.first());
             let Some(&(slot, priority)) = next else { return };
             self.failed.remove(&(slot, priority));
-            self.next_retry = slot + 1;
+            self.next_retry = slot.next();
             self.add(slot, priority);
         }
     }
@@ -102,13 +104,13 @@ mod tests {
     #[test]
     fn waiting_client_has_priority() {
         let mut reviews = ReviewQueue::default();
-        (0..100).for_each(|slot| reviews.add(slot, Priority::Offline));
+        (0..100).for_each(|slot| reviews.add(Slot(slot), Priority::Offline));
         assert_eq!(std::iter::from_fn(|| reviews.start_next()).count(), MAX_BACKGROUND);
-        reviews.add(0, Priority::Waiting);
-        reviews.add(500, Priority::Waiting);
-        assert_eq!([reviews.start_next(), reviews.start_next()], [Some(500), None]);
-        reviews.succeed(0);
-        assert_eq!(reviews.start_next(), Some(0));
+        reviews.add(Slot(0), Priority::Waiting);
+        reviews.add(Slot(500), Priority::Waiting);
+        assert_eq!([reviews.start_next(), reviews.start_next()], [Some(Slot(500)), None]);
+        reviews.succeed(Slot(0));
+        assert_eq!(reviews.start_next(), Some(Slot(0)));
     }
 
     #[test]
@@ -116,16 +118,16 @@ mod tests {
         let (mut reviews, interval) = (ReviewQueue::default(), Duration::from_secs(60));
         assert_eq!([59_000, 60_000].map(|now| reviews.periodic_review_cursor(Time(now), interval)), [None, Some(0)]);
         reviews.next_routine = Some(7);
-        reviews.fail(0, Priority::Connected);
+        reviews.fail(Slot(0), Priority::Connected);
         assert_eq!(reviews.periodic_review_cursor(Time(200_000), interval), Some(7));
-        (0..2000).for_each(|slot| reviews.fail(slot, Priority::Connected));
+        (0..2000).for_each(|slot| reviews.fail(Slot(slot), Priority::Connected));
         assert_eq!(reviews.periodic_review_cursor(Time(201_000), interval), None);
     }
 
     #[test]
     fn retries_are_limited_during_outage() {
         let mut reviews = ReviewQueue::default();
-        (0..10_000).for_each(|slot| reviews.fail(slot, Priority::Waiting));
+        (0..10_000).for_each(|slot| reviews.fail(Slot(slot), Priority::Waiting));
         reviews.on_retry_timer();
         let failing =
             std::iter::from_fn(|| reviews.start_next().inspect(|slot| reviews.fail(*slot, Priority::Waiting)));

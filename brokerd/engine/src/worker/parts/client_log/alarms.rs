@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::listener::Connected;
 use crate::worker::parts::client_log::{ClientInfo, ClientLog, SESSION_OF_OTHER_USER, WILL_DENIED};
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 
 const MAX_NAME_CHARS: usize = 100;
 const NO_USER: &str = "no user name";
@@ -72,7 +72,7 @@ impl ClientLog<'_> {
 
     /// A connection ends because another one uses its client id. Sessions without a connection are ignored, because
     /// they only move.
-    pub(crate) fn report_takeover(&self, slot: u32) {
+    pub(crate) fn report_takeover(&self, slot: Slot) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let Some(conn) = &entry.conn else { return };
         let id = entry.session.client_id();
@@ -85,7 +85,7 @@ impl ClientLog<'_> {
         });
     }
 
-    pub(crate) fn report_denied(&self, slot: u32, action: Action<'_>, qos: mqtt::Qos, retain: bool) {
+    pub(crate) fn report_denied(&self, slot: Slot, action: Action<'_>, qos: mqtt::Qos, retain: bool) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let id = entry.session.client_id();
         let told = || {
@@ -122,7 +122,7 @@ impl ClientLog<'_> {
     }
 
     /// A connected client hardly reads, and its queue is half full.
-    pub(crate) fn report_slow_reader(&self, slot: u32) {
+    pub(crate) fn report_slow_reader(&self, slot: Slot) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let Some(conn) = &entry.conn else { return };
         let id = entry.session.client_id();
@@ -166,7 +166,7 @@ impl ClientLog<'_> {
     }
 
     /// A client exceeds its rate, or sends as fast as the worker can read.
-    pub(crate) fn report_flood(&self, slot: u32) {
+    pub(crate) fn report_flood(&self, slot: Slot) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let id = entry.session.client_id();
         self.report_client(Repeated::Flood, id, || {

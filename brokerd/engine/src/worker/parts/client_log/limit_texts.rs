@@ -8,6 +8,7 @@ use mqtt::{ReasonCode, Version, codec, topic};
 
 use crate::listener::Listener;
 use crate::worker::parts::client_log::ClientLog;
+use crate::worker::sessions::table::Slot;
 use crate::worker::settings::Settings;
 
 /// For decoding a packet that was refused because of a limit.
@@ -20,7 +21,7 @@ const NO_LIMITS: Limits = Limits {
 };
 
 impl ClientLog<'_> {
-    pub(crate) fn subscription_limit(&self, slot: u32, reason: ReasonCode) -> Option<String> {
+    pub(crate) fn subscription_limit(&self, slot: Slot, reason: ReasonCode) -> Option<String> {
         let settings = self.settings;
         if reason != ReasonCode::QuotaExceeded {
             return disabled_feature(reason, settings);
@@ -36,7 +37,7 @@ impl ClientLog<'_> {
         (!is_exclusive).then(|| limit_text(&what, "mqtt.max_subscription_bytes", bytes as u64))
     }
 
-    pub(crate) fn queue_limit(&self, slot: u32) -> String {
+    pub(crate) fn queue_limit(&self, slot: Slot) -> String {
         let Some(entry) = self.sessions.at(slot) else { return String::new() };
         let (_, _, messages, bytes) = entry.session.depths();
         if entry.queue_limits_index() != 0 {

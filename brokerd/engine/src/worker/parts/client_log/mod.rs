@@ -20,7 +20,7 @@ use tracing::Level;
 use crate::listener::{Connected, Listener};
 use crate::worker::parts::client_log::rate_limit::LogLimits;
 use crate::worker::parts::tracer::Tracer;
-use crate::worker::sessions::table::Sessions;
+use crate::worker::sessions::table::{Sessions, Slot};
 use crate::worker::settings::Settings;
 
 /// The log target for normal connections and disconnections: `log.filter = "info,brokerd::clients=debug"`.
@@ -53,7 +53,7 @@ impl<'a> ClientLog<'a> {
         }
     }
 
-    pub(crate) fn connected(&self, slot: u32, session_present: bool) {
+    pub(crate) fn connected(&self, slot: Slot, session_present: bool) {
         let is_logged = tracing::enabled!(target: CLIENTS_TARGET, Level::DEBUG);
         if !is_logged && !self.tracer.is_on() {
             return;
@@ -74,7 +74,7 @@ impl<'a> ClientLog<'a> {
         });
     }
 
-    pub(crate) fn disconnected(&self, slot: u32, closing: Closing) {
+    pub(crate) fn disconnected(&self, slot: Slot, closing: Closing) {
         let is_logged = tracing::enabled!(target: CLIENTS_TARGET, Level::DEBUG);
         if !is_logged && !self.tracer.is_on() {
             return;
@@ -97,7 +97,7 @@ impl<'a> ClientLog<'a> {
     }
 
     #[cold]
-    pub(crate) fn denied(&self, slot: u32, action: &str, topic: &str, result: &str, cause: &str) {
+    pub(crate) fn denied(&self, slot: Slot, action: &str, topic: &str, result: &str, cause: &str) {
         let reason = mqtt::ReasonCode::NotAuthorized.text();
         if self.tracer.is_on() {
             self.tracer.event(self.sessions, slot, "denied", Some(topic), |fields| {
@@ -127,7 +127,7 @@ impl<'a> ClientLog<'a> {
 
     /// A request of a connected client exceeded a limit. `limit_texts` supplies the text.
     #[cold]
-    pub(crate) fn limit_exceeded(&self, slot: u32, what: &str, limit: &str) {
+    pub(crate) fn limit_exceeded(&self, slot: Slot, what: &str, limit: &str) {
         if self.tracer.is_on() {
             self.tracer.event(self.sessions, slot, "limit", None, |fields| fields.text("reason", limit));
         }
@@ -149,7 +149,7 @@ impl<'a> ClientLog<'a> {
 
     /// Logs a takeover soon after the client connected. Two clients with the same id disconnect each other again and
     /// again.
-    pub(crate) fn takeover(&self, slot: u32) {
+    pub(crate) fn takeover(&self, slot: Slot) {
         let since = self.sessions.at(slot).map_or(0, |entry| entry.history.last_change_at());
         let lasted = wall_millis().saturating_sub(since);
         if lasted >= QUICK_TAKEOVER {
@@ -164,7 +164,7 @@ impl<'a> ClientLog<'a> {
 
     /// Logs messages lost to a full queue: a client's first, tenth, hundredth, and so on.
     #[cold]
-    pub(crate) fn lost_messages(&self, slot: u32, count: u64) {
+    pub(crate) fn lost_messages(&self, slot: Slot, count: u64) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let (dropped, before) = (entry.history.dropped(), entry.history.dropped().saturating_sub(count));
         if dropped.checked_ilog10() == before.checked_ilog10() {
@@ -177,12 +177,12 @@ impl<'a> ClientLog<'a> {
         tracing::info!(client, user, connected, dropped, waiting, reason, limit, unsaid, "a client loses messages");
     }
 
-    pub(crate) fn client_info(&self, slot: u32) -> Option<ClientInfo<'a>> {
+    pub(crate) fn client_info(&self, slot: Slot) -> Option<ClientInfo<'a>> {
         let entry = self.sessions.at(slot)?;
         Some(ClientInfo::new(&entry.conn.as_ref()?.connected, entry.session.client_id(), entry.username()))
     }
 
-    pub(crate) fn closed(&self, slot: u32, reason: &dyn Display) {
+    pub(crate) fn closed(&self, slot: Slot, reason: &dyn Display) {
         if let Some(caller) = self.client_info(slot) {
             self.log_refusal("a client is closed", caller, reason);
         }
@@ -201,7 +201,7 @@ impl<'a> ClientLog<'a> {
     }
 
     /// Logs the epoch and queue sizes of a session, which helps to find a missing message.
-    pub(crate) fn session_state(&self, slot: u32, what: &'static str) {
+    pub(crate) fn session_state(&self, slot: Slot, what: &'static str) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let (in_flight, _, queued, _) = entry.session.depths();
         tracing::debug!(client = &**entry.session.client_id(), epoch = entry.epoch.0, in_flight, queued, "{what}");

@@ -13,7 +13,7 @@ use crate::worker::journal::records;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::former_groups::Membership;
 use crate::worker::sessions::side_lists::SideLists;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 
 /// With a hash strategy, a member keeps its share until it has received nothing in this many checks.
 const MAX_IDLE_CHECKS: u8 = 5;
@@ -83,7 +83,7 @@ pub(crate) struct GroupMembers {
     /// Until then, a shared store may have members that no node has adopted yet.
     pub(crate) incomplete_until: Time,
     /// The current and former members, by slot, that may have jobs only in the store, as after a restart.
-    with_unread_jobs: BTreeMap<u32, SessionHandle>,
+    with_unread_jobs: BTreeMap<Slot, SessionHandle>,
     goes_by_key: bool,
     members: HashMap<SessionHandle, Member>,
     /// The number of connected members with a long queue. Any acknowledgement may change their state.
@@ -104,7 +104,7 @@ impl GroupMembers {
     }
 
     /// The stored form of a session, with its former groups and its unsent jobs.
-    pub(crate) fn record_of(&self, entry: &Entry, slot: u32, clock: Reading) -> SessionRecord {
+    pub(crate) fn record_of(&self, entry: &Entry, slot: Slot, clock: Reading) -> SessionRecord {
         let session = entry.handle(slot);
         records::to_record(entry, self.former.of(session), self.unsent.of(session), clock)
     }
@@ -178,7 +178,7 @@ impl GroupMembers {
     /// Returns `None` for a session that is no member. `lacks_store` means that its store refuses messages.
     pub(crate) fn update(
         &mut self,
-        slot: u32,
+        slot: Slot,
         entry: &Entry,
         limits: &QueueLimits,
         lacks_store: bool,
@@ -212,7 +212,7 @@ impl GroupMembers {
     }
 
     /// Ends an interval, and judges the member's progress in it.
-    pub(crate) fn check(&mut self, slot: u32, entry: &Entry) {
+    pub(crate) fn check(&mut self, slot: Slot, entry: &Entry) {
         let Some(member) = self.members.get_mut(&entry.handle(slot)) else { return };
         let Some(interval) = member.interval.take() else { return };
         let (Some(conn), Some(connection)) = (&entry.conn, entry.session.connection()) else { return };

@@ -9,7 +9,7 @@ use brokerd_base::router::OnDelivered;
 use mqtt::Time;
 
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::table::{SessionHandle, Sessions};
+use crate::worker::sessions::table::{SessionHandle, Sessions, Slot};
 
 /// Milliseconds after which an unconfirmed batch no longer holds up the next one.
 pub(crate) const BATCH_TIMEOUT: u64 = 10_000;
@@ -47,9 +47,9 @@ pub(crate) struct Batch {
 /// Sessions are identified by slot, so that ended ones cannot pile up. A slot may have been reused.
 #[derive(Default)]
 struct Sources {
-    slots: BTreeSet<u32>,
+    slots: BTreeSet<Slot>,
     /// The members take turns, so that jobs without a receiver hold up no others.
-    next: u32,
+    next: Slot,
 }
 
 #[derive(Default)]
@@ -58,7 +58,7 @@ pub(crate) struct Redistribution {
     /// The group after which [`Self::next_group`] continues.
     cursor: Option<Arc<str>>,
     /// Offline members from a store or another node. Only the bodies of their messages tell the group.
-    unloaded: BTreeSet<u32>,
+    unloaded: BTreeSet<Slot>,
     /// At most one for each group.
     batches: Vec<Batch>,
     /// When the next pass is due. Timers with another time are stale.
@@ -68,21 +68,21 @@ pub(crate) struct Redistribution {
 
 impl Redistribution {
     /// Returns whether the source is new.
-    pub(crate) fn add_source(&mut self, group: &Arc<str>, slot: u32) -> bool {
+    pub(crate) fn add_source(&mut self, group: &Arc<str>, slot: Slot) -> bool {
         self.sources.entry(group.clone()).or_default().slots.insert(slot)
     }
 
-    pub(crate) fn add_unloaded(&mut self, slot: u32) {
+    pub(crate) fn add_unloaded(&mut self, slot: Slot) {
         self.unloaded.insert(slot);
     }
 
-    pub(crate) fn remove_source(&mut self, group: &str, slot: u32) {
+    pub(crate) fn remove_source(&mut self, group: &str, slot: Slot) {
         if self.sources.get_mut(group).is_some_and(|sources| sources.slots.remove(&slot) && sources.slots.is_empty()) {
             self.sources.remove(group);
         }
     }
 
-    pub(crate) fn retain_sources(&mut self, group: &str, keep: impl Fn(u32) -> bool) {
+    pub(crate) fn retain_sources(&mut self, group: &str, keep: impl Fn(Slot) -> bool) {
         let Some(sources) = self.sources.get_mut(group) else { return };
         sources.slots.retain(|slot| keep(*slot));
         if sources.slots.is_empty() {
@@ -102,10 +102,10 @@ impl Redistribution {
     }
 
     /// Returns the sources of a group in an endless cycle.
-    pub(crate) fn next_source(&mut self, group: &str) -> Option<u32> {
+    pub(crate) fn next_source(&mut self, group: &str) -> Option<Slot> {
         let sources = self.sources.get_mut(group)?;
         let slot = *sources.slots.range(sources.next..).next().or_else(|| sources.slots.first())?;
-        sources.next = slot + 1;
+        sources.next = slot.next();
         Some(slot)
     }
 
@@ -115,7 +115,7 @@ impl Redistribution {
         sessions: &Sessions,
         must_wait: impl Fn(&Entry) -> bool,
     ) -> Vec<SessionHandle> {
-        let offline = |slot: u32| sessions.at(slot).filter(|entry| entry.conn.is_none());
+        let offline = |slot: Slot| sessions.at(slot).filter(|entry| entry.conn.is_none());
         let taken = self.unloaded.extract_if(.., |slot| !offline(*slot).is_some_and(&must_wait));
         taken.filter_map(|slot| Some(offline(slot)?.handle(slot))).collect()
     }
@@ -170,7 +170,7 @@ mod tests {
     fn idle_passes_slow_down_until_jobs_move() {
         let mut part = Redistribution::default();
         assert_eq!(part.next_timer(Activity::Moved, false, Time(0)), None);
-        part.add_source(&"g".into(), 1);
+        part.add_source(&"g".into(), Slot(1));
         for expected in [1, 2, 4, 8, 16, 32, 64, 128, 256, 500] {
             assert_eq!(part.next_timer(Activity::Idle, false, Time(0)).unwrap().1, Time(expected));
             assert!(part.end_timer(Time(expected)));

@@ -232,6 +232,7 @@ mod tests {
 
     use super::*;
     use crate::worker::parts::testing;
+    use crate::worker::sessions::table::Slot;
 
     #[test]
     fn many_filters_are_split_over_events() {
@@ -248,7 +249,7 @@ mod tests {
     #[test]
     fn interrupted_event_ends_with_reconnect() {
         let (presence, sessions) = (PresenceEvents::new("n1".into()), testing::sessions(&["pump"]));
-        let entry = sessions.at(0).unwrap();
+        let entry = sessions.at(Slot(0)).unwrap();
         assert!(presence.interrupted(entry, Epoch(entry.epoch.0 + 1)).is_none());
         let event = presence.interrupted(entry, entry.epoch).unwrap();
         assert_eq!((&*event.node, event.reason.as_deref()), ("n1", Some(NODE_FAILED)));

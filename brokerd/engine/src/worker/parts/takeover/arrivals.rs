@@ -13,7 +13,7 @@ use platform::hash::HashMap;
 use crate::worker::parts::takeover::gaps::{MAX_RECEIVED, MessageGaps};
 use crate::worker::parts::takeover::seen::{DuplicateFilter, InsertResult};
 use crate::worker::parts::takeover::watermarks::Watermarks;
-use crate::worker::sessions::table::{SessionHandle, Sessions};
+use crate::worker::sessions::table::{SessionHandle, Sessions, Slot};
 
 /// The maximum number of single message ids that move with a session.
 const MAX_MOVING_IDS: usize = 8_192;
@@ -116,7 +116,7 @@ impl Arrivals {
     }
 
     /// The duplicate filter of a session that has arrived recently.
-    pub(crate) fn by_slot(&self, sessions: &Sessions, slot: u32) -> Option<&Arrival> {
+    pub(crate) fn by_slot(&self, sessions: &Sessions, slot: Slot) -> Option<&Arrival> {
         self.get(sessions.handle(slot)?)
     }
 
@@ -137,7 +137,7 @@ impl Arrivals {
         &mut self,
         session: SessionHandle,
         delivery: &Delivery,
-        from: Option<u32>,
+        from: Option<Slot>,
         counters: &Counters,
     ) -> bool {
         self.get(session).is_some_and(|arrival| arrival.watermarks.covers(delivery.message.id))
@@ -146,7 +146,7 @@ impl Arrivals {
     }
 
     /// Whether other nodes may forward messages for a subscription of this session.
-    pub(crate) fn accepts_forwarded(&self, sessions: &Sessions, slot: u32, serial: u32) -> bool {
+    pub(crate) fn accepts_forwarded(&self, sessions: &Sessions, slot: Slot, serial: u32) -> bool {
         let has_moved_with =
             |it: &Arrival| sessions.at(slot).is_some_and(|entry| entry.session.is_of_first(it.serials, serial));
         self.by_slot(sessions, slot).is_none_or(has_moved_with)
@@ -154,7 +154,7 @@ impl Arrivals {
 
     /// Whether the session still has a subscription that moved with it and matches the topic. The client may have
     /// unsubscribed or resubscribed since the message was routed.
-    pub(crate) fn was_subscribed(&self, sessions: &Sessions, slot: u32, topic: &str) -> bool {
+    pub(crate) fn was_subscribed(&self, sessions: &Sessions, slot: Slot, topic: &str) -> bool {
         let matches = |filter: &str| {
             let inner = mqtt::topic::parse_share(filter).map_or(filter, |(_, inner)| inner);
             mqtt::topic::matches(inner.strip_prefix("$exclusive/").unwrap_or(inner), topic)

@@ -14,7 +14,7 @@ use platform::hash::{HashMap, HashSet};
 use tokio::time::Instant;
 
 use crate::worker::parts::takeover::watermarks::Watermarks;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 
 const MAX_GAPS: usize = 1 << 20;
 /// Several times the messages that fit into the default `cluster.offline_queue`.
@@ -23,7 +23,7 @@ const MAX_HELD: usize = 1 << 20;
 pub(crate) const MAX_RECEIVED: usize = 1 << 16;
 
 /// A message, and the slot of its publisher if that matters for No Local.
-pub(crate) type HeldMessage = (SharedMessage, Option<u32>);
+pub(crate) type HeldMessage = (SharedMessage, Option<Slot>);
 
 #[derive(Default)]
 pub(crate) struct MessageGaps(BTreeMap<NodeTag, NodeGaps>);
@@ -113,7 +113,7 @@ impl MessageGaps {
     }
 
     /// Whether a routed message must not reach the session now. It is a duplicate, or is held.
-    pub(crate) fn intercept(&mut self, session: SessionHandle, message: &SharedMessage, from: Option<u32>) -> bool {
+    pub(crate) fn intercept(&mut self, session: SessionHandle, message: &SharedMessage, from: Option<Slot>) -> bool {
         let id = message.id;
         if message.qos == Qos::AtMostOnce || event_order(id).is_some() {
             return false; // partition logs do not contain these

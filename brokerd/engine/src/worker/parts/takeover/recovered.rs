@@ -9,7 +9,7 @@ use store::{Delayed, Receipts};
 
 use crate::worker::parts::takeover::seen::{DuplicateFilter, InsertResult};
 use crate::worker::sessions::ids::worker_for_id;
-use crate::worker::sessions::table::SessionHandle;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 
 /// The clients that were connected when their node failed.
 type ConnectedAtFailure = Vec<(Arc<str>, Epoch)>;
@@ -19,7 +19,7 @@ pub(crate) struct RecoveredState {
     sessions: BySlot<RecoveredSession>,
     /// The sessions that have come to this worker since a store went offline. The worker's watermarks do not show which
     /// messages of that store's outbox they have received.
-    newcomers: HashMap<u32, RecoveredSession>,
+    newcomers: HashMap<Slot, RecoveredSession>,
     delayed: Vec<Delayed>,
     connected: ConnectedAtFailure,
     /// The sessions of the last view change, while other nodes send the wills of the failed node.
@@ -45,17 +45,17 @@ impl<T> Default for BySlot<T> {
 }
 
 impl<T> BySlot<T> {
-    fn insert(&mut self, slot: u32, value: T) {
-        self.0.resize_with(self.0.len().max(slot as usize + 1), || None);
-        self.0[slot as usize] = Some(value);
+    fn insert(&mut self, slot: Slot, value: T) {
+        self.0.resize_with(self.0.len().max(slot.0 as usize + 1), || None);
+        self.0[slot.0 as usize] = Some(value);
     }
 
-    fn get(&self, slot: u32) -> Option<&T> {
-        self.0.get(slot as usize)?.as_ref()
+    fn get(&self, slot: Slot) -> Option<&T> {
+        self.0.get(slot.0 as usize)?.as_ref()
     }
 
-    fn get_mut(&mut self, slot: u32) -> Option<&mut T> {
-        self.0.get_mut(slot as usize)?.as_mut()
+    fn get_mut(&mut self, slot: Slot) -> Option<&mut T> {
+        self.0.get_mut(slot.0 as usize)?.as_mut()
     }
 }
 

@@ -9,7 +9,7 @@ use mqtt::session::Tally;
 use platform::hash::HashMap;
 
 use crate::worker::parts::tracer::{OutputPosition, Tracer, event_context};
-use crate::worker::sessions::table::Sessions;
+use crate::worker::sessions::table::{Sessions, Slot};
 
 const MAX_NAMES: usize = 10;
 
@@ -21,7 +21,7 @@ pub(crate) struct BeforeDelivery {
 
 impl BeforeDelivery {
     #[cold]
-    pub(crate) fn new(sessions: &Sessions, slot: u32, tally: Tally) -> Self {
+    pub(crate) fn new(sessions: &Sessions, slot: Slot, tally: Tally) -> Self {
         Self { tally, queued: sessions.at(slot).map_or(0, |entry| entry.session.depths().2) }
     }
 }
@@ -82,7 +82,7 @@ impl Tracer {
         sessions: &Sessions,
         forward: &dyn Forward,
         message: &SharedMessage,
-        from: Option<u32>,
+        from: Option<Slot>,
         matches: &Matches,
         peers: PeerSet,
     ) {
@@ -116,7 +116,7 @@ impl Tracer {
     pub(crate) fn delivered_to_member(
         &self,
         sessions: &Sessions,
-        slot: u32,
+        slot: Slot,
         step: (&BeforeDelivery, &Tally),
         message: &SharedMessage,
         group: &str,
@@ -135,7 +135,7 @@ impl Tracer {
     fn outcome(
         &self,
         sessions: &Sessions,
-        slot: u32,
+        slot: Slot,
         (before, is): (&BeforeDelivery, &Tally),
         message: &SharedMessage,
     ) -> DeliveryResult {
@@ -172,14 +172,14 @@ impl Tracer {
 
     /// Traces a buffer that was refilled after it had been empty.
     #[cold]
-    pub(crate) fn trace_refilled_output(&mut self, sessions: &Sessions, slot: u32) {
+    pub(crate) fn trace_refilled_output(&mut self, sessions: &Sessions, slot: Slot) {
         self.positions.remove(&slot);
         self.trace_output(sessions, slot);
     }
 
     /// Traces the last output of a connection, and forgets its position for the next one.
     #[cold]
-    pub(crate) fn trace_last_output(&mut self, sessions: &Sessions, slot: u32) {
+    pub(crate) fn trace_last_output(&mut self, sessions: &Sessions, slot: Slot) {
         self.trace_output(sessions, slot);
         self.positions.remove(&slot);
     }
@@ -187,7 +187,7 @@ impl Tracer {
     /// Traces the part of a connection's write buffer that was not traced yet. Returns whether the connection is
     /// traced.
     #[cold]
-    pub(crate) fn trace_output(&mut self, sessions: &Sessions, slot: u32) -> bool {
+    pub(crate) fn trace_output(&mut self, sessions: &Sessions, slot: Slot) -> bool {
         let round = self.traces.round();
         if self.generation != round {
             (self.generation, self.positions) = (round, HashMap::default());
@@ -213,7 +213,7 @@ impl Tracer {
 
     /// Adjusts the traced position after a write.
     #[cold]
-    pub(crate) fn after_write(&mut self, sessions: &Sessions, slot: u32) {
+    pub(crate) fn after_write(&mut self, sessions: &Sessions, slot: Slot) {
         let conn = sessions.at(slot).and_then(|entry| entry.conn.as_ref());
         let left = conn.map_or((0, false), |conn| (conn.wire.len(), conn.is_blocked));
         if let Some(place) = self.positions.get_mut(&slot) {
@@ -234,7 +234,7 @@ impl Tracer {
         subscribers: &[Subscriber],
     ) -> Option<DeliverySummary> {
         let is_followed = self.traces.concern(&message_context(message));
-        let is_traced = is_followed || self.is_any_traced(sessions, subscribers.iter().map(|one| one.session));
+        let is_traced = is_followed || self.is_any_traced(sessions, subscribers.iter().map(|one| Slot(one.session)));
         is_traced.then(|| DeliverySummary { is_followed, ..DeliverySummary::default() })
     }
 
@@ -247,8 +247,8 @@ impl Tracer {
         message: &SharedMessage,
         outcomes: &mut DeliverySummary,
     ) {
-        let outcome = self.outcome(sessions, of_session[0].session, step, message);
-        if let Some(entry) = sessions.at(of_session[0].session).filter(|_| outcomes.is_followed) {
+        let outcome = self.outcome(sessions, Slot(of_session[0].session), step, message);
+        if let Some(entry) = sessions.at(Slot(of_session[0].session)).filter(|_| outcomes.is_followed) {
             outcomes.add(entry.session.client_id(), outcome);
             let matched = of_session.iter().filter_map(|one| entry.session.subscription(one.serial));
             matched.for_each(|granted| outcomes.add_filter(&granted.filter));
@@ -265,7 +265,7 @@ impl Tracer {
         }
     }
 
-    pub(crate) fn is_any_traced(&self, sessions: &Sessions, slots: impl Iterator<Item = u32>) -> bool {
+    pub(crate) fn is_any_traced(&self, sessions: &Sessions, slots: impl Iterator<Item = Slot>) -> bool {
         self.traces.concern_any(slots.map(|slot| event_context(sessions, slot)))
     }
 }

@@ -15,13 +15,13 @@ use platform::hash::HashMap;
 
 use crate::listener::Connected;
 use crate::worker::parts::client_log::ClientInfo;
-use crate::worker::sessions::table::{SessionHandle, Sessions};
+use crate::worker::sessions::table::{SessionHandle, Sessions, Slot};
 
 pub(crate) struct Tracer {
     /// Shared by all workers. Referenced here too, because every packet checks for active traces.
     traces: Arc<Traces>,
     /// How far the write buffers were traced, by slot.
-    positions: HashMap<u32, OutputPosition>,
+    positions: HashMap<Slot, OutputPosition>,
     /// Changes when traces start again after a pause, which invalidates the positions.
     generation: u64,
     spans: Option<Arc<MessageTraces>>,
@@ -36,7 +36,7 @@ pub(crate) struct OutputPosition {
     length: usize,
 }
 
-pub(crate) fn event_context(sessions: &Sessions, slot: u32) -> EventContext<'_> {
+pub(crate) fn event_context(sessions: &Sessions, slot: Slot) -> EventContext<'_> {
     sessions.at(slot).map_or_else(EventContext::default, |entry| EventContext {
         client: Some(entry.session.client_id()),
         user: entry.username(),
@@ -66,7 +66,7 @@ impl Tracer {
     pub(crate) fn event(
         &self,
         sessions: &Sessions,
-        slot: u32,
+        slot: Slot,
         event: &'static str,
         topic: Option<&str>,
         fill: impl Fn(&mut Fields),
@@ -78,7 +78,7 @@ impl Tracer {
     }
 
     #[cold]
-    pub(crate) fn packet_received(&self, sessions: &Sessions, slot: u32, packet: &Packet<'_>) {
+    pub(crate) fn packet_received(&self, sessions: &Sessions, slot: Slot, packet: &Packet<'_>) {
         let topic = match packet {
             Packet::Publish(publish) => Some(publish.topic).filter(|topic| !topic.is_empty()),
             _ => None,
@@ -134,14 +134,14 @@ mod tests {
             TraceOptions { name: "t".into(), subject, has_payload: false, lasts, lines: 10, unread: None, log: None };
         let trace = traces.start(wanted).unwrap();
         assert!(tracer.is_on());
-        assert!(tracer.begin_delivery(&sessions, &message, &[testing::subscriber(1)]).is_none());
+        assert!(tracer.begin_delivery(&sessions, &message, &[testing::subscriber(Slot(1))]).is_none());
         for slot in [0, 1] {
-            let mut outcomes = tracer.begin_delivery(&sessions, &message, &[testing::subscriber(0)]).unwrap();
+            let mut outcomes = tracer.begin_delivery(&sessions, &message, &[testing::subscriber(Slot(0))]).unwrap();
             let (before, full) = (
-                deliveries::BeforeDelivery::new(&sessions, slot, Tally::default()),
+                deliveries::BeforeDelivery::new(&sessions, Slot(slot), Tally::default()),
                 Tally { queue_full: 1, ..Tally::default() },
             );
-            tracer.delivered(&sessions, &[testing::subscriber(slot)], (&before, &full), &message, &mut outcomes);
+            tracer.delivered(&sessions, &[testing::subscriber(Slot(slot))], (&before, &full), &message, &mut outcomes);
         }
         assert_eq!(trace.read(0).lines.iter().map(|line| line.event).collect::<Vec<_>>(), ["dropped"]);
     }

@@ -8,7 +8,7 @@ use mqtt::Message;
 use mqtt::session::Tally;
 
 use crate::worker::parts::tracer::{Tracer, event_context};
-use crate::worker::sessions::table::Sessions;
+use crate::worker::sessions::table::{Sessions, Slot};
 
 type Field = (&'static str, Value);
 
@@ -25,7 +25,7 @@ impl Tracer {
         sessions: &Sessions,
         (span, begun): (MessageTrace, u64),
         message: &Message,
-        from: Option<u32>,
+        from: Option<Slot>,
         matches: &Matches,
         nodes: Vec<String>,
     ) {

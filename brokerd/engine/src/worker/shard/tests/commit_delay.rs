@@ -5,6 +5,7 @@ use store::{Settings, Store};
 
 use super::packets::*;
 use super::*;
+use crate::worker::turn::AckToken;
 
 struct Fixture {
     node: Node,
@@ -39,7 +40,7 @@ impl Fixture {
             shard.sessions.at_mut(slot).unwrap().confirmed_at = at;
             let mut message = Message::new("t", &[], b"x");
             message.qos = Q1;
-            shard.publish(slot, Arc::new(message), Some(u64::MAX));
+            shard.publish(slot, Arc::new(message), Some(AckToken(u64::MAX)));
             shard.flush();
         });
     }

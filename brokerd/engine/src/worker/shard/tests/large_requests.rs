@@ -3,6 +3,7 @@
 use super::packets::*;
 use super::*;
 use crate::worker::parts::indexing::MAX_CHANGES_PER_TURN;
+use crate::worker::sessions::table::Slot;
 
 const LARGE_PAYLOAD: usize = 7 << 17;
 
@@ -30,13 +31,13 @@ fn writes_per_turn_are_limited() {
     let mut clients: Vec<Client> = (0..600).map(|number| node.connect_as(format!("c{number}").leak())).collect();
     let answer_all = |shard: &mut Shard| {
         shard.end_turn();
-        let slots: Vec<u32> = shard.sessions.slots().collect();
+        let slots: Vec<Slot> = shard.sessions.slots().collect();
         for slot in &slots {
             shard.step_session(*slot, |_, _, _, out| out.wire.extend_from_slice(&[0xD0, 0]));
         }
         shard.flush();
         let waits =
-            |slot: &&u32| shard.sessions.at(**slot).unwrap().conn.as_ref().is_some_and(|conn| !conn.is_drained());
+            |slot: &&Slot| shard.sessions.at(**slot).unwrap().conn.as_ref().is_some_and(|conn| !conn.is_drained());
         slots.iter().filter(waits).count()
     };
     let left = node.call(0, answer_all);

@@ -8,6 +8,7 @@ use brokerd_base::registry::{Deletion, MovingPage, Owned};
 use crate::worker::handle::ShardHandle;
 use crate::worker::parts::takeover::claims::ownership_of;
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 use crate::worker::shard::ended_members::may_have_jobs;
 use crate::worker::transfer::serve;
@@ -55,9 +56,10 @@ fn list_movable(shard: &Shard, mut place: u32, limit: usize) -> MovableSessions 
     let (mut found, mut bytes, end) =
         (MovableSessions::default(), 0, shard.sessions().slot_count().min(place.saturating_add(SCAN_LIMIT)));
     while place < end && bytes < MAX_BYTES && found.batch.len() + found.singles.len() < limit {
-        if let Some(entry) = shard.sessions().at(place).filter(|entry| entry.conn.is_none()) {
+        if let Some(entry) = shard.sessions().at(Slot(place)).filter(|entry| entry.conn.is_none()) {
             // Gaps travel with the watermarks, which a batch lacks.
-            let moves_alone = shard.arrivals().has_open_gap(entry.handle(place)) || may_have_jobs(shard, place);
+            let moves_alone =
+                shard.arrivals().has_open_gap(entry.handle(Slot(place))) || may_have_jobs(shard, Slot(place));
             match size_in_batch(entry).filter(|_| !moves_alone) {
                 _ if shard.is_claimed_but_not_fetched(entry) => found.claimed.push(entry.session.client_id().clone()),
                 _ if entry.is_moving() => {}
