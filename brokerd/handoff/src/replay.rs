@@ -26,13 +26,18 @@ const AUDIENCES: [Audience; 4] = [Audience::Nobody, Audience::Recovered, Audienc
 pub(super) fn restore_order<T>(messages: &mut Vec<T>, id: impl Fn(&T) -> MessageId) {
     let mut placed: Vec<_> = messages.drain(..).enumerate().map(|(place, one)| (place, id(&one), one)).collect();
     placed.sort_by_key(|(_, id, _)| (id.origin, id.worker, id.sequence));
+    let mut moved = 0;
     for later in (1..placed.len()).rev() {
         let (later_place, later_id, _) = placed[later];
         let (place, id, _) = &mut placed[later - 1];
         // The identities of wills, events and delayed messages have no order.
         if (id.origin, id.worker) == (later_id.origin, later_id.worker) && !is_sent_once(*id) {
+            moved += usize::from(later_place < *place);
             *place = later_place.min(*place);
         }
+    }
+    if moved > 0 {
+        tracing::debug!(moved, "restored the order of replayed messages");
     }
     placed.sort_by_key(|(place, ..)| *place);
     messages.extend(placed.into_iter().map(|(.., one)| one));

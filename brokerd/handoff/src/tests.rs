@@ -66,7 +66,13 @@ fn ready_default<T: Default + Send + 'static>() -> Boxed<'static, T> {
     Box::pin(ready(T::default()))
 }
 
+/// The row that a worker still has in its outbox.
+const WAITING_ROW: mqtt::MessageId = mqtt::MessageId { origin: 1, worker: 0, sequence: 7 };
+
 impl Host for Calls {
+    fn outbox_rows(&self) -> Boxed<'_, Vec<mqtt::MessageId>> {
+        Box::pin(async { vec![WAITING_ROW] })
+    }
     fn save(&self, _: &str) -> Result<(), String> {
         Ok(())
     }
@@ -427,4 +433,22 @@ async fn false_suspicion_leaves_no_routes_and_no_sessions() {
     handoff.update(|state| state.links.0.push(("failed".into(), 0)));
     assert_eq!(next_change().await, (vec!["display".into()], false));
     assert!(handoff.state.lock().read_ahead.is_none());
+}
+
+#[tokio::test]
+async fn joining_node_leaves_waiting_rows_to_their_workers() {
+    let directory = tempfile::tempdir().unwrap();
+    let handoff = idle_node(directory.path()).await;
+    let row = |sequence| {
+        let mut message = mqtt::Message::new("t", &[], b"x");
+        message.id = mqtt::MessageId { sequence, ..WAITING_ROW };
+        let row =
+            store::Unsettled { message: message.into(), expires_at: None, retained_at: 0, publisher: 0, group: None };
+        store::Op::PutNote(Box::new(store::Note::Outbox(row)))
+    };
+    handoff.parts.store.write(vec![row(1), row(WAITING_ROW.sequence)]).await.unwrap();
+    handoff.clear_local_store(&view()).await.unwrap();
+    let mut left: Vec<_> = handoff.parts.store.notes().await.unwrap().iter().map(store::Note::key).collect();
+    left.retain(|key| *key != store::NoteKey::Label);
+    assert_eq!(left, [store::NoteKey::Outbox(WAITING_ROW)]);
 }

@@ -182,7 +182,11 @@ impl StoryRunner {
         tracing::warn!("the fault ends");
         self.end_fault(fault, snapshot);
         if self.theme == StoryFamily::Rejoin {
-            self.world.run_for(REJOIN_TIME);
+            // Only a clean session can publish while its node joins.
+            let role = Role::Publisher { qos: 2, is_persistent: false, kind: Kind::Plain };
+            let client = self.world.add_client("joiner", role);
+            self.world.clients[client].nodes = vec![fault.node];
+            self.run_with_busy_clients(REJOIN_TIME);
         }
         self.set_lag(fault.lag, false);
         self.run_with_busy_clients(BUSY_TIME);

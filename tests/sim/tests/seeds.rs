@@ -20,6 +20,35 @@ fn assert_guarantees(theme: StoryFamily, seeds: Range<u64>) -> usize {
     outcomes.iter().map(|it| it.unwritten).sum()
 }
 
+/// Plays seeds until the log of one shows the situation. A change of timing can remove it from a seed.
+fn assert_guarantees_in(theme: StoryFamily, seeds: Range<u64>, has_occurred: impl Fn(&[String]) -> bool) {
+    for seed in seeds.clone() {
+        let outcome =
+            sim::run(theme, seed, Some("warn,sim=debug,brokerd_handoff=debug,brokerd_cluster::claims::wills=debug"));
+        assert!(outcome.violations.is_empty(), "{theme:?}: {outcome}");
+        if has_occurred(&outcome.log) && outcome.deliveries > 100 {
+            return println!("seed {seed} has the situation");
+        }
+    }
+    panic!("{theme:?}: no seed in {seeds:?} has the situation: search a wider range, and begin at the printed seed");
+}
+
+fn logs_in_order(texts: &[&str]) -> impl Fn(&[String]) -> bool {
+    move |log| {
+        let mut lines = log.iter();
+        texts.iter().all(|text| lines.any(|line| line.contains(text)))
+    }
+}
+
+/// Whether a node that had the wills of a lost node lost the majority before that failover had ended.
+fn holder_of_wills_fails(log: &[String]) -> bool {
+    let node_of = |line: &str| line.split_whitespace().nth(1).map(str::to_owned);
+    log.iter().enumerate().filter(|(_, line)| line.contains("the wills of a lost node are due")).any(|(at, due)| {
+        let next_change = log[at..].iter().find(|line| line.contains("service=") && node_of(line) == node_of(due));
+        next_change.is_some_and(|line| line.contains("service=Refusing"))
+    })
+}
+
 #[test]
 fn first_seeds_keep_all_guarantees() {
     assert!(assert_guarantees(StoryFamily::Faults, 0..20) > 200, "the write delay hardly saved any writes");
@@ -42,12 +71,16 @@ fn fenced_node_passes_no_late_message_to_a_group() {
 
 #[test]
 fn two_failed_nodes_keep_the_order_of_messages() {
-    assert_guarantees(StoryFamily::Offline, 365..366);
+    assert_guarantees_in(StoryFamily::Offline, 365..385, logs_in_order(&["restored the order of replayed"]));
 }
 
 #[test]
 fn message_published_on_a_rejoining_node_arrives_once() {
-    assert_guarantees(StoryFamily::Rejoin, 383..384);
+    assert_guarantees_in(
+        StoryFamily::Rejoin,
+        383..403,
+        logs_in_order(&["is no longer in the view", "service=Paused", "m/now/joiner", "step=Load"]),
+    );
 }
 
 #[test]
@@ -57,7 +90,7 @@ fn messages_during_an_import_arrive_once_and_in_order() {
 
 #[test]
 fn will_survives_the_failure_of_its_replica_node_during_a_failover() {
-    assert_guarantees(StoryFamily::Faults, 1694..1695);
+    assert_guarantees_in(StoryFamily::Faults, 1694..1695, holder_of_wills_fails);
 }
 
 #[test]
@@ -87,22 +120,38 @@ fn sessions_that_move_in_a_partition_lose_nothing() {
 
 #[test]
 fn link_that_fails_for_longer_than_a_pause_heals() {
-    assert_guarantees(StoryFamily::Outage, 75..76);
+    assert_guarantees_in(
+        StoryFamily::Outage,
+        75..76,
+        logs_in_order(&["fault: BrokenLink n1-n3 83.", "has fenced a node", "service=Refusing", "the fault ends"]),
+    );
 }
 
 #[test]
 fn majority_serves_after_all_links_have_failed_for_longer_than_a_pause() {
-    assert_guarantees(StoryFamily::Outage, 25..26);
+    assert_guarantees_in(
+        StoryFamily::Outage,
+        25..26,
+        logs_in_order(&["fault: PartialRepair n1 68.", "service=Refusing", "the fault ends", "has fenced a node"]),
+    );
 }
 
 #[test]
 fn hanging_disk_stops_no_other_node() {
-    assert_guarantees(StoryFamily::Outage, 64..65);
+    assert_guarantees_in(
+        StoryFamily::Outage,
+        64..65,
+        logs_in_order(&["fault: HangingDisk", "its disk hangs", "has fenced a node", "the fault ends"]),
+    );
 }
 
 #[test]
 fn member_that_stalls_a_failover_is_fenced() {
-    assert_guarantees(StoryFamily::Outage, 1340..1341);
+    assert_guarantees_in(
+        StoryFamily::Outage,
+        1340..1341,
+        logs_in_order(&["fault: HangInFailover", "holds up the change of the view"]),
+    );
 }
 
 #[test]

@@ -135,6 +135,9 @@ impl Wills {
 
     pub(super) fn on_owner_lost(&mut self, owner: &str) {
         let Some((owner, wills)) = self.by_owner.remove_entry(owner) else { return };
+        if !wills.is_empty() {
+            tracing::debug!(node = &*owner, count = wills.len(), "the wills of a lost node are due");
+        }
         wills.into_values().for_each(|held| self.schedule(&owner, held));
     }
 
