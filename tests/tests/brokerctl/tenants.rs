@@ -34,6 +34,26 @@ async fn add_ann(node: &Node, tenant: &str) -> String {
 }
 
 #[tokio::test]
+async fn clients_and_metrics_show_tenants() {
+    let cluster = Cluster::start_with(2, |options| with_listener(with_listener(options, "acme"), "zeta")).await;
+    let [first, second] = &cluster.nodes[..] else { unreachable!() };
+    let _plain = Raw::connect(first.mqtt(), &Connect::v5("a")).await;
+    let _of_zeta = Raw::connect(second.listener("tcp:zeta"), &Connect::v5("b")).await;
+    let mut of_acme = Raw::connect(second.listener("tcp:acme"), &Connect::v5("c")).await;
+    let list = async |options: &[&str]| {
+        first.ctl().run(&[&["clients", "list", "--columns", "clientid,tenant"], options].concat()).await.ok()
+    };
+    let row = |id, tenant: Option<&str>| json!({"clientid": id, "tenant": tenant});
+    assert_eq!(list(&[]).await, json!([row("a", None), row("b", Some("zeta")), row("c", Some("acme"))]));
+    assert_eq!(list(&["--filter", "tenant=acme"]).await, json!([row("c", Some("acme"))]));
+    assert_eq!(list(&["--sort", "-tenant", "--limit", "1"]).await, json!([row("b", Some("zeta"))]));
+    assert_eq!(first.ctl().run(&["clients", "show", "c"]).await.ok()["tenant"], "acme");
+
+    of_acme.publish("t", b"x", 1).await;
+    assert_eq!(tests::cluster::metric(second, "tenant.messages_received").await, 1);
+}
+
+#[tokio::test]
 async fn list_and_show_add_up_the_nodes() {
     let options = |options| {
         let options = with_listener(with_acme(options), "idle").set("tenants.limits.planned.messages_rate", "50");

@@ -4,6 +4,7 @@
 mod access;
 mod bridges;
 mod config;
+mod embed;
 mod exhaustion;
 mod overload;
 mod prometheus;
