@@ -182,6 +182,26 @@ async fn jobs_for_a_member_on_a_down_node_stay_stored() {
 }
 
 #[tokio::test]
+async fn jobs_of_a_clean_member_for_a_down_node_outlive_a_stop() {
+    let mut cluster =
+        Cluster::start_with(2, |node| node.set("persistence.backend", "disk").set("persistence.replicas", "0")).await;
+    let [down, stopping] = &mut cluster.nodes[..] else { unreachable!() };
+    let mut other = Raw::connect(down.mqtt(), &Connect::v5("other").persistent()).await;
+    other.subscribe(GROUP, 1).await;
+    other.disconnect().await;
+    let mut member = Raw::connect(stopping.mqtt(), &Connect::v5("ends")).await;
+    member.subscribe(GROUP, 1).await;
+    Raw::connect(stopping.mqtt(), &Connect::v5("publisher")).await.publish_numbers("jobs", 0..JOBS).await;
+    down.kill9();
+    wait_for_states(stopping, &[("n1", "down"), ("n2", "up")]).await;
+    member.send(tests::packet::DISCONNECT).await;
+    while member.next_packet().await.is_some() {}
+    stopping.terminate().await;
+    tokio::join!(down.restart(), stopping.restart());
+    assert_other_gets(down, JOBS).await;
+}
+
+#[tokio::test]
 async fn jobs_outlive_a_session_that_was_replaced_while_its_node_was_down() {
     let mut cluster =
         Cluster::start_with(2, |node| node.set("persistence.backend", "disk").set("persistence.replicas", "0")).await;

@@ -43,11 +43,15 @@ pub(super) fn send(shard: &mut Shard, handover: Handover) -> Weak<OnDelivered> {
         let mut groups = handover.jobs.chunk_by(|one, next| one.for_group.group == next.for_group.group);
         groups.any(|jobs| awaits_member(shard, &jobs[0].for_group.group, handover.is_from_store))
     };
-    // A store refuses a whole batch, with the changes of other clients. Small parts in later turns may even fit. A worker
-    // that stops would miss the answers, and leaves the jobs in the store.
-    if matches!(*handover.stored, StoredJobs::InQueue(_))
-        && (handover.lacks_space || shard.is_stopping || lacks_member())
-    {
+    let must_wait = match *handover.stored {
+        // A store refuses a whole batch, with the changes of other clients. Small parts in later turns may even fit. A
+        // worker that stops would miss the answers, and leaves the jobs in the store.
+        StoredJobs::InQueue(_) => handover.lacks_space || shard.is_stopping || lacks_member(),
+        // A stop stores waiting jobs, but not the queue for a peer that is down.
+        StoredJobs::Nowhere => shard.shared.store.is_some() && handover.receipt.is_none() && lacks_member(),
+        StoredJobs::InOutbox(_) => false,
+    };
+    if must_wait {
         wait(shard, WaitingHandover::unsent(handover, shard.turn.now));
         return Weak::new();
     }
