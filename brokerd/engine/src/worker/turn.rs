@@ -160,13 +160,13 @@ impl Turn {
         self.waits.values().map(|wait| &wait.waiting)
     }
 
-    /// The tokens of a session's waiting publications that a receiver has refused.
-    pub(crate) fn refused_publications(&self, publisher: SessionHandle) -> Vec<AckToken> {
-        let token_of = |wait: &PendingConfirmations| match wait.waiting {
-            ConfirmWaiter::Routed { session, token, .. } if session == publisher => Some(token),
+    /// The client that depends on a wait, with the ticket of its own wait.
+    pub(crate) fn waiting_publisher(&self, token: u64) -> Option<(SessionHandle, Ticket)> {
+        match self.waits.get(&token)?.waiting {
+            ConfirmWaiter::Routed { session, .. } => Some((session, Ticket { worker: self.worker, token })),
+            ConfirmWaiter::Outbox { ticket, .. } => self.waiting_publisher(ticket?.token),
             _ => None,
-        };
-        self.waits.values().filter(|wait| wait.worst.is_refusal()).filter_map(token_of).collect()
+        }
     }
 
     pub(crate) fn push_to_peer(&mut self, peer: PeerSlot, outbound: Outbound) {

@@ -26,7 +26,7 @@ impl Op {
         Self::DropDelayed(RESERVE_MARK)
     }
 
-    /// Lets its batch use all but the store's working space, because its messages would end with the process.
+    /// Lets its batch use all but the store's working space, because nobody would send its messages again.
     #[doc(hidden)]
     #[must_use]
     pub const fn use_whole_reserve() -> Self {

@@ -13,6 +13,7 @@ use super::keys::{self, GARBAGE, OWNER, SESSION, Table};
 use super::{Embedded, read};
 use crate::error::StoreError;
 use crate::format;
+use crate::note::Note;
 use crate::op::{Body, Entry, Op, Outcome, cancels_receipt};
 use crate::record::{Sid, Stamp};
 
@@ -75,6 +76,11 @@ impl<E: Engine> Commit<'_, E> {
             }
             if !has_room && op.grows() {
                 outcome.is_full = true;
+                continue;
+            }
+            // These notes would hide the replay of the refused messages.
+            if !has_room && matches!(op, Op::PutNote(note) if matches!(**note, Note::Watermark(..) | Note::Receipt(..)))
+            {
                 continue;
             }
             if outcome.is_full && matches!(op, Op::DropDelayed(_)) {

@@ -12,7 +12,7 @@ use tests::raw::Raw;
 use tests::read::Packet;
 use tests::wait::{MAX_WAIT, eventually};
 
-use super::{disk_options, fill_disk, metric};
+use super::{disk_options, fill_disk};
 use crate::lost_node::wait_for_replicas;
 
 const VIEWERS: usize = 10;
@@ -307,40 +307,66 @@ async fn cluster_on(volumes: &[&Volume], size: usize, adjust: impl Fn(NodeOption
     .await
 }
 
-/// A subscriber that reads nothing delays the answer for longer than a move without replicas would wait.
+/// A QoS 2 message for an offline session on a full node. A subscriber that reads nothing delays that node's answer.
+struct LateRefusal {
+    cluster: Cluster,
+    volume: Volume,
+    _clients: [Raw; 2],
+}
+
+impl LateRefusal {
+    async fn begin() -> Option<Self> {
+        let volume = Volume::mount()?;
+        let adjust = |node: NodeOptions| {
+            node.set("persistence.queue_wait", "3s").set("persistence.queue_depth", "4").set("mqtt.max_inflight", "1")
+        };
+        let cluster = cluster_on(&[&volume], 3, adjust).await;
+        wait_for_replicas(&cluster, "1").await;
+        let full = &cluster.nodes[0];
+        let mut offline = viewer(full, 0).await;
+        offline.subscribe("pictures", 2).await;
+        fill_disk(&volume.path, 4 << 20);
+        offline.subscribe("other", 1).await; // the store checks after every write
+        offline.disconnect().await;
+        let mut slow = Raw::connect(full.mqtt(), &Connect::v5("slow")).await;
+        slow.subscribe("+", 1).await;
+        let mut witness = Raw::connect(full.mqtt(), &Connect::v5("witness")).await;
+        witness.subscribe("+", 0).await;
+        let mut camera = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("camera").persistent()).await;
+        for id in 1..=5 {
+            camera.send(&PublishOut::new("filler", b"x", 1, id).encode(Version::V5)).await;
+            witness.receive().await;
+        }
+        camera.send(&Self::picture()).await;
+        witness.receive().await;
+        Some(Self { cluster, volume, _clients: [slow, camera] })
+    }
+
+    fn picture() -> Vec<u8> {
+        PublishOut::new("pictures", b"x", 2, 9).encode(Version::V5)
+    }
+
+    async fn repeat_on_other_node(&self) -> Packet {
+        let mut camera = Raw::connect(self.cluster.nodes[2].mqtt(), &Connect::v5("camera").persistent()).await;
+        camera.send(&Self::picture()).await;
+        camera.expect().await
+    }
+}
+
 #[tokio::test]
 async fn publisher_that_changes_nodes_learns_of_a_late_refusal() {
-    let Some(volume) = Volume::mount() else { return };
-    let adjust = |node: NodeOptions| {
-        node.set("persistence.queue_wait", "3s").set("persistence.queue_depth", "4").set("mqtt.max_inflight", "1")
-    };
-    let cluster = cluster_on(&[&volume], 3, adjust).await;
-    wait_for_replicas(&cluster, "1").await;
-    let [full, first, second] = &cluster.nodes[..] else { unreachable!() };
-    let mut offline = viewer(full, 0).await;
-    offline.subscribe("pictures", 2).await;
-    fill_disk(&volume.path, 4 << 20);
-    offline.subscribe("other", 1).await; // the store checks after every write
-    offline.disconnect().await;
-    let mut slow = Raw::connect(first.mqtt(), &Connect::v5("slow")).await;
-    slow.subscribe("+", 1).await;
-    let mut witness = Raw::connect(first.mqtt(), &Connect::v5("witness")).await;
-    witness.subscribe("+", 0).await;
-    let connect = Connect::v5("camera").persistent();
-    let mut camera = Raw::connect(first.mqtt(), &connect).await;
-    for id in 1..=5 {
-        camera.send(&PublishOut::new("filler", b"x", 1, id).encode(Version::V5)).await;
-        witness.receive().await;
-    }
-    slow.ping().await;
-    let picture = PublishOut::new("pictures", b"x", 2, 9).encode(Version::V5);
-    camera.send(&picture).await;
-    witness.receive().await;
+    let Some(story) = LateRefusal::begin().await else { return };
+    assert_eq!(story.repeat_on_other_node().await, Packet::Pubrec(9, 0x97));
+}
 
-    let mut camera = Raw::connect(second.mqtt(), &connect).await;
-    camera.send(&picture).await;
-    assert_eq!(camera.expect().await, Packet::Pubrec(9, 0x97));
-    assert!(metric(first, "delivery.publishers_waited").await > 0);
+#[tokio::test]
+async fn message_arrives_if_its_node_fails_before_a_late_refusal() {
+    let Some(mut story) = LateRefusal::begin().await else { return };
+    story.cluster.nodes[1].kill9();
+    assert_eq!(story.repeat_on_other_node().await, Packet::Pubrec(9, 0));
+    std::fs::remove_file(story.volume.path.join("filler")).expect("it is there");
+    assert_recovery(&story.cluster.nodes[0]).await;
+    assert_eq!(viewer(&story.cluster.nodes[0], 0).await.receive().await.topic, "pictures");
 }
 
 /// The receiver has refused the jobs, and forgets them in a crash.

@@ -57,6 +57,7 @@ impl Shard {
 
     pub(super) fn finish_batch(&mut self, number: u64, failure: Option<ReasonCode>) {
         self.journal.answered = number;
+        self.outbox_receipts.refusals.finish_batch(number, failure == Some(ReasonCode::QuotaExceeded));
         self.journal.moves.notify_flushed(number);
         while let Some((_, tell)) = self.journal.commit_waiters.pop_front_if(|(batch, _)| *batch <= number) {
             let _ = tell.send(failure.is_none()); // the caller may have given up
@@ -137,7 +138,12 @@ impl Shard {
 
     pub(super) fn record_confirmations(&mut self, tickets: impl IntoIterator<Item = (u64, Outcome)>) {
         for (token, outcome) in tickets {
-            let Some((waiting, worst)) = self.turn.confirm(token, outcome) else { continue };
+            let Some((waiting, worst)) = self.turn.confirm(token, outcome) else {
+                if outcome.is_refusal() {
+                    refuse_early(self, token, outcome);
+                }
+                continue;
+            };
             match waiting {
                 ConfirmWaiter::Routed { session, token, since } => match worst {
                     Outcome::Full => self.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded),
@@ -190,5 +196,20 @@ impl Shard {
         for (_, outside) in std::mem::take(&mut self.journal.open_receipts) {
             outside.iter().filter_map(Weak::upgrade).for_each(|receipt| receipt.give_up());
         }
+    }
+}
+
+/// Refuses a publication without waiting for its other receivers, if its QoS 2 identifier may be stored. The next owner of
+/// the session, or a backup, would otherwise acknowledge the repetition.
+#[cold]
+fn refuse_early(shard: &mut Shard, wait: u64, outcome: Outcome) {
+    let Some((session, ticket)) = shard.turn.waiting_publisher(wait) else { return };
+    let Some(entry) = shard.sessions.get(session) else { return };
+    let is_refused = outcome == Outcome::Full || entry.session.version() == Version::V5;
+    if is_refused
+        && entry.session.has_undecided_stored_id()
+        && let Some(ConfirmWaiter::Routed { token, .. }) = shard.turn.cancel_wait(ticket)
+    {
+        shard.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded);
     }
 }

@@ -115,7 +115,6 @@ impl Shard {
         if open_publications::must_wait(self, session, self.turn.now.since(since)) {
             return self.schedule(POLL_INTERVAL, Command::FlushDeparted(session, done, since));
         }
-        open_publications::apply_refusals(self, session);
         self.submit();
         let last = self.journal.last_batch();
         if !self.journal.is_batch_finished(last) {

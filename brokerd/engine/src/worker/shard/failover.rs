@@ -103,6 +103,12 @@ impl Shard {
 
     pub(crate) fn replay_messages(&mut self, messages: &[Replayed]) -> Vec<(usize, u64)> {
         let (mut matches, mut receipts) = (Matches::default(), Vec::new());
+        // The publishers of a failed node's outbox cannot learn of a refusal.
+        if self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room())
+            && messages.iter().any(|one| one.audience == Audience::Everybody)
+        {
+            self.push_op(Op::use_whole_reserve());
+        }
         for (place, Replayed { message, publisher, audience, .. }) in messages.iter().enumerate() {
             receipts.extend(self.outbox_receipts.served_groups(message.id).map(|group| (place, group)));
             if *audience == Audience::Nobody || !self.shared.cluster.is_current(message.id) {
@@ -113,7 +119,12 @@ impl Shard {
             matches.local.retain(|one| one.worker == self.worker);
             matches.local.sort_unstable_by_key(|one| (one.session, one.serial));
             let of_sessions = matches.local.chunk_by(|one, next| one.session == next.session);
-            let lacking = of_sessions.filter(|of| self.needs_replay(Slot(of[0].session), message.id, *audience));
+            let was_refused = *audience == Audience::Everybody && self.outbox_receipts.refusals.take(message.id);
+            let lacking = of_sessions.filter(|of| {
+                let slot = Slot(of[0].session);
+                self.needs_replay(slot, message.id, *audience)
+                    || was_refused && self.sessions.at(slot).is_some_and(|entry| entry.sid().is_some())
+            });
             let subscribers: Vec<Subscriber> = lacking.flatten().copied().collect();
             self.deliver_local(message, &subscribers, self.find_publisher(&subscribers, *publisher), true);
             if *audience == Audience::Everybody {

@@ -1,8 +1,6 @@
 //! The QoS 2 messages of a departing session that are still being routed. Its client repeats them on the next node. With
 //! their identifiers, that node would acknowledge a message that a receiver refuses. Without, it would route them again.
 
-use mqtt::ReasonCode;
-
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
@@ -23,14 +21,4 @@ pub(super) fn must_wait(shard: &Shard, session: SessionHandle, waited: u64) -> b
     }
     let is_local = !shard.journal.moves.is_store_shared && entry.session.has_undecided_stored_id();
     waited < if is_local { LOCAL_ROUTING_TIMEOUT } else { ROUTING_TIMEOUT }
-}
-
-/// Deletes the stored identifiers of messages that one receiver has refused, while a slow one has not answered.
-pub(super) fn apply_refusals(shard: &mut Shard, session: SessionHandle) {
-    if !shard.sessions.get(session).is_some_and(|entry| entry.session.has_undecided_stored_id()) {
-        return;
-    }
-    for token in shard.turn.refused_publications(session) {
-        shard.ack_publish(session, Some(token), ReasonCode::QuotaExceeded);
-    }
 }

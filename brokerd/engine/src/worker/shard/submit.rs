@@ -54,7 +54,7 @@ impl Shard {
             self.journal.ops.push(Op::SaveSession { sid, epoch: entry.epoch.0, record });
         }
         if self.outbox_receipts.has_unsaved() && !self.journal.ops.is_empty() {
-            self.outbox_receipts.save_watermarks(self.receiver_id(), &mut self.journal.ops);
+            self.outbox_receipts.save_watermarks(self.receiver_id(), self.journal.last + 1, &mut self.journal.ops);
         }
         self.journal.split_transaction((self.shared.origin, self.worker));
         let journal = &mut self.journal;

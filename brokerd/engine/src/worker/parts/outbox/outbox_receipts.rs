@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use mqtt::MessageId;
 use store::{Note, NoteKey, Op, Receiver};
 
+use crate::worker::parts::outbox::refusals::Refusals;
+
 /// The origin and the worker in the identities of one outbox.
 type OutboxKey = (u64, u16);
 
@@ -19,6 +21,7 @@ pub(crate) struct OutboxReceipts {
     receipts: BTreeSet<(OutboxKey, u64, u64)>,
     /// See [`Receiver::tenure`].
     tenure: u64,
+    pub(crate) refusals: Refusals,
 }
 
 impl OutboxReceipts {
@@ -39,10 +42,12 @@ impl OutboxReceipts {
         !self.unsaved.is_empty()
     }
 
-    pub(crate) fn save_watermarks(&mut self, receiver: Receiver, ops: &mut Vec<Op>) {
+    pub(crate) fn save_watermarks(&mut self, receiver: Receiver, batch: u64, ops: &mut Vec<Op>) {
         for ((origin, worker), sequence) in std::mem::take(&mut self.unsaved) {
             self.saved.insert((origin, worker));
-            ops.push(Op::PutNote(Box::new(Note::Watermark(receiver, MessageId { origin, worker, sequence }))));
+            let last = MessageId { origin, worker, sequence };
+            self.refusals.add_watermark(batch, last);
+            ops.push(Op::PutNote(Box::new(Note::Watermark(receiver, last))));
         }
     }
 
@@ -62,6 +67,7 @@ impl OutboxReceipts {
     }
 
     pub(crate) fn prune_by_origin(&mut self, origins: &[u64], ops: &mut Vec<Op>) {
+        self.refusals.retain_origins(origins);
         ops.extend(self.receipts.extract_if(.., |((origin, _), ..)| !origins.contains(origin)).map(delete_receipt_op));
     }
 
