@@ -105,6 +105,7 @@ fn check_order(observed: &Observations, name: &str, subscription: &Subscription,
             && !Exception::UnconfirmedSubscription.applies_if(is_early)
             && !Exception::Redelivered.applies_if(arrival.has_dup_flag && arrival.moves > 0)
             && !Exception::PublisherMoved.applies_if(may_overtake(&observed.messages[newest], message))
+            && !Exception::QueuedOnTwoNodes.applies_if(may_be_queued_apart(observed, name, newest, message))
         {
             let text =
                 format!("{} reached {name} after {}", describe(observed, arrival.message), describe(observed, newest));
@@ -115,6 +116,17 @@ fn check_order(observed: &Observations, name: &str, subscription: &Subscription,
 
 fn may_overtake(later: &Message, earlier: &Message) -> bool {
     later.publisher_moves != earlier.publisher_moves && earlier.acknowledged_at.is_none_or(|at| at > later.sent_at)
+}
+
+/// Only the history can be behind a partition from a publisher that changes nodes.
+fn may_be_queued_apart(observed: &Observations, name: &str, later: usize, earlier: &Message) -> bool {
+    let later = &observed.messages[later];
+    let covers_both = |time: &std::ops::Range<Millis>| {
+        earlier.acknowledged_at.is_some_and(|at| time.contains(&at)) && time.contains(&later.sent_at)
+    };
+    name == crate::history::NAME
+        && later.publisher_moves != earlier.publisher_moves
+        && observed.partitions.iter().any(covers_both)
 }
 
 /// One client publishes all retained messages, to one topic.

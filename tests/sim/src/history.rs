@@ -45,7 +45,8 @@ pub(crate) fn observe(world: &mut World) -> Option<String> {
     let arrival = |&(message, qos)| Arrival { message, qos, at: clock::now(), moves: 0, has_dup_flag: false };
     subscription.arrivals = recorded.messages.iter().map(arrival).collect();
     // Only a partition without replicas may end the completeness, and no later than the recovery.
-    let latest_gap = observed.last_partition_end.or(observed.messages.first().map(|first| first.sent_at))?;
+    let latest_gap =
+        observed.partitions.last().map(|time| time.end).or(observed.messages.first().map(|first| first.sent_at))?;
     if recorded.complete_since > latest_gap + MARKER_PRECISION {
         return Some(format!(
             "the history claims a gap at {} without a cause",

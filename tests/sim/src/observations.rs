@@ -65,8 +65,8 @@ pub(crate) struct Observations {
     pub(crate) double_faults: Vec<Range<Millis>>,
     /// From the start of a partition until a node without replicas has stopped in it.
     pub(crate) partitions_before_stops: Vec<Range<Millis>>,
-    /// When a cluster without replicas had recovered from its last partition.
-    pub(crate) last_partition_end: Option<Millis>,
+    /// The partitions of a cluster without replicas, each until the recovery.
+    pub(crate) partitions: Vec<Range<Millis>>,
     /// At least this many deliveries were acknowledged without a write.
     pub(crate) unwritten: u64,
     /// The theme `backlog` has its own clients and checker.

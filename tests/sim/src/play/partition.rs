@@ -79,7 +79,7 @@ fn run_fault(play: &mut StoryRunner, fault: Fault) -> bool {
     stopped.into_iter().for_each(|node| play.world.start(node));
     play.run_with_busy_clients(3 * BUSY_TIME);
     let has_recovered = play.recover();
-    play.world.observed.last_partition_end = Some(crate::clock::now());
+    play.world.observed.partitions.push(began..crate::clock::now());
     has_recovered
 }
 
