@@ -196,9 +196,10 @@ async fn jobs_of_a_clean_member_for_a_down_node_outlive_a_stop() {
     wait_for_states(stopping, &[("n1", "down"), ("n2", "up")]).await;
     member.send(tests::packet::DISCONNECT).await;
     while member.next_packet().await.is_some() {}
+    Raw::connect(stopping.mqtt(), &Connect::v5("publisher")).await.publish_numbers("jobs", JOBS..2 * JOBS).await;
     stopping.terminate().await;
     tokio::join!(down.restart(), stopping.restart());
-    assert_other_gets(down, JOBS).await;
+    assert_other_gets(down, 2 * JOBS).await;
 }
 
 #[tokio::test]

@@ -47,7 +47,7 @@ pub(super) fn send(shard: &mut Shard, handover: Handover) -> Weak<OnDelivered> {
         // A store refuses a whole batch, with the changes of other clients. Small parts in later turns may even fit. A
         // worker that stops would miss the answers, and leaves the jobs in the store.
         StoredJobs::InQueue(_) => handover.lacks_space || shard.is_stopping || lacks_member(),
-        // A stop stores waiting jobs, but not the queue for a peer that is down.
+        // The queue for a peer that is down may be full, and a new member on a live node could not get them from there.
         StoredJobs::Nowhere => shard.shared.store.is_some() && handover.receipt.is_none() && lacks_member(),
         StoredJobs::InOutbox(_) => false,
     };

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records;
+use crate::worker::parts::groups::job_key;
 use crate::worker::sessions::former_groups::{self, Membership};
 use crate::worker::shard::handover;
 use crate::worker::shared::Shared;
@@ -34,7 +35,11 @@ pub(crate) async fn await_answers(workers: &Workers) {
 /// Call this after the worker's last mail.
 pub(crate) async fn save(shard: &ShardHandle, shared: &Shared) {
     let Some(store) = &shared.store else { return };
-    let jobs = handover::unstored_jobs(&shard.borrow());
+    let mut jobs = handover::unstored_jobs(&shard.borrow());
+    // With replicas, the outbox and the failover keep these.
+    if shard.borrow().worker() == 0 && !shared.forward.service().is_replicated() {
+        jobs.extend(jobs_for_down_peers(shared));
+    }
     if jobs.is_empty() {
         return;
     }
@@ -47,6 +52,19 @@ pub(crate) async fn save(shard: &ShardHandle, shared: &Shared) {
             tracing::error!(%error, lost, "messages of shared groups end with this node, because no store took them");
         }
     }
+}
+
+fn jobs_for_down_peers(shared: &Shared) -> Vec<(Arc<str>, SharedMessage)> {
+    let mut jobs = Vec::new();
+    for outbound in shared.forward.jobs_for_down_peers() {
+        let Some(share) = outbound.share else { continue };
+        let job = match shared.index.groups().goes_by_publisher() {
+            true => job_key::attach(&outbound.message, share.key),
+            false => outbound.message,
+        };
+        jobs.extend(share.serve.iter().map(|group| (group.clone(), job.clone())));
+    }
+    jobs
 }
 
 struct Placeholder {
