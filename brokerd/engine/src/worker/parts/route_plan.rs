@@ -62,9 +62,10 @@ impl<'a> RoutePlan<'a> {
     #[inline(always)]
     pub(crate) fn for_each(&self, send: impl FnMut(Dispatch<'a>)) -> u32 {
         let mut sends = CountedSends { send, has_store: self.has_store, confirmations: 0 };
-        for subscribers in self.subscribers.chunk_by(|one, next| one.worker == next.worker) {
-            match subscribers[0].worker {
-                worker if worker != self.worker => sends.add(Dispatch::OtherWorker(worker, subscribers)),
+        let mut rest = self.subscribers;
+        while let Some((worker, subscribers)) = take_first_worker(&mut rest) {
+            match worker {
+                _ if worker != self.worker => sends.add(Dispatch::OtherWorker(worker, subscribers)),
                 _ if self.is_fan_out => sends.add(Dispatch::FanOut(subscribers)),
                 _ => sends.add(Dispatch::OwnSubscribers(subscribers)),
             }
@@ -87,6 +88,16 @@ impl<'a> RoutePlan<'a> {
         }
         sends.confirmations
     }
+}
+
+/// Searches instead of scanning, because a message may have very many subscribers.
+#[inline(always)]
+fn take_first_worker<'a>(sorted: &mut &'a [Subscriber]) -> Option<(u16, &'a [Subscriber])> {
+    let worker = sorted.first()?.worker;
+    if sorted.last()?.worker == worker {
+        return Some((worker, std::mem::take(sorted)));
+    }
+    Some((worker, sorted.split_off(..sorted.partition_point(|one| one.worker == worker))?))
 }
 
 struct CountedSends<F> {

@@ -62,6 +62,7 @@ enum Placement {
 
 impl Shard {
     /// Chooses a member of each matching group. Returns the publisher's key, which `known` may already contain.
+    #[inline]
     pub(super) fn choose_members(
         &self,
         topic: &str,

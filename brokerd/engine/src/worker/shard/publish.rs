@@ -73,7 +73,7 @@ impl Shard {
         let origin = Origin::Client { slot, awaits_ack: token.is_some(), is_v5 };
         let wait = |shard: &mut Self, count| token.map(|token| shard.publish_ticket(session, token, count));
         match pipeline::publish(self, origin, &message, topic, wait) {
-            Ok(routed) => self.after_routing(session, token, &routed),
+            Ok(routed) => self.after_routing(session, token, message.qos, &routed),
             Err(refusal) => self.answer_refusal(session, token, &message, refusal),
         }
         self.out.messages.give_back(message);
@@ -89,8 +89,12 @@ impl Shard {
     }
 
     #[inline(always)]
-    fn after_routing(&mut self, session: SessionHandle, token: Option<AckToken>, routed: &RoutingResult) {
-        if let Some(token) = token.filter(|_| routed.is_all_local) {
+    fn after_routing(&mut self, session: SessionHandle, token: Option<AckToken>, qos: Qos, routed: &RoutingResult) {
+        // Only QoS 2 has an identifier to store.
+        if let Some(token) = token
+            && routed.is_all_local
+            && qos == Qos::ExactlyOnce
+        {
             self.step_session(session.slot, |session, _, _, out| session.received(token.0, out));
         }
         if self.is_store_behind() {

@@ -73,11 +73,14 @@ pub(super) fn is_replicated(table: Table, key: &[u8]) -> bool {
 
 pub(in crate::embedded) fn write(rows: &mut Vec<u8>, table: Table, key: &[u8], value: Option<&[u8]>) {
     let length = |bytes: &[u8]| u32::try_from(bytes.len()).unwrap_or(REMOVED - 1);
-    rows.push(table as u8);
-    rows.extend_from_slice(&length(key).to_be_bytes());
-    rows.extend_from_slice(&value.map_or(REMOVED, length).to_be_bytes());
+    let mut header = [table as u8; 9];
+    header[1..5].copy_from_slice(&length(key).to_be_bytes());
+    header[5..].copy_from_slice(&value.map_or(REMOVED, length).to_be_bytes());
+    rows.extend_from_slice(&header);
     rows.extend_from_slice(key);
-    rows.extend_from_slice(value.unwrap_or_default());
+    if let Some(value) = value {
+        rows.extend_from_slice(value);
+    }
 }
 
 /// Encodes a page of a table's rows after a key. Also returns the next position.
