@@ -160,6 +160,14 @@ impl Turn {
         self.waits.values().map(|wait| &wait.waiting)
     }
 
+    /// The receipts for the senders of jobs that this worker has passed on to a peer, which has not answered yet.
+    pub(crate) fn forwarded_jobs(&self) -> impl Iterator<Item = &Arc<OnDelivered>> {
+        self.waiting().filter_map(|waiting| match waiting {
+            ConfirmWaiter::Redispatched(done) => done.as_ref(),
+            _ => None,
+        })
+    }
+
     /// The client that depends on a wait, with the ticket of its own wait.
     pub(crate) fn waiting_publisher(&self, token: u64) -> Option<(SessionHandle, Ticket)> {
         match self.waits.get(&token)?.waiting {

@@ -112,7 +112,12 @@ pub(super) fn keep_for_restart(shard: &mut Shard, job: &SharedMessage, for_group
 }
 
 pub(crate) fn awaits_answers(shard: &mut Shard) -> bool {
-    shard.handovers.awaits_answers()
+    shard.handovers.awaits_answers() || shard.turn.forwarded_jobs().next().is_some()
+}
+
+/// Leaves the unanswered jobs to their senders, who would take the end of this worker for a confirmation.
+pub(crate) fn refuse_forwarded_jobs(shard: &Shard) {
+    shard.turn.forwarded_jobs().for_each(|receipt| receipt.fail());
 }
 
 /// The jobs that a stopping worker has to store, with their groups.

@@ -34,6 +34,7 @@ pub(crate) async fn await_answers(workers: &Workers) {
 
 /// Call this after the worker's last mail.
 pub(crate) async fn save(shard: &ShardHandle, shared: &Shared) {
+    handover::refuse_forwarded_jobs(&shard.borrow());
     let Some(store) = &shared.store else { return };
     let mut jobs = handover::unstored_jobs(&shard.borrow());
     // With replicas, the outbox and the failover keep these.
