@@ -24,6 +24,7 @@ pub(super) struct PollResult<'a> {
 /// The next view. `None` if nothing has to change, or if a member has neither answered nor failed.
 pub(super) fn next_view(view: &View, survey: &PollResult<'_>) -> Option<View> {
     let mut next = View { number: view.number + 1, ..view.clone() };
+    require_last_commits(&mut next, survey);
     remove_members(&mut next, survey)?;
     // A joiner would begin a round that pauses the cluster for the rest of the import.
     let is_importing = next.members.len() == view.members.len() && imports_before_flush(view, survey);
@@ -100,6 +101,16 @@ fn remove(view: &mut View, name: &str, departure: Departure) {
         }
         view.stores.iter_mut().for_each(|entry| drop(entry.importer.take_if(|importer| *importer == name)));
         view.former.push(Former { name, generation, departure });
+    }
+}
+
+/// Makes a store wait for its stopping owner, unless the replica catches up. After a failover, the owner would delete it.
+fn require_last_commits(view: &mut View, survey: &PollResult<'_>) {
+    let statuses = view.members.iter().filter_map(|member| survey.status_of(member));
+    for status in statuses.filter(|status| status.is_replica_behind && status.is_durable) {
+        if let Some(store) = view.stores.iter_mut().find(|store| store.id == status.store) {
+            store.commits = status.commits;
+        }
     }
 }
 

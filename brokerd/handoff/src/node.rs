@@ -75,6 +75,8 @@ pub(super) struct State {
     /// Whether the network was told that an import runs.
     pub(super) is_importing: bool,
     pub(super) intent: StopIntent,
+    /// See [`Status::is_replica_behind`].
+    pub(super) is_replica_behind: bool,
     pub(super) replication: Replication,
     /// Whether a new replica is being sent to a node that has not failed to write one.
     pub(super) is_copying: bool,
@@ -435,6 +437,7 @@ impl Handoff {
             can_seal: true,
             is_clearing: state.needs_check || super::rejoin::must_clear_store(&state, &contacts),
             intent: state.intent,
+            is_replica_behind: state.is_replica_behind,
             departure: match state.role {
                 Role::Leaving(departure) => Some(departure),
                 _ => self.must_leave_for_failed_store(&state).then_some(Departure::Fenced),

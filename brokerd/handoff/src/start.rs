@@ -85,6 +85,7 @@ impl Handoff {
             is_importing: false,
             is_copying: false,
             intent: super::wire::StopIntent::Stays,
+            is_replica_behind: false,
             replication: Replication::None,
             replicas: opened.0,
             read_ahead: None,
@@ -161,7 +162,12 @@ impl Handoff {
     /// Leaves the view after the workers have ended. A store with anything in it fails over like that of a fenced node.
     pub async fn stop(self: &Arc<Self>, has_no_sessions: bool) {
         let is_message = |note: &Note| matches!(note, Note::Outbox(_) | Note::Missed(_));
-        let has_messages = self.parts.store.notes().await.map_or(true, |notes| notes.iter().any(is_message));
+        let is_job = |note: &Note| matches!(note, Note::Outbox(row) if row.group.is_some());
+        let notes = self.parts.store.notes().await;
+        let has_messages = notes.as_ref().map_or(true, |notes| notes.iter().any(is_message));
+        if notes.is_ok_and(|notes| notes.iter().any(is_job)) {
+            self.replicate_last_jobs().await;
+        }
         let is_idle = {
             let round = &self.state.lock().round;
             round.loaded.is_empty() && round.in_doubt.is_empty()

@@ -76,6 +76,9 @@ pub(super) const MAX_FENCE_DELAY: Duration = Duration::from_secs(10);
 /// A leaving node waits this long for a view without it. The others then fence it.
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A stopping node waits this long until its replica has the jobs in its outbox.
+pub(super) const LAST_JOBS_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// A stopping node waits this long for its turn, not counting failovers and the transfer of its replica. A silent member is
 /// down by then.
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(20);

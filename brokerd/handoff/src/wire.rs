@@ -142,6 +142,9 @@ pub(super) struct Status {
     #[serde(default)]
     pub(super) intent: StopIntent,
     pub(super) departure: Option<Departure>,
+    /// Whether it stops with jobs that its replica may lack.
+    #[serde(default)]
+    pub(super) is_replica_behind: bool,
     /// The nodes that an operator has removed.
     pub(super) removed: Vec<String>,
     /// Whether it has sessions that belong to no store of this cluster.

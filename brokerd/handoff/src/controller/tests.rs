@@ -154,6 +154,18 @@ fn stopping_node_hands_over_its_vote() {
 }
 
 #[test]
+fn replica_without_the_last_jobs_of_a_stopped_node_is_not_imported() {
+    for (commits, is_replica_behind, is_imported) in [(11, true, false), (10, true, true), (11, false, true)] {
+        let (view, mut all) = cluster(&["a", "b", "c"]);
+        let departure = Some(Departure::Stopped { is_empty: false });
+        all[2] = Status { commits, is_replica_behind, departure, ..all[2].clone() };
+        let after = decide(&view, &all).unwrap();
+        assert_eq!(importers(&after).len(), usize::from(is_imported));
+        assert_eq!(settled_view(&after).offline().count(), usize::from(!is_imported));
+    }
+}
+
+#[test]
 fn voters_are_spread_over_zones() {
     let mut all = nodes(&["a", "b", "c", "d"]);
     all.iter_mut().zip(["x", "x", "x", "y"]).for_each(|(status, zone)| status.zone = zone.into());
