@@ -203,6 +203,43 @@ async fn jobs_of_a_clean_member_for_a_down_node_outlive_a_stop() {
 }
 
 #[tokio::test]
+async fn jobs_wait_for_a_member_in_an_offline_store() {
+    let run = async |is_persistent| {
+        let mut cluster = Cluster::start_with(5, |node| node.set("persistence.backend", "disk")).await;
+        wait_for_replicas(&cluster, "1").await;
+        let mut owner = cluster.nodes.pop().expect("there are five");
+        let log = owner.log();
+        let holder = (0..4).max_by_key(|place| log.rfind(&format!("holder=\"n{}\"", place + 1)));
+        let mut holder = cluster.nodes.remove(holder.expect("there are four"));
+        let survivor = &mut cluster.nodes[2];
+        let mut other = Raw::connect(owner.mqtt(), &Connect::v5("other").persistent()).await;
+        other.subscribe(GROUP, 1).await;
+        other.disconnect().await;
+        let connect = if is_persistent { Connect::v5("ends").persistent() } else { Connect::v5("ends") };
+        let mut member = Raw::connect(survivor.mqtt(), &connect).await;
+        holder.kill9();
+        owner.kill9();
+        eventually(FAILOVER_TIMEOUT, "the store is offline", async || {
+            let log = survivor.log();
+            if log.contains("service=Degraded") { Ok(()) } else { Err(log) }
+        })
+        .await;
+        member.subscribe(GROUP, 1).await;
+        Raw::connect(survivor.mqtt(), &Connect::v5("publisher")).await.publish_numbers("jobs", 0..JOBS).await;
+        let _successor = Raw::connect(survivor.mqtt(), &Connect::v5("ends")).await;
+        if is_persistent {
+            survivor.kill9();
+        } else {
+            survivor.terminate().await;
+        }
+        survivor.restart().await;
+        tokio::join!(owner.restart(), holder.restart());
+        assert_other_gets(&owner, JOBS).await;
+    };
+    tokio::join!(run(false), run(true));
+}
+
+#[tokio::test]
 async fn jobs_outlive_a_session_that_was_replaced_while_its_node_was_down() {
     let mut cluster =
         Cluster::start_with(2, |node| node.set("persistence.backend", "disk").set("persistence.replicas", "0")).await;

@@ -257,6 +257,13 @@ impl Shard {
             handover::keep_for_restart(self, message, for_group);
             return Destination::ThisNode;
         }
+        if let Some(done) = done
+            && message.qos != Qos::AtMostOnce
+            && handover::awaits_offline_store(self, group)
+        {
+            done.fail(); // the sender keeps the job
+            return Destination::Peer;
+        }
         let (groups, forward) = (self.shared.index.groups(), &self.shared.forward);
         // Read first, so that a peer that is returning right now is in one of the two sets.
         let away = if message.qos == Qos::AtMostOnce { PeerSet::default() } else { forward.away() };

@@ -3,6 +3,7 @@
 
 use std::sync::{Arc, Weak};
 
+use brokerd_base::registry::Service;
 use brokerd_base::router::{GroupDelivery, OnDelivered, Outcome};
 use counters::internal::Counter;
 use mqtt::Qos;
@@ -34,7 +35,15 @@ pub(super) fn lacks_space(shard: &Shard, jobs: &[MovingJob]) -> bool {
 fn awaits_member(shard: &Shard, group: &str, is_from_store: bool) -> bool {
     let may_be_elsewhere = !shard.turn.service.is_replicated() && !shard.shared.forward.away().is_empty()
         || is_from_store && shard.may_lack_members();
-    may_be_elsewhere && shard.best_member_state(group, None).is_none()
+    may_be_elsewhere && shard.best_member_state(group, None).is_none() || awaits_offline_store(shard, group)
+}
+
+/// Whether a group has no member that could take a job now, but may have one in a store that is offline.
+pub(super) fn awaits_offline_store(shard: &Shard, group: &str) -> bool {
+    let has_member = |peers| shard.shared.index.groups().best_state(group, None, peers, false).is_some();
+    shard.turn.service == Service::Degraded
+        && shard.best_member_state(group, None).is_none()
+        && shard.shared.forward.offline().is_none_or(has_member)
 }
 
 /// The result lives until the receivers have answered.
@@ -85,7 +94,7 @@ fn send_now(shard: &mut Shard, mut handover: Handover) -> Weak<OnDelivered> {
 /// Sends the job of a committed row of the outbox.
 pub(super) fn send_row(shard: &mut Shard, job: SharedMessage, for_group: GroupDelivery) {
     let stored = StoredJobs::InOutbox(job.id);
-    let must_stay = must_await_restart(shard, &job, &for_group.group);
+    let must_stay = must_await_restart(shard, &job, &for_group.group) || awaits_offline_store(shard, &for_group.group);
     let job = MovingJob::new(job, for_group, shard.shared.index.groups().goes_by_publisher());
     let handover = Handover::new(stored, vec![job]);
     if must_stay {

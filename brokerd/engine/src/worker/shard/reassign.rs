@@ -2,6 +2,7 @@
 
 use std::sync::Weak;
 
+use brokerd_base::registry::Service;
 use brokerd_base::router::{MemberState, OnDelivered};
 use mqtt::message::SharedMessage;
 use mqtt::session::{Change, Delivery, Granted, Outputs, Reclaim, WhenFull};
@@ -92,7 +93,8 @@ pub(super) fn prepare(shard: &mut Shard, slot: Slot, left: Option<Undelivered>) 
     let lacks_space = handover::lacks_space(shard, &jobs);
     let may_wait = match shard.is_stopping {
         true => lacks_space || groups.iter().any(|it| shard.best_member_state(&it.group, None).is_none()),
-        false => lacks_space || !shard.turn.service.is_replicated(),
+        // Jobs that wait for a member in an offline store get no row in the outbox.
+        false => lacks_space || !shard.turn.service.is_replicated() || shard.turn.service == Service::Degraded,
     };
     let stored = match shard.sessions.at(slot).filter(|entry| owns_stored_queue(shard, entry)).and_then(Entry::sid) {
         Some(sid) if may_wait && !seqs.is_empty() => StoredJobs::InQueue(shard.reassignments.begin(sid, seqs, groups)),
