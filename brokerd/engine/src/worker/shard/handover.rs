@@ -219,11 +219,23 @@ pub(super) fn continue_waiting(shard: &mut Shard, mut most: usize) -> Activity {
             most = most.saturating_sub(part.jobs.len());
             part.lacks_space = lacks_space(shard, &part.jobs);
             part.jobs.iter_mut().for_each(|job| job.for_group.hops = FIRST_HOP_OF_MOVE);
-            send_now(shard, part);
+            send_part(shard, part);
             activity = Activity::Waiting;
         }
     }
     activity
+}
+
+/// A part that may not fit gets a batch of its own, because a refusal closes the connections that wait for that batch.
+fn send_part(shard: &mut Shard, part: Handover) {
+    let may_be_refused = part.lacks_space;
+    if may_be_refused {
+        shard.flush();
+    }
+    send_now(shard, part);
+    if may_be_refused {
+        shard.flush();
+    }
 }
 
 fn release(shard: &mut Shard, stored: Arc<StoredJobs>) {
