@@ -121,14 +121,15 @@ fn offline_group_queues_at_one_member() {
     drop(member);
     node.wait_until("both away", || node.session_counts().1 == 1);
     send(&mut publisher, Q1, 0..20);
-    let mut all: Vec<u32> = [away, here]
-        .iter()
-        .flat_map(|id| payloads(&mut persistent_client(&node, id)))
-        .map(|p| p.parse().unwrap())
-        .collect();
-    all.sort_unstable();
-    all.dedup();
-    assert_eq!(all, (0..20).collect::<Vec<_>>(), "each is queued for somebody");
+    drop(persistent_client(&node, away));
+    // The jobs move to each member that connects, so they may be between the workers now.
+    let mut member = persistent_client(&node, here);
+    let mut missing = numbers(20);
+    node.wait_until("all jobs with the last member", || {
+        let received = payloads(&mut member);
+        missing.retain(|job| !received.contains(job));
+        missing.is_empty()
+    });
 }
 
 #[test]
