@@ -300,34 +300,44 @@ impl Shard {
         };
         self.counters.count(Counter::SharedRedispatched);
         let for_group = GroupDelivery { group: group.clone(), key: *key, hops: hops + 1, floor: *floor };
-        match target {
-            Target::Here(member) if member.worker == self.worker => {
-                self.deliver_to_member(message, Some(&member), &for_group, done);
-            }
-            Target::Here(member) => {
-                let subscribers = [member].into();
-                let shared = Some(for_group);
-                let delivery = router::Delivery { message: message.clone(), subscribers, shared, publisher: 0 };
-                self.shared.mailboxes.deliver(member.worker, vec![delivery], done.cloned());
-            }
-            Target::There(peer) => {
-                let waiting = ConfirmWaiter::Redispatched(done.cloned());
-                let ticket = (message.qos != Qos::AtMostOnce).then(|| self.turn.add_waiter(waiting, 1));
-                let GroupDelivery { group, key, hops, floor } = for_group;
-                let share = Share { serve: vec![group], key, hops, floor, only_groups: true, ..Share::default() };
-                let outbound = Outbound {
-                    message: job_key::detach(message.clone()),
-                    ticket,
-                    share: Some(Arc::new(share)),
-                    retained_at: 0,
-                };
-                self.turn.push_to_peer(peer, outbound);
-                self.flush_soon();
-                return Destination::Peer;
-            }
-        }
-        Destination::ThisNode
+        send_to_target(self, message, target, for_group, done)
     }
+}
+
+fn send_to_target(
+    shard: &mut Shard,
+    message: &SharedMessage,
+    target: Target,
+    for_group: GroupDelivery,
+    done: Option<&Arc<OnDelivered>>,
+) -> Destination {
+    match target {
+        Target::Here(member) if member.worker == shard.worker => {
+            shard.deliver_to_member(message, Some(&member), &for_group, done);
+        }
+        Target::Here(member) => {
+            let subscribers = [member].into();
+            let shared = Some(for_group);
+            let delivery = router::Delivery { message: message.clone(), subscribers, shared, publisher: 0 };
+            shard.shared.mailboxes.deliver(member.worker, vec![delivery], done.cloned());
+        }
+        Target::There(peer) => {
+            let waiting = ConfirmWaiter::Redispatched(done.cloned());
+            let ticket = (message.qos != Qos::AtMostOnce).then(|| shard.turn.add_waiter(waiting, 1));
+            let GroupDelivery { group, key, hops, floor } = for_group;
+            let share = Share { serve: vec![group], key, hops, floor, only_groups: true, ..Share::default() };
+            let outbound = Outbound {
+                message: job_key::detach(message.clone()),
+                ticket,
+                share: Some(Arc::new(share)),
+                retained_at: 0,
+            };
+            shard.turn.push_to_peer(peer, outbound);
+            shard.flush_soon();
+            return Destination::Peer;
+        }
+    }
+    Destination::ThisNode
 }
 
 /// Decides with the member's true `state`. The node that has chosen it may have known an older one.

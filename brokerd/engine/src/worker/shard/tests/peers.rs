@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use brokerd_base::router::{Mailboxes, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
+use brokerd_base::router::{GroupDelivery, Mailboxes, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
 use counters::internal::Counter;
 use parking_lot::Mutex;
 
@@ -236,4 +236,22 @@ fn retained_messages_survive_a_stop_before_the_suback() {
     node.runtime.block_on(node.workers.resume(Some(Vec::new())));
     assert!(node.client(connect).line().contains("t=x"));
     assert_eq!(node.with_entry("a", |entry| entry.session.subscribed()), Some(1));
+}
+
+#[test]
+fn stop_refuses_a_forwarded_job_that_has_no_answer() {
+    let (node, peer, _) = node_with_peer();
+    peer.is_up.store(true, Ordering::Relaxed);
+    let (answer, answered) = sync_channel(1);
+    node.call(0, move |shard| {
+        let mut job = mqtt::Message::new("t", &[], b"x");
+        job.qos = Q1;
+        let for_group = GroupDelivery { group: "$share/g/t".into(), key: 0, hops: 0, floor: 0 };
+        let receipt = OnDelivered::new(move |outcome| answer.send(outcome).unwrap());
+        shard.begin_turn();
+        shard.redispatch(&Arc::new(job), &for_group, Some(&receipt));
+    });
+    node.wait_until("the peer has the job", || !peer.publish_tickets.lock().is_empty());
+    drop(node);
+    assert!(answered.recv_timeout(Duration::from_secs(10)).unwrap().is_refusal());
 }
