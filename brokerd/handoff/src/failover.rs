@@ -197,6 +197,9 @@ impl Handoff {
             state.round.old_receipts.extend(std::mem::take(&mut state.round.loaded).into_values());
             state.round.old_receipts.retain(|_| has_offline);
             state.saved.merged.take().inspect(|_| state.last_saved = None);
+            if !state.is_replica_behind && std::mem::take(&mut state.saved.has_unreplicated_jobs) {
+                state.last_saved = None;
+            }
             let mut ops: Vec<Op> = state.round.old_notes.drain(..).map(Op::DropNote).collect();
             ops.extend((state.label.replace(label) != Some(label)).then(|| Op::PutNote(Box::new(Note::Label(label)))));
             ops

@@ -11,7 +11,10 @@ mod early_routes;
 mod failover;
 mod import;
 mod in_doubt;
+#[doc(hidden)]
+pub mod internal;
 mod join_backoff;
+mod last_jobs;
 mod load;
 mod node;
 mod paxos;

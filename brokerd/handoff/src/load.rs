@@ -9,6 +9,7 @@ use store::{Delayed, Label, Note, Op, Receipts, ReplicaStore, SessionHead, Store
 use tokio::time::Instant;
 
 use super::import::complete_session_filter;
+use super::last_jobs;
 use super::node::{Handoff, Role};
 use super::pipeline::pipelined;
 use super::view::{Member, StoreEntry, View};
@@ -168,7 +169,11 @@ impl Handoff {
     pub(super) async fn clear_local_store(&self, view: &View) -> Result<(), StoreError> {
         let is_retry = self.state.lock().label.is_some_and(|label| label.store == 0);
         self.set_label(Label { cluster: view.cluster, store: 0 }).await?; // half a store must not count as a copy
-        let StoreContents { sessions, delayed, notes } = self.read_local(view).await?;
+        let mut outdated = self.read_local(view).await?;
+        if self.state.lock().saved.has_unreplicated_jobs {
+            last_jobs::exclude_from(&mut outdated);
+        }
+        let StoreContents { sessions, delayed, notes } = outdated;
         if !is_retry {
             tracing::info!(
                 sessions = count(&sessions),

@@ -22,6 +22,7 @@ pub(super) fn must_clear_store(state: &State, contacts: &[Contact]) -> bool {
         return false;
     };
     view.is_settled()
+        && !state.saved.has_unreplicated_jobs // only the step Load can take them up
         && view.store(label.store).is_none()
         && Handoff::is_superseded(state, view)
         && reaches_all(view, contacts)

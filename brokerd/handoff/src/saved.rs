@@ -21,6 +21,9 @@ pub(super) struct ViewFile {
     pub(super) acceptor: Acceptor<ViewDecision>,
     /// The cluster that this node has left for the one of `view`, until it is a member there.
     pub(super) merged: Option<MergedCluster>,
+    /// Whether the node has stopped with jobs that its replica may lack, and has not served since. See `last_jobs`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_unreplicated_jobs: bool,
     #[serde(serialize_with = "PersistentState::serialize_purged")]
     pub(super) raft: Option<PersistentState>,
 }

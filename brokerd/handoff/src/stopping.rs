@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use brokerd_base::registry::Service;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::node::{Handoff, Role};
 use super::timeouts;
@@ -74,17 +74,6 @@ impl Handoff {
             sleep(timeouts::TICK).await;
         }
         self.state.lock().intent = StopIntent::Stops;
-    }
-
-    /// The jobs of clean sessions reach the store after their acknowledgement, so a complete replica may lack them.
-    pub(super) async fn replicate_last_jobs(&self) {
-        let written = timeout(timeouts::LAST_JOBS_TIMEOUT, self.parts.store.write(Vec::new())).await;
-        let mut state = self.state.lock();
-        // An empty write does not wait for a suspended replica.
-        if !matches!(written, Ok(Ok(()))) || state.is_replica_suspended {
-            state.is_replica_behind = true;
-            tracing::warn!("the replica may lack messages of shared groups: start this node again, and keep its data");
-        }
     }
 
     fn is_active_member(&self) -> bool {

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use brokerd_base::registry::ClusterRegistry;
+use brokerd_engine::internal::has_saved_jobs;
+use brokerd_handoff::internal::replicate_last_jobs;
 
 use super::{Broker, STOP_DEADLINE, persistence};
 
@@ -50,12 +52,15 @@ impl Broker {
                 tracing::warn!(%error, "the store lacks the last changes");
             }
             if let Some(cluster) = &self.cluster {
-                let is_empty = has_no_sessions && self.workers.delayed() == 0;
+                let is_empty = has_no_sessions && self.workers.delayed() == 0 && !has_saved_jobs(&self.workers);
                 if is_empty {
                     cluster.note_empty();
                 }
                 if let Some((handoff, _)) = &self.handoff {
                     cluster.drain().await;
+                    if has_saved_jobs(&self.workers) {
+                        replicate_last_jobs(handoff).await;
+                    }
                     handoff.stop(is_empty).await;
                 }
                 cluster.stop().await;
@@ -64,6 +69,9 @@ impl Broker {
         };
         if tokio::time::timeout(STOP_DEADLINE, phases).await.is_err() {
             tracing::warn!("not all tasks ended within {} s: stopping anyway", STOP_DEADLINE.as_secs());
+            if let Some((handoff, _)) = &self.handoff {
+                replicate_last_jobs(handoff).await; // a silent replica may have caused the delay
+            }
         }
     }
 }

@@ -203,6 +203,25 @@ async fn jobs_of_a_clean_member_for_a_down_node_outlive_a_stop() {
 }
 
 #[tokio::test]
+async fn jobs_of_the_last_node_to_stop_outlive_its_failover() {
+    let mut cluster = Cluster::start_with(3, |node| node.set("persistence.backend", "disk")).await;
+    wait_for_replicas(&cluster, "1").await;
+    let [first, second, last] = &mut cluster.nodes[..] else { unreachable!() };
+    let _member = member_with_jobs(last, JOBS, 0).await;
+    first.kill9();
+    second.kill9();
+    last.terminate().await;
+    tokio::join!(first.restart(), second.restart());
+    eventually(FAILOVER_TIMEOUT, "the other member has failed over", async || {
+        let answer = first.ctl().run(&["sessions", "show", "other"]).await;
+        if answer.json["connected"] == false { Ok(()) } else { Err(answer.stderr) }
+    })
+    .await;
+    last.restart().await;
+    assert_other_gets(first, JOBS).await;
+}
+
+#[tokio::test]
 async fn jobs_wait_for_a_member_in_an_offline_store() {
     let run = async |is_persistent| {
         let mut cluster = Cluster::start_with(5, |node| node.set("persistence.backend", "disk")).await;

@@ -11,7 +11,7 @@ mod settings;
 mod shard;
 mod shared;
 mod start;
-mod transfer;
+pub(crate) mod transfer;
 mod turn;
 mod workers;
 

@@ -1,7 +1,7 @@
 //! What all workers of a node share.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use brokerd_access::auth::Access;
 use brokerd_base::BackgroundThread;
@@ -54,6 +54,8 @@ pub(crate) struct Shared {
     pub(crate) offline: Arc<AtomicUsize>,
     /// See [`crate::worker::parts::outbox::uncommitted`].
     pub(crate) uncommitted_row_bytes: Arc<AtomicUsize>,
+    /// See [`crate::internal::has_saved_jobs`].
+    pub(crate) has_saved_jobs: Arc<AtomicBool>,
     pub(crate) connected: Arc<ConnectedClients>,
     pub(crate) histories: Arc<HistoryRegistry>,
     pub(crate) tenants: Arc<Tenants>,

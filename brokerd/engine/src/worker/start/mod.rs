@@ -92,6 +92,7 @@ impl Workers {
             backlogs: Arc::default(),
             uncommitted_row_bytes: Arc::default(),
             offline: Arc::default(),
+            has_saved_jobs: self.has_saved_jobs.clone(),
             connected: self.connected.clone(),
             histories: self.histories.clone(),
             log_limits: Arc::default(),

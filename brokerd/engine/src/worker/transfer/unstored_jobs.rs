@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use brokerd_base::time::Reading;
@@ -44,6 +45,7 @@ pub(crate) async fn save(shard: &ShardHandle, shared: &Shared) {
     if jobs.is_empty() {
         return;
     }
+    shared.has_saved_jobs.store(true, Ordering::Release);
     let mut placeholder = Placeholder::new(jobs, shared.clock());
     match placeholder.write(store, shared).await {
         Ok(()) => tracing::info!(count = placeholder.written, "stored messages of shared groups that no member took"),
@@ -53,6 +55,12 @@ pub(crate) async fn save(shard: &ShardHandle, shared: &Shared) {
             tracing::error!(%error, lost, "messages of shared groups end with this node, because no store took them");
         }
     }
+}
+
+/// Whether a stopping worker has written a placeholder.
+#[must_use]
+pub fn has_saved_jobs(workers: &Workers) -> bool {
+    workers.has_saved_jobs.load(Ordering::Acquire)
 }
 
 fn jobs_for_down_peers(shared: &Shared) -> Vec<(Arc<str>, SharedMessage)> {
