@@ -19,6 +19,7 @@ use brokerd_base::retain::Retained;
 use brokerd_base::time::NodeClock;
 use brokerd_cluster::{Cluster, MemberState};
 use brokerd_config::{Bridge, Config};
+use brokerd_engine::internal::mark_archived_ids;
 use brokerd_engine::worker::Workers;
 use parking_lot::Mutex;
 use platform::hash::HashSet;
@@ -303,6 +304,7 @@ impl Importer {
 
     /// The last steps, which need all sessions in the workers. No timer may have run yet.
     async fn complete(&self, skipped: Option<SkippedSessions>, imported: &mut Imported) -> Result<(), ArchiveError> {
+        mark_archived_ids(&self.workers).await;
         let histories = merge::history_ends(&self.workers).await;
         if let Some(skipped) = skipped {
             merge::merge(&self.workers, skipped, imported).await?;

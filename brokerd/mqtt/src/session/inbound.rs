@@ -12,6 +12,9 @@ use crate::message::SharedMessage;
 use crate::packet::{AckKind, Publish};
 use crate::{PacketId, Qos, ReasonCode, Time, Version};
 
+/// The token of an identifier that comes from a backup. Its exchange may have ended long ago.
+const ARCHIVED_TOKEN: u64 = u64::MAX;
+
 #[derive(Debug, Default)]
 pub(super) struct Inbound {
     pending: Lazy<InboundState>,
@@ -28,6 +31,8 @@ struct InboundState {
     /// How many identifiers awaited their PUBREL when the connection began. They do not count against the client's
     /// quota.
     carried_over: usize,
+    /// Whether an identifier may have [`ARCHIVED_TOKEN`].
+    has_archived: bool,
 }
 
 impl InboundState {
@@ -36,6 +41,14 @@ impl InboundState {
         let is_oldest = self.acks.front()?.token == token;
         let at = if is_oldest { 0 } else { self.acks.binary_search_by_key(&token, |owed| owed.token).ok()? };
         self.acks.get_mut(at)
+    }
+
+    /// A client repeats its open messages before it sends a new one [MQTT-4.4.0-1], which may reuse an identifier.
+    #[cold]
+    fn forget_archived(&mut self, out: &mut Outputs) {
+        self.has_archived = false;
+        let archived = self.awaiting_release.extract_if(.., |_, token| *token == ARCHIVED_TOKEN);
+        out.changes.extend(archived.map(|(id, _)| Change::Finished(id)));
     }
 
     fn pending_pubrec(&mut self, id: PacketId) -> Option<&mut PendingAck> {
@@ -47,7 +60,8 @@ impl InboundState {
 }
 
 impl EmptyValue for InboundState {
-    const EMPTY: &'static Self = &Self { acks: VecDeque::new(), awaiting_release: BTreeMap::new(), carried_over: 0 };
+    const EMPTY: &'static Self =
+        &Self { acks: VecDeque::new(), awaiting_release: BTreeMap::new(), carried_over: 0, has_archived: false };
 
     fn is_empty(&self) -> bool {
         self.acks.is_empty() && self.awaiting_release.is_empty()
@@ -86,6 +100,20 @@ impl Inbound {
         self.pending.awaiting_release.iter().filter(move |(_, token)| !tokens.contains(token)).map(|(id, _)| *id)
     }
 
+    pub(super) fn archived(&self) -> impl Iterator<Item = PacketId> {
+        self.pending.awaiting_release.iter().filter(|(_, token)| **token == ARCHIVED_TOKEN).map(|(id, _)| *id)
+    }
+
+    /// Ignores an identifier that the client has sent since [`Self::restore`].
+    pub(super) fn mark_archived(&mut self, id: PacketId) {
+        if let Some(open) = self.pending.existing()
+            && let Some(token @ 0) = open.awaiting_release.get_mut(&id)
+        {
+            *token = ARCHIVED_TOKEN;
+            open.has_archived = true;
+        }
+    }
+
     pub(super) fn has_undecided_stored_id(&self) -> bool {
         self.pending.acks.iter().any(|owed| owed.reason.is_none() && owed.is_recorded)
     }
@@ -103,6 +131,9 @@ impl Inbound {
             out.events.push(Event::Publish(message, None));
             return Ok(());
         };
+        if publish.qos == Qos::ExactlyOnce && self.pending.has_archived && !publish.dup {
+            self.pending.forget_archived(out);
+        }
         if publish.qos == Qos::ExactlyOnce && self.pending.awaiting_release.contains_key(&id) {
             self.handle_duplicate(id, connection.recipient(), out);
             return Ok(());

@@ -35,13 +35,6 @@ impl Session {
         self.inbound.received()
     }
 
-    /// Whether a QoS 2 message is stored with its identifier, but a receiver may still refuse it.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_undecided_stored_id(&self) -> bool {
-        self.inbound.has_undecided_stored_id()
-    }
-
     /// Returns messages after sequence number `after`, in order, and whether more follow. A page has at most `most`
     /// messages, and ends once it has `bytes` bytes.
     #[must_use]

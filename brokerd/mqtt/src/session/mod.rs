@@ -10,6 +10,8 @@ mod entry;
 mod filter_batch;
 mod history;
 mod inbound;
+#[doc(hidden)]
+pub mod internal;
 mod journal;
 mod lazy;
 mod loading;

@@ -156,7 +156,11 @@ impl Importer<'_> {
     }
 
     fn push_received_ids(&mut self, received: Vec<mqtt::PacketId>) {
-        let Some(OpenSession { sid, epoch, .. }) = self.open else { return };
+        let Some(OpenSession { sid, epoch, ref record }) = self.open else { return };
+        // A connected client has gone on since the export, and the archive may lack its message.
+        if record.detached_at.is_none() {
+            return;
+        }
         for packet_id in received {
             self.push(Op::Received { sid, epoch, packet_id });
         }

@@ -8,7 +8,7 @@ use store::{SessionRecord, Stored};
 use crate::worker::journal::records::{self, RecordExtras};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::history::LocalHistory;
-use crate::worker::shard::{Shard, ended_members};
+use crate::worker::shard::{Shard, ended_members, restore};
 use crate::worker::shared::Shared;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
@@ -23,6 +23,11 @@ impl Drop for ImportPause {
             drop(self.0.call_paced(worker, |shard| shard.set_importing(false)));
         }
     }
+}
+
+/// Keeps the QoS 2 identifiers of the imported sessions from hiding new messages.
+pub async fn mark_archived_ids(workers: &Workers) {
+    workers.call_all(restore::mark_archived_ids).await;
 }
 
 impl Workers {

@@ -3,6 +3,7 @@
 
 use std::fmt::Write;
 
+use mqtt::PacketId;
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
 use store::SessionRecord;
@@ -15,11 +16,12 @@ const CHUNK_LEN: usize = 60_000;
 /// A list, named by the prefix of its filters. Earlier versions add no subscription below `$full-queue/` to their index,
 /// so these get no route and no message.
 #[derive(Clone, Copy)]
-pub(super) struct RecordList(&'static str);
+pub(crate) struct RecordList(&'static str);
 
 pub(super) const RETAINED_CURSORS: RecordList = RecordList("$full-queue/retained/");
 pub(super) const FORMER_GROUPS: RecordList = RecordList("$full-queue/groups/");
 pub(super) const UNSENT_JOBS: RecordList = RecordList("$full-queue/unsent/");
+pub(crate) const ARCHIVED_IDS: RecordList = RecordList("$full-queue/archived/");
 
 impl RecordList {
     /// About how many bytes an item adds to a record.
@@ -56,6 +58,21 @@ impl RecordList {
         let text: String = chunks.filter_map(|granted| granted.filter.rsplit('/').next()).collect();
         let items = text.split(',').filter_map(|item| item.split_once(':'));
         items.filter_map(|(serial, hex)| Some((serial.parse().ok()?, decode_text(hex)))).collect()
+    }
+
+    pub(crate) fn add_ids_to(self, record: &mut SessionRecord, ids: impl Iterator<Item = PacketId>) {
+        self.add_to(record, ids.map(|id| (u32::from(id.get()), "")));
+    }
+
+    pub(super) fn read_ids(self, record: &SessionRecord) -> Vec<PacketId> {
+        let numbers = self.read(record).into_iter();
+        numbers.filter_map(|(number, _)| PacketId::new(number.try_into().ok()?)).collect()
+    }
+
+    pub(crate) fn take_ids_from(self, record: &mut SessionRecord) -> Vec<PacketId> {
+        let ids = self.read_ids(record);
+        self.remove_from(record);
+        ids
     }
 
     pub(super) fn remove_from(self, record: &mut SessionRecord) {

@@ -9,14 +9,12 @@ use crate::worker::sessions::record_lists::UNSENT_JOBS;
 /// The record of a connected client lists nothing. It is committed before the jobs are written to the new connection.
 pub(crate) fn add_to(record: &mut SessionRecord, ids: &[PacketId]) {
     if record.detached_at.is_some() {
-        UNSENT_JOBS.add_to(record, ids.iter().map(|id| (u32::from(id.get()), "")));
+        UNSENT_JOBS.add_ids_to(record, ids.iter().copied());
     }
 }
 
 pub(crate) fn take_from(record: &mut SessionRecord) -> Vec<PacketId> {
-    let ids = read(record);
-    UNSENT_JOBS.remove_from(record);
-    ids
+    UNSENT_JOBS.take_ids_from(record)
 }
 
 /// The unsent jobs of a stored session. A placeholder has only jobs that may move, so it needs no list.
@@ -24,12 +22,7 @@ pub(crate) fn of_stored(record: &SessionRecord, queue: &[Waiting]) -> Vec<Packet
     if record.is_placeholder() {
         return queue.iter().filter_map(|waiting| waiting.packet_id).collect();
     }
-    read(record)
-}
-
-fn read(record: &SessionRecord) -> Vec<PacketId> {
-    let numbers = UNSENT_JOBS.read(record).into_iter();
-    numbers.filter_map(|(number, _)| PacketId::new(number.try_into().ok()?)).collect()
+    UNSENT_JOBS.read_ids(record)
 }
 
 #[cfg(test)]

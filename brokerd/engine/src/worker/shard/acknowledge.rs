@@ -9,6 +9,7 @@ use brokerd_base::router::Outcome;
 use counters::internal::Counter;
 use mqtt::packet::AckKind;
 use mqtt::session::Closing;
+use mqtt::session::internal::has_undecided_stored_id;
 use mqtt::{ReasonCode, Version};
 
 use crate::worker::journal::moves::PendingResult;
@@ -207,7 +208,7 @@ fn refuse_early(shard: &mut Shard, wait: u64, outcome: Outcome) {
     let Some(entry) = shard.sessions.get(session) else { return };
     let is_refused = outcome == Outcome::Full || entry.session.version() == Version::V5;
     if is_refused
-        && entry.session.has_undecided_stored_id()
+        && has_undecided_stored_id(&entry.session)
         && let Some(ConfirmWaiter::Routed { token, .. }) = shard.turn.cancel_wait(ticket)
     {
         shard.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded);

@@ -1,6 +1,8 @@
 //! The QoS 2 messages of a departing session that are still being routed. Its client repeats them on the next node. With
 //! their identifiers, that node would acknowledge a message that a receiver refuses. Without, it would route them again.
 
+use mqtt::session::internal::has_undecided_stored_id;
+
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
@@ -19,6 +21,6 @@ pub(super) fn must_wait(shard: &Shard, session: SessionHandle, waited: u64) -> b
     if shard.turn.service.is_replicated() {
         return true;
     }
-    let is_local = !shard.journal.moves.is_store_shared && entry.session.has_undecided_stored_id();
+    let is_local = !shard.journal.moves.is_store_shared && has_undecided_stored_id(&entry.session);
     waited < if is_local { LOCAL_ROUTING_TIMEOUT } else { ROUTING_TIMEOUT }
 }

@@ -2,6 +2,7 @@
 
 use brokerd_base::registry::is_will;
 use counters::internal::Counter;
+use mqtt::session::internal::mark_archived;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -44,6 +45,19 @@ pub struct RestoredSession {
     /// Since when the session is offline, or `None` if it was connected.
     pub detached_at: Option<Time>,
     pub last_seq: u64,
+}
+
+/// Declares that all restored QoS 2 identifiers come from an archive.
+pub(crate) fn mark_archived_ids(shard: &mut Shard) {
+    let slots: Vec<Slot> = shard.sessions.slots().collect();
+    for slot in slots {
+        let Some(entry) = shard.sessions.at_mut(slot) else { continue };
+        let ids: Vec<_> = entry.session.unreleased().collect();
+        if !ids.is_empty() {
+            mark_archived(&mut entry.session, &ids);
+            shard.save_session(slot);
+        }
+    }
 }
 
 impl Shard {
@@ -104,6 +118,7 @@ impl Shard {
         // A crash may lie several restarts or moves back, and no record shows it.
         session.skip_packet_ids(platform::random() as u16);
         session.restore_unsent(&extras.unsent_jobs);
+        mark_archived(&mut session, &extras.archived_ids);
         self.shared.histories.register(&mut session, &identity, self.turn.now);
         let gone_for = self.shared.clock().wall.saturating_sub(detached_at);
         let slot =

@@ -1,0 +1,22 @@
+//! Connects the crates of brokerd. Unstable: any release may change or remove these items.
+
+use super::Session;
+use crate::PacketId;
+
+/// Whether a QoS 2 message is stored with its identifier, but a receiver may still refuse it.
+#[must_use]
+pub fn has_undecided_stored_id(session: &Session) -> bool {
+    session.inbound.has_undecided_stored_id()
+}
+
+/// Declares that these QoS 2 identifiers come from a backup. They end with the client's first new QoS 2 message.
+pub fn mark_archived(session: &mut Session, ids: &[PacketId]) {
+    for id in ids {
+        session.inbound.mark_archived(*id);
+    }
+}
+
+/// The identifiers of [`mark_archived`] that have not ended.
+pub fn archived_ids(session: &Session) -> impl Iterator<Item = PacketId> {
+    session.inbound.archived()
+}
