@@ -1,7 +1,9 @@
 //! `brokerctl data export` and `import`: what clients find on a node that imported another's archive, and what a
 //! rejected archive leaves behind.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
 use serde_json::{Value, json};
 use tests::cluster::{Cluster, wait_for_states};
@@ -11,6 +13,7 @@ use tests::packet::{self, Connect, PublishOut, Version};
 use tests::raw::Raw;
 use tests::read::Packet;
 use tests::wait::{MAX_WAIT, eventually};
+use tokio::io::AsyncReadExt;
 
 fn options(name: &str) -> NodeOptions {
     NodeOptions::single(name).set("persistence.backend", "disk")
@@ -162,6 +165,46 @@ async fn archived_packet_identifier_hides_no_later_message() {
     for (id, publish) in [("connected", later().duplicate()), ("offline", later())] {
         Raw::connect(new.mqtt(), &persistent_connect(id)).await.publish_packet(publish).await;
         assert_eq!(watcher.receive().await.text(), "later", "from {id}");
+    }
+}
+
+/// A pipe that nobody reads holds the export between the two members.
+#[tokio::test]
+async fn archive_has_the_jobs_that_move_during_the_export() {
+    const JOBS: u32 = 20;
+    let old = Node::start(options("old").set("persistence.queue_bytes", "64MB")).await;
+    for (id, filter) in [("receiver", "other"), ("large", "large"), ("source", "$share/g/jobs")] {
+        let mut client = Raw::connect(old.mqtt(), &persistent_connect(id)).await;
+        client.subscribe(filter, 1).await;
+        client.disconnect().await;
+        wait_until_offline(&old, id).await;
+    }
+    let mut publisher = Raw::connect(old.mqtt(), &Connect::v5("publisher")).await;
+    publisher.publish_numbers("jobs", 0..JOBS).await;
+    for _ in 0..100 {
+        publisher.publish("large", &vec![0; 200_000], 1).await;
+    }
+    let mut command = tokio::process::Command::new(tests::binaries::brokerctl());
+    command.arg("--endpoint").arg(format!("unix:{}", old.admin_socket().display())).args(["data", "export", "-"]);
+    let mut export = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let mut pipe = export.stdout.take().unwrap();
+    let mut bytes = vec![pipe.read_u8().await.unwrap()];
+    let mut receiver = Raw::connect(old.mqtt(), &persistent_connect("receiver")).await;
+    receiver.subscribe("$share/g/jobs", 1).await;
+    for _ in 0..JOBS {
+        receiver.expect_publish().await;
+    }
+    pipe.read_to_end(&mut bytes).await.unwrap();
+    assert!(export.wait().await.unwrap().success());
+
+    let archive = Archive::new();
+    std::fs::write(archive.path(), bytes).unwrap();
+    let new = on_disk("new").await;
+    import(&new, &archive.path()).await.ok();
+    let mut member = Raw::connect(new.mqtt(), &persistent_connect("source")).await;
+    let mut received = BTreeSet::new();
+    while received.len() < JOBS as usize {
+        received.insert(member.receive().await.payload);
     }
 }
 

@@ -21,6 +21,10 @@ const MAX_ROUNDS: usize = 100;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The counter of sessions that moved to a node.
 const MOVED_IN_METRIC: &str = "session.followed";
+/// Rises when jobs leave a session. Their new session may have been read already.
+const MOVED_JOBS_METRIC: &str = "messages.shared.moves.finished";
+/// Each pass adds the size of all data to the archive. An import takes the last version of each session.
+const MAX_PASSES: usize = 2;
 
 pub(super) struct ExportSummary {
     pub(super) bytes: u64,
@@ -60,12 +64,28 @@ impl<'a> Exporter<'a> {
             Some(node) => Some(node.clone()),
             None => self.shared_store_node().await?,
         };
-        match one {
-            Some(node) => drop(self.read_round(&[node]).await?),
-            None => self.read_until_settled().await?,
-        }
+        self.read_while_jobs_move(one).await?;
         self.write_identities().await?;
         Ok(ExportSummary { bytes: self.bytes, nodes: self.cursors.into_keys().collect() })
+    }
+
+    async fn read_while_jobs_move(&mut self, only_node: Option<String>) -> Result<(), Failure> {
+        let mut before = self.counts(MOVED_JOBS_METRIC).await?;
+        for _ in 0..MAX_PASSES {
+            self.cursors.clear();
+            match only_node.as_slice() {
+                [] => self.read_until_settled().await?,
+                node => drop(self.read_round(node).await?),
+            }
+            let after = self.counts(MOVED_JOBS_METRIC).await?;
+            if after.iter().all(|(node, count)| before.get(node).unwrap_or(&0) == count) {
+                return Ok(());
+            }
+            before = after;
+        }
+        let warning = "the archive may lack messages that moved between the members of a shared group during the export: \
+                       export again when the group has no backlog, or while its members are offline";
+        Ok(writeln!(self.err, "{warning}")?)
     }
 
     /// The connected node, if all nodes share one store. One node then reads everything, even if others are down.
@@ -119,7 +139,7 @@ impl<'a> Exporter<'a> {
 
     /// Reads all nodes, then whatever moved to them meanwhile, until no session moves between two rounds.
     async fn read_until_settled(&mut self) -> Result<(), Failure> {
-        let came = self.moved_in_counts().await?;
+        let came = self.counts(MOVED_IN_METRIC).await?;
         for look in 0..MAX_ROUNDS {
             let nodes = self.live_members(look == 0).await?;
             if self.read_round(&nodes).await? {
@@ -150,16 +170,14 @@ impl<'a> Exporter<'a> {
         Ok(is_settled)
     }
 
-    async fn moved_in_counts(&self) -> Result<BTreeMap<String, u64>, Failure> {
+    async fn counts(&self, metric: &str) -> Result<BTreeMap<String, u64>, Failure> {
         let gathered =
             Api::connect(self.global).await?.ask_all(QueryScope::Cluster, Question::Metrics(Nothing {})).await?;
-        let came = |answer: &Answer| match answer {
-            Answer::Numbers(numbers) => {
-                numbers.numbers.iter().find(|number| number.name == MOVED_IN_METRIC).map(|it| it.value)
-            }
+        let count = |answer: &Answer| match answer {
+            Answer::Numbers(numbers) => numbers.numbers.iter().find(|number| number.name == metric).map(|it| it.value),
             _ => None,
         };
-        Ok(gathered.answers.iter().filter_map(|(node, answer)| Some((node.clone(), came(answer)?))).collect())
+        Ok(gathered.answers.iter().filter_map(|(node, answer)| Some((node.clone(), count(answer)?))).collect())
     }
 
     /// Nodes of earlier versions report how many sessions moved to them, but not which.
@@ -171,7 +189,7 @@ impl<'a> Exporter<'a> {
         if older.len() == self.cursors.len() && self.parts != self.expected_parts {
             return Err(Failure::Failed("a node joined during the export: try again".into()));
         }
-        let now = self.moved_in_counts().await?;
+        let now = self.counts(MOVED_IN_METRIC).await?;
         match older.into_iter().find(|node| before.get(*node) != now.get(*node)) {
             None => Ok(()),
             Some(node) => Err(Failure::Failed(format!(

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use mqtt::MessageId;
 
 use super::frame::{DeliveryStage, Frame, MAGIC, with_message};
-use super::{ArchiveError, Contents, Head};
+use super::{ArchiveError, Contents, Head, moving_jobs};
 use crate::backend::SessionHead;
 use crate::error::StoreError;
 use crate::format::{Reader, decode_id, encode_id, put_bytes, put_varint};
@@ -106,6 +106,9 @@ pub async fn export(store: &Store, wanted: &PartRequest, cursor: &[u8]) -> Resul
             }
         }
         write_header(wanted, &mut export.out);
+        if place == ExportPosition::Delayed(None) {
+            moving_jobs::write(store.notes().await?, &mut export.out, &mut export.contents);
+        }
     } else {
         (place, export.contents) = decode_cursor(cursor).ok_or(ArchiveError::Cursor)?;
     }

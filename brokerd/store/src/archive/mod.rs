@@ -9,6 +9,7 @@ mod check;
 mod export;
 mod frame;
 mod identities;
+mod moving_jobs;
 mod read;
 mod skipped;
 #[cfg(test)]

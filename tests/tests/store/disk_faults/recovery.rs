@@ -412,3 +412,40 @@ async fn jobs_of_a_clean_member_outlive_a_stop_while_both_disks_are_full() {
     };
     tokio::join!(run("0", true), run("0", false), run("1", true));
 }
+
+#[tokio::test]
+async fn archive_has_the_jobs_that_wait_for_a_full_disk() {
+    const JOBS: usize = 100;
+    let Some(volume) = Volume::mount() else { return };
+    let cluster = cluster_on(&[&volume], 3, |node| node).await;
+    wait_for_replicas(&cluster, "1").await;
+    let [full, sending, _] = &cluster.nodes[..] else { unreachable!() };
+    let mut successor = viewer(full, 0).await;
+    successor.subscribe("$share/g/pictures/+", 1).await;
+    successor.disconnect().await;
+    let mut member = Raw::connect(sending.mqtt(), &Connect::v5("member")).await;
+    member.subscribe("$share/g/pictures/+", 1).await;
+    let mut camera = Raw::connect(sending.mqtt(), &Connect::v5("camera")).await;
+    for number in 0..JOBS {
+        camera.publish(&format!("pictures/{number}"), &vec![0; PICTURE_BYTES], 1).await;
+    }
+    fill_disk(&volume.path, 4 << 20);
+    camera.publish_retained("the stores check after every write", b"x", 1).await;
+    member.abort();
+    eventually(MAX_WAIT, "the full node has refused jobs", async || {
+        let count = tests::cluster::metric(sending, "messages.shared.moves.refused").await;
+        if count > 0 { Ok(()) } else { Err("none".to_owned()) }
+    })
+    .await;
+
+    let directory = tempfile::tempdir().expect("a directory");
+    let archive = directory.path().join("backup").display().to_string();
+    sending.ctl().run(&["data", "export", &archive]).await.ok();
+    let new = Node::start(disk_options()).await;
+    new.ctl().run(&["data", "import", &archive]).await.ok();
+    let mut successor = viewer(&new, 0).await;
+    let mut missing: BTreeSet<_> = (0..JOBS).map(|number| format!("pictures/{number}")).collect();
+    while !missing.is_empty() {
+        missing.remove(&successor.receive().await.topic);
+    }
+}

@@ -1,0 +1,62 @@
+//! Exports the jobs that wait in the outbox for another member of their group. An archive has no outbox, so each group
+//! gets a member whose session has ended. The importing node gives its jobs to the other members.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+
+use mqtt::Version;
+use mqtt::packet::SubscriptionOptions;
+use mqtt::session::Granted;
+
+use super::Contents;
+use super::frame::{DeliveryStage, Frame};
+use crate::note::{Note, Unsettled};
+use crate::op::{Body, Entry};
+use crate::record::SessionRecord;
+
+/// The serial of the member's only subscription.
+const SERIAL: NonZeroU32 = NonZeroU32::MIN;
+
+pub(super) fn write(notes: Vec<Note>, out: &mut Vec<u8>, contents: &mut Contents) {
+    let mut groups: BTreeMap<Box<str>, Vec<Entry>> = BTreeMap::new();
+    for note in notes {
+        let Note::Outbox(Unsettled { message, expires_at, group: Some(group), .. }) = note else { continue };
+        groups.entry(group).or_default().push(Entry {
+            qos: message.qos,
+            retain: false,
+            subscription_ids: Box::default(),
+            shared: Some(SERIAL),
+            expires_at,
+            body: Body::Inline(message),
+        });
+    }
+    for (group, jobs) in groups {
+        let record = Box::new(ended_member(&group, jobs.len() as u64));
+        Frame::Session { epoch: 1, received: Vec::new(), record }.encode(out);
+        contents.sessions += 1;
+        for (seq, job) in (1..).zip(jobs) {
+            Frame::Entry { seq, stage: DeliveryStage::Queued, is_shared: false, entry: Some(job) }.encode(out);
+            contents.messages += 1;
+        }
+    }
+}
+
+fn ended_member(group: &str, jobs: u64) -> SessionRecord {
+    let record = SessionRecord {
+        client_id: Box::default(),
+        version: Version::V5,
+        expiry: 0,
+        detached_at: None,
+        principal: None,
+        ip: None,
+        subscriptions: Vec::new(),
+        will: None,
+        next_seq: jobs + 1,
+        first_serial: 0,
+        serials: 1,
+    };
+    let mut record = record.into_placeholder(0, platform::random());
+    let options = SubscriptionOptions { qos: mqtt::Qos::ExactlyOnce, ..SubscriptionOptions::default() };
+    record.subscriptions.push(Granted { filter: group.into(), options, id: 0, serial: SERIAL.get() });
+    record
+}
