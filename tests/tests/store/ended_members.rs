@@ -202,6 +202,14 @@ async fn jobs_of_a_clean_member_for_a_down_node_outlive_a_stop() {
     assert_other_gets(down, 2 * JOBS).await;
 }
 
+async fn wait_for_failover_of_other(node: &Node) {
+    eventually(FAILOVER_TIMEOUT, "the other member has failed over", async || {
+        let answer = node.ctl().run(&["sessions", "show", "other"]).await;
+        if answer.json["connected"] == false { Ok(()) } else { Err(answer.stderr) }
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn jobs_of_the_last_node_to_stop_outlive_its_failover() {
     let mut cluster = Cluster::start_with(3, |node| node.set("persistence.backend", "disk")).await;
@@ -212,12 +220,20 @@ async fn jobs_of_the_last_node_to_stop_outlive_its_failover() {
     second.kill9();
     last.terminate().await;
     tokio::join!(first.restart(), second.restart());
-    eventually(FAILOVER_TIMEOUT, "the other member has failed over", async || {
-        let answer = first.ctl().run(&["sessions", "show", "other"]).await;
-        if answer.json["connected"] == false { Ok(()) } else { Err(answer.stderr) }
-    })
-    .await;
+    wait_for_failover_of_other(first).await;
     last.restart().await;
+    assert_other_gets(first, JOBS).await;
+}
+
+#[tokio::test]
+async fn jobs_of_a_clean_member_outlive_the_fence_of_its_node() {
+    let cluster = Cluster::start_with(3, |node| node.set("persistence.backend", "disk")).await;
+    wait_for_replicas(&cluster, "1").await;
+    let [first, _, fenced] = &cluster.nodes[..] else { unreachable!() };
+    let _member = member_with_jobs(fenced, JOBS, 0).await;
+    fenced.pause();
+    wait_for_failover_of_other(first).await;
+    fenced.resume();
     assert_other_gets(first, JOBS).await;
 }
 

@@ -52,6 +52,8 @@ pub(crate) enum Command {
     Redistribute(Time),
     /// Other members have the jobs of this handover, or have refused them.
     HandedOver(u64, Outcome),
+    /// The commit with the rows of a handover has ended, also on the replica.
+    JobsReplicated(u64),
     /// Routes the rows of the outbox whose members have moved.
     Unpark,
     /// The store has these deliveries, but its replica does not.

@@ -251,6 +251,7 @@ impl Shard {
             Command::ExclusiveLost { client_id, filter } => self.handle_exclusive_lost(&client_id, &filter),
             Command::CheckMember(member) => self.check_member(member),
             Command::Redistribute(due) => redistribute::run_pass(self, due),
+            Command::JobsReplicated(number) => self.handovers.forget_unreplicated(number),
             Command::HandedOver(number, outcome) => handover::finish(self, number, outcome),
             Command::Unpark => self.unpark_rows(),
             Command::AwaitReplica(receipts) => {

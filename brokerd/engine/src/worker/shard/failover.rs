@@ -14,7 +14,7 @@ use crate::worker::parts::outbox::outbox_receipts::OutboxReceipts;
 use crate::worker::parts::takeover::recovered::RecoveredState;
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, ended_members};
+use crate::worker::shard::{Shard, ended_members, handover};
 
 impl Shard {
     pub(crate) fn apply_service_state(&mut self) {
@@ -182,7 +182,7 @@ impl Shard {
         self.refuse_rows(|_| true);
         self.outbox.clear();
         self.reassignments.clear();
-        self.handovers.clear();
+        handover::evict(self);
         self.outbox_receipts = OutboxReceipts::default();
         self.recovered = RecoveredState::default();
         self.evict_pending();

@@ -73,6 +73,9 @@ fn send_now(shard: &mut Shard, mut handover: Handover) -> Weak<OnDelivered> {
         if !handover.lacks_space {
             // Each job gets a row in the outbox, which is a handover of its own. The same commit deletes the old copy.
             handover.jobs.iter().for_each(|job| shard.redispatch(&job.message, &job.for_group, None));
+            if !handover.was_stored {
+                keep_until_replicated(shard, handover.jobs);
+            }
             release(shard, handover.stored);
             return Weak::new();
         }
@@ -89,6 +92,19 @@ fn send_now(shard: &mut Shard, mut handover: Handover) -> Weak<OnDelivered> {
         shard.confirm_after_commit(Some(done.clone())); // for the receivers on this worker
     }
     Arc::downgrade(&done)
+}
+
+fn keep_until_replicated(shard: &mut Shard, jobs: Vec<MovingJob>) {
+    let number = shard.handovers.next_number();
+    shard.handovers.add_unreplicated(number, jobs);
+    let done = shard.on_delivered(move |_| Command::JobsReplicated(number));
+    shard.confirm_after_commit(Some(done));
+}
+
+/// Keeps the jobs that only this fenced node has, until it has joined again.
+pub(super) fn evict(shard: &mut Shard) {
+    shard.handovers.evict(shard.turn.now);
+    redistribute::schedule(shard, Activity::Waiting);
 }
 
 /// Sends the job of a committed row of the outbox.

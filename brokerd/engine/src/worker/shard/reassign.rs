@@ -96,6 +96,7 @@ pub(super) fn prepare(shard: &mut Shard, slot: Slot, left: Option<Undelivered>) 
         // Jobs that wait for a member in an offline store get no row in the outbox.
         false => lacks_space || !shard.turn.service.is_replicated() || shard.turn.service == Service::Degraded,
     };
+    let was_stored = shard.sessions.at(slot).and_then(Entry::sid).is_some();
     let stored = match shard.sessions.at(slot).filter(|entry| owns_stored_queue(shard, entry)).and_then(Entry::sid) {
         Some(sid) if may_wait && !seqs.is_empty() => StoredJobs::InQueue(shard.reassignments.begin(sid, seqs, groups)),
         _ => {
@@ -103,7 +104,7 @@ pub(super) fn prepare(shard: &mut Shard, slot: Slot, left: Option<Undelivered>) 
             StoredJobs::Nowhere
         }
     };
-    Some(Handover { lacks_space, ..Handover::new(stored, jobs) })
+    Some(Handover { lacks_space, was_stored, ..Handover::new(stored, jobs) })
 }
 
 impl Shard {

@@ -75,6 +75,8 @@ pub(crate) struct Handover {
     pub(crate) is_from_store: bool,
     /// Whether this node's store may refuse a second copy of the jobs.
     pub(crate) lacks_space: bool,
+    /// Whether a stored queue had the jobs. With replicas, its replica keeps them until it has their rows in the outbox.
+    pub(crate) was_stored: bool,
     pub(crate) refusals: u32,
     /// Gets the first answer of the receivers.
     pub(crate) receipt: Option<Arc<OnDelivered>>,
@@ -82,7 +84,15 @@ pub(crate) struct Handover {
 
 impl Handover {
     pub(crate) fn new(stored: StoredJobs, jobs: Vec<MovingJob>) -> Self {
-        Self { stored: Arc::new(stored), jobs, is_from_store: false, lacks_space: false, refusals: 0, receipt: None }
+        Self {
+            stored: Arc::new(stored),
+            jobs,
+            is_from_store: false,
+            lacks_space: false,
+            was_stored: !matches!(stored, StoredJobs::Nowhere),
+            refusals: 0,
+            receipt: None,
+        }
     }
 
     pub(crate) fn is_only_in_memory(&self) -> bool {
@@ -94,6 +104,8 @@ impl Handover {
 pub(crate) struct Handovers {
     /// Those whose receivers have not answered yet.
     sent: BTreeMap<u64, Handover>,
+    /// Jobs from memory whose rows in the outbox the replica still lacks. A fence would delete these rows.
+    unreplicated: BTreeMap<u64, Handover>,
     last_number: u64,
     pub(crate) waiting: Vec<WaitingHandover>,
 }
@@ -106,6 +118,14 @@ impl Handovers {
 
     pub(crate) fn add_sent(&mut self, number: u64, handover: Handover) {
         self.sent.insert(number, handover);
+    }
+
+    pub(crate) fn add_unreplicated(&mut self, number: u64, jobs: Vec<MovingJob>) {
+        self.unreplicated.insert(number, Handover::new(StoredJobs::Nowhere, jobs));
+    }
+
+    pub(crate) fn forget_unreplicated(&mut self, number: u64) {
+        self.unreplicated.remove(&number);
     }
 
     pub(crate) fn take_sent(&mut self, number: u64) -> Option<Handover> {
@@ -134,10 +154,16 @@ impl Handovers {
         jobs.map(|job| (job.for_group.group.clone(), job.message.clone())).collect()
     }
 
-    /// Leaves the stored jobs to the next owner of the store.
-    pub(crate) fn clear(&mut self) {
-        self.sent.clear();
-        self.waiting.retain(|waiting| waiting.handover.is_only_in_memory());
+    /// Leaves the stored jobs to the next owner of the store. The others start again, because no session here has them now.
+    pub(crate) fn evict(&mut self, now: Time) {
+        let unreplicated = std::mem::take(&mut self.unreplicated).into_values();
+        let sent = std::mem::take(&mut self.sent).into_values();
+        let waiting = std::mem::take(&mut self.waiting).into_iter().map(|waiting| waiting.handover);
+        for mut handover in unreplicated.chain(sent).chain(waiting).filter(Handover::is_only_in_memory) {
+            handover.jobs.retain(|job| job.message.qos != Qos::AtMostOnce);
+            handover.jobs.iter_mut().for_each(|job| job.is_local = false);
+            self.waiting.push(WaitingHandover::unsent(Handover::new(StoredJobs::Nowhere, handover.jobs), now));
+        }
     }
 }
 
@@ -265,6 +291,19 @@ mod tests {
         handovers.add_sent(1, Handover::new(StoredJobs::Nowhere, vec![moves_on]));
         handovers.add_sent(2, Handover::new(StoredJobs::InOutbox(MessageId::default()), handover(5, false).jobs));
         assert_eq!(handovers.unstored_jobs().len(), 2);
+    }
+
+    #[test]
+    fn eviction_keeps_the_jobs_that_no_replica_has() {
+        let mut handovers = Handovers::default();
+        handovers.add_unreplicated(1, handover(1, false).jobs);
+        handovers.add_unreplicated(2, handover(2, false).jobs);
+        handovers.add_sent(3, handover(4, true));
+        handovers.add_sent(4, Handover::new(StoredJobs::InOutbox(MessageId::default()), handover(8, false).jobs));
+        handovers.forget_unreplicated(1);
+        handovers.evict(Time(0));
+        let sent_again: Vec<_> = handovers.waiting.iter_mut().map(|waiting| repeated(waiting, 0, true)).collect();
+        assert_eq!(sent_again, [2, 4]);
     }
 
     #[test]
