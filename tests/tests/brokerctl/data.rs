@@ -146,14 +146,16 @@ async fn clients_continue_after_import() {
 async fn archived_packet_identifier_hides_no_later_message() {
     let old = on_disk("old").await;
     let mut clients = Vec::new();
-    for id in ["connected", "offline"] {
+    for id in ["connected", "offline", "repeats"] {
         let mut client = Raw::connect(old.mqtt(), &persistent_connect(id)).await;
         client.send(&PublishOut::new("t", b"earlier", 2, 77).encode(Version::V5)).await;
         assert!(matches!(client.expect().await, Packet::Pubrec(77, _)));
         clients.push(client);
     }
-    clients.remove(1).abort();
-    wait_until_offline(&old, "offline").await;
+    for id in ["offline", "repeats"] {
+        clients.remove(1).abort();
+        wait_until_offline(&old, id).await;
+    }
     let archive = Archive::export_from(&old).await;
     let mut new = on_disk("new").await;
     import(&new, &archive.path()).await.ok();
@@ -161,10 +163,13 @@ async fn archived_packet_identifier_hides_no_later_message() {
 
     let mut watcher = Raw::connect(new.mqtt(), &Connect::v5("watcher")).await;
     watcher.subscribe("t", 1).await;
-    let later = || PublishOut::new("t", b"later", 2, 77);
-    for (id, publish) in [("connected", later().duplicate()), ("offline", later())] {
-        Raw::connect(new.mqtt(), &persistent_connect(id)).await.publish_packet(publish).await;
-        assert_eq!(watcher.receive().await.text(), "later", "from {id}");
+    for (id, text, is_dup) in
+        [("connected", "earlier", true), ("offline", "earlier", false), ("repeats", "later", true)]
+    {
+        let publish = PublishOut::new("t", text.as_bytes(), 2, 77);
+        let mut client = Raw::connect(new.mqtt(), &persistent_connect(id)).await;
+        client.publish_packet(if is_dup { publish.duplicate() } else { publish }).await;
+        assert_eq!(watcher.receive().await.text(), text, "from {id}");
     }
 }
 

@@ -2,6 +2,9 @@
 //! acknowledges a message before the router has answered.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::num::NonZeroU32;
+
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::connection::{Connection, Topic};
 use super::lazy::{EmptyValue, Lazy};
@@ -26,13 +29,21 @@ pub(super) struct Inbound {
 struct InboundState {
     /// Pending acknowledgements, in the order of the PUBLISH packets. They leave in this order [MQTT-4.6.0-2, -3].
     acks: VecDeque<PendingAck>,
-    /// QoS 2 identifiers without a PUBREL, with their tokens. A PUBLISH with one of them is a duplicate.
-    awaiting_release: BTreeMap<PacketId, u64>,
+    /// QoS 2 identifiers without a PUBREL. A PUBLISH with one of them is a duplicate.
+    awaiting_release: BTreeMap<PacketId, Unreleased>,
     /// How many identifiers awaited their PUBREL when the connection began. They do not count against the client's
     /// quota.
     carried_over: usize,
     /// Whether an identifier may have [`ARCHIVED_TOKEN`].
     has_archived: bool,
+}
+
+#[derive(Debug, Default)]
+struct Unreleased {
+    /// 0 for a restored identifier, because tokens begin at 1.
+    token: u64,
+    /// Of topic and payload. `None` if the session is not stored, or after a crash.
+    digest: Option<NonZeroU32>,
 }
 
 impl InboundState {
@@ -45,9 +56,19 @@ impl InboundState {
 
     /// A client repeats its open messages before it sends a new one [MQTT-4.4.0-1], which may reuse an identifier.
     #[cold]
-    fn forget_archived(&mut self, out: &mut Outputs) {
+    fn forget_archived_unless_repeated(
+        &mut self,
+        id: PacketId,
+        publish: &Publish<'_>,
+        topic: &Topic,
+        out: &mut Outputs,
+    ) {
+        let known = self.awaiting_release.get(&id).and_then(|open| open.digest);
+        if publish.dup && known.is_none_or(|known| known == digest(publish, topic)) {
+            return;
+        }
         self.has_archived = false;
-        let archived = self.awaiting_release.extract_if(.., |_, token| *token == ARCHIVED_TOKEN);
+        let archived = self.awaiting_release.extract_if(.., |_, open| open.token == ARCHIVED_TOKEN);
         out.changes.extend(archived.map(|(id, _)| Change::Finished(id)));
     }
 
@@ -55,7 +76,7 @@ impl InboundState {
         if self.acks.is_empty() {
             return None; // as at most PUBRELs, which saves the lookup
         }
-        self.find(*self.awaiting_release.get(&id)?)
+        self.find(self.awaiting_release.get(&id)?.token)
     }
 }
 
@@ -84,7 +105,7 @@ struct PendingAck {
 
 impl Inbound {
     pub(super) fn restore(received: impl IntoIterator<Item = PacketId>) -> Self {
-        let awaiting_release = received.into_iter().map(|id| (id, 0)).collect(); // tokens begin at 1
+        let awaiting_release = received.into_iter().map(|id| (id, Unreleased::default())).collect();
         let pending = InboundState { awaiting_release, ..InboundState::default() };
         Self { pending: pending.into(), ..Self::default() }
     }
@@ -97,20 +118,30 @@ impl Inbound {
     pub(super) fn received(&self) -> impl Iterator<Item = PacketId> {
         let open = self.pending.acks.iter().filter(|owed| owed.reason.is_none());
         let tokens: BTreeSet<u64> = open.map(|owed| owed.token).collect();
-        self.pending.awaiting_release.iter().filter(move |(_, token)| !tokens.contains(token)).map(|(id, _)| *id)
+        self.pending.awaiting_release.iter().filter(move |(_, open)| !tokens.contains(&open.token)).map(|(id, _)| *id)
     }
 
     pub(super) fn archived(&self) -> impl Iterator<Item = PacketId> {
-        self.pending.awaiting_release.iter().filter(|(_, token)| **token == ARCHIVED_TOKEN).map(|(id, _)| *id)
+        self.pending.awaiting_release.iter().filter(|(_, open)| open.token == ARCHIVED_TOKEN).map(|(id, _)| *id)
     }
 
     /// Ignores an identifier that the client has sent since [`Self::restore`].
     pub(super) fn mark_archived(&mut self, id: PacketId) {
         if let Some(open) = self.pending.existing()
-            && let Some(token @ 0) = open.awaiting_release.get_mut(&id)
+            && let Some(Unreleased { token: token @ 0, .. }) = open.awaiting_release.get_mut(&id)
         {
             *token = ARCHIVED_TOKEN;
             open.has_archived = true;
+        }
+    }
+
+    pub(super) fn digests(&self) -> impl Iterator<Item = (PacketId, NonZeroU32)> {
+        self.pending.awaiting_release.iter().filter_map(|(id, open)| Some((*id, open.digest?)))
+    }
+
+    pub(super) fn restore_digest(&mut self, id: PacketId, digest: NonZeroU32) {
+        if let Some(open) = self.pending.existing().and_then(|pending| pending.awaiting_release.get_mut(&id)) {
+            open.digest = Some(digest);
         }
     }
 
@@ -122,6 +153,7 @@ impl Inbound {
         &mut self,
         publish: &Publish<'_>,
         connection: &mut Connection,
+        is_kept: bool,
         now: Time,
         out: &mut Outputs,
     ) -> Result<(), Violation> {
@@ -131,8 +163,8 @@ impl Inbound {
             out.events.push(Event::Publish(message, None));
             return Ok(());
         };
-        if publish.qos == Qos::ExactlyOnce && self.pending.has_archived && !publish.dup {
-            self.pending.forget_archived(out);
+        if publish.qos == Qos::ExactlyOnce && self.pending.has_archived {
+            self.pending.forget_archived_unless_repeated(id, publish, &topic, out);
         }
         if publish.qos == Qos::ExactlyOnce && self.pending.awaiting_release.contains_key(&id) {
             self.handle_duplicate(id, connection.recipient(), out);
@@ -146,7 +178,8 @@ impl Inbound {
             if connection.version == Version::V5 && pending.awaiting_release.len() >= most {
                 return Err(Violation::ReceiveMaximumExceeded); // [MQTT-3.3.4-7]
             }
-            pending.awaiting_release.insert(id, token); // before routing, to detect a duplicate
+            let digest = is_kept.then(|| digest(publish, &topic));
+            pending.awaiting_release.insert(id, Unreleased { token, digest }); // before routing, to detect a duplicate
         }
         self.last_token = token;
         pending.acks.push_back(PendingAck {
@@ -281,11 +314,22 @@ impl Inbound {
     }
 }
 
-fn build_message(publish: &Publish<'_>, topic: &Topic, now: Time, out: &mut Outputs) -> SharedMessage {
-    let topic = match topic {
+fn topic_name<'a>(publish: &'a Publish<'_>, topic: &'a Topic) -> &'a str {
+    match topic {
         Topic::InPacket => publish.topic,
         Topic::FromAlias(topic) => topic,
-    };
+    }
+}
+
+/// Archives contain the result, so it must never change.
+#[inline(never)]
+fn digest(publish: &Publish<'_>, topic: &Topic) -> NonZeroU32 {
+    let hash = xxh3_64_with_seed(publish.payload, xxh3_64(topic_name(publish, topic).as_bytes()));
+    NonZeroU32::new((hash >> 32) as u32).unwrap_or(NonZeroU32::MIN)
+}
+
+fn build_message(publish: &Publish<'_>, topic: &Topic, now: Time, out: &mut Outputs) -> SharedMessage {
+    let topic = topic_name(publish, topic);
     out.messages.message(topic, &publish.forwardable(), publish.payload, |message| {
         message.qos = publish.qos;
         message.retain = publish.retain;

@@ -1,5 +1,7 @@
 //! Connects the crates of brokerd. Unstable: any release may change or remove these items.
 
+use std::num::NonZeroU32;
+
 use super::Session;
 use crate::PacketId;
 
@@ -19,4 +21,16 @@ pub fn mark_archived(session: &mut Session, ids: &[PacketId]) {
 /// The identifiers of [`mark_archived`] that have not ended.
 pub fn archived_ids(session: &Session) -> impl Iterator<Item = PacketId> {
     session.inbound.archived()
+}
+
+/// The digests of the client's QoS 2 messages that await their PUBREL. They tell an archived message from a later one.
+pub fn unreleased_digests(session: &Session) -> impl Iterator<Item = (PacketId, NonZeroU32)> {
+    session.inbound.digests()
+}
+
+/// Restores the result of [`unreleased_digests`].
+pub fn restore_digests(session: &mut Session, digests: &[(PacketId, NonZeroU32)]) {
+    for (id, digest) in digests {
+        session.inbound.restore_digest(*id, *digest);
+    }
 }

@@ -9,12 +9,13 @@ use crate::{ReasonCode, Time, topic};
 impl Session {
     /// Handles a packet from the client.
     pub fn packet(&mut self, packet: Packet<'_>, limits: &SessionLimits, now: Time, out: &mut Outputs) {
+        let is_kept = self.is_kept();
         let Some(connection) = self.connection.as_mut() else { return };
         connection.heard_at = now; // any control packet counts [MQTT-3.1.2-22]
         let handled = match packet {
             Packet::Publish(publish) => {
                 let allowed = limits.capabilities.check_publish(publish.qos, publish.retain);
-                allowed.and_then(|()| self.inbound.publish(&publish, connection, now, out))
+                allowed.and_then(|()| self.inbound.publish(&publish, connection, is_kept, now, out))
             }
             Packet::Ack(ack) => {
                 let to = connection.recipient();

@@ -6,15 +6,14 @@ use std::sync::Arc;
 use brokerd_access::auth::Identity;
 use brokerd_base::time::{Reading, wall_millis};
 use bytes::Bytes;
-use mqtt::session::internal::archived_ids;
 use mqtt::session::{Delivery, MessageMeta, SessionSnapshot, Stage};
 use mqtt::{Message, PacketId, Time};
 use store::{Body, Op, SessionRecord, Stored, UnixMillis, Waiting};
 
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::former_groups::{self, Membership};
-use crate::worker::sessions::record_lists::ARCHIVED_IDS;
 use crate::worker::sessions::replays::RetainedReplays;
+use crate::worker::sessions::unreleased_ids::{self, UnreleasedIds};
 use crate::worker::sessions::unsent_jobs;
 
 /// Converts a queued message. The body may later be moved to a shared record. Only a message that expires needs the clock.
@@ -65,7 +64,7 @@ pub(crate) struct RecordExtras {
     pub(crate) replays: RetainedReplays,
     pub(crate) former_groups: Vec<Membership>,
     pub(crate) unsent_jobs: Vec<PacketId>,
-    pub(crate) archived_ids: Vec<PacketId>,
+    pub(crate) unreleased_ids: UnreleasedIds,
 }
 
 impl RecordExtras {
@@ -75,7 +74,7 @@ impl RecordExtras {
             replays: RetainedReplays::take_from(record),
             former_groups: former_groups::take_from(record),
             unsent_jobs: unsent_jobs::take_from(record),
-            archived_ids: ARCHIVED_IDS.take_ids_from(record),
+            unreleased_ids: UnreleasedIds::take_from(record),
         }
     }
 }
@@ -103,7 +102,7 @@ pub(crate) fn to_record(
     entry.replays.add_to(&mut record);
     former_groups::add_to(&mut record, former_groups);
     unsent_jobs::add_to(&mut record, unsent);
-    ARCHIVED_IDS.add_ids_to(&mut record, archived_ids(&entry.session));
+    unreleased_ids::add_to(&mut record, &entry.session);
     record
 }
 

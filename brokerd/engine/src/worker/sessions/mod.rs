@@ -20,4 +20,5 @@ pub(crate) mod replays;
 pub(crate) mod side_lists;
 pub(crate) mod table;
 pub(crate) mod timers;
+pub(crate) mod unreleased_ids;
 pub(crate) mod unsent_jobs;

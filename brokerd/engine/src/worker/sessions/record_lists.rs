@@ -16,12 +16,13 @@ const CHUNK_LEN: usize = 60_000;
 /// A list, named by the prefix of its filters. Earlier versions add no subscription below `$full-queue/` to their index,
 /// so these get no route and no message.
 #[derive(Clone, Copy)]
-pub(crate) struct RecordList(&'static str);
+pub(super) struct RecordList(&'static str);
 
 pub(super) const RETAINED_CURSORS: RecordList = RecordList("$full-queue/retained/");
 pub(super) const FORMER_GROUPS: RecordList = RecordList("$full-queue/groups/");
 pub(super) const UNSENT_JOBS: RecordList = RecordList("$full-queue/unsent/");
-pub(crate) const ARCHIVED_IDS: RecordList = RecordList("$full-queue/archived/");
+pub(super) const ARCHIVED_IDS: RecordList = RecordList("$full-queue/archived/");
+pub(super) const DIGESTS: RecordList = RecordList("$full-queue/digests/");
 
 impl RecordList {
     /// About how many bytes an item adds to a record.
@@ -60,7 +61,7 @@ impl RecordList {
         items.filter_map(|(serial, hex)| Some((serial.parse().ok()?, decode_text(hex)))).collect()
     }
 
-    pub(crate) fn add_ids_to(self, record: &mut SessionRecord, ids: impl Iterator<Item = PacketId>) {
+    pub(super) fn add_ids_to(self, record: &mut SessionRecord, ids: impl Iterator<Item = PacketId>) {
         self.add_to(record, ids.map(|id| (u32::from(id.get()), "")));
     }
 
@@ -69,7 +70,7 @@ impl RecordList {
         numbers.filter_map(|(number, _)| PacketId::new(number.try_into().ok()?)).collect()
     }
 
-    pub(crate) fn take_ids_from(self, record: &mut SessionRecord) -> Vec<PacketId> {
+    pub(super) fn take_ids_from(self, record: &mut SessionRecord) -> Vec<PacketId> {
         let ids = self.read_ids(record);
         self.remove_from(record);
         ids

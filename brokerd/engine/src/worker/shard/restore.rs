@@ -118,7 +118,7 @@ impl Shard {
         // A crash may lie several restarts or moves back, and no record shows it.
         session.skip_packet_ids(platform::random() as u16);
         session.restore_unsent(&extras.unsent_jobs);
-        mark_archived(&mut session, &extras.archived_ids);
+        extras.unreleased_ids.restore(&mut session);
         self.shared.histories.register(&mut session, &identity, self.turn.now);
         let gone_for = self.shared.clock().wall.saturating_sub(detached_at);
         let slot =
