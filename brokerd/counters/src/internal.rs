@@ -277,7 +277,7 @@ counters! {
     JobMovesPostponed = "messages.shared.moves.postponed":
         "Batches of a shared group that had to wait for disk space or for a member before they could move",
     JobMovesFinished = "messages.shared.moves.finished":
-        "Batches of a shared group whose stored copies were deleted, because they have moved on",
+        "Batches of a shared group that have left a member's queue or the outbox, for another member",
     StoreIndexFull = "store.sequence_index.full":
         "Times that the disk store forgot the queue positions of 900,000 sessions, and had to look them up again",
     ReadAheadFull = "store.read_ahead.full":

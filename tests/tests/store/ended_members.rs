@@ -126,6 +126,22 @@ async fn jobs_of_a_clean_member_outlive_the_stop_of_a_single_node() {
     );
 }
 
+#[tokio::test]
+async fn archive_has_the_jobs_of_a_clean_member() {
+    let run = async |backend| {
+        let store = StoreServer::start(backend);
+        let cluster = Cluster::start_with(2, |node| store.options(node)).await;
+        let _member = member_with_jobs(&cluster.nodes[1], JOBS, 0).await;
+        let directory = tempfile::tempdir().expect("a directory");
+        let archive = directory.path().join("backup").display().to_string();
+        cluster.nodes[0].ctl().run(&["data", "export", &archive]).await.ok();
+        let new = Node::start(NodeOptions::single("new").set("persistence.backend", "disk")).await;
+        new.ctl().run(&["data", "import", &archive]).await.ok();
+        assert_other_gets(&new, JOBS).await;
+    };
+    tokio::join!(run(Backend::Disk), run(Backend::Redis));
+}
+
 async fn leave_with_unacknowledged_jobs(node: &Node, jobs: u32) -> Raw {
     let mut member = member_with_jobs(node, jobs, 600).await;
     for _ in 0..jobs {

@@ -25,6 +25,8 @@ const MOVED_IN_METRIC: &str = "session.followed";
 const MOVED_JOBS_METRIC: &str = "messages.shared.moves.finished";
 /// Each pass adds the size of all data to the archive. An import takes the last version of each session.
 const MAX_PASSES: usize = 2;
+/// In place of a watermark, this requests only the jobs that a node has in memory.
+const ONLY_JOBS: &[u8] = b"jobs";
 
 pub(super) struct ExportSummary {
     pub(super) bytes: u64,
@@ -70,12 +72,20 @@ impl<'a> Exporter<'a> {
     }
 
     async fn read_while_jobs_move(&mut self, only_node: Option<String>) -> Result<(), Failure> {
+        let reads_cluster = self.global.node.is_none();
         let mut before = self.counts(MOVED_JOBS_METRIC).await?;
         for _ in 0..MAX_PASSES {
             self.cursors.clear();
-            match only_node.as_slice() {
-                [] => self.read_until_settled().await?,
-                node => drop(self.read_round(node).await?),
+            match &only_node {
+                None => self.read_until_settled().await?,
+                Some(node) => {
+                    self.read_round(std::slice::from_ref(node)).await?;
+                    // Nodes of earlier versions lack the counter, and would export the shared store again.
+                    for other in before.keys().filter(|other| *other != node && reads_cluster) {
+                        let question = ExportQuestion { since: ONLY_JOBS.into(), ..ExportQuestion::default() };
+                        self.write_part(other, question, true).await?;
+                    }
+                }
             }
             let after = self.counts(MOVED_JOBS_METRIC).await?;
             if after.iter().all(|(node, count)| before.get(node).unwrap_or(&0) == count) {

@@ -5,11 +5,14 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use brokerd_access::identities::{BackupRow, Identities};
+use brokerd_engine::internal::jobs_in_memory;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::admin as wire;
 use proto::admin::node_answer::Answer;
 use proto::admin::{ExportQuestion, NodeAnswer, Piece};
-use store::archive::{ExportChunk, Head, PartRequest, VERSION, export, export_identities};
+use store::archive::internal::{ONLY_JOBS, export_with_jobs};
+use store::archive::{ExportChunk, Head, PartRequest, VERSION, export_identities};
 use tokio::time::Instant;
 
 use super::answer::{refusal, single_page};
@@ -57,13 +60,13 @@ pub struct UnsentTails(Mutex<(u64, VecDeque<UnsentTail>)>);
 struct UnsentTail {
     number: u64,
     since: Instant,
-    bytes: Vec<u8>,
+    bytes: Bytes,
     next: Option<Vec<u8>>,
 }
 
 impl UnsentTails {
     /// Truncates a chunk and buffers the remainder. Returns the next cursor.
-    fn split(&self, bytes: &mut Vec<u8>, next: Option<Vec<u8>>) -> Vec<u8> {
+    fn split(&self, bytes: &mut Bytes, next: Option<Vec<u8>>) -> Vec<u8> {
         if bytes.len() <= MAX_CHUNK {
             return next.map(|next| [&[STORE_CURSOR][..], &next].concat()).unwrap_or_default();
         }
@@ -78,7 +81,7 @@ impl UnsentTails {
     }
 
     /// Returns `None` if later exports have evicted this remainder.
-    fn take(&self, number: &[u8]) -> Option<(Vec<u8>, Option<Vec<u8>>)> {
+    fn take(&self, number: &[u8]) -> Option<(Bytes, Option<Vec<u8>>)> {
         let rests = &mut self.0.lock().1;
         let place = rests.iter().position(|one| one.number.to_be_bytes() == number)?;
         rests.remove(place).map(|one| (one.bytes, one.next))
@@ -99,22 +102,23 @@ impl StoredData {
         let wanted = PartRequest { version, head, since: question.since };
         let piece = match question.cursor.split_first() {
             Some((&BUFFER_CURSOR, number)) => match self.rest.take(number) {
-                Some((bytes, next)) => Ok(ExportChunk { bytes, next, ..ExportChunk::default() }),
+                Some((bytes, next)) => Ok((bytes, ExportChunk { next, ..ExportChunk::default() })),
                 None => Err(format!("more than {MAX_BUFFERED} exports are running: try again later")),
             },
             cursor => {
                 let cursor = cursor.map(|(_, cursor)| cursor).unwrap_or_default();
-                if question.identities {
+                let chunk = if question.identities {
                     export_tables(tables, &wanted, cursor)
                 } else {
                     self.export_store(&wanted, cursor, tables.users.or(tables.rules).is_some()).await
-                }
+                };
+                chunk.map(|mut chunk| (std::mem::take(&mut chunk.bytes).into(), chunk))
             }
         };
         match piece {
-            Ok(mut piece) => {
-                let next = self.rest.split(&mut piece.bytes, piece.next);
-                let (bytes, mark, is_unsettled) = (piece.bytes, piece.mark, piece.is_unsettled);
+            Ok((mut bytes, piece)) => {
+                let next = self.rest.split(&mut bytes, piece.next);
+                let (bytes, mark, is_unsettled) = (bytes.into(), piece.mark, piece.is_unsettled);
                 // brokerctl then prefers a node with a user database, which has the same rules.
                 let is_without = question.identities && tables.users.is_none();
                 let piece = Piece { bytes, mark, is_unsettled, is_without };
@@ -133,10 +137,12 @@ impl StoredData {
             let bytes = if is_again { Vec::new() } else { export_identities(wanted, None, Vec::new(), true) };
             return Ok(ExportChunk { bytes, mark: NO_STORE.into(), ..ExportChunk::default() });
         };
+        let wants_jobs = cursor.is_empty() && (wanted.since.is_empty() || wanted.since == ONLY_JOBS);
+        let jobs = if wants_jobs { jobs_in_memory(&self.workers).await } else { Vec::new() };
         if cursor.is_empty() {
             self.workers.hand_changes_over().await; // include all changes already confirmed to clients
         }
-        export(store, wanted, cursor).await.map_err(|error| error.to_string())
+        export_with_jobs(store, wanted, cursor, jobs).await.map_err(|error| error.to_string())
     }
 }
 
@@ -179,7 +185,7 @@ mod tests {
     #[test]
     fn large_record_is_chunked() {
         let (rest, whole) = (UnsentTails::default(), (0..=255).cycle().take(2 * MAX_CHUNK + 7).collect::<Vec<u8>>());
-        let (mut bytes, mut got, mut next) = (whole.clone(), Vec::new(), Some(vec![9]));
+        let (mut bytes, mut got, mut next) = (Bytes::from(whole.clone()), Vec::new(), Some(vec![9]));
         for answers in 1.. {
             let cursor = rest.split(&mut bytes, next);
             assert!(bytes.len() <= MAX_CHUNK);
@@ -197,10 +203,10 @@ mod tests {
     fn parallel_exports_are_limited() {
         let rest = UnsentTails::default();
         let cursors: Vec<_> =
-            (0..=MAX_BUFFERED).map(|one| rest.split(&mut vec![one as u8; MAX_CHUNK + 1], None)).collect();
+            (0..=MAX_BUFFERED).map(|one| rest.split(&mut vec![one as u8; MAX_CHUNK + 1].into(), None)).collect();
         assert!(rest.take(&cursors[0][1..]).is_none());
         for (one, cursor) in cursors.iter().enumerate().skip(1) {
-            assert_eq!(rest.take(&cursor[1..]).unwrap().0, [one as u8]);
+            assert_eq!(rest.take(&cursor[1..]).unwrap().0[..], [one as u8]);
         }
     }
 }

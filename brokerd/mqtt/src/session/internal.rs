@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use super::Session;
+use super::{Delivery, Session};
 use crate::PacketId;
 
 /// Whether a QoS 2 message is stored with its identifier, but a receiver may still refuse it.
@@ -33,4 +33,10 @@ pub fn restore_digests(session: &mut Session, digests: &[(PacketId, NonZeroU32)]
     for (id, digest) in digests {
         session.inbound.restore_digest(*id, *digest);
     }
+}
+
+/// The messages in flight and in the queue, as far as their bodies are in memory.
+pub fn undelivered(session: &Session) -> impl Iterator<Item = &Delivery> {
+    let in_flight = session.outbound.in_flight.iter().map(|one| &one.entry);
+    in_flight.chain(session.outbound.queue.iter()).filter_map(|entry| entry.body.as_ref())
 }

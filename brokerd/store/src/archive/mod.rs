@@ -9,6 +9,8 @@ mod check;
 mod export;
 mod frame;
 mod identities;
+#[doc(hidden)]
+pub mod internal;
 mod moving_jobs;
 mod read;
 mod skipped;

@@ -1,5 +1,5 @@
-//! Exports the jobs that wait in the outbox for another member of their group. An archive has no outbox, so each group
-//! gets a member whose session has ended. The importing node gives its jobs to the other members.
+//! Exports the jobs that are in no stored queue: those in the outbox, and those of clean sessions. Each group gets a
+//! member whose session has ended. The importing node gives its jobs to the other members.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -10,17 +10,17 @@ use mqtt::session::Granted;
 
 use super::Contents;
 use super::frame::{DeliveryStage, Frame};
-use crate::note::{Note, Unsettled};
+use crate::note::Unsettled;
 use crate::op::{Body, Entry};
 use crate::record::SessionRecord;
 
 /// The serial of the member's only subscription.
 const SERIAL: NonZeroU32 = NonZeroU32::MIN;
 
-pub(super) fn write(notes: Vec<Note>, out: &mut Vec<u8>, contents: &mut Contents) {
+pub(super) fn write(rows: Vec<Unsettled>, out: &mut Vec<u8>, contents: &mut Contents) {
     let mut groups: BTreeMap<Box<str>, Vec<Entry>> = BTreeMap::new();
-    for note in notes {
-        let Note::Outbox(Unsettled { message, expires_at, group: Some(group), .. }) = note else { continue };
+    for row in rows {
+        let Unsettled { message, expires_at, group: Some(group), .. } = row else { continue };
         groups.entry(group).or_default().push(Entry {
             qos: message.qos,
             retain: false,

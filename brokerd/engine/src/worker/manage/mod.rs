@@ -5,6 +5,7 @@ pub(crate) mod by_client_id;
 pub(crate) mod client_details;
 pub(crate) mod cluster;
 pub(crate) mod explain;
+pub(crate) mod export;
 pub(crate) mod failover;
 pub(crate) mod history;
 pub(crate) mod import;

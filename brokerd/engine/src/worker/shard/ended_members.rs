@@ -1,11 +1,13 @@
 //! Keeps the jobs of a session that ends. The store has them in a placeholder until other members do.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use mqtt::message::SharedMessage;
+use mqtt::session::internal::undelivered;
 use mqtt::session::{Delivery, MessageMeta, Moving, Stage};
 use mqtt::{PacketId, Qos};
-use store::{SessionHead, SessionRecord, Sid};
+use store::{SessionHead, SessionRecord, Sid, Unsettled};
 
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
@@ -134,6 +136,28 @@ pub(crate) fn hand_over_stored(shard: &mut Shard, id: ReassignmentId, jobs: Vec<
 
 fn group_of<'a>(delivery: &Delivery, groups: &'a [Membership]) -> Option<&'a Membership> {
     groups.iter().find(|it| delivery.shared.is_some_and(|serial| serial.get() == it.serial))
+}
+
+/// The jobs that a crash would lose, such as those of clean sessions.
+pub(crate) fn jobs_in_memory(shard: &mut Shard) -> Vec<Unsettled> {
+    let mut jobs = handover::unstored_jobs(shard);
+    let unstored = shard.sessions.slots_where(|entry| entry.sid().is_none());
+    for slot in unstored.into_iter().filter(|slot| may_have_jobs(shard, *slot)) {
+        let Some(entry) = shard.sessions.at(slot) else { continue };
+        let groups = reassign::all_memberships(shard, slot);
+        for delivery in undelivered(&entry.session).filter(|delivery| delivery.qos != Qos::AtMostOnce) {
+            jobs.extend(group_of(delivery, &groups).map(|it| (it.group.clone(), delivery.message.clone())));
+        }
+    }
+    let clock = shard.shared.clock();
+    let to_row = |(group, message): (Arc<str>, SharedMessage)| Unsettled {
+        expires_at: records::expiry(&message, clock),
+        message,
+        retained_at: 0,
+        publisher: 0,
+        group: Some((*group).into()),
+    };
+    jobs.into_iter().map(to_row).collect()
 }
 
 /// Takes the jobs that have reached a moving member late, and that its new node may lack.

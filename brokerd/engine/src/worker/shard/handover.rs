@@ -261,9 +261,7 @@ fn release(shard: &mut Shard, stored: Arc<StoredJobs>) {
 }
 
 fn delete(shard: &mut Shard, stored: StoredJobs) {
-    if !matches!(stored, StoredJobs::Nowhere) {
-        shard.counters.count(Counter::JobMovesFinished); // a running export may have missed the jobs
-    }
+    shard.counters.count(Counter::JobMovesFinished); // a running export may have missed the jobs
     match stored {
         StoredJobs::Nowhere => {}
         StoredJobs::InOutbox(id) => shard.delete_routed_row(id),
