@@ -23,8 +23,9 @@ fn assert_guarantees(theme: StoryFamily, seeds: Range<u64>) -> usize {
 /// Plays seeds until the log of one shows the situation. A change of timing can remove it from a seed.
 fn assert_guarantees_in(theme: StoryFamily, seeds: Range<u64>, has_occurred: impl Fn(&[String]) -> bool) {
     for seed in seeds.clone() {
-        let outcome =
-            sim::run(theme, seed, Some("warn,sim=debug,brokerd_handoff=debug,brokerd_cluster::claims::wills=debug"));
+        let filter = "warn,sim=debug,brokerd_handoff=debug,brokerd_cluster::claims::wills=debug,\
+                      brokerd_engine::worker::transfer::catch_up=debug";
+        let outcome = sim::run(theme, seed, Some(filter));
         assert!(outcome.violations.is_empty(), "{theme:?}: {outcome}");
         if has_occurred(&outcome.log) && outcome.deliveries > 100 {
             return println!("seed {seed} has the situation");
@@ -72,6 +73,13 @@ fn fenced_node_passes_no_late_message_to_a_group() {
 #[test]
 fn two_failed_nodes_keep_the_order_of_messages() {
     assert_guarantees_in(StoryFamily::Offline, 365..385, logs_in_order(&["restored the order of replayed"]));
+}
+
+#[test]
+fn fan_out_overtakes_no_message_that_waits_for_a_partition_log() {
+    let situation =
+        logs_in_order(&["fault: BrokenLink n1-n3 42.", "a session needs a partition log client=\"copies\""]);
+    assert_guarantees_in(StoryFamily::Partition, 47..48, situation);
 }
 
 #[test]

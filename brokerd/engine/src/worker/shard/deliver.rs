@@ -127,8 +127,12 @@ impl Shard {
             return self.deliver_local(message, subscribers, from, true);
         }
         let is_asleep = |entry: &Entry| entry.conn.is_none() && entry.sid().is_some() && !entry.is_moving();
+        // A gap has to hold the message now, with its receipt. A later slice could overtake the held messages.
+        let gaps = &*self.arrivals.gaps();
         let can_wait = |one: &&Subscriber| {
-            from != Some(Slot(one.session)) && self.sessions.at(Slot(one.session)).is_some_and(is_asleep)
+            let slot = Slot(one.session);
+            let entry = self.sessions.at(slot);
+            from != Some(slot) && entry.is_some_and(|entry| is_asleep(entry) && !gaps.has_any(entry.handle(slot)))
         };
         let (later, now): (Vec<Subscriber>, Vec<Subscriber>) = subscribers.iter().partition(can_wait);
         if later.len() <= self.fan_outs.slice_size {

@@ -95,6 +95,10 @@ impl MessageGaps {
         self.0.get(&node).is_some_and(|source| source.gaps.contains_key(&session))
     }
 
+    pub(crate) fn has_any(&self, session: SessionHandle) -> bool {
+        self.for_session(session).next().is_some()
+    }
+
     /// The nodes whose logs a session has yet to read.
     pub(crate) fn open_nodes(&self, session: SessionHandle) -> impl Iterator<Item = NodeTag> {
         self.0.iter().filter(move |(_, source)| source.is_open(session)).map(|(node, _)| *node)
