@@ -144,7 +144,15 @@ async fn clients_continue_after_import() {
 
 #[tokio::test]
 async fn archived_packet_identifier_hides_no_later_message() {
-    let old = on_disk("old").await;
+    let mut old = on_disk("old").await;
+    let mut crashed = Raw::connect(old.mqtt(), &persistent_connect("crashed")).await;
+    crashed.send(&PublishOut::new("t", b"earlier", 2, 77).encode(Version::V5)).await;
+    assert!(matches!(crashed.expect().await, Packet::Pubrec(77, _)));
+    old.kill9();
+    old.restart().await;
+    // This saves its record as that of an offline session.
+    Raw::connect(old.mqtt(), &persistent_connect("crashed")).await.disconnect().await;
+    wait_until_offline(&old, "crashed").await;
     let mut clients = Vec::new();
     for id in ["connected", "offline", "repeats"] {
         let mut client = Raw::connect(old.mqtt(), &persistent_connect(id)).await;
@@ -163,9 +171,12 @@ async fn archived_packet_identifier_hides_no_later_message() {
 
     let mut watcher = Raw::connect(new.mqtt(), &Connect::v5("watcher")).await;
     watcher.subscribe("t", 1).await;
-    for (id, text, is_dup) in
-        [("connected", "earlier", true), ("offline", "earlier", false), ("repeats", "later", true)]
-    {
+    for (id, text, is_dup) in [
+        ("connected", "earlier", true),
+        ("offline", "earlier", false),
+        ("repeats", "later", true),
+        ("crashed", "later", true),
+    ] {
         let publish = PublishOut::new("t", text.as_bytes(), 2, 77);
         let mut client = Raw::connect(new.mqtt(), &persistent_connect(id)).await;
         client.publish_packet(if is_dup { publish.duplicate() } else { publish }).await;

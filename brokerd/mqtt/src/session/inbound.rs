@@ -63,8 +63,9 @@ impl InboundState {
         topic: &Topic,
         out: &mut Outputs,
     ) {
-        let known = self.awaiting_release.get(&id).and_then(|open| open.digest);
-        if publish.dup && known.is_none_or(|known| known == digest(publish, topic)) {
+        // Without a digest, nothing proves that the message is the archived one. A duplicate is better than a loss.
+        let is_same = |open: &Unreleased| open.digest == Some(digest(publish, topic));
+        if publish.dup && self.awaiting_release.get(&id).is_none_or(is_same) {
             return;
         }
         self.has_archived = false;
