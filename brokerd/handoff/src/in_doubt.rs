@@ -122,8 +122,11 @@ impl Handoff {
         for mut one in in_doubt {
             let must_wait = one.awaits_store(view);
             bytes += if must_wait { one.replayed.message.heap_size() } else { 0 };
-            let has_failed = std::mem::take(&mut one.has_failed) || must_wait && bytes > MAX_WAITING_BYTES;
-            dropped += u64::from(has_failed);
+            // The workers keep a job that their store has refused.
+            let was_refused = std::mem::take(&mut one.has_failed);
+            let is_over_limit = must_wait && bytes > MAX_WAITING_BYTES;
+            let has_failed = was_refused || is_over_limit;
+            dropped += u64::from(is_over_limit || was_refused && one.replayed.audience != Audience::Nobody);
             tickets.extend(one.ticket.take().map(|it| (it, if has_failed { Outcome::Full } else { Outcome::Done })));
             if !must_wait || bytes > MAX_WAITING_BYTES {
                 deletions.extend(one.deletion());

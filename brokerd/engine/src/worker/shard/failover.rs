@@ -179,10 +179,10 @@ impl Shard {
         // The next owner of the store routes its outbox, and keeps the messages for offline stores. The majority has sent the
         // wills of clean sessions.
         self.journal.unreplicated.clear();
+        handover::evict(self);
         self.refuse_rows(|_| true);
         self.outbox.clear();
         self.reassignments.clear();
-        handover::evict(self);
         self.outbox_receipts = OutboxReceipts::default();
         self.recovered = RecoveredState::default();
         self.evict_pending();

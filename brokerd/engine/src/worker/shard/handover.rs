@@ -58,7 +58,7 @@ pub(super) fn send(shard: &mut Shard, handover: Handover) -> Weak<OnDelivered> {
         StoredJobs::InQueue(_) => handover.lacks_space || shard.is_stopping || lacks_member(),
         // The queue for a peer that is down may be full, and a new member on a live node could not get them from there.
         StoredJobs::Nowhere => shard.shared.store.is_some() && handover.receipt.is_none() && lacks_member(),
-        StoredJobs::InOutbox(_) => false,
+        StoredJobs::InOutbox(_) | StoredJobs::InFailedRow(_) => false,
     };
     if must_wait {
         wait(shard, WaitingHandover::unsent(handover, shard.turn.now));
@@ -103,13 +103,22 @@ fn keep_until_replicated(shard: &mut Shard, jobs: Vec<MovingJob>) {
 
 /// Keeps the jobs that only this fenced node has, until it has joined again.
 pub(super) fn evict(shard: &mut Shard) {
+    let unrouted = Handover::new(StoredJobs::Nowhere, unrouted_failed_jobs(shard));
+    shard.handovers.waiting.push(WaitingHandover::unsent(unrouted, shard.turn.now));
     shard.handovers.evict(shard.turn.now);
     redistribute::schedule(shard, Activity::Waiting);
 }
 
+fn unrouted_failed_jobs(shard: &Shard) -> Vec<MovingJob> {
+    let needs_key = shard.shared.index.groups().goes_by_publisher();
+    let jobs = shard.outbox.unrouted_failed_jobs();
+    jobs.map(|(job, for_group)| MovingJob::new(job.clone(), for_group.clone(), needs_key)).collect()
+}
+
 /// Sends the job of a committed row of the outbox.
 pub(super) fn send_row(shard: &mut Shard, job: SharedMessage, for_group: GroupDelivery) {
-    let stored = StoredJobs::InOutbox(job.id);
+    let stored =
+        if shard.outbox.is_failed_job(job.id) { StoredJobs::InFailedRow(job.id) } else { StoredJobs::InOutbox(job.id) };
     let must_stay = must_await_restart(shard, &job, &for_group.group) || awaits_offline_store(shard, &for_group.group);
     let job = MovingJob::new(job, for_group, shard.shared.index.groups().goes_by_publisher());
     let handover = Handover::new(stored, vec![job]);
@@ -147,7 +156,9 @@ pub(crate) fn refuse_forwarded_jobs(shard: &Shard) {
 
 /// The jobs that a stopping worker has to store, with their groups.
 pub(crate) fn unstored_jobs(shard: &Shard) -> Vec<(Arc<str>, SharedMessage)> {
-    shard.handovers.unstored_jobs()
+    let mut jobs = shard.handovers.unstored_jobs();
+    jobs.extend(unrouted_failed_jobs(shard).into_iter().map(|job| (job.for_group.group, job.message)));
+    jobs
 }
 
 /// Gives each job to a member. [`finish`] follows once the result and its clones are dropped.
@@ -205,7 +216,7 @@ pub(super) fn continue_waiting(shard: &mut Shard, mut most: usize) -> Activity {
         let repeats_local = match waiting.stored() {
             StoredJobs::InOutbox(id) if !shard.outbox.is_open(id) => continue, // the next owner of the store routes it
             // An open row holds up other moves, so it does not wait for a member that may be offline for days.
-            StoredJobs::InOutbox(_) => !is_store_full(shard),
+            StoredJobs::InOutbox(_) | StoredJobs::InFailedRow(_) => !is_store_full(shard),
             StoredJobs::InQueue(_) | StoredJobs::Nowhere => false,
         };
         let was_refused = waiting.was_refused();
@@ -264,7 +275,7 @@ fn delete(shard: &mut Shard, stored: StoredJobs) {
     shard.counters.count(Counter::JobMovesFinished); // a running export may have missed the jobs
     match stored {
         StoredJobs::Nowhere => {}
-        StoredJobs::InOutbox(id) => shard.delete_routed_row(id),
+        StoredJobs::InOutbox(id) | StoredJobs::InFailedRow(id) => shard.delete_routed_row(id),
         StoredJobs::InQueue(id) => match shard.reassignments.end(id) {
             Some(Deletion::Entries(seqs)) => {
                 if let Some(slot) = shard.sessions.find_by_sid(id.sid) {

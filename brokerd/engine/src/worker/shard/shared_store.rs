@@ -268,6 +268,10 @@ impl Shard {
             Err(_) if self.turn.service == Service::Refusing => Some(ReasonCode::ServerBusy),
             Err(_) => Some(ReasonCode::ImplementationSpecificError),
         };
+        // A full store still takes the rows of the outbox.
+        if result.as_ref().is_err_and(|error| !error.only_lacks_replica()) {
+            self.outbox.record_failed_commit(number);
+        }
         let fenced = result.map(|outcome| outcome.fenced).unwrap_or_default();
         let relays = self.relay_to_new_owners(number, &fenced);
         self.journal.moves.push_result(PendingResult {

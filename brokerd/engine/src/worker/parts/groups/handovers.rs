@@ -25,6 +25,8 @@ pub(crate) enum StoredJobs {
     Nowhere,
     InQueue(ReassignmentId),
     InOutbox(MessageId),
+    /// The outbox has this row, but its commit has failed.
+    InFailedRow(MessageId),
 }
 
 /// Entries of a placeholder that may be jobs. Only their bodies tell.
@@ -96,7 +98,7 @@ impl Handover {
     }
 
     pub(crate) fn is_only_in_memory(&self) -> bool {
-        matches!(*self.stored, StoredJobs::Nowhere)
+        matches!(*self.stored, StoredJobs::Nowhere | StoredJobs::InFailedRow(_))
     }
 }
 

@@ -8,7 +8,7 @@ pub(crate) mod outbox_receipts;
 pub(crate) mod refusals;
 pub(crate) mod uncommitted;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use brokerd_base::registry::{Audience, Replayed, is_delayed, is_from_outbox, is_sent_once, outbox_id};
@@ -65,6 +65,8 @@ pub(crate) struct Outbox {
     stored: BTreeMap<u64, bool>,
     /// Settled rows, by the batch that deletes them.
     deleting: VecDeque<(u64, u64)>,
+    /// The open rows of jobs whose commit has failed. No publisher repeats a job, so only this process may have them.
+    failed_jobs: BTreeSet<u64>,
 }
 
 impl Outbox {
@@ -145,6 +147,30 @@ impl Outbox {
         (OutboxRow { message, receivers, batch: Some(batch) }, Op::PutNote(Box::new(Note::Outbox(unsettled))))
     }
 
+    fn unrouted(&self) -> impl Iterator<Item = &OutboxRow> {
+        self.waiting.iter().chain(self.parked.iter().map(|(_, row)| row))
+    }
+
+    /// Call this before the rows of that batch are routed.
+    pub(crate) fn record_failed_commit(&mut self, batch: u64) {
+        let jobs =
+            self.unrouted().filter(|row| row.batch == Some(batch) && matches!(row.receivers, Receivers::Group(_)));
+        let numbers: Vec<u64> = jobs.map(|row| row.message.id.sequence).collect();
+        self.failed_jobs.extend(numbers);
+    }
+
+    pub(crate) fn is_failed_job(&self, id: MessageId) -> bool {
+        self.failed_jobs.contains(&id.sequence)
+    }
+
+    /// The jobs that are neither stored nor routed.
+    pub(crate) fn unrouted_failed_jobs(&self) -> impl Iterator<Item = (&SharedMessage, &GroupDelivery)> {
+        self.unrouted().filter_map(|row| match &row.receivers {
+            Receivers::Group(for_group) if self.is_failed_job(row.message.id) => Some((&row.message, for_group)),
+            _ => None,
+        })
+    }
+
     pub(crate) fn is_open(&self, id: MessageId) -> bool {
         is_from_outbox(id) && self.stored.contains_key(&id.sequence)
     }
@@ -159,7 +185,9 @@ impl Outbox {
 
     pub(crate) fn forget_deleted(&mut self, is_committed: impl Fn(u64) -> bool) {
         while let Some((_, number)) = self.deleting.pop_front_if(|(batch, _)| is_committed(*batch)) {
-            self.stored.remove(&number);
+            if self.stored.remove(&number) == Some(false) {
+                self.failed_jobs.remove(&number);
+            }
         }
     }
 

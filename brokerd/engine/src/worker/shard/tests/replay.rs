@@ -1,10 +1,13 @@
 //! A failover replays messages several times. Each session gets each of them once.
 
-use brokerd_base::registry::{Audience, Replayed, outbox_id};
+use brokerd_base::registry::{Audience, Replayed, Service, outbox_id};
 use mqtt::Message;
 use store::{Note, Receipts, Receiver, Settings, Store};
+use tokio::sync::Semaphore;
 
+use super::slow_store::{LINK_UP, REFUSES_ALL, SlowBackend};
 use super::*;
+use crate::worker::shard::handover;
 
 const FAILED_NODE: u64 = 7;
 
@@ -49,4 +52,22 @@ fn imported_session_gets_only_missing_messages() {
     replay(&node, 1..=3);
     node.runtime.block_on(node.workers.resume(Some(Vec::new())));
     assert_eq!(payloads(&mut node.client(persistent("display"))), ["2", "3"]);
+}
+
+/// The round deletes the former row of a replayed job, whatever became of the new one.
+#[test]
+fn job_whose_row_was_refused_outlives_a_stop_and_a_fence() {
+    for (link, in_memory) in [(LINK_UP, 0), (REFUSES_ALL, 1)] {
+        let backend = SlowBackend { link: Arc::new(link.into()), ..SlowBackend::new(Arc::new(Semaphore::new(1))) };
+        let node = Node::with_store(Arc::new(Store::embedded(Arc::new(backend), Settings::default()).unwrap()));
+        node.call(0, |shard| (shard.turn.service, shard.turn.may_route) = (Service::Paused, false));
+        let mut job = Message::new("t", &[], b"x");
+        job.qos = Q1;
+        node.runtime.block_on(node.workers.pass_to_groups(vec![(Arc::new(job), "$share/g/t".into(), 0)]));
+        node.runtime.block_on(node.workers.commit());
+        let to_store = || node.call(0, |shard| handover::unstored_jobs(shard).len());
+        assert_eq!(to_store(), in_memory);
+        node.call(0, Shard::evict_sessions);
+        assert_eq!(to_store(), in_memory);
+    }
 }

@@ -37,6 +37,8 @@ pub(super) const LINK_UP: u8 = 0;
 pub(super) const DROPS_REQUESTS: u8 = 1;
 /// Requests arrive, but answers do not.
 pub(super) const DROPS_RESPONSES: u8 = 2;
+/// Each commit fails for good.
+pub(super) const REFUSES_ALL: u8 = 3;
 
 #[async_trait]
 impl Backend for SlowBackend {
@@ -49,6 +51,9 @@ impl Backend for SlowBackend {
         let unknown = Err(StoreError::Unavailable("no answer".into()));
         if link == DROPS_REQUESTS {
             return unknown;
+        }
+        if link == REFUSES_ALL {
+            return Err(StoreError::Refused("the disk has failed".into()));
         }
         let outcomes = self.inner.apply(batches, is_durable).await;
         if link == DROPS_RESPONSES { unknown } else { outcomes }
