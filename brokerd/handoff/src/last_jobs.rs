@@ -11,30 +11,50 @@ use super::load::StoreContents;
 use super::node::{Handoff, Role};
 use super::timeouts;
 
-pub(super) const fn is_job(note: &Note) -> bool {
+const fn is_job(note: &Note) -> bool {
     matches!(note, Note::Outbox(row) if row.group.is_some())
 }
 
-/// Waits briefly until the replica has all commits, or records that it has not. Call this after the workers have ended.
-pub async fn replicate_last_jobs(handoff: &Arc<Handoff>) {
+/// Waits briefly until the replica has the last jobs, or records that it has not. Call this after the workers have ended.
+/// `has_placeholder` says that they have stored jobs outside of the outbox.
+pub async fn replicate_last_jobs(handoff: &Arc<Handoff>, has_placeholder: bool) {
     {
         let state = handoff.state.lock();
-        if state.is_replica_behind || matches!(state.role, Role::Leaving(_) | Role::Gone) {
+        if state.is_replica_behind || matches!(state.role, Role::Leaving(_)) {
             return;
         }
+    }
+    if !has_placeholder && !may_have_jobs_in_outbox(handoff).await {
+        return;
     }
     let written = timeout(timeouts::LAST_JOBS_TIMEOUT, handoff.parts.store.write(Vec::new())).await;
     {
         let mut state = handoff.state.lock();
-        // An empty write does not wait for a suspended replica.
-        if matches!(written, Ok(Ok(()))) && !state.is_replica_suspended {
+        if matches!(written, Ok(Ok(()))) && is_write_a_proof(state.role, state.is_replica_suspended) {
             return;
         }
         state.is_replica_behind = true;
         state.saved.has_unreplicated_jobs = true;
     }
-    tracing::warn!("the replica may lack messages of shared groups: start this node again, and keep its data");
-    let _ = timeout(timeouts::LAST_JOBS_TIMEOUT, handoff.save()).await; // a hanging disk must not hold up the stop
+    // A hanging disk must not hold up the stop.
+    if timeout(timeouts::LAST_JOBS_TIMEOUT, handoff.save()).await == Ok(true) {
+        tracing::warn!("the replica may lack messages of shared groups: start this node again, and keep its data");
+    } else {
+        tracing::error!("the replica may lack messages of shared groups, and the disk has not recorded that: check it");
+    }
+}
+
+async fn may_have_jobs_in_outbox(handoff: &Handoff) -> bool {
+    match timeout(timeouts::LAST_JOBS_TIMEOUT, handoff.parts.store.notes()).await {
+        Ok(Ok(notes)) => notes.iter().any(is_job),
+        _ => true,
+    }
+}
+
+/// Whether a successful write shows that the store's next owner gets all commits. An empty write does not wait for a
+/// suspended replica. A node outside of the view has no replica, and may delete its store when it joins.
+const fn is_write_a_proof(role: Role, is_replica_suspended: bool) -> bool {
+    matches!(role, Role::Member | Role::Unreplicated) && !is_replica_suspended
 }
 
 /// Takes the moving jobs off a list of items to delete.

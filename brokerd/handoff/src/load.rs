@@ -170,7 +170,8 @@ impl Handoff {
         let is_retry = self.state.lock().label.is_some_and(|label| label.store == 0);
         self.set_label(Label { cluster: view.cluster, store: 0 }).await?; // half a store must not count as a copy
         let mut outdated = self.read_local(view).await?;
-        if self.state.lock().saved.has_unreplicated_jobs {
+        // A stopping worker may just have stored its last jobs.
+        if self.state.lock().saved.has_unreplicated_jobs || self.parts.host.is_stopping() {
             last_jobs::exclude_from(&mut outdated);
         }
         let StoreContents { sessions, delayed, notes } = outdated;

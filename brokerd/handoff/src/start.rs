@@ -9,7 +9,6 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::join_backoff::JoinBackoff;
-use super::last_jobs::{is_job, replicate_last_jobs};
 use super::node::{Handoff, Replication, RetryLogs, Role, Round, State, linked_peers};
 use super::ports::Parts;
 use super::progress::Progress;
@@ -163,11 +162,7 @@ impl Handoff {
     /// Leaves the view after the workers have ended. A store with anything in it fails over like that of a fenced node.
     pub async fn stop(self: &Arc<Self>, has_no_sessions: bool) {
         let is_message = |note: &Note| matches!(note, Note::Outbox(_) | Note::Missed(_));
-        let notes = self.parts.store.notes().await;
-        let has_messages = notes.as_ref().map_or(true, |notes| notes.iter().any(is_message));
-        if notes.is_ok_and(|notes| notes.iter().any(is_job)) {
-            replicate_last_jobs(self).await;
-        }
+        let has_messages = self.parts.store.notes().await.map_or(true, |notes| notes.iter().any(is_message));
         let is_idle = {
             let round = &self.state.lock().round;
             round.loaded.is_empty() && round.in_doubt.is_empty()

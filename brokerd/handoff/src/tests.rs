@@ -452,3 +452,20 @@ async fn joining_node_leaves_waiting_rows_to_their_workers() {
     left.retain(|key| *key != store::NoteKey::Label);
     assert_eq!(left, [store::NoteKey::Outbox(WAITING_ROW)]);
 }
+
+#[tokio::test]
+async fn stop_records_last_jobs_only_if_it_has_some_that_no_replica_gets() {
+    for (role, has_jobs, is_recorded) in [
+        (Role::Member, true, false),
+        (Role::Joining, true, true),
+        (Role::Fenced, true, true),
+        (Role::Gone, true, true),
+        (Role::Joining, false, false),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let handoff = idle_node(directory.path()).await;
+        handoff.update(|state| state.role = role);
+        internal::replicate_last_jobs(&handoff, has_jobs).await;
+        assert_eq!(handoff.state.lock().saved.has_unreplicated_jobs, is_recorded, "{role:?}");
+    }
+}

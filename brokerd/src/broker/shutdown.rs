@@ -58,9 +58,7 @@ impl Broker {
                 }
                 if let Some((handoff, _)) = &self.handoff {
                     cluster.drain().await;
-                    if has_saved_jobs(&self.workers) {
-                        replicate_last_jobs(handoff).await;
-                    }
+                    replicate_last_jobs(handoff, has_saved_jobs(&self.workers)).await;
                     handoff.stop(is_empty).await;
                 }
                 cluster.stop().await;
@@ -70,7 +68,8 @@ impl Broker {
         if tokio::time::timeout(STOP_DEADLINE, phases).await.is_err() {
             tracing::warn!("not all tasks ended within {} s: stopping anyway", STOP_DEADLINE.as_secs());
             if let Some((handoff, _)) = &self.handoff {
-                replicate_last_jobs(handoff).await; // a silent replica may have caused the delay
+                // A silent replica may have caused the delay.
+                replicate_last_jobs(handoff, has_saved_jobs(&self.workers)).await;
             }
         }
     }
