@@ -330,12 +330,12 @@ impl DataDir {
     }
 
     /// After a crash, the file has either the old text or the new one. Once this returns, it has the new one.
-    fn write(&self, name: &str, text: &str) -> Result<(), Error> {
+    pub(crate) fn write(&self, name: &str, text: &(impl AsRef<[u8]> + ?Sized)) -> Result<(), Error> {
         let (path, new) = (self.path.join(name), self.path.join(format!("{name}.new")));
         let written = || {
             let mut options = OpenOptions::new();
             let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-            file.write_all(text.as_bytes())?;
+            file.write_all(text.as_ref())?;
             file.sync_all()?;
             std::fs::rename(&new, &path)?;
             File::open(&self.path)?.sync_all()

@@ -7,6 +7,8 @@ mod background;
 mod compat;
 pub mod datadir;
 pub mod http_client;
+#[doc(hidden)]
+pub mod internal;
 pub mod limits;
 mod log_limit;
 pub mod metrics;

@@ -7,6 +7,8 @@ pub mod discovery;
 #[doc(hidden)]
 pub mod fuzz;
 pub mod gossip;
+#[doc(hidden)]
+pub mod internal;
 mod links;
 mod members;
 mod messages;

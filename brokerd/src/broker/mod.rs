@@ -13,6 +13,7 @@ mod history_metrics;
 mod import;
 mod late_clock;
 mod open_store;
+mod peer_queues;
 mod persistence;
 mod ready;
 mod reload;
@@ -86,6 +87,7 @@ pub struct Broker {
     access: Access,
     workers: Workers,
     store: Option<Arc<Store>>,
+    data: Arc<DataDir>,
     tasks: TaskTracker,
     upkeep: CancellationToken,
     drain: Drain,

@@ -98,6 +98,7 @@ pub(super) async fn start(
         access: base.access.clone(),
         workers: base.workers.clone(),
         store: base.store.clone(),
+        data: base.data.clone(),
         tasks,
         upkeep: features.upkeep.clone(),
         drain: features.drain.clone(),
@@ -308,6 +309,9 @@ async fn catch_up(
     unfinished_import: Option<PendingImport>,
 ) -> anyhow::Result<()> {
     broker.join().await?;
+    if let Some(cluster) = &broker.cluster {
+        super::peer_queues::restore(cluster, &base.data)?;
+    }
     if let Some(import) = unfinished_import {
         import.finish(&features.importer).await?;
     }

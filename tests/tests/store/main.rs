@@ -20,6 +20,7 @@ mod lost_node;
 mod operators_files;
 mod outage;
 mod oversized_message;
+mod peer_queues;
 mod quorum;
 mod raft;
 mod released;

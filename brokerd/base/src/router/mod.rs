@@ -221,11 +221,6 @@ pub trait Forward: Send + Sync {
     }
     /// Appends to the partition log. `is_expected` says that an unreachable peer has a route for the message.
     fn log(&self, _: LogEntry, _is_expected: bool) {}
-    /// Copies of the messages that wait for the members of shared groups on peers that are down.
-    #[doc(hidden)]
-    fn jobs_for_down_peers(&self) -> Vec<Outbound> {
-        Vec::new()
-    }
     /// The matching shared groups that peers have withdrawn since the partition log began.
     fn withdrawn_groups(&self, _topic: &str) -> Vec<Arc<str>> {
         Vec::new()

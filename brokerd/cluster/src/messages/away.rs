@@ -62,6 +62,11 @@ impl Queue {
         self.sent.iter().flat_map(|sent| &sent.messages).chain(&self.waiting)
     }
 
+    /// Makes the peer acknowledge the next `count` messages, although no publisher waits for them.
+    pub(crate) fn expect_backlog(&mut self, count: usize) {
+        self.backlog_to = self.position() + count as u64;
+    }
+
     /// Ends offline mode. The peer has to acknowledge the messages that were queued meanwhile.
     pub(crate) fn leave_offline_mode(&mut self) {
         if self.away_limit.take().is_some() {

@@ -167,15 +167,6 @@ impl Forward for Core {
         self.partition_log.append(entry, is_expected, self.parts.settings.away_queue);
     }
 
-    fn jobs_for_down_peers(&self) -> Vec<Outbound> {
-        let is_job = |one: &&Outbound| one.share.as_ref().is_some_and(|share| !share.serve.is_empty());
-        let mut jobs = Vec::new();
-        for peer in self.hot.peers_expected_back().iter() {
-            self.hot.with_queue(peer, |queue| jobs.extend(queue.unacknowledged().filter(is_job).cloned()));
-        }
-        jobs
-    }
-
     fn withdrawn_groups(&self, topic: &str) -> Vec<Arc<str>> {
         self.partition_log.withdrawn_groups(topic)
     }

@@ -6,6 +6,7 @@ pub(super) mod join_and_leave;
 pub(super) mod list;
 pub(super) mod repair;
 mod roster;
+pub(crate) mod saved_queues;
 
 use std::io;
 use std::net::SocketAddr;

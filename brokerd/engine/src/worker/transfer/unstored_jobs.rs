@@ -16,7 +16,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records;
-use crate::worker::parts::groups::job_key;
 use crate::worker::sessions::former_groups::{self, Membership};
 use crate::worker::shard::handover;
 use crate::worker::shared::Shared;
@@ -37,11 +36,7 @@ pub(crate) async fn await_answers(workers: &Workers) {
 pub(crate) async fn save(shard: &ShardHandle, shared: &Shared) {
     handover::refuse_forwarded_jobs(&shard.borrow());
     let Some(store) = &shared.store else { return };
-    let mut jobs = handover::unstored_jobs(&shard.borrow());
-    // With replicas, the outbox and the failover keep these.
-    if shard.borrow().worker() == 0 && !shared.forward.service().is_replicated() {
-        jobs.extend(jobs_for_down_peers(shared));
-    }
+    let jobs = handover::unstored_jobs(&shard.borrow());
     if jobs.is_empty() {
         return;
     }
@@ -61,19 +56,6 @@ pub(crate) async fn save(shard: &ShardHandle, shared: &Shared) {
 #[must_use]
 pub fn has_saved_jobs(workers: &Workers) -> bool {
     workers.has_saved_jobs.load(Ordering::Acquire)
-}
-
-fn jobs_for_down_peers(shared: &Shared) -> Vec<(Arc<str>, SharedMessage)> {
-    let mut jobs = Vec::new();
-    for outbound in shared.forward.jobs_for_down_peers() {
-        let Some(share) = outbound.share else { continue };
-        let job = match shared.index.groups().goes_by_publisher() {
-            true => job_key::attach(&outbound.message, share.key),
-            false => outbound.message,
-        };
-        jobs.extend(share.serve.iter().map(|group| (group.clone(), job.clone())));
-    }
-    jobs
 }
 
 struct Placeholder {

@@ -1,0 +1,3 @@
+//! Connects the crates of brokerd. Unstable: any release may change or remove these items.
+
+pub use crate::start::saved_queues::{DamagedQueues, SavedQueues, restore_queues, save_queues};
