@@ -290,4 +290,6 @@ counters! {
         "Searches in a history that were refused because too many were running",
     BirthIndexFull = "history.birth_index.full":
         "Lookups of a Sparkplug birth that ended at the limit of the index, so that aliases may lack their names",
+    JobCopiesRefused = "messages.shared.moves.unstored":
+        "Messages that moved to a member with a clean session while the store was full or down, so that a crash would lose them",
 }

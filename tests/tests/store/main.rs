@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod bulk_moves;
+mod clean_members;
 mod disk_faults;
 mod doctor;
 mod down_at_start;

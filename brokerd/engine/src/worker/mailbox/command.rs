@@ -54,6 +54,8 @@ pub(crate) enum Command {
     HandedOver(u64, Outcome),
     /// The commit with the rows of a handover has ended, also on the replica.
     JobsReplicated(u64),
+    /// Deletes the stored copies of the jobs that members with clean sessions have finished.
+    CheckJobCopies,
     /// Routes the rows of the outbox whose members have moved.
     Unpark,
     /// The store has these deliveries, but its replica does not.
@@ -136,6 +138,8 @@ pub(crate) enum Task {
     LoadMembers(Vec<SessionHandle>),
     /// Reads the jobs of an ended session from the store, and gives them to their groups.
     HandOverStored(UnreadJobs),
+    /// Stores the jobs that have just moved to members with clean sessions.
+    WriteJobCopies,
     /// Adopts a session of a failed node. The result comes when other nodes know its routes.
     Adopt(Box<SessionHead>, oneshot::Sender<bool>),
     /// Another node owns a session now, and requests a page of it.

@@ -141,11 +141,13 @@ fn group_of<'a>(delivery: &Delivery, groups: &'a [Membership]) -> Option<&'a Mem
 /// The jobs that a crash would lose, such as those of clean sessions.
 pub(crate) fn jobs_in_memory(shard: &mut Shard) -> Vec<Unsettled> {
     let mut jobs = handover::unstored_jobs(shard);
+    let safe = shard.job_copies.safe_jobs();
+    let is_unstored = |delivery: &&Delivery| delivery.qos != Qos::AtMostOnce && !safe.contains(&delivery.message);
     let unstored = shard.sessions.slots_where(|entry| entry.sid().is_none());
     for slot in unstored.into_iter().filter(|slot| may_have_jobs(shard, *slot)) {
         let Some(entry) = shard.sessions.at(slot) else { continue };
         let groups = reassign::all_memberships(shard, slot);
-        for delivery in undelivered(&entry.session).filter(|delivery| delivery.qos != Qos::AtMostOnce) {
+        for delivery in undelivered(&entry.session).filter(is_unstored) {
             jobs.extend(group_of(delivery, &groups).map(|it| (it.group.clone(), delivery.message.clone())));
         }
     }

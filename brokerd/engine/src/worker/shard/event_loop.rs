@@ -14,7 +14,7 @@ use crate::worker::parts::indexing::{MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TUR
 use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::entry::NEVER;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, handover, observe, reassign, redistribute, shared_store};
+use crate::worker::shard::{Shard, clean_members, handover, observe, reassign, redistribute, shared_store};
 
 /// Milliseconds between two sweeps.
 const SWEEP_INTERVAL: u64 = 1000;
@@ -253,6 +253,7 @@ impl Shard {
             Command::Redistribute(due) => redistribute::run_pass(self, due),
             Command::JobsReplicated(number) => self.handovers.forget_unreplicated(number),
             Command::HandedOver(number, outcome) => handover::finish(self, number, outcome),
+            Command::CheckJobCopies => clean_members::check(self),
             Command::Unpark => self.unpark_rows(),
             Command::AwaitReplica(receipts) => {
                 self.journal.unreplicated.push(receipts);

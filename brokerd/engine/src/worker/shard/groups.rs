@@ -21,7 +21,7 @@ use crate::worker::sessions::table::Slot;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::shard::member_state::{queue_limits, state_at_qos};
 use crate::worker::shard::outbox::has_space_for_rows;
-use crate::worker::shard::{Shard, handover, large_jobs, reassign, redistribute};
+use crate::worker::shard::{Shard, clean_members, handover, large_jobs, reassign, redistribute};
 use crate::worker::turn::ConfirmWaiter;
 
 /// The hops of a new job count from 0. Those of a job that has left a queue count from here. No queue drops such a job.
@@ -172,13 +172,7 @@ impl Shard {
         if is_accepted && self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room()) {
             self.push_op(store::Op::use_reserve());
         }
-        let retain = message.retain && member.flags & Subscriber::RETAIN_AS_PUBLISHED != 0;
-        let subscription_ids =
-            if member.subscription_id == 0 { Box::default() } else { [member.subscription_id].into() };
-        let (qos, shared) = (message.qos.min(member.qos), NonZeroU32::new(member.serial));
-        let needs_key = self.shared.index.groups().goes_by_publisher();
-        let job = if needs_key { job_key::attach(message, for_group.key) } else { message.clone() };
-        let delivery = Delivery { message: job, qos, retain, subscription_ids, shared };
+        let delivery = to_delivery(self, message, member, for_group, done);
         let before = self.tracer.is_on().then(|| BeforeDelivery::new(&self.sessions, slot, self.out.tally));
         let give = |shard: &mut Self| {
             if may_exceed {
@@ -301,6 +295,30 @@ impl Shard {
         self.counters.count(Counter::SharedRedispatched);
         let for_group = GroupDelivery { group: group.clone(), key: *key, hops: hops + 1, floor: *floor };
         send_to_target(self, message, target, for_group, done)
+    }
+}
+
+/// A job in the form in which its member keeps it.
+fn to_delivery(
+    shard: &mut Shard,
+    message: &SharedMessage,
+    member: &Subscriber,
+    for_group: &GroupDelivery,
+    done: Option<&Arc<OnDelivered>>,
+) -> Delivery {
+    let qos = message.qos.min(member.qos);
+    let needs_key = shard.shared.index.groups().goes_by_publisher();
+    let mut job = if needs_key { job_key::attach(message, for_group.key) } else { message.clone() };
+    let may_be_stored = for_group.hops >= FIRST_HOP_OF_MOVE && qos != Qos::AtMostOnce && shard.shared.store.is_some();
+    if may_be_stored && shard.sessions.at(Slot(member.session)).is_some_and(|entry| entry.sid().is_none()) {
+        job = clean_members::store_copy(shard, &for_group.group, &job, done);
+    }
+    Delivery {
+        message: job,
+        qos,
+        retain: message.retain && member.flags & Subscriber::RETAIN_AS_PUBLISHED != 0,
+        subscription_ids: if member.subscription_id == 0 { Box::default() } else { [member.subscription_id].into() },
+        shared: NonZeroU32::new(member.serial),
     }
 }
 

@@ -86,7 +86,9 @@ fn send_now(shard: &mut Shard, mut handover: Handover) -> Weak<OnDelivered> {
         // The handover keeps the jobs instead. A receipt for its former row would hide a job as a duplicate.
         handover.jobs.iter_mut().for_each(|job| shard.assign_id(Arc::make_mut(&mut job.message)));
     }
-    let needs_outcome = !handover.is_only_in_memory() || handover.lacks_space || handover.receipt.is_some();
+    let has_stored_copy = !handover.is_only_in_memory()
+        || !shard.job_copies.is_empty() && handover.jobs.iter().any(MovingJob::may_have_earlier_copy);
+    let needs_outcome = has_stored_copy || handover.lacks_space || handover.receipt.is_some();
     let done = route(shard, handover);
     if needs_outcome {
         shard.confirm_after_commit(Some(done.clone())); // for the receivers on this worker
@@ -105,7 +107,8 @@ fn keep_until_replicated(shard: &mut Shard, jobs: Vec<MovingJob>) {
 pub(super) fn evict(shard: &mut Shard) {
     let unrouted = Handover::new(StoredJobs::Nowhere, unrouted_failed_jobs(shard));
     shard.handovers.waiting.push(WaitingHandover::unsent(unrouted, shard.turn.now));
-    shard.handovers.evict(shard.turn.now);
+    shard.handovers.evict(shard.turn.now, &shard.job_copies.safe_jobs());
+    shard.job_copies.evict();
     redistribute::schedule(shard, Activity::Waiting);
 }
 
@@ -146,7 +149,12 @@ pub(super) fn keep_for_restart(shard: &mut Shard, job: &SharedMessage, for_group
 }
 
 pub(crate) fn awaits_answers(shard: &mut Shard) -> bool {
-    shard.handovers.awaits_answers() || shard.turn.forwarded_jobs().next().is_some()
+    // A job that is in a placeholder and in the outbox would arrive twice.
+    let has_two_copies = !shard.job_copies.is_empty() && shard.handovers.awaits_replica();
+    shard.handovers.awaits_answers()
+        || shard.turn.forwarded_jobs().next().is_some()
+        || shard.job_copies.is_writing()
+        || has_two_copies
 }
 
 /// Leaves the unanswered jobs to their senders, who would take the end of this worker for a confirmation.
@@ -156,7 +164,7 @@ pub(crate) fn refuse_forwarded_jobs(shard: &Shard) {
 
 /// The jobs that a stopping worker has to store, with their groups.
 pub(crate) fn unstored_jobs(shard: &Shard) -> Vec<(Arc<str>, SharedMessage)> {
-    let mut jobs = shard.handovers.unstored_jobs();
+    let mut jobs = shard.handovers.unstored_jobs(&shard.job_copies.safe_jobs());
     jobs.extend(unrouted_failed_jobs(shard).into_iter().map(|job| (job.for_group.group, job.message)));
     jobs
 }

@@ -8,6 +8,7 @@ pub(crate) mod arrival;
 pub(crate) mod attach;
 pub(crate) mod authorize;
 pub(crate) mod backpressure;
+pub(crate) mod clean_members;
 pub(crate) mod close;
 pub(crate) mod delayed;
 pub(crate) mod deliver;
@@ -71,6 +72,7 @@ use crate::worker::parts::client_log::ClientLog;
 use crate::worker::parts::delayed::DelayedMessages;
 use crate::worker::parts::fan_outs::FanOuts;
 use crate::worker::parts::groups::handovers::Handovers;
+use crate::worker::parts::groups::job_copies::JobCopies;
 use crate::worker::parts::groups::members::GroupMembers;
 use crate::worker::parts::groups::reassignments::Reassignments;
 use crate::worker::parts::groups::redistribution::Redistribution;
@@ -133,6 +135,7 @@ pub(crate) struct Shard {
     redistribution: Redistribution,
     reassignments: Reassignments,
     handovers: Handovers,
+    job_copies: JobCopies,
     message_events: MessageEvents,
     outbox: Outbox,
     uncommitted_rows: UncommittedRows,
@@ -177,6 +180,7 @@ impl Shard {
             redistribution: Redistribution::default(),
             reassignments: Reassignments::default(),
             handovers: Handovers::default(),
+            job_copies: JobCopies::default(),
             message_events: MessageEvents::new(),
             outbox: Outbox::new(shared.origin, worker),
             uncommitted_rows: UncommittedRows::new(shared.uncommitted_row_bytes.clone()),

@@ -251,7 +251,10 @@ impl Shard {
         let offline = self.offline.local().saturating_sub(hidden().filter(|entry| entry.conn.is_none()).count());
         // A node with placeholders is not empty, although no list has them.
         let placeholders = match with_bridges {
-            true => self.reassignments.placeholder_count() + usize::from(self.handovers.has_unstored()),
+            true => {
+                let has_other_jobs = self.handovers.has_unstored() || !self.job_copies.is_empty();
+                self.reassignments.placeholder_count() + usize::from(has_other_jobs)
+            }
             false => 0,
         };
         ((self.sessions.len() - hidden().count() + placeholders) as u64, (offline + placeholders) as u64)

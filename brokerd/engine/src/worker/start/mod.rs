@@ -264,6 +264,7 @@ async fn mail_loop(shard: ShardHandle, shared: &Shared, mailbox: &Mailbox) {
             submit_remaining(&shard, shared).await; // from here on, no task waits for another worker
             if is_second {
                 unstored_jobs::save(&shard, shared).await;
+                submit_remaining(&shard, shared).await;
             }
             let _ = done.send(());
             if is_second {
@@ -299,6 +300,7 @@ fn spawn_task(shard: ShardHandle, task: Task) {
         Task::Rematch(messages, done) => spawn_local(relay::rematch(shard, messages, done)),
         Task::ResolveUnclaimed => spawn_local(unclaimed::resolve_all(shard)),
         Task::HandOverStored(unread) => spawn_local(stored_jobs::hand_over(shard, unread)),
+        Task::WriteJobCopies => spawn_local(unstored_jobs::write_copies(shard)),
         Task::LoadMembers(members) => spawn_local(resume::load_group_member_queues(shard, members)),
         Task::Adopt(head, done) => spawn_with_reply(shared_store::adopt_session(shard, *head), done),
         Task::Fetch(fetch, done) => spawn_with_reply(serve::serve_page(shard, *fetch), done),

@@ -1,5 +1,5 @@
-//! Saves the moving jobs that a stopping node has only in memory, such as those of a member with a clean session. They go
-//! into a placeholder, and the next owner of the store gives them to their groups.
+//! Saves jobs that are only in memory: those that have moved to a member with a clean session, and all others at a stop.
+//! They go into a placeholder, and the next owner of the store gives them to their groups.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -8,16 +8,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use brokerd_base::time::Reading;
+use counters::internal::Counter;
 use mqtt::Version;
 use mqtt::message::SharedMessage;
 use mqtt::session::Delivery;
-use store::{Claim, Op, SessionRecord, Store, StoreError};
+use store::{Claim, Op, SessionRecord, Sid, State, Store, StoreError};
 use tokio::time::{Instant, sleep};
 
 use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records;
+use crate::worker::parts::groups::job_copies::{UnwrittenCopies, WrittenCopies};
 use crate::worker::sessions::former_groups::{self, Membership};
-use crate::worker::shard::handover;
+use crate::worker::shard::{clean_members, handover};
 use crate::worker::shared::Shared;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
@@ -37,12 +39,26 @@ pub(crate) async fn save(shard: &ShardHandle, shared: &Shared) {
     handover::refuse_forwarded_jobs(&shard.borrow());
     let Some(store) = &shared.store else { return };
     let jobs = handover::unstored_jobs(&shard.borrow());
-    if jobs.is_empty() {
-        return;
+    if jobs.is_empty() || save_last_jobs(shard, store, shared, jobs).await {
+        clean_members::delete_finished(&mut shard.borrow_mut());
+        shard.borrow_mut().submit();
     }
+    if clean_members::has_copies(&shard.borrow()) {
+        shared.has_saved_jobs.store(true, Ordering::Release);
+    }
+}
+
+/// Returns whether the store has taken all jobs.
+async fn save_last_jobs(
+    shard: &ShardHandle,
+    store: &Store,
+    shared: &Shared,
+    jobs: Vec<(Arc<str>, SharedMessage)>,
+) -> bool {
     shared.has_saved_jobs.store(true, Ordering::Release);
     let mut placeholder = Placeholder::new(jobs, shared.clock());
-    match placeholder.write(store, shared).await {
+    let result = placeholder.write(store, shared, Op::use_whole_reserve).await;
+    match &result {
         Ok(()) => tracing::info!(count = placeholder.written, "stored messages of shared groups that no member took"),
         Err(error) => {
             let lost = placeholder.entries.len() - placeholder.written;
@@ -50,6 +66,30 @@ pub(crate) async fn save(shard: &ShardHandle, shared: &Shared) {
             tracing::error!(%error, lost, "messages of shared groups end with this node, because no store took them");
         }
     }
+    result.is_ok()
+}
+
+/// Stores the jobs that have just moved to members with clean sessions. A failure is no refusal: these members work without
+/// a store, and a repetition would give them each job again.
+pub(crate) async fn write_copies(shard: ShardHandle) {
+    let shared = shard.borrow().shared().clone();
+    let Some(store) = &shared.store else { return };
+    let UnwrittenCopies { jobs, receipts } = clean_members::begin_write(&mut shard.borrow_mut());
+    // The store must hold no reference to a member's job.
+    let copies = jobs.iter().map(|(group, job)| (group.clone(), Arc::new((**job).clone()))).collect();
+    let mut placeholder = Placeholder::new(copies, shared.clock());
+    let is_down = matches!(store.state(), State::Down(_));
+    let is_written = !is_down && placeholder.write(store, &shared, Op::use_reserve).await.is_ok();
+    let unstored = jobs.len() - placeholder.written;
+    let written = placeholder.claim.map(|(sid, epoch)| WrittenCopies {
+        sid,
+        epoch,
+        jobs: (1..).zip(jobs.into_iter().map(|(_, job)| job)).collect(),
+        is_safe: is_written && !placeholder.lacks_replica,
+    });
+    shard.borrow().counters().count_many(Counter::JobCopiesRefused, unstored as u64);
+    clean_members::end_write(&mut shard.borrow_mut(), written);
+    drop(receipts);
 }
 
 /// Whether a stopping worker has written a placeholder.
@@ -63,6 +103,9 @@ struct Placeholder {
     entries: Vec<store::Entry>,
     /// How many of the entries the store has.
     written: usize,
+    /// Its id and epoch in the store.
+    claim: Option<(Sid, u64)>,
+    lacks_replica: bool,
 }
 
 impl Placeholder {
@@ -92,19 +135,20 @@ impl Placeholder {
         let mut record = record.into_placeholder(clock.wall, platform::random());
         let groups: Vec<_> = serials.into_iter().map(|(group, serial)| Membership { group, serial }).collect();
         former_groups::add_to(&mut record, &groups);
-        Self { record, entries, written: 0 }
+        Self { record, entries, written: 0, claim: None, lacks_replica: false }
     }
 
-    /// Writes as many entries as fit.
-    async fn write(&mut self, store: &Store, shared: &Shared) -> Result<(), StoreError> {
+    /// Writes as many entries as fit. `use_reserve` says how much of a full disk they may take.
+    async fn write(&mut self, store: &Store, shared: &Shared, use_reserve: fn() -> Op) -> Result<(), StoreError> {
         let epoch = shared.hybrid_clock.above(0);
         let client_id = self.record.client_id.clone();
         let claim = Claim { client_id, epoch, node: (*shared.node).into(), is_clean: true, held: None };
         let sid = store.claim(claim).await?.sid;
+        self.claim = Some((sid, epoch));
         let mut max_bytes = MAX_COMMIT_BYTES;
         while self.written < self.entries.len() {
             let record = Box::new(self.record.clone());
-            let mut ops = vec![Op::use_whole_reserve(), Op::SaveSession { sid, epoch, record }];
+            let mut ops = vec![use_reserve(), Op::SaveSession { sid, epoch, record }];
             let mut end = self.written;
             let mut bytes = 0;
             while bytes < max_bytes && end < self.entries.len() {
@@ -116,7 +160,10 @@ impl Placeholder {
             match store.write(ops).await {
                 Err(StoreError::Full) if end > self.written + 1 => max_bytes /= 2,
                 Err(error) if !error.only_lacks_replica() => return Err(error),
-                _ => self.written = end,
+                result => {
+                    self.lacks_replica = result.is_err();
+                    self.written = end;
+                }
             }
         }
         Ok(())

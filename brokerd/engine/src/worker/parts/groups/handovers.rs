@@ -7,6 +7,7 @@ use brokerd_base::router::{GroupDelivery, OnDelivered};
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos, Time};
 
+use crate::worker::parts::groups::job_copies::SafeJobs;
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::reassignments::ReassignmentId;
 use crate::worker::sessions::former_groups::Membership;
@@ -43,7 +44,7 @@ pub(crate) struct MovingJob {
     /// Only the receiver shares this copy. So its reference count shows whether the receiver is still working on it.
     pub(crate) message: SharedMessage,
     pub(crate) for_group: GroupDelivery,
-    /// An earlier handover may have the only stored copy of the job, and waits until this reference is gone.
+    /// An earlier handover, or a placeholder, may have the only stored copy of the job. It waits until this reference is gone.
     earlier: Option<SharedMessage>,
     /// Whether a member on this node has got the job.
     pub(crate) is_local: bool,
@@ -60,6 +61,14 @@ impl MovingJob {
             message = job_key::attach(&message, for_group.key);
         }
         Self { message, for_group, earlier, is_local: false }
+    }
+
+    pub(crate) const fn may_have_earlier_copy(&self) -> bool {
+        self.earlier.is_some()
+    }
+
+    fn is_in(&self, safe: &SafeJobs) -> bool {
+        self.earlier.as_ref().is_some_and(|earlier| safe.contains(earlier))
     }
 
     /// Whether a member on this node has got the job, and has it no more.
@@ -138,6 +147,10 @@ impl Handovers {
         !self.sent.is_empty()
     }
 
+    pub(crate) fn awaits_replica(&self) -> bool {
+        !self.unreplicated.is_empty()
+    }
+
     fn unstored(&self) -> impl Iterator<Item = &MovingJob> {
         let all = self.waiting.iter().map(|waiting| &waiting.handover).chain(self.sent.values());
         let jobs = all.filter(|handover| handover.is_only_in_memory()).flat_map(|handover| &handover.jobs);
@@ -149,20 +162,20 @@ impl Handovers {
     }
 
     /// The jobs that would end with this process, with their groups.
-    pub(crate) fn unstored_jobs(&self) -> Vec<(Arc<str>, SharedMessage)> {
+    pub(crate) fn unstored_jobs(&self, safe: &SafeJobs) -> Vec<(Arc<str>, SharedMessage)> {
         // A job that has moved on is in two handovers.
         let moved_on: BTreeSet<_> = self.unstored().filter_map(|job| job.earlier.as_ref()).map(Arc::as_ptr).collect();
-        let jobs = self.unstored().filter(|job| !moved_on.contains(&Arc::as_ptr(&job.message)));
+        let jobs = self.unstored().filter(|job| !moved_on.contains(&Arc::as_ptr(&job.message)) && !job.is_in(safe));
         jobs.map(|job| (job.for_group.group.clone(), job.message.clone())).collect()
     }
 
     /// Leaves the stored jobs to the next owner of the store. The others start again, because no session here has them now.
-    pub(crate) fn evict(&mut self, now: Time) {
+    pub(crate) fn evict(&mut self, now: Time, safe: &SafeJobs) {
         let unreplicated = std::mem::take(&mut self.unreplicated).into_values();
         let sent = std::mem::take(&mut self.sent).into_values();
         let waiting = std::mem::take(&mut self.waiting).into_iter().map(|waiting| waiting.handover);
         for mut handover in unreplicated.chain(sent).chain(waiting).filter(Handover::is_only_in_memory) {
-            handover.jobs.retain(|job| job.message.qos != Qos::AtMostOnce);
+            handover.jobs.retain(|job| job.message.qos != Qos::AtMostOnce && !job.is_in(safe));
             handover.jobs.iter_mut().for_each(|job| job.is_local = false);
             self.waiting.push(WaitingHandover::unsent(Handover::new(StoredJobs::Nowhere, handover.jobs), now));
         }
@@ -292,7 +305,7 @@ mod tests {
         handovers.waiting.push(WaitingHandover::refused(refused, Time(0)));
         handovers.add_sent(1, Handover::new(StoredJobs::Nowhere, vec![moves_on]));
         handovers.add_sent(2, Handover::new(StoredJobs::InOutbox(MessageId::default()), handover(5, false).jobs));
-        assert_eq!(handovers.unstored_jobs().len(), 2);
+        assert_eq!(handovers.unstored_jobs(&SafeJobs::default()).len(), 2);
     }
 
     #[test]
@@ -303,7 +316,7 @@ mod tests {
         handovers.add_sent(3, handover(4, true));
         handovers.add_sent(4, Handover::new(StoredJobs::InOutbox(MessageId::default()), handover(8, false).jobs));
         handovers.forget_unreplicated(1);
-        handovers.evict(Time(0));
+        handovers.evict(Time(0), &SafeJobs::default());
         let sent_again: Vec<_> = handovers.waiting.iter_mut().map(|waiting| repeated(waiting, 0, true)).collect();
         assert_eq!(sent_again, [2, 4]);
     }

@@ -1,0 +1,138 @@
+//! The stored copies of jobs that have moved to members with clean sessions. Their former members delete them, so a crash
+//! would lose a backlog that was on disk. The copies are in placeholders, whose next owner gives them to their groups.
+//! docs/contributing/decisions/0068-a-job-stays-stored-until-its-next-member-has-it.md
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use brokerd_base::router::OnDelivered;
+use mqtt::Message;
+use mqtt::message::SharedMessage;
+use store::{Op, Sid};
+
+/// Jobs that wait for their placeholder.
+#[derive(Default)]
+pub(crate) struct UnwrittenCopies {
+    /// With their groups. Only the member, or a handover after it, shares each message. So its reference count shows when
+    /// the job is finished.
+    pub(crate) jobs: Vec<(Arc<str>, SharedMessage)>,
+    /// The former members keep their copies until these are dropped.
+    pub(crate) receipts: Vec<Arc<OnDelivered>>,
+}
+
+pub(crate) struct WrittenCopies {
+    pub(crate) sid: Sid,
+    pub(crate) epoch: u64,
+    /// With their sequence numbers in the placeholder.
+    pub(crate) jobs: Vec<(u64, SharedMessage)>,
+    /// Whether the store and its replica have confirmed all of them.
+    pub(crate) is_safe: bool,
+}
+
+/// The jobs that the next owner of the store will find.
+#[derive(Default)]
+pub(crate) struct SafeJobs(BTreeSet<*const Message>);
+
+impl SafeJobs {
+    pub(crate) fn contains(&self, job: &SharedMessage) -> bool {
+        self.0.contains(&Arc::as_ptr(job))
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct JobCopies {
+    unwritten: UnwrittenCopies,
+    running_writes: usize,
+    written: Vec<WrittenCopies>,
+    has_timer: bool,
+}
+
+impl JobCopies {
+    /// Returns whether the caller has to start a write.
+    pub(crate) fn add(&mut self, group: Arc<str>, job: SharedMessage, receipt: Option<&Arc<OnDelivered>>) -> bool {
+        let UnwrittenCopies { jobs, receipts } = &mut self.unwritten;
+        jobs.push((group, job));
+        receipts.extend(receipt.cloned());
+        jobs.len() == 1
+    }
+
+    pub(crate) fn begin_write(&mut self) -> UnwrittenCopies {
+        self.running_writes += 1;
+        std::mem::take(&mut self.unwritten)
+    }
+
+    /// `None` if the store has created no placeholder.
+    pub(crate) fn end_write(&mut self, written: Option<WrittenCopies>) {
+        self.running_writes -= 1;
+        self.written.extend(written);
+    }
+
+    pub(crate) const fn is_writing(&self) -> bool {
+        self.running_writes > 0 || !self.unwritten.jobs.is_empty()
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.written.is_empty() && !self.is_writing()
+    }
+
+    /// Returns whether the caller has to start the timer for [`Self::delete_finished`].
+    pub(crate) const fn start_timer(&mut self) -> bool {
+        !self.written.is_empty() && !std::mem::replace(&mut self.has_timer, true)
+    }
+
+    pub(crate) const fn end_timer(&mut self) {
+        self.has_timer = false;
+    }
+
+    /// Forgets the jobs that no member and no handover has any more. Returns the changes that delete their copies.
+    pub(crate) fn delete_finished(&mut self) -> Vec<Op> {
+        let mut ops = Vec::new();
+        self.written.retain_mut(|WrittenCopies { sid, epoch, jobs, .. }| {
+            let (sid, epoch) = (*sid, *epoch);
+            let first = ops.len();
+            let finished = jobs.extract_if(.., |(_, job)| Arc::strong_count(job) == 1);
+            ops.extend(finished.map(|(seq, _)| Op::Ack { sid, epoch, seq }));
+            if jobs.is_empty() {
+                ops.truncate(first);
+                ops.push(Op::DropSession { sid, epoch });
+            }
+            !jobs.is_empty()
+        });
+        ops
+    }
+
+    pub(crate) fn safe_jobs(&self) -> SafeJobs {
+        let jobs = self.written.iter().filter(|it| it.is_safe).flat_map(|it| &it.jobs);
+        SafeJobs(jobs.map(|(_, job)| Arc::as_ptr(job)).collect())
+    }
+
+    /// Leaves the placeholders to the next owner of the store.
+    pub(crate) fn evict(&mut self) {
+        self.written.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_is_deleted_once_nobody_else_has_its_job() {
+        let (sid, epoch) = (Sid(4), 9);
+        let mut in_queue: Vec<SharedMessage> = (0..2).map(|_| Arc::new(Message::new("t", &[], b"x"))).collect();
+        let mut copies = JobCopies::default();
+        copies.begin_write();
+        copies.end_write(Some(WrittenCopies {
+            sid,
+            epoch,
+            jobs: (1..).zip(in_queue.clone()).collect(),
+            is_safe: true,
+        }));
+        assert!(copies.delete_finished().is_empty() && copies.safe_jobs().contains(&in_queue[0]));
+        in_queue.pop();
+        assert!(matches!(copies.delete_finished()[..], [Op::Ack { seq: 2, .. }]));
+        in_queue.pop();
+        assert!(matches!(copies.delete_finished()[..], [Op::DropSession { .. }]));
+        assert!(copies.is_empty());
+    }
+}
