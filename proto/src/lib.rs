@@ -12,6 +12,8 @@ pub mod endpoint;
 #[doc(hidden)]
 pub mod internal;
 #[cfg(feature = "lists")]
+mod job_recording;
+#[cfg(feature = "lists")]
 pub mod lists;
 #[doc(hidden)]
 pub mod passwords;

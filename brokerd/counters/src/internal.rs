@@ -292,4 +292,6 @@ counters! {
         "Lookups of a Sparkplug birth that ended at the limit of the index, so that aliases may lack their names",
     JobCopiesRefused = "messages.shared.moves.unstored":
         "Messages that moved to a member with a clean session while the store was full or down, so that a crash would lose them",
+    ExportRecordingsLost = "messages.shared.moves.unrecorded":
+        "Times that an export had to read everything again, because this node lacked copies of the messages that moved meanwhile",
 }

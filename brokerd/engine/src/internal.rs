@@ -1,6 +1,6 @@
 //! Connects the crates of brokerd. Unstable: any release may change or remove these items.
 
 pub use crate::worker::manage::client_details::{ClientDetails, client_details};
-pub use crate::worker::manage::export::jobs_in_memory;
+pub use crate::worker::manage::export::{finish_recording, renew_recording, start_recording};
 pub use crate::worker::manage::import::mark_archived_ids;
 pub use crate::worker::transfer::unstored_jobs::has_saved_jobs;

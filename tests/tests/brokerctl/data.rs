@@ -12,6 +12,7 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::{self, Connect, PublishOut, Version};
 use tests::raw::Raw;
 use tests::read::Packet;
+use tests::stores::{Backend, StoreServer};
 use tests::wait::{MAX_WAIT, eventually};
 use tokio::io::AsyncReadExt;
 
@@ -184,44 +185,72 @@ async fn archived_packet_identifier_hides_no_later_message() {
     }
 }
 
-/// A pipe that nobody reads holds the export between the two members.
+const JOBS: u32 = 20;
+/// The size of the queue between the two members, at which a full pipe holds the export.
+const LARGE_QUEUE_BYTES: usize = 20_000_000;
+
+/// An export that has read the session `receiver`, but not the member `source` with its jobs.
+struct HeldExport {
+    process: tokio::process::Child,
+    bytes: Vec<u8>,
+}
+
+impl HeldExport {
+    async fn start(node: &Node) -> Self {
+        for (id, filter) in [("receiver", "other"), ("large", "large"), ("source", "$share/g/jobs")] {
+            let mut client = Raw::connect(node.mqtt(), &persistent_connect(id)).await;
+            client.subscribe(filter, 1).await;
+            client.disconnect().await;
+            wait_until_offline(node, id).await;
+        }
+        let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
+        publisher.publish_numbers("jobs", 0..JOBS).await;
+        for _ in 0..100 {
+            publisher.publish("large", &vec![0; LARGE_QUEUE_BYTES / 100], 1).await;
+        }
+        let mut command = tokio::process::Command::new(tests::binaries::brokerctl());
+        command.arg("--endpoint").arg(format!("unix:{}", node.admin_socket().display())).args(["data", "export", "-"]);
+        let mut process = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+        let bytes = vec![process.stdout.as_mut().unwrap().read_u8().await.unwrap()];
+        Self { process, bytes }
+    }
+
+    /// Returns how often the archive has the large queue.
+    async fn assert_has_all_jobs(mut self) -> usize {
+        self.process.stdout.as_mut().unwrap().read_to_end(&mut self.bytes).await.unwrap();
+        assert!(self.process.wait().await.unwrap().success());
+        let archive = Archive::new();
+        std::fs::write(archive.path(), &self.bytes).unwrap();
+        let new = on_disk("new").await;
+        import(&new, &archive.path()).await.ok();
+        let mut member = Raw::connect(new.mqtt(), &persistent_connect("source")).await;
+        let mut received = BTreeSet::new();
+        while received.len() < JOBS as usize {
+            received.insert(member.receive().await.payload);
+        }
+        self.bytes.len() / LARGE_QUEUE_BYTES
+    }
+}
+
 #[tokio::test]
-async fn archive_has_the_jobs_that_move_during_the_export() {
-    const JOBS: u32 = 20;
+async fn one_pass_exports_the_jobs_that_move_meanwhile() {
     let old = Node::start(options("old").set("persistence.queue_bytes", "64MB")).await;
-    for (id, filter) in [("receiver", "other"), ("large", "large"), ("source", "$share/g/jobs")] {
-        let mut client = Raw::connect(old.mqtt(), &persistent_connect(id)).await;
-        client.subscribe(filter, 1).await;
-        client.disconnect().await;
-        wait_until_offline(&old, id).await;
-    }
-    let mut publisher = Raw::connect(old.mqtt(), &Connect::v5("publisher")).await;
-    publisher.publish_numbers("jobs", 0..JOBS).await;
-    for _ in 0..100 {
-        publisher.publish("large", &vec![0; 200_000], 1).await;
-    }
-    let mut command = tokio::process::Command::new(tests::binaries::brokerctl());
-    command.arg("--endpoint").arg(format!("unix:{}", old.admin_socket().display())).args(["data", "export", "-"]);
-    let mut export = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
-    let mut pipe = export.stdout.take().unwrap();
-    let mut bytes = vec![pipe.read_u8().await.unwrap()];
+    let export = HeldExport::start(&old).await;
     let mut receiver = Raw::connect(old.mqtt(), &persistent_connect("receiver")).await;
     receiver.subscribe("$share/g/jobs", 1).await;
     for _ in 0..JOBS {
         receiver.expect_publish().await;
     }
-    pipe.read_to_end(&mut bytes).await.unwrap();
-    assert!(export.wait().await.unwrap().success());
+    assert_eq!(export.assert_has_all_jobs().await, 1);
+}
 
-    let archive = Archive::new();
-    std::fs::write(archive.path(), bytes).unwrap();
-    let new = on_disk("new").await;
-    import(&new, &archive.path()).await.ok();
-    let mut member = Raw::connect(new.mqtt(), &persistent_connect("source")).await;
-    let mut received = BTreeSet::new();
-    while received.len() < JOBS as usize {
-        received.insert(member.receive().await.payload);
-    }
+#[tokio::test]
+async fn export_of_a_database_outlasts_the_stop_of_another_node() {
+    let store = StoreServer::start(Backend::Redis);
+    let mut cluster = Cluster::start_with(2, |node| store.options(node).set("persistence.queue_bytes", "64MB")).await;
+    let export = HeldExport::start(&cluster.nodes[0]).await;
+    cluster.nodes[1].terminate().await;
+    assert_eq!(export.assert_has_all_jobs().await, 2, "the stopped node may have moved jobs");
 }
 
 #[tokio::test]

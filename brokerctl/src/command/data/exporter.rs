@@ -1,13 +1,15 @@
 //! Reads the stores of all nodes, one after another. Repeats this for sessions that moved meanwhile, until none can be
 //! missing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
 use std::io::Write;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{ExportQuestion, Member, Nothing, Piece, Silent};
+use proto::internal::{RECORDING_METRIC, RecordingStep};
 
 use crate::api::{Api, QueryScope};
 use crate::args::GlobalArgs;
@@ -21,12 +23,10 @@ const MAX_ROUNDS: usize = 100;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The counter of sessions that moved to a node.
 const MOVED_IN_METRIC: &str = "session.followed";
-/// Rises when jobs leave a session. Their new session may have been read already.
-const MOVED_JOBS_METRIC: &str = "messages.shared.moves.finished";
-/// Each pass adds the size of all data to the archive. An import takes the last version of each session.
-const MAX_PASSES: usize = 2;
-/// In place of a watermark, this requests only the jobs that a node has in memory.
-const ONLY_JOBS: &[u8] = b"jobs";
+/// A pass is repeated if a node has lost its recording of moving jobs. Each pass adds the size of all data to the archive.
+const MAX_PASSES: usize = 3;
+/// Nodes end a recording after ten times as long.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct ExportSummary {
     pub(super) bytes: u64,
@@ -46,6 +46,24 @@ pub(super) struct Exporter<'a> {
     nodes: Vec<String>,
     /// The number of parts, if only nodes of earlier versions write the archive. They need it in advance.
     expected_parts: u32,
+    recording: Recording,
+}
+
+/// The nodes that record the jobs which move between the members of shared groups during a pass.
+struct Recording {
+    export: u64,
+    nodes: BTreeSet<String>,
+    renewed_at: Instant,
+}
+
+impl Recording {
+    fn new() -> Self {
+        Self { export: RandomState::new().hash_one(()), nodes: BTreeSet::new(), renewed_at: Instant::now() }
+    }
+
+    fn question(&self, step: RecordingStep) -> ExportQuestion {
+        ExportQuestion { since: step.encode(self.export), version: VERSION, ..ExportQuestion::default() }
+    }
 }
 
 #[derive(Default)]
@@ -58,7 +76,18 @@ struct PartProgress {
 impl<'a> Exporter<'a> {
     pub(super) fn new(global: &'a GlobalArgs, skip_down: bool, out: &'a mut dyn Write, err: &'a mut dyn Write) -> Self {
         let (cursors, nodes) = (BTreeMap::new(), Vec::new());
-        Self { global, skip_down, out, err, bytes: 0, parts: 0, cursors, nodes, expected_parts: 0 }
+        Self {
+            global,
+            skip_down,
+            out,
+            err,
+            bytes: 0,
+            parts: 0,
+            cursors,
+            nodes,
+            expected_parts: 0,
+            recording: Recording::new(),
+        }
     }
 
     pub(super) async fn run(mut self) -> Result<ExportSummary, Failure> {
@@ -66,36 +95,81 @@ impl<'a> Exporter<'a> {
             Some(node) => Some(node.clone()),
             None => self.shared_store_node().await?,
         };
-        self.read_while_jobs_move(one).await?;
+        self.read_with_jobs(one).await?;
         self.write_identities().await?;
         Ok(ExportSummary { bytes: self.bytes, nodes: self.cursors.into_keys().collect() })
     }
 
-    async fn read_while_jobs_move(&mut self, only_node: Option<String>) -> Result<(), Failure> {
-        let reads_cluster = self.global.node.is_none();
-        let mut before = self.counts(MOVED_JOBS_METRIC).await?;
+    async fn read_with_jobs(&mut self, only_node: Option<String>) -> Result<(), Failure> {
         for _ in 0..MAX_PASSES {
             self.cursors.clear();
+            let may_have_jobs = self.start_recording().await?;
             match &only_node {
                 None => self.read_until_settled().await?,
-                Some(node) => {
-                    self.read_round(std::slice::from_ref(node)).await?;
-                    // Nodes of earlier versions lack the counter, and would export the shared store again.
-                    for other in before.keys().filter(|other| *other != node && reads_cluster) {
-                        let question = ExportQuestion { since: ONLY_JOBS.into(), ..ExportQuestion::default() };
-                        self.write_part(other, question, true).await?;
-                    }
-                }
+                Some(node) => drop(self.read_round(std::slice::from_ref(node)).await?),
             }
-            let after = self.counts(MOVED_JOBS_METRIC).await?;
-            if after.iter().all(|(node, count)| before.get(node).unwrap_or(&0) == count) {
+            if self.write_jobs().await? || !may_have_jobs {
                 return Ok(());
             }
-            before = after;
         }
-        let warning = "the archive may lack messages that moved between the members of a shared group during the export: \
-                       export again when the group has no backlog, or while its members are offline";
-        Ok(writeln!(self.err, "{warning}")?)
+        Err(Failure::Failed(format!(
+            "the archive would lack messages of a shared group, because nodes restarted or more than 256 MiB moved \
+             between its members in each of {MAX_PASSES} attempts: try again later"
+        )))
+    }
+
+    /// Returns whether the cluster may have a shared group.
+    async fn start_recording(&mut self) -> Result<bool, Failure> {
+        self.recording = Recording::new();
+        self.recording.nodes = self.counts(RECORDING_METRIC).await?.into_keys().collect();
+        let mut may_have_jobs = false;
+        for node in &self.recording.nodes {
+            may_have_jobs |= self.ask_recorder(node, RecordingStep::Start).await.is_none_or(|piece| !piece.is_without);
+        }
+        Ok(may_have_jobs)
+    }
+
+    async fn renew_recording(&mut self) {
+        if self.recording.renewed_at.elapsed() >= RENEWAL_INTERVAL {
+            for node in &self.recording.nodes {
+                self.ask_recorder(node, RecordingStep::Renew).await;
+            }
+            self.recording.renewed_at = Instant::now();
+        }
+    }
+
+    /// `None` after a failure. The node then lacks the recording at the end of the pass.
+    async fn ask_recorder(&self, node: &str, step: RecordingStep) -> Option<Piece> {
+        let mut api = self.connect_to(node).await.ok()?;
+        let question = Question::Export(self.recording.question(step));
+        match api.ask_all(QueryScope::Cluster, question).await.ok()?.answers.pop()? {
+            (_, Answer::Piece(piece)) => Some(piece),
+            _ => None,
+        }
+    }
+
+    /// Writes the jobs that the stored queues may lack. Returns whether every node has recorded during the whole pass.
+    async fn write_jobs(&mut self) -> Result<bool, Failure> {
+        let mut nodes = self.recording.nodes.clone();
+        nodes.extend(self.counts(RECORDING_METRIC).await?.into_keys());
+        let mut is_complete = true;
+        for node in nodes {
+            let before = self.bytes;
+            match self.write_part(&node, self.recording.question(RecordingStep::Finish), true).await {
+                Ok(part) => is_complete &= !part.is_unsettled,
+                // The node may have stopped. The next pass decides whether the export can do without it.
+                Err(Failure::Partial(_)) if self.bytes == before => is_complete = false,
+                Err(failure) => return Err(failure),
+            }
+        }
+        self.recording.nodes.clear();
+        Ok(is_complete)
+    }
+
+    /// One unresponsive node fails the export, because an archive must be complete. So each node is asked separately.
+    async fn connect_to(&self, node: &str) -> Result<Api, Failure> {
+        let (node, timeout) = (Some(node.to_owned()), self.global.timeout.max(TIMEOUT));
+        Api::connect(&GlobalArgs { node, timeout, ..self.global.clone() }).await
     }
 
     /// The connected node, if all nodes share one store. One node then reads everything, even if others are down.
@@ -235,9 +309,7 @@ impl<'a> Exporter<'a> {
         is_last: bool,
     ) -> Result<PartProgress, Failure> {
         let question = ExportQuestion { part: self.parts + 1, version: VERSION, ..question };
-        // Ask each node separately. One unresponsive node fails the export, because an archive must be complete.
-        let (node, timeout) = (Some(node.to_owned()), self.global.timeout.max(TIMEOUT));
-        let mut api = Api::connect(&GlobalArgs { node, timeout, ..self.global.clone() }).await?;
+        let mut api = self.connect_to(node).await?;
         let mut answers = api.ask(QueryScope::Cluster, Question::Export(question), 0).await?;
         let (mut part, before) = (PartProgress::default(), self.bytes);
         while let Some((_, answer)) = answers.next().await? {
@@ -252,6 +324,7 @@ impl<'a> Exporter<'a> {
             part.cursor.extend(mark);
             self.out.write_all(&bytes).map_err(|error| cannot_write(&error))?;
             self.bytes += bytes.len() as u64;
+            self.renew_recording().await;
         }
         answers.ensure_complete()?;
         self.parts += u32::from(self.bytes > before);

@@ -5,14 +5,15 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use brokerd_access::identities::{BackupRow, Identities};
-use brokerd_engine::internal::jobs_in_memory;
+use brokerd_engine::internal::{finish_recording, renew_recording, start_recording};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::admin as wire;
 use proto::admin::node_answer::Answer;
 use proto::admin::{ExportQuestion, NodeAnswer, Piece};
-use store::archive::internal::{ONLY_JOBS, export_with_jobs};
-use store::archive::{ExportChunk, Head, PartRequest, VERSION, export_identities};
+use proto::internal::RecordingStep;
+use store::archive::internal::{export_jobs, outbox_rows};
+use store::archive::{ExportChunk, Head, PartRequest, VERSION, export, export_identities};
 use tokio::time::Instant;
 
 use super::answer::{refusal, single_page};
@@ -100,6 +101,11 @@ impl StoredData {
         let head = Head { part, parts, node: self.node.as_str().into() };
         let version = if is_first_version { 1 } else { VERSION };
         let wanted = PartRequest { version, head, since: question.since };
+        let recording = RecordingStep::decode(&wanted.since);
+        if let Some((RecordingStep::Start, export)) = recording {
+            let is_without = self.store.is_none() || !start_recording(&self.workers, export).await;
+            return single_page(Answer::Piece(Piece { is_without, ..Piece::default() }));
+        }
         let piece = match question.cursor.split_first() {
             Some((&BUFFER_CURSOR, number)) => match self.rest.take(number) {
                 Some((bytes, next)) => Ok((bytes, ExportChunk { next, ..ExportChunk::default() })),
@@ -109,6 +115,8 @@ impl StoredData {
                 let cursor = cursor.map(|(_, cursor)| cursor).unwrap_or_default();
                 let chunk = if question.identities {
                     export_tables(tables, &wanted, cursor)
+                } else if let Some((step, export)) = recording {
+                    self.export_jobs(&wanted, step, export).await
                 } else {
                     self.export_store(&wanted, cursor, tables.users.or(tables.rules).is_some()).await
                 };
@@ -137,12 +145,22 @@ impl StoredData {
             let bytes = if is_again { Vec::new() } else { export_identities(wanted, None, Vec::new(), true) };
             return Ok(ExportChunk { bytes, mark: NO_STORE.into(), ..ExportChunk::default() });
         };
-        let wants_jobs = cursor.is_empty() && (wanted.since.is_empty() || wanted.since == ONLY_JOBS);
-        let jobs = if wants_jobs { jobs_in_memory(&self.workers).await } else { Vec::new() };
         if cursor.is_empty() {
             self.workers.hand_changes_over().await; // include all changes already confirmed to clients
         }
-        export_with_jobs(store, wanted, cursor, jobs).await.map_err(|error| error.to_string())
+        export(store, wanted, cursor).await.map_err(|error| error.to_string())
+    }
+
+    async fn export_jobs(&self, wanted: &PartRequest, step: RecordingStep, export: u64) -> Result<ExportChunk, String> {
+        let Some(store) = self.store.as_ref().filter(|_| step == RecordingStep::Finish) else {
+            renew_recording(&self.workers, export);
+            return Ok(ExportChunk::default());
+        };
+        match finish_recording(&self.workers, export, outbox_rows(store)).await {
+            Ok(Some(jobs)) => Ok(ExportChunk { bytes: export_jobs(wanted, jobs), ..ExportChunk::default() }),
+            Ok(None) => Ok(ExportChunk { is_unsettled: true, ..ExportChunk::default() }),
+            Err(error) => Err(error.to_string()),
+        }
     }
 }
 

@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use crate::worker::mailbox::{Mail, WorkerMailboxes};
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
+use crate::worker::parts::groups::recordings::NodeRecordings;
 use crate::worker::parts::tenants::Tenants;
 use crate::worker::sessions::connected::ConnectedClients;
 use crate::worker::sessions::message_history::HistoryRegistry;
@@ -55,6 +56,7 @@ pub struct Workers {
     pub(crate) is_store_shared: Arc<AtomicBool>,
     pub(crate) is_stopping: Arc<AtomicBool>,
     pub(crate) has_saved_jobs: Arc<AtomicBool>,
+    pub(crate) recordings: Arc<NodeRecordings>,
     pub(crate) traces: Arc<Traces>,
     pub(crate) queue_problems: Arc<QueueProblems>,
     pub(crate) rulebook: Arc<Rulebook>,
@@ -80,6 +82,7 @@ impl Workers {
             is_store_shared: Arc::default(),
             is_stopping: Arc::default(),
             has_saved_jobs: Arc::default(),
+            recordings: Arc::default(),
             traces: Arc::default(),
             queue_problems: Arc::default(),
             rulebook: Arc::new(Rulebook::new(count)),

@@ -10,12 +10,11 @@ use std::collections::VecDeque;
 use mqtt::MessageId;
 
 use super::frame::{DeliveryStage, Frame, MAGIC, with_message};
-use super::{ArchiveError, Contents, Head, moving_jobs};
+use super::{ArchiveError, Contents, Head};
 use crate::backend::SessionHead;
 use crate::error::StoreError;
 use crate::format::{Reader, decode_id, encode_id, put_bytes, put_varint};
 use crate::front::{ArrivalPos, Store};
-use crate::note::{Note, Unsettled};
 use crate::record::Sid;
 
 /// The target size of a chunk. The last record may exceed it.
@@ -26,8 +25,6 @@ const MAX_READS: usize = 32;
 const SESSION_PAGE: usize = 64;
 const MESSAGE_PAGE: usize = 8;
 const QUEUE_PAGE: usize = 128;
-/// In place of a watermark, this requests only the jobs in memory. Another node exports the shared store.
-pub const ONLY_JOBS: &[u8] = b"jobs";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExportChunk {
@@ -93,19 +90,6 @@ pub struct PartRequest {
 /// # Errors
 /// The store failed, or the cursor is invalid.
 pub async fn export(store: &Store, wanted: &PartRequest, cursor: &[u8]) -> Result<ExportChunk, ArchiveError> {
-    export_with_jobs(store, wanted, cursor, Vec::new()).await
-}
-
-/// Like [`export`]. The first chunk also has these jobs, which no store has.
-///
-/// # Errors
-/// As for [`export`].
-pub async fn export_with_jobs(
-    store: &Store,
-    wanted: &PartRequest,
-    cursor: &[u8],
-    mut jobs: Vec<Unsettled>,
-) -> Result<ExportChunk, ArchiveError> {
     let (out, contents) = (Vec::new(), Contents::default());
     let (prefetched, reads) = (VecDeque::new(), 0);
     let mut export = Export { store, out, contents, session: None, prefetched, reads, is_unsettled: false };
@@ -114,12 +98,7 @@ pub async fn export_with_jobs(
         let seen = store.arrivals.position();
         mark = encode_watermark(seen);
         store.flush().await?; // so that it contains all acknowledged changes
-        if wanted.since == ONLY_JOBS {
-            if jobs.is_empty() {
-                return Ok(ExportChunk::default());
-            }
-            place = ExportPosition::End;
-        } else if !wanted.since.is_empty() {
+        if !wanted.since.is_empty() {
             match decode_watermark(&wanted.since).filter(|since| store.arrivals.since(*since, 0).is_some()) {
                 Some(since) if since == seen => return Ok(ExportChunk { mark, ..ExportChunk::default() }),
                 Some(since) => place = ExportPosition::Session(NextSession::Arrival(since.count, seen.count)),
@@ -127,11 +106,6 @@ pub async fn export_with_jobs(
             }
         }
         write_header(wanted, &mut export.out);
-        if place == ExportPosition::Delayed(None) {
-            let row_of = |note| if let Note::Outbox(row) = note { Some(row) } else { None };
-            jobs.extend(store.notes().await?.into_iter().filter_map(row_of));
-        }
-        moving_jobs::write(jobs, &mut export.out, &mut export.contents);
     } else {
         (place, export.contents) = decode_cursor(cursor).ok_or(ArchiveError::Cursor)?;
     }

@@ -1,3 +1,3 @@
 //! Connects the crates of brokerd. Unstable: any release may change or remove these items.
 
-pub use super::export::{ONLY_JOBS, export_with_jobs};
+pub use super::moving_jobs::{export_jobs, outbox_rows};

@@ -1,4 +1,4 @@
-//! Exports the jobs that are in no stored queue: those in the outbox, and those of clean sessions. Each group gets a
+//! Exports the jobs that the stored queues may lack, such as those in the outbox or of clean sessions. Each group gets a
 //! member whose session has ended. The importing node gives its jobs to the other members.
 
 use std::collections::BTreeMap;
@@ -9,15 +9,30 @@ use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
 
 use super::Contents;
+use super::export::{PartRequest, write_header};
 use super::frame::{DeliveryStage, Frame};
-use crate::note::Unsettled;
+use crate::error::StoreError;
+use crate::front::Store;
+use crate::note::{Note, Unsettled};
 use crate::op::{Body, Entry};
 use crate::record::SessionRecord;
 
 /// The serial of the member's only subscription.
 const SERIAL: NonZeroU32 = NonZeroU32::MIN;
 
-pub(super) fn write(rows: Vec<Unsettled>, out: &mut Vec<u8>, contents: &mut Contents) {
+/// The rows of the outbox, with all submitted changes.
+///
+/// # Errors
+/// The store failed.
+pub async fn outbox_rows(store: &Store) -> Result<Vec<Unsettled>, StoreError> {
+    store.flush().await?;
+    let row_of = |note| if let Note::Outbox(row) = note { Some(row) } else { None };
+    Ok(store.notes().await?.into_iter().filter_map(row_of).collect())
+}
+
+/// A whole part with the jobs among these rows. Empty if there are none.
+#[must_use]
+pub fn export_jobs(wanted: &PartRequest, rows: Vec<Unsettled>) -> Vec<u8> {
     let mut groups: BTreeMap<Box<str>, Vec<Entry>> = BTreeMap::new();
     for row in rows {
         let Unsettled { message, expires_at, group: Some(group), .. } = row else { continue };
@@ -30,15 +45,23 @@ pub(super) fn write(rows: Vec<Unsettled>, out: &mut Vec<u8>, contents: &mut Cont
             body: Body::Inline(message),
         });
     }
+    let mut out = Vec::new();
+    if groups.is_empty() {
+        return out;
+    }
+    write_header(wanted, &mut out);
+    let mut contents = Contents::default();
     for (group, jobs) in groups {
         let record = Box::new(ended_member(&group, jobs.len() as u64));
-        Frame::Session { epoch: 1, received: Vec::new(), record }.encode(out);
+        Frame::Session { epoch: 1, received: Vec::new(), record }.encode(&mut out);
         contents.sessions += 1;
         for (seq, job) in (1..).zip(jobs) {
-            Frame::Entry { seq, stage: DeliveryStage::Queued, is_shared: false, entry: Some(job) }.encode(out);
+            Frame::Entry { seq, stage: DeliveryStage::Queued, is_shared: false, entry: Some(job) }.encode(&mut out);
             contents.messages += 1;
         }
     }
+    Frame::End(contents).encode(&mut out);
+    out
 }
 
 fn ended_member(group: &str, jobs: u64) -> SessionRecord {

@@ -1,11 +1,67 @@
-//! The workers' part in the export of an archive.
+//! The workers' part in the export of an archive: the jobs that the export may not find in a stored queue.
 
+use std::sync::{Arc, Weak};
+
+use counters::internal::Counter;
 use store::Unsettled;
+use tokio::time::{Instant, sleep_until};
 
-use crate::worker::shard::ended_members;
+use crate::worker::journal::records;
+use crate::worker::parts::groups::recordings::{NodeRecordings, Recording};
+use crate::worker::shard::{Shard, ended_members, handover};
 use crate::worker::workers::Workers;
 
-/// The jobs that no store has. A member with a clean session may have taken the whole backlog of its group.
-pub async fn jobs_in_memory(workers: &Workers) -> Vec<Unsettled> {
-    workers.call_all(ended_members::jobs_in_memory).await.into_iter().flatten().collect()
+/// Records the jobs that move from now on. Returns whether this node knows of any shared group.
+pub async fn start_recording(workers: &Workers, export: u64) -> bool {
+    let recording = workers.recordings.start(export);
+    tokio::spawn(end_with_lease(workers.recordings.clone(), export, recording.clone()));
+    let start = move |shard: &mut Shard| {
+        handover::start_recording(shard, &recording);
+        !shard.shared().index.groups().is_empty()
+    };
+    workers.call_all(start).await.contains(&true)
+}
+
+async fn end_with_lease(recordings: Arc<NodeRecordings>, export: u64, recording: Weak<Recording>) {
+    while let Some(ends_at) = recording.upgrade().map(|it| it.ends_at()) {
+        if ends_at <= Instant::now() {
+            recordings.remove(export);
+            return;
+        }
+        sleep_until(ends_at).await;
+    }
+}
+
+pub fn renew_recording(workers: &Workers, export: u64) {
+    workers.recordings.renew(export);
+}
+
+/// The jobs that are only in memory, and those that have moved since [`start_recording`]. `None` if some are missing.
+/// `rows` reads the outbox. All three are read in the direction in which jobs move, so none slips through.
+pub async fn finish_recording<E>(
+    workers: &Workers,
+    export: u64,
+    rows: impl Future<Output = Result<Vec<Unsettled>, E>>,
+) -> Result<Option<Vec<Unsettled>>, E> {
+    let recording = workers.recordings.remove(export);
+    let in_memory = workers.call_all(ended_members::jobs_in_memory).await;
+    let has_all_workers = in_memory.len() == workers.workers();
+    workers.hand_changes_over().await;
+    let mut rows = rows.await?;
+    let finish = move |shard: &mut Shard| {
+        let Some(moved) = recording.and_then(|it| it.take()).filter(|_| has_all_workers) else {
+            shard.counters().count(Counter::ExportRecordingsLost);
+            return None;
+        };
+        Some((moved, shard.shared().clock()))
+    };
+    let Some((moved, clock)) = workers.call(0, finish).await.flatten() else { return Ok(None) };
+    rows.extend(in_memory.into_iter().flatten().chain(moved).map(|(group, message)| Unsettled {
+        expires_at: records::expiry(&message, clock),
+        message,
+        retained_at: 0,
+        publisher: 0,
+        group: Some((*group).into()),
+    }));
+    Ok(Some(rows))
 }

@@ -7,7 +7,7 @@ use mqtt::message::SharedMessage;
 use mqtt::session::internal::undelivered;
 use mqtt::session::{Delivery, MessageMeta, Moving, Stage};
 use mqtt::{PacketId, Qos};
-use store::{SessionHead, SessionRecord, Sid, Unsettled};
+use store::{SessionHead, SessionRecord, Sid};
 
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
@@ -138,8 +138,8 @@ fn group_of<'a>(delivery: &Delivery, groups: &'a [Membership]) -> Option<&'a Mem
     groups.iter().find(|it| delivery.shared.is_some_and(|serial| serial.get() == it.serial))
 }
 
-/// The jobs that a crash would lose, such as those of clean sessions.
-pub(crate) fn jobs_in_memory(shard: &mut Shard) -> Vec<Unsettled> {
+/// The jobs that a crash would lose, such as those of clean sessions, with their groups.
+pub(crate) fn jobs_in_memory(shard: &mut Shard) -> Vec<(Arc<str>, SharedMessage)> {
     let mut jobs = handover::unstored_jobs(shard);
     let safe = shard.job_copies.safe_jobs();
     let is_unstored = |delivery: &&Delivery| delivery.qos != Qos::AtMostOnce && !safe.contains(&delivery.message);
@@ -151,15 +151,7 @@ pub(crate) fn jobs_in_memory(shard: &mut Shard) -> Vec<Unsettled> {
             jobs.extend(group_of(delivery, &groups).map(|it| (it.group.clone(), delivery.message.clone())));
         }
     }
-    let clock = shard.shared.clock();
-    let to_row = |(group, message): (Arc<str>, SharedMessage)| Unsettled {
-        expires_at: records::expiry(&message, clock),
-        message,
-        retained_at: 0,
-        publisher: 0,
-        group: Some((*group).into()),
-    };
-    jobs.into_iter().map(to_row).collect()
+    jobs
 }
 
 /// Takes the jobs that have reached a moving member late, and that its new node may lack.

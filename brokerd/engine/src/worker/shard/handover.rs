@@ -15,6 +15,7 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::parts::groups::handovers::{Handover, MovingJob, StoredJobs, WaitingHandover};
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::reassignments::Deletion;
+use crate::worker::parts::groups::recordings::Recording;
 use crate::worker::parts::groups::redistribution::Activity;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::groups::{Destination, FIRST_HOP_OF_MOVE};
@@ -169,8 +170,19 @@ pub(crate) fn unstored_jobs(shard: &Shard) -> Vec<(Arc<str>, SharedMessage)> {
     jobs
 }
 
+/// Adds the jobs that are on their way to a member, and all that follow them.
+pub(crate) fn start_recording(shard: &mut Shard, recording: &Weak<Recording>) {
+    if let Some(recording) = recording.upgrade() {
+        recording.add(shard.handovers.unconfirmed());
+    }
+    shard.recordings.start(recording.clone());
+}
+
 /// Gives each job to a member. [`finish`] follows once the result and its clones are dropped.
 fn route(shard: &mut Shard, mut handover: Handover) -> Arc<OnDelivered> {
+    if handover.refusals == 0 {
+        shard.recordings.add(&handover.jobs);
+    }
     let number = shard.handovers.next_number();
     let done = shard.on_delivered(move |outcome| Command::HandedOver(number, outcome));
     for job in &mut handover.jobs {
@@ -280,7 +292,7 @@ fn release(shard: &mut Shard, stored: Arc<StoredJobs>) {
 }
 
 fn delete(shard: &mut Shard, stored: StoredJobs) {
-    shard.counters.count(Counter::JobMovesFinished); // a running export may have missed the jobs
+    shard.counters.count(Counter::JobMovesFinished);
     match stored {
         StoredJobs::Nowhere => {}
         StoredJobs::InOutbox(id) | StoredJobs::InFailedRow(id) => shard.delete_routed_row(id),

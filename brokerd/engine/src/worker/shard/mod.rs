@@ -75,6 +75,7 @@ use crate::worker::parts::groups::handovers::Handovers;
 use crate::worker::parts::groups::job_copies::JobCopies;
 use crate::worker::parts::groups::members::GroupMembers;
 use crate::worker::parts::groups::reassignments::Reassignments;
+use crate::worker::parts::groups::recordings::WorkerRecordings;
 use crate::worker::parts::groups::redistribution::Redistribution;
 use crate::worker::parts::indexing::Indexing;
 use crate::worker::parts::intake::Intake;
@@ -136,6 +137,7 @@ pub(crate) struct Shard {
     reassignments: Reassignments,
     handovers: Handovers,
     job_copies: JobCopies,
+    recordings: WorkerRecordings,
     message_events: MessageEvents,
     outbox: Outbox,
     uncommitted_rows: UncommittedRows,
@@ -181,6 +183,7 @@ impl Shard {
             reassignments: Reassignments::default(),
             handovers: Handovers::default(),
             job_copies: JobCopies::default(),
+            recordings: WorkerRecordings::default(),
             message_events: MessageEvents::new(),
             outbox: Outbox::new(shared.origin, worker),
             uncommitted_rows: UncommittedRows::new(shared.uncommitted_row_bytes.clone()),

@@ -147,6 +147,12 @@ impl Handovers {
         !self.sent.is_empty()
     }
 
+    /// The jobs that receivers may have, although they have not confirmed them.
+    pub(crate) fn unconfirmed(&self) -> impl Iterator<Item = &MovingJob> {
+        let refused = self.waiting.iter().filter(|waiting| waiting.was_refused()).map(|waiting| &waiting.handover);
+        refused.chain(self.sent.values()).flat_map(|handover| &handover.jobs)
+    }
+
     pub(crate) fn awaits_replica(&self) -> bool {
         !self.unreplicated.is_empty()
     }

@@ -5,4 +5,5 @@ pub(crate) mod job_copies;
 pub(crate) mod job_key;
 pub(crate) mod members;
 pub(crate) mod reassignments;
+pub(crate) mod recordings;
 pub(crate) mod redistribution;
