@@ -158,7 +158,9 @@ impl<'a> Exporter<'a> {
             match self.write_part(&node, self.recording.question(RecordingStep::Finish), true).await {
                 Ok(part) => is_complete &= !part.is_unsettled,
                 // The node may have stopped. The next pass decides whether the export can do without it.
-                Err(Failure::Partial(_)) if self.bytes == before => is_complete = false,
+                Err(Failure::Partial(_) | Failure::Unreachable(_) | Failure::NotFound(_)) if self.bytes == before => {
+                    is_complete = false;
+                }
                 Err(failure) => return Err(failure),
             }
         }
