@@ -464,7 +464,10 @@ async fn stop_records_last_jobs_only_if_it_has_some_that_no_replica_gets() {
     ] {
         let directory = tempfile::tempdir().unwrap();
         let handoff = idle_node(directory.path()).await;
-        handoff.update(|state| state.role = role);
+        handoff.update(|state| {
+            state.role = role;
+            state.saved.view = Some(view());
+        });
         internal::replicate_last_jobs(&handoff, has_jobs).await;
         assert_eq!(handoff.state.lock().saved.has_unreplicated_jobs, is_recorded, "{role:?}");
     }

@@ -5,7 +5,7 @@ use mqtt::Message;
 use store::{Note, Receipts, Receiver, Settings, Store};
 use tokio::sync::Semaphore;
 
-use super::slow_store::{LINK_UP, REFUSES_ALL, SlowBackend};
+use super::slow_store::{DISK_FAILED, LINK_UP, SlowBackend};
 use super::*;
 use crate::worker::shard::handover;
 
@@ -56,8 +56,8 @@ fn imported_session_gets_only_missing_messages() {
 
 /// The round deletes the former row of a replayed job, whatever became of the new one.
 #[test]
-fn job_whose_row_was_refused_outlives_a_stop_and_a_fence() {
-    for (link, in_memory) in [(LINK_UP, 0), (REFUSES_ALL, 1)] {
+fn job_whose_row_has_failed_outlives_a_stop_and_a_fence() {
+    for (link, in_memory) in [(LINK_UP, 0), (DISK_FAILED, 1)] {
         let backend = SlowBackend { link: Arc::new(link.into()), ..SlowBackend::new(Arc::new(Semaphore::new(1))) };
         let node = Node::with_store(Arc::new(Store::embedded(Arc::new(backend), Settings::default()).unwrap()));
         node.call(0, |shard| (shard.turn.service, shard.turn.may_route) = (Service::Paused, false));

@@ -38,7 +38,7 @@ pub(super) const DROPS_REQUESTS: u8 = 1;
 /// Requests arrive, but answers do not.
 pub(super) const DROPS_RESPONSES: u8 = 2;
 /// Each commit fails for good.
-pub(super) const REFUSES_ALL: u8 = 3;
+pub(super) const DISK_FAILED: u8 = 3;
 
 #[async_trait]
 impl Backend for SlowBackend {
@@ -52,8 +52,8 @@ impl Backend for SlowBackend {
         if link == DROPS_REQUESTS {
             return unknown;
         }
-        if link == REFUSES_ALL {
-            return Err(StoreError::Refused("the disk has failed".into()));
+        if link == DISK_FAILED {
+            return Err(StoreError::Down("the disk has failed".into()));
         }
         let outcomes = self.inner.apply(batches, is_durable).await;
         if link == DROPS_RESPONSES { unknown } else { outcomes }
