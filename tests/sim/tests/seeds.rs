@@ -82,6 +82,18 @@ fn fan_out_overtakes_no_message_that_waits_for_a_partition_log() {
     assert_guarantees_in(StoryFamily::Partition, 47..48, situation);
 }
 
+/// The member's former node waits for the isolated one, and so deletes the session only with its timer.
+#[test]
+fn member_that_moves_just_before_a_partition_gets_its_late_jobs_once() {
+    let situation = logs_in_order(&[
+        "connects to n3 client=\"member\"",
+        "publishes message 14 client=\"qos2\"",
+        "fault: Isolation n1 11.",
+        "is accepted by n3 client=\"member\"",
+    ]);
+    assert_guarantees_in(StoryFamily::Partition, 443..444, situation);
+}
+
 #[test]
 fn message_published_on_a_rejoining_node_arrives_once() {
     assert_guarantees_in(

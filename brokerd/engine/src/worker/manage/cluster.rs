@@ -77,6 +77,10 @@ impl LocalSessions for Workers {
     }
 
     fn let_go(&self, client_id: &Arc<str>, epoch: Epoch) -> Boxed<'_, ()> {
+        // A silent node may have used up the caller's time. The session's timer must then not repeat its last jobs.
+        let moved = client_id.clone();
+        let confirm = move |shard: &mut Shard| shard.takeovers_mut().confirm_last_page(&moved, epoch);
+        drop(self.call_paced(self.worker_of(client_id), confirm));
         Box::pin(self.await_departure(client_id.clone(), epoch))
     }
 

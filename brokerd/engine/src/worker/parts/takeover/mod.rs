@@ -185,6 +185,16 @@ impl Takeovers {
         now.since(leaving.since)
     }
 
+    /// The new owner has asked for the deletion of the session, so it has also stored the last page.
+    pub(crate) fn confirm_last_page(&mut self, client_id: &str, epoch: Epoch) {
+        if let Some(leaving) = self.departures.get_mut(client_id)
+            && leaving.is_confirmed
+            && leaving.fetchers.contains(&epoch)
+        {
+            leaving.fetched_seq = u64::MAX;
+        }
+    }
+
     pub(crate) fn fetched_seq(&self, client_id: &str) -> Option<u64> {
         self.departures.get(client_id).map(|leaving| leaving.fetched_seq)
     }
