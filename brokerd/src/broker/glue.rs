@@ -45,6 +45,12 @@ impl Nodes for Membership {
 
     fn leave(&self) -> Boxed<'_, Result<(), String>> {
         Box::pin(async {
+            if let Some((node, count)) = brokerd_cluster::internal::down_peer_with_queue(&self.cluster) {
+                return Err(format!(
+                    "the cluster would lose the {count} messages that this node keeps for `{node}`, which is down: start \
+                     that node, or accept the loss with `brokerctl cluster force-leave {node}`"
+                ));
+            }
             let handoff = self.handoff.as_ref().filter(|_| self.cluster.members().len() > 1);
             if let Some(handoff) = handoff {
                 self.cluster.claims().take_wills_along().await;

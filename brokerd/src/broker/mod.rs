@@ -87,7 +87,7 @@ pub struct Broker {
     access: Access,
     workers: Workers,
     store: Option<Arc<Store>>,
-    data: Arc<DataDir>,
+    peer_queues: Arc<peer_queues::QueueFile>,
     tasks: TaskTracker,
     upkeep: CancellationToken,
     drain: Drain,

@@ -1,53 +1,102 @@
-//! The file that keeps the queues for peers from an orderly stop to the next start.
+//! The file that keeps the queues for peers from an orderly stop until these peers have the messages.
 
 use std::io::ErrorKind;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context;
-use brokerd_base::blocking;
-use brokerd_base::datadir::DataDir;
+use brokerd_base::datadir::{self, DataDir};
 use brokerd_base::internal::write_data_file;
+use brokerd_base::{blocking, boxed};
 use brokerd_cluster::Cluster;
-use brokerd_cluster::internal::{SavedQueues, restore_queues, save_queues};
+use brokerd_cluster::internal::{RestoredQueues, SavedQueues, restore_queues, save_queues};
 use store::{Store, Survives};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 const FILE: &str = "peer-queues.brokerd";
 
-pub(super) async fn save(cluster: &Cluster, data: &Arc<DataDir>, store: Option<&Store>) {
-    let Some(SavedQueues { bytes, count, .. }) = save_queues(cluster) else { return };
-    if store.is_none_or(|store| store.caps().survives == Survives::Nothing) {
-        return tracing::warn!(
-            count,
-            "messages for absent nodes end with this node: set persistence.backend to keep them"
-        );
-    }
-    let data = data.clone();
-    let write = move || match write_data_file(&data, FILE, &bytes) {
-        Ok(()) => tracing::warn!(count, "stored messages for absent nodes: start this node again, and keep its data"),
-        Err(error) => {
-            let _ = std::fs::remove_file(data.path().join(format!("{FILE}.new"))); // it would keep the disk full
-            tracing::error!(%error, lost = count, "messages for absent nodes end with this node");
-        }
-    };
-    let _ = blocking(write).await; // a panic has its own log line
+pub(super) struct QueueFile {
+    data: Arc<DataDir>,
+    /// Whether the queues in memory include those of the file.
+    is_restored: AtomicBool,
 }
 
-/// Deletes the file, because the next orderly stop saves what is still queued.
-pub(super) fn restore(cluster: &Cluster, data: &DataDir) -> anyhow::Result<()> {
-    let path = data.path().join(FILE);
-    let bytes = match std::fs::read(&path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        read => read.with_context(|| format!("cannot read `{}`", path.display()))?,
-    };
-    match restore_queues(cluster, bytes) {
-        Ok(count) => {
-            tracing::info!(count, "restored messages for other nodes");
-            std::fs::remove_file(&path).with_context(|| format!("cannot delete `{}`", path.display()))
+impl QueueFile {
+    pub(super) fn new(data: Arc<DataDir>) -> Arc<Self> {
+        Arc::new(Self { data, is_restored: AtomicBool::new(false) })
+    }
+
+    fn path(&self, suffix: &str) -> PathBuf {
+        self.data.path().join(format!("{FILE}{suffix}"))
+    }
+
+    pub(super) fn restore(
+        self: &Arc<Self>,
+        cluster: &Cluster,
+        tasks: &TaskTracker,
+        stop: CancellationToken,
+    ) -> anyhow::Result<()> {
+        let path = self.path("");
+        match std::fs::read(&path).map(|bytes| restore_queues(cluster, bytes)) {
+            Ok(Ok(restored)) => {
+                tracing::info!(count = restored.count(), "restored messages for other nodes");
+                tasks.spawn(boxed(self.clone().delete_finished(restored, stop)));
+            }
+            Ok(Err(error)) => {
+                let aside = self.path(".corrupt");
+                tracing::error!(%error, renamed_to = %aside.display(), "cannot restore the messages for other nodes");
+                std::fs::rename(&path, &aside).with_context(|| format!("cannot rename `{}`", path.display()))?;
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(error).with_context(|| format!("cannot read `{}`", path.display())),
         }
-        Err(error) => {
-            let aside = data.path().join(format!("{FILE}.corrupt"));
-            tracing::error!(%error, renamed_to = %aside.display(), "cannot restore the messages for other nodes");
-            std::fs::rename(&path, &aside).with_context(|| format!("cannot rename `{}`", path.display()))
+        self.is_restored.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    async fn delete_finished(self: Arc<Self>, mut restored: RestoredQueues, stop: CancellationToken) {
+        while let Some(rest) = stop.run_until_cancelled(restored.next_finished()).await {
+            let Some(rest) = rest else { return self.delete() };
+            if let Err(error) = self.write(rest).await {
+                tracing::warn!(%error, "cannot delete delivered messages for other nodes: a crash would repeat them");
+            }
+        }
+    }
+
+    /// Call this after the cluster has stopped.
+    pub(super) async fn save(self: &Arc<Self>, cluster: &Cluster, store: Option<&Store>) {
+        if !self.is_restored.load(Ordering::Acquire) {
+            return; // the node has accepted no client
+        }
+        let Some(SavedQueues { bytes, count, .. }) = save_queues(cluster) else { return self.delete() };
+        if store.is_none_or(|store| store.caps().survives == Survives::Nothing) {
+            tracing::warn!(count, "messages for absent nodes end with this node: set persistence.backend to keep them");
+            return;
+        }
+        match self.write(bytes).await {
+            Ok(()) => {
+                tracing::warn!(count, "stored messages for absent nodes: start this node again, and keep its data")
+            }
+            Err(error) => tracing::error!(%error, count, "cannot store the messages for absent nodes"),
+        }
+    }
+
+    async fn write(self: &Arc<Self>, bytes: Vec<u8>) -> anyhow::Result<()> {
+        let this = self.clone();
+        let write = move || -> Result<(), datadir::Error> {
+            // Half a file would keep the disk full.
+            write_data_file(&this.data, FILE, &bytes).inspect_err(|_| drop(std::fs::remove_file(this.path(".new"))))
+        };
+        Ok(blocking(write).await??)
+    }
+
+    fn delete(&self) {
+        if let Err(error) = std::fs::remove_file(self.path(""))
+            && error.kind() != ErrorKind::NotFound
+        {
+            tracing::warn!(%error, file = FILE, "cannot delete delivered messages: the next start repeats them");
         }
     }
 }

@@ -6,7 +6,7 @@ use brokerd_base::registry::ClusterRegistry;
 use brokerd_engine::internal::has_saved_jobs;
 use brokerd_handoff::internal::replicate_last_jobs;
 
-use super::{Broker, STOP_DEADLINE, peer_queues, persistence};
+use super::{Broker, STOP_DEADLINE, persistence};
 
 impl Broker {
     /// Drains clients and their sessions to other nodes, if there are any. It takes longer than `limit` only while sessions
@@ -73,7 +73,7 @@ impl Broker {
             }
         }
         if let Some(cluster) = &self.cluster {
-            peer_queues::save(cluster, &self.data, self.store.as_deref()).await;
+            self.peer_queues.save(cluster, self.store.as_deref()).await;
         }
     }
 }

@@ -24,6 +24,7 @@ use super::checkup::Checkup;
 use super::import::Importer;
 use super::import::at_start::PendingImport;
 use super::late_clock::LateClock;
+use super::peer_queues::QueueFile;
 use super::ready::NodeStatus;
 use super::reload::{ReloadTargets, Reloader};
 use super::rule_engine::{self, Rules};
@@ -98,7 +99,7 @@ pub(super) async fn start(
         access: base.access.clone(),
         workers: base.workers.clone(),
         store: base.store.clone(),
-        data: base.data.clone(),
+        peer_queues: QueueFile::new(base.data.clone()),
         tasks,
         upkeep: features.upkeep.clone(),
         drain: features.drain.clone(),
@@ -310,7 +311,7 @@ async fn catch_up(
 ) -> anyhow::Result<()> {
     broker.join().await?;
     if let Some(cluster) = &broker.cluster {
-        super::peer_queues::restore(cluster, &base.data)?;
+        broker.peer_queues.restore(cluster, &broker.tasks, features.upkeep.clone())?;
     }
     if let Some(import) = unfinished_import {
         import.finish(&features.importer).await?;

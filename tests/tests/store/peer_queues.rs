@@ -5,6 +5,7 @@ use tests::cluster::{Cluster, wait_for_states};
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, PublishOut, property_u32};
 use tests::raw::Raw;
+use tests::wait::{MAX_WAIT, eventually};
 
 const MESSAGE_EXPIRY_INTERVAL: u8 = 0x02;
 
@@ -43,6 +44,8 @@ async fn messages_for_a_down_node_outlive_stops_in_order() {
     publish(stopping, 0..100).await;
     stopping.terminate().await;
     stopping.restart().await;
+    stopping.kill9();
+    stopping.restart().await;
     // This process has never had the routes of the other node.
     publish(stopping, 100..200).await;
     stopping.terminate().await;
@@ -50,7 +53,9 @@ async fn messages_for_a_down_node_outlive_stops_in_order() {
     stopping.restart().await;
     assert_both_get(down, 200).await;
 
-    stopping.terminate().await;
+    let file = stopping.data_dir().join("peer-queues.brokerd");
+    eventually(MAX_WAIT, "the file is gone", async || if file.exists() { Err(stopping.log()) } else { Ok(()) }).await;
+    stopping.kill9();
     stopping.restart().await;
     publish(stopping, 0..1).await;
     assert_both_get(down, 1).await;
@@ -83,4 +88,15 @@ async fn damaged_file_of_queues_is_set_aside() {
     tokio::join!(down.restart(), stopping.restart());
     assert!(stopping.log().contains("cannot restore the messages for other nodes"));
     assert!(stopping.data_dir().join("peer-queues.brokerd.corrupt").exists() && !file.exists());
+}
+
+#[tokio::test]
+async fn node_with_messages_for_a_down_node_cannot_leave() {
+    let cluster = pair_with_down_node(|node| node).await;
+    publish(&cluster.nodes[1], 0..3).await;
+    let ctl = cluster.nodes[1].ctl();
+    let refused = ctl.run(&["cluster", "leave"]).await;
+    assert!(refused.stderr.contains("keeps for `n1`, which is down"), "{}", refused.stderr);
+    ctl.run(&["cluster", "force-leave", "n1"]).await.ok();
+    ctl.run(&["cluster", "leave"]).await.ok();
 }

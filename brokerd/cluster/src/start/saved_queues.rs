@@ -2,6 +2,7 @@
 //! is down, and nobody else has them. `docs/contributing/store-format.md` describes the bytes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use brokerd_base::router::{Forward, Outbound, PeerSet, Share};
 use bytes::Bytes;
@@ -12,10 +13,13 @@ use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
 use super::Cluster;
 use crate::members::core::Core;
+use crate::members::peer::Peer;
 use crate::messages::inbound;
 use crate::messages::queue::ReleaseOutcome;
 
 const VERSION: u8 = 1;
+/// A crash repeats the restored messages that a peer has confirmed within this time.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(PartialEq, prost::Message)]
 struct Queues {
@@ -41,6 +45,42 @@ pub struct SavedQueues {
     pub count: usize,
 }
 
+/// The saved queues that their peers have not confirmed yet.
+pub struct RestoredQueues {
+    core: Arc<Core>,
+    saved: Queues,
+    /// For each saved queue, its peer and the position after its last message. `None` if the peer is no member.
+    ends: Vec<Option<(Arc<Peer>, u64)>>,
+}
+
+impl RestoredQueues {
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.saved.queues.iter().map(|queue| queue.messages.len()).sum()
+    }
+
+    /// Completes when a peer has confirmed its messages, or a limit or an operator has dropped them. Returns the bytes of
+    /// the other queues, if there are any.
+    pub async fn next_finished(&mut self) -> Option<Vec<u8>> {
+        loop {
+            if let Some(place) = self.ends.iter().position(|end| self.is_finished(end.as_ref())) {
+                self.ends.remove(place);
+                self.saved.queues.remove(place);
+                break;
+            }
+            if self.ends.is_empty() {
+                break;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        (!self.ends.is_empty()).then(|| self.saved.to_bytes())
+    }
+
+    fn is_finished(&self, end: Option<&(Arc<Peer>, u64)>) -> bool {
+        end.is_none_or(|(peer, end)| self.core.hot.with_queue(peer.slot, |queue| queue.is_acked_up_to(*end)).0)
+    }
+}
+
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it is damaged, or was written by a later version")]
 #[non_exhaustive]
@@ -63,6 +103,16 @@ impl Queues {
         }
         Self::decode(bytes.slice(1..content.len())).ok()
     }
+}
+
+/// A peer that is down, and the number of acknowledged messages that this node keeps for it.
+#[must_use]
+pub fn down_peer_with_queue(cluster: &Cluster) -> Option<(String, u64)> {
+    let core = &cluster.shared.core;
+    let down = core.all_peers().into_iter().filter(|peer| core.hot.peers_expected_back().contains(peer.slot));
+    let mut depths =
+        down.map(|peer| (peer.name.to_string(), core.hot.with_queue(peer.slot, |queue| queue.depth().0).0));
+    depths.find(|(_, count)| *count > 0)
 }
 
 /// Call this after the workers and the links have stopped. `None` if no peer lacks an acknowledged message.
@@ -92,26 +142,22 @@ pub fn save_queues(cluster: &Cluster) -> Option<SavedQueues> {
     (count > 0).then(|| SavedQueues { bytes: Queues { saved_at: clock.wall, queues }.to_bytes(), count })
 }
 
-/// Queues the messages of [`save_queues`] again, and returns their number. Call this after the node has joined, and before
-/// it accepts clients.
+/// Queues the messages of [`save_queues`] again. Call this after the node has joined, and before it accepts clients.
 ///
 /// # Errors
 /// Nothing is queued then.
-pub fn restore_queues(cluster: &Cluster, bytes: Vec<u8>) -> Result<usize, DamagedQueues> {
-    let core = &cluster.shared.core;
+pub fn restore_queues(cluster: &Cluster, bytes: Vec<u8>) -> Result<RestoredQueues, DamagedQueues> {
+    let core = cluster.shared.core.clone();
     let saved = Queues::from_bytes(&bytes.into()).ok_or(DamagedQueues)?;
     let clock = core.parts.time.read();
     let elapsed = clock.wall.saturating_sub(saved.saved_at);
     let mut queues = Vec::new();
-    for PeerQueue { peer, messages } in saved.queues {
-        let restored = messages.into_iter().map(|message| to_outbound(core, message, elapsed, clock.now));
+    for PeerQueue { peer, messages } in &saved.queues {
+        let restored = messages.iter().map(|message| to_outbound(&core, message.clone(), elapsed, clock.now));
         queues.push((peer, restored.collect::<Option<Vec<_>>>().ok_or(DamagedQueues)?));
     }
-    let count = queues.iter().map(|(_, messages)| messages.len()).sum();
-    for (peer, messages) in queues {
-        enqueue(core, &peer, messages);
-    }
-    Ok(count)
+    let ends = queues.into_iter().map(|(peer, messages)| enqueue(&core, peer, messages)).collect();
+    Ok(RestoredQueues { core, saved, ends })
 }
 
 fn to_outbound(core: &Core, mut saved: peer::Message, elapsed: u64, now: Time) -> Option<Outbound> {
@@ -133,11 +179,14 @@ fn to_outbound(core: &Core, mut saved: peer::Message, elapsed: u64, now: Time) -
     Some(Outbound { message, ticket: None, share: Some(Arc::new(share)), retained_at: 0 })
 }
 
-fn enqueue(core: &Core, name: &str, mut messages: Vec<Outbound>) {
+/// Returns the peer, and the position of its queue after these messages.
+fn enqueue(core: &Core, name: &str, mut messages: Vec<Outbound>) -> Option<(Arc<Peer>, u64)> {
     let known = core.hot.up_peers().union(core.hot.peers_expected_back());
     if let Some(peer) = core.peer(name).filter(|peer| known.contains(peer.slot)) {
         core.hot.with_queue(peer.slot, |queue| queue.expect_backlog(messages.len()));
-        return core.forward(peer.slot, &mut messages);
+        core.forward(peer.slot, &mut messages);
+        let (end, _) = core.hot.with_queue(peer.slot, |queue| queue.position());
+        return Some((peer, end));
     }
     let mut released = ReleaseOutcome::default();
     for outbound in messages {
@@ -151,6 +200,7 @@ fn enqueue(core: &Core, name: &str, mut messages: Vec<Outbound>) {
         );
     }
     core.settle_released(released);
+    None
 }
 
 #[cfg(test)]

@@ -114,6 +114,15 @@ async fn killed_node_starts_and_recovers_after_another_program_took_the_last_byt
 
 #[tokio::test]
 async fn new_member_gets_the_backlog_that_fills_the_disk() {
+    assert_member_gets_the_backlog(Connect::v5("member").persistent()).await;
+}
+
+#[tokio::test]
+async fn clean_member_gets_the_backlog_that_fills_the_disk() {
+    assert_member_gets_the_backlog(Connect::v5("member")).await;
+}
+
+async fn assert_member_gets_the_backlog(connect: Connect) {
     let Some(volume) = Volume::mount() else { return };
     let node = Node::start(volume.options().set("persistence.queue_bytes", "1GiB")).await;
     let mut offline = viewer(&node, 0).await;
@@ -125,7 +134,7 @@ async fn new_member_gets_the_backlog_that_fills_the_disk() {
         count += 1;
         assert!(count < 1000, "the disk never fills");
     }
-    let mut member = viewer(&node, 1).await;
+    let mut member = Raw::connect(node.mqtt(), &connect).await;
     member.send(&subscribe(Version::V5, 1, &[("$share/g/pictures/+", 1)])).await;
     let mut missing: BTreeSet<_> = (0..count).map(|number| format!("pictures/{number}")).collect();
     while !missing.is_empty() {
@@ -447,5 +456,40 @@ async fn archive_has_the_jobs_that_wait_for_a_full_disk() {
     let mut missing: BTreeSet<_> = (0..JOBS).map(|number| format!("pictures/{number}")).collect();
     while !missing.is_empty() {
         missing.remove(&successor.receive().await.topic);
+    }
+}
+
+#[tokio::test]
+async fn backlog_stays_stored_if_the_disk_of_a_clean_member_is_full() {
+    const JOBS: usize = 150;
+    let Some(volume) = Volume::mount() else { return };
+    let mut cluster = cluster_on(&[&volume], 2, |node| node.set("persistence.replicas", "0")).await;
+    let [full, source] = &mut cluster.nodes[..] else { unreachable!() };
+    let mut stored = viewer(source, 0).await;
+    stored.subscribe("$share/g/pictures/+", 1).await;
+    stored.send(tests::packet::DISCONNECT).await;
+    while stored.next_packet().await.is_some() {}
+    let mut camera = Raw::connect(source.mqtt(), &Connect::v5("camera")).await;
+    for number in 0..JOBS {
+        camera.publish(&format!("pictures/{number}"), &vec![0; PICTURE_BYTES], 1).await;
+    }
+    fill_disk(&volume.path, 7 << 20);
+    camera.publish_retained("the stores check after every write", b"x", 1).await;
+    let mut member = Raw::connect(full.mqtt(), &Connect::v5("member")).await;
+    member.subscribe("$share/g/pictures/+", 1).await;
+    eventually(MAX_WAIT, "the full node has returned jobs, or has stored none", async || {
+        let returned = tests::cluster::metric(full, "messages.shared.redispatched").await;
+        let unstored = tests::cluster::metric(full, "messages.shared.moves.unstored").await;
+        if returned + unstored > 0 { Ok(()) } else { Err("neither".to_owned()) }
+    })
+    .await;
+    full.kill9();
+    std::fs::remove_file(volume.path.join("filler")).expect("it is there");
+    full.restart().await;
+
+    let mut stored = viewer(source, 0).await;
+    let mut missing: BTreeSet<_> = (0..JOBS).map(|number| format!("pictures/{number}")).collect();
+    while !missing.is_empty() {
+        missing.remove(&stored.receive().await.topic);
     }
 }

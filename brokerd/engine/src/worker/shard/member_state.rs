@@ -50,9 +50,12 @@ impl Shard {
         }
         let space = space_for_moves(self);
         let entry = self.sessions.at(slot)?;
-        // Only a connected member can free the reserve of a full disk again.
-        let lacks_store = entry.sid().is_some() && space.is_some_and(|bytes| bytes == 0 || entry.conn.is_none());
         let limits = queue_limits(&self.shared, entry);
+        let lacks_store = space.is_some_and(|bytes| match entry.sid() {
+            // Only a connected member can free the reserve of a full disk again.
+            Some(_) => bytes == 0 || entry.conn.is_none(),
+            None => bytes < self.job_copies.needed_space(),
+        });
         let update = self.members.update(slot, entry, limits, lacks_store)?;
         if update.has_changed {
             for Granted { filter, options, .. } in entry.session.shared_subscriptions() {

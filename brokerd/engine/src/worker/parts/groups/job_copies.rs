@@ -43,6 +43,9 @@ impl SafeJobs {
 pub(crate) struct JobCopies {
     unwritten: UnwrittenCopies,
     running_writes: usize,
+    /// The bytes that were added since no write ran, and those of the last job.
+    pending_bytes: usize,
+    last_bytes: usize,
     written: Vec<WrittenCopies>,
     has_timer: bool,
 }
@@ -50,6 +53,8 @@ pub(crate) struct JobCopies {
 impl JobCopies {
     /// Returns whether the caller has to start a write.
     pub(crate) fn add(&mut self, group: Arc<str>, job: SharedMessage, receipt: Option<&Arc<OnDelivered>>) -> bool {
+        self.last_bytes = job.heap_size();
+        self.pending_bytes += self.last_bytes;
         let UnwrittenCopies { jobs, receipts } = &mut self.unwritten;
         jobs.push((group, job));
         receipts.extend(receipt.cloned());
@@ -65,6 +70,14 @@ impl JobCopies {
     pub(crate) fn end_write(&mut self, written: Option<WrittenCopies>) {
         self.running_writes -= 1;
         self.written.extend(written);
+        if !self.is_writing() {
+            self.pending_bytes = 0;
+        }
+    }
+
+    /// The disk space that a further job like the last one needs. Without copies it is 0, because waiting would free none.
+    pub(crate) const fn needed_space(&self) -> usize {
+        if self.is_empty() { 0 } else { self.pending_bytes + self.last_bytes }
     }
 
     pub(crate) const fn is_writing(&self) -> bool {
