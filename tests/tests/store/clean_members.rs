@@ -118,3 +118,33 @@ async fn finished_jobs_leave_the_store() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn backlog_of_a_session_that_is_resumed_without_expiry_outlives_a_crash() {
+    let run = async |backend, options| {
+        let store = StoreServer::start(backend);
+        let mut node = Node::start(store.options(options)).await;
+        let mut members = Vec::new();
+        for id in ["stored", "resumes"] {
+            let mut member = Raw::connect(node.mqtt(), &Connect::v5(id).persistent()).await;
+            member.subscribe(GROUP, 1).await;
+            members.push(member);
+        }
+        Raw::connect(node.mqtt(), &Connect::v5("publisher")).await.publish_numbers("jobs", 0..JOBS).await;
+        for mut member in members {
+            member.send(tests::packet::DISCONNECT).await;
+            while member.next_packet().await.is_some() {}
+        }
+        let connect = Connect { clean: false, ..Connect::v5("resumes") };
+        let (mut resumed, connack) = Raw::connect_with_ack(node.mqtt(), &connect).await;
+        assert!(connack.session_present);
+        resumed.expect_publish().await;
+        node.restart().await;
+        receive_all(&node).await;
+    };
+    tokio::join!(
+        run(Backend::Disk, NodeOptions::single("n")),
+        run(Backend::Disk, NodeOptions::clustered("n", &[])),
+        run(Backend::Redis, NodeOptions::single("n"))
+    );
+}

@@ -100,3 +100,20 @@ async fn node_with_messages_for_a_down_node_cannot_leave() {
     ctl.run(&["cluster", "force-leave", "n1"]).await.ok();
     ctl.run(&["cluster", "leave"]).await.ok();
 }
+
+#[tokio::test]
+async fn export_needs_a_stopped_node_that_has_messages_for_others() {
+    let mut cluster = pair_with_down_node(|node| node).await;
+    let seeds = [cluster.nodes[1].cluster()];
+    let options = NodeOptions::clustered("n3", &seeds).set("persistence.backend", "disk");
+    let third = Node::start(options.set("persistence.replicas", "0")).await;
+    publish(&cluster.nodes[1], 0..3).await;
+    cluster.nodes[1].terminate().await;
+    let directory = tempfile::tempdir().unwrap();
+    eventually(MAX_WAIT, "the export misses n2", async || {
+        let answer = third.ctl().run(&["data", "export", directory.path().join("backup").to_str().unwrap()]).await;
+        assert!(!answer.stderr.contains("stopped without sessions"), "{}", answer.stderr);
+        if answer.stderr.contains("force-leave n2") { Ok(()) } else { Err(answer.stderr) }
+    })
+    .await;
+}

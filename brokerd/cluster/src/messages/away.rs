@@ -62,9 +62,12 @@ impl Queue {
         self.sent.iter().flat_map(|sent| &sent.messages).chain(&self.waiting)
     }
 
-    /// Makes the peer acknowledge the next `count` messages, although no publisher waits for them.
-    pub(crate) fn expect_backlog(&mut self, count: usize) {
-        self.backlog_to = self.position() + count as u64;
+    /// Adds messages that were accepted before a restart, whatever the limits are now. The peer has to acknowledge them.
+    /// Returns the position after them.
+    pub(crate) fn push_backlog(&mut self, messages: &mut Vec<Outbound>) -> u64 {
+        self.push(messages);
+        self.backlog_to = self.position();
+        self.backlog_to
     }
 
     /// Ends offline mode. The peer has to acknowledge the messages that were queued meanwhile.
@@ -171,6 +174,19 @@ mod tests {
         queue.leave_offline_mode();
         assert!(queue.is_congested(), "until it has caught up");
         assert_eq!(drain_frames(&mut queue).len() as u64, 20 - released.lost);
+    }
+
+    #[test]
+    fn restored_messages_ignore_the_limit() {
+        let mut queue = Queue::new(100);
+        queue.enter_offline_mode(100);
+        let restored = (1..=20).map(|token| Outbound { ticket: None, ..outbound(token, Qos::AtLeastOnce) });
+        let end = queue.push_backlog(&mut restored.collect());
+        queue.leave_offline_mode();
+        assert_eq!(drain_frames(&mut queue).len(), 20);
+        assert!(!queue.is_acked_up_to(end));
+        queue.on_ack(&ForwardAck { up_to: queue.number, ..ForwardAck::default() });
+        assert!(queue.is_acked_up_to(end));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::router::{Forward, Outbound, PeerSet, Share};
+use brokerd_base::router::{Outbound, PeerSet, Share};
 use bytes::Bytes;
 use mqtt::{Qos, Time};
 use prost::Message as _;
@@ -181,12 +181,15 @@ fn to_outbound(core: &Core, mut saved: peer::Message, elapsed: u64, now: Time) -
 
 /// Returns the peer, and the position of its queue after these messages.
 fn enqueue(core: &Core, name: &str, mut messages: Vec<Outbound>) -> Option<(Arc<Peer>, u64)> {
-    let known = core.hot.up_peers().union(core.hot.peers_expected_back());
-    if let Some(peer) = core.peer(name).filter(|peer| known.contains(peer.slot)) {
-        core.hot.with_queue(peer.slot, |queue| queue.expect_backlog(messages.len()));
-        core.forward(peer.slot, &mut messages);
-        let (end, _) = core.hot.with_queue(peer.slot, |queue| queue.position());
-        return Some((peer, end));
+    if let Some(peer) = core.peer(name) {
+        let (end, _) = core.hot.with_queue(peer.slot, |queue| {
+            let is_member = core.hot.up_peers().union(core.hot.peers_expected_back()).contains(peer.slot);
+            is_member.then(|| queue.push_backlog(&mut messages))
+        });
+        if let Some(end) = end {
+            core.hot.queue_notify(peer.slot).notify_one();
+            return Some((peer, end));
+        }
     }
     let mut released = ReleaseOutcome::default();
     for outbound in messages {

@@ -19,8 +19,8 @@ use crate::worker::parts::takeover::claims::{default_claim, holder_of};
 use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::Shard;
 use crate::worker::shard::route::is_bridge_status;
+use crate::worker::shard::{Shard, handover};
 
 impl Shard {
     /// Returns the session's slot, or `None` if a later CONNECT with the same client id came first, or the session has just ended.
@@ -96,7 +96,7 @@ impl Shard {
         self.set_quota(slot);
         let version = negotiated.version;
         let needs_review = resumed.is_some() && self.authorizer.policy().restricts_subscribers();
-        self.set_persistent(slot, place, negotiated.session_expiry > 0);
+        let stored_jobs = self.set_persistent(slot, place, negotiated.session_expiry > 0);
         self.step_session(slot, |session, limits, now, out| {
             out.promises = promises;
             codec::connack(&mut out.wire, version, &connack, limit);
@@ -118,6 +118,9 @@ impl Shard {
         self.arm_timer(slot);
         self.log().connected(slot, resumed.is_some());
         self.publish_connected(slot);
+        if let Some(jobs) = stored_jobs {
+            handover::send(self, jobs);
+        }
         Some(slot)
     }
 

@@ -7,8 +7,10 @@ use brokerd_base::router::OnDelivered;
 use mqtt::message::SharedMessage;
 
 use crate::worker::mailbox::command::{Command, Task};
+use crate::worker::parts::groups::handovers::Handover;
 use crate::worker::parts::groups::job_copies::{UnwrittenCopies, WrittenCopies};
-use crate::worker::shard::Shard;
+use crate::worker::sessions::table::Slot;
+use crate::worker::shard::{Shard, reassign};
 
 /// A crash repeats the jobs that were finished within this time. Each check visits all copies.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,6 +28,15 @@ pub(super) fn store_copy(
         shard.shared.mailboxes.get(shard.worker).spawn(Task::WriteJobCopies);
     }
     job
+}
+
+/// Takes the jobs of a stored session that is resumed without an expiry interval, and so leaves the store. They get their
+/// copies like any jobs that move to such a member.
+pub(super) fn take_stored_jobs(shard: &mut Shard, slot: Slot) -> Option<Handover> {
+    shard.sessions.at(slot)?.sid()?;
+    let groups = reassign::all_memberships(shard, slot);
+    let left = shard.take_undelivered(slot, groups, true);
+    reassign::prepare(shard, slot, left)
 }
 
 pub(crate) fn begin_write(shard: &mut Shard) -> UnwrittenCopies {

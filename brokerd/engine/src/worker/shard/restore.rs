@@ -14,13 +14,14 @@ use mqtt::{Time, Version};
 use store::{Op, SessionHead, Sid, UnixMillis};
 
 use crate::worker::journal::records::{self, RecordExtras};
+use crate::worker::parts::groups::handovers::Handover;
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::message_history::{self, HistoryState};
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::sessions::unsent_jobs;
 use crate::worker::shard::close::keep_for_claim;
-use crate::worker::shard::{Shard, redistribute};
+use crate::worker::shard::{Shard, clean_members, redistribute};
 
 #[derive(Debug, Default)]
 pub struct Restored {
@@ -189,16 +190,20 @@ impl Shard {
         Some(next)
     }
 
-    /// Stores the session from now on under `place`, or stops storing it.
-    pub(super) fn set_persistent(&mut self, slot: Slot, place: Option<Sid>, is_wanted: bool) {
+    /// Stores the session from now on under `place`, or stops storing it. Send the returned jobs once it has its connection.
+    pub(super) fn set_persistent(&mut self, slot: Slot, place: Option<Sid>, is_wanted: bool) -> Option<Handover> {
         if !is_wanted {
+            let jobs = clean_members::take_stored_jobs(self, slot);
             self.unstore_session(slot);
-        } else if let Some(entry) = self.sessions.at_mut(slot)
+            return jobs;
+        }
+        if let Some(entry) = self.sessions.at_mut(slot)
             && place.is_some()
         {
             entry.session.keep(true);
             self.sessions.set_sid(slot, place);
         }
+        None
     }
 
     /// Handles a session number that the store reserved after the CONNECT had been refused. The claim deleted the
