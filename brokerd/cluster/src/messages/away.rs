@@ -11,7 +11,7 @@ use super::queue::{Queue, ReleaseOutcome, cost};
 impl Queue {
     /// Switches to offline mode: publishers stop waiting. The peer's messages for shared groups go to other members.
     pub(crate) fn enter_offline_mode(&mut self, limit: usize) -> ReleaseOutcome {
-        self.away_limit = Some(limit);
+        self.away_limit = Some(usize::MAX); // the limit applies to new messages only
         let mut released = ReleaseOutcome::default();
         for sent in self.sent.iter_mut().filter(|sent| !sent.is_done) {
             // The peer may have delivered a sent message to a group member. QoS 2 allows no duplicate for another.
@@ -25,6 +25,7 @@ impl Queue {
         self.bytes = self.sent.iter().filter(|sent| !sent.is_done).map(|sent| sent.bytes).sum();
         let mut waiting = std::mem::take(&mut self.waiting).into();
         self.push_while_offline(&mut waiting, &mut released);
+        self.away_limit = Some(limit);
         released
     }
 
@@ -182,6 +183,7 @@ mod tests {
         queue.enter_offline_mode(100);
         let restored = (1..=20).map(|token| Outbound { ticket: None, ..outbound(token, Qos::AtLeastOnce) });
         let end = queue.push_backlog(&mut restored.collect());
+        assert_eq!(queue.enter_offline_mode(100).lost, 0, "as when the peer restarts");
         queue.leave_offline_mode();
         assert_eq!(drain_frames(&mut queue).len(), 20);
         assert!(!queue.is_acked_up_to(end));

@@ -84,7 +84,10 @@ fn send_now(shard: &mut Shard, mut handover: Handover) -> Weak<OnDelivered> {
             wait(shard, WaitingHandover::unsent(handover, shard.turn.now));
             return Weak::new();
         }
-        // The handover keeps the jobs instead. A receipt for its former row would hide a job as a duplicate.
+    }
+    // A job may return to a member that has had it before. Under its former identity, it would count as a duplicate: for the
+    // receipt of its former row, or for the filter of a session that has changed nodes.
+    if handover.refusals == 0 || shard.turn.service.is_replicated() {
         handover.jobs.iter_mut().for_each(|job| shard.assign_id(Arc::make_mut(&mut job.message)));
     }
     let has_stored_copy = !handover.is_only_in_memory()

@@ -2,6 +2,7 @@
 
 use brokerd_base::router::{Outbound, Outcome, PeerSet, PeerSlot, Ticket, Weight};
 use counters::internal::Counter;
+use mqtt::session::internal::undelivered;
 use parking_lot::Mutex;
 use store::{Settings, Store};
 
@@ -173,4 +174,22 @@ fn departed_members_message_waits_for_down_peer() {
     let groups: Vec<_> = peer.0.lock().iter().map(|kept| kept.share.as_ref().unwrap().serve.clone()).collect();
     assert_eq!(groups, [[Arc::from(GROUP)]]);
     assert_eq!(node.metric(Counter::DroppedNoSubscribers), 0);
+}
+
+/// A member that has just changed nodes drops a forwarded message whose identity it knows.
+#[test]
+fn job_returns_to_a_member_under_a_new_identity() {
+    let node = Node::with_store(memory());
+    let [first, second] = ["leaver", "other"].map(|prefix| node.client_id_on_worker(1, prefix));
+    let job_of = |id| node.with_entry(id, |entry| undelivered(&entry.session).next().map(|it| it.message.id)).flatten();
+    let leaver = member(&node, 1);
+    let before = job_of(first).unwrap();
+    let mut other = node.client(Connect { client_id: second, ..Connect::persistent(V5) });
+    other.subscribe(GROUP, 1);
+    drop(leaver);
+    node.wait_until("the other member has the job", || job_of(second).is_some());
+    let _returned = node.client(Connect { client_id: first, ..Connect::persistent(V5) });
+    drop(other);
+    node.wait_until("the job is back", || job_of(first).is_some());
+    assert_ne!(job_of(first), Some(before));
 }
