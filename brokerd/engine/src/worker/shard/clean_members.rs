@@ -12,8 +12,10 @@ use crate::worker::parts::groups::job_copies::{UnwrittenCopies, WrittenCopies};
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, reassign};
 
-/// A crash repeats the jobs that were finished within this time. Each check visits all copies.
+/// A crash repeats the jobs that were finished within this time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// A larger backlog needs several checks. Otherwise their cost would grow with the square of its size.
+const COPIES_PER_CHECK: usize = 16_384;
 
 /// Returns the job that the member has to get. `done` waits for the stored copy.
 #[cold]
@@ -59,17 +61,17 @@ pub(super) fn check(shard: &mut Shard) {
     shard.job_copies.end_timer();
     if !shard.is_stopping {
         shard.begin_turn();
-        delete_finished(shard);
+        delete_finished(shard, COPIES_PER_CHECK);
         schedule_check(shard);
     }
 }
 
-pub(crate) fn delete_finished(shard: &mut Shard) {
-    for op in shard.job_copies.delete_finished() {
+pub(crate) fn delete_finished(shard: &mut Shard, limit: usize) {
+    for op in shard.job_copies.delete_finished(limit) {
         shard.push_op(op);
     }
 }
 
-pub(crate) const fn has_copies(shard: &Shard) -> bool {
+pub(crate) fn has_copies(shard: &Shard) -> bool {
     !shard.job_copies.is_empty()
 }

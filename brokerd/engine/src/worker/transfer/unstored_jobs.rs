@@ -40,7 +40,7 @@ pub(crate) async fn save(shard: &ShardHandle, shared: &Shared) {
     let Some(store) = &shared.store else { return };
     let jobs = handover::unstored_jobs(&shard.borrow());
     if jobs.is_empty() || save_last_jobs(shard, store, shared, jobs).await {
-        clean_members::delete_finished(&mut shard.borrow_mut());
+        clean_members::delete_finished(&mut shard.borrow_mut(), usize::MAX);
         shard.borrow_mut().submit();
     }
     if clean_members::has_copies(&shard.borrow()) {

@@ -2,7 +2,7 @@
 //! would lose a backlog that was on disk. The copies are in placeholders, whose next owner gives them to their groups.
 //! docs/contributing/decisions/0068-a-job-stays-stored-until-its-next-member-has-it.md
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use brokerd_base::router::OnDelivered;
@@ -46,7 +46,8 @@ pub(crate) struct JobCopies {
     /// The bytes that were added since no write ran, and those of the last job.
     pending_bytes: usize,
     last_bytes: usize,
-    written: Vec<WrittenCopies>,
+    /// The longest unchecked come first.
+    written: VecDeque<WrittenCopies>,
     has_timer: bool,
 }
 
@@ -76,7 +77,7 @@ impl JobCopies {
     }
 
     /// The disk space that a further job like the last one needs. Without copies it is 0, because waiting would free none.
-    pub(crate) const fn needed_space(&self) -> usize {
+    pub(crate) fn needed_space(&self) -> usize {
         if self.is_empty() { 0 } else { self.pending_bytes + self.last_bytes }
     }
 
@@ -84,12 +85,12 @@ impl JobCopies {
         self.running_writes > 0 || !self.unwritten.jobs.is_empty()
     }
 
-    pub(crate) const fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.written.is_empty() && !self.is_writing()
     }
 
     /// Returns whether the caller has to start the timer for [`Self::delete_finished`].
-    pub(crate) const fn start_timer(&mut self) -> bool {
+    pub(crate) fn start_timer(&mut self) -> bool {
         !self.written.is_empty() && !std::mem::replace(&mut self.has_timer, true)
     }
 
@@ -97,20 +98,23 @@ impl JobCopies {
         self.has_timer = false;
     }
 
-    /// Forgets the jobs that no member and no handover has any more. Returns the changes that delete their copies.
-    pub(crate) fn delete_finished(&mut self) -> Vec<Op> {
-        let mut ops = Vec::new();
-        self.written.retain_mut(|WrittenCopies { sid, epoch, jobs, .. }| {
-            let (sid, epoch) = (*sid, *epoch);
-            let first = ops.len();
-            let finished = jobs.extract_if(.., |(_, job)| Arc::strong_count(job) == 1);
+    /// Forgets the jobs that no member and no handover has any more. Returns the changes that delete their copies. Stops
+    /// after `limit` unfinished jobs, and goes on from there with the next call.
+    pub(crate) fn delete_finished(&mut self, limit: usize) -> Vec<Op> {
+        let (mut ops, mut unfinished) = (Vec::new(), 0);
+        for _ in 0..self.written.len() {
+            let Some(mut copies) = self.written.pop_front_if(|_| unfinished < limit) else { break };
+            let (sid, epoch, first) = (copies.sid, copies.epoch, ops.len());
+            let finished = copies.jobs.extract_if(.., |(_, job)| Arc::strong_count(job) == 1);
             ops.extend(finished.map(|(seq, _)| Op::Ack { sid, epoch, seq }));
-            if jobs.is_empty() {
+            if copies.jobs.is_empty() {
                 ops.truncate(first);
                 ops.push(Op::DropSession { sid, epoch });
+            } else {
+                unfinished += copies.jobs.len();
+                self.written.push_back(copies);
             }
-            !jobs.is_empty()
-        });
+        }
         ops
     }
 
@@ -141,11 +145,24 @@ mod tests {
             jobs: (1..).zip(in_queue.clone()).collect(),
             is_safe: true,
         }));
-        assert!(copies.delete_finished().is_empty() && copies.safe_jobs().contains(&in_queue[0]));
+        assert!(copies.delete_finished(usize::MAX).is_empty() && copies.safe_jobs().contains(&in_queue[0]));
         in_queue.pop();
-        assert!(matches!(copies.delete_finished()[..], [Op::Ack { seq: 2, .. }]));
+        assert!(matches!(copies.delete_finished(usize::MAX)[..], [Op::Ack { seq: 2, .. }]));
         in_queue.pop();
-        assert!(matches!(copies.delete_finished()[..], [Op::DropSession { .. }]));
+        assert!(matches!(copies.delete_finished(usize::MAX)[..], [Op::DropSession { .. }]));
         assert!(copies.is_empty());
+    }
+
+    #[test]
+    fn limited_checks_reach_every_copy() {
+        let job = || Arc::new(Message::new("t", &[], b"x"));
+        let (in_queue, mut copies) = (job(), JobCopies::default());
+        for (sid, job) in [(Sid(1), in_queue.clone()), (Sid(2), job())] {
+            copies.begin_write();
+            copies.end_write(Some(WrittenCopies { sid, epoch: 1, jobs: vec![(1, job)], is_safe: true }));
+        }
+        assert!(copies.delete_finished(1).is_empty());
+        assert!(matches!(copies.delete_finished(1)[..], [Op::DropSession { sid: Sid(2), .. }]));
+        assert!(copies.safe_jobs().contains(&in_queue));
     }
 }
