@@ -27,6 +27,9 @@ const MOVED_IN_METRIC: &str = "session.followed";
 const MAX_PASSES: usize = 3;
 /// Nodes end a recording after ten times as long.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
+/// The gauge of acknowledged messages that wait for another node, and so are in no store.
+const BACKLOG_GAUGE: &str = "cluster.away.messages";
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct ExportSummary {
     pub(super) bytes: u64,
@@ -95,9 +98,35 @@ impl<'a> Exporter<'a> {
             Some(node) => Some(node.clone()),
             None => self.shared_store_node().await?,
         };
+        if self.global.node.is_none() {
+            self.await_backlogs().await?;
+        }
         self.read_with_jobs(one).await?;
         self.write_identities().await?;
         Ok(ExportSummary { bytes: self.bytes, nodes: self.cursors.into_keys().collect() })
+    }
+
+    /// Waits until nodes that have just returned have the messages that were queued for them.
+    async fn await_backlogs(&mut self) -> Result<(), Failure> {
+        let deadline = Instant::now() + TIMEOUT;
+        while self.members().await?.iter().all(|member| member.state != "down") {
+            let backlogs = self.numbers(Question::Stats(Nothing {}), BACKLOG_GAUGE).await?;
+            let Some((node, count)) = backlogs.into_iter().find(|(_, count)| *count > 0) else { break };
+            if Instant::now() < deadline {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            let node = printable(&node);
+            if self.skip_down {
+                writeln!(self.err, "left out {count} messages that {node} keeps for other nodes")?;
+                break;
+            }
+            return Err(Failure::Failed(format!(
+                "the archive would lack {count} messages that {node} keeps for other nodes: try again later, or leave \
+                 them out with --skip-down"
+            )));
+        }
+        Ok(())
     }
 
     async fn read_with_jobs(&mut self, only_node: Option<String>) -> Result<(), Failure> {
@@ -257,8 +286,12 @@ impl<'a> Exporter<'a> {
     }
 
     async fn counts(&self, metric: &str) -> Result<BTreeMap<String, u64>, Failure> {
-        let gathered =
-            Api::connect(self.global).await?.ask_all(QueryScope::Cluster, Question::Metrics(Nothing {})).await?;
+        self.numbers(Question::Metrics(Nothing {}), metric).await
+    }
+
+    /// One number of each node that has it.
+    async fn numbers(&self, question: Question, metric: &str) -> Result<BTreeMap<String, u64>, Failure> {
+        let gathered = Api::connect(self.global).await?.ask_all(QueryScope::Cluster, question).await?;
         let count = |answer: &Answer| match answer {
             Answer::Numbers(numbers) => numbers.numbers.iter().find(|number| number.name == metric).map(|it| it.value),
             _ => None,
