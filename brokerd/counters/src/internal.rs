@@ -293,5 +293,5 @@ counters! {
     JobCopiesRefused = "messages.shared.moves.unstored":
         "Messages that moved to a member with a clean session while the store was full or down, so that a crash would lose them",
     ExportRecordingsLost = "messages.shared.moves.unrecorded":
-        "Times that an export had to read everything again, because this node lacked copies of the messages that moved meanwhile",
+        "Passes of an export for which this node lacked copies of the messages that moved meanwhile",
 }

@@ -183,6 +183,7 @@ impl Broker {
             () = async { cluster.ready().await; if let Some((handoff, _)) = &self.handoff { handoff.ready().await; } } => {}
             why = cluster.failed() => anyhow::bail!(why),
         }
+        self.peer_queues.restore(&self.tasks, self.upkeep.clone());
         match self.store.as_ref().map(|store| store.caps().is_shared) {
             Some(true) => cluster.await_claims().await, // other nodes may be taking over its earlier sessions
             Some(false) => cluster.claims().await_announced().await, // clients may have moved to other nodes

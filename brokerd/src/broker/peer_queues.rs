@@ -4,46 +4,44 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::Context;
 use brokerd_base::datadir::{self, DataDir};
 use brokerd_base::internal::write_data_file;
 use brokerd_base::{blocking, boxed};
 use brokerd_cluster::Cluster;
-use brokerd_cluster::internal::{RestoredQueues, SavedQueues, restore_queues, save_queues};
+use brokerd_cluster::internal::{LoadedQueues, RestoredQueues, SavedQueues, load_queues, save_queues};
+use parking_lot::Mutex;
 use store::{Store, Survives};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 const FILE: &str = "peer-queues.brokerd";
+/// A disk that hangs must not hold up a stop for ever.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct QueueFile {
     data: Arc<DataDir>,
+    loaded: Mutex<Option<LoadedQueues>>,
     /// Whether the queues in memory include those of the file.
     is_restored: AtomicBool,
 }
 
 impl QueueFile {
     pub(super) fn new(data: Arc<DataDir>) -> Arc<Self> {
-        Arc::new(Self { data, is_restored: AtomicBool::new(false) })
+        Arc::new(Self { data, loaded: Mutex::default(), is_restored: AtomicBool::new(false) })
     }
 
     fn path(&self, suffix: &str) -> PathBuf {
         self.data.path().join(format!("{FILE}{suffix}"))
     }
 
-    pub(super) fn restore(
-        self: &Arc<Self>,
-        cluster: &Cluster,
-        tasks: &TaskTracker,
-        stop: CancellationToken,
-    ) -> anyhow::Result<()> {
+    /// Call this right after the cluster has started.
+    pub(super) fn load(&self, cluster: &Cluster) -> anyhow::Result<()> {
         let path = self.path("");
-        match std::fs::read(&path).map(|bytes| restore_queues(cluster, bytes)) {
-            Ok(Ok(restored)) => {
-                tracing::info!(count = restored.count(), "restored messages for other nodes");
-                tasks.spawn(boxed(self.clone().delete_finished(restored, stop)));
-            }
+        match std::fs::read(&path).map(|bytes| load_queues(cluster, bytes)) {
+            Ok(Ok(loaded)) => *self.loaded.lock() = Some(loaded),
             Ok(Err(error)) => {
                 let aside = self.path(".corrupt");
                 tracing::error!(%error, renamed_to = %aside.display(), "cannot restore the messages for other nodes");
@@ -52,8 +50,16 @@ impl QueueFile {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(error).with_context(|| format!("cannot read `{}`", path.display())),
         }
-        self.is_restored.store(true, Ordering::Release);
         Ok(())
+    }
+
+    /// Call this as soon as the cluster is ready. From then on, its peers expect no earlier messages from this node.
+    pub(super) fn restore(self: &Arc<Self>, tasks: &TaskTracker, stop: CancellationToken) {
+        if let Some(restored) = self.loaded.lock().take().map(LoadedQueues::enqueue) {
+            tracing::info!(count = restored.count(), "restored messages for other nodes");
+            tasks.spawn(boxed(self.clone().delete_finished(restored, stop)));
+        }
+        self.is_restored.store(true, Ordering::Release);
     }
 
     async fn delete_finished(self: Arc<Self>, mut restored: RestoredQueues, stop: CancellationToken) {
@@ -75,7 +81,8 @@ impl QueueFile {
             tracing::warn!(count, "messages for absent nodes end with this node: set persistence.backend to keep them");
             return;
         }
-        match self.write(bytes).await {
+        let written = tokio::time::timeout(WRITE_TIMEOUT, self.write(bytes)).await;
+        match written.context("the disk does not answer").flatten() {
             Ok(()) => {
                 tracing::warn!(count, "stored messages for absent nodes: start this node again, and keep its data")
             }

@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use brokerd_base::registry::ClusterRegistry;
-use brokerd_cluster::internal::down_peer_with_queue;
+use brokerd_cluster::internal::{await_backlogs, down_peer_with_queue};
 use brokerd_engine::internal::has_saved_jobs;
 use brokerd_handoff::internal::replicate_last_jobs;
 
 use super::{Broker, STOP_DEADLINE, persistence};
+
+/// A peer that has just returned takes seconds for a full `cluster.offline_queue`.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Broker {
     /// Drains clients and their sessions to other nodes, if there are any. It takes longer than `limit` only while sessions
@@ -23,6 +26,9 @@ impl Broker {
                 ?limit,
                 "the drain did not finish in time, so the remaining sessions stay on this node: raise node.drain_on_stop"
             );
+        }
+        if tokio::time::timeout(BACKLOG_TIMEOUT, await_backlogs(cluster)).await.is_err() {
+            tracing::warn!("stopping although a node that has returned lacks some of the messages that waited for it");
         }
         if let Some(handoff) = handoff {
             let has_data = || async { self.workers.count().await.total > 0 || self.workers.delayed() > 0 };

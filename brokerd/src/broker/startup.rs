@@ -47,6 +47,7 @@ struct Core {
     handoff_stop: DropGuard,
     user_db_peers: Option<Arc<dyn Peers>>,
     late_clock: Option<LateClock>,
+    peer_queues: Arc<QueueFile>,
 }
 
 /// The features that build on the workers and the cluster.
@@ -99,7 +100,7 @@ pub(super) async fn start(
         access: base.access.clone(),
         workers: base.workers.clone(),
         store: base.store.clone(),
-        peer_queues: QueueFile::new(base.data.clone()),
+        peer_queues: core.peer_queues,
         tasks,
         upkeep: features.upkeep.clone(),
         drain: features.drain.clone(),
@@ -166,6 +167,10 @@ async fn start_core(config: &Config, base: &NodeParts) -> anyhow::Result<Core> {
         Some(_) => Some(clustered::start(config, base, retained > 0, view.is_some()).await?),
         None => None,
     };
+    let peer_queues = QueueFile::new(base.data.clone());
+    if let Some(cluster) = &cluster {
+        peer_queues.load(cluster)?;
+    }
     let handoff = match cluster.as_ref().zip(replicas) {
         Some((cluster, replicas)) => replicas::start(config, base, cluster, view, replicas).await?,
         None => None,
@@ -181,7 +186,7 @@ async fn start_core(config: &Config, base: &NodeParts) -> anyhow::Result<Core> {
     if let Some(handoff) = &handoff {
         tokio::spawn(boxed(handoff.clone().run(handoff_stop.clone())));
     }
-    Ok(Core { cluster, handoff, handoff_stop: handoff_stop.drop_guard(), user_db_peers, late_clock })
+    Ok(Core { cluster, handoff, handoff_stop: handoff_stop.drop_guard(), user_db_peers, late_clock, peer_queues })
 }
 
 async fn build_features(config: &Config, base: &NodeParts, endpoints: &Endpoints, core: &Core) -> Features {
@@ -310,9 +315,6 @@ async fn catch_up(
     unfinished_import: Option<PendingImport>,
 ) -> anyhow::Result<()> {
     broker.join().await?;
-    if let Some(cluster) = &broker.cluster {
-        broker.peer_queues.restore(cluster, &broker.tasks, features.upkeep.clone())?;
-    }
     if let Some(import) = unfinished_import {
         import.finish(&features.importer).await?;
     }

@@ -61,6 +61,89 @@ async fn messages_for_a_down_node_outlive_stops_in_order() {
     assert_both_get(down, 1).await;
 }
 
+/// The first node has stopped with 200 messages from two of its processes. They are for `pump` and `valve` on the second
+/// node, which is back. `panel` on the third node has had them all.
+async fn trio_with_stored_messages() -> Cluster {
+    let options = |node: NodeOptions| node.set("persistence.backend", "disk").set("persistence.replicas", "0");
+    let mut cluster = Cluster::start_with(3, options).await;
+    let [sender, down, third] = &mut cluster.nodes[..] else { unreachable!() };
+    for id in ["pump", "valve"] {
+        let mut client = Raw::connect(down.mqtt(), &Connect::v5(id).persistent()).await;
+        client.subscribe("commands", 2).await;
+        client.disconnect().await;
+    }
+    let mut panel = Raw::connect(third.mqtt(), &Connect::v5("panel").persistent()).await;
+    panel.subscribe("commands", 2).await;
+    down.kill9();
+    wait_for_states(sender, &[("n1", "up"), ("n2", "down"), ("n3", "up")]).await;
+    publish(sender, 0..100).await;
+    sender.terminate().await;
+    sender.restart().await;
+    publish(sender, 100..200).await;
+    sender.terminate().await;
+    assert_gets(&mut panel, 0..200).await;
+    panel.disconnect().await;
+    down.restart().await;
+    cluster
+}
+
+async fn resume(node: &Node, id: &str) -> Raw {
+    let (client, connack) = Raw::connect_with_ack(node.mqtt(), &Connect::v5(id).persistent()).await;
+    assert!(connack.session_present, "for {id}");
+    client
+}
+
+async fn assert_gets(client: &mut Raw, numbers: std::ops::Range<u32>) {
+    for number in numbers {
+        assert_eq!(client.receive().await.text(), number.to_string());
+    }
+    client.expect_silence().await;
+}
+
+#[tokio::test]
+async fn sessions_that_move_meanwhile_get_each_stored_message_once() {
+    let mut cluster = trio_with_stored_messages().await;
+    let [sender, back, third] = &mut cluster.nodes[..] else { unreachable!() };
+    let mut pump = resume(third, "pump").await;
+    resume(third, "valve").await.disconnect().await;
+    let mut valve = resume(back, "valve").await;
+    let mut panel = resume(back, "panel").await;
+    sender.restart().await;
+    publish(sender, 200..201).await;
+    assert_gets(&mut pump, 0..201).await;
+    assert_gets(&mut valve, 0..201).await;
+    assert_gets(&mut panel, 200..201).await;
+}
+
+#[tokio::test]
+async fn moved_session_waits_for_stored_messages_across_a_crash_of_its_node() {
+    let mut cluster = trio_with_stored_messages().await;
+    let [sender, _, third] = &mut cluster.nodes[..] else { unreachable!() };
+    let _pump = resume(third, "pump").await;
+    third.kill9();
+    third.restart().await;
+    sender.restart().await;
+    let mut pump = resume(third, "pump").await;
+    assert_gets(&mut pump, 0..200).await;
+
+    pump.subscribe("other", 1).await; // commits the acknowledgements
+    third.kill9();
+    third.restart().await;
+    publish(sender, 200..201).await;
+    assert_gets(&mut resume(third, "pump").await, 200..201).await;
+}
+
+#[tokio::test]
+async fn stored_messages_find_the_sessions_of_a_node_that_has_left() {
+    let mut cluster = trio_with_stored_messages().await;
+    let [sender, back, third] = &mut cluster.nodes[..] else { unreachable!() };
+    back.terminate().await;
+    sender.restart().await;
+    for id in ["pump", "valve"] {
+        assert_gets(&mut resume(third, id).await, 0..200).await;
+    }
+}
+
 #[tokio::test]
 async fn stored_message_for_a_down_node_keeps_its_expiry() {
     let clock = Clock::with_offset(0);

@@ -316,6 +316,7 @@ pub struct OnDelivered {
     has_failed: AtomicBool,
     waits_forever: bool,
     is_urgent: AtomicBool,
+    pub(crate) may_use_reserve: AtomicBool,
 }
 
 impl OnDelivered {
@@ -333,7 +334,13 @@ impl OnDelivered {
 
     fn from_callback(done: OnOutcome, waits_forever: bool) -> Arc<Self> {
         let (has_failed, is_urgent) = (AtomicBool::new(false), AtomicBool::new(true));
-        Arc::new(Self { done: Mutex::new(Some(done)), has_failed, waits_forever, is_urgent })
+        Arc::new(Self {
+            done: Mutex::new(Some(done)),
+            has_failed,
+            waits_forever,
+            is_urgent,
+            may_use_reserve: false.into(),
+        })
     }
 
     /// Lets the deliveries wait for `persistence.commit_delay`.

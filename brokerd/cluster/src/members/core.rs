@@ -119,6 +119,7 @@ pub(crate) struct Core {
     session: AtomicU64,
     pub(super) full_log: LogLimit,
     pub(crate) bad_routes_log: LogLimit,
+    pub(crate) offline_queue_log: LogLimit,
     differing_routes_log: LogLimit,
 }
 
@@ -177,6 +178,7 @@ impl Core {
             session: AtomicU64::new(0),
             full_log: LogLimit::default(),
             bad_routes_log: LogLimit::default(),
+            offline_queue_log: LogLimit::default(),
             differing_routes_log: LogLimit::default(),
         }
     }

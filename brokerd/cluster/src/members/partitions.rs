@@ -14,7 +14,7 @@ use super::peer::Peer;
 const RELINK_GRACE: Duration = Duration::from_secs(3);
 
 /// Replicas and shared stores keep the messages of moved sessions in other ways.
-const fn uses_log(core: &Core) -> bool {
+pub(crate) const fn uses_log(core: &Core) -> bool {
     !core.parts.sessions_move && !core.parts.has_replicas
 }
 
@@ -47,8 +47,17 @@ pub(crate) fn unreachable_peers(core: &Core, version: u64) -> Vec<NodeTag> {
         relinked_at.is_some_and(|at| at.elapsed() < RELINK_GRACE)
             || !core.barrier.lock().peer(peer.slot).has_acked(version)
     };
-    let peers = if uses_log(core) { core.all_peers() } else { Vec::new() };
-    peers.iter().filter(is_unreachable).map(|peer| NodeTag::of_name(&peer.name)).collect()
+    if !uses_log(core) {
+        return Vec::new();
+    }
+    let mut names = core.remembered_members();
+    names.extend(core.all_peers().iter().filter(is_unreachable).map(|peer| peer.name.to_string()));
+    names.iter().map(|name| NodeTag::of_name(name)).collect()
+}
+
+/// Whether sessions may wait for this node's log on a peer that cannot read it now.
+pub(crate) fn is_log_needed(core: &Core) -> bool {
+    !core.remembered_members().is_empty() || core.all_peers().iter().any(|peer| is_partitioned(core, peer))
 }
 
 /// The log needs two peers: only then can a session move without this node's knowledge.

@@ -25,6 +25,9 @@ pub(crate) enum SessionPresence {
     Empty,
     /// The peer may have sessions.
     HasSessions,
+    /// The peer may have sessions, and has not been up since this node started. It may have stored messages for the
+    /// sessions of this node meanwhile.
+    Remembered,
 }
 
 #[derive(Debug)]
@@ -44,7 +47,7 @@ impl Roster {
 
 impl Peer {
     pub(crate) fn has_sessions(&self) -> bool {
-        *self.role.lock() == SessionPresence::HasSessions
+        *self.role.lock() != SessionPresence::Empty
     }
 
     /// Records that the peer has no sessions to wait for.
@@ -56,6 +59,15 @@ impl Peer {
 impl Core {
     pub(crate) fn awaits_members(&self) -> bool {
         self.roster.lock().as_ref().is_some_and(|roster| !roster.awaited.is_empty())
+    }
+
+    /// The members from before this start that have not been up since.
+    pub(crate) fn remembered_members(&self) -> Vec<String> {
+        let awaited = self.roster.lock().as_ref().map(|roster| roster.awaited.keys().cloned().collect());
+        let mut names: Vec<String> = awaited.unwrap_or_default();
+        let remembered = self.all_peers().into_iter().filter(|peer| *peer.role.lock() == SessionPresence::Remembered);
+        names.extend(remembered.map(|peer| peer.name.to_string()));
+        names
     }
 
     /// Updates the roster from the states of the peers.
@@ -71,8 +83,11 @@ impl Core {
             if is_empty || state == MemberState::Leaving {
                 awaited.remove(&*peer.name);
                 peer.mark_no_sessions();
-            } else if is_linked && (awaited.remove(&*peer.name).is_some() || state == MemberState::Up) {
+            } else if is_linked && state == MemberState::Up {
+                awaited.remove(&*peer.name);
                 *peer.role.lock() = SessionPresence::HasSessions;
+            } else if is_linked && awaited.remove(&*peer.name).is_some() {
+                *peer.role.lock() = SessionPresence::Remembered;
             }
         }
         awaited.retain(|name, _| !is_confirmed_gone(name, &peers));
@@ -103,7 +118,7 @@ impl Core {
         let awaited = self.roster.lock().as_ref().map(|roster| roster.awaited.clone());
         for (name, address) in awaited.filter(|_| !self.is_replicated()).unwrap_or_default() {
             let Ok(peer) = self.get_or_add_peer(&name, 0, address, now) else { continue };
-            *peer.role.lock() = SessionPresence::HasSessions;
+            *peer.role.lock() = SessionPresence::Remembered;
             if !self.hot.up_peers().contains(peer.slot) {
                 tracing::warn!(peer = name, %address, "a former member has not answered: keeping all messages for it");
                 peer.status.lock().down_since.get_or_insert(now);

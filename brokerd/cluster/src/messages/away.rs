@@ -59,6 +59,11 @@ impl Queue {
         sent.flat_map(|sent| &sent.messages).chain(waiting)
     }
 
+    /// Whether the peer has yet to confirm messages that were queued while it was down.
+    pub(crate) fn has_backlog(&self) -> bool {
+        !self.is_acked_up_to(self.backlog_to)
+    }
+
     pub(crate) fn unacknowledged(&self) -> impl Iterator<Item = &Outbound> {
         self.sent.iter().flat_map(|sent| &sent.messages).chain(&self.waiting)
     }

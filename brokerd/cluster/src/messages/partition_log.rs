@@ -75,6 +75,19 @@ impl PartitionLog {
         }
     }
 
+    /// Starts the log with the messages of an earlier process. They were within its limits, so they displace nothing,
+    /// and nothing displaces them.
+    pub(crate) fn restore(&self, entries: impl Iterator<Item = LogEntry>, now: Instant) {
+        self.start(now);
+        if let Some(log) = &mut self.state.lock().log {
+            log.entries.extend(entries.map(|entry| (entry.position, entry)));
+        }
+    }
+
+    pub(crate) fn entries(&self) -> Vec<LogEntry> {
+        self.state.lock().log.iter().flat_map(|log| log.entries.values().cloned()).collect()
+    }
+
     pub(crate) async fn started(&self) {
         self.started.notified().await;
     }

@@ -27,6 +27,8 @@ pub(crate) struct Batch {
     pub(crate) messages: Vec<Outbound>,
     pub(crate) is_last: bool,
     pub(crate) may_wait: bool,
+    /// Whether it has messages that were queued while the peer was down.
+    pub(crate) is_backlog: bool,
 }
 
 #[derive(Debug)]
@@ -183,7 +185,7 @@ impl Queue {
         };
         let is_last = self.resend_after.is_none() && self.waiting.is_empty();
         let (ack, may_wait) = (messages.iter().any(is_awaited), from >= self.urgent_to);
-        Batch { number, ack, messages: messages.to_vec(), is_last, may_wait }
+        Batch { number, ack, messages: messages.to_vec(), is_last, may_wait, is_backlog: from < self.backlog_to }
     }
 
     /// Removes the acknowledged frames and reports accepted and refused messages.

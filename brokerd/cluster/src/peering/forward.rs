@@ -65,6 +65,9 @@ impl Core {
                 return self.hold_for_slot(peer, std::mem::take(batch));
             }
             self.parts.counters.count_many(Counter::MessagesAway, kept);
+            if released.lost > 0 && self.hot.peers_expected_back().contains(peer) {
+                self.log_full_offline_queue(peer);
+            }
             return self.settle_released(released);
         };
         self.parts.counters.count_many(Counter::DroppedPeerQueueFull, dropped);
@@ -83,18 +86,35 @@ impl Core {
         }
     }
 
+    #[cold]
+    fn log_full_offline_queue(&self, peer: PeerSlot) {
+        if let Some(count) = self.offline_queue_log.record() {
+            let peer = self.names(PeerSet::default().with(peer)).concat();
+            tracing::warn!(
+                count,
+                peer,
+                "dropping messages for a node that is down: start it, or raise `cluster.offline_queue`"
+            );
+        }
+    }
+
     /// Appends the next frame of messages for a peer, if there is one. Returns whether nothing else waits.
     pub(crate) fn write_next(&self, peer: PeerSlot, writer: &mut Writer) -> io::Result<bool> {
         let (batch, is_relieved) = self.hot.with_queue(peer, Queue::next);
         if is_relieved {
             self.parts.mailboxes.uncongested();
         }
-        let Some(Batch { number, ack, messages: queued, is_last, may_wait }) = batch else { return Ok(true) };
+        let Some(Batch { number, ack, messages: queued, is_last, may_wait, is_backlog }) = batch else {
+            return Ok(true);
+        };
         let mut messages = inbound::encode(&queued, self.time());
         for (message, Outbound { share, .. }) in messages.iter_mut().zip(&queued) {
             if let Some(share) = share.as_ref().filter(|share| !share.flooded.is_empty()) {
                 self.encode_flooded_peers(peer, share.flooded, message);
             }
+        }
+        if let Some(first) = messages.first_mut().filter(|_| is_backlog) {
+            first.epoch = inbound::BACKLOG_MARK;
         }
         writer.push(self.parts.clock.now(), Body::Forward(proto::peer::Forward { number, ack, messages, may_wait }))?;
         Ok(is_last)

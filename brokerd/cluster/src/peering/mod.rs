@@ -6,7 +6,7 @@ mod flooding;
 pub(super) mod forward;
 pub(super) mod handshake;
 pub(super) mod orphans;
-mod partition;
+pub(crate) mod partition;
 pub(super) mod probing;
 pub(super) mod requests;
 pub(super) mod retained;

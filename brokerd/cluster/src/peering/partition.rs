@@ -65,7 +65,7 @@ pub(super) async fn run(core: &Core) {
         log.set_complete();
         loop {
             sleep(POLL_INTERVAL).await;
-            if core.all_peers().iter().any(|peer| partitions::is_partitioned(core, peer)) {
+            if partitions::is_log_needed(core) {
                 log.start(Instant::now());
             } else if log.end_if_unused(Instant::now()) {
                 break;
@@ -74,21 +74,27 @@ pub(super) async fn run(core: &Core) {
     }
 }
 
+/// Whether a log takes a queued message.
+pub(crate) fn is_logged(one: &Outbound) -> bool {
+    let is_plain = one.share.as_ref().is_none_or(|share| !share.only_groups);
+    is_plain && one.message.qos != Qos::AtMostOnce && event_order(one.message.id).is_none()
+}
+
+/// Positions for messages that have none in this process. They precede the positions of all workers.
+pub(crate) fn spare_positions(core: &Core) -> impl Iterator<Item = MessageId> {
+    let origin = NodeTag::of_name(&core.parts.identity.node).origin(0);
+    (core.parts.clock.now()..).map(move |sequence| MessageId { origin, worker: 0, sequence })
+}
+
 /// Adds the messages from the time before this node noticed the partition.
 fn log_unacknowledged(core: &Core) {
-    let is_wanted = |one: &&Outbound| {
-        let is_plain = one.share.as_ref().is_none_or(|share| !share.only_groups);
-        is_plain && one.message.qos != Qos::AtMostOnce && event_order(one.message.id).is_none()
-    };
     let mut found = BTreeMap::new();
     for peer in core.all_peers() {
-        let copy = |one: &Outbound| (one.message.id, one.clone());
-        core.hot.with_queue(peer.slot, |queue| found.extend(queue.unacknowledged().filter(is_wanted).map(copy)));
+        let copy = |one: &Outbound| is_logged(one).then(|| (one.message.id, one.clone()));
+        core.hot.with_queue(peer.slot, |queue| found.extend(queue.unacknowledged().filter_map(copy)));
     }
-    // These wills and delayed messages have no position, so they get a sequence of their own.
-    let origin = NodeTag::of_name(&core.parts.identity.node).origin(0);
-    for (sequence, (id, Outbound { message, share, .. })) in (core.parts.clock.now()..).zip(found) {
-        let position = if is_sent_once(id) { MessageId { origin, worker: 0, sequence } } else { id };
+    for (spare, (id, Outbound { message, share, .. })) in spare_positions(core).zip(found) {
+        let position = if is_sent_once(id) { spare } else { id };
         core.log(LogEntry::new(position, message, share.map_or(0, |share| share.key)), true);
     }
 }
@@ -97,12 +103,17 @@ fn log_unacknowledged(core: &Core) {
 pub(super) fn handle_read(core: &Core, peer: &Peer, body: Bytes) -> Option<Bytes> {
     let request = LogPageRequest::decode(body).ok().filter(|_| core.hot.is_in_sync(peer.slot, Instant::now()))?;
     let (entries, next) = matching_entries(core, decode_message_id(request.after?)?, &request.filters)?;
+    let messages = encode_entries(core, &entries);
+    let positions = entries.iter().map(|entry| encode_message_id(entry.position)).collect();
+    Some(LogPage { messages, positions, next: next.map(encode_message_id) }.encode_to_vec().into())
+}
+
+pub(crate) fn encode_entries(core: &Core, entries: &[LogEntry]) -> Vec<proto::peer::Message> {
     let outbound =
         |entry: &LogEntry| Outbound { message: entry.message.clone(), ticket: None, share: None, retained_at: 0 };
     let mut messages = inbound::encode(&entries.iter().map(outbound).collect::<Vec<_>>(), core.time());
-    messages.iter_mut().zip(&entries).for_each(|(message, entry)| message.publisher_key = entry.publisher);
-    let positions = entries.iter().map(|entry| encode_message_id(entry.position)).collect();
-    Some(LogPage { messages, positions, next: next.map(encode_message_id) }.encode_to_vec().into())
+    messages.iter_mut().zip(entries).for_each(|(message, entry)| message.publisher_key = entry.publisher);
+    messages
 }
 
 fn matching_entries(

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use brokerd_base::internal::allow_reserve;
 use brokerd_base::registry::{ClusterRegistry, is_sent_once, is_will};
 use brokerd_base::router::OnDelivered;
 use counters::internal::Counter;
@@ -306,6 +307,9 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     });
     if forward.may_wait {
         done.allow_delay();
+    }
+    if forward.messages.first().is_some_and(|first| first.epoch == inbound::BACKLOG_MARK) {
+        allow_reserve(&done);
     }
     // Retain before delivery, so that later subscribers find the message (cluster-traps 15).
     let retained = messages.iter().filter(|incoming| incoming.message.retain && incoming.sent.stamp != 0);

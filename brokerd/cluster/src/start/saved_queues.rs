@@ -1,21 +1,27 @@
-//! Carries the queues for peers over an orderly restart. Without replicas, a node acknowledges the messages for a peer that
-//! is down, and nobody else has them. `docs/contributing/store-format.md` describes the bytes.
+//! Carries the queues for peers and the partition log over an orderly restart. Without replicas, a node acknowledges the
+//! messages for a peer that is down, and nobody else has them.
+//! `docs/contributing/store-format.md` describes the bytes.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::router::{Outbound, PeerSet, Share};
+use brokerd_base::router::{LogEntry, Outbound, PeerSet, Share};
 use bytes::Bytes;
 use mqtt::{Qos, Time};
 use prost::Message as _;
 use proto::peer;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use tokio::time::Instant;
 
 use super::Cluster;
 use crate::members::core::Core;
+use crate::members::partitions;
 use crate::members::peer::Peer;
 use crate::messages::inbound;
 use crate::messages::queue::ReleaseOutcome;
+use crate::peering::partition;
 
 const VERSION: u8 = 1;
 /// A crash repeats the restored messages that a peer has confirmed within this time.
@@ -28,6 +34,9 @@ struct Queues {
     saved_at: u64,
     #[prost(message, repeated, tag = "2")]
     queues: Vec<PeerQueue>,
+    /// The partition log, if a session may still need it.
+    #[prost(message, repeated, tag = "3")]
+    log: Vec<peer::Message>,
 }
 
 #[derive(PartialEq, prost::Message)]
@@ -45,6 +54,14 @@ pub struct SavedQueues {
     pub count: usize,
 }
 
+/// Saved queues that wait for the node to join its cluster.
+pub struct LoadedQueues {
+    core: Arc<Core>,
+    saved: Queues,
+    /// For each saved queue. Their flooded peers are not known yet.
+    messages: Vec<Vec<Outbound>>,
+}
+
 /// The saved queues that their peers have not confirmed yet.
 pub struct RestoredQueues {
     core: Arc<Core>,
@@ -56,7 +73,7 @@ pub struct RestoredQueues {
 impl RestoredQueues {
     #[must_use]
     pub fn count(&self) -> usize {
-        self.saved.queues.iter().map(|queue| queue.messages.len()).sum()
+        self.saved.count()
     }
 
     /// Completes when a peer has confirmed its messages, or a limit or an operator has dropped them. Returns the bytes of
@@ -87,6 +104,12 @@ impl RestoredQueues {
 pub struct DamagedQueues;
 
 impl Queues {
+    /// A log has the queued messages too.
+    fn count(&self) -> usize {
+        let queued: usize = self.queues.iter().map(|queue| queue.messages.len()).sum();
+        queued.max(self.log.len())
+    }
+
     fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(1 + self.encoded_len() + SHA256_OUTPUT_LEN);
         bytes.push(VERSION);
@@ -115,6 +138,14 @@ pub fn down_peer_with_queue(cluster: &Cluster) -> Option<(String, u64)> {
     depths.find(|(_, count)| *count > 0)
 }
 
+/// Completes when the peers that are up have the messages that were queued while they were down.
+pub async fn await_backlogs(cluster: &Cluster) {
+    let core = &cluster.shared.core;
+    while core.hot.up_peers().iter().any(|slot| core.hot.with_queue(slot, |queue| queue.has_backlog()).0) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Call this after the workers and the links have stopped. `None` if no peer lacks an acknowledged message.
 #[must_use]
 pub fn save_queues(cluster: &Cluster) -> Option<SavedQueues> {
@@ -138,36 +169,85 @@ pub fn save_queues(cluster: &Cluster) -> Option<SavedQueues> {
             queues.push(PeerQueue { peer: peer.name.to_string(), messages });
         }
     }
-    let count = queues.iter().map(|queue| queue.messages.len()).sum();
-    (count > 0).then(|| SavedQueues { bytes: Queues { saved_at: clock.wall, queues }.to_bytes(), count })
+    let entries = if partitions::is_log_needed(core) { core.partition_log.entries() } else { Vec::new() };
+    let saved = Queues { saved_at: clock.wall, queues, log: partition::encode_entries(core, &entries) };
+    let count = saved.count();
+    (count > 0).then(|| SavedQueues { bytes: saved.to_bytes(), count })
 }
 
-/// Queues the messages of [`save_queues`] again. Call this after the node has joined, and before it accepts clients.
+/// Reads the bytes of [`save_queues`], and puts their messages into the partition log. Sessions may have left their nodes
+/// meanwhile, and find them there. Call this right after the start, before a peer can read the log.
 ///
 /// # Errors
-/// Nothing is queued then.
-pub fn restore_queues(cluster: &Cluster, bytes: Vec<u8>) -> Result<RestoredQueues, DamagedQueues> {
+/// Nothing is logged then.
+pub fn load_queues(cluster: &Cluster, bytes: Vec<u8>) -> Result<LoadedQueues, DamagedQueues> {
     let core = cluster.shared.core.clone();
     let saved = Queues::from_bytes(&bytes.into()).ok_or(DamagedQueues)?;
     let clock = core.parts.time.read();
     let elapsed = clock.wall.saturating_sub(saved.saved_at);
-    let mut queues = Vec::new();
-    for PeerQueue { peer, messages } in &saved.queues {
-        let restored = messages.iter().map(|message| to_outbound(&core, message.clone(), elapsed, clock.now));
-        queues.push((peer, restored.collect::<Option<Vec<_>>>().ok_or(DamagedQueues)?));
+    let decode = |messages: &[peer::Message]| {
+        let decoded = messages.iter().map(|message| to_outbound(message.clone(), elapsed, clock.now));
+        decoded.collect::<Option<Vec<_>>>().ok_or(DamagedQueues)
+    };
+    let messages = saved.queues.iter().map(|queue| decode(&queue.messages)).collect::<Result<Vec<_>, _>>()?;
+    let log = decode(&saved.log)?;
+    if partitions::uses_log(&core) {
+        let merged = merge(messages.iter().chain([&log]));
+        let entries = partition::spare_positions(&core).zip(merged).map(|(position, one)| {
+            LogEntry::new(position, one.message.clone(), one.share.as_ref().map_or(0, |share| share.key))
+        });
+        core.partition_log.restore(entries, Instant::now());
     }
-    let ends = queues.into_iter().map(|(peer, messages)| enqueue(&core, peer, messages)).collect();
-    Ok(RestoredQueues { core, saved, ends })
+    Ok(LoadedQueues { core, saved, messages })
 }
 
-fn to_outbound(core: &Core, mut saved: peer::Message, elapsed: u64, now: Time) -> Option<Outbound> {
+/// The messages for a partition log, each once. Earlier processes come first, and the messages of each worker keep their
+/// order. The ids do not show which process was earlier, but each list does.
+fn merge<'a>(lists: impl Iterator<Item = &'a Vec<Outbound>>) -> Vec<&'a Outbound> {
+    let mut later_processes: BTreeMap<u64, usize> = BTreeMap::new();
+    let mut merged = Vec::new();
+    for list in lists {
+        let logged: Vec<_> = list.iter().filter(|one| partition::is_logged(one)).collect();
+        let mut ranks = BTreeMap::new();
+        for one in logged.iter().rev() {
+            let next = ranks.len();
+            ranks.entry(one.message.id.origin).or_insert(next);
+        }
+        for (origin, rank) in ranks {
+            let highest = later_processes.entry(origin).or_default();
+            *highest = rank.max(*highest);
+        }
+        merged.extend(logged);
+    }
+    merged.sort_by_key(|one| (Reverse(later_processes.get(&one.message.id.origin)), one.message.id));
+    merged.dedup_by_key(|one| one.message.id);
+    merged
+}
+
+impl LoadedQueues {
+    /// Queues the messages for their peers. Call this as soon as the cluster is ready.
+    #[must_use]
+    pub fn enqueue(self) -> RestoredQueues {
+        let Self { core, saved, messages } = self;
+        let mut ends = Vec::new();
+        for (queue, mut messages) in saved.queues.iter().zip(messages) {
+            for (outbound, saved) in messages.iter_mut().zip(&queue.messages) {
+                let flooded = saved.flooded.iter().filter_map(|name| core.peer(name));
+                let flooded = flooded.fold(PeerSet::default(), |set, peer| set.with(peer.slot));
+                outbound.share.iter_mut().for_each(|share| Arc::make_mut(share).flooded = flooded);
+            }
+            ends.push(enqueue(&core, &queue.peer, messages));
+        }
+        RestoredQueues { core, saved, ends }
+    }
+}
+
+fn to_outbound(mut saved: peer::Message, elapsed: u64, now: Time) -> Option<Outbound> {
     saved.expires_in = saved.expires_in.map(|millis| millis.saturating_sub(elapsed));
     let groups = |names: &[String]| names.iter().map(|name| Arc::from(name.as_str())).collect();
-    let flooded = saved.flooded.iter().filter_map(|name| core.peer(name));
     let share = Share {
         serve: groups(&saved.serve_groups),
         served: groups(&saved.served_groups),
-        flooded: flooded.fold(PeerSet::default(), |set, peer| set.with(peer.slot)),
         key: saved.publisher_key,
         only_groups: saved.only_groups,
         waits: true,
@@ -199,7 +279,7 @@ fn enqueue(core: &Core, name: &str, mut messages: Vec<Outbound>) -> Option<(Arc<
         tracing::warn!(
             peer = name,
             lost = released.lost,
-            "dropped the stored messages for a node that is no member now"
+            "stored messages are for a node that is no member now: only the sessions that have left it get them"
         );
     }
     core.settle_released(released);
@@ -215,7 +295,19 @@ mod tests {
 
     fn queues() -> Queues {
         let message = peer::Message { qos: 1, topic: "t".into(), payload: "x".into(), ..peer::Message::default() };
-        Queues { saved_at: 7, queues: vec![PeerQueue { peer: "n1".into(), messages: vec![message] }] }
+        Queues { saved_at: 7, queues: vec![PeerQueue { peer: "n1".into(), messages: vec![message] }], log: Vec::new() }
+    }
+
+    #[test]
+    fn log_has_each_message_once_and_earlier_processes_first() {
+        let outbound = |&(origin, sequence): &(u64, u64)| {
+            let saved = peer::Message { qos: 1, topic: "t".into(), origin, sequence, ..peer::Message::default() };
+            to_outbound(saved, 0, Time(0)).unwrap()
+        };
+        let lists = [&[(1, 2), (1, 3)][..], &[(9, 7), (9, 8), (1, 1), (1, 3)]];
+        let lists = lists.map(|list| list.iter().map(outbound).collect());
+        let ids: Vec<_> = merge(lists.iter()).iter().map(|it| (it.message.id.origin, it.message.id.sequence)).collect();
+        assert_eq!(ids, [(9, 7), (9, 8), (1, 1), (1, 2), (1, 3)]);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use tests::cluster::Cluster;
+use tests::cluster::{Cluster, wait_for_states};
 use tests::node::{Node, NodeOptions, mounts_are_allowed};
 use tests::packet::{Connect, PublishOut, Version, Will, subscribe};
 use tests::raw::Raw;
@@ -314,6 +314,34 @@ async fn cluster_on(volumes: &[&Volume], size: usize, adjust: impl Fn(NodeOption
         }
     })
     .await
+}
+
+#[tokio::test]
+async fn node_that_returns_with_a_full_disk_takes_the_messages_that_waited_for_it() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut cluster = cluster_on(&[&volume], 2, |node| node.set("persistence.replicas", "0")).await;
+    let [full, other] = &mut cluster.nodes[..] else { unreachable!() };
+    let mut offline = viewer(full, 0).await;
+    offline.subscribe("pictures", 1).await;
+    offline.disconnect().await;
+    full.kill9();
+    wait_for_states(other, &[("n1", "down"), ("n2", "up")]).await;
+    let mut camera = Raw::connect(other.mqtt(), &Connect::v5("camera")).await;
+    camera.publish_numbers("pictures", 0..100).await;
+    fill_disk(&volume.path, 7 << 20);
+    full.restart().await;
+    eventually(MAX_WAIT, "the queue is delivered", async || {
+        let stats = other.ctl().run(&["broker", "stats"]).await.ok();
+        if stats["cluster.away.messages"] == 0 { Ok(()) } else { Err(stats.to_string()) }
+    })
+    .await;
+    assert_eq!(camera.try_publish("pictures", b"new").await, 0x97);
+    full.kill9();
+    full.restart().await;
+    let mut viewer = viewer(full, 0).await;
+    for number in 0..100 {
+        assert_eq!(viewer.receive().await.text(), number.to_string());
+    }
 }
 
 /// A QoS 2 message for an offline session on a full node. A subscriber that reads nothing delays that node's answer.

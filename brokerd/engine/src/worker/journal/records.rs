@@ -14,7 +14,7 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::former_groups::{self, Membership};
 use crate::worker::sessions::replays::RetainedReplays;
 use crate::worker::sessions::unreleased_ids::{self, UnreleasedIds};
-use crate::worker::sessions::unsent_jobs;
+use crate::worker::sessions::{open_gaps, unsent_jobs};
 
 /// Converts a queued message. The body may later be moved to a shared record. Only a message that expires needs the clock.
 pub(crate) fn to_entry(delivery: Delivery, clock: impl FnOnce() -> Reading) -> store::Entry {
@@ -65,6 +65,7 @@ pub(crate) struct RecordExtras {
     pub(crate) former_groups: Vec<Membership>,
     pub(crate) unsent_jobs: Vec<PacketId>,
     pub(crate) unreleased_ids: UnreleasedIds,
+    pub(crate) gap_marks: Vec<mqtt::MessageId>,
 }
 
 impl RecordExtras {
@@ -75,6 +76,7 @@ impl RecordExtras {
             former_groups: former_groups::take_from(record),
             unsent_jobs: unsent_jobs::take_from(record),
             unreleased_ids: UnreleasedIds::take_from(record),
+            gap_marks: open_gaps::take_from(record),
         }
     }
 }

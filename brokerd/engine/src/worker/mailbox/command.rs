@@ -5,7 +5,7 @@ use std::sync::Arc;
 use brokerd_access::auth::{Conversation, DecisionCache, Identity, QueryResults, Step};
 use brokerd_base::registry::batch::Moved;
 use brokerd_base::registry::{Boxed, Deletion, Epoch, Fetch, Fetched, LastWill, Owned};
-use brokerd_base::router::Outcome;
+use brokerd_base::router::{NodeTag, Outcome};
 use mqtt::Time;
 use mqtt::message::SharedMessage;
 use store::SessionHead;
@@ -140,6 +140,8 @@ pub(crate) enum Task {
     HandOverStored(UnreadJobs),
     /// Stores the jobs that have just moved to members with clean sessions.
     WriteJobCopies,
+    /// Reads the partition log of a node for the sessions that wait for it.
+    ReadLog(NodeTag),
     /// Adopts a session of a failed node. The result comes when other nodes know its routes.
     Adopt(Box<SessionHead>, oneshot::Sender<bool>),
     /// Another node owns a session now, and requests a page of it.

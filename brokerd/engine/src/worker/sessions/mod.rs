@@ -12,6 +12,7 @@ pub(crate) mod history;
 pub(crate) mod ids;
 pub(crate) mod message_history;
 pub(crate) mod offline;
+pub(crate) mod open_gaps;
 pub(crate) mod partials;
 pub(crate) mod paused;
 pub(crate) mod publish_rhythm;

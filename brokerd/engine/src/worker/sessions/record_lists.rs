@@ -23,6 +23,7 @@ pub(super) const FORMER_GROUPS: RecordList = RecordList("$full-queue/groups/");
 pub(super) const UNSENT_JOBS: RecordList = RecordList("$full-queue/unsent/");
 pub(super) const ARCHIVED_IDS: RecordList = RecordList("$full-queue/archived/");
 pub(super) const DIGESTS: RecordList = RecordList("$full-queue/digests/");
+pub(super) const OPEN_GAPS: RecordList = RecordList("$full-queue/gaps/");
 
 impl RecordList {
     /// About how many bytes an item adds to a record.

@@ -18,6 +18,7 @@ pub(crate) mod event_loop;
 pub(crate) mod exclusive;
 pub(crate) mod failover;
 pub(crate) mod flush;
+pub(crate) mod gaps;
 pub(crate) mod groups;
 pub(crate) mod handover;
 pub(crate) mod history;

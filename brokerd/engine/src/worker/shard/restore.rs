@@ -21,7 +21,7 @@ use crate::worker::sessions::message_history::{self, HistoryState};
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::sessions::unsent_jobs;
 use crate::worker::shard::close::keep_for_claim;
-use crate::worker::shard::{Shard, clean_members, redistribute};
+use crate::worker::shard::{Shard, clean_members, gaps, redistribute};
 
 #[derive(Debug, Default)]
 pub struct Restored {
@@ -89,8 +89,9 @@ impl Shard {
         }
         let (was_connected, detached_at) = (record.detached_at.is_none(), record.detached_at.unwrap_or(clock.wall));
         let unsent_jobs = unsent_jobs::of_stored(&record, &head.queue);
-        let (identity, kept, extras) = records::from_record(record, clock);
-        let extras = RecordExtras { unsent_jobs, ..extras };
+        let (identity, kept, mut extras) = records::from_record(record, clock);
+        extras.unsent_jobs = unsent_jobs;
+        let gap_marks = std::mem::take(&mut extras.gap_marks);
         let messages = head.queue.into_iter().map(|waiting| records::to_message_meta(waiting, clock));
         let mut session = Session::restore(client_id, kept, head.received, messages, clock.now);
         if message_history::recognize(&mut session, &identity) {
@@ -99,6 +100,7 @@ impl Shard {
         self.counters.count(Counter::SessionRestored);
         let (slot, version) =
             self.insert_offline(session, identity, extras, Some(head.sid), (Epoch(head.epoch), stay), detached_at);
+        gaps::restore(self, slot, &gap_marks);
         if was_connected || stay != MoveState::Loaded {
             self.save_session(slot); // the store may still show it as connected
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use brokerd_base::internal::may_use_reserve;
 use brokerd_base::retain;
 use brokerd_base::retain::Content;
 use brokerd_base::router::{OnDelivered, Ticket};
@@ -222,6 +223,9 @@ impl Shard {
     pub(crate) fn confirm_after_commit(&mut self, done: Option<Arc<OnDelivered>>) {
         if let Some(done) = done.filter(|_| self.shared.store.is_some()) {
             self.turn.is_urgent |= done.is_urgent();
+            if may_use_reserve(&done) {
+                self.push_op(Op::use_whole_reserve());
+            }
             self.journal.receipts.push(done);
             self.flush_soon();
         }

@@ -17,6 +17,7 @@ use crate::worker::journal::transaction::Transaction;
 use crate::worker::mailbox::Mail;
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::{MoveState, NEVER};
+use crate::worker::sessions::open_gaps;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 
@@ -50,7 +51,10 @@ impl Shard {
                 continue;
             };
             let Some(sid) = entry.sid() else { continue };
-            let record = Box::new(self.members.record_of(entry, session.slot, clock));
+            let mut record = Box::new(self.members.record_of(entry, session.slot, clock));
+            if self.arrivals.has_open_gap(session) {
+                open_gaps::add_to(&mut record, self.arrivals.gap_marks(session));
+            }
             self.journal.ops.push(Op::SaveSession { sid, epoch: entry.epoch.0, record });
         }
         if self.outbox_receipts.has_unsaved() && !self.journal.ops.is_empty() {

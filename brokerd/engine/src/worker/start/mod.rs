@@ -34,7 +34,9 @@ use crate::worker::shard::Shard;
 use crate::worker::shard::restore::Restored;
 use crate::worker::shared::Shared;
 use crate::worker::transfer::batch::{source, target};
-use crate::worker::transfer::{evacuate, relay, resume, serve, shared_store, stored_jobs, unclaimed, unstored_jobs};
+use crate::worker::transfer::{
+    catch_up, evacuate, relay, resume, serve, shared_store, stored_jobs, unclaimed, unstored_jobs,
+};
 use crate::worker::workers::Workers;
 
 pub struct Dependencies {
@@ -301,6 +303,7 @@ fn spawn_task(shard: ShardHandle, task: Task) {
         Task::ResolveUnclaimed => spawn_local(unclaimed::resolve_all(shard)),
         Task::HandOverStored(unread) => spawn_local(stored_jobs::hand_over(shard, unread)),
         Task::WriteJobCopies => spawn_local(unstored_jobs::write_copies(shard)),
+        Task::ReadLog(node) => spawn_local(catch_up::read_log_of(shard, node)),
         Task::LoadMembers(members) => spawn_local(resume::load_group_member_queues(shard, members)),
         Task::Adopt(head, done) => spawn_with_reply(shared_store::adopt_session(shard, *head), done),
         Task::Fetch(fetch, done) => spawn_with_reply(serve::serve_page(shard, *fetch), done),

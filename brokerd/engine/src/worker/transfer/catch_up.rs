@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use brokerd_base::internal::allow_reserve;
 use brokerd_base::registry::is_sent_once;
 use brokerd_base::router::{LogEntry, LogRead, NodeTag, OnDelivered};
 use counters::internal::Counter;
@@ -17,7 +18,7 @@ use crate::worker::handle::ShardHandle;
 use crate::worker::parts::takeover::arrivals::Arrival;
 use crate::worker::parts::takeover::gaps::NodeGaps;
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, gaps};
 use crate::worker::transfer::fetch::{BUSY_RETRY_DELAY, PAGE_TIMEOUT};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -83,18 +84,10 @@ fn open_gaps(handle: &ShardHandle, session: SessionHandle, unreachable: Vec<Node
     }
     for node in nodes {
         let Some((marks, received)) = shard.arrivals().get(session).map(|it| it.received_from(node)) else { break };
-        tracing::debug!(client = &*shard.sessions().client_id(session.slot), ?node, "a session needs a partition log");
         if received.iter().any(|id| NodeTag::of_message(*id) == node) {
             awaited.push(node);
         }
-        let has_task = shard.arrivals_mut().gaps().for_node(node).is_some();
-        if !shard.arrivals_mut().gaps().open(node, session, marks, received) {
-            shard.counters().count(Counter::LateMessagesMissed);
-            shard.log().node_limit("sessions that moved in a partition", "a worker waits for 1,048,576 logs at most");
-        } else if !has_task {
-            let reader = LogReader { shard: handle.clone(), node, swept_at: Instant::now(), was_unreachable: true };
-            drop(tokio::task::spawn_local(reader.run()));
-        }
+        gaps::open(shard, node, session, (marks, received));
     }
     awaited
 }
@@ -103,6 +96,11 @@ fn plain_filters(shard: &Shard, session: SessionHandle) -> impl Iterator<Item = 
     let granted = shard.sessions().get(session).into_iter().flat_map(|entry| entry.session.subscriptions());
     let plain = granted.map(|granted| &*granted.filter).filter(|filter| !is_shared(filter));
     plain.map(|filter| filter.strip_prefix("$exclusive/").unwrap_or(filter))
+}
+
+/// Fills the gaps in the messages of a node, for as long as this worker has any.
+pub(crate) async fn read_log_of(shard: ShardHandle, node: NodeTag) {
+    LogReader { shard, node, swept_at: Instant::now(), was_unreachable: true }.run().await;
 }
 
 struct LogReader {
@@ -125,6 +123,7 @@ impl LogReader {
                 sleep(POLL_INTERVAL).await;
             }
             self.expire_gaps();
+            gaps::save_closed(&mut self.shard.borrow_no_clock(), self.node);
         }
     }
 
@@ -195,6 +194,7 @@ impl LogReader {
     fn deliver(&self, entries: impl Iterator<Item = (LogEntry, Option<Slot>)>) -> impl Future<Output = ()> {
         let (done_tx, done_rx) = oneshot::channel();
         let done = OnDelivered::new(move |outcome| _ = done_tx.send(outcome));
+        allow_reserve(&done);
         let mut shard = self.shard.borrow_mut();
         shard.begin_turn();
         let count: u64 =

@@ -104,10 +104,14 @@ impl Arrivals {
         let before = arrival.into_iter().flat_map(|arrival| arrival.watermarks.all());
         let all = self.received.all().chain(before).chain(late.all()).chain([own]);
         let mut marks: Vec<_> = all.filter(|id| !open.contains(&NodeTag::of_message(*id))).collect();
-        marks.extend(self.gaps.watermarks(session));
-        marks.extend(open.into_iter().map(gap_marker));
-        marks.extend(self.gaps.received(session).take(MAX_MOVING_IDS));
+        marks.extend(self.gap_marks(session));
         marks
+    }
+
+    /// The watermarks of a session's gaps, the markers of the open ones, and the single ids.
+    pub(crate) fn gap_marks(&self, session: SessionHandle) -> impl Iterator<Item = MessageId> {
+        let markers = self.gaps.open_nodes(session).map(gap_marker);
+        self.gaps.watermarks(session).chain(markers).chain(self.gaps.received(session).take(MAX_MOVING_IDS))
     }
 
     /// Whether a session still needs the partition log of a node.
@@ -185,6 +189,14 @@ pub(crate) struct Arrival {
 }
 
 impl Arrival {
+    /// Reads [`Arrivals::gap_marks`].
+    pub(crate) fn with_gaps(marks: &[MessageId]) -> Self {
+        let mut arrival = Self::default();
+        leading_watermarks(marks).for_each(|id| arrival.watermarks.advance(id));
+        arrival.record_gaps(marks);
+        arrival
+    }
+
     /// Sets what the session had received on its previous node.
     pub(crate) fn set_received(&mut self, marks: Watermarks, seen: DuplicateFilter) {
         (self.watermarks, self.seen) = (marks, seen);

@@ -38,6 +38,8 @@ pub(crate) struct NodeGaps {
     waiting: LogReaders,
     is_unreachable: bool,
     unrecorded: u64,
+    /// Sessions whose records still show a gap that is filled or has expired.
+    closed: Vec<SessionHandle>,
 }
 
 struct Gap {
@@ -171,8 +173,11 @@ impl MessageGaps {
     ) -> bool {
         let source = self.for_node(node).filter(|source| source.reading.sessions.contains(&session));
         let gap = source.and_then(|source| source.gaps.get_mut(&session));
-        let Some(gap) = gap.filter(|gap| !gap.watermarks.covers(position)) else { return false };
+        // A message from an earlier process of the node has a new position.
+        let is_missing = |gap: &&mut Gap| !gap.watermarks.covers(position) && !gap.watermarks.covers(id);
+        let Some(gap) = gap.filter(is_missing) else { return false };
         gap.watermarks.advance(position);
+        gap.watermarks.advance(id);
         if is_sent_once(id) { !self.record_and_check_duplicate(session, id) } else { !gap.received.remove(&id) }
     }
 }
@@ -217,6 +222,7 @@ impl NodeGaps {
         let LogReaders { sessions, receipts, .. } = std::mem::take(&mut self.reading);
         for session in sessions {
             self.gaps.entry(session).and_modify(|gap| gap.since = now);
+            self.closed.push(session);
         }
         receipts
     }
@@ -229,6 +235,7 @@ impl NodeGaps {
             let stays = is_there && now.saturating_duration_since(gap.since) < longest;
             if !stays && (self.reading.sessions.remove(session) || self.waiting.sessions.remove(session)) {
                 expired += u64::from(is_there);
+                self.closed.push(*session);
             }
             stays
         });
@@ -248,6 +255,10 @@ impl NodeGaps {
             stays
         });
         marks
+    }
+
+    pub(crate) fn take_closed(&mut self) -> Vec<SessionHandle> {
+        std::mem::take(&mut self.closed)
     }
 
     /// How many messages have not fitted into the duplicate filters since the last call.

@@ -1,0 +1,56 @@
+//! Opens the gaps of sessions, and keeps their records up to date. `transfer::catch_up` fills the gaps.
+
+use std::collections::BTreeSet;
+
+use brokerd_base::router::NodeTag;
+use counters::internal::Counter;
+use mqtt::MessageId;
+
+use crate::worker::mailbox::command::Task;
+use crate::worker::parts::takeover::arrivals::Arrival;
+use crate::worker::parts::takeover::gaps::NodeGaps;
+use crate::worker::parts::takeover::watermarks::Watermarks;
+use crate::worker::sessions::table::{SessionHandle, Slot};
+use crate::worker::shard::Shard;
+
+/// The last argument is [`Arrival::received_from`] that node.
+pub(crate) fn open(
+    shard: &mut Shard,
+    node: NodeTag,
+    session: SessionHandle,
+    (marks, received): (Watermarks, BTreeSet<MessageId>),
+) {
+    tracing::debug!(client = &*shard.sessions.client_id(session.slot), ?node, "a session needs a partition log");
+    let has_task = shard.arrivals.gaps().for_node(node).is_some();
+    if !shard.arrivals.gaps().open(node, session, marks, received) {
+        shard.counters.count(Counter::LateMessagesMissed);
+        return shard
+            .log()
+            .node_limit("sessions that moved in a partition", "a worker waits for 1,048,576 logs at most");
+    }
+    shard.save_session(session.slot);
+    if !has_task {
+        shard.shared.mailboxes.get(shard.worker).spawn(Task::ReadLog(node));
+    }
+}
+
+/// Opens the gaps that a stored record lists.
+pub(super) fn restore(shard: &mut Shard, slot: Slot, marks: &[MessageId]) {
+    if marks.is_empty() || shard.shared.settings.has_replicas || shard.journal.moves.is_store_shared {
+        return;
+    }
+    let Some(session) = shard.sessions.handle(slot) else { return };
+    let arrival = Arrival::with_gaps(marks);
+    for node in arrival.unreachable() {
+        open(shard, node, session, arrival.received_from(node));
+    }
+}
+
+/// Removes the gaps from the records that are filled or have expired.
+pub(crate) fn save_closed(shard: &mut Shard, node: NodeTag) {
+    for session in shard.arrivals.gaps().for_node(node).map(NodeGaps::take_closed).unwrap_or_default() {
+        if shard.sessions.get(session).is_some() {
+            shard.save_session(session.slot);
+        }
+    }
+}
