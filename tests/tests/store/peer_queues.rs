@@ -200,3 +200,34 @@ async fn export_needs_a_stopped_node_that_has_messages_for_others() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn export_waits_until_a_returned_node_has_confirmed_its_backlog() {
+    let limits = |node: NodeOptions| {
+        node.set("persistence.queue_wait", "3s").set("persistence.queue_depth", "4").set("mqtt.max_inflight", "1")
+    };
+    let mut cluster = pair_with_down_node(limits).await;
+    let [down, sender] = &mut cluster.nodes[..] else { unreachable!() };
+    publish(sender, 0..100).await;
+    sender.terminate().await;
+    down.restart().await;
+    let _reads_nothing = resume(down, "pump").await; // delays the confirmation
+    sender.restart().await;
+    wait_for_states(sender, &[("n1", "up"), ("n2", "up")]).await;
+    let directory = tempfile::tempdir().unwrap();
+    sender.ctl().run(&["data", "export", directory.path().join("backup").to_str().unwrap()]).await.ok();
+    assert_eq!(sender.ctl().run(&["broker", "stats"]).await.ok()["cluster.away.messages"], 0);
+}
+
+#[tokio::test]
+async fn full_queue_for_a_down_node_is_logged() {
+    let cluster = pair_with_down_node(|node| node.set("cluster.offline_queue", "1MiB")).await;
+    let sender = &cluster.nodes[1];
+    let mut office = Raw::connect(sender.mqtt(), &Connect::v5("office")).await;
+    for _ in 0..20 {
+        office.publish("commands", &[0; 100_000], 1).await;
+    }
+    let is_logged = || sender.log().contains("raise `cluster.offline_queue`");
+    eventually(MAX_WAIT, "the log names the limit", async || if is_logged() { Ok(()) } else { Err(sender.log()) })
+        .await;
+}
