@@ -134,6 +134,27 @@ async fn moved_session_waits_for_stored_messages_across_a_crash_of_its_node() {
 }
 
 #[tokio::test]
+async fn session_that_leaves_a_node_after_its_suspension_gets_the_stored_messages() {
+    let options = |node: NodeOptions| node.set("persistence.backend", "disk").set("persistence.replicas", "0");
+    let mut cluster = Cluster::start_with(3, options).await;
+    let [sender, suspended, third] = &mut cluster.nodes[..] else { unreachable!() };
+    let mut pump = Raw::connect(suspended.mqtt(), &Connect::v5("pump").persistent()).await;
+    pump.subscribe("commands", 2).await;
+    pump.disconnect().await;
+    suspended.pause();
+    wait_for_states(sender, &[("n1", "up"), ("n2", "down"), ("n3", "up")]).await;
+    publish(sender, 0..100).await;
+    sender.terminate().await;
+    suspended.resume();
+    for node in [&*suspended, &*third] {
+        wait_for_states(node, &[("n1", "down"), ("n2", "up"), ("n3", "up")]).await;
+    }
+    let mut pump = resume(third, "pump").await;
+    sender.restart().await;
+    assert_gets(&mut pump, 0..100).await;
+}
+
+#[tokio::test]
 async fn stored_messages_find_the_sessions_of_a_node_that_has_left() {
     let mut cluster = trio_with_stored_messages().await;
     let [sender, back, third] = &mut cluster.nodes[..] else { unreachable!() };

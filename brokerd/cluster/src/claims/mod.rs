@@ -74,6 +74,10 @@ pub trait Peers: Send + Sync {
     fn is_linked(&self, _node: &str) -> bool {
         true
     }
+    /// Whether a node has given no sign of life lately. Any other node is at most slow, and worth waiting for.
+    fn is_silent(&self, _node: &str) -> bool {
+        true
+    }
     /// Whether a node has a link, or has lost it so recently that it is worth waiting for.
     fn may_answer(&self, node: &str) -> bool {
         self.is_linked(node)

@@ -23,7 +23,7 @@ pub(super) const MAX_WILL_BYTES: usize = 4 << 20;
 const MAX_SHARED_WILL_BYTES: usize = 256 << 10;
 /// How long a due will waits until all nodes have announced their sessions. One of them may have the client.
 pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a CONNECT waits for another node to store its will. A silent node gets the will later.
+/// How long a CONNECT waits for a silent node to store its will. That node gets the will later.
 const CONNECT_WAIT: Duration = Duration::from_millis(250);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often to repeat a withdrawal that was not confirmed, once a second.
@@ -71,8 +71,8 @@ impl Claims {
     }
 
     async fn replicate_page(self: &Arc<Self>, executor: &str, page: &[LastWill]) {
-        let until = Instant::now() + self.timeout().min(CONNECT_WAIT);
-        self.replicate_to(executor, page, until).await;
+        let wait = if self.peers.is_silent(executor) { self.timeout().min(CONNECT_WAIT) } else { self.timeout() };
+        self.replicate_to(executor, page, Instant::now() + wait).await;
     }
 
     /// Returns false if the node did not answer. A new announcement then repeats everything.

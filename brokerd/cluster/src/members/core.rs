@@ -120,6 +120,7 @@ pub(crate) struct Core {
     pub(super) full_log: LogLimit,
     pub(crate) bad_routes_log: LogLimit,
     pub(crate) offline_queue_log: LogLimit,
+    pub(crate) refused_backlog_log: LogLimit,
     differing_routes_log: LogLimit,
 }
 
@@ -179,6 +180,7 @@ impl Core {
             full_log: LogLimit::default(),
             bad_routes_log: LogLimit::default(),
             offline_queue_log: LogLimit::default(),
+            refused_backlog_log: LogLimit::default(),
             differing_routes_log: LogLimit::default(),
         }
     }
@@ -311,7 +313,8 @@ impl Core {
         self.end_lease(peer);
         peer.pending_requests.disconnect();
         let mut status = peer.status.lock();
-        if status.unlinked_since.is_none() {
+        let was_linked = status.unlinked_since.is_none();
+        if was_linked {
             status.unlinked_since = Some(now);
             status.silent_since = now.checked_sub(silence).or(Some(now));
             self.parts.counters.count_many(Counter::LinkLost, 1);
@@ -319,7 +322,14 @@ impl Core {
         let has_stopped = status.has_stopped(&peer.name);
         status.error = if has_stopped { "it was stopped".to_owned() } else { trouble };
         status.refused_since = if is_refused { status.refused_since.or(Some(now)) } else { None };
+        let is_cut_off = status.down_since.is_some() && !is_refused && !has_stopped;
         drop(status);
+        // After a suspension, a stop looks like a crash that has just happened.
+        let was_suspended =
+            was_linked && self.stalls.worst_delay(self.time().0) >= self.parts.settings.peer_timeout / 2;
+        if is_cut_off || was_suspended {
+            peer.mark_remembered();
+        }
         if partitions::is_partitioned(self, peer) {
             partitions::start_log(self);
         }

@@ -128,7 +128,7 @@ impl Core {
     }
 
     /// Keeps the queue of a peer until other nodes have its sessions.
-    pub(super) fn orphan_queue(&self, peer: &Peer) {
+    pub(crate) fn orphan_queue(&self, peer: &Peer) {
         let mut orphans = self.orphans.lock(); // a message is always in the queue or in `orphans`
         let (left, is_relieved) = self.hot.with_queue(peer.slot, |queue| {
             self.hot.set_expected_back(peer.slot, false);

@@ -25,8 +25,8 @@ pub(crate) enum SessionPresence {
     Empty,
     /// The peer may have sessions.
     HasSessions,
-    /// The peer may have sessions, and has not been up since this node started. It may have stored messages for the
-    /// sessions of this node meanwhile.
+    /// The peer may have sessions, and has not been up since this node started, was suspended or was cut off from it. It
+    /// may have stored messages for the sessions of this node meanwhile.
     Remembered,
 }
 
@@ -50,6 +50,14 @@ impl Peer {
         *self.role.lock() != SessionPresence::Empty
     }
 
+    /// Records that the peer may have considered this node down.
+    pub(crate) fn mark_remembered(&self) {
+        let mut role = self.role.lock();
+        if *role == SessionPresence::HasSessions {
+            *role = SessionPresence::Remembered;
+        }
+    }
+
     /// Records that the peer has no sessions to wait for.
     pub(crate) fn mark_no_sessions(&self) {
         *self.role.lock() = SessionPresence::Empty;
@@ -61,7 +69,7 @@ impl Core {
         self.roster.lock().as_ref().is_some_and(|roster| !roster.awaited.is_empty())
     }
 
-    /// The members from before this start that have not been up since.
+    /// The members that may have stored messages for this node. See [`SessionPresence::Remembered`].
     pub(crate) fn remembered_members(&self) -> Vec<String> {
         let awaited = self.roster.lock().as_ref().map(|roster| roster.awaited.keys().cloned().collect());
         let mut names: Vec<String> = awaited.unwrap_or_default();

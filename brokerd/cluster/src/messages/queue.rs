@@ -68,6 +68,8 @@ pub(crate) struct AckOutcome {
     pub(crate) settled: Vec<(Ticket, Outcome)>,
     /// Accepted messages that other nodes may still need.
     pub(crate) in_doubt: Vec<Outbound>,
+    /// The number of refused messages whose publishers have their acknowledgements already.
+    pub(crate) lost: u64,
 }
 
 impl Queue {
@@ -295,6 +297,8 @@ fn settle_frame(
             acked.in_doubt.push(outbound); // the shared groups are already served
         } else if let Some(ticket) = outbound.ticket {
             acked.settled.push((ticket, outcome));
+        } else {
+            acked.lost += u64::from(outcome != Outcome::Done && outbound.message.qos != Qos::AtMostOnce);
         }
     }
     sent.bytes

@@ -252,6 +252,11 @@ impl Monitor {
         if is_member || now.saturating_duration_since(down_since) < grace {
             return;
         }
+        let keeps_sessions = core.parts.sessions_move && core.hot.failing_over_peers().contains(peer.slot);
+        if keeps_sessions && now.saturating_duration_since(down_since) < settings.away_time {
+            // Without its routes, this node would acknowledge the messages for its sessions, and lose them.
+            return core.refuse_held_messages(peer);
+        }
         peer.mark_no_sessions();
         if core.hot.failing_over_peers().contains(peer.slot) || is_away {
             core.drop_peer(peer);

@@ -246,7 +246,13 @@ pub(crate) fn on_lease_response(core: &Core, peer: &Peer, answer: &proto::peer::
 
 fn on_forward_ack(core: &Core, peer: &Peer, ack: &ForwardAck) {
     let (acked, is_relieved) = core.hot.with_queue(peer.slot, |queue| queue.on_ack(ack));
-    let AckOutcome { settled, in_doubt } = acked;
+    let AckOutcome { settled, in_doubt, lost } = acked;
+    if lost > 0 {
+        core.parts.counters.count_many(Counter::StoreRefused, lost);
+        if let Some(count) = core.refused_backlog_log.record() {
+            tracing::error!(count, peer = %peer.name, lost, "a peer could not store acknowledged messages: check its disk");
+        }
+    }
     core.parts.counters.count_many(Counter::MessagesForwardAcked, (settled.len() + in_doubt.len()) as u64);
     core.hold_orphans(&peer.name, in_doubt);
     settle_tickets(&*core.parts.mailboxes, settled);

@@ -98,6 +98,12 @@ impl Core {
         self.refuse_messages(left.messages);
     }
 
+    /// Refuses everything that waits for a failed peer whose sessions no node has taken over.
+    pub(crate) fn refuse_held_messages(&self, peer: &Peer) {
+        self.orphan_queue(peer);
+        self.refuse_orphans(&peer.name);
+    }
+
     fn refuse_messages(&self, left: Vec<Outbound>) {
         self.parts.counters.count_many(Counter::DroppedPeerDown, left.len() as u64);
         let tickets = left.into_iter().filter_map(|outbound| outbound.ticket).map(|ticket| (ticket, Outcome::Full));

@@ -72,6 +72,11 @@ impl claims::Peers for ClaimLinks {
         peer.is_some_and(|peer| peer.is_linked())
     }
 
+    fn is_silent(&self, node: &str) -> bool {
+        let Some(core) = self.0.upgrade() else { return true };
+        core.peer(node).is_none_or(|peer| core.silence(&peer) > core.parts.settings.peer_timeout / 2)
+    }
+
     fn may_answer(&self, node: &str) -> bool {
         let Some(core) = self.0.upgrade() else { return false };
         let may_wait = !core.local.lock().stops_soon;

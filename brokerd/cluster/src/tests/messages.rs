@@ -69,6 +69,28 @@ async fn returned_peer_is_flooded_until_sessions_settle() {
 }
 
 #[tokio::test]
+async fn peer_that_keeps_its_sessions_in_a_shared_store_keeps_its_routes() {
+    let settings = |settings: &mut brokerd_config::Cluster| settings.route_grace = Duration::from_millis(100);
+    let a = Node::start_with("a", NodeOptions { sessions_move: true, settings, ..NodeOptions::default() }).await;
+    let b = Node::start("b").await;
+    connect(&[&a, &b]).await;
+    b.subscribe("x", 1);
+    let peer = a.peer(&b);
+    a.until("it has the row", || peer.remote.lock().len() == 1).await;
+    drop(b);
+    for token in 1..3 {
+        let mut message = mqtt::Message::new("x", &[], b"");
+        message.qos = Qos::AtLeastOnce;
+        let message = Arc::new(message);
+        let outbound = Outbound { message, ticket: Some(Ticket { worker: 0, token }), share: None, retained_at: 0 };
+        a.core.forward(peer.slot, &mut vec![outbound]);
+        a.until("it is refused", || a.settled().contains(&(token, Outcome::Full))).await;
+    }
+    assert_eq!(peer.remote.lock().len(), 1);
+    assert!(a.core.up().contains(peer.slot), "workers must go on asking for its confirmation");
+}
+
+#[tokio::test]
 async fn repeated_link_cuts_lose_nothing() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;

@@ -154,6 +154,7 @@ impl Shard {
     }
 
     pub(super) fn publish_will(&mut self, DueWill { client_id, identity, epoch, mut message, is_stored }: DueWill) {
+        self.begin_turn(); // a connection can end without a packet, and peers may have joined since the last one
         let (is_replicated, id) = (self.turn.service.is_replicated(), will_id(&client_id, epoch));
         // No other node sends the will of a replicated session. So it is a delayed message that is due now.
         message.id = if is_stored && is_replicated {
@@ -225,6 +226,7 @@ impl Shard {
         if !mqtt::topic::valid_name(message.topic()) || !self.shared.cluster.is_first_copy(message.id) {
             return; // the client id is too long for a topic, or the client has connected to another node
         }
+        self.begin_turn(); // as for a will
         self.counters.count(Counter::PresenceEvents);
         // No publisher waits for an event, but peers must confirm it, so that it survives a broken link.
         let ticket = |shard: &mut Self, count| Some(shard.turn.add_waiter(ConfirmWaiter::Redispatched(done), count));

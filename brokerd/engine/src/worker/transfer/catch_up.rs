@@ -134,11 +134,12 @@ impl LogReader {
     /// Returns false if the node sends new messages, but not its log. Its publishers must not wait for ever.
     async fn read_log(&mut self) -> bool {
         let forward = self.shard.borrow().shared().forward.clone();
-        let (mut after, mut stalled_since) = (MessageId::default(), Instant::now());
+        let (mut after, mut stalled) = (MessageId::default(), Duration::ZERO);
         while let Some(filters) = self.filters() {
-            if stalled_since.elapsed() > PAGE_TIMEOUT || self.with_gaps(|source| source.is_full()) {
+            if stalled > PAGE_TIMEOUT || self.with_gaps(|source| source.is_full()) {
                 return false;
             }
+            let began = Instant::now();
             let read = forward.read_log(self.node, after, filters.clone()).await;
             let is_unreachable = matches!(read, LogRead::Unreachable);
             self.with_gaps(|source| source.set_unreachable(is_unreachable));
@@ -148,13 +149,14 @@ impl LogReader {
                 LogRead::Page(entries, next) => {
                     self.deliver(entries.into_iter().map(|entry| (entry, None))).await;
                     let Some(next) = next else { break };
-                    (after, stalled_since) = (next, Instant::now());
+                    (after, stalled) = (next, Duration::ZERO);
                 }
                 _ => {
-                    if is_unreachable || !self.with_gaps(|source| source.holds_messages()) {
-                        stalled_since = Instant::now();
-                    }
                     sleep(POLL_INTERVAL).await;
+                    let is_stalled = !is_unreachable && self.with_gaps(|source| source.holds_messages());
+                    // A longer attempt means that this node was suspended.
+                    let waited = began.elapsed().min(PAGE_TIMEOUT / 2);
+                    stalled = if is_stalled { stalled + waited } else { Duration::ZERO };
                     self.expire_gaps();
                 }
             }

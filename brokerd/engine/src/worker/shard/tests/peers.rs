@@ -18,6 +18,7 @@ pub(super) struct MockPeer {
     pub(super) publish_tickets: Mutex<Vec<Ticket>>,
     /// Whether the link delays a message.
     is_delaying: AtomicBool,
+    has_messages: AtomicBool,
 }
 
 impl Forward for MockPeer {
@@ -35,6 +36,7 @@ impl Forward for MockPeer {
         self.up()
     }
     fn forward(&self, _: PeerSlot, batch: &mut Vec<Outbound>) {
+        self.has_messages.fetch_or(!batch.is_empty(), Ordering::Relaxed);
         self.publish_tickets.lock().extend(batch.drain(..).filter_map(|outbound| outbound.ticket));
         self.is_delaying.store(false, Ordering::Relaxed);
     }
@@ -71,6 +73,22 @@ fn disconnect_ends_link_delay() {
     });
     drop(client);
     node.wait_until("the message has left", || !peer.is_delaying.load(Ordering::Relaxed));
+}
+
+#[test]
+fn will_reaches_a_peer_that_has_joined_while_the_worker_was_idle() {
+    let (node, peer, _) = node_with_peer();
+    let mut client = node.client(Connect { client_id: "a", ..Connect::new(V5).will(0) });
+    client.until_pong();
+    node.call(node.worker_of("a"), {
+        let peer = peer.clone();
+        move |shard| {
+            peer.is_up.store(true, Ordering::Relaxed);
+            let slot = shard.sessions.find("a").unwrap();
+            shard.close(slot, mqtt::session::Closing::Lost);
+        }
+    });
+    node.wait_until("the peer has the will", || peer.has_messages.load(Ordering::Relaxed));
 }
 
 #[test]
