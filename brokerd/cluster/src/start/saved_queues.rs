@@ -302,10 +302,10 @@ mod tests {
     fn log_has_each_message_once_and_earlier_processes_first() {
         let outbound = |&(origin, sequence): &(u64, u64)| {
             let saved = peer::Message { qos: 1, topic: "t".into(), origin, sequence, ..peer::Message::default() };
-            to_outbound(saved, 0, Time(0)).unwrap()
+            to_outbound(saved, 0, Time(0))
         };
         let lists = [&[(1, 2), (1, 3)][..], &[(9, 7), (9, 8), (1, 1), (1, 3)]];
-        let lists = lists.map(|list| list.iter().map(outbound).collect());
+        let lists = lists.map(|list| list.iter().filter_map(outbound).collect());
         let ids: Vec<_> = merge(lists.iter()).iter().map(|it| (it.message.id.origin, it.message.id.sequence)).collect();
         assert_eq!(ids, [(9, 7), (9, 8), (1, 1), (1, 2), (1, 3)]);
     }
