@@ -75,8 +75,7 @@ impl PartitionLog {
         }
     }
 
-    /// Starts the log with the messages of an earlier process. They were within its limits, so they displace nothing,
-    /// and nothing displaces them.
+    /// Starts the log with the messages of an earlier process. They displace nothing, and nothing displaces them.
     pub(crate) fn restore(&self, entries: impl Iterator<Item = LogEntry>, now: Instant) {
         self.start(now);
         if let Some(log) = &mut self.state.lock().log {

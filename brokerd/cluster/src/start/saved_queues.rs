@@ -169,10 +169,25 @@ pub fn save_queues(cluster: &Cluster) -> Option<SavedQueues> {
             queues.push(PeerQueue { peer: peer.name.to_string(), messages });
         }
     }
-    let entries = if partitions::is_log_needed(core) { core.partition_log.entries() } else { Vec::new() };
+    let entries = if partitions::is_log_needed(core) { newest_log_entries(core) } else { Vec::new() };
     let saved = Queues { saved_at: clock.wall, queues, log: partition::encode_entries(core, &entries) };
     let count = saved.count();
     (count > 0).then(|| SavedQueues { bytes: saved.to_bytes(), count })
+}
+
+/// A restored log has no limit of its own, so it would grow with each restart.
+fn newest_log_entries(core: &Core) -> Vec<LogEntry> {
+    let mut entries = core.partition_log.entries();
+    let mut bytes: usize = entries.iter().map(|entry| entry.message.heap_size()).sum();
+    let mut dropped = 0;
+    while bytes > core.parts.settings.away_queue.saturating_mul(2) {
+        bytes -= entries[dropped].message.heap_size();
+        dropped += 1;
+    }
+    if dropped > 0 {
+        tracing::warn!(dropped, "sessions that have moved may miss messages beyond twice `cluster.offline_queue`");
+    }
+    entries.split_off(dropped)
 }
 
 /// Reads the bytes of [`save_queues`], and puts their messages into the partition log. Sessions may have left their nodes
