@@ -24,7 +24,7 @@ fn assert_guarantees(theme: StoryFamily, seeds: Range<u64>) -> usize {
 fn assert_guarantees_in(theme: StoryFamily, seeds: Range<u64>, has_occurred: impl Fn(&[String]) -> bool) {
     for seed in seeds.clone() {
         let filter = "warn,sim=debug,brokerd_handoff=debug,brokerd_cluster::claims::wills=debug,\
-                      brokerd_engine::worker::transfer::catch_up=debug";
+                      brokerd_engine::worker::shard::gaps=debug";
         let outcome = sim::run(theme, seed, Some(filter));
         assert!(outcome.violations.is_empty(), "{theme:?}: {outcome}");
         if has_occurred(&outcome.log) && outcome.deliveries > 100 {

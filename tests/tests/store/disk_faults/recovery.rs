@@ -370,6 +370,9 @@ impl LateRefusal {
         let mut witness = Raw::connect(full.mqtt(), &Connect::v5("witness")).await;
         witness.subscribe("+", 0).await;
         let mut camera = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("camera").persistent()).await;
+        // The full node may have this node's replica. It gives that up at the write after the one that finds the disk full.
+        camera.subscribe("commands", 1).await;
+        wait_for_replicas(&cluster, "1").await;
         for id in 1..=5 {
             camera.send(&PublishOut::new("filler", b"x", 1, id).encode(Version::V5)).await;
             witness.receive().await;
