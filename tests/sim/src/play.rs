@@ -199,7 +199,7 @@ impl StoryRunner {
         let World { clients, observed, .. } = &mut self.world;
         let (Some(will), Some(own_node)) = (clients[clean_client].will(), clients[clean_client].node()) else { return };
         let may_be_lost = Exception::BothWillNodesFailed.applies_if(match kind {
-            FaultKind::PowerCut | FaultKind::StopAll | FaultKind::PartialRepair => true,
+            FaultKind::PowerCut | FaultKind::StopAll => true,
             FaultKind::KillInImport
             | FaultKind::DoubleKill
             | FaultKind::SpreadingIsolation
