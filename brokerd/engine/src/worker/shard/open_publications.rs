@@ -8,8 +8,8 @@ use crate::worker::shard::Shard;
 
 /// Milliseconds for which a move waits for the receivers, in a cluster without replicas.
 const ROUTING_TIMEOUT: u64 = 1_000;
-/// The same for a message that only waits for this node's own disk and subscribers.
-const LOCAL_ROUTING_TIMEOUT: u64 = 5_000;
+/// The same if the receivers are at most slow: they are on this node, or no link has failed.
+const SLOW_ROUTING_TIMEOUT: u64 = 5_000;
 
 /// Whether the session must stay, after its move has waited for so many milliseconds.
 pub(super) fn must_wait(shard: &Shard, session: SessionHandle, waited: u64) -> bool {
@@ -21,6 +21,7 @@ pub(super) fn must_wait(shard: &Shard, session: SessionHandle, waited: u64) -> b
     if shard.turn.service.is_replicated() {
         return true;
     }
-    let is_local = !shard.journal.moves.is_store_shared && has_undecided_stored_id(&entry.session);
-    waited < if is_local { LOCAL_ROUTING_TIMEOUT } else { ROUTING_TIMEOUT }
+    let is_slow =
+        !shard.journal.moves.is_store_shared && (has_undecided_stored_id(&entry.session) || shard.reaches_all_peers());
+    waited < if is_slow { SLOW_ROUTING_TIMEOUT } else { ROUTING_TIMEOUT }
 }
