@@ -294,4 +294,6 @@ counters! {
         "Messages that moved to a member with a clean session while the store was full or down, so that a crash would lose them",
     ExportRecordingsLost = "messages.shared.moves.unrecorded":
         "Passes of an export for which this node lacked copies of the messages that moved meanwhile",
+    WillsTakenOver = "cluster.wills.taken_over":
+        "Wills of other nodes' clients that a stopping or leaving node handed to this node",
 }

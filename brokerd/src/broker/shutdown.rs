@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use brokerd_base::registry::ClusterRegistry;
-use brokerd_cluster::internal::{await_backlogs, down_peer_with_queue};
+use brokerd_cluster::internal::{await_backlogs, down_peer_with_queue, hand_over_wills};
 use brokerd_engine::internal::has_saved_jobs;
 use brokerd_handoff::internal::replicate_last_jobs;
 
@@ -42,6 +42,9 @@ impl Broker {
         self.set_not_ready("stopping");
         self.upkeep.cancel();
         self.drain.end().await;
+        if let Some(cluster) = &self.cluster {
+            hand_over_wills(&cluster.claims()).await;
+        }
         self.tasks.close();
         let phases = async {
             let _no_reload = self.reload_lock.lock().await; // a running reload needs the workers

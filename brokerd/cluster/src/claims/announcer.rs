@@ -155,7 +155,7 @@ impl Claims {
                 tokio::task::yield_now().await;
             }
             if let Some(claims) = claims.upgrade() {
-                claims.engine.lock().sweep_wills();
+                claims.sweep_wills().await;
             }
         }));
     }

@@ -25,6 +25,7 @@ mod send_wills;
 #[cfg(test)]
 mod tests;
 mod view;
+pub(crate) mod will_handover;
 mod wills;
 mod windows;
 pub(super) mod wire;
@@ -93,6 +94,9 @@ pub trait Peers: Send + Sync {
     /// Whether a node's process has ended: its links are closed, and its address refuses connections.
     fn has_ended(&self, _node: &str) -> bool {
         false
+    }
+    fn is_down(&self, _node: &str) -> bool {
+        true
     }
     /// Whether a node is down, and may return with its sessions.
     fn may_return(&self) -> bool {
@@ -308,8 +312,13 @@ impl Claims {
         if let Some(request) = batch::decode(&body) {
             return claims.on_batch(from, request).await.unwrap_or_default();
         }
+        if let Some(request) = will_handover::decode(&body) {
+            return self.on_executor_request(request).await;
+        }
         let what = match self.decode_request(body) {
-            Ok(request::What::Entrust(entrust)) => self.on_replicate_wills(from, entrust),
+            Ok(request::What::Entrust(entrust)) => {
+                self.on_entrust(from, entrust).await.map(|()| reply::What::Done(Done { held: 0 }))
+            }
             Ok(what) => Ok(claims.dispatch(from, what).await),
             Err(reason) => Err(reason),
         };

@@ -26,7 +26,7 @@ impl Claims {
         self.announce_changes(changes);
     }
 
-    /// Uses the live nodes again, for clean sessions only. The majority sends the wills that this node holds.
+    /// Uses the live nodes again, for clean sessions only. The wills held so far wait for a majority.
     pub fn unpin(&self) {
         let changes = self.engine.lock().unpin();
         self.announce_changes(changes);
@@ -36,6 +36,7 @@ impl Claims {
     pub fn forget_sessions(&self) {
         let mut engine = self.engine.lock();
         engine.rows = OwnerTable::new();
+        engine.wills.drop_suspended(); // their owners have given them to members
         engine.instance = self.clock.now(); // the wills of its closed connections are due, however soon it returns
     }
 

@@ -8,13 +8,15 @@ use brokerd_base::registry::{ClusterRegistry, Epoch, LastWill, Loss, Owned, clie
 use counters::internal::Counter;
 use mqtt::MessageId;
 use platform::hash::HashMap;
-use proto::claims::{Done, Entrust, reply, request};
+use proto::claims::{Entrust, reply, request};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Claims;
 use super::scan::WILL_PAGE_BYTES;
-use super::wills::OrphanedWill;
+use super::view::View;
+use super::will_handover::hand_over_wills;
+use super::wills::{OrphanedWill, Source};
 use super::wire::{decode_will, encode_will, id_pages, owned_from_wire, owned_to_wire};
 
 /// Larger wills stay on their own node. A will must fit into one request, with a mountpoint and a login.
@@ -98,6 +100,7 @@ impl Claims {
         if withdrawn.is_empty() {
             return;
         }
+        self.withdraw_from_next_executors(executor, &withdrawn).await;
         let Ok(permit) = self.background.clone().try_acquire_owned() else {
             if let Some(count) = self.withdrawal_log.record() {
                 tracing::warn!(count, node = executor, "too many withdrawn wills to report");
@@ -121,6 +124,21 @@ impl Claims {
         }));
     }
 
+    /// An executor that does not answer may have handed its wills over.
+    async fn withdraw_from_next_executors(&self, executor: &str, withdrawn: &[Owned]) {
+        let linked = self.others().into_iter().filter(|name| name != executor && self.peers.is_linked(name));
+        let nodes = View::new(linked.collect());
+        let mut parts = HashMap::<&str, Vec<Owned>>::default();
+        for owned in withdrawn {
+            if let Some(next) = nodes.will_sender(&self.node, &owned.client_id) {
+                parts.entry(next).or_default().push(owned.clone());
+            }
+        }
+        for (next, mut part) in parts {
+            self.withdraw_pages(next, &mut part).await;
+        }
+    }
+
     /// Leaves the unconfirmed entries in `withdrawn`.
     async fn withdraw_pages(&self, executor: &str, withdrawn: &mut Vec<Owned>) {
         let mut told = 0;
@@ -134,8 +152,10 @@ impl Claims {
         withdrawn.drain(..told);
     }
 
-    /// Withdraws all wills of this node before it leaves, because its clients stay connected to it.
+    /// Withdraws all wills of this node before it leaves, because its clients stay connected to it. The wills that it
+    /// holds for others stay in the cluster.
     pub async fn take_wills_along(&self) {
+        hand_over_wills(self).await;
         let all = Entrust { withdraws_all: true, ..Entrust::default() };
         for other in self.others() {
             let until = Instant::now() + self.timeout();
@@ -152,29 +172,34 @@ impl Claims {
 
     /// Drops the wills held for other nodes after this node has left. Their own cluster sends them.
     pub fn forget_wills(&self) {
-        self.engine.lock().wills.clear();
+        let mut engine = self.engine.lock();
+        engine.wills.clear();
+        engine.is_departing = false;
     }
 
-    pub(super) fn on_replicate_wills(&self, from: &str, entrust: Entrust) -> Result<reply::What, String> {
+    pub(super) fn apply_will_changes(&self, owner: &str, entrust: Entrust, source: Source) -> Result<(), String> {
         let Entrust { wills, withdrawn, instance, withdraws_all } = entrust;
         let wills = wills.into_iter().map(decode_will).collect::<Result<Vec<LastWill>, String>>()?;
         let mut refused = 0;
         {
             let mut engine = self.engine.lock();
             if withdraws_all {
-                engine.wills.withdraw_all(from);
+                engine.wills.withdraw_all(owner);
             }
             for Owned { client_id, epoch, .. } in owned_from_wire(withdrawn) {
-                engine.wills.withdraw(from, &client_id, epoch);
+                engine.wills.withdraw(owner, &client_id, epoch);
             }
             for will in wills {
-                refused += u64::from(!engine.wills.insert(from, instance, will));
+                refused += u64::from(!engine.wills.insert(owner, instance, will, source));
             }
         }
         if refused > 0 {
             self.counters.lock().count_many(Counter::WillsRefused, refused);
         }
-        Ok(reply::What::Done(Done { held: 0 }))
+        if source == Source::FailedOwner {
+            self.wills_changed.notify_one();
+        }
+        Ok(())
     }
 
     /// Whether this node has not seen the will before. Counts repeated ones. An event about a client must belong to its
@@ -221,13 +246,22 @@ impl Claims {
         }
     }
 
+    /// A node that has joined during the delay may be the client's registrar now.
+    async fn has_returned(&self, will: &LastWill) -> bool {
+        let client_id: Arc<str> = client_of(&will.client_id).into();
+        if self.find_owner(client_id.clone()).await.0.epoch > will.epoch {
+            return true;
+        }
+        if self.engine.lock().view().registrar(&client_id) == self.node {
+            return false;
+        }
+        self.owner_of(&client_id, Instant::now() + self.timeout()).await.is_some_and(|(_, epoch)| epoch > will.epoch)
+    }
+
     async fn publish_orphaned_will(self: &Arc<Self>, orphan: OrphanedWill) {
         let OrphanedWill { will, owner, can_be_cancelled } = orphan;
-        if can_be_cancelled {
-            let (found, _) = self.find_owner(client_of(&will.client_id).into()).await;
-            if found.epoch > will.epoch {
-                return self.increment_metric(Counter::WillsCancelled);
-            }
+        if can_be_cancelled && self.has_returned(&will).await {
+            return self.increment_metric(Counter::WillsCancelled);
         }
         tracing::debug!(
             client = &*will.client_id,

@@ -4,17 +4,40 @@
 //! A will's executor becomes the client's registrar when the client's node fails. A client that connects to another
 //! node therefore claims its id at the node that has the will.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_base::registry::{Epoch, LastWill, Loss, Recent, will_id};
+use counters::internal::Counter;
 use mqtt::MessageId;
 use platform::hash::HashMap;
 use tokio::time::Instant;
 
+use super::view::View;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    Owner,
+    /// A departing executor. The copy stands in until the owner has announced its wills again.
+    Copy,
+    /// Like `Copy`, but the owner has failed.
+    FailedOwner,
+    /// This node, before it lost its quorum. The client may have reconnected unnoticed since.
+    Suspended,
+}
+
+/// Wills of one owner, for their next executors.
+pub(super) struct WillCopies {
+    pub(super) owner: Arc<str>,
+    pub(super) instance: u64,
+    pub(super) are_due: bool,
+    pub(super) wills: Vec<LastWill>,
+}
+
 struct StoredWill {
     will: LastWill,
+    source: Source,
     /// Identifies the run of the node that sent the will.
     instance: u64,
     /// When the will is due, if its client has disconnected.
@@ -53,6 +76,10 @@ pub(super) struct Wills {
     nodes: NodeCount,
     /// Withdrawn wills, which an announcement in progress must not restore.
     withdrawn: Recent<MessageId, ()>,
+    /// The nodes that have handed wills over and are still in the view, each with its instance.
+    departing: HashMap<String, u64>,
+    /// The wills from before the loss of the quorum. Only a majority can tell whether their owners have failed.
+    suspended: Option<Box<Self>>,
 }
 
 impl Wills {
@@ -71,12 +98,13 @@ impl Wills {
 
     /// The remaining nodes take the share of a lost one. Until its wills are published, these count only beyond the limit.
     fn capacity(&self) -> usize {
-        let share = self.limit.saturating_mul(self.nodes.peak).checked_div(self.nodes.now).unwrap_or(self.limit);
+        let remaining = self.nodes.now.saturating_sub(self.departing.len());
+        let share = self.limit.saturating_mul(self.nodes.peak).checked_div(remaining).unwrap_or(self.limit);
         share.saturating_add(self.due_bytes.min(self.limit))
     }
 
     /// Stores or updates a node's will. Returns false if that would exceed the limit.
-    pub(super) fn insert(&mut self, owner: &str, instance: u64, will: LastWill) -> bool {
+    pub(super) fn insert(&mut self, owner: &str, instance: u64, will: LastWill, source: Source) -> bool {
         let (client_id, epoch) = (will.client_id.clone(), will.epoch);
         if self.withdrawn.get(&will_id(&client_id, epoch)).is_some() {
             return true;
@@ -86,14 +114,23 @@ impl Wills {
         if known.is_some_and(|held| held.will.epoch > epoch) {
             return true; // a late message about an earlier connection
         }
-        let freed = known.map_or(0, |held| held.will.size());
-        if self.bytes - freed + will.size() > self.capacity() {
+        let is_confirmed = known.is_some_and(|held| held.will.epoch == epoch && held.source == Source::Owner);
+        if is_confirmed && source != Source::Owner {
+            return true;
+        }
+        if known.is_some() {
             self.remove(owner, &client_id, epoch); // the will that it replaces is void in any case
+        }
+        if self.bytes + will.size() > self.capacity() {
             return false;
         }
-        self.bytes = self.bytes - freed + will.size();
+        self.bytes += will.size();
         let due = will.due_in.map(|left| Instant::now() + left);
-        let held = StoredWill { will, instance, due, has_ended: false };
+        let held = StoredWill { will, source, instance, due, has_ended: false };
+        if source == Source::FailedOwner {
+            self.schedule(&owner.into(), held);
+            return true;
+        }
         match self.by_owner.get_mut(owner) {
             Some(wills) => drop(wills.insert(client_id, held)),
             None => drop(self.by_owner.insert(owner.into(), HashMap::from_iter([(client_id, held)]))),
@@ -110,6 +147,9 @@ impl Wills {
         self.withdrawn.note(will_id(client_id, epoch), ());
         self.cancel_due(owner, client_id, epoch);
         self.remove(owner, client_id, epoch);
+        if let Some(suspended) = &mut self.suspended {
+            suspended.withdraw(owner, client_id, epoch);
+        }
     }
 
     fn remove(&mut self, owner: &str, client_id: &str, up_to: Epoch) {
@@ -126,6 +166,77 @@ impl Wills {
     pub(super) fn withdraw_all(&mut self, owner: &str) {
         let wills = self.by_owner.remove(owner).unwrap_or_default();
         self.bytes -= wills.values().map(|held| held.will.size()).sum::<usize>();
+        if let Some(suspended) = &mut self.suspended {
+            suspended.withdraw_all(owner);
+        }
+    }
+
+    pub(super) fn add_departing(&mut self, node: &str, instance: u64) {
+        self.departing.insert(node.to_owned(), instance);
+    }
+
+    pub(super) fn copies(&self) -> Vec<WillCopies> {
+        let now = Instant::now();
+        let copy = |will: &LastWill, due: Option<Instant>, has_ended: bool| LastWill {
+            due_in: due.map(|at| at.saturating_duration_since(now)),
+            session_expiry: if has_ended { 0 } else { will.session_expiry },
+            ..will.clone()
+        };
+        // Due wills have no instance. They come first, because no other node has them.
+        let mut groups: BTreeMap<(Option<u64>, &Arc<str>), Vec<LastWill>> = BTreeMap::new();
+        for ((at, _), orphan) in &self.due {
+            let will = copy(&orphan.will, Some(*at), !orphan.can_be_cancelled);
+            groups.entry((None, &orphan.owner)).or_default().push(will);
+        }
+        for (owner, wills) in &self.by_owner {
+            for held in wills.values() {
+                groups.entry((Some(held.instance), owner)).or_default().push(copy(
+                    &held.will,
+                    held.due,
+                    held.has_ended,
+                ));
+            }
+        }
+        let groups = groups.into_iter().map(|((instance, owner), wills)| WillCopies {
+            owner: owner.clone(),
+            instance: instance.unwrap_or(0),
+            are_due: instance.is_none(),
+            wills,
+        });
+        groups.collect()
+    }
+
+    /// Sets all wills aside, because this node has lost its quorum.
+    pub(super) fn suspend(&mut self) {
+        let empty = Self { nodes: self.nodes, ..Self::new(self.limit) };
+        self.suspended = Some(Box::new(std::mem::replace(self, empty)));
+    }
+
+    /// Drops the suspended wills, except those that were due. No other node has these.
+    pub(super) fn drop_suspended(&mut self) {
+        if let Some(suspended) = &mut self.suspended {
+            suspended.by_owner.clear();
+        }
+    }
+
+    /// Ends a suspension. The wills of owners outside `view` are due. Returns the other owners.
+    pub(super) fn resume(&mut self, view: &View) -> Vec<Arc<str>> {
+        let mut members = Vec::new();
+        let copies = self.suspended.take().map(|suspended| suspended.copies()).unwrap_or_default();
+        for WillCopies { owner, instance, are_due, wills } in copies {
+            for will in wills {
+                let source = if are_due { Source::FailedOwner } else { Source::Suspended };
+                if !self.insert(&owner, instance, will, source) {
+                    Counter::WillsRefused.count_in_process(1);
+                }
+            }
+            if !view.contains(&owner) {
+                self.on_owner_lost(&owner);
+            } else if !are_due {
+                members.push(owner);
+            }
+        }
+        members
     }
 
     /// Drops all wills after this node has left. Other nodes send them.
@@ -134,6 +245,7 @@ impl Wills {
     }
 
     pub(super) fn on_owner_lost(&mut self, owner: &str) {
+        self.departing.remove(owner);
         let Some((owner, wills)) = self.by_owner.remove_entry(owner) else { return };
         if !wills.is_empty() {
             tracing::debug!(node = &*owner, count = wills.len(), "the wills of a lost node are due");
@@ -143,6 +255,7 @@ impl Wills {
 
     /// Handles a completed announcement of a node. Wills from earlier starts of this node become due.
     pub(super) fn on_announced(&mut self, owner: &str, instance: u64) {
+        self.departing.retain(|node, departed| node != owner || *departed == instance);
         let Some((name, mut wills)) = self.by_owner.remove_entry(owner) else { return };
         wills.extract_if(|_, held| held.instance != instance).for_each(|(_, held)| self.schedule(&name, held));
         if !wills.is_empty() {
@@ -151,12 +264,12 @@ impl Wills {
     }
 
     fn schedule(&mut self, owner: &Arc<str>, held: StoredWill) {
-        let StoredWill { will, due, has_ended, .. } = held;
+        let StoredWill { will, source, due, has_ended, .. } = held;
         let delay = if has_ended { Duration::ZERO } else { will.delay() };
         let now = Instant::now();
         self.sequence += 1;
         let turn = (due.unwrap_or(now + delay).max(now), self.sequence);
-        let can_be_cancelled = !delay.is_zero();
+        let can_be_cancelled = !delay.is_zero() || source == Source::Suspended;
         self.due_bytes += will.size();
         self.by_client.insert(will.client_id.clone(), turn);
         self.due.insert(turn, OrphanedWill { will, owner: owner.clone(), can_be_cancelled });
@@ -219,10 +332,24 @@ impl Wills {
         if turn.0 <= Instant::now() { self.remove_due(turn) } else { None }
     }
 
-    /// Drops wills of live nodes that another node must hold now.
+    /// The nodes in `view` that must hold some of the wills that `node` has.
+    pub(super) fn other_executors<'v>(&self, view: &'v View, node: &str) -> BTreeSet<&'v str> {
+        let mut executors = BTreeSet::new();
+        for (owner, wills) in self.by_owner.iter().filter(|(owner, _)| view.contains(owner)) {
+            executors.extend(wills.keys().filter_map(|id| view.will_sender(owner, id)).filter(|name| *name != node));
+        }
+        executors
+    }
+
+    /// Drops wills of live nodes that another node must hold now, and those that their owners have not confirmed.
     pub(super) fn sweep(&mut self, is_ours: impl Fn(&str, &str) -> bool) {
         for (owner, wills) in &mut self.by_owner {
-            for (_, held) in wills.extract_if(|id, _| !is_ours(owner, id)) {
+            let stays = |id: &str, held: &StoredWill| match held.source {
+                Source::Owner => is_ours(owner, id),
+                Source::Copy | Source::FailedOwner => !self.departing.is_empty(),
+                Source::Suspended => false,
+            };
+            for (_, held) in wills.extract_if(|id, held| !stays(id, held)) {
                 self.bytes -= held.will.size();
             }
         }

@@ -113,13 +113,7 @@ pub(crate) fn decode_request(body: Bytes, clock: &Clock, protocol: u32) -> Resul
         request::What::LetGo(pb::LetGo { client_id, .. }) | request::What::Outdated(pb::Outdated { client_id, .. }) => {
             check_id(client_id)?;
         }
-        request::What::Entrust(pb::Entrust { wills, withdrawn, .. }) => {
-            check_page(withdrawn)?;
-            if wills.len() > PAGE_ITEMS {
-                return Err(format!("{} wills in one page", wills.len()));
-            }
-            wills.iter().try_for_each(|will| check_epoch(will.epoch))?;
-        }
+        request::What::Entrust(entrust) => check_entrust(entrust, clock)?,
         request::What::Fetch(pb::Fetch { client_id, epoch, .. })
         | request::What::Take(pb::Take { client_id, epoch, .. }) => {
             check_id(client_id)?;
@@ -136,6 +130,14 @@ pub(crate) fn decode_request(body: Bytes, clock: &Clock, protocol: u32) -> Resul
         | request::What::Adopted(_) => {}
     }
     Ok(what)
+}
+
+pub(super) fn check_entrust(pb::Entrust { wills, withdrawn, .. }: &pb::Entrust, clock: &Clock) -> Result<(), String> {
+    check_page(withdrawn)?;
+    if wills.len() > PAGE_ITEMS {
+        return Err(format!("{} wills in one page", wills.len()));
+    }
+    wills.iter().try_for_each(|will| clock.merge(will.epoch)).map_err(|error| format!("invalid epoch: {error}"))
 }
 
 const fn min_version(what: &request::What) -> u32 {

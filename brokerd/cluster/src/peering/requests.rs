@@ -99,6 +99,10 @@ impl claims::Peers for ClaimLinks {
         self.0.upgrade().and_then(|core| core.peer(node)).is_some_and(|peer| peer.status.lock().has_ended())
     }
 
+    fn is_down(&self, node: &str) -> bool {
+        self.0.upgrade().and_then(|core| core.peer(node)).is_some_and(|peer| peer.status.lock().down_since.is_some())
+    }
+
     fn may_return(&self) -> bool {
         self.0.upgrade().is_some_and(|core| {
             if core.is_replicated() {

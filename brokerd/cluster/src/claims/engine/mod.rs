@@ -14,7 +14,7 @@ pub(super) use self::announcements::Announcement;
 use super::ended::EndedSessions;
 use super::rows::{OwnerTable, Ownership};
 use super::view::View;
-use super::wills::Wills;
+use super::wills::{WillCopies, Wills};
 
 /// A node whose claim was not answered announces its session within this time.
 const ANNOUNCE_GRACE: Duration = Duration::from_secs(3);
@@ -29,6 +29,8 @@ pub(super) struct Engine {
     view: Arc<View>,
     pub(super) rows: OwnerTable,
     pub(super) wills: Wills,
+    /// Whether this node stops or leaves, and so passes all changes of wills on.
+    pub(super) is_departing: bool,
     /// Wills cancelled by returning clients since the last read.
     pub(super) cancelled: u64,
     /// Members of the view, and nodes that made contact before they were in it.
@@ -127,6 +129,7 @@ impl Engine {
             peers: HashMap::default(),
             pending: HashMap::default(),
             wills: Wills::new(max_wills_bytes),
+            is_departing: false,
             cancelled: 0,
             adopted: HashSet::default(),
             ended: EndedSessions::default(),
@@ -156,13 +159,26 @@ impl Engine {
             peer.announced = peer.announced.take().map(|_| Arc::new(View::new(Vec::new())));
             peer.generation += 1;
         }
-        self.set_view(View::new(members).salted_with_round(round))
+        let changes = self.set_view(View::new(members).salted_with_round(round));
+        // Only a whole announcement shows which of these wills still exist.
+        for owner in self.wills.resume(&self.view) {
+            if let Some(peer) = self.peers.get_mut(&*owner) {
+                peer.since = 0;
+                peer.received_view = None;
+            }
+        }
+        changes
+    }
+
+    /// Returns the wills to hand over.
+    pub(super) fn begin_departure(&mut self) -> Vec<WillCopies> {
+        if std::mem::replace(&mut self.is_departing, true) { Vec::new() } else { self.wills.copies() }
     }
 
     pub(super) fn unpin(&mut self) -> (Vec<String>, Vec<Owned>) {
         if self.is_pinned() {
             self.pinning = ViewPinning::Lost;
-            self.wills.clear();
+            self.wills.suspend();
         }
         self.set_live(self.live.clone())
     }

@@ -5,6 +5,7 @@ use mqtt::session::Will;
 use mqtt::{Message as MqttMessage, MessageId};
 
 use super::*;
+use crate::claims::will_handover::hand_over_wills;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
@@ -366,6 +367,122 @@ async fn will_encoding_round_trips() {
     for (user, ip) in [(None, "::1"), (Some("ann"), "10.0.0.7")] {
         will = LastWill { user: user.map(Into::into), ip: ip.parse().unwrap(), ..will };
         assert_eq!(wire::decode_will(wire::encode_will(&will)).unwrap(), will);
+    }
+}
+
+/// All clients are on `a`.
+async fn cluster_with_wills(names: &[&'static str], delay: u32) -> Sim {
+    let sim = Sim::start(names).await;
+    for id in ids() {
+        sim.connect("a", &id, delay).await;
+    }
+    assert!(sim.nodes["b"].claims.engine.lock().wills.usage().0 > 0);
+    sim
+}
+
+#[tokio::test(start_paused = true)]
+async fn wills_outlive_stops_of_their_executors_around_a_crash() {
+    for crashes_first in [true, false] {
+        let mut sim = cluster_with_wills(&["a", "b", "c", "d"], 0).await;
+        if crashes_first {
+            sim.kill("a");
+        }
+        tokio::join!(hand_over_wills(&sim.nodes["b"].claims), hand_over_wills(&sim.nodes["c"].claims));
+        sim.kill("b");
+        sim.kill("c");
+        sim.remove_node("a");
+        sim.settle().await;
+        assert_eq!(sim.sent_wills(), ids());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn delay_of_a_will_continues_after_a_restart_of_its_executor() {
+    for returns in [false, true] {
+        let mut sim = cluster_with_wills(&NAMES, 60).await;
+        sim.remove_node("a");
+        sleep_secs(20).await;
+        hand_over_wills(&sim.nodes["b"].claims).await;
+        sim.remove_node("b");
+        sim.add("b", Duration::ZERO);
+        sim.set_views(&["b", "c"]);
+        sleep_secs(39).await;
+        if returns {
+            for id in ids() {
+                sim.claim_clean("b", &id, false).await;
+            }
+        }
+        assert_eq!(sim.sent_wills().len(), 0);
+        sleep_secs(2).await;
+        assert_eq!(sim.sent_wills(), if returns { vec![] } else { ids() });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn withdrawal_follows_a_will_that_was_handed_over() {
+    for has_ended in [false, true] {
+        let mut sim = cluster_with_wills(&NAMES, 0).await;
+        hand_over_wills(&sim.nodes["b"].claims).await;
+        if has_ended {
+            sim.kill("b");
+        }
+        for id in ids() {
+            sim.withdraw("a", &id, sim.owners(&id)[0].1);
+        }
+        sim.nodes["a"].claims.await_reports().await;
+        sim.remove_node("a");
+        sim.settle().await;
+        assert_eq!((sim.sent_wills(), sim.stored_wills()), (vec![], 0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn copies_end_if_their_executor_restarts_unnoticed() {
+    let mut sim = cluster_with_wills(&NAMES, 0).await;
+    hand_over_wills(&sim.nodes["b"].claims).await;
+    assert!(sim.stored_wills() > ids().len());
+    sim.kill("b");
+    sim.add("b", Duration::ZERO);
+    sim.set_views(&NAMES);
+    sim.settle().await;
+    assert_eq!(sim.stored_wills(), ids().len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn wills_outlive_a_crash_while_a_node_joins() {
+    let mut sim = cluster_with_wills(&NAMES, 0).await;
+    sim.add("d", Duration::ZERO);
+    sim.net.blocked.lock().insert(("a".into(), "d".into()));
+    sim.set_views(&["a", "b", "c", "d"]);
+    sleep_secs(1).await;
+    sim.remove_node("a");
+    sim.settle().await;
+    assert_eq!(sim.sent_wills(), ids());
+}
+
+#[tokio::test(start_paused = true)]
+async fn wills_outlive_a_time_without_a_quorum() {
+    for owner_returns in [false, true] {
+        let mut sim = cluster_with_wills(&NAMES, 0).await;
+        let pin = |sim: &Sim, round| {
+            for node in sim.nodes.values() {
+                node.claims.pin(sim.nodes.keys().map(ToString::to_string).collect(), round, false);
+            }
+        };
+        pin(&sim, 1);
+        sim.settle().await;
+        sim.nodes.values().for_each(|node| node.claims.unpin());
+        sim.settle().await;
+        if owner_returns {
+            sim.nodes["a"].sessions.2.local.lock().pop_first(); // its withdrawal is lost
+            pin(&sim, 1);
+            sim.settle().await;
+        }
+        assert_eq!(sim.sent_wills().len(), 0);
+        sim.kill("a");
+        pin(&sim, 2);
+        sim.settle().await;
+        assert_eq!(sim.sent_wills(), ids()[usize::from(owner_returns)..]);
     }
 }
 

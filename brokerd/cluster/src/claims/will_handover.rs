@@ -1,0 +1,187 @@
+//! Keeps wills replicated while their executor changes. A departing executor copies its wills to the next one, and a
+//! replaced executor waits until the next one has them.
+//! docs/contributing/decisions/0070-a-departing-node-hands-over-its-wills.md
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::registry::LastWill;
+use bytes::Bytes;
+use counters::internal::Counter;
+use prost::Message;
+use proto::claims::Entrust;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::view::View;
+use super::wills::{Source, WillCopies};
+use super::wire::{PAGE_ITEMS, check_entrust, encode_will, pages};
+use super::{Claims, RETRY_DELAYS};
+
+/// No protobuf message begins with this byte, so earlier versions refuse the request.
+const PREFIX: u8 = 1;
+const YES: &[u8] = &[PREFIX, 1];
+const NO: &[u8] = &[PREFIX, 0];
+/// The longest delay of a stop or a leave.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A replaced executor learns of no withdrawals, so it must not keep its wills for long.
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Message)]
+pub(super) struct Request {
+    /// Without it, the sender asks whether the receiver has all announcements for `view`.
+    #[prost(message, optional, tag = "1")]
+    handover: Option<Handover>,
+    #[prost(uint64, tag = "2")]
+    view: u64,
+}
+
+#[derive(Clone, Message)]
+struct Handover {
+    /// The node of the clients.
+    #[prost(string, tag = "1")]
+    owner: String,
+    #[prost(message, required, tag = "2")]
+    changes: Entrust,
+    /// Whether the owner has failed, so that the delays have begun.
+    #[prost(bool, tag = "3")]
+    are_due: bool,
+    /// The nodes that have passed these wills on, each with its instance.
+    #[prost(btree_map = "string, uint64", tag = "4")]
+    departing: BTreeMap<String, u64>,
+}
+
+impl Handover {
+    /// The part of each next executor among `nodes`.
+    fn split(mut self, nodes: &View) -> BTreeMap<&str, Self> {
+        let wills = std::mem::take(&mut self.changes.wills);
+        let withdrawn = std::mem::take(&mut self.changes.withdrawn);
+        let excluded = if self.are_due { "" } else { &self.owner };
+        let mut parts = BTreeMap::new();
+        for will in wills {
+            if let Some(executor) = nodes.will_sender(excluded, &will.client_id) {
+                parts.entry(executor).or_insert_with(|| self.clone()).changes.wills.push(will);
+            }
+        }
+        for owned in withdrawn {
+            if let Some(executor) = nodes.will_sender(excluded, &owned.client_id) {
+                parts.entry(executor).or_insert_with(|| self.clone()).changes.withdrawn.push(owned);
+            }
+        }
+        parts
+    }
+}
+
+pub(super) fn decode(bytes: &[u8]) -> Option<Request> {
+    Request::decode(bytes.strip_prefix(&[PREFIX])?).ok()
+}
+
+/// Copies the wills that this node holds to their next executors. Later changes follow them. Call this before a stop.
+pub async fn hand_over_wills(claims: &Claims) {
+    let copies = claims.engine.lock().begin_departure();
+    let mut missing: usize = copies.iter().map(|copies| copies.wills.len()).sum();
+    let mut failed = Vec::new();
+    let send_all = async {
+        for WillCopies { owner, instance, are_due, wills } in copies {
+            for page in pages(&wills, LastWill::size).flat_map(|page| page.chunks(PAGE_ITEMS)) {
+                let changes = Entrust { wills: page.iter().map(encode_will).collect(), instance, ..Entrust::default() };
+                let handover = Handover { owner: owner.to_string(), changes, are_due, departing: BTreeMap::new() };
+                missing -= claims.send_handover(handover, &mut failed).await;
+            }
+        }
+    };
+    let _ = timeout(HANDOVER_TIMEOUT, send_all).await; // `missing` shows the result
+    if missing > 0 {
+        tracing::info!(count = missing, "no further node has taken the wills that this node holds for its peers");
+    }
+}
+
+impl Claims {
+    /// Returns how many wills other nodes have taken. Skips the `failed` nodes, and adds to them.
+    async fn send_handover(&self, mut handover: Handover, failed: &mut Vec<String>) -> usize {
+        let view = self.engine.lock().view();
+        handover.departing.insert(self.node.clone(), self.engine.lock().instance);
+        let mut unsent = vec![handover];
+        let mut taken = 0;
+        while let Some(handover) = unsent.pop() {
+            let stays = |name: &String| !handover.departing.contains_key(name) && !failed.contains(name);
+            let nodes = View::new(view.names().map(str::to_owned).filter(stays).collect());
+            for (executor, part) in handover.split(&nodes) {
+                let count = part.changes.wills.len();
+                let request = Request { handover: Some(part), view: 0 };
+                if self.ask_executor(executor, &request).await.as_deref() == Some(YES) {
+                    taken += count;
+                } else {
+                    failed.push(executor.to_owned());
+                    unsent.extend(request.handover);
+                }
+            }
+        }
+        taken
+    }
+
+    async fn ask_executor(&self, node: &str, request: &Request) -> Option<Bytes> {
+        let body = [vec![PREFIX], request.encode_to_vec()].concat();
+        self.peers.request(node, body.into(), self.timeout()).await.ok()
+    }
+
+    /// Applies the changes that a node has made to its own wills.
+    pub(super) async fn on_entrust(&self, owner: &str, changes: Entrust) -> Result<(), String> {
+        self.apply_and_relay(Handover { owner: owner.to_owned(), changes, ..Handover::default() }, Source::Owner).await
+    }
+
+    async fn apply_and_relay(&self, handover: Handover, source: Source) -> Result<(), String> {
+        let relayed = self.engine.lock().is_departing.then(|| handover.clone());
+        self.apply_will_changes(&handover.owner, handover.changes, source)?;
+        if let Some(handover) = relayed {
+            Box::pin(self.send_handover(handover, &mut Vec::new())).await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn on_executor_request(&self, request: Request) -> Bytes {
+        let is_done = if let Some(handover) = request.handover {
+            self.on_handover(handover).await.is_ok()
+        } else {
+            let engine = self.engine.lock();
+            engine.view().hash == request.view && engine.has_all_announcements()
+        };
+        Bytes::from_static(if is_done { YES } else { NO })
+    }
+
+    async fn on_handover(&self, handover: Handover) -> Result<(), String> {
+        check_entrust(&handover.changes, &self.clock)?;
+        let view = self.engine.lock().view();
+        // An owner outside the view may also have left, or be about to announce its wills.
+        if !handover.are_due && !view.contains(&handover.owner) && !self.peers.is_down(&handover.owner) {
+            return Ok(());
+        }
+        for (node, instance) in handover.departing.iter().filter(|(node, _)| view.contains(node)) {
+            self.engine.lock().wills.add_departing(node, *instance);
+        }
+        self.counters.lock().count_many(Counter::WillsTakenOver, handover.changes.wills.len() as u64);
+        let are_due = handover.are_due || !view.contains(&handover.owner);
+        self.apply_and_relay(handover, if are_due { Source::FailedOwner } else { Source::Copy }).await
+    }
+
+    /// Drops the wills that other nodes must hold now, once these nodes have them.
+    pub(super) async fn sweep_wills(self: Arc<Self>) {
+        let view = self.engine.lock().view();
+        let executors = self.engine.lock().wills.other_executors(&view, &self.node);
+        let until = Instant::now() + REPLACEMENT_TIMEOUT;
+        let request = Request { handover: None, view: view.hash };
+        for executor in executors {
+            // An earlier version gives neither answer.
+            while Instant::now() < until && self.ask_executor(executor, &request).await.is_none_or(|it| it == NO) {
+                sleep(*RETRY_DELAYS.start()).await;
+                if self.engine.lock().view() != view {
+                    return; // the new view has its own sweep
+                }
+            }
+        }
+        let mut engine = self.engine.lock();
+        if engine.view() == view {
+            engine.sweep_wills();
+        }
+    }
+}
