@@ -153,3 +153,19 @@ async fn check_paused_node(server: Option<&Server>) {
         assert_eq!(watcher.receive().await.topic, "will/marker", "a second copy came");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn delayed_wills_of_a_killed_node_outlive_a_stop_of_their_holder() {
+    let mut cluster = cluster(None).await;
+    let mut watcher = watcher(&cluster, 2).await;
+    let mut clients = Vec::new();
+    for number in 0..CLIENTS {
+        clients.push(Raw::connect(cluster.nodes[0].mqtt(), &with_will(&format!("pump{number}"), WILL_DELAY)).await);
+    }
+    cluster.nodes[0].kill9();
+    wait_for_states(&cluster.nodes[1], &[("n1", "down"), ("n2", "up"), ("n3", "up")]).await;
+    cluster.nodes[1].terminate().await;
+    assert_eq!(next_wills(&mut watcher, CLIENTS).await.len(), CLIENTS);
+    assert!(metric(&cluster.nodes[2], "cluster.wills.taken_over").await > 0);
+    watcher.expect_silence().await;
+}

@@ -36,7 +36,6 @@ impl Claims {
     pub fn forget_sessions(&self) {
         let mut engine = self.engine.lock();
         engine.rows = OwnerTable::new();
-        engine.wills.drop_suspended(); // their owners have given them to members
         engine.instance = self.clock.now(); // the wills of its closed connections are due, however soon it returns
     }
 

@@ -170,6 +170,11 @@ impl Claims {
         self.wills_changed.notify_one();
     }
 
+    /// This node's membership ends. Live owners give their wills to other nodes, but only this one has the due wills.
+    pub(crate) fn keep_only_due_wills(&self) {
+        self.engine.lock().wills.keep_only_due();
+    }
+
     /// Drops the wills held for other nodes after this node has left. Their own cluster sends them.
     pub fn forget_wills(&self) {
         let mut engine = self.engine.lock();

@@ -184,7 +184,7 @@ impl Wills {
         };
         // Due wills have no instance. They come first, because no other node has them.
         let mut groups: BTreeMap<(Option<u64>, &Arc<str>), Vec<LastWill>> = BTreeMap::new();
-        for ((at, _), orphan) in &self.due {
+        for ((at, _), orphan) in self.suspended.iter().flat_map(|suspended| &suspended.due).chain(&self.due) {
             let will = copy(&orphan.will, Some(*at), !orphan.can_be_cancelled);
             groups.entry((None, &orphan.owner)).or_default().push(will);
         }
@@ -212,10 +212,11 @@ impl Wills {
         self.suspended = Some(Box::new(std::mem::replace(self, empty)));
     }
 
-    /// Drops the suspended wills, except those that were due. No other node has these.
-    pub(super) fn drop_suspended(&mut self) {
+    pub(super) fn keep_only_due(&mut self) {
+        self.by_owner.clear();
+        self.bytes = self.due_bytes;
         if let Some(suspended) = &mut self.suspended {
-            suspended.by_owner.clear();
+            suspended.keep_only_due();
         }
     }
 

@@ -228,6 +228,7 @@ impl Cluster {
         tokio::time::sleep(GOSSIP_WAIT.min(shared.core.parts.settings.gossip_interval * 2)).await;
         left.gossip.withdraw().await;
         self.end_membership(left).await;
+        shared.claims.forget_wills();
         shared.core.update_roster();
         (shared.remember_seeds)(&[]);
     }
@@ -272,7 +273,7 @@ impl Cluster {
         for peer in shared.core.all_peers() {
             shared.core.forget(&peer);
         }
-        shared.claims.forget_wills();
+        shared.claims.keep_only_due_wills();
         shared.claims.on_view(vec![shared.core.parts.identity.node.clone()]);
     }
 

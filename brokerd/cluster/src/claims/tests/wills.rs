@@ -486,6 +486,20 @@ async fn wills_outlive_a_time_without_a_quorum() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn fenced_executor_keeps_only_the_wills_that_were_due() {
+    let mut sim = cluster_with_wills(&NAMES, 60).await;
+    sim.remove_node("a");
+    sim.connect("c", "connected", 0).await;
+    let fenced = &sim.nodes["b"].claims;
+    fenced.pin(vec!["b".into(), "c".into()], 1, false);
+    fenced.unpin();
+    fenced.keep_only_due_wills();
+    fenced.pin(vec!["b".into()], 2, false);
+    sleep_secs(70).await;
+    assert_eq!(sim.sent_wills(), ids());
+}
+
 impl Sim {
     fn remove_if_running(&mut self, name: &str) {
         if self.nodes.contains_key(name) {
