@@ -3,7 +3,39 @@
 use std::sync::atomic::Ordering;
 
 use crate::datadir::{DataDir, Error};
-use crate::router::OnDelivered;
+use crate::router::{OnDelivered, Ticket};
+
+/// Who waits for a [`Ticket`]. That type cannot grow, so the highest bits of its token have this value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TicketKind {
+    /// A sender that repeats a refused message.
+    Refusable = 0,
+    /// Nobody would repeat the message, which is a will for example.
+    Accepted = 1,
+    /// A job from the backlog of another node, on its way to another member.
+    Backlog = 2,
+}
+
+impl TicketKind {
+    const SHIFT: u32 = 62;
+
+    #[inline]
+    #[must_use]
+    pub const fn token(self, number: u64) -> u64 {
+        (self as u64) << Self::SHIFT | number
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn of(ticket: Option<Ticket>) -> Self {
+        match ticket.map(|ticket| ticket.token >> Self::SHIFT) {
+            Some(0) => Self::Refusable,
+            Some(2) => Self::Backlog,
+            _ => Self::Accepted,
+        }
+    }
+}
 
 /// Replaces a file of the data directory. After a crash, it has either the old bytes or the new ones.
 ///

@@ -296,4 +296,6 @@ counters! {
         "Passes of an export for which this node lacked copies of the messages that moved meanwhile",
     WillsTakenOver = "cluster.wills.taken_over":
         "Wills of other nodes' clients that a stopping or leaving node handed to this node",
+    StoreOverflow = "store.overflow":
+        "Queue entries from another node's backlog that had to wait in memory, because the disk was full",
 }

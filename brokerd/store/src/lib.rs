@@ -14,6 +14,8 @@ mod embedded;
 mod error;
 mod format;
 mod front;
+#[doc(hidden)]
+pub mod internal;
 pub mod lookup;
 #[cfg(any(feature = "postgres", feature = "redis"))]
 mod metered;

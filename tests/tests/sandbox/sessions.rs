@@ -1,7 +1,7 @@
 //! Sessions in a store that all nodes share. Each belongs to one node at a time, and follows its client whatever
 //! happens to that node. The store is in memory.
 
-use tests::packet::{Connect, PublishOut, Version};
+use tests::packet::{Connect, PublishOut, Version, Will};
 use tests::raw::Raw;
 use tests::read::Packet;
 use tests::sandbox::Sandbox;
@@ -238,4 +238,24 @@ async fn restarted_node_keeps_only_sessions_that_did_not_fail_over() {
     assert_eq!(panel.receive().await.text(), "to who took it");
     assert_eq!(panel.receive().await.text(), "after the second restart");
     panel.expect_silence().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn will_and_delayed_message_outlast_a_partition_that_refuses_publishers() {
+    let sandbox = Sandbox::start_shared(2, &["cluster.route_grace=100ms"]).await;
+    let mut far = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("far").persistent()).await;
+    let mut near = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("near")).await;
+    far.subscribe("t/#", 1).await;
+    near.subscribe("t/accepted", 1).await;
+    let will = Will { qos: 1, ..Will::new("t/accepted", "will") };
+    let pump = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("pump").persistent().will(will)).await;
+    sandbox.partition_all();
+    pump.abort();
+    assert_eq!(near.receive().await.text(), "will");
+    near.publish("$delayed/1/t/accepted", b"delayed", 1).await;
+    assert_eq!(near.receive().await.text(), "delayed");
+    assert_eq!(near.try_publish("t/new", b"refused").await, 0x97);
+    sandbox.heal();
+    assert_eq!(far.receive().await.text(), "will");
+    assert_eq!(far.receive().await.text(), "delayed");
 }

@@ -224,6 +224,15 @@ async fn export_needs_a_stopped_node_that_has_messages_for_others() {
 
 #[tokio::test]
 async fn export_waits_until_a_returned_node_has_confirmed_its_backlog() {
+    check_export_waits(false).await;
+}
+
+#[tokio::test]
+async fn export_waits_for_a_backlog_beside_a_stopped_node() {
+    check_export_waits(true).await;
+}
+
+async fn check_export_waits(has_stopped_node: bool) {
     let limits = |node: NodeOptions| {
         node.set("persistence.queue_wait", "3s").set("persistence.queue_depth", "4").set("mqtt.max_inflight", "1")
     };
@@ -232,11 +241,16 @@ async fn export_waits_until_a_returned_node_has_confirmed_its_backlog() {
     publish(sender, 0..100).await;
     sender.terminate().await;
     down.restart().await;
+    if has_stopped_node {
+        let options = NodeOptions::clustered("n3", &[down.cluster()]).set("persistence.backend", "disk");
+        Node::start(options.set("persistence.replicas", "0")).await.terminate().await;
+    }
     let _reads_nothing = resume(down, "pump").await; // delays the confirmation
     sender.restart().await;
-    wait_for_states(sender, &[("n1", "up"), ("n2", "up")]).await;
-    let directory = tempfile::tempdir().unwrap();
-    sender.ctl().run(&["data", "export", directory.path().join("backup").to_str().unwrap()]).await.ok();
+    let states = [("n1", "up"), ("n2", "up"), ("n3", "down")];
+    wait_for_states(down, &states[..2 + usize::from(has_stopped_node)]).await;
+    let directory = tempfile::tempdir().expect("a directory");
+    down.ctl().run(&["data", "export", &directory.path().join("backup").to_string_lossy()]).await.ok();
     assert_eq!(sender.ctl().run(&["broker", "stats"]).await.ok()["cluster.away.messages"], 0);
 }
 
@@ -251,4 +265,45 @@ async fn full_queue_for_a_down_node_is_logged() {
     let is_logged = || sender.log().contains("raise `cluster.offline_queue`");
     eventually(MAX_WAIT, "the log names the limit", async || if is_logged() { Ok(()) } else { Err(sender.log()) })
         .await;
+}
+
+#[tokio::test]
+async fn stored_messages_outlive_a_crash_until_a_moved_session_has_them() {
+    let mut cluster = trio_with_stored_messages().await;
+    let [sender, back, third] = &mut cluster.nodes[..] else { unreachable!() };
+    let _pump = resume(third, "pump").await;
+    third.kill9();
+    let file = sender.data_dir().join("peer-queues.brokerd");
+    let stored = std::fs::read(&file).ok();
+    sender.restart().await;
+    assert_gets(&mut resume(back, "valve").await, 0..200).await;
+    let has_changed = || std::fs::read(&file).ok() != stored;
+    eventually(MAX_WAIT, "the queue is confirmed", async || if has_changed() { Ok(()) } else { Err(sender.log()) })
+        .await;
+    sender.kill9();
+    tokio::join!(sender.restart(), third.restart());
+    assert_gets(&mut resume(third, "pump").await, 0..200).await;
+    eventually(MAX_WAIT, "the file is gone", async || if file.exists() { Err(sender.log()) } else { Ok(()) }).await;
+}
+
+#[tokio::test]
+async fn stored_jobs_outlive_a_crash_of_the_clean_member_that_gets_them() {
+    let mut cluster = pair_with_down_node(|node| node).await;
+    let [down, sender] = &mut cluster.nodes[..] else { unreachable!() };
+    publish(sender, 0..100).await;
+    sender.terminate().await;
+    down.restart().await;
+    let mut clean = Raw::connect(down.mqtt(), &Connect::v5("clean")).await;
+    clean.subscribe("$share/g/commands", 1).await;
+    sender.restart().await;
+    clean.expect_publish().await;
+    let file = sender.data_dir().join("peer-queues.brokerd");
+    eventually(MAX_WAIT, "the file is gone", async || if file.exists() { Err(sender.log()) } else { Ok(()) }).await;
+    down.kill9();
+    down.restart().await;
+    let mut worker = resume(down, "worker").await;
+    let mut jobs = std::collections::BTreeSet::new();
+    while jobs.len() < 100 {
+        jobs.insert(worker.receive().await.text().to_owned());
+    }
 }

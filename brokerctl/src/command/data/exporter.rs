@@ -29,6 +29,8 @@ const MAX_PASSES: usize = 3;
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 /// The gauge of acknowledged messages that wait for another node, and so are in no store.
 const BACKLOG_GAUGE: &str = "cluster.away.messages";
+/// The part of these messages that is for live nodes.
+const LIVE_BACKLOG_GAUGE: &str = "cluster.backlog.messages";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct ExportSummary {
@@ -109,8 +111,10 @@ impl<'a> Exporter<'a> {
     /// Waits until nodes that have just returned have the messages that were queued for them.
     async fn await_backlogs(&mut self) -> Result<(), Failure> {
         let deadline = Instant::now() + TIMEOUT;
-        while self.members().await?.iter().all(|member| member.state != "down") {
-            let backlogs = self.numbers(Question::Stats(Nothing {}), BACKLOG_GAUGE).await?;
+        loop {
+            let is_any_down = self.members().await?.iter().any(|member| member.state == "down");
+            let gauge = if is_any_down { LIVE_BACKLOG_GAUGE } else { BACKLOG_GAUGE };
+            let backlogs = self.numbers(Question::Stats(Nothing {}), gauge).await?;
             let Some((node, count)) = backlogs.into_iter().find(|(_, count)| *count > 0) else { break };
             if Instant::now() < deadline {
                 tokio::time::sleep(POLL_INTERVAL).await;

@@ -371,6 +371,11 @@ pub trait LocalSessions: Send + Sync {
     fn end_turns(&self) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
+    /// Whether the store has all that `node` has delivered from its backlog. With `and_log`, no session may be waiting
+    /// for its partition log either.
+    fn has_stored_backlog(&self, _node: &str, _and_log: bool) -> Boxed<'_, bool> {
+        Box::pin(std::future::ready(true))
+    }
     /// Whether this node has a copy of the session, or a CONNECT for it.
     fn may_have(&self, _: &Arc<str>) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(true))

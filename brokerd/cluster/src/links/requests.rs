@@ -29,6 +29,7 @@ pub(crate) enum Kind {
     Copies = 6,
     Handoff = 9,
     PartitionLog = 10,
+    BacklogStored = 11,
 }
 
 #[derive(Debug, Default)]

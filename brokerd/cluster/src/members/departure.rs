@@ -58,6 +58,7 @@ impl Core {
 
     /// Marks a peer as down but expected back. Messages for its routes are queued, and no publisher waits for it.
     pub(crate) fn start_offline_queue(&self, peer: &Peer) {
+        self.forget_unstored_if_drained(peer);
         self.end_lease(peer);
         let (released, is_relieved) = self.hot.with_queue(peer.slot, |queue| {
             self.hot.set_up(peer.slot, false);
@@ -67,6 +68,15 @@ impl Core {
         self.settle_released(released);
         if is_relieved {
             self.parts.mailboxes.uncongested();
+        }
+    }
+
+    /// Sessions that move take along the messages that their node could not store.
+    fn forget_unstored_if_drained(&self, peer: &Peer) {
+        let (Some(number), _) = self.hot.with_queue(peer.slot, |queue| queue.last_unstored()) else { return };
+        let status = peer.status.lock().clone();
+        if status.list.has_stopped_empty(&peer.name, status.generation) {
+            self.hot.with_queue(peer.slot, |queue| queue.forget_unstored(number));
         }
     }
 
@@ -81,6 +91,7 @@ impl Core {
 
     /// Stops forwarding to a peer. Publishers no longer wait for it.
     pub(crate) fn drop_peer(&self, peer: &Peer) {
+        self.forget_unstored_if_drained(peer);
         self.hot.set_up(peer.slot, false);
         self.hot.set_failing_over(peer.slot, false);
         self.hot.set_expected_back(peer.slot, false);

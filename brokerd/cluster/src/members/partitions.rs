@@ -57,7 +57,9 @@ pub(crate) fn unreachable_peers(core: &Core, version: u64) -> Vec<NodeTag> {
 
 /// Whether sessions may wait for this node's log on a peer that cannot read it now.
 pub(crate) fn is_log_needed(core: &Core) -> bool {
-    !core.remembered_members().is_empty() || core.all_peers().iter().any(|peer| is_partitioned(core, peer))
+    core.partition_log.has_unread_restore.load(Ordering::Relaxed)
+        || !core.remembered_members().is_empty()
+        || core.all_peers().iter().any(|peer| is_partitioned(core, peer))
 }
 
 /// The log needs two peers: only then can a session move without this node's knowledge.

@@ -39,6 +39,8 @@ pub(crate) struct Peer {
     /// Routes of the peer were applied. Wakes the task that acknowledges them.
     pub(crate) rows_applied: Notify,
     pub(crate) redial: Notify,
+    /// The peer could not store a part of its backlog. Wakes the task that waits for it to do so.
+    pub(crate) refused_backlog: Notify,
     /// The peer has been silent for almost `cluster.peer_timeout`. Wakes the readers of its control links.
     pub(crate) fell_silent: Notify,
     /// Whether the peer itself has closed the last control link that it dialed. A network partition does not do that.
@@ -93,6 +95,7 @@ impl Peer {
             processed: Notify::new(),
             rows_applied: Notify::new(),
             redial: Notify::new(),
+            refused_backlog: Notify::new(),
             fell_silent: Notify::new(),
             has_hung_up: AtomicBool::new(false),
             links_token: Mutex::default(),

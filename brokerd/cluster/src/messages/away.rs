@@ -12,6 +12,7 @@ impl Queue {
     /// Switches to offline mode: publishers stop waiting. The peer's messages for shared groups go to other members.
     pub(crate) fn enter_offline_mode(&mut self, limit: usize) -> ReleaseOutcome {
         self.away_limit = Some(usize::MAX); // the limit applies to new messages only
+        self.requeue_unstored();
         let mut released = ReleaseOutcome::default();
         for sent in self.sent.iter_mut().filter(|sent| !sent.is_done) {
             // The peer may have delivered a sent message to a group member. QoS 2 allows no duplicate for another.
@@ -56,7 +57,7 @@ impl Queue {
         let sent = self.sent.iter().filter(move |sent| !sent.is_done && (is_all || sent.from < last));
         let kept = usize::try_from(last.saturating_sub(self.framed)).unwrap_or(usize::MAX);
         let waiting = self.waiting.iter().take(if is_all { usize::MAX } else { kept });
-        sent.flat_map(|sent| &sent.messages).chain(waiting)
+        sent.flat_map(|sent| &sent.messages).chain(waiting).chain(&self.kept.parked.messages)
     }
 
     /// Whether the peer has yet to confirm messages that were queued while it was down.
@@ -65,7 +66,7 @@ impl Queue {
     }
 
     pub(crate) fn unacknowledged(&self) -> impl Iterator<Item = &Outbound> {
-        self.sent.iter().flat_map(|sent| &sent.messages).chain(&self.waiting)
+        self.kept.messages().chain(self.sent.iter().flat_map(|sent| &sent.messages)).chain(&self.waiting)
     }
 
     /// Adds messages that were accepted before a restart, whatever the limits are now. The peer has to acknowledge them.
@@ -78,6 +79,7 @@ impl Queue {
 
     /// Ends offline mode. The peer has to acknowledge the messages that were queued meanwhile.
     pub(crate) fn leave_offline_mode(&mut self) {
+        self.requeue_parked();
         if self.away_limit.take().is_some() {
             self.backlog_to = self.position();
         }
@@ -103,9 +105,11 @@ fn detach_from_publisher(mut outbound: Outbound, most: Qos, released: &mut Relea
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use brokerd_base::internal::TicketKind;
     use brokerd_base::router::Ticket;
     use mqtt::Message;
-    use proto::peer::ForwardAck;
+    use proto::peer::forward_refused::Why;
+    use proto::peer::{ForwardAck, ForwardRefused};
 
     use super::*;
 
@@ -194,6 +198,56 @@ mod tests {
         assert!(!queue.is_acked_up_to(end));
         queue.on_ack(&ForwardAck { up_to: queue.number, ..ForwardAck::default() });
         assert!(queue.is_acked_up_to(end));
+    }
+
+    fn refuse_frame(queue: &mut Queue, number: u64) {
+        let refused = vec![ForwardRefused { number, index: 0, why: Why::Full.into() }];
+        let acked = queue.on_ack(&ForwardAck { up_to: number, refused, ..ForwardAck::default() });
+        queue.keep_unstored(acked.unstored);
+    }
+
+    #[test]
+    fn refused_backlog_is_repeated_only_for_a_new_process() {
+        let mut queue = Queue::new(1 << 20);
+        queue.push_backlog(&mut vec![Outbound { ticket: None, ..outbound(1, Qos::AtLeastOnce) }]);
+        queue.push(&mut vec![outbound(2, Qos::AtLeastOnce)]);
+        assert_eq!([(); 2].map(|()| queue.next().unwrap().is_backlog), [true, false]);
+        for (received, repeated) in [(2, &[][..]), (0, &[(1, true), (2, true)])] {
+            refuse_frame(&mut queue, 1);
+            assert_eq!((queue.unstored_count(), queue.depth().0), (1, 1));
+            queue.enter_offline_mode(1 << 20);
+            queue.leave_offline_mode();
+            queue.resume(received);
+            assert_eq!(drain_frames(&mut queue), repeated);
+        }
+        refuse_frame(&mut queue, 1);
+        queue.forget_unstored(1);
+        assert_eq!(queue.unacknowledged().count(), 1);
+    }
+
+    #[test]
+    fn refusal_that_a_partition_has_delayed_loses_nothing() {
+        let mut queue = Queue::new(1 << 20);
+        queue.push(&mut vec![outbound(1, Qos::AtLeastOnce)]);
+        queue.next().unwrap();
+        assert_eq!(tokens(&queue.enter_offline_mode(1 << 20)), [1]);
+        queue.leave_offline_mode();
+        queue.resume(1);
+        refuse_frame(&mut queue, 1);
+        assert!(queue.next().unwrap().is_backlog);
+    }
+
+    #[test]
+    fn only_accepted_messages_are_parked_within_the_limit() {
+        let tokens = [1, TicketKind::Accepted.token(2), TicketKind::Accepted.token(3)];
+        let mut queue = Queue::new(1);
+        queue.push(&mut tokens.map(|token| outbound(token, Qos::AtLeastOnce)).into());
+        let released = queue.refuse_or_park(Vec::new(), cost(&outbound(0, Qos::AtLeastOnce)));
+        let outcomes: Vec<_> = released.settled.iter().map(|(_, outcome)| *outcome).collect();
+        assert_eq!(outcomes, [Outcome::Full, Outcome::Done, Outcome::Full]);
+        assert!(!queue.is_congested());
+        queue.leave_offline_mode();
+        assert_eq!(drain_frames(&mut queue), [(tokens[1], true)]);
     }
 
     #[test]

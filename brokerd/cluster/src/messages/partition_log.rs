@@ -27,6 +27,8 @@ const ANY_PEER: PeerSlot = PeerSlot(0);
 #[derive(Default)]
 pub(crate) struct PartitionLog {
     is_on: AtomicBool,
+    /// Whether sessions may still lack the messages of an earlier process.
+    pub(crate) has_unread_restore: AtomicBool,
     started: Notify,
     state: Mutex<State>,
 }
@@ -78,6 +80,7 @@ impl PartitionLog {
     /// Starts the log with the messages of an earlier process. They displace nothing, and nothing displaces them.
     pub(crate) fn restore(&self, entries: impl Iterator<Item = LogEntry>, now: Instant) {
         self.start(now);
+        self.has_unread_restore.store(true, Ordering::Relaxed);
         if let Some(log) = &mut self.state.lock().log {
             log.entries.extend(entries.map(|entry| (entry.position, entry)));
         }

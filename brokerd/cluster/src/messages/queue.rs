@@ -3,12 +3,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use brokerd_base::internal::TicketKind;
 use brokerd_base::router::{Outbound, Outcome, Share, Ticket};
 use mqtt::Qos;
 use proto::peer::forward_refused::Why;
 use proto::peer::{ForwardAck, ForwardRefused};
 
 use super::batching::Batching;
+use super::kept::Kept;
 
 const MAX_FRAME_MESSAGES: usize = 512;
 /// A frame with this many bytes takes no further message.
@@ -32,13 +34,15 @@ pub(crate) struct Batch {
 }
 
 #[derive(Debug)]
-pub(super) struct SentFrame {
+pub(crate) struct SentFrame {
     pub(super) number: u64,
     /// The number of messages in earlier frames. See [`Queue::position`].
     pub(super) from: u64,
-    pub(super) messages: Vec<Outbound>,
+    pub(crate) messages: Vec<Outbound>,
     pub(super) bytes: usize,
     pub(super) is_done: bool,
+    /// See [`Batch::is_backlog`].
+    pub(super) is_backlog: bool,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +65,7 @@ pub(crate) struct Queue {
     pub(crate) batching: Batching,
     /// Up to this position, messages must not wait for the commit delay of the peer.
     urgent_to: u64,
+    pub(super) kept: Kept,
 }
 
 #[derive(Debug, Default)]
@@ -68,8 +73,8 @@ pub(crate) struct AckOutcome {
     pub(crate) settled: Vec<(Ticket, Outcome)>,
     /// Accepted messages that other nodes may still need.
     pub(crate) in_doubt: Vec<Outbound>,
-    /// The number of refused messages whose publishers have their acknowledgements already.
-    pub(crate) lost: u64,
+    /// Refused messages whose publishers have their acknowledgements already.
+    pub(crate) unstored: Vec<SentFrame>,
 }
 
 impl Queue {
@@ -144,17 +149,28 @@ impl Queue {
     pub(crate) fn next(&mut self) -> Option<Batch> {
         if let Some(after) = self.resend_after {
             let place = self.sent.partition_point(|sent| sent.number <= after);
-            if let Some(sent) = self.sent.range(place..).find(|sent| !sent.is_done) {
-                self.resend_after = Some(sent.number);
-                return Some(self.batch(sent.number, sent.from, &sent.messages));
+            if let Some(place) = (place..self.sent.len()).find(|place| !self.sent[*place].is_done) {
+                let sent = &self.sent[place];
+                let frame = self.batch(sent.number, sent.from, &sent.messages);
+                self.resend_after = Some(frame.number);
+                self.sent[place].is_backlog = frame.is_backlog;
+                return Some(frame);
             }
             self.resend_after = None;
         }
         let (mut messages, mut bytes, mut texts) = (Vec::new(), 0, 0);
         // A peer refuses a frame as a whole, but a full one must accept deletions.
         let has_deletions = self.waiting.front().is_some_and(is_deletion);
-        while messages.len() < MAX_FRAME_MESSAGES && bytes + texts < FRAME_BYTES {
-            let Some(outbound) = self.waiting.pop_front_if(|next| is_deletion(next) == has_deletions) else {
+        // A full peer must also accept a backlog, but no new messages with it.
+        let has_backlog = self.waiting.front().is_some_and(is_redirected_backlog);
+        let is_alike =
+            |next: &mut Outbound| is_deletion(next) == has_deletions && is_redirected_backlog(next) == has_backlog;
+        let most = match self.backlog_to.saturating_sub(self.framed) {
+            0 => MAX_FRAME_MESSAGES,
+            backlog => backlog.min(MAX_FRAME_MESSAGES as u64) as usize,
+        };
+        while messages.len() < most && bytes + texts < FRAME_BYTES {
+            let Some(outbound) = self.waiting.pop_front_if(is_alike) else {
                 break;
             };
             bytes += cost(&outbound);
@@ -169,7 +185,8 @@ impl Queue {
         self.framed += messages.len() as u64;
         let frame = self.batch(self.number, from, &messages);
         if frame.ack {
-            self.sent.push_back(SentFrame { number: self.number, from, messages, bytes, is_done: false });
+            let Batch { number, is_backlog, .. } = frame;
+            self.sent.push_back(SentFrame { number, from, messages, bytes, is_done: false, is_backlog });
         } else {
             self.bytes -= bytes;
         }
@@ -187,7 +204,8 @@ impl Queue {
         };
         let is_last = self.resend_after.is_none() && self.waiting.is_empty();
         let (ack, may_wait) = (messages.iter().any(is_awaited), from >= self.urgent_to);
-        Batch { number, ack, messages: messages.to_vec(), is_last, may_wait, is_backlog: from < self.backlog_to }
+        let is_backlog = from < self.backlog_to || messages.first().is_some_and(is_redirected_backlog);
+        Batch { number, ack, messages: messages.to_vec(), is_last, may_wait, is_backlog }
     }
 
     /// Removes the acknowledged frames and reports accepted and refused messages.
@@ -213,7 +231,7 @@ impl Queue {
         let mark = self.position();
         let sent = self.sent.drain(..).filter(|sent| !sent.is_done).flat_map(|sent| sent.messages);
         let left = sent.chain(self.waiting.drain(..)).filter(|outbound| !may_drop(outbound));
-        let left = left.collect();
+        let left = std::mem::take(&mut self.kept.parked).messages.into_iter().chain(left).collect();
         self.framed = mark;
         self.away_limit = None;
         self.bytes = 0;
@@ -223,6 +241,7 @@ impl Queue {
 
     /// Releases all messages, because the peer is gone.
     pub(crate) fn release(&mut self) -> ReleaseOutcome {
+        self.requeue_unstored();
         self.framed = self.position();
         let sent = self.sent.drain(..).filter(|sent| !sent.is_done).flat_map(|sent| sent.messages);
         let mut released = ReleaseOutcome::default();
@@ -265,6 +284,10 @@ fn is_deletion(outbound: &Outbound) -> bool {
     outbound.message.retain && outbound.message.payload().is_empty()
 }
 
+fn is_redirected_backlog(outbound: &Outbound) -> bool {
+    TicketKind::of(outbound.ticket) == TicketKind::Backlog
+}
+
 /// At QoS 0, only wills have a ticket.
 fn may_drop(outbound: &Outbound) -> bool {
     outbound.message.qos == Qos::AtMostOnce && outbound.ticket.is_none()
@@ -290,16 +313,29 @@ fn settle_frame(
     if std::mem::replace(&mut sent.is_done, true) {
         return 0;
     }
+    let mut unstored = Vec::new();
     for (index, mut outbound) in (0..).zip(std::mem::take(&mut sent.messages)) {
         let outcome = refused.get(&(sent.number, index)).copied().unwrap_or(Outcome::Done);
+        if outcome != Outcome::Done
+            && outbound.message.qos != Qos::AtMostOnce
+            && (outbound.ticket.is_none() || is_redirected_backlog(&outbound))
+        {
+            acked.settled.extend(outbound.ticket.take().map(|ticket| (ticket, outcome)));
+            // A store that is down still has the changes in its queue.
+            sent.is_backlog |= outcome == Outcome::Full;
+            unstored.push(outbound);
+            continue;
+        }
         let is_whole = outbound.share.take().is_some_and(|share| share.only_groups);
         if sent.from < doubted && outbound.message.qos > Qos::AtMostOnce && outcome == Outcome::Done && !is_whole {
             acked.in_doubt.push(outbound); // the shared groups are already served
         } else if let Some(ticket) = outbound.ticket {
             acked.settled.push((ticket, outcome));
-        } else {
-            acked.lost += u64::from(outcome != Outcome::Done && outbound.message.qos != Qos::AtMostOnce);
         }
+    }
+    if !unstored.is_empty() {
+        let bytes = unstored.iter().map(cost).sum();
+        acked.unstored.push(SentFrame { messages: unstored, bytes, is_done: false, ..*sent });
     }
     sent.bytes
 }

@@ -106,6 +106,7 @@ async fn run_links(core: &Core, peer: &Peer) -> HandshakeError {
             biased; // the busiest branch comes late, so that it cannot use up the budget of the others
             ended = write_control(core, peer, control.writer, outbox_rx) => ended,
             ended = read_control(core, peer, control.reader) => ended,
+            ended = super::unstored::forget_when_stored(core, peer) => ended,
             ended = await_link_close(messages.reader) => ended,
             ended = write_messages(core, peer, messages.writer) => ended,
             () = token.cancelled() => Err(io::ErrorKind::ConnectionAborted.into()),
@@ -246,12 +247,9 @@ pub(crate) fn on_lease_response(core: &Core, peer: &Peer, answer: &proto::peer::
 
 fn on_forward_ack(core: &Core, peer: &Peer, ack: &ForwardAck) {
     let (acked, is_relieved) = core.hot.with_queue(peer.slot, |queue| queue.on_ack(ack));
-    let AckOutcome { settled, in_doubt, lost } = acked;
-    if lost > 0 {
-        core.parts.counters.count_many(Counter::StoreRefused, lost);
-        if let Some(count) = core.refused_backlog_log.record() {
-            tracing::error!(count, peer = %peer.name, lost, "a peer could not store acknowledged messages: check its disk");
-        }
+    let AckOutcome { settled, in_doubt, unstored } = acked;
+    if !unstored.is_empty() {
+        super::unstored::keep(core, peer, unstored);
     }
     core.parts.counters.count_many(Counter::MessagesForwardAcked, (settled.len() + in_doubt.len()) as u64);
     core.hold_orphans(&peer.name, in_doubt);

@@ -14,3 +14,4 @@ pub(super) mod serve;
 mod silence;
 pub(super) mod stop;
 pub(super) mod ticket_keys;
+pub(super) mod unstored;

@@ -98,10 +98,15 @@ impl Core {
         self.refuse_messages(left.messages);
     }
 
-    /// Refuses everything that waits for a failed peer whose sessions no node has taken over.
+    /// Refuses the publishers that wait for a failed peer whose sessions no node has taken over.
     pub(crate) fn refuse_held_messages(&self, peer: &Peer) {
-        self.orphan_queue(peer);
-        self.refuse_orphans(&peer.name);
+        let earlier = self.orphans.lock().remove(&peer.name).unwrap_or_default().messages;
+        let limit = self.parts.settings.away_queue;
+        let (released, is_relieved) = self.hot.with_queue(peer.slot, |queue| queue.refuse_or_park(earlier, limit));
+        self.settle_released(released);
+        if is_relieved {
+            self.parts.mailboxes.uncongested();
+        }
     }
 
     fn refuse_messages(&self, left: Vec<Outbound>) {

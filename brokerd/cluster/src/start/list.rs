@@ -49,6 +49,11 @@ impl Cluster {
         let silence = links().filter_map(|link| link.frame_age).max().unwrap_or_default();
         let lag = live().map(|member| member.route_version.1.saturating_sub(member.route_version.0)).max();
         let queues = || members.iter().filter_map(|member| member.link.as_ref());
+        let hot = &self.shared.core.hot;
+        let live_peers = hot.failing_over_peers().iter().fold(hot.up_peers(), brokerd_base::router::PeerSet::without);
+        let sum_of_live_queues = |count: fn(&mut crate::messages::queue::Queue) -> usize| {
+            live_peers.iter().map(|slot| hot.with_queue(slot, count).0 as u64).sum()
+        };
         vec![
             ("cluster.members.up.count", of(MemberState::Up)),
             ("cluster.members.down.count", of(MemberState::Down)),
@@ -60,6 +65,8 @@ impl Cluster {
             ("cluster.queue.messages", queues().map(|link| link.queued).sum()),
             ("cluster.queue.bytes", queues().map(|link| link.queued_bytes).sum()),
             ("cluster.away.messages", self.shared.core.backlog_count()),
+            ("cluster.backlog.messages", sum_of_live_queues(|queue| queue.backlog().count())),
+            ("cluster.unstored.messages", sum_of_live_queues(|queue| queue.unstored_count())),
         ]
     }
 }

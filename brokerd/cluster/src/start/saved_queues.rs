@@ -5,8 +5,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use brokerd_base::internal::TicketKind;
 use brokerd_base::router::{LogEntry, Outbound, PeerSet, Share};
 use bytes::Bytes;
 use mqtt::{Qos, Time};
@@ -21,11 +23,12 @@ use crate::members::partitions;
 use crate::members::peer::Peer;
 use crate::messages::inbound;
 use crate::messages::queue::ReleaseOutcome;
-use crate::peering::partition;
+use crate::peering::{partition, unstored};
 
 const VERSION: u8 = 1;
 /// A crash repeats the restored messages that a peer has confirmed within this time.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const READERS_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(PartialEq, prost::Message)]
 struct Queues {
@@ -76,26 +79,45 @@ impl RestoredQueues {
         self.saved.count()
     }
 
-    /// Completes when a peer has confirmed its messages, or a limit or an operator has dropped them. Returns the bytes of
-    /// the other queues, if there are any.
+    /// Completes when a peer has stored its messages, or a limit or an operator has dropped them. Returns the bytes that
+    /// are still needed. The partition log stays until the sessions that have moved have read it.
     pub async fn next_finished(&mut self) -> Option<Vec<u8>> {
+        if self.ends.is_empty() {
+            let _ = tokio::time::timeout(self.core.parts.settings.away_time, self.await_readers()).await;
+            self.core.partition_log.has_unread_restore.store(false, Ordering::Relaxed);
+            return None;
+        }
         loop {
             if let Some(place) = self.ends.iter().position(|end| self.is_finished(end.as_ref())) {
                 self.ends.remove(place);
                 self.saved.queues.remove(place);
-                break;
-            }
-            if self.ends.is_empty() {
-                break;
+                return Some(self.saved.to_bytes());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        (!self.ends.is_empty()).then(|| self.saved.to_bytes())
     }
 
     fn is_finished(&self, end: Option<&(Arc<Peer>, u64)>) -> bool {
-        end.is_none_or(|(peer, end)| self.core.hot.with_queue(peer.slot, |queue| queue.is_acked_up_to(*end)).0)
+        let Some((peer, end)) = end else { return true };
+        self.core.hot.with_queue(peer.slot, |queue| queue.is_acked_up_to(*end) && queue.last_unstored().is_none()).0
     }
+
+    async fn await_readers(&self) {
+        // The second round finds a session that has moved between two nodes during the first.
+        while !(self.saved.log.is_empty() || is_log_read(&self.core).await && is_log_read(&self.core).await) {
+            tokio::time::sleep(READERS_POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// A node that is down may have sessions that need the log.
+async fn is_log_read(core: &Core) -> bool {
+    for peer in core.all_peers() {
+        if (peer.has_sessions() || peer.is_linked()) && !unstored::has_stored(&peer, true).await {
+            return false;
+        }
+    }
+    unstored::has_stored_here(core, &core.parts.identity.node, true).await
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -150,14 +172,25 @@ pub async fn await_backlogs(cluster: &Cluster) {
 #[must_use]
 pub fn save_queues(cluster: &Cluster) -> Option<SavedQueues> {
     let core = &cluster.shared.core;
-    // With replicas or a shared store, publishers wait until a peer has their messages.
-    if core.is_replicated() || core.parts.sessions_move {
+    // With replicas, publishers wait until a peer has their messages.
+    if core.is_replicated() {
         return None;
     }
     let clock = core.parts.time.read();
-    let is_acknowledged = |one: &&Outbound| one.ticket.is_none() && one.message.qos != Qos::AtMostOnce;
+    let is_acknowledged = |one: &&Outbound| {
+        let is_accepted = if core.parts.sessions_move {
+            TicketKind::of(one.ticket) != TicketKind::Refusable
+        } else {
+            one.ticket.is_none()
+        };
+        is_accepted && one.message.qos != Qos::AtMostOnce
+    };
     let mut queues = Vec::new();
     for peer in core.all_peers() {
+        // With a shared store, only a peer that still runs keeps its sessions.
+        if core.parts.sessions_move && !core.is_partitioned_from(&peer) {
+            continue;
+        }
         let (queued, _) = core
             .hot
             .with_queue(peer.slot, |queue| queue.unacknowledged().filter(is_acknowledged).cloned().collect::<Vec<_>>());
@@ -197,7 +230,7 @@ fn newest_log_entries(core: &Core) -> Vec<LogEntry> {
 /// Nothing is logged then.
 pub fn load_queues(cluster: &Cluster, bytes: Vec<u8>) -> Result<LoadedQueues, DamagedQueues> {
     let core = cluster.shared.core.clone();
-    let saved = Queues::from_bytes(&bytes.into()).ok_or(DamagedQueues)?;
+    let mut saved = Queues::from_bytes(&bytes.into()).ok_or(DamagedQueues)?;
     let clock = core.parts.time.read();
     let elapsed = clock.wall.saturating_sub(saved.saved_at);
     let decode = |messages: &[peer::Message]| {
@@ -212,6 +245,10 @@ pub fn load_queues(cluster: &Cluster, bytes: Vec<u8>) -> Result<LoadedQueues, Da
             LogEntry::new(position, one.message.clone(), one.share.as_ref().map_or(0, |share| share.key))
         });
         core.partition_log.restore(entries, Instant::now());
+        saved.log = partition::encode_entries(&core, &core.partition_log.entries());
+        for message in &mut saved.log {
+            message.expires_in = message.expires_in.map(|left| left.saturating_add(elapsed)); // counts from `saved_at`
+        }
     }
     Ok(LoadedQueues { core, saved, messages })
 }

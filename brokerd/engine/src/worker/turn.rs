@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::internal::{TicketKind, may_use_reserve};
 use brokerd_base::registry::Service;
 use brokerd_base::router;
 use brokerd_base::router::{Matches, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
@@ -120,6 +121,17 @@ pub(crate) enum ConfirmWaiter {
     Redispatched(Option<Arc<OnDelivered>>),
 }
 
+impl ConfirmWaiter {
+    #[inline]
+    fn ticket_kind(&self) -> TicketKind {
+        match self {
+            Self::Detached { .. } | Self::Redispatched(None) => TicketKind::Accepted,
+            Self::Redispatched(Some(done)) if may_use_reserve(done) => TicketKind::Backlog,
+            _ => TicketKind::Refusable,
+        }
+    }
+}
+
 impl Turn {
     pub(crate) fn new(worker: u16, workers: usize) -> Self {
         Self {
@@ -133,10 +145,12 @@ impl Turn {
     }
 
     /// Begins a wait for `count` confirmations.
+    #[inline]
     pub(crate) fn add_waiter(&mut self, waiting: ConfirmWaiter, count: u32) -> Ticket {
         self.last_token += 1;
-        self.waits.insert(self.last_token, PendingConfirmations { waiting, remaining: count, worst: Outcome::Done });
-        Ticket { worker: self.worker, token: self.last_token }
+        let token = waiting.ticket_kind().token(self.last_token);
+        self.waits.insert(token, PendingConfirmations { waiting, remaining: count, worst: Outcome::Done });
+        Ticket { worker: self.worker, token }
     }
 
     pub(crate) fn expect_more_confirmations(&mut self, ticket: Ticket, count: u32) {

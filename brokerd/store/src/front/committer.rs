@@ -66,7 +66,8 @@ impl Committer {
                 pace.record_commit(Instant::now());
                 self.process(items).await;
             }
-            let is_tidy = self.fatal.is_some() || !self.maintain().await;
+            let has_written = self.has_overflow() && Box::pin(self.write_overflow()).await;
+            let is_tidy = self.fatal.is_some() || !self.maintain().await && !has_written;
             self.queue.set_busy(false);
             if is_idle && is_tidy {
                 self.wait_for_work().await;
@@ -93,7 +94,7 @@ impl Committer {
     async fn wait_for_work(&mut self) {
         let wake = self.queue.wake.notified(); // work that arrived since `take` has left a permit
         let is_away = self.fatal.is_none() && (self.backend.is_full() || self.queue.state() != State::Ok);
-        if !is_away {
+        if !is_away && !self.has_overflow() {
             return wake.await;
         }
         if tokio::time::timeout(PROBE_INTERVAL, wake).await.is_err() {
@@ -198,6 +199,7 @@ impl Committer {
                 for batch in group {
                     let outcome = outcomes.next().unwrap_or_default();
                     self.count_outcome(&outcome);
+                    self.queue.overflow.lock().on_commit(&batch.ops, &outcome);
                     let done = batch.done;
                     match self.backend.copies() {
                         Some(copies) => {
@@ -216,6 +218,26 @@ impl Committer {
                 group.into_iter().for_each(|batch| (batch.done)(Err(error.clone())));
             }
         }
+    }
+
+    fn has_overflow(&self) -> bool {
+        self.fatal.is_none() && !self.queue.overflow.lock().is_empty()
+    }
+
+    /// Returns whether there was space for some entries.
+    async fn write_overflow(&mut self) -> bool {
+        let space = self.backend.space_for_due_messages();
+        let mut ops = self.queue.overflow.lock().next_page(space);
+        if ops.is_empty() {
+            return false;
+        }
+        ops.push(Op::use_reserve());
+        let is_written = self.apply(&[&ops]).await.is_ok_and(|outcomes| outcomes.iter().all(|one| !one.is_full));
+        if is_written {
+            let _no_readers = self.queue.overflow_readers.write().await;
+            self.queue.overflow.lock().on_written(&ops);
+        }
+        is_written
     }
 
     async fn maintain(&mut self) -> bool {

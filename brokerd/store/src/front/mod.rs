@@ -4,6 +4,7 @@
 mod arrivals;
 mod committer;
 mod counters;
+pub(crate) mod overflow;
 mod pace;
 mod queue;
 mod reads;

@@ -7,6 +7,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::counters::Counters;
+use super::overflow::Overflow;
 use super::{Batch, Settings};
 use crate::backend::{Claim, Claimed, Expired};
 use crate::error::{State, StoreError};
@@ -92,6 +93,9 @@ pub(super) struct Queue {
     settings: Settings,
     pub(super) wake: Notify,
     pub(super) counters: Counters,
+    pub(super) overflow: Mutex<Overflow>,
+    /// Reads share it. The committer takes it to remove written entries from `overflow`, so that no read misses them.
+    pub(super) overflow_readers: tokio::sync::RwLock<()>,
 }
 
 impl std::fmt::Debug for Queue {

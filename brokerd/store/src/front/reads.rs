@@ -7,7 +7,7 @@ use mqtt::MessageId;
 use tokio::sync::{mpsc, oneshot};
 
 use super::unwind::catch_panic;
-use super::{Store, closed};
+use super::{Store, closed, overflow};
 use crate::backend::{Delayed, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
 use crate::record::{Sid, UnixMillis};
@@ -70,7 +70,15 @@ impl Store {
     /// See [`crate::Backend::fetch`].
     pub async fn fetch(&self, sid: Sid, after: u64, max_n: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError> {
         let backend = self.backend.clone();
-        self.reads.run(async move { backend.fetch(sid, after, max_n, max_bytes).await }).await
+        let queue = self.queue.clone();
+        let read = async move {
+            let _reading = queue.overflow_readers.read().await;
+            let mut page = backend.fetch(sid, after, max_n, max_bytes).await?;
+            let unwritten = queue.overflow.lock().fetch(sid, after, max_n);
+            overflow::merge(&mut page, unwritten, max_n, max_bytes);
+            Ok(page)
+        };
+        self.reads.run(read).await
     }
 
     /// See [`crate::Backend::scan_sessions`].
@@ -81,7 +89,16 @@ impl Store {
         with_queues: bool,
     ) -> Result<Page<SessionHead, Sid>, StoreError> {
         let backend = self.backend.clone();
-        self.reads.run(async move { backend.scan_sessions(after, limit, with_queues).await }).await
+        let queue = self.queue.clone();
+        let read = async move {
+            let _reading = queue.overflow_readers.read().await;
+            let mut page = backend.scan_sessions(after, limit, with_queues).await?;
+            if with_queues {
+                page.items.iter_mut().for_each(|head| queue.overflow.lock().complete_queue(head));
+            }
+            Ok(page)
+        };
+        self.reads.run(read).await
     }
 
     /// See [`crate::Backend::expired_sessions`].

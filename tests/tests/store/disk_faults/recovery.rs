@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use tests::cluster::{Cluster, wait_for_states};
+use tests::cluster::{Cluster, metric, wait_for_states};
 use tests::node::{Node, NodeOptions, mounts_are_allowed};
 use tests::packet::{Connect, PublishOut, Version, Will, subscribe};
 use tests::raw::Raw;
@@ -342,6 +342,110 @@ async fn node_that_returns_with_a_full_disk_takes_the_messages_that_waited_for_i
     for number in 0..100 {
         assert_eq!(viewer.receive().await.text(), number.to_string());
     }
+}
+
+const BACKLOG: usize = 150;
+
+async fn wait_for_gauge(node: &Node, gauge: &str, is_wanted: impl Fn(u64) -> bool) {
+    eventually(MAX_WAIT, gauge, async || {
+        let stats = node.ctl().run(&["broker", "stats", "--node", node.name()]).await.ok();
+        if stats[gauge].as_u64().is_some_and(&is_wanted) { Ok(()) } else { Err(stats.to_string()) }
+    })
+    .await;
+}
+
+/// Kills a node with two viewers, and queues pictures for them on the other node.
+async fn queue_pictures_for_down_node(down: &mut Node, other: &Node) {
+    for number in 0..2 {
+        let mut offline = viewer(down, number).await;
+        offline.subscribe("pictures/+", 2).await;
+        offline.disconnect().await;
+    }
+    down.kill9();
+    wait_for_gauge(other, "cluster.members.down.count", |count| count == 1).await;
+    let mut camera = Raw::connect(other.mqtt(), &Connect::v5("camera")).await;
+    for number in 0..BACKLOG {
+        camera.publish(&format!("pictures/{number}"), &vec![7; PICTURE_BYTES], 2).await;
+    }
+}
+
+/// The first node has returned, and not even its reserve has space for its backlog.
+async fn pair_with_unstored_backlog(volume: &Volume) -> Cluster {
+    let mut cluster = cluster_on(&[volume], 2, |node| node.set("persistence.replicas", "0")).await;
+    let [full, other] = &mut cluster.nodes[..] else { unreachable!() };
+    queue_pictures_for_down_node(full, other).await;
+    fill_disk(&volume.path, 7 << 20);
+    full.restart().await;
+    wait_for_gauge(other, "cluster.away.messages", |count| count == 0).await;
+    assert!(metric(full, "store.batches.refused_no_room").await > 0);
+    cluster
+}
+
+async fn assert_gets_backlog(node: &Node, number: usize) {
+    let mut viewer = viewer(node, number).await;
+    for number in 0..BACKLOG {
+        assert_eq!(viewer.receive().await.topic, format!("pictures/{number}"));
+    }
+    viewer.expect_silence().await;
+}
+
+#[tokio::test]
+async fn backlog_beyond_the_reserve_is_delivered_here_and_after_a_move() {
+    let Some(volume) = Volume::mount() else { return };
+    let cluster = pair_with_unstored_backlog(&volume).await;
+    assert_gets_backlog(&cluster.nodes[0], 0).await;
+    assert_gets_backlog(&cluster.nodes[1], 1).await;
+    wait_for_gauge(&cluster.nodes[1], "cluster.unstored.messages", |count| count == 0).await;
+}
+
+#[tokio::test]
+async fn backlog_beyond_the_reserve_outlives_a_crash_and_is_stored_later() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut cluster = pair_with_unstored_backlog(&volume).await;
+    let [full, other] = &mut cluster.nodes[..] else { unreachable!() };
+    full.kill9();
+    full.restart().await;
+    wait_for_gauge(other, "cluster.away.messages", |count| count == 0).await;
+    wait_for_gauge(other, "cluster.unstored.messages", |count| count > 0).await;
+    std::fs::remove_file(volume.path.join("filler")).unwrap();
+    wait_for_gauge(other, "cluster.unstored.messages", |count| count == 0).await;
+    full.kill9();
+    full.restart().await;
+    assert_gets_backlog_in_any_order(full).await;
+}
+
+/// A crash may repeat and reorder the messages that were not stored.
+async fn assert_gets_backlog_in_any_order(node: &Node) {
+    let mut viewer = viewer(node, 0).await;
+    let mut topics = BTreeSet::new();
+    while topics.len() < BACKLOG {
+        topics.insert(viewer.receive().await.topic);
+    }
+}
+
+#[tokio::test]
+async fn moved_session_reads_a_log_again_that_its_node_could_not_store() {
+    let Some(volume) = Volume::mount() else { return };
+    let adjust = |node: NodeOptions| node.set("persistence.replicas", "0").set("persistence.queue_bytes", "32MiB");
+    let mut cluster = cluster_on(&[&volume], 3, adjust).await;
+    let [full, sender, down] = &mut cluster.nodes[..] else { unreachable!() };
+    queue_pictures_for_down_node(down, sender).await;
+    sender.terminate().await;
+    down.restart().await;
+    viewer(full, 0).await.disconnect().await;
+    fill_disk(&volume.path, 7 << 20);
+    sender.restart().await;
+    eventually(MAX_WAIT, "several pages are refused", async || {
+        match metric(full, "store.batches.refused_no_room").await {
+            3.. => Ok(()),
+            count => Err(count.to_string()),
+        }
+    })
+    .await;
+    full.kill9();
+    std::fs::remove_file(volume.path.join("filler")).unwrap();
+    full.restart().await;
+    assert_gets_backlog_in_any_order(full).await;
 }
 
 /// A QoS 2 message for an offline session on a full node. A subscriber that reads nothing delays that node's answer.

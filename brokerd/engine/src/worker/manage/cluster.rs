@@ -7,6 +7,7 @@ use brokerd_base::registry::{
     Boxed, Deletion, Epoch, Fetch, Fetched, Holder, LastWill, LocalSessions, Loss, Owned, OwnedPage, RelayResult,
     Relayed, WillPage, exclusive_filter,
 };
+use brokerd_base::router::NodeTag;
 use mqtt::message::SharedMessage;
 use tokio::sync::oneshot;
 
@@ -16,7 +17,7 @@ use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::mailbox::new_connections::AcceptedSocket;
 use crate::worker::mailbox::{Mail, Mailbox};
 use crate::worker::parts::takeover::claims::ownership_of;
-use crate::worker::shard::{Shard, wills};
+use crate::worker::shard::{Shard, gaps, wills};
 use crate::worker::workers::{Cursor, POLL_INTERVAL, Workers};
 
 impl Clients for Workers {
@@ -66,6 +67,23 @@ impl LocalSessions for Workers {
     /// Afterwards, all routed messages are in the queues to workers and peers.
     fn end_turns(&self) -> Boxed<'_, ()> {
         Box::pin(async { drop(self.call_each(Shard::flush).await) })
+    }
+
+    fn has_stored_backlog(&self, node: &str, and_log: bool) -> Boxed<'_, bool> {
+        let node = NodeTag::of_name(node);
+        Box::pin(async move {
+            for worker in self.worker_ids() {
+                let check = move |shard: &mut Shard| {
+                    let is_pending = gaps::has_overflow(shard) || and_log && gaps::needs_log(shard, node);
+                    (!is_pending).then(|| shard.when_committed())
+                };
+                let Some(Some(committed)) = self.call(worker, check).await else { return false };
+                if committed.await != Ok(true) {
+                    return false;
+                }
+            }
+            self.call(0, |shard| gaps::has_overflow(shard)).await == Some(false)
+        })
     }
 
     fn may_have(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {

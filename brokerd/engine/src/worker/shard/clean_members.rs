@@ -12,7 +12,7 @@ use crate::worker::parts::groups::job_copies::{UnwrittenCopies, WrittenCopies};
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, reassign};
 
-/// A crash repeats the jobs that were finished within this time.
+/// A crash repeats the jobs that were finished since their last check.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A larger backlog needs several checks. Otherwise their cost would grow with the square of its size.
 const COPIES_PER_CHECK: usize = 16_384;

@@ -54,3 +54,21 @@ pub(crate) fn save_closed(shard: &mut Shard, node: NodeTag) {
         }
     }
 }
+
+pub(crate) fn needs_log(shard: &mut Shard, node: NodeTag) -> bool {
+    shard.arrivals.gaps().for_node(node).is_some_and(|source| source.needs_log())
+}
+
+/// Whether messages from a log or a backlog are only in memory, because the disk is full.
+pub(crate) fn has_overflow(shard: &Shard) -> bool {
+    shard.shared.store.as_deref().is_some_and(store::internal::has_overflow)
+}
+
+/// The store has refused messages from a log. After a restart, the readers must read it again.
+pub(crate) fn reopen_in_records(shard: &mut Shard, node: NodeTag) {
+    for session in shard.arrivals.gaps().for_node(node).map(NodeGaps::mark_readers_unstored).unwrap_or_default() {
+        if shard.sessions.get(session).is_some() {
+            shard.save_session(session.slot);
+        }
+    }
+}

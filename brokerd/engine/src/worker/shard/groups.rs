@@ -4,6 +4,7 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use brokerd_base::internal::may_use_reserve;
 use brokerd_base::router;
 use brokerd_base::router::{
     GroupDelivery, GroupTarget, Mailboxes, MemberState, OnDelivered, Outbound, PeerSet, PeerSlot, SelectionInput,
@@ -309,7 +310,8 @@ fn to_delivery(
     let qos = message.qos.min(member.qos);
     let needs_key = shard.shared.index.groups().goes_by_publisher();
     let mut job = if needs_key { job_key::attach(message, for_group.key) } else { message.clone() };
-    let may_be_stored = for_group.hops >= FIRST_HOP_OF_MOVE && qos != Qos::AtMostOnce && shard.shared.store.is_some();
+    let has_waited = for_group.hops >= FIRST_HOP_OF_MOVE || done.is_some_and(|done| may_use_reserve(done));
+    let may_be_stored = has_waited && qos != Qos::AtMostOnce && shard.shared.store.is_some();
     if may_be_stored && shard.sessions.at(Slot(member.session)).is_some_and(|entry| entry.sid().is_none()) {
         job = clean_members::store_copy(shard, &for_group.group, &job, done);
     }

@@ -52,8 +52,9 @@ impl Shard {
             };
             let Some(sid) = entry.sid() else { continue };
             let mut record = Box::new(self.members.record_of(entry, session.slot, clock));
-            if self.arrivals.has_open_gap(session) {
-                open_gaps::add_to(&mut record, self.arrivals.gap_marks(session));
+            let gap_marks = self.arrivals.stored_gap_marks(session);
+            if !gap_marks.is_empty() {
+                open_gaps::add_to(&mut record, gap_marks.into_iter());
             }
             self.journal.ops.push(Op::SaveSession { sid, epoch: entry.epoch.0, record });
         }

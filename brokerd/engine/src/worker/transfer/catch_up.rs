@@ -28,6 +28,7 @@ const MAX_FILTERS: usize = 64;
 const HELD_BATCH_SIZE: usize = 256;
 /// A node starts its log at the latest this long after a link has failed.
 const LOG_START_DELAY: Duration = Duration::from_secs(2);
+const END_OF_LOG: MessageId = MessageId { origin: u64::MAX, worker: u16::MAX, sequence: u64::MAX };
 
 /// Reads logs while the previous node waits for a failed link. The session gets newer messages meanwhile, which would
 /// overtake older ones if the link to this node failed too. Runs until it is dropped.
@@ -123,7 +124,18 @@ impl LogReader {
                 sleep(POLL_INTERVAL).await;
             }
             self.expire_gaps();
+            self.keep_log_while_unstored().await;
             gaps::save_closed(&mut self.shard.borrow_no_clock(), self.node);
+        }
+    }
+
+    /// A log ends if nobody reads it.
+    async fn keep_log_while_unstored(&self) {
+        if !gaps::has_overflow(&self.shard.borrow_no_clock()) {
+            self.with_gaps(NodeGaps::mark_all_stored);
+        } else if self.with_gaps(|source| source.has_unstored()) {
+            let forward = self.shard.borrow().shared().forward.clone();
+            forward.read_log(self.node, END_OF_LOG, Vec::new()).await;
         }
     }
 
@@ -205,7 +217,12 @@ impl LogReader {
         async move {
             tokio::task::yield_now().await;
             if matches!(timeout(PAGE_TIMEOUT, done_rx).await, Ok(Ok(outcome)) if outcome.is_refusal()) {
-                self.shard.borrow().count_store_refusals(count);
+                let shard = &mut *self.shard.borrow_mut();
+                if gaps::has_overflow(shard) {
+                    gaps::reopen_in_records(shard, self.node);
+                } else {
+                    shard.count_store_refusals(count);
+                }
             }
         }
     }

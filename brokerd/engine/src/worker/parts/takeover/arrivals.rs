@@ -114,6 +114,20 @@ impl Arrivals {
         self.gaps.watermarks(session).chain(markers).chain(self.gaps.received(session).take(MAX_MOVING_IDS))
     }
 
+    /// The [`Self::gap_marks`] for the record of a session. They count no unstored message as received.
+    pub(crate) fn stored_gap_marks(&self, session: SessionHandle) -> Vec<MessageId> {
+        let unstored: Vec<NodeTag> = self.gaps.unstored_nodes(session).collect();
+        let mut marks = Vec::new();
+        if self.has_open_gap(session) {
+            marks.extend(self.gap_marks(session));
+        }
+        if !unstored.is_empty() {
+            marks.retain(|id| is_gap_marker(id) || !is_sent_once(*id) && !unstored.contains(&NodeTag::of_message(*id)));
+            marks.extend(unstored.into_iter().map(gap_marker));
+        }
+        marks
+    }
+
     /// Whether a session still needs the partition log of a node.
     pub(crate) fn has_open_gap(&self, session: SessionHandle) -> bool {
         self.gaps.open_nodes(session).next().is_some()

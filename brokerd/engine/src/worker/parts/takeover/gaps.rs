@@ -40,6 +40,8 @@ pub(crate) struct NodeGaps {
     unrecorded: u64,
     /// Sessions whose records still show a gap that is filled or has expired.
     closed: Vec<SessionHandle>,
+    /// Sessions with messages from the log that a full disk has yet to store.
+    unstored: HashSet<SessionHandle>,
 }
 
 struct Gap {
@@ -89,7 +91,7 @@ impl MessageGaps {
 
     /// Returns whether the node has no gaps left.
     pub(crate) fn remove_if_unused(&mut self, node: NodeTag) -> bool {
-        self.0.retain(|other, source| *other != node || !source.gaps.is_empty());
+        self.0.retain(|other, source| *other != node || !source.gaps.is_empty() || source.has_unstored());
         !self.0.contains_key(&node)
     }
 
@@ -104,6 +106,11 @@ impl MessageGaps {
     /// The nodes whose logs a session has yet to read.
     pub(crate) fn open_nodes(&self, session: SessionHandle) -> impl Iterator<Item = NodeTag> {
         self.0.iter().filter(move |(_, source)| source.is_open(session)).map(|(node, _)| *node)
+    }
+
+    /// The nodes whose logs a session would have to read again after a restart.
+    pub(crate) fn unstored_nodes(&self, session: SessionHandle) -> impl Iterator<Item = NodeTag> {
+        self.0.iter().filter(move |(_, source)| source.unstored.contains(&session)).map(|(node, _)| *node)
     }
 
     pub(crate) fn watermarks(&self, session: SessionHandle) -> impl Iterator<Item = MessageId> {
@@ -185,6 +192,23 @@ impl MessageGaps {
 impl NodeGaps {
     fn is_open(&self, session: SessionHandle) -> bool {
         self.reading.sessions.contains(&session) || self.waiting.sessions.contains(&session)
+    }
+
+    pub(crate) fn needs_log(&self) -> bool {
+        !self.reading.sessions.is_empty() || !self.waiting.sessions.is_empty()
+    }
+
+    pub(crate) fn has_unstored(&self) -> bool {
+        !self.unstored.is_empty()
+    }
+
+    /// Returns the readers that had no mark yet.
+    pub(crate) fn mark_readers_unstored(&mut self) -> Vec<SessionHandle> {
+        self.reading.sessions.iter().copied().filter(|session| self.unstored.insert(*session)).collect()
+    }
+
+    pub(crate) fn mark_all_stored(&mut self) {
+        self.closed.extend(self.unstored.drain());
     }
 
     pub(crate) fn may_fill_soon(&self, session: SessionHandle) -> bool {

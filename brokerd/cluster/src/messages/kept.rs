@@ -1,0 +1,99 @@
+//! Messages that a peer cannot take now, and that no publisher would repeat. They stay beside its queue, where they hold
+//! up nobody. Both kinds count towards `cluster.offline_queue`.
+
+use brokerd_base::internal::TicketKind;
+use brokerd_base::router::{Outbound, Outcome};
+use mqtt::Qos;
+
+use super::queue::{Queue, ReleaseOutcome, SentFrame, cost};
+
+#[derive(Debug, Default)]
+pub(super) struct Kept {
+    /// Frames of a backlog that the peer has only in memory, in the order of its answers.
+    unstored: Vec<SentFrame>,
+    /// With a shared store: messages for the other side of a partition.
+    pub(super) parked: ParkedMessages,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ParkedMessages {
+    pub(super) messages: Vec<Outbound>,
+    bytes: usize,
+}
+
+impl Kept {
+    pub(super) fn messages(&self) -> impl Iterator<Item = &Outbound> {
+        self.unstored.iter().flat_map(|frame| &frame.messages).chain(&self.parked.messages)
+    }
+}
+
+impl Queue {
+    /// Takes [`super::queue::AckOutcome::unstored`]. The peer has dropped a frame that it did not know as a backlog, so
+    /// that frame is sent again as one.
+    pub(crate) fn keep_unstored(&mut self, frames: Vec<SentFrame>) {
+        for mut frame in frames {
+            if frame.is_backlog {
+                self.kept.unstored.push(frame);
+            } else {
+                self.push_backlog(&mut frame.messages);
+            }
+        }
+    }
+
+    pub(crate) fn unstored_count(&self) -> usize {
+        self.kept.unstored.iter().map(|frame| frame.messages.len()).sum()
+    }
+
+    /// The number of the frame that the peer has refused last.
+    pub(crate) fn last_unstored(&self) -> Option<u64> {
+        self.kept.unstored.last().map(|frame| frame.number)
+    }
+
+    /// The peer no longer needs this frame, and those that it refused earlier.
+    pub(crate) fn forget_unstored(&mut self, number: u64) {
+        if let Some(place) = self.kept.unstored.iter().position(|frame| frame.number == number) {
+            self.kept.unstored.drain(..=place);
+        }
+    }
+
+    /// The peer is down, so the frames count as unacknowledged again. Only a new process gets them once more.
+    pub(super) fn requeue_unstored(&mut self) {
+        self.sent.retain(|frame| !frame.is_done);
+        for frame in self.kept.unstored.drain(..) {
+            self.bytes += frame.bytes;
+            self.sent.push_back(frame);
+        }
+        self.sent.make_contiguous().sort_by_key(|frame| frame.number);
+    }
+
+    /// Ends all waits for `earlier` and for the queued messages. Those that nobody would repeat stay, up to `limit` bytes.
+    pub(crate) fn refuse_or_park(&mut self, earlier: Vec<Outbound>, limit: usize) -> ReleaseOutcome {
+        let mut parked = std::mem::take(&mut self.kept.parked);
+        let mut released = ReleaseOutcome::default();
+        for mut outbound in earlier.into_iter().chain(self.take()) {
+            let ticket = outbound.ticket.take();
+            let is_needed = TicketKind::of(ticket) != TicketKind::Refusable && outbound.message.qos != Qos::AtMostOnce;
+            let outcome = if is_needed && parked.bytes + cost(&outbound) <= limit {
+                parked.bytes += cost(&outbound);
+                parked.messages.push(outbound);
+                Outcome::Done
+            } else {
+                released.lost += 1;
+                Outcome::Full
+            };
+            released.settled.extend(ticket.map(|ticket| (ticket, outcome)));
+        }
+        self.kept.parked = parked;
+        released
+    }
+
+    /// The peer is back. It gets the parked messages first.
+    pub(super) fn requeue_parked(&mut self) {
+        let ParkedMessages { messages, bytes } = std::mem::take(&mut self.kept.parked);
+        if !messages.is_empty() {
+            self.bytes += bytes;
+            messages.into_iter().rev().for_each(|outbound| self.waiting.push_front(outbound));
+            self.backlog_to = self.position();
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Keeps a backlog that a peer could not store, until the peer confirms that a restart would no longer lose it.
+//! docs/contributing/decisions/0071-a-backlog-stays-with-its-sender-until-it-is-stored.md
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use counters::internal::Counter;
+
+use crate::links::requests::Kind;
+use crate::members::core::Core;
+use crate::members::partitions;
+use crate::members::peer::Peer;
+use crate::messages::queue::SentFrame;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) fn keep(core: &Core, peer: &Peer, frames: Vec<SentFrame>) {
+    if !partitions::uses_log(core) {
+        let lost = frames.iter().map(|frame| frame.messages.len() as u64).sum();
+        core.parts.counters.count_many(Counter::StoreRefused, lost);
+        if let Some(count) = core.refused_backlog_log.record() {
+            tracing::error!(count, peer = %peer.name, lost, "a peer could not store acknowledged messages: check its store");
+        }
+        return;
+    }
+    if let Some(count) = core.refused_backlog_log.record() {
+        tracing::warn!(count, peer = %peer.name, "keeping messages that a peer cannot store yet: check its disk");
+    }
+    core.hot.with_queue(peer.slot, |queue| queue.keep_unstored(frames));
+    core.hot.queue_notify(peer.slot).notify_one();
+    peer.refused_backlog.notify_one();
+}
+
+/// Runs until it is dropped with the links.
+pub(super) async fn forget_when_stored<T>(core: &Core, peer: &Peer) -> T {
+    loop {
+        while let (Some(number), _) = core.hot.with_queue(peer.slot, |queue| queue.last_unstored()) {
+            if has_stored(peer, false).await {
+                core.hot.with_queue(peer.slot, |queue| queue.forget_unstored(number));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        peer.refused_backlog.notified().await;
+    }
+}
+
+/// See [`brokerd_base::registry::LocalSessions::has_stored_backlog`]. An earlier version never confirms.
+pub(crate) async fn has_stored(peer: &Peer, and_log: bool) -> bool {
+    let answer = peer.pending_requests.request(&peer.name, Kind::BacklogStored, encode(and_log), TIMEOUT).await;
+    answer.is_ok_and(|answer| answer == encode(true))
+}
+
+pub(crate) async fn has_stored_here(core: &Core, sender: &str, and_log: bool) -> bool {
+    match core.local_sessions() {
+        Some(sessions) if core.parts.mailboxes.is_open() => sessions.has_stored_backlog(sender, and_log).await,
+        _ => false,
+    }
+}
+
+pub(super) async fn answer(core: &Core, peer: &Peer, body: Bytes) -> Bytes {
+    encode(has_stored_here(core, &peer.name, body == encode(true)).await)
+}
+
+const fn encode(value: bool) -> Bytes {
+    Bytes::from_static(if value { &[1] } else { &[0] })
+}
