@@ -73,8 +73,8 @@ pub enum Exception {
     SentToEndedMember,
     /// delivery.md: "A PUBACK for a retained message means that every live node has it."
     RetainedOnDeadNode,
-    /// delivery.md: "The will is lost if the client's node and the node that holds the will both die, or both lose the
-    /// majority, within a few seconds"
+    /// delivery.md: "The will is lost if the client's node and the node that holds the will both die, or are both
+    /// fenced, within a few seconds"
     BothWillNodesFailed,
     /// delivery.md: "With replicas, a subscriber whose node is failing can get the will of a clean session twice, or
     /// not at all."
