@@ -24,7 +24,7 @@ fn assert_guarantees(theme: StoryFamily, seeds: Range<u64>) -> usize {
 fn assert_guarantees_in(theme: StoryFamily, seeds: Range<u64>, has_occurred: impl Fn(&[String]) -> bool) {
     for seed in seeds.clone() {
         let filter = "warn,sim=debug,brokerd_handoff=debug,brokerd_cluster::claims::wills=debug,\
-                      brokerd_engine::worker::shard::gaps=debug";
+                      brokerd_engine::worker::shard::gaps=debug,brokerd_admin::drain=info";
         let outcome = sim::run(theme, seed, Some(filter));
         assert!(outcome.violations.is_empty(), "{theme:?}: {outcome}");
         if has_occurred(&outcome.log) && outcome.deliveries > 100 {
@@ -116,6 +116,17 @@ fn will_survives_the_failure_of_its_replica_node_during_a_failover() {
 #[test]
 fn batches_of_sessions_lose_nothing() {
     assert_guarantees(StoryFamily::Drain, 0..6);
+}
+
+#[test]
+fn failed_batch_leaves_a_session_to_the_connect_that_fetches_it() {
+    let situation = logs_in_order(&[
+        "fault: Sigterm n3",
+        "connects to n1 client=\"sleeper2\"",
+        "a node has accepted none of the offered sessions",
+        "is accepted by n1 client=\"sleeper2\"",
+    ]);
+    assert_guarantees_in(StoryFamily::Drain, 176..177, situation);
 }
 
 #[test]

@@ -397,6 +397,12 @@ impl Shard {
             return;
         };
         let client_id = entry.session.client_id().clone();
+        // Without replicas, the later session is live before it has fetched its last messages from this one.
+        let is_fetched =
+            self.takeovers.idle_time(&client_id, self.turn.now).is_some_and(|idle| idle < DEPARTURE_TIMEOUT);
+        if is_fetched && !self.turn.service.is_replicated() {
+            return self.schedule(DEPARTURE_TIMEOUT, Command::CheckDeparture(session));
+        }
         if self.takeovers.is_move_confirmed(&client_id) {
             return drop_confirmed(self, session.slot); // the new owner has the session, but did not ask for its deletion
         }
