@@ -57,7 +57,20 @@ async fn client_that_changes_nodes_stays_connected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_of_killed_node_are_disconnected_once() {
-    let mut cluster = cluster().await;
+    check_kill(cluster().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn adoption_of_a_session_is_no_reconnect() {
+    let server = store::contract::redis::Server::start();
+    let cluster = Cluster::start_with(3, |node| {
+        let node = node.set("persistence.backend", "redis").set("persistence.redis.address", &server.address());
+        node.set("mqtt.presence", "true")
+    });
+    check_kill(cluster.await).await;
+}
+
+async fn check_kill(mut cluster: Cluster) {
     let mut open = Vec::new();
     for number in 0..CLIENTS {
         for kind in ["lost", "back"] {
@@ -82,7 +95,7 @@ async fn clients_of_killed_node_are_disconnected_once() {
         let mut ended = BTreeMap::new();
         while ended.len() < CLIENTS {
             let event = next_event(watcher).await;
-            let client = event["client"].as_str().unwrap().to_owned();
+            let client = event["client"].as_str().expect("a field of each event").to_owned();
             if event["event"] == "disconnected" {
                 assert!(client.starts_with("lost"), "{event}");
                 assert_eq!((&event["node"], &event["reason"]), (&"n3".into(), &"its node failed".into()));

@@ -376,6 +376,9 @@ pub trait LocalSessions: Send + Sync {
     fn has_stored_backlog(&self, _node: &str, _and_log: bool) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(true))
     }
+    fn is_connected(&self, _client_id: &Arc<str>) -> Boxed<'_, bool> {
+        Box::pin(std::future::ready(true))
+    }
     /// Whether this node has a copy of the session, or a CONNECT for it.
     fn may_have(&self, _: &Arc<str>) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(true))

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use brokerd_base::registry::{ClusterRegistry, Epoch, LastWill, Loss, Owned, client_of, event_order};
+use brokerd_base::registry::{ClusterRegistry, Epoch, LastWill, Loss, Owned, client_of, event_id, event_order};
 use counters::internal::Counter;
 use mqtt::MessageId;
 use platform::hash::HashMap;
@@ -251,16 +251,30 @@ impl Claims {
         }
     }
 
-    /// A node that has joined during the delay may be the client's registrar now.
     async fn has_returned(&self, will: &LastWill) -> bool {
         let client_id: Arc<str> = client_of(&will.client_id).into();
-        if self.find_owner(client_id.clone()).await.0.epoch > will.epoch {
+        let is_event = will.event_of().is_some();
+        let origin = event_id(&client_id, will.epoch, None).origin;
+        if self.seen_events.lock().get(&origin).is_some_and(|(epoch, _)| is_event && *epoch > will.epoch) {
             return true;
         }
-        if self.engine.lock().view().registrar(&client_id) == self.node {
-            return false;
+        match self.later_owner(&client_id, will.epoch).await {
+            // An adoption or a drain raises the epoch too. A will moves with its session then, but an event does not.
+            Some(owner) if is_event => self.is_connected_to(&owner, &client_id).await,
+            owner => owner.is_some(),
         }
-        self.owner_of(&client_id, Instant::now() + self.timeout()).await.is_some_and(|(_, epoch)| epoch > will.epoch)
+    }
+
+    /// A node that has joined during the delay may be the client's registrar now.
+    async fn later_owner(&self, client_id: &Arc<str>, since: Epoch) -> Option<String> {
+        if self.engine.lock().view().registrar(client_id) != self.node
+            && let Some((owner, epoch)) = self.owner_of(client_id, Instant::now() + self.timeout()).await
+            && epoch > since
+        {
+            return Some(owner);
+        }
+        let (found, _) = self.find_owner(client_id.clone()).await;
+        (found.epoch > since).then_some(found.owner)
     }
 
     async fn publish_orphaned_will(self: &Arc<Self>, orphan: OrphanedWill) {

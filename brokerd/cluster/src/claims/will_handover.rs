@@ -27,13 +27,22 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// A replaced executor learns of no withdrawals, so it must not keep its wills for long.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Message)]
+#[derive(Message)]
 pub(super) struct Request {
-    /// Without it, the sender asks whether the receiver has all announcements for `view`.
-    #[prost(message, optional, tag = "1")]
-    handover: Option<Handover>,
+    #[prost(oneof = "Question", tags = "1, 2, 3")]
+    question: Option<Question>,
+}
+
+#[derive(prost::Oneof)]
+enum Question {
+    #[prost(message, tag = "1")]
+    Take(Handover),
+    /// Whether the receiver has all announcements for this view.
     #[prost(uint64, tag = "2")]
-    view: u64,
+    IsInSync(u64),
+    /// Whether this client is connected to the receiver.
+    #[prost(string, tag = "3")]
+    IsConnected(String),
 }
 
 #[derive(Clone, Message)]
@@ -107,21 +116,28 @@ impl Claims {
             let stays = |name: &String| !handover.departing.contains_key(name) && !failed.contains(name);
             let nodes = View::new(view.names().map(str::to_owned).filter(stays).collect());
             for (executor, part) in handover.split(&nodes) {
-                let count = part.changes.wills.len();
-                let request = Request { handover: Some(part), view: 0 };
-                if self.ask_executor(executor, &request).await.as_deref() == Some(YES) {
-                    taken += count;
+                if self.ask(executor, Question::Take(part.clone())).await.as_deref() == Some(YES) {
+                    taken += part.changes.wills.len();
                 } else {
                     failed.push(executor.to_owned());
-                    unsent.extend(request.handover);
+                    unsent.push(part);
                 }
             }
         }
         taken
     }
 
-    async fn ask_executor(&self, node: &str, request: &Request) -> Option<Bytes> {
-        let body = [vec![PREFIX], request.encode_to_vec()].concat();
+    pub(super) async fn is_connected_to(&self, node: &str, client_id: &Arc<str>) -> bool {
+        if node == self.node {
+            let Some(sessions) = self.local_sessions() else { return false };
+            return sessions.is_connected(client_id).await;
+        }
+        // An earlier version gives neither answer.
+        self.ask(node, Question::IsConnected(client_id.to_string())).await.is_some_and(|answer| answer != NO)
+    }
+
+    async fn ask(&self, node: &str, question: Question) -> Option<Bytes> {
+        let body = [vec![PREFIX], Request { question: Some(question) }.encode_to_vec()].concat();
         self.peers.request(node, body.into(), self.timeout()).await.ok()
     }
 
@@ -140,11 +156,14 @@ impl Claims {
     }
 
     pub(super) async fn on_executor_request(&self, request: Request) -> Bytes {
-        let is_done = if let Some(handover) = request.handover {
-            self.on_handover(handover).await.is_ok()
-        } else {
-            let engine = self.engine.lock();
-            engine.view().hash == request.view && engine.has_all_announcements()
+        let is_done = match request.question {
+            Some(Question::Take(handover)) => self.on_handover(handover).await.is_ok(),
+            Some(Question::IsInSync(view)) => {
+                let engine = self.engine.lock();
+                engine.view().hash == view && engine.has_all_announcements()
+            }
+            Some(Question::IsConnected(client_id)) => self.is_connected_to(&self.node, &client_id.into()).await,
+            None => return Bytes::new(),
         };
         Bytes::from_static(if is_done { YES } else { NO })
     }
@@ -169,10 +188,11 @@ impl Claims {
         let view = self.engine.lock().view();
         let executors = self.engine.lock().wills.other_executors(&view, &self.node);
         let until = Instant::now() + REPLACEMENT_TIMEOUT;
-        let request = Request { handover: None, view: view.hash };
         for executor in executors {
             // An earlier version gives neither answer.
-            while Instant::now() < until && self.ask_executor(executor, &request).await.is_none_or(|it| it == NO) {
+            while Instant::now() < until
+                && self.ask(executor, Question::IsInSync(view.hash)).await.is_none_or(|it| it == NO)
+            {
                 sleep(*RETRY_DELAYS.start()).await;
                 if self.engine.lock().view() != view {
                     return; // the new view has its own sweep

@@ -86,6 +86,14 @@ impl LocalSessions for Workers {
         })
     }
 
+    fn is_connected(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
+        let worker = self.worker_of(client_id);
+        let client_id = client_id.clone();
+        let check =
+            move |shard: &mut Shard| shard.sessions().by_id(&client_id).is_some_and(|entry| entry.conn.is_some());
+        Box::pin(async move { self.call(worker, check).await == Some(true) })
+    }
+
     fn may_have(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
         let (worker, client_id) = (self.worker_of(client_id), client_id.clone());
         let knows = move |shard: &mut Shard| {
