@@ -41,17 +41,25 @@ impl Adopter {
         let begun = tokio::time::Instant::now();
         let mut heartbeats = Heartbeats::default();
         let (mut looks, mut done) = (self.cluster.looks(), None);
+        let mut live = BTreeSet::new();
         while looks.changed().await.is_ok() {
+            if live != live_nodes(&self.cluster) {
+                heartbeats.poll_at_once(); // the last poll may have preceded the first heartbeat of a lost node
+            }
             if let Err(error) = heartbeats.poll(&self.store).await {
                 tracing::debug!(%error, "cannot read the heartbeats of nodes in the store");
                 continue;
             }
-            let live = live_nodes(&self.cluster);
-            let dead: BTreeSet<String> =
-                self.absent_nodes(&live).into_iter().filter(|node| heartbeats.is_silent(node)).collect();
+            live = live_nodes(&self.cluster);
             let is_patient = begun.elapsed() >= self.down_after;
+            let mut dead = self.absent_nodes(&live);
+            if is_patient {
+                // Peers may wait for the adoption from a node that this one has never met.
+                dead.extend(heartbeats.names().filter(|node| !live.contains(*node)).map(str::to_owned));
+            }
+            dead.retain(|node| heartbeats.is_silent(node));
             // New nodes also change the distribution. Another node may not have finished its part.
-            let now = (live, dead, is_patient);
+            let now = (live.clone(), dead, is_patient);
             let claims = self.cluster.claims();
             let is_left = now.1.iter().any(|node| !claims.has_adopted(node));
             if is_left || done.as_ref() != Some(&now) {

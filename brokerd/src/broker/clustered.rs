@@ -49,7 +49,7 @@ pub(super) async fn start(
     if base.store.is_some() {
         cluster.sessions_survive();
     }
-    if base.has_private_store() && !has_view {
+    if base.store.is_some() && !has_view {
         let data = base.data.clone();
         cluster.remember_members(data.members(), move |members| log_save_error(data.remember_members(members))).await;
     }

@@ -51,6 +51,12 @@ impl Nodes for Membership {
                      that node, or accept the loss with `brokerctl cluster force-leave {node}`"
                 ));
             }
+            if let Some(node) = brokerd_cluster::internal::peer_with_backlog(&self.cluster) {
+                return Err(format!(
+                    "the cluster could lose messages that `{node}` has not stored yet: check its disk and its link to \
+                     this node, and try again"
+                ));
+            }
             let handoff = self.handoff.as_ref().filter(|_| self.cluster.members().len() > 1);
             if let Some(handoff) = handoff {
                 self.cluster.claims().take_wills_along().await;

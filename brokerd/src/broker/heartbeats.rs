@@ -65,6 +65,11 @@ impl Heartbeats {
         Ok(())
     }
 
+    /// Lets the next [`Self::poll`] read the store, however recent the last one is.
+    pub(super) const fn poll_at_once(&mut self) {
+        self.last_poll = None;
+    }
+
     fn record(&mut self, sign: &Retained) {
         let Some(node) = sign.topic.strip_prefix(TOPIC_PREFIX) else { return };
         let now = Instant::now();

@@ -24,6 +24,7 @@ mod scale_in;
 mod shutdown;
 mod sparkplug_metrics;
 mod startup;
+mod stored_routes;
 mod tasks;
 mod tenants;
 mod upkeep;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use brokerd_base::registry::ClusterRegistry;
-use brokerd_cluster::internal::{await_backlogs, down_peer_with_queue, hand_over_wills};
+use brokerd_cluster::internal::{await_backlogs, down_peer_with_queue, hand_over_wills, peer_with_backlog};
 use brokerd_engine::internal::has_saved_jobs;
 use brokerd_handoff::internal::replicate_last_jobs;
 
@@ -62,7 +62,9 @@ impl Broker {
                 tracing::warn!(%error, "the store lacks the last changes");
             }
             if let Some(cluster) = &self.cluster {
-                let has_messages = has_saved_jobs(&self.workers) || down_peer_with_queue(cluster).is_some();
+                let has_messages = has_saved_jobs(&self.workers)
+                    || down_peer_with_queue(cluster).is_some()
+                    || peer_with_backlog(cluster).is_some();
                 let is_empty = has_no_sessions && self.workers.delayed() == 0 && !has_messages;
                 if is_empty {
                     cluster.note_empty();

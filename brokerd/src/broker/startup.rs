@@ -315,6 +315,9 @@ async fn catch_up(
     unfinished_import: Option<PendingImport>,
 ) -> anyhow::Result<()> {
     broker.join().await?;
+    if let Some(cluster) = &broker.cluster {
+        super::stored_routes::load(cluster, base).await?;
+    }
     if let Some(import) = unfinished_import {
         import.finish(&features.importer).await?;
     }

@@ -89,19 +89,27 @@ impl Sandbox {
 
     /// Restarts a killed node at the same address. It keeps nothing but its name.
     pub async fn restart(&mut self, number: usize) {
-        self.restart_from_dir(number, None).await;
+        self.restart_from_dir(number, None, true).await;
     }
 
     /// Restarts a killed node with its data directory. Parts of the old node may still run in this process and hold the
     /// directory, so the new node gets a copy.
     pub async fn restart_with_disk(&mut self, number: usize) {
         let directory = self.nodes[number].directory.take();
-        self.restart_from_dir(number, directory).await;
+        self.restart_from_dir(number, directory, true).await;
     }
 
-    async fn restart_from_dir(&mut self, number: usize, old: Option<TempDir>) {
+    /// Like [`Self::restart_with_disk`], but the node stays isolated.
+    pub async fn restart_isolated(&mut self, number: usize) {
+        let directory = self.nodes[number].directory.take();
+        self.restart_from_dir(number, directory, false).await;
+    }
+
+    async fn restart_from_dir(&mut self, number: usize, old: Option<TempDir>, opens_links: bool) {
         let relay = self.nodes.remove(number).into_relay().await;
-        self.links.set(&self.links_of(number), LinkState::Open);
+        if opens_links {
+            self.links.set(&self.links_of(number), LinkState::Open);
+        }
         let directory = new_directory();
         if let Some(old) = old {
             copy_dir(&old.path().join("data"), &directory.path().join("data"));

@@ -5,7 +5,7 @@ use tests::packet::{Connect, PublishOut, Version, Will};
 use tests::raw::Raw;
 use tests::read::Packet;
 use tests::sandbox::Sandbox;
-use tests::wait::MAX_WAIT;
+use tests::wait::{MAX_WAIT, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn session_moves_with_queue_and_in_flight() {
@@ -257,5 +257,27 @@ async fn will_and_delayed_message_outlast_a_partition_that_refuses_publishers() 
     assert_eq!(near.try_publish("t/new", b"refused").await, 0x97);
     sandbox.heal();
     assert_eq!(far.receive().await.text(), "will");
+    assert_eq!(far.receive().await.text(), "delayed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_that_starts_in_a_partition_knows_the_sessions_of_the_other_side() {
+    let mut sandbox = Sandbox::start_shared(2, &["cluster.route_grace=100ms"]).await;
+    let mut far = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("far").persistent()).await;
+    far.subscribe("far/#", 1).await;
+    far.subscribe("$share/g/jobs", 1).await;
+    let members = sandbox.nodes[0].admin().with_file_name("data/members");
+    eventually(MAX_WAIT, "the member is stored", async || std::fs::metadata(&members).map_err(|it| it.to_string()))
+        .await;
+    sandbox.kill(0);
+    sandbox.restart_isolated(0).await;
+    let mut near = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("near")).await;
+    near.subscribe("far/accepted", 1).await;
+    near.publish("$delayed/1/far/accepted", b"delayed", 1).await;
+    near.receive().await;
+    assert_eq!(near.try_publish("far/new", b"refused").await, 0x97);
+    assert_eq!(near.try_publish("jobs", b"refused").await, 0x97);
+    near.publish("near", b"accepted", 1).await;
+    sandbox.heal();
     assert_eq!(far.receive().await.text(), "delayed");
 }

@@ -57,7 +57,8 @@ impl Core {
             !std::mem::replace(&mut status.is_authenticated, true)
         };
         if is_new {
-            let was_held = self.hot.failing_over_peers().contains(peer.slot);
+            let is_unmet = self.hot.peers_with_unknown_routes().contains(peer.slot);
+            let was_held = self.hot.failing_over_peers().contains(peer.slot) && !is_unmet;
             if self.parts.sessions_move && peer.remote.lock().len() > 0 {
                 self.hot.with_queue(peer.slot, |queue| queue.set_in_doubt(true));
                 peer.has_restarted.store(true, Ordering::Release);

@@ -38,7 +38,10 @@ impl Core {
             self.hot.set_failing_over(peer.slot, is_up);
             self.end_lease(peer);
             peer.remote.lock().invalidate();
-            self.orphan_queue(peer);
+            // A peer that this node has not met yet may have run all the time, and gets its own queue.
+            if !is_unmet {
+                self.orphan_queue(peer);
+            }
         } else if self.sessions_survive.load(Ordering::Relaxed)
             && !self.is_replicated()
             && (is_unmet || peer.remote.lock().len() > 0)

@@ -115,22 +115,29 @@ impl Core {
 
     fn release_confirmed_gone(&self, peer: &Arc<Peer>) {
         peer.mark_no_sessions();
-        if self.hot.peers_with_unknown_routes().contains(peer.slot) {
+        // With a shared store, its messages wait for the adoption of its sessions.
+        if !self.parts.sessions_move && self.hot.peers_with_unknown_routes().contains(peer.slot) {
             self.forget(peer);
         }
     }
 
     /// This node begins to serve. Members that have not answered are down from now on. Their routes are unknown, so this
-    /// node keeps every message for them.
+    /// node keeps every message for them. A shared store has their routes, and publishers wait as for any failed node.
     pub(crate) fn mark_awaited_down(&self, now: Instant) {
         let awaited = self.roster.lock().as_ref().map(|roster| roster.awaited.clone());
         for (name, address) in awaited.filter(|_| !self.is_replicated()).unwrap_or_default() {
             let Ok(peer) = self.get_or_add_peer(&name, 0, address, now) else { continue };
             *peer.role.lock() = SessionPresence::Remembered;
             if !self.hot.up_peers().contains(peer.slot) {
-                tracing::warn!(peer = name, %address, "a former member has not answered: keeping all messages for it");
                 peer.status.lock().down_since.get_or_insert(now);
-                self.start_offline_queue(&peer);
+                if self.parts.sessions_move {
+                    tracing::warn!(peer = name, %address, "a former member has not answered: messages for its sessions wait");
+                    self.hot.set_failing_over(peer.slot, true);
+                    self.hot.set_up(peer.slot, true);
+                } else {
+                    tracing::warn!(peer = name, %address, "a former member has not answered: keeping all messages for it");
+                    self.start_offline_queue(&peer);
+                }
                 self.hot.set_routes_unknown(peer.slot);
             }
         }

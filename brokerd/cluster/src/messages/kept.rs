@@ -40,6 +40,10 @@ impl Queue {
         }
     }
 
+    pub(crate) fn has_kept(&self) -> bool {
+        self.kept.messages().next().is_some()
+    }
+
     pub(crate) fn unstored_count(&self) -> usize {
         self.kept.unstored.iter().map(|frame| frame.messages.len()).sum()
     }

@@ -120,6 +120,7 @@ impl Core {
     pub(crate) async fn rematch(&self, node: &Arc<str>) {
         if let Some(peer) = self.peer(node).filter(|peer| self.hot.failing_over_peers().contains(peer.slot)) {
             self.drop_peer(&peer);
+            peer.mark_no_sessions();
         }
 
         let returned = self.restarted_peer(node);

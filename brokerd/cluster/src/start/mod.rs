@@ -5,7 +5,7 @@ mod agreed;
 pub(super) mod join_and_leave;
 pub(super) mod list;
 pub(super) mod repair;
-mod roster;
+pub(crate) mod roster;
 pub(crate) mod saved_queues;
 
 use std::io;

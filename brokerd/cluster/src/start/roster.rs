@@ -1,13 +1,36 @@
 //! The cluster API for the roster and for draining: which nodes have sessions, and which accept them.
 
 use brokerd_base::registry::ClusterRegistry;
+use brokerd_base::router::is_full_queue_filter;
+use proto::peer::{Row, Rows};
 
 use super::Cluster;
 use crate::members::roster::{Members, Roster};
 use crate::monitor::known_addresses::persist;
 
+/// The former members that have not answered since this node started.
+#[must_use]
+pub fn unmet_members(cluster: &Cluster) -> Vec<String> {
+    let core = &cluster.shared.core;
+    core.names(core.hot.peers_with_unknown_routes())
+}
+
+/// Uses the filters of an unmet member's stored sessions as its routes, until it sends its own.
+pub fn set_stored_routes(cluster: &Cluster, node: &str, filters: impl Iterator<Item = String>) {
+    let core = &cluster.shared.core;
+    let Some(peer) = core.peer(node).filter(|peer| core.hot.peers_with_unknown_routes().contains(peer.slot)) else {
+        return;
+    };
+    let filters = filters.filter(|filter| mqtt::topic::valid_filter(filter) && !is_full_queue_filter(filter));
+    let rows = filters.map(|filter| Row { filter, present: true, total: 1, ..Row::default() }).collect();
+    let snapshot = Rows { snapshot: true, first: true, last: true, rows, ..Rows::default() };
+    let mut remote = peer.remote.lock();
+    let _ = remote.apply(snapshot, &core.route_index_of(&peer)); // a whole snapshot of valid filters always fits
+    remote.invalidate();
+}
+
 impl Cluster {
-    /// Declares that each node stores its own sessions. Before it serves, this node waits for the `remembered` nodes,
+    /// Declares that sessions outlive their nodes. Before it serves, this node waits for the `remembered` nodes,
     /// which may have had some. `store` gets every change, and may block. Call this right after the start.
     pub async fn remember_members(&self, remembered: Members, store: impl Fn(&Members) + Send + Sync + 'static) {
         let core = &self.shared.core;

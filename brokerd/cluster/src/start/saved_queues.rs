@@ -99,7 +99,7 @@ impl RestoredQueues {
 
     fn is_finished(&self, end: Option<&(Arc<Peer>, u64)>) -> bool {
         let Some((peer, end)) = end else { return true };
-        self.core.hot.with_queue(peer.slot, |queue| queue.is_acked_up_to(*end) && queue.last_unstored().is_none()).0
+        self.core.hot.with_queue(peer.slot, |queue| queue.is_acked_up_to(*end) && !queue.has_kept()).0
     }
 
     async fn await_readers(&self) {
@@ -160,6 +160,15 @@ pub fn down_peer_with_queue(cluster: &Cluster) -> Option<(String, u64)> {
     depths.find(|(_, count)| *count > 0)
 }
 
+/// A peer that has yet to store acknowledged messages that waited for it on this node.
+#[must_use]
+pub fn peer_with_backlog(cluster: &Cluster) -> Option<String> {
+    let core = &cluster.shared.core;
+    let has_backlog =
+        |peer: &Arc<Peer>| core.hot.with_queue(peer.slot, |queue| queue.has_backlog() || queue.has_kept()).0;
+    core.all_peers().into_iter().find(has_backlog).map(|peer| peer.name.to_string())
+}
+
 /// Completes when the peers that are up have the messages that were queued while they were down.
 pub async fn await_backlogs(cluster: &Cluster) {
     let core = &cluster.shared.core;
@@ -188,7 +197,8 @@ pub fn save_queues(cluster: &Cluster) -> Option<SavedQueues> {
     let mut queues = Vec::new();
     for peer in core.all_peers() {
         // With a shared store, only a peer that still runs keeps its sessions.
-        if core.parts.sessions_move && !core.is_partitioned_from(&peer) {
+        let may_run = core.is_partitioned_from(&peer) || core.hot.peers_with_unknown_routes().contains(peer.slot);
+        if core.parts.sessions_move && !may_run {
             continue;
         }
         let (queued, _) = core

@@ -414,6 +414,17 @@ async fn backlog_beyond_the_reserve_outlives_a_crash_and_is_stored_later() {
     assert_gets_backlog_in_any_order(full).await;
 }
 
+#[tokio::test]
+async fn node_with_the_copy_of_an_unstored_backlog_cannot_leave() {
+    let Some(volume) = Volume::mount() else { return };
+    let cluster = pair_with_unstored_backlog(&volume).await;
+    let refused = cluster.nodes[1].ctl().run(&["cluster", "leave"]).await;
+    assert!(refused.stderr.contains("that `n1` has not stored yet"), "{}", refused.stderr);
+    std::fs::remove_file(volume.path.join("filler")).unwrap();
+    wait_for_gauge(&cluster.nodes[1], "cluster.unstored.messages", |count| count == 0).await;
+    cluster.nodes[1].ctl().run(&["cluster", "leave"]).await.ok();
+}
+
 /// A crash may repeat and reorder the messages that were not stored.
 async fn assert_gets_backlog_in_any_order(node: &Node) {
     let mut viewer = viewer(node, 0).await;
