@@ -149,8 +149,13 @@ impl Claims {
     async fn apply_and_relay(&self, handover: Handover, source: Source) -> Result<(), String> {
         let relayed = self.engine.lock().is_departing.then(|| handover.clone());
         self.apply_will_changes(&handover.owner, handover.changes, source)?;
-        if let Some(handover) = relayed {
-            Box::pin(self.send_handover(handover, &mut Vec::new())).await;
+        let Some(handover) = relayed else { return Ok(()) };
+        let mut failed = Vec::new();
+        let count = handover.changes.wills.len();
+        let taken = Box::pin(self.send_handover(handover, &mut failed)).await;
+        // This node may have closed its links already. The sender then has to try the next executor itself.
+        if source != Source::Owner && (taken < count || !failed.is_empty()) {
+            return Err("this node departs too".to_owned());
         }
         Ok(())
     }

@@ -397,6 +397,19 @@ async fn wills_outlive_stops_of_their_executors_around_a_crash() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn departing_node_refuses_wills_that_it_cannot_pass_on() {
+    let mut sim = cluster_with_wills(&["a", "b", "c", "d"], 60).await;
+    sim.remove_node("a");
+    hand_over_wills(&sim.nodes["b"].claims).await;
+    sim.nodes["b"].claims.on_view(vec!["c".into()]);
+    hand_over_wills(&sim.nodes["c"].claims).await;
+    sim.kill("b");
+    sim.remove_node("c");
+    sleep_secs(70).await;
+    assert_eq!(sim.sent_wills(), ids());
+}
+
+#[tokio::test(start_paused = true)]
 async fn delay_of_a_will_continues_after_a_restart_of_its_executor() {
     for returns in [false, true] {
         let mut sim = cluster_with_wills(&NAMES, 60).await;
