@@ -16,7 +16,12 @@ impl Claims {
         let _pending = ClaimGuard::new(self.clone(), claim.client_id.clone());
         let mut search_from = None;
         loop {
+            let first_view = self.engine.lock().view();
             let mut grant = self.claim_once(&claim, until).await?;
+            // The announcement for a new view lacks the ids that were not granted yet.
+            if self.engine.lock().view() != first_view {
+                Box::pin(self.announce_grant(&claim, grant.epoch, first_view.registrar(&claim.client_id), until)).await;
+            }
             grant.previous = grant.previous.or(search_from);
             // Another node claimed the id after this grant was made and before it arrived. That node does not know of a
             // session here. So this node claims again with a higher epoch: the last claim wins.
@@ -109,11 +114,13 @@ impl Claims {
         if claim.needs_registrar { Err(Refusal::Silent) } else { Ok(Grant { epoch, previous: None }) }
     }
 
+    /// Reports a grant to the current registrar, unless the claim has `asked` that node.
+    ///
     /// A node that still has an unresponsive registrar in its view redirects to it. That node already has this node's
     /// announcement, and trusts it once it becomes the registrar. Without this id, it would start an empty session.
-    async fn announce_grant(self: &Arc<Self>, claim: &Claim, epoch: Epoch, silent: &str, until: Instant) {
+    async fn announce_grant(self: &Arc<Self>, claim: &Claim, epoch: Epoch, asked: &str, until: Instant) {
         let registrar = self.engine.lock().view().registrar(&claim.client_id).to_owned();
-        if registrar == silent || registrar == self.node || self.is_pinned() {
+        if registrar == asked || registrar == self.node || self.is_pinned() {
             return;
         }
         let owned = Owned { client_id: claim.client_id.clone(), epoch, holder: claim.holder };

@@ -285,3 +285,17 @@ async fn deprecated_is_any_adopted_asks_all_live_nodes() {
     assert!(a.is_any_adopted("b").await && d.is_any_adopted("b").await);
     assert!(!d.all_have_adopted("b").await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn new_registrar_learns_of_a_claim_that_was_in_progress() {
+    let mut sim = Sim::start(&["b", "c"]).await;
+    let id = id_with_registrars(&["b", "c"], "b", &["a", "b", "c"], "a");
+    sim.claim("c", &id).await;
+    sim.add("a", Duration::ZERO);
+    sim.net.blocked.lock().insert(("c".into(), "b".into())); // delays the grant
+    let (grant, ()) = tokio::join!(sim.claim("b", &id), async {
+        tokio::time::sleep(TIMEOUT / 10).await;
+        sim.set_views(&["a", "b", "c"]);
+    });
+    assert_eq!(sim.row("a", &id).map(|row| (row.owner, row.epoch)), Some(("b".to_owned(), grant.epoch)));
+}
