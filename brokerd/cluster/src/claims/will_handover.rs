@@ -22,8 +22,8 @@ use super::{Claims, RETRY_DELAYS};
 const PREFIX: u8 = 1;
 const YES: &[u8] = &[PREFIX, 1];
 const NO: &[u8] = &[PREFIX, 0];
-/// The longest delay of a stop or a leave.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// A handover ends if one page takes this long.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A replaced executor learns of no withdrawals, so it must not keep its wills for long.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -90,16 +90,16 @@ pub async fn hand_over_wills(claims: &Claims) {
     let copies = claims.engine.lock().begin_departure();
     let mut missing: usize = copies.iter().map(|copies| copies.wills.len()).sum();
     let mut failed = Vec::new();
-    let send_all = async {
-        for WillCopies { owner, instance, are_due, wills } in copies {
-            for page in pages(&wills, LastWill::size).flat_map(|page| page.chunks(PAGE_ITEMS)) {
-                let changes = Entrust { wills: page.iter().map(encode_will).collect(), instance, ..Entrust::default() };
-                let handover = Handover { owner: owner.to_string(), changes, are_due, departing: BTreeMap::new() };
-                missing -= claims.send_handover(handover, &mut failed).await;
+    'handover: for WillCopies { owner, instance, are_due, wills } in copies {
+        for page in pages(&wills, LastWill::size).flat_map(|page| page.chunks(PAGE_ITEMS)) {
+            let changes = Entrust { wills: page.iter().map(encode_will).collect(), instance, ..Entrust::default() };
+            let handover = Handover { owner: owner.to_string(), changes, are_due, departing: BTreeMap::new() };
+            match timeout(PAGE_TIMEOUT, claims.send_handover(handover, &mut failed)).await {
+                Ok(taken) => missing -= taken,
+                Err(_) => break 'handover,
             }
         }
-    };
-    let _ = timeout(HANDOVER_TIMEOUT, send_all).await; // `missing` shows the result
+    }
     if missing > 0 {
         tracing::info!(count = missing, "no further node has taken the wills that this node holds for its peers");
     }
