@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_base::registry::{Clock, delayed_message_origin};
+use brokerd_cluster::internal::delay_leave;
 use brokerd_cluster::{Cluster, MemberState};
 use brokerd_engine::worker::Workers;
 use store::{SessionHead, Store, StoreError};
@@ -85,6 +86,11 @@ impl Adopter {
         is_patient: bool,
         heartbeats: &Heartbeats,
     ) -> Result<(), StoreError> {
+        // A node outside the cluster would publish wills and delayed messages only to its own clients.
+        let as_member = delay_leave(&self.cluster).await;
+        if as_member.is_none() && heartbeats.names().any(|node| node != own && !heartbeats.is_silent(node)) {
+            return Ok(());
+        }
         let claims = self.cluster.claims();
         let is_ours = |head: &SessionHead| {
             let is_unknown = || is_patient && !live.contains(&*head.node) && heartbeats.is_silent(&head.node);

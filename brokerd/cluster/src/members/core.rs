@@ -121,6 +121,8 @@ pub(crate) struct Core {
     pub(crate) bad_routes_log: LogLimit,
     pub(crate) offline_queue_log: LogLimit,
     pub(crate) refused_backlog_log: LogLimit,
+    /// A leave and an adoption of sessions exclude each other.
+    pub(crate) leave_lock: tokio::sync::Mutex<()>,
     differing_routes_log: LogLimit,
 }
 
@@ -181,6 +183,7 @@ impl Core {
             bad_routes_log: LogLimit::default(),
             offline_queue_log: LogLimit::default(),
             refused_backlog_log: LogLimit::default(),
+            leave_lock: tokio::sync::Mutex::default(),
             differing_routes_log: LogLimit::default(),
         }
     }

@@ -217,6 +217,7 @@ impl Cluster {
     /// Leaves the cluster: informs the peers, waits for them, and continues alone.
     pub async fn leave(&self) {
         let shared = &self.shared;
+        let _no_adoption = shared.core.leave_lock.lock().await;
         let mut membership = shared.membership.lock().await;
         let Some(left) = membership.take() else { return };
         shared.claims.take_wills_along().await;

@@ -8,6 +8,14 @@ use super::Cluster;
 use crate::members::roster::{Members, Roster};
 use crate::monitor::known_addresses::persist;
 
+/// Keeps this node from leaving while the guard lives. `None` if it has left.
+pub async fn delay_leave(cluster: &Cluster) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+    let core = &cluster.shared.core;
+    let guard = core.leave_lock.lock().await;
+    let has_left = core.local.lock().has_left;
+    (!has_left).then_some(guard)
+}
+
 /// The former members that have not answered since this node started.
 #[must_use]
 pub fn unmet_members(cluster: &Cluster) -> Vec<String> {
