@@ -204,6 +204,10 @@ impl Claims {
         if source == Source::FailedOwner {
             self.wills_changed.notify_one();
         }
+        // The departing executor may have the only copy, and tries the next node.
+        if refused > 0 && source != Source::Owner {
+            return Err("`cluster.max_wills_bytes` is reached".to_owned());
+        }
         Ok(())
     }
 

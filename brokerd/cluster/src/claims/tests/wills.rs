@@ -410,6 +410,20 @@ async fn departing_node_refuses_wills_that_it_cannot_pass_on() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn handover_skips_a_node_without_room() {
+    let mut sim = cluster_with_wills(&["a", "b", "c", "d"], 60).await;
+    sim.remove_node("a");
+    sim.add("full", Duration::ZERO);
+    sim.nodes["full"].claims.engine.lock().wills = crate::claims::wills::Wills::new(0);
+    sim.set_views(&["b", "c", "d", "full"]);
+    hand_over_wills(&sim.nodes["b"].claims).await;
+    assert!(sim.nodes["full"].counters.value(Counter::WillsRefused) > 0);
+    sim.remove_node("b");
+    sleep_secs(70).await;
+    assert_eq!(sim.sent_wills(), ids());
+}
+
+#[tokio::test(start_paused = true)]
 async fn delay_of_a_will_continues_after_a_restart_of_its_executor() {
     for returns in [false, true] {
         let mut sim = cluster_with_wills(&NAMES, 60).await;
