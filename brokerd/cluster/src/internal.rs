@@ -1,7 +1,10 @@
 //! Connects the crates of brokerd. Unstable: any release may change or remove these items.
 
 pub use crate::claims::will_handover::hand_over_wills;
-pub use crate::start::roster::{delay_leave, set_stored_routes, unmet_members};
+pub use crate::start::roster::{
+    has_left, is_draining, lacks_routes_of, leave_lock, remember_generations, set_stored_routes,
+    successors_for_shared_store,
+};
 pub use crate::start::saved_queues::{
     DamagedQueues, LoadedQueues, RestoredQueues, SavedQueues, await_backlogs, down_peer_with_queue, load_queues,
     peer_with_backlog, save_queues,

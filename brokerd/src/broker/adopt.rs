@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_base::registry::{Clock, delayed_message_origin};
-use brokerd_cluster::internal::delay_leave;
+use brokerd_cluster::internal::{has_left, leave_lock};
 use brokerd_cluster::{Cluster, MemberState};
 use brokerd_engine::worker::Workers;
 use store::{SessionHead, Store, StoreError};
@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::heartbeats::{self, Heartbeats};
 use super::persistence;
+use super::stored_routes::NewNodes;
 
 const PAGE_SIZE: usize = 1000;
 const MAX_CONCURRENT: usize = 64;
@@ -34,7 +35,8 @@ impl Adopter {
         let own = self.cluster.members().into_iter().find(|member| member.is_self).map(|member| member.name);
         let own = own.unwrap_or_default();
         // Run both concurrently, so that a long takeover does not stop this node's heartbeat.
-        let both = async { tokio::join!(self.watch(&own), heartbeats::run_writer(&self.store, &own, &self.clock)) };
+        let writer = heartbeats::run_writer(&self.store, &own, &self.clock, || has_left(&self.cluster));
+        let both = async { tokio::join!(self.watch(&own), writer) };
         let _ = stop.run_until_cancelled(both).await;
     }
 
@@ -43,6 +45,7 @@ impl Adopter {
         let mut heartbeats = Heartbeats::default();
         let (mut looks, mut done) = (self.cluster.looks(), None);
         let mut live = BTreeSet::new();
+        let mut new_nodes = NewNodes::default();
         while looks.changed().await.is_ok() {
             if live != live_nodes(&self.cluster) {
                 heartbeats.poll_at_once(); // the last poll may have preceded the first heartbeat of a lost node
@@ -50,6 +53,9 @@ impl Adopter {
             if let Err(error) = heartbeats.poll(&self.store).await {
                 tracing::debug!(%error, "cannot read the heartbeats of nodes in the store");
                 continue;
+            }
+            if let Err(error) = new_nodes.add_routes(&self.cluster, &self.store, &heartbeats).await {
+                tracing::debug!(%error, "cannot read the subscriptions of an unreachable node");
             }
             live = live_nodes(&self.cluster);
             let is_patient = begun.elapsed() >= self.down_after;
@@ -63,7 +69,10 @@ impl Adopter {
             let now = (live.clone(), dead, is_patient);
             let claims = self.cluster.claims();
             let is_left = now.1.iter().any(|node| !claims.has_adopted(node));
-            if is_left || done.as_ref() != Some(&now) {
+            if (is_left || done.as_ref() != Some(&now))
+                && let Ok(_no_leave) = leave_lock(&self.cluster).try_lock()
+                && !has_left(&self.cluster)
+            {
                 done = match self.adopt_orphans((own, &now.0), &now.1, is_patient, &heartbeats).await {
                     Ok(()) => Some(now),
                     Err(error) => {
@@ -86,11 +95,6 @@ impl Adopter {
         is_patient: bool,
         heartbeats: &Heartbeats,
     ) -> Result<(), StoreError> {
-        // A node outside the cluster would publish wills and delayed messages only to its own clients.
-        let as_member = delay_leave(&self.cluster).await;
-        if as_member.is_none() && heartbeats.names().any(|node| node != own && !heartbeats.is_silent(node)) {
-            return Ok(());
-        }
         let claims = self.cluster.claims();
         let is_ours = |head: &SessionHead| {
             let is_unknown = || is_patient && !live.contains(&*head.node) && heartbeats.is_silent(&head.node);

@@ -52,9 +52,22 @@ pub(super) async fn start(
     if base.store.is_some() && !has_view {
         let data = base.data.clone();
         cluster.remember_members(data.members(), move |members| log_save_error(data.remember_members(members))).await;
+        remember_generations(&cluster, base.data.clone()).await;
     }
     cluster.claims().serve(Arc::new(base.workers.clone()));
     Ok(cluster)
+}
+
+async fn remember_generations(cluster: &Cluster, data: Arc<DataDir>) {
+    const FILE: &str = "member-generations.brokerd";
+    let stored = std::fs::read(data.path().join(FILE)).unwrap_or_else(|error| {
+        if error.kind() != std::io::ErrorKind::NotFound {
+            tracing::warn!(%error, file = FILE, "cannot read which members are gone: this node learns it from its peers");
+        }
+        Vec::new()
+    });
+    let store = move |bytes: &[u8]| log_save_error(brokerd_base::internal::write_data_file(&data, FILE, bytes));
+    brokerd_cluster::internal::remember_generations(cluster, &stored, store).await;
 }
 
 fn retained(base: &NodeParts, has_retained: bool) -> RetainedParts {

@@ -18,12 +18,14 @@ use bytes::Bytes;
 use super::checkup::Checkup;
 use super::import::Importer;
 use super::reload::ReloadLock;
-use super::{NodeParts, Reread, VERSION};
+use super::{NodeParts, Reread, VERSION, leave};
 use crate::sys::{Figures, Sources, Sys, heap};
 
 pub(super) struct Membership {
     pub(super) cluster: Cluster,
     pub(super) handoff: Option<Arc<Handoff>>,
+    /// `None` if each node has its own store.
+    pub(super) shared_store_workers: Option<Workers>,
 }
 
 impl Nodes for Membership {
@@ -45,18 +47,10 @@ impl Nodes for Membership {
 
     fn leave(&self) -> Boxed<'_, Result<(), String>> {
         Box::pin(async {
-            if let Some((node, count)) = brokerd_cluster::internal::down_peer_with_queue(&self.cluster) {
-                return Err(format!(
-                    "the cluster would lose the {count} messages that this node keeps for `{node}`, which is down: start \
-                     that node, or accept the loss with `brokerctl cluster force-leave {node}`"
-                ));
+            if let Some(workers) = &self.shared_store_workers {
+                leave::hand_over_stored_sessions(&self.cluster, workers).await?;
             }
-            if let Some(node) = brokerd_cluster::internal::peer_with_backlog(&self.cluster) {
-                return Err(format!(
-                    "the cluster could lose messages that `{node}` has not stored yet: check its disk and its link to \
-                     this node, and try again"
-                ));
-            }
+            leave::check_peer_queues(&self.cluster)?;
             let handoff = self.handoff.as_ref().filter(|_| self.cluster.members().len() > 1);
             if let Some(handoff) = handoff {
                 self.cluster.claims().take_wills_along().await;

@@ -11,6 +11,8 @@ use tokio::time::{Instant, MissedTickBehavior};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A node without a new heartbeat for this time counts as silent.
 const TIMEOUT: Duration = Duration::from_millis(2_500);
+/// A node that has written for this long has had the time to meet its peers.
+const STEADY_AFTER: Duration = Duration::from_secs(2);
 /// Heartbeats are stored like deleted retained messages. Their names contain a wildcard, so no client can publish to
 /// them.
 const TOPIC_PREFIX: &str = "+/node/";
@@ -19,7 +21,7 @@ const SCAN_START: &str = "+";
 const PAGE_SIZE: usize = 256;
 
 /// Writes heartbeats while it is polled. If the store fails, the node rightly counts as silent.
-pub(super) async fn run_writer(store: &Store, node: &str, clock: &Clock) {
+pub(super) async fn run_writer(store: &Store, node: &str, clock: &Clock, has_left: impl Fn() -> bool) {
     let topic: Box<str> = format!("{TOPIC_PREFIX}{node}").into();
     // The store accepts only increasing stamps, even if this node's clock was set back.
     let mut last = 0;
@@ -30,22 +32,30 @@ pub(super) async fn run_writer(store: &Store, node: &str, clock: &Clock) {
         if last == 0 {
             let mut heartbeats = Heartbeats::default();
             let looked = heartbeats.poll(store).await;
-            last = heartbeats.seen.get(node).map_or(0, |(stamp, _)| stamp.hlc);
+            last = heartbeats.seen.get(node).map_or(0, |seen| seen.stamp.hlc);
             if looked.is_err() {
                 continue; // the store would not accept a heartbeat either
             }
         }
         last = clock.above(last);
-        let stamp = Stamp { hlc: last, node: 0 };
+        let stamp = Stamp { hlc: last, node: has_left().into() };
         let op = Op::PutRetained { topic: topic.clone(), stamp, message: None, expires_at: None };
         let _ = store.submit(Batch { ops: vec![op], done: Box::new(|_| ()) });
     }
 }
 
+struct Seen {
+    /// Its field `node` is 1 if the writer has left its cluster.
+    stamp: Stamp,
+    changed_at: Instant,
+    /// Since when the node has never been silent.
+    running_since: Instant,
+}
+
 /// The heartbeats of all nodes, as this one has seen them.
 #[derive(Default)]
 pub(super) struct Heartbeats {
-    seen: BTreeMap<String, (Stamp, Instant)>,
+    seen: BTreeMap<String, Seen>,
     last_poll: Option<Instant>,
 }
 
@@ -73,10 +83,24 @@ impl Heartbeats {
     fn record(&mut self, sign: &Retained) {
         let Some(node) = sign.topic.strip_prefix(TOPIC_PREFIX) else { return };
         let now = Instant::now();
-        let known = self.seen.entry(node.to_owned()).or_insert((sign.stamp, now));
-        if known.0 < sign.stamp {
-            *known = (sign.stamp, now);
+        let known =
+            self.seen.entry(node.to_owned()).or_insert(Seen { stamp: sign.stamp, changed_at: now, running_since: now });
+        if known.stamp < sign.stamp {
+            if known.changed_at.elapsed() >= TIMEOUT {
+                known.running_since = now;
+            }
+            known.stamp = sign.stamp;
+            known.changed_at = now;
         }
+    }
+
+    pub(super) fn is_steady(&self, node: &str) -> bool {
+        !self.is_silent(node)
+            && self.seen.get(node).is_some_and(|seen| seen.changed_at >= seen.running_since + STEADY_AFTER)
+    }
+
+    pub(super) fn has_left(&self, node: &str) -> bool {
+        self.seen.get(node).is_some_and(|seen| seen.stamp.node == 1)
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
@@ -85,7 +109,7 @@ impl Heartbeats {
 
     /// Whether a node no longer writes. This includes nodes without any heartbeat.
     pub(super) fn is_silent(&self, node: &str) -> bool {
-        self.seen.get(node).is_none_or(|(_, since)| since.elapsed() >= TIMEOUT)
+        self.seen.get(node).is_none_or(|seen| seen.changed_at.elapsed() >= TIMEOUT)
     }
 }
 
@@ -119,6 +143,7 @@ mod tests {
         }
         heartbeats.poll(&store).await.unwrap();
         assert!(!heartbeats.is_silent("here") && heartbeats.is_silent("gone-1"));
+        assert!(heartbeats.is_steady("here") && !heartbeats.is_steady("gone-1"));
         tokio::time::advance(TIMEOUT).await;
         heartbeats.poll(&store).await.unwrap();
         assert!(heartbeats.is_silent("here"));

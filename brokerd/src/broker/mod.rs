@@ -12,6 +12,7 @@ mod heartbeats;
 mod history_metrics;
 mod import;
 mod late_clock;
+mod leave;
 mod open_store;
 mod peer_queues;
 mod persistence;

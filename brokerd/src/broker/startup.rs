@@ -257,7 +257,11 @@ async fn start_management(
     let mut nodes: Option<Arc<dyn Nodes>> = None;
     if let Some(cluster) = &core.cluster {
         cluster.answer_with(this_node.clone());
-        nodes = Some(Arc::new(glue::Membership { cluster: cluster.clone(), handoff: core.handoff.clone() }));
+        nodes = Some(Arc::new(glue::Membership {
+            cluster: cluster.clone(),
+            handoff: core.handoff.clone(),
+            shared_store_workers: base.shared_store().map(|_| base.workers.clone()),
+        }));
     }
     let admin = base.serve_admin(config, endpoints.admin_tls.clone(), nodes.clone(), &this_node).await?;
     let asker = Asker::new(this_node.clone(), nodes);

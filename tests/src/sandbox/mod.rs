@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use scenario::{Step, play};
 
+use crate::ctl::Ctl;
 use crate::node::{SECRET, must_disable_replicas};
 use crate::wait::within_max_wait;
 use links::{LinkState, Links, NodePair};
@@ -182,10 +183,19 @@ impl SandboxNode {
     /// Cuts the node off from a shared store, and stops it. Unlike a killed process, the node still disconnects its
     /// clients properly.
     pub fn kill(&mut self) {
+        self.cut_off_from_store();
+        self.stop.cancel();
+    }
+
+    pub fn cut_off_from_store(&self) {
         if let Some(line) = &self.store_link {
             line.cut();
         }
-        self.stop.cancel();
+    }
+
+    #[must_use]
+    pub fn ctl(&self) -> Ctl {
+        Ctl::new(&format!("unix:{}", self.admin().display()))
     }
 
     #[must_use]

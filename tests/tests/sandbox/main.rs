@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod cluster;
+mod database_owners;
 mod exclusive;
 mod group_backlog;
 mod owners;

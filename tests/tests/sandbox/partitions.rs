@@ -11,7 +11,7 @@ use tests::raw::Raw;
 use tests::sandbox::Sandbox;
 use tests::wait::{MAX_WAIT, eventually};
 
-async fn wait_for_member_state(sandbox: &Sandbox, node: usize, peer: &str, state: &str) {
+pub(crate) async fn wait_for_member_state(sandbox: &Sandbox, node: usize, peer: &str, state: &str) {
     let mut admin = Admin::connect(&sandbox.nodes[node].admin()).await.unwrap();
     eventually(MAX_WAIT, &format!("s{node} sees {peer} as {state}"), async || {
         let answers = admin.query(Question::Members(Nothing {})).await?;

@@ -307,3 +307,41 @@ async fn stored_jobs_outlive_a_crash_of_the_clean_member_that_gets_them() {
         jobs.insert(worker.receive().await.text().to_owned());
     }
 }
+
+#[tokio::test]
+async fn new_node_keeps_messages_for_a_member_that_it_has_never_met() {
+    let mut cluster = pair_with_down_node(|node| node).await;
+    let [down, seed] = &mut cluster.nodes[..] else { unreachable!() };
+    let options = NodeOptions::clustered("n3", &[seed.cluster()]);
+    let new = Node::start(options.set("persistence.backend", "disk").set("persistence.replicas", "0")).await;
+    publish(&new, 0..10).await;
+    down.restart().await;
+    assert_both_get(down, 10).await;
+}
+
+#[tokio::test]
+async fn empty_node_is_no_proof_that_a_member_is_gone() {
+    let mut cluster = pair_with_down_node(|node| node).await;
+    let [down, sender] = &mut cluster.nodes[..] else { unreachable!() };
+    publish(sender, 0..10).await;
+    sender.terminate().await;
+    let options = NodeOptions::clustered("n3", &[sender.cluster()]).set("cluster.join_timeout", "1s");
+    let _new = Node::start(options.set("persistence.backend", "disk").set("persistence.replicas", "0")).await;
+    sender.restart().await;
+    wait_for_states(sender, &[("n1", "down"), ("n2", "up"), ("n3", "up")]).await;
+    down.restart().await;
+    assert_both_get(down, 10).await;
+}
+
+#[tokio::test]
+async fn restarted_peer_still_knows_that_a_member_is_gone() {
+    let options = |node: NodeOptions| node.set("persistence.backend", "disk").set("persistence.replicas", "0");
+    let mut cluster = Cluster::start_with(3, options).await;
+    let [witness, absent, leaving] = &mut cluster.nodes[..] else { unreachable!() };
+    absent.terminate().await;
+    leaving.ctl().run(&["cluster", "leave"]).await.ok();
+    witness.terminate().await;
+    witness.restart().await;
+    absent.restart().await;
+    wait_for_states(absent, &[("n1", "up"), ("n2", "up")]).await;
+}

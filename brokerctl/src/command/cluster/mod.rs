@@ -120,7 +120,14 @@ async fn leave(session: &mut CommandContext<'_>, leaving: LeaveArgs) -> Result<(
         node::drain(session, &mut api, &sights, &leaving.away, true).await?;
         drain::wait(session, &mut api, &sights.local).await?;
     }
-    api.leave().await?;
+    while let Err(failure) = api.leave().await {
+        // With a database, each request moves a part of the offline sessions.
+        let text = failure.to_string();
+        let Some((progress, _)) = text.rsplit_once(": ").filter(|_| text.contains("sessions are still moving")) else {
+            return Err(failure);
+        };
+        writeln!(session.err, "{}", printable(progress))?;
+    }
     session.print(&json!({ "left": true }), "left the cluster")
 }
 

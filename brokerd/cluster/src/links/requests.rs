@@ -30,6 +30,7 @@ pub(crate) enum Kind {
     Handoff = 9,
     PartitionLog = 10,
     BacklogStored = 11,
+    Roster = 12,
 }
 
 #[derive(Debug, Default)]

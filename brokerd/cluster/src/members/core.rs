@@ -290,7 +290,8 @@ impl Core {
             status.error.clear();
         }
         let was_down = status.down_since.take().is_some();
-        status.relinked_at = (status.was_synced || was_down).then(Instant::now);
+        let has_returned = status.was_synced || was_down;
+        status.relinked_at = has_returned.then(Instant::now);
         drop(status);
         if self.partition_log.is_on() {
             self.partition_log.record_move(Instant::now()); // the peer withdraws the routes of sessions that have left it
@@ -305,6 +306,9 @@ impl Core {
                 self.parts.mailboxes.uncongested(); // the pause may be over
             }
             tracing::info!(peer = %peer.name, "a peer is up again");
+        }
+        if has_returned && self.parts.sessions_move {
+            self.hot.with_queue(peer.slot, |queue| queue.doubt_queued()); // sessions may have left the peer meanwhile
         }
         self.changed.notify_one();
     }

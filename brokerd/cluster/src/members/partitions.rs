@@ -13,8 +13,8 @@ use super::peer::Peer;
 /// A move that ends this soon after a link has returned may not have waited for that peer.
 const RELINK_GRACE: Duration = Duration::from_secs(3);
 
-/// Replicas and shared stores keep the messages of moved sessions in other ways.
-pub(crate) const fn uses_log(core: &Core) -> bool {
+/// Whether this node has neither replicas nor a shared store.
+pub(crate) const fn has_only_own_store(core: &Core) -> bool {
     !core.parts.sessions_move && !core.parts.has_replicas
 }
 
@@ -47,24 +47,42 @@ pub(crate) fn unreachable_peers(core: &Core, version: u64) -> Vec<NodeTag> {
         relinked_at.is_some_and(|at| at.elapsed() < RELINK_GRACE)
             || !core.barrier.lock().peer(peer.slot).has_acked(version)
     };
-    if !uses_log(core) {
+    if core.parts.has_replicas {
         return Vec::new();
+    }
+    if core.parts.sessions_move {
+        let peers = core.all_peers().into_iter().filter(|peer| may_lack_routes(core, peer, version));
+        return peers.map(|peer| NodeTag::of_name(&peer.name)).collect();
     }
     let mut names = core.remembered_members();
     names.extend(core.all_peers().iter().filter(is_unreachable).map(|peer| peer.name.to_string()));
     names.iter().map(|name| NodeTag::of_name(name)).collect()
 }
 
-/// Whether sessions may wait for this node's log on a peer that cannot read it now.
-pub(crate) fn is_log_needed(core: &Core) -> bool {
-    core.partition_log.has_unread_restore.load(Ordering::Relaxed)
-        || !core.remembered_members().is_empty()
-        || core.all_peers().iter().any(|peer| is_partitioned(core, peer))
+/// With a shared store, a peer that has the new routes needs no log: it matches its waiting messages again.
+fn may_lack_routes(core: &Core, peer: &Peer, version: u64) -> bool {
+    if peer.is_linked() {
+        return !core.barrier.lock().peer(peer.slot).has_acked(version);
+    }
+    let is_unmet = core.hot.peers_with_unknown_routes().contains(peer.slot);
+    core.hot.up_peers().contains(peer.slot) && (is_unmet || is_partitioned(core, peer))
 }
 
-/// The log needs two peers: only then can a session move without this node's knowledge.
+/// Whether sessions may wait for this node's log on a peer that cannot read it now.
+pub(crate) fn is_log_needed(core: &Core) -> bool {
+    if core.partition_log.has_unread_restore.load(Ordering::Relaxed) {
+        return true;
+    }
+    if core.parts.sessions_move {
+        return core.all_peers().iter().any(|peer| core.hot.up_peers().contains(peer.slot) && !peer.is_linked());
+    }
+    !core.remembered_members().is_empty() || core.all_peers().iter().any(|peer| is_partitioned(core, peer))
+}
+
+/// The log needs two peers: only then can a session move without this node's knowledge. With a shared store, the log
+/// starts only when a peer is down, because a reader may get again what it had on its previous node.
 pub(crate) fn start_log(core: &Core) {
-    if uses_log(core) && core.peers.lock().len() > 1 {
+    if has_only_own_store(core) && core.peers.lock().len() > 1 {
         core.partition_log.start(Instant::now());
     }
 }
@@ -80,6 +98,9 @@ pub(crate) fn start_log_if_flooding(core: &Core) {
 pub(crate) fn record_withdrawn_groups<'a>(core: &Core, groups: impl Iterator<Item = &'a str>) {
     for group in groups.filter(|text| mqtt::topic::is_shared(text) && mqtt::topic::valid_filter(text)) {
         start_log_if_flooding(core);
+        if core.parts.sessions_move && !core.flood().is_empty() {
+            core.partition_log.start(Instant::now());
+        }
         core.partition_log.add_withdrawn_group(group);
     }
 }

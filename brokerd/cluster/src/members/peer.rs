@@ -41,6 +41,7 @@ pub(crate) struct Peer {
     pub(crate) redial: Notify,
     /// The peer could not store a part of its backlog. Wakes the task that waits for it to do so.
     pub(crate) refused_backlog: Notify,
+    pub(crate) roster_changed: Notify,
     /// The peer has been silent for almost `cluster.peer_timeout`. Wakes the readers of its control links.
     pub(crate) fell_silent: Notify,
     /// Whether the peer itself has closed the last control link that it dialed. A network partition does not do that.
@@ -96,6 +97,7 @@ impl Peer {
             rows_applied: Notify::new(),
             redial: Notify::new(),
             refused_backlog: Notify::new(),
+            roster_changed: Notify::new(),
             fell_silent: Notify::new(),
             has_hung_up: AtomicBool::new(false),
             links_token: Mutex::default(),

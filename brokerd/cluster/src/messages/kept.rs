@@ -2,6 +2,7 @@
 //! up nobody. Both kinds count towards `cluster.offline_queue`.
 
 use brokerd_base::internal::TicketKind;
+use brokerd_base::registry::is_delayed;
 use brokerd_base::router::{Outbound, Outcome};
 use mqtt::Qos;
 
@@ -19,6 +20,11 @@ pub(super) struct Kept {
 pub(super) struct ParkedMessages {
     pub(super) messages: Vec<Outbound>,
     bytes: usize,
+}
+
+/// Whether a message must arrive, although no publisher would repeat it.
+pub(crate) fn is_unrepeatable(outbound: &Outbound) -> bool {
+    TicketKind::of(outbound.ticket) != TicketKind::Refusable && outbound.message.qos != Qos::AtMostOnce
 }
 
 impl Kept {
@@ -75,9 +81,10 @@ impl Queue {
         let mut parked = std::mem::take(&mut self.kept.parked);
         let mut released = ReleaseOutcome::default();
         for mut outbound in earlier.into_iter().chain(self.take()) {
-            let ticket = outbound.ticket.take();
-            let is_needed = TicketKind::of(ticket) != TicketKind::Refusable && outbound.message.qos != Qos::AtMostOnce;
-            let outcome = if is_needed && parked.bytes + cost(&outbound) <= limit {
+            let stays = is_unrepeatable(&outbound) && parked.bytes + cost(&outbound) <= limit;
+            // A delayed message stays in the store while its ticket is open, so it outlives a crash.
+            let ticket = outbound.ticket.take_if(|_| !(stays && is_delayed(outbound.message.id)));
+            let outcome = if stays {
                 parked.bytes += cost(&outbound);
                 parked.messages.push(outbound);
                 Outcome::Done

@@ -7,7 +7,7 @@ pub(super) mod flood;
 pub(super) mod held;
 pub(super) mod hot;
 pub(super) mod inbound;
-mod kept;
+pub(super) mod kept;
 pub(super) mod partition_log;
 pub(super) mod queue;
 pub(super) mod received;

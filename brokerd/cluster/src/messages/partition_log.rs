@@ -20,6 +20,8 @@ const ENTRY_BYTES: usize = 160;
 const MAX_GROUP_BYTES: usize = 8 << 20;
 /// How long the log stays after the last partition or read.
 const RETENTION: Duration = Duration::from_secs(60);
+/// Adopted sessions read the log at once.
+const RETENTION_AFTER_ADOPTION: Duration = Duration::from_secs(5);
 /// A session may have crossed a failed link this long before this node notices the failure.
 const DETECTION_TIME: Duration = Duration::from_secs(10);
 const ANY_PEER: PeerSlot = PeerSlot(0);
@@ -101,9 +103,11 @@ impl PartitionLog {
     }
 
     /// Returns whether the log has ended.
-    pub(crate) fn end_if_unused(&self, now: Instant) -> bool {
+    pub(crate) fn end_if_unused(&self, now: Instant, is_store_shared: bool) -> bool {
         let mut state = self.state.lock();
-        let ended = state.log.take_if(|log| now >= log.needed_at + RETENTION);
+        let has_peer_returned = state.moved_at >= state.log.as_ref().map(|log| log.since);
+        let retention = if is_store_shared && !has_peer_returned { RETENTION_AFTER_ADOPTION } else { RETENTION };
+        let ended = state.log.take_if(|log| now >= log.needed_at + retention);
         self.is_on.store(state.log.is_some(), Ordering::Release);
         drop(state); // workers must not wait while the entries are freed
         ended.is_some()
@@ -208,7 +212,7 @@ mod tests {
         log.record_move(now);
         (7..=9).for_each(|sequence| log.append(entry(sequence), false, limit));
         assert_eq!(read(), Some((vec![1, 2, 8, 9], 1)));
-        log.end_if_unused(now + RETENTION);
+        log.end_if_unused(now + RETENTION, false);
         assert_eq!((log.is_on(), read()), (false, Some((vec![], 0))));
     }
 }

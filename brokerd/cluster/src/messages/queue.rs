@@ -87,6 +87,11 @@ impl Queue {
         self.in_doubt_to = if is_doubted { u64::MAX } else { self.position() };
     }
 
+    /// Notes that the messages up to now may belong to sessions that have moved.
+    pub(crate) fn doubt_queued(&mut self) {
+        self.in_doubt_to = self.in_doubt_to.max(self.position());
+    }
+
     /// Whether workers must stop reading publishers.
     pub(crate) const fn is_congested(&self) -> bool {
         self.away_limit.is_none() && self.bytes > self.limit

@@ -117,7 +117,7 @@ impl Monitor {
             pace.set_grace(self.core.request_grace());
             self.publish_member_list(&mut pace);
             for peer in self.core.all_peers() {
-                if !peer.removed.is_cancelled() && !peer.is_dialed.swap(true, Ordering::AcqRel) {
+                if !peer.removed.is_cancelled() && peer.has_address() && !peer.is_dialed.swap(true, Ordering::AcqRel) {
                     dialers.spawn(brokerd_base::boxed(dial::run(self.core.clone(), peer)));
                 }
             }
@@ -234,6 +234,9 @@ impl Monitor {
                 core.parts.counters.count_many(Counter::PeerDown, 1);
                 peer.status.lock().down_since = Some(now);
                 if (core.parts.sessions_move || is_member) && core.hot.up_peers().contains(peer.slot) {
+                    if core.parts.sessions_move {
+                        core.partition_log.start(now); // flooding ends here
+                    }
                     core.hot.set_failing_over(peer.slot, true);
                     core.end_lease(peer);
                 } else if is_expected_back(core, peer, &status, has_stopped) {
@@ -248,16 +251,22 @@ impl Monitor {
             return;
         };
         let is_away = core.hot.peers_expected_back().contains(peer.slot);
-        let grace = if is_away { settings.away_time.max(settings.route_grace) } else { settings.route_grace };
+        let keeps_sessions = core.parts.sessions_move && core.hot.failing_over_peers().contains(peer.slot);
+        let grace = if is_away {
+            settings.away_time.max(settings.route_grace)
+        } else if keeps_sessions || peer.has_address() {
+            settings.route_grace
+        } else {
+            LEFT_MEMBER_TTL
+        };
         if is_member || now.saturating_duration_since(down_since) < grace {
             return;
         }
-        let keeps_sessions = core.parts.sessions_move && core.hot.failing_over_peers().contains(peer.slot);
         if keeps_sessions && now.saturating_duration_since(down_since) < settings.away_time {
             // Without its routes, this node would acknowledge the messages for its sessions, and lose them.
             return core.refuse_held_messages(peer);
         }
-        peer.mark_no_sessions();
+        core.remove_from_roster(peer);
         if core.hot.failing_over_peers().contains(peer.slot) || is_away {
             core.drop_peer(peer);
             core.refuse_orphans(&peer.name);

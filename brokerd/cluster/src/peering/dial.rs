@@ -104,6 +104,7 @@ async fn run_links(core: &Core, peer: &Peer) -> HandshakeError {
         core.on_link_up(peer);
         let ended: io::Result<()> = tokio::select! {
             biased; // the busiest branch comes late, so that it cannot use up the budget of the others
+            ended = super::roster::exchange(core, peer) => ended,
             ended = write_control(core, peer, control.writer, outbox_rx) => ended,
             ended = read_control(core, peer, control.reader) => ended,
             ended = super::unstored::forget_when_stored(core, peer) => ended,

@@ -14,7 +14,7 @@ use counters::internal::Counter;
 use proto::peer::frame::Body;
 use tokio::time::Instant;
 
-use super::{partition, probing};
+use super::{orphans, partition, probing};
 use crate::links::Writer;
 use crate::members::core::Core;
 use crate::members::partitions;
@@ -152,6 +152,9 @@ impl Forward for Core {
     }
 
     fn members_changed(&self, group: &Arc<str>, weight: Weight, flags: GroupFlags) -> u64 {
+        if self.parts.sessions_move && weight.total == 0 {
+            partitions::record_withdrawn_groups(self, std::iter::once(&**group));
+        }
         self.routes.change_group(group, weight, flags)
     }
 
@@ -260,7 +263,13 @@ pub(crate) async fn run(core: &Core) {
         let (gap, now) = (coalesce::flush_interval(core.hot.up_peers().len(), longest), Instant::now());
         if gap.is_zero() { gap } else { core.hot.next_aligned_wakeup(now, gap) - now }
     };
-    tokio::join!(core.routes.run_flusher(pause), run_barrier(core), probing::run(core), partition::run(core));
+    tokio::join!(
+        core.routes.run_flusher(pause),
+        run_barrier(core),
+        probing::run(core),
+        partition::run(core),
+        orphans::serve_moved_sessions(core)
+    );
 }
 
 /// Settles tickets of the barrier when acknowledgements arrive or leases end.

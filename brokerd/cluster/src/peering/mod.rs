@@ -10,6 +10,7 @@ pub(crate) mod partition;
 pub(super) mod probing;
 pub(super) mod requests;
 pub(super) mod retained;
+pub(super) mod roster;
 pub(super) mod serve;
 mod silence;
 pub(super) mod stop;

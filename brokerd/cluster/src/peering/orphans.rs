@@ -29,6 +29,29 @@ const FRAME_MESSAGES: usize = 1024;
 const FRAME_BYTES: usize = 256 << 10;
 /// The deadline for a node to store them.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// A session accepts messages for its previous node for 30 s after its move.
+const MOVED_SESSIONS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A session can leave an unreachable node, while messages for it wait here. Runs until it is dropped.
+pub(super) async fn serve_moved_sessions(core: &Core) {
+    if !core.parts.sessions_move {
+        return;
+    }
+    loop {
+        tokio::time::sleep(MOVED_SESSIONS_INTERVAL).await;
+        for peer in core.all_peers() {
+            // After a crash, the adoption usually ends sooner.
+            if peer.status.lock().unlinked_since.is_none_or(|since| since.elapsed() < MOVED_SESSIONS_INTERVAL) {
+                continue;
+            }
+            let waiting = core.messages_for(&peer).into_iter();
+            let mut left = waiting.filter(|one| one.message.qos != mqtt::Qos::AtMostOnce).peekable();
+            while left.peek().is_some() {
+                core.rematch_frame(&next_frame(&mut left)).await;
+            }
+        }
+    }
+}
 
 fn next_frame(left: &mut Peekable<impl Iterator<Item = Outbound>>) -> Vec<Outbound> {
     let (mut frame, mut bytes) = (Vec::new(), 0);
@@ -84,6 +107,14 @@ impl Core {
         names
     }
 
+    /// Copies of the messages that neither a peer nor the new owners of its sessions have confirmed.
+    pub(crate) fn messages_for(&self, peer: &Peer) -> Vec<Outbound> {
+        let orphans = self.orphans.lock(); // messages move there from the queue
+        let mut messages = orphans.get(&peer.name).map(|held| held.messages.clone()).unwrap_or_default();
+        self.hot.with_queue(peer.slot, |queue| messages.extend(queue.unacknowledged().cloned()));
+        messages
+    }
+
     /// The messages that are kept for failed nodes, or for the new owners of their sessions.
     pub(crate) fn backlog_count(&self) -> u64 {
         let orphans = self.orphans.lock(); // messages move there from the queue
@@ -120,7 +151,7 @@ impl Core {
     pub(crate) async fn rematch(&self, node: &Arc<str>) {
         if let Some(peer) = self.peer(node).filter(|peer| self.hot.failing_over_peers().contains(peer.slot)) {
             self.drop_peer(&peer);
-            peer.mark_no_sessions();
+            self.remove_from_roster(&peer);
         }
 
         let returned = self.restarted_peer(node);

@@ -67,7 +67,7 @@ pub(super) async fn run(core: &Core) {
             sleep(POLL_INTERVAL).await;
             if partitions::is_log_needed(core) {
                 log.start(Instant::now());
-            } else if log.end_if_unused(Instant::now()) {
+            } else if log.end_if_unused(Instant::now(), core.parts.sessions_move) {
                 break;
             }
         }
@@ -90,8 +90,7 @@ pub(crate) fn spare_positions(core: &Core) -> impl Iterator<Item = MessageId> {
 fn log_unacknowledged(core: &Core) {
     let mut found = BTreeMap::new();
     for peer in core.all_peers() {
-        let copy = |one: &Outbound| is_logged(one).then(|| (one.message.id, one.clone()));
-        core.hot.with_queue(peer.slot, |queue| found.extend(queue.unacknowledged().filter_map(copy)));
+        found.extend(core.messages_for(&peer).into_iter().filter(is_logged).map(|one| (one.message.id, one)));
     }
     for (spare, (id, Outbound { message, share, .. })) in spare_positions(core).zip(found) {
         let position = if is_sent_once(id) { spare } else { id };

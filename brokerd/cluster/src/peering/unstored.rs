@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn keep(core: &Core, peer: &Peer, frames: Vec<SentFrame>) {
-    if !partitions::uses_log(core) {
+    if !partitions::has_only_own_store(core) {
         let lost = frames.iter().map(|frame| frame.messages.len() as u64).sum();
         core.parts.counters.count_many(Counter::StoreRefused, lost);
         if let Some(count) = core.refused_backlog_log.record() {

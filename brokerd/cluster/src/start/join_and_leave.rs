@@ -55,7 +55,7 @@ pub(crate) async fn probe_seeds(shared: Weak<Shared>, seeds: Vec<String>, outloo
         let Some(shared) = shared.upgrade() else { return };
         let cluster = Cluster { shared };
         let mut said = Ok(());
-        if cluster.shared.core.all_peers().is_empty() {
+        if !cluster.shared.core.all_peers().iter().any(|peer| peer.has_address()) {
             let found = outlook.peer_addresses().into_iter().map(|address| address.to_string());
             let found = found.filter(|address| !seeds.contains(address)).take(MAX_PROBED_SEEDS);
             let asked: Vec<String> = seeds.iter().take(MAX_PROBED_SEEDS).cloned().chain(found).collect();

@@ -82,6 +82,7 @@ impl Cluster {
 impl Core {
     /// Forgets a member on request of an operator.
     pub(super) fn force_remove(&self, peer: &Arc<Peer>) {
+        self.remove_from_roster(peer);
         self.forget(peer);
         self.refuse_orphans(&peer.name);
         self.parts.counters.count_many(Counter::PeerForgotten, 1);

@@ -2,30 +2,74 @@
 
 use brokerd_base::registry::ClusterRegistry;
 use brokerd_base::router::is_full_queue_filter;
+use prost::Message as _;
 use proto::peer::{Row, Rows};
+use tokio::time::Instant;
 
 use super::Cluster;
-use crate::members::roster::{Members, Roster};
+use crate::members::generations::Generations;
+use crate::members::roster::{Members, Roster, UNKNOWN_ADDRESS};
 use crate::monitor::known_addresses::persist;
+use crate::peering::roster;
 
-/// Keeps this node from leaving while the guard lives. `None` if it has left.
-pub async fn delay_leave(cluster: &Cluster) -> Option<tokio::sync::MutexGuard<'_, ()>> {
-    let core = &cluster.shared.core;
-    let guard = core.leave_lock.lock().await;
-    let has_left = core.local.lock().has_left;
-    (!has_left).then_some(guard)
-}
-
-/// The former members that have not answered since this node started.
+/// Held during an adoption and during a leave. A node outside the cluster would publish the adopted wills and delayed
+/// messages only to its own clients.
 #[must_use]
-pub fn unmet_members(cluster: &Cluster) -> Vec<String> {
-    let core = &cluster.shared.core;
-    core.names(core.hot.peers_with_unknown_routes())
+pub fn leave_lock(cluster: &Cluster) -> &tokio::sync::Mutex<()> {
+    &cluster.shared.core.leave_lock
 }
 
-/// Uses the filters of an unmet member's stored sessions as its routes, until it sends its own.
+#[must_use]
+pub fn has_left(cluster: &Cluster) -> bool {
+    cluster.shared.core.local.lock().has_left
+}
+
+#[must_use]
+pub fn is_draining(cluster: &Cluster) -> bool {
+    cluster.shared.core.local.lock().is_draining
+}
+
+/// The [`Cluster::successors`] whose version takes offline sessions that are in a shared store.
+pub async fn successors_for_shared_store(cluster: &Cluster) -> Vec<String> {
+    let mut able = Vec::new();
+    for name in cluster.successors() {
+        if let Some(peer) = cluster.shared.core.peer(&name)
+            && roster::is_supported_by(&peer).await
+        {
+            able.push(name);
+        }
+    }
+    able
+}
+
+/// Restores which members are gone. `store` gets every change, and may block. Call this right after
+/// [`Cluster::remember_members`].
+pub async fn remember_generations(cluster: &Cluster, stored: &[u8], store: impl Fn(&[u8]) + Send + Sync + 'static) {
+    let generations = Generations::decode(stored).unwrap_or_else(|error| {
+        tracing::warn!(%error, "the stored list of departed members is damaged: this node learns it from its peers");
+        Generations::default()
+    });
+    let changes = cluster.shared.core.roster.lock().as_ref().map(|roster| roster.restore_generations(generations));
+    if let Some(changes) = changes {
+        let store = move |generations: &Generations| store(&generations.encode_to_vec());
+        cluster.shared.tasks.lock().await.spawn(brokerd_base::boxed(persist(changes, store)));
+    }
+}
+
+/// Whether this node would route no message to another one.
+#[must_use]
+pub fn lacks_routes_of(cluster: &Cluster, node: &str) -> bool {
+    let core = &cluster.shared.core;
+    let lacks_routes =
+        |slot| !core.hot.up_peers().contains(slot) || core.hot.peers_with_unknown_routes().contains(slot);
+    node != core.parts.identity.node && core.peer(node).is_none_or(|peer| lacks_routes(peer.slot))
+}
+
+/// Counts a node as down, and uses the filters of its stored sessions as its routes until it sends its own.
 pub fn set_stored_routes(cluster: &Cluster, node: &str, filters: impl Iterator<Item = String>) {
     let core = &cluster.shared.core;
+    core.add_unmet_member(node, UNKNOWN_ADDRESS, Instant::now());
+    core.changed.notify_one();
     let Some(peer) = core.peer(node).filter(|peer| core.hot.peers_with_unknown_routes().contains(peer.slot)) else {
         return;
     };

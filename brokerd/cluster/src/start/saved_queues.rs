@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use brokerd_base::internal::TicketKind;
 use brokerd_base::router::{LogEntry, Outbound, PeerSet, Share};
 use bytes::Bytes;
 use mqtt::{Qos, Time};
@@ -22,6 +21,7 @@ use crate::members::core::Core;
 use crate::members::partitions;
 use crate::members::peer::Peer;
 use crate::messages::inbound;
+use crate::messages::kept::is_unrepeatable;
 use crate::messages::queue::ReleaseOutcome;
 use crate::peering::{partition, unstored};
 
@@ -164,8 +164,11 @@ pub fn down_peer_with_queue(cluster: &Cluster) -> Option<(String, u64)> {
 #[must_use]
 pub fn peer_with_backlog(cluster: &Cluster) -> Option<String> {
     let core = &cluster.shared.core;
-    let has_backlog =
-        |peer: &Arc<Peer>| core.hot.with_queue(peer.slot, |queue| queue.has_backlog() || queue.has_kept()).0;
+    let has_backlog = |peer: &Arc<Peer>| {
+        let is_cut_off = !core.is_replicated() && !peer.is_linked();
+        core.hot.with_queue(peer.slot, |queue| queue.has_backlog() || queue.has_kept()).0
+            || is_cut_off && core.messages_for(peer).iter().any(is_unrepeatable)
+    };
     core.all_peers().into_iter().find(has_backlog).map(|peer| peer.name.to_string())
 }
 
@@ -186,14 +189,7 @@ pub fn save_queues(cluster: &Cluster) -> Option<SavedQueues> {
         return None;
     }
     let clock = core.parts.time.read();
-    let is_acknowledged = |one: &&Outbound| {
-        let is_accepted = if core.parts.sessions_move {
-            TicketKind::of(one.ticket) != TicketKind::Refusable
-        } else {
-            one.ticket.is_none()
-        };
-        is_accepted && one.message.qos != Qos::AtMostOnce
-    };
+    let is_acknowledged = |one: &&Outbound| is_unrepeatable(one) && (core.parts.sessions_move || one.ticket.is_none());
     let mut queues = Vec::new();
     for peer in core.all_peers() {
         // With a shared store, only a peer that still runs keeps its sessions.
@@ -212,7 +208,12 @@ pub fn save_queues(cluster: &Cluster) -> Option<SavedQueues> {
             queues.push(PeerQueue { peer: peer.name.to_string(), messages });
         }
     }
-    let entries = if partitions::is_log_needed(core) { newest_log_entries(core) } else { Vec::new() };
+    // With a shared store, the log also runs while the sessions of a stopped peer are adopted.
+    let may_have_readers = !core.parts.sessions_move
+        || core.partition_log.has_unread_restore.load(Ordering::Relaxed)
+        || !partitions::unreachable_peers(core, 0).is_empty();
+    let entries =
+        if may_have_readers && partitions::is_log_needed(core) { newest_log_entries(core) } else { Vec::new() };
     let saved = Queues { saved_at: clock.wall, queues, log: partition::encode_entries(core, &entries) };
     let count = saved.count();
     (count > 0).then(|| SavedQueues { bytes: saved.to_bytes(), count })
@@ -249,7 +250,7 @@ pub fn load_queues(cluster: &Cluster, bytes: Vec<u8>) -> Result<LoadedQueues, Da
     };
     let messages = saved.queues.iter().map(|queue| decode(&queue.messages)).collect::<Result<Vec<_>, _>>()?;
     let log = decode(&saved.log)?;
-    if partitions::uses_log(&core) {
+    if !core.parts.has_replicas {
         let merged = merge(messages.iter().chain([&log]));
         let entries = partition::spare_positions(&core).zip(merged).map(|(position, one)| {
             LogEntry::new(position, one.message.clone(), one.share.as_ref().map_or(0, |share| share.key))

@@ -86,8 +86,8 @@ pub(crate) enum Command {
     FlushDeparted(SessionHandle, Arc<oneshot::Sender<()>>, Time),
     /// Checks whether the new owner of a session is still fetching it.
     CheckDeparture(SessionHandle),
-    /// Deletes a departed session of a shared store, if no node has confirmed it.
-    DropDeparted(SessionHandle),
+    /// Checks a departed session of a shared store, if no node has confirmed it.
+    CheckStoredOwner(SessionHandle),
     /// Forgets which sessions were loaded in the view change with this number.
     ForgetRecovered(u64),
     AdoptDelayed(store::Delayed),
@@ -142,6 +142,8 @@ pub(crate) enum Task {
     WriteJobCopies,
     /// Reads the partition log of a node for the sessions that wait for it.
     ReadLog(NodeTag),
+    /// Deletes or takes back a departed session of a shared store.
+    SettleDeparture(SessionHandle),
     /// Adopts a session of a failed node. The result comes when other nodes know its routes.
     Adopt(Box<SessionHead>, oneshot::Sender<bool>),
     /// Another node owns a session now, and requests a page of it.

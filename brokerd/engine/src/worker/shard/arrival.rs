@@ -288,8 +288,6 @@ impl Shard {
             let from = from.or_else(|| self.find_publisher(&lacking, entry.publisher));
             self.deliver_local(&entry.message, &lacking, from, true);
             self.backpressure.hold_receipt(&lacking, Some(done));
-            // A restart must find the watermarks that belong to the stored queue.
-            lacking.iter().for_each(|one| self.save_session(Slot(one.session)));
         }
         *self.arrivals.gaps() = gaps;
         !lacking.is_empty()

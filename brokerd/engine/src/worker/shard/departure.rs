@@ -141,10 +141,16 @@ impl Shard {
         entry.session.unload();
         self.delete_will(slot); // its new owner has it
         self.set_member_offline(slot);
-        self.schedule(SHARED_DEPARTURE_TIMEOUT, Command::DropDeparted(session));
+        self.schedule(SHARED_DEPARTURE_TIMEOUT, Command::CheckStoredOwner(session));
     }
 
-    pub(super) fn drop_departed(&mut self, session: SessionHandle) {
+    pub(super) fn check_stored_owner(&self, session: SessionHandle) {
+        if self.sessions.get(session).is_some_and(|entry| entry.is_departing) {
+            self.shared.mailboxes.get(self.worker).spawn(Task::SettleDeparture(session));
+        }
+    }
+
+    pub(crate) fn drop_departed(&mut self, session: SessionHandle) {
         if self.sessions.get(session).is_some_and(|entry| entry.is_departing) {
             let (worker, slot) = (self.worker, session.slot);
             tracing::debug!(worker, slot = slot.0, "no node confirmed a transferred session: deleting it here");

@@ -273,7 +273,7 @@ impl Shard {
             Command::ResumeReplay(session) => self.resume_replay(session),
             Command::FlushDeparted(session, done, since) => self.flush_departed(session, done, since),
             Command::CheckDeparture(session) => self.check_departure(session),
-            Command::DropDeparted(session) => self.drop_departed(session),
+            Command::CheckStoredOwner(session) => self.check_stored_owner(session),
             Command::ForgetRecovered(change) => self.recovered.forget_recent(change),
             Command::AdoptDelayed(stored) => {
                 self.counters.count(Counter::DelayedAdopted);

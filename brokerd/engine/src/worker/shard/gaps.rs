@@ -36,13 +36,30 @@ pub(crate) fn open(
 
 /// Opens the gaps that a stored record lists.
 pub(super) fn restore(shard: &mut Shard, slot: Slot, marks: &[MessageId]) {
-    if marks.is_empty() || shard.shared.settings.has_replicas || shard.journal.moves.is_store_shared {
+    if marks.is_empty() || shard.shared.settings.has_replicas {
         return;
     }
     let Some(session) = shard.sessions.handle(slot) else { return };
     let arrival = Arrival::with_gaps(marks);
     for node in arrival.unreachable() {
         open(shard, node, session, arrival.received_from(node));
+    }
+}
+
+/// For a session that has arrived from a shared store: opens a gap for each node that may lack this `version` of the
+/// routes. A log that the session has read before its node had these routes is read again.
+pub(crate) fn open_for_routes(shard: &mut Shard, session: SessionHandle, version: u64, dead: Option<NodeTag>) {
+    if shard.sessions.get(session).is_none_or(|entry| entry.is_departing) {
+        return;
+    }
+    if shard.arrivals.gaps().read_again(session) {
+        shard.save_session(session.slot);
+    }
+    for node in shard.shared.forward.unreachable(version) {
+        if Some(node) != dead && !shard.arrivals.gaps().has(node, session) {
+            let received = shard.arrivals.get(session).map(|arrival| arrival.received_from(node));
+            open(shard, node, session, received.unwrap_or_default());
+        }
     }
 }
 
@@ -62,13 +79,4 @@ pub(crate) fn needs_log(shard: &mut Shard, node: NodeTag) -> bool {
 /// Whether messages from a log or a backlog are only in memory, because the disk is full.
 pub(crate) fn has_overflow(shard: &Shard) -> bool {
     shard.shared.store.as_deref().is_some_and(store::internal::has_overflow)
-}
-
-/// The store has refused messages from a log. After a restart, the readers must read it again.
-pub(crate) fn reopen_in_records(shard: &mut Shard, node: NodeTag) {
-    for session in shard.arrivals.gaps().for_node(node).map(NodeGaps::mark_readers_unstored).unwrap_or_default() {
-        if shard.sessions.get(session).is_some() {
-            shard.save_session(session.slot);
-        }
-    }
 }

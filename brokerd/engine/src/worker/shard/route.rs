@@ -465,14 +465,17 @@ impl Shard {
             self.last_sequence += 1;
             position = MessageId { origin: self.shared.origin, worker: self.worker, sequence: self.last_sequence };
         }
-        let is_expected = !matches.remote.intersection(self.turn.down.union(self.turn.flood)).is_empty();
+        let is_expected =
+            is_sent_once(message.id) || !matches.remote.intersection(self.turn.down.union(self.turn.flood)).is_empty();
         self.shared.forward.log(LogEntry::new(position, message.clone(), key), is_expected);
     }
 
     /// The last member of such a group may be on any unreachable peer. The chosen peer passes the message on if it has none.
     fn serve_withdrawn_groups(&mut self, message: &SharedMessage, chosen: &mut Vec<GroupTarget>, key: u64) {
         let (flood, away) = (self.turn.flood, self.turn.down);
-        let Some(peer) = flood.iter().chain(away.iter()).next() else { return };
+        let Some(peer) = flood.iter().chain(away.iter()).chain(self.shared.forward.held().iter()).next() else {
+            return;
+        };
         for group in self.shared.forward.withdrawn_groups(message.topic()) {
             let has_away_member = || !self.shared.index.groups().holders(&group).1.intersection(away).is_empty();
             if chosen.iter().any(|one| one.group == group) || has_away_member() {

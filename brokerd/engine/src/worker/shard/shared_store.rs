@@ -297,14 +297,27 @@ impl Shard {
         if !self.lacks_session(client_id) {
             return None; // its client has connected meanwhile, and claims it under a higher epoch
         }
+        if let Some(record) = &claimed.record {
+            self.counters.count(Counter::SessionAdopted);
+            self.begin_turn();
+            if !records::has_ended(record) {
+                self.expect_adopted_members();
+            }
+        }
+        self.restore_offline(client_id, claimed, epoch, before)
+    }
+
+    /// Restores a session that arrives without its client, and had the epoch `before`.
+    pub(crate) fn restore_offline(
+        &mut self,
+        client_id: &Arc<str>,
+        claimed: Claimed,
+        epoch: Epoch,
+        before: Epoch,
+    ) -> Option<(SessionHandle, u64)> {
         if claimed.record.is_none() {
             self.push_op(Op::DropSession { sid: claimed.sid, epoch: epoch.0 }); // it has ended meanwhile
             return None;
-        }
-        self.counters.count(Counter::SessionAdopted);
-        self.begin_turn();
-        if !claimed.record.as_ref().is_some_and(records::has_ended) {
-            self.expect_adopted_members();
         }
         let came = self.restore_claimed(client_id, claimed, epoch, false);
         // The will belongs to the previous connection. With the same epoch, a second copy from a returning node is

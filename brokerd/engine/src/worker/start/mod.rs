@@ -305,6 +305,7 @@ fn spawn_task(shard: ShardHandle, task: Task) {
         Task::WriteJobCopies => spawn_local(unstored_jobs::write_copies(shard)),
         Task::ReadLog(node) => spawn_local(catch_up::read_log_of(shard, node)),
         Task::LoadMembers(members) => spawn_local(resume::load_group_member_queues(shard, members)),
+        Task::SettleDeparture(session) => spawn_local(shared_store::settle_departure(shard, session)),
         Task::Adopt(head, done) => spawn_with_reply(shared_store::adopt_session(shard, *head), done),
         Task::Fetch(fetch, done) => spawn_with_reply(serve::serve_page(shard, *fetch), done),
         Task::Take(owned, expiry, from, done) => {

@@ -3,6 +3,7 @@
 //! docs/contributing/decisions/0052-moved-sessions-read-a-partition-log.md
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_base::internal::allow_reserve;
@@ -101,7 +102,7 @@ fn plain_filters(shard: &Shard, session: SessionHandle) -> impl Iterator<Item = 
 
 /// Fills the gaps in the messages of a node, for as long as this worker has any.
 pub(crate) async fn read_log_of(shard: ShardHandle, node: NodeTag) {
-    LogReader { shard, node, swept_at: Instant::now(), was_unreachable: true }.run().await;
+    LogReader { shard, node, swept_at: Instant::now(), was_unreachable: true, unanswered: Arc::default() }.run().await;
 }
 
 struct LogReader {
@@ -110,6 +111,8 @@ struct LogReader {
     swept_at: Instant,
     /// Whether the node was unreachable at any time since `swept_at`.
     was_unreachable: bool,
+    /// Each page holds a clone until the store has answered.
+    unanswered: Arc<()>,
 }
 
 impl LogReader {
@@ -124,16 +127,22 @@ impl LogReader {
                 sleep(POLL_INTERVAL).await;
             }
             self.expire_gaps();
+            self.save_progress();
             self.keep_log_while_unstored().await;
-            gaps::save_closed(&mut self.shard.borrow_no_clock(), self.node);
         }
+    }
+
+    /// Lets the records count the delivered messages as received, if the store has them all.
+    fn save_progress(&self) {
+        if Arc::strong_count(&self.unanswered) == 1 && !gaps::has_overflow(&self.shard.borrow_no_clock()) {
+            self.with_gaps(NodeGaps::mark_all_stored);
+        }
+        gaps::save_closed(&mut self.shard.borrow_no_clock(), self.node);
     }
 
     /// A log ends if nobody reads it.
     async fn keep_log_while_unstored(&self) {
-        if !gaps::has_overflow(&self.shard.borrow_no_clock()) {
-            self.with_gaps(NodeGaps::mark_all_stored);
-        } else if self.with_gaps(|source| source.has_unstored()) {
+        if self.with_gaps(|source| source.has_unstored()) {
             let forward = self.shard.borrow().shared().forward.clone();
             forward.read_log(self.node, END_OF_LOG, Vec::new()).await;
         }
@@ -160,6 +169,7 @@ impl LogReader {
                 LogRead::Page(..) if self.filters().is_some_and(|now| now != filters) => {}
                 LogRead::Page(entries, next) => {
                     self.deliver(entries.into_iter().map(|entry| (entry, None))).await;
+                    self.save_progress();
                     let Some(next) = next else { break };
                     (after, stalled) = (next, Duration::ZERO);
                 }
@@ -196,9 +206,10 @@ impl LogReader {
             if is_last {
                 // In the same step, so that no further message is held.
                 let receipts = self.with_gaps(|source| source.end_read(Instant::now()));
-                return receipts
-                    .into_iter()
-                    .for_each(|done| self.shard.borrow_no_clock().confirm_after_commit(Some(done)));
+                for done in receipts {
+                    self.shard.borrow_no_clock().confirm_after_commit(Some(done));
+                }
+                return;
             }
             delivered.await;
         }
@@ -207,7 +218,11 @@ impl LogReader {
     /// Delivers at once. The result completes when the store and slow clients are ready for more.
     fn deliver(&self, entries: impl Iterator<Item = (LogEntry, Option<Slot>)>) -> impl Future<Output = ()> {
         let (done_tx, done_rx) = oneshot::channel();
-        let done = OnDelivered::new(move |outcome| _ = done_tx.send(outcome));
+        let unanswered = self.unanswered.clone();
+        let done = OnDelivered::new(move |outcome| {
+            drop(unanswered);
+            _ = done_tx.send(outcome);
+        });
         allow_reserve(&done);
         let mut shard = self.shard.borrow_mut();
         shard.begin_turn();
@@ -218,9 +233,7 @@ impl LogReader {
             tokio::task::yield_now().await;
             if matches!(timeout(PAGE_TIMEOUT, done_rx).await, Ok(Ok(outcome)) if outcome.is_refusal()) {
                 let shard = &mut *self.shard.borrow_mut();
-                if gaps::has_overflow(shard) {
-                    gaps::reopen_in_records(shard, self.node);
-                } else {
+                if !gaps::has_overflow(shard) {
                     shard.count_store_refusals(count);
                 }
             }

@@ -16,7 +16,7 @@ use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
 use crate::worker::transfer::claiming::ActiveClaim;
 use crate::worker::transfer::fetch::SessionFetcher;
-use crate::worker::transfer::queue;
+use crate::worker::transfer::{queue, shared_store};
 use crate::worker::workers::{Cursor, Page, Workers};
 
 pub(crate) async fn accept_offer(shard: ShardHandle, owned: Owned, session_expiry: u32, from: String) -> bool {
@@ -26,9 +26,17 @@ pub(crate) async fn accept_offer(shard: ShardHandle, owned: Owned, session_expir
     }
     let until = tokio::time::Instant::now() + shard.borrow().shared().settings.connect_timeout;
     let Ok(in_progress) = queue::admit(&shard, until).await else { return false };
+    let before = owned.epoch;
     let claim = Claim { needs_registrar: true, ..default_claim(owned, session_expiry) };
-    let (claiming, granted) = ActiveClaim::request(&shard, claim, ClaimKind::Client).await;
-    if let Ok(grant) = &granted {
+    let (mut claiming, granted) = ActiveClaim::request(&shard, claim, ClaimKind::Client).await;
+    let shared_store = shard.borrow().shared().store.clone().filter(|store| store.caps().is_shared);
+    if let (Ok(grant), Some(store)) = (&granted, &shared_store) {
+        if claiming.begin_transfer(grant.epoch).await.is_ok()
+            && let Err(error) = shared_store::take_offered(&shard, store, &client_id, grant, before).await
+        {
+            tracing::debug!(%error, client = &*client_id, "cannot take an offered session");
+        }
+    } else if let Ok(grant) = &granted {
         // Without the session, this node answers that it has not taken it.
         let (taking, previous) =
             (SessionFetcher::new(&shard, &client_id, grant.epoch), grant.previous.as_deref().unwrap_or(&from));
@@ -48,7 +56,7 @@ pub(crate) async fn accept_offer(shard: ShardHandle, owned: Owned, session_expir
         return false;
     }
     let slot = shard.sessions().find_if(&client_id, |entry| !entry.is_moving()); // otherwise the source takes it back
-    if let Some(slot) = slot {
+    if let Some(slot) = slot.filter(|_| shared_store.is_none()) {
         shard.unload_bodies(slot);
         shard.replicate_will(slot);
     }

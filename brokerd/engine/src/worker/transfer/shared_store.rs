@@ -5,25 +5,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_base::registry::{Claim, Epoch, Grant, Owned};
-use brokerd_base::router::Outcome;
+use brokerd_base::router::{NodeTag, Outcome};
 use mqtt::session::Negotiated;
 use store::{Claimed, Op, SessionHead, SessionRecord, Sid, State, Store, StoreError};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records::has_ended;
 use crate::worker::mailbox::command::Task;
 use crate::worker::parts::takeover::claims::{ClaimKind, default_claim};
 use crate::worker::sessions::former_groups;
-use crate::worker::shard::ended_members;
+use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::{ended_members, gaps};
 use crate::worker::transfer::claiming::ActiveClaim;
 use crate::worker::transfer::resume;
 use crate::worker::workers::Workers;
 
 /// How often to request a higher epoch from the registrar if the store has a newer one.
 const MAX_ATTEMPTS: usize = 4;
+const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Prepares the store for a CONNECT. Returns the number for a new stored session, if one is needed. A session on
@@ -69,7 +71,7 @@ pub(crate) async fn prepare_connect(
     check_latest()?;
     let came = shard.borrow_mut().restore_claimed(&negotiated.client_id, claimed, grant.epoch, true);
     if let Some((session, version)) = came {
-        let mut collecting = std::pin::pin!(collect_late(shard, &negotiated.client_id, grant, version));
+        let mut collecting = std::pin::pin!(collect_late(shard, &negotiated.client_id, grant, session, version));
         while timeout(POLL_INTERVAL, &mut collecting).await.is_err() {
             check_latest()?; // the messages go to the later CONNECT now, which may be waiting for this one
         }
@@ -84,14 +86,41 @@ pub(crate) async fn prepare_connect(
 
 /// Completes when all nodes route to this one, and every former owner has passed on its messages. The registrar names only the last
 /// claimant, which may never have had the session. So all nodes are asked.
-async fn collect_late(shard: &ShardHandle, client_id: &Arc<str>, grant: &Grant, version: u64) {
-    await_routes(shard, version).await;
+async fn collect_late(shard: &ShardHandle, client_id: &Arc<str>, grant: &Grant, session: SessionHandle, version: u64) {
+    announce_routes(shard, session, version, None).await;
     let (cluster, mut answers) = (shard.borrow().shared().cluster.clone(), JoinSet::new());
     for node in grant.previous.iter().flat_map(|_| cluster.others()) {
         let (elsewhere, client_id, epoch) = (cluster.clone(), client_id.clone(), grant.epoch);
         answers.spawn_local(brokerd_base::boxed(async move { elsewhere.collect(node, client_id, epoch).await }));
     }
     while answers.join_next().await.is_some() {}
+}
+
+/// The session later reads the partition logs of the nodes that do not learn of its routes, unless they are `dead`.
+async fn announce_routes(shard: &ShardHandle, session: SessionHandle, version: u64, dead: Option<NodeTag>) {
+    gaps::open_for_routes(&mut shard.borrow_mut(), session, 0, dead); // the session may move on during the wait
+    await_routes(shard, version).await;
+    gaps::open_for_routes(&mut shard.borrow_mut(), session, version, dead);
+}
+
+/// Takes an offline session from a node that is about to leave. `before` is its epoch there.
+pub(super) async fn take_offered(
+    shard: &ShardHandle,
+    store: &Store,
+    client_id: &Arc<str>,
+    grant: &Grant,
+    before: Epoch,
+) -> Result<(), StoreError> {
+    shard.borrow().check_not_superseded(client_id, grant.epoch)?;
+    let Some(claim) = shard.borrow_mut().begin_store_claim(client_id, grant.epoch, false) else { return Ok(()) };
+    resume::await_submitted(shard).await;
+    let claimed = store.claim(claim).await?;
+    shard.borrow().check_not_superseded(client_id, grant.epoch)?;
+    let came = shard.borrow_mut().restore_offline(client_id, claimed, grant.epoch, before);
+    if let Some((session, version)) = came {
+        collect_late(shard, client_id, grant, session, version).await;
+    }
+    Ok(())
 }
 
 /// Claims the session in the store. Returns `None` if another CONNECT of the client came first.
@@ -182,7 +211,7 @@ pub(crate) async fn adopt_session(shard: ShardHandle, head: SessionHead) -> bool
     let (claiming, granted) = ActiveClaim::request(&shard, claim, ClaimKind::Adoption).await;
     let granted = granted.ok().map(|grant| grant.epoch);
     let is_settled = match granted {
-        Some(epoch) => take_orphan(&shard, &store, &client_id, epoch, Epoch(head.epoch)).await,
+        Some(epoch) => take_orphan(&shard, &store, &client_id, epoch, &head).await,
         None => false, // a live node owns it, which the store must show first
     };
     if let Err(loss) = claiming.end(granted) {
@@ -190,6 +219,30 @@ pub(crate) async fn adopt_session(shard: ShardHandle, head: SessionHead) -> bool
         shard.borrow_mut().handle_superseded(&client_id, loss, oneshot::channel().0);
     }
     is_settled
+}
+
+/// No node has confirmed the move of a session. If the CONNECT there has failed, the store still names this node. No other
+/// node would then route messages to the session, or adopt it.
+pub(crate) async fn settle_departure(shard: ShardHandle, session: SessionHandle) {
+    let shared = shard.borrow().shared().clone();
+    let Some(store) = &shared.store else { return };
+    let departing_sid = || shard.borrow().sessions().get(session).filter(|entry| entry.is_departing)?.sid();
+    while let Some(sid) = departing_sid() {
+        match stored_head(store, sid).await {
+            Ok(Some(head)) if *head.node == *shared.node && head.record.as_ref().is_some_and(|it| !has_ended(it)) => {
+                adopt_session(shard.clone(), head).await;
+            }
+            Ok(_) => break,
+            Err(error) => tracing::debug!(%error, "cannot read the owner of a session"),
+        }
+        sleep(OWNER_CHECK_INTERVAL).await;
+    }
+    shard.borrow_mut().drop_departed(session);
+}
+
+async fn stored_head(store: &Store, sid: Sid) -> Result<Option<SessionHead>, StoreError> {
+    let page = store.scan_sessions(sid.0.checked_sub(1).map(Sid), 1, false).await?;
+    Ok(page.items.into_iter().next().filter(|head| head.sid == sid))
 }
 
 enum OrphanState {
@@ -201,17 +254,21 @@ enum OrphanState {
 }
 
 async fn orphan_state(store: &Store, head: &SessionHead) -> OrphanState {
-    let Ok(page) = store.scan_sessions(head.sid.0.checked_sub(1).map(Sid), 1, false).await else {
-        return OrphanState::Changed;
-    };
-    match page.items.into_iter().next().filter(|now| now.sid == head.sid && now.node == head.node) {
+    let Ok(now) = stored_head(store, head.sid).await else { return OrphanState::Changed };
+    match now.filter(|now| now.node == head.node) {
         Some(now) if now.epoch == head.epoch => OrphanState::Orphan,
         Some(_) => OrphanState::Changed,
         None => OrphanState::Taken,
     }
 }
 
-async fn take_orphan(shard: &ShardHandle, store: &Store, client_id: &Arc<str>, epoch: Epoch, before: Epoch) -> bool {
+async fn take_orphan(
+    shard: &ShardHandle,
+    store: &Store,
+    client_id: &Arc<str>,
+    epoch: Epoch,
+    head: &SessionHead,
+) -> bool {
     if !shard.borrow().lacks_session(client_id) {
         return true;
     }
@@ -223,9 +280,9 @@ async fn take_orphan(shard: &ShardHandle, store: &Store, client_id: &Arc<str>, e
             return false;
         }
     };
-    let came = shard.borrow_mut().adopt_claimed(client_id, claimed, epoch, before);
-    if let Some((_, version)) = came {
-        await_routes(shard, version).await;
+    let came = shard.borrow_mut().adopt_claimed(client_id, claimed, epoch, Epoch(head.epoch));
+    if let Some((session, version)) = came {
+        announce_routes(shard, session, version, Some(NodeTag::of_name(&head.node))).await;
     }
     true
 }

@@ -10,7 +10,7 @@ use mqtt::MessageId;
 use mqtt::session::{CopyId, Delivery};
 use platform::hash::HashMap;
 
-use crate::worker::parts::takeover::gaps::{MAX_RECEIVED, MessageGaps};
+use crate::worker::parts::takeover::gaps::{MAX_RECEIVED, MessageGaps, StoredGaps};
 use crate::worker::parts::takeover::seen::{DuplicateFilter, InsertResult};
 use crate::worker::parts::takeover::watermarks::Watermarks;
 use crate::worker::sessions::table::{SessionHandle, Sessions, Slot};
@@ -116,15 +116,9 @@ impl Arrivals {
 
     /// The [`Self::gap_marks`] for the record of a session. They count no unstored message as received.
     pub(crate) fn stored_gap_marks(&self, session: SessionHandle) -> Vec<MessageId> {
-        let unstored: Vec<NodeTag> = self.gaps.unstored_nodes(session).collect();
-        let mut marks = Vec::new();
-        if self.has_open_gap(session) {
-            marks.extend(self.gap_marks(session));
-        }
-        if !unstored.is_empty() {
-            marks.retain(|id| is_gap_marker(id) || !is_sent_once(*id) && !unstored.contains(&NodeTag::of_message(*id)));
-            marks.extend(unstored.into_iter().map(gap_marker));
-        }
+        let StoredGaps { nodes, watermarks: mut marks, received } = self.gaps.stored(session);
+        marks.extend(nodes.into_iter().map(gap_marker));
+        marks.extend(received.into_iter().take(MAX_MOVING_IDS));
         marks
     }
 

@@ -40,16 +40,24 @@ pub(crate) struct NodeGaps {
     unrecorded: u64,
     /// Sessions whose records still show a gap that is filled or has expired.
     closed: Vec<SessionHandle>,
-    /// Sessions with messages from the log that a full disk has yet to store.
-    unstored: HashSet<SessionHandle>,
+    /// Sessions with messages from the log that the store may lack. Their records keep the gap as it was before.
+    unstored: HashMap<SessionHandle, Gap>,
 }
 
+#[derive(Clone)]
 struct Gap {
     watermarks: Watermarks,
     /// The messages that the session has received beyond `watermarks`.
     received: BTreeSet<MessageId>,
     /// When it was opened or filled.
     since: Instant,
+}
+
+#[derive(Default)]
+pub(crate) struct StoredGaps {
+    pub(crate) nodes: Vec<NodeTag>,
+    pub(crate) watermarks: Vec<MessageId>,
+    pub(crate) received: Vec<MessageId>,
 }
 
 #[derive(Default)]
@@ -108,9 +116,35 @@ impl MessageGaps {
         self.0.iter().filter(move |(_, source)| source.is_open(session)).map(|(node, _)| *node)
     }
 
-    /// The nodes whose logs a session would have to read again after a restart.
-    pub(crate) fn unstored_nodes(&self, session: SessionHandle) -> impl Iterator<Item = NodeTag> {
-        self.0.iter().filter(move |(_, source)| source.unstored.contains(&session)).map(|(node, _)| *node)
+    /// The gaps that a session would have after a restart. They count no unstored message as received.
+    pub(crate) fn stored(&self, session: SessionHandle) -> StoredGaps {
+        let mut stored = StoredGaps::default();
+        let has_unstored = self.0.values().any(|source| source.unstored.contains_key(&session));
+        for (node, source) in &self.0 {
+            let before = source.unstored.get(&session);
+            let Some(gap) = before.or_else(|| source.gaps.get(&session).filter(|_| source.is_open(session))) else {
+                continue;
+            };
+            stored.nodes.push(*node);
+            stored.watermarks.extend(gap.watermarks.all());
+            // Each gap also records the wills and delayed messages from the logs of other nodes.
+            let is_stored = |id: &MessageId| {
+                !(has_unstored && is_sent_once(*id))
+                    || self.0.values().filter_map(|it| it.unstored.get(&session)).all(|gap| gap.received.contains(id))
+            };
+            stored
+                .received
+                .extend(gap.received.iter().copied().filter(|id| !gap.watermarks.covers(*id)).filter(is_stored));
+        }
+        stored
+    }
+
+    /// Returns whether the session has any gap, filled or not.
+    pub(crate) fn read_again(&mut self, session: SessionHandle) -> bool {
+        for source in self.0.values_mut().filter(|source| source.gaps.contains_key(&session)) {
+            source.waiting.sessions.insert(session);
+        }
+        self.has_any(session)
     }
 
     pub(crate) fn watermarks(&self, session: SessionHandle) -> impl Iterator<Item = MessageId> {
@@ -179,10 +213,11 @@ impl MessageGaps {
         id: MessageId,
     ) -> bool {
         let source = self.for_node(node).filter(|source| source.reading.sessions.contains(&session));
-        let gap = source.and_then(|source| source.gaps.get_mut(&session));
+        let Some(source) = source else { return false };
         // A message from an earlier process of the node has a new position.
         let is_missing = |gap: &&mut Gap| !gap.watermarks.covers(position) && !gap.watermarks.covers(id);
-        let Some(gap) = gap.filter(is_missing) else { return false };
+        let Some(gap) = source.gaps.get_mut(&session).filter(is_missing) else { return false };
+        source.unstored.entry(session).or_insert_with(|| gap.clone());
         gap.watermarks.advance(position);
         gap.watermarks.advance(id);
         if is_sent_once(id) { !self.record_and_check_duplicate(session, id) } else { !gap.received.remove(&id) }
@@ -202,13 +237,8 @@ impl NodeGaps {
         !self.unstored.is_empty()
     }
 
-    /// Returns the readers that had no mark yet.
-    pub(crate) fn mark_readers_unstored(&mut self) -> Vec<SessionHandle> {
-        self.reading.sessions.iter().copied().filter(|session| self.unstored.insert(*session)).collect()
-    }
-
     pub(crate) fn mark_all_stored(&mut self) {
-        self.closed.extend(self.unstored.drain());
+        self.closed.extend(self.unstored.drain().map(|(session, _)| session));
     }
 
     pub(crate) fn may_fill_soon(&self, session: SessionHandle) -> bool {
@@ -257,7 +287,7 @@ impl NodeGaps {
         self.gaps.retain(|session, gap| {
             let is_there = exists(*session);
             let stays = is_there && now.saturating_duration_since(gap.since) < longest;
-            if !stays && (self.reading.sessions.remove(session) || self.waiting.sessions.remove(session)) {
+            if !stays && (self.reading.sessions.remove(session) | self.waiting.sessions.remove(session)) {
                 expired += u64::from(is_there);
                 self.closed.push(*session);
             }
@@ -288,5 +318,29 @@ impl NodeGaps {
     /// How many messages have not fitted into the duplicate filters since the last call.
     pub(crate) fn take_overflow_count(&mut self) -> u64 {
         std::mem::take(&mut self.unrecorded)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn record_keeps_its_gap_until_the_store_has_the_messages() {
+        let node = NodeTag::of_name("n1");
+        let session = SessionHandle { slot: Slot(0), incarnation: 0 };
+        let id = |sequence| MessageId { origin: node.origin(1), worker: 0, sequence };
+        let mut marks = Watermarks::default();
+        marks.advance(id(3));
+        let mut gaps = MessageGaps::default();
+        gaps.open(node, session, marks, BTreeSet::new());
+        gaps.for_node(node).unwrap().begin_read();
+        assert!(gaps.record_if_missing(node, session, id(4), id(4)));
+        assert_eq!(gaps.stored(session).watermarks, [id(3)]);
+        gaps.for_node(node).unwrap().end_read(Instant::now());
+        assert_eq!(gaps.stored(session).nodes, [node]);
+        gaps.for_node(node).unwrap().mark_all_stored();
+        assert_eq!(gaps.stored(session).nodes, []);
     }
 }

@@ -9,7 +9,7 @@ use platform::hash::HashMap;
 /// has ended, unless the cluster has more workers than this.
 const MAX_WORKERS: usize = 4_096;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Watermarks {
     by_worker: HashMap<(u64, u16), Watermark>,
     updates: u64,

@@ -1,0 +1,175 @@
+//! A session in a shared store gets its messages although the publisher's node does not know its owner.
+
+use tests::packet::{Connect, PublishOut, Version, Will, property_u32};
+use tests::raw::Raw;
+use tests::sandbox::Sandbox;
+use tests::wait::{MAX_WAIT, eventually};
+
+use crate::partitions::wait_for_member_state;
+
+const SHORT_WAITS: &[&str] = &["cluster.down_after=1s", "cluster.route_grace=100ms"];
+const WILL_DELAY_INTERVAL: u8 = 0x18;
+
+async fn subscribe_offline(sandbox: &Sandbox, node: usize, client_id: &str, filter: &str) {
+    let mut client = sandbox.new_session(node, client_id).await;
+    client.subscribe(filter, 2).await;
+    client.disconnect().await;
+}
+
+async fn publisher(sandbox: &Sandbox, node: usize) -> Raw {
+    Raw::connect(sandbox.nodes[node].mqtt, &Connect::v5(&format!("office{node}"))).await
+}
+
+async fn cut(sandbox: &Sandbox, one: usize, other: usize) {
+    sandbox.partition_between(one, other);
+    wait_for_member_state(sandbox, one, &format!("s{other}"), "down").await;
+    wait_for_member_state(sandbox, other, &format!("s{one}"), "down").await;
+}
+
+/// Returns when the node has routed the will.
+async fn publish_will(sandbox: &Sandbox, node: usize, topic: &str) {
+    let mut witness = publisher(sandbox, node).await;
+    witness.subscribe(topic, 1).await;
+    let connect = Connect::v5("mortal").persistent().will(Will::new(topic, "will"));
+    Raw::connect(sandbox.nodes[node].mqtt, &connect).await.abort();
+    witness.receive().await;
+}
+
+async fn wait_for_any_metric(sandbox: &Sandbox, node: usize, names: &[&str]) {
+    eventually(MAX_WAIT * 2, &format!("one of {names:?} rises"), async || {
+        let metrics = sandbox.nodes[node].ctl().run(&["broker", "metrics", "--node", &format!("s{node}")]).await.json;
+        names.iter().any(|name| metrics[name].as_u64() > Some(0)).then_some(()).ok_or_else(String::new)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sessions_that_move_behind_a_broken_link_get_their_messages() {
+    let sandbox = Sandbox::start_shared(3, SHORT_WAITS).await;
+    let sessions = [("stays", "t"), ("returns", "t"), ("worker", "$share/g/t")];
+    for (client_id, filter) in sessions {
+        subscribe_offline(&sandbox, 1, client_id, filter).await;
+    }
+    let mut office = publisher(&sandbox, 0).await;
+    cut(&sandbox, 0, 2).await;
+    for (client_id, _) in sessions {
+        sandbox.resume_session(2, client_id).await.disconnect().await;
+    }
+    office.publish("t", b"during", 2).await;
+    sandbox.resume_session(1, "returns").await.disconnect().await;
+    sandbox.heal();
+    for (node, client_id) in [(2, "stays"), (1, "returns"), (2, "worker")] {
+        let mut client = sandbox.resume_session(node, client_id).await;
+        assert_eq!(client.receive().await.text(), "during", "for {client_id}");
+        client.expect_silence().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn session_that_leaves_an_unreachable_node_gets_the_waiting_message() {
+    let sandbox = Sandbox::start_shared(3, &["cluster.down_after=1s"]).await;
+    // The old node hears of a move only with some registrars.
+    let client_ids = ["a", "b", "c", "d", "e", "f"];
+    for client_id in client_ids {
+        subscribe_offline(&sandbox, 2, client_id, "t").await;
+    }
+    let mut office = publisher(&sandbox, 0).await;
+    cut(&sandbox, 0, 2).await;
+    office.send(&PublishOut::new("t", b"waiting", 1, 1).encode(Version::V5)).await;
+    let mut clients = Vec::new();
+    for client_id in client_ids {
+        clients.push(sandbox.resume_session(1, client_id).await);
+    }
+    wait_for_any_metric(&sandbox, 2, &["session.moved"]).await;
+    sandbox.heal();
+    office.expect().await; // PUBACK
+    for mut client in clients {
+        assert_eq!(client.receive().await.text(), "waiting");
+        client.expect_silence().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_that_change_sides_get_the_wills_that_they_missed() {
+    let sandbox = Sandbox::start_shared(2, SHORT_WAITS).await;
+    subscribe_offline(&sandbox, 1, "comes", "one").await;
+    subscribe_offline(&sandbox, 0, "goes", "two").await;
+    cut(&sandbox, 0, 1).await;
+    publish_will(&sandbox, 0, "one").await;
+    let mut comes = sandbox.resume_session(0, "comes").await;
+    let mut goes = sandbox.resume_session(1, "goes").await;
+    publish_will(&sandbox, 0, "two").await;
+    assert_eq!(comes.receive().await.text(), "will");
+    sandbox.heal();
+    assert_eq!(goes.receive().await.text(), "will");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_that_have_never_met_know_each_other_from_the_store() {
+    let mut sandbox = Sandbox::start_shared(1, SHORT_WAITS).await;
+    subscribe_offline(&sandbox, 0, "pump", "t").await;
+    sandbox.partition_between(0, 1);
+    sandbox.add_node().await;
+    let mut office = publisher(&sandbox, 1).await;
+    assert_eq!(office.try_publish("t", b"refused").await, 0x97);
+    wait_for_member_state(&sandbox, 0, "s1", "down").await;
+    sandbox.heal();
+    wait_for_member_state(&sandbox, 1, "s0", "up").await;
+    office.publish("t", b"accepted", 1).await;
+    assert_eq!(sandbox.resume_session(0, "pump").await.receive().await.text(), "accepted");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn delayed_message_for_the_other_side_outlives_a_crash() {
+    let mut sandbox = Sandbox::start_shared(2, SHORT_WAITS).await;
+    subscribe_offline(&sandbox, 1, "pump", "t/#").await;
+    cut(&sandbox, 0, 1).await;
+    let mut office = publisher(&sandbox, 0).await;
+    office.subscribe("t/due", 1).await;
+    office.publish("$delayed/1/t/due", b"delayed", 1).await;
+    office.receive().await;
+    for _ in 0..2 {
+        assert_eq!(office.try_publish("t/new", b"refused").await, 0x97);
+    }
+    sandbox.kill(0);
+    assert_eq!(sandbox.resume_session(1, "pump").await.receive().await.text(), "delayed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn session_stays_if_its_connect_fails_on_another_node() {
+    let mut sandbox = Sandbox::start_shared(2, &["cluster.down_after=1s"]).await;
+    let mut pump = sandbox.new_session(0, "pump").await;
+    pump.subscribe("t", 1).await;
+    sandbox.nodes[1].cut_off_from_store();
+    let mut failing = Raw::open(sandbox.nodes[1].mqtt, Version::V5).await;
+    failing.send(&Connect::v5("pump").persistent().encode()).await;
+    pump.expect().await; // DISCONNECT
+    sandbox.kill(1);
+    wait_for_any_metric(&sandbox, 0, &["session.moved", "session.adopted"]).await;
+    publisher(&sandbox, 0).await.publish("t", b"later", 1).await;
+    assert_eq!(sandbox.resume_session(0, "pump").await.receive().await.text(), "later");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leave_is_refused_while_a_will_waits_for_a_link() {
+    let sandbox = Sandbox::start_shared(2, &["cluster.down_after=1s"]).await;
+    subscribe_offline(&sandbox, 1, "pump", "t").await;
+    cut(&sandbox, 0, 1).await;
+    publish_will(&sandbox, 0, "t").await;
+    let leave = sandbox.nodes[0].ctl().run(&["cluster", "leave", "--keep-clients"]).await;
+    assert!(leave.code != 0 && leave.stderr.contains("`s1` has not stored"), "{}", leave.stderr);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leave_hands_offline_sessions_over_with_their_wills() {
+    let sandbox = Sandbox::start_shared(2, &[]).await;
+    subscribe_offline(&sandbox, 0, "pump", "t").await;
+    let will = Will { properties: property_u32(WILL_DELAY_INTERVAL, 3), ..Will::new("t", "will") };
+    Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("mortal").persistent().will(will)).await.abort();
+    sandbox.nodes[0].ctl().run(&["cluster", "leave"]).await.ok();
+    publisher(&sandbox, 1).await.publish("t", b"later", 1).await;
+    let mut pump = sandbox.resume_session(1, "pump").await;
+    let mut texts = [pump.receive().await.text().to_owned(), pump.receive().await.text().to_owned()];
+    texts.sort();
+    assert_eq!(texts, ["later", "will"]);
+}
