@@ -161,13 +161,13 @@ impl Turn {
 
     /// Records a confirmation. The last one ends the wait, and returns it with its worst outcome.
     #[inline]
-    pub(crate) fn confirm(&mut self, token: u64, outcome: Outcome) -> Option<(ConfirmWaiter, Outcome)> {
-        let wait = self.waits.get_mut(&token)?;
+    pub(crate) fn confirm(&mut self, ticket: Ticket, outcome: Outcome) -> Option<(ConfirmWaiter, Outcome)> {
+        let wait = self.waits.get_mut(&ticket.token)?;
         (wait.remaining, wait.worst) = (wait.remaining.saturating_sub(1), outcome.max(wait.worst));
         if wait.remaining > 0 {
             return None;
         }
-        self.waits.remove(&token).map(|wait| (wait.waiting, wait.worst))
+        self.waits.remove(&ticket.token).map(|wait| (wait.waiting, wait.worst))
     }
 
     pub(crate) fn waiting(&self) -> impl Iterator<Item = &ConfirmWaiter> {
@@ -183,10 +183,10 @@ impl Turn {
     }
 
     /// The client that depends on a wait, with the ticket of its own wait.
-    pub(crate) fn waiting_publisher(&self, token: u64) -> Option<(SessionHandle, Ticket)> {
-        match self.waits.get(&token)?.waiting {
-            ConfirmWaiter::Routed { session, .. } => Some((session, Ticket { worker: self.worker, token })),
-            ConfirmWaiter::Outbox { ticket, .. } => self.waiting_publisher(ticket?.token),
+    pub(crate) fn waiting_publisher(&self, ticket: Ticket) -> Option<(SessionHandle, Ticket)> {
+        match self.waits.get(&ticket.token)?.waiting {
+            ConfirmWaiter::Routed { session, .. } => Some((session, ticket)),
+            ConfirmWaiter::Outbox { ticket, .. } => self.waiting_publisher(ticket?),
             _ => None,
         }
     }

@@ -5,7 +5,7 @@
 use std::sync::Weak;
 
 use brokerd_base::metrics::Span;
-use brokerd_base::router::Outcome;
+use brokerd_base::router::{Outcome, Ticket};
 use counters::internal::Counter;
 use mqtt::packet::AckKind;
 use mqtt::session::Closing;
@@ -45,7 +45,7 @@ impl Shard {
             self.journal.notify_submitted(changes.number);
             self.journal.unwritten.push_back(changes.number);
             self.finish_unwritten_batches();
-            self.record_confirmations(changes.tickets.into_iter().map(|ticket| (ticket.token, Outcome::Done)));
+            self.record_confirmations(changes.tickets.into_iter().map(|ticket| (ticket, Outcome::Done)));
         }
     }
 
@@ -137,11 +137,11 @@ impl Shard {
         self.ack_publish(session, Some(token), if is_v5 { ReasonCode::QuotaExceeded } else { ReasonCode::Success });
     }
 
-    pub(super) fn record_confirmations(&mut self, tickets: impl IntoIterator<Item = (u64, Outcome)>) {
-        for (token, outcome) in tickets {
-            let Some((waiting, worst)) = self.turn.confirm(token, outcome) else {
+    pub(super) fn record_confirmations(&mut self, tickets: impl IntoIterator<Item = (Ticket, Outcome)>) {
+        for (ticket, outcome) in tickets {
+            let Some((waiting, worst)) = self.turn.confirm(ticket, outcome) else {
                 if outcome.is_refusal() {
-                    refuse_early(self, token, outcome);
+                    refuse_early(self, ticket, outcome);
                 }
                 continue;
             };
@@ -163,7 +163,7 @@ impl Shard {
                 ConfirmWaiter::Outbox { id, ticket } => {
                     self.delete_routed_row(id);
                     if let Some(ticket) = ticket {
-                        self.record_confirmations([(ticket.token, worst)]);
+                        self.record_confirmations([(ticket, worst)]);
                     }
                 }
                 ConfirmWaiter::Routes(known) => drop(known.send(outcome)), // its CONNECT may have been abandoned
@@ -203,7 +203,7 @@ impl Shard {
 /// Refuses a publication without waiting for its other receivers, if its QoS 2 identifier may be stored. The next owner of
 /// the session, or a backup, would otherwise acknowledge the repetition.
 #[cold]
-fn refuse_early(shard: &mut Shard, wait: u64, outcome: Outcome) {
+fn refuse_early(shard: &mut Shard, wait: Ticket, outcome: Outcome) {
     let Some((session, ticket)) = shard.turn.waiting_publisher(wait) else { return };
     let Some(entry) = shard.sessions.get(session) else { return };
     let is_refused = outcome == Outcome::Full || entry.session.version() == Version::V5;

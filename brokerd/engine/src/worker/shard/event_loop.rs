@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use brokerd_base::overload::Step;
 use brokerd_base::registry::exclusive_key;
+use brokerd_base::router::Ticket;
 use counters::internal::Counter;
 use mqtt::Time;
 
@@ -204,7 +205,12 @@ impl Shard {
         match mail {
             Mail::Deliver(batch, done, transaction) => self.handle_deliveries(batch, done, transaction),
             Mail::TransactionSubmitted => self.submit_ready(),
-            Mail::Settled(tickets) => self.record_confirmations(tickets),
+            Mail::Settled(tokens) => {
+                let worker = self.worker;
+                self.record_confirmations(
+                    tokens.into_iter().map(|(token, outcome)| (Ticket { worker, token }, outcome)),
+                );
+            }
             Mail::CommitResult(kept) => self.handle_commit(kept),
             Mail::StoreCapacity => self.handle_store_capacity(),
             Mail::StoreTimeout => self.handle_store_timeout(),
