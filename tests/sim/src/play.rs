@@ -322,6 +322,19 @@ impl StoryRunner {
         }
     }
 
+    /// The fault counts as a second failure only if another node has yet to recover from the `first`.
+    fn run_second_fault(&mut self, first: Fault, lasts: Millis) {
+        let began = clock::now();
+        let others: Vec<usize> = (0..self.world.nodes.len()).filter(|node| *node != first.node).collect();
+        others.iter().for_each(|node| self.world.with_process(*node, Process::request_health));
+        self.world.run_for(lasts);
+        let health = |node: &usize| self.world.nodes[*node].process.as_ref().and_then(Process::health);
+        if let Some(why) = others.iter().find_map(|node| health(node)?.err()) {
+            tracing::warn!(why, "the second node has failed before the end of the failover");
+            self.world.observed.double_faults.push(began - first.lasts..began);
+        }
+    }
+
     fn end_fault(&mut self, fault: Fault, snapshot: Image) {
         let Fault { kind, node, peer, lasts, .. } = fault;
         let lasts = lasts.min(MAX_SECOND_PHASE);
@@ -351,7 +364,7 @@ impl StoryRunner {
                 );
                 self.end_fault(first, Image::default());
                 self.begin_fault(second);
-                self.world.run_for(lasts);
+                self.run_second_fault(fault, lasts);
                 self.end_fault(second, snapshot);
             }
             FaultKind::Pause => self.world.with_process(node, Process::resume),
