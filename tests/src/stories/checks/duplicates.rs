@@ -29,6 +29,7 @@ pub(super) fn duplicate_deliveries(facts: &Facts) -> Vec<String> {
         let acknowledged = publication.acknowledged.map_or(EventIndex::MAX, |(at, _)| at);
         let is_in_flight = |at: &EventIndex| (publication.sent..acknowledged).contains(at);
         let has_died = facts.deaths.iter().any(|(at, node)| nodes.contains(node) && is_in_flight(at));
+        let was_partitioned = nodes.iter().any(|node| facts.was_partitioned(*node, publication.sent, acknowledged));
         let qos = facts
             .possible_subs(session)
             .filter(|sub| matches(&sub.filter, &publication.topic))
@@ -36,6 +37,7 @@ pub(super) fn duplicate_deliveries(facts: &Facts) -> Vec<String> {
             .fold(publication.qos, u8::min);
         let (count, allowed) = (nodes.len(), groups.len() + usize::from(is_plain));
         let excused = match facts.has_replicas {
+            false if !groups.is_empty() && Exception::MemberNodeFailed.applies_if(was_partitioned) => groups.len(),
             false => usize::from(Exception::NodeFailedInFlight.applies_if(has_died)),
             true if qos == 2 => 0,
             true if Exception::AtLeastOnce
