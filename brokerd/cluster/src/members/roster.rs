@@ -147,7 +147,7 @@ impl Core {
         }
     }
 
-    fn is_gone(&self, node: &str) -> bool {
+    pub(crate) fn is_gone(&self, node: &str) -> bool {
         self.roster.lock().as_ref().is_some_and(|roster| roster.generations.borrow().is_gone(node))
     }
 

@@ -36,6 +36,10 @@ impl Core {
         let standings: Vec<PeerStatus> = peers.iter().map(|peer| peer.status.lock().clone()).collect();
         let mut seen = Vec::with_capacity(peers.len());
         for (peer, status) in peers.iter().zip(&standings) {
+            // A replaced container is known only from the database, and its sessions are adopted within seconds.
+            if !peer.has_address() && status.down_since.is_some_and(|since| now <= since + super::LEFT_MEMBER_TTL) {
+                continue;
+            }
             let is_clock_ahead = peer.is_clock_ahead.load(Ordering::Relaxed);
             seen.push(PeerSnapshot { name: &peer.name, status, is_clock_ahead });
         }

@@ -77,6 +77,8 @@ fn silent_alarm(name: &str, status: &PeerStatus, is_cut_off: bool) -> AlarmCause
     let address = status.address.ip();
     let whose = if is_cut_off {
         "This node reaches no other member: check its own network first".to_owned()
+    } else if address.is_unspecified() {
+        "It uses the same database, but has never had a link to this node: check its seeds and its network".to_owned()
     } else {
         format!("Check the machine and the network of {address}")
     };

@@ -250,6 +250,12 @@ impl Monitor {
             }
             return;
         };
+        // Gossip brings a member back that an operator has removed just after its end.
+        let is_only_rumour =
+            !status.is_authenticated && status.gossip == GossipStatus::Dead && !core.hot.up_peers().contains(peer.slot);
+        if is_only_rumour && !core.is_replicated() && core.is_gone(&peer.name) {
+            return core.forget(peer);
+        }
         let is_away = core.hot.peers_expected_back().contains(peer.slot);
         let keeps_sessions = core.parts.sessions_move && core.hot.failing_over_peers().contains(peer.slot);
         let grace = if is_away {
