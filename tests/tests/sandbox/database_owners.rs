@@ -94,14 +94,17 @@ async fn clients_that_change_sides_get_the_wills_that_they_missed() {
     let sandbox = Sandbox::start_shared(2, SHORT_WAITS).await;
     subscribe_offline(&sandbox, 1, "comes", "one").await;
     subscribe_offline(&sandbox, 0, "goes", "two").await;
+    subscribe_offline(&sandbox, 0, "worker", "$share/g/two").await;
     cut(&sandbox, 0, 1).await;
     publish_will(&sandbox, 0, "one").await;
     let mut comes = sandbox.resume_session(0, "comes").await;
     let mut goes = sandbox.resume_session(1, "goes").await;
+    let mut worker = sandbox.resume_session(1, "worker").await;
     publish_will(&sandbox, 0, "two").await;
     assert_eq!(comes.receive().await.text(), "will");
     sandbox.heal();
     assert_eq!(goes.receive().await.text(), "will");
+    assert_eq!(worker.receive().await.text(), "will");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -172,4 +175,34 @@ async fn leave_hands_offline_sessions_over_with_their_wills() {
     let mut texts = [pump.receive().await.text().to_owned(), pump.receive().await.text().to_owned()];
     texts.sort();
     assert_eq!(texts, ["later", "will"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn will_of_a_third_node_follows_a_session_across_a_broken_link() {
+    let sandbox = Sandbox::start_shared(3, SHORT_WAITS).await;
+    subscribe_offline(&sandbox, 1, "pump", "t").await;
+    cut(&sandbox, 0, 1).await;
+    let mut witness = publisher(&sandbox, 2).await;
+    witness.subscribe("t", 1).await;
+    let mortal =
+        Raw::connect(sandbox.nodes[2].mqtt, &Connect::v5("mortal").persistent().will(Will::new("t", "will"))).await;
+    sandbox.slow_down(1, 2, std::time::Duration::from_millis(600));
+    mortal.abort();
+    witness.receive().await;
+    assert_eq!(sandbox.resume_session(0, "pump").await.receive().await.text(), "will");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn force_leave_ends_the_refusals_for_a_partitioned_node() {
+    let sandbox = Sandbox::start_shared(2, SHORT_WAITS).await;
+    subscribe_offline(&sandbox, 1, "pump", "t").await;
+    cut(&sandbox, 0, 1).await;
+    let mut office = publisher(&sandbox, 0).await;
+    assert_eq!(office.try_publish("t", b"refused").await, 0x97);
+    eventually(MAX_WAIT, "gossip has lost the node too", async || {
+        let forced = sandbox.nodes[0].ctl().run(&["cluster", "force-leave", "s1"]).await;
+        if forced.code == 0 { Ok(()) } else { Err(forced.stderr) }
+    })
+    .await;
+    office.publish("t", b"accepted", 1).await;
 }

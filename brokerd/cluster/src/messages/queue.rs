@@ -10,7 +10,7 @@ use proto::peer::forward_refused::Why;
 use proto::peer::{ForwardAck, ForwardRefused};
 
 use super::batching::Batching;
-use super::kept::Kept;
+use super::kept::{Kept, is_unrepeatable};
 
 const MAX_FRAME_MESSAGES: usize = 512;
 /// A frame with this many bytes takes no further message.
@@ -75,6 +75,8 @@ pub(crate) struct AckOutcome {
     pub(crate) in_doubt: Vec<Outbound>,
     /// Refused messages whose publishers have their acknowledgements already.
     pub(crate) unstored: Vec<SentFrame>,
+    /// Copies of the refused messages that nobody would repeat, for plain subscribers.
+    pub(crate) refused: Vec<Outbound>,
 }
 
 impl Queue {
@@ -321,6 +323,12 @@ fn settle_frame(
     let mut unstored = Vec::new();
     for (index, mut outbound) in (0..).zip(std::mem::take(&mut sent.messages)) {
         let outcome = refused.get(&(sent.number, index)).copied().unwrap_or(Outcome::Done);
+        if outcome != Outcome::Done
+            && is_unrepeatable(&outbound)
+            && outbound.share.as_ref().is_none_or(|it| !it.only_groups)
+        {
+            acked.refused.push(Outbound { ticket: None, share: None, ..outbound.clone() });
+        }
         if outcome != Outcome::Done
             && outbound.message.qos != Qos::AtMostOnce
             && (outbound.ticket.is_none() || is_redirected_backlog(&outbound))

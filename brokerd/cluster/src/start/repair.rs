@@ -23,7 +23,10 @@ impl Cluster {
         if status.state(&peer.name) != MemberState::Down || status.may_be_alive() {
             return Err(ForgetError::NotDown);
         }
-        if core.hot.failing_over_peers().contains(peer.slot) && !core.is_member(&peer) {
+        // Nobody adopts the sessions of a node that runs behind a partition.
+        let is_adoption_overdue =
+            status.down_since.is_some_and(|since| since.elapsed() >= core.parts.settings.route_grace);
+        if core.hot.failing_over_peers().contains(peer.slot) && !is_adoption_overdue && !core.is_member(&peer) {
             return Err(ForgetError::HasSessions);
         }
         if !is_trial {

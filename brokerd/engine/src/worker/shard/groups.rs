@@ -262,6 +262,8 @@ impl Shard {
         let (groups, forward) = (self.shared.index.groups(), &self.shared.forward);
         // Read first, so that a peer that is returning right now is in one of the two sets.
         let away = if message.qos == Qos::AtMostOnce { PeerSet::default() } else { forward.away() };
+        let may_wait_for_link = self.journal.moves.is_store_shared && message.qos != Qos::AtMostOnce;
+        let partitioned = if may_wait_for_link { forward.held() } else { PeerSet::default() };
         let terms = SelectionInput { topic: message.topic(), key: *key, peers: forward.up(), here: !self.is_stopping };
         let for_size =
             if large_jobs::is_searching(*hops) { large_jobs::next_target(self, message, group) } else { None };
@@ -277,7 +279,7 @@ impl Shard {
         let target = target.or_else(|| forward.flood().iter().next().map(Target::There));
         if target.is_none()
             && *hops < MAX_HOPS
-            && let Some(peer) = away.iter().next()
+            && let Some(peer) = away.union(partitioned).iter().next()
         {
             self.queue_for_peer_member(peer, message, GroupDelivery { hops: hops + 1, ..for_group.clone() });
             return Destination::Peer;
