@@ -24,7 +24,8 @@ fn assert_guarantees(theme: StoryFamily, seeds: Range<u64>) -> usize {
 fn assert_guarantees_in(theme: StoryFamily, seeds: Range<u64>, has_occurred: impl Fn(&[String]) -> bool) {
     for seed in seeds.clone() {
         let filter = "warn,sim=debug,brokerd_handoff=debug,brokerd_cluster::claims::wills=debug,\
-                      brokerd_engine::worker::shard::gaps=debug,brokerd_admin::drain=info";
+                      brokerd_engine::worker::shard::gaps=debug,brokerd_admin::drain=info,\
+                      brokerd_engine::worker::parts::client_log=debug";
         let outcome = sim::run(theme, seed, Some(filter));
         assert!(outcome.violations.is_empty(), "{theme:?}: {outcome}");
         if has_occurred(&outcome.log) && outcome.deliveries > 100 {
@@ -127,6 +128,17 @@ fn failed_batch_leaves_a_session_to_the_connect_that_fetches_it() {
         "is accepted by n1 client=\"sleeper2\"",
     ]);
     assert_guarantees_in(StoryFamily::Drain, 176..177, situation);
+}
+
+#[test]
+fn member_whose_new_node_stops_at_once_gets_its_last_job_once() {
+    let situation = logs_in_order(&[
+        "fault: Sigterm n1 3.254 s with path n3-n5",
+        "is accepted by n1 client=\"nomad0\"",
+        "n1 has ended",
+        "deleted a session that has moved client=\"nomad0\" epoch=1800000006",
+    ]);
+    assert_guarantees_in(StoryFamily::Drain, 173..174, situation);
 }
 
 #[test]

@@ -106,6 +106,10 @@ impl Claims {
                 previous.clone_from(&self.node);
             }
         }
+        let lacks_session = previous.is_empty() && claim.known == Epoch(0) && !claim.clean_start;
+        if lacks_session && self.engine.lock().taken_alone.get(&claim.client_id).is_some() {
+            previous.clone_from(&self.node);
+        }
         Grant { epoch: Epoch(epoch), previous: Some(previous).filter(|previous| !previous.is_empty()) }
     }
 

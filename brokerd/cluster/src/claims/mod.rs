@@ -345,6 +345,9 @@ impl Claims {
                 if alone && clean && self.is_pinned() {
                     self.engine.lock().ended.record_local_clean_start(&client_id, loss.epoch);
                 }
+                if alone && !self.is_pinned() {
+                    self.engine.lock().taken_alone.note(client_id.clone(), ());
+                }
                 if alone {
                     self.record_self_grant(from, &client_id, loss.epoch);
                 }
@@ -380,7 +383,10 @@ impl Claims {
                 self.on_delete(&Arc::from(client_id), Epoch(epoch)).await
             }
             request::What::LetGo(pb::LetGo { client_id, epoch }) => {
-                self.on_hand_over(&Arc::from(client_id), Epoch(epoch)).await;
+                // This outlives the request. If the new owner stops meanwhile, the copy here would repeat its last jobs.
+                let claims = self.clone();
+                let hand_over = async move { claims.on_hand_over(&Arc::from(client_id), Epoch(epoch)).await };
+                let _ = self.runtime.spawn(brokerd_base::boxed(hand_over)).await; // it fails only if the node stops
                 done
             }
             request::What::Fetch(fetch) => self.on_fetch(fetch).await,

@@ -37,6 +37,8 @@ pub(super) struct Engine {
     peers: HashMap<String, Peer>,
     /// Failed nodes whose sessions this node has taken over, as far as the current view assigns them to it.
     pub(super) adopted: HashSet<String>,
+    /// Ids that a peer has taken without their registrar, which may not have noticed its failed link yet.
+    pub(super) taken_alone: Recent<Arc<str>, ()>,
     /// Ids that this node is claiming: the number of claims, and the highest epoch at which another node has claimed
     /// the id meanwhile.
     pending: HashMap<Arc<str>, (usize, Epoch)>,
@@ -134,6 +136,7 @@ impl Engine {
             adopted: HashSet::default(),
             ended: EndedSessions::default(),
             late_claims: Recent::default(),
+            taken_alone: Recent::default(),
             contested: Recent::default(),
             live: Vec::new(),
             pinning: ViewPinning::Never,

@@ -496,3 +496,13 @@ async fn late_decision_leaves_no_row() {
     let granted = registrar.grant("a", &claim, Duration::from_micros(1)).await;
     assert_eq!((granted, sim.row("b", &id)), (Err(Refusal::Silent), None));
 }
+
+#[tokio::test(start_paused = true)]
+async fn claimant_searches_for_a_session_that_its_registrar_has_missed() {
+    let names = ["a", "b", "c"];
+    let sim = Sim::start(&names).await;
+    let id = id_with_registrars(&names, "a", &names, "a");
+    sim.net.blocked.lock().extend([("b".to_owned(), "a".to_owned())]);
+    sim.claim("b", &id).await;
+    assert_eq!(sim.claim("c", &id).await.previous.as_deref(), Some("c"));
+}
