@@ -120,17 +120,6 @@ fn batches_of_sessions_lose_nothing() {
 }
 
 #[test]
-fn failed_batch_leaves_a_session_to_the_connect_that_fetches_it() {
-    let situation = logs_in_order(&[
-        "fault: Sigterm n3",
-        "connects to n1 client=\"sleeper2\"",
-        "a node has accepted none of the offered sessions",
-        "is accepted by n1 client=\"sleeper2\"",
-    ]);
-    assert_guarantees_in(StoryFamily::Drain, 176..177, situation);
-}
-
-#[test]
 fn member_whose_new_node_stops_at_once_gets_its_last_job_once() {
     let situation = logs_in_order(&[
         "fault: Sigterm n1 3.254 s with path n3-n5",

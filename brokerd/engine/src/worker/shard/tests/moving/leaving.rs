@@ -62,6 +62,20 @@ fn move_waits_for_qos_2_routing() {
     assert_eq!(received, [7]);
 }
 
+/// After a failed batch, the new node counts as proof of a later session, although it lacks the last messages.
+#[test]
+fn outdated_session_stays_while_a_connect_fetches_it() {
+    let (node, others) = node_with_session(true);
+    let epoch = others.clock.above(0);
+    assert!(matches!(fetch_page(&node, first_page_fetch(epoch)), Fetched::Page(_)));
+    node.call(node.worker_of("panel"), |shard| {
+        let slot = shard.sessions.find("panel").unwrap();
+        shard.drop_unclaimed(shard.sessions.handle(slot).unwrap());
+    });
+    let last = Fetch { is_head: false, is_drained: true, ..first_page_fetch(epoch) };
+    assert!(matches!(fetch_page(&node, last), Fetched::Page(_)));
+}
+
 /// The new owner never fetches the session.
 #[test]
 fn unclaimed_session_ends_only_if_outdated() {
