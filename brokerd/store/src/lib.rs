@@ -31,6 +31,7 @@ mod postgres;
 mod record;
 #[cfg(feature = "redis")]
 mod redis;
+mod reserve;
 #[cfg(feature = "sql")]
 mod sql;
 mod stats;

@@ -86,7 +86,7 @@ impl<'a> ScriptCall<'a> {
     fn add(&mut self, part: SessionOps<'a>, bodies: &HashMap<MessageId, &'a SharedMessage>) {
         for op in &part.ops {
             self.bytes += op.size();
-            let Op::Enqueue { entry: Entry { body: Body::Shared(id, _), .. }, .. } = **op else { continue };
+            let Some(id) = shared_body(op) else { continue };
             if let Some(message) = bodies.get(&id).filter(|_| self.body_ids.insert(id)) {
                 self.bytes += message.heap_size();
                 self.bodies.push((id, message));
@@ -100,11 +100,10 @@ impl<'a> ScriptCall<'a> {
         self.parts.iter().flat_map(|part| &part.ops).any(|op| op.grows())
     }
 
-    /// Removes changes that need memory, and returns their batches.
-    pub(super) fn drop_additions(&mut self) -> Vec<usize> {
+    /// Removes changes that need memory from the batches that are not admitted, and returns their batches.
+    pub(super) fn drop_additions(&mut self, admitted: &[bool]) -> Vec<usize> {
         let mut short = Vec::new();
-        self.bodies.clear();
-        for part in &mut self.parts {
+        for part in self.parts.iter_mut().filter(|part| !admitted[part.batch]) {
             let all = part.ops.len();
             part.ops.retain(|op| !op.grows());
             if part.ops.len() < all {
@@ -114,6 +113,8 @@ impl<'a> ScriptCall<'a> {
         for part in self.parts.iter_mut().filter(|part| short.contains(&part.batch)) {
             part.ops.retain(|op| !matches!(op, Op::DropDelayed(_)));
         }
+        self.body_ids = self.parts.iter().flat_map(|part| &part.ops).filter_map(|op| shared_body(op)).collect();
+        self.bodies.retain(|(id, _)| self.body_ids.contains(id));
         short
     }
 
@@ -138,6 +139,13 @@ impl<'a> ScriptCall<'a> {
             command.arg(part.ops.iter().map(|op| step_count(op)).sum::<usize>());
             part.ops.iter().for_each(|op| write_op(op, command, &mut scratch));
         }
+    }
+}
+
+const fn shared_body(op: &Op) -> Option<MessageId> {
+    match op {
+        Op::Enqueue { entry: Entry { body: Body::Shared(id, _), .. }, .. } => Some(*id),
+        _ => None,
     }
 }
 

@@ -7,6 +7,7 @@ use redis::{Cmd, Value};
 
 use super::calls::{self, ScriptCall};
 use super::link::{Conn, Refusal};
+use super::memory::Memory;
 use super::scripts::Script;
 use super::{Server, WriterIdentity, rows};
 use crate::backend::Expired;
@@ -41,10 +42,11 @@ impl Server {
         let done = answers.iter().position(|answer| matches!(answer, Err(Refusal::Full(_)))).unwrap_or(calls.len());
         self.record_outcomes(&calls[..done], answers, &mut outcomes)?;
         if done < calls.len() {
+            let admitted = self.measure_memory(&open).await?.admit(batches);
             self.is_full.store(true, Relaxed);
             // Repeat all later calls too, although some may have succeeded, to keep the order of the batches.
             for call in &mut calls[done..] {
-                call.drop_additions().into_iter().for_each(|batch| outcomes[batch].is_full = true);
+                call.drop_additions(&admitted).into_iter().for_each(|batch| outcomes[batch].is_full = true);
             }
             let answers = self.send(&open, Script::ApplyWhenFull, &calls[done..]).await?;
             self.record_outcomes(&calls[done..], answers, &mut outcomes)?;
@@ -109,16 +111,18 @@ impl Server {
     /// Asks the server whether it has memory again. While the store is full, callers submit no additions that would
     /// show it.
     async fn check_memory(&self, open: &Conn, calls: &[ScriptCall<'_>]) -> Result<(), StoreError> {
-        let has_room = calls.iter().any(ScriptCall::has_additions) || {
-            let mut info = redis::cmd("INFO");
-            info.arg("memory");
-            let text: String = self.changes.query(open, info).await?;
-            let value = |name| super::guarantees::info_number(&text, name);
-            let (used, most) = (value("used_memory"), value("maxmemory"));
-            most.is_none_or(|most| most == 0 || used.is_some_and(|used| used < most))
-        };
+        let has_room = calls.iter().any(ScriptCall::has_additions) || !self.measure_memory(open).await?.is_full();
         self.is_full.store(!has_room, Relaxed);
         Ok(())
+    }
+
+    async fn measure_memory(&self, open: &Conn) -> Result<Memory, StoreError> {
+        let mut info = redis::cmd("INFO");
+        info.arg("memory");
+        let text: String = self.changes.query(open, info).await?;
+        let memory = Memory::from_info(&text);
+        self.space_for_due_messages.store(memory.space_for_due_messages(), Relaxed);
+        Ok(memory)
     }
 
     /// Makes this process the only writer for the node, in one atomic step. So a batch of the earlier process is

@@ -11,6 +11,7 @@ mod failover;
 mod guarantees;
 mod link;
 pub(crate) mod lookup;
+mod memory;
 mod read;
 mod reader;
 mod rows;
@@ -89,6 +90,8 @@ struct Server {
     process: OnceLock<WriterIdentity>,
     /// Whether the last change that needed memory was refused.
     is_full: AtomicBool,
+    /// As last measured. Only valid while the server is full.
+    space_for_due_messages: AtomicU64,
     /// Whether ended sessions may have left rows.
     needs_sweep: AtomicBool,
     shared_messages: AtomicU64,
@@ -133,6 +136,7 @@ async fn open(settings: &RedisSettings, password_file: Option<&Path>) -> Result<
         checked_run_id: Mutex::new("".into()),
         process: OnceLock::new(),
         is_full: AtomicBool::new(false),
+        space_for_due_messages: AtomicU64::new(0),
         needs_sweep: AtomicBool::new(true),
         shared_messages: AtomicU64::new(0),
         corrupt: AtomicU64::new(0),
@@ -232,6 +236,10 @@ impl Backend for Server {
 
     async fn unsafe_settings(&self) -> Result<Vec<String>, StoreError> {
         self.retry_once(async || guarantees::unsafe_settings(&self.reads, &self.reader().await?.open).await).await
+    }
+
+    fn space_for_due_messages(&self) -> u64 {
+        if self.is_full() { self.space_for_due_messages.load(Relaxed) } else { u64::MAX }
     }
 
     fn is_full(&self) -> bool {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 pub(super) enum Script {
     /// Applies parts of batches. The server refuses this script when it has no memory left.
     Apply,
-    /// Like `Apply`, but for changes that free memory or need it only briefly.
+    /// Like `Apply`, but for changes that free memory, need it only briefly, or may use the reserve.
     ApplyWhenFull,
     /// May use a little memory even if none is left, because a session must be claimed before its queue can be emptied.
     Claim,

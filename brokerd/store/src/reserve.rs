@@ -1,0 +1,62 @@
+//! Which batches may use the reserve of a full store.
+
+use mqtt::MessageId;
+use mqtt::message::SharedMessage;
+
+use crate::op::{Body, Entry, Op};
+
+/// The ids of delayed messages and wills have the two highest worker numbers.
+const DELAYED_OR_WILL: u16 = u16::MAX - 1;
+
+/// No delayed message has this id, so its deletion changes nothing.
+const RESERVE_MARK: MessageId = MessageId { origin: 0, worker: 1, sequence: 0 };
+const WHOLE_RESERVE_MARK: MessageId = MessageId { worker: 2, ..RESERVE_MARK };
+
+impl Op {
+    /// Lets its batch use [`crate::Store::space_for_due_messages`], because the batch moves messages that were accepted
+    /// earlier.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn use_reserve() -> Self {
+        Self::DropDelayed(RESERVE_MARK)
+    }
+
+    /// Lets its batch use all but the store's working space, because nobody would send its messages again.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn use_whole_reserve() -> Self {
+        Self::DropDelayed(WHOLE_RESERVE_MARK)
+    }
+}
+
+pub(crate) fn may_use_whole_reserve(ops: &[Op]) -> bool {
+    ops.iter().any(|op| matches!(op, Op::DropDelayed(WHOLE_RESERVE_MARK)))
+}
+
+/// An empty retained message frees space, but subscribers must get it too. Wills and delayed messages were accepted
+/// earlier, and nobody would repeat them. A batch has one outcome, so its other messages are admitted too.
+pub(crate) fn may_use_reserve(ops: &[Op]) -> bool {
+    ops.iter().any(|op| {
+        matches!(op, Op::DropDelayed(RESERVE_MARK | WHOLE_RESERVE_MARK))
+            || is_deletion(op)
+            || queued_message(op).is_some_and(|message| message.id.worker >= DELAYED_OR_WILL)
+    })
+}
+
+pub(crate) fn added_bytes(ops: &[Op]) -> u64 {
+    ops.iter().filter(|op| op.grows()).map(|op| op.size() as u64).sum()
+}
+
+fn queued_message(op: &Op) -> Option<&SharedMessage> {
+    match op {
+        Op::PutMessage(_, message) | Op::Enqueue { entry: Entry { body: Body::Inline(message), .. }, .. } => {
+            Some(message)
+        }
+        _ => None,
+    }
+}
+
+pub(crate) fn is_deletion(op: &Op) -> bool {
+    matches!(op, Op::PutRetained { message: None, .. } | Op::DropRetained { .. })
+        || queued_message(op).is_some_and(|message| message.retain && message.payload().is_empty())
+}
