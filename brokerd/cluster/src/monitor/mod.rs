@@ -205,51 +205,64 @@ impl Monitor {
             status.name_conflict.take_if(|(_, refused)| now.saturating_duration_since(*refused) > NAME_CONFLICT_TTL);
             status.clone()
         };
-        let is_member = core.is_member(peer);
         if status.is_leaving(&peer.name) {
-            if is_member {
-                return core.retire(peer);
-            }
-            if !peer.removed.is_cancelled() {
-                peer.removed.cancel();
-                core.drop_peer(peer);
-                core.clear_routes(peer);
-                peer.fence.close_older_generations(u64::MAX);
-                peer.status.lock().unlinked_since = Some(now);
-            }
-            let is_over = status.unlinked_since.is_some_and(|since| now.duration_since(since) > LEFT_MEMBER_TTL);
-            if is_over {
-                core.forget(peer);
-                core.refuse_orphans(&peer.name); // it still runs, so no node takes over its sessions
-            }
-            return;
+            return self.update_leaving_member(peer, &status, now);
         }
-        let Some(down_since) = status.down_since else {
-            let has_stopped = status.has_stopped(&peer.name);
-            let is_excused = |since| !status.has_ended() && now.saturating_duration_since(since) < core.grace();
-            let may_judge = may_judge && !status.unlinked_since.is_some_and(is_excused);
-            let down_after = settings.down_after + if status.was_synced { Duration::ZERO } else { core.grace() };
-            if has_stopped || (may_judge && status.is_lost(now, settings.peer_timeout, down_after)) {
-                tracing::warn!(peer = %peer.name, has_stopped, "a member is down");
-                core.parts.counters.count_many(Counter::PeerDown, 1);
-                peer.status.lock().down_since = Some(now);
-                if (core.parts.sessions_move || is_member) && core.hot.up_peers().contains(peer.slot) {
-                    if core.parts.sessions_move {
-                        core.partition_log.start(now); // flooding ends here
-                    }
-                    core.hot.set_failing_over(peer.slot, true);
-                    core.end_lease(peer);
-                } else if is_expected_back(core, peer, &status, has_stopped) {
-                    core.start_offline_queue(peer);
-                } else {
-                    core.drop_peer(peer);
-                }
-                if has_stopped {
-                    core.clear_route_acks(peer); // a stopped node publishes nothing that could miss a route
-                }
+        if let Some(down_since) = status.down_since {
+            return self.update_down_member(peer, &status, now.saturating_duration_since(down_since));
+        }
+        let has_stopped = status.has_stopped(&peer.name);
+        let is_excused = |since| !status.has_ended() && now.saturating_duration_since(since) < core.grace();
+        let may_judge = may_judge && !status.unlinked_since.is_some_and(is_excused);
+        let down_after = settings.down_after + if status.was_synced { Duration::ZERO } else { core.grace() };
+        if has_stopped || (may_judge && status.is_lost(now, settings.peer_timeout, down_after)) {
+            self.declare_down(peer, &status, now);
+        }
+    }
+
+    fn update_leaving_member(&self, peer: &Arc<Peer>, status: &PeerStatus, now: Instant) {
+        let core = &self.core;
+        if core.is_member(peer) {
+            return core.retire(peer);
+        }
+        if !peer.removed.is_cancelled() {
+            peer.removed.cancel();
+            core.drop_peer(peer);
+            core.clear_routes(peer);
+            peer.fence.close_older_generations(u64::MAX);
+            peer.status.lock().unlinked_since = Some(now);
+        }
+        let is_over = status.unlinked_since.is_some_and(|since| now.duration_since(since) > LEFT_MEMBER_TTL);
+        if is_over {
+            core.forget(peer);
+            core.refuse_orphans(&peer.name); // it still runs, so no node takes over its sessions
+        }
+    }
+
+    fn declare_down(&self, peer: &Arc<Peer>, status: &PeerStatus, now: Instant) {
+        let core = &self.core;
+        let has_stopped = status.has_stopped(&peer.name);
+        tracing::warn!(peer = %peer.name, has_stopped, "a member is down");
+        core.parts.counters.count_many(Counter::PeerDown, 1);
+        peer.status.lock().down_since = Some(now);
+        if (core.parts.sessions_move || core.is_member(peer)) && core.hot.up_peers().contains(peer.slot) {
+            if core.parts.sessions_move {
+                core.partition_log.start(now); // flooding ends here
             }
-            return;
-        };
+            core.hot.set_failing_over(peer.slot, true);
+            core.end_lease(peer);
+        } else if is_expected_back(core, peer, status, has_stopped) {
+            core.start_offline_queue(peer);
+        } else {
+            core.drop_peer(peer);
+        }
+        if has_stopped {
+            core.clear_route_acks(peer); // a stopped node publishes nothing that could miss a route
+        }
+    }
+
+    fn update_down_member(&self, peer: &Arc<Peer>, status: &PeerStatus, downtime: Duration) {
+        let (core, settings) = (&self.core, &self.core.parts.settings);
         // Gossip brings a member back that an operator has removed just after its end.
         let is_only_rumour =
             !status.is_authenticated && status.gossip == GossipStatus::Dead && !core.hot.up_peers().contains(peer.slot);
@@ -265,10 +278,10 @@ impl Monitor {
         } else {
             LEFT_MEMBER_TTL
         };
-        if is_member || now.saturating_duration_since(down_since) < grace {
+        if core.is_member(peer) || downtime < grace {
             return;
         }
-        if keeps_sessions && now.saturating_duration_since(down_since) < settings.away_time {
+        if keeps_sessions && downtime < settings.away_time {
             // Without its routes, this node would acknowledge the messages for its sessions, and lose them.
             return core.refuse_held_messages(peer);
         }
