@@ -50,7 +50,7 @@ impl Nodes for Membership {
             if let Some(workers) = &self.shared_store_workers {
                 leave::hand_over_stored_sessions(&self.cluster, workers).await?;
             }
-            leave::check_peer_queues(&self.cluster)?;
+            leave::check_peer_queues(&self.cluster).await?;
             let handoff = self.handoff.as_ref().filter(|_| self.cluster.members().len() > 1);
             if let Some(handoff) = handoff {
                 self.cluster.claims().take_wills_along().await;

@@ -13,6 +13,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_millis(2_500);
 /// A node that has written for this long has had the time to meet its peers.
 const STEADY_AFTER: Duration = Duration::from_secs(2);
+/// After this time, the other nodes have seen a new node as steady.
+pub(super) const DISCOVERY_TIME: Duration = STEADY_AFTER.saturating_add(INTERVAL.saturating_mul(3));
 /// Heartbeats are stored like deleted retained messages. Their names contain a wildcard, so no client can publish to
 /// them.
 const TOPIC_PREFIX: &str = "+/node/";

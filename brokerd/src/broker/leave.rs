@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use brokerd_cluster::Cluster;
 use brokerd_cluster::internal::{
-    down_peer_with_queue, is_draining, leave_lock, peer_with_backlog, successors_for_shared_store,
+    down_peer_with_queue, is_draining, leave_lock, peer_with_backlog, pending_log_reader, successors_for_shared_store,
 };
 use brokerd_engine::worker::Workers;
 use tokio::task::JoinSet;
@@ -17,7 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PAGE_SIZE: usize = 1000;
 const MAX_CONCURRENT: usize = 128;
 
-pub(super) fn check_peer_queues(cluster: &Cluster) -> Result<(), String> {
+pub(super) async fn check_peer_queues(cluster: &Cluster) -> Result<(), String> {
+    let log_reader = pending_log_reader(cluster).await; // first, so that no wait follows the other checks
     if let Some((node, count)) = down_peer_with_queue(cluster) {
         return Err(format!(
             "the cluster would lose the {count} messages that this node keeps for `{node}`, which is down: start that \
@@ -28,6 +29,12 @@ pub(super) fn check_peer_queues(cluster: &Cluster) -> Result<(), String> {
         return Err(format!(
             "the cluster could lose messages that `{node}` has not stored yet: check its disk and its link to this \
              node, and try again"
+        ));
+    }
+    if let Some(node) = log_reader {
+        return Err(format!(
+            "the cluster could lose messages for sessions that have moved to `{node}` during a partition: try again \
+             when that node is reachable, or accept the loss with `brokerctl cluster force-leave {node}`"
         ));
     }
     Ok(())

@@ -177,14 +177,17 @@ impl Broker {
         Box::pin(startup::start(config, given, waiting))
     }
 
-    async fn join(&self) -> anyhow::Result<()> {
+    async fn join(&self, base: &NodeParts) -> anyhow::Result<()> {
         let Some(cluster) = &self.cluster else { return Ok(()) };
         self.set_not_ready("joining");
+        let started_at = tokio::time::Instant::now();
         tokio::select! {
             biased;
             () = async { cluster.ready().await; if let Some((handoff, _)) = &self.handoff { handoff.ready().await; } } => {}
             why = cluster.failed() => anyhow::bail!(why),
         }
+        // Stored messages may be for a node that only the database names.
+        stored_routes::load(cluster, base, started_at).await?;
         self.peer_queues.restore(&self.tasks, self.upkeep.clone());
         match self.store.as_ref().map(|store| store.caps().is_shared) {
             Some(true) => cluster.await_claims().await, // other nodes may be taking over its earlier sessions

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use brokerd_base::registry::ClusterRegistry;
-use brokerd_cluster::internal::{await_backlogs, down_peer_with_queue, hand_over_wills, peer_with_backlog};
+use brokerd_cluster::internal::{
+    await_backlogs, await_log_readers, down_peer_with_queue, hand_over_wills, peer_with_backlog,
+};
 use brokerd_engine::internal::has_saved_jobs;
 use brokerd_handoff::internal::replicate_last_jobs;
 
@@ -30,6 +32,7 @@ impl Broker {
         if tokio::time::timeout(BACKLOG_TIMEOUT, await_backlogs(cluster)).await.is_err() {
             tracing::warn!("stopping although a node that has returned lacks some of the messages that waited for it");
         }
+        await_log_readers(cluster).await;
         if let Some(handoff) = handoff {
             let has_data = || async { self.workers.count().await.total > 0 || self.workers.delayed() > 0 };
             handoff.await_turn_to_stop(has_data).await;

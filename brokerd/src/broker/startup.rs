@@ -318,10 +318,7 @@ async fn catch_up(
     features: &Features,
     unfinished_import: Option<PendingImport>,
 ) -> anyhow::Result<()> {
-    broker.join().await?;
-    if let Some(cluster) = &broker.cluster {
-        super::stored_routes::load(cluster, base).await?;
-    }
+    broker.join(base).await?;
     if let Some(import) = unfinished_import {
         import.finish(&features.importer).await?;
     }

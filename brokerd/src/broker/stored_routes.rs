@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use brokerd_cluster::internal::{lacks_routes_of, set_stored_routes};
 use brokerd_cluster::{Cluster, MemberState};
 use store::{Store, StoreError};
+use tokio::time::{Instant, sleep_until};
 
 use super::NodeParts;
-use super::heartbeats::Heartbeats;
+use super::heartbeats::{DISCOVERY_TIME, Heartbeats};
 use super::open_store::retry_store;
 
 const PAGE_SIZE: usize = 1000;
@@ -16,7 +17,7 @@ const PAGE_SIZE: usize = 1000;
 type FiltersByNode = BTreeMap<String, BTreeSet<String>>;
 
 /// Call this after the join, and before this node publishes anything.
-pub(super) async fn load(cluster: &Cluster, base: &NodeParts) -> Result<(), StoreError> {
+pub(super) async fn load(cluster: &Cluster, base: &NodeParts, started_at: Instant) -> Result<(), StoreError> {
     let Some(store) = base.shared_store() else { return Ok(()) };
     let read = async || {
         let mut heartbeats = Heartbeats::default();
@@ -25,8 +26,14 @@ pub(super) async fn load(cluster: &Cluster, base: &NodeParts) -> Result<(), Stor
         let unmet = unmet.map(str::to_owned).collect();
         read_filters(&store, &unmet).await
     };
-    for (node, filters) in retry_store(&base.readiness, read).await? {
+    let unmet = retry_store(&base.readiness, read).await?;
+    let has_unmet = !unmet.is_empty();
+    for (node, filters) in unmet {
         set_stored_routes(cluster, &node, filters.into_iter());
+    }
+    if has_unmet {
+        // Their sessions may move here. Until they know this node, they would drop the messages for these sessions.
+        sleep_until(started_at + DISCOVERY_TIME).await;
     }
     Ok(())
 }

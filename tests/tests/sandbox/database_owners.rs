@@ -206,3 +206,38 @@ async fn force_leave_ends_the_refusals_for_a_partitioned_node() {
     .await;
     office.publish("t", b"accepted", 1).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leave_waits_for_the_readers_of_its_partition_log() {
+    let sandbox = Sandbox::start_shared(3, SHORT_WAITS).await;
+    subscribe_offline(&sandbox, 1, "pump", "t").await;
+    cut(&sandbox, 0, 2).await;
+    let mut pump = sandbox.resume_session(2, "pump").await;
+    wait_for_any_metric(&sandbox, 1, &["session.moved"]).await;
+    publisher(&sandbox, 0).await.publish("t", b"logged", 1).await;
+    let leave = async || sandbox.nodes[0].ctl().run(&["cluster", "leave", "--keep-clients"]).await;
+    let refused = leave().await;
+    assert!(refused.code != 0 && refused.stderr.contains("moved to `s2`"), "{}", refused.stderr);
+    sandbox.heal();
+    eventually(MAX_WAIT, "the node leaves", async || {
+        let tried = leave().await;
+        if tried.code == 0 { Ok(()) } else { Err(tried.stderr) }
+    })
+    .await;
+    assert_eq!(pump.receive().await.text(), "logged");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stored_job_finds_a_node_that_has_restarted_behind_a_partition() {
+    let mut sandbox = Sandbox::start_shared(2, SHORT_WAITS).await;
+    subscribe_offline(&sandbox, 1, "worker", "$share/g/t").await;
+    sandbox.kill(1);
+    wait_for_any_metric(&sandbox, 0, &["session.adopted"]).await;
+    sandbox.restart_isolated(1).await;
+    let mut worker = sandbox.resume_session(1, "worker").await;
+    publish_will(&sandbox, 0, "t").await;
+    wait_for_any_metric(&sandbox, 0, &["messages.shared.moves.finished"]).await;
+    sandbox.restart_isolated(0).await;
+    sandbox.heal();
+    assert_eq!(worker.receive().await.text(), "will");
+}

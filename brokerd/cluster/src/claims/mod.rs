@@ -289,6 +289,11 @@ impl Claims {
         }
     }
 
+    /// The node runs again behind a partition, and may get new sessions.
+    pub(crate) fn clear_adopted(&self, node: &str) {
+        self.engine.lock().adopted.remove(node);
+    }
+
     /// Whether [`Claims::set_adopted`] was called for a node since the live nodes last changed.
     #[must_use]
     pub fn has_adopted(&self, node: &str) -> bool {

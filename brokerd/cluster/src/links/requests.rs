@@ -98,6 +98,17 @@ impl PendingRequests {
         body: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, AskError> {
+        self.request_if_supported(node, kind, body, deadline).await?.ok_or_else(|| AskError::Silent(node.to_owned()))
+    }
+
+    /// `None` if the peer refuses the request, as an earlier version does with a new kind.
+    pub(crate) async fn request_if_supported(
+        &self,
+        node: &str,
+        kind: Kind,
+        body: Bytes,
+        deadline: Duration,
+    ) -> Result<Option<Bytes>, AskError> {
         if !self.fits(node, kind as u32, body.len()) {
             return Err(AskError::TooLong(node.to_owned()));
         }
@@ -119,7 +130,7 @@ impl PendingRequests {
         };
         let _forget = RequestGuard(self, id);
         match tokio::time::timeout(deadline, answer_rx).await {
-            Ok(Ok(answer)) if !answer.refused => Ok(answer.body),
+            Ok(Ok(answer)) => Ok((!answer.refused).then_some(answer.body)),
             _ => Err(silent()),
         }
     }

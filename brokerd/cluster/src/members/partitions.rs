@@ -34,18 +34,17 @@ pub(crate) fn is_partitioned(core: &Core, peer: &Peer) -> bool {
     !has_ended || core.is_partitioned_from(peer)
 }
 
+pub(crate) fn has_just_relinked(peer: &Peer) -> bool {
+    peer.status.lock().relinked_at.is_some_and(|at| at.elapsed() < RELINK_GRACE)
+}
+
 /// See [`Forward::unreachable`].
 pub(crate) fn unreachable_peers(core: &Core, version: u64) -> Vec<NodeTag> {
     let is_unreachable = |peer: &&Arc<Peer>| {
-        let (is_linked, relinked_at) = {
-            let status = peer.status.lock();
-            (status.unlinked_since.is_none(), status.relinked_at)
-        };
-        if !is_linked {
+        if !peer.is_linked() {
             return is_partitioned(core, peer);
         }
-        relinked_at.is_some_and(|at| at.elapsed() < RELINK_GRACE)
-            || !core.barrier.lock().peer(peer.slot).has_acked(version)
+        has_just_relinked(peer) || !core.barrier.lock().peer(peer.slot).has_acked(version)
     };
     if core.parts.has_replicas {
         return Vec::new();
@@ -68,15 +67,21 @@ fn may_lack_routes(core: &Core, peer: &Peer, version: u64) -> bool {
     core.hot.up_peers().contains(peer.slot) && (is_unmet || is_partitioned(core, peer))
 }
 
-/// Whether sessions may wait for this node's log on a peer that cannot read it now.
 pub(crate) fn is_log_needed(core: &Core) -> bool {
-    if core.partition_log.has_unread_restore.load(Ordering::Relaxed) {
-        return true;
-    }
-    if core.parts.sessions_move {
-        return core.all_peers().iter().any(|peer| core.hot.up_peers().contains(peer.slot) && !peer.is_linked());
-    }
-    !core.remembered_members().is_empty() || core.all_peers().iter().any(|peer| is_partitioned(core, peer))
+    core.partition_log.is_unread.load(Ordering::Relaxed) || unreachable_reader(core).is_some()
+}
+
+/// A member that cannot read this node's log now, although sessions may wait for it there.
+pub(crate) fn unreachable_reader(core: &Core) -> Option<String> {
+    let is_cut_off = |peer: &Arc<Peer>| {
+        if core.parts.sessions_move {
+            core.hot.up_peers().contains(peer.slot) && !peer.is_linked()
+        } else {
+            is_partitioned(core, peer)
+        }
+    };
+    let cut_off = core.all_peers().into_iter().find(is_cut_off).map(|peer| peer.name.to_string());
+    if core.parts.sessions_move { cut_off } else { cut_off.or_else(|| core.remembered_members().pop()) }
 }
 
 /// The log needs two peers: only then can a session move without this node's knowledge. With a shared store, the log

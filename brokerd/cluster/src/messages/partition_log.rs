@@ -29,8 +29,8 @@ const ANY_PEER: PeerSlot = PeerSlot(0);
 #[derive(Default)]
 pub(crate) struct PartitionLog {
     is_on: AtomicBool,
-    /// Whether sessions may still lack the messages of an earlier process.
-    pub(crate) has_unread_restore: AtomicBool,
+    /// Whether sessions may still lack its messages although no link is down. Only set after a restore, and at a stop.
+    pub(crate) is_unread: AtomicBool,
     started: Notify,
     state: Mutex<State>,
 }
@@ -82,10 +82,14 @@ impl PartitionLog {
     /// Starts the log with the messages of an earlier process. They displace nothing, and nothing displaces them.
     pub(crate) fn restore(&self, entries: impl Iterator<Item = LogEntry>, now: Instant) {
         self.start(now);
-        self.has_unread_restore.store(true, Ordering::Relaxed);
+        self.is_unread.store(true, Ordering::Relaxed);
         if let Some(log) = &mut self.state.lock().log {
             log.entries.extend(entries.map(|entry| (entry.position, entry)));
         }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.state.lock().log.as_ref().is_none_or(|log| log.entries.is_empty())
     }
 
     pub(crate) fn entries(&self) -> Vec<LogEntry> {

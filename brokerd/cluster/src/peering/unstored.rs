@@ -51,6 +51,16 @@ pub(crate) async fn has_stored(peer: &Peer, and_log: bool) -> bool {
     answer.is_ok_and(|answer| answer == encode(true))
 }
 
+/// An earlier version cannot tell. It reads the log right after its link has returned.
+pub(crate) async fn may_need_log(peer: &Peer) -> bool {
+    match peer.pending_requests.request_if_supported(&peer.name, Kind::BacklogStored, encode(true), TIMEOUT).await {
+        Ok(Some(answer)) => answer != encode(true),
+        // An overloaded peer refuses requests too.
+        Ok(None) => partitions::has_just_relinked(peer) || super::roster::is_supported_by(peer).await,
+        Err(_) => true,
+    }
+}
+
 pub(crate) async fn has_stored_here(core: &Core, sender: &str, and_log: bool) -> bool {
     match core.local_sessions() {
         Some(sessions) if core.parts.mailboxes.is_open() => sessions.has_stored_backlog(sender, and_log).await,

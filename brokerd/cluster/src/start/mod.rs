@@ -4,6 +4,7 @@
 mod agreed;
 pub(super) mod join_and_leave;
 pub(super) mod list;
+pub(crate) mod log_readers;
 pub(super) mod repair;
 pub(crate) mod roster;
 pub(crate) mod saved_queues;

@@ -68,6 +68,7 @@ pub fn lacks_routes_of(cluster: &Cluster, node: &str) -> bool {
 /// Counts a node as down, and uses the filters of its stored sessions as its routes until it sends its own.
 pub fn set_stored_routes(cluster: &Cluster, node: &str, filters: impl Iterator<Item = String>) {
     let core = &cluster.shared.core;
+    cluster.shared.claims.clear_adopted(node);
     core.add_unmet_member(node, UNKNOWN_ADDRESS, Instant::now());
     core.changed.notify_one();
     let Some(peer) = core.peer(node).filter(|peer| core.hot.peers_with_unknown_routes().contains(peer.slot)) else {

@@ -16,19 +16,18 @@ use proto::peer;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use tokio::time::Instant;
 
-use super::Cluster;
+use super::{Cluster, log_readers};
 use crate::members::core::Core;
 use crate::members::partitions;
 use crate::members::peer::Peer;
 use crate::messages::inbound;
 use crate::messages::kept::is_unrepeatable;
 use crate::messages::queue::ReleaseOutcome;
-use crate::peering::{partition, unstored};
+use crate::peering::partition;
 
 const VERSION: u8 = 1;
 /// A crash repeats the restored messages that a peer has confirmed within this time.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const READERS_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(PartialEq, prost::Message)]
 struct Queues {
@@ -83,8 +82,11 @@ impl RestoredQueues {
     /// are still needed. The partition log stays until the sessions that have moved have read it.
     pub async fn next_finished(&mut self) -> Option<Vec<u8>> {
         if self.ends.is_empty() {
-            let _ = tokio::time::timeout(self.core.parts.settings.away_time, self.await_readers()).await;
-            self.core.partition_log.has_unread_restore.store(false, Ordering::Relaxed);
+            if !self.saved.log.is_empty() {
+                let readers = log_readers::await_all_members(&self.core);
+                let _ = tokio::time::timeout(self.core.parts.settings.away_time, readers).await;
+            }
+            self.core.partition_log.is_unread.store(false, Ordering::Relaxed);
             return None;
         }
         loop {
@@ -101,23 +103,6 @@ impl RestoredQueues {
         let Some((peer, end)) = end else { return true };
         self.core.hot.with_queue(peer.slot, |queue| queue.is_acked_up_to(*end) && !queue.has_kept()).0
     }
-
-    async fn await_readers(&self) {
-        // The second round finds a session that has moved between two nodes during the first.
-        while !(self.saved.log.is_empty() || is_log_read(&self.core).await && is_log_read(&self.core).await) {
-            tokio::time::sleep(READERS_POLL_INTERVAL).await;
-        }
-    }
-}
-
-/// A node that is down may have sessions that need the log.
-async fn is_log_read(core: &Core) -> bool {
-    for peer in core.all_peers() {
-        if (peer.has_sessions() || peer.is_linked()) && !unstored::has_stored(&peer, true).await {
-            return false;
-        }
-    }
-    unstored::has_stored_here(core, &core.parts.identity.node, true).await
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -210,7 +195,7 @@ pub fn save_queues(cluster: &Cluster) -> Option<SavedQueues> {
     }
     // With a shared store, the log also runs while the sessions of a stopped peer are adopted.
     let may_have_readers = !core.parts.sessions_move
-        || core.partition_log.has_unread_restore.load(Ordering::Relaxed)
+        || core.partition_log.is_unread.load(Ordering::Relaxed)
         || !partitions::unreachable_peers(core, 0).is_empty();
     let entries =
         if may_have_readers && partitions::is_log_needed(core) { newest_log_entries(core) } else { Vec::new() };
