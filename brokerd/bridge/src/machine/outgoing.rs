@@ -45,8 +45,7 @@ impl Machine {
     }
 
     fn is_duplicate_retained(&mut self, envelope: &Envelope) -> bool {
-        let identity = (envelope.id, envelope.topic_key(), xxh3_64(envelope.message.payload()));
-        self.retained_seen.len() < MAX_DEDUP_ENTRIES && !self.retained_seen.insert(identity)
+        self.retained_seen.len() < MAX_DEDUP_ENTRIES && !self.retained_seen.insert(retained_identity(envelope))
     }
 
     fn dequeue(&mut self, packet_id: Option<PacketId>) {
@@ -79,7 +78,9 @@ impl Machine {
         let Some((envelope, is_first_of_topic)) = found else { return self.outbox.handle_look_ahead(None) };
         let route = self.settings.translate(Direction::Out, envelope.message.topic());
         let is_loop = |topic: &str| self.settings.marks.is_loop(Direction::Out, &envelope.message, topic);
-        match route.filter(|(topic, _)| !is_loop(topic) && !envelope.is_expired(self.now)) {
+        // A duplicate is left out in its turn, so nothing would repair the newer value that it replaces.
+        let is_duplicate = envelope.message.retain && self.retained_seen.contains(&retained_identity(&envelope));
+        match route.filter(|(topic, _)| !is_loop(topic) && !is_duplicate && !envelope.is_expired(self.now)) {
             Some((topic, qos)) => {
                 let origin = Origin::LookAhead { is_first_of_topic };
                 self.outbox.handle_look_ahead(Some(Entry::new(origin, Arc::new(envelope), topic.into(), qos)));
@@ -179,4 +180,8 @@ impl Machine {
         self.last_dropped =
             Some((format!("a message {way} the other side, with the topic `{topic}`: {why}"), self.now));
     }
+}
+
+fn retained_identity(envelope: &Envelope) -> (u128, u64, u64) {
+    (envelope.id, envelope.topic_key(), xxh3_64(envelope.message.payload()))
 }

@@ -30,7 +30,7 @@ fn publish_remotely(world: &mut World) {
     world.target.publish(&message);
 }
 
-fn run_history(seed: u64, is_traced: bool) {
+fn run_history(seed: u64, is_traced: bool) -> World {
     let mut world = World::new(seed, seed.is_multiple_of(3));
     world.is_traced = is_traced;
     let is_mqtt = !world.settings.takes_batches;
@@ -107,13 +107,15 @@ fn run_history(seed: u64, is_traced: bool) {
     let has_reason = !world.local.queue.is_empty() || is_mqtt && world.target.forbidden_filter.is_some();
     let problem = world.machine.health().problem;
     assert_eq!(problem.is_some(), has_reason, "{problem:?}");
+    world
 }
 
 #[test]
 fn guarantees_hold_in_every_history() {
     let number = |name| std::env::var(name).ok().and_then(|text: String| text.parse::<u64>().ok());
     if let Some(seed) = number("BRIDGE_HISTORY") {
-        return run_history(seed, true);
+        run_history(seed, true);
+        return;
     }
     let first = number("BROKERD_TEST_SEED").unwrap_or(0) % (1 << 40);
     let count = if std::env::var_os("BROKERD_NIGHTLY").is_some() { 10_000 } else { 2000 };
@@ -131,5 +133,10 @@ fn guarantees_hold_in_every_history() {
 /// Both sides change a retained message at once, and the target then fails for every message.
 #[test]
 fn retained_repair_survives_target_outage() {
-    run_history(850_320_107, false);
+    assert!(run_history(850_320_107, false).has_repeated_repair);
+}
+
+#[test]
+fn search_does_not_resend_a_replaced_retained_message() {
+    assert!(run_history(840_750_488, false).has_found_sent_retained);
 }

@@ -27,6 +27,9 @@ pub(super) struct World {
     pub(super) last_number: u64,
     pub(super) has_skipped: bool,
     pub(super) is_traced: bool,
+    /// Whether a search has found a second copy of a retained message that the target has accepted.
+    pub(super) has_found_sent_retained: bool,
+    pub(super) has_repeated_repair: bool,
 }
 
 impl World {
@@ -58,6 +61,8 @@ impl World {
             jobs: VecDeque::new(),
             published: Vec::new(),
             last_number: 0,
+            has_found_sent_retained: false,
+            has_repeated_repair: false,
             has_skipped: false,
             is_traced: false,
         };
@@ -169,6 +174,7 @@ impl World {
             }
             Action::Send(all) if all.is_empty() => {}
             Action::Send(all) => {
+                self.has_repeated_repair |= all.iter().any(|sent| sent.is_repeated && sent.envelope.id == 0);
                 for part in all.chunks(if self.settings.takes_batches { all.len() } else { 1 }) {
                     let messages = part.iter().map(|outgoing| self.wire_message(outgoing)).collect();
                     self.target.handle_request(part.iter().map(|outgoing| outgoing.number).collect(), messages);
@@ -250,6 +256,10 @@ impl World {
                 } else {
                     ranked.max_by_key(|(rank, _)| *rank)
                 };
+                if let Some(message) = found.map(|(_, envelope)| &envelope.message).filter(|message| message.retain) {
+                    let was_sent = self.accepted().any(|accepted| accepted.payload() == message.payload());
+                    self.has_found_sent_retained |= was_sent;
+                }
                 self.machine.looked_ahead(found.map(|(_, envelope)| (envelope.clone(), search.keeps_order())));
             }
             Action::Store(letters) => {
