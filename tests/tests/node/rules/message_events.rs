@@ -130,7 +130,7 @@ async fn dropped_reports_refusals() {
 #[tokio::test]
 async fn delivery_dropped_reports_each_reason() {
     let broker =
-        ConfiguredNode::start_with(&("[persistence]\nqueue_depth = 1\n".to_owned() + &report("delivery_dropped")))
+        ConfiguredNode::start_in_memory(&("[persistence]\nqueue_depth = 1\n".to_owned() + &report("delivery_dropped")))
             .await;
     let (mut observer, mut pump) = (broker.subscriber("seen").await, broker.client("pump").await);
     go_offline(&broker, "sleeper", "t").await;
@@ -206,7 +206,7 @@ async fn bridges_get_rows_and_cause_no_events() {
          [rules.log]\nsql = 'SELECT * FROM \"$events/message/+\"'\nactions = ['http:log']\n",
         hook.address()
     );
-    let broker = ConfiguredNode::start(&sections).await;
+    let broker = ConfiguredNode::start_in_memory(&sections).await;
     let mut pump = broker.client("pump").await;
     go_offline(&broker, "sleeper", "t").await;
     pump.publish("logged", b"first", 1).await;

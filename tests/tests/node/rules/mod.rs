@@ -27,13 +27,21 @@ impl ConfiguredNode {
 
     /// For keys that need a restart.
     async fn start_with(sections: &str) -> Self {
+        Self::start_from(NodeOptions::single("n1"), sections).await
+    }
+
+    /// Also if `tests/nightly` selects the disk. The event of a message that is only in a store has fewer fields.
+    async fn start_in_memory(sections: &str) -> Self {
+        let mut options = NodeOptions::single("n1");
+        options.settings.push(("persistence.backend".into(), "memory".into()));
+        Self::start_from(options, sections).await
+    }
+
+    async fn start_from(options: NodeOptions, sections: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("brokerd.toml");
         std::fs::write(&file, sections).unwrap();
-        Self {
-            node: Node::start(NodeOptions { config_file: Some(file), ..NodeOptions::single("n1") }).await,
-            directory,
-        }
+        Self { node: Node::start(NodeOptions { config_file: Some(file), ..options }).await, directory }
     }
 
     async fn reload(&self, sections: &str) -> tests::ctl::CtlOutput {
