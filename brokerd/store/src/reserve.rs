@@ -43,6 +43,10 @@ pub(crate) fn may_use_reserve(ops: &[Op]) -> bool {
     })
 }
 
+pub(crate) fn has_delayed_message(ops: &[Op]) -> bool {
+    ops.iter().filter_map(queued_message).any(|message| message.id.worker == DELAYED_OR_WILL)
+}
+
 pub(crate) fn added_bytes(ops: &[Op]) -> u64 {
     ops.iter().filter(|op| op.grows()).map(|op| op.size() as u64).sum()
 }

@@ -2,8 +2,10 @@
 //! connection delivers late. The committer, not this module, repeats failed batches.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use redis::{Cmd, Value};
+use tokio::time::Instant;
 
 use super::calls::{self, ScriptCall};
 use super::link::{Conn, Refusal};
@@ -21,6 +23,8 @@ const SWEEP_LIMIT: usize = 500;
 const SESSIONS_PER_FENCE_CALL: usize = 500;
 /// Sessions and entries that one call checks.
 const EXPIRE_LIMIT: usize = 500;
+/// Due messages are paced by the free memory, also before the server is full.
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Server {
     /// Creates a numbered call of a script that writes.
@@ -38,6 +42,9 @@ impl Server {
         let mut outcomes = vec![Outcome::default(); batches.len()];
         let mut calls = calls::split_batches(batches);
         let open = self.writer().await?;
+        if self.memory_measured_at.lock().is_none_or(|at| at.elapsed() >= MEMORY_CHECK_INTERVAL) {
+            self.measure_memory(&open).await?;
+        }
         let answers = self.send(&open, Script::Apply, &calls).await?;
         let done = answers.iter().position(|answer| matches!(answer, Err(Refusal::Full(_)))).unwrap_or(calls.len());
         self.record_outcomes(&calls[..done], answers, &mut outcomes)?;
@@ -122,6 +129,7 @@ impl Server {
         let text: String = self.changes.query(open, info).await?;
         let memory = Memory::from_info(&text);
         self.space_for_due_messages.store(memory.space_for_due_messages(), Relaxed);
+        *self.memory_measured_at.lock() = Some(Instant::now());
         Ok(memory)
     }
 

@@ -2,7 +2,7 @@
 
 use super::guarantees::info_number;
 use crate::op::Op;
-use crate::reserve::{added_bytes, may_use_reserve};
+use crate::reserve::{added_bytes, has_delayed_message, may_use_reserve, may_use_whole_reserve};
 
 const MIN_RESERVE: u64 = 16 << 20;
 
@@ -33,17 +33,25 @@ impl Memory {
 
     /// Delayed messages and jobs can wait. They leave half of the reserve to wills, and to the commits of other nodes.
     pub(super) fn space_for_due_messages(&self) -> u64 {
-        self.free_reserve().saturating_sub(self.reserve() / 2)
+        if self.limit == 0 {
+            return u64::MAX;
+        }
+        self.limit.saturating_add(self.reserve() / 2).saturating_sub(self.used)
     }
 
-    /// For each batch, whether a full server takes its additions.
+    /// For each batch, whether a full server takes its additions. Due delayed messages and the backlogs of peers are
+    /// acknowledged, and have limits of their own. So they may exceed the reserve.
     pub(super) fn admit(&self, batches: &[&[Op]]) -> Vec<bool> {
         let mut free = self.free_reserve();
         let mut admitted = Vec::with_capacity(batches.len());
         for ops in batches {
-            let rest = free.checked_sub(added_bytes(ops)).filter(|_| may_use_reserve(ops));
-            admitted.push(rest.is_some());
-            free = rest.unwrap_or(free);
+            let bytes = added_bytes(ops);
+            let is_admitted =
+                has_delayed_message(ops) || may_use_whole_reserve(ops) || bytes <= free && may_use_reserve(ops);
+            if is_admitted {
+                free = free.saturating_sub(bytes);
+            }
+            admitted.push(is_admitted);
         }
         admitted
     }

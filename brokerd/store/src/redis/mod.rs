@@ -90,7 +90,8 @@ struct Server {
     process: OnceLock<WriterIdentity>,
     /// Whether the last change that needed memory was refused.
     is_full: AtomicBool,
-    /// As last measured. Only valid while the server is full.
+    memory_measured_at: Mutex<Option<tokio::time::Instant>>,
+    /// As last measured.
     space_for_due_messages: AtomicU64,
     /// Whether ended sessions may have left rows.
     needs_sweep: AtomicBool,
@@ -136,7 +137,8 @@ async fn open(settings: &RedisSettings, password_file: Option<&Path>) -> Result<
         checked_run_id: Mutex::new("".into()),
         process: OnceLock::new(),
         is_full: AtomicBool::new(false),
-        space_for_due_messages: AtomicU64::new(0),
+        memory_measured_at: Mutex::default(),
+        space_for_due_messages: AtomicU64::new(u64::MAX),
         needs_sweep: AtomicBool::new(true),
         shared_messages: AtomicU64::new(0),
         corrupt: AtomicU64::new(0),
@@ -239,7 +241,7 @@ impl Backend for Server {
     }
 
     fn space_for_due_messages(&self) -> u64 {
-        if self.is_full() { self.space_for_due_messages.load(Relaxed) } else { u64::MAX }
+        self.space_for_due_messages.load(Relaxed)
     }
 
     fn is_full(&self) -> bool {

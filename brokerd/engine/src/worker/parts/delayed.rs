@@ -109,7 +109,8 @@ pub(crate) struct StoreSpace {
     pub(crate) is_full: bool,
     /// What the due messages of all workers may add.
     pub(crate) bytes: u64,
-    pub(crate) workers: u64,
+    /// The workers that publish due messages, times the copies of each message.
+    pub(crate) writers: u64,
 }
 
 /// The topic to which `name` publishes later. `None` if `name` is no valid `$delayed/...`, or the time is too far away.
@@ -221,7 +222,7 @@ impl DelayedMessages {
             self.window_bytes = 0;
         }
         // The other workers publish too, and queue entries take space beside the message.
-        let fits = 2 * space.workers * self.window_bytes + size <= space.bytes;
+        let fits = 2 * space.writers * self.window_bytes + size <= space.bytes;
         if fits || (!space.is_full && self.window_bytes == 0) {
             self.fitted_at = now;
             self.window_bytes += size;
@@ -323,7 +324,7 @@ mod tests {
         for (now, bytes, expected) in
             [(10, 0, &[][..]), (900_000, 0, &[]), (901_000, 1000, &["first", "second", "third"])]
         {
-            delayed.pause_for_store(Time(now), || StoreSpace { is_full: true, bytes, workers: 1 });
+            delayed.pause_for_store(Time(now), || StoreSpace { is_full: true, bytes, writers: 1 });
             let due: Vec<_> = std::iter::from_fn(|| delayed.pop_due(Time(now))).collect();
             assert_eq!(due.iter().map(|it| it.message.topic()).collect::<Vec<_>>(), expected);
         }
@@ -336,7 +337,7 @@ mod tests {
         let bytes = delayed.iter().next().unwrap().message.heap_size() as u64;
         for (now, expected) in [(10, 0), (10 + MIN_STORE_WAIT, 1), (2 * MIN_STORE_WAIT, 1)] {
             let due = std::iter::from_fn(|| {
-                delayed.pause_for_store(Time(now), || StoreSpace { is_full: true, bytes, workers: 1 });
+                delayed.pause_for_store(Time(now), || StoreSpace { is_full: true, bytes, writers: 1 });
                 delayed.pop_due(Time(now))
             });
             assert_eq!(due.count(), expected, "at {now}");

@@ -63,10 +63,16 @@ impl Shard {
     pub(super) fn publish_due_delayed(&mut self) {
         for _ in 0..MAX_DUE_PER_TURN {
             if let Some(store) = &self.shared.store {
-                self.delayed.pause_for_store(self.turn.now, || StoreSpace {
-                    is_full: store.is_out_of_room(),
-                    bytes: store.space_for_due_messages(),
-                    workers: self.shared.mailboxes.iter().len() as u64,
+                self.delayed.pause_for_store(self.turn.now, || {
+                    let workers = self.shared.mailboxes.iter().len() as u64;
+                    // Each worker of each node may write its own copy to a shared store.
+                    let nodes = 1 + u64::from(self.shared.forward.up().len());
+                    let copies = if self.journal.moves.is_store_shared { workers * nodes } else { 1 };
+                    StoreSpace {
+                        is_full: store.is_out_of_room(),
+                        bytes: store.space_for_due_messages(),
+                        writers: workers * copies,
+                    }
                 });
             }
             let Some(held) = self.delayed.pop_due(self.turn.now) else {

@@ -240,9 +240,10 @@ async fn full_redis_takes_wills_until_its_reserve_is_used() {
     let server = Server::start();
     let backend = backend(&server).await;
     let sid = backend.claim(&claim("one")).await.unwrap().sid;
-    let will = |seq| {
+    let (will, due) = (u16::MAX, u16::MAX - 1); // the worker in the id of such a message
+    let batch = |worker, seq| {
         let mut message = mqtt::Message::new("t", &[], &vec![0; 100_000]);
-        message.id = mqtt::MessageId { origin: 1, worker: u16::MAX, sequence: seq };
+        message.id = mqtt::MessageId { origin: 1, worker, sequence: seq };
         let mut op = enqueue(sid, seq);
         if let Op::Enqueue { entry, .. } = &mut op {
             entry.body = store::Body::Shared(message.id, 100_000);
@@ -254,7 +255,7 @@ async fn full_redis_takes_wills_until_its_reserve_is_used() {
     assert!(backend.space_for_due_messages() > 0, "delayed messages may be what fills the server");
     let mut accepted = Vec::new();
     for seq in 2..200 {
-        let outcomes = backend.apply(&[&[enqueue(sid, 1)], &will(seq)], true).await.unwrap();
+        let outcomes = backend.apply(&[&[enqueue(sid, 1)], &batch(will, seq)], true).await.unwrap();
         assert!(outcomes[0].is_full);
         if !outcomes[1].is_full {
             accepted.push((seq, 100_000));
@@ -262,6 +263,8 @@ async fn full_redis_takes_wills_until_its_reserve_is_used() {
     }
     assert!((80..168).contains(&accepted.len()), "{} wills in 16 MiB", accepted.len());
     assert_eq!(backend.space_for_due_messages(), 0);
+    assert!(!backend.apply(&[&batch(due, 200)], true).await.unwrap()[0].is_full);
+    accepted.push((200, 100_000));
     let stored = backend.fetch(sid, 0, 200, 1 << 30).await.unwrap();
     let sizes: Vec<_> = stored.iter().map(|one| (one.seq, one.message.payload().len())).collect();
     assert_eq!(sizes, accepted);
