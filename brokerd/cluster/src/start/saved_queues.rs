@@ -28,6 +28,8 @@ use crate::peering::partition;
 const VERSION: u8 = 1;
 /// A crash repeats the restored messages that a peer has confirmed within this time.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A link returns within this time after the end of a partition.
+const RELINK_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(PartialEq, prost::Message)]
 struct Queues {
@@ -160,7 +162,22 @@ pub fn peer_with_backlog(cluster: &Cluster) -> Option<String> {
 /// Completes when the peers that are up have the messages that were queued while they were down.
 pub async fn await_backlogs(cluster: &Cluster) {
     let core = &cluster.shared.core;
+    let _ = tokio::time::timeout(RELINK_TIMEOUT, await_links(core)).await; // the stop reports what is left
     while core.hot.up_peers().iter().any(|slot| core.hot.with_queue(slot, |queue| queue.has_backlog()).0) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// A node with its sessions in memory cannot store its messages for the other side of a partition.
+async fn await_links(core: &Core) {
+    if !partitions::has_only_own_store(core) || core.sessions_survive.load(Ordering::Relaxed) {
+        return;
+    }
+    let lacks_messages = |peer: &Arc<Peer>| {
+        partitions::is_partitioned(core, peer)
+            && !(core.partition_log.is_empty() && core.hot.with_queue(peer.slot, |queue| queue.is_empty()).0)
+    };
+    while core.all_peers().iter().any(lacks_messages) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
