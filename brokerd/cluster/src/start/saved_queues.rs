@@ -168,14 +168,16 @@ pub async fn await_backlogs(cluster: &Cluster) {
     }
 }
 
-/// A node with its sessions in memory cannot store its messages for the other side of a partition.
+/// A node with its sessions in memory cannot store its messages for the other side of a partition. With a shared
+/// store, the node is often replaced together with its directory.
 async fn await_links(core: &Core) {
-    if !partitions::has_only_own_store(core) || core.sessions_survive.load(Ordering::Relaxed) {
+    let has_own_disk = !core.parts.sessions_move && core.sessions_survive.load(Ordering::Relaxed);
+    if core.parts.has_replicas || has_own_disk {
         return;
     }
     let lacks_messages = |peer: &Arc<Peer>| {
-        partitions::is_partitioned(core, peer)
-            && !(core.partition_log.is_empty() && core.hot.with_queue(peer.slot, |queue| queue.is_empty()).0)
+        let (has_queued, _) = core.hot.with_queue(peer.slot, |queue| !queue.is_empty() || queue.has_kept());
+        partitions::is_partitioned(core, peer) && (has_queued || !core.partition_log.is_empty())
     };
     while core.all_peers().iter().any(lacks_messages) {
         tokio::time::sleep(POLL_INTERVAL).await;
