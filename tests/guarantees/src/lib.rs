@@ -105,6 +105,8 @@ pub enum Exception {
     RestoredInFlight,
     /// delivery.md: "Shared subscriptions have no order guarantee"
     SharedOrder,
+    /// delivery.md: "Messages from the same publisher, on the same topic and at the same QoS, arrive in order."
+    OtherQos,
     /// delivery.md: "Without replicas, messages that different nodes have queued for a node that is down arrive in any order."
     QueuedOnTwoNodes,
     /// delivery.md: "If a publisher changes nodes, this order is guaranteed only if it waits for all

@@ -16,8 +16,10 @@ pub(super) fn reordered_messages(facts: &Facts) -> Vec<String> {
         let topic = publication.topic.as_str();
         let mut subs = facts.possible_subs(&facts.sessions[*session]);
         let is_shared = subs.any(|sub| shared_filter(&sub.filter).is_some() && matches(&sub.filter, topic));
+        // A message that is published at QoS 0 does not wait for the outbox.
+        let may_overtake = Exception::OtherQos.applies_if(facts.has_replicas && publication.qos == 0);
         if !Exception::SharedOrder.applies_if(is_shared)
-            && let Some(before) = arrivals.record(*session, (publication.conn, topic, *qos), *number)
+            && let Some(before) = arrivals.record(*session, (publication.conn, topic, *qos, may_overtake), *number)
         {
             let client = facts.sessions[*session].client;
             found.push(format!("message {number} to {topic} came to c{client} after {before} of the same publisher"));
