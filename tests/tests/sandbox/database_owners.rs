@@ -241,3 +241,24 @@ async fn stored_job_finds_a_node_that_has_restarted_behind_a_partition() {
     sandbox.heal();
     assert_eq!(worker.receive().await.text(), "will");
 }
+
+/// The messages for a failed node wait for every unreachable node, because that one may have adopted their sessions.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn will_that_waits_for_an_unmet_node_without_routes_finds_its_session() {
+    let mut sandbox = Sandbox::start_shared(3, SHORT_WAITS).await;
+    subscribe_offline(&sandbox, 1, "pump", "t").await;
+    subscribe_offline(&sandbox, 1, "valve", "probe").await;
+    sandbox.kill(0);
+    sandbox.restart_isolated(0).await;
+    publish_will(&sandbox, 0, "t").await;
+    let mut pump = sandbox.resume_session(0, "pump").await;
+    sandbox.kill(1);
+    let mut office = publisher(&sandbox, 0).await;
+    eventually(MAX_WAIT, "no message waits for the failed node", async || {
+        let code = office.try_publish("probe", b"").await;
+        if code < 0x80 { Ok(()) } else { Err(code.to_string()) }
+    })
+    .await;
+    sandbox.heal_between(0, 2);
+    assert_eq!(pump.receive().await.text(), "will");
+}

@@ -59,7 +59,8 @@ impl Core {
         if is_new {
             let is_unmet = self.hot.peers_with_unknown_routes().contains(peer.slot);
             let was_held = self.hot.failing_over_peers().contains(peer.slot) && !is_unmet;
-            if self.parts.sessions_move && peer.remote.lock().len() > 0 {
+            // The queue of an unmet peer may also have the messages of a node that has failed meanwhile.
+            if self.parts.sessions_move && (is_unmet || peer.remote.lock().len() > 0) {
                 self.hot.with_queue(peer.slot, |queue| queue.set_in_doubt(true));
                 peer.has_restarted.store(true, Ordering::Release);
             }
