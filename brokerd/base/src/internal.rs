@@ -15,6 +15,8 @@ pub enum TicketKind {
     Accepted = 1,
     /// A job from the backlog of another node, on its way to another member.
     Backlog = 2,
+    /// A publisher that can only be refused by closing its connection.
+    Mqtt3 = 3,
 }
 
 impl TicketKind {
@@ -32,6 +34,7 @@ impl TicketKind {
         match ticket.map(|ticket| ticket.token >> Self::SHIFT) {
             Some(0) => Self::Refusable,
             Some(2) => Self::Backlog,
+            Some(3) => Self::Mqtt3,
             _ => Self::Accepted,
         }
     }
@@ -55,4 +58,9 @@ pub fn allow_reserve(done: &OnDelivered) {
 #[must_use]
 pub fn may_use_reserve(done: &OnDelivered) -> bool {
     done.may_use_reserve.load(Ordering::Relaxed)
+}
+
+/// Like [`OnDelivered::fail`], for a full store. The outcome is `FullThere` unless something else fails too.
+pub fn fail_for_space(done: &OnDelivered) {
+    done.lacks_space.store(true, Ordering::Release);
 }

@@ -297,5 +297,5 @@ counters! {
     WillsTakenOver = "cluster.wills.taken_over":
         "Wills of other nodes' clients that a stopping or leaving node handed to this node",
     StoreOverflow = "store.overflow":
-        "Queue entries from another node's backlog that had to wait in memory, because the disk was full",
+        "Queue entries of accepted messages that had to wait in memory, because the disk was full",
 }

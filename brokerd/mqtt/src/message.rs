@@ -5,12 +5,13 @@ use std::sync::Arc;
 use crate::publisher::Publisher;
 use crate::{Qos, Time, codec, text};
 
-/// The length of the properties needs only 28 bits. The other bits flag control characters and a named publisher, so
-/// that a delivery tests one word and a message does not grow.
+/// The length of the properties needs only 28 bits. The other bits are flags, so that a delivery tests one word and a
+/// message does not grow.
 const LENGTH_MASK: u32 = (1 << 28) - 1;
 const CONTROL_IN_TOPIC: u32 = 1 << 31;
 const CONTROL_IN_PROPERTIES: u32 = 1 << 30;
 const HAS_PUBLISHER: u32 = 1 << 29;
+pub(crate) const UNREPEATABLE: u32 = 1 << 28;
 
 /// Identifies a message across the cluster. Frames, queues and stores keep the identity, to detect duplicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -41,7 +42,7 @@ pub struct Message {
     pub expires_at: Option<Time>,
     topic_len: u16,
     /// The length and flags: see [`LENGTH_MASK`].
-    properties_len: u32,
+    pub(crate) properties_len: u32,
     bytes: Vec<u8>,
 }
 
@@ -85,8 +86,7 @@ impl Message {
         let mut properties = Vec::with_capacity(others.len() + 64);
         publisher.into_iter().for_each(|publisher| publisher.encode(&mut properties));
         properties.extend_from_slice(others);
-        let Self { id, qos, retain, expires_at, .. } = *self;
-        Self { id, qos, retain, expires_at, ..Self::new(self.topic(), &properties, self.payload()) }
+        crate::internal::with_properties(self, &properties)
     }
 
     /// Whether the first property names a [`Publisher`].
@@ -97,7 +97,7 @@ impl Message {
 
     /// Whether some clients must not receive the message unchanged.
     pub(crate) const fn needs_filtering(&self) -> bool {
-        self.properties_len > LENGTH_MASK
+        self.properties_len >= HAS_PUBLISHER
     }
 
     /// Whether the topic or a property has a character that some clients refuse: see [`text`].

@@ -33,8 +33,8 @@ pub(super) async fn check_peer_queues(cluster: &Cluster) -> Result<(), String> {
     }
     if let Some(node) = log_reader {
         return Err(format!(
-            "the cluster could lose messages for sessions that have moved to `{node}` during a partition: try again \
-             when that node is reachable, or accept the loss with `brokerctl cluster force-leave {node}`"
+            "the cluster could lose messages for sessions that have moved to `{node}` during a partition: check its \
+             link and its disk, and try again, or accept the loss with `brokerctl cluster force-leave {node}`"
         ));
     }
     Ok(())

@@ -64,6 +64,11 @@ impl Broker {
             {
                 tracing::warn!(%error, "the store lacks the last changes");
             }
+            if self.store.as_deref().is_some_and(store::internal::has_overflow) {
+                tracing::error!(
+                    "the disk has no space for some accepted messages: other nodes repeat those that they sent"
+                );
+            }
             if let Some(cluster) = &self.cluster {
                 let has_messages = has_saved_jobs(&self.workers)
                     || down_peer_with_queue(cluster).is_some()

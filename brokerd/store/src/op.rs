@@ -141,6 +141,10 @@ impl Op {
         )
     }
 
+    pub(crate) fn is_watermark(&self) -> bool {
+        matches!(self, Self::PutNote(note) if matches!(**note, Note::Watermark(..)))
+    }
+
     /// Whether a replica gets the change. All nodes have the retained messages already.
     pub(crate) const fn is_replicated(&self) -> bool {
         !matches!(self, Self::PutRetained { .. } | Self::DropRetained { .. })

@@ -1,7 +1,9 @@
 //! Which batches may use the reserve of a full store.
 
 use mqtt::MessageId;
+use mqtt::internal::{has_unrepeatable_mark, is_unrepeatable};
 use mqtt::message::SharedMessage;
+use platform::hash::HashSet;
 
 use crate::op::{Body, Entry, Op};
 
@@ -43,8 +45,34 @@ pub(crate) fn may_use_reserve(ops: &[Op]) -> bool {
     })
 }
 
-pub(crate) fn has_delayed_message(ops: &[Op]) -> bool {
-    ops.iter().filter_map(queued_message).any(|message| message.id.worker == DELAYED_OR_WILL)
+/// The additions of a batch that a full store must keep, because nobody would send their messages again.
+pub(crate) struct Unrepeatable {
+    bodies: HashSet<MessageId>,
+}
+
+impl Unrepeatable {
+    pub(crate) fn in_batch(ops: &[Op]) -> Self {
+        let body = |op: &Op| match op {
+            Op::PutMessage(id, message) if is_unrepeatable(message) => Some(*id),
+            _ => None,
+        };
+        Self { bodies: ops.iter().filter_map(body).collect() }
+    }
+
+    pub(crate) fn contains(&self, op: &Op) -> bool {
+        match op {
+            Op::Enqueue { entry: Entry { body: Body::Shared(id, _), .. }, .. } => self.bodies.contains(id),
+            Op::PutRetained { message: Some(message), .. } => is_unrepeatable(message),
+            // Its id says nothing yet, because the publisher of a new delayed message can be refused.
+            Op::PutDelayed(delayed) => has_unrepeatable_mark(&delayed.message),
+            _ => queued_message(op).is_some_and(|message| is_unrepeatable(message)),
+        }
+    }
+}
+
+pub(crate) fn adds_only_unrepeatable(ops: &[Op]) -> bool {
+    let unrepeatable = Unrepeatable::in_batch(ops);
+    ops.iter().all(|op| !op.grows() || unrepeatable.contains(op))
 }
 
 pub(crate) fn added_bytes(ops: &[Op]) -> u64 {

@@ -83,7 +83,8 @@ async fn max_delayed_is_enforced_and_counted() {
     }
     assert_eq!(codes, [0, 0, 0x97]);
     let mut old = Raw::connect(node.mqtt(), &Connect::v311("old")).await;
-    old.publish("$delayed/1000/d", b"x", 1).await;
+    old.send(&PublishOut::new("$delayed/1000/d", b"x", 1, 1).encode(Version::V311)).await;
+    assert!(old.next_packet().await.is_none(), "an acknowledgement would hide the loss");
     let metrics = node.ctl().run(&["broker", "metrics"]).await.ok();
     assert_eq!(metrics["messages.delayed"], 2);
     assert_eq!(metrics["messages.dropped.delayed_full"], 2);

@@ -131,8 +131,7 @@ pub enum Outcome {
     Done,
     /// `cluster.subscribe_timeout` was over before every peer had answered (SUBACK only).
     TimedOut,
-    /// A peer has no space for the messages of its stored sessions, and all other receivers have the message. Sending
-    /// it again would not help.
+    /// A node has no space for the messages of its stored sessions, and all other receivers have the message.
     FullThere,
     /// The message was not stored. A retry may succeed.
     Full,
@@ -317,6 +316,7 @@ pub struct OnDelivered {
     waits_forever: bool,
     is_urgent: AtomicBool,
     pub(crate) may_use_reserve: AtomicBool,
+    pub(crate) lacks_space: AtomicBool,
 }
 
 impl OnDelivered {
@@ -340,6 +340,7 @@ impl OnDelivered {
             waits_forever,
             is_urgent,
             may_use_reserve: false.into(),
+            lacks_space: false.into(),
         })
     }
 
@@ -372,7 +373,13 @@ impl OnDelivered {
 
 impl Drop for OnDelivered {
     fn drop(&mut self) {
-        let outcome = if self.has_failed.load(Ordering::Acquire) { Outcome::Full } else { Outcome::Done };
+        let outcome = if self.has_failed.load(Ordering::Acquire) {
+            Outcome::Full
+        } else if self.lacks_space.load(Ordering::Acquire) {
+            Outcome::FullThere
+        } else {
+            Outcome::Done
+        };
         if let Some(done) = self.done.get_mut().take() {
             done(outcome);
         }

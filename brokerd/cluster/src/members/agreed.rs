@@ -146,6 +146,7 @@ impl Core {
     }
 
     fn take_queue(&self, peer: &Peer) -> Vec<Outbound> {
+        self.forget_unstored_if_drained(peer);
         let (left, is_relieved) = self.hot.with_queue(peer.slot, |queue| {
             self.hot.set_up(peer.slot, false);
             self.hot.set_failing_over(peer.slot, false);

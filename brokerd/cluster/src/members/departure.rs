@@ -75,7 +75,7 @@ impl Core {
     }
 
     /// Sessions that move take along the messages that their node could not store.
-    fn forget_unstored_if_drained(&self, peer: &Peer) {
+    pub(super) fn forget_unstored_if_drained(&self, peer: &Peer) {
         let (Some(number), _) = self.hot.with_queue(peer.slot, |queue| queue.last_unstored()) else { return };
         let status = peer.status.lock().clone();
         if status.list.has_stopped_empty(&peer.name, status.generation) {

@@ -14,6 +14,7 @@ use super::liveness::PeerStatus;
 use super::roster::SessionPresence;
 use crate::links::fence::LinkPermits;
 use crate::links::requests::PendingRequests;
+use crate::messages::marks::Mqtt3Allowance;
 use crate::messages::received::ReceivedFrames;
 use crate::routes::lease::Lease;
 use crate::routes::lease_poll::LeasePoll;
@@ -41,6 +42,7 @@ pub(crate) struct Peer {
     pub(crate) redial: Notify,
     /// The peer could not store a part of its backlog. Wakes the task that waits for it to do so.
     pub(crate) refused_backlog: Notify,
+    pub(crate) mqtt3_allowance: Mqtt3Allowance,
     pub(crate) roster_changed: Notify,
     /// The peer has been silent for almost `cluster.peer_timeout`. Wakes the readers of its control links.
     pub(crate) fell_silent: Notify,
@@ -97,6 +99,7 @@ impl Peer {
             rows_applied: Notify::new(),
             redial: Notify::new(),
             refused_backlog: Notify::new(),
+            mqtt3_allowance: Mqtt3Allowance::default(),
             roster_changed: Notify::new(),
             fell_silent: Notify::new(),
             has_hung_up: AtomicBool::new(false),

@@ -12,10 +12,6 @@ use mqtt::message::SharedMessage;
 use mqtt::{Message, MessageId, Qos, Time, codec, topic};
 use proto::peer;
 
-/// The `epoch` of the first message in a frame whose publishers have their acknowledgements already. `Forward` cannot
-/// grow, and no version reads that field otherwise.
-pub(crate) const BACKLOG_MARK: u64 = u64::MAX;
-
 /// Why a message must not reach clients.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadMessage {

@@ -10,8 +10,9 @@ use super::queue::{Queue, ReleaseOutcome, SentFrame, cost};
 
 #[derive(Debug, Default)]
 pub(super) struct Kept {
-    /// Frames of a backlog that the peer has only in memory, in the order of its answers.
+    /// Frames that the peer has only in memory, in the order of its answers.
     unstored: Vec<SentFrame>,
+    unstored_bytes: usize,
     /// With a shared store: messages for the other side of a partition.
     pub(super) parked: ParkedMessages,
 }
@@ -24,10 +25,16 @@ pub(super) struct ParkedMessages {
 
 /// Whether a message must arrive, although no publisher would repeat it.
 pub(crate) fn is_unrepeatable(outbound: &Outbound) -> bool {
-    TicketKind::of(outbound.ticket) != TicketKind::Refusable && outbound.message.qos != Qos::AtMostOnce
+    matches!(TicketKind::of(outbound.ticket), TicketKind::Accepted | TicketKind::Backlog)
+        && outbound.message.qos != Qos::AtMostOnce
 }
 
 impl Kept {
+    fn add_unstored(&mut self, frame: SentFrame) {
+        self.unstored_bytes += frame.bytes;
+        self.unstored.push(frame);
+    }
+
     pub(super) fn messages(&self) -> impl Iterator<Item = &Outbound> {
         self.unstored.iter().flat_map(|frame| &frame.messages).chain(&self.parked.messages)
     }
@@ -39,9 +46,18 @@ impl Queue {
     pub(crate) fn keep_unstored(&mut self, frames: Vec<SentFrame>) {
         for mut frame in frames {
             if frame.is_backlog {
-                self.kept.unstored.push(frame);
+                self.kept.add_unstored(frame);
             } else {
                 self.push_backlog(&mut frame.messages);
+            }
+        }
+    }
+
+    /// Takes [`super::queue::AckOutcome::copies`]. Beyond `limit` bytes, only the peer has these messages.
+    pub(crate) fn keep_copies(&mut self, frames: Vec<SentFrame>, limit: usize) {
+        for frame in frames {
+            if self.kept.unstored_bytes + frame.bytes <= limit {
+                self.kept.add_unstored(frame);
             }
         }
     }
@@ -62,17 +78,15 @@ impl Queue {
     /// The peer no longer needs this frame, and those that it refused earlier.
     pub(crate) fn forget_unstored(&mut self, number: u64) {
         if let Some(place) = self.kept.unstored.iter().position(|frame| frame.number == number) {
-            self.kept.unstored.drain(..=place);
+            self.kept.unstored_bytes -= self.kept.unstored.drain(..=place).map(|frame| frame.bytes).sum::<usize>();
         }
     }
 
     /// The peer is down, so the frames count as unacknowledged again. Only a new process gets them once more.
     pub(super) fn requeue_unstored(&mut self) {
         self.sent.retain(|frame| !frame.is_done);
-        for frame in self.kept.unstored.drain(..) {
-            self.bytes += frame.bytes;
-            self.sent.push_back(frame);
-        }
+        self.bytes += std::mem::take(&mut self.kept.unstored_bytes);
+        self.sent.extend(self.kept.unstored.drain(..));
         self.sent.make_contiguous().sort_by_key(|frame| frame.number);
     }
 

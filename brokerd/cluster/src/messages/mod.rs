@@ -8,6 +8,7 @@ pub(super) mod held;
 pub(super) mod hot;
 pub(super) mod inbound;
 pub(super) mod kept;
+pub(super) mod marks;
 pub(super) mod partition_log;
 pub(super) mod queue;
 pub(super) mod received;

@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, VecDeque};
 use brokerd_base::internal::TicketKind;
 use brokerd_base::router::{Outbound, Outcome, Share, Ticket};
 use mqtt::Qos;
+use proto::peer::ForwardAck;
 use proto::peer::forward_refused::Why;
-use proto::peer::{ForwardAck, ForwardRefused};
 
 use super::batching::Batching;
 use super::kept::{Kept, is_unrepeatable};
+use super::marks;
 
 const MAX_FRAME_MESSAGES: usize = 512;
 /// A frame with this many bytes takes no further message.
@@ -75,6 +76,8 @@ pub(crate) struct AckOutcome {
     pub(crate) in_doubt: Vec<Outbound>,
     /// Refused messages whose publishers have their acknowledgements already.
     pub(crate) unstored: Vec<SentFrame>,
+    /// Copies of marked messages that the peer has kept, but perhaps only in memory.
+    pub(crate) copies: Vec<SentFrame>,
     /// Copies of the refused messages that nobody would repeat, for plain subscribers.
     pub(crate) refused: Vec<Outbound>,
 }
@@ -218,8 +221,7 @@ impl Queue {
     /// Removes the acknowledged frames and reports accepted and refused messages.
     pub(crate) fn on_ack(&mut self, ack: &ForwardAck) -> AckOutcome {
         let (mut acked, doubted) = (AckOutcome::default(), self.in_doubt_to);
-        let outcome = |one: &ForwardRefused| if one.why() == Why::Full { Outcome::FullThere } else { Outcome::Full };
-        let refused = ack.refused.iter().map(|one| ((one.number, one.index), outcome(one))).collect();
+        let refused = ack.refused.iter().map(|one| ((one.number, one.index), one.why)).collect();
         let upper = self.sent.partition_point(|sent| sent.number <= ack.up_to);
         for sent in self.sent.range_mut(..upper) {
             self.bytes -= settle_frame(sent, &refused, doubted, &mut acked);
@@ -235,6 +237,7 @@ impl Queue {
 
     /// Empties the queue of a failed peer. Returns all unacknowledged messages in order, without QoS 0.
     pub(crate) fn take(&mut self) -> Vec<Outbound> {
+        self.requeue_unstored();
         let mark = self.position();
         let sent = self.sent.drain(..).filter(|sent| !sent.is_done).flat_map(|sent| sent.messages);
         let left = sent.chain(self.waiting.drain(..)).filter(|outbound| !may_drop(outbound));
@@ -313,7 +316,7 @@ fn group_name_bytes(outbound: &Outbound) -> usize {
 /// Settles a frame once and returns the bytes freed. `refused` has frame numbers and positions in the frame.
 fn settle_frame(
     sent: &mut SentFrame,
-    refused: &BTreeMap<(u64, u32), Outcome>,
+    refused: &BTreeMap<(u64, u32), i32>,
     doubted: u64,
     acked: &mut AckOutcome,
 ) -> usize {
@@ -321,15 +324,31 @@ fn settle_frame(
         return 0;
     }
     let mut unstored = Vec::new();
+    let mut copies = Vec::new();
     for (index, mut outbound) in (0..).zip(std::mem::take(&mut sent.messages)) {
-        let outcome = refused.get(&(sent.number, index)).copied().unwrap_or(Outcome::Done);
+        let why = refused.get(&(sent.number, index)).copied();
+        let mut outcome = match why {
+            None => Outcome::Done,
+            Some(why) if why == Why::Full as i32 || why == marks::FULL_BUT_KEPT => Outcome::FullThere,
+            Some(_) => Outcome::Full,
+        };
         if outcome != Outcome::Done
             && is_unrepeatable(&outbound)
             && outbound.share.as_ref().is_none_or(|it| !it.only_groups)
         {
             acked.refused.push(Outbound { ticket: None, share: None, ..outbound.clone() });
         }
-        if outcome != Outcome::Done
+        if why.is_some_and(|why| peer_has_kept(&outbound, why)) {
+            let copy = Outbound { ticket: None, ..outbound.clone() };
+            if sent.is_backlog {
+                unstored.push(copy)
+            } else {
+                copies.push(copy)
+            }
+            if outcome == Outcome::FullThere {
+                outcome = Outcome::Done;
+            }
+        } else if outcome != Outcome::Done
             && outbound.message.qos != Qos::AtMostOnce
             && (outbound.ticket.is_none() || is_redirected_backlog(&outbound))
         {
@@ -346,11 +365,26 @@ fn settle_frame(
             acked.settled.push((ticket, outcome));
         }
     }
-    if !unstored.is_empty() {
-        let bytes = unstored.iter().map(cost).sum();
-        acked.unstored.push(SentFrame { messages: unstored, bytes, is_done: false, ..*sent });
+    if sent.is_backlog {
+        unstored.append(&mut copies); // a frame is kept only once
+    }
+    for (messages, frames) in [(unstored, &mut acked.unstored), (copies, &mut acked.copies)] {
+        if !messages.is_empty() {
+            let bytes = messages.iter().map(cost).sum();
+            frames.push(SentFrame { messages, bytes, is_done: false, ..*sent });
+        }
     }
     sent.bytes
+}
+
+/// Whether the peer has a message although it has refused its frame. A job that moves stays with its sender instead.
+fn peer_has_kept(outbound: &Outbound, why: i32) -> bool {
+    match TicketKind::of(outbound.ticket) {
+        _ if outbound.message.qos == Qos::AtMostOnce => false,
+        TicketKind::Accepted => marks::of(outbound) == marks::UNREPEATABLE,
+        TicketKind::Mqtt3 => why == marks::FULL_BUT_KEPT,
+        _ => false,
+    }
 }
 
 #[cfg(test)]
@@ -359,6 +393,7 @@ mod tests {
     use std::sync::Arc;
 
     use mqtt::Message;
+    use proto::peer::ForwardRefused;
 
     use super::*;
 

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use proto::peer::forward_refused::Why;
 use proto::peer::{ForwardAck, ForwardRefused};
 
 /// Limit for messages whose refusal was reported, kept to repeat the report on a new link.
@@ -24,7 +23,7 @@ pub(crate) struct ReceivedFrames {
     acked_up_to: u64,
     /// Refused frames, with their number of messages and the reason: the latest reported frames, then all unreported
     /// ones.
-    refused: VecDeque<(u64, usize, Why)>,
+    refused: VecDeque<(u64, usize, i32)>,
     unacked_refused: usize,
     refused_messages: usize,
 }
@@ -50,11 +49,11 @@ impl ReceivedFrames {
         true
     }
 
-    pub(crate) fn refuse(&mut self, generation: u64, number: u64, count: usize, why: Why) {
+    pub(crate) fn refuse(&mut self, generation: u64, number: u64, count: usize, why: impl Into<i32>) {
         if generation != self.generation {
             return;
         }
-        self.refused.push_back((number, count, why));
+        self.refused.push_back((number, count, why.into()));
         self.unacked_refused += 1;
         self.refused_messages += count;
         while self.refused_messages > MAX_REFUSED && self.refused.len() > self.unacked_refused {
@@ -97,7 +96,7 @@ impl ReceivedFrames {
             if refused.len() >= MAX_REFUSED_PER_ACK {
                 break;
             }
-            let one = |index| ForwardRefused { number, index, why: why.into() };
+            let one = |index| ForwardRefused { number, index, why };
             refused.extend((0..u32::try_from(count).unwrap_or(u32::MAX)).map(one));
             frames.push(number);
         }
@@ -121,6 +120,7 @@ impl ReceivedFrames {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use prost::Message;
+    use proto::peer::forward_refused::Why;
 
     use super::*;
     use crate::links::frames::MAX_CONTROL_FRAME;

@@ -248,12 +248,12 @@ pub(crate) fn on_lease_response(core: &Core, peer: &Peer, answer: &proto::peer::
 
 fn on_forward_ack(core: &Core, peer: &Peer, ack: &ForwardAck) {
     let (acked, is_relieved) = core.hot.with_queue(peer.slot, |queue| queue.on_ack(ack));
-    let AckOutcome { settled, in_doubt, unstored, refused } = acked;
+    let AckOutcome { settled, in_doubt, unstored, copies, refused } = acked;
     if core.parts.sessions_move {
         core.hold_orphans(&peer.name, refused); // the peer may have no link to the new node of a session
     }
-    if !unstored.is_empty() {
-        super::unstored::keep(core, peer, unstored);
+    if !unstored.is_empty() || !copies.is_empty() {
+        super::unstored::keep(core, peer, unstored, copies);
     }
     core.parts.counters.count_many(Counter::MessagesForwardAcked, (settled.len() + in_doubt.len()) as u64);
     core.hold_orphans(&peer.name, in_doubt);

@@ -19,8 +19,8 @@ use crate::links::Writer;
 use crate::members::core::Core;
 use crate::members::partitions;
 use crate::messages::batching::SendTime;
-use crate::messages::inbound;
 use crate::messages::queue::{Batch, Queue, ReleaseOutcome};
+use crate::messages::{inbound, marks};
 use crate::routes::coalesce;
 
 /// Reports settled tickets to their workers, with one call for each worker.
@@ -108,13 +108,14 @@ impl Core {
             return Ok(true);
         };
         let mut messages = inbound::encode(&queued, self.time());
-        for (message, Outbound { share, .. }) in messages.iter_mut().zip(&queued) {
-            if let Some(share) = share.as_ref().filter(|share| !share.flooded.is_empty()) {
+        for (message, outbound) in messages.iter_mut().zip(&queued) {
+            message.epoch = marks::of(outbound);
+            if let Some(share) = outbound.share.as_ref().filter(|share| !share.flooded.is_empty()) {
                 self.encode_flooded_peers(peer, share.flooded, message);
             }
         }
         if let Some(first) = messages.first_mut().filter(|_| is_backlog) {
-            first.epoch = inbound::BACKLOG_MARK;
+            first.epoch = marks::BACKLOG;
         }
         writer.push(self.parts.clock.now(), Body::Forward(proto::peer::Forward { number, ack, messages, may_wait }))?;
         Ok(is_last)

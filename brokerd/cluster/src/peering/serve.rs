@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use brokerd_base::internal::allow_reserve;
 use brokerd_base::registry::{ClusterRegistry, is_sent_once, is_will};
-use brokerd_base::router::OnDelivered;
+use brokerd_base::router::{OnDelivered, Outcome};
 use counters::internal::Counter;
 use parking_lot::Mutex;
 use proto::peer::forward_refused::Why;
@@ -28,7 +28,7 @@ use crate::links::requests::MAX_IN_FLIGHT;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
 use crate::messages::inbound::{LocalContext, ReceivedMessage};
-use crate::messages::{inbound, replica};
+use crate::messages::{inbound, marks, replica};
 use crate::routes::RouteFeed;
 
 const OUTBOX_CAPACITY: usize = MAX_IN_FLIGHT + 64;
@@ -269,11 +269,15 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     }
     core.parts.counters.count_many(Counter::MessagesForwardReceived, forward.messages.len() as u64);
     let now = core.time();
+    let keeps_mqtt3 = keeps_mqtt3_messages(core, peer, forward);
     let mut messages = Vec::with_capacity(forward.messages.len());
     for sent in &forward.messages {
         match inbound::decode(sent, now) {
             Ok(message) if is_duplicate(core, &message, sent) => {}
-            Ok(message) => {
+            Ok(mut message) => {
+                if sent.epoch == marks::UNREPEATABLE || sent.epoch == marks::MQTT3 && keeps_mqtt3 {
+                    mqtt::internal::mark_unrepeatable(&mut message);
+                }
                 let message = Arc::new(message);
                 if is_will(message.id) && !sent.only_groups && sent.hops == 0 {
                     core.hold_will(&message);
@@ -291,13 +295,16 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     }
     let (number, carried_out) = (forward.number, peer.clone());
     let is_wanted = forward.ack;
-    let (count, keeper) = (forward.messages.len(), core.replica.keeper.clone());
+    let count = forward.messages.len();
     let done = OnDelivered::new(move |outcome| {
         if is_wanted {
             let mut received = carried_out.received.lock();
             if outcome.is_refusal() {
-                let is_full = keeper.as_ref().is_some_and(|keeper| keeper.is_full());
-                let why = if is_full { Why::Full } else { Why::StoreDown };
+                let why = match outcome {
+                    Outcome::FullThere if keeps_mqtt3 => marks::FULL_BUT_KEPT,
+                    Outcome::FullThere => Why::Full.into(),
+                    _ => Why::StoreDown.into(),
+                };
                 received.refuse(generation, number, count, why);
             }
             received.mark_done(generation, number);
@@ -308,7 +315,7 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     if forward.may_wait {
         done.allow_delay();
     }
-    if forward.messages.first().is_some_and(|first| first.epoch == inbound::BACKLOG_MARK) {
+    if forward.messages.first().is_some_and(|first| first.epoch == marks::BACKLOG) {
         allow_reserve(&done);
     }
     // Retain before delivery, so that later subscribers find the message (cluster-traps 15).
@@ -322,6 +329,14 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
         up: core.hot.up_peers(),
     };
     inbound::deliver(&messages, &here, |sent| core.other_flooded_peers(sent), &done);
+}
+
+/// A full disk takes as much from the MQTT 3 publishers of a peer as that peer would queue if this node were down. A shared
+/// store takes nothing, because it is full for that peer too.
+fn keeps_mqtt3_messages(core: &Core, peer: &Peer, forward: &Forward) -> bool {
+    let Some(store) = core.replica.keeper.as_ref().filter(|_| !core.parts.sessions_move) else { return false };
+    forward.messages.iter().any(|sent| sent.epoch == marks::MQTT3)
+        && peer.mqtt3_allowance.admit(&forward.messages, store.is_full(), core.parts.settings.away_queue)
 }
 
 /// Whether this node has already seen a will (cluster-traps 13). The will's node may have seemed dead and sent it too.

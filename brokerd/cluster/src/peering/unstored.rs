@@ -1,4 +1,4 @@
-//! Keeps a backlog that a peer could not store, until the peer confirms that a restart would no longer lose it.
+//! Keeps accepted messages that a peer could not store, until the peer confirms that a restart would no longer lose them.
 //! docs/contributing/decisions/0071-a-backlog-stays-with-its-sender-until-it-is-stored.md
 
 use std::time::Duration;
@@ -15,11 +15,13 @@ use crate::messages::queue::SentFrame;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) fn keep(core: &Core, peer: &Peer, frames: Vec<SentFrame>) {
-    if !partitions::has_only_own_store(core) {
+pub(super) fn keep(core: &Core, peer: &Peer, frames: Vec<SentFrame>, copies: Vec<SentFrame>) {
+    if core.parts.sessions_move {
         let lost = frames.iter().map(|frame| frame.messages.len() as u64).sum();
         core.parts.counters.count_many(Counter::StoreRefused, lost);
-        if let Some(count) = core.refused_backlog_log.record() {
+        if lost > 0
+            && let Some(count) = core.refused_backlog_log.record()
+        {
             tracing::error!(count, peer = %peer.name, lost, "a peer could not store acknowledged messages: check its store");
         }
         return;
@@ -27,7 +29,11 @@ pub(super) fn keep(core: &Core, peer: &Peer, frames: Vec<SentFrame>) {
     if let Some(count) = core.refused_backlog_log.record() {
         tracing::warn!(count, peer = %peer.name, "keeping messages that a peer cannot store yet: check its disk");
     }
-    core.hot.with_queue(peer.slot, |queue| queue.keep_unstored(frames));
+    core.hot.with_queue(peer.slot, |queue| {
+        queue.keep_unstored(frames);
+        // A backlog may have taken one `cluster.offline_queue` already.
+        queue.keep_copies(copies, core.parts.settings.away_queue.saturating_mul(2));
+    });
     core.hot.queue_notify(peer.slot).notify_one();
     peer.refused_backlog.notify_one();
 }

@@ -105,7 +105,7 @@ pub(crate) struct AckToken(pub(crate) u64);
 /// What waits for confirmations by peers, workers or the store.
 pub(crate) enum ConfirmWaiter {
     /// A client's publication.
-    Routed { session: SessionHandle, token: AckToken, since: Instant },
+    Routed { session: SessionHandle, token: AckToken, since: Instant, is_mqtt3: bool },
     /// A delayed message or will of this size.
     Detached { id: MessageId, size: usize },
     /// An operator's message. The sender gets whether all receivers have confirmed it.
@@ -127,6 +127,8 @@ impl ConfirmWaiter {
         match self {
             Self::Detached { .. } | Self::Redispatched(None) => TicketKind::Accepted,
             Self::Redispatched(Some(done)) if may_use_reserve(done) => TicketKind::Backlog,
+            Self::Routed { is_mqtt3: true, .. } => TicketKind::Mqtt3,
+            Self::Outbox { ticket, .. } => TicketKind::of(*ticket),
             _ => TicketKind::Refusable,
         }
     }

@@ -4,7 +4,7 @@ use super::disk::space::DiskSpace;
 use super::engine::Engine;
 use crate::backend::Claim;
 use crate::op::{Body, Entry, Op};
-use crate::reserve::{added_bytes, is_deletion, may_use_reserve, may_use_whole_reserve};
+use crate::reserve::{added_bytes, adds_only_unrepeatable, is_deletion, may_use_reserve, may_use_whole_reserve};
 
 /// About the rows of a new session, without the three copies of its client id.
 const SESSION_BYTES: usize = 256;
@@ -49,6 +49,9 @@ impl<'a> Admission<'a> {
         };
         if ops.iter().all(is_small) {
             return space.admit_to_reserve(bytes);
+        }
+        if adds_only_unrepeatable(ops) {
+            return self.admitted + bytes <= space.commit_budget();
         }
         may_use_reserve(ops) && self.admitted + bytes <= space.budget_with_half_of_reserve()
     }

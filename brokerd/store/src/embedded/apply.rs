@@ -35,6 +35,8 @@ struct Commit<'a, E: Engine> {
     /// Sessions that this commit renames, with their new client ids. Reads from the engine still see the old ones.
     renamed: Vec<(Sid, Box<str>)>,
     scratch: Vec<u8>,
+    /// Whether this batch or an earlier one lacks space.
+    has_refused: bool,
 }
 
 impl<E: Engine> Embedded<E> {
@@ -52,6 +54,7 @@ impl<E: Engine> Embedded<E> {
             retained: HashMap::default(),
             renamed: Vec::new(),
             scratch: Vec::new(),
+            has_refused: false,
         };
         let outcomes = batches.iter().map(|ops| commit.add(ops, admission.admit(ops))).collect::<Result<_, _>>()?;
         let batch = commit.finish();
@@ -66,6 +69,7 @@ impl<E: Engine> Commit<'_, E> {
         let is_refused = |live: &MemIndex, (sid, epoch)| live.owners.get(&sid).is_none_or(|owner| owner.epoch > epoch);
         let is_unreceived = cancels_receipt(ops, |op| op.owner().is_some_and(|owner| is_refused(self.index, owner)));
         let mut outcome = Outcome { is_unreceived, ..Outcome::default() };
+        self.has_refused |= !has_room;
         for op in ops {
             if let Some(owner) = op.owner().filter(|owner| is_refused(self.index, *owner)) {
                 outcome.fenced.push(owner.0);
@@ -79,7 +83,8 @@ impl<E: Engine> Commit<'_, E> {
                 continue;
             }
             // These notes would hide the replay of the refused messages.
-            if !has_room && matches!(op, Op::PutNote(note) if matches!(**note, Note::Watermark(..) | Note::Receipt(..)))
+            if self.has_refused && op.is_watermark()
+                || !has_room && matches!(op, Op::PutNote(note) if matches!(**note, Note::Receipt(..)))
             {
                 continue;
             }

@@ -172,6 +172,11 @@ impl Backend for ReopeningDisk {
         self.space.budget_with_half_of_reserve()
     }
 
+    fn space_with_reserve(&self) -> u64 {
+        self.space.refresh();
+        self.space.commit_budget()
+    }
+
     fn copies(&self) -> Option<&Arc<Outgoing>> {
         Some(&self.outgoing)
     }

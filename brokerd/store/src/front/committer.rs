@@ -45,11 +45,14 @@ pub(super) struct Committer {
     pub(super) fatal: Option<StoreError>,
     /// Whether the last maintenance step failed. The failure was already logged.
     cleanup_failed: bool,
+    /// A shared store has no overflow, because other nodes would not see it.
+    is_shared: bool,
 }
 
 impl Committer {
     pub(super) fn new(queue: Arc<Queue>, backend: Arc<dyn Backend>, settings: Settings) -> Self {
-        Self { queue, backend, settings, fatal: None, cleanup_failed: false }
+        let is_shared = backend.caps().is_shared;
+        Self { queue, backend, settings, fatal: None, cleanup_failed: false, is_shared }
     }
 
     pub(super) async fn run(mut self) {
@@ -145,6 +148,7 @@ impl Committer {
                     self.reply(result, answer);
                 }
                 Work::Flush(answer) => {
+                    while self.has_overflow() && Box::pin(self.write_overflow()).await {}
                     let is_durable = self.settings.commit != Commit::None;
                     let result = self.call_backend(|| self.backend.apply(&[&[]], is_durable)).await;
                     self.reply(result.map(drop), answer);
@@ -187,9 +191,13 @@ impl Committer {
         let _ = answer.send(result); // the caller may have gone
     }
 
-    async fn commit(&mut self, group: Vec<Batch>) {
+    async fn commit(&mut self, mut group: Vec<Batch>) {
         if group.is_empty() {
             return;
+        }
+        if self.has_overflow() {
+            // After a crash, these notes would hide the replay of the unwritten messages.
+            group.iter_mut().for_each(|batch| batch.ops.retain(|op| !op.is_watermark()));
         }
         let ops: Vec<&[Op]> = group.iter().map(|batch| &*batch.ops).collect();
         let result = self.apply(&ops).await;
@@ -199,7 +207,9 @@ impl Committer {
                 for batch in group {
                     let outcome = outcomes.next().unwrap_or_default();
                     self.count_outcome(&outcome);
-                    self.queue.overflow.lock().on_commit(&batch.ops, &outcome);
+                    if !self.is_shared {
+                        self.queue.overflow.lock().on_commit(&batch.ops, &outcome);
+                    }
                     let done = batch.done;
                     match self.backend.copies() {
                         Some(copies) => {
@@ -226,12 +236,12 @@ impl Committer {
 
     /// Returns whether there was space for some entries.
     async fn write_overflow(&mut self) -> bool {
-        let space = self.backend.space_for_due_messages();
+        let space = self.backend.space_with_reserve();
         let mut ops = self.queue.overflow.lock().next_page(space);
         if ops.is_empty() {
             return false;
         }
-        ops.push(Op::use_reserve());
+        ops.push(Op::use_whole_reserve());
         let is_written = self.apply(&[&ops]).await.is_ok_and(|outcomes| outcomes.iter().all(|one| !one.is_full));
         if is_written {
             let _no_readers = self.queue.overflow_readers.write().await;

@@ -1,5 +1,5 @@
-//! Queue entries that a full disk has refused, although their publishers have their acknowledgements. They stay in
-//! memory until there is space, and reads include them.
+//! Queue entries and retained messages that a full disk has refused, although nobody would send them again. They stay in
+//! memory until there is space, and reads of queues include them.
 //! docs/contributing/decisions/0071-a-backlog-stays-with-its-sender-until-it-is-stored.md
 
 use std::collections::BTreeMap;
@@ -13,6 +13,7 @@ use super::Store;
 use crate::backend::{SessionHead, Stored, Waiting};
 use crate::op::{Body, Op, Outcome};
 use crate::record::Sid;
+use crate::reserve::Unrepeatable;
 
 /// No delayed message has this id, so its deletion changes nothing.
 const OVERFLOW_MARK: MessageId = MessageId { origin: 0, worker: 3, sequence: 0 };
@@ -20,14 +21,14 @@ const OVERFLOW_MARK: MessageId = MessageId { origin: 0, worker: 3, sequence: 0 }
 const PAGE_ENTRIES: usize = 1_024;
 const PAGE_BYTES: u64 = 1 << 20;
 
-/// Keeps the entries of its batch in memory if the store is full. The batch still counts as refused. Only for a store
-/// that is neither shared nor replicated.
+/// Keeps all entries of its batch in memory if the store is full, and not only the unrepeatable ones. The batch still
+/// counts as refused. A shared store ignores this.
 #[must_use]
 pub const fn allow_overflow() -> Op {
     Op::DropDelayed(OVERFLOW_MARK)
 }
 
-/// Whether the end of this process would lose entries of [`allow_overflow`].
+/// Whether the end of this process would lose accepted messages.
 #[must_use]
 pub fn has_overflow(store: &Store) -> bool {
     !store.queue.overflow.lock().is_empty()
@@ -39,11 +40,15 @@ struct UnwrittenEntry {
 }
 
 #[derive(Default)]
-pub(super) struct Overflow(BTreeMap<(Sid, u64), UnwrittenEntry>);
+pub(super) struct Overflow {
+    entries: BTreeMap<(Sid, u64), UnwrittenEntry>,
+    /// The last change of each topic.
+    retained: BTreeMap<Box<str>, Op>,
+}
 
 impl Overflow {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.entries.is_empty() && self.retained.is_empty()
     }
 
     /// Follows a batch that the backend has answered.
@@ -56,11 +61,18 @@ impl Overflow {
 
     #[cold]
     fn apply(&mut self, ops: &[Op], outcome: &Outcome) {
-        let must_keep = outcome.is_full && ops.iter().any(|op| matches!(op, Op::DropDelayed(OVERFLOW_MARK)));
+        let keeps_all = ops.iter().any(|op| matches!(op, Op::DropDelayed(OVERFLOW_MARK)));
+        let unrepeatable = Unrepeatable::in_batch(ops);
         let mut bodies = HashMap::default();
         let mut kept = 0;
         for op in ops.iter().filter(|op| op.owner().is_none_or(|(sid, _)| !outcome.fenced.contains(&sid))) {
+            let must_keep = outcome.is_full && (keeps_all || unrepeatable.contains(op));
             match op {
+                Op::PutRetained { topic, message: Some(_), .. } if must_keep => {
+                    self.retained.insert(topic.clone(), op.clone());
+                }
+                Op::PutRetained { message: Some(_), .. } if outcome.is_full => {}
+                Op::PutRetained { topic, .. } | Op::DropRetained { topic, .. } => _ = self.retained.remove(topic),
                 Op::PutMessage(id, message) if must_keep => _ = bodies.insert(id, message),
                 Op::Enqueue { sid, seq, entry, .. } if must_keep => {
                     let message = match &entry.body {
@@ -69,13 +81,13 @@ impl Overflow {
                     };
                     let Some(message) = message.cloned() else { continue };
                     let stored = Stored { seq: *seq, entry: entry.clone(), message };
-                    self.0.insert((*sid, *seq), UnwrittenEntry { stored, packet_id: None });
+                    self.entries.insert((*sid, *seq), UnwrittenEntry { stored, packet_id: None });
                     kept += 1;
                 }
                 Op::Sent { sid, seq, packet_id, .. } => {
-                    self.0.entry((*sid, *seq)).and_modify(|entry| entry.packet_id = Some(*packet_id));
+                    self.entries.entry((*sid, *seq)).and_modify(|entry| entry.packet_id = Some(*packet_id));
                 }
-                Op::Ack { sid, seq, .. } | Op::Released { sid, seq, .. } => _ = self.0.remove(&(*sid, *seq)),
+                Op::Ack { sid, seq, .. } | Op::Released { sid, seq, .. } => _ = self.entries.remove(&(*sid, *seq)),
                 Op::AckRange { sid, first, last, .. } => self.remove((*sid, *first)..=(*sid, *last)),
                 Op::DropSession { sid, .. } => self.remove((*sid, 0)..=(*sid, u64::MAX)),
                 _ => {}
@@ -85,7 +97,7 @@ impl Overflow {
     }
 
     fn remove(&mut self, keys: RangeInclusive<(Sid, u64)>) {
-        self.0.extract_if(keys, |_, _| true).for_each(drop);
+        self.entries.extract_if(keys, |_, _| true).for_each(drop);
     }
 
     /// The changes that store the first entries in up to `space` bytes.
@@ -93,7 +105,7 @@ impl Overflow {
         let mut ops = Vec::new();
         let mut bodies = HashSet::default();
         let mut bytes = 0;
-        for (&(sid, seq), UnwrittenEntry { stored, .. }) in self.0.iter().take(PAGE_ENTRIES) {
+        for (&(sid, seq), UnwrittenEntry { stored, .. }) in self.entries.iter().take(PAGE_ENTRIES) {
             bytes += (stored.message.heap_size() + 2 * size_of::<Op>()) as u64;
             if bytes > space || bytes > PAGE_BYTES && !ops.is_empty() {
                 break;
@@ -106,19 +118,28 @@ impl Overflow {
             // The entry has passed the check of its epoch, and the client may have reconnected since.
             ops.push(Op::Enqueue { sid, epoch: u64::MAX, seq, entry: stored.entry.clone() });
         }
+        for op in self.retained.values().take(PAGE_ENTRIES) {
+            bytes += op.size() as u64;
+            if bytes > space || bytes > PAGE_BYTES && !ops.is_empty() {
+                break;
+            }
+            ops.push(op.clone());
+        }
         ops
     }
 
     pub(super) fn on_written(&mut self, page: &[Op]) {
         for op in page {
-            if let Op::Enqueue { sid, seq, .. } = op {
-                self.0.remove(&(*sid, *seq));
+            match op {
+                Op::Enqueue { sid, seq, .. } => _ = self.entries.remove(&(*sid, *seq)),
+                Op::PutRetained { topic, .. } => _ = self.retained.remove(topic),
+                _ => {}
             }
         }
     }
 
     fn entries(&self, sid: Sid, after: u64) -> impl Iterator<Item = &UnwrittenEntry> {
-        self.0.range((Bound::Excluded((sid, after)), Bound::Included((sid, u64::MAX)))).map(|(_, entry)| entry)
+        self.entries.range((Bound::Excluded((sid, after)), Bound::Included((sid, u64::MAX)))).map(|(_, entry)| entry)
     }
 
     pub(super) fn fetch(&self, sid: Sid, after: u64, max_n: usize) -> Vec<Stored> {

@@ -10,6 +10,7 @@ use super::rows;
 use crate::format;
 use crate::op::{Body, Entry, Op};
 use crate::record::Sid;
+use crate::reserve::Unrepeatable;
 
 /// The limit of changes in a call, because the server does nothing else meanwhile. An indivisible part may have more,
 /// and is then a separate call.
@@ -100,12 +101,12 @@ impl<'a> ScriptCall<'a> {
         self.parts.iter().flat_map(|part| &part.ops).any(|op| op.grows())
     }
 
-    /// Removes changes that need memory from the batches that are not admitted, and returns their batches.
-    pub(super) fn drop_additions(&mut self, admitted: &[bool]) -> Vec<usize> {
+    /// Removes the repeatable additions from the batches that are not admitted, and returns their batches.
+    pub(super) fn drop_additions(&mut self, admitted: &[bool], unrepeatable: &[Unrepeatable]) -> Vec<usize> {
         let mut short = Vec::new();
         for part in self.parts.iter_mut().filter(|part| !admitted[part.batch]) {
             let all = part.ops.len();
-            part.ops.retain(|op| !op.grows());
+            part.ops.retain(|op| !op.grows() || unrepeatable[part.batch].contains(op));
             if part.ops.len() < all {
                 short.push(part.batch);
             }

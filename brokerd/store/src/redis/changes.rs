@@ -16,6 +16,7 @@ use crate::backend::Expired;
 use crate::error::StoreError;
 use crate::op::{Op, Outcome};
 use crate::record::UnixMillis;
+use crate::reserve::Unrepeatable;
 
 /// Entries of ended sessions that one call removes.
 const SWEEP_LIMIT: usize = 500;
@@ -50,10 +51,13 @@ impl Server {
         self.record_outcomes(&calls[..done], answers, &mut outcomes)?;
         if done < calls.len() {
             let admitted = self.measure_memory(&open).await?.admit(batches);
+            let unrepeatable: Vec<_> = batches.iter().map(|ops| Unrepeatable::in_batch(ops)).collect();
             self.is_full.store(true, Relaxed);
             // Repeat all later calls too, although some may have succeeded, to keep the order of the batches.
             for call in &mut calls[done..] {
-                call.drop_additions(&admitted).into_iter().for_each(|batch| outcomes[batch].is_full = true);
+                call.drop_additions(&admitted, &unrepeatable)
+                    .into_iter()
+                    .for_each(|batch| outcomes[batch].is_full = true);
             }
             let answers = self.send(&open, Script::ApplyWhenFull, &calls[done..]).await?;
             self.record_outcomes(&calls[done..], answers, &mut outcomes)?;

@@ -2,7 +2,7 @@
 
 use super::guarantees::info_number;
 use crate::op::Op;
-use crate::reserve::{added_bytes, has_delayed_message, may_use_reserve, may_use_whole_reserve};
+use crate::reserve::{added_bytes, may_use_reserve, may_use_whole_reserve};
 
 const MIN_RESERVE: u64 = 16 << 20;
 
@@ -39,15 +39,14 @@ impl Memory {
         self.limit.saturating_add(self.reserve() / 2).saturating_sub(self.used)
     }
 
-    /// For each batch, whether a full server takes its additions. Due delayed messages and the backlogs of peers are
-    /// acknowledged, and have limits of their own. So they may exceed the reserve.
+    /// For each batch, whether a full server takes all its additions. The backlogs of peers are acknowledged, and have
+    /// limits of their own. So they may exceed the reserve.
     pub(super) fn admit(&self, batches: &[&[Op]]) -> Vec<bool> {
         let mut free = self.free_reserve();
         let mut admitted = Vec::with_capacity(batches.len());
         for ops in batches {
             let bytes = added_bytes(ops);
-            let is_admitted =
-                has_delayed_message(ops) || may_use_whole_reserve(ops) || bytes <= free && may_use_reserve(ops);
+            let is_admitted = may_use_whole_reserve(ops) || bytes <= free && may_use_reserve(ops);
             if is_admitted {
                 free = free.saturating_sub(bytes);
             }

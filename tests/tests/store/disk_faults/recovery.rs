@@ -19,13 +19,13 @@ const VIEWERS: usize = 10;
 const PICTURE_BYTES: usize = 50_000;
 
 /// A file system of 32 MiB that outlives the node. It ends with the process that has mounted it.
-struct Volume {
+pub(super) struct Volume {
     holder: Child,
-    path: PathBuf,
+    pub(super) path: PathBuf,
 }
 
 impl Volume {
-    fn mount() -> Option<Self> {
+    pub(super) fn mount() -> Option<Self> {
         if !mounts_are_allowed() {
             return None;
         }
@@ -304,7 +304,11 @@ async fn burst_at_qos_2_leaves_the_working_space_of_a_node_with_replicas() {
 }
 
 /// Starts nodes on disk. The first ones are on these volumes.
-async fn cluster_on(volumes: &[&Volume], size: usize, adjust: impl Fn(NodeOptions) -> NodeOptions) -> Cluster {
+pub(super) async fn cluster_on(
+    volumes: &[&Volume],
+    size: usize,
+    adjust: impl Fn(NodeOptions) -> NodeOptions,
+) -> Cluster {
     Cluster::start_with(size, |node| {
         let number: usize = node.name[1..].parse().expect("n1, n2, ...");
         let node = adjust(node.set("persistence.backend", "disk"));
@@ -346,7 +350,7 @@ async fn node_that_returns_with_a_full_disk_takes_the_messages_that_waited_for_i
 
 const BACKLOG: usize = 150;
 
-async fn wait_for_gauge(node: &Node, gauge: &str, is_wanted: impl Fn(u64) -> bool) {
+pub(super) async fn wait_for_gauge(node: &Node, gauge: &str, is_wanted: impl Fn(u64) -> bool) {
     eventually(MAX_WAIT, gauge, async || {
         let stats = node.ctl().run(&["broker", "stats", "--node", node.name()]).await.ok();
         if stats[gauge].as_u64().is_some_and(&is_wanted) { Ok(()) } else { Err(stats.to_string()) }

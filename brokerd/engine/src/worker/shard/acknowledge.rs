@@ -5,6 +5,7 @@
 use std::sync::Weak;
 
 use brokerd_base::metrics::Span;
+use brokerd_base::registry::is_will;
 use brokerd_base::router::{Outcome, Ticket};
 use counters::internal::Counter;
 use mqtt::packet::AckKind;
@@ -14,7 +15,7 @@ use mqtt::{ReasonCode, Version};
 
 use crate::worker::journal::moves::PendingResult;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, delayed};
 use crate::worker::turn::{AckToken, ConfirmWaiter};
 
 impl Shard {
@@ -128,34 +129,27 @@ impl Shard {
         self.ack_publish(session, token, reason);
     }
 
-    /// Acknowledges a publication that only a peer with a full disk could not store. MQTT 5 clients get an error code.
-    /// MQTT 3 clients get a normal acknowledgement. Otherwise they would repeat the message to all other receivers
-    /// until the disk has free space.
-    fn ack_despite_full_peer(&mut self, session: SessionHandle, token: AckToken) {
-        self.count_store_refusals(1);
-        let is_v5 = self.sessions.get(session).is_some_and(|entry| entry.session.version() == Version::V5);
-        self.ack_publish(session, Some(token), if is_v5 { ReasonCode::QuotaExceeded } else { ReasonCode::Success });
-    }
-
     pub(super) fn record_confirmations(&mut self, tickets: impl IntoIterator<Item = (Ticket, Outcome)>) {
         for (ticket, outcome) in tickets {
             let Some((waiting, worst)) = self.turn.confirm(ticket, outcome) else {
                 if outcome.is_refusal() {
-                    refuse_early(self, ticket, outcome);
+                    refuse_early(self, ticket);
                 }
                 continue;
             };
             match waiting {
-                ConfirmWaiter::Routed { session, token, since } => match worst {
-                    Outcome::Full => self.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded),
-                    Outcome::FullThere => self.ack_despite_full_peer(session, token),
-                    _ => {
-                        self.counters.took(Span::Forward, since.elapsed());
-                        self.confirm_publish(session, token);
-                    }
-                },
+                ConfirmWaiter::Routed { session, token, .. } if worst.is_refusal() => {
+                    self.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded);
+                }
+                ConfirmWaiter::Routed { session, token, since, .. } => {
+                    self.counters.took(Span::Forward, since.elapsed());
+                    self.confirm_publish(session, token);
+                }
+                ConfirmWaiter::Detached { id, size } if worst == Outcome::FullThere && !is_will(id) => {
+                    delayed::finish_when_written(self, id, size);
+                }
                 ConfirmWaiter::Detached { id, size } => {
-                    self.count_store_refusals(u64::from(worst.is_refusal()));
+                    self.count_store_refusals(u64::from(worst == Outcome::Full));
                     self.finish_publish_once(id, size);
                 }
                 ConfirmWaiter::Suback { session, suback } => self.send_suback(session, *suback),
@@ -203,12 +197,10 @@ impl Shard {
 /// Refuses a publication without waiting for its other receivers, if its QoS 2 identifier may be stored. The next owner of
 /// the session, or a backup, would otherwise acknowledge the repetition.
 #[cold]
-fn refuse_early(shard: &mut Shard, wait: Ticket, outcome: Outcome) {
+fn refuse_early(shard: &mut Shard, wait: Ticket) {
     let Some((session, ticket)) = shard.turn.waiting_publisher(wait) else { return };
     let Some(entry) = shard.sessions.get(session) else { return };
-    let is_refused = outcome == Outcome::Full || entry.session.version() == Version::V5;
-    if is_refused
-        && has_undecided_stored_id(&entry.session)
+    if has_undecided_stored_id(&entry.session)
         && let Some(ConfirmWaiter::Routed { token, .. }) = shard.turn.cancel_wait(ticket)
     {
         shard.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded);

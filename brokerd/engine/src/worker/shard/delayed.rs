@@ -14,14 +14,27 @@ use mqtt::{Message, MessageId, Qos, ReasonCode, Time};
 use store::Op;
 
 use crate::worker::journal::records;
+use crate::worker::mailbox::Mail;
 use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
 use crate::worker::parts::delayed::{DelayedMessage, OPERATOR_CLIENT_ID, StoreSpace, parse_delay};
 use crate::worker::parts::rule_runner::RULE_CLIENT_ID;
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, gaps};
 use crate::worker::turn::ConfirmWaiter;
 
 /// Due messages per turn, so that many of them at once do not delay other work.
 const MAX_DUE_PER_TURN: usize = 256;
+
+const OVERFLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Keeps the stored copy of a delayed message while a restart would lose its queue entries.
+pub(super) fn finish_when_written(shard: &mut Shard, id: MessageId, size: usize) {
+    if gaps::has_overflow(shard) {
+        let retry = move |shard: &mut Shard| finish_when_written(shard, id, size);
+        shard.post_after(OVERFLOW_POLL_INTERVAL, Mail::Call(Box::new(retry)));
+    } else {
+        shard.finish_publish_once(id, size);
+    }
+}
 
 impl Shard {
     /// Holds an authorized publication to `$delayed/...` until it is due. Returns the reason code for its
@@ -39,6 +52,9 @@ impl Shard {
         // The publisher is named again when the message is due.
         let mut later = Message::new(inner, Publisher::split(message.properties()).1, message.payload());
         (later.qos, later.retain, later.expires_at) = (message.qos, message.retain, message.expires_at);
+        if mqtt::internal::is_unrepeatable(message) {
+            mqtt::internal::mark_unrepeatable(&mut later);
+        }
         if let Err(limit) = self.delayed.reserve(later.heap_size(), self.shared.settings.delayed) {
             self.counters.count(Counter::MessagesDropped);
             self.counters.count(Counter::DroppedDelayedFull);
@@ -123,6 +139,7 @@ impl Shard {
         // stored copy can be removed now.
         let is_kept_first = match routed.is_in_outbox {
             true => !is_will,
+            false if !is_will && self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room()) => false,
             false => routed.is_all_local && qos == Qos::ExactlyOnce && !(is_will && self.turn.service.is_replicated()),
         };
         match routed.ticket {

@@ -103,12 +103,6 @@ impl Shard {
 
     pub(crate) fn replay_messages(&mut self, messages: &[Replayed]) -> Vec<(usize, u64)> {
         let (mut matches, mut receipts) = (Matches::default(), Vec::new());
-        // The publishers of a failed node's outbox cannot learn of a refusal.
-        if self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room())
-            && messages.iter().any(|one| one.audience == Audience::Everybody)
-        {
-            self.push_op(Op::use_whole_reserve());
-        }
         for (place, Replayed { message, publisher, audience, .. }) in messages.iter().enumerate() {
             receipts.extend(self.outbox_receipts.served_groups(message.id).map(|group| (place, group)));
             if *audience == Audience::Nobody || !self.shared.cluster.is_current(message.id) {
@@ -130,6 +124,11 @@ impl Shard {
             if *audience == Audience::Everybody {
                 self.advance_watermark(message.id);
             }
+        }
+        // The publishers of a failed node's outbox, or of messages for an offline store, cannot learn of a refusal.
+        if self.journal.ops.iter().any(Op::grows) {
+            self.push_op(Op::use_whole_reserve());
+            self.push_op(store::internal::allow_overflow());
         }
         receipts
     }

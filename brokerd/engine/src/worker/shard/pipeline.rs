@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use brokerd_access::auth::Identity;
 use brokerd_base::router::{Mailboxes, Outcome, Ticket, publisher_key};
+use mqtt::internal::mark_unrepeatable;
 use mqtt::message::SharedMessage;
 use mqtt::publisher::Publisher;
 use mqtt::{Message, Qos, ReasonCode};
@@ -195,6 +196,9 @@ fn accept_outputs(
     original: &Message,
     mut ruled: Box<RuleResult>,
 ) -> Result<Box<RuleResult>, Refusal> {
+    if matches!(origin, Origin::Detached(_)) {
+        mark_outputs_unrepeatable(&mut ruled);
+    }
     if ruled.is_rejected {
         route_only_outputs(shard, *ruled, origin.connection());
         return Err(Refusal::RejectedByRule);
@@ -213,6 +217,10 @@ fn accept_outputs(
         | Origin::SparkplugCertificate { .. } => {}
     }
     Ok(ruled)
+}
+
+pub(super) fn mark_outputs_unrepeatable(ruled: &mut RuleResult) {
+    ruled.outputs.iter_mut().for_each(|output| mark_unrepeatable(&mut output.message));
 }
 
 /// A ticket for outputs without a waiting publisher. Peers must confirm them, so that they survive a broken link.

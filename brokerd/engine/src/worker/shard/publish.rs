@@ -71,7 +71,7 @@ impl Shard {
             return self.refuse_publish(session, token, ReasonCode::QuotaExceeded);
         }
         let origin = Origin::Client { slot, awaits_ack: token.is_some(), is_v5 };
-        let wait = |shard: &mut Self, count| token.map(|token| shard.publish_ticket(session, token, count));
+        let wait = |shard: &mut Self, count| token.map(|token| shard.publish_ticket(session, token, !is_v5, count));
         match pipeline::publish(self, origin, &message, topic, wait) {
             Ok(routed) => self.after_routing(session, token, message.qos, &routed),
             Err(refusal) => self.answer_refusal(session, token, &message, refusal),
@@ -109,13 +109,13 @@ impl Shard {
 
     /// A ticket that acknowledges a publication after `count` confirmations.
     #[inline]
-    fn publish_ticket(&mut self, session: SessionHandle, token: AckToken, count: u32) -> Ticket {
-        self.turn.add_waiter(ConfirmWaiter::Routed { session, token, since: Instant::now() }, count)
+    fn publish_ticket(&mut self, session: SessionHandle, token: AckToken, is_mqtt3: bool, count: u32) -> Ticket {
+        self.turn.add_waiter(ConfirmWaiter::Routed { session, token, since: Instant::now(), is_mqtt3 }, count)
     }
 
     /// Acknowledges a publication once the batch of this turn is confirmed.
     fn wait_for_batch(&mut self, session: SessionHandle, token: AckToken) {
-        let ticket = self.publish_ticket(session, token, 1);
+        let ticket = self.publish_ticket(session, token, false, 1); // no peer sees it
         self.confirm_with_batch(Some(ticket));
     }
 
@@ -147,6 +147,9 @@ impl Shard {
         let reason = self.schedule_delayed(client_id, identity, message);
         if reason == ReasonCode::QuotaExceeded {
             self.record_refusal_event(slot, message, reason);
+            if token.is_some() {
+                return self.refuse_publish(session, token, reason);
+            }
         }
         // The packet identifier belongs into the message's commit, although earlier acknowledgements may still wait.
         if let Some(token) = token.filter(|_| reason == ReasonCode::Success) {
@@ -155,7 +158,7 @@ impl Shard {
                 return self.wait_for_batch(session, token);
             }
         }
-        // MQTT 3 cannot express a refusal.
+        // MQTT 3 has no code for an invalid topic, and a repetition would not help.
         self.ack_publish(session, token, if is_v5 { reason } else { ReasonCode::Success });
     }
 

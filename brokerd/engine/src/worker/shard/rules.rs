@@ -84,7 +84,7 @@ impl Shard {
         if *destination == Destination::Nowhere {
             return Some(ReasonCode::ImplementationSpecificError);
         }
-        if message.qos == Qos::AtMostOnce {
+        if message.qos == Qos::AtMostOnce || mqtt::internal::is_unrepeatable(message) {
             return None;
         }
         let trouble =

@@ -225,9 +225,7 @@ impl Shard {
             self.turn.is_urgent |= done.is_urgent();
             if may_use_reserve(&done) {
                 self.push_op(Op::use_whole_reserve());
-                if !self.shared.settings.has_replicas && !self.journal.moves.is_store_shared {
-                    self.push_op(store::internal::allow_overflow());
-                }
+                self.push_op(store::internal::allow_overflow());
             }
             self.journal.receipts.push(done);
             self.flush_soon();

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use brokerd_base::internal::fail_for_space;
 use brokerd_base::registry::Service;
 use brokerd_base::router::OnDelivered;
 use mqtt::ReasonCode;
@@ -136,8 +137,10 @@ impl Shard {
             transactions.retain(|transaction| transaction.fenced_ops().is_some());
             let lacks_replica = result.as_ref().is_err_and(StoreError::only_lacks_replica);
             let (receipts, undecided) = if lacks_replica { (Vec::new(), receipts) } else { (receipts, Vec::new()) };
-            if !matches!(&result, Ok(outcome) if !outcome.is_full) {
-                receipts.iter().for_each(|receipt| receipt.fail());
+            match &result {
+                Ok(outcome) if outcome.is_full => receipts.iter().for_each(|receipt| fail_for_space(receipt)),
+                Ok(_) => {}
+                Err(_) => receipts.iter().for_each(|receipt| receipt.fail()),
             }
             // If the store refused entries because their session has moved, the messages must first reach the new
             // owner.

@@ -299,8 +299,11 @@ impl Shard {
                 message,
                 is_stored: false,
             });
-        } else if let Some(ruled) = self.run_rules(&message, message.topic(), Sender::Offline(&client_id, &identity)) {
+        } else if let Some(mut ruled) =
+            self.run_rules(&message, message.topic(), Sender::Offline(&client_id, &identity))
+        {
             // The will has arrived here, but its outputs may not have left its node.
+            pipeline::mark_outputs_unrepeatable(&mut ruled);
             pipeline::route_only_outputs(self, *ruled, None);
         }
         self.wills.add_waiter(&client_id, &Arc::new(done));

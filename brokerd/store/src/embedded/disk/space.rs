@@ -110,7 +110,7 @@ impl DiskSpace {
         self.free.load(Relaxed)
     }
 
-    pub(super) fn refresh(&self) {
+    pub(in crate::embedded) fn refresh(&self) {
         let free = self.free_bytes().saturating_add(self.borrowed_bytes());
         self.free.store(free, Relaxed);
         let reserve = self.threshold();

@@ -236,7 +236,7 @@ async fn full_redis_refuses_only_additions() {
 }
 
 #[tokio::test]
-async fn full_redis_takes_wills_until_its_reserve_is_used() {
+async fn full_redis_takes_wills_beyond_its_reserve() {
     let server = Server::start();
     let backend = backend(&server).await;
     let sid = backend.claim(&claim("one")).await.unwrap().sid;
@@ -261,9 +261,10 @@ async fn full_redis_takes_wills_until_its_reserve_is_used() {
             accepted.push((seq, 100_000));
         }
     }
-    assert!((80..168).contains(&accepted.len()), "{} wills in 16 MiB", accepted.len());
+    assert_eq!(accepted.len(), 198);
     assert_eq!(backend.space_for_due_messages(), 0);
-    assert!(!backend.apply(&[&batch(due, 200)], true).await.unwrap()[0].is_full);
+    let with_new_message = [batch(due, 200), batch(0, 201)].concat();
+    assert!(backend.apply(&[&with_new_message], true).await.unwrap()[0].is_full);
     accepted.push((200, 100_000));
     let stored = backend.fetch(sid, 0, 200, 1 << 30).await.unwrap();
     let sizes: Vec<_> = stored.iter().map(|one| (one.seq, one.message.payload().len())).collect();

@@ -43,12 +43,7 @@ pub(crate) fn attach(job: &SharedMessage, key: u64) -> SharedMessage {
     let mut properties = Vec::with_capacity(others.len() + 64);
     put_user_property(&mut properties, PROPERTY_NAME, &value);
     properties.extend_from_slice(others);
-    let mut keyed = Message::new(job.topic(), &properties, job.payload());
-    keyed.id = job.id;
-    keyed.qos = job.qos;
-    keyed.retain = job.retain;
-    keyed.expires_at = job.expires_at;
-    Arc::new(keyed)
+    Arc::new(mqtt::internal::with_properties(job, &properties))
 }
 
 /// Undoes [`attach`], because older nodes count the key towards `mqtt.max_packet_size`.

@@ -215,16 +215,11 @@ fn full_peer_queue_pauses_publisher() {
 
 #[test]
 fn full_disk_of_peer_is_reported_to_publisher() {
-    for (version, qos, answer) in [
-        (Version::V311, Q1, "PUBACK #1"),
-        (Version::V311, Qos::ExactlyOnce, "PUBREC #1"),
-        (V5, Q1, "PUBACK #1 0x97"),
-        (V5, Qos::ExactlyOnce, "PUBREC #1 0x97"),
-    ] {
+    for (qos, answer) in [(Q1, "PUBACK #1 0x97"), (Qos::ExactlyOnce, "PUBREC #1 0x97")] {
         let (node, peer, boxes) = node_with_peer();
         peer.is_up.store(true, Ordering::Relaxed);
-        let mut client = node.client(Connect::new(version));
-        client.send(publish(version, qos, 1, "x"));
+        let mut client = node.client(Connect::new(V5));
+        client.send(publish(V5, qos, 1, "x"));
         assert_eq!(client.until_pong(), Vec::<String>::new());
         for ticket in peer.publish_tickets.lock().drain(..) {
             boxes.settled(ticket.worker, vec![(ticket.token, Outcome::FullThere)]);

@@ -1,0 +1,48 @@
+//! Tells a peer which messages its full store must keep. `Forward` cannot grow, so the marks are values of a message's
+//! `epoch`, which no version reads otherwise.
+//! docs/contributing/decisions/0071-a-backlog-stays-with-its-sender-until-it-is-stored.md
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use brokerd_base::internal::TicketKind;
+use brokerd_base::router::Outbound;
+use proto::peer;
+
+/// Nobody would send the message again.
+pub(crate) const UNREPEATABLE: u64 = 1;
+/// A refusal would disconnect the publisher.
+pub(crate) const MQTT3: u64 = 2;
+/// On the first message of a frame whose publishers have their acknowledgements already.
+pub(crate) const BACKLOG: u64 = u64::MAX;
+
+/// A reason for a refusal, beside those of `Why`. The store is full, but has kept the messages with [`MQTT3`].
+pub(crate) const FULL_BUT_KEPT: i32 = 4;
+
+#[inline]
+pub(crate) fn of(outbound: &Outbound) -> u64 {
+    if mqtt::internal::is_unrepeatable(&outbound.message) {
+        UNREPEATABLE
+    } else if TicketKind::of(outbound.ticket) == TicketKind::Mqtt3 {
+        MQTT3
+    } else {
+        0
+    }
+}
+
+/// The bytes with [`MQTT3`] that a peer has sent since the disk became full.
+#[derive(Debug, Default)]
+pub(crate) struct Mqtt3Allowance(AtomicUsize);
+
+impl Mqtt3Allowance {
+    /// Whether the store keeps these messages of a frame.
+    pub(crate) fn admit(&self, messages: &[peer::Message], is_full: bool, limit: usize) -> bool {
+        if !is_full {
+            self.0.store(0, Relaxed);
+            return true;
+        }
+        let size =
+            |one: &peer::Message| one.topic.len() + one.properties.len() + one.payload.len() + mqtt::Message::OVERHEAD;
+        let bytes: usize = messages.iter().filter(|one| one.epoch == MQTT3).map(size).sum();
+        self.0.fetch_update(Relaxed, Relaxed, |used| Some(used + bytes).filter(|used| *used <= limit)).is_ok()
+    }
+}

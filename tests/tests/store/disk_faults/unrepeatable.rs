@@ -1,0 +1,166 @@
+//! A full node keeps the messages that nobody would send again, also beyond its reserve.
+
+use std::collections::BTreeSet;
+
+use tests::cluster::{Cluster, metric};
+use tests::node::{Node, NodeOptions};
+use tests::packet::{Connect, PublishOut, Version, Will};
+use tests::raw::Raw;
+use tests::wait::{MAX_WAIT, eventually};
+
+use super::fill_disk;
+use super::recovery::{Volume, cluster_on, wait_for_gauge};
+use crate::lost_node::wait_for_replicas;
+
+/// Together they exceed the free space.
+const DEVICES: usize = 40;
+const WILL_BYTES: usize = 60_000;
+const SESSIONS: [(&str, &str); 4] =
+    [("plain", "status/#"), ("member", "$share/g/status/#"), ("outputs", "copy/#"), ("events", "$presence/last")];
+
+/// The first node is full, and has the offline [`SESSIONS`].
+async fn start(volume: &Volume, size: usize, replicas: &str, offline_queue: &str) -> Cluster {
+    let republish = "[{ function = 'republish', args = { topic = 'copy/${topic}', payload = '${payload}', qos = 1 } }]";
+    let adjust = |node: NodeOptions| {
+        node.set("persistence.replicas", replicas)
+            .set("cluster.offline_queue", offline_queue)
+            .set("mqtt.presence", "true")
+            .set("rules.r.sql", "SELECT * FROM \"status/#\"")
+            .set("rules.r.actions", republish)
+    };
+    let cluster = cluster_on(&[volume], size, adjust).await;
+    wait_for_replicas(&cluster, replicas).await;
+    fill_disk(&volume.path, 6 << 20);
+    for (id, filter) in SESSIONS {
+        let mut client = resume(&cluster.nodes[0], id).await;
+        assert_eq!(client.subscribe(filter, 2).await, 2);
+        client.disconnect().await;
+    }
+    cluster
+}
+
+async fn resume(node: &Node, id: &str) -> Raw {
+    Raw::connect(node.mqtt(), &Connect::v5(id).persistent()).await
+}
+
+/// Publishes all kinds on the last node, and waits until the first one has them. Returns their topics.
+async fn publish_all_kinds(cluster: &Cluster) -> BTreeSet<String> {
+    let (full, sender) = (&cluster.nodes[0], cluster.nodes.last().unwrap());
+    let mut watcher = Raw::connect(full.mqtt(), &Connect::v5("watcher")).await;
+    watcher.subscribe("status/#", 0).await;
+    let payload = "x".repeat(WILL_BYTES);
+    let mut topics = BTreeSet::new();
+    for number in 0..DEVICES {
+        let qos = 1 + (number % 2) as u8;
+        let will = Will { qos, retain: number + 1 == DEVICES, ..Will::new(&format!("status/{number}"), &payload) };
+        Raw::connect(sender.mqtt(), &Connect::v5(&format!("device{number}")).will(will)).await.abort();
+        topics.insert(watcher.receive().await.topic);
+    }
+    let mut last = Raw::connect(sender.mqtt(), &Connect::v311("last")).await;
+    if cluster.nodes.len() > 1 {
+        for (topic, qos) in [("status/a", 1), ("status/b", 2), ("$delayed/1/status/c", 1), ("$delayed/1/status/d", 2)] {
+            last.publish(topic, payload.as_bytes(), qos).await;
+            topics.insert(watcher.receive().await.topic);
+        }
+    }
+    topics
+}
+
+async fn assert_sessions_get(node: &Node, topics: &BTreeSet<String>, may_repeat: bool) {
+    for id in ["plain", "member", "outputs"] {
+        let mut client = resume(node, id).await;
+        let mut missing = topics.clone();
+        while !missing.is_empty() {
+            let next = tokio::time::timeout(MAX_WAIT / 2, client.receive()).await;
+            let topic = next.unwrap_or_else(|_| panic!("{id} lacks {missing:?}")).topic;
+            assert!(missing.remove(topic.trim_start_matches("copy/")) || may_repeat, "{id} has {topic} twice");
+        }
+    }
+    assert!(resume(node, "events").await.receive().await.text().contains("\"connected\""));
+}
+
+#[tokio::test]
+async fn single_node_writes_wills_once_it_has_space() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut cluster = start(&volume, 1, "0", "64MiB").await;
+    let topics = publish_all_kinds(&cluster).await;
+    let node = &mut cluster.nodes[0];
+    std::fs::remove_file(volume.path.join("filler")).unwrap();
+    let overflow = metric(node, "store.overflow").await;
+    node.terminate().await;
+    node.restart().await;
+    assert_sessions_get(node, &topics, false).await;
+    let mut late = resume(node, "late").await;
+    late.subscribe("status/#", 1).await;
+    assert!(late.receive().await.retain);
+    assert!(overflow > 0);
+}
+
+#[tokio::test]
+async fn full_node_delivers_each_kind_once() {
+    for (size, replicas) in [(2, "0"), (3, "1")] {
+        let Some(volume) = Volume::mount() else { return };
+        let cluster = start(&volume, size, replicas, "64MiB").await;
+        let topics = publish_all_kinds(&cluster).await;
+        assert_sessions_get(&cluster.nodes[0], &topics, false).await;
+        assert!(metric(&cluster.nodes[0], "store.overflow").await > 0);
+    }
+}
+
+#[tokio::test]
+async fn sender_repeats_each_kind_after_a_crash_of_the_full_node() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut cluster = start(&volume, 2, "0", "64MiB").await;
+    let topics = publish_all_kinds(&cluster).await;
+    let [full, sender] = &mut cluster.nodes[..] else { unreachable!() };
+    full.kill9();
+    std::fs::remove_file(volume.path.join("filler")).unwrap();
+    full.restart().await;
+    assert_sessions_get(full, &topics, true).await;
+    wait_for_gauge(sender, "cluster.unstored.messages", |count| count == 0).await;
+}
+
+#[tokio::test]
+async fn each_kind_outlives_a_full_node_with_a_replica() {
+    for is_planned in [true, false] {
+        let Some(volume) = Volume::mount() else { return };
+        let mut cluster = start(&volume, 3, "1", "64MiB").await;
+        let topics = publish_all_kinds(&cluster).await;
+        let [full, other, _] = &mut cluster.nodes[..] else { unreachable!() };
+        if is_planned {
+            full.terminate().await;
+        } else {
+            resume(full, "commits").await.subscribe("a/later/batch", 1).await;
+            full.kill9();
+        }
+        eventually(MAX_WAIT, "the sessions have failed over", async || {
+            let (_, connack) = Raw::try_connect(other.mqtt(), &Connect::v5("events").persistent()).await;
+            if connack.session_present { Ok(()) } else { Err(other.log()) }
+        })
+        .await;
+        assert_sessions_get(other, &topics, !is_planned).await;
+    }
+}
+
+#[tokio::test]
+async fn mqtt3_publisher_of_another_node_is_disconnected_only_beyond_the_offline_queue() {
+    let Some(volume) = Volume::mount() else { return };
+    let cluster = start(&volume, 2, "0", "1MiB").await;
+    let mut device = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v311("device")).await;
+    let mut acknowledged = 0;
+    loop {
+        let topic = format!("copy/{acknowledged}");
+        device.send(&PublishOut::new(&topic, &vec![0; 100_000], 1, 1).encode(Version::V311)).await;
+        if device.next_packet().await.is_none() {
+            break;
+        }
+        acknowledged += 1;
+        assert!(acknowledged <= 10, "more than 1 MiB is acknowledged");
+    }
+    assert_eq!(acknowledged, 10);
+    let mut client = resume(&cluster.nodes[0], "outputs").await;
+    for number in 0..acknowledged {
+        assert_eq!(client.receive().await.topic, format!("copy/{number}"));
+    }
+    client.expect_silence().await;
+}
