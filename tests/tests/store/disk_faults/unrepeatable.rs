@@ -76,7 +76,10 @@ async fn assert_sessions_get(node: &Node, topics: &BTreeSet<String>, may_repeat:
             assert!(missing.remove(topic.trim_start_matches("copy/")) || may_repeat, "{id} has {topic} twice");
         }
     }
-    assert!(resume(node, "events").await.receive().await.text().contains("\"connected\""));
+    let mut events = resume(node, "events").await;
+    while !events.receive().await.text().contains("\"connected\"") {
+        assert!(may_repeat, "only a repeated event follows a newer one");
+    }
 }
 
 #[tokio::test]
