@@ -48,6 +48,9 @@ fn snapshot(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
             } else if !path.ends_with("ballast") {
                 let mut bytes = std::fs::read(&path).unwrap();
                 if path.extension().is_some_and(|extension| extension == "jnl") {
+                    while bytes.ends_with(&[0; 4096]) {
+                        bytes.truncate(bytes.len() - 4096); // far quicker than byte by byte
+                    }
                     bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
                 }
                 files.insert(path.strip_prefix(directory).unwrap().to_owned(), bytes);

@@ -158,9 +158,17 @@ pub(super) fn replace(directory: &Path, path: &Path, bytes: &[u8], mode: u32) ->
     File::open(directory)?.sync_all()
 }
 
+/// The length without trailing zeros. A journal ends with megabytes of them, so this compares whole pages first.
+pub(super) fn written_len(mut bytes: &[u8]) -> usize {
+    while let Some(rest) = bytes.strip_suffix(&[0; 4096]) {
+        bytes = rest;
+    }
+    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
+}
+
 /// Returns the broken parts, and the end of the written data.
 fn find_damage(bytes: &[u8], mark: &DirectoryMark, is_newest: bool) -> (Vec<Range<usize>>, usize) {
-    let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    let end = written_len(bytes);
     let (mut parts, mut at): (Vec<Range<usize>>, usize) = (Vec::new(), 0);
     // The last batch before the first broken part, and whether a later one may have been confirmed.
     let (mut last_intact, mut is_synced) = (None, !is_newest);

@@ -33,7 +33,7 @@ fn rewrite_file(path: &Path) -> Result<()> {
             return file.sync_all();
         }
         // The rest of a journal is a hole, which must remain.
-        let written = piece[..read].iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        let written = super::journal::written_len(&piece[..read]);
         if written > 0 {
             file.seek(SeekFrom::Start(at))?;
             file.write_all(&piece[..written])?;
