@@ -8,5 +8,5 @@ pub use crate::start::roster::{
 };
 pub use crate::start::saved_queues::{
     DamagedQueues, LoadedQueues, RestoredQueues, SavedQueues, await_backlogs, down_peer_with_queue, load_queues,
-    peer_with_backlog, save_queues,
+    peer_with_backlog, save_queues, unstored_messages,
 };

@@ -298,4 +298,6 @@ counters! {
         "Wills of other nodes' clients that a stopping or leaving node handed to this node",
     StoreOverflow = "store.overflow":
         "Queue entries of accepted messages that had to wait in memory, because the disk was full",
+    UnstoredSkipped = "cluster.unstored.skipped":
+        "Messages that only the memory of a peer with a full disk has, because their copies exceeded the limit here",
 }

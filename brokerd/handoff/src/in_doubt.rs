@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use brokerd_base::registry::{Audience, Replayed};
 use brokerd_base::router::{Outbound, Outcome, Ticket};
+use brokerd_base::time::Reading;
 use counters::internal::Counter;
-use store::{Groups, Missed, Note, Op};
+use store::{Groups, Missed, Note, Op, StoreError};
 
 use super::node::Handoff;
 use super::view::View;
@@ -59,8 +60,39 @@ impl InDoubt {
             && matches!(&self.groups, Groups::Only(groups) if groups.is_empty())
     }
 
+    fn to_note(&self, clock: Reading) -> Op {
+        let Self { replayed, groups, receiver, .. } = self;
+        Op::PutNote(Box::new(Note::Missed(Missed {
+            message: replayed.message.clone(),
+            expires_at: replayed.message.expires_at.map(|at| clock.to_wall(at)),
+            publisher: replayed.publisher,
+            is_only_for_groups: replayed.audience == Audience::Nobody,
+            groups: groups.clone(),
+            node: receiver.clone(),
+        })))
+    }
+
     fn deletion(&self) -> Option<Op> {
         self.is_stored.then(|| Op::DropNote(Missed::key(self.replayed.message.id, self.receiver.as_deref())))
+    }
+}
+
+/// Stores the messages that members with a full disk have only in memory, because these members may be stopping too.
+/// The next load of this store replays them.
+pub async fn persist_unstored(handoff: &Handoff, messages: Vec<(Arc<str>, Outbound)>) {
+    let (store, clock) = (&handoff.parts.store, handoff.parts.time.read());
+    let messages: Vec<InDoubt> = messages.into_iter().map(InDoubt::unacknowledged).collect();
+    for page in messages.chunks(NOTES_PER_WRITE) {
+        // The store never refuses a note, and so could run out of its working space.
+        let bytes: usize = page.iter().map(|one| one.replayed.message.heap_size()).sum();
+        let result = if bytes as u64 <= store.space_for_due_messages() {
+            store.write(page.iter().map(|one| one.to_note(clock)).collect()).await
+        } else {
+            Err(StoreError::Full)
+        };
+        if let Some(error) = result.err().filter(|error| !error.only_lacks_replica()) {
+            return tracing::error!(%error, "cannot store the messages for a node with a full disk: free space there before it stops");
+        }
     }
 }
 
@@ -95,16 +127,7 @@ impl Handoff {
     /// acknowledgements and their outboxes are deleted, so only this node has them. `None` if the store has failed.
     pub(super) async fn persist_for_offline_stores(&self, view: &View) -> Option<()> {
         let clock = self.parts.time.read();
-        let note = |InDoubt { replayed, groups, receiver, .. }: &InDoubt| {
-            Op::PutNote(Box::new(Note::Missed(Missed {
-                message: replayed.message.clone(),
-                expires_at: replayed.message.expires_at.map(|at| clock.to_wall(at)),
-                publisher: replayed.publisher,
-                is_only_for_groups: replayed.audience == Audience::Nobody,
-                groups: groups.clone(),
-                node: receiver.clone(),
-            })))
-        };
+        let note = |one: &InDoubt| one.to_note(clock);
         let is_due = |one: &InDoubt| !one.is_stored && one.awaits_store(view);
         let notes: Vec<Op> = self.state.lock().round.in_doubt.iter().filter(|one| is_due(one)).map(note).collect();
         for page in notes.chunks(NOTES_PER_WRITE) {

@@ -1,3 +1,4 @@
 //! Connects the crates of brokerd. Unstable: any release may change or remove these items.
 
+pub use crate::in_doubt::persist_unstored;
 pub use crate::last_jobs::replicate_last_jobs;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use brokerd_base::registry::ClusterRegistry;
 use brokerd_cluster::internal::{
-    await_backlogs, await_log_readers, down_peer_with_queue, hand_over_wills, peer_with_backlog,
+    await_backlogs, await_log_readers, down_peer_with_queue, hand_over_wills, peer_with_backlog, unstored_messages,
 };
 use brokerd_engine::internal::has_saved_jobs;
-use brokerd_handoff::internal::replicate_last_jobs;
+use brokerd_handoff::internal::{persist_unstored, replicate_last_jobs};
 
 use super::{Broker, STOP_DEADLINE, persistence};
 
@@ -22,6 +22,7 @@ impl Broker {
         cluster.set_stops_soon();
         let handoff = self.handoff.as_ref().map(|(handoff, _)| handoff);
         handoff.inspect(|handoff| handoff.announce_stop());
+        self.persist_unstored().await; // a full peer may stop before this node
         let must_drain = !limit.is_zero() && !ClusterRegistry::is_alone(&*cluster.claims());
         if must_drain && !self.drain.complete_within(limit).await && !cluster.successors().is_empty() {
             tracing::warn!(
@@ -39,12 +40,21 @@ impl Broker {
         }
     }
 
+    /// Without replicas, the file of the queues has these messages.
+    async fn persist_unstored(&self) {
+        let (Some(cluster), Some((handoff, _))) = (&self.cluster, &self.handoff) else { return };
+        if tokio::time::timeout(BACKLOG_TIMEOUT, persist_unstored(handoff, unstored_messages(cluster))).await.is_err() {
+            tracing::warn!("the store has not confirmed the messages for a node with a full disk");
+        }
+    }
+
     /// Stops in phases. New clients are refused, and existing ones are disconnected and their wills sent. Then the
     /// peers are informed, and the management API stops.
     pub async fn stop(self) {
         self.set_not_ready("stopping");
         self.upkeep.cancel();
         self.drain.end().await;
+        self.persist_unstored().await;
         if let Some(cluster) = &self.cluster {
             hand_over_wills(&cluster.claims()).await;
         }

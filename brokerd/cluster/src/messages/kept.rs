@@ -53,13 +53,21 @@ impl Queue {
         }
     }
 
-    /// Takes [`super::queue::AckOutcome::copies`]. Beyond `limit` bytes, only the peer has these messages.
-    pub(crate) fn keep_copies(&mut self, frames: Vec<SentFrame>, limit: usize) {
+    /// Takes [`super::queue::AckOutcome::copies`]. Beyond `limit` bytes, only the peer has the messages. Returns their number.
+    pub(crate) fn keep_copies(&mut self, frames: Vec<SentFrame>, limit: usize) -> u64 {
+        let mut skipped = 0;
         for frame in frames {
             if self.kept.unstored_bytes + frame.bytes <= limit {
                 self.kept.add_unstored(frame);
+            } else {
+                skipped += frame.messages.len() as u64;
             }
         }
+        skipped
+    }
+
+    pub(crate) fn kept_messages(&self) -> Vec<Outbound> {
+        self.kept.messages().cloned().collect()
     }
 
     pub(crate) fn has_kept(&self) -> bool {

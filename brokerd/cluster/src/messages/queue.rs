@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use brokerd_base::internal::TicketKind;
+use brokerd_base::registry::is_sent_once;
 use brokerd_base::router::{Outbound, Outcome, Share, Ticket};
 use mqtt::Qos;
 use proto::peer::ForwardAck;
@@ -383,6 +384,10 @@ fn peer_has_kept(outbound: &Outbound, why: i32) -> bool {
         _ if outbound.message.qos == Qos::AtMostOnce => false,
         TicketKind::Accepted => marks::of(outbound) == marks::UNREPEATABLE,
         TicketKind::Mqtt3 => why == marks::FULL_BUT_KEPT,
+        // The last event of a connection has such a ticket.
+        TicketKind::Refusable => {
+            is_sent_once(outbound.message.id) && outbound.share.as_ref().is_none_or(|it| !it.only_groups)
+        }
         _ => false,
     }
 }

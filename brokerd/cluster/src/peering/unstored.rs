@@ -29,11 +29,12 @@ pub(super) fn keep(core: &Core, peer: &Peer, frames: Vec<SentFrame>, copies: Vec
     if let Some(count) = core.refused_backlog_log.record() {
         tracing::warn!(count, peer = %peer.name, "keeping messages that a peer cannot store yet: check its disk");
     }
-    core.hot.with_queue(peer.slot, |queue| {
+    let (skipped, _) = core.hot.with_queue(peer.slot, |queue| {
         queue.keep_unstored(frames);
         // A backlog may have taken one `cluster.offline_queue` already.
-        queue.keep_copies(copies, core.parts.settings.away_queue.saturating_mul(2));
+        queue.keep_copies(copies, core.parts.settings.away_queue.saturating_mul(2))
     });
+    core.parts.counters.count_many(Counter::UnstoredSkipped, skipped);
     core.hot.queue_notify(peer.slot).notify_one();
     peer.refused_backlog.notify_one();
 }

@@ -159,6 +159,18 @@ pub fn peer_with_backlog(cluster: &Cluster) -> Option<String> {
     core.all_peers().into_iter().find(has_backlog).map(|peer| peer.name.to_string())
 }
 
+/// The messages that peers with a full disk have only in memory, and the names of these peers.
+#[must_use]
+pub fn unstored_messages(cluster: &Cluster) -> Vec<(Arc<str>, Outbound)> {
+    let core = &cluster.shared.core;
+    let mut messages = Vec::new();
+    for peer in core.all_peers() {
+        let (kept, _) = core.hot.with_queue(peer.slot, |queue| queue.kept_messages());
+        messages.extend(kept.into_iter().map(|outbound| (peer.name.clone(), outbound)));
+    }
+    messages
+}
+
 /// Completes when the peers that are up have the messages that were queued while they were down.
 pub async fn await_backlogs(cluster: &Cluster) {
     let core = &cluster.shared.core;

@@ -63,6 +63,9 @@ async fn publish_all_kinds(cluster: &Cluster) -> BTreeSet<String> {
             topics.insert(watcher.receive().await.topic);
         }
     }
+    watcher.subscribe("$presence/last", 0).await;
+    last.disconnect().await;
+    while !watcher.receive().await.text().contains("disconnected") {}
     topics
 }
 
@@ -77,8 +80,9 @@ async fn assert_sessions_get(node: &Node, topics: &BTreeSet<String>, may_repeat:
         }
     }
     let mut events = resume(node, "events").await;
-    while !events.receive().await.text().contains("\"connected\"") {
-        assert!(may_repeat, "only a repeated event follows a newer one");
+    let mut is_last = BTreeSet::new();
+    while is_last.len() < 2 {
+        is_last.insert(events.receive().await.text().contains("disconnected"));
     }
 }
 
@@ -142,6 +146,20 @@ async fn each_kind_outlives_a_full_node_with_a_replica() {
         })
         .await;
         assert_sessions_get(other, &topics, !is_planned).await;
+    }
+}
+
+#[tokio::test]
+async fn each_kind_outlives_a_stop_of_all_nodes() {
+    for replicas in ["0", "1"] {
+        let Some(volume) = Volume::mount() else { return };
+        let mut cluster = start(&volume, 3, replicas, "64MiB").await;
+        let topics = publish_all_kinds(&cluster).await;
+        let [full, other, sender] = &mut cluster.nodes[..] else { unreachable!() };
+        tokio::join!(sender.terminate(), other.terminate(), full.terminate());
+        std::fs::remove_file(volume.path.join("filler")).unwrap();
+        tokio::join!(sender.restart(), other.restart(), full.restart());
+        assert_sessions_get(full, &topics, true).await;
     }
 }
 

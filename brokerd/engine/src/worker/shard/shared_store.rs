@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use brokerd_base::internal::allow_reserve;
 use brokerd_base::registry::{Epoch, RelayResult, Relayed, Service};
 use brokerd_base::router::{OnDelivered, Outcome};
 use counters::internal::Counter;
@@ -220,6 +221,7 @@ impl Shard {
                 self.deliver_late(slot, &delivery);
             }
         }
+        allow_reserve(&done); // the entries do not show whether anybody would repeat them
         self.confirm_after_commit(Some(done));
         None
     }
@@ -252,6 +254,7 @@ impl Shard {
             self.deliver_local(message, &subscribers, None, true);
         }
 
+        allow_reserve(&done);
         self.confirm_after_commit(Some(done));
     }
 
