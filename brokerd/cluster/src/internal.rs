@@ -7,6 +7,6 @@ pub use crate::start::roster::{
     successors_for_shared_store,
 };
 pub use crate::start::saved_queues::{
-    DamagedQueues, LoadedQueues, RestoredQueues, SavedQueues, await_backlogs, down_peer_with_queue, load_queues,
-    peer_with_backlog, save_queues, unstored_messages,
+    DamagedQueues, LoadedQueues, RestoredQueues, SavedQueues, await_backlogs, down_peer_with_queue,
+    keep_jobs_in_queues, keep_until_stored, load_queues, peer_with_backlog, save_queues, unstored_messages,
 };

@@ -1,9 +1,10 @@
 //! Messages that a failure has left in doubt, from the round that finds them to the round in which all stores have them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use brokerd_base::registry::{Audience, Replayed};
-use brokerd_base::router::{Outbound, Outcome, Ticket};
+use brokerd_base::router::{Outbound, Outcome, Share, Ticket};
 use brokerd_base::time::Reading;
 use counters::internal::Counter;
 use store::{Groups, Missed, Note, Op, StoreError};
@@ -28,11 +29,21 @@ pub(super) struct InDoubt {
     is_stored: bool,
     /// The former member that has not acknowledged it, if this node has published it.
     receiver: Option<Arc<str>>,
+    /// Whether it may come from [`persist_unstored`].
+    is_from_note: bool,
 }
 
 impl InDoubt {
     const fn new(replayed: Replayed, groups: Groups) -> Self {
-        Self { replayed, groups, ticket: None, has_failed: false, is_stored: false, receiver: None }
+        Self {
+            replayed,
+            groups,
+            ticket: None,
+            has_failed: false,
+            is_stored: false,
+            receiver: None,
+            is_from_note: false,
+        }
     }
 
     /// A message of this node that a former member has not acknowledged.
@@ -70,6 +81,13 @@ impl InDoubt {
             groups: groups.clone(),
             node: receiver.clone(),
         })))
+    }
+
+    fn into_outbound(self) -> Outbound {
+        let Replayed { message, publisher, audience, .. } = self.replayed;
+        let serve = if let Groups::Only(groups) = self.groups { groups } else { Vec::new() };
+        let share = Share { serve, key: publisher, only_groups: audience == Audience::Nobody, ..Share::default() };
+        Outbound { message, ticket: None, share: Some(Arc::new(share)), retained_at: 0 }
     }
 
     fn deletion(&self) -> Option<Op> {
@@ -117,7 +135,7 @@ impl Handoff {
                 // The store that lacks the message may have returned before the one that has kept it.
                 let audience = if is_only_for_groups { Audience::Nobody } else { Audience::Newcomers };
                 let one = InDoubt::new(replayed(message, expires_at, publisher, 0, audience), groups);
-                Some(InDoubt { is_stored: is_of_own_store, receiver: node, ..one })
+                Some(InDoubt { is_stored: is_of_own_store, receiver: node, is_from_note: true, ..one })
             }
             Note::Label(_) | Note::Receipt(..) | Note::Watermark(..) => None,
         }
@@ -142,6 +160,7 @@ impl Handoff {
     pub(super) fn settle_in_doubt(&self, view: &View) -> Vec<Op> {
         let in_doubt = std::mem::take(&mut self.state.lock().round.in_doubt);
         let (mut tickets, mut kept, mut deletions, mut bytes, mut dropped) = (Vec::new(), Vec::new(), Vec::new(), 0, 0);
+        let mut unstored: BTreeMap<Arc<str>, Vec<Outbound>> = BTreeMap::new();
         for mut one in in_doubt {
             let must_wait = one.awaits_store(view);
             bytes += if must_wait { one.replayed.message.heap_size() } else { 0 };
@@ -153,6 +172,9 @@ impl Handoff {
             tickets.extend(one.ticket.take().map(|it| (it, if has_failed { Outcome::Full } else { Outcome::Done })));
             if !must_wait || bytes > MAX_WAITING_BYTES {
                 deletions.extend(one.deletion());
+                if let Some(member) = one.receiver.take().filter(|_| one.is_from_note) {
+                    unstored.entry(member).or_default().push(one.into_outbound());
+                }
                 continue;
             }
             if one.replayed.audience != Audience::Nobody {
@@ -161,6 +183,9 @@ impl Handoff {
             kept.push(one);
         }
         self.state.lock().round.in_doubt = kept;
+        for (member, messages) in unstored {
+            self.parts.network.keep_until_stored(&member, messages);
+        }
         self.add_to_metric(Counter::DroppedPeerDown, dropped);
         self.parts.host.settle_tickets(tickets);
         deletions

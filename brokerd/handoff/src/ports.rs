@@ -72,6 +72,9 @@ pub trait Network: Send + Sync {
     fn expect_routes(&self, _filters: &[Arc<str>], _is_expected: bool) {}
     fn set_importing(&self, _is_importing: bool) {}
     fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)>;
+    /// Keeps messages until a member confirms that it has none only in memory. If it fails first, they are in doubt.
+    #[doc(hidden)]
+    fn keep_until_stored(&self, _member: &str, _messages: Vec<Outbound>) {}
     fn flush_members(&self) -> Boxed<'_, ()>;
     fn flush_members_reporting<'a>(&'a self, _report: &'a (dyn Fn(Vec<String>) + Sync)) -> Boxed<'a, ()> {
         self.flush_members()

@@ -313,6 +313,10 @@ impl Network for Node {
         self.cluster.take_in_doubt()
     }
 
+    fn keep_until_stored(&self, member: &str, messages: Vec<Outbound>) {
+        brokerd_cluster::internal::keep_until_stored(&self.cluster, member, messages);
+    }
+
     fn flush_members(&self) -> Boxed<'_, ()> {
         Box::pin(self.cluster.flush_members())
     }

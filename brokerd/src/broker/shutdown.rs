@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use brokerd_base::registry::ClusterRegistry;
 use brokerd_cluster::internal::{
-    await_backlogs, await_log_readers, down_peer_with_queue, hand_over_wills, peer_with_backlog, unstored_messages,
+    await_backlogs, await_log_readers, down_peer_with_queue, hand_over_wills, keep_jobs_in_queues, peer_with_backlog,
+    unstored_messages,
 };
 use brokerd_engine::internal::has_saved_jobs;
 use brokerd_handoff::internal::{persist_unstored, replicate_last_jobs};
@@ -67,6 +68,9 @@ impl Broker {
             let has_no_sessions = self.workers.count().await.total == 0;
             if let (None, count @ 1..) = (&self.store, self.workers.delayed()) {
                 tracing::warn!(count, "delayed messages end with this node: set persistence.backend to keep them");
+            }
+            if let Some(cluster) = &self.cluster {
+                keep_jobs_in_queues(cluster);
             }
             self.workers.stop().await;
             if let Some(store) = &self.store

@@ -70,7 +70,13 @@ impl Unrepeatable {
     }
 }
 
-pub(crate) fn adds_only_unrepeatable(ops: &[Op]) -> bool {
+/// A full store keeps all of such a batch, at least in its overflow.
+#[must_use]
+pub fn adds_only_unrepeatable(ops: &[Op]) -> bool {
+    // This is quicker, and decides for nearly all batches.
+    if ops.iter().find_map(queued_message).is_some_and(|message| !is_unrepeatable(message)) {
+        return false;
+    }
     let unrepeatable = Unrepeatable::in_batch(ops);
     ops.iter().all(|op| !op.grows() || unrepeatable.contains(op))
 }

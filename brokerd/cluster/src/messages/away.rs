@@ -14,10 +14,11 @@ impl Queue {
         self.away_limit = Some(usize::MAX); // the limit applies to new messages only
         self.requeue_unstored();
         let mut released = ReleaseOutcome::default();
+        // The peer may have delivered a sent message to a group member. QoS 2 allows no duplicate for another.
+        let most = if self.keeps_jobs { Qos::AtMostOnce } else { Qos::AtLeastOnce };
         for sent in self.sent.iter_mut().filter(|sent| !sent.is_done) {
-            // The peer may have delivered a sent message to a group member. QoS 2 allows no duplicate for another.
             let messages = std::mem::take(&mut sent.messages).into_iter();
-            let detach = |outbound| detach_from_publisher(outbound, Qos::AtLeastOnce, &mut released);
+            let detach = |outbound| detach_from_publisher(outbound, most, &mut released);
             sent.messages = messages.filter_map(detach).collect();
             sent.bytes = sent.messages.iter().map(cost).sum();
             sent.is_done = sent.messages.is_empty();
@@ -37,8 +38,9 @@ impl Queue {
             return 0;
         };
         let before = self.waiting.len();
+        let most = if self.keeps_jobs { Qos::AtMostOnce } else { Qos::ExactlyOnce };
         for outbound in batch.drain(..) {
-            let Some(kept) = detach_from_publisher(outbound, Qos::ExactlyOnce, released) else { continue };
+            let Some(kept) = detach_from_publisher(outbound, most, released) else { continue };
             if self.bytes + cost(&kept) > limit {
                 released.lost += 1;
                 continue;
@@ -119,6 +121,19 @@ mod tests {
         message.id.sequence = token;
         let ticket = Some(Ticket { worker: 0, token });
         Outbound { message: Arc::new(message), ticket, share: None, retained_at: 0 }
+    }
+
+    #[test]
+    fn stopping_node_keeps_the_jobs_of_a_peer_that_goes_down() {
+        let share = Arc::new(Share { serve: vec!["$share/g/t".into()], ..Share::default() });
+        let job = |token| Outbound { share: Some(share.clone()), ..outbound(token, Qos::AtLeastOnce) };
+        let mut queue = Queue::new(1 << 20);
+        queue.push(&mut vec![job(1)]);
+        queue.next().unwrap();
+        queue.push(&mut vec![job(2)]);
+        queue.keeps_jobs = true;
+        assert!(queue.enter_offline_mode(1 << 20).for_groups.is_empty());
+        assert_eq!(queue.unacknowledged().filter(|one| one.share.as_ref() == Some(&share)).count(), 2);
     }
 
     fn tokens(released: &ReleaseOutcome) -> Vec<u64> {

@@ -66,6 +66,12 @@ impl Queue {
         skipped
     }
 
+    /// These messages were sent before all frames of this queue.
+    pub(crate) fn adopt_unstored(&mut self, messages: Vec<Outbound>) {
+        let bytes = messages.iter().map(cost).sum();
+        self.kept.add_unstored(SentFrame { number: 0, from: 0, messages, bytes, is_done: false, is_backlog: true });
+    }
+
     pub(crate) fn kept_messages(&self) -> Vec<Outbound> {
         self.kept.messages().cloned().collect()
     }

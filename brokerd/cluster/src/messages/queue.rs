@@ -68,6 +68,8 @@ pub(crate) struct Queue {
     /// Up to this position, messages must not wait for the commit delay of the peer.
     urgent_to: u64,
     pub(super) kept: Kept,
+    /// Whether messages for shared groups stay if the peer goes down, because no worker would choose other members.
+    pub(crate) keeps_jobs: bool,
 }
 
 #[derive(Debug, Default)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use brokerd_base::internal::allow_reserve;
+use brokerd_base::internal::{allow_reserve, fail_for_space};
 use brokerd_base::registry::{ClusterRegistry, is_sent_once, is_will};
 use brokerd_base::router::{OnDelivered, Outcome};
 use counters::internal::Counter;
@@ -317,6 +317,10 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     }
     if forward.messages.first().is_some_and(|first| first.epoch == marks::BACKLOG) {
         allow_reserve(&done);
+        // The first copy of a dropped duplicate may be only in memory, so the sender must keep its own.
+        if messages.len() < count && core.replica.keeper.as_ref().is_some_and(|store| store.is_full()) {
+            fail_for_space(&done);
+        }
     }
     // Retain before delivery, so that later subscribers find the message (cluster-traps 15).
     let retained = messages.iter().filter(|incoming| incoming.message.retain && incoming.sent.stamp != 0);

@@ -171,6 +171,15 @@ pub fn unstored_messages(cluster: &Cluster) -> Vec<(Arc<str>, Outbound)> {
     messages
 }
 
+/// Takes over the [`unstored_messages`] of an earlier process or another node.
+pub fn keep_until_stored(cluster: &Cluster, peer: &str, messages: Vec<Outbound>) {
+    let core = &cluster.shared.core;
+    if let Some(peer) = core.peer(peer).filter(|peer| core.hot.up_peers().contains(peer.slot)) {
+        core.hot.with_queue(peer.slot, |queue| queue.adopt_unstored(messages));
+        peer.refused_backlog.notify_one();
+    }
+}
+
 /// Completes when the peers that are up have the messages that were queued while they were down.
 pub async fn await_backlogs(cluster: &Cluster) {
     let core = &cluster.shared.core;
@@ -193,6 +202,16 @@ async fn await_links(core: &Core) {
     };
     while core.all_peers().iter().any(lacks_messages) {
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Call this before the workers stop. [`save_queues`] then also has the jobs for a peer that goes down meanwhile.
+pub fn keep_jobs_in_queues(cluster: &Cluster) {
+    let core = &cluster.shared.core;
+    if partitions::has_only_own_store(core) && core.sessions_survive.load(Ordering::Relaxed) {
+        for peer in core.all_peers() {
+            core.hot.with_queue(peer.slot, |queue| queue.keeps_jobs = true);
+        }
     }
 }
 

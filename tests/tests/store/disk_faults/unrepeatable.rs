@@ -104,6 +104,20 @@ async fn single_node_writes_wills_once_it_has_space() {
 }
 
 #[tokio::test]
+async fn unwritten_events_and_wills_close_no_connection() {
+    let Some(volume) = Volume::mount() else { return };
+    let cluster = start(&volume, 1, "0", "64MiB").await;
+    let node = &cluster.nodes[0];
+    let mut plain = resume(node, "plain").await;
+    let will = Will { qos: 2, ..Will::new("status/last", &"x".repeat(WILL_BYTES)) };
+    for _ in 0..DEVICES {
+        Raw::connect(node.mqtt(), &Connect::v5("last").persistent().will(will.clone())).await.abort();
+        assert_eq!(plain.receive().await.payload.len(), WILL_BYTES);
+    }
+    assert!(metric(node, "store.overflow").await > 0);
+}
+
+#[tokio::test]
 async fn full_node_delivers_each_kind_once() {
     for (size, replicas) in [(2, "0"), (3, "1")] {
         let Some(volume) = Volume::mount() else { return };
@@ -120,6 +134,9 @@ async fn sender_repeats_each_kind_after_a_crash_of_the_full_node() {
     let mut cluster = start(&volume, 2, "0", "64MiB").await;
     let topics = publish_all_kinds(&cluster).await;
     let [full, sender] = &mut cluster.nodes[..] else { unreachable!() };
+    sender.terminate().await;
+    sender.restart().await;
+    wait_for_gauge(sender, "cluster.away.messages", |count| count == 0).await;
     full.kill9();
     std::fs::remove_file(volume.path.join("filler")).unwrap();
     full.restart().await;
@@ -133,10 +150,15 @@ async fn each_kind_outlives_a_full_node_with_a_replica() {
         let Some(volume) = Volume::mount() else { return };
         let mut cluster = start(&volume, 3, "1", "64MiB").await;
         let topics = publish_all_kinds(&cluster).await;
-        let [full, other, _] = &mut cluster.nodes[..] else { unreachable!() };
+        let [full, other, sender] = &mut cluster.nodes[..] else { unreachable!() };
         if is_planned {
             full.terminate().await;
         } else {
+            sender.terminate().await;
+            wait_for_gauge(other, "cluster.unstored.messages", |count| count > 0).await;
+            sender.restart().await;
+            wait_for_gauge(sender, "store.copies", |count| count == 1).await;
+            wait_for_gauge(full, "store.copies", |count| count == 1).await;
             resume(full, "commits").await.subscribe("a/later/batch", 1).await;
             full.kill9();
         }

@@ -107,7 +107,10 @@ impl Shard {
         }
         deduplicate_bodies(&mut ops);
         let received = if journal.moves.is_store_shared { records::qos2_receipt_ops(&ops) } else { Vec::new() };
-        let done = self.commit_callback((number, ops.len()), receipts, transactions.clone(), received);
+        let may_overflow = !journal.moves.is_store_shared
+            && self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room())
+            && store::internal::adds_only_unrepeatable(&ops);
+        let done = self.commit_callback((number, ops.len()), receipts, transactions.clone(), received, may_overflow);
         self.journal.ready.push_back(ReadyBatch { number, batch: Batch { ops, done }, transactions, delays });
         self.submit_ready();
     }
@@ -123,10 +126,12 @@ impl Shard {
         receipts: Vec<Arc<OnDelivered>>,
         mut transactions: Vec<Arc<Transaction>>,
         received: Vec<Op>,
+        may_overflow: bool,
     ) -> Done {
         let (worker, boxes) = (self.worker, self.shared.mailboxes.clone());
         Box::new(move |mut result: Result<Outcome, StoreError>| {
             let mut deferred_ops = Vec::new();
+            let is_kept = may_overflow && transactions.iter().all(|transaction| transaction.is_kept());
             if let Ok(outcome) = &mut result {
                 outcome.is_full |= !transactions.iter().all(|transaction| transaction.is_committed());
                 outcome.fenced.extend(
@@ -137,8 +142,12 @@ impl Shard {
             transactions.retain(|transaction| transaction.fenced_ops().is_some());
             let lacks_replica = result.as_ref().is_err_and(StoreError::only_lacks_replica);
             let (receipts, undecided) = if lacks_replica { (Vec::new(), receipts) } else { (receipts, Vec::new()) };
-            match &result {
-                Ok(outcome) if outcome.is_full => receipts.iter().for_each(|receipt| fail_for_space(receipt)),
+            match &mut result {
+                Ok(outcome) if outcome.is_full => {
+                    receipts.iter().for_each(|receipt| fail_for_space(receipt));
+                    // Connections stay open. A client's own presence event would otherwise lock it out.
+                    outcome.is_full = !is_kept;
+                }
                 Ok(_) => {}
                 Err(_) => receipts.iter().for_each(|receipt| receipt.fail()),
             }
