@@ -16,6 +16,7 @@ use crate::links::fence::LinkPermits;
 use crate::links::requests::PendingRequests;
 use crate::messages::marks::Mqtt3Allowance;
 use crate::messages::received::ReceivedFrames;
+use crate::messages::repeats::Repeats;
 use crate::routes::lease::Lease;
 use crate::routes::lease_poll::LeasePoll;
 use crate::routes::remote::RemoteRoutes;
@@ -43,6 +44,7 @@ pub(crate) struct Peer {
     /// The peer could not store a part of its backlog. Wakes the task that waits for it to do so.
     pub(crate) refused_backlog: Notify,
     pub(crate) mqtt3_allowance: Mqtt3Allowance,
+    pub(crate) repeats: Mutex<Repeats>,
     pub(crate) roster_changed: Notify,
     /// The peer has been silent for almost `cluster.peer_timeout`. Wakes the readers of its control links.
     pub(crate) fell_silent: Notify,
@@ -100,6 +102,7 @@ impl Peer {
             redial: Notify::new(),
             refused_backlog: Notify::new(),
             mqtt3_allowance: Mqtt3Allowance::default(),
+            repeats: Mutex::default(),
             roster_changed: Notify::new(),
             fell_silent: Notify::new(),
             has_hung_up: AtomicBool::new(false),

@@ -12,5 +12,6 @@ pub(super) mod marks;
 pub(super) mod partition_log;
 pub(super) mod queue;
 pub(super) mod received;
+pub(super) mod repeats;
 pub(super) mod replica;
 mod shared_set;

@@ -28,7 +28,7 @@ use crate::links::requests::MAX_IN_FLIGHT;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
 use crate::messages::inbound::{LocalContext, ReceivedMessage};
-use crate::messages::{inbound, marks, replica};
+use crate::messages::{inbound, marks, repeats, replica};
 use crate::routes::RouteFeed;
 
 const OUTBOX_CAPACITY: usize = MAX_IN_FLIGHT + 64;
@@ -270,13 +270,23 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     core.parts.counters.count_many(Counter::MessagesForwardReceived, forward.messages.len() as u64);
     let now = core.time();
     let keeps_mqtt3 = keeps_mqtt3_messages(core, peer, forward);
+    let is_backlog = forward.messages.first().is_some_and(|first| first.epoch == marks::BACKLOG);
+    let is_disk_full =
+        || !core.parts.sessions_move && core.replica.keeper.as_ref().is_some_and(|store| store.is_full());
+    let mut may_overflow = is_backlog.then_some(!core.parts.sessions_move);
+    let mut kept = Vec::new();
     let mut messages = Vec::with_capacity(forward.messages.len());
     for sent in &forward.messages {
         match inbound::decode(sent, now) {
+            Ok(_) if is_backlog && peer.repeats.lock().is_repeat(sent, generation) => {}
             Ok(message) if is_duplicate(core, &message, sent) => {}
             Ok(mut message) => {
-                if sent.epoch == marks::UNREPEATABLE || sent.epoch == marks::MQTT3 && keeps_mqtt3 {
+                let is_marked = sent.epoch == marks::UNREPEATABLE || sent.epoch == marks::MQTT3 && keeps_mqtt3;
+                if is_marked {
                     mqtt::internal::mark_unrepeatable(&mut message);
+                }
+                if (is_marked || is_backlog) && *may_overflow.get_or_insert_with(is_disk_full) {
+                    kept.extend(repeats::key(sent));
                 }
                 let message = Arc::new(message);
                 if is_will(message.id) && !sent.only_groups && sent.hops == 0 {
@@ -297,6 +307,9 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     let is_wanted = forward.ack;
     let count = forward.messages.len();
     let done = OnDelivered::new(move |outcome| {
+        if outcome == Outcome::FullThere {
+            carried_out.repeats.lock().expect(kept, generation);
+        }
         if is_wanted {
             let mut received = carried_out.received.lock();
             if outcome.is_refusal() {
@@ -315,10 +328,10 @@ fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     if forward.may_wait {
         done.allow_delay();
     }
-    if forward.messages.first().is_some_and(|first| first.epoch == marks::BACKLOG) {
+    if is_backlog {
         allow_reserve(&done);
         // The first copy of a dropped duplicate may be only in memory, so the sender must keep its own.
-        if messages.len() < count && core.replica.keeper.as_ref().is_some_and(|store| store.is_full()) {
+        if messages.len() < count && is_disk_full() {
             fail_for_space(&done);
         }
     }

@@ -76,7 +76,11 @@ pub(crate) async fn has_stored_here(core: &Core, sender: &str, and_log: bool) ->
 }
 
 pub(super) async fn answer(core: &Core, peer: &Peer, body: Bytes) -> Bytes {
-    encode(has_stored_here(core, &peer.name, body == encode(true)).await)
+    let has_stored = has_stored_here(core, &peer.name, body == encode(true)).await;
+    if has_stored {
+        peer.repeats.lock().clear();
+    }
+    encode(has_stored)
 }
 
 const fn encode(value: bool) -> Bytes {

@@ -236,7 +236,10 @@ impl Committer {
 
     /// Returns whether there was space for some entries.
     async fn write_overflow(&mut self) -> bool {
-        let space = self.backend.space_with_reserve();
+        // After a restart, senders repeat all of it. The duplicates of a written part could push others out of a queue.
+        let whole = self.backend.space_with_reserve();
+        let fits = self.queue.overflow.lock().fits(whole);
+        let space = if fits { whole } else { self.backend.space_for_due_messages() };
         let mut ops = self.queue.overflow.lock().next_page(space);
         if ops.is_empty() {
             return false;

@@ -44,6 +44,8 @@ pub(super) struct Overflow {
     entries: BTreeMap<(Sid, u64), UnwrittenEntry>,
     /// The last change of each topic.
     retained: BTreeMap<Box<str>, Op>,
+    /// About the space that the entries need.
+    bytes: u64,
 }
 
 impl Overflow {
@@ -81,13 +83,15 @@ impl Overflow {
                     };
                     let Some(message) = message.cloned() else { continue };
                     let stored = Stored { seq: *seq, entry: entry.clone(), message };
+                    self.remove_one(*sid, *seq);
+                    self.bytes += entry_bytes(&stored);
                     self.entries.insert((*sid, *seq), UnwrittenEntry { stored, packet_id: None });
                     kept += 1;
                 }
                 Op::Sent { sid, seq, packet_id, .. } => {
                     self.entries.entry((*sid, *seq)).and_modify(|entry| entry.packet_id = Some(*packet_id));
                 }
-                Op::Ack { sid, seq, .. } | Op::Released { sid, seq, .. } => _ = self.entries.remove(&(*sid, *seq)),
+                Op::Ack { sid, seq, .. } | Op::Released { sid, seq, .. } => self.remove_one(*sid, *seq),
                 Op::AckRange { sid, first, last, .. } => self.remove((*sid, *first)..=(*sid, *last)),
                 Op::DropSession { sid, .. } => self.remove((*sid, 0)..=(*sid, u64::MAX)),
                 _ => {}
@@ -97,7 +101,15 @@ impl Overflow {
     }
 
     fn remove(&mut self, keys: RangeInclusive<(Sid, u64)>) {
-        self.entries.extract_if(keys, |_, _| true).for_each(drop);
+        self.bytes -= self.entries.extract_if(keys, |_, _| true).map(|(_, one)| entry_bytes(&one.stored)).sum::<u64>();
+    }
+
+    fn remove_one(&mut self, sid: Sid, seq: u64) {
+        self.remove((sid, seq)..=(sid, seq));
+    }
+
+    pub(super) const fn fits(&self, space: u64) -> bool {
+        self.bytes <= space
     }
 
     /// The changes that store the first entries in up to `space` bytes.
@@ -106,7 +118,7 @@ impl Overflow {
         let mut bodies = HashSet::default();
         let mut bytes = 0;
         for (&(sid, seq), UnwrittenEntry { stored, .. }) in self.entries.iter().take(PAGE_ENTRIES) {
-            bytes += (stored.message.heap_size() + 2 * size_of::<Op>()) as u64;
+            bytes += entry_bytes(stored);
             if bytes > space || bytes > PAGE_BYTES && !ops.is_empty() {
                 break;
             }
@@ -131,7 +143,7 @@ impl Overflow {
     pub(super) fn on_written(&mut self, page: &[Op]) {
         for op in page {
             match op {
-                Op::Enqueue { sid, seq, .. } => _ = self.entries.remove(&(*sid, *seq)),
+                Op::Enqueue { sid, seq, .. } => self.remove_one(*sid, *seq),
                 Op::PutRetained { topic, .. } => _ = self.retained.remove(topic),
                 _ => {}
             }
@@ -161,6 +173,10 @@ impl Overflow {
             head.queue.dedup_by_key(|waiting| waiting.seq);
         }
     }
+}
+
+fn entry_bytes(stored: &Stored) -> u64 {
+    (stored.message.heap_size() + 2 * size_of::<Op>()) as u64
 }
 
 /// Adds unwritten entries to a page of the backend. The same limits end the result, so it skips no entry.
@@ -224,7 +240,7 @@ mod tests {
         overflow.on_written(&page);
         assert_eq!(seqs(&overflow.fetch(SID, 0, 9)), [6]);
         overflow.on_commit(&[Op::DropSession { sid: SID, epoch: 1 }], &Outcome::default());
-        assert!(overflow.is_empty());
+        assert!(overflow.is_empty() && overflow.fits(0));
     }
 
     #[test]

@@ -419,6 +419,18 @@ async fn backlog_beyond_the_reserve_outlives_a_crash_and_is_stored_later() {
 }
 
 #[tokio::test]
+async fn restarted_sender_pushes_no_part_of_its_backlog_out_of_a_queue() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut cluster = pair_with_unstored_backlog(&volume).await;
+    let [full, other] = &mut cluster.nodes[..] else { unreachable!() };
+    other.terminate().await;
+    other.restart().await;
+    wait_for_gauge(other, "cluster.unstored.messages", |count| count > 0).await;
+    wait_for_gauge(other, "cluster.away.messages", |count| count == 0).await;
+    assert_gets_backlog(full, 0).await;
+}
+
+#[tokio::test]
 async fn node_with_the_copy_of_an_unstored_backlog_cannot_leave() {
     let Some(volume) = Volume::mount() else { return };
     let cluster = pair_with_unstored_backlog(&volume).await;
