@@ -121,7 +121,8 @@ impl Insertion {
     pub async fn cancel_request(&self) -> Vec<u8> {
         let mut request = Vec::new();
         let recorder = tokio::io::join(tokio::io::empty(), &mut request);
-        let _ = self.client.cancel_token().cancel_query_raw(recorder, NoTls).await; // a vector takes all bytes
+        let written = self.client.cancel_token().cancel_query_raw(recorder, NoTls).await;
+        debug_assert!(written.is_ok(), "a vector takes all bytes");
         request
     }
 }
