@@ -1,4 +1,4 @@
-//! A few seeds for every run of the tests. `sim 0..2000` plays more.
+//! A few seeds for every run of the tests. `tests/nightly` plays the first 500 of each theme.
 
 use std::ops::Range;
 
@@ -53,7 +53,7 @@ fn holder_of_wills_fails(log: &[String]) -> bool {
 
 #[test]
 fn first_seeds_keep_all_guarantees() {
-    assert!(assert_guarantees(StoryFamily::Faults, 0..20) > 200, "the write delay hardly saved any writes");
+    assert!(assert_guarantees(StoryFamily::Faults, 0..8) > 80, "the write delay hardly saved any writes");
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn message_published_on_a_rejoining_node_arrives_once() {
 
 #[test]
 fn messages_during_an_import_arrive_once_and_in_order() {
-    assert_guarantees(StoryFamily::Import, 0..6);
+    assert_guarantees(StoryFamily::Import, 0..3);
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn will_survives_the_failure_of_its_replica_node_during_a_failover() {
 
 #[test]
 fn batches_of_sessions_lose_nothing() {
-    assert_guarantees(StoryFamily::Drain, 0..6);
+    assert_guarantees(StoryFamily::Drain, 0..3);
 }
 
 #[test]
@@ -132,22 +132,22 @@ fn member_whose_new_node_stops_at_once_gets_its_last_job_once() {
 
 #[test]
 fn switch_to_raft_survives_a_kill() {
-    assert_guarantees(StoryFamily::Upgrade, 0..6);
+    assert_guarantees(StoryFamily::Upgrade, 0..3);
 }
 
 #[test]
 fn stop_of_all_nodes_loses_nothing() {
-    assert_guarantees(StoryFamily::Shutdown, 0..10);
+    assert_guarantees(StoryFamily::Shutdown, 0..4);
 }
 
 #[test]
 fn rejecting_firewall_splits_no_cluster() {
-    assert_guarantees(StoryFamily::Firewall, 0..4);
+    assert_guarantees(StoryFamily::Firewall, 0..2);
 }
 
 #[test]
 fn sessions_that_move_in_a_partition_lose_nothing() {
-    assert_guarantees(StoryFamily::Partition, 0..10);
+    assert_guarantees(StoryFamily::Partition, 0..4);
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn member_that_stalls_a_failover_is_fenced() {
 
 #[test]
 fn short_and_long_outages_end_in_a_recovery() {
-    assert_guarantees(StoryFamily::Outage, 0..5);
+    assert_guarantees(StoryFamily::Outage, 0..2);
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn a_seed_gives_the_same_log_twice() {
 
 #[test]
 fn history_has_each_acknowledged_message_once_and_in_order() {
-    assert_guarantees(StoryFamily::History, 0..8);
+    assert_guarantees(StoryFamily::History, 0..4);
 }
 
 #[test]

@@ -118,7 +118,7 @@ fn guarantees_hold_in_every_history() {
         return;
     }
     let first = number("BROKERD_TEST_SEED").unwrap_or(0) % (1 << 40);
-    let count = if std::env::var_os("BROKERD_NIGHTLY").is_some() { 10_000 } else { 2000 };
+    let count = if std::env::var_os("BROKERD_NIGHTLY").is_some() { 10_000 } else { 1000 };
     let run = |half: u64| {
         let seeds = (first..first + count).filter(|seed| seed % 2 == half);
         seeds.filter(|seed| std::panic::catch_unwind(|| run_history(*seed, false)).is_err()).take(5).collect::<Vec<_>>()

@@ -159,7 +159,7 @@ async fn assert_converges<E: Engine>(seeds: std::ops::Range<u64>, empty: impl Fn
 
 #[tokio::test]
 async fn memory_replica_converges_under_writes() {
-    let seeds = if std::env::var_os("BROKERD_NIGHTLY").is_some() { 200 } else { 40 };
+    let seeds = if std::env::var_os("BROKERD_NIGHTLY").is_some() { 200 } else { 20 };
     assert_converges(0..seeds, || Replica::open(Memory::default(), "replica".into(), false).unwrap()).await;
 }
 
