@@ -27,23 +27,14 @@ pub(super) struct InDoubt {
     pub(super) has_failed: bool,
     /// Whether the local store has a [`Note::Missed`] for the message.
     is_stored: bool,
-    /// The former member that has not acknowledged it, if this node has published it.
+    /// The former member that has not acknowledged it, if this node has published it. [`persist_unstored`] adds a space
+    /// and the generation of the process that has it in memory.
     receiver: Option<Arc<str>>,
-    /// Whether it may come from [`persist_unstored`].
-    is_from_note: bool,
 }
 
 impl InDoubt {
     const fn new(replayed: Replayed, groups: Groups) -> Self {
-        Self {
-            replayed,
-            groups,
-            ticket: None,
-            has_failed: false,
-            is_stored: false,
-            receiver: None,
-            is_from_note: false,
-        }
+        Self { replayed, groups, ticket: None, has_failed: false, is_stored: false, receiver: None }
     }
 
     /// A message of this node that a former member has not acknowledged.
@@ -63,7 +54,18 @@ impl InDoubt {
 
     /// Whether an offline store may lack the message, or may have its receipt.
     pub(super) fn awaits_store(&self, view: &View) -> bool {
-        view.offline().any(|store| self.receiver.as_deref().is_none_or(|receiver| receiver == store.node))
+        let receiver = self.holder().map(|(name, _)| name).or(self.receiver.as_deref());
+        view.offline().any(|store| receiver.is_none_or(|receiver| receiver == store.node))
+    }
+
+    fn holder(&self) -> Option<(&str, u64)> {
+        let (name, generation) = self.receiver.as_deref()?.split_once(' ')?;
+        Some((name, generation.parse().ok()?))
+    }
+
+    /// Whether a member still has the message in memory, so that a replay would only add duplicates.
+    pub(super) fn is_held(&self, view: &View) -> bool {
+        self.holder().is_some_and(|holder| view.members.iter().any(|it| (&*it.name, it.generation) == holder))
     }
 
     pub(super) fn is_only_for_recovered(&self) -> bool {
@@ -96,10 +98,12 @@ impl InDoubt {
 }
 
 /// Stores the messages that members with a full disk have only in memory, because these members may be stopping too.
-/// The next load of this store replays them.
-pub async fn persist_unstored(handoff: &Handoff, messages: Vec<(Arc<str>, Outbound)>) {
+/// The next load of this store replays them, unless these processes are still members.
+pub async fn persist_unstored(handoff: &Handoff, messages: Vec<(Arc<str>, u64, Outbound)>) {
     let (store, clock) = (&handoff.parts.store, handoff.parts.time.read());
-    let messages: Vec<InDoubt> = messages.into_iter().map(InDoubt::unacknowledged).collect();
+    let convert =
+        |(name, generation, message)| InDoubt::unacknowledged((format!("{name} {generation}").into(), message));
+    let messages: Vec<InDoubt> = messages.into_iter().map(convert).collect();
     for page in messages.chunks(NOTES_PER_WRITE) {
         // The store never refuses a note, and so could run out of its working space.
         let bytes: usize = page.iter().map(|one| one.replayed.message.heap_size()).sum();
@@ -135,7 +139,7 @@ impl Handoff {
                 // The store that lacks the message may have returned before the one that has kept it.
                 let audience = if is_only_for_groups { Audience::Nobody } else { Audience::Newcomers };
                 let one = InDoubt::new(replayed(message, expires_at, publisher, 0, audience), groups);
-                Some(InDoubt { is_stored: is_of_own_store, receiver: node, is_from_note: true, ..one })
+                Some(InDoubt { is_stored: is_of_own_store, receiver: node, ..one })
             }
             Note::Label(_) | Note::Receipt(..) | Note::Watermark(..) => None,
         }
@@ -172,8 +176,8 @@ impl Handoff {
             tickets.extend(one.ticket.take().map(|it| (it, if has_failed { Outcome::Full } else { Outcome::Done })));
             if !must_wait || bytes > MAX_WAITING_BYTES {
                 deletions.extend(one.deletion());
-                if let Some(member) = one.receiver.take().filter(|_| one.is_from_note) {
-                    unstored.entry(member).or_default().push(one.into_outbound());
+                if let Some((member, _)) = one.holder() {
+                    unstored.entry(member.into()).or_default().push(one.into_outbound());
                 }
                 continue;
             }

@@ -56,8 +56,12 @@ pub(super) fn first_page(messages: &[InDoubt]) -> &[InDoubt] {
 
 impl Handoff {
     pub(super) async fn replay(self: &Arc<Self>, view: &View) -> Option<()> {
-        restore_order(&mut self.state.lock().round.in_doubt, |one| one.replayed.message.id);
-        let mut first = 0;
+        let mut first = {
+            let in_doubt = &mut self.state.lock().round.in_doubt;
+            restore_order(in_doubt, |one| one.replayed.message.id);
+            in_doubt.sort_by_key(|one| !one.is_held(view));
+            in_doubt.partition_point(|one| one.is_held(view))
+        };
         loop {
             let page = first_page(self.state.lock().round.in_doubt.get(first..)?).to_vec();
             if page.is_empty() {

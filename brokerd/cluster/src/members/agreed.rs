@@ -103,6 +103,9 @@ impl Core {
     /// Retires a former member. Operators still see it, and this node still dials its address.
     fn fence(&self, peer: &Arc<Peer>, departure: Departure) {
         let (now, mut status) = (Instant::now(), peer.status.lock().clone());
+        if matches!(departure, Departure::Stopped { is_empty: true } | Departure::Left) {
+            self.forget_unstored(peer);
+        }
         self.retire(peer);
         let row = |state: State, is_empty| {
             let (node, generation) = (peer.name.to_string(), status.generation);
@@ -146,7 +149,6 @@ impl Core {
     }
 
     fn take_queue(&self, peer: &Peer) -> Vec<Outbound> {
-        self.forget_unstored_if_drained(peer);
         let (left, is_relieved) = self.hot.with_queue(peer.slot, |queue| {
             self.hot.set_up(peer.slot, false);
             self.hot.set_failing_over(peer.slot, false);

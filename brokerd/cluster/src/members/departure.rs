@@ -75,12 +75,19 @@ impl Core {
     }
 
     /// Sessions that move take along the messages that their node could not store.
-    pub(super) fn forget_unstored_if_drained(&self, peer: &Peer) {
-        let (Some(number), _) = self.hot.with_queue(peer.slot, |queue| queue.last_unstored()) else { return };
+    fn forget_unstored_if_drained(&self, peer: &Peer) {
         let status = peer.status.lock().clone();
         if status.list.has_stopped_empty(&peer.name, status.generation) {
-            self.hot.with_queue(peer.slot, |queue| queue.forget_unstored(number));
+            self.forget_unstored(peer);
         }
+    }
+
+    pub(super) fn forget_unstored(&self, peer: &Peer) {
+        self.hot.with_queue(peer.slot, |queue| {
+            while let Some(number) = queue.last_unstored() {
+                queue.forget_unstored(number);
+            }
+        });
     }
 
     /// Reverses [`Self::start_offline_queue`]: publishers wait for the peer again.

@@ -35,6 +35,15 @@ pub(super) fn keep(core: &Core, peer: &Peer, frames: Vec<SentFrame>, copies: Vec
         queue.keep_copies(copies, core.parts.settings.away_queue.saturating_mul(2))
     });
     core.parts.counters.count_many(Counter::UnstoredSkipped, skipped);
+    if skipped > 0
+        && let Some(count) = core.offline_queue_log.record()
+    {
+        tracing::error!(
+            count,
+            peer = %peer.name,
+            "a crash of a peer would lose messages beyond twice `cluster.offline_queue`: free space on its disk"
+        );
+    }
     core.hot.queue_notify(peer.slot).notify_one();
     peer.refused_backlog.notify_one();
 }

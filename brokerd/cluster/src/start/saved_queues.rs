@@ -159,14 +159,15 @@ pub fn peer_with_backlog(cluster: &Cluster) -> Option<String> {
     core.all_peers().into_iter().find(has_backlog).map(|peer| peer.name.to_string())
 }
 
-/// The messages that peers with a full disk have only in memory, and the names of these peers.
+/// The messages that peers with a full disk have only in memory, with the names and generations of these peers.
 #[must_use]
-pub fn unstored_messages(cluster: &Cluster) -> Vec<(Arc<str>, Outbound)> {
+pub fn unstored_messages(cluster: &Cluster) -> Vec<(Arc<str>, u64, Outbound)> {
     let core = &cluster.shared.core;
     let mut messages = Vec::new();
     for peer in core.all_peers() {
         let (kept, _) = core.hot.with_queue(peer.slot, |queue| queue.kept_messages());
-        messages.extend(kept.into_iter().map(|outbound| (peer.name.clone(), outbound)));
+        let generation = peer.status.lock().generation;
+        messages.extend(kept.into_iter().map(|outbound| (peer.name.clone(), generation, outbound)));
     }
     messages
 }

@@ -78,6 +78,9 @@ async fn assert_sessions_get(node: &Node, topics: &BTreeSet<String>, may_repeat:
             let topic = next.unwrap_or_else(|_| panic!("{id} lacks {missing:?}")).topic;
             assert!(missing.remove(topic.trim_start_matches("copy/")) || may_repeat, "{id} has {topic} twice");
         }
+        if !may_repeat {
+            client.expect_silence().await;
+        }
     }
     let mut events = resume(node, "events").await;
     let mut is_last = BTreeSet::new();
@@ -118,11 +121,13 @@ async fn unwritten_events_and_wills_close_no_connection() {
 }
 
 #[tokio::test]
-async fn full_node_delivers_each_kind_once() {
+async fn full_node_delivers_each_kind_once_although_the_sender_restarts() {
     for (size, replicas) in [(2, "0"), (3, "1")] {
         let Some(volume) = Volume::mount() else { return };
-        let cluster = start(&volume, size, replicas, "64MiB").await;
+        let mut cluster = start(&volume, size, replicas, "64MiB").await;
         let topics = publish_all_kinds(&cluster).await;
+        cluster.nodes[size - 1].terminate().await;
+        cluster.nodes[size - 1].restart().await;
         assert_sessions_get(&cluster.nodes[0], &topics, false).await;
         assert!(metric(&cluster.nodes[0], "store.overflow").await > 0);
     }
