@@ -1,9 +1,10 @@
 //! Which batches may use the reserve of a full store.
 
+use std::collections::BTreeSet;
+
 use mqtt::MessageId;
 use mqtt::internal::{has_unrepeatable_mark, is_unrepeatable};
 use mqtt::message::SharedMessage;
-use platform::hash::HashSet;
 
 use crate::op::{Body, Entry, Op};
 
@@ -47,7 +48,7 @@ pub(crate) fn may_use_reserve(ops: &[Op]) -> bool {
 
 /// The additions of a batch that a full store must keep, because nobody would send their messages again.
 pub(crate) struct Unrepeatable {
-    bodies: HashSet<MessageId>,
+    bodies: BTreeSet<MessageId>,
 }
 
 impl Unrepeatable {

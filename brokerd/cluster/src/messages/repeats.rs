@@ -1,9 +1,9 @@
 //! Recognizes the messages that a restarted peer repeats, although this node still has them in its overflow. Second
 //! copies could push other messages out of a nearly full queue.
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use platform::hash::HashMap;
 use proto::peer;
 
 /// Further messages arrive twice.
@@ -14,7 +14,7 @@ pub(crate) type Key = (u64, u32, u64, u64);
 
 /// For each kept message, the generation of the peer that has sent it.
 #[derive(Debug, Default)]
-pub(crate) struct Repeats(HashMap<Key, u64>);
+pub(crate) struct Repeats(BTreeMap<Key, u64>);
 
 /// A job that has moved has no key, because it may rightly come again.
 pub(crate) fn key(sent: &peer::Message) -> Option<Key> {
@@ -36,6 +36,6 @@ impl Repeats {
 
     /// The overflow is written, so the peer forgets its copies.
     pub(crate) fn clear(&mut self) {
-        *self = Self::default();
+        self.0.clear();
     }
 }
