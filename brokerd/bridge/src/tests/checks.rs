@@ -67,7 +67,10 @@ impl World {
         let may_expire = |message: &Message| {
             self.published.iter().any(|it| it.payload() == message.payload() && it.expires_at.is_some())
         };
-        let ordered = || self.accepted().filter(|it| it.topic().starts_with("out/") && !it.retain && !may_expire(it));
+        // Nor is one that the operator has skipped.
+        let is_repeatable =
+            |message: &Message| !(may_expire(message) || self.has_skipped && self.is_dead_letter(message));
+        let ordered = || self.accepted().filter(|it| it.topic().starts_with("out/") && !it.retain && is_repeatable(it));
         for (is_first, mut all) in [(false, ordered().rev().collect::<Vec<_>>()), (true, ordered().collect())] {
             let mut seen = std::collections::BTreeSet::new();
             all.retain(|message| seen.insert(number_of(message)));

@@ -140,3 +140,9 @@ fn retained_repair_survives_target_outage() {
 fn search_does_not_resend_a_replaced_retained_message() {
     assert!(run_history(840_750_488, false).has_found_sent_retained);
 }
+
+/// A restart repeats two delivered messages, and the operator skips the second one.
+#[test]
+fn skipped_message_is_not_repeated() {
+    assert!(run_history(626_818_341, false).has_skipped);
+}
