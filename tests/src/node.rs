@@ -330,6 +330,10 @@ impl Node {
     }
 
     /// Sends SIGHUP: the node reloads its configuration.
+    pub fn sigterm(&self) {
+        self.signal(Signal::TERM);
+    }
+
     pub fn sighup(&self) {
         self.signal(Signal::HUP);
     }

@@ -8,5 +8,8 @@ pub use crate::start::roster::{
 };
 pub use crate::start::saved_queues::{
     DamagedQueues, LoadedQueues, RestoredQueues, SavedQueues, await_backlogs, down_peer_with_queue,
-    keep_jobs_in_queues, keep_until_stored, load_queues, peer_with_backlog, save_queues, unstored_messages,
+    keep_jobs_in_queues, load_queues, peer_with_backlog, save_queues,
+};
+pub use crate::start::unstored::{
+    await_forgotten_copies, copy_own_messages, keep_until_stored, unstored_messages, watch_overflow,
 };

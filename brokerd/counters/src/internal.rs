@@ -299,5 +299,5 @@ counters! {
     StoreOverflow = "store.overflow":
         "Queue entries of accepted messages that had to wait in memory, because the disk was full",
     UnstoredSkipped = "cluster.unstored.skipped":
-        "Messages that only the memory of a peer with a full disk has, because their copies exceeded the limit here",
+        "Messages that a full peer of an earlier version refused, and whose copies exceeded the limit here",
 }

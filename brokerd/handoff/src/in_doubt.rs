@@ -99,7 +99,10 @@ impl InDoubt {
 
 /// Stores the messages that members with a full disk have only in memory, because these members may be stopping too.
 /// The next load of this store replays them, unless these processes are still members.
-pub async fn persist_unstored(handoff: &Handoff, messages: Vec<(Arc<str>, u64, Outbound)>) {
+///
+/// # Errors
+/// The store is full or has failed.
+pub async fn persist_unstored(handoff: &Handoff, messages: Vec<(Arc<str>, u64, Outbound)>) -> Result<(), StoreError> {
     let (store, clock) = (&handoff.parts.store, handoff.parts.time.read());
     let convert =
         |(name, generation, message)| InDoubt::unacknowledged((format!("{name} {generation}").into(), message));
@@ -113,9 +116,10 @@ pub async fn persist_unstored(handoff: &Handoff, messages: Vec<(Arc<str>, u64, O
             Err(StoreError::Full)
         };
         if let Some(error) = result.err().filter(|error| !error.only_lacks_replica()) {
-            return tracing::error!(%error, "cannot store the messages for a node with a full disk: free space there before it stops");
+            return Err(error);
         }
     }
+    Ok(())
 }
 
 impl Handoff {

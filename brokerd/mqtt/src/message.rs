@@ -30,7 +30,7 @@ impl MessageId {
 }
 
 /// An application message. Topic, properties and payload share one allocation, in this order.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, Eq)]
 pub struct Message {
     /// The identity, which all copies share.
     pub id: MessageId,
@@ -44,6 +44,16 @@ pub struct Message {
     /// The length and flags: see [`LENGTH_MASK`].
     pub(crate) properties_len: u32,
     bytes: Vec<u8>,
+}
+
+/// A message equals its stored copy, which lacks the mark of an unrepeatable message.
+impl PartialEq for Message {
+    fn eq(&self, other: &Self) -> bool {
+        let header = |&Self { id, qos, retain, expires_at, topic_len, properties_len, bytes: _ }: &Self| {
+            (id, qos, retain, expires_at, topic_len, properties_len & !UNREPEATABLE)
+        };
+        header(self) == header(other) && self.bytes == other.bytes
+    }
 }
 
 impl Message {

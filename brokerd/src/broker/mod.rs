@@ -14,6 +14,7 @@ mod import;
 mod late_clock;
 mod leave;
 mod open_store;
+mod overflow;
 mod peer_queues;
 mod persistence;
 mod ready;
@@ -90,6 +91,7 @@ pub struct Broker {
     workers: Workers,
     store: Option<Arc<Store>>,
     peer_queues: Arc<peer_queues::QueueFile>,
+    persisted_copies: overflow::PersistedCopies,
     tasks: TaskTracker,
     upkeep: CancellationToken,
     drain: Drain,

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use brokerd_base::registry::ClusterRegistry;
 use brokerd_cluster::internal::{
-    await_backlogs, await_log_readers, down_peer_with_queue, hand_over_wills, keep_jobs_in_queues, peer_with_backlog,
-    unstored_messages,
+    await_backlogs, await_forgotten_copies, await_log_readers, down_peer_with_queue, hand_over_wills,
+    keep_jobs_in_queues, peer_with_backlog,
 };
 use brokerd_engine::internal::has_saved_jobs;
-use brokerd_handoff::internal::{persist_unstored, replicate_last_jobs};
+use brokerd_handoff::internal::replicate_last_jobs;
 
-use super::{Broker, STOP_DEADLINE, persistence};
+use super::{Broker, STOP_DEADLINE, overflow, persistence};
 
 /// A peer that has just returned takes seconds for a full `cluster.offline_queue`.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,6 +20,8 @@ impl Broker {
     /// leave, or while this node has the last copy of a store.
     pub async fn drain_before_stop(&self, limit: Duration) {
         let Some(cluster) = &self.cluster else { return };
+        // A timeout only causes duplicates.
+        let _ = tokio::time::timeout(BACKLOG_TIMEOUT, await_forgotten_copies(cluster)).await;
         cluster.set_stops_soon();
         let handoff = self.handoff.as_ref().map(|(handoff, _)| handoff);
         handoff.inspect(|handoff| handoff.announce_stop());
@@ -41,11 +43,9 @@ impl Broker {
         }
     }
 
-    /// Without replicas, the file of the queues has these messages.
     async fn persist_unstored(&self) {
-        let (Some(cluster), Some((handoff, _))) = (&self.cluster, &self.handoff) else { return };
-        if tokio::time::timeout(BACKLOG_TIMEOUT, persist_unstored(handoff, unstored_messages(cluster))).await.is_err() {
-            tracing::warn!("the store has not confirmed the messages for a node with a full disk");
+        if let (Some(cluster), Some((handoff, _))) = (&self.cluster, &self.handoff) {
+            self.persisted_copies.persist_new(cluster, handoff).await;
         }
     }
 
@@ -60,6 +60,7 @@ impl Broker {
             hand_over_wills(&cluster.claims()).await;
         }
         self.tasks.close();
+        let mut is_overflow_copied = false;
         let phases = async {
             let _no_reload = self.reload_lock.lock().await; // a running reload needs the workers
             self.listeners.close().await;
@@ -78,12 +79,15 @@ impl Broker {
             {
                 tracing::warn!(%error, "the store lacks the last changes");
             }
-            if self.store.as_deref().is_some_and(store::internal::has_overflow) {
-                tracing::error!(
-                    "the disk has no space for some accepted messages: other nodes repeat those that they sent"
-                );
+            if let (Some(cluster), Some(store)) = (&self.cluster, &self.store) {
+                is_overflow_copied = overflow::copy_to_peers(cluster, store).await;
             }
             if let Some(cluster) = &self.cluster {
+                if let Some((handoff, _)) = &self.handoff {
+                    cluster.drain().await;
+                    // A full peer may have refused the wills that this stop has caused.
+                    self.persisted_copies.persist_new(cluster, handoff).await;
+                }
                 let has_messages = has_saved_jobs(&self.workers)
                     || down_peer_with_queue(cluster).is_some()
                     || peer_with_backlog(cluster).is_some();
@@ -92,7 +96,6 @@ impl Broker {
                     cluster.note_empty();
                 }
                 if let Some((handoff, _)) = &self.handoff {
-                    cluster.drain().await;
                     replicate_last_jobs(handoff, has_saved_jobs(&self.workers)).await;
                     handoff.stop(is_empty).await;
                 }
@@ -109,6 +112,9 @@ impl Broker {
         }
         if let Some(cluster) = &self.cluster {
             self.peer_queues.save(cluster, self.store.as_deref()).await;
+        }
+        if let Some(store) = self.store.as_ref().filter(|_| !is_overflow_copied) {
+            overflow::await_space(store).await;
         }
     }
 }

@@ -29,7 +29,8 @@ use super::ready::NodeStatus;
 use super::reload::{ReloadTargets, Reloader};
 use super::rule_engine::{self, Rules};
 use super::{
-    Broker, NodeParts, Origin, StartOptions, clustered, glue, persistence, replicas, scale_in, tasks, tenants, user_db,
+    Broker, NodeParts, Origin, StartOptions, clustered, glue, overflow, persistence, replicas, scale_in, tasks,
+    tenants, user_db,
 };
 
 /// The bound addresses. Only the health endpoint answers yet.
@@ -101,6 +102,7 @@ pub(super) async fn start(
         workers: base.workers.clone(),
         store: base.store.clone(),
         peer_queues: core.peer_queues,
+        persisted_copies: overflow::PersistedCopies::default(),
         tasks,
         upkeep: features.upkeep.clone(),
         drain: features.drain.clone(),
@@ -111,6 +113,9 @@ pub(super) async fn start(
         reloader,
         status: management.status.clone(),
     };
+    if let (Some(cluster), Some(store)) = (&broker.cluster, &broker.store) {
+        overflow::connect(cluster, store);
+    }
     if broker.cluster.is_some() {
         waiting(&broker);
     }

@@ -279,9 +279,10 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
         if self.is_full() { 0 } else { u64::MAX }
     }
 
-    /// Like [`Self::space_for_due_messages`], with the whole reserve.
+    /// Like [`Self::space_for_due_messages`], with the whole reserve. If that is less than `wanted`, the backend adds
+    /// preallocated space.
     #[doc(hidden)]
-    fn space_with_reserve(&self) -> u64 {
+    fn space_with_reserve(&self, _wanted: u64) -> u64 {
         self.space_for_due_messages()
     }
 

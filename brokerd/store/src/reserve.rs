@@ -9,7 +9,8 @@ use mqtt::message::SharedMessage;
 use crate::op::{Body, Entry, Op};
 
 /// The ids of delayed messages and wills have the two highest worker numbers.
-const DELAYED_OR_WILL: u16 = u16::MAX - 1;
+const DELAYED_OR_WILL: u16 = WILL - 1;
+const WILL: u16 = u16::MAX;
 
 /// No delayed message has this id, so its deletion changes nothing.
 const RESERVE_MARK: MessageId = MessageId { origin: 0, worker: 1, sequence: 0 };
@@ -64,8 +65,8 @@ impl Unrepeatable {
         match op {
             Op::Enqueue { entry: Entry { body: Body::Shared(id, _), .. }, .. } => self.bodies.contains(id),
             Op::PutRetained { message: Some(message), .. } => is_unrepeatable(message),
-            // Its id says nothing yet, because the publisher of a new delayed message can be refused.
-            Op::PutDelayed(delayed) => has_unrepeatable_mark(&delayed.message),
+            // The publisher of a new delayed message can be refused, so only the id of a will decides.
+            Op::PutDelayed(delayed) => has_unrepeatable_mark(&delayed.message) || delayed.id.worker == WILL,
             _ => queued_message(op).is_some_and(|message| is_unrepeatable(message)),
         }
     }

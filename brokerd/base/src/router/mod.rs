@@ -220,6 +220,9 @@ pub trait Forward: Send + Sync {
     }
     /// Appends to the partition log. `is_expected` says that an unreachable peer has a route for the message.
     fn log(&self, _: LogEntry, _is_expected: bool) {}
+    /// Reports a message of this node for its own sessions. A peer keeps a copy if the disk has no space for it.
+    #[doc(hidden)]
+    fn copy_if_unstored(&self, _: Outbound) {}
     /// The matching shared groups that peers have withdrawn since the partition log began.
     fn withdrawn_groups(&self, _topic: &str) -> Vec<Arc<str>> {
         Vec::new()

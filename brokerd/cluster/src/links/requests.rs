@@ -31,6 +31,8 @@ pub(crate) enum Kind {
     PartitionLog = 10,
     BacklogStored = 11,
     Roster = 12,
+    Unwritten = 13,
+    KeepCopies = 14,
 }
 
 #[derive(Debug, Default)]

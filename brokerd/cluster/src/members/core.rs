@@ -121,6 +121,9 @@ pub(crate) struct Core {
     pub(crate) bad_routes_log: LogLimit,
     pub(crate) offline_queue_log: LogLimit,
     pub(crate) refused_backlog_log: LogLimit,
+    pub(crate) own_copies: crate::peering::own_copies::OwnCopies,
+    /// Set if the node has a store of its own.
+    pub(crate) find_unwritten: std::sync::OnceLock<crate::peering::unstored::FindUnwritten>,
     /// A leave and an adoption of sessions exclude each other.
     pub(crate) leave_lock: tokio::sync::Mutex<()>,
     differing_routes_log: LogLimit,
@@ -183,6 +186,8 @@ impl Core {
             bad_routes_log: LogLimit::default(),
             offline_queue_log: LogLimit::default(),
             refused_backlog_log: LogLimit::default(),
+            own_copies: Default::default(),
+            find_unwritten: Default::default(),
             leave_lock: tokio::sync::Mutex::default(),
             differing_routes_log: LogLimit::default(),
         }

@@ -83,11 +83,7 @@ impl Core {
     }
 
     pub(super) fn forget_unstored(&self, peer: &Peer) {
-        self.hot.with_queue(peer.slot, |queue| {
-            while let Some(number) = queue.last_unstored() {
-                queue.forget_unstored(number);
-            }
-        });
+        self.hot.with_queue(peer.slot, |queue| queue.forget_unstored(u64::MAX, |_| true));
     }
 
     /// Reverses [`Self::start_offline_queue`]: publishers wait for the peer again.

@@ -219,6 +219,7 @@ mod tests {
         let refused = vec![ForwardRefused { number, index: 0, why: Why::Full.into() }];
         let acked = queue.on_ack(&ForwardAck { up_to: number, refused, ..ForwardAck::default() });
         queue.keep_unstored(acked.unstored);
+        queue.keep_copies(acked.copies);
     }
 
     #[test]
@@ -236,8 +237,37 @@ mod tests {
             assert_eq!(drain_frames(&mut queue), repeated);
         }
         refuse_frame(&mut queue, 1);
-        queue.forget_unstored(1);
+        queue.forget_unstored(u64::MAX, |_| true);
         assert_eq!(queue.unacknowledged().count(), 1);
+    }
+
+    #[test]
+    fn copy_outlives_a_partition_although_the_peer_has_forgotten_its_refusal() {
+        let mut queue = Queue::new(1 << 20);
+        queue.push_backlog(&mut vec![Outbound { ticket: None, ..outbound(1, Qos::AtLeastOnce) }]);
+        queue.next().unwrap();
+        refuse_frame(&mut queue, 1);
+        queue.enter_offline_mode(1 << 20);
+        queue.leave_offline_mode();
+        queue.resume(1);
+        assert_eq!(queue.on_ack(&ForwardAck { up_to: 1, ..ForwardAck::default() }).copies.len(), 1);
+    }
+
+    #[test]
+    fn adopted_copy_ignores_an_older_answer_and_goes_only_to_a_new_process() {
+        let mut queue = Queue::new(1 << 20);
+        let copy = || vec![Outbound { ticket: None, ..outbound(1, Qos::AtLeastOnce) }];
+        queue.adopt_unstored(copy(), 7);
+        let asked = queue.last_unstored().unwrap();
+        queue.adopt_unstored(copy(), 7);
+        queue.forget_unstored(asked, |_| true);
+        for (generation, repeated) in [(7, &[][..]), (8, &[(1, true)])] {
+            assert_eq!(queue.unstored_count(), 1);
+            queue.enter_offline_mode(1 << 20);
+            queue.leave_offline_mode();
+            queue.repeat_adopted_unless_from(Some(generation));
+            assert_eq!(drain_frames(&mut queue), repeated);
+        }
     }
 
     #[test]

@@ -83,6 +83,23 @@ pub(crate) fn decode(sent: &peer::Message, now: Time) -> Result<Message, BadMess
     Ok(message)
 }
 
+/// Decodes a message that this node keeps for a peer.
+pub(crate) fn decode_kept(saved: &peer::Message, now: Time) -> Option<Outbound> {
+    let groups = |names: &[String]| names.iter().map(|name| Arc::from(name.as_str())).collect();
+    let share = Share {
+        serve: groups(&saved.serve_groups),
+        served: groups(&saved.served_groups),
+        key: saved.publisher_key,
+        only_groups: saved.only_groups,
+        waits: true,
+        hops: u8::try_from(saved.hops).ok()?,
+        ..Share::default()
+    };
+    let message = Arc::new(decode(saved, now).ok()?);
+    // The peer fetches the retained messages that it has missed.
+    Some(Outbound { message, ticket: None, share: Some(Arc::new(share)), retained_at: 0 })
+}
+
 /// A received message, and the sender's instructions for shared groups.
 #[derive(Debug)]
 pub(crate) struct ReceivedMessage<'a> {

@@ -1,20 +1,28 @@
 //! Messages that a peer cannot take now, and that no publisher would repeat. They stay beside its queue, where they hold
-//! up nobody. Both kinds count towards `cluster.offline_queue`.
+//! up nobody.
 
 use brokerd_base::internal::TicketKind;
 use brokerd_base::registry::is_delayed;
 use brokerd_base::router::{Outbound, Outcome};
-use mqtt::Qos;
+use mqtt::{MessageId, Qos};
 
 use super::queue::{Queue, ReleaseOutcome, SentFrame, cost};
 
 #[derive(Debug, Default)]
 pub(super) struct Kept {
     /// Frames that the peer has only in memory, in the order of its answers.
-    unstored: Vec<SentFrame>,
-    unstored_bytes: usize,
+    unstored: Vec<Unstored>,
+    last_serial: u64,
     /// With a shared store: messages for the other side of a partition.
     pub(super) parked: ParkedMessages,
+}
+
+#[derive(Debug)]
+struct Unstored {
+    serial: u64,
+    frame: SentFrame,
+    /// For messages that this queue has never sent: the generation of the peer's process that has them.
+    adopted_from: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -30,13 +38,17 @@ pub(crate) fn is_unrepeatable(outbound: &Outbound) -> bool {
 }
 
 impl Kept {
-    fn add_unstored(&mut self, frame: SentFrame) {
-        self.unstored_bytes += frame.bytes;
-        self.unstored.push(frame);
+    fn add_unstored(&mut self, frame: SentFrame, adopted_from: Option<u64>) {
+        self.last_serial += 1;
+        self.unstored.push(Unstored { serial: self.last_serial, frame, adopted_from });
+    }
+
+    fn unstored_messages(&self) -> impl Iterator<Item = &Outbound> {
+        self.unstored.iter().flat_map(|one| &one.frame.messages)
     }
 
     pub(super) fn messages(&self) -> impl Iterator<Item = &Outbound> {
-        self.unstored.iter().flat_map(|frame| &frame.messages).chain(&self.parked.messages)
+        self.unstored_messages().chain(&self.parked.messages)
     }
 }
 
@@ -46,30 +58,40 @@ impl Queue {
     pub(crate) fn keep_unstored(&mut self, frames: Vec<SentFrame>) {
         for mut frame in frames {
             if frame.is_backlog {
-                self.kept.add_unstored(frame);
+                self.kept.add_unstored(frame, None);
             } else {
                 self.push_backlog(&mut frame.messages);
             }
         }
     }
 
-    /// Takes [`super::queue::AckOutcome::copies`]. Beyond `limit` bytes, only the peer has the messages. Returns their number.
-    pub(crate) fn keep_copies(&mut self, frames: Vec<SentFrame>, limit: usize) -> u64 {
-        let mut skipped = 0;
-        for frame in frames {
-            if self.kept.unstored_bytes + frame.bytes <= limit {
-                self.kept.add_unstored(frame);
-            } else {
-                skipped += frame.messages.len() as u64;
-            }
-        }
-        skipped
+    /// Takes [`super::queue::AckOutcome::copies`].
+    pub(crate) fn keep_copies(&mut self, frames: Vec<SentFrame>) {
+        frames.into_iter().for_each(|frame| self.kept.add_unstored(frame, None));
     }
 
-    /// These messages were sent before all frames of this queue.
-    pub(crate) fn adopt_unstored(&mut self, messages: Vec<Outbound>) {
+    /// Drops the newest frames beyond `limit` bytes. Returns the number of their messages.
+    pub(crate) fn limit_unstored(&mut self, limit: usize) -> u64 {
+        let before = self.unstored_count();
+        let mut bytes = 0;
+        self.kept.unstored.retain(|one| {
+            bytes += one.frame.bytes;
+            bytes <= limit
+        });
+        (before - self.unstored_count()) as u64
+    }
+
+    /// Keeps messages that this generation of the peer has got in another way.
+    pub(crate) fn adopt_unstored(&mut self, messages: Vec<Outbound>, generation: u64) {
         let bytes = messages.iter().map(cost).sum();
-        self.kept.add_unstored(SentFrame { number: 0, from: 0, messages, bytes, is_done: false, is_backlog: true });
+        self.kept.add_unstored(SentFrame { messages, bytes, ..SentFrame::default() }, Some(generation));
+    }
+
+    /// Queues the adopted messages that have ended with their process.
+    pub(crate) fn repeat_adopted_unless_from(&mut self, running: Option<u64>) {
+        let has_ended = |one: &mut Unstored| one.adopted_from.is_some() && one.adopted_from != running;
+        let messages = self.kept.unstored.extract_if(.., has_ended).flat_map(|one| one.frame.messages).collect();
+        self.prepend_backlog(messages);
     }
 
     pub(crate) fn kept_messages(&self) -> Vec<Outbound> {
@@ -81,26 +103,34 @@ impl Queue {
     }
 
     pub(crate) fn unstored_count(&self) -> usize {
-        self.kept.unstored.iter().map(|frame| frame.messages.len()).sum()
+        self.kept.unstored.iter().map(|one| one.frame.messages.len()).sum()
     }
 
-    /// The number of the frame that the peer has refused last.
+    /// Separates the present copies from later ones, for which an answer of the peer may be too old.
     pub(crate) fn last_unstored(&self) -> Option<u64> {
-        self.kept.unstored.last().map(|frame| frame.number)
+        self.kept.unstored.last().map(|one| one.serial)
     }
 
-    /// The peer no longer needs this frame, and those that it refused earlier.
-    pub(crate) fn forget_unstored(&mut self, number: u64) {
-        if let Some(place) = self.kept.unstored.iter().position(|frame| frame.number == number) {
-            self.kept.unstored_bytes -= self.kept.unstored.drain(..=place).map(|frame| frame.bytes).sum::<usize>();
+    pub(crate) fn unstored_ids(&self) -> Vec<MessageId> {
+        self.kept.unstored_messages().map(|outbound| outbound.message.id).collect()
+    }
+
+    /// Forgets the copies up to [`Self::last_unstored`] that the peer no longer needs.
+    pub(crate) fn forget_unstored(&mut self, last: u64, is_safe: impl Fn(MessageId) -> bool) {
+        for Unstored { frame, .. } in self.kept.unstored.iter_mut().filter(|one| one.serial <= last) {
+            frame.messages.retain(|outbound| !is_safe(outbound.message.id));
+            frame.bytes = frame.messages.iter().map(cost).sum();
         }
+        self.kept.unstored.retain(|one| !one.frame.messages.is_empty());
     }
 
     /// The peer is down, so the frames count as unacknowledged again. Only a new process gets them once more.
     pub(super) fn requeue_unstored(&mut self) {
         self.sent.retain(|frame| !frame.is_done);
-        self.bytes += std::mem::take(&mut self.kept.unstored_bytes);
-        self.sent.extend(self.kept.unstored.drain(..));
+        for Unstored { frame, .. } in self.kept.unstored.extract_if(.., |one| one.adopted_from.is_none()) {
+            self.bytes += frame.bytes;
+            self.sent.push_back(SentFrame { is_copy: true, ..frame });
+        }
         self.sent.make_contiguous().sort_by_key(|frame| frame.number);
     }
 
@@ -128,9 +158,13 @@ impl Queue {
 
     /// The peer is back. It gets the parked messages first.
     pub(super) fn requeue_parked(&mut self) {
-        let ParkedMessages { messages, bytes } = std::mem::take(&mut self.kept.parked);
+        let parked = std::mem::take(&mut self.kept.parked);
+        self.prepend_backlog(parked.messages);
+    }
+
+    fn prepend_backlog(&mut self, messages: Vec<Outbound>) {
         if !messages.is_empty() {
-            self.bytes += bytes;
+            self.bytes += messages.iter().map(cost).sum::<usize>();
             messages.into_iter().rev().for_each(|outbound| self.waiting.push_front(outbound));
             self.backlog_to = self.position();
         }

@@ -34,10 +34,15 @@ pub(crate) fn of(outbound: &Outbound) -> u64 {
 pub(crate) struct Mqtt3Allowance(AtomicUsize);
 
 impl Mqtt3Allowance {
+    pub(crate) fn renew_unless(&self, is_full: impl FnOnce() -> bool) {
+        if self.0.load(Relaxed) > 0 && !is_full() {
+            self.0.store(0, Relaxed);
+        }
+    }
+
     /// Whether the store keeps these messages of a frame.
     pub(crate) fn admit(&self, messages: &[peer::Message], is_full: bool, limit: usize) -> bool {
         if !is_full {
-            self.0.store(0, Relaxed);
             return true;
         }
         let size =

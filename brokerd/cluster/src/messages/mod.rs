@@ -14,4 +14,5 @@ pub(super) mod queue;
 pub(super) mod received;
 pub(super) mod repeats;
 pub(super) mod replica;
+mod settle;
 mod shared_set;

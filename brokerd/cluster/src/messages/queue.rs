@@ -1,18 +1,16 @@
 //! Messages for one peer that wait to be sent or acknowledged. The queue is congested above its limit in bytes, and
 //! workers stop reading publishers. Far above the limit it drops QoS 0. Performs no I/O.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use brokerd_base::internal::TicketKind;
-use brokerd_base::registry::is_sent_once;
 use brokerd_base::router::{Outbound, Outcome, Share, Ticket};
 use mqtt::Qos;
 use proto::peer::ForwardAck;
-use proto::peer::forward_refused::Why;
 
 use super::batching::Batching;
-use super::kept::{Kept, is_unrepeatable};
-use super::marks;
+use super::kept::Kept;
+use super::settle::settle_frame;
 
 const MAX_FRAME_MESSAGES: usize = 512;
 /// A frame with this many bytes takes no further message.
@@ -35,7 +33,7 @@ pub(crate) struct Batch {
     pub(crate) is_backlog: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct SentFrame {
     pub(super) number: u64,
     /// The number of messages in earlier frames. See [`Queue::position`].
@@ -45,6 +43,8 @@ pub(crate) struct SentFrame {
     pub(super) is_done: bool,
     /// See [`Batch::is_backlog`].
     pub(super) is_backlog: bool,
+    /// Whether the peer has answered already, and may have the messages only in memory.
+    pub(super) is_copy: bool,
 }
 
 #[derive(Debug, Default)]
@@ -167,6 +167,7 @@ impl Queue {
                 let frame = self.batch(sent.number, sent.from, &sent.messages);
                 self.resend_after = Some(frame.number);
                 self.sent[place].is_backlog = frame.is_backlog;
+                self.sent[place].is_copy = false;
                 return Some(frame);
             }
             self.resend_after = None;
@@ -199,7 +200,7 @@ impl Queue {
         let frame = self.batch(self.number, from, &messages);
         if frame.ack {
             let Batch { number, is_backlog, .. } = frame;
-            self.sent.push_back(SentFrame { number, from, messages, bytes, is_done: false, is_backlog });
+            self.sent.push_back(SentFrame { number, from, messages, bytes, is_backlog, ..SentFrame::default() });
         } else {
             self.bytes -= bytes;
         }
@@ -241,6 +242,7 @@ impl Queue {
     /// Empties the queue of a failed peer. Returns all unacknowledged messages in order, without QoS 0.
     pub(crate) fn take(&mut self) -> Vec<Outbound> {
         self.requeue_unstored();
+        self.repeat_adopted_unless_from(None);
         let mark = self.position();
         let sent = self.sent.drain(..).filter(|sent| !sent.is_done).flat_map(|sent| sent.messages);
         let left = sent.chain(self.waiting.drain(..)).filter(|outbound| !may_drop(outbound));
@@ -255,6 +257,7 @@ impl Queue {
     /// Releases all messages, because the peer is gone.
     pub(crate) fn release(&mut self) -> ReleaseOutcome {
         self.requeue_unstored();
+        self.repeat_adopted_unless_from(None);
         self.framed = self.position();
         let sent = self.sent.drain(..).filter(|sent| !sent.is_done).flat_map(|sent| sent.messages);
         let mut released = ReleaseOutcome::default();
@@ -297,7 +300,7 @@ fn is_deletion(outbound: &Outbound) -> bool {
     outbound.message.retain && outbound.message.payload().is_empty()
 }
 
-fn is_redirected_backlog(outbound: &Outbound) -> bool {
+pub(super) fn is_redirected_backlog(outbound: &Outbound) -> bool {
     TicketKind::of(outbound.ticket) == TicketKind::Backlog
 }
 
@@ -311,87 +314,9 @@ pub(super) fn cost(outbound: &Outbound) -> usize {
 }
 
 /// Bytes of the group names sent with a message. They count towards the frame, because clients choose their length.
-fn group_name_bytes(outbound: &Outbound) -> usize {
+pub(crate) fn group_name_bytes(outbound: &Outbound) -> usize {
     let groups = outbound.share.iter().flat_map(|share| share.serve.iter().chain(&share.served));
     groups.map(|group| group.len()).sum()
-}
-
-/// Settles a frame once and returns the bytes freed. `refused` has frame numbers and positions in the frame.
-fn settle_frame(
-    sent: &mut SentFrame,
-    refused: &BTreeMap<(u64, u32), i32>,
-    doubted: u64,
-    acked: &mut AckOutcome,
-) -> usize {
-    if std::mem::replace(&mut sent.is_done, true) {
-        return 0;
-    }
-    let mut unstored = Vec::new();
-    let mut copies = Vec::new();
-    for (index, mut outbound) in (0..).zip(std::mem::take(&mut sent.messages)) {
-        let why = refused.get(&(sent.number, index)).copied();
-        let mut outcome = match why {
-            None => Outcome::Done,
-            Some(why) if why == Why::Full as i32 || why == marks::FULL_BUT_KEPT => Outcome::FullThere,
-            Some(_) => Outcome::Full,
-        };
-        if outcome != Outcome::Done
-            && is_unrepeatable(&outbound)
-            && outbound.share.as_ref().is_none_or(|it| !it.only_groups)
-        {
-            acked.refused.push(Outbound { ticket: None, share: None, ..outbound.clone() });
-        }
-        if why.is_some_and(|why| peer_has_kept(&outbound, why)) {
-            let copy = Outbound { ticket: None, ..outbound.clone() };
-            if sent.is_backlog {
-                unstored.push(copy)
-            } else {
-                copies.push(copy)
-            }
-            if outcome == Outcome::FullThere {
-                outcome = Outcome::Done;
-            }
-        } else if outcome != Outcome::Done
-            && outbound.message.qos != Qos::AtMostOnce
-            && (outbound.ticket.is_none() || is_redirected_backlog(&outbound))
-        {
-            acked.settled.extend(outbound.ticket.take().map(|ticket| (ticket, outcome)));
-            // A store that is down still has the changes in its queue.
-            sent.is_backlog |= outcome == Outcome::Full;
-            unstored.push(outbound);
-            continue;
-        }
-        let is_whole = outbound.share.take().is_some_and(|share| share.only_groups);
-        if sent.from < doubted && outbound.message.qos > Qos::AtMostOnce && outcome == Outcome::Done && !is_whole {
-            acked.in_doubt.push(outbound); // the shared groups are already served
-        } else if let Some(ticket) = outbound.ticket {
-            acked.settled.push((ticket, outcome));
-        }
-    }
-    if sent.is_backlog {
-        unstored.append(&mut copies); // a frame is kept only once
-    }
-    for (messages, frames) in [(unstored, &mut acked.unstored), (copies, &mut acked.copies)] {
-        if !messages.is_empty() {
-            let bytes = messages.iter().map(cost).sum();
-            frames.push(SentFrame { messages, bytes, is_done: false, ..*sent });
-        }
-    }
-    sent.bytes
-}
-
-/// Whether the peer has a message although it has refused its frame. A job that moves stays with its sender instead.
-fn peer_has_kept(outbound: &Outbound, why: i32) -> bool {
-    match TicketKind::of(outbound.ticket) {
-        _ if outbound.message.qos == Qos::AtMostOnce => false,
-        TicketKind::Accepted => marks::of(outbound) == marks::UNREPEATABLE,
-        TicketKind::Mqtt3 => why == marks::FULL_BUT_KEPT,
-        // The last event of a connection has such a ticket.
-        TicketKind::Refusable => {
-            is_sent_once(outbound.message.id) && outbound.share.as_ref().is_none_or(|it| !it.only_groups)
-        }
-        _ => false,
-    }
 }
 
 #[cfg(test)]
@@ -401,6 +326,7 @@ mod tests {
 
     use mqtt::Message;
     use proto::peer::ForwardRefused;
+    use proto::peer::forward_refused::Why;
 
     use super::*;
 

@@ -137,7 +137,10 @@ async fn open(core: &Core, peer: &Peer) -> Result<(DialedLink, DialedLink), Hand
         return Err(HandshakeError::Rejected(refusal));
     }
     core.hot.flood.set_supports_node_ids(peer.slot, messages.welcome.takes_ids);
-    core.hot.with_queue(peer.slot, |queue| queue.resume(messages.welcome.received));
+    core.hot.with_queue(peer.slot, |queue| {
+        queue.resume(messages.welcome.received);
+        queue.repeat_adopted_unless_from(Some(welcome.generation));
+    });
     Ok((control, messages))
 }
 

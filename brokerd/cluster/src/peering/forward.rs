@@ -14,7 +14,7 @@ use counters::internal::Counter;
 use proto::peer::frame::Body;
 use tokio::time::Instant;
 
-use super::{orphans, partition, probing};
+use super::{orphans, own_copies, partition, probing};
 use crate::links::Writer;
 use crate::members::core::Core;
 use crate::members::partitions;
@@ -191,6 +191,10 @@ impl Forward for Core {
         self.partition_log.append(entry, is_expected, self.parts.settings.away_queue);
     }
 
+    fn copy_if_unstored(&self, outbound: Outbound) {
+        self.own_copies.add(outbound);
+    }
+
     fn withdrawn_groups(&self, topic: &str) -> Vec<Arc<str>> {
         self.partition_log.withdrawn_groups(topic)
     }
@@ -269,6 +273,7 @@ pub(crate) async fn run(core: &Core) {
         run_barrier(core),
         probing::run(core),
         partition::run(core),
+        own_copies::run(core),
         orphans::serve_moved_sessions(core)
     );
 }

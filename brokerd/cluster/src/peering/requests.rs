@@ -32,6 +32,10 @@ pub(crate) async fn dispatch(handlers: Handlers, core: &Core, peer: &Peer, reque
             kind if kind == Kind::Identities as u32 => Some(handlers.identities.as_ref()?.answer(request.body).await),
             kind if kind == Kind::PartitionLog as u32 => super::partition::handle_read(core, peer, request.body),
             kind if kind == Kind::BacklogStored as u32 => Some(super::unstored::answer(core, peer, request.body).await),
+            kind if kind == Kind::Unwritten as u32 => {
+                super::unstored::answer_unwritten(core, peer, &request.body).await
+            }
+            kind if kind == Kind::KeepCopies as u32 => super::own_copies::answer(core, peer, request.body),
             kind if kind == Kind::Roster as u32 => Some(super::roster::answer(core, request.body)),
             // Without a clear refusal, the old node holds its acknowledgements back for seconds at each attempt.
             kind if kind == Kind::Copies as u32 => {

@@ -7,28 +7,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use brokerd_base::internal::{allow_reserve, fail_for_space};
-use brokerd_base::registry::{ClusterRegistry, is_sent_once, is_will};
-use brokerd_base::router::{OnDelivered, Outcome};
 use counters::internal::Counter;
 use parking_lot::Mutex;
-use proto::peer::forward_refused::Why;
 use proto::peer::frame::Body;
 use proto::peer::member_row::State;
-use proto::peer::{Forward, Head, Pull, Request, Response};
+use proto::peer::{Head, Pull, Request, Response};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::handshake::{AdmittedLink, Reader};
+use super::receive::{is_disk_full, receive};
 use super::requests;
 use crate::links::Writer;
 use crate::links::lateness::FrameDelayMeter;
 use crate::links::requests::MAX_IN_FLIGHT;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
-use crate::messages::inbound::{LocalContext, ReceivedMessage};
-use crate::messages::{inbound, marks, repeats, replica};
 use crate::routes::RouteFeed;
 
 const OUTBOX_CAPACITY: usize = MAX_IN_FLIGHT + 64;
@@ -124,6 +119,7 @@ pub(crate) fn grant_lease(core: &Core, peer: &Peer, id: u64) -> Head {
     if !core.parts.mailboxes.is_open() {
         return Head { id, hash: vec![0; 16].into(), ..Head::default() };
     }
+    peer.mqtt3_allowance.renew_unless(|| is_disk_full(core));
     let grace = core.lease_grace();
     let head = {
         let mut barrier = core.barrier.lock();
@@ -261,107 +257,4 @@ async fn serve_messages(core: &Core, peer: &Arc<Peer>, generation: u64, mut read
         receive(core, peer, generation, &forward);
     }
     Ok(())
-}
-
-fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
-    if !peer.received.lock().accept(generation, forward.number, forward.ack) {
-        return;
-    }
-    core.parts.counters.count_many(Counter::MessagesForwardReceived, forward.messages.len() as u64);
-    let now = core.time();
-    let keeps_mqtt3 = keeps_mqtt3_messages(core, peer, forward);
-    let is_backlog = forward.messages.first().is_some_and(|first| first.epoch == marks::BACKLOG);
-    let is_disk_full =
-        || !core.parts.sessions_move && core.replica.keeper.as_ref().is_some_and(|store| store.is_full());
-    let mut may_overflow = is_backlog.then_some(!core.parts.sessions_move);
-    let mut kept = Vec::new();
-    let mut messages = Vec::with_capacity(forward.messages.len());
-    for sent in &forward.messages {
-        match inbound::decode(sent, now) {
-            Ok(_) if is_backlog && peer.repeats.lock().is_repeat(sent, generation) => {}
-            Ok(message) if is_duplicate(core, &message, sent) => {}
-            Ok(mut message) => {
-                let is_marked = sent.epoch == marks::UNREPEATABLE || sent.epoch == marks::MQTT3 && keeps_mqtt3;
-                if is_marked {
-                    mqtt::internal::mark_unrepeatable(&mut message);
-                }
-                if (is_marked || is_backlog) && *may_overflow.get_or_insert_with(is_disk_full) {
-                    kept.extend(repeats::key(sent));
-                }
-                let message = Arc::new(message);
-                if is_will(message.id) && !sent.only_groups && sent.hops == 0 {
-                    core.hold_will(&message);
-                }
-                messages.push(ReceivedMessage { message, sent });
-            }
-            Err(bad) => {
-                if sent.stamp != 0 {
-                    core.replica.reject(&peer.name, sent, &bad);
-                }
-                core.parts.counters.count_many(Counter::PublishError, 1);
-                tracing::debug!(peer = %peer.name, "dropped a message: {bad}");
-            }
-        }
-    }
-    let (number, carried_out) = (forward.number, peer.clone());
-    let is_wanted = forward.ack;
-    let count = forward.messages.len();
-    let done = OnDelivered::new(move |outcome| {
-        if outcome == Outcome::FullThere {
-            carried_out.repeats.lock().expect(kept, generation);
-        }
-        if is_wanted {
-            let mut received = carried_out.received.lock();
-            if outcome.is_refusal() {
-                let why = match outcome {
-                    Outcome::FullThere if keeps_mqtt3 => marks::FULL_BUT_KEPT,
-                    Outcome::FullThere => Why::Full.into(),
-                    _ => Why::StoreDown.into(),
-                };
-                received.refuse(generation, number, count, why);
-            }
-            received.mark_done(generation, number);
-            drop(received);
-            carried_out.processed.notify_one();
-        }
-    });
-    if forward.may_wait {
-        done.allow_delay();
-    }
-    if is_backlog {
-        allow_reserve(&done);
-        // The first copy of a dropped duplicate may be only in memory, so the sender must keep its own.
-        if messages.len() < count && is_disk_full() {
-            fail_for_space(&done);
-        }
-    }
-    // Retain before delivery, so that later subscribers find the message (cluster-traps 15).
-    let retained = messages.iter().filter(|incoming| incoming.message.retain && incoming.sent.stamp != 0);
-    let retained = retained.map(|incoming| replica::change(&incoming.message, incoming.sent.stamp));
-    core.replica.apply(retained, Some(done.clone()));
-    let here = LocalContext {
-        index: &core.parts.index,
-        mailboxes: &*core.parts.mailboxes,
-        node: &core.parts.identity.node,
-        up: core.hot.up_peers(),
-    };
-    inbound::deliver(&messages, &here, |sent| core.other_flooded_peers(sent), &done);
-}
-
-/// A full disk takes as much from the MQTT 3 publishers of a peer as that peer would queue if this node were down. A shared
-/// store takes nothing, because it is full for that peer too.
-fn keeps_mqtt3_messages(core: &Core, peer: &Peer, forward: &Forward) -> bool {
-    let Some(store) = core.replica.keeper.as_ref().filter(|_| !core.parts.sessions_move) else { return false };
-    forward.messages.iter().any(|sent| sent.epoch == marks::MQTT3)
-        && peer.mqtt3_allowance.admit(&forward.messages, store.is_full(), core.parts.settings.away_queue)
-}
-
-/// Whether this node has already seen a will (cluster-traps 13). The will's node may have seemed dead and sent it too.
-/// Deliveries for members of shared groups do not count.
-fn is_duplicate(core: &Core, message: &mqtt::Message, sent: &proto::peer::Message) -> bool {
-    let is_whole = is_sent_once(message.id) && !sent.only_groups && sent.hops == 0;
-    let claims = if is_whole { core.handlers.read().claims.upgrade() } else { None };
-    let Some(claims) = claims.filter(|claims| !claims.is_first_copy(message.id)) else { return false };
-    claims.local_sessions().filter(|_| core.is_replicated()).inspect(|owners| owners.repeated(message));
-    true
 }

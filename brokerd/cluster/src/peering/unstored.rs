@@ -1,10 +1,13 @@
 //! Keeps accepted messages that a peer could not store, until the peer confirms that a restart would no longer lose them.
 //! docs/contributing/decisions/0071-a-backlog-stays-with-its-sender-until-it-is-stored.md
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, BufMut, Bytes};
 use counters::internal::Counter;
+use mqtt::MessageId;
+use tokio::time::Instant;
 
 use crate::links::requests::Kind;
 use crate::members::core::Core;
@@ -14,6 +17,12 @@ use crate::messages::queue::SentFrame;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// A search for these holds up the store for about a millisecond.
+pub(super) const IDS_PER_PAGE: usize = 4_096;
+const ID_BYTES: usize = 18;
+
+/// For each message, whether this node's store may have it only in memory.
+pub(crate) type FindUnwritten = Box<dyn Fn(&[MessageId]) -> Vec<bool> + Send + Sync>;
 
 pub(super) fn keep(core: &Core, peer: &Peer, frames: Vec<SentFrame>, copies: Vec<SentFrame>) {
     if core.parts.sessions_move {
@@ -29,11 +38,63 @@ pub(super) fn keep(core: &Core, peer: &Peer, frames: Vec<SentFrame>, copies: Vec
     if let Some(count) = core.refused_backlog_log.record() {
         tracing::warn!(count, peer = %peer.name, "keeping messages that a peer cannot store yet: check its disk");
     }
-    let (skipped, _) = core.hot.with_queue(peer.slot, |queue| {
+    core.hot.with_queue(peer.slot, |queue| {
         queue.keep_unstored(frames);
-        // A backlog may have taken one `cluster.offline_queue` already.
-        queue.keep_copies(copies, core.parts.settings.away_queue.saturating_mul(2))
+        queue.keep_copies(copies);
     });
+    core.hot.queue_notify(peer.slot).notify_one();
+    peer.refused_backlog.notify_one();
+}
+
+/// Runs until it is dropped with the links.
+pub(super) async fn forget_when_stored<T>(core: &Core, peer: &Peer) -> T {
+    let mut has_answered = false;
+    loop {
+        while let (Some(last), _) = core.hot.with_queue(peer.slot, |queue| queue.last_unstored()) {
+            let started = Instant::now();
+            if has_stored(peer, false).await {
+                core.hot.with_queue(peer.slot, |queue| queue.forget_unstored(last, |_| true));
+            } else {
+                Box::pin(forget_finished(core, peer, last, &mut has_answered)).await;
+            }
+            tokio::time::sleep(pause_after(started)).await;
+        }
+        peer.refused_backlog.notified().await;
+    }
+}
+
+/// A round over many messages gets a longer pause.
+pub(super) fn pause_after(started: Instant) -> Duration {
+    (4 * started.elapsed()).clamp(POLL_INTERVAL, TIMEOUT)
+}
+
+/// Forgets the messages that have left the peer's overflow. So the queues of its sessions limit the copies too.
+async fn forget_finished(core: &Core, peer: &Peer, last: u64, has_answered: &mut bool) {
+    let (ids, _) = core.hot.with_queue(peer.slot, |queue| queue.unstored_ids());
+    let mut finished = BTreeSet::new();
+    for page in ids.chunks(IDS_PER_PAGE) {
+        match peer.pending_requests.request_if_supported(&peer.name, Kind::Unwritten, encode_ids(page), TIMEOUT).await {
+            Ok(Some(answer)) => {
+                *has_answered = true;
+                finished.extend(page.iter().zip(answer).filter(|(_, byte)| *byte == 0).map(|(id, _)| *id));
+            }
+            // An overloaded peer refuses requests too.
+            Ok(None) if !*has_answered && !super::roster::is_supported_by(peer).await => {
+                return limit_copies(core, peer);
+            }
+            _ => break,
+        }
+    }
+    if !finished.is_empty() {
+        core.hot.with_queue(peer.slot, |queue| queue.forget_unstored(last, |id| finished.contains(&id)));
+    }
+}
+
+/// An earlier version has no overflow, and never confirms. It gets the messages when it restarts.
+fn limit_copies(core: &Core, peer: &Peer) {
+    // A backlog may have taken one `cluster.offline_queue` already.
+    let limit = core.parts.settings.away_queue.saturating_mul(2);
+    let (skipped, _) = core.hot.with_queue(peer.slot, |queue| queue.limit_unstored(limit));
     core.parts.counters.count_many(Counter::UnstoredSkipped, skipped);
     if skipped > 0
         && let Some(count) = core.offline_queue_log.record()
@@ -41,24 +102,45 @@ pub(super) fn keep(core: &Core, peer: &Peer, frames: Vec<SentFrame>, copies: Vec
         tracing::error!(
             count,
             peer = %peer.name,
-            "a crash of a peer would lose messages beyond twice `cluster.offline_queue`: free space on its disk"
+            "a peer loses messages beyond twice `cluster.offline_queue`: free space on its disk, and upgrade it"
         );
     }
-    core.hot.queue_notify(peer.slot).notify_one();
-    peer.refused_backlog.notify_one();
 }
 
-/// Runs until it is dropped with the links.
-pub(super) async fn forget_when_stored<T>(core: &Core, peer: &Peer) -> T {
-    loop {
-        while let (Some(number), _) = core.hot.with_queue(peer.slot, |queue| queue.last_unstored()) {
-            if has_stored(peer, false).await {
-                core.hot.with_queue(peer.slot, |queue| queue.forget_unstored(number));
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        peer.refused_backlog.notified().await;
+/// One byte for each id: 0 if a restart would no longer lose that message. An empty answer confirms nothing.
+pub(super) async fn answer_unwritten(core: &Core, peer: &Peer, body: &[u8]) -> Option<Bytes> {
+    let ids = decode_ids(body)?;
+    let sessions = core.local_sessions().filter(|_| core.parts.mailboxes.is_open());
+    let Some((sessions, find_unwritten)) = sessions.zip(core.find_unwritten.get()) else { return Some(Bytes::new()) };
+    // The messages may still wait for the store. Without a candidate, a full disk is spared the commits.
+    if !find_unwritten(&ids).contains(&false) || !sessions.await_commits().await {
+        return Some(Bytes::new());
     }
+    let unwritten = find_unwritten(&ids);
+    // The replica may lack those that have just been written.
+    if !sessions.await_commits().await {
+        return Some(Bytes::new());
+    }
+    let mut repeats = peer.repeats.lock();
+    ids.iter().zip(&unwritten).filter(|(_, is_unwritten)| !**is_unwritten).for_each(|(id, _)| repeats.confirm(*id));
+    Some(unwritten.into_iter().map(u8::from).collect())
+}
+
+fn encode_ids(ids: &[MessageId]) -> Bytes {
+    let mut bytes = Vec::with_capacity(ids.len() * ID_BYTES);
+    for id in ids {
+        bytes.put_u64(id.origin);
+        bytes.put_u16(id.worker);
+        bytes.put_u64(id.sequence);
+    }
+    bytes.into()
+}
+
+fn decode_ids(bytes: &[u8]) -> Option<Vec<MessageId>> {
+    let decode = |mut id: &[u8]| {
+        (id.len() == ID_BYTES).then(|| MessageId { origin: id.get_u64(), worker: id.get_u16(), sequence: id.get_u64() })
+    };
+    bytes.chunks(ID_BYTES).map(decode).collect()
 }
 
 /// See [`brokerd_base::registry::LocalSessions::has_stored_backlog`]. An earlier version never confirms.
@@ -85,9 +167,15 @@ pub(crate) async fn has_stored_here(core: &Core, sender: &str, and_log: bool) ->
 }
 
 pub(super) async fn answer(core: &Core, peer: &Peer, body: Bytes) -> Bytes {
-    let has_stored = has_stored_here(core, &peer.name, body == encode(true)).await;
-    if has_stored {
-        peer.repeats.lock().clear();
+    let and_log = body == encode(true);
+    if !and_log {
+        let generation = peer.status.lock().generation;
+        peer.repeats.lock().forget_confirmed(generation);
+    }
+    let has_stored = has_stored_here(core, &peer.name, and_log).await;
+    // Only this question makes the peer forget its copies.
+    if has_stored && !and_log {
+        peer.repeats.lock().confirm_all();
     }
     encode(has_stored)
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use brokerd_base::router::{LogEntry, Outbound, PeerSet, Share};
+use brokerd_base::router::{LogEntry, Outbound, PeerSet};
 use bytes::Bytes;
 use mqtt::{Qos, Time};
 use prost::Message as _;
@@ -157,28 +157,6 @@ pub fn peer_with_backlog(cluster: &Cluster) -> Option<String> {
             || is_cut_off && core.messages_for(peer).iter().any(is_unrepeatable)
     };
     core.all_peers().into_iter().find(has_backlog).map(|peer| peer.name.to_string())
-}
-
-/// The messages that peers with a full disk have only in memory, with the names and generations of these peers.
-#[must_use]
-pub fn unstored_messages(cluster: &Cluster) -> Vec<(Arc<str>, u64, Outbound)> {
-    let core = &cluster.shared.core;
-    let mut messages = Vec::new();
-    for peer in core.all_peers() {
-        let (kept, _) = core.hot.with_queue(peer.slot, |queue| queue.kept_messages());
-        let generation = peer.status.lock().generation;
-        messages.extend(kept.into_iter().map(|outbound| (peer.name.clone(), generation, outbound)));
-    }
-    messages
-}
-
-/// Takes over the [`unstored_messages`] of an earlier process or another node.
-pub fn keep_until_stored(cluster: &Cluster, peer: &str, messages: Vec<Outbound>) {
-    let core = &cluster.shared.core;
-    if let Some(peer) = core.peer(peer).filter(|peer| core.hot.up_peers().contains(peer.slot)) {
-        core.hot.with_queue(peer.slot, |queue| queue.adopt_unstored(messages));
-        peer.refused_backlog.notify_one();
-    }
 }
 
 /// Completes when the peers that are up have the messages that were queued while they were down.
@@ -343,19 +321,7 @@ impl LoadedQueues {
 
 fn to_outbound(mut saved: peer::Message, elapsed: u64, now: Time) -> Option<Outbound> {
     saved.expires_in = saved.expires_in.map(|millis| millis.saturating_sub(elapsed));
-    let groups = |names: &[String]| names.iter().map(|name| Arc::from(name.as_str())).collect();
-    let share = Share {
-        serve: groups(&saved.serve_groups),
-        served: groups(&saved.served_groups),
-        key: saved.publisher_key,
-        only_groups: saved.only_groups,
-        waits: true,
-        hops: u8::try_from(saved.hops).ok()?,
-        ..Share::default()
-    };
-    let message = Arc::new(inbound::decode(&saved, now).ok()?);
-    // The peer fetches the retained messages that it has missed.
-    Some(Outbound { message, ticket: None, share: Some(Arc::new(share)), retained_at: 0 })
+    inbound::decode_kept(&saved, now)
 }
 
 /// Returns the peer, and the position of its queue after these messages.

@@ -172,7 +172,8 @@ impl Backend for ReopeningDisk {
         self.space.budget_with_half_of_reserve()
     }
 
-    fn space_with_reserve(&self) -> u64 {
+    fn space_with_reserve(&self, wanted: u64) -> u64 {
+        self.space.use_overflow_ballast(wanted);
         self.space.refresh();
         self.space.commit_budget()
     }

@@ -196,8 +196,9 @@ impl Committer {
             return;
         }
         if self.has_overflow() {
+            let mut overflow = self.queue.overflow.lock();
             // After a crash, these notes would hide the replay of the unwritten messages.
-            group.iter_mut().for_each(|batch| batch.ops.retain(|op| !op.is_watermark()));
+            group.iter_mut().for_each(|batch| batch.ops.retain(|op| !op.is_watermark() && !overflow.defers(op)));
         }
         let ops: Vec<&[Op]> = group.iter().map(|batch| &*batch.ops).collect();
         let result = self.apply(&ops).await;
@@ -236,11 +237,10 @@ impl Committer {
 
     /// Returns whether there was space for some entries.
     async fn write_overflow(&mut self) -> bool {
-        // After a restart, senders repeat all of it. The duplicates of a written part could push others out of a queue.
-        let whole = self.backend.space_with_reserve();
-        let fits = self.queue.overflow.lock().fits(whole);
-        let space = if fits { whole } else { self.backend.space_for_due_messages() };
-        let mut ops = self.queue.overflow.lock().next_page(space);
+        let wanted = self.queue.overflow.lock().next_page_bytes();
+        let space = self.backend.space_with_reserve(wanted);
+        // A backlog leaves the last space to wills, because its sender can store it.
+        let mut ops = self.queue.overflow.lock().next_page(space, self.backend.space_for_due_messages());
         if ops.is_empty() {
             return false;
         }

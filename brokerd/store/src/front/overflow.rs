@@ -1,19 +1,20 @@
-//! Queue entries and retained messages that a full disk has refused, although nobody would send them again. They stay in
-//! memory until there is space, and reads of queues include them.
+//! Queue entries, retained and delayed messages that a full disk has refused, although nobody would send them again. They
+//! stay in memory until there is space, and reads of queues include them.
 //! docs/contributing/decisions/0071-a-backlog-stays-with-its-sender-until-it-is-stored.md
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeInclusive};
 
 use counters::internal::Counter;
 use mqtt::{MessageId, PacketId};
-use platform::hash::{HashMap, HashSet};
+use platform::hash::HashMap;
 
 use super::Store;
 use crate::backend::{SessionHead, Stored, Waiting};
+use crate::error::State;
 use crate::op::{Body, Op, Outcome};
 use crate::record::Sid;
-use crate::reserve::Unrepeatable;
+use crate::reserve::{Unrepeatable, added_bytes};
 
 /// No delayed message has this id, so its deletion changes nothing.
 const OVERFLOW_MARK: MessageId = MessageId { origin: 0, worker: 3, sequence: 0 };
@@ -34,23 +35,55 @@ pub fn has_overflow(store: &Store) -> bool {
     !store.queue.overflow.lock().is_empty()
 }
 
+#[must_use]
+pub fn has_unwritten_delayed(store: &Store) -> bool {
+    !store.queue.overflow.lock().delayed.is_empty()
+}
+
+/// For each message, whether some of its queue entries may be only in memory.
+#[must_use]
+pub fn find_unwritten(store: &Store, ids: &[MessageId]) -> Vec<bool> {
+    let is_down = store.queue.state() != State::Ok;
+    let overflow = store.queue.overflow.lock();
+    ids.iter().map(|id| is_down || overflow.has_message(*id)).collect()
+}
+
 struct UnwrittenEntry {
     stored: Stored,
     packet_id: Option<PacketId>,
+    is_backlog: bool,
+}
+
+/// Entries are written message by message, because a peer repeats a partly written message for all sessions.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct WriteOrder {
+    is_backlog: bool,
+    worker: u16,
+    sequence: u64,
+    origin: u64,
+    entry: (Sid, u64),
+}
+
+impl WriteOrder {
+    const fn new(is_backlog: bool, id: MessageId, entry: (Sid, u64)) -> Self {
+        Self { is_backlog, worker: id.worker, sequence: id.sequence, origin: id.origin, entry }
+    }
 }
 
 #[derive(Default)]
 pub(super) struct Overflow {
     entries: BTreeMap<(Sid, u64), UnwrittenEntry>,
+    by_message: BTreeSet<WriteOrder>,
     /// The last change of each topic.
     retained: BTreeMap<Box<str>, Op>,
-    /// About the space that the entries need.
-    bytes: u64,
+    delayed: BTreeMap<MessageId, Op>,
+    /// Stored wills and delayed messages whose deletion waits for their entries. A restart publishes them again.
+    published: BTreeSet<MessageId>,
 }
 
 impl Overflow {
     pub(super) fn is_empty(&self) -> bool {
-        self.entries.is_empty() && self.retained.is_empty()
+        self.entries.is_empty() && self.retained.is_empty() && self.delayed.is_empty() && self.published.is_empty()
     }
 
     /// Follows a batch that the backend has answered.
@@ -75,6 +108,19 @@ impl Overflow {
                 }
                 Op::PutRetained { message: Some(_), .. } if outcome.is_full => {}
                 Op::PutRetained { topic, .. } | Op::DropRetained { topic, .. } => _ = self.retained.remove(topic),
+                Op::PutDelayed(delayed) => {
+                    self.published.remove(&delayed.id);
+                    if outcome.is_full && unrepeatable.contains(op) {
+                        self.delayed.insert(delayed.id, op.clone());
+                    }
+                }
+                Op::DropDelayed(id) => {
+                    self.delayed.remove(id);
+                    // The backend has skipped the deletion. The marks of a batch have no sequence.
+                    if outcome.is_full && id.sequence != 0 {
+                        self.published.insert(*id);
+                    }
+                }
                 Op::PutMessage(id, message) if must_keep => _ = bodies.insert(id, message),
                 Op::Enqueue { sid, seq, entry, .. } if must_keep => {
                     let message = match &entry.body {
@@ -84,8 +130,9 @@ impl Overflow {
                     let Some(message) = message.cloned() else { continue };
                     let stored = Stored { seq: *seq, entry: entry.clone(), message };
                     self.remove_one(*sid, *seq);
-                    self.bytes += entry_bytes(&stored);
-                    self.entries.insert((*sid, *seq), UnwrittenEntry { stored, packet_id: None });
+                    self.by_message.insert(WriteOrder::new(keeps_all, stored.message.id, (*sid, *seq)));
+                    self.entries
+                        .insert((*sid, *seq), UnwrittenEntry { stored, packet_id: None, is_backlog: keeps_all });
                     kept += 1;
                 }
                 Op::Sent { sid, seq, packet_id, .. } => {
@@ -101,43 +148,84 @@ impl Overflow {
     }
 
     fn remove(&mut self, keys: RangeInclusive<(Sid, u64)>) {
-        self.bytes -= self.entries.extract_if(keys, |_, _| true).map(|(_, one)| entry_bytes(&one.stored)).sum::<u64>();
+        for ((sid, seq), entry) in self.entries.extract_if(keys, |_, _| true) {
+            self.by_message.remove(&WriteOrder::new(entry.is_backlog, entry.stored.message.id, (sid, seq)));
+        }
     }
 
     fn remove_one(&mut self, sid: Sid, seq: u64) {
         self.remove((sid, seq)..=(sid, seq));
     }
 
-    pub(super) const fn fits(&self, space: u64) -> bool {
-        self.bytes <= space
+    fn has_message(&self, id: MessageId) -> bool {
+        self.has_any_between(id, id)
     }
 
-    /// The changes that store the first entries in up to `space` bytes.
-    pub(super) fn next_page(&self, space: u64) -> Vec<Op> {
-        let mut ops = Vec::new();
-        let mut bodies = HashSet::default();
-        let mut bytes = 0;
-        for (&(sid, seq), UnwrittenEntry { stored, .. }) in self.entries.iter().take(PAGE_ENTRIES) {
-            bytes += entry_bytes(stored);
-            if bytes > space || bytes > PAGE_BYTES && !ops.is_empty() {
-                break;
+    /// The row of a will has another origin than its message.
+    fn has_message_of_row(&self, id: MessageId) -> bool {
+        self.has_any_between(MessageId { origin: 0, ..id }, MessageId { origin: u64::MAX, ..id })
+    }
+
+    fn has_any_between(&self, first: MessageId, last: MessageId) -> bool {
+        [false, true].into_iter().any(|is_backlog| {
+            let first = WriteOrder::new(is_backlog, first, (Sid(0), 0));
+            let last = WriteOrder::new(is_backlog, last, (Sid(u64::MAX), u64::MAX));
+            self.by_message.range(first..=last).next().is_some()
+        })
+    }
+
+    /// Takes over a change that would delete the only stored copy of a message.
+    pub(super) fn defers(&mut self, op: &Op) -> bool {
+        match op {
+            Op::DropDelayed(id) if id.sequence != 0 && self.has_message_of_row(*id) => {
+                self.delayed.remove(id);
+                self.published.insert(*id);
+                true
             }
-            if let Body::Shared(id, _) = stored.entry.body
-                && bodies.insert(id)
-            {
-                ops.push(Op::PutMessage(id, stored.message.clone()));
-            }
-            // The entry has passed the check of its epoch, and the client may have reconnected since.
-            ops.push(Op::Enqueue { sid, epoch: u64::MAX, seq, entry: stored.entry.clone() });
+            _ => false,
         }
-        for op in self.retained.values().take(PAGE_ENTRIES) {
-            bytes += op.size() as u64;
+    }
+
+    /// Without backlogs.
+    pub(super) fn next_page_bytes(&self) -> u64 {
+        added_bytes(&self.next_page(u64::MAX, 0))
+    }
+
+    /// The changes that store the first messages in up to `space` bytes. A backlog has its own limit.
+    pub(super) fn next_page(&self, space: u64, backlog_space: u64) -> Vec<Op> {
+        // Delayed messages come first, because no other node has a copy.
+        let single = self.delayed.values().chain(self.retained.values()).map(|op| (false, None, op.clone()));
+        let mut ops = Vec::new();
+        let mut bytes = 0;
+        for (is_backlog, body, op) in single.chain(self.entry_ops()).take(PAGE_ENTRIES) {
+            bytes += (body.as_ref().map_or(0, Op::size) + op.size()) as u64;
+            let space = if is_backlog { backlog_space } else { space };
             if bytes > space || bytes > PAGE_BYTES && !ops.is_empty() {
                 break;
             }
-            ops.push(op.clone());
+            ops.extend(body);
+            ops.push(op);
+        }
+        // A deleted row may have been replaced by an unwritten one.
+        if self.delayed.is_empty() {
+            let finished = self.published.iter().take(PAGE_ENTRIES).filter(|id| !self.has_message_of_row(**id));
+            ops.extend(finished.copied().map(Op::DropDelayed));
         }
         ops
+    }
+
+    /// For each entry: whether it belongs to a backlog, its shared body if that is new, and its change.
+    fn entry_ops(&self) -> impl Iterator<Item = (bool, Option<Op>, Op)> {
+        let mut bodies = BTreeSet::new();
+        self.by_message.iter().filter_map(move |&WriteOrder { is_backlog, entry: (sid, seq), .. }| {
+            let stored = &self.entries.get(&(sid, seq))?.stored;
+            let body = match stored.entry.body {
+                Body::Shared(id, _) if bodies.insert(id) => Some(Op::PutMessage(id, stored.message.clone())),
+                _ => None,
+            };
+            // The entry has passed the check of its epoch, and the client may have reconnected since.
+            Some((is_backlog, body, Op::Enqueue { sid, epoch: u64::MAX, seq, entry: stored.entry.clone() }))
+        })
     }
 
     pub(super) fn on_written(&mut self, page: &[Op]) {
@@ -145,6 +233,8 @@ impl Overflow {
             match op {
                 Op::Enqueue { sid, seq, .. } => self.remove_one(*sid, *seq),
                 Op::PutRetained { topic, .. } => _ = self.retained.remove(topic),
+                Op::PutDelayed(delayed) => _ = self.delayed.remove(&delayed.id),
+                Op::DropDelayed(id) => _ = self.published.remove(id),
                 _ => {}
             }
         }
@@ -160,7 +250,7 @@ impl Overflow {
 
     pub(super) fn complete_queue(&self, head: &mut SessionHead) {
         let written = head.queue.len();
-        head.queue.extend(self.entries(head.sid, 0).map(|UnwrittenEntry { stored, packet_id }| Waiting {
+        head.queue.extend(self.entries(head.sid, 0).map(|UnwrittenEntry { stored, packet_id, .. }| Waiting {
             seq: stored.seq,
             qos: stored.entry.qos,
             size: u32::try_from(stored.message.heap_size()).unwrap_or(u32::MAX),
@@ -173,10 +263,6 @@ impl Overflow {
             head.queue.dedup_by_key(|waiting| waiting.seq);
         }
     }
-}
-
-fn entry_bytes(stored: &Stored) -> u64 {
-    (stored.message.heap_size() + 2 * size_of::<Op>()) as u64
 }
 
 /// Adds unwritten entries to a page of the backend. The same limits end the result, so it skips no entry.
@@ -206,16 +292,20 @@ mod tests {
 
     const SID: Sid = Sid(1);
 
-    fn refused(seqs: &[u64], mark: Op) -> Overflow {
-        let id = MessageId { origin: 1, worker: 0, sequence: 1 };
-        let entry = Entry {
+    fn entry(body: Body) -> Entry {
+        Entry {
             qos: Qos::AtLeastOnce,
             retain: false,
             subscription_ids: Box::default(),
             shared: None,
             expires_at: None,
-            body: Body::Shared(id, 1_000),
-        };
+            body,
+        }
+    }
+
+    fn refused(seqs: &[u64], mark: Op) -> Overflow {
+        let id = MessageId { origin: 1, worker: 0, sequence: 1 };
+        let entry = entry(Body::Shared(id, 1_000));
         let mut ops = vec![mark, Op::PutMessage(id, Arc::new(Message::new("t", &[], &[0; 1_000])))];
         ops.extend(seqs.iter().map(|&seq| Op::Enqueue { sid: SID, epoch: 1, seq, entry: entry.clone() }));
         let mut overflow = Overflow::default();
@@ -234,13 +324,30 @@ mod tests {
         let acks = [Op::Ack { sid: SID, epoch: 1, seq: 1 }, Op::AckRange { sid: SID, epoch: 1, first: 3, last: 4 }];
         overflow.on_commit(&acks, &Outcome::default());
         assert_eq!(seqs(&overflow.fetch(SID, 0, 9)), [2, 5, 6]);
-        assert!(overflow.next_page(1_000).is_empty());
-        let page = overflow.next_page(3_000);
+        assert!(overflow.next_page(u64::MAX, 1_000).is_empty());
+        let page = overflow.next_page(0, added_bytes(&overflow.next_page(0, u64::MAX)) - 1);
         assert!(matches!(page[..], [Op::PutMessage(..), Op::Enqueue { seq: 2, .. }, Op::Enqueue { seq: 5, .. }]));
         overflow.on_written(&page);
         assert_eq!(seqs(&overflow.fetch(SID, 0, 9)), [6]);
         overflow.on_commit(&[Op::DropSession { sid: SID, epoch: 1 }], &Outcome::default());
-        assert!(overflow.is_empty() && overflow.fits(0));
+        assert!(overflow.is_empty() && overflow.by_message.is_empty());
+    }
+
+    #[test]
+    fn wills_are_written_one_by_one_and_only_then_deleted() {
+        let id = |sequence| MessageId { origin: 1, worker: u16::MAX, sequence };
+        let mut ops = vec![Op::DropDelayed(id(1))];
+        for (sid, seq) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
+            let mut message = Message::new("t", &[], b"x");
+            message.id = id(seq);
+            ops.push(Op::Enqueue { sid: Sid(sid), epoch: 1, seq, entry: entry(Body::Inline(Arc::new(message))) });
+        }
+        let mut overflow = Overflow::default();
+        overflow.on_commit(&ops, &Outcome { is_full: true, ..Outcome::default() });
+        overflow.on_written(&overflow.next_page(overflow.next_page_bytes() / 2, 0));
+        assert_eq!([1, 2].map(|sequence| overflow.has_message(id(sequence))), [false, true]);
+        assert!(overflow.defers(&Op::DropDelayed(MessageId { origin: 9, ..id(2) })));
+        assert!(matches!(overflow.next_page(0, 0)[..], [Op::DropDelayed(written)] if written == id(1)));
     }
 
     #[test]

@@ -655,3 +655,14 @@ async fn backlog_stays_stored_if_the_disk_of_a_clean_member_is_full() {
         missing.remove(&stored.receive().await.topic);
     }
 }
+
+#[tokio::test]
+async fn stop_right_after_space_was_freed_repeats_no_backlog() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut cluster = pair_with_unstored_backlog(&volume).await;
+    let [full, other] = &mut cluster.nodes[..] else { unreachable!() };
+    std::fs::remove_file(volume.path.join("filler")).unwrap();
+    tokio::join!(full.terminate(), other.terminate());
+    tokio::join!(full.restart(), other.restart());
+    assert_gets_backlog(full, 0).await;
+}

@@ -20,10 +20,14 @@ const SESSIONS: [(&str, &str); 4] =
 
 /// The first node is full, and has the offline [`SESSIONS`].
 async fn start(volume: &Volume, size: usize, replicas: &str, offline_queue: &str) -> Cluster {
+    start_with(volume, size, replicas, ("cluster.offline_queue", offline_queue)).await
+}
+
+async fn start_with(volume: &Volume, size: usize, replicas: &str, (key, value): (&str, &str)) -> Cluster {
     let republish = "[{ function = 'republish', args = { topic = 'copy/${topic}', payload = '${payload}', qos = 1 } }]";
     let adjust = |node: NodeOptions| {
         node.set("persistence.replicas", replicas)
-            .set("cluster.offline_queue", offline_queue)
+            .set(key, value)
             .set("mqtt.presence", "true")
             .set("rules.r.sql", "SELECT * FROM \"status/#\"")
             .set("rules.r.actions", republish)
@@ -31,6 +35,8 @@ async fn start(volume: &Volume, size: usize, replicas: &str, offline_queue: &str
     let cluster = cluster_on(&[volume], size, adjust).await;
     wait_for_replicas(&cluster, replicas).await;
     fill_disk(&volume.path, 6 << 20);
+    // As if earlier messages had used it up.
+    std::fs::rename(volume.path.join("data/store/overflow-ballast"), volume.path.join("used")).ok();
     for (id, filter) in SESSIONS {
         let mut client = resume(&cluster.nodes[0], id).await;
         assert_eq!(client.subscribe(filter, 2).await, 2);
@@ -45,7 +51,10 @@ async fn resume(node: &Node, id: &str) -> Raw {
 
 /// Publishes all kinds on the last node, and waits until the first one has them. Returns their topics.
 async fn publish_all_kinds(cluster: &Cluster) -> BTreeSet<String> {
-    let (full, sender) = (&cluster.nodes[0], cluster.nodes.last().unwrap());
+    publish_on(cluster.nodes.last().unwrap(), &cluster.nodes[0]).await
+}
+
+async fn publish_on(sender: &Node, full: &Node) -> BTreeSet<String> {
     let mut watcher = Raw::connect(full.mqtt(), &Connect::v5("watcher")).await;
     watcher.subscribe("status/#", 0).await;
     let payload = "x".repeat(WILL_BYTES);
@@ -57,7 +66,7 @@ async fn publish_all_kinds(cluster: &Cluster) -> BTreeSet<String> {
         topics.insert(watcher.receive().await.topic);
     }
     let mut last = Raw::connect(sender.mqtt(), &Connect::v311("last")).await;
-    if cluster.nodes.len() > 1 {
+    if sender.name() != full.name() {
         for (topic, qos) in [("status/a", 1), ("status/b", 2), ("$delayed/1/status/c", 1), ("$delayed/1/status/d", 2)] {
             last.publish(topic, payload.as_bytes(), qos).await;
             topics.insert(watcher.receive().await.topic);
@@ -67,6 +76,14 @@ async fn publish_all_kinds(cluster: &Cluster) -> BTreeSet<String> {
     last.disconnect().await;
     while !watcher.receive().await.text().contains("disconnected") {}
     topics
+}
+
+async fn wait_for_sessions(node: &Node) {
+    eventually(MAX_WAIT, "the sessions have failed over", async || {
+        let (_, connack) = Raw::try_connect(node.mqtt(), &Connect::v5("events").persistent()).await;
+        if connack.session_present { Ok(()) } else { Err(node.log()) }
+    })
+    .await;
 }
 
 async fn assert_sessions_get(node: &Node, topics: &BTreeSet<String>, may_repeat: bool) {
@@ -90,15 +107,23 @@ async fn assert_sessions_get(node: &Node, topics: &BTreeSet<String>, may_repeat:
 }
 
 #[tokio::test]
-async fn single_node_writes_wills_once_it_has_space() {
+async fn stopping_single_node_waits_for_space_for_its_wills() {
     let Some(volume) = Volume::mount() else { return };
     let mut cluster = start(&volume, 1, "0", "64MiB").await;
     let topics = publish_all_kinds(&cluster).await;
     let node = &mut cluster.nodes[0];
-    std::fs::remove_file(volume.path.join("filler")).unwrap();
+    let will = Will { qos: 1, ..Will::new("$delayed/3600/later", &"x".repeat(WILL_BYTES)) };
+    let _connected = Raw::connect(node.mqtt(), &Connect::v5("patient").will(will)).await;
     let overflow = metric(node, "store.overflow").await;
-    node.terminate().await;
+    node.sigterm();
+    eventually(MAX_WAIT, "the stop waits", async || {
+        if node.log().contains("free space within") { Ok(()) } else { Err(node.log()) }
+    })
+    .await;
+    std::fs::remove_file(volume.path.join("filler")).unwrap();
+    assert!(node.wait_for_exit().await.success());
     node.restart().await;
+    wait_for_gauge(node, "delayed.count", |count| count == 1).await;
     assert_sessions_get(node, &topics, false).await;
     let mut late = resume(node, "late").await;
     late.subscribe("status/#", 1).await;
@@ -136,7 +161,7 @@ async fn full_node_delivers_each_kind_once_although_the_sender_restarts() {
 #[tokio::test]
 async fn sender_repeats_each_kind_after_a_crash_of_the_full_node() {
     let Some(volume) = Volume::mount() else { return };
-    let mut cluster = start(&volume, 2, "0", "64MiB").await;
+    let mut cluster = start(&volume, 2, "0", "1MiB").await;
     let topics = publish_all_kinds(&cluster).await;
     let [full, sender] = &mut cluster.nodes[..] else { unreachable!() };
     sender.terminate().await;
@@ -167,11 +192,7 @@ async fn each_kind_outlives_a_full_node_with_a_replica() {
             resume(full, "commits").await.subscribe("a/later/batch", 1).await;
             full.kill9();
         }
-        eventually(MAX_WAIT, "the sessions have failed over", async || {
-            let (_, connack) = Raw::try_connect(other.mqtt(), &Connect::v5("events").persistent()).await;
-            if connack.session_present { Ok(()) } else { Err(other.log()) }
-        })
-        .await;
+        wait_for_sessions(other).await;
         assert_sessions_get(other, &topics, !is_planned).await;
     }
 }
@@ -211,4 +232,85 @@ async fn mqtt3_publisher_of_another_node_is_disconnected_only_beyond_the_offline
         assert_eq!(client.receive().await.topic, format!("copy/{number}"));
     }
     client.expect_silence().await;
+}
+
+#[tokio::test]
+async fn wills_of_a_stop_fit_after_another_program_took_the_last_byte() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut cluster = cluster_on(&[&volume], 1, |node| node).await;
+    let node = &mut cluster.nodes[0];
+    let mut plain = resume(node, "plain").await;
+    plain.subscribe("status", 1).await;
+    plain.disconnect().await;
+    let will = Will { qos: 1, ..Will::new("status", &"x".repeat(4_000)) };
+    let mut devices = Vec::new();
+    for number in 0..DEVICES {
+        devices.push(Raw::connect(node.mqtt(), &Connect::v5(&format!("device{number}")).will(will.clone())).await);
+    }
+    fill_disk(&volume.path, 0);
+    resume(node, "commits").await.subscribe("notices/the/full/disk", 1).await;
+    node.terminate().await;
+    node.restart().await;
+    let mut plain = resume(node, "plain").await;
+    for _ in &devices {
+        assert_eq!(plain.receive().await.topic, "status");
+    }
+    plain.expect_silence().await;
+}
+
+#[tokio::test]
+async fn peer_repeats_the_own_messages_of_a_full_node() {
+    for (size, replicas) in [(2, "0"), (3, "1")] {
+        let Some(volume) = Volume::mount() else { return };
+        let mut cluster = start(&volume, size, replicas, "1MiB").await;
+        let (full, others) = cluster.nodes.split_first_mut().unwrap();
+        let topics = publish_on(full, full).await;
+        // The event of this connection makes the gauge wait for a check after all commits.
+        resume(full, "commits").await.subscribe("a/later/batch", 1).await;
+        let mut last = Raw::connect(full.mqtt(), &Connect::v5("last")).await;
+        last.expect_silence().await;
+        wait_for_gauge(full, "cluster.unstored.uncopied", |count| count == 0).await;
+        full.kill9();
+        let owner = if replicas == "0" {
+            std::fs::remove_file(volume.path.join("filler")).unwrap();
+            full.restart().await;
+            &*full
+        } else {
+            &others[0]
+        };
+        wait_for_sessions(owner).await;
+        assert_sessions_get(owner, &topics, true).await;
+    }
+}
+
+#[tokio::test]
+async fn sender_forgets_delivered_messages_while_others_are_unwritten() {
+    let Some(volume) = Volume::mount() else { return };
+    let cluster = start(&volume, 2, "0", "64MiB").await;
+    let topics = publish_all_kinds(&cluster).await;
+    let [full, sender] = &cluster.nodes[..] else { unreachable!() };
+    wait_for_gauge(sender, "cluster.unstored.messages", |count| count > DEVICES as u64).await;
+    let mut outputs = resume(full, "outputs").await;
+    for _ in &topics {
+        outputs.receive().await;
+    }
+    wait_for_gauge(sender, "cluster.unstored.messages", |count| (1..DEVICES as u64).contains(&count)).await;
+}
+
+#[tokio::test]
+async fn wills_of_a_stopping_sender_outlive_the_full_node() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut cluster = start_with(&volume, 3, "1", ("node.drain_on_stop", "0s")).await;
+    let mut topics = publish_all_kinds(&cluster).await;
+    let [full, other, sender] = &mut cluster.nodes[..] else { unreachable!() };
+    let will = Will { qos: 1, ..Will::new("status/stopped", &"x".repeat(WILL_BYTES)) };
+    let _device = Raw::connect(sender.mqtt(), &Connect::v5("stopped").will(will)).await;
+    topics.insert("status/stopped".into());
+    sender.terminate().await;
+    sender.restart().await;
+    wait_for_gauge(sender, "store.copies", |count| count == 1).await;
+    wait_for_gauge(full, "store.copies", |count| count == 1).await;
+    full.kill9();
+    wait_for_sessions(other).await;
+    assert_sessions_get(other, &topics, true).await;
 }

@@ -86,6 +86,23 @@ impl LocalSessions for Workers {
         })
     }
 
+    fn await_commits(&self) -> Boxed<'_, bool> {
+        Box::pin(async {
+            for worker in self.worker_ids() {
+                // The replica confirms the batch only after the pages that the overflow has written.
+                let commit = |shard: &mut Shard| {
+                    shard.push_noop();
+                    shard.when_committed()
+                };
+                let Some(committed) = self.call(worker, commit).await else { return false };
+                if committed.await != Ok(true) {
+                    return false;
+                }
+            }
+            true
+        })
+    }
+
     fn is_connected(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
         let worker = self.worker_of(client_id);
         let client_id = client_id.clone();

@@ -213,6 +213,7 @@ impl Shard {
                 self.wills.record_sent(message.id, client_id);
                 // The record of its session no longer has the will, and no other node does.
                 if is_stored && (self.wills_move_with_sessions() || self.shared.cluster.is_alone()) {
+                    mqtt::internal::mark_unrepeatable(message);
                     self.delayed.add_restored(message.id);
                     self.store_delayed(message, *since, client_id, identity);
                 }

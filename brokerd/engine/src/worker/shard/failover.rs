@@ -14,7 +14,7 @@ use crate::worker::parts::outbox::outbox_receipts::OutboxReceipts;
 use crate::worker::parts::takeover::recovered::RecoveredState;
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, ended_members, handover};
+use crate::worker::shard::{Shard, ended_members, handover, own_copies};
 
 impl Shard {
     pub(crate) fn apply_service_state(&mut self) {
@@ -120,6 +120,7 @@ impl Shard {
                     || was_refused && self.sessions.at(slot).is_some_and(|entry| entry.sid().is_some())
             });
             let subscribers: Vec<Subscriber> = lacking.flatten().copied().collect();
+            own_copies::report(self, message, *publisher, &subscribers, &[]);
             self.deliver_local(message, &subscribers, self.find_publisher(&subscribers, *publisher), true);
             if *audience == Audience::Everybody {
                 self.advance_watermark(message.id);

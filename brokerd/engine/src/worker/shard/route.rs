@@ -25,7 +25,7 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::groups::group_assignment_for_peer;
 use crate::worker::shard::pipeline::{self, Author, Origin};
-use crate::worker::shard::{Shard, observe};
+use crate::worker::shard::{Shard, observe, own_copies};
 
 /// A message that is ready for routing.
 #[derive(Clone, Copy)]
@@ -174,6 +174,9 @@ impl Shard {
         let has_store = self.shared.store.is_some();
         if has_store && self.is_urgent(message, from) {
             self.turn.is_urgent = true;
+        }
+        if has_store && mqtt::internal::is_unrepeatable(message) {
+            own_copies::report(self, message, envelope.publisher.unwrap_or(key), &matches.local, &matches.shared);
         }
         // A will does not wait for slow consumers, because a CONNECT may wait for the will.
         let is_will = is_will(message.id);

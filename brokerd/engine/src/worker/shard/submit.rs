@@ -175,7 +175,7 @@ impl Shard {
     }
 
     /// Forces a batch in this turn, so that its answer follows those of the earlier batches.
-    pub(super) fn push_noop(&mut self) {
+    pub(crate) fn push_noop(&mut self) {
         self.push_op(Op::DropDelayed(mqtt::MessageId::default()));
     }
 

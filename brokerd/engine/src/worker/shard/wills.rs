@@ -27,8 +27,8 @@ use crate::worker::parts::rule_runner::Sender;
 use crate::worker::parts::sent_wills::{DueWill, with_client};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::Shard;
 use crate::worker::shard::pipeline::{self, Origin};
+use crate::worker::shard::{Shard, own_copies};
 use crate::worker::turn::ConfirmWaiter;
 
 /// Events in one turn, so that other clients do not wait long.
@@ -272,6 +272,7 @@ impl Shard {
         subscribers.retain(|one| {
             self.sessions.handle(Slot(one.session)).is_some_and(|it| self.recovered.is_recently_recovered(it))
         });
+        own_copies::report(self, will, 0, &subscribers, &[]);
         self.deliver_local(will, &subscribers, None, true);
     }
 

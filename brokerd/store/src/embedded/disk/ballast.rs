@@ -1,13 +1,15 @@
-//! A file without content that only takes space. If another program fills the disk, the store gives it up. The store can
-//! then still start, record deletions and compact.
+//! Files without content that only take space. If another program fills the disk, the store gives them up.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
 
-/// The node empties it too, if another file of its data directory does not fit.
+/// Space to start, to record deletions and to compact. The node empties it too, if another file of its data directory does
+/// not fit.
 pub(super) const FILE: &str = "ballast";
+/// Space for the messages that the store cannot refuse.
+pub(super) const OVERFLOW_FILE: &str = "overflow-ballast";
 
 #[derive(Debug)]
 pub(super) struct Ballast(PathBuf);
@@ -17,7 +19,11 @@ impl Ballast {
         Self(directory.join(FILE))
     }
 
-    fn bytes(&self) -> u64 {
+    pub(super) fn for_overflow(directory: &Path) -> Self {
+        Self(directory.join(OVERFLOW_FILE))
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
         self.0.metadata().map_or(0, |file| file.len())
     }
 
@@ -33,9 +39,18 @@ impl Ballast {
     }
 
     pub(super) fn release(&self) {
-        if self.bytes() > 0 {
-            // Some file systems reuse the blocks only after a sync. After a failure, the next write reports the problem.
-            let _ = File::create(&self.0).and_then(|emptied| emptied.sync_all());
+        self.shrink_by(u64::MAX);
+    }
+
+    pub(super) fn shrink_by(&self, bytes: u64) {
+        let length = self.bytes();
+        if length == 0 || bytes == 0 {
+            return;
         }
+        // Some file systems reuse the blocks only after a sync. After a failure, the next write reports the problem.
+        let _ = File::options().write(true).open(&self.0).and_then(|file| {
+            file.set_len(length.saturating_sub(bytes))?;
+            file.sync_all()
+        });
     }
 }

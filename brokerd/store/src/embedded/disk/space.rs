@@ -4,10 +4,14 @@
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
+use super::ballast::Ballast;
+
 /// A store that is not full has at least this much beyond its working space.
 const MIN_SPARE_BYTES: u64 = 4 << 20;
 /// The part of the working space that new sessions and deletion messages may take.
 const ALLOWANCE_BYTES: u64 = 512 << 10;
+/// Each step takes a sync.
+const BALLAST_STEP_BYTES: u64 = 128 << 10;
 
 #[derive(Debug)]
 pub(crate) struct DiskSpace {
@@ -48,6 +52,24 @@ impl DiskSpace {
     /// The bytes that the next commit may add. Each of them is in the journal and in a table for a moment.
     pub(in crate::embedded) fn commit_budget(&self) -> u64 {
         self.last_free_bytes().saturating_sub(self.needed_bytes()) / 2
+    }
+
+    /// Preallocates a quarter of the reserve, up to `most` bytes, unless the store would then be nearly full.
+    pub(super) fn grow_overflow_ballast(&self, most: u64) {
+        let spare = self.free_bytes().saturating_sub(self.threshold().saturating_add(MIN_SPARE_BYTES));
+        Ballast::for_overflow(&self.directory).grow((self.reserve / 4).min(most), spare);
+    }
+
+    /// Raises [`Self::commit_budget`] to about `bytes`. It frees no more, because the program that has filled the disk would
+    /// take the rest.
+    pub(in crate::embedded) fn use_overflow_ballast(&self, bytes: u64) {
+        self.refresh();
+        let ballast = Ballast::for_overflow(&self.directory);
+        let free = self.last_free_bytes();
+        if bytes > 0 && free.saturating_add(ballast.bytes()) > self.needed_bytes() {
+            let missing = (self.needed_bytes() + 2 * bytes).saturating_sub(free);
+            ballast.shrink_by(missing.next_multiple_of(BALLAST_STEP_BYTES));
+        }
     }
 
     /// A running compaction may have taken more than the working space.

@@ -1,0 +1,166 @@
+//! Gives a peer copies of this node's own wills and events while the disk has no space for them. That peer treats them
+//! like the messages that it has sent itself: see [`super::unstored`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use brokerd_base::router::Outbound;
+use bytes::Bytes;
+use mqtt::MessageId;
+use parking_lot::Mutex;
+use prost::Message as _;
+use proto::peer;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use super::unstored::{IDS_PER_PAGE, pause_after};
+use crate::links::frames::MAX_BODY;
+use crate::links::requests::Kind;
+use crate::members::core::Core;
+use crate::members::peer::Peer;
+use crate::messages::{inbound, repeats};
+
+/// After this time, the store has answered for a routed message, or counts as down.
+const COMMIT_TIME: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(2);
+const PAGE_BYTES: usize = 256 << 10;
+
+#[derive(prost::Message)]
+struct Copies {
+    /// The process that has the messages in memory.
+    #[prost(uint64, tag = "1")]
+    generation: u64,
+    #[prost(message, repeated, tag = "2")]
+    messages: Vec<peer::Message>,
+}
+
+/// The messages of the last [`COMMIT_TIME`], and those in the overflow.
+#[derive(Default)]
+pub(crate) struct OwnCopies {
+    added: Mutex<Vec<OwnMessage>>,
+    was_added: Notify,
+    uncopied: AtomicUsize,
+    /// Locked for a whole round.
+    watched: tokio::sync::Mutex<Vec<OwnMessage>>,
+}
+
+struct OwnMessage {
+    outbound: Outbound,
+    routed_at: Instant,
+    is_unwritten: bool,
+    /// The name and generation of the peer that has taken a copy.
+    holder: Option<(Arc<str>, u64)>,
+}
+
+impl OwnCopies {
+    /// The unwritten messages that no peer has taken, and those that no round has checked yet.
+    pub(crate) fn uncopied(&self) -> u64 {
+        self.uncopied.load(Relaxed) as u64
+    }
+
+    pub(super) fn add(&self, outbound: Outbound) {
+        self.uncopied.fetch_add(1, Relaxed);
+        self.added.lock().push(OwnMessage { outbound, routed_at: Instant::now(), is_unwritten: false, holder: None });
+        self.was_added.notify_one();
+    }
+}
+
+/// Runs until it is dropped.
+pub(super) async fn run(core: &Core) {
+    loop {
+        core.own_copies.was_added.notified().await;
+        loop {
+            let started = Instant::now();
+            Box::pin(copy_unwritten(core)).await;
+            if core.own_copies.watched.lock().await.is_empty() {
+                break;
+            }
+            sleep(pause_after(started)).await;
+        }
+    }
+}
+
+/// One round. Returns whether peers have taken all unwritten messages.
+pub(crate) async fn copy_unwritten(core: &Core) -> bool {
+    let mut watched = core.own_copies.watched.lock().await;
+    watched.append(&mut without_repeats(std::mem::take(&mut *core.own_copies.added.lock())));
+    forget_written(core, &mut watched).await;
+
+    let mut peers: Vec<_> =
+        core.all_peers().into_iter().filter(|peer| core.hot.up_peers().contains(peer.slot)).collect();
+    peers.sort_by_cached_key(|peer| peer.status.lock().own_row(&peer.name).is_some_and(|row| row.is_draining));
+    let processes: Vec<_> = peers.iter().map(|peer| (peer.name.clone(), peer.status.lock().generation)).collect();
+    for (peer, process) in peers.iter().zip(&processes) {
+        let needs_copy = |one: &&mut OwnMessage| {
+            one.is_unwritten
+                && one.holder.as_ref().is_none_or(|holder| !processes.contains(holder))
+                && one.outbound.message.heap_size() < MAX_BODY - 2 * PAGE_BYTES
+        };
+        let messages = watched.iter_mut().filter(needs_copy).collect();
+        send(core, peer, process, messages).await;
+    }
+    let uncopied = watched.iter().filter(|one| one.is_unwritten && one.holder.is_none()).count();
+    let added = core.own_copies.added.lock();
+    core.own_copies.uncopied.store(uncopied + added.len(), Relaxed);
+    uncopied == 0
+}
+
+/// Each worker reports a replayed message.
+fn without_repeats(mut messages: Vec<OwnMessage>) -> Vec<OwnMessage> {
+    let mut seen = BTreeSet::new();
+    messages.retain(|one| seen.insert(Arc::as_ptr(&one.outbound.message)));
+    messages
+}
+
+async fn forget_written(core: &Core, watched: &mut Vec<OwnMessage>) {
+    let now = Instant::now();
+    if let Some(find_unwritten) = core.find_unwritten.get() {
+        for page in watched.chunks_mut(IDS_PER_PAGE) {
+            let ids: Vec<MessageId> = page.iter().map(|one| one.outbound.message.id).collect();
+            for (one, is_unwritten) in page.iter_mut().zip(find_unwritten(&ids)) {
+                one.is_unwritten = is_unwritten;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+    watched.retain(|one| one.is_unwritten || one.holder.is_none() && now < one.routed_at + COMMIT_TIME);
+}
+
+/// Ends at the first page that the peer does not take.
+async fn send(core: &Core, peer: &Peer, process: &(Arc<str>, u64), mut messages: Vec<&mut OwnMessage>) {
+    let mut rest = &mut messages[..];
+    while !rest.is_empty() {
+        let (page, later) = rest.split_at_mut(page_length(rest));
+        rest = later;
+        let outbounds: Vec<Outbound> = page.iter().map(|one| one.outbound.clone()).collect();
+        let copies = Copies { generation: core.generation(), messages: inbound::encode(&outbounds, core.time()) };
+        peer.repeats.lock().record(copies.messages.iter().filter_map(repeats::key).collect(), process.1);
+        let body = copies.encode_to_vec().into();
+        if peer.pending_requests.request(&peer.name, Kind::KeepCopies, body, TIMEOUT).await.is_err() {
+            return;
+        }
+        page.iter_mut().for_each(|one| one.holder = Some(process.clone()));
+    }
+}
+
+fn page_length(messages: &[&mut OwnMessage]) -> usize {
+    let mut bytes = 0;
+    let last = messages.iter().position(|one| {
+        bytes += one.outbound.message.heap_size() + crate::messages::queue::group_name_bytes(&one.outbound);
+        bytes >= PAGE_BYTES
+    });
+    last.map_or(messages.len(), |last| last + 1)
+}
+
+pub(super) fn answer(core: &Core, peer: &Peer, body: Bytes) -> Option<Bytes> {
+    let Copies { generation, messages } = Copies::decode(body).ok()?;
+    let now = core.time();
+    let messages = messages.iter().map(|sent| inbound::decode_kept(sent, now)).collect::<Option<Vec<_>>>()?;
+    let (is_kept, _) = core.hot.with_queue(peer.slot, |queue| {
+        core.hot.up_peers().contains(peer.slot).then(|| queue.adopt_unstored(messages, generation))
+    });
+    peer.refused_backlog.notify_one();
+    is_kept.map(|()| Bytes::new())
+}

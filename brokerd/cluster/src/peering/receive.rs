@@ -1,0 +1,144 @@
+//! Takes a frame of messages from a peer, and records the answer to it.
+
+use std::sync::Arc;
+
+use brokerd_base::internal::{allow_reserve, fail_for_space};
+use brokerd_base::registry::{ClusterRegistry, is_sent_once, is_will};
+use brokerd_base::router::{OnDelivered, Outcome};
+use counters::internal::Counter;
+use proto::peer::Forward;
+use proto::peer::forward_refused::Why;
+
+use crate::members::core::Core;
+use crate::members::peer::Peer;
+use crate::messages::inbound::{LocalContext, ReceivedMessage};
+use crate::messages::{inbound, marks, repeats, replica};
+
+struct Frame<'a> {
+    peer: &'a Arc<Peer>,
+    generation: u64,
+    forward: &'a Forward,
+    is_backlog: bool,
+    keeps_mqtt3: bool,
+}
+
+pub(super) fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
+    if !peer.received.lock().accept(generation, forward.number, forward.ack) {
+        return;
+    }
+    core.parts.counters.count_many(Counter::MessagesForwardReceived, forward.messages.len() as u64);
+    let is_backlog = forward.messages.first().is_some_and(|first| first.epoch == marks::BACKLOG);
+    let frame = Frame { peer, generation, forward, is_backlog, keeps_mqtt3: keeps_mqtt3_messages(core, peer, forward) };
+    let (messages, kept) = frame.decode(core);
+    let done = frame.answer_when_done(kept);
+    if forward.may_wait {
+        done.allow_delay();
+    }
+    if is_backlog {
+        allow_reserve(&done);
+        // The first copy of a dropped duplicate may be only in memory, so the sender must keep its own.
+        if messages.len() < forward.messages.len() && is_disk_full(core) {
+            fail_for_space(&done);
+        }
+    }
+    // Retain before delivery, so that later subscribers find the message (cluster-traps 15).
+    let retained = messages.iter().filter(|incoming| incoming.message.retain && incoming.sent.stamp != 0);
+    let retained = retained.map(|incoming| replica::change(&incoming.message, incoming.sent.stamp));
+    core.replica.apply(retained, Some(done.clone()));
+    let here = LocalContext {
+        index: &core.parts.index,
+        mailboxes: &*core.parts.mailboxes,
+        node: &core.parts.identity.node,
+        up: core.hot.up_peers(),
+    };
+    inbound::deliver(&messages, &here, |sent| core.other_flooded_peers(sent), &done);
+}
+
+impl<'a> Frame<'a> {
+    /// Returns the new messages, and the keys of those that a full disk would keep in memory.
+    #[inline]
+    fn decode(&self, core: &Core) -> (Vec<ReceivedMessage<'a>>, Vec<repeats::Key>) {
+        let Self { peer, generation, forward, is_backlog, keeps_mqtt3 } = *self;
+        let now = core.time();
+        let mut may_overflow = is_backlog.then_some(!core.parts.sessions_move);
+        let mut kept = Vec::new();
+        let mut messages = Vec::with_capacity(forward.messages.len());
+        for sent in &forward.messages {
+            match inbound::decode(sent, now) {
+                Ok(_) if is_backlog && peer.repeats.lock().is_repeat(sent, generation) => {}
+                Ok(message) if is_duplicate(core, &message, sent) => {}
+                Ok(mut message) => {
+                    let is_marked = sent.epoch == marks::UNREPEATABLE || sent.epoch == marks::MQTT3 && keeps_mqtt3;
+                    if is_marked {
+                        mqtt::internal::mark_unrepeatable(&mut message);
+                    }
+                    if (is_marked || is_backlog) && *may_overflow.get_or_insert_with(|| is_disk_full(core)) {
+                        kept.extend(repeats::key(sent));
+                    }
+                    let message = Arc::new(message);
+                    if is_will(message.id) && !sent.only_groups && sent.hops == 0 {
+                        core.hold_will(&message);
+                    }
+                    messages.push(ReceivedMessage { message, sent });
+                }
+                Err(bad) => {
+                    if sent.stamp != 0 {
+                        core.replica.reject(&peer.name, sent, &bad);
+                    }
+                    core.parts.counters.count_many(Counter::PublishError, 1);
+                    tracing::debug!(peer = %peer.name, "dropped a message: {bad}");
+                }
+            }
+        }
+        (messages, kept)
+    }
+
+    #[inline]
+    fn answer_when_done(&self, kept: Vec<repeats::Key>) -> Arc<OnDelivered> {
+        let Self { generation, forward, keeps_mqtt3, .. } = *self;
+        let Forward { number, ack: is_wanted, .. } = *forward;
+        let peer = self.peer.clone();
+        let count = forward.messages.len();
+        OnDelivered::new(move |outcome| {
+            if outcome == Outcome::FullThere {
+                peer.repeats.lock().record(kept, generation);
+            }
+            if is_wanted {
+                let mut received = peer.received.lock();
+                if outcome.is_refusal() {
+                    let why = match outcome {
+                        Outcome::FullThere if keeps_mqtt3 => marks::FULL_BUT_KEPT,
+                        Outcome::FullThere => Why::Full.into(),
+                        _ => Why::StoreDown.into(),
+                    };
+                    received.refuse(generation, number, count, why);
+                }
+                received.mark_done(generation, number);
+                drop(received);
+                peer.processed.notify_one();
+            }
+        })
+    }
+}
+
+pub(super) fn is_disk_full(core: &Core) -> bool {
+    !core.parts.sessions_move && core.replica.keeper.as_ref().is_some_and(|store| store.is_full())
+}
+
+/// A full disk takes as much from the MQTT 3 publishers of a peer as that peer would queue if this node were down. A shared
+/// store takes nothing, because it is full for that peer too.
+fn keeps_mqtt3_messages(core: &Core, peer: &Peer, forward: &Forward) -> bool {
+    let Some(store) = core.replica.keeper.as_ref().filter(|_| !core.parts.sessions_move) else { return false };
+    forward.messages.iter().any(|sent| sent.epoch == marks::MQTT3)
+        && peer.mqtt3_allowance.admit(&forward.messages, store.is_full(), core.parts.settings.away_queue)
+}
+
+/// Whether this node has already seen a will (cluster-traps 13). The will's node may have seemed dead and sent it too.
+/// Deliveries for members of shared groups do not count.
+fn is_duplicate(core: &Core, message: &mqtt::Message, sent: &proto::peer::Message) -> bool {
+    let is_whole = is_sent_once(message.id) && !sent.only_groups && sent.hops == 0;
+    let claims = if is_whole { core.handlers.read().claims.upgrade() } else { None };
+    let Some(claims) = claims.filter(|claims| !claims.is_first_copy(message.id)) else { return false };
+    claims.local_sessions().filter(|_| core.is_replicated()).inspect(|owners| owners.repeated(message));
+    true
+}

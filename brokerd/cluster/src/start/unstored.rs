@@ -1,0 +1,65 @@
+//! The broker's interface to the copies of messages that a full disk has refused.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::router::Outbound;
+use mqtt::MessageId;
+
+use super::Cluster;
+use crate::peering::own_copies;
+
+/// Longer than a store takes to notice free space, and a peer to ask for it.
+const QUIET_TIME: Duration = Duration::from_millis(1_500);
+
+/// `find_unwritten` says for each message whether this node's store may have it only in memory.
+pub fn watch_overflow(cluster: &Cluster, find_unwritten: impl Fn(&[MessageId]) -> Vec<bool> + Send + Sync + 'static) {
+    cluster.shared.core.find_unwritten.get_or_init(|| Box::new(find_unwritten));
+}
+
+/// Returns whether peers have all of this node's own messages that its disk has refused.
+pub async fn copy_own_messages(cluster: &Cluster) -> bool {
+    own_copies::copy_unwritten(&cluster.shared.core).await
+}
+
+/// Completes when this node and its peers forget no more copies. After a restart, the repeats of written messages could
+/// push others out of a queue.
+pub async fn await_forgotten_copies(cluster: &Cluster) {
+    let core = &cluster.shared.core;
+    let mut earlier = usize::MAX;
+    loop {
+        let mut count = 0;
+        for peer in core.all_peers().iter().filter(|peer| peer.is_linked()) {
+            count += core.hot.with_queue(peer.slot, |queue| queue.unstored_count()).0;
+            count += peer.repeats.lock().unwritten_count();
+        }
+        if count == 0 || count >= earlier {
+            return;
+        }
+        earlier = count;
+        tokio::time::sleep(QUIET_TIME).await;
+    }
+}
+
+/// The messages that peers with a full disk have only in memory, with the names and generations of these peers.
+#[must_use]
+pub fn unstored_messages(cluster: &Cluster) -> Vec<(Arc<str>, u64, Outbound)> {
+    let core = &cluster.shared.core;
+    let mut messages = Vec::new();
+    for peer in core.all_peers() {
+        let (kept, _) = core.hot.with_queue(peer.slot, |queue| queue.kept_messages());
+        let generation = peer.status.lock().generation;
+        messages.extend(kept.into_iter().map(|outbound| (peer.name.clone(), generation, outbound)));
+    }
+    messages
+}
+
+/// Takes over the [`unstored_messages`] of an earlier process or another node.
+pub fn keep_until_stored(cluster: &Cluster, peer: &str, messages: Vec<Outbound>) {
+    let core = &cluster.shared.core;
+    if let Some(peer) = core.peer(peer).filter(|peer| core.hot.up_peers().contains(peer.slot)) {
+        let generation = peer.status.lock().generation;
+        core.hot.with_queue(peer.slot, |queue| queue.adopt_unstored(messages, generation));
+        peer.refused_backlog.notify_one();
+    }
+}

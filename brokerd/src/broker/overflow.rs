@@ -1,0 +1,76 @@
+//! Saves the messages that a full disk has left in memory, before this node stops.
+//! docs/contributing/decisions/0071-a-backlog-stays-with-its-sender-until-it-is-stored.md
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_cluster::Cluster;
+use brokerd_cluster::internal::{copy_own_messages, unstored_messages, watch_overflow};
+use brokerd_handoff::Handoff;
+use brokerd_handoff::internal::persist_unstored;
+use mqtt::MessageId;
+use parking_lot::Mutex;
+use store::Store;
+use store::internal::{find_unwritten, has_overflow, has_unwritten_delayed};
+use tokio::time::{sleep, timeout};
+
+const PERSIST_TIMEOUT: Duration = Duration::from_secs(10);
+const COPY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Service managers often kill a process 30 s after SIGTERM.
+const SPACE_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) fn connect(cluster: &Cluster, store: &Arc<Store>) {
+    let store = Arc::downgrade(store);
+    watch_overflow(cluster, move |ids| match store.upgrade() {
+        Some(store) => find_unwritten(&store, ids),
+        None => vec![true; ids.len()],
+    });
+}
+
+/// With replicas: the copies for full peers that this node has stored. Without replicas, the file of the queues has them.
+#[derive(Default)]
+pub(super) struct PersistedCopies(Mutex<BTreeSet<(Arc<str>, u64, MessageId)>>);
+
+impl PersistedCopies {
+    pub(super) async fn persist_new(&self, cluster: &Cluster, handoff: &Handoff) {
+        let mut messages = unstored_messages(cluster);
+        messages
+            .retain(|(peer, generation, one)| !self.0.lock().contains(&(peer.clone(), *generation, one.message.id)));
+        let keys: Vec<_> =
+            messages.iter().map(|(peer, generation, one)| (peer.clone(), *generation, one.message.id)).collect();
+        match timeout(PERSIST_TIMEOUT, persist_unstored(handoff, messages)).await {
+            Ok(Ok(())) => self.0.lock().extend(keys),
+            Ok(Err(error)) => tracing::error!(
+                %error,
+                "cannot store the messages for a node with a full disk: free space there before it stops"
+            ),
+            Err(_) => tracing::warn!("the store has not confirmed the messages for a node with a full disk"),
+        }
+    }
+}
+
+/// Call this after the workers have stopped. Returns whether peers have copies of the overflow.
+pub(super) async fn copy_to_peers(cluster: &Cluster, store: &Store) -> bool {
+    has_overflow(store)
+        && timeout(COPY_TIMEOUT, copy_own_messages(cluster)).await == Ok(true)
+        && !has_unwritten_delayed(store)
+}
+
+/// Gives the operator the time to free space for messages that exist nowhere else.
+pub(super) async fn await_space(store: &Store) {
+    if !has_overflow(store) {
+        return;
+    }
+    let seconds = SPACE_TIMEOUT.as_secs();
+    tracing::error!("the disk has no space for some wills or events: free space within {seconds} s to keep them");
+    let written = async {
+        while has_overflow(store) {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    if timeout(SPACE_TIMEOUT, written).await.is_err() {
+        tracing::error!("stopping without the wills or events for which the disk has no space");
+    }
+}
