@@ -50,7 +50,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("cluster.unstored.messages", "Messages that this node keeps until a node with a full disk has stored them"),
     (
         "cluster.unstored.uncopied",
-        "Own wills and events that a crash of this node may lose, because its disk is full and no peer has a copy",
+        "Messages that a crash of this node may lose, because its disk is full and no peer has a copy",
     ),
     ("store.pending.changes", "Changes waiting to be written to the store"),
     ("store.pending.bytes", "Size of the changes in store.pending.changes"),

@@ -14,6 +14,7 @@ use super::core::Core;
 use super::liveness::PeerStatus;
 use super::peer::Peer;
 use crate::messages::queue::Queue;
+use crate::peering::own_copies;
 use crate::routes::lease::CLOCK_MARGIN;
 use crate::{Departure, Process};
 
@@ -103,6 +104,9 @@ impl Core {
     /// Retires a former member. Operators still see it, and this node still dials its address.
     fn fence(&self, peer: &Arc<Peer>, departure: Departure) {
         let (now, mut status) = (Instant::now(), peer.status.lock().clone());
+        if matches!(departure, Departure::Stopped { .. }) {
+            own_copies::record_stop(self, peer, status.generation);
+        }
         if matches!(departure, Departure::Stopped { is_empty: true } | Departure::Left) {
             self.forget_unstored(peer);
         }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use brokerd_base::LogLimit;
@@ -36,6 +36,8 @@ use crate::messages::held::HeldMessagesByNode;
 use crate::messages::hot::{ForwardingState, SharedCounters};
 use crate::messages::partition_log::PartitionLog;
 use crate::messages::replica::RetainedReplica;
+use crate::peering::own_copies::OwnCopies;
+use crate::peering::unstored::FindUnwritten;
 use crate::routes::barrier::Barrier;
 use crate::routes::lease::grant_duration;
 use crate::routes::lease_poll::LeasePoll;
@@ -121,9 +123,9 @@ pub(crate) struct Core {
     pub(crate) bad_routes_log: LogLimit,
     pub(crate) offline_queue_log: LogLimit,
     pub(crate) refused_backlog_log: LogLimit,
-    pub(crate) own_copies: crate::peering::own_copies::OwnCopies,
+    pub(crate) own_copies: Arc<OwnCopies>,
     /// Set if the node has a store of its own.
-    pub(crate) find_unwritten: std::sync::OnceLock<crate::peering::unstored::FindUnwritten>,
+    pub(crate) find_unwritten: OnceLock<FindUnwritten>,
     /// A leave and an adoption of sessions exclude each other.
     pub(crate) leave_lock: tokio::sync::Mutex<()>,
     differing_routes_log: LogLimit,
@@ -186,8 +188,8 @@ impl Core {
             bad_routes_log: LogLimit::default(),
             offline_queue_log: LogLimit::default(),
             refused_backlog_log: LogLimit::default(),
-            own_copies: Default::default(),
-            find_unwritten: Default::default(),
+            own_copies: Arc::default(),
+            find_unwritten: OnceLock::new(),
             leave_lock: tokio::sync::Mutex::default(),
             differing_routes_log: LogLimit::default(),
         }

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::core::{Core, Refusal};
 use super::liveness::PeerStatus;
 use super::peer::Peer;
+use crate::peering::own_copies;
 
 impl Core {
     /// Discards everything known about the previous generation of a peer.
@@ -61,7 +62,7 @@ impl Core {
 
     /// Marks a peer as down but expected back. Messages for its routes are queued, and no publisher waits for it.
     pub(crate) fn start_offline_queue(&self, peer: &Peer) {
-        self.forget_unstored_if_drained(peer);
+        self.update_copies_if_stopped(peer);
         self.end_lease(peer);
         let (released, is_relieved) = self.hot.with_queue(peer.slot, |queue| {
             self.hot.set_up(peer.slot, false);
@@ -74,9 +75,12 @@ impl Core {
         }
     }
 
-    /// Sessions that move take along the messages that their node could not store.
-    fn forget_unstored_if_drained(&self, peer: &Peer) {
+    fn update_copies_if_stopped(&self, peer: &Peer) {
         let status = peer.status.lock().clone();
+        if status.has_stopped(&peer.name) {
+            own_copies::record_stop(self, peer, status.generation);
+        }
+        // Sessions that move take along the messages that their node could not store.
         if status.list.has_stopped_empty(&peer.name, status.generation) {
             self.forget_unstored(peer);
         }
@@ -97,7 +101,7 @@ impl Core {
 
     /// Stops forwarding to a peer. Publishers no longer wait for it.
     pub(crate) fn drop_peer(&self, peer: &Peer) {
-        self.forget_unstored_if_drained(peer);
+        self.update_copies_if_stopped(peer);
         self.hot.set_up(peer.slot, false);
         self.hot.set_failing_over(peer.slot, false);
         self.hot.set_expected_back(peer.slot, false);

@@ -192,7 +192,7 @@ impl Forward for Core {
     }
 
     fn copy_if_unstored(&self, outbound: Outbound) {
-        self.own_copies.add(outbound);
+        self.own_copies.add(outbound, None);
     }
 
     fn withdrawn_groups(&self, topic: &str) -> Vec<Arc<str>> {

@@ -1,5 +1,6 @@
-//! Gives a peer copies of this node's own wills and events while the disk has no space for them. That peer treats them
-//! like the messages that it has sent itself: see [`super::unstored`].
+//! Makes sure that a peer has a copy of each message for which this node's disk has no space. That concerns its own wills
+//! and events, and the messages of a sender that has crashed. The peer treats them like those that it has sent itself: see
+//! [`super::unstored`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,6 +28,9 @@ const COMMIT_TIME: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PAGE_BYTES: usize = 256 << 10;
 
+/// The name and generation of a peer.
+type Process = (Arc<str>, u64);
+
 #[derive(prost::Message)]
 struct Copies {
     /// The process that has the messages in memory.
@@ -42,6 +46,8 @@ pub(crate) struct OwnCopies {
     added: Mutex<Vec<OwnMessage>>,
     was_added: Notify,
     uncopied: AtomicUsize,
+    /// The peers that have stopped while the disk was full, and so have stored their copies.
+    stopped: Mutex<BTreeSet<Process>>,
     /// Locked for a whole round.
     watched: tokio::sync::Mutex<Vec<OwnMessage>>,
 }
@@ -50,20 +56,26 @@ struct OwnMessage {
     outbound: Outbound,
     routed_at: Instant,
     is_unwritten: bool,
-    /// The name and generation of the peer that has taken a copy.
-    holder: Option<(Arc<str>, u64)>,
+    /// The last peer that has taken a copy.
+    holder: Option<Process>,
 }
 
 impl OwnCopies {
-    /// The unwritten messages that no peer has taken, and those that no round has checked yet.
+    /// The unwritten messages without a copy on a peer, and those that no round has checked yet.
     pub(crate) fn uncopied(&self) -> u64 {
         self.uncopied.load(Relaxed) as u64
     }
 
-    pub(super) fn add(&self, outbound: Outbound) {
+    pub(super) fn add(&self, outbound: Outbound, holder: Option<Process>) {
         self.uncopied.fetch_add(1, Relaxed);
-        self.added.lock().push(OwnMessage { outbound, routed_at: Instant::now(), is_unwritten: false, holder: None });
+        self.added.lock().push(OwnMessage { outbound, routed_at: Instant::now(), is_unwritten: false, holder });
         self.was_added.notify_one();
+    }
+}
+
+pub(crate) fn record_stop(core: &Core, peer: &Peer, generation: u64) {
+    if super::receive::is_disk_full(core) {
+        core.own_copies.stopped.lock().insert((peer.name.clone(), generation));
     }
 }
 
@@ -75,6 +87,7 @@ pub(super) async fn run(core: &Core) {
             let started = Instant::now();
             Box::pin(copy_unwritten(core)).await;
             if core.own_copies.watched.lock().await.is_empty() {
+                core.own_copies.stopped.lock().clear();
                 break;
             }
             sleep(pause_after(started)).await;
@@ -92,16 +105,19 @@ pub(crate) async fn copy_unwritten(core: &Core) -> bool {
         core.all_peers().into_iter().filter(|peer| core.hot.up_peers().contains(peer.slot)).collect();
     peers.sort_by_cached_key(|peer| peer.status.lock().own_row(&peer.name).is_some_and(|row| row.is_draining));
     let processes: Vec<_> = peers.iter().map(|peer| (peer.name.clone(), peer.status.lock().generation)).collect();
+    let stopped = core.own_copies.stopped.lock().clone();
+    let is_held = |one: &OwnMessage| one.holder.as_ref().is_some_and(|holder| processes.contains(holder));
+    let is_stored = |one: &OwnMessage| one.holder.as_ref().is_some_and(|holder| stopped.contains(holder));
     for (peer, process) in peers.iter().zip(&processes) {
         let needs_copy = |one: &&mut OwnMessage| {
-            one.is_unwritten
-                && one.holder.as_ref().is_none_or(|holder| !processes.contains(holder))
-                && one.outbound.message.heap_size() < MAX_BODY - 2 * PAGE_BYTES
+            // With replicas, the next owner of a stopped peer's store keeps the copies only in memory.
+            let is_safe = is_held(one) || is_stored(one) && !core.parts.has_replicas;
+            one.is_unwritten && !is_safe && one.outbound.message.heap_size() < MAX_BODY - 2 * PAGE_BYTES
         };
         let messages = watched.iter_mut().filter(needs_copy).collect();
         send(core, peer, process, messages).await;
     }
-    let uncopied = watched.iter().filter(|one| one.is_unwritten && one.holder.is_none()).count();
+    let uncopied = watched.iter().filter(|one| one.is_unwritten && !is_held(one) && !is_stored(one)).count();
     let added = core.own_copies.added.lock();
     core.own_copies.uncopied.store(uncopied + added.len(), Relaxed);
     uncopied == 0
@@ -129,7 +145,7 @@ async fn forget_written(core: &Core, watched: &mut Vec<OwnMessage>) {
 }
 
 /// Ends at the first page that the peer does not take.
-async fn send(core: &Core, peer: &Peer, process: &(Arc<str>, u64), mut messages: Vec<&mut OwnMessage>) {
+async fn send(core: &Core, peer: &Peer, process: &Process, mut messages: Vec<&mut OwnMessage>) {
     let mut rest = &mut messages[..];
     while !rest.is_empty() {
         let (page, later) = rest.split_at_mut(page_length(rest));

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use brokerd_base::internal::{allow_reserve, fail_for_space};
 use brokerd_base::registry::{ClusterRegistry, is_sent_once, is_will};
-use brokerd_base::router::{OnDelivered, Outcome};
+use brokerd_base::router::{OnDelivered, Outbound, Outcome};
 use counters::internal::Counter;
 use proto::peer::Forward;
 use proto::peer::forward_refused::Why;
 
+use super::own_copies::OwnCopies;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
 use crate::messages::inbound::{LocalContext, ReceivedMessage};
@@ -22,6 +23,13 @@ struct Frame<'a> {
     keeps_mqtt3: bool,
 }
 
+/// The messages of a frame that a full disk would leave in memory.
+struct KeptIfFull {
+    keys: Vec<repeats::Key>,
+    copies: Vec<Outbound>,
+    own_copies: Arc<OwnCopies>,
+}
+
 pub(super) fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
     if !peer.received.lock().accept(generation, forward.number, forward.ack) {
         return;
@@ -30,6 +38,18 @@ pub(super) fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &
     let is_backlog = forward.messages.first().is_some_and(|first| first.epoch == marks::BACKLOG);
     let frame = Frame { peer, generation, forward, is_backlog, keeps_mqtt3: keeps_mqtt3_messages(core, peer, forward) };
     let (messages, kept) = frame.decode(core);
+    let here = LocalContext {
+        index: &core.parts.index,
+        mailboxes: &*core.parts.mailboxes,
+        node: &core.parts.identity.node,
+        up: core.hot.up_peers(),
+    };
+    let rivals = |sent: &_| core.other_flooded_peers(sent);
+    let kept = (!kept.is_empty()).then(|| {
+        let (keys, copies) =
+            kept.into_iter().map(|(place, key)| (key, inbound::to_copy(&messages[place], &here, &rivals))).unzip();
+        Box::new(KeptIfFull { keys, copies, own_copies: core.own_copies.clone() })
+    });
     let done = frame.answer_when_done(kept);
     if forward.may_wait {
         done.allow_delay();
@@ -45,19 +65,13 @@ pub(super) fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &
     let retained = messages.iter().filter(|incoming| incoming.message.retain && incoming.sent.stamp != 0);
     let retained = retained.map(|incoming| replica::change(&incoming.message, incoming.sent.stamp));
     core.replica.apply(retained, Some(done.clone()));
-    let here = LocalContext {
-        index: &core.parts.index,
-        mailboxes: &*core.parts.mailboxes,
-        node: &core.parts.identity.node,
-        up: core.hot.up_peers(),
-    };
-    inbound::deliver(&messages, &here, |sent| core.other_flooded_peers(sent), &done);
+    inbound::deliver(&messages, &here, rivals, &done);
 }
 
 impl<'a> Frame<'a> {
-    /// Returns the new messages, and the keys of those that a full disk would keep in memory.
+    /// Returns the new messages, and the places and keys of those that a full disk would keep in memory.
     #[inline]
-    fn decode(&self, core: &Core) -> (Vec<ReceivedMessage<'a>>, Vec<repeats::Key>) {
+    fn decode(&self, core: &Core) -> (Vec<ReceivedMessage<'a>>, Vec<(usize, repeats::Key)>) {
         let Self { peer, generation, forward, is_backlog, keeps_mqtt3 } = *self;
         let now = core.time();
         let mut may_overflow = is_backlog.then_some(!core.parts.sessions_move);
@@ -73,7 +87,7 @@ impl<'a> Frame<'a> {
                         mqtt::internal::mark_unrepeatable(&mut message);
                     }
                     if (is_marked || is_backlog) && *may_overflow.get_or_insert_with(|| is_disk_full(core)) {
-                        kept.extend(repeats::key(sent));
+                        kept.extend(repeats::key(sent).map(|key| (messages.len(), key)));
                     }
                     let message = Arc::new(message);
                     if is_will(message.id) && !sent.only_groups && sent.hops == 0 {
@@ -94,14 +108,17 @@ impl<'a> Frame<'a> {
     }
 
     #[inline]
-    fn answer_when_done(&self, kept: Vec<repeats::Key>) -> Arc<OnDelivered> {
+    fn answer_when_done(&self, kept: Option<Box<KeptIfFull>>) -> Arc<OnDelivered> {
         let Self { generation, forward, keeps_mqtt3, .. } = *self;
         let Forward { number, ack: is_wanted, .. } = *forward;
         let peer = self.peer.clone();
         let count = forward.messages.len();
         OnDelivered::new(move |outcome| {
-            if outcome == Outcome::FullThere {
-                peer.repeats.lock().record(kept, generation);
+            if let Some(kept) = kept.filter(|_| outcome == Outcome::FullThere) {
+                peer.repeats.lock().record(kept.keys, generation);
+                for copy in kept.copies {
+                    kept.own_copies.add(copy, Some((peer.name.clone(), generation)));
+                }
             }
             if is_wanted {
                 let mut received = peer.received.lock();

@@ -314,3 +314,20 @@ async fn wills_of_a_stopping_sender_outlive_the_full_node() {
     wait_for_sessions(other).await;
     assert_sessions_get(other, &topics, true).await;
 }
+
+#[tokio::test]
+async fn full_node_replaces_the_copies_of_a_crashed_sender() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut cluster = start(&volume, 2, "0", "64MiB").await;
+    let topics = publish_all_kinds(&cluster).await;
+    let [full, sender] = &mut cluster.nodes[..] else { unreachable!() };
+    sender.kill9();
+    wait_for_gauge(full, "cluster.members.down.count", |count| count == 1).await;
+    wait_for_gauge(full, "cluster.unstored.uncopied", |count| count > 0).await;
+    sender.restart().await;
+    wait_for_gauge(full, "cluster.unstored.uncopied", |count| count == 0).await;
+    full.kill9();
+    std::fs::remove_file(volume.path.join("filler")).unwrap();
+    full.restart().await;
+    assert_sessions_get(full, &topics, true).await;
+}
