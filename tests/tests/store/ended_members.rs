@@ -292,6 +292,10 @@ async fn jobs_wait_for_a_member_in_an_offline_store() {
 
 #[tokio::test]
 async fn jobs_outlive_a_session_that_was_replaced_while_its_node_was_down() {
+    tokio::join!(replace_session_and_resume_on(0), replace_session_and_resume_on(1));
+}
+
+async fn replace_session_and_resume_on(node: usize) {
     let mut cluster =
         Cluster::start_with(2, |node| node.set("persistence.backend", "disk").set("persistence.replicas", "0")).await;
     let mut member = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("other").persistent()).await;
@@ -303,7 +307,7 @@ async fn jobs_outlive_a_session_that_was_replaced_while_its_node_was_down() {
     member.subscribe(GROUP, 1).await;
     member.disconnect().await;
     cluster.nodes[1].restart().await;
-    assert_other_gets(&cluster.nodes[0], JOBS).await;
+    assert_other_gets(&cluster.nodes[node], JOBS).await;
     assert_eq!(metric(&cluster.nodes[1], "delivery.dropped.superseded").await, 0);
 }
 

@@ -225,7 +225,9 @@ impl Shard {
 
     /// Deletes the outdated copy of a session that continued on another node and has ended.
     pub(crate) fn drop_departing(&mut self, client_id: &str) {
-        if let Some(slot) = self.sessions.find_if(client_id, |entry| entry.is_departing) {
+        if let Some(slot) = self.sessions.find_if(client_id, |entry| entry.is_departing)
+            && !end_outdated_member(self, client_id, Epoch(u64::MAX))
+        {
             self.drop_moved(slot);
         }
     }
@@ -412,11 +414,7 @@ impl Shard {
         if self.takeovers.is_move_confirmed(&client_id) {
             return drop_confirmed(self, session.slot); // the new owner has the session, but did not ask for its deletion
         }
-        let lost = ended_members::count_own_messages(self, session.slot);
-        tracing::warn!(client = &*client_id, lost, "deleted a session that another node owns and did not request");
-        self.counters.count_many(Counter::DeliveryDropped, lost);
-        self.counters.count_many(Counter::DroppedSuperseded, lost);
-        self.end_session(session.slot, Counter::SessionTerminated);
+        end_unrequested(self, session.slot);
     }
 
     /// Whether another node has claimed a session without fetching it. The session would end with this node.
@@ -472,6 +470,34 @@ impl Shard {
         }
         is_kept
     }
+}
+
+/// Ends a session that a later one replaces, if no node has fetched its jobs. Returns whether there was one.
+pub(crate) fn end_outdated_member(shard: &mut Shard, client_id: &str, later: Epoch) -> bool {
+    if shard.turn.service.is_replicated() || shard.takeovers.last_fetcher(client_id).is_some() {
+        return false;
+    }
+    let is_outdated = |entry: &Entry| entry.epoch < later && entry.move_state == MoveState::Settled;
+    let found = shard.sessions.find_if(client_id, is_outdated);
+    let Some(slot) = found.filter(|slot| ended_members::may_have_jobs(shard, *slot)) else { return false };
+    shard.begin_turn();
+    shard.disconnect(slot, ReasonCode::SessionTakenOver);
+    if shard.sessions.find(client_id) == Some(slot) {
+        shard.delete_will(slot); // its client has connected again
+        end_unrequested(shard, slot);
+    }
+    shard.submit();
+    true
+}
+
+/// The jobs go to the members of their groups.
+fn end_unrequested(shard: &mut Shard, slot: Slot) {
+    let client_id = shard.sessions.client_id(slot);
+    let lost = ended_members::count_own_messages(shard, slot);
+    tracing::warn!(client = &*client_id, lost, "deleted a session that another node owns and did not request");
+    shard.counters.count_many(Counter::DeliveryDropped, lost);
+    shard.counters.count_many(Counter::DroppedSuperseded, lost);
+    shard.end_session(slot, Counter::SessionTerminated);
 }
 
 /// Deletes a session that is live on its new node, but may have ended there before it had fetched all jobs.

@@ -19,6 +19,7 @@ use crate::worker::sessions::message_history;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 use crate::worker::shard::arrival::FetchedSession;
+use crate::worker::shard::departure::end_outdated_member;
 use crate::worker::transfer::resume;
 
 /// A session that is being received.
@@ -132,6 +133,11 @@ impl<'a> SessionBuilder<'a> {
         let mut session = Session::restore(self.client_id.clone(), kept, received.iter().copied(), [], clock.now);
         session.number();
         message_history::recognize(&mut session, &identity);
+        let has_ended = end_outdated_member(&mut self.shard.borrow_mut(), &self.client_id, self.epoch);
+        if has_ended {
+            // The claim would delete the jobs, unless they are in their placeholder.
+            resume::await_submitted(self.shard).await;
+        }
         self.shard.borrow_mut().delete_outdated_from_store(&self.client_id);
         let mut incoming = None;
         let sid = match &self.store {
