@@ -119,13 +119,15 @@ pub(crate) enum ConfirmWaiter {
     /// A message without a waiting publisher, such as that of a shared group on its way to another member. The receipt
     /// waits with it.
     Redispatched(Option<Arc<OnDelivered>>),
+    /// A presence event without a receipt. A full disk keeps it.
+    Event,
 }
 
 impl ConfirmWaiter {
     #[inline]
     fn ticket_kind(&self) -> TicketKind {
         match self {
-            Self::Detached { .. } | Self::Redispatched(None) => TicketKind::Accepted,
+            Self::Detached { .. } | Self::Redispatched(None) | Self::Event => TicketKind::Accepted,
             Self::Redispatched(Some(done)) if may_use_reserve(done) => TicketKind::Backlog,
             Self::Routed { is_mqtt3: true, .. } => TicketKind::Mqtt3,
             Self::Outbox { ticket, .. } => TicketKind::of(*ticket),

@@ -164,6 +164,7 @@ impl Shard {
                 ConfirmWaiter::Redispatched(Some(done)) if worst.is_refusal() => done.fail(),
                 ConfirmWaiter::Redispatched(None) if worst.is_refusal() => self.count_store_refusals(1),
                 ConfirmWaiter::Redispatched(_) => {}
+                ConfirmWaiter::Event => self.count_store_refusals(u64::from(worst == Outcome::Full)),
             }
         }
     }

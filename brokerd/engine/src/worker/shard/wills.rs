@@ -229,7 +229,8 @@ impl Shard {
         self.begin_turn(); // as for a will
         self.counters.count(Counter::PresenceEvents);
         // No publisher waits for an event, but peers must confirm it, so that it survives a broken link.
-        let ticket = |shard: &mut Self, count| Some(shard.turn.add_waiter(ConfirmWaiter::Redispatched(done), count));
+        let waiter = if done.is_some() { ConfirmWaiter::Redispatched(done) } else { ConfirmWaiter::Event };
+        let ticket = |shard: &mut Self, count| Some(shard.turn.add_waiter(waiter, count));
         let to_pause = self.backpressure.slot_to_pause();
         let message = Arc::new(message);
         let key = if self.shared.index.groups().goes_by_publisher() { presence::key_of(&message) } else { None };

@@ -57,7 +57,9 @@ pub(crate) async fn await_commit(shard: &ShardHandle) -> bool {
 
 async fn fill_page(shard: &ShardHandle, mut draft: DraftPage, offset: usize) -> Fetched {
     if let Err(error) = read_bodies(shard, &mut draft).await {
-        tracing::warn!(%error, "cannot read a session that is to be transferred");
+        if let Some(count) = shard.borrow().shared().log_limits.unreadable_sessions.record() {
+            tracing::warn!(count, %error, "cannot read a session that is to be transferred");
+        }
         return Fetched::Busy; // the other node asks again until its deadline
     }
     let DraftPage { mut page, messages, has_more, clock, .. } = draft;

@@ -11,12 +11,18 @@ pub(crate) struct LogLimits {
     pub(crate) denied: LogLimit,
     /// Lost messages, and frequent takeovers.
     pub(crate) losses: LogLimit,
+    pub(crate) unreadable_sessions: brokerd_base::LogLimit,
 }
 
 impl Default for LogLimits {
     fn default() -> Self {
         let bound = |at_once, pause| LogLimit { burst: at_once, interval: pause, state: Mutex::default() };
-        Self { refused: bound(100, 1_000), denied: bound(20, 10_000), losses: bound(20, 10_000) }
+        Self {
+            refused: bound(100, 1_000),
+            denied: bound(20, 10_000),
+            losses: bound(20, 10_000),
+            unreadable_sessions: brokerd_base::LogLimit::default(),
+        }
     }
 }
 
