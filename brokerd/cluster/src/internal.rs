@@ -11,5 +11,6 @@ pub use crate::start::saved_queues::{
     keep_jobs_in_queues, load_queues, peer_with_backlog, save_queues,
 };
 pub use crate::start::unstored::{
-    await_forgotten_copies, copy_own_messages, keep_until_stored, unstored_messages, watch_overflow,
+    await_forgotten_copies, copy_own_messages, keep_until_stored, let_full_nodes_stop_first, unstored_messages,
+    watch_overflow,
 };

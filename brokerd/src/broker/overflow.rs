@@ -11,8 +11,8 @@ use brokerd_handoff::Handoff;
 use brokerd_handoff::internal::persist_unstored;
 use mqtt::MessageId;
 use parking_lot::Mutex;
-use store::Store;
 use store::internal::{find_unwritten, has_overflow, has_unwritten_delayed};
+use store::{State, Store};
 use tokio::time::{sleep, timeout};
 
 const PERSIST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,26 +51,32 @@ impl PersistedCopies {
     }
 }
 
+/// Without even its working space, the store is down, and its queue has the last changes.
+fn lacks_space(store: &Store) -> bool {
+    let is_down = matches!(store.state(), State::Down(_));
+    has_overflow(store) || is_down && store.is_out_of_room() && !store.caps().is_shared
+}
+
 /// Call this after the workers have stopped. Returns whether peers have copies of the overflow.
 pub(super) async fn copy_to_peers(cluster: &Cluster, store: &Store) -> bool {
-    has_overflow(store)
+    lacks_space(store)
         && timeout(COPY_TIMEOUT, copy_own_messages(cluster)).await == Ok(true)
         && !has_unwritten_delayed(store)
 }
 
 /// Gives the operator the time to free space for messages that exist nowhere else.
 pub(super) async fn await_space(store: &Store) {
-    if !has_overflow(store) {
+    if !lacks_space(store) {
         return;
     }
     let seconds = SPACE_TIMEOUT.as_secs();
     tracing::error!("the disk has no space for some wills or events: free space within {seconds} s to keep them");
     let written = async {
-        while has_overflow(store) {
+        while store.flush().await.is_err() || has_overflow(store) {
             sleep(POLL_INTERVAL).await;
         }
     };
     if timeout(SPACE_TIMEOUT, written).await.is_err() {
-        tracing::error!("stopping without the wills or events for which the disk has no space");
+        tracing::error!("stopping although the disk has no space: wills or events may be lost");
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use brokerd_base::registry::ClusterRegistry;
 use brokerd_cluster::internal::{
     await_backlogs, await_forgotten_copies, await_log_readers, down_peer_with_queue, hand_over_wills,
-    keep_jobs_in_queues, peer_with_backlog,
+    keep_jobs_in_queues, let_full_nodes_stop_first, peer_with_backlog,
 };
 use brokerd_engine::internal::has_saved_jobs;
 use brokerd_handoff::internal::replicate_last_jobs;
@@ -20,6 +20,7 @@ impl Broker {
     /// leave, or while this node has the last copy of a store.
     pub async fn drain_before_stop(&self, limit: Duration) {
         let Some(cluster) = &self.cluster else { return };
+        let_full_nodes_stop_first(cluster).await;
         // A timeout only causes duplicates.
         let _ = tokio::time::timeout(BACKLOG_TIMEOUT, await_forgotten_copies(cluster)).await;
         cluster.set_stops_soon();

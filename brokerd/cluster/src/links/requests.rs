@@ -33,6 +33,7 @@ pub(crate) enum Kind {
     Roster = 12,
     Unwritten = 13,
     KeepCopies = 14,
+    DiskFull = 15,
 }
 
 #[derive(Debug, Default)]

@@ -123,6 +123,7 @@ pub(crate) struct Core {
     pub(crate) bad_routes_log: LogLimit,
     pub(crate) offline_queue_log: LogLimit,
     pub(crate) refused_backlog_log: LogLimit,
+    pub(crate) disk_filled: Notify,
     pub(crate) own_copies: Arc<OwnCopies>,
     /// Set if the node has a store of its own.
     pub(crate) find_unwritten: OnceLock<FindUnwritten>,
@@ -188,6 +189,7 @@ impl Core {
             bad_routes_log: LogLimit::default(),
             offline_queue_log: LogLimit::default(),
             refused_backlog_log: LogLimit::default(),
+            disk_filled: Notify::new(),
             own_copies: Arc::default(),
             find_unwritten: OnceLock::new(),
             leave_lock: tokio::sync::Mutex::default(),

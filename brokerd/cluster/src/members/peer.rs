@@ -17,6 +17,7 @@ use crate::links::requests::PendingRequests;
 use crate::messages::marks::Mqtt3Allowance;
 use crate::messages::received::ReceivedFrames;
 use crate::messages::repeats::Repeats;
+use crate::peering::stop_order::FullDiskReport;
 use crate::routes::lease::Lease;
 use crate::routes::lease_poll::LeasePoll;
 use crate::routes::remote::RemoteRoutes;
@@ -45,6 +46,7 @@ pub(crate) struct Peer {
     pub(crate) refused_backlog: Notify,
     pub(crate) mqtt3_allowance: Mqtt3Allowance,
     pub(crate) repeats: Mutex<Repeats>,
+    pub(crate) full_disk: Mutex<Option<FullDiskReport>>,
     pub(crate) roster_changed: Notify,
     /// The peer has been silent for almost `cluster.peer_timeout`. Wakes the readers of its control links.
     pub(crate) fell_silent: Notify,
@@ -102,6 +104,7 @@ impl Peer {
             redial: Notify::new(),
             refused_backlog: Notify::new(),
             mqtt3_allowance: Mqtt3Allowance::default(),
+            full_disk: Mutex::default(),
             repeats: Mutex::default(),
             roster_changed: Notify::new(),
             fell_silent: Notify::new(),

@@ -34,10 +34,8 @@ pub(crate) fn of(outbound: &Outbound) -> u64 {
 pub(crate) struct Mqtt3Allowance(AtomicUsize);
 
 impl Mqtt3Allowance {
-    pub(crate) fn renew_unless(&self, is_full: impl FnOnce() -> bool) {
-        if self.0.load(Relaxed) > 0 && !is_full() {
-            self.0.store(0, Relaxed);
-        }
+    pub(crate) fn renew(&self) {
+        self.0.store(0, Relaxed);
     }
 
     /// Whether the store keeps these messages of a frame.

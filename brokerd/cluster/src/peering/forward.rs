@@ -14,7 +14,7 @@ use counters::internal::Counter;
 use proto::peer::frame::Body;
 use tokio::time::Instant;
 
-use super::{orphans, own_copies, partition, probing};
+use super::{orphans, own_copies, partition, probing, stop_order};
 use crate::links::Writer;
 use crate::members::core::Core;
 use crate::members::partitions;
@@ -274,6 +274,7 @@ pub(crate) async fn run(core: &Core) {
         probing::run(core),
         partition::run(core),
         own_copies::run(core),
+        stop_order::run(core),
         orphans::serve_moved_sessions(core)
     );
 }

@@ -16,5 +16,6 @@ pub(super) mod roster;
 pub(super) mod serve;
 mod silence;
 pub(super) mod stop;
+pub(crate) mod stop_order;
 pub(super) mod ticket_keys;
 pub(super) mod unstored;

@@ -119,7 +119,12 @@ pub(crate) fn grant_lease(core: &Core, peer: &Peer, id: u64) -> Head {
     if !core.parts.mailboxes.is_open() {
         return Head { id, hash: vec![0; 16].into(), ..Head::default() };
     }
-    peer.mqtt3_allowance.renew_unless(|| is_disk_full(core));
+    // Lease requests come regularly, so the disk needs no timer of its own.
+    if is_disk_full(core) {
+        core.disk_filled.notify_one();
+    } else {
+        peer.mqtt3_allowance.renew();
+    }
     let grace = core.lease_grace();
     let head = {
         let mut barrier = core.barrier.lock();

@@ -7,7 +7,7 @@ use brokerd_base::router::Outbound;
 use mqtt::MessageId;
 
 use super::Cluster;
-use crate::peering::own_copies;
+use crate::peering::{own_copies, stop_order};
 
 /// Longer than a store takes to notice free space, and a peer to ask for it.
 const QUIET_TIME: Duration = Duration::from_millis(1_500);
@@ -20,6 +20,11 @@ pub fn watch_overflow(cluster: &Cluster, find_unwritten: impl Fn(&[MessageId]) -
 /// Returns whether peers have all of this node's own messages that its disk has refused.
 pub async fn copy_own_messages(cluster: &Cluster) -> bool {
     own_copies::copy_unwritten(&cluster.shared.core).await
+}
+
+/// Call this as the first step of a stop.
+pub async fn let_full_nodes_stop_first(cluster: &Cluster) {
+    stop_order::await_turn(&cluster.shared.core).await;
 }
 
 /// Completes when this node and its peers forget no more copies. After a restart, the repeats of written messages could

@@ -202,8 +202,11 @@ async fn each_kind_outlives_a_stop_of_all_nodes() {
     for replicas in ["0", "1"] {
         let Some(volume) = Volume::mount() else { return };
         let mut cluster = start(&volume, 3, replicas, "64MiB").await;
-        let topics = publish_all_kinds(&cluster).await;
+        let mut topics = publish_all_kinds(&cluster).await;
         let [full, other, sender] = &mut cluster.nodes[..] else { unreachable!() };
+        let will = Will { qos: 1, ..Will::new("status/stopped", &"x".repeat(WILL_BYTES)) };
+        let _device = Raw::connect(full.mqtt(), &Connect::v5("stopped").will(will)).await;
+        topics.insert("status/stopped".into());
         tokio::join!(sender.terminate(), other.terminate(), full.terminate());
         std::fs::remove_file(volume.path.join("filler")).unwrap();
         tokio::join!(sender.restart(), other.restart(), full.restart());

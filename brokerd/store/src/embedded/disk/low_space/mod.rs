@@ -114,6 +114,7 @@ impl Compactor {
         self.shared.measure(&instance);
         let mode = instance.mode;
         drop(instance);
+        self.shared.space.refresh(); // another program may have filled the disk of an idle node
         let free = self.shared.space.free_bytes();
         let limit = self.shared.low_space_below.load(Relaxed);
         let next = match mode {

@@ -1,0 +1,79 @@
+//! Lets a node with a full disk stop first, when all nodes stop together. It needs a running peer for its sessions, and for
+//! the wills that its stop causes.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::receive::is_disk_full;
+use crate::links::requests::Kind;
+use crate::members::core::Core;
+use crate::members::peer::Peer;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const REPORT_LIFETIME: Duration = Duration::from_secs(10);
+/// The signals of one command reach all nodes within this time.
+const SIGNAL_SPREAD: Duration = Duration::from_secs(2);
+/// It leaves time for this node's own stop, because service managers often kill a process after 30 s.
+const MAX_WAIT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A peer's last word that its disk is full.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FullDiskReport {
+    at: Instant,
+    generation: u64,
+    is_stopping: bool,
+}
+
+/// Runs until it is dropped.
+pub(super) async fn run(core: &Core) {
+    loop {
+        core.disk_filled.notified().await;
+        while is_disk_full(core) {
+            report(core, false).await;
+            sleep(REPORT_INTERVAL).await;
+        }
+    }
+}
+
+async fn report(core: &Core, is_stopping: bool) {
+    let mut requests = JoinSet::new();
+    for peer in core.all_peers() {
+        let body = vec![u8::from(is_stopping)].into();
+        requests.spawn(async move {
+            peer.pending_requests.request(&peer.name, Kind::DiskFull, body, REQUEST_TIMEOUT).await
+        });
+    }
+    // A peer that misses the report only stops earlier.
+    while requests.join_next().await.is_some() {}
+}
+
+pub(super) fn answer(peer: &Peer, body: &[u8]) -> Bytes {
+    let generation = peer.status.lock().generation;
+    let mut last = peer.full_disk.lock();
+    let is_stopping = body == [1] || last.is_some_and(|last| last.generation == generation && last.is_stopping);
+    *last = Some(FullDiskReport { at: Instant::now(), generation, is_stopping });
+    Bytes::new()
+}
+
+pub(crate) async fn await_turn(core: &Core) {
+    if is_disk_full(core) {
+        return report(core, true).await;
+    }
+    let started = Instant::now();
+    let goes_first = |peer: &Peer| {
+        let Some(FullDiskReport { at, generation, is_stopping }) = *peer.full_disk.lock() else { return false };
+        let may_stop = at.elapsed() < REPORT_LIFETIME && started.elapsed() < SIGNAL_SPREAD;
+        (is_stopping || may_stop) && peer.is_linked() && peer.status.lock().generation == generation
+    };
+    if let Some(peer) = core.all_peers().iter().find(|peer| goes_first(peer)) {
+        tracing::info!(peer = %peer.name, "waiting, because a node with a full disk must stop first if it stops too");
+    }
+    while started.elapsed() < MAX_WAIT && core.all_peers().iter().any(|peer| goes_first(peer)) {
+        sleep(POLL_INTERVAL).await;
+    }
+}
