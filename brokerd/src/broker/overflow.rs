@@ -60,6 +60,7 @@ fn lacks_space(store: &Store) -> bool {
 /// Call this after the workers have stopped. Returns whether peers have copies of the overflow.
 pub(super) async fn copy_to_peers(cluster: &Cluster, store: &Store) -> bool {
     lacks_space(store)
+        && cluster.members().len() > 1
         && timeout(COPY_TIMEOUT, copy_own_messages(cluster)).await == Ok(true)
         && !has_unwritten_delayed(store)
 }

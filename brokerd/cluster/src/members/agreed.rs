@@ -11,10 +11,10 @@ use proto::peer::member_row::State;
 use tokio::time::Instant;
 
 use super::core::Core;
+use super::full_disk;
 use super::liveness::PeerStatus;
 use super::peer::Peer;
 use crate::messages::queue::Queue;
-use crate::peering::own_copies;
 use crate::routes::lease::CLOCK_MARGIN;
 use crate::{Departure, Process};
 
@@ -105,7 +105,7 @@ impl Core {
     fn fence(&self, peer: &Arc<Peer>, departure: Departure) {
         let (now, mut status) = (Instant::now(), peer.status.lock().clone());
         if matches!(departure, Departure::Stopped { .. }) {
-            own_copies::record_stop(self, peer, status.generation);
+            full_disk::record_stop(self, peer, status.generation);
         }
         if matches!(departure, Departure::Stopped { is_empty: true } | Departure::Left) {
             self.forget_unstored(peer);

@@ -25,6 +25,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::agreed::AgreedMembers;
+use super::full_disk::{FindUnwritten, OwnCopies};
 use super::handlers::Handlers;
 use super::partitions;
 use super::peer::Peer;
@@ -36,8 +37,6 @@ use crate::messages::held::HeldMessagesByNode;
 use crate::messages::hot::{ForwardingState, SharedCounters};
 use crate::messages::partition_log::PartitionLog;
 use crate::messages::replica::RetainedReplica;
-use crate::peering::own_copies::OwnCopies;
-use crate::peering::unstored::FindUnwritten;
 use crate::routes::barrier::Barrier;
 use crate::routes::lease::grant_duration;
 use crate::routes::lease_poll::LeasePoll;

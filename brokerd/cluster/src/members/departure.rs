@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 use super::core::{Core, Refusal};
+use super::full_disk;
 use super::liveness::PeerStatus;
 use super::peer::Peer;
-use crate::peering::own_copies;
 
 impl Core {
     /// Discards everything known about the previous generation of a peer.
@@ -78,7 +78,7 @@ impl Core {
     fn update_copies_if_stopped(&self, peer: &Peer) {
         let status = peer.status.lock().clone();
         if status.has_stopped(&peer.name) {
-            own_copies::record_stop(self, peer, status.generation);
+            full_disk::record_stop(self, peer, status.generation);
         }
         // Sessions that move take along the messages that their node could not store.
         if status.list.has_stopped_empty(&peer.name, status.generation) {

@@ -10,6 +10,7 @@ use proto::peer::frame::Body;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::full_disk::FullDiskReport;
 use super::liveness::PeerStatus;
 use super::roster::SessionPresence;
 use crate::links::fence::LinkPermits;
@@ -17,7 +18,6 @@ use crate::links::requests::PendingRequests;
 use crate::messages::marks::Mqtt3Allowance;
 use crate::messages::received::ReceivedFrames;
 use crate::messages::repeats::Repeats;
-use crate::peering::stop_order::FullDiskReport;
 use crate::routes::lease::Lease;
 use crate::routes::lease_poll::LeasePoll;
 use crate::routes::remote::RemoteRoutes;

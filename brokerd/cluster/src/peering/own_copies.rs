@@ -4,22 +4,21 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use brokerd_base::router::Outbound;
 use bytes::Bytes;
 use mqtt::MessageId;
-use parking_lot::Mutex;
 use prost::Message as _;
 use proto::peer;
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::unstored::{IDS_PER_PAGE, pause_after};
 use crate::links::frames::MAX_BODY;
 use crate::links::requests::Kind;
 use crate::members::core::Core;
+use crate::members::full_disk::{OwnMessage, Process};
 use crate::members::peer::Peer;
 use crate::messages::{inbound, repeats};
 
@@ -28,9 +27,6 @@ const COMMIT_TIME: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PAGE_BYTES: usize = 256 << 10;
 
-/// The name and generation of a peer.
-type Process = (Arc<str>, u64);
-
 #[derive(prost::Message)]
 struct Copies {
     /// The process that has the messages in memory.
@@ -38,45 +34,6 @@ struct Copies {
     generation: u64,
     #[prost(message, repeated, tag = "2")]
     messages: Vec<peer::Message>,
-}
-
-/// The messages of the last [`COMMIT_TIME`], and those in the overflow.
-#[derive(Default)]
-pub(crate) struct OwnCopies {
-    added: Mutex<Vec<OwnMessage>>,
-    was_added: Notify,
-    uncopied: AtomicUsize,
-    /// The peers that have stopped while the disk was full, and so have stored their copies.
-    stopped: Mutex<BTreeSet<Process>>,
-    /// Locked for a whole round.
-    watched: tokio::sync::Mutex<Vec<OwnMessage>>,
-}
-
-struct OwnMessage {
-    outbound: Outbound,
-    routed_at: Instant,
-    is_unwritten: bool,
-    /// The last peer that has taken a copy.
-    holder: Option<Process>,
-}
-
-impl OwnCopies {
-    /// The unwritten messages without a copy on a peer, and those that no round has checked yet.
-    pub(crate) fn uncopied(&self) -> u64 {
-        self.uncopied.load(Relaxed) as u64
-    }
-
-    pub(super) fn add(&self, outbound: Outbound, holder: Option<Process>) {
-        self.uncopied.fetch_add(1, Relaxed);
-        self.added.lock().push(OwnMessage { outbound, routed_at: Instant::now(), is_unwritten: false, holder });
-        self.was_added.notify_one();
-    }
-}
-
-pub(crate) fn record_stop(core: &Core, peer: &Peer, generation: u64) {
-    if super::receive::is_disk_full(core) {
-        core.own_copies.stopped.lock().insert((peer.name.clone(), generation));
-    }
 }
 
 /// Runs until it is dropped.

@@ -9,8 +9,8 @@ use counters::internal::Counter;
 use proto::peer::Forward;
 use proto::peer::forward_refused::Why;
 
-use super::own_copies::OwnCopies;
 use crate::members::core::Core;
+use crate::members::full_disk::{OwnCopies, is_disk_full};
 use crate::members::peer::Peer;
 use crate::messages::inbound::{LocalContext, ReceivedMessage};
 use crate::messages::{inbound, marks, repeats, replica};
@@ -136,10 +136,6 @@ impl<'a> Frame<'a> {
             }
         })
     }
-}
-
-pub(super) fn is_disk_full(core: &Core) -> bool {
-    !core.parts.sessions_move && core.replica.keeper.as_ref().is_some_and(|store| store.is_full())
 }
 
 /// A full disk takes as much from the MQTT 3 publishers of a peer as that peer would queue if this node were down. A shared

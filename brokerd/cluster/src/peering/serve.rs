@@ -17,12 +17,13 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::handshake::{AdmittedLink, Reader};
-use super::receive::{is_disk_full, receive};
+use super::receive::receive;
 use super::requests;
 use crate::links::Writer;
 use crate::links::lateness::FrameDelayMeter;
 use crate::links::requests::MAX_IN_FLIGHT;
 use crate::members::core::Core;
+use crate::members::full_disk::is_disk_full;
 use crate::members::peer::Peer;
 use crate::routes::RouteFeed;
 

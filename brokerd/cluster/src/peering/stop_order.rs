@@ -7,9 +7,9 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::receive::is_disk_full;
 use crate::links::requests::Kind;
 use crate::members::core::Core;
+use crate::members::full_disk::{FullDiskReport, is_disk_full};
 use crate::members::peer::Peer;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -20,14 +20,6 @@ const SIGNAL_SPREAD: Duration = Duration::from_secs(2);
 /// It leaves time for this node's own stop, because service managers often kill a process after 30 s.
 const MAX_WAIT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// A peer's last word that its disk is full.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct FullDiskReport {
-    at: Instant,
-    generation: u64,
-    is_stopping: bool,
-}
 
 /// Runs until it is dropped.
 pub(super) async fn run(core: &Core) {

@@ -21,9 +21,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const IDS_PER_PAGE: usize = 4_096;
 const ID_BYTES: usize = 18;
 
-/// For each message, whether this node's store may have it only in memory.
-pub(crate) type FindUnwritten = Box<dyn Fn(&[MessageId]) -> Vec<bool> + Send + Sync>;
-
 pub(super) fn keep(core: &Core, peer: &Peer, frames: Vec<SentFrame>, copies: Vec<SentFrame>) {
     if core.parts.sessions_move {
         let lost = frames.iter().map(|frame| frame.messages.len() as u64).sum();

@@ -17,7 +17,7 @@ use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::mailbox::new_connections::AcceptedSocket;
 use crate::worker::mailbox::{Mail, Mailbox};
 use crate::worker::parts::takeover::claims::ownership_of;
-use crate::worker::shard::{Shard, gaps, wills};
+use crate::worker::shard::{Shard, gaps, own_copies, wills};
 use crate::worker::workers::{Cursor, POLL_INTERVAL, Workers};
 
 impl Clients for Workers {
@@ -74,7 +74,9 @@ impl LocalSessions for Workers {
         Box::pin(async move {
             for worker in self.worker_ids() {
                 let check = move |shard: &mut Shard| {
-                    let is_pending = gaps::has_overflow(shard) || and_log && gaps::needs_log(shard, node);
+                    let expects_more =
+                        if and_log { gaps::needs_log(shard, node) } else { own_copies::is_delivering(shard) };
+                    let is_pending = gaps::has_overflow(shard) || expects_more;
                     (!is_pending).then(|| shard.when_committed())
                 };
                 let Some(Some(committed)) = self.call(worker, check).await else { return false };
@@ -92,9 +94,9 @@ impl LocalSessions for Workers {
                 // The replica confirms the batch only after the pages that the overflow has written.
                 let commit = |shard: &mut Shard| {
                     shard.push_noop();
-                    shard.when_committed()
+                    (!own_copies::is_delivering(shard)).then(|| shard.when_committed())
                 };
-                let Some(committed) = self.call(worker, commit).await else { return false };
+                let Some(Some(committed)) = self.call(worker, commit).await else { return false };
                 if committed.await != Ok(true) {
                     return false;
                 }

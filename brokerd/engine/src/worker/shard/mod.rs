@@ -30,7 +30,7 @@ pub(crate) mod observe;
 pub(crate) mod open_publications;
 pub(crate) mod operate;
 pub(crate) mod outbox;
-mod own_copies;
+pub(super) mod own_copies;
 pub(crate) mod packets;
 pub(crate) mod pending;
 pub(crate) mod pipeline;

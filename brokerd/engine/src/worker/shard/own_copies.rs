@@ -33,3 +33,8 @@ pub(super) fn report(
     let share = Some(Arc::new(Share { serve, key, only_groups: subscribers.is_empty(), ..Share::default() }));
     shard.shared.forward.copy_if_unstored(Outbound { message: message.clone(), ticket: None, share, retained_at: 0 });
 }
+
+/// Whether a routed message has yet to reach some sessions. The store then cannot tell whether its copy is needed.
+pub(crate) fn is_delivering(shard: &Shard) -> bool {
+    !shard.fan_outs.is_empty()
+}
