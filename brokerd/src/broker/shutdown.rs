@@ -37,6 +37,8 @@ impl Broker {
         if tokio::time::timeout(BACKLOG_TIMEOUT, await_backlogs(cluster)).await.is_err() {
             tracing::warn!("stopping although a node that has returned lacks some of the messages that waited for it");
         }
+        // Sessions that have left took their unwritten messages along.
+        let _ = tokio::time::timeout(BACKLOG_TIMEOUT, await_forgotten_copies(cluster)).await;
         await_log_readers(cluster).await;
         if let Some(handoff) = handoff {
             let has_data = || async { self.workers.count().await.total > 0 || self.workers.delayed() > 0 };

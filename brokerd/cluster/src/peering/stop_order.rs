@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use brokerd_base::registry::Service;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -62,10 +63,11 @@ pub(crate) async fn await_turn(core: &Core) {
         let may_stop = at.elapsed() < REPORT_LIFETIME && started.elapsed() < SIGNAL_SPREAD;
         (is_stopping || may_stop) && peer.is_linked() && peer.status.lock().generation == generation
     };
-    if let Some(peer) = core.all_peers().iter().find(|peer| goes_first(peer)) {
-        tracing::info!(peer = %peer.name, "waiting, because a node with a full disk must stop first if it stops too");
-    }
-    while started.elapsed() < MAX_WAIT && core.all_peers().iter().any(|peer| goes_first(peer)) {
+    let Some(peer) = core.all_peers().into_iter().find(|peer| goes_first(peer)) else { return };
+    tracing::info!(peer = %peer.name, "waiting, because a node with a full disk must stop first if it stops too");
+    // A stop during the failover of its store would repeat messages.
+    let must_wait = || core.all_peers().iter().any(|peer| goes_first(peer)) || core.service_state() == Service::Paused;
+    while started.elapsed() < MAX_WAIT && must_wait() {
         sleep(POLL_INTERVAL).await;
     }
 }

@@ -16,6 +16,7 @@ use crate::members::peer::Peer;
 use crate::messages::queue::SentFrame;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// A search for these holds up the store for about a millisecond.
 pub(super) const IDS_PER_PAGE: usize = 4_096;
@@ -62,7 +63,7 @@ pub(super) async fn forget_when_stored<T>(core: &Core, peer: &Peer) -> T {
 
 /// A round over many messages gets a longer pause.
 pub(super) fn pause_after(started: Instant) -> Duration {
-    (4 * started.elapsed()).clamp(POLL_INTERVAL, TIMEOUT)
+    (4 * started.elapsed()).clamp(POLL_INTERVAL, MAX_PAUSE)
 }
 
 /// Forgets the messages that have left the peer's overflow. So the queues of its sessions limit the copies too.

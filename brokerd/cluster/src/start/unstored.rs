@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use brokerd_base::router::Outbound;
 use mqtt::MessageId;
+use tokio::time::{Instant, sleep};
 
 use super::Cluster;
 use crate::peering::{own_copies, stop_order};
 
 /// Longer than a store takes to notice free space, and a peer to ask for it.
-const QUIET_TIME: Duration = Duration::from_millis(1_500);
+const QUIET_TIME: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// `find_unwritten` says for each message whether this node's store may have it only in memory.
 pub fn watch_overflow(cluster: &Cluster, find_unwritten: impl Fn(&[MessageId]) -> Vec<bool> + Send + Sync + 'static) {
@@ -31,18 +33,22 @@ pub async fn let_full_nodes_stop_first(cluster: &Cluster) {
 /// push others out of a queue.
 pub async fn await_forgotten_copies(cluster: &Cluster) {
     let core = &cluster.shared.core;
-    let mut earlier = usize::MAX;
+    let mut lowest = usize::MAX;
+    let mut progress_at = Instant::now();
     loop {
         let mut count = 0;
         for peer in core.all_peers().iter().filter(|peer| peer.is_linked()) {
             count += core.hot.with_queue(peer.slot, |queue| queue.unstored_count()).0;
             count += peer.repeats.lock().unwritten_count();
         }
-        if count == 0 || count >= earlier {
+        if count < lowest {
+            lowest = count;
+            progress_at = Instant::now();
+        }
+        if count == 0 || progress_at.elapsed() >= QUIET_TIME {
             return;
         }
-        earlier = count;
-        tokio::time::sleep(QUIET_TIME).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

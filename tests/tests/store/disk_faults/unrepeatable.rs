@@ -334,3 +334,30 @@ async fn full_node_replaces_the_copies_of_a_crashed_sender() {
     full.restart().await;
     assert_sessions_get(full, &topics, true).await;
 }
+
+#[tokio::test]
+async fn drained_full_node_with_a_delayed_message_causes_no_repeats() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut cluster = cluster_on(&[&volume], 3, |node| node.set("persistence.replicas", "1")).await;
+    wait_for_replicas(&cluster, "1").await;
+    let [full, other, _] = &mut cluster.nodes[..] else { unreachable!() };
+    let mut member = resume(full, "member").await;
+    member.subscribe("$share/g/status", 1).await;
+    member.publish("$delayed/3600/later", b"x", 1).await;
+    member.disconnect().await;
+    fill_disk(&volume.path, 2 << 20);
+    let mut watcher = Raw::connect(full.mqtt(), &Connect::v5("watcher")).await;
+    watcher.subscribe("status", 0).await;
+    let will = Will { qos: 1, ..Will::new("status", &"x".repeat(WILL_BYTES)) };
+    for number in 0..DEVICES {
+        Raw::connect(other.mqtt(), &Connect::v5(&format!("device{number}")).will(will.clone())).await.abort();
+        watcher.receive().await;
+    }
+    wait_for_gauge(other, "cluster.unstored.messages", |count| count > 0).await;
+    full.terminate().await;
+    let mut member = resume(other, "member").await;
+    for _ in 0..DEVICES {
+        member.receive().await;
+    }
+    member.expect_silence().await;
+}
