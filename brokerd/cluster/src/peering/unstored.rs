@@ -52,9 +52,10 @@ pub(super) async fn forget_when_stored<T>(core: &Core, peer: &Peer) -> T {
             let started = Instant::now();
             if has_stored(peer, false).await {
                 core.hot.with_queue(peer.slot, |queue| queue.forget_unstored(last, |_| true));
-            } else {
-                Box::pin(forget_finished(core, peer, last, &mut has_answered)).await;
+                // The peer counts later copies as forgotten too, and may be about to stop.
+                continue;
             }
+            Box::pin(forget_finished(core, peer, last, &mut has_answered)).await;
             tokio::time::sleep(pause_after(started)).await;
         }
         peer.refused_backlog.notified().await;

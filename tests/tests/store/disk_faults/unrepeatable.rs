@@ -34,15 +34,19 @@ async fn start_with(volume: &Volume, size: usize, replicas: &str, (key, value): 
     };
     let cluster = cluster_on(&[volume], size, adjust).await;
     wait_for_replicas(&cluster, replicas).await;
-    fill_disk(&volume.path, 6 << 20);
-    // As if earlier messages had used it up.
-    std::fs::rename(volume.path.join("data/store/overflow-ballast"), volume.path.join("used")).ok();
+    fill_disk_and_ballast(volume, 6 << 20);
     for (id, filter) in SESSIONS {
         let mut client = resume(&cluster.nodes[0], id).await;
         assert_eq!(client.subscribe(filter, 2).await, 2);
         client.disconnect().await;
     }
     cluster
+}
+
+/// As if earlier messages had used up the preallocated space.
+fn fill_disk_and_ballast(volume: &Volume, left: u64) {
+    fill_disk(&volume.path, left);
+    std::fs::rename(volume.path.join("data/store/overflow-ballast"), volume.path.join("used")).ok();
 }
 
 async fn resume(node: &Node, id: &str) -> Raw {
@@ -345,7 +349,7 @@ async fn drained_full_node_with_a_delayed_message_causes_no_repeats() {
     member.subscribe("$share/g/status", 1).await;
     member.publish("$delayed/3600/later", b"x", 1).await;
     member.disconnect().await;
-    fill_disk(&volume.path, 2 << 20);
+    fill_disk_and_ballast(&volume, 2 << 20);
     let mut watcher = Raw::connect(full.mqtt(), &Connect::v5("watcher")).await;
     watcher.subscribe("status", 0).await;
     let will = Will { qos: 1, ..Will::new("status", &"x".repeat(WILL_BYTES)) };
