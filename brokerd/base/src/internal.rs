@@ -64,3 +64,9 @@ pub fn may_use_reserve(done: &OnDelivered) -> bool {
 pub fn fail_for_space(done: &OnDelivered) {
     done.lacks_space.store(true, Ordering::Release);
 }
+
+/// Whether a holder may send this message too.
+#[must_use]
+pub fn is_will_or_last_event(id: mqtt::MessageId) -> bool {
+    crate::registry::is_will(id) || crate::registry::event_order(id).is_some_and(|(_, is_last)| is_last)
+}

@@ -298,6 +298,8 @@ counters! {
         "Wills of other nodes' clients that a stopping or leaving node handed to this node",
     StoreOverflow = "store.overflow":
         "Queue entries of accepted messages that had to wait in memory, because the disk was full",
+    OverflowUnprotected = "store.overflow.unprotected":
+        "Unwritten wills and events that a restart would not repeat, because too many waited for disk space",
     UnstoredSkipped = "cluster.unstored.skipped":
         "Messages that a full peer of an earlier version refused, and whose copies exceeded the limit here",
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use counters::internal::Counter;
 use platform::hash::HashSet;
+use store::internal::{OVERFLOW_NOTE, index_queues};
 use store::{Delayed, Label, Note, Op, Receipts, ReplicaStore, SessionHead, StoreError};
 use tokio::time::Instant;
 
@@ -244,6 +245,9 @@ impl Handoff {
 
     async fn hand_to_workers(&self, store: u64, is_own: bool, contents: StoreContents) {
         let StoreContents { sessions, delayed, notes } = contents;
+        if notes.contains(&OVERFLOW_NOTE) {
+            index_queues(&self.parts.store, sessions.iter().flatten().collect()).await;
+        }
         let receipts = Arc::new(Receipts::of(&notes));
         pipelined(sessions.into_iter().filter(|page| !page.is_empty()), |page| async {
             self.parts.host.load_sessions(page, receipts.clone()).await;

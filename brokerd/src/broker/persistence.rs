@@ -8,6 +8,7 @@ use brokerd_base::retain::{self, Change, Content, Retained, RetainedWriter};
 use brokerd_base::time::{NodeClock, Reading};
 use brokerd_engine::worker::{Restored, Workers};
 use brokerd_handoff::Handoff;
+use store::internal::{OVERFLOW_NOTE, index_queues};
 use store::{Batch, Op, SessionHead, Stamp, Store, StoreError, Survives};
 use tokio::time::Instant;
 
@@ -29,6 +30,13 @@ pub(super) async fn restore(base: &NodeParts, has_replicas: bool) -> anyhow::Res
     }
     let begun = Instant::now();
     load_sessions(base, store, &mut restored).await?;
+    if store.notes().await?.contains(&OVERFLOW_NOTE) {
+        index_queues(store, restored.iter().flat_map(|one| &one.sessions).collect()).await;
+        // While the disk is full, peers may keep their copies.
+        if !store.is_out_of_room() {
+            let _ = store.submit(Batch { ops: vec![Op::DropNote(OVERFLOW_NOTE.key())], done: Box::new(|_| ()) });
+        }
+    }
     let delayed = load_delayed(base, store, &mut restored).await?;
     let sessions: usize = restored.iter().map(|one| one.sessions.len()).sum();
     let millis = begun.elapsed().as_millis();

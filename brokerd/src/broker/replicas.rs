@@ -44,7 +44,8 @@ pub(super) async fn remove_stale(config: &Config, base: &NodeParts) -> anyhow::R
         return Ok(());
     }
     if let Some(store) = &base.store {
-        let notes: Vec<Op> = store.notes().await?.iter().map(|note| Op::DropNote(note.key())).collect();
+        let stale = store.notes().await?.into_iter().filter(|note| *note != store::internal::OVERFLOW_NOTE);
+        let notes: Vec<Op> = stale.map(|note| Op::DropNote(note.key())).collect();
         if !notes.is_empty() {
             tracing::warn!(
                 "this node had replicas and has none now: it uses its sessions as they are, even if other nodes have later ones"

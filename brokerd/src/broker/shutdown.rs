@@ -3,17 +3,20 @@
 use std::time::Duration;
 
 use brokerd_base::registry::ClusterRegistry;
+use brokerd_cluster::Cluster;
 use brokerd_cluster::internal::{
     await_backlogs, await_forgotten_copies, await_log_readers, down_peer_with_queue, hand_over_wills,
     keep_jobs_in_queues, let_full_nodes_stop_first, peer_with_backlog,
 };
-use brokerd_engine::internal::has_saved_jobs;
+use brokerd_engine::internal::{delete_published_wills, has_saved_jobs};
 use brokerd_handoff::internal::replicate_last_jobs;
+use tokio::time::{Instant, timeout_at};
 
 use super::{Broker, STOP_DEADLINE, overflow, persistence};
 
 /// A peer that has just returned takes seconds for a full `cluster.offline_queue`.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
+const DELETE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Broker {
     /// Drains clients and their sessions to other nodes, if there are any. It takes longer than `limit` only while sessions
@@ -70,43 +73,16 @@ impl Broker {
             self.bridges.stop().await;
             self.tasks.wait().await;
             let has_no_sessions = self.workers.count().await.total == 0;
-            if let (None, count @ 1..) = (&self.store, self.workers.delayed()) {
-                tracing::warn!(count, "delayed messages end with this node: set persistence.backend to keep them");
-            }
-            if let Some(cluster) = &self.cluster {
-                keep_jobs_in_queues(cluster);
-            }
-            self.workers.stop().await;
-            if let Some(store) = &self.store
-                && let Err(error) = persistence::flush(store).await
-            {
-                tracing::warn!(%error, "the store lacks the last changes");
-            }
+            self.stop_workers().await;
             if let (Some(cluster), Some(store)) = (&self.cluster, &self.store) {
                 is_overflow_copied = overflow::copy_to_peers(cluster, store).await;
             }
             if let Some(cluster) = &self.cluster {
-                if let Some((handoff, _)) = &self.handoff {
-                    cluster.drain().await;
-                    // A full peer may have refused the wills that this stop has caused.
-                    self.persisted_copies.persist_new(cluster, handoff).await;
-                }
-                let has_messages = has_saved_jobs(&self.workers)
-                    || down_peer_with_queue(cluster).is_some()
-                    || peer_with_backlog(cluster).is_some();
-                let is_empty = has_no_sessions && self.workers.delayed() == 0 && !has_messages;
-                if is_empty {
-                    cluster.note_empty();
-                }
-                if let Some((handoff, _)) = &self.handoff {
-                    replicate_last_jobs(handoff, has_saved_jobs(&self.workers)).await;
-                    handoff.stop(is_empty).await;
-                }
-                cluster.stop().await;
+                self.stop_cluster(cluster, has_no_sessions).await;
             }
-            self.admin.stop().await;
         };
-        if tokio::time::timeout(STOP_DEADLINE, phases).await.is_err() {
+        let deadline = Instant::now() + STOP_DEADLINE;
+        if timeout_at(deadline, phases).await.is_err() || timeout_at(deadline, self.admin.stop()).await.is_err() {
             tracing::warn!("not all tasks ended within {} s: stopping anyway", STOP_DEADLINE.as_secs());
             if let Some((handoff, _)) = &self.handoff {
                 // A silent replica may have caused the delay.
@@ -119,5 +95,42 @@ impl Broker {
         if let Some(store) = self.store.as_ref().filter(|_| !is_overflow_copied) {
             overflow::await_space(store).await;
         }
+        // A timeout only causes duplicates.
+        let _ = tokio::time::timeout(DELETE_TIMEOUT, delete_published_wills(&self.workers, is_overflow_copied)).await;
+    }
+
+    async fn stop_workers(&self) {
+        if let (None, count @ 1..) = (&self.store, self.workers.delayed()) {
+            tracing::warn!(count, "delayed messages end with this node: set persistence.backend to keep them");
+        }
+        if let Some(cluster) = &self.cluster {
+            keep_jobs_in_queues(cluster);
+        }
+        self.workers.stop().await;
+        if let Some(store) = &self.store
+            && let Err(error) = persistence::flush(store).await
+        {
+            tracing::warn!(%error, "the store lacks the last changes");
+        }
+    }
+
+    async fn stop_cluster(&self, cluster: &Cluster, has_no_sessions: bool) {
+        if let Some((handoff, _)) = &self.handoff {
+            cluster.drain().await;
+            // A full peer may have refused the wills that this stop has caused.
+            self.persisted_copies.persist_new(cluster, handoff).await;
+        }
+        let has_messages = has_saved_jobs(&self.workers)
+            || down_peer_with_queue(cluster).is_some()
+            || peer_with_backlog(cluster).is_some();
+        let is_empty = has_no_sessions && self.workers.delayed() == 0 && !has_messages;
+        if is_empty {
+            cluster.note_empty();
+        }
+        if let Some((handoff, _)) = &self.handoff {
+            replicate_last_jobs(handoff, has_saved_jobs(&self.workers)).await;
+            handoff.stop(is_empty).await;
+        }
+        cluster.stop().await;
     }
 }

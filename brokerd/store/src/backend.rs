@@ -78,6 +78,16 @@ pub struct Waiting {
     pub is_released: bool,
 }
 
+/// A queue entry without its message.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct QueuedId {
+    pub(crate) sid: Sid,
+    pub(crate) id: MessageId,
+    /// See [`crate::Entry::shared`].
+    pub(crate) shared: Option<u32>,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claimed {
     pub sid: Sid,
@@ -297,6 +307,12 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
     )]
     async fn refill(&self, _rows: &[u8], _is_last: bool) -> Result<(), StoreError> {
         Err(StoreError::Down("this backend has no replicas".into()))
+    }
+
+    /// The queue entries of these sessions, in order. Only a store with notes needs this.
+    #[doc(hidden)]
+    async fn queued_ids(&self, _: std::ops::RangeInclusive<Sid>) -> Result<Vec<QueuedId>, StoreError> {
+        Ok(Vec::new())
     }
 
     /// All notes, in the order of their keys.

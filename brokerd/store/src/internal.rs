@@ -1,4 +1,8 @@
 //! Connects the crates of brokerd. Unstable: any release may change or remove these items.
 
-pub use crate::front::overflow::{allow_overflow, find_unwritten, has_overflow, has_unwritten_delayed};
+pub use crate::backend::QueuedId;
+pub use crate::front::overflow::{
+    allow_overflow, find_unwritten, has_overflow, has_unwritten_delayed, may_lack_changes,
+};
+pub use crate::front::queued_ids::{OVERFLOW_NOTE, QueuedIds, index_queues, queued_ids};
 pub use crate::reserve::adds_only_unrepeatable;

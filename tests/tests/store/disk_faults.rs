@@ -2,6 +2,7 @@
 //! Also checks that queued messages expire in the store while nobody reads them.
 
 mod recovery;
+mod sources;
 mod unrepeatable;
 
 use std::fs::File;

@@ -223,6 +223,16 @@ pub trait Forward: Send + Sync {
     /// Reports a message of this node for its own sessions. A peer keeps a copy if the disk has no space for it.
     #[doc(hidden)]
     fn copy_if_unstored(&self, _: Outbound) {}
+    /// Peers have copies of the reported messages that the disk has refused before this time. Each call starts a new check.
+    #[doc(hidden)]
+    fn copied_until(&self) -> Option<tokio::time::Instant> {
+        None
+    }
+    /// Whether a will or last event has come from a process that has failed since.
+    #[doc(hidden)]
+    fn is_from_failed_peer(&self, _: mqtt::MessageId) -> bool {
+        false
+    }
     /// The matching shared groups that peers have withdrawn since the partition log began.
     fn withdrawn_groups(&self, _topic: &str) -> Vec<Arc<str>> {
         Vec::new()

@@ -31,6 +31,7 @@ use super::partitions;
 use super::peer::Peer;
 use super::roster::Roster;
 use super::stalls::StallDetector;
+use super::will_senders::WillSenders;
 use crate::gossip::{Probes, PublishedState};
 use crate::links::identity::Identity;
 use crate::messages::held::HeldMessagesByNode;
@@ -123,6 +124,7 @@ pub(crate) struct Core {
     pub(crate) offline_queue_log: LogLimit,
     pub(crate) refused_backlog_log: LogLimit,
     pub(crate) disk_filled: Notify,
+    pub(crate) will_senders: Mutex<WillSenders>,
     pub(crate) own_copies: Arc<OwnCopies>,
     /// Set if the node has a store of its own.
     pub(crate) find_unwritten: OnceLock<FindUnwritten>,
@@ -189,6 +191,7 @@ impl Core {
             offline_queue_log: LogLimit::default(),
             refused_backlog_log: LogLimit::default(),
             disk_filled: Notify::new(),
+            will_senders: Mutex::default(),
             own_copies: Arc::default(),
             find_unwritten: OnceLock::new(),
             leave_lock: tokio::sync::Mutex::default(),

@@ -25,6 +25,8 @@ pub(crate) struct OwnCopies {
     pub(crate) added: Mutex<Vec<OwnMessage>>,
     pub(crate) was_added: Notify,
     pub(crate) uncopied: AtomicUsize,
+    /// The start of the last round after which peers had all unwritten messages.
+    pub(crate) copied_until: Mutex<Option<Instant>>,
     /// The peers that have stopped while the disk was full, and so have stored their copies.
     pub(crate) stopped: Mutex<BTreeSet<Process>>,
     /// Locked for a whole round.

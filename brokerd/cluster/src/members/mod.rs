@@ -16,3 +16,4 @@ pub(super) mod ready;
 pub(super) mod roster;
 mod sealed;
 pub(super) mod stalls;
+mod will_senders;

@@ -195,6 +195,16 @@ impl Forward for Core {
         self.own_copies.add(outbound, None);
     }
 
+    fn copied_until(&self) -> Option<tokio::time::Instant> {
+        self.own_copies.was_added.notify_one();
+        *self.own_copies.copied_until.lock()
+    }
+
+    fn is_from_failed_peer(&self, id: mqtt::MessageId) -> bool {
+        let Some((name, generation)) = self.will_senders.lock().get(id) else { return false };
+        self.peer(&name).is_none_or(|peer| !peer.is_linked() || peer.status.lock().generation != generation)
+    }
+
     fn withdrawn_groups(&self, topic: &str) -> Vec<Arc<str>> {
         self.partition_log.withdrawn_groups(topic)
     }

@@ -55,6 +55,7 @@ pub(super) async fn run(core: &Core) {
 /// One round. Returns whether peers have taken all unwritten messages.
 pub(crate) async fn copy_unwritten(core: &Core) -> bool {
     let mut watched = core.own_copies.watched.lock().await;
+    let began = Instant::now();
     watched.append(&mut without_repeats(std::mem::take(&mut *core.own_copies.added.lock())));
     forget_written(core, &mut watched).await;
 
@@ -77,6 +78,10 @@ pub(crate) async fn copy_unwritten(core: &Core) -> bool {
     let uncopied = watched.iter().filter(|one| one.is_unwritten && !is_held(one) && !is_stored(one)).count();
     let added = core.own_copies.added.lock();
     core.own_copies.uncopied.store(uncopied + added.len(), Relaxed);
+    // A retained message needs a peer too, but no copy.
+    if uncopied == 0 && !peers.is_empty() {
+        *core.own_copies.copied_until.lock() = Some(began);
+    }
     uncopied == 0
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use brokerd_base::internal::{allow_reserve, fail_for_space};
+use brokerd_base::internal::{allow_reserve, fail_for_space, is_will_or_last_event};
 use brokerd_base::registry::{ClusterRegistry, is_sent_once, is_will};
 use brokerd_base::router::{OnDelivered, Outbound, Outcome};
 use counters::internal::Counter;
@@ -90,8 +90,8 @@ impl<'a> Frame<'a> {
                         kept.extend(repeats::key(sent).map(|key| (messages.len(), key)));
                     }
                     let message = Arc::new(message);
-                    if is_will(message.id) && !sent.only_groups && sent.hops == 0 {
-                        core.hold_will(&message);
+                    if is_sent_once(message.id) && !sent.only_groups && sent.hops == 0 {
+                        self.record_will_or_event(core, &message);
                     }
                     messages.push(ReceivedMessage { message, sent });
                 }
@@ -105,6 +105,16 @@ impl<'a> Frame<'a> {
             }
         }
         (messages, kept)
+    }
+
+    #[cold]
+    fn record_will_or_event(&self, core: &Core, message: &Arc<mqtt::Message>) {
+        if is_will_or_last_event(message.id) {
+            core.will_senders.lock().record(message.id, (self.peer.name.clone(), self.generation));
+        }
+        if is_will(message.id) {
+            core.hold_will(message);
+        }
     }
 
     #[inline]

@@ -10,7 +10,7 @@ mod sessions;
 mod settings;
 mod shard;
 mod shared;
-mod start;
+pub(crate) mod start;
 pub(crate) mod transfer;
 mod turn;
 mod workers;

@@ -16,6 +16,7 @@ use mqtt::Time;
 use store::Store;
 use tokio_util::sync::CancellationToken;
 
+use crate::worker::journal::last_deletions::LastDeletions;
 use crate::worker::journal::transactions::Transactions;
 use crate::worker::mailbox::WorkerMailboxes;
 use crate::worker::parts::backpressure::NodeBacklogs;
@@ -56,6 +57,7 @@ pub(crate) struct Shared {
     pub(crate) uncommitted_row_bytes: Arc<AtomicUsize>,
     /// See [`crate::internal::has_saved_jobs`].
     pub(crate) has_saved_jobs: Arc<AtomicBool>,
+    pub(crate) last_deletions: Arc<LastDeletions>,
     pub(crate) connected: Arc<ConnectedClients>,
     pub(crate) histories: Arc<HistoryRegistry>,
     pub(crate) tenants: Arc<Tenants>,

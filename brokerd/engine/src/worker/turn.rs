@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::worker::parts::indexing::PendingSuback;
+use crate::worker::parts::sources::KeepUntil;
 use crate::worker::sessions::table::SessionHandle;
 
 #[derive(Default)]
@@ -106,20 +107,24 @@ pub(crate) struct AckToken(pub(crate) u64);
 pub(crate) enum ConfirmWaiter {
     /// A client's publication.
     Routed { session: SessionHandle, token: AckToken, since: Instant, is_mqtt3: bool },
-    /// A delayed message or will of this size.
-    Detached { id: MessageId, size: usize },
+    /// A delayed message of this size.
+    Delayed { id: MessageId, size: usize },
+    /// A will, for which a CONNECT on another node may wait.
+    Will { id: MessageId, until: KeepUntil },
     /// An operator's message. The sender gets whether all receivers have confirmed it.
     Operator(oneshot::Sender<bool>),
     /// A SUBSCRIBE, until all peers know its routes.
     Suback { session: SessionHandle, suback: Box<PendingSuback> },
     /// A session that has arrived from another node, until all peers know its routes.
     Routes(oneshot::Sender<Outcome>),
-    /// A message from the outbox. `ticket` waits with it.
-    Outbox { id: MessageId, ticket: Option<Ticket> },
+    /// A message from the outbox. `ticket` waits with it. Only an unrepeatable message has `until`.
+    Outbox { id: MessageId, ticket: Option<Ticket>, until: Option<KeepUntil> },
     /// A message without a waiting publisher, such as that of a shared group on its way to another member. The receipt
     /// waits with it.
     Redispatched(Option<Arc<OnDelivered>>),
-    /// A presence event without a receipt. A full disk keeps it.
+    /// The last event of a connection. With replicas, a fenced node leaves it to its holder.
+    LastEvent { withdrawal: Arc<OnDelivered>, until: KeepUntil, is_refusable: bool },
+    /// Any other presence event. A full disk keeps it.
     Event,
 }
 
@@ -127,7 +132,11 @@ impl ConfirmWaiter {
     #[inline]
     fn ticket_kind(&self) -> TicketKind {
         match self {
-            Self::Detached { .. } | Self::Redispatched(None) | Self::Event => TicketKind::Accepted,
+            Self::Delayed { .. }
+            | Self::Will { .. }
+            | Self::LastEvent { is_refusable: false, .. }
+            | Self::Redispatched(None)
+            | Self::Event => TicketKind::Accepted,
             Self::Redispatched(Some(done)) if may_use_reserve(done) => TicketKind::Backlog,
             Self::Routed { is_mqtt3: true, .. } => TicketKind::Mqtt3,
             Self::Outbox { ticket, .. } => TicketKind::of(*ticket),
@@ -182,6 +191,7 @@ impl Turn {
     pub(crate) fn forwarded_jobs(&self) -> impl Iterator<Item = &Arc<OnDelivered>> {
         self.waiting().filter_map(|waiting| match waiting {
             ConfirmWaiter::Redispatched(done) => done.as_ref(),
+            ConfirmWaiter::LastEvent { withdrawal, is_refusable: true, .. } => Some(withdrawal),
             _ => None,
         })
     }

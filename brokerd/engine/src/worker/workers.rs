@@ -12,6 +12,7 @@ use brokerd_config as config;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use crate::worker::journal::last_deletions::LastDeletions;
 use crate::worker::mailbox::{Mail, WorkerMailboxes};
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
@@ -56,6 +57,7 @@ pub struct Workers {
     pub(crate) is_store_shared: Arc<AtomicBool>,
     pub(crate) is_stopping: Arc<AtomicBool>,
     pub(crate) has_saved_jobs: Arc<AtomicBool>,
+    pub(crate) last_deletions: Arc<LastDeletions>,
     pub(crate) recordings: Arc<NodeRecordings>,
     pub(crate) traces: Arc<Traces>,
     pub(crate) queue_problems: Arc<QueueProblems>,
@@ -82,6 +84,7 @@ impl Workers {
             is_store_shared: Arc::default(),
             is_stopping: Arc::default(),
             has_saved_jobs: Arc::default(),
+            last_deletions: Arc::default(),
             recordings: Arc::default(),
             traces: Arc::default(),
             queue_problems: Arc::default(),

@@ -10,7 +10,7 @@ use mqtt::MessageId;
 use super::Embedded;
 use super::engine::Engine;
 use super::replica::Outgoing;
-use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, Retained, SessionHead, Stored};
+use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, QueuedId, Retained, SessionHead, Stored};
 use crate::error::StoreError;
 use crate::new_sessions::NewSessions;
 use crate::note::Note;
@@ -79,6 +79,10 @@ impl<E: Engine> Backend for Embedded<E> {
 
     async fn refill(&self, rows: &[u8], is_last: bool) -> Result<(), StoreError> {
         self.refill_rows(rows, is_last)
+    }
+
+    async fn queued_ids(&self, sids: std::ops::RangeInclusive<Sid>) -> Result<Vec<QueuedId>, StoreError> {
+        self.scan_queued_ids(&sids)
     }
 
     async fn notes(&self) -> Result<Vec<Note>, StoreError> {

@@ -17,7 +17,7 @@ use super::index::MemIndex;
 use super::replica::{Outgoing, ReplicatingEngine};
 use super::write_back::WriteBack;
 use super::{DISK_CAPS, Embedded};
-use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, Retained, SessionHead, Stored};
+use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, QueuedId, Retained, SessionHead, Stored};
 use crate::error::StoreError;
 use crate::new_sessions::NewSessions;
 use crate::note::Note;
@@ -158,6 +158,10 @@ impl Backend for ReopeningDisk {
 
     async fn refill(&self, rows: &[u8], is_last: bool) -> Result<(), StoreError> {
         self.write(|store| store.refill_rows(rows, is_last))
+    }
+
+    async fn queued_ids(&self, sids: std::ops::RangeInclusive<Sid>) -> Result<Vec<QueuedId>, StoreError> {
+        self.read(|store| store.scan_queued_ids(&sids))
     }
 
     async fn notes(&self) -> Result<Vec<Note>, StoreError> {

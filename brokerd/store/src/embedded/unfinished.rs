@@ -1,6 +1,6 @@
 //! Reads unfinished deliveries of sessions from the queue and flight tables, without the messages.
 
-use std::ops::{Bound, ControlFlow};
+use std::ops::{Bound, ControlFlow, RangeInclusive};
 
 use mqtt::{PacketId, Qos};
 use platform::hash::HashMap;
@@ -8,9 +8,10 @@ use platform::hash::HashMap;
 use super::Embedded;
 use super::engine::Engine;
 use super::keys::{self, Table};
-use crate::backend::Waiting;
+use crate::backend::{QueuedId, Waiting};
 use crate::error::StoreError;
 use crate::format::{self, InFlight};
+use crate::op::Body;
 use crate::record::Sid;
 
 #[derive(Debug, Default)]
@@ -65,6 +66,23 @@ impl<E: Engine> Embedded<E> {
             let (qos, packet_id) = (Qos::ExactlyOnce, Some(packet_id));
             queue.insert(at, Waiting { seq, qos, size: 0, expires_at: None, packet_id, is_released: true });
         }
+        Ok(found)
+    }
+
+    /// Skips unreadable entries, which a fetch reports.
+    pub(super) fn scan_queued_ids(&self, sids: &RangeInclusive<Sid>) -> Result<Vec<QueuedId>, StoreError> {
+        let mut found = Vec::new();
+        let (from, to) = (keys::row_key(*sids.start(), 0), keys::row_key(*sids.end(), u64::MAX));
+        self.engine.scan(Table::Queue, (Bound::Included(&from), Bound::Included(&to)), &mut |key, value| {
+            if let Ok(entry) = format::decode_entry(value) {
+                let id = match entry.body {
+                    Body::Inline(message) => message.id,
+                    Body::Shared(id, _) => id,
+                };
+                found.push(QueuedId { sid: keys::parse_row(key).0, id, shared: entry.shared.map(u32::from) });
+            }
+            ControlFlow::Continue(())
+        })?;
         Ok(found)
     }
 }

@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::pace::Pace;
 use super::queue::{Item, Queue, ReplyTx, Work};
+use super::queued_ids::OVERFLOW_NOTE;
 use super::unwind::catch_panic;
 use super::{Batch, Commit, Settings};
 use crate::backend::{Backend, Claim, Claimed, MAX_CLAIMS};
@@ -47,12 +48,14 @@ pub(super) struct Committer {
     cleanup_failed: bool,
     /// A shared store has no overflow, because other nodes would not see it.
     is_shared: bool,
+    /// Whether the store has got the [`OVERFLOW_NOTE`] for the present overflow.
+    is_overflow_noted: bool,
 }
 
 impl Committer {
     pub(super) fn new(queue: Arc<Queue>, backend: Arc<dyn Backend>, settings: Settings) -> Self {
         let is_shared = backend.caps().is_shared;
-        Self { queue, backend, settings, fatal: None, cleanup_failed: false, is_shared }
+        Self { queue, backend, settings, fatal: None, cleanup_failed: false, is_shared, is_overflow_noted: false }
     }
 
     pub(super) async fn run(mut self) {
@@ -70,6 +73,7 @@ impl Committer {
                 self.process(items).await;
             }
             let has_written = self.has_overflow() && Box::pin(self.write_overflow()).await;
+            self.is_overflow_noted = self.is_overflow_noted && self.has_overflow();
             let is_tidy = self.fatal.is_some() || !self.maintain().await && !has_written;
             self.queue.set_busy(false);
             if is_idle && is_tidy {
@@ -235,15 +239,18 @@ impl Committer {
         self.fatal.is_none() && !self.queue.overflow.lock().is_empty()
     }
 
-    /// Returns whether there was space for some entries.
+    /// Returns whether it has written anything.
     async fn write_overflow(&mut self) -> bool {
         let wanted = self.queue.overflow.lock().next_page_bytes();
         let space = self.backend.space_with_reserve(wanted);
         // A backlog leaves the last space to wills, because its sender can store it.
         let mut ops = self.queue.overflow.lock().next_page(space, self.backend.space_for_due_messages());
-        if ops.is_empty() {
+        if ops.is_empty() && self.is_overflow_noted {
             return false;
         }
+        self.is_overflow_noted = true;
+        // Each page repeats the note, because the end of a load deletes it.
+        ops.push(Op::PutNote(Box::new(OVERFLOW_NOTE)));
         ops.push(Op::use_whole_reserve());
         let is_written = self.apply(&[&ops]).await.is_ok_and(|outcomes| outcomes.iter().all(|one| !one.is_full));
         if is_written {

@@ -7,6 +7,7 @@ mod counters;
 pub(crate) mod overflow;
 mod pace;
 mod queue;
+pub(crate) mod queued_ids;
 mod reads;
 mod retry;
 #[cfg(test)]

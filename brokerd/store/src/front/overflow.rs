@@ -35,6 +35,12 @@ pub fn has_overflow(store: &Store) -> bool {
     !store.queue.overflow.lock().is_empty()
 }
 
+/// A store that is down has its last changes only in its queue.
+#[must_use]
+pub fn may_lack_changes(store: &Store) -> bool {
+    store.queue.state() != State::Ok || has_overflow(store)
+}
+
 #[must_use]
 pub fn has_unwritten_delayed(store: &Store) -> bool {
     !store.queue.overflow.lock().delayed.is_empty()

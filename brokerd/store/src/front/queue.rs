@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::counters::Counters;
 use super::overflow::Overflow;
+use super::queued_ids::QueuedIds;
 use super::{Batch, Settings};
 use crate::backend::{Claim, Claimed, Expired};
 use crate::error::{State, StoreError};
@@ -96,6 +97,7 @@ pub(super) struct Queue {
     pub(super) overflow: Mutex<Overflow>,
     /// Reads share it. The committer takes it to remove written entries from `overflow`, so that no read misses them.
     pub(super) overflow_readers: tokio::sync::RwLock<()>,
+    pub(super) queued_ids: QueuedIds,
 }
 
 impl std::fmt::Debug for Queue {

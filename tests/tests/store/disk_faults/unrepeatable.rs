@@ -13,13 +13,13 @@ use super::recovery::{Volume, cluster_on, wait_for_gauge};
 use crate::lost_node::wait_for_replicas;
 
 /// Together they exceed the free space.
-const DEVICES: usize = 40;
-const WILL_BYTES: usize = 60_000;
+pub(super) const DEVICES: usize = 40;
+pub(super) const WILL_BYTES: usize = 60_000;
 const SESSIONS: [(&str, &str); 4] =
     [("plain", "status/#"), ("member", "$share/g/status/#"), ("outputs", "copy/#"), ("events", "$presence/last")];
 
 /// The first node is full, and has the offline [`SESSIONS`].
-async fn start(volume: &Volume, size: usize, replicas: &str, offline_queue: &str) -> Cluster {
+pub(super) async fn start(volume: &Volume, size: usize, replicas: &str, offline_queue: &str) -> Cluster {
     start_with(volume, size, replicas, ("cluster.offline_queue", offline_queue)).await
 }
 
@@ -44,17 +44,17 @@ async fn start_with(volume: &Volume, size: usize, replicas: &str, (key, value): 
 }
 
 /// As if earlier messages had used up the preallocated space.
-fn fill_disk_and_ballast(volume: &Volume, left: u64) {
+pub(super) fn fill_disk_and_ballast(volume: &Volume, left: u64) {
     fill_disk(&volume.path, left);
     std::fs::rename(volume.path.join("data/store/overflow-ballast"), volume.path.join("used")).ok();
 }
 
-async fn resume(node: &Node, id: &str) -> Raw {
+pub(super) async fn resume(node: &Node, id: &str) -> Raw {
     Raw::connect(node.mqtt(), &Connect::v5(id).persistent()).await
 }
 
 /// Publishes all kinds on the last node, and waits until the first one has them. Returns their topics.
-async fn publish_all_kinds(cluster: &Cluster) -> BTreeSet<String> {
+pub(super) async fn publish_all_kinds(cluster: &Cluster) -> BTreeSet<String> {
     publish_on(cluster.nodes.last().unwrap(), &cluster.nodes[0]).await
 }
 
@@ -82,7 +82,7 @@ async fn publish_on(sender: &Node, full: &Node) -> BTreeSet<String> {
     topics
 }
 
-async fn wait_for_sessions(node: &Node) {
+pub(super) async fn wait_for_sessions(node: &Node) {
     eventually(MAX_WAIT, "the sessions have failed over", async || {
         let (_, connack) = Raw::try_connect(node.mqtt(), &Connect::v5("events").persistent()).await;
         if connack.session_present { Ok(()) } else { Err(node.log()) }
@@ -90,7 +90,7 @@ async fn wait_for_sessions(node: &Node) {
     .await;
 }
 
-async fn assert_sessions_get(node: &Node, topics: &BTreeSet<String>, may_repeat: bool) {
+pub(super) async fn assert_sessions_get(node: &Node, topics: &BTreeSet<String>, may_repeat: bool) {
     for id in ["plain", "member", "outputs"] {
         let mut client = resume(node, id).await;
         let mut missing = topics.clone();

@@ -3,6 +3,7 @@
 
 pub(crate) mod batches;
 pub(crate) mod delay;
+pub(crate) mod last_deletions;
 pub(crate) mod moves;
 pub(crate) mod records;
 pub(crate) mod transaction;

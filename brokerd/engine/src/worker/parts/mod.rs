@@ -17,6 +17,7 @@ pub(crate) mod presence;
 pub(crate) mod route_plan;
 pub(crate) mod rule_runner;
 pub(crate) mod sent_wills;
+pub(crate) mod sources;
 pub(crate) mod takeover;
 pub(crate) mod tenants;
 #[cfg(test)]

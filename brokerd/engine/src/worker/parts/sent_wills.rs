@@ -80,10 +80,6 @@ impl SentWills {
         Some((client_id, ended))
     }
 
-    pub(crate) fn client_of(&self, id: MessageId) -> Option<&Arc<str>> {
-        self.clients.get(&id)
-    }
-
     /// Keeps `done` until all wills of this client are delivered.
     pub(crate) fn add_waiter(&mut self, client_id: &str, done: &Arc<oneshot::Sender<()>>) {
         if let Some(awaited) = self.awaited.get_mut(client_id) {

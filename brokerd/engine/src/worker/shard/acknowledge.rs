@@ -5,7 +5,6 @@
 use std::sync::Weak;
 
 use brokerd_base::metrics::Span;
-use brokerd_base::registry::is_will;
 use brokerd_base::router::{Outcome, Ticket};
 use counters::internal::Counter;
 use mqtt::packet::AckKind;
@@ -14,8 +13,9 @@ use mqtt::session::internal::has_undecided_stored_id;
 use mqtt::{ReasonCode, Version};
 
 use crate::worker::journal::moves::PendingResult;
+use crate::worker::parts::sources::{KeepUntil, Source};
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::{Shard, delayed};
+use crate::worker::shard::{Shard, sources};
 use crate::worker::turn::{AckToken, ConfirmWaiter};
 
 impl Shard {
@@ -145,17 +145,29 @@ impl Shard {
                     self.counters.took(Span::Forward, since.elapsed());
                     self.confirm_publish(session, token);
                 }
-                ConfirmWaiter::Detached { id, size } if worst == Outcome::FullThere && !is_will(id) => {
-                    delayed::finish_when_written(self, id, size);
-                }
-                ConfirmWaiter::Detached { id, size } => {
+                ConfirmWaiter::Delayed { id, size } => {
                     self.count_store_refusals(u64::from(worst == Outcome::Full));
-                    self.finish_publish_once(id, size);
+                    sources::finish(self, Source::Delayed { id, size }, KeepUntil::Written, worst);
+                }
+                ConfirmWaiter::Will { id, until } => {
+                    self.count_store_refusals(u64::from(worst == Outcome::Full));
+                    sources::finish(self, Source::Will(id), until, worst);
+                    self.end_wait_for_will(id);
+                }
+                ConfirmWaiter::LastEvent { withdrawal, until, is_refusable } => {
+                    self.count_store_refusals(u64::from(worst == Outcome::Full && !is_refusable));
+                    if worst.is_refusal() {
+                        withdrawal.fail();
+                    }
+                    sources::finish(self, Source::LastEvent(withdrawal), until, worst);
                 }
                 ConfirmWaiter::Suback { session, suback } => self.send_suback(session, *suback),
                 ConfirmWaiter::Operator(result_tx) => drop(result_tx.send(!worst.is_refusal())),
-                ConfirmWaiter::Outbox { id, ticket } => {
-                    self.delete_routed_row(id);
+                ConfirmWaiter::Outbox { id, ticket, until } => {
+                    match until {
+                        Some(until) => sources::finish(self, Source::OutboxRow(id), until, worst),
+                        None => self.delete_routed_row(id),
+                    }
                     if let Some(ticket) = ticket {
                         self.record_confirmations([(ticket, worst)]);
                     }

@@ -13,7 +13,7 @@ use crate::worker::sessions::access::cert_chain;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::offline::{OfflineCount, is_interruption};
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, ended_members, handover};
+use crate::worker::shard::{Shard, ended_members, handover, sources};
 
 /// Minimum bytes per second of an unfinished packet for its client to count as alive. Even the slowest modems exceed
 /// this.
@@ -106,16 +106,24 @@ impl Shard {
         drop(conn.connected);
         self.end_backlog(slot);
         self.publish_disconnected(slot, event, closing);
-        match will {
-            // The new owner of the session waits for this will.
-            Some(will) if closing == Closing::Server(ReasonCode::SessionTakenOver) => self.send_will(will),
-            Some(will) => self.send_own_will(will),
-            None if will_is_deleted => self.withdraw_will(&client_id, epoch),
-            None => self.replicate_will(slot),
-        }
         let is_staying = closing != Closing::Server(ReasonCode::SessionTakenOver);
         let most = self.shared.settings.max_offline_sessions;
         let is_crowded = offline.is_some_and(|total| total > most) && !has_own_queue;
+        let mut is_saved_later = false;
+        match will {
+            // The new owner of the session waits for this will.
+            Some(will) if !is_staying => self.send_will(will),
+            Some(will) if is_over || is_crowded => {
+                sources::keep_in_row(self, &will);
+                self.send_own_will(will);
+            }
+            Some(will) => {
+                is_saved_later = sources::keep_in_record(self, slot, &will);
+                self.send_own_will(will);
+            }
+            None if will_is_deleted => self.withdraw_will(&client_id, epoch),
+            None => self.replicate_will(slot),
+        }
         if is_crowded {
             let limit = format!("`persistence.max_offline_sessions` allows {most}");
             self.log().node_limit("sessions without a connection", &limit);
@@ -130,7 +138,9 @@ impl Shard {
                     self.unload_bodies(slot);
                 }
             }
-            self.save_session(slot);
+            if !is_saved_later {
+                self.save_session(slot);
+            }
             self.arm_timer(slot);
         }
     }
@@ -166,6 +176,7 @@ impl Shard {
             handover::send(self, jobs);
         }
         if let Some(will) = will {
+            sources::keep_in_row(self, &will);
             self.send_own_will(will);
         }
         let will_releases = self.wills.record_session_end(&client_id, epoch);
@@ -200,8 +211,11 @@ impl Shard {
                 let is_adopted =
                     will.is_stored && self.turn.service.is_replicated() && entry.history.last_connection().is_none();
                 self.counters.count_many(Counter::WillsSent, is_adopted.into());
+                let is_saved_later = sources::keep_in_record(self, slot, &will);
                 self.send_own_will(will);
-                self.save_session(slot);
+                if !is_saved_later {
+                    self.save_session(slot);
+                }
             }
             Due::Expired => self.end_session(slot, Counter::SessionTerminated),
         }

@@ -6,35 +6,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Identity;
-use brokerd_base::registry::{Epoch, Service, delayed_id, is_delayed, is_sent_once, is_will, stored_will_id};
+use brokerd_base::registry::{Service, delayed_id, is_delayed, is_sent_once, will_id};
 use brokerd_base::time::wall_millis;
 use counters::internal::Counter;
 use mqtt::publisher::Publisher;
 use mqtt::{Message, MessageId, Qos, ReasonCode, Time};
-use store::Op;
 
 use crate::worker::journal::records;
-use crate::worker::mailbox::Mail;
 use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
 use crate::worker::parts::delayed::{DelayedMessage, OPERATOR_CLIENT_ID, StoreSpace, parse_delay};
 use crate::worker::parts::rule_runner::RULE_CLIENT_ID;
-use crate::worker::shard::{Shard, gaps};
+use crate::worker::shard::route::RoutingResult;
+use crate::worker::shard::{Shard, sources};
 use crate::worker::turn::ConfirmWaiter;
 
 /// Due messages per turn, so that many of them at once do not delay other work.
 const MAX_DUE_PER_TURN: usize = 256;
-
-const OVERFLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Keeps the stored copy of a delayed message while a restart would lose its queue entries.
-pub(super) fn finish_when_written(shard: &mut Shard, id: MessageId, size: usize) {
-    if gaps::has_overflow(shard) {
-        let retry = move |shard: &mut Shard| finish_when_written(shard, id, size);
-        shard.post_after(OVERFLOW_POLL_INTERVAL, Mail::Call(Box::new(retry)));
-    } else {
-        shard.finish_publish_once(id, size);
-    }
-}
 
 impl Shard {
     /// Holds an authorized publication to `$delayed/...` until it is due. Returns the reason code for its
@@ -116,58 +103,40 @@ impl Shard {
             return self.await_permission(&client_id, publication);
         }
         self.delayed.release(message.heap_size());
-        self.publish_once(message.id, &client_id, &identity, message);
+        self.route_delayed(&client_id, &identity, message);
     }
 
-    /// Publishes a will or a delayed message. Its stored copy stays until all receivers have the message, and a delayed
-    /// message counts towards the limits for as long. A crash in between causes a duplicate, never a loss. A stopping
-    /// node does not wait.
-    pub(super) fn publish_once(&mut self, id: MessageId, client_id: &str, identity: &Identity, message: Message) {
-        // Another node may have considered this one dead and published the message.
-        let is_only_here = self.turn.service.is_replicated() && is_delayed(message.id);
-        if is_sent_once(message.id) && !is_only_here && !self.shared.cluster.is_first_copy(message.id) {
+    /// The stored copy stays until all receivers have the message, which counts towards the limits for as long. A crash in
+    /// between causes a duplicate, never a loss. A stopping node does not wait.
+    fn route_delayed(&mut self, client_id: &str, identity: &Identity, message: Message) {
+        let (id, qos, size) = (message.id, message.qos, message.heap_size());
+        if self.is_published_elsewhere(id) {
             return self.forget_delayed(id);
         }
-        let (qos, size, is_will) = (message.qos, message.heap_size(), is_will(id));
-        // If the will's client connects to another node, that node waits until the will is delivered.
-        let is_awaited = self.shared.store.is_some() || (is_will && !self.shared.cluster.is_alone());
-        let is_awaited = is_awaited && !self.is_stopping;
-        let waiting = ConfirmWaiter::Detached { id, size };
+        let is_awaited = self.shared.store.is_some() && !self.is_stopping;
+        let waiting = ConfirmWaiter::Delayed { id, size };
         let ticket = |shard: &mut Self, count| is_awaited.then(|| shard.turn.add_waiter(waiting, count));
         let routed = self.publish_will_or_delayed(client_id, identity, message, ticket);
-        // If all receivers are local, the QoS 2 transaction reaches the store before this worker's next changes. So the
-        // stored copy can be removed now.
-        let is_kept_first = match routed.is_in_outbox {
-            true => !is_will,
-            false if !is_will && self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room()) => false,
-            false => routed.is_all_local && qos == Qos::ExactlyOnce && !(is_will && self.turn.service.is_replicated()),
-        };
-        match routed.ticket {
-            Some(_) if !is_kept_first => {
-                if is_will {
-                    self.wills.record_sent(id, client_id);
-                } else {
-                    self.delayed.add_to_budget(size);
-                }
+        if let Some(ticket) = routed.ticket {
+            if !routed.is_in_outbox && !self.is_stored_with_this_turn(qos, &routed) {
+                self.delayed.add_to_budget(size);
                 return;
             }
-            Some(ticket) => drop(self.turn.cancel_wait(ticket)),
-            None => {}
+            self.turn.cancel_wait(ticket);
         }
         self.forget_delayed(id);
     }
 
-    pub(super) fn finish_publish_once(&mut self, id: MessageId, size: usize) {
-        if !is_will(id) {
-            self.delayed.release(size);
-        }
-        // A fenced node abandons its waits. The other node then sends the will to the receivers that lack it.
-        let service = self.shared.forward.service();
-        let is_over = service.is_replicated() && service != Service::Refusing;
-        if let Some(client_id) = self.wills.client_of(id).filter(|_| is_over) {
-            self.shared.cluster.withdraw(client_id, Epoch(id.sequence));
-        }
-        self.forget_delayed(id);
+    /// Another node may have considered this one dead. Call this once for each will or delayed message.
+    pub(super) fn is_published_elsewhere(&self, id: MessageId) -> bool {
+        let is_only_here = self.turn.service.is_replicated() && is_delayed(id);
+        is_sent_once(id) && !is_only_here && !self.shared.cluster.is_first_copy(id)
+    }
+
+    /// If all receivers are local, the QoS 2 transaction reaches the store before this worker's next changes. So the source
+    /// can be deleted now, and a crash causes no duplicate.
+    pub(super) fn is_stored_with_this_turn(&mut self, qos: Qos, routed: &RoutingResult) -> bool {
+        routed.is_all_local && qos == Qos::ExactlyOnce && self.store_refusal().is_none()
     }
 
     /// Releases the nodes that wait for a client's will, or for another of its last messages.
@@ -179,14 +148,7 @@ impl Shard {
 
     pub(super) fn forget_delayed(&mut self, id: MessageId) {
         self.end_wait_for_will(id);
-        // The row of a will names its node instead of its client.
-        let id = if is_will(id) { stored_will_id(&self.shared.node, Epoch(id.sequence)) } else { id };
-        self.delayed.forget_restored(id);
-        // A commit would fail, and close the connections of clean sessions that wait for it.
-        let is_refused = is_will(id) && self.turn.service == Service::Refusing;
-        if self.shared.store.is_some() && !is_refused {
-            self.push_op(Op::DropDelayed(id));
-        }
+        sources::delete_stored(self, id);
     }
 
     pub(super) fn backdate_delayed(&mut self, millis: u64) {
@@ -211,11 +173,14 @@ impl Shard {
                 // Two clients may have the same epoch, but each will needs its own row.
                 message.id = delayed_id(&self.shared.node, self.shared.hybrid_clock.now());
                 self.wills.record_sent(message.id, client_id);
-                // The record of its session no longer has the will, and no other node does.
-                if is_stored && (self.wills_move_with_sessions() || self.shared.cluster.is_alone()) {
+                // The wait can outlast the record of its session.
+                if is_stored && !sources::has_holder(self, is_stored) {
                     mqtt::internal::mark_unrepeatable(message);
                     self.delayed.add_restored(message.id);
                     self.store_delayed(message, *since, client_id, identity);
+                    if self.store_refusal().is_none() {
+                        sources::delete_stored(self, will_id(client_id, epoch));
+                    }
                 }
             }
             PendingKind::Unread if self.authorizer.pending().is_full() => {

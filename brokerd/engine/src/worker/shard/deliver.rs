@@ -24,7 +24,7 @@ use crate::worker::sessions::replays::{REPLAY_PAGE_SIZE, RetainedReplay};
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::settings::client_topics::WILDCARD_FLAGS;
 use crate::worker::settings::custom_queues::NEEDS_RECEIPT;
-use crate::worker::shard::{Shard, reassign};
+use crate::worker::shard::{Shard, reassign, repeats};
 
 /// Retained messages per client before other clients get their turn.
 const REPLAY_BUDGET: usize = 8 * REPLAY_PAGE_SIZE;
@@ -186,6 +186,8 @@ impl Shard {
         from: Option<Slot>,
         check: bool,
     ) {
+        let lacking = repeats::queued_ids(self).and_then(|_| repeats::lacking(self, message.id, subscribers));
+        let subscribers = lacking.as_deref().unwrap_or(subscribers);
         let mut delivery = Delivery {
             message: message.clone(),
             qos: message.qos,

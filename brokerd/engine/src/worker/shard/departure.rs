@@ -18,7 +18,7 @@ use crate::worker::parts::takeover::arrivals::gap_marker;
 use crate::worker::parts::takeover::claims::{default_claim, ownership_of};
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::{Shard, ended_members, handover, open_publications};
+use crate::worker::shard::{Shard, ended_members, handover, open_publications, sources};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// With a shared store: how long a departed session stays if its new owner does not confirm it.
@@ -129,6 +129,7 @@ impl Shard {
             self.remove_reassigned(slot);
         }
         self.catch_up(slot);
+        sources::save_before_departure(self, slot);
         self.submit();
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_departing) else { return };
         entry.is_departing = true;

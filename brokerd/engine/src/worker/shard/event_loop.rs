@@ -15,7 +15,7 @@ use crate::worker::parts::indexing::{MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TUR
 use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::entry::NEVER;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, clean_members, handover, observe, reassign, redistribute, shared_store};
+use crate::worker::shard::{Shard, clean_members, handover, observe, reassign, redistribute, shared_store, sources};
 
 /// Milliseconds between two sweeps.
 const SWEEP_INTERVAL: u64 = 1000;
@@ -324,7 +324,7 @@ impl Shard {
             reassign::rescue_at_shutdown(self, slot);
         }
         self.finish_all_pending();
-        self.forget_wills_in_flight();
+        sources::stop_waiting(self);
         self.flush_all();
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use brokerd_base::registry::{Audience, Candidate, Epoch, Replayed, Service, is_sent_once};
+use brokerd_base::registry::{Audience, Candidate, Epoch, Replayed, Service, group_hash, is_sent_once};
 use brokerd_base::router::{Matches, Subscriber};
 use counters::internal::Counter;
 use mqtt::{MessageId, ReasonCode};
@@ -14,7 +14,7 @@ use crate::worker::parts::outbox::outbox_receipts::OutboxReceipts;
 use crate::worker::parts::takeover::recovered::RecoveredState;
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, ended_members, handover, own_copies};
+use crate::worker::shard::{Shard, ended_members, handover, own_copies, repeats};
 
 impl Shard {
     pub(crate) fn apply_service_state(&mut self) {
@@ -105,6 +105,9 @@ impl Shard {
         let (mut matches, mut receipts) = (Matches::default(), Vec::new());
         for (place, Replayed { message, publisher, audience, .. }) in messages.iter().enumerate() {
             receipts.extend(self.outbox_receipts.served_groups(message.id).map(|group| (place, group)));
+            if let Some(queued) = repeats::queued_ids(self) {
+                receipts.extend(queued.groups_with(message.id).iter().map(|group| (place, group_hash(group))));
+            }
             if *audience == Audience::Nobody || !self.shared.cluster.is_current(message.id) {
                 continue;
             }

@@ -22,7 +22,7 @@ use crate::worker::sessions::table::Slot;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::shard::member_state::{queue_limits, state_at_qos};
 use crate::worker::shard::outbox::has_space_for_rows;
-use crate::worker::shard::{Shard, clean_members, handover, large_jobs, reassign, redistribute};
+use crate::worker::shard::{Shard, clean_members, handover, large_jobs, reassign, redistribute, repeats};
 use crate::worker::turn::ConfirmWaiter;
 
 /// The hops of a new job count from 0. Those of a job that has left a queue count from here. No queue drops such a job.
@@ -138,6 +138,11 @@ impl Shard {
         for_group: &GroupDelivery,
         done: Option<&Arc<OnDelivered>>,
     ) {
+        if for_group.hops < FIRST_HOP_OF_MOVE
+            && repeats::queued_ids(self).is_some_and(|queued| queued.groups_with(message.id).contains(&for_group.group))
+        {
+            return;
+        }
         let Some(member) = member else { return self.redispatch(message, for_group, done) };
         let slot = Slot(member.session);
         if !self.fan_outs.is_empty() {

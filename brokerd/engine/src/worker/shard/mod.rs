@@ -38,11 +38,13 @@ pub(crate) mod publish;
 pub(crate) mod read;
 pub(crate) mod reassign;
 pub(crate) mod redistribute;
+mod repeats;
 pub(crate) mod restore;
 pub(crate) mod review;
 pub(crate) mod route;
 pub(crate) mod rules;
 pub(crate) mod shared_store;
+pub(crate) mod sources;
 pub(crate) mod step;
 pub(crate) mod submit;
 pub(crate) mod subscribe;
@@ -88,6 +90,7 @@ use crate::worker::parts::outbox::uncommitted::UncommittedRows;
 use crate::worker::parts::presence::PresenceEvents;
 use crate::worker::parts::rule_runner::RuleRunner;
 use crate::worker::parts::sent_wills::SentWills;
+use crate::worker::parts::sources::Sources;
 use crate::worker::parts::takeover::Takeovers;
 use crate::worker::parts::takeover::arrivals::Arrivals;
 use crate::worker::parts::takeover::recovered::RecoveredState;
@@ -151,6 +154,7 @@ pub(crate) struct Shard {
     takeovers: Takeovers,
     tracer: Tracer,
     wills: SentWills,
+    sources: Sources,
 }
 
 impl Shard {
@@ -197,6 +201,7 @@ impl Shard {
             takeovers: Takeovers::new(workers),
             tracer: Tracer::new(&shared.traces),
             wills: SentWills::default(),
+            sources: Sources::default(),
             counters,
             shared,
         };

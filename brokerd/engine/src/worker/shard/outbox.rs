@@ -16,7 +16,7 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::groups::first_hop;
 use crate::worker::shard::member_state::space_in;
 use crate::worker::shard::route::{Envelope, RoutingResult};
-use crate::worker::shard::{Shard, handover, observe, wills};
+use crate::worker::shard::{Shard, handover, observe, own_copies, wills};
 use crate::worker::turn::ConfirmWaiter;
 
 /// How often parked messages check whether their member has moved.
@@ -125,21 +125,6 @@ impl Shard {
         }
     }
 
-    /// Takes a will or last event that this node has held for a failed node, which may have sent it to some nodes only.
-    /// Returns whether this node has received it. The message then goes to the other nodes, which drop duplicates.
-    pub(super) fn complete_broadcast(&mut self, message: &mqtt::Message) -> bool {
-        let has_seen = self.turn.service.is_replicated() && self.shared.cluster.has_seen(message.id);
-        if has_seen {
-            self.outbox.push(OutboxRow {
-                message: Arc::new(message.clone()),
-                receivers: Receivers::Peers,
-                batch: None,
-            });
-            self.route_outbox();
-        }
-        has_seen
-    }
-
     pub(super) fn unpark_rows(&mut self) {
         self.outbox.unpark(|member| self.sessions.get(member).is_none_or(|entry| !entry.is_moving()));
         if self.outbox.has_parked() {
@@ -196,8 +181,10 @@ impl Shard {
             }
             Receivers::All { retained_at, from, publisher, ticket } => {
                 let from = from.filter(|from| self.sessions.get(*from).is_some()).map(|from| from.slot);
-                let wait =
-                    |shard: &mut Self, count| Some(shard.turn.add_waiter(ConfirmWaiter::Outbox { id, ticket }, count));
+                let until = mqtt::internal::is_unrepeatable(&message).then(|| own_copies::keep_until(self));
+                let wait = |shard: &mut Self, count| {
+                    Some(shard.turn.add_waiter(ConfirmWaiter::Outbox { id, ticket, until }, count))
+                };
                 let envelope = Envelope { message: &message, topic: message.topic(), retained_at, from, publisher };
                 let routed = self.route_now(&envelope, wait);
                 if batch.is_some() {

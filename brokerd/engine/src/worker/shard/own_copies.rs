@@ -7,10 +7,22 @@ use brokerd_base::router::{GroupTarget, Outbound, Share, Subscriber, Target};
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
 
+use crate::worker::parts::sources::KeepUntil;
 use crate::worker::shard::Shard;
 
 /// With this much space, the message fits behind all changes that wait for the store.
 const ENOUGH_SPACE: u64 = 128 << 20;
+
+fn is_reporting(shard: &Shard) -> bool {
+    let store = shard.shared.store.as_ref().filter(|_| !shard.journal.moves.is_store_shared);
+    store.is_some_and(|store| store.space_for_due_messages() < ENOUGH_SPACE)
+}
+
+/// For a message that is routed now. Another program may take all space before its commit.
+#[cold]
+pub(super) fn keep_until(shard: &Shard) -> KeepUntil {
+    if is_reporting(shard) { KeepUntil::WrittenOrCopied } else { KeepUntil::Written }
+}
 
 #[cold]
 #[inline(never)]
@@ -21,8 +33,7 @@ pub(super) fn report(
     subscribers: &[Subscriber],
     groups: &[GroupTarget],
 ) {
-    let Some(store) = shard.shared.store.as_ref().filter(|_| !shard.journal.moves.is_store_shared) else { return };
-    if message.qos == Qos::AtMostOnce || store.space_for_due_messages() >= ENOUGH_SPACE {
+    if message.qos == Qos::AtMostOnce || !is_reporting(shard) {
         return;
     }
     let local_groups = groups.iter().filter(|chosen| matches!(chosen.target, Target::Here(_)));

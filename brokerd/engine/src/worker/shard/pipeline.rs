@@ -160,6 +160,10 @@ pub(super) fn publish(
     if let Some(sender) = origin.sender()
         && let Some(ruled) = shard.run_rules(message, topic, sender)
     {
+        if matches!(origin, Origin::Detached(_)) && ruled.is_rejected {
+            let awaited = wait(shard, 1);
+            return Ok(route_outputs_of_rejected(shard, *ruled, awaited));
+        }
         outputs = Some(accept_outputs(shard, origin, message, ruled)?);
     }
     let named = origin.name_publisher(shard, message);
@@ -217,6 +221,15 @@ fn accept_outputs(
         | Origin::SparkplugCertificate { .. } => {}
     }
     Ok(ruled)
+}
+
+/// The source of a rejected will or delayed message waits for the outputs.
+fn route_outputs_of_rejected(shard: &mut Shard, mut ruled: RuleResult, awaited: Option<Ticket>) -> RoutingResult {
+    mark_outputs_unrepeatable(&mut ruled);
+    shard.drop_refused_outputs(&mut ruled);
+    let ticket = awaited.or_else(|| ticket_for_outputs(shard, &ruled));
+    let routed = route_with_outputs(shard, None, ruled, None, ticket);
+    RoutingResult { ticket: routed.ticket.and(awaited), has_rule_outputs: true, ..routed }
 }
 
 pub(super) fn mark_outputs_unrepeatable(ruled: &mut RuleResult) {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use brokerd_access::auth::{CacheView, Identity, RecheckVerdict};
-use brokerd_base::registry::{Service, event_order, is_sent_once, is_will};
+use brokerd_base::registry::{Service, event_order, is_delayed, is_sent_once, is_will};
 use brokerd_base::retain::Full;
 use brokerd_base::router;
 use brokerd_base::router::{
@@ -175,8 +175,12 @@ impl Shard {
         if has_store && self.is_urgent(message, from) {
             self.turn.is_urgent = true;
         }
+        let mut is_ack_late = self.needs_own_commit(from);
         if has_store && mqtt::internal::is_unrepeatable(message) {
             own_copies::report(self, message, envelope.publisher.unwrap_or(key), &matches.local, &matches.shared);
+            // Its source waits for this worker's commit too. The store itself protects the row of a delayed message.
+            let may_be_stored = message.retain || !matches.local.is_empty() || !matches.shared.is_empty();
+            is_ack_late |= may_be_stored && !is_delayed(message.id);
         }
         // A will does not wait for slow consumers, because a CONNECT may wait for the will.
         let is_will = is_will(message.id);
@@ -190,7 +194,7 @@ impl Shard {
             peers,
             is_fan_out: has_store && matches.local.len() > self.fan_outs.slice_size && may_be_sliced(message),
             slow_receivers: &slow_receivers,
-            is_ack_late: self.needs_own_commit(from),
+            is_ack_late,
         };
         let count = if message.qos != Qos::AtMostOnce || is_will { plan.confirmations() } else { 0 };
         let ticket = if count > 0 { wait(self, count) } else { None };

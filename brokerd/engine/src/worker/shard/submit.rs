@@ -19,12 +19,24 @@ use crate::worker::mailbox::Mail;
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::{MoveState, NEVER};
 use crate::worker::sessions::open_gaps;
-use crate::worker::sessions::table::Slot;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::Shard;
 
 /// Batches that may wait before the worker refuses a CONNECT that needs the store. Connected clients are not read
 /// meanwhile, so only work in progress adds more.
 const MAX_WAITING_BATCHES: usize = 64;
+
+/// The change that stores the present record of a session.
+pub(super) fn save_op(shard: &mut Shard, session: SessionHandle) -> Option<Op> {
+    let entry = shard.sessions.get(session).filter(|entry| entry.move_state != MoveState::Incomplete)?;
+    let sid = entry.sid()?;
+    let mut record = Box::new(shard.members.record_of(entry, session.slot, shard.shared.clock()));
+    let gap_marks = shard.arrivals.stored_gap_marks(session);
+    if !gap_marks.is_empty() {
+        open_gaps::add_to(&mut record, gap_marks.into_iter());
+    }
+    Some(Op::SaveSession { sid, epoch: entry.epoch.0, record })
+}
 
 impl Shard {
     /// Turns the changes into a batch, and hands over all batches that may go, without the write delay. The store's answer
@@ -46,18 +58,8 @@ impl Shard {
             return self.journal.receipts.clear();
         }
         for session in std::mem::take(&mut self.journal.unsaved) {
-            let clock = self.shared.clock();
-            let Some(entry) = self.sessions.get(session).filter(|entry| entry.move_state != MoveState::Incomplete)
-            else {
-                continue;
-            };
-            let Some(sid) = entry.sid() else { continue };
-            let mut record = Box::new(self.members.record_of(entry, session.slot, clock));
-            let gap_marks = self.arrivals.stored_gap_marks(session);
-            if !gap_marks.is_empty() {
-                open_gaps::add_to(&mut record, gap_marks.into_iter());
-            }
-            self.journal.ops.push(Op::SaveSession { sid, epoch: entry.epoch.0, record });
+            let save = save_op(self, session);
+            self.journal.ops.extend(save);
         }
         if self.outbox_receipts.has_unsaved() && !self.journal.ops.is_empty() {
             self.outbox_receipts.save_watermarks(self.receiver_id(), self.journal.last + 1, &mut self.journal.ops);

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Identity;
+use brokerd_base::internal::is_will_or_last_event;
 use brokerd_base::registry::{
     ClientEvent, Epoch, LastWill, Service, delayed_id, is_will, last_event_key, stored_will_id, will_id,
 };
-use brokerd_base::router::OnDelivered;
+use brokerd_base::router::{OnDelivered, publisher_key};
 use brokerd_base::time::wall_millis;
 use counters::internal::Counter;
 use mqtt::message::SharedMessage;
@@ -25,10 +26,11 @@ use crate::worker::parts::presence;
 use crate::worker::parts::presence::{InterruptedClients, RECONNECT_GRACE_SECS};
 use crate::worker::parts::rule_runner::Sender;
 use crate::worker::parts::sent_wills::{DueWill, with_client};
+use crate::worker::parts::sources::PublishedWill;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::pipeline::{self, Origin};
-use crate::worker::shard::{Shard, own_copies};
+use crate::worker::shard::{Shard, own_copies, repeats, sources};
 use crate::worker::turn::ConfirmWaiter;
 
 /// Events in one turn, so that other clients do not wait long.
@@ -108,16 +110,6 @@ impl Shard {
         self.forget_delayed(will_id(client_id, epoch));
     }
 
-    /// Forgets stored wills whose delivery is in progress. The node stops, and receivers get them before it ends.
-    pub(super) fn forget_wills_in_flight(&mut self) {
-        let under_way = self.turn.waiting().filter_map(|one| match one {
-            ConfirmWaiter::Detached { id, .. } if is_will(*id) => Some(*id),
-            _ => None,
-        });
-        let wills: Vec<MessageId> = under_way.collect();
-        wills.into_iter().for_each(|id| self.forget_delayed(id));
-    }
-
     /// Publishes the will of a lost connection. If this node is not in sync with all others, it may have been
     /// suspended. Its client may then have reconnected to another node, so a node without replicas queries its peers
     /// first. With replicas, another node has sent the will in that case, and receivers drop this duplicate.
@@ -162,10 +154,21 @@ impl Shard {
         } else {
             id
         };
-        self.publish_once(id, &client_id, &identity, message);
-        // With replicas, the other node keeps a will until all receivers have it.
-        let is_under_way = self.wills.client_of(id).is_some() || !self.turn.may_route;
-        if !(is_replicated && (is_stored || is_under_way)) {
+        if !self.is_published_elsewhere(message.id) {
+            if route_will(self, id, DueWill { client_id: client_id.clone(), identity, epoch, message, is_stored }) {
+                self.wills.record_sent(id, &client_id);
+                self.sources.wills.insert(id, PublishedWill { client_id: Some(client_id), pending_row: None });
+                return;
+            }
+            if self.is_stopping && sources::outlast_workers(self) {
+                self.sources.wills.insert(id, PublishedWill { client_id: None, pending_row: None });
+                self.end_wait_for_will(id);
+                return self.shared.cluster.withdraw(&client_id, epoch);
+            }
+        }
+        self.forget_delayed(id);
+        // A paused node has not routed the will yet.
+        if !is_replicated || !is_stored && self.turn.may_route {
             self.shared.cluster.withdraw(&client_id, epoch);
         }
     }
@@ -212,8 +215,8 @@ impl Shard {
                 cluster.withdraw(&held, epoch);
             }
         });
-        // With replicas, the other node keeps the event until all receivers have it.
-        let is_kept = self.turn.service.is_replicated() && !self.is_stopping;
+        // The holder keeps the event until all receivers have it.
+        let is_kept = !self.is_stopping;
         self.publish_event(self.event_message(event, scope.as_deref(), epoch, None), is_kept.then(|| withdraw.clone()));
     }
 
@@ -229,7 +232,14 @@ impl Shard {
         self.begin_turn(); // as for a will
         self.counters.count(Counter::PresenceEvents);
         // No publisher waits for an event, but peers must confirm it, so that it survives a broken link.
-        let waiter = if done.is_some() { ConfirmWaiter::Redispatched(done) } else { ConfirmWaiter::Event };
+        let waiter = match done {
+            Some(withdrawal) => ConfirmWaiter::LastEvent {
+                withdrawal,
+                until: own_copies::keep_until(self),
+                is_refusable: self.turn.service.is_replicated(),
+            },
+            None => ConfirmWaiter::Event,
+        };
         let ticket = |shard: &mut Self, count| Some(shard.turn.add_waiter(waiter, count));
         let to_pause = self.backpressure.slot_to_pause();
         let message = Arc::new(message);
@@ -269,6 +279,11 @@ impl Shard {
 
     pub(super) fn redeliver_will(&mut self, will: &SharedMessage) {
         self.begin_turn();
+        // Two nodes often send the same event, so only a full disk justifies another delivery.
+        let may_lack_event = || repeats::queued_ids(self).is_some() && self.shared.cluster.has_seen(will.id);
+        if !is_will(will.id) && !may_lack_event() {
+            return;
+        }
         let mut subscribers = self.local_subscribers(will.topic());
         subscribers.retain(|one| {
             self.sessions.handle(Slot(one.session)).is_some_and(|it| self.recovered.is_recently_recovered(it))
@@ -284,7 +299,7 @@ impl Shard {
             let Some(event) = ClientEvent::from_json(last.will.message.payload()) else { return };
             let event = ClientEvent { at: wall_millis(), ..event };
             let message = self.event_message(event, presence::scope::json_of(&last.will.message), last.epoch, None);
-            if !self.complete_broadcast(&message) {
+            if !repeats::complete_broadcast(self, &message, presence::key_of(&message).unwrap_or(0)) {
                 self.publish_event(message, None);
             }
             return;
@@ -293,7 +308,7 @@ impl Shard {
         message.id = will_id(&client_id, last.epoch);
         let owner = Identity::of_stored_owner(last.user.as_deref(), last.ip);
         let identity = self.authorizer.policy().detach_login(&owner, &mut message);
-        if !self.complete_broadcast(&message) {
+        if !repeats::complete_broadcast(self, &message, publisher_key(&client_id)) {
             self.send_will(DueWill {
                 client_id: client_id.clone(),
                 identity,
@@ -332,16 +347,46 @@ impl Shard {
     }
 }
 
+/// Returns whether the source of the will has to wait for the confirmations of its receivers.
+fn route_will(shard: &mut Shard, id: MessageId, will: DueWill) -> bool {
+    let DueWill { client_id, identity, message, is_stored, .. } = will;
+    let has_store = shard.shared.store.is_some();
+    let is_awaited = !shard.is_stopping && (has_store || !shard.shared.cluster.is_alone());
+    let qos = message.qos;
+    // Such a will is not routed, but stored. A store with space takes it in the commit that deletes its stored source.
+    let needs_row = has_store && mqtt::topic::is_delayed(message.topic());
+    let until = own_copies::keep_until(shard);
+    let wait =
+        |shard: &mut Shard, count| is_awaited.then(|| shard.turn.add_waiter(ConfirmWaiter::Will { id, until }, count));
+    let routed = shard.publish_will_or_delayed(&client_id, &identity, message, wait);
+
+    let is_only_in_store = !shard.turn.service.is_replicated() && !sources::has_holder(shard, is_stored);
+    if is_only_in_store && shard.is_stored_with_this_turn(qos, &routed) {
+        if let Some(ticket) = routed.ticket {
+            shard.turn.cancel_wait(ticket);
+        }
+        return false;
+    }
+    if needs_row
+        && (sources::has_holder(shard, is_stored) || shard.store_refusal().is_some())
+        && let Some(ticket) = wait(shard, 1)
+    {
+        shard.confirm_with_batch(Some(ticket));
+        return true;
+    }
+    routed.ticket.is_some()
+}
+
 fn last_will(client_id: &Arc<str>, identity: &Identity, epoch: Epoch, will: &Will, session_expiry: u32) -> LastWill {
     let user = identity.stored_owner().map(Into::into);
     let (client_id, will) = (client_id.clone(), will.clone());
     LastWill { client_id, epoch, user, ip: identity.ip(), will, session_expiry, due_in: None }
 }
 
-/// Delivers the duplicate of a will to the sessions that have just failed over. A failing node may have sent the
+/// Delivers the duplicate of a will or last event to the sessions that have just failed over. A failing node may have sent the
 /// original here, although its replica never got it.
 pub(crate) fn redeliver_to_recovered(boxes: &WorkerMailboxes, will: &mqtt::message::SharedMessage) {
-    for mailbox in boxes.iter().filter(|_| is_will(will.id)) {
+    for mailbox in boxes.iter().filter(|_| is_will_or_last_event(will.id)) {
         mailbox.send(Command::RedeliverWill(will.clone()));
     }
 }

@@ -30,8 +30,8 @@ use crate::worker::mailbox::command::Task;
 use crate::worker::mailbox::{Mail, Mailbox};
 use crate::worker::settings::rewrite::{AutoSubscription, Rewrite};
 use crate::worker::settings::settings;
-use crate::worker::shard::Shard;
 use crate::worker::shard::restore::Restored;
+use crate::worker::shard::{Shard, sources};
 use crate::worker::shared::Shared;
 use crate::worker::transfer::batch::{source, target};
 use crate::worker::transfer::{
@@ -95,6 +95,7 @@ impl Workers {
             uncommitted_row_bytes: Arc::default(),
             offline: Arc::default(),
             has_saved_jobs: self.has_saved_jobs.clone(),
+            last_deletions: self.last_deletions.clone(),
             connected: self.connected.clone(),
             histories: self.histories.clone(),
             log_limits: Arc::default(),
@@ -176,7 +177,13 @@ impl Workers {
         for thread in threads {
             let _ = thread.join();
         }
+        self.last_deletions.write(false).await;
     }
+}
+
+/// Repeats the last step of [`Workers::stop`], which a full disk prevents.
+pub async fn delete_published_wills(workers: &Workers, is_overflow_copied: bool) {
+    workers.last_deletions.write(is_overflow_copied).await;
 }
 
 async fn shut_down(workers: &Workers) {
@@ -267,6 +274,9 @@ async fn mail_loop(shard: ShardHandle, shared: &Shared, mailbox: &Mailbox) {
             if is_second {
                 unstored_jobs::save(&shard, shared).await;
                 submit_remaining(&shard, shared).await;
+                if let Some(store) = &shared.store {
+                    shared.last_deletions.add(store, sources::take_last_deletions(&mut shard.borrow_mut()));
+                }
             }
             let _ = done.send(());
             if is_second {

@@ -1,0 +1,199 @@
+//! Deletes the [source](crate::worker::parts::sources) of a message only when a crash would no longer lose the message.
+//! docs/contributing/decisions/0072-a-will-keeps-its-source-until-it-is-safe.md
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::registry::{Epoch, Service, is_will, stored_will_id, will_id};
+use brokerd_base::router::Outcome;
+use counters::internal::Counter;
+use mqtt::MessageId;
+use store::Op;
+use store::internal::{has_unwritten_delayed, may_lack_changes};
+use tokio::time::{Instant, sleep};
+
+use crate::worker::journal::records;
+use crate::worker::mailbox::Mail;
+use crate::worker::parts::sent_wills::DueWill;
+use crate::worker::parts::sources::{KeepUntil, Progress, Source};
+use crate::worker::sessions::table::Slot;
+use crate::worker::shard::{Shard, submit};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_DELETIONS_PER_TURN: usize = 1_024;
+
+/// Whether a peer holds the will of such a session.
+pub(super) fn has_holder(shard: &Shard, is_stored: bool) -> bool {
+    !(shard.shared.cluster.is_alone() || is_stored && shard.wills_move_with_sessions())
+}
+
+/// Leaves a due will in the record of its session. If this returns true, the record is saved later. With replicas, the
+/// outbox takes the will instead.
+pub(super) fn keep_in_record(shard: &mut Shard, slot: Slot, will: &DueWill) -> bool {
+    let is_needed = will.is_stored && !shard.turn.service.is_replicated();
+    let Some(session) = shard.sessions.handle(slot).filter(|_| is_needed) else { return false };
+    shard.sources.records.insert(will_id(&will.client_id, will.epoch), session);
+    true
+}
+
+/// Gives a due will its own row, because its session ends.
+pub(super) fn keep_in_row(shard: &mut Shard, will: &DueWill) {
+    if !will.is_stored || shard.turn.service.is_replicated() || has_holder(shard, true) {
+        return;
+    }
+    let clock = shard.shared.clock();
+    shard.push_op(Op::PutDelayed(Box::new(store::Delayed {
+        id: stored_will_id(&shard.shared.node, will.epoch),
+        due: clock.wall,
+        message: Arc::new(will.message.clone()),
+        expires_at: records::expiry(&will.message, clock),
+        client_id: (&*will.client_id).into(),
+        principal: records::principal(&will.identity),
+        ip: records::ip(&will.identity),
+    })));
+}
+
+/// The next owner of a session must not find a published will in its record.
+pub(super) fn save_before_departure(shard: &mut Shard, slot: Slot) {
+    if let Some(entry) = shard.sessions.at(slot).filter(|_| !shard.sources.records.is_empty()) {
+        save_record(shard, will_id(entry.session.client_id(), entry.will_epoch));
+    }
+}
+
+fn save_record(shard: &mut Shard, id: MessageId) {
+    if let Some(session) = shard.sources.records.remove(&id)
+        && shard.sessions.get(session).is_some_and(|entry| entry.conn.is_none() && !entry.is_departing)
+    {
+        shard.save_session(session.slot);
+    }
+}
+
+/// Removes a will or a delayed message from the store.
+pub(super) fn delete_stored(shard: &mut Shard, id: MessageId) {
+    save_record(shard, id);
+    let row = row_of(shard, id);
+    shard.delayed.forget_restored(row);
+    // A commit would fail, and close the connections of clean sessions that wait for it.
+    let is_refused = is_will(id) && shard.turn.service == Service::Refusing;
+    if shard.shared.store.is_some() && !is_refused {
+        shard.push_op(Op::DropDelayed(row));
+    }
+}
+
+/// The row of a will names its node instead of its client.
+fn row_of(shard: &Shard, id: MessageId) -> MessageId {
+    if is_will(id) { stored_will_id(&shard.shared.node, Epoch(id.sequence)) } else { id }
+}
+
+/// Call this when all receivers have answered for the message.
+pub(super) fn finish(shard: &mut Shard, source: Source, until: KeepUntil, outcome: Outcome) {
+    let is_unwritten = outcome.is_refusal()
+        && !shard.journal.moves.is_store_shared
+        && shard.shared.forward.service() != Service::Refusing
+        && shard.shared.store.as_deref().is_some_and(may_lack_changes);
+    if !is_unwritten {
+        return delete(shard, source);
+    }
+    if shard.sources.is_full() {
+        shard.counters.count(Counter::OverflowUnprotected);
+        return delete(shard, source);
+    }
+    if !shard.sources.has_waiting() {
+        poll(shard);
+    }
+    shard.sources.push(source, until, Instant::now());
+}
+
+fn delete(shard: &mut Shard, source: Source) {
+    match source {
+        Source::Will(id) => {
+            // A fenced node abandons its waits. The holder then sends the will to the receivers that lack it.
+            if shard.shared.forward.service() != Service::Refusing {
+                withdraw(shard, id);
+            }
+            delete_stored_will(shard, id);
+        }
+        Source::Delayed { id, size } => {
+            shard.delayed.release(size);
+            delete_stored(shard, id);
+        }
+        Source::OutboxRow(id) => shard.delete_routed_row(id),
+        Source::LastEvent(withdrawal) => drop(withdrawal),
+    }
+}
+
+fn withdraw(shard: &mut Shard, id: MessageId) {
+    if let Some(client_id) = shard.sources.wills.get_mut(&id).and_then(|will| will.client_id.take()) {
+        shard.shared.cluster.withdraw(&client_id, Epoch(id.sequence));
+    }
+}
+
+fn delete_stored_will(shard: &mut Shard, id: MessageId) {
+    if let Some(row) = shard.sources.wills.remove(&id).and_then(|will| will.pending_row) {
+        delete_stored(shard, row);
+    }
+    delete_stored(shard, id);
+}
+
+fn poll(shard: &Shard) {
+    let Some(store) = shard.shared.store.as_ref().map(Arc::downgrade) else { return };
+    let forward = shard.shared.forward.clone();
+    let mailboxes = shard.shared.mailboxes.clone();
+    let worker = shard.worker;
+    drop(shard.runtime.spawn(brokerd_base::boxed(async move {
+        sleep(POLL_INTERVAL).await;
+        let Some(store) = store.upgrade() else { return };
+        let began = Instant::now();
+        // A store that has just recovered may still have the messages in its queue.
+        let is_written = !may_lack_changes(&store) && store.flush().await.is_ok() && !may_lack_changes(&store);
+        // A message to `$delayed/` gets no copy.
+        let copied = forward.copied_until().filter(|_| !has_unwritten_delayed(&store));
+        let progress = Progress { written: is_written.then_some(began), copied };
+        mailboxes.get(worker).post(Mail::Call(Box::new(move |shard| delete_safe(shard, progress))));
+    })));
+}
+
+fn delete_safe(shard: &mut Shard, progress: Progress) {
+    shard.begin_turn();
+    for _ in 0..MAX_DELETIONS_PER_TURN {
+        let Some(source) = shard.sources.pop_safe(progress) else { return poll(shard) };
+        delete(shard, source);
+        if !shard.sources.has_waiting() {
+            return;
+        }
+    }
+    shard.post_after(Duration::ZERO, Mail::Call(Box::new(move |shard| delete_safe(shard, progress))));
+}
+
+/// Whether only a restart of this node would publish its stored wills. They then stay until the stop has written all
+/// queue entries.
+pub(super) fn outlast_workers(shard: &Shard) -> bool {
+    shard.shared.store.is_some() && !shard.wills_move_with_sessions()
+}
+
+/// A stopping worker waits for no confirmation. Peers get its messages before the node ends.
+pub(super) fn stop_waiting(shard: &mut Shard) {
+    let wills: Vec<MessageId> = shard.sources.wills.keys().copied().collect();
+    for id in wills {
+        if !shard.turn.service.is_replicated() {
+            withdraw(shard, id);
+        }
+        shard.end_wait_for_will(id);
+        if !outlast_workers(shard) {
+            delete_stored_will(shard, id);
+        }
+    }
+}
+
+/// The changes that delete the published wills of a worker that ends.
+pub(crate) fn take_last_deletions(shard: &mut Shard) -> Vec<Op> {
+    let mut ops = Vec::new();
+    for (id, will) in std::mem::take(&mut shard.sources.wills) {
+        match shard.sources.records.remove(&id) {
+            Some(session) => ops.extend(submit::save_op(shard, session)),
+            None => ops.push(Op::DropDelayed(row_of(shard, id))),
+        }
+        ops.extend(will.pending_row.map(Op::DropDelayed));
+    }
+    ops
+}
