@@ -110,3 +110,14 @@ async fn sparkplug_certificates_cannot_be_published() {
         assert_eq!(super::api_as(&node, "operator").call("POST", "/api/v5/publish", Some(body)).await.status, 400);
     }
 }
+
+#[tokio::test]
+async fn publisher_cannot_forge_presence_events() {
+    let logins = Logins::new();
+    let node = Node::start(logins.enable_http(NodeOptions::single("n1").set("mqtt.presence", "true"))).await;
+    let api = api_as(&node, "publisher");
+    for (topic, status) in [("$presence/pump", 400), ("$delayed/1/$presence/pump", 400), ("a/1/$presence", 202)] {
+        let answer = api.call("POST", "/api/v5/publish", Some(json!({ "topic": topic, "payload": "x" }))).await;
+        assert_eq!(answer.status, status, "{topic}");
+    }
+}

@@ -154,7 +154,8 @@ async fn publish(node: &Node, ready: ValidatedPublish) -> (StatusCode, Value) {
             (StatusCode::BAD_REQUEST, json!({ "reason_code": 153, "message": "a rule rejects this message" }))
         }
         Ok(Some(Published::Refused(ReasonCode::TopicNameInvalid))) => {
-            let why = "with `sparkplug.aware`, only the broker publishes certificates: publish the birth instead";
+            let why = "only the broker publishes events with `mqtt.presence`, and certificates with `sparkplug.aware`: \
+                       use another topic, such as that of the birth";
             (StatusCode::BAD_REQUEST, json!({ "reason_code": 144, "code": BAD_TOPIC, "message": why }))
         }
         Ok(Some(Published::Refused(reason))) => refused(

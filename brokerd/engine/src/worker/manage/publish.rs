@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use mqtt::{Message, MessageId, ReasonCode};
 
+use crate::worker::parts::delayed::delayed_topic;
 use crate::worker::parts::rule_runner::event_contexts;
 use crate::worker::shard::Shard;
 use crate::worker::shard::rules::EventBatch;
@@ -25,7 +26,10 @@ impl Workers {
     /// because `name` selects the worker like a client id. Returns `None` if the node stops meanwhile.
     pub async fn publish(&self, name: &str, message: Message, expires_in: Option<u32>) -> Option<Published> {
         let publish = move |shard: &mut Shard| {
-            if shard.policy().is_certificate_topic(message.topic()) {
+            let topic = delayed_topic(message.topic()).filter(|_| mqtt::topic::is_delayed(message.topic()));
+            let root = topic.unwrap_or(message.topic()).split('/').next();
+            let is_event = shard.shared().settings.presence && root == Some("$presence");
+            if is_event || shard.policy().is_certificate_topic(message.topic()) {
                 return Err(ReasonCode::TopicNameInvalid);
             }
             shard.publish_for_operator(message, expires_in)
