@@ -1,7 +1,5 @@
 //! The broker's process: reads the configuration, runs the node, stops it on a signal, and sets the exit code.
 
-mod triggers;
-
 use std::io::{stderr, stdout};
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -17,7 +15,7 @@ use rustix::fs::Mode;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use self::triggers::{Triggers, WatchedFiles};
+use crate::broker::triggers::{ReloadStep, Triggers, WatchedFiles, reload_on_trigger, watch_secret_files};
 use crate::broker::{self, Broker, Origin, Reread, StartOptions};
 use crate::cli::Cli;
 
@@ -72,7 +70,7 @@ fn run_node(cli: &Cli, running: &Running, files: Option<WatchedFiles>) -> anyhow
         let hangups = signal(SignalKind::hangup())?; // install early: otherwise an early SIGHUP would end the process
         tokio::select! {
             () = signals.obey(stop.clone()) => Ok(()),
-            served = serve(cli, running, Triggers { hangups, files }, &stop) => served,
+            served = serve(cli, running, Triggers { hangups: Some(hangups), files }, &stop) => served,
         }
     })
 }
@@ -112,7 +110,7 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
     let failure = tokio::select! {
         () = stop.cancelled() => None,
         why = broker.failed() => Some(why),
-        () = reload_on_trigger(&broker, triggers, &manager) => None,
+        () = reload_on_trigger(&broker, triggers, |step| report_reload(&manager, step)) => None,
         () = watch_secret_files(&broker, secrets) => None,
         () = manager.watch(async || broker.workers().answer().await) => None,
     };
@@ -128,38 +126,11 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
     failure.map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))
 }
 
-async fn reload_on_trigger(broker: &Broker, mut triggers: Triggers, manager: &Manager) {
-    let mut failures = 0_u32;
-    loop {
-        triggers.next(failures, || broker.running_config().map(|it| it.reloaded_files()).unwrap_or_default()).await;
-        manager.reloading();
-        let is_reloaded = broker.reload().await.is_ok();
-        failures = if is_reloaded { 0 } else { failures.saturating_add(1) };
-        if !is_reloaded {
-            reload_files(broker).await;
-        }
-        manager.ready(if is_reloaded { SERVING } else { NOT_RELOADED });
-    }
-}
-
-async fn watch_secret_files(broker: &Broker, mut files: WatchedFiles) {
-    loop {
-        files.changed(|| broker.running_config().map(|it| it.secret_files()).unwrap_or_default()).await;
-        broker.reload_secret_files().await;
-    }
-}
-
-/// Reloads the files of the running configuration, each kind separately. An unrelated error in the configuration must
-/// not keep an expiring certificate or a deleted user active.
-async fn reload_files(broker: &Broker) {
-    if let Err(why) = broker.reload_access().await {
-        tracing::error!(%why, "cannot reload users and rules: keeping the old ones of each invalid file");
-    }
-    if let Err(why) = broker.reload_certificates().await {
-        tracing::error!(%why, "cannot reload certificates: keeping the old ones of each invalid file");
-    }
-    if let Err(why) = broker.reload_secrets().await {
-        tracing::error!(%why, "cannot reload the cluster secrets: keeping the old ones");
+fn report_reload(manager: &Manager, step: ReloadStep) {
+    match step {
+        ReloadStep::Begun => manager.reloading(),
+        ReloadStep::Done => manager.ready(SERVING),
+        ReloadStep::Failed => manager.ready(NOT_RELOADED),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Connects the crates of brokerd. Unstable: any release may change or remove these items.
 
 pub use crate::claims::will_handover::hand_over_wills;
+pub use crate::start::drop_handlers;
 pub use crate::start::log_readers::{await_log_readers, pending_log_reader};
 pub use crate::start::roster::{
     has_left, is_draining, lacks_routes_of, leave_lock, remember_generations, set_stored_routes,

@@ -18,6 +18,7 @@ mod overflow;
 mod peer_queues;
 mod persistence;
 mod ready;
+mod release;
 mod reload;
 mod replicas;
 mod restore;
@@ -29,6 +30,7 @@ mod startup;
 mod stored_routes;
 mod tasks;
 mod tenants;
+pub(crate) mod triggers;
 mod upkeep;
 mod user_db;
 mod watch;
@@ -91,6 +93,7 @@ pub struct Broker {
     workers: Workers,
     store: Option<Arc<Store>>,
     peer_queues: Arc<peer_queues::QueueFile>,
+    data: Arc<DataDir>,
     persisted_copies: overflow::PersistedCopies,
     tasks: TaskTracker,
     upkeep: CancellationToken,

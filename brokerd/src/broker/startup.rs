@@ -102,6 +102,7 @@ pub(super) async fn start(
         workers: base.workers.clone(),
         store: base.store.clone(),
         peer_queues: core.peer_queues,
+        data: base.data.clone(),
         persisted_copies: overflow::PersistedCopies::default(),
         tasks,
         upkeep: features.upkeep.clone(),

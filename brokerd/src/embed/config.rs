@@ -5,6 +5,7 @@ use std::sync::Arc;
 use brokerd_config::{FileText, Machine, Problem, Running, Sources};
 
 use super::Error;
+use crate::broker::triggers::WatchedFiles;
 use crate::broker::{Origin, Reread};
 
 /// Any keys of `config/brokerd.toml`. [`Self::set`] wins over the environment, and the environment over the file.
@@ -59,6 +60,10 @@ impl Config {
         let running = self.load().map_err(|problems| Error::Config(lines(problems)))?;
         let config = self.clone();
         Ok(Origin { running, read: Box::new(move || config.sources()) })
+    }
+
+    pub(super) fn watch(&self) -> WatchedFiles {
+        WatchedFiles::for_config(self.file.clone())
     }
 
     pub(super) fn into_reread(self) -> Reread {

@@ -11,12 +11,22 @@ use std::time::Duration;
 
 use brokerd_config::Bind;
 pub use config::Config;
+use tokio_util::task::AbortOnDropHandle;
 
+use crate::broker::triggers::{Triggers, WatchedFiles, reload_on_trigger, watch_secret_files};
 use crate::broker::{self, StartOptions};
 
 /// Your own logins, by the enhanced authentication of MQTT 5. See [`Builder::login`].
 pub mod login {
     pub use brokerd_access::auth::{Conversation, Credentials, Mechanism, Principal, Step};
+
+    /// A user of a tenant, such as [`Credentials::tenant`]. An empty `tenant` stands for none. Returns `None` if a name
+    /// contains NUL, which could name another tenant.
+    #[must_use]
+    pub fn user(tenant: &str, name: &str) -> Option<Principal> {
+        let is_valid = !tenant.contains('\0') && !name.contains('\0');
+        is_valid.then(|| Principal::User(brokerd_access::identities::full_name(tenant, name).into()))
+    }
 }
 
 /// Your own store: implement [`store::Backend`], and wrap it in a [`store::Store`]. See [`Builder::store`].
@@ -54,7 +64,10 @@ impl Builder {
         self
     }
 
-    /// Adds a mechanism beside the configured logins.
+    /// Adds a mechanism beside the configured logins. Without any of those, clients can still connect without a login.
+    ///
+    /// Make its users with [`login::user`]. With a password file or `auth.identities`, they must be in the password file.
+    /// The user database accepts only its own credentials.
     pub fn login(mut self, mechanism: Arc<dyn login::Mechanism>) -> Self {
         self.options.mechanisms.push(mechanism);
         self
@@ -69,22 +82,34 @@ impl Builder {
     }
 
     async fn start_node(self) -> Result<Broker, Error> {
+        let files = self.config.watch();
         let origin = self.config.origin()?;
         let released = origin.running.config().clone();
         for warning in &released.warnings {
             tracing::warn!("{warning}");
         }
+        let files = released.node.reload_on_change.then(|| files.with_files(origin.running.reloaded_files()));
+        let secrets = WatchedFiles::for_secrets(origin.running.secret_files());
+        let owns_store = self.options.store.is_none();
         let options = StartOptions { origin: Some(origin), reread: Some(self.config.into_reread()), ..self.options };
-        match broker::Broker::start_with(&released, options, |_| {}).await {
-            Ok(node) => Ok(Broker { node, drain_on_stop: released.node.drain_on_stop }),
-            Err(error) => Err(Error::Start(format!("{error:#}"))),
-        }
+        let started = broker::Broker::start_with(&released, options, |_| {}).await;
+        let node = Arc::new(started.map_err(|error| Error::Start(format!("{error:#}")))?);
+        let watcher = AbortOnDropHandle::new(tokio::spawn(watch_files(node.clone(), files, secrets)));
+        Ok(Broker { node, watcher, owns_store, drain_on_stop: released.node.drain_on_stop })
     }
+}
+
+async fn watch_files(node: Arc<broker::Broker>, files: Option<WatchedFiles>, secrets: WatchedFiles) {
+    let reloads = reload_on_trigger(&node, Triggers { hangups: None, files }, |_| {});
+    tokio::join!(reloads, watch_secret_files(&node, secrets));
 }
 
 /// A running node. End it with [`Self::stop`], because a drop does not.
 pub struct Broker {
-    node: broker::Broker,
+    node: Arc<broker::Broker>,
+    /// The only other owner of `node`.
+    watcher: AbortOnDropHandle<()>,
+    owns_store: bool,
     drain_on_stop: Duration,
 }
 
@@ -121,13 +146,18 @@ impl Broker {
         Error::Failed(self.node.failed().await)
     }
 
-    /// Moves clients and sessions to the other nodes, if any, and stops, like SIGTERM.
+    /// Moves clients and sessions to the other nodes, if any, and stops, like SIGTERM. Afterwards, another node can use
+    /// its directory and addresses.
     pub async fn stop(self) {
+        self.watcher.abort();
+        let _cancelled = self.watcher.await;
         tokio::select! {
             biased;
             _ = self.node.failed() => {}
             () = self.node.drain_before_stop(self.drain_on_stop) => {}
         }
-        self.node.stop().await;
+        if let Some(node) = Arc::into_inner(self.node) {
+            Box::pin(node.stop_and_release(self.owns_store)).await;
+        }
     }
 }

@@ -3,11 +3,12 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use brokerd::embed::login::{Conversation, Mechanism, Principal, Step};
+use brokerd::embed::login::{Conversation, Mechanism, Step, user};
 use brokerd::embed::store::{self, Store};
 use brokerd::embed::{Builder, Config, Error};
 use tests::packet::{Connect, auth_properties};
 use tests::raw::Raw;
+use tests::wait::{MAX_WAIT, eventually};
 
 fn config(directory: &tempfile::TempDir) -> Config {
     let path = directory.path().display();
@@ -17,7 +18,8 @@ fn config(directory: &tempfile::TempDir) -> Config {
         .set("listeners.tcp.default.bind", "127.0.0.1:0")
 }
 
-struct Knock;
+/// Accepts everybody as `ann` of this tenant.
+struct Knock(&'static str);
 
 impl Mechanism for Knock {
     fn method(&self) -> &str {
@@ -25,13 +27,13 @@ impl Mechanism for Knock {
     }
 
     fn begin(&self) -> Box<dyn Conversation> {
-        Box::new(Self)
+        Box::new(Self(self.0))
     }
 }
 
 impl Conversation for Knock {
     fn step<'a>(&'a mut self, _: Option<&'a [u8]>) -> Pin<Box<dyn Future<Output = Step> + Send + 'a>> {
-        Box::pin(async { Step::Success { principal: Principal::User("ann".into()), data: None } })
+        Box::pin(async { Step::Success { principal: user(self.0, "ann").unwrap(), data: None } })
     }
 }
 
@@ -39,7 +41,8 @@ impl Conversation for Knock {
 async fn broker_uses_the_given_store_and_login() {
     let directory = tempfile::tempdir().unwrap();
     let store = Arc::new(Store::embedded(store::memory(), store::Settings::default()).unwrap());
-    let broker = Builder::new(config(&directory)).store(store.clone()).login(Arc::new(Knock)).start().await.unwrap();
+    let broker =
+        Builder::new(config(&directory)).store(store.clone()).login(Arc::new(Knock(""))).start().await.unwrap();
     let connect = Connect::v5("pump").persistent().property(auth_properties("KNOCK", b""));
     let _client = Raw::connect(broker.listener_address("tcp:default").unwrap(), &connect).await;
     assert!(broker.metrics().await.contains(&("live_connections.count", 1)));
@@ -65,4 +68,41 @@ async fn file_with_a_tenant_is_applied_and_read_again() {
     assert!(matches!(broker.reload().await, Err(Error::Reload(why)) if why.contains("mqtt.max_inflight")));
     broker.stop().await;
     assert!(matches!(Builder::new(config).start().await, Err(Error::Config(why)) if why.contains("mqtt.max_inflight")));
+}
+
+#[tokio::test]
+async fn stopped_cluster_node_starts_again_in_the_same_process() {
+    for replicas in [0, 1] {
+        let directory = tempfile::tempdir().unwrap();
+        let config = config(&directory)
+            .set("persistence.backend", "disk")
+            .set("persistence.replicas", replicas)
+            .set("auth.identities", true)
+            .set("listeners.tcp.default.allow_anonymous", true)
+            .set("health.listen", "127.0.0.1:0")
+            .set("cluster.bind", "127.0.0.1:0")
+            .set("cluster.secret", tests::node::SECRET);
+        for has_session in [false, true] {
+            let broker = Builder::new(config.clone()).start().await.unwrap();
+            let address = broker.listener_address("tcp:default").unwrap();
+            let (_, connack) = Raw::try_connect(address, &Connect::v5("pump").persistent()).await;
+            assert_eq!(connack.session_present, has_session);
+            broker.stop().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn changed_file_adds_a_tenant_whose_user_can_log_in() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("brokerd.toml");
+    std::fs::write(&file, "# no tenant yet").unwrap();
+    let config = config(&directory).file(&file).set("node.reload_on_change", true);
+    let broker = Builder::new(config).login(Arc::new(Knock("acme"))).start().await.unwrap();
+    std::fs::write(&file, "[listeners.tcp.acme]\nbind = '127.0.0.1:0'\ntenant = 'acme'\nmountpoint = 'acme/'").unwrap();
+    let find = async || broker.listener_address("tcp:acme").ok_or_else(String::new);
+    let address = eventually(MAX_WAIT, "the listener is open", find).await;
+    Raw::connect(address, &Connect::v5("pump").property(auth_properties("KNOCK", b""))).await;
+    assert_eq!(user("", "acme\0ann"), None);
+    broker.stop().await;
 }

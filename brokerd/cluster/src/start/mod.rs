@@ -362,6 +362,12 @@ impl Cluster {
     }
 }
 
+/// Call this after a stop. The handlers refer to the cluster, which could otherwise never be freed.
+pub fn drop_handlers(cluster: &Cluster) {
+    let handlers = std::mem::take(&mut *cluster.shared.core.handlers.write());
+    drop(handlers);
+}
+
 impl Shared {
     /// Boxed, because dependent crates would otherwise compile the gossip future again.
     pub(super) fn start_membership<'a>(

@@ -8,22 +8,67 @@ use std::time::{Duration, SystemTime};
 
 use tokio::signal::unix::Signal;
 
+use super::Broker;
+
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-pub(super) struct Triggers {
-    pub(super) hangups: Signal,
-    pub(super) files: Option<WatchedFiles>,
+#[derive(Clone, Copy)]
+pub(crate) enum ReloadStep {
+    Begun,
+    Done,
+    Failed,
+}
+
+pub(crate) async fn reload_on_trigger(broker: &Broker, mut triggers: Triggers, report: impl Fn(ReloadStep)) {
+    let mut failures = 0_u32;
+    loop {
+        triggers.next(failures, || broker.running_config().map(|it| it.reloaded_files()).unwrap_or_default()).await;
+        report(ReloadStep::Begun);
+        let is_reloaded = broker.reload().await.is_ok();
+        failures = if is_reloaded { 0 } else { failures.saturating_add(1) };
+        if !is_reloaded {
+            reload_files(broker).await;
+        }
+        report(if is_reloaded { ReloadStep::Done } else { ReloadStep::Failed });
+    }
+}
+
+pub(crate) async fn watch_secret_files(broker: &Broker, mut files: WatchedFiles) {
+    loop {
+        files.changed(|| broker.running_config().map(|it| it.secret_files()).unwrap_or_default()).await;
+        broker.reload_secret_files().await;
+    }
+}
+
+/// Reloads the files of the running configuration, each kind separately. An unrelated error in the configuration must
+/// not keep an expiring certificate or a deleted user active.
+async fn reload_files(broker: &Broker) {
+    if let Err(why) = broker.reload_access().await {
+        tracing::error!(%why, "cannot reload users and rules: keeping the old ones of each invalid file");
+    }
+    if let Err(why) = broker.reload_certificates().await {
+        tracing::error!(%why, "cannot reload certificates: keeping the old ones of each invalid file");
+    }
+    if let Err(why) = broker.reload_secrets().await {
+        tracing::error!(%why, "cannot reload the cluster secrets: keeping the old ones");
+    }
+}
+
+pub(crate) struct Triggers {
+    /// An embedded node handles no signals.
+    pub(crate) hangups: Option<Signal>,
+    pub(crate) files: Option<WatchedFiles>,
 }
 
 impl Triggers {
     /// `named` lists the files that the configuration names. After `failures` reloads that failed in a row, watched files
     /// are also tried again. The configuration may name a certificate that arrives later.
-    pub(super) async fn next(&mut self, failures: u32, named: impl Fn() -> Vec<PathBuf>) {
+    async fn next(&mut self, failures: u32, named: impl Fn() -> Vec<PathBuf>) {
         let retry = POLL_INTERVAL.saturating_mul(2_u32.saturating_pow(failures)).min(MAX_RETRY_DELAY);
         let is_retried = failures > 0 && self.files.is_some();
         tokio::select! {
-            Some(()) = self.hangups.recv() => {}
+            Some(()) = async { self.hangups.as_mut()?.recv().await } => {}
             Some(()) = async { self.files.as_mut()?.changed(named).await; Some(()) } => {}
             () = tokio::time::sleep(retry), if is_retried => {}
             else => std::future::pending().await,
@@ -42,7 +87,7 @@ struct FileVersion {
 /// `None` for a missing file.
 type FileVersions = BTreeMap<PathBuf, Option<FileVersion>>;
 
-pub(super) struct WatchedFiles {
+pub(crate) struct WatchedFiles {
     /// The configuration, which names the other files.
     main: Option<PathBuf>,
     /// A half-written file of users or rules is valid, and would end the sessions of the missing users. Such a file
@@ -53,22 +98,22 @@ pub(super) struct WatchedFiles {
 
 impl WatchedFiles {
     /// Call the constructors and [`Self::with_files`] before the files are read, so that no change is missed.
-    pub(super) fn for_config(main: Option<PathBuf>) -> Self {
+    pub(crate) fn for_config(main: Option<PathBuf>) -> Self {
         Self { loaded: versions(main.clone()), main, needs_replacement: true }
     }
 
-    pub(super) fn for_secrets(named: Vec<PathBuf>) -> Self {
+    pub(crate) fn for_secrets(named: Vec<PathBuf>) -> Self {
         Self { loaded: versions(named), main: None, needs_replacement: false }
     }
 
-    pub(super) fn with_files(mut self, named: Vec<PathBuf>) -> Self {
+    pub(crate) fn with_files(mut self, named: Vec<PathBuf>) -> Self {
         self.loaded.extend(versions(named));
         self
     }
 
     /// Waits until a file has changed and then stayed the same for a poll, because a program may write it in pieces.
     /// A newly named file counts as changed.
-    pub(super) async fn changed(&mut self, named: impl Fn() -> Vec<PathBuf>) {
+    async fn changed(&mut self, named: impl Fn() -> Vec<PathBuf>) {
         let mut seen = self.loaded.clone();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
