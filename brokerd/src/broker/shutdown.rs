@@ -16,7 +16,8 @@ use super::{Broker, STOP_DEADLINE, overflow, persistence};
 
 /// A peer that has just returned takes seconds for a full `cluster.offline_queue`.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
-const DELETE_TIMEOUT: Duration = Duration::from_secs(3);
+/// For the published wills of all clients of a large node.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Broker {
     /// Drains clients and their sessions to other nodes, if there are any. It takes longer than `limit` only while sessions

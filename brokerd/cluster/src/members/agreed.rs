@@ -106,6 +106,7 @@ impl Core {
         let (now, mut status) = (Instant::now(), peer.status.lock().clone());
         if matches!(departure, Departure::Stopped { .. }) {
             full_disk::record_stop(self, peer, status.generation);
+            self.will_senders.lock().forget(&(peer.name.clone(), status.generation));
         }
         if matches!(departure, Departure::Stopped { is_empty: true } | Departure::Left) {
             self.forget_unstored(peer);

@@ -79,6 +79,7 @@ impl Core {
         let status = peer.status.lock().clone();
         if status.has_stopped(&peer.name) {
             full_disk::record_stop(self, peer, status.generation);
+            self.will_senders.lock().forget(&(peer.name.clone(), status.generation));
         }
         // Sessions that move take along the messages that their node could not store.
         if status.list.has_stopped_empty(&peer.name, status.generation) {

@@ -6,7 +6,7 @@ use mqtt::MessageId;
 
 use super::full_disk::Process;
 
-/// No fewer than a node remembers as duplicates. It publishes an older will like a new one.
+/// A will and an event for each will that a node remembers as a duplicate. It publishes an older will like a new one.
 const MIN_REMEMBERED: usize = 2 * 65_536;
 
 #[derive(Default)]
@@ -21,6 +21,12 @@ impl WillSenders {
             self.older = std::mem::take(&mut self.newer);
         }
         self.newer.insert(id, sender);
+    }
+
+    /// A planned stop completes its broadcasts, but may end before it has withdrawn them.
+    pub(crate) fn forget(&mut self, stopped: &Process) {
+        self.newer.retain(|_, sender| sender != stopped);
+        self.older.retain(|_, sender| sender != stopped);
     }
 
     pub(crate) fn get(&self, id: MessageId) -> Option<Process> {

@@ -20,22 +20,28 @@ impl LastDeletions {
         self.ops.lock().append(&mut ops);
     }
 
+    fn take_page(&self) -> Option<Vec<Op>> {
+        let mut ops = self.ops.lock();
+        let first = ops.len().saturating_sub(OPS_PER_WRITE);
+        (!ops.is_empty()).then(|| ops.split_off(first))
+    }
+
     /// Does nothing while queue entries are only in this process. The next start then publishes the wills again.
     pub(crate) async fn write(&self, is_overflow_copied: bool) {
         let Some(store) = self.store.lock().upgrade() else { return };
-        if self.ops.lock().is_empty() {
+        let must_keep = || may_lack_changes(&store) && !is_overflow_copied;
+        if self.ops.lock().is_empty() || must_keep() {
             return;
         }
         // A flush fails if the queue is full.
-        while store.is_full() && !may_lack_changes(&store) {
+        while store.is_full() {
             store.taken().await;
         }
-        if store.flush().await.is_err() || may_lack_changes(&store) && !is_overflow_copied {
+        if store.flush().await.is_err() || must_keep() {
             return;
         }
-        let mut ops = std::mem::take(&mut *self.ops.lock());
-        while !ops.is_empty() {
-            let page = ops.split_off(ops.len().saturating_sub(OPS_PER_WRITE));
+        // The deadline of the stop may cancel this call. The next one continues.
+        while let Some(page) = self.take_page() {
             if let Err(error) = store.write(page).await {
                 return tracing::warn!(%error, "cannot delete the published wills: the next start repeats them");
             }
