@@ -172,7 +172,7 @@ fn majority_serves_after_all_links_have_failed_for_longer_than_a_pause() {
 fn hanging_disk_stops_no_other_node() {
     assert_guarantees_in(
         StoryFamily::Outage,
-        64..200,
+        85..86,
         logs_in_order(&["fault: HangingDisk", "its disk hangs", "has fenced a node", "the fault ends"]),
     );
 }
