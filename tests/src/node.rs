@@ -329,11 +329,11 @@ impl Node {
         kibibytes.expect("a number") * 1024
     }
 
-    /// Sends SIGHUP: the node reloads its configuration.
     pub fn sigterm(&self) {
         self.signal(Signal::TERM);
     }
 
+    /// Sends SIGHUP: the node reloads its configuration.
     pub fn sighup(&self) {
         self.signal(Signal::HUP);
     }

@@ -97,7 +97,7 @@ impl InDoubt {
     }
 }
 
-/// Stores the messages that members with a full disk have only in memory, because these members may be stopping too.
+/// Stores the messages that other members have not stored, because these members may be stopping too.
 /// The next load of this store replays them, unless these processes are still members.
 ///
 /// # Errors
@@ -106,12 +106,24 @@ pub async fn persist_unstored(handoff: &Handoff, messages: Vec<(Arc<str>, u64, O
     let (store, clock) = (&handoff.parts.store, handoff.parts.time.read());
     let convert =
         |(name, generation, message)| InDoubt::unacknowledged((format!("{name} {generation}").into(), message));
-    let messages: Vec<InDoubt> = messages.into_iter().map(convert).collect();
+    let mut messages: Vec<InDoubt> = messages.into_iter().map(convert).collect();
+    if handoff.parts.host.is_stopping() {
+        // This round may never settle.
+        let is_only_here = |one: &&mut InDoubt| {
+            !one.is_stored && one.receiver.is_some() && mqtt::internal::is_unrepeatable(&one.replayed.message)
+        };
+        for one in handoff.state.lock().round.in_doubt.iter_mut().filter(is_only_here) {
+            one.is_stored = true;
+            messages.push(one.clone());
+        }
+    }
     for page in messages.chunks(NOTES_PER_WRITE) {
         // The store never refuses a note, and so could run out of its working space.
         let bytes: usize = page.iter().map(|one| one.replayed.message.heap_size()).sum();
         let result = if bytes as u64 <= store.space_for_due_messages() {
-            store.write(page.iter().map(|one| one.to_note(clock)).collect()).await
+            // The replay also reaches the sessions of this store, whose queues may have the messages.
+            let expects_repeats = Op::PutNote(Box::new(store::internal::OVERFLOW_NOTE));
+            store.write(page.iter().map(|one| one.to_note(clock)).chain([expects_repeats]).collect()).await
         } else {
             Err(StoreError::Full)
         };

@@ -31,6 +31,7 @@ mod stored_routes;
 mod tasks;
 mod tenants;
 pub(crate) mod triggers;
+mod undelivered;
 mod upkeep;
 mod user_db;
 mod watch;
@@ -94,6 +95,7 @@ pub struct Broker {
     store: Option<Arc<Store>>,
     peer_queues: Arc<peer_queues::QueueFile>,
     data: Arc<DataDir>,
+    undelivered: undelivered::UndeliveredRows,
     persisted_copies: overflow::PersistedCopies,
     tasks: TaskTracker,
     upkeep: CancellationToken,

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::router::Outbound;
 use brokerd_cluster::Cluster;
-use brokerd_cluster::internal::{copy_own_messages, unstored_messages, watch_overflow};
+use brokerd_cluster::internal::{copy_own_messages, watch_overflow};
 use brokerd_handoff::Handoff;
 use brokerd_handoff::internal::persist_unstored;
 use mqtt::MessageId;
@@ -29,13 +30,12 @@ pub(super) fn connect(cluster: &Cluster, store: &Arc<Store>) {
     });
 }
 
-/// With replicas: the copies for full peers that this node has stored. Without replicas, the file of the queues has them.
+/// With replicas: the copies for full or stopping peers that this node has stored. Without replicas, the file of the queues has them.
 #[derive(Default)]
 pub(super) struct PersistedCopies(Mutex<BTreeSet<(Arc<str>, u64, MessageId)>>);
 
 impl PersistedCopies {
-    pub(super) async fn persist_new(&self, cluster: &Cluster, handoff: &Handoff) {
-        let mut messages = unstored_messages(cluster);
+    pub(super) async fn persist_new(&self, mut messages: Vec<(Arc<str>, u64, Outbound)>, handoff: &Handoff) {
         messages
             .retain(|(peer, generation, one)| !self.0.lock().contains(&(peer.clone(), *generation, one.message.id)));
         let keys: Vec<_> =
@@ -44,9 +44,9 @@ impl PersistedCopies {
             Ok(Ok(())) => self.0.lock().extend(keys),
             Ok(Err(error)) => tracing::error!(
                 %error,
-                "cannot store the messages for a node with a full disk: free space there before it stops"
+                "cannot store the messages that another node has not stored: free space on both disks"
             ),
-            Err(_) => tracing::warn!("the store has not confirmed the messages for a node with a full disk"),
+            Err(_) => tracing::warn!("the store has not confirmed the messages that another node has not stored"),
         }
     }
 }

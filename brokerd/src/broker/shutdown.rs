@@ -6,13 +6,13 @@ use brokerd_base::registry::ClusterRegistry;
 use brokerd_cluster::Cluster;
 use brokerd_cluster::internal::{
     await_backlogs, await_forgotten_copies, await_log_readers, down_peer_with_queue, hand_over_wills,
-    keep_jobs_in_queues, let_full_nodes_stop_first, peer_with_backlog,
+    keep_jobs_in_queues, let_full_nodes_stop_first, peer_with_backlog, undelivered_to_members, unstored_messages,
 };
 use brokerd_engine::internal::{delete_published_wills, has_saved_jobs};
 use brokerd_handoff::internal::replicate_last_jobs;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Broker, STOP_DEADLINE, overflow, persistence};
+use super::{Broker, STOP_DEADLINE, overflow, persistence, undelivered};
 
 /// A peer that has just returned takes seconds for a full `cluster.offline_queue`.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,6 +43,7 @@ impl Broker {
         }
         // Sessions that have left took their unwritten messages along.
         let _ = tokio::time::timeout(BACKLOG_TIMEOUT, await_forgotten_copies(cluster)).await;
+        undelivered::await_delivery(cluster).await;
         await_log_readers(cluster).await;
         if let Some(handoff) = handoff {
             let has_data = || async { self.workers.count().await.total > 0 || self.workers.delayed() > 0 };
@@ -52,7 +53,7 @@ impl Broker {
 
     async fn persist_unstored(&self) {
         if let (Some(cluster), Some((handoff, _))) = (&self.cluster, &self.handoff) {
-            self.persisted_copies.persist_new(cluster, handoff).await;
+            self.persisted_copies.persist_new(unstored_messages(cluster), handoff).await;
         }
     }
 
@@ -93,6 +94,9 @@ impl Broker {
         if let Some(cluster) = &self.cluster {
             self.peer_queues.save(cluster, self.store.as_deref()).await;
         }
+        if let (Some(cluster), Some(store)) = (&self.cluster, &self.store) {
+            self.undelivered.save(cluster, store).await;
+        }
         if let Some(store) = self.store.as_ref().filter(|_| !is_overflow_copied) {
             overflow::await_space(store).await;
         }
@@ -118,8 +122,10 @@ impl Broker {
     async fn stop_cluster(&self, cluster: &Cluster, has_no_sessions: bool) {
         if let Some((handoff, _)) = &self.handoff {
             cluster.drain().await;
-            // A full peer may have refused the wills that this stop has caused.
-            self.persisted_copies.persist_new(cluster, handoff).await;
+            // A full peer may have refused the wills that this stop has caused. A stopping peer takes none.
+            let mut messages = undelivered_to_members(cluster);
+            messages.append(&mut unstored_messages(cluster));
+            self.persisted_copies.persist_new(messages, handoff).await;
         }
         let has_messages = has_saved_jobs(&self.workers)
             || down_peer_with_queue(cluster).is_some()

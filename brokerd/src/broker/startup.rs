@@ -28,6 +28,7 @@ use super::peer_queues::QueueFile;
 use super::ready::NodeStatus;
 use super::reload::{ReloadTargets, Reloader};
 use super::rule_engine::{self, Rules};
+use super::undelivered::UndeliveredRows;
 use super::{
     Broker, NodeParts, Origin, StartOptions, clustered, glue, overflow, persistence, replicas, scale_in, tasks,
     tenants, user_db,
@@ -103,6 +104,7 @@ pub(super) async fn start(
         store: base.store.clone(),
         peer_queues: core.peer_queues,
         data: base.data.clone(),
+        undelivered: UndeliveredRows::new(&base),
         persisted_copies: overflow::PersistedCopies::default(),
         tasks,
         upkeep: features.upkeep.clone(),

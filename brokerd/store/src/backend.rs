@@ -284,6 +284,12 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
         false
     }
 
+    /// Whether the store may become full before the next commit. Must return at once.
+    #[doc(hidden)]
+    fn is_nearly_full(&self) -> bool {
+        false
+    }
+
     /// The bytes of wills and due delayed messages that the store can take now, even if it is full. Must return at once.
     fn space_for_due_messages(&self) -> u64 {
         if self.is_full() { 0 } else { u64::MAX }

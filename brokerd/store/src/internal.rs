@@ -2,7 +2,8 @@
 
 pub use crate::backend::QueuedId;
 pub use crate::front::overflow::{
-    allow_overflow, find_unwritten, has_overflow, has_unwritten_delayed, may_lack_changes,
+    allow_overflow, find_unwritten, first_unwritten_will, has_overflow, has_unwritten_delayed, is_nearly_full,
+    may_lack_changes,
 };
 pub use crate::front::queued_ids::{OVERFLOW_NOTE, QueuedIds, index_queues, queued_ids};
 pub use crate::reserve::adds_only_unrepeatable;

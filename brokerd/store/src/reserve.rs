@@ -10,7 +10,7 @@ use crate::op::{Body, Entry, Op};
 
 /// The ids of delayed messages and wills have the two highest worker numbers.
 const DELAYED_OR_WILL: u16 = WILL - 1;
-const WILL: u16 = u16::MAX;
+pub(crate) const WILL: u16 = u16::MAX;
 
 /// No delayed message has this id, so its deletion changes nothing.
 const RESERVE_MARK: MessageId = MessageId { origin: 0, worker: 1, sequence: 0 };

@@ -49,3 +49,23 @@ async fn will_is_sent_once_after_stop_or_kill() {
         }
     }
 }
+
+#[tokio::test]
+async fn event_for_a_crash_outlives_the_next_process() {
+    for is_killed in [true, false] {
+        let options = NodeOptions::single("b1").set("persistence.backend", "disk").set("mqtt.presence", "true");
+        let mut node = Node::start(options).await;
+        let _pump = Raw::connect(node.mqtt(), &with_will("pump").persistent()).await;
+        watcher(&node, 0).await.subscribe("$presence/pump", 1).await;
+        node.kill9();
+        node.restart().await;
+        watcher(&node, 1).await.subscribe("a/later/commit", 1).await;
+        if is_killed {
+            node.kill9();
+        } else {
+            node.terminate().await;
+        }
+        node.restart().await;
+        assert!(watcher(&node, 0).await.receive().await.text().contains("disconnected"));
+    }
+}

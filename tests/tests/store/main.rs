@@ -28,5 +28,6 @@ mod released;
 mod replica_nodes;
 mod replicas;
 mod retained_replay;
+mod stopped_together;
 mod tenants;
 mod unsent_jobs;

@@ -223,7 +223,10 @@ pub trait Forward: Send + Sync {
     /// Reports a message of this node for its own sessions. A peer keeps a copy if the disk has no space for it.
     #[doc(hidden)]
     fn copy_if_unstored(&self, _: Outbound) {}
-    /// Peers have copies of the reported messages that the disk has refused before this time. Each call starts a new check.
+    /// The disk has refused a reported message.
+    #[doc(hidden)]
+    fn copy_soon(&self) {}
+    /// Peers have copies of the reported messages that the disk has refused before this time.
     #[doc(hidden)]
     fn copied_until(&self) -> Option<tokio::time::Instant> {
         None

@@ -182,10 +182,11 @@ impl Claims {
         engine.is_departing = false;
     }
 
-    pub(super) fn apply_will_changes(&self, owner: &str, entrust: Entrust, source: Source) -> Result<(), String> {
+    pub(super) async fn apply_will_changes(&self, owner: &str, entrust: Entrust, source: Source) -> Result<(), String> {
         let Entrust { wills, withdrawn, instance, withdraws_all } = entrust;
         let wills = wills.into_iter().map(decode_will).collect::<Result<Vec<LastWill>, String>>()?;
         let mut refused = 0;
+        let mut replaced = Vec::new();
         {
             let mut engine = self.engine.lock();
             if withdraws_all {
@@ -195,9 +196,13 @@ impl Claims {
                 engine.wills.withdraw(owner, &client_id, epoch);
             }
             for will in wills {
+                if source == Source::Owner {
+                    replaced.extend(engine.wills.take_of_earlier_start(owner, instance, &will));
+                }
                 refused += u64::from(!engine.wills.insert(owner, instance, will, source));
             }
         }
+        self.send_for_connect(replaced).await;
         if refused > 0 {
             self.counters.lock().count_many(Counter::WillsRefused, refused);
         }
@@ -248,6 +253,10 @@ impl Claims {
     /// would overtake its next messages. Wills that still wait for their delay are void, unless the session ends.
     pub(super) async fn send_wills_before_connect(&self, client_id: &Arc<str>, loss: Loss, is_owner_silent: bool) {
         let due = self.engine.lock().wills.take_for_client(client_id, loss, is_owner_silent);
+        self.send_for_connect(due).await;
+    }
+
+    async fn send_for_connect(&self, due: Vec<LastWill>) {
         let Some(owners) = self.local_sessions().filter(|_| !due.is_empty()) else { return };
         for will in due {
             self.increment_metric(Counter::WillsSent);
@@ -282,7 +291,7 @@ impl Claims {
     }
 
     async fn publish_orphaned_will(self: &Arc<Self>, orphan: OrphanedWill) {
-        let OrphanedWill { will, owner, can_be_cancelled } = orphan;
+        let OrphanedWill { will, owner, can_be_cancelled, .. } = orphan;
         if can_be_cancelled && self.has_returned(&will).await {
             return self.increment_metric(Counter::WillsCancelled);
         }

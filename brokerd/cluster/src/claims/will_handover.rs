@@ -148,7 +148,7 @@ impl Claims {
 
     async fn apply_and_relay(&self, handover: Handover, source: Source) -> Result<(), String> {
         let relayed = self.engine.lock().is_departing.then(|| handover.clone());
-        self.apply_will_changes(&handover.owner, handover.changes, source)?;
+        self.apply_will_changes(&handover.owner, handover.changes, source).await?;
         let Some(handover) = relayed else { return Ok(()) };
         let mut failed = Vec::new();
         let count = handover.changes.wills.len();

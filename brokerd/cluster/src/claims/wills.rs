@@ -48,6 +48,8 @@ struct StoredWill {
 
 #[derive(Debug)]
 pub(super) struct OrphanedWill {
+    /// The start of its owner, or 0.
+    instance: u64,
     pub(super) will: LastWill,
     pub(super) owner: Arc<str>,
     pub(super) can_be_cancelled: bool,
@@ -265,7 +267,7 @@ impl Wills {
     }
 
     fn schedule(&mut self, owner: &Arc<str>, held: StoredWill) {
-        let StoredWill { will, source, due, has_ended, .. } = held;
+        let StoredWill { will, source, instance, due, has_ended } = held;
         let delay = if has_ended { Duration::ZERO } else { will.delay() };
         let now = Instant::now();
         self.sequence += 1;
@@ -273,7 +275,7 @@ impl Wills {
         let can_be_cancelled = !delay.is_zero() || source == Source::Suspended;
         self.due_bytes += will.size();
         self.by_client.insert(will.client_id.clone(), turn);
-        self.due.insert(turn, OrphanedWill { will, owner: owner.clone(), can_be_cancelled });
+        self.due.insert(turn, OrphanedWill { instance, will, owner: owner.clone(), can_be_cancelled });
     }
 
     fn remove_due(&mut self, turn: DueKey) -> Option<OrphanedWill> {
@@ -322,6 +324,23 @@ impl Wills {
         }
         called.iter().for_each(|will| self.withdrawn.note(will_id(client_id, will.epoch), ()));
         called
+    }
+
+    /// Takes the will that `next` would replace, if an earlier start of its owner has left it. No other node sends it.
+    pub(super) fn take_of_earlier_start(&mut self, owner: &str, instance: u64, next: &LastWill) -> Option<LastWill> {
+        let id = &next.client_id;
+        let is_due = |will: &LastWill, of: u64| of != instance && will.epoch < next.epoch && will.delay().is_zero();
+        let held = self.by_owner.get(owner).and_then(|wills| wills.get(id));
+        let will = match held.filter(|held| is_due(&held.will, held.instance) && held.source != Source::Suspended) {
+            Some(held) => held.will.clone(),
+            None => {
+                let matches =
+                    |it: &OrphanedWill| &*it.owner == owner && !it.can_be_cancelled && is_due(&it.will, it.instance);
+                self.remove_due_if(id, matches)?.will
+            }
+        };
+        self.withdraw(owner, id, will.epoch);
+        Some(will)
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {

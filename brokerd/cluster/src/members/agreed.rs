@@ -136,11 +136,14 @@ impl Core {
         }
     }
 
+    pub(crate) fn retired_peers(&self) -> Vec<Arc<Peer>> {
+        self.agreed.lock().retired.iter().map(|retired| retired.peer.clone()).collect()
+    }
+
     /// The messages that retired processes have not acknowledged. Call this when the workers have ended their turns.
     pub(crate) fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)> {
         let mut in_doubt = Vec::new();
-        let retired: Vec<Arc<Peer>> = self.agreed.lock().retired.iter().map(|retired| retired.peer.clone()).collect();
-        for peer in retired.iter().filter(|peer| !self.is_member(peer)) {
+        for peer in self.retired_peers().iter().filter(|peer| !self.is_member(peer)) {
             in_doubt.extend(self.take_queue(peer).into_iter().map(|outbound| (peer.name.clone(), outbound)));
         }
         in_doubt

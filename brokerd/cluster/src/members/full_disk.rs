@@ -24,6 +24,7 @@ pub(crate) type FindUnwritten = Box<dyn Fn(&[MessageId]) -> Vec<bool> + Send + S
 pub(crate) struct OwnCopies {
     pub(crate) added: Mutex<Vec<OwnMessage>>,
     pub(crate) was_added: Notify,
+    pub(crate) was_refused: Notify,
     pub(crate) uncopied: AtomicUsize,
     /// The start of the last round after which peers had all unwritten messages.
     pub(crate) copied_until: Mutex<Option<Instant>>,

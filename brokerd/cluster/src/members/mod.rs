@@ -14,6 +14,6 @@ pub(super) mod partitions;
 pub(super) mod peer;
 pub(super) mod ready;
 pub(super) mod roster;
-mod sealed;
+pub(super) mod sealed;
 pub(super) mod stalls;
 mod will_senders;

@@ -81,7 +81,7 @@ impl Core {
 }
 
 /// Whether the step Replay may deliver a message.
-fn is_needed_for_replay(index: &Index, slot: PeerSlot, Outbound { message, share, .. }: &Outbound) -> bool {
+pub(crate) fn is_needed_for_replay(index: &Index, slot: PeerSlot, Outbound { message, share, .. }: &Outbound) -> bool {
     let mut matches = Matches::default();
     index.matches(message.topic(), &mut matches);
     let is_for_group = share.as_ref().is_some_and(|share| {

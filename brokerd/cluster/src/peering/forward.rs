@@ -195,8 +195,12 @@ impl Forward for Core {
         self.own_copies.add(outbound, None);
     }
 
+    fn copy_soon(&self) {
+        self.own_copies.was_refused.notify_one();
+    }
+
     fn copied_until(&self) -> Option<tokio::time::Instant> {
-        self.own_copies.was_added.notify_one();
+        self.own_copies.was_added.notify_one(); // no round runs while nothing is watched
         *self.own_copies.copied_until.lock()
     }
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use mqtt::MessageId;
 use prost::Message as _;
 use proto::peer;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::unstored::{IDS_PER_PAGE, pause_after};
 use crate::links::frames::MAX_BODY;
@@ -47,7 +47,10 @@ pub(super) async fn run(core: &Core) {
                 core.own_copies.stopped.lock().clear();
                 break;
             }
-            sleep(pause_after(started)).await;
+            let pause = pause_after(started);
+            let shortest = started.elapsed().min(pause);
+            sleep(shortest).await;
+            let _ = timeout(pause.saturating_sub(shortest), core.own_copies.was_refused.notified()).await;
         }
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod log_readers;
 pub(super) mod repair;
 pub(crate) mod roster;
 pub(crate) mod saved_queues;
+pub(crate) mod undelivered;
 pub(crate) mod unstored;
 
 use std::io;

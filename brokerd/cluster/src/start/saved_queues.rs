@@ -16,6 +16,7 @@ use proto::peer;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use tokio::time::Instant;
 
+use super::undelivered::{ends_with_process, may_keep_sessions};
 use super::{Cluster, log_readers};
 use crate::members::core::Core;
 use crate::members::partitions;
@@ -203,12 +204,11 @@ pub fn save_queues(cluster: &Cluster) -> Option<SavedQueues> {
         return None;
     }
     let clock = core.parts.time.read();
-    let is_acknowledged = |one: &&Outbound| is_unrepeatable(one) && (core.parts.sessions_move || one.ticket.is_none());
+    let is_acknowledged =
+        |one: &&Outbound| is_unrepeatable(one) && (core.parts.sessions_move || ends_with_process(one));
     let mut queues = Vec::new();
     for peer in core.all_peers() {
-        // With a shared store, only a peer that still runs keeps its sessions.
-        let may_run = core.is_partitioned_from(&peer) || core.hot.peers_with_unknown_routes().contains(peer.slot);
-        if core.parts.sessions_move && !may_run {
+        if core.parts.sessions_move && !may_keep_sessions(core, &peer) {
             continue;
         }
         let (queued, _) = core

@@ -172,6 +172,10 @@ impl Backend for ReopeningDisk {
         !self.space.is_available() // also while the engine is closed for lack of space
     }
 
+    fn is_nearly_full(&self) -> bool {
+        self.space.is_nearly_full()
+    }
+
     fn space_for_due_messages(&self) -> u64 {
         self.space.budget_with_half_of_reserve()
     }

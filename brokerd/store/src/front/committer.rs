@@ -241,19 +241,23 @@ impl Committer {
 
     /// Returns whether it has written anything.
     async fn write_overflow(&mut self) -> bool {
+        // Each page repeats the note, because the end of a load deletes it.
+        let note = Op::PutNote(Box::new(OVERFLOW_NOTE));
+        let note_bytes = note.size() as u64;
         let wanted = self.queue.overflow.lock().next_page_bytes();
-        let space = self.backend.space_with_reserve(wanted);
+        let wanted = if wanted == 0 { 0 } else { wanted + note_bytes };
+        let space = self.backend.space_with_reserve(wanted).saturating_sub(note_bytes);
         // A backlog leaves the last space to wills, because its sender can store it.
-        let mut ops = self.queue.overflow.lock().next_page(space, self.backend.space_for_due_messages());
+        let backlog_space = self.backend.space_for_due_messages().min(space);
+        let mut ops = self.queue.overflow.lock().next_page(space, backlog_space);
         if ops.is_empty() && self.is_overflow_noted {
             return false;
         }
-        self.is_overflow_noted = true;
-        // Each page repeats the note, because the end of a load deletes it.
-        ops.push(Op::PutNote(Box::new(OVERFLOW_NOTE)));
+        ops.push(note);
         ops.push(Op::use_whole_reserve());
         let is_written = self.apply(&[&ops]).await.is_ok_and(|outcomes| outcomes.iter().all(|one| !one.is_full));
         if is_written {
+            self.is_overflow_noted = true;
             let _no_readers = self.queue.overflow_readers.write().await;
             self.queue.overflow.lock().on_written(&ops);
         }

@@ -14,7 +14,7 @@ use crate::backend::{SessionHead, Stored, Waiting};
 use crate::error::State;
 use crate::op::{Body, Op, Outcome};
 use crate::record::Sid;
-use crate::reserve::{Unrepeatable, added_bytes};
+use crate::reserve::{Unrepeatable, WILL, added_bytes};
 
 /// No delayed message has this id, so its deletion changes nothing.
 const OVERFLOW_MARK: MessageId = MessageId { origin: 0, worker: 3, sequence: 0 };
@@ -35,10 +35,32 @@ pub fn has_overflow(store: &Store) -> bool {
     !store.queue.overflow.lock().is_empty()
 }
 
+/// See [`crate::Backend::is_nearly_full`].
+#[must_use]
+pub fn is_nearly_full(store: &Store) -> bool {
+    store.backend.is_nearly_full()
+}
+
 /// A store that is down has its last changes only in its queue.
 #[must_use]
 pub fn may_lack_changes(store: &Store) -> bool {
     store.queue.state() != State::Ok || has_overflow(store)
+}
+
+/// The committed wills of lower epochs are written, with all that they have caused. Wills come last in the order of writes.
+#[must_use]
+pub fn first_unwritten_will(store: &Store) -> u64 {
+    let is_down = store.queue.state() != State::Ok;
+    let overflow = store.queue.overflow.lock();
+    let has_backlog = overflow.by_message.last().is_some_and(|last| last.is_backlog);
+    if is_down || has_backlog || !overflow.retained.is_empty() || !overflow.delayed.is_empty() {
+        return 0;
+    }
+    match overflow.by_message.first() {
+        Some(first) if first.worker == WILL => first.sequence,
+        Some(_) => 0,
+        None => u64::MAX,
+    }
 }
 
 #[must_use]

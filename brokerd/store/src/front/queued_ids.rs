@@ -16,7 +16,7 @@ use crate::error::StoreError;
 use crate::note::Note;
 use crate::record::Sid;
 
-/// Says that the store has had an overflow since it was loaded. No message has this id.
+/// Says that the store has had an overflow since it was loaded, or has copies for another store. No message has this id.
 pub const OVERFLOW_NOTE: Note = Note::Receipt(MessageId { origin: 0, worker: 4, sequence: 0 }, 0);
 
 /// A peer with copies may start later than this node.

@@ -89,6 +89,28 @@ async fn assert_recovery(node: &Node) {
 }
 
 #[tokio::test]
+async fn publishers_stay_connected_at_the_moment_at_which_the_disk_fills() {
+    let Some(volume) = Volume::mount() else { return };
+    let node = Node::start(volume.options().set("persistence.disk.reserve", "16MiB").set("node.workers", "1")).await;
+    let mut cameras = tokio::task::JoinSet::new();
+    for number in 0..VIEWERS {
+        let topic = format!("pictures/{number}");
+        let mut viewer = viewer(&node, number).await;
+        viewer.subscribe(&topic, 1).await;
+        viewer.disconnect().await;
+        let mut camera = Raw::connect(node.mqtt(), &Connect::v5(&topic)).await;
+        cameras.spawn(async move {
+            loop {
+                if let code @ 1.. = camera.try_publish(&topic, &vec![0; PICTURE_BYTES]).await {
+                    return code;
+                }
+            }
+        });
+    }
+    assert_eq!(cameras.join_all().await, [0x97; VIEWERS]);
+}
+
+#[tokio::test]
 async fn partial_delivery_frees_a_disk_without_a_reserve() {
     let Some(volume) = Volume::mount() else { return };
     let node = Node::start(volume.options().set("persistence.disk.reserve", "0")).await;

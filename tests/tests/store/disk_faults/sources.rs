@@ -62,9 +62,9 @@ async fn assert_receivers_get_once(node: &Node, topics: &BTreeSet<String>) {
     }
 }
 
-async fn end_single_node_without_space(is_planned: bool) {
+async fn end_single_node_without_space(is_planned: bool, replicas: &str) {
     let Some(volume) = Volume::mount() else { return };
-    let mut cluster = cluster_on(&[&volume], 1, |node| node).await;
+    let mut cluster = cluster_on(&[&volume], 1, |node| node.set("persistence.replicas", replicas)).await;
     let node = &mut cluster.nodes[0];
     subscribe_receivers(node).await;
     let (mut devices, topics) = connect_devices(node, "device", DEVICES).await;
@@ -89,12 +89,16 @@ async fn end_single_node_without_space(is_planned: bool) {
 
 #[tokio::test]
 async fn stored_wills_outlive_the_crash_of_a_single_node_without_space() {
-    end_single_node_without_space(false).await;
+    for replicas in ["0", "1"] {
+        end_single_node_without_space(false, replicas).await;
+    }
 }
 
 #[tokio::test]
 async fn stored_wills_outlive_the_stop_of_a_single_node_without_space() {
-    end_single_node_without_space(true).await;
+    for replicas in ["0", "1"] {
+        end_single_node_without_space(true, replicas).await;
+    }
 }
 
 async fn crash_before_peer_has_copies(size: usize, replicas: &str) {
@@ -166,4 +170,25 @@ async fn repeats_after_a_restart_displace_no_message() {
 #[tokio::test]
 async fn repeats_after_a_failover_displace_no_message() {
     crash_after_writing_the_overflow(3, "1").await;
+}
+
+#[tokio::test]
+async fn large_wills_leave_the_store_its_working_space() {
+    for (size, replicas) in [(1, "0"), (3, "1")] {
+        let Some(volume) = Volume::mount() else { return };
+        let mut cluster = cluster_on(&[&volume], size, |node| node.set("persistence.replicas", replicas)).await;
+        wait_for_replicas(&cluster, replicas).await;
+        let node = &mut cluster.nodes[0];
+        subscribe_receivers(node).await;
+        let (devices, topics) = connect_devices(node, "device", 3 * DEVICES).await;
+        fill_disk_and_ballast(&volume, 2 << 20);
+        resume(node, "commits").await.subscribe("notices/the/full/disk", 1).await;
+        abort(devices, node).await;
+        if size == 1 {
+            node.kill9();
+            node.restart().await;
+        }
+        assert_receivers_get_once(node, &topics).await;
+        assert!(!node.log().contains("the store failed"), "{}", node.log());
+    }
 }

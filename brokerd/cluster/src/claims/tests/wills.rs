@@ -534,3 +534,16 @@ impl Sim {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn new_will_from_a_restarted_node_sends_the_old_one() {
+    let mut sim = Sim::start(&NAMES).await;
+    let epoch = sim.connect("a", "pump", 0).await;
+    sim.kill("a");
+    sim.add("a", Duration::ZERO);
+    sim.set_views(&NAMES);
+    sim.replicate_will("a", last_will("pump", Epoch(epoch.0 + 1), 0)).await;
+    assert_eq!(sim.sent_wills(), ["pump"]);
+    sim.settle().await;
+    assert_eq!((sim.sent_wills().len(), sim.stored_wills()), (1, 1));
+}

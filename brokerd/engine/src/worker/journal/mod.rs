@@ -67,6 +67,8 @@ pub(crate) struct Journal {
     pub(crate) is_congested: bool,
     /// Whether the store failed to commit the last batch, or its result is unknown.
     pub(crate) has_failed: bool,
+    /// As of the last commit.
+    pub(crate) is_store_nearly_full: bool,
     pub(crate) open_receipts: VecDeque<(u64, Vec<Weak<OnDelivered>>)>,
     /// Connections with held bytes, by the batch that they wait for.
     pub(crate) held_conns: VecDeque<(u64, Vec<SessionHandle>)>,

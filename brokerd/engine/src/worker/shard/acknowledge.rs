@@ -27,6 +27,7 @@ impl Shard {
             self.submit();
         }
         self.journal.moves.release_receipts();
+        self.journal.is_store_nearly_full = self.shared.store.as_deref().is_some_and(store::internal::is_nearly_full);
         while let Some(PendingResult { number, failure, .. }) = self.journal.moves.pop_result() {
             self.journal.has_failed = failure.is_some();
             self.journal.delay.write_ends(number, self.turn.now);

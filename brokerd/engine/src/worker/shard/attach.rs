@@ -90,6 +90,9 @@ impl Shard {
             self.shared.connected.add();
         }
         (entry.epoch, entry.will_epoch) = (epoch, epoch);
+        if let Some(sid) = entry.sid() {
+            self.presence.unreported.remove(&sid);
+        }
         entry.history.record_connect(now, negotiated.username.clone(), &identity.principal);
         entry.clean_start = negotiated.clean_start;
         entry.identity = identity;

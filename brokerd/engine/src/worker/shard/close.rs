@@ -13,7 +13,7 @@ use crate::worker::sessions::access::cert_chain;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::offline::{OfflineCount, is_interruption};
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, ended_members, handover, sources};
+use crate::worker::shard::{Shard, ended_members, handover, sources, wills};
 
 /// Minimum bytes per second of an unfinished packet for its client to count as alive. Even the slowest modems exceed
 /// this.
@@ -151,6 +151,9 @@ impl Shard {
 
     /// Ends a session without a connection. Publishes its pending will and removes its subscriptions.
     pub(crate) fn end_session(&mut self, slot: Slot, why: Counter) {
+        if why == Counter::SessionTerminated {
+            wills::report_failure_now(self, slot);
+        }
         let jobs = ended_members::take_jobs(self, slot);
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;

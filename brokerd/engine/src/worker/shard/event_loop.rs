@@ -15,7 +15,9 @@ use crate::worker::parts::indexing::{MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TUR
 use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::entry::NEVER;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, clean_members, handover, observe, reassign, redistribute, shared_store, sources};
+use crate::worker::shard::{
+    Shard, clean_members, handover, observe, outbox, reassign, redistribute, shared_store, sources, wills,
+};
 
 /// Milliseconds between two sweeps.
 const SWEEP_INTERVAL: u64 = 1000;
@@ -320,10 +322,12 @@ impl Shard {
         let slots: Vec<Slot> = self.sessions.slots().collect();
         for slot in slots {
             self.disconnect(slot, mqtt::ReasonCode::ServerShuttingDown);
+            wills::report_failure_now(self, slot);
             self.send_will_at_shutdown(slot);
             reassign::rescue_at_shutdown(self, slot);
         }
         self.finish_all_pending();
+        outbox::store_unrouted_wills(self);
         sources::stop_waiting(self);
         self.flush_all();
     }

@@ -37,6 +37,19 @@ pub(super) fn space_refusal(shard: &Shard, message: &mqtt::Message) -> Option<mq
     Some(mqtt::ReasonCode::QuotaExceeded)
 }
 
+/// Leaves the wills and events of a paused node to the next owner of its store, because their holders may stop too.
+pub(super) fn store_unrouted_wills(shard: &mut Shard) {
+    if shard.turn.may_route {
+        return;
+    }
+    for mut row in shard.outbox.take_unrepeatable() {
+        if has_space_for_rows(shard, row.message.heap_size()) {
+            row = shard.store_row(&row.message, row.receivers);
+        }
+        shard.outbox.push(row);
+    }
+}
+
 impl Shard {
     /// The receiving peers, if one is congested. A row is routed in a later turn, which cannot pause its publisher.
     #[cold]

@@ -68,6 +68,10 @@ impl Shard {
         if self.presence.is_on() || self.wakeup.is_importing {
             self.presence.add_interrupted(&restored.sessions);
         }
+        if self.presence.is_on() && !self.wakeup.timers_started && !self.wakeup.is_importing {
+            let was_connected = |head: &&SessionHead| head.record.as_ref().is_some_and(|it| it.detached_at.is_none());
+            self.presence.unreported.extend(restored.sessions.iter().filter(was_connected).map(|head| head.sid));
+        }
         for head in restored.sessions {
             let Some((slot, _)) = self.restore_session(head, MoveState::Settled) else { continue };
             self.restore_exclusives(slot);
@@ -88,6 +92,7 @@ impl Shard {
             return None; // after an import, the client may already have a new session
         }
         let (was_connected, detached_at) = (record.detached_at.is_none(), record.detached_at.unwrap_or(clock.wall));
+        let has_will = record.will.is_some();
         let unsent_jobs = unsent_jobs::of_stored(&record, &head.queue);
         let (identity, kept, mut extras) = records::from_record(record, clock);
         extras.unsent_jobs = unsent_jobs;
@@ -101,7 +106,11 @@ impl Shard {
         let (slot, version) =
             self.insert_offline(session, identity, extras, Some(head.sid), (Epoch(head.epoch), stay), detached_at);
         gaps::restore(self, slot, &gap_marks);
-        if was_connected || stay != MoveState::Loaded {
+        // A second copy of each will could use up the working space. The record is saved when its will is published.
+        let lacks_space = has_will && self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room());
+        let can_wait =
+            !self.journal.moves.is_store_shared && (lacks_space || self.presence.unreported.contains(&head.sid));
+        if !can_wait && (was_connected || stay != MoveState::Loaded) {
             self.save_session(slot); // the store may still show it as connected
         }
         Some((slot, version))

@@ -355,7 +355,9 @@ impl Shard {
         // A session counts an acknowledgement as sent while it is held, which would hide how many are in flight.
         let has_held_output = |entry: &Entry| entry.conn.as_ref().is_some_and(|conn| conn.is_held_by(u64::MAX));
         let is_behind = |entry: &Entry| entry.session.owed() > 1 || has_held_output(entry);
-        self.shared.store.is_some() && from.and_then(|slot| self.sessions.at(slot)).is_some_and(is_behind)
+        // A held acknowledgement cannot become a refusal, so a full disk would close its connection.
+        let is_late = |entry: &Entry| is_behind(entry) || self.journal.is_store_nearly_full;
+        self.shared.store.is_some() && from.and_then(|slot| self.sessions.at(slot)).is_some_and(is_late)
     }
 
     fn send_to_worker(

@@ -9,7 +9,7 @@ use brokerd_base::router::Outcome;
 use counters::internal::Counter;
 use mqtt::MessageId;
 use store::Op;
-use store::internal::{has_unwritten_delayed, may_lack_changes};
+use store::internal::{first_unwritten_will, has_unwritten_delayed, may_lack_changes};
 use tokio::time::{Instant, sleep};
 
 use crate::worker::journal::records;
@@ -17,7 +17,7 @@ use crate::worker::mailbox::Mail;
 use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::parts::sources::{KeepUntil, Progress, Source};
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, submit};
+use crate::worker::shard::{Shard, outbox, repeats, submit};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_DELETIONS_PER_TURN: usize = 1_024;
@@ -28,11 +28,16 @@ pub(super) fn has_holder(shard: &Shard, is_stored: bool) -> bool {
 }
 
 /// Leaves a due will in the record of its session. If this returns true, the record is saved later. With replicas, the
-/// outbox takes the will instead.
+/// outbox takes the will instead, unless the disk has no space for that.
 pub(super) fn keep_in_record(shard: &mut Shard, slot: Slot, will: &DueWill) -> bool {
-    let is_needed = will.is_stored && !shard.turn.service.is_replicated();
+    let id = will_id(&will.client_id, will.epoch);
+    // The outbox would give it a new id, which the queues would not recognize.
+    let is_repeat =
+        || repeats::queued_ids(shard).is_some_and(|it| it.is_in_any_session(id) || !it.groups_with(id).is_empty());
+    let lacks_row = || !shard.is_stopping && !outbox::has_space_for_rows(shard, will.message.heap_size());
+    let is_needed = will.is_stored && (!shard.turn.service.is_replicated() || lacks_row() || is_repeat());
     let Some(session) = shard.sessions.handle(slot).filter(|_| is_needed) else { return false };
-    shard.sources.records.insert(will_id(&will.client_id, will.epoch), session);
+    shard.sources.records.insert(id, session);
     true
 }
 
@@ -62,6 +67,7 @@ pub(super) fn save_before_departure(shard: &mut Shard, slot: Slot) {
 
 fn save_record(shard: &mut Shard, id: MessageId) {
     if let Some(session) = shard.sources.records.remove(&id)
+        && shard.shared.forward.service() != Service::Refusing // the next owner of the store publishes the will
         && shard.sessions.get(session).is_some_and(|entry| entry.conn.is_none() && !entry.is_departing)
     {
         shard.save_session(session.slot);
@@ -98,10 +104,12 @@ pub(super) fn finish(shard: &mut Shard, source: Source, until: KeepUntil, outcom
         shard.counters.count(Counter::OverflowUnprotected);
         return delete(shard, source);
     }
-    if !shard.sources.has_waiting() {
+    let is_first = shard.sources.lowest_epoch().is_none();
+    shard.sources.push(source, until, Instant::now());
+    shard.shared.forward.copy_soon();
+    if is_first {
         poll(shard);
     }
-    shard.sources.push(source, until, Instant::now());
 }
 
 fn delete(shard: &mut Shard, source: Source) {
@@ -140,15 +148,17 @@ fn poll(shard: &Shard) {
     let forward = shard.shared.forward.clone();
     let mailboxes = shard.shared.mailboxes.clone();
     let worker = shard.worker;
+    let lowest_epoch = shard.sources.lowest_epoch().unwrap_or(0);
     drop(shard.runtime.spawn(brokerd_base::boxed(async move {
         sleep(POLL_INTERVAL).await;
         let Some(store) = store.upgrade() else { return };
-        let began = Instant::now();
+        let checked_at = Instant::now();
         // A store that has just recovered may still have the messages in its queue.
-        let is_written = !may_lack_changes(&store) && store.flush().await.is_ok() && !may_lack_changes(&store);
+        let is_flushed = first_unwritten_will(&store) > lowest_epoch && store.flush().await.is_ok();
+        let first_unwritten_will = if is_flushed { first_unwritten_will(&store) } else { 0 };
         // A message to `$delayed/` gets no copy.
-        let copied = forward.copied_until().filter(|_| !has_unwritten_delayed(&store));
-        let progress = Progress { written: is_written.then_some(began), copied };
+        let copied_until = forward.copied_until().filter(|_| !has_unwritten_delayed(&store));
+        let progress = Progress { checked_at, first_unwritten_will, copied_until };
         mailboxes.get(worker).post(Mail::Call(Box::new(move |shard| delete_safe(shard, progress))));
     })));
 }
@@ -158,7 +168,7 @@ fn delete_safe(shard: &mut Shard, progress: Progress) {
     for _ in 0..MAX_DELETIONS_PER_TURN {
         let Some(source) = shard.sources.pop_safe(progress) else { return poll(shard) };
         delete(shard, source);
-        if !shard.sources.has_waiting() {
+        if shard.sources.lowest_epoch().is_none() {
             return;
         }
     }
@@ -168,18 +178,23 @@ fn delete_safe(shard: &mut Shard, progress: Progress) {
 /// Whether only a restart of this node would publish its stored wills. They then stay until the stop has written all
 /// queue entries.
 pub(super) fn outlast_workers(shard: &Shard) -> bool {
-    shard.shared.store.is_some() && !shard.wills_move_with_sessions()
+    let is_only_member = || shard.turn.service.is_serving() && shard.shared.cluster.is_alone();
+    let has_own_store = shard.shared.store.is_some() && !shard.journal.moves.is_store_shared;
+    has_own_store && (!shard.turn.service.is_replicated() || is_only_member())
 }
 
 /// A stopping worker waits for no confirmation. Peers get its messages before the node ends.
 pub(super) fn stop_waiting(shard: &mut Shard) {
     let wills: Vec<MessageId> = shard.sources.wills.keys().copied().collect();
+    let must_keep = outlast_workers(shard);
     for id in wills {
-        if !shard.turn.service.is_replicated() {
+        if shard.turn.service.is_replicated() && !must_keep {
+            shard.sources.records.remove(&id); // the record keeps the will, as a holder does
+        } else {
             withdraw(shard, id);
         }
         shard.end_wait_for_will(id);
-        if !outlast_workers(shard) {
+        if !must_keep {
             delete_stored_will(shard, id);
         }
     }

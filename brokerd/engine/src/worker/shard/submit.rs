@@ -31,6 +31,9 @@ pub(super) fn save_op(shard: &mut Shard, session: SessionHandle) -> Option<Op> {
     let entry = shard.sessions.get(session).filter(|entry| entry.move_state != MoveState::Incomplete)?;
     let sid = entry.sid()?;
     let mut record = Box::new(shard.members.record_of(entry, session.slot, shard.shared.clock()));
+    if shard.presence.unreported.contains(&sid) {
+        record.detached_at = None;
+    }
     let gap_marks = shard.arrivals.stored_gap_marks(session);
     if !gap_marks.is_empty() {
         open_gaps::add_to(&mut record, gap_marks.into_iter());

@@ -149,12 +149,13 @@ impl Shard {
         self.begin_turn(); // a connection can end without a packet, and peers may have joined since the last one
         let (is_replicated, id) = (self.turn.service.is_replicated(), will_id(&client_id, epoch));
         // No other node sends the will of a replicated session. So it is a delayed message that is due now.
-        message.id = if is_stored && is_replicated {
+        message.id = if is_stored && is_replicated && !self.sources.records.contains_key(&id) {
             with_client(delayed_id(&self.shared.node, epoch.0), &client_id)
         } else {
             id
         };
-        if !self.is_published_elsewhere(message.id) {
+        // A previous owner of the store may have sent the will only to some nodes.
+        if !self.is_published_elsewhere(message.id) || is_stored && is_replicated {
             if route_will(self, id, DueWill { client_id: client_id.clone(), identity, epoch, message, is_stored }) {
                 self.wills.record_sent(id, &client_id);
                 self.sources.wills.insert(id, PublishedWill { client_id: Some(client_id), pending_row: None });
@@ -231,6 +232,11 @@ impl Shard {
         }
         self.begin_turn(); // as for a will
         self.counters.count(Counter::PresenceEvents);
+        // Without a holder, only the record of the session would repeat the event. So all workers store it first.
+        let may_have_record = self.shared.store.is_some() && !self.turn.service.is_replicated() && !self.is_stopping;
+        if may_have_record && is_will_or_last_event(message.id) && self.shared.cluster.is_alone() {
+            self.journal.begin_transaction();
+        }
         // No publisher waits for an event, but peers must confirm it, so that it survives a broken link.
         let waiter = match done {
             Some(withdrawal) => ConfirmWaiter::LastEvent {
@@ -257,11 +263,17 @@ impl Shard {
 
     pub(super) fn publish_failure_events(&mut self, mut former: InterruptedClients) {
         self.begin_turn();
-        if self.is_stopping || !(self.turn.service.is_replicated() || self.shared.cluster.others().is_empty()) {
+        if self.is_stopping {
             return;
         }
+        let must_publish = reports_failures(self);
         for (client_id, epoch) in former.split_off(former.len().saturating_sub(MAX_EVENTS_PER_TURN)) {
-            self.publish_failure_event(&client_id, epoch);
+            if let Some(slot) = self.sessions.find(&client_id) {
+                take_unreported(self, slot);
+            }
+            if must_publish {
+                self.publish_failure_event(&client_id, epoch);
+            }
         }
         if !former.is_empty() {
             self.schedule(Duration::ZERO, Command::PublishInterrupted(former));
@@ -344,6 +356,34 @@ impl Shard {
         let (interrupted, has_more) = self.presence.take_interrupted(MAX_EVENTS_PER_TURN);
         interrupted.into_iter().for_each(|(client_id, epoch)| self.publish_failure_event(&client_id, epoch));
         has_more
+    }
+}
+
+/// Otherwise, the holders of the events have published them.
+fn reports_failures(shard: &Shard) -> bool {
+    shard.turn.service.is_replicated() || shard.shared.cluster.others().is_empty()
+}
+
+/// Ends the wait for a client that was connected at the last crash. Returns its id and epoch, if there was such a wait.
+fn take_unreported(shard: &mut Shard, slot: Slot) -> Option<(Arc<str>, Epoch)> {
+    let entry = shard.sessions.at(slot)?;
+    shard.presence.unreported.take(&entry.sid()?)?;
+    let (client_id, epoch) = (entry.session.client_id().clone(), entry.epoch);
+    let is_will_due = shard.sources.records.contains_key(&will_id(&client_id, entry.will_epoch));
+    let lacks_space =
+        entry.session.will().is_some() && shard.shared.store.as_ref().is_some_and(|it| it.is_out_of_room());
+    if !is_will_due && !lacks_space && !entry.is_departing {
+        shard.save_session(slot);
+    }
+    Some((client_id, epoch))
+}
+
+/// Publishes the `disconnected` event for the last crash early, because the session or the node ends.
+pub(super) fn report_failure_now(shard: &mut Shard, slot: Slot) {
+    if let Some((client_id, epoch)) = take_unreported(shard, slot)
+        && reports_failures(shard)
+    {
+        shard.publish_failure_event(&client_id, epoch);
     }
 }
 

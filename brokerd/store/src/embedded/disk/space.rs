@@ -12,6 +12,8 @@ const MIN_SPARE_BYTES: u64 = 4 << 20;
 const ALLOWANCE_BYTES: u64 = 512 << 10;
 /// Each step takes a sync.
 const BALLAST_STEP_BYTES: u64 = 128 << 10;
+/// Twice the changes that may wait for a commit.
+const NEARLY_FULL_BYTES: u64 = 128 << 20;
 
 #[derive(Debug)]
 pub(crate) struct DiskSpace {
@@ -87,6 +89,11 @@ impl DiskSpace {
     pub(in crate::embedded) fn budget_with_half_of_reserve(&self) -> u64 {
         let kept = self.working_bytes().midpoint(self.threshold()).max(self.needed_bytes());
         self.last_free_bytes().saturating_sub(kept) / 2
+    }
+
+    /// A flush or a compaction can take the working space at any time.
+    pub(in crate::embedded) fn is_nearly_full(&self) -> bool {
+        self.last_free_bytes() < self.threshold().saturating_add(self.working_bytes().max(NEARLY_FULL_BYTES))
     }
 
     /// With fewer free bytes, the store is full.

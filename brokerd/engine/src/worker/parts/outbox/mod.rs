@@ -111,6 +111,19 @@ impl Outbox {
         tickets
     }
 
+    /// The waiting messages that are only in memory, although nobody would send them again.
+    pub(crate) fn take_unrepeatable(&mut self) -> VecDeque<OutboxRow> {
+        let is_wanted = |row: &OutboxRow| {
+            row.batch.is_none()
+                && matches!(row.receivers, Receivers::All { .. })
+                && mqtt::internal::is_unrepeatable(&row.message)
+        };
+        let (taken, rest): (VecDeque<_>, _) = std::mem::take(&mut self.waiting).into_iter().partition(is_wanted);
+        self.waiting = rest;
+        self.bytes -= taken.iter().map(|row| row.message.heap_size()).sum::<usize>();
+        taken
+    }
+
     pub(crate) const fn has_parked(&self) -> bool {
         !self.parked.is_empty()
     }

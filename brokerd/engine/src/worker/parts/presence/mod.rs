@@ -4,6 +4,7 @@
 pub(crate) mod order;
 pub(crate) mod scope;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use brokerd_base::metrics::Counters;
@@ -70,12 +71,23 @@ pub(crate) struct PresenceEvents {
     order: EventOrder,
     /// The connections that restored sessions had. Their last events wait for the end of the start or import.
     interrupted: InterruptedClients,
+    /// The sessions that had a connection at the last crash, until their event. Their records still say so.
+    pub(crate) unreported: BTreeSet<store::Sid>,
 }
 
 impl PresenceEvents {
     pub(crate) fn new(node: Arc<str>) -> Self {
-        let (order, interrupted) = <_>::default();
-        Self { node, is_on: false, size_with_scope: None, is_discarding: false, last_number: 0, order, interrupted }
+        let (order, interrupted, unreported) = <_>::default();
+        Self {
+            node,
+            is_on: false,
+            size_with_scope: None,
+            is_discarding: false,
+            last_number: 0,
+            order,
+            interrupted,
+            unreported,
+        }
     }
 
     pub(crate) const fn is_on(&self) -> bool {

@@ -1,0 +1,57 @@
+//! The wills, events and their outputs that a stopping node has not delivered. Their receivers may be stopping too.
+
+use std::sync::Arc;
+
+use brokerd_base::internal::TicketKind;
+use brokerd_base::registry::{is_delayed, is_from_outbox, is_sent_once};
+use brokerd_base::router::Outbound;
+use mqtt::Qos;
+use mqtt::message::SharedMessage;
+
+use super::Cluster;
+use crate::members::core::Core;
+use crate::members::peer::Peer;
+use crate::members::sealed::is_needed_for_replay;
+
+/// Whether neither a publisher nor a row would repeat a message.
+pub(super) fn ends_with_process(outbound: &Outbound) -> bool {
+    let Outbound { message, ticket, .. } = outbound;
+    let has_row = ticket.is_some() && (is_delayed(message.id) || is_from_outbox(message.id));
+    let is_accepted = matches!(TicketKind::of(*ticket), TicketKind::Accepted) || is_sent_once(message.id);
+    message.qos != Qos::AtMostOnce && is_accepted && !has_row
+}
+
+/// With a shared store, only a peer that still runs keeps its sessions.
+pub(super) fn may_keep_sessions(core: &Core, peer: &Peer) -> bool {
+    core.is_partitioned_from(peer) || core.hot.peers_with_unknown_routes().contains(peer.slot)
+}
+
+/// With replicas: each message with the name and the generation of its receiver.
+#[must_use]
+pub fn undelivered_to_members(cluster: &Cluster) -> Vec<(Arc<str>, u64, Outbound)> {
+    let core = &cluster.shared.core;
+    let mut messages = Vec::new();
+    for peer in core.all_peers().into_iter().chain(core.retired_peers()).filter(|_| core.is_replicated()) {
+        let generation = peer.status.lock().generation;
+        let queued = core.messages_for(&peer).into_iter().filter(ends_with_process);
+        messages.extend(queued.map(|outbound| (peer.name.clone(), generation, outbound)));
+    }
+    messages
+}
+
+/// With a shared store: the messages for sessions whose next owner is unknown.
+#[must_use]
+pub fn undelivered_to_orphans(cluster: &Cluster) -> Vec<SharedMessage> {
+    let core = &cluster.shared.core;
+    let mut messages = Vec::new();
+    for peer in core.all_peers().iter().filter(|peer| core.parts.sessions_move && !may_keep_sessions(core, peer)) {
+        // A failed peer is sent all messages.
+        let has_routes = peer.remote.lock().applied().is_some();
+        let is_needed = |one: &Outbound| !has_routes || is_needed_for_replay(&core.parts.index, peer.slot, one);
+        let queued = core.messages_for(peer).into_iter().filter(ends_with_process).filter(is_needed);
+        messages.extend(queued.map(|outbound| outbound.message));
+    }
+    messages.sort_by_key(|message| message.id);
+    messages.dedup_by_key(|message| message.id);
+    messages
+}
