@@ -92,22 +92,27 @@ async fn assert_recovery(node: &Node) {
 async fn publishers_stay_connected_at_the_moment_at_which_the_disk_fills() {
     let Some(volume) = Volume::mount() else { return };
     let node = Node::start(volume.options().set("persistence.disk.reserve", "16MiB").set("node.workers", "1")).await;
-    let mut cameras = tokio::task::JoinSet::new();
+    let mut viewer = viewer(&node, 0).await;
+    viewer.subscribe("pictures", 1).await;
+    viewer.disconnect().await;
+    let mut cameras = Vec::new();
     for number in 0..VIEWERS {
-        let topic = format!("pictures/{number}");
-        let mut viewer = viewer(&node, number).await;
-        viewer.subscribe(&topic, 1).await;
-        viewer.disconnect().await;
-        let mut camera = Raw::connect(node.mqtt(), &Connect::v5(&topic)).await;
-        cameras.spawn(async move {
-            loop {
-                if let code @ 1.. = camera.try_publish(&topic, &vec![0; PICTURE_BYTES]).await {
-                    return code;
-                }
-            }
-        });
+        cameras.push(Raw::connect(node.mqtt(), &Connect::v5(&format!("camera{number}"))).await);
     }
-    assert_eq!(cameras.join_all().await, [0x97; VIEWERS]);
+    // Only a message that arrives during the first commit meets that moment.
+    for _ in 0..30 {
+        assert_eq!(cameras[0].try_publish("pictures", b"x").await, 0);
+        fill_disk(&volume.path, 15 << 20);
+        let mut publishers = tokio::task::JoinSet::new();
+        for mut camera in cameras {
+            publishers.spawn(async move {
+                while camera.try_publish("pictures", b"x").await != 0x97 {}
+                camera
+            });
+        }
+        cameras = tokio::time::timeout(MAX_WAIT, publishers.join_all()).await.unwrap();
+        std::fs::remove_file(volume.path.join("filler")).unwrap();
+    }
 }
 
 #[tokio::test]

@@ -127,7 +127,14 @@ impl Shard {
         if !is_v5 {
             self.close(session.slot, Closing::Server(reason));
         }
-        self.ack_publish(session, token, reason);
+        let Some(token) = token.filter(|_| self.sessions.get(session).is_some()) else { return };
+        self.step_session(session.slot, |session, _, _, out| {
+            let pubrecs = out.tally.acks_sent[AckKind::PubRec as usize];
+            session.routed(token.0, reason, out);
+            // A refusing PUBACK promises nothing. If it waited for a commit, a full disk would close the connection.
+            out.promises &= out.tally.acks_sent[AckKind::PubRec as usize] != pubrecs;
+        });
+        self.resume_reading(session.slot);
     }
 
     pub(super) fn record_confirmations(&mut self, tickets: impl IntoIterator<Item = (Ticket, Outcome)>) {
