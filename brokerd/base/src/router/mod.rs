@@ -231,6 +231,10 @@ pub trait Forward: Send + Sync {
     fn copied_until(&self) -> Option<tokio::time::Instant> {
         None
     }
+    /// Takes the duplicate of a will or last event. If the first sender has failed, it goes to the groups that it names,
+    /// and to that sender's sessions in a shared store.
+    #[doc(hidden)]
+    fn repeat_if_interrupted(&self, _: Outbound) {}
     /// Whether a will or last event has come from a process that has failed since.
     #[doc(hidden)]
     fn is_from_failed_peer(&self, _: mqtt::MessageId) -> bool {

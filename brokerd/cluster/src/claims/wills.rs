@@ -328,6 +328,9 @@ impl Wills {
 
     /// Takes the will that `next` would replace, if an earlier start of its owner has left it. No other node sends it.
     pub(super) fn take_of_earlier_start(&mut self, owner: &str, instance: u64, next: &LastWill) -> Option<LastWill> {
+        if next.due_in.is_some() {
+            return None; // it has no connection, so the owner has restored the session with that will
+        }
         let id = &next.client_id;
         let is_due = |will: &LastWill, of: u64| of != instance && will.epoch < next.epoch && will.delay().is_zero();
         let held = self.by_owner.get(owner).and_then(|wills| wills.get(id));

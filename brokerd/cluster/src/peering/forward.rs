@@ -204,9 +204,12 @@ impl Forward for Core {
         *self.own_copies.copied_until.lock()
     }
 
+    fn repeat_if_interrupted(&self, outbound: Outbound) {
+        orphans::repeat_if_interrupted(self, outbound);
+    }
+
     fn is_from_failed_peer(&self, id: mqtt::MessageId) -> bool {
-        let Some((name, generation)) = self.will_senders.lock().get(id) else { return false };
-        self.peer(&name).is_none_or(|peer| !peer.is_linked() || peer.status.lock().generation != generation)
+        orphans::failed_sender(self, id).is_some()
     }
 
     fn withdrawn_groups(&self, topic: &str) -> Vec<Arc<str>> {

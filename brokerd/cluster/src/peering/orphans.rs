@@ -53,6 +53,22 @@ pub(super) async fn serve_moved_sessions(core: &Core) {
     }
 }
 
+/// The node from which a will or last event has come, if that process has failed since.
+pub(super) fn failed_sender(core: &Core, id: mqtt::MessageId) -> Option<Arc<str>> {
+    let (name, generation) = core.will_senders.lock().get(id)?;
+    let is_running = |peer: Arc<Peer>| peer.is_linked() && peer.status.lock().generation == generation;
+    (!core.peer(&name).is_some_and(is_running)).then_some(name)
+}
+
+/// See [`brokerd_base::router::Forward::repeat_if_interrupted`].
+pub(super) fn repeat_if_interrupted(core: &Core, outbound: Outbound) {
+    match failed_sender(core, outbound.message.id).filter(|_| outbound.message.qos != mqtt::Qos::AtMostOnce) {
+        Some(sender) if core.parts.sessions_move => core.hold_orphans(&sender, vec![outbound]),
+        Some(_) => core.settle_frame(vec![outbound]),
+        None => {}
+    }
+}
+
 fn next_frame(left: &mut Peekable<impl Iterator<Item = Outbound>>) -> Vec<Outbound> {
     let (mut frame, mut bytes) = (Vec::new(), 0);
     while frame.len() < FRAME_MESSAGES

@@ -163,5 +163,8 @@ fn is_duplicate(core: &Core, message: &mqtt::Message, sent: &proto::peer::Messag
     let claims = if is_whole { core.handlers.read().claims.upgrade() } else { None };
     let Some(claims) = claims.filter(|claims| !claims.is_first_copy(message.id)) else { return false };
     claims.local_sessions().filter(|_| core.is_replicated()).inspect(|owners| owners.repeated(message));
+    if let Some(outbound) = inbound::decode_kept(sent, core.time()) {
+        super::orphans::repeat_if_interrupted(core, outbound);
+    }
     true
 }

@@ -587,8 +587,9 @@ async fn jobs_of_a_clean_member_outlive_a_stop_while_both_disks_are_full() {
             member.expect_publish().await;
         }
         fill_disk(&first.path, 4 << 20);
-        fill_disk(&second.path, 4 << 20);
+        fill_disk(&second.path, 3 << 20);
         camera.publish_retained("the stores check after every write", b"x", 1).await;
+        viewer(receiving, 1).await.subscribe("notices/the/full/disk", 1).await;
         if leaves_before_stop {
             member.send(tests::packet::DISCONNECT).await;
             while member.next_packet().await.is_some() {}

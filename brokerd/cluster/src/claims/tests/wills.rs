@@ -223,7 +223,8 @@ async fn quick_restart_sends_lost_wills() {
     sim.add("a", Duration::ZERO);
     // This session was on disk. It is back, and its own node sends the will.
     let kept = &ids()[0];
-    sim.replicate_will("a", last_will(kept, Epoch(wall_micros()), 0)).await;
+    let restored = LastWill { due_in: Some(Duration::ZERO), ..last_will(kept, Epoch(wall_micros()), 0) };
+    sim.replicate_will("a", restored).await;
     sim.nodes["a"].claims.on_view(NAMES.map(str::to_owned).to_vec());
     sim.settle().await;
     assert_eq!(sim.sent_wills(), ids()[1..]);

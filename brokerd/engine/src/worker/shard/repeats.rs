@@ -3,14 +3,16 @@
 
 use std::sync::Arc;
 
-use brokerd_base::router::{GroupDelivery, Matches, Outbound, Subscriber};
+use brokerd_access::auth::{CacheView, Identity, RecheckVerdict};
+use brokerd_base::router::{GroupDelivery, Matches, Outbound, Subscriber, publisher_key};
 use mqtt::message::SharedMessage;
 use mqtt::{Message, MessageId, Qos};
 use store::internal::QueuedIds;
 
 use crate::worker::parts::outbox::{OutboxRow, Receivers};
+use crate::worker::parts::rule_runner::Sender;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, pipeline};
 
 /// Takes a will or last event that this node has held for a failed node, which may have sent it to some nodes only.
 /// Returns whether this node has received it. The message then goes to the other nodes, which drop duplicates.
@@ -33,13 +35,28 @@ pub(super) fn complete_broadcast(shard: &mut Shard, message: &Message, key: u64)
     is_replicated || is_interrupted
 }
 
+/// Like [`complete_broadcast`], for a will. Its outputs may not have left its node either.
+pub(super) fn complete_will(shard: &mut Shard, client_id: &str, identity: &Identity, will: &Message) -> bool {
+    // A will also counts as seen if this node has denied it.
+    let verdict = shard.authorizer.recheck_publication(client_id, identity, will, CacheView::default());
+    let is_allowed = matches!(verdict, RecheckVerdict::Allow | RecheckVerdict::Ask(_));
+    if !is_allowed || !complete_broadcast(shard, will, publisher_key(client_id)) {
+        return false;
+    }
+    if let Some(mut ruled) = shard.run_rules(will, will.topic(), Sender::Offline(client_id, identity)) {
+        pipeline::mark_outputs_unrepeatable(&mut ruled);
+        pipeline::route_only_outputs(shard, *ruled, None);
+    }
+    true
+}
+
 fn repeat_for_peers(shard: &mut Shard, message: &SharedMessage) {
     let mut matches = Matches::default();
     shard.shared.index.matches(message.topic(), &mut matches);
     let peers = matches.remote.intersection(shard.turn.up.union(shard.turn.down)).union(shard.turn.flood);
-    for peer in peers.iter() {
-        shard.turn.push_to_peer(peer, Outbound { message: message.clone(), ticket: None, share: None, retained_at: 0 });
-    }
+    let outbound = Outbound { message: message.clone(), ticket: None, share: None, retained_at: 0 };
+    peers.iter().for_each(|peer| shard.turn.push_to_peer(peer, outbound.clone()));
+    shard.shared.forward.repeat_if_interrupted(outbound);
     shard.flush_soon();
 }
 

@@ -21,6 +21,8 @@ use crate::worker::shard::{Shard, outbox, repeats, submit};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_DELETIONS_PER_TURN: usize = 1_024;
+/// The commit of the record takes a block of the disk anyway. Unlike a record, the outbox causes no duplicates.
+const SMALL_ROW_BYTES: usize = 4_096;
 
 /// Whether a peer holds the will of such a session.
 pub(super) fn has_holder(shard: &Shard, is_stored: bool) -> bool {
@@ -34,7 +36,8 @@ pub(super) fn keep_in_record(shard: &mut Shard, slot: Slot, will: &DueWill) -> b
     // The outbox would give it a new id, which the queues would not recognize.
     let is_repeat =
         || repeats::queued_ids(shard).is_some_and(|it| it.is_in_any_session(id) || !it.groups_with(id).is_empty());
-    let lacks_row = || !shard.is_stopping && !outbox::has_space_for_rows(shard, will.message.heap_size());
+    let bytes = will.message.heap_size();
+    let lacks_row = || bytes > SMALL_ROW_BYTES && !shard.is_stopping && !outbox::has_space_for_rows(shard, bytes);
     let is_needed = will.is_stored && (!shard.turn.service.is_replicated() || lacks_row() || is_repeat());
     let Some(session) = shard.sessions.handle(slot).filter(|_| is_needed) else { return false };
     shard.sources.records.insert(id, session);

@@ -9,7 +9,7 @@ use brokerd_base::internal::is_will_or_last_event;
 use brokerd_base::registry::{
     ClientEvent, Epoch, LastWill, Service, delayed_id, is_will, last_event_key, stored_will_id, will_id,
 };
-use brokerd_base::router::{OnDelivered, publisher_key};
+use brokerd_base::router::OnDelivered;
 use brokerd_base::time::wall_millis;
 use counters::internal::Counter;
 use mqtt::message::SharedMessage;
@@ -24,7 +24,6 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
 use crate::worker::parts::presence;
 use crate::worker::parts::presence::{InterruptedClients, RECONNECT_GRACE_SECS};
-use crate::worker::parts::rule_runner::Sender;
 use crate::worker::parts::sent_wills::{DueWill, with_client};
 use crate::worker::parts::sources::PublishedWill;
 use crate::worker::sessions::entry::Entry;
@@ -155,7 +154,11 @@ impl Shard {
             id
         };
         // A previous owner of the store may have sent the will only to some nodes.
-        if !self.is_published_elsewhere(message.id) || is_stored && is_replicated {
+        if self.is_published_elsewhere(message.id) && !(is_stored && is_replicated) {
+            if is_stored {
+                repeats::complete_will(self, &client_id, &identity, &message);
+            }
+        } else {
             if route_will(self, id, DueWill { client_id: client_id.clone(), identity, epoch, message, is_stored }) {
                 self.wills.record_sent(id, &client_id);
                 self.sources.wills.insert(id, PublishedWill { client_id: Some(client_id), pending_row: None });
@@ -320,7 +323,7 @@ impl Shard {
         message.id = will_id(&client_id, last.epoch);
         let owner = Identity::of_stored_owner(last.user.as_deref(), last.ip);
         let identity = self.authorizer.policy().detach_login(&owner, &mut message);
-        if !repeats::complete_broadcast(self, &message, publisher_key(&client_id)) {
+        if !repeats::complete_will(self, &client_id, &identity, &message) {
             self.send_will(DueWill {
                 client_id: client_id.clone(),
                 identity,
@@ -328,12 +331,6 @@ impl Shard {
                 message,
                 is_stored: false,
             });
-        } else if let Some(mut ruled) =
-            self.run_rules(&message, message.topic(), Sender::Offline(&client_id, &identity))
-        {
-            // The will has arrived here, but its outputs may not have left its node.
-            pipeline::mark_outputs_unrepeatable(&mut ruled);
-            pipeline::route_only_outputs(self, *ruled, None);
         }
         self.wills.add_waiter(&client_id, &Arc::new(done));
     }
