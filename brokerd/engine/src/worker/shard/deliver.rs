@@ -179,6 +179,7 @@ impl Shard {
         self.deliver_untraced(message, subscribers, from, check);
     }
 
+    #[inline(always)]
     fn deliver_untraced(
         &mut self,
         message: &SharedMessage,
@@ -186,8 +187,19 @@ impl Shard {
         from: Option<Slot>,
         check: bool,
     ) {
-        let lacking = repeats::queued_ids(self).and_then(|_| repeats::lacking(self, message.id, subscribers));
-        let subscribers = lacking.as_deref().unwrap_or(subscribers);
+        if repeats::queued_ids(self).is_some() {
+            return deliver_unless_queued(self, message, subscribers, from, check);
+        }
+        self.deliver_to_each(message, subscribers, from, check);
+    }
+
+    fn deliver_to_each(
+        &mut self,
+        message: &SharedMessage,
+        subscribers: &[Subscriber],
+        from: Option<Slot>,
+        check: bool,
+    ) {
         let mut delivery = Delivery {
             message: message.clone(),
             qos: message.qos,
@@ -434,6 +446,19 @@ impl Shard {
         matches.local.sort_unstable_by_key(|one| (one.session, one.serial));
         matches.local
     }
+}
+
+#[cold]
+#[inline(never)]
+fn deliver_unless_queued(
+    shard: &mut Shard,
+    message: &SharedMessage,
+    subscribers: &[Subscriber],
+    from: Option<Slot>,
+    check: bool,
+) {
+    let lacking = repeats::lacking(shard, message.id, subscribers);
+    shard.deliver_to_each(message, lacking.as_deref().unwrap_or(subscribers), from, check);
 }
 
 /// Merges a session's matching subscriptions into one delivery, with the highest QoS and every identifier

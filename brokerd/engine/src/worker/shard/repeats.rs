@@ -76,8 +76,6 @@ pub(super) fn queued_ids(shard: &Shard) -> Option<&QueuedIds> {
 }
 
 /// The subscribers whose loaded queues lacked a message. `None` stands for all of them.
-#[cold]
-#[inline(never)]
 pub(super) fn lacking(shard: &Shard, id: MessageId, subscribers: &[Subscriber]) -> Option<Vec<Subscriber>> {
     let queued = queued_ids(shard).filter(|queued| queued.is_in_any_session(id))?;
     let lacks = |one: &&Subscriber| {
