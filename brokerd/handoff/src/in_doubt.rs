@@ -8,6 +8,7 @@ use brokerd_base::router::{Outbound, Outcome, Share, Ticket};
 use brokerd_base::time::Reading;
 use counters::internal::Counter;
 use store::{Groups, Missed, Note, Op, StoreError};
+use tokio::task::JoinSet;
 
 use super::node::Handoff;
 use super::view::View;
@@ -117,21 +118,28 @@ pub async fn persist_unstored(handoff: &Handoff, messages: Vec<(Arc<str>, u64, O
             messages.push(one.clone());
         }
     }
+    // The store never refuses a note, and so could run out of its working space.
+    let mut space = Some(store.space_for_due_messages());
+    // No page waits for an earlier one, because the replica may be silent.
+    let mut writes = JoinSet::new();
     for page in messages.chunks(NOTES_PER_WRITE) {
-        // The store never refuses a note, and so could run out of its working space.
         let bytes: usize = page.iter().map(|one| one.replayed.message.heap_size()).sum();
-        let result = if bytes as u64 <= store.space_for_due_messages() {
-            // The replay also reaches the sessions of this store, whose queues may have the messages.
-            let expects_repeats = Op::PutNote(Box::new(store::internal::OVERFLOW_NOTE));
-            store.write(page.iter().map(|one| one.to_note(clock)).chain([expects_repeats]).collect()).await
-        } else {
-            Err(StoreError::Full)
-        };
-        if let Some(error) = result.err().filter(|error| !error.only_lacks_replica()) {
-            return Err(error);
+        space = space.and_then(|space| space.checked_sub(bytes as u64));
+        if space.is_none() {
+            break;
         }
+        // The replay also reaches the sessions of this store, whose queues may have the messages.
+        let expects_repeats = Op::PutNote(Box::new(store::internal::OVERFLOW_NOTE));
+        let ops = page.iter().map(|one| one.to_note(clock)).chain([expects_repeats]).collect();
+        let store = store.clone();
+        writes.spawn(async move { store.write(ops).await });
     }
-    Ok(())
+    let mut errors = writes.join_all().await.into_iter().filter_map(Result::err);
+    match errors.find(|error| !error.only_lacks_replica()) {
+        Some(error) => Err(error),
+        None if space.is_none() => Err(StoreError::Full),
+        None => Ok(()),
+    }
 }
 
 impl Handoff {

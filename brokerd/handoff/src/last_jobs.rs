@@ -1,6 +1,6 @@
-//! The jobs that a node stores while it stops. Those of clean sessions were acknowledged long before, so even a complete
-//! replica may lack them. A majority that learns of this imports no such replica. Otherwise the returning node keeps
-//! these jobs when it deletes the rest of its store.
+//! The jobs, wills and events that a node stores while it stops. No publisher waits for them, so even a complete replica
+//! may lack them. A majority that learns of this imports no such replica. Otherwise the returning node keeps these
+//! messages when it deletes the rest of its store.
 
 use std::sync::Arc;
 
@@ -15,8 +15,13 @@ const fn is_job(note: &Note) -> bool {
     matches!(note, Note::Outbox(row) if row.group.is_some())
 }
 
+/// See [`super::in_doubt::persist_unstored`].
+const fn is_for_peer(note: &Note) -> bool {
+    matches!(note, Note::Missed(missed) if missed.node.is_some())
+}
+
 /// Waits briefly until the replica has the last jobs, or records that it has not. Call this after the workers have ended.
-/// `has_placeholder` says that they have stored jobs outside of the outbox.
+/// `has_placeholder` says that they have stored jobs outside of the outbox, or wills in it.
 pub async fn replicate_last_jobs(handoff: &Arc<Handoff>, has_placeholder: bool) {
     {
         let state = handoff.state.lock();
@@ -24,7 +29,7 @@ pub async fn replicate_last_jobs(handoff: &Arc<Handoff>, has_placeholder: bool) 
             return;
         }
     }
-    if !has_placeholder && !may_have_jobs_in_outbox(handoff).await {
+    if !has_placeholder && !may_have_last_notes(handoff).await {
         return;
     }
     let written = timeout(timeouts::LAST_JOBS_TIMEOUT, handoff.parts.store.write(Vec::new())).await;
@@ -38,15 +43,19 @@ pub async fn replicate_last_jobs(handoff: &Arc<Handoff>, has_placeholder: bool) 
     }
     // A hanging disk must not hold up the stop.
     if timeout(timeouts::LAST_JOBS_TIMEOUT, handoff.save()).await == Ok(true) {
-        tracing::warn!("the replica may lack messages of shared groups: start this node again, and keep its data");
+        tracing::warn!(
+            "the replica may lack messages of shared groups, or wills: start this node again, and keep its data"
+        );
     } else {
-        tracing::error!("the replica may lack messages of shared groups, and the disk has not recorded that: check it");
+        tracing::error!(
+            "the replica may lack messages of shared groups or wills, and the disk has not recorded that: check it"
+        );
     }
 }
 
-async fn may_have_jobs_in_outbox(handoff: &Handoff) -> bool {
+async fn may_have_last_notes(handoff: &Handoff) -> bool {
     match timeout(timeouts::LAST_JOBS_TIMEOUT, handoff.parts.store.notes()).await {
-        Ok(Ok(notes)) => notes.iter().any(is_job),
+        Ok(Ok(notes)) => notes.iter().any(|note| is_job(note) || is_for_peer(note)),
         _ => true,
     }
 }
@@ -57,9 +66,10 @@ const fn is_write_a_proof(role: Role, is_replica_suspended: bool) -> bool {
     matches!(role, Role::Member | Role::Unreplicated) && !is_replica_suspended
 }
 
-/// Takes the moving jobs off a list of items to delete.
+/// Takes the last messages off a list of items to delete.
 pub(super) fn exclude_from(outdated: &mut StoreContents) {
-    outdated.notes.retain(|note| !is_job(note));
+    let is_will = |note: &Note| matches!(note, Note::Outbox(row) if mqtt::internal::is_unrepeatable(&row.message));
+    outdated.notes.retain(|note| !is_job(note) && !is_for_peer(note) && !is_will(note));
     for page in &mut outdated.sessions {
         page.retain(|head| !head.record.as_ref().is_some_and(SessionRecord::is_placeholder));
     }

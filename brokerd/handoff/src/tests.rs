@@ -472,3 +472,21 @@ async fn stop_records_last_jobs_only_if_it_has_some_that_no_replica_gets() {
         assert_eq!(handoff.state.lock().saved.has_unreplicated_jobs, is_recorded, "{role:?}");
     }
 }
+
+#[tokio::test]
+async fn superseded_store_keeps_the_last_wills_that_its_replica_lacks() {
+    let directory = tempfile::tempdir().unwrap();
+    let handoff = idle_node(directory.path()).await;
+    handoff.update(|state| {
+        state.role = Role::Fenced;
+        state.saved.view = Some(view());
+    });
+    let message = Arc::new(mqtt::Message::new("t", &[], b"will"));
+    let will = brokerd_base::router::Outbound { message, ticket: None, share: None, retained_at: 0 };
+    internal::persist_unstored(&handoff, vec![("peer".into(), 1, will)]).await.unwrap();
+    internal::replicate_last_jobs(&handoff, false).await;
+    handoff.update(|state| state.role = Role::Joining);
+    handoff.clear_local_store(&view()).await.unwrap();
+    let notes = handoff.parts.store.notes().await.unwrap();
+    assert!(notes.iter().any(|note| matches!(note, store::Note::Missed(_))), "{notes:?}");
+}

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use brokerd_base::router::Outbound;
 use brokerd_cluster::Cluster;
-use brokerd_cluster::internal::{copy_own_messages, watch_overflow};
+use brokerd_cluster::internal::{copy_own_messages, undelivered_to_members, unstored_messages, watch_overflow};
 use brokerd_handoff::Handoff;
 use brokerd_handoff::internal::persist_unstored;
 use mqtt::MessageId;
@@ -35,6 +35,13 @@ pub(super) fn connect(cluster: &Cluster, store: &Arc<Store>) {
 pub(super) struct PersistedCopies(Mutex<BTreeSet<(Arc<str>, u64, MessageId)>>);
 
 impl PersistedCopies {
+    /// A full peer may have refused the wills that this stop has caused. A stopping peer takes none.
+    pub(super) async fn persist_undelivered(&self, cluster: &Cluster, handoff: &Handoff) {
+        let mut messages = undelivered_to_members(cluster);
+        messages.append(&mut unstored_messages(cluster));
+        self.persist_new(messages, handoff).await;
+    }
+
     pub(super) async fn persist_new(&self, mut messages: Vec<(Arc<str>, u64, Outbound)>, handoff: &Handoff) {
         messages
             .retain(|(peer, generation, one)| !self.0.lock().contains(&(peer.clone(), *generation, one.message.id)));

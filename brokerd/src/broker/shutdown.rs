@@ -6,7 +6,7 @@ use brokerd_base::registry::ClusterRegistry;
 use brokerd_cluster::Cluster;
 use brokerd_cluster::internal::{
     await_backlogs, await_forgotten_copies, await_log_readers, down_peer_with_queue, hand_over_wills,
-    keep_jobs_in_queues, let_full_nodes_stop_first, peer_with_backlog, undelivered_to_members, unstored_messages,
+    keep_jobs_in_queues, let_full_nodes_stop_first, peer_with_backlog, unstored_messages,
 };
 use brokerd_engine::internal::{delete_published_wills, has_saved_jobs};
 use brokerd_handoff::internal::replicate_last_jobs;
@@ -86,8 +86,9 @@ impl Broker {
         let deadline = Instant::now() + STOP_DEADLINE;
         if timeout_at(deadline, phases).await.is_err() || timeout_at(deadline, self.admin.stop()).await.is_err() {
             tracing::warn!("not all tasks ended within {} s: stopping anyway", STOP_DEADLINE.as_secs());
-            if let Some((handoff, _)) = &self.handoff {
+            if let (Some(cluster), Some((handoff, _))) = (&self.cluster, &self.handoff) {
                 // A silent replica may have caused the delay.
+                self.persisted_copies.persist_undelivered(cluster, handoff).await;
                 replicate_last_jobs(handoff, has_saved_jobs(&self.workers)).await;
             }
         }
@@ -122,10 +123,7 @@ impl Broker {
     async fn stop_cluster(&self, cluster: &Cluster, has_no_sessions: bool) {
         if let Some((handoff, _)) = &self.handoff {
             cluster.drain().await;
-            // A full peer may have refused the wills that this stop has caused. A stopping peer takes none.
-            let mut messages = undelivered_to_members(cluster);
-            messages.append(&mut unstored_messages(cluster));
-            self.persisted_copies.persist_new(messages, handoff).await;
+            self.persisted_copies.persist_undelivered(cluster, handoff).await;
         }
         let has_messages = has_saved_jobs(&self.workers)
             || down_peer_with_queue(cluster).is_some()

@@ -80,17 +80,26 @@ fn next_frame(left: &mut Peekable<impl Iterator<Item = Outbound>>) -> Vec<Outbou
     frame
 }
 
-/// Marks the end of a rematch when dropped.
-struct RematchGuard<'a>(&'a Core, &'a Arc<str>);
+/// Holds the unconfirmed messages again when it is dropped, because a stop may cancel the rematch.
+struct Rematch<'a> {
+    core: &'a Core,
+    node: &'a Arc<str>,
+    since: Instant,
+    frame: Vec<Outbound>,
+    left: Peekable<std::vec::IntoIter<Outbound>>,
+}
 
-impl Drop for RematchGuard<'_> {
+impl Drop for Rematch<'_> {
     fn drop(&mut self) {
-        let mut orphans = self.0.orphans.lock();
-        if let Some(held) = orphans.get_mut(self.1) {
-            held.in_progress = 0;
-            if held.messages.is_empty() {
-                orphans.remove(self.1);
-            }
+        let mut orphans = self.core.orphans.lock();
+        let held = orphans.entry(self.node.clone()).or_default();
+        held.in_progress = 0;
+        if !self.frame.is_empty() {
+            held.since = self.since;
+            held.messages.splice(..0, self.frame.drain(..).chain(&mut self.left));
+        }
+        if held.messages.is_empty() {
+            orphans.remove(self.node);
         }
     }
 }
@@ -178,29 +187,26 @@ impl Core {
         if held.is_none() && returned.is_none() {
             return;
         }
-        let _under_way = RematchGuard(self, node);
         let (since, messages) = held.unwrap_or_else(|| (Instant::now(), Vec::new()));
-        let mut left = messages.into_iter().peekable();
-        while left.peek().is_some() {
+        let left = messages.into_iter().peekable();
+        let mut rematch = Rematch { core: self, node, since, frame: Vec::new(), left };
+        while rematch.left.peek().is_some() {
             // A node that has taken over sessions may have failed too. Its sessions will move on or return.
             if let Some(other) = self.other_failed_peer(node) {
-                return self.hold_orphans(&other, left.collect());
+                return self.hold_orphans(&other, rematch.left.by_ref().collect());
             }
-            let frame = next_frame(&mut left);
+            rematch.frame = next_frame(&mut rematch.left);
             // No link can ever carry this message to other nodes. Later messages must not wait for it.
             let has_others =
                 !self.hot.failing_over_peers().iter().fold(self.hot.up_peers(), PeerSet::without).is_empty();
-            let is_too_long = has_others && frame.iter().any(|outbound| outbound.message.heap_size() > MAX_BODY);
-            if self.rematch_frame(&frame).await {
-                self.settle_frame(frame);
+            let is_too_long =
+                has_others && rematch.frame.iter().any(|outbound| outbound.message.heap_size() > MAX_BODY);
+            if self.rematch_frame(&rematch.frame).await {
+                self.settle_frame(std::mem::take(&mut rematch.frame));
             } else if since.elapsed() < self.parts.settings.route_grace && !is_too_long {
-                let mut orphans = self.orphans.lock();
-                let held = orphans.entry(node.clone()).or_default();
-                let later = std::mem::take(&mut held.messages);
-                (held.since, held.messages) = (since, frame.into_iter().chain(left).chain(later).collect());
                 return;
             } else {
-                self.refuse_messages(frame);
+                self.refuse_messages(std::mem::take(&mut rematch.frame));
             }
         }
         if let Some(peer) = returned {

@@ -42,9 +42,18 @@ pub fn undelivered_to_members(cluster: &Cluster) -> Vec<(Arc<str>, u64, Outbound
 /// With a shared store: the messages for sessions whose next owner is unknown.
 #[must_use]
 pub fn undelivered_to_orphans(cluster: &Cluster) -> Vec<SharedMessage> {
-    let core = &cluster.shared.core;
+    for_orphans(&cluster.shared.core)
+}
+
+pub(crate) fn for_orphans(core: &Core) -> Vec<SharedMessage> {
+    let peers = core.all_peers();
     let mut messages = Vec::new();
-    for peer in core.all_peers().iter().filter(|peer| core.parts.sessions_move && !may_keep_sessions(core, peer)) {
+    for (node, held) in core.orphans.lock().iter() {
+        let is_forgotten = peers.iter().all(|peer| peer.name != *node);
+        let queued = held.messages.iter().filter(|outbound| is_forgotten && ends_with_process(outbound));
+        messages.extend(queued.map(|outbound| outbound.message.clone()));
+    }
+    for peer in peers.iter().filter(|peer| core.parts.sessions_move && !may_keep_sessions(core, peer)) {
         // A failed peer is sent all messages.
         let has_routes = peer.remote.lock().applied().is_some();
         let is_needed = |one: &Outbound| !has_routes || is_needed_for_replay(&core.parts.index, peer.slot, one);

@@ -242,3 +242,21 @@ async fn restarted_disk_node_catches_up() {
     b.until("it has them", || b.mock.sequences() == [1, 2, 3]).await;
     assert_eq!(a.count("messages.dropped.peer_down"), 0);
 }
+
+#[tokio::test]
+async fn stop_finds_wills_for_a_forgotten_peer_after_a_cancelled_rematch() {
+    let a = Node::start_with("a", NodeOptions { sessions_move: true, ..NodeOptions::default() }).await;
+    let b = Node::start("b").await;
+    connect(&[&a, &b]).await;
+    let mut will = mqtt::Message::new("x", &[], b"");
+    will.qos = Qos::AtLeastOnce;
+    will.id = brokerd_base::registry::will_id("device", brokerd_base::registry::Epoch(1));
+    let forgotten = Arc::from("c");
+    a.core.hold_orphans(&forgotten, vec![Outbound { message: will.into(), ticket: None, share: None, retained_at: 0 }]);
+    tokio::select! {
+        biased;
+        () = a.core.rematch(&forgotten) => panic!("b cannot have answered"),
+        () = std::future::ready(()) => {}
+    }
+    assert_eq!(crate::start::undelivered::for_orphans(&a.core).len(), 1);
+}

@@ -23,6 +23,7 @@ use crate::worker::parts::backpressure::NodeBacklogs;
 use crate::worker::parts::client_log::rate_limit::LogLimits;
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
+use crate::worker::parts::queued_wills::QueuedWills;
 use crate::worker::parts::tenants::Tenants;
 use crate::worker::sessions::connected::ConnectedClients;
 use crate::worker::sessions::message_history::HistoryRegistry;
@@ -57,6 +58,7 @@ pub(crate) struct Shared {
     pub(crate) uncommitted_row_bytes: Arc<AtomicUsize>,
     /// See [`crate::internal::has_saved_jobs`].
     pub(crate) has_saved_jobs: Arc<AtomicBool>,
+    pub(crate) queued_wills: Arc<QueuedWills>,
     pub(crate) last_deletions: Arc<LastDeletions>,
     pub(crate) connected: Arc<ConnectedClients>,
     pub(crate) histories: Arc<HistoryRegistry>,

@@ -17,6 +17,7 @@ use crate::worker::mailbox::{Mail, WorkerMailboxes};
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
 use crate::worker::parts::groups::recordings::NodeRecordings;
+use crate::worker::parts::queued_wills::QueuedWills;
 use crate::worker::parts::tenants::Tenants;
 use crate::worker::sessions::connected::ConnectedClients;
 use crate::worker::sessions::message_history::HistoryRegistry;
@@ -57,6 +58,7 @@ pub struct Workers {
     pub(crate) is_store_shared: Arc<AtomicBool>,
     pub(crate) is_stopping: Arc<AtomicBool>,
     pub(crate) has_saved_jobs: Arc<AtomicBool>,
+    pub(crate) queued_wills: Arc<QueuedWills>,
     pub(crate) last_deletions: Arc<LastDeletions>,
     pub(crate) recordings: Arc<NodeRecordings>,
     pub(crate) traces: Arc<Traces>,
@@ -84,6 +86,7 @@ impl Workers {
             is_store_shared: Arc::default(),
             is_stopping: Arc::default(),
             has_saved_jobs: Arc::default(),
+            queued_wills: Arc::default(),
             last_deletions: Arc::default(),
             recordings: Arc::default(),
             traces: Arc::default(),

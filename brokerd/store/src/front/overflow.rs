@@ -53,7 +53,9 @@ pub fn first_unwritten_will(store: &Store) -> u64 {
     let is_down = store.queue.state() != State::Ok;
     let overflow = store.queue.overflow.lock();
     let has_backlog = overflow.by_message.last().is_some_and(|last| last.is_backlog);
-    if is_down || has_backlog || !overflow.retained.is_empty() || !overflow.delayed.is_empty() {
+    // The row of a will is a source itself. It may need the space of the sources that wait for this answer.
+    let has_delayed = overflow.delayed.keys().any(|id| id.worker != WILL);
+    if is_down || has_backlog || has_delayed || !overflow.retained.is_empty() {
         return 0;
     }
     match overflow.by_message.first() {

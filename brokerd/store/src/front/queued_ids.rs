@@ -1,6 +1,6 @@
 //! The messages in the loaded queues of a store that had an overflow. Peers and sources repeat them, although some were
 //! written. Second copies could push other messages out of a nearly full queue.
-//! docs/contributing/decisions/0072-a-will-keeps-its-source-until-it-is-safe.md
+//! docs/contributing/decisions/0073-a-will-keeps-its-source-until-it-is-safe.md
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

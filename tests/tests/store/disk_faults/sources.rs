@@ -192,3 +192,57 @@ async fn large_wills_leave_the_store_its_working_space() {
         assert!(!node.log().contains("the store failed"), "{}", node.log());
     }
 }
+
+#[tokio::test]
+async fn repeated_wills_of_a_full_node_displace_no_message_on_its_peers() {
+    let Some(volume) = Volume::mount() else { return };
+    let depth = (DEVICES + 1).to_string();
+    let mut cluster = cluster_on(&[&volume], 3, |node| node.set("persistence.queue_depth", &depth)).await;
+    wait_for_replicas(&cluster, "1").await;
+    let [full, _, healthy] = &mut cluster.nodes[..] else { unreachable!() };
+    subscribe_receivers(healthy).await;
+    let (devices, mut topics) = connect_devices(full, "device", DEVICES).await;
+    let mut local = resume(full, "local").await;
+    local.publish("status/oldest", b"x", 1).await;
+    topics.insert("status/oldest".into());
+    fill_disk_and_ballast(&volume, 2 << 20);
+    local.subscribe("status/#", 1).await;
+    local.disconnect().await;
+    abort(devices, healthy).await;
+    full.kill9();
+    // Only the repeats give the last wills to this session.
+    let mut local = resume(healthy, "local").await;
+    let mut wills = BTreeSet::new();
+    while wills.len() < DEVICES {
+        wills.insert(local.receive().await.topic);
+    }
+    assert_receivers_get_once(healthy, &topics).await;
+}
+
+#[tokio::test]
+async fn unwritten_will_outlives_the_return_of_its_client() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut cluster = cluster_on(&[&volume], 1, |node| node.set("persistence.replicas", "0")).await;
+    let node = &mut cluster.nodes[0];
+    subscribe_receivers(node).await;
+    let (mut devices, mut topics) = connect_devices(node, "device", 3 * DEVICES).await;
+    let (mut last, mut last_topic) = connect_devices(node, "returns", 1).await;
+    devices.append(&mut last);
+    topics.append(&mut last_topic);
+    fill_disk_and_ballast(&volume, 2 << 20);
+    let mut commits = resume(node, "commits").await;
+    commits.subscribe("notices/the/full/disk", 1).await;
+    abort(devices, node).await;
+    resume(node, "returns0").await.disconnect().await;
+    // This is space for a few wills only.
+    let filler = std::fs::File::options().write(true).open(volume.path.join("filler")).unwrap();
+    filler.set_len(filler.metadata().unwrap().len() - (2 << 20)).unwrap();
+    drop(filler);
+    for filter in ["a", "b", "c"] {
+        commits.subscribe(filter, 1).await;
+    }
+    node.kill9();
+    std::fs::remove_file(volume.path.join("filler")).unwrap();
+    node.restart().await;
+    assert_receivers_get_once(node, &topics).await;
+}

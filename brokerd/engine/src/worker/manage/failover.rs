@@ -11,7 +11,7 @@ use store::{Receipts, SessionHead};
 
 use crate::worker::shard::failover::to_candidate;
 use crate::worker::shard::groups::FIRST_HOP_OF_MOVE;
-use crate::worker::shard::{Shard, ended_members};
+use crate::worker::shard::{Shard, ended_members, repeats};
 use crate::worker::workers::{POLL_INTERVAL, Workers};
 
 impl Workers {
@@ -140,6 +140,7 @@ impl Workers {
         let pass = move |shard: &mut Shard| {
             shard.begin_turn();
             for (message, group, key) in messages {
+                repeats::record_job(shard, &message, &group); // the outbox gives it a new id
                 shard.redispatch(&message, &GroupDelivery { group, key, hops: FIRST_HOP_OF_MOVE, floor: 0 }, None);
             }
         };

@@ -112,7 +112,10 @@ impl Shard {
         let mut is_saved_later = false;
         match will {
             // The new owner of the session waits for this will.
-            Some(will) if !is_staying => self.send_will(will),
+            Some(will) if !is_staying => {
+                is_saved_later = sources::lacks_space_and_peers(self) && sources::keep_in_record(self, slot, &will);
+                self.send_will(will);
+            }
             Some(will) if is_over || is_crowded => {
                 sources::keep_in_row(self, &will);
                 self.send_own_will(will);
@@ -167,6 +170,7 @@ impl Shard {
             self.takeovers.end_departure(&client_id);
         }
         let is_in_shared_store = entry.sid().is_some() && self.journal.moves.is_store_shared;
+        sources::release_record(self, slot, false);
         self.unstore_session(slot);
         if is_in_shared_store {
             self.journal.moves.last_session_end = self.journal.last_batch() + 1;
@@ -244,6 +248,7 @@ impl Shard {
         }
         // A session with expiry 0 has just ended with its connection.
         self.sessions.at(slot)?;
+        sources::release_record(self, slot, true);
         if clean_start {
             self.end_session(slot, Counter::SessionDiscarded);
             return None;

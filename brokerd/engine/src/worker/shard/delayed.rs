@@ -23,6 +23,11 @@ use crate::worker::turn::ConfirmWaiter;
 /// Due messages per turn, so that many of them at once do not delay other work.
 const MAX_DUE_PER_TURN: usize = 256;
 
+/// A stopping worker cannot wait for the receivers. So it leaves due messages to the next owner of its store.
+pub(super) fn stay_in_store(shard: &Shard) -> bool {
+    shard.is_stopping && shard.shared.store.is_some()
+}
+
 impl Shard {
     /// Holds an authorized publication to `$delayed/...` until it is due. Returns the reason code for its
     /// acknowledgement.
@@ -64,6 +69,9 @@ impl Shard {
     }
 
     pub(super) fn publish_due_delayed(&mut self) {
+        if stay_in_store(self) {
+            return;
+        }
         for _ in 0..MAX_DUE_PER_TURN {
             if let Some(store) = &self.shared.store {
                 self.delayed.pause_for_store(self.turn.now, || {
@@ -107,13 +115,13 @@ impl Shard {
     }
 
     /// The stored copy stays until all receivers have the message, which counts towards the limits for as long. A crash in
-    /// between causes a duplicate, never a loss. A stopping node does not wait.
+    /// between causes a duplicate, never a loss.
     fn route_delayed(&mut self, client_id: &str, identity: &Identity, message: Message) {
         let (id, qos, size) = (message.id, message.qos, message.heap_size());
         if self.is_published_elsewhere(id) {
             return self.forget_delayed(id);
         }
-        let is_awaited = self.shared.store.is_some() && !self.is_stopping;
+        let is_awaited = self.shared.store.is_some();
         let waiting = ConfirmWaiter::Delayed { id, size };
         let ticket = |shard: &mut Self, count| is_awaited.then(|| shard.turn.add_waiter(waiting, count));
         let routed = self.publish_will_or_delayed(client_id, identity, message, ticket);

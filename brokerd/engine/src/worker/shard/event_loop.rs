@@ -126,7 +126,8 @@ impl Shard {
             return None;
         }
         let others = [self.intake.rate_limits.resume_timers.next_due(), self.backpressure.next_check_time()];
-        [self.timers.next_due(), self.delayed.next_due()].into_iter().chain(others).flatten().min()
+        let delayed = self.delayed.next_due().filter(|_| !super::delayed::stay_in_store(self));
+        [self.timers.next_due(), delayed].into_iter().chain(others).flatten().min()
     }
 
     fn run_timers(&mut self) {

@@ -185,6 +185,7 @@ impl Shard {
         handover::evict(self);
         self.refuse_rows(|_| true);
         self.outbox.clear();
+        self.shared.queued_wills.clear();
         self.reassignments.clear();
         self.outbox_receipts = OutboxReceipts::default();
         self.recovered = RecoveredState::default();

@@ -138,9 +138,7 @@ impl Shard {
         for_group: &GroupDelivery,
         done: Option<&Arc<OnDelivered>>,
     ) {
-        if for_group.hops < FIRST_HOP_OF_MOVE
-            && repeats::queued_ids(self).is_some_and(|queued| queued.groups_with(message.id).contains(&for_group.group))
-        {
+        if repeats::is_repeated_job(self, message.id, for_group) {
             return;
         }
         let Some(member) = member else { return self.redispatch(message, for_group, done) };
@@ -178,6 +176,7 @@ impl Shard {
         if is_accepted && self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room()) {
             self.push_op(store::Op::use_reserve());
         }
+        repeats::record_job(self, message, &for_group.group);
         let delivery = to_delivery(self, message, member, for_group, done);
         let before = self.tracer.is_on().then(|| BeforeDelivery::new(&self.sessions, slot, self.out.tally));
         let give = |shard: &mut Self| {

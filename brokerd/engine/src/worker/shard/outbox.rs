@@ -1,6 +1,7 @@
 //! Routes messages through the outbox, in a cluster with replicas.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use brokerd_base::registry::{Service, group_hash, is_from_outbox, is_sent_once};
@@ -16,7 +17,7 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::groups::first_hop;
 use crate::worker::shard::member_state::space_in;
 use crate::worker::shard::route::{Envelope, RoutingResult};
-use crate::worker::shard::{Shard, handover, observe, own_copies, wills};
+use crate::worker::shard::{Shard, handover, observe, own_copies, repeats, wills};
 use crate::worker::turn::ConfirmWaiter;
 
 /// How often parked messages check whether their member has moved.
@@ -45,6 +46,7 @@ pub(super) fn store_unrouted_wills(shard: &mut Shard) {
     for mut row in shard.outbox.take_unrepeatable() {
         if has_space_for_rows(shard, row.message.heap_size()) {
             row = shard.store_row(&row.message, row.receivers);
+            shard.shared.has_saved_jobs.store(true, Ordering::Release);
         }
         shard.outbox.push(row);
     }
@@ -181,9 +183,12 @@ impl Shard {
         }
         let id = message.id;
         match receivers {
-            Receivers::Peers => {
+            Receivers::Peers { key_for_groups } => {
                 wills::redeliver_to_recovered(&self.shared.mailboxes, &message);
                 self.send_to_peers(&message, None, self.turn.up, None, None, |_, _| None);
+                if let Some(key) = key_for_groups {
+                    repeats::repeat_for_groups(self, &message, key);
+                }
             }
             Receivers::All { ticket, .. } if !self.shared.cluster.is_current(id) => {
                 self.shared.mailboxes.settled(self.worker, ticket.iter().map(|it| (it.token, Outcome::Done)).collect());

@@ -1,17 +1,22 @@
 //! Repeats the wills that a crash has interrupted, and spares a queue the repeats of messages that it has.
-//! docs/contributing/decisions/0072-a-will-keeps-its-source-until-it-is-safe.md
+//! docs/contributing/decisions/0073-a-will-keeps-its-source-until-it-is-safe.md
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use brokerd_access::auth::{CacheView, Identity, RecheckVerdict};
+use brokerd_base::registry::{group_hash, is_will};
 use brokerd_base::router::{GroupDelivery, Matches, Outbound, Subscriber, publisher_key};
 use mqtt::message::SharedMessage;
 use mqtt::{Message, MessageId, Qos};
 use store::internal::QueuedIds;
 
 use crate::worker::parts::outbox::{OutboxRow, Receivers};
+use crate::worker::parts::queued_wills::WillReceiver;
 use crate::worker::parts::rule_runner::Sender;
+use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
+use crate::worker::shard::groups::FIRST_HOP_OF_MOVE;
 use crate::worker::shard::{Shard, pipeline};
 
 /// Takes a will or last event that this node has held for a failed node, which may have sent it to some nodes only.
@@ -24,12 +29,11 @@ pub(super) fn complete_broadcast(shard: &mut Shard, message: &Message, key: u64)
     let is_interrupted = message.qos != Qos::AtMostOnce && shard.shared.forward.is_from_failed_peer(message.id);
     let message = Arc::new(message.clone());
     if is_replicated {
-        shard.outbox.push(OutboxRow { message: message.clone(), receivers: Receivers::Peers, batch: None });
+        let receivers = Receivers::Peers { key_for_groups: is_interrupted.then_some(key) };
+        shard.outbox.push(OutboxRow { message, receivers, batch: None });
         shard.route_outbox();
     } else if is_interrupted {
         repeat_for_peers(shard, &message);
-    }
-    if is_interrupted {
         repeat_for_groups(shard, &message, key);
     }
     is_replicated || is_interrupted
@@ -60,12 +64,16 @@ fn repeat_for_peers(shard: &mut Shard, message: &SharedMessage) {
     shard.flush_soon();
 }
 
-/// Only the failed node knew which members it had chosen. So a group may get the message twice.
-fn repeat_for_groups(shard: &mut Shard, message: &SharedMessage, key: u64) {
+/// Only the failed node knew which members it had chosen. So a group may get the message on two nodes.
+pub(super) fn repeat_for_groups(shard: &mut Shard, message: &SharedMessage, key: u64) {
     let mut groups = Vec::new();
     shard.choose_members(message.topic(), None, Some(key), shard.turn.up.union(shard.turn.down), &mut groups);
     for chosen in groups {
-        shard.redispatch(message, &GroupDelivery { group: chosen.group, key, hops: 0, floor: 0 }, None);
+        let for_group = GroupDelivery { group: chosen.group, key, hops: 0, floor: 0 };
+        if !is_repeated_job(shard, message.id, &for_group) {
+            // The outbox would give it a new id, which the member's node would not recognize.
+            shard.choose_other_member(message, &for_group, None);
+        }
     }
 }
 
@@ -75,12 +83,63 @@ pub(super) fn queued_ids(shard: &Shard) -> Option<&QueuedIds> {
     shard.shared.store.as_deref().and_then(store::internal::queued_ids)
 }
 
-/// The subscribers whose loaded queues lacked a message. `None` stands for all of them.
-pub(super) fn lacking(shard: &Shard, id: MessageId, subscribers: &[Subscriber]) -> Option<Vec<Subscriber>> {
-    let queued = queued_ids(shard).filter(|queued| queued.is_in_any_session(id))?;
-    let lacks = |one: &&Subscriber| {
-        let sid = shard.sessions.at(Slot(one.session)).and_then(|entry| entry.sid());
-        sid.is_none_or(|sid| !queued.is_in_session(id, sid))
-    };
-    Some(subscribers.iter().filter(lacks).copied().collect())
+/// Whether [`drop_repeats`] has to see a message.
+#[inline]
+pub(super) fn may_be_repeat(shard: &Shard, id: MessageId) -> bool {
+    is_will(id) || queued_ids(shard).is_some()
+}
+
+/// The subscribers whose queues have not had a message. The caller must deliver it to them.
+pub(super) fn drop_repeats<'a>(shard: &Shard, message: &Message, all: &'a [Subscriber]) -> Cow<'a, [Subscriber]> {
+    let loaded = queued_ids(shard).filter(|queued| queued.is_in_any_session(message.id));
+    let is_will = is_repeatable_will(message);
+    if loaded.is_none() && !is_will {
+        return Cow::Borrowed(all);
+    }
+    let mut lacking = Vec::with_capacity(all.len());
+    for of_session in all.chunk_by(|one, next| one.session == next.session) {
+        let slot = Slot(of_session[0].session);
+        let Some(entry) = shard.sessions.at(slot) else { continue };
+        if loaded.zip(entry.sid()).is_some_and(|(loaded, sid)| loaded.is_in_session(message.id, sid)) {
+            continue;
+        }
+        if is_will && is_queuing(entry) {
+            let receiver = WillReceiver::Session { worker: shard.worker, session: entry.handle(slot) };
+            if shard.shared.queued_wills.contains(message.id, receiver) {
+                continue;
+            }
+            shard.shared.queued_wills.insert(message.id, receiver);
+        }
+        lacking.extend_from_slice(of_session);
+    }
+    Cow::Owned(lacking)
+}
+
+fn is_repeatable_will(message: &Message) -> bool {
+    is_will(message.id) && message.qos != Qos::AtMostOnce
+}
+
+/// A duplicate displaces nothing for a client that keeps up.
+fn is_queuing(entry: &Entry) -> bool {
+    !entry.is_departing && (entry.conn.is_none() || entry.session.has_backlog())
+}
+
+/// Whether a member on this node has had the job. A job that moves has left that member.
+#[inline]
+pub(super) fn is_repeated_job(shard: &Shard, id: MessageId, for_group: &GroupDelivery) -> bool {
+    may_be_repeat(shard, id) && for_group.hops < FIRST_HOP_OF_MOVE && has_group_had(shard, id, &for_group.group)
+}
+
+#[cold]
+fn has_group_had(shard: &Shard, id: MessageId, group: &Arc<str>) -> bool {
+    queued_ids(shard).is_some_and(|queued| queued.groups_with(id).contains(group))
+        || is_will(id) && shard.shared.queued_wills.contains(id, WillReceiver::Group(group_hash(group)))
+}
+
+/// Call this when a member or the outbox takes a job.
+#[inline]
+pub(crate) fn record_job(shard: &Shard, job: &Message, group: &str) {
+    if is_repeatable_will(job) {
+        shard.shared.queued_wills.insert(job.id, WillReceiver::Group(group_hash(group)));
+    }
 }

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use brokerd_access::auth::Identity;
-use brokerd_base::registry::{Epoch, stored_will_id};
+use brokerd_base::registry::{Epoch, stored_will_id, will_id};
 use brokerd_base::time::wall_millis;
 use mqtt::session::{Negotiated, Session, SessionSnapshot, Will};
 use mqtt::{Time, Version};
@@ -160,7 +160,11 @@ impl Shard {
     pub(super) fn restore_will(&mut self, kept: store::Delayed) {
         let (client_id, epoch) = (Arc::<str>::from(&*kept.client_id), Epoch(kept.id.sequence));
         let own = stored_will_id(&self.shared.node, epoch);
-        if self.sessions.find(&client_id).is_some() {
+        if let Some(entry) = self.sessions.by_id(&client_id) {
+            // The client has had a later connection, but that has ended with the previous process too.
+            if kept.id == own && entry.conn.is_none() && entry.history.last_connection().is_none() {
+                return self.queue_restored(store::Delayed { id: will_id(&client_id, epoch), ..kept });
+            }
             return self.push_op(Op::DropDelayed(kept.id)); // its client has reconnected
         }
         if kept.id != own {
@@ -299,6 +303,10 @@ impl Shard {
         if is_will(kept.id) {
             return self.restore_will(kept);
         }
+        self.queue_restored(kept);
+    }
+
+    fn queue_restored(&mut self, kept: store::Delayed) {
         let clock = self.shared.clock();
         let mut message = Arc::unwrap_or_clone(kept.message);
         message.expires_at = kept.expires_at.map(|at| clock.to_time(at));

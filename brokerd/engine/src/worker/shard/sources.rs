@@ -1,5 +1,5 @@
 //! Deletes the [source](crate::worker::parts::sources) of a message only when a crash would no longer lose the message.
-//! docs/contributing/decisions/0072-a-will-keeps-its-source-until-it-is-safe.md
+//! docs/contributing/decisions/0073-a-will-keeps-its-source-until-it-is-safe.md
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::worker::journal::records;
 use crate::worker::mailbox::Mail;
 use crate::worker::parts::sent_wills::DueWill;
-use crate::worker::parts::sources::{KeepUntil, Progress, Source};
+use crate::worker::parts::sources::{KeepUntil, KeptRecord, Progress, Source};
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, outbox, repeats, submit};
 
@@ -37,20 +37,54 @@ pub(super) fn keep_in_record(shard: &mut Shard, slot: Slot, will: &DueWill) -> b
     let is_repeat =
         || repeats::queued_ids(shard).is_some_and(|it| it.is_in_any_session(id) || !it.groups_with(id).is_empty());
     let bytes = will.message.heap_size();
-    let lacks_row = || bytes > SMALL_ROW_BYTES && !shard.is_stopping && !outbox::has_space_for_rows(shard, bytes);
-    let is_needed = will.is_stored && (!shard.turn.service.is_replicated() || lacks_row() || is_repeat());
-    let Some(session) = shard.sessions.handle(slot).filter(|_| is_needed) else { return false };
-    shard.sources.records.insert(id, session);
+    let Some(entry) = shard.sessions.at(slot) else { return false };
+    // The previous owner of the session may have lacked the space, and sent the will with this id.
+    let is_adopted = entry.history.last_connection().is_none();
+    let lacks_space = || !shard.is_stopping && !outbox::has_space_for_rows(shard, bytes);
+    let skips_outbox = || bytes > SMALL_ROW_BYTES && (is_adopted || lacks_space()) || is_repeat();
+    if !will.is_stored || shard.turn.service.is_replicated() && !skips_outbox() {
+        return false;
+    }
+    let row = (!shard.is_stopping && is_only_source(shard)).then(|| to_row(shard, will));
+    shard.sources.records.insert(id, KeptRecord { session: entry.handle(slot), row });
     true
+}
+
+fn is_only_source(shard: &Shard) -> bool {
+    outlast_workers(shard) && shard.shared.cluster.is_alone()
+}
+
+pub(super) fn lacks_space_and_peers(shard: &Shard) -> bool {
+    let is_full = shard.shared.store.as_deref().is_some_and(|store| store.is_out_of_room() || may_lack_changes(store));
+    is_full && is_only_source(shard)
 }
 
 /// Gives a due will its own row, because its session ends.
 pub(super) fn keep_in_row(shard: &mut Shard, will: &DueWill) {
-    if !will.is_stored || shard.turn.service.is_replicated() || has_holder(shard, true) {
-        return;
+    if will.is_stored && !shard.turn.service.is_replicated() && !has_holder(shard, true) {
+        shard.push_op(Op::PutDelayed(to_row(shard, will)));
     }
+}
+
+/// Moves an unwritten will to a row, because a new connection or the end of the session replaces the record. A full store
+/// writes rows before queue entries.
+pub(super) fn release_record(shard: &mut Shard, slot: Slot, has_returned: bool) {
+    let Some(entry) = shard.sessions.at(slot).filter(|_| !shard.sources.records.is_empty()) else { return };
+    let id = will_id(entry.session.client_id(), entry.will_epoch);
+    if lacks_space_and_peers(shard)
+        && shard.sources.wills.contains_key(&id)
+        && let Some(KeptRecord { row: Some(mut row), .. }) = shard.sources.records.remove(&id)
+    {
+        if has_returned {
+            Arc::make_mut(&mut row.message).retain = false; // a repeat must not replace the client's newer messages
+        }
+        shard.push_op(Op::PutDelayed(row));
+    }
+}
+
+fn to_row(shard: &Shard, will: &DueWill) -> Box<store::Delayed> {
     let clock = shard.shared.clock();
-    shard.push_op(Op::PutDelayed(Box::new(store::Delayed {
+    Box::new(store::Delayed {
         id: stored_will_id(&shard.shared.node, will.epoch),
         due: clock.wall,
         message: Arc::new(will.message.clone()),
@@ -58,7 +92,7 @@ pub(super) fn keep_in_row(shard: &mut Shard, will: &DueWill) {
         client_id: (&*will.client_id).into(),
         principal: records::principal(&will.identity),
         ip: records::ip(&will.identity),
-    })));
+    })
 }
 
 /// The next owner of a session must not find a published will in its record.
@@ -69,7 +103,7 @@ pub(super) fn save_before_departure(shard: &mut Shard, slot: Slot) {
 }
 
 fn save_record(shard: &mut Shard, id: MessageId) {
-    if let Some(session) = shard.sources.records.remove(&id)
+    if let Some(KeptRecord { session, .. }) = shard.sources.records.remove(&id)
         && shard.shared.forward.service() != Service::Refusing // the next owner of the store publishes the will
         && shard.sessions.get(session).is_some_and(|entry| entry.conn.is_none() && !entry.is_departing)
     {
@@ -208,7 +242,7 @@ pub(crate) fn take_last_deletions(shard: &mut Shard) -> Vec<Op> {
     let mut ops = Vec::new();
     for (id, will) in std::mem::take(&mut shard.sources.wills) {
         match shard.sources.records.remove(&id) {
-            Some(session) => ops.extend(submit::save_op(shard, session)),
+            Some(record) => ops.extend(submit::save_op(shard, record.session)),
             None => ops.push(Op::DropDelayed(row_of(shard, id))),
         }
         ops.extend(will.pending_row.map(Op::DropDelayed));

@@ -95,6 +95,7 @@ impl Workers {
             uncommitted_row_bytes: Arc::default(),
             offline: Arc::default(),
             has_saved_jobs: self.has_saved_jobs.clone(),
+            queued_wills: self.queued_wills.clone(),
             last_deletions: self.last_deletions.clone(),
             connected: self.connected.clone(),
             histories: self.histories.clone(),

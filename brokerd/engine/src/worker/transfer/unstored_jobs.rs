@@ -92,7 +92,7 @@ pub(crate) async fn write_copies(shard: ShardHandle) {
     drop(receipts);
 }
 
-/// Whether a stopping worker has written a placeholder.
+/// Whether a stopping worker has written a placeholder, or wills that it could not route.
 #[must_use]
 pub fn has_saved_jobs(workers: &Workers) -> bool {
     workers.has_saved_jobs.load(Ordering::Acquire)

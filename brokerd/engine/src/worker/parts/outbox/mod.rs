@@ -40,8 +40,10 @@ pub(crate) enum Receivers {
         ticket: Option<Ticket>,
     },
     Group(GroupDelivery),
-    /// The plain subscribers of other nodes.
-    Peers,
+    /// The plain subscribers of other nodes. With the key of a publisher, also all groups.
+    Peers {
+        key_for_groups: Option<u64>,
+    },
 }
 
 /// A message that an offline store has missed, with the groups that have received it.
@@ -156,7 +158,7 @@ impl Outbox {
         let (retained_at, publisher, group) = match &receivers {
             Receivers::All { retained_at, publisher, .. } => (retained_at.unwrap_or(0), publisher.unwrap_or(0), None),
             Receivers::Group(for_group) => (0, for_group.key, Some((*for_group.group).into())),
-            Receivers::Peers => (0, 0, None),
+            Receivers::Peers { .. } => (0, 0, None),
         };
 
         let unsettled = Unsettled { message: message.clone(), expires_at, retained_at, publisher, group };
@@ -274,7 +276,7 @@ mod tests {
     fn row(batch: Option<u64>, bytes: usize) -> OutboxRow {
         OutboxRow {
             message: Arc::new(mqtt::Message::new("t", &[], &vec![0; bytes])),
-            receivers: Receivers::Peers,
+            receivers: Receivers::Peers { key_for_groups: None },
             batch,
         }
     }
@@ -305,6 +307,9 @@ mod tests {
         outbox.forget_deleted(|_| true);
         assert_eq!((outbox.open_rows(), outbox.has_open_broadcast_row(second.sequence)), (vec![second], false));
         outbox.clear();
-        assert!(outbox.begin_delete(second, 6).is_none() && store(&mut outbox, Receivers::Peers) > second);
+        assert!(
+            outbox.begin_delete(second, 6).is_none()
+                && store(&mut outbox, Receivers::Peers { key_for_groups: None }) > second
+        );
     }
 }

@@ -35,3 +35,20 @@ fn killed_worker_leaves_due_message_stored() {
     node.wait_until("it waits for its client", || stored_counts(&node, &store) == (0, 1));
     assert_eq!((node.workers.delayed(), node.metric(Counter::StoreRefused)), (0, 0));
 }
+
+#[test]
+fn stopping_worker_leaves_due_message_stored() {
+    let store = Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap());
+    let node = Node::with_store(store.clone());
+    let mut publisher = node.connect_as(node.client_id_on_worker(1, "publisher"));
+    assert!(publisher.send(publish_with(V5, Q1, 1, false, "$delayed/3600/t", &[], "x")).line().starts_with("PUBACK"));
+    for (is_stopping, stored) in [(true, 1), (false, 0)] {
+        node.call(1, move |shard| {
+            shard.begin_turn();
+            shard.turn.now = shard.turn.now.after_secs(3_601);
+            shard.is_stopping = is_stopping;
+            shard.publish_due_delayed();
+        });
+        assert_eq!(stored_counts(&node, &store), (stored, 0));
+    }
+}
