@@ -26,6 +26,7 @@ mod rule_engine;
 mod scale_in;
 mod shutdown;
 mod sparkplug_metrics;
+mod stalled_store;
 mod startup;
 mod stored_routes;
 mod tasks;
@@ -79,7 +80,7 @@ pub use crate::compat::in_broker::*;
 use crate::sys::{self, Sys};
 
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// How long a stop waits for clients and peers before the process ends anyway.
+/// How long each phase of a stop waits for others.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
 
 pub struct Broker {

@@ -17,6 +17,8 @@ use store::{State, Store};
 use tokio::time::{sleep, timeout};
 
 const PERSIST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Added to that timeout, because a large node stores the wills of all its clients.
+const TIME_PER_MESSAGE: Duration = Duration::from_micros(200);
 const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Service managers often kill a process 30 s after SIGTERM.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -47,7 +49,8 @@ impl PersistedCopies {
             .retain(|(peer, generation, one)| !self.0.lock().contains(&(peer.clone(), *generation, one.message.id)));
         let keys: Vec<_> =
             messages.iter().map(|(peer, generation, one)| (peer.clone(), *generation, one.message.id)).collect();
-        match timeout(PERSIST_TIMEOUT, persist_unstored(handoff, messages)).await {
+        let limit = PERSIST_TIMEOUT + TIME_PER_MESSAGE.mul_f64(messages.len() as f64);
+        match timeout(limit, persist_unstored(handoff, messages)).await {
             Ok(Ok(())) => self.0.lock().extend(keys),
             Ok(Err(error)) => tracing::error!(
                 %error,

@@ -10,8 +10,9 @@ use brokerd_cluster::internal::{
 };
 use brokerd_engine::internal::{delete_published_wills, has_saved_jobs};
 use brokerd_handoff::internal::replicate_last_jobs;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 
+use super::stalled_store::unless_store_stalls;
 use super::{Broker, STOP_DEADLINE, overflow, persistence, undelivered};
 
 /// A peer that has just returned takes seconds for a full `cluster.offline_queue`.
@@ -26,7 +27,7 @@ impl Broker {
         let Some(cluster) = &self.cluster else { return };
         let_full_nodes_stop_first(cluster).await;
         // A timeout only causes duplicates.
-        let _ = tokio::time::timeout(BACKLOG_TIMEOUT, await_forgotten_copies(cluster)).await;
+        let _ = timeout(BACKLOG_TIMEOUT, await_forgotten_copies(cluster)).await;
         cluster.set_stops_soon();
         let handoff = self.handoff.as_ref().map(|(handoff, _)| handoff);
         handoff.inspect(|handoff| handoff.announce_stop());
@@ -38,11 +39,11 @@ impl Broker {
                 "the drain did not finish in time, so the remaining sessions stay on this node: raise node.drain_on_stop"
             );
         }
-        if tokio::time::timeout(BACKLOG_TIMEOUT, await_backlogs(cluster)).await.is_err() {
+        if timeout(BACKLOG_TIMEOUT, await_backlogs(cluster)).await.is_err() {
             tracing::warn!("stopping although a node that has returned lacks some of the messages that waited for it");
         }
         // Sessions that have left took their unwritten messages along.
-        let _ = tokio::time::timeout(BACKLOG_TIMEOUT, await_forgotten_copies(cluster)).await;
+        let _ = timeout(BACKLOG_TIMEOUT, await_forgotten_copies(cluster)).await;
         undelivered::await_delivery(cluster).await;
         await_log_readers(cluster).await;
         if let Some(handoff) = handoff {
@@ -68,23 +69,30 @@ impl Broker {
             hand_over_wills(&cluster.claims()).await;
         }
         self.tasks.close();
-        let mut is_overflow_copied = false;
-        let phases = async {
-            let _no_reload = self.reload_lock.lock().await; // a running reload needs the workers
+        let services = async {
+            let no_reload = self.reload_lock.lock().await; // a running reload needs the workers
             self.listeners.close().await;
             self.bridges.stop().await;
             self.tasks.wait().await;
-            let has_no_sessions = self.workers.count().await.total == 0;
-            self.stop_workers().await;
-            if let (Some(cluster), Some(store)) = (&self.cluster, &self.store) {
-                is_overflow_copied = overflow::copy_to_peers(cluster, store).await;
-            }
-            if let Some(cluster) = &self.cluster {
-                self.stop_cluster(cluster, has_no_sessions).await;
-            }
+            no_reload
         };
-        let deadline = Instant::now() + STOP_DEADLINE;
-        if timeout_at(deadline, phases).await.is_err() || timeout_at(deadline, self.admin.stop()).await.is_err() {
+        let no_reload = timeout(STOP_DEADLINE, services).await;
+        let mut is_in_time = no_reload.is_ok();
+        let mut is_overflow_copied = false;
+        if let Some(has_no_sessions) = unless_store_stalls(self.store.as_deref(), self.stop_workers()).await {
+            let peers = async {
+                let Some(cluster) = &self.cluster else { return };
+                if let Some(store) = &self.store {
+                    is_overflow_copied = overflow::copy_to_peers(cluster, store).await;
+                }
+                self.stop_cluster(cluster, has_no_sessions).await;
+            };
+            is_in_time &= timeout(STOP_DEADLINE, peers).await.is_ok();
+        } else {
+            is_in_time = false;
+        }
+        drop(no_reload);
+        if !is_in_time || timeout(STOP_DEADLINE, self.admin.stop()).await.is_err() {
             tracing::warn!("not all tasks ended within {} s: stopping anyway", STOP_DEADLINE.as_secs());
             if let (Some(cluster), Some((handoff, _))) = (&self.cluster, &self.handoff) {
                 // A silent replica may have caused the delay.
@@ -102,10 +110,12 @@ impl Broker {
             overflow::await_space(store).await;
         }
         // A timeout only causes duplicates.
-        let _ = tokio::time::timeout(DELETE_TIMEOUT, delete_published_wills(&self.workers, is_overflow_copied)).await;
+        let _ = timeout(DELETE_TIMEOUT, delete_published_wills(&self.workers, is_overflow_copied)).await;
     }
 
-    async fn stop_workers(&self) {
+    /// Returns whether they had no sessions.
+    async fn stop_workers(&self) -> bool {
+        let has_no_sessions = self.workers.count().await.total == 0;
         if let (None, count @ 1..) = (&self.store, self.workers.delayed()) {
             tracing::warn!(count, "delayed messages end with this node: set persistence.backend to keep them");
         }
@@ -118,6 +128,7 @@ impl Broker {
         {
             tracing::warn!(%error, "the store lacks the last changes");
         }
+        has_no_sessions
     }
 
     async fn stop_cluster(&self, cluster: &Cluster, has_no_sessions: bool) {

@@ -13,6 +13,7 @@ use store::{Delayed, Op, Store, StoreError};
 use tokio::time::{sleep, timeout};
 
 use super::NodeParts;
+use super::stalled_store::unless_store_stalls;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -52,11 +53,11 @@ impl UndeliveredRows {
             }
             Ok::<(), StoreError>(())
         };
-        match timeout(TIMEOUT, write).await {
-            Ok(Ok(())) if count == 0 => {}
-            Ok(Ok(())) => tracing::info!(count, "stored wills and events for the sessions of stopped nodes"),
-            Ok(Err(error)) => tracing::error!(%error, count, "cannot store the wills and events for stopped nodes"),
-            Err(_) => tracing::error!(count, "the store has not confirmed the wills and events for stopped nodes"),
+        match unless_store_stalls(Some(store), write).await {
+            Some(Ok(())) if count == 0 => {}
+            Some(Ok(())) => tracing::info!(count, "stored wills and events for the sessions of stopped nodes"),
+            Some(Err(error)) => tracing::error!(%error, count, "cannot store the wills and events for stopped nodes"),
+            None => tracing::error!(count, "the store has not confirmed the wills and events for stopped nodes"),
         }
     }
 

@@ -321,7 +321,12 @@ impl Shard {
         self.is_stopping = true;
         while self.deliver_next_slice() {}
         let slots: Vec<Slot> = self.sessions.slots().collect();
-        for slot in slots {
+        for (done, slot) in slots.into_iter().enumerate() {
+            // One commit for all clients could take so long that the disk would count as hanging.
+            if done > 0 && done % MAX_CHANGES_PER_TURN == 0 {
+                self.flush_all();
+                self.begin_turn();
+            }
             self.disconnect(slot, mqtt::ReasonCode::ServerShuttingDown);
             wills::report_failure_now(self, slot);
             self.send_will_at_shutdown(slot);
