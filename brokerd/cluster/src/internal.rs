@@ -11,7 +11,7 @@ pub use crate::start::saved_queues::{
     DamagedQueues, LoadedQueues, RestoredQueues, SavedQueues, await_backlogs, down_peer_with_queue,
     keep_jobs_in_queues, load_queues, peer_with_backlog, save_queues,
 };
-pub use crate::start::undelivered::{undelivered_to_members, undelivered_to_orphans};
+pub use crate::start::undelivered::{exchange_last_wills, undelivered_to_members, undelivered_to_orphans};
 pub use crate::start::unstored::{
     await_forgotten_copies, copy_own_messages, keep_until_stored, let_full_nodes_stop_first, unstored_messages,
     watch_overflow,

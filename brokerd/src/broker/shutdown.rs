@@ -5,8 +5,8 @@ use std::time::Duration;
 use brokerd_base::registry::ClusterRegistry;
 use brokerd_cluster::Cluster;
 use brokerd_cluster::internal::{
-    await_backlogs, await_forgotten_copies, await_log_readers, down_peer_with_queue, hand_over_wills,
-    keep_jobs_in_queues, let_full_nodes_stop_first, peer_with_backlog, unstored_messages,
+    await_backlogs, await_forgotten_copies, await_log_readers, down_peer_with_queue, exchange_last_wills,
+    hand_over_wills, keep_jobs_in_queues, let_full_nodes_stop_first, peer_with_backlog, unstored_messages,
 };
 use brokerd_engine::internal::{delete_published_wills, has_saved_jobs};
 use brokerd_handoff::internal::replicate_last_jobs;
@@ -77,6 +77,9 @@ impl Broker {
             no_reload
         };
         let no_reload = timeout(STOP_DEADLINE, services).await;
+        if let Some(cluster) = &self.cluster {
+            exchange_last_wills(cluster, self.workers.disconnect_clients()).await;
+        }
         let mut is_in_time = no_reload.is_ok();
         let mut is_overflow_copied = false;
         if let Some(has_no_sessions) = unless_store_stalls(self.store.as_deref(), self.stop_workers()).await {

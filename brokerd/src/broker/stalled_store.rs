@@ -42,6 +42,8 @@ async fn await_stall(store: Option<&Store>) {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
+
     use super::*;
 
     #[tokio::test(start_paused = true)]

@@ -34,6 +34,7 @@ pub(crate) enum Kind {
     Unwritten = 13,
     KeepCopies = 14,
     DiskFull = 15,
+    StopStage = 16,
 }
 
 #[derive(Debug, Default)]

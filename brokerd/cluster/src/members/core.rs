@@ -57,6 +57,8 @@ pub(crate) struct LocalState {
     pub(crate) is_draining: bool,
     /// The drain has a deadline, so a move does not wait for a failed link.
     pub(crate) stops_soon: bool,
+    /// Peers that stop together with this node wait for that.
+    pub(crate) has_delivered_wills: bool,
     /// The stopping node has no sessions and no delayed messages, so neither its peers nor a backup need it.
     pub(crate) is_empty: bool,
     pub(crate) error: String,
@@ -155,6 +157,7 @@ impl Core {
             has_stopped: false,
             is_draining: false,
             stops_soon: false,
+            has_delivered_wills: false,
             is_empty: false,
             error: String::new(),
             join_refusal: None,

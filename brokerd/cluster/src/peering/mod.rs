@@ -5,6 +5,7 @@ pub(super) mod dial;
 mod flooding;
 pub(super) mod forward;
 pub(super) mod handshake;
+pub(crate) mod last_wills;
 pub(super) mod orphans;
 pub(crate) mod own_copies;
 pub(crate) mod partition;

@@ -37,6 +37,7 @@ pub(crate) async fn dispatch(handlers: Handlers, core: &Core, peer: &Peer, reque
             }
             kind if kind == Kind::KeepCopies as u32 => super::own_copies::answer(core, peer, request.body),
             kind if kind == Kind::DiskFull as u32 => Some(super::stop_order::answer(peer, &request.body)),
+            kind if kind == Kind::StopStage as u32 => Some(super::last_wills::answer(core)),
             kind if kind == Kind::Roster as u32 => Some(super::roster::answer(core, request.body)),
             // Without a clear refusal, the old node holds its acknowledgements back for seconds at each attempt.
             kind if kind == Kind::Copies as u32 => {

@@ -12,6 +12,12 @@ use super::Cluster;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
 use crate::members::sealed::is_needed_for_replay;
+use crate::peering::last_wills;
+
+/// Call this before the workers stop. It disconnects the clients only if all nodes of a shared store are stopping.
+pub async fn exchange_last_wills(cluster: &Cluster, disconnect_clients: impl Future<Output = ()>) {
+    last_wills::exchange(&cluster.shared.core, disconnect_clients).await;
+}
 
 /// Whether neither a publisher nor a row would repeat a message.
 pub(super) fn ends_with_process(outbound: &Outbound) -> bool {

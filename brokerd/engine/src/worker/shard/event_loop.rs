@@ -322,11 +322,7 @@ impl Shard {
         while self.deliver_next_slice() {}
         let slots: Vec<Slot> = self.sessions.slots().collect();
         for (done, slot) in slots.into_iter().enumerate() {
-            // One commit for all clients could take so long that the disk would count as hanging.
-            if done > 0 && done % MAX_CHANGES_PER_TURN == 0 {
-                self.flush_all();
-                self.begin_turn();
-            }
+            split_long_turn(self, done);
             self.disconnect(slot, mqtt::ReasonCode::ServerShuttingDown);
             wills::report_failure_now(self, slot);
             self.send_will_at_shutdown(slot);
@@ -354,5 +350,13 @@ impl Shard {
 
     pub(crate) fn at_end_of_turn(&mut self, answer: Box<dyn FnOnce() + Send>) {
         self.turn.callbacks.push(answer);
+    }
+}
+
+/// One commit for all clients of a stopping node could take so long that the disk would count as hanging.
+pub(super) fn split_long_turn(shard: &mut Shard, clients_done: usize) {
+    if clients_done > 0 && clients_done.is_multiple_of(MAX_CHANGES_PER_TURN) {
+        shard.flush_all();
+        shard.begin_turn();
     }
 }

@@ -191,7 +191,9 @@ impl Shard {
         self.begin_turn();
         let was_stopping = std::mem::replace(&mut self.is_stopping, true);
         let is_client = |slot: &Slot| self.sessions.at(*slot).is_some_and(|it| it.conn.is_some() && !it.is_bridge());
-        for slot in self.sessions.slots().filter(is_client).collect::<Vec<_>>() {
+        let clients: Vec<Slot> = self.sessions.slots().filter(is_client).collect();
+        for (done, slot) in clients.into_iter().enumerate() {
+            super::event_loop::split_long_turn(self, done);
             self.disconnect(slot, ReasonCode::ServerShuttingDown);
         }
         self.is_stopping = was_stopping;

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use brokerd_access::auth::{CacheView, Identity, RecheckVerdict};
-use brokerd_base::registry::{group_hash, is_will};
+use brokerd_base::registry::{Service, group_hash, is_will};
 use brokerd_base::router::{GroupDelivery, Matches, Outbound, Subscriber, publisher_key};
 use mqtt::message::SharedMessage;
 use mqtt::{Message, MessageId, Qos};
@@ -70,9 +70,14 @@ pub(super) fn repeat_for_groups(shard: &mut Shard, message: &SharedMessage, key:
     shard.choose_members(message.topic(), None, Some(key), shard.turn.up.union(shard.turn.down), &mut groups);
     for chosen in groups {
         let for_group = GroupDelivery { group: chosen.group, key, hops: 0, floor: 0 };
-        if !is_repeated_job(shard, message.id, &for_group) {
+        if is_repeated_job(shard, message.id, &for_group) {
+            continue;
+        }
+        if shard.turn.service == Service::Serving {
             // The outbox would give it a new id, which the member's node would not recognize.
             shard.choose_other_member(message, &for_group, None);
+        } else {
+            shard.redispatch(message, &for_group, None); // it may have to wait for an offline store
         }
     }
 }
