@@ -10,6 +10,7 @@ mod down_at_start;
 mod ended_members;
 mod failover;
 mod history;
+mod interrupted_delayed;
 mod kill_bridge;
 mod kill_delayed;
 mod kill_other_side;

@@ -1,7 +1,9 @@
-//! The peers that have sent the latest wills and last events. A holder repeats those whose sender has failed.
+//! The peers that have sent the latest wills, delayed messages and last events. Other nodes repeat those
+//! whose sender has failed.
 
 use std::collections::BTreeMap;
 
+use brokerd_base::registry::is_delayed;
 use mqtt::MessageId;
 
 use super::full_disk::Process;
@@ -23,10 +25,11 @@ impl WillSenders {
         self.newer.insert(id, sender);
     }
 
-    /// A planned stop completes its broadcasts, but may end before it has withdrawn them.
+    /// A planned stop completes its broadcasts, but may end before it has withdrawn them. It leaves an unconfirmed delayed
+    /// message to its row.
     pub(crate) fn forget(&mut self, stopped: &Process) {
-        self.newer.retain(|_, sender| sender != stopped);
-        self.older.retain(|_, sender| sender != stopped);
+        self.newer.retain(|id, sender| sender != stopped || is_delayed(*id));
+        self.older.retain(|id, sender| sender != stopped || is_delayed(*id));
     }
 
     pub(crate) fn get(&self, id: MessageId) -> Option<Process> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use brokerd_base::internal::{allow_reserve, fail_for_space, is_will_or_last_event};
-use brokerd_base::registry::{ClusterRegistry, is_sent_once, is_will};
+use brokerd_base::registry::{ClusterRegistry, is_delayed, is_sent_once, is_will};
 use brokerd_base::router::{OnDelivered, Outbound, Outcome};
 use counters::internal::Counter;
 use proto::peer::Forward;
@@ -109,7 +109,7 @@ impl<'a> Frame<'a> {
 
     #[cold]
     fn record_will_or_event(&self, core: &Core, message: &Arc<mqtt::Message>) {
-        if is_will_or_last_event(message.id) {
+        if is_will_or_last_event(message.id) || is_delayed(message.id) {
             core.will_senders.lock().record(message.id, (self.peer.name.clone(), self.generation));
         }
         if is_will(message.id) {

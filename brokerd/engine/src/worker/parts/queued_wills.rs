@@ -1,4 +1,5 @@
-//! The wills that this node has recently given to its queues. After a crash of their node, several others may repeat them.
+//! The wills and delayed messages that this node has recently given to its queues. After a crash of their node, several
+//! others may repeat them.
 //! docs/contributing/decisions/0073-a-will-keeps-its-source-until-it-is-safe.md
 
 use brokerd_base::registry::Recent;

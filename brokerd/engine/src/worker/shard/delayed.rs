@@ -17,7 +17,7 @@ use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
 use crate::worker::parts::delayed::{DelayedMessage, OPERATOR_CLIENT_ID, StoreSpace, parse_delay};
 use crate::worker::parts::rule_runner::RULE_CLIENT_ID;
 use crate::worker::shard::route::RoutingResult;
-use crate::worker::shard::{Shard, sources};
+use crate::worker::shard::{Shard, repeats, sources};
 use crate::worker::turn::ConfirmWaiter;
 
 /// Due messages per turn, so that many of them at once do not delay other work.
@@ -119,6 +119,7 @@ impl Shard {
     fn route_delayed(&mut self, client_id: &str, identity: &Identity, message: Message) {
         let (id, qos, size) = (message.id, message.qos, message.heap_size());
         if self.is_published_elsewhere(id) {
+            repeats::complete_will(self, client_id, identity, &message);
             return self.forget_delayed(id);
         }
         let is_awaited = self.shared.store.is_some();

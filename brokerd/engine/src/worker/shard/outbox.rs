@@ -232,7 +232,9 @@ impl Shard {
 
     /// Records that a group has received a message. The commit of the delivery contains the receipt.
     pub(super) fn record_group_receipt(&mut self, message: &SharedMessage, for_group: &GroupDelivery) {
-        if message.qos == Qos::ExactlyOnce && is_from_outbox(message.id) {
+        // Many wills fall due at once, so their duplicates could displace other jobs.
+        let needs_receipt = message.qos == Qos::ExactlyOnce || mqtt::internal::has_unrepeatable_mark(message);
+        if needs_receipt && is_from_outbox(message.id) {
             let group = group_hash(&for_group.group);
             self.outbox_receipts.add_receipt(message.id, group, for_group.floor, &mut self.journal.ops);
             self.flush_soon();

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use brokerd_access::auth::{CacheView, Identity, RecheckVerdict};
-use brokerd_base::registry::{Service, group_hash, is_will};
+use brokerd_base::registry::{Service, group_hash, is_delayed, is_will};
 use brokerd_base::router::{GroupDelivery, Matches, Outbound, Subscriber, publisher_key};
 use mqtt::message::SharedMessage;
 use mqtt::{Message, MessageId, Qos};
@@ -17,6 +17,7 @@ use crate::worker::parts::rule_runner::Sender;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::groups::FIRST_HOP_OF_MOVE;
+use crate::worker::shard::pipeline::Author;
 use crate::worker::shard::{Shard, pipeline};
 
 /// Takes a will or last event that this node has held for a failed node, which may have sent it to some nodes only.
@@ -39,15 +40,24 @@ pub(super) fn complete_broadcast(shard: &mut Shard, message: &Message, key: u64)
     is_replicated || is_interrupted
 }
 
-/// Like [`complete_broadcast`], for a will. Its outputs may not have left its node either.
+/// Like [`complete_broadcast`], for a will or a delayed message. Its outputs may not have left its node either.
 pub(super) fn complete_will(shard: &mut Shard, client_id: &str, identity: &Identity, will: &Message) -> bool {
-    // A will also counts as seen if this node has denied it.
-    let verdict = shard.authorizer.recheck_publication(client_id, identity, will, CacheView::default());
-    let is_allowed = matches!(verdict, RecheckVerdict::Allow | RecheckVerdict::Ask(_));
-    if !is_allowed || !complete_broadcast(shard, will, publisher_key(client_id)) {
+    let sender = match Author::of(client_id, identity) {
+        Author::Client(..) => {
+            // A will also counts as seen if this node has denied it.
+            let verdict = shard.authorizer.recheck_publication(client_id, identity, will, CacheView::default());
+            if !matches!(verdict, RecheckVerdict::Allow | RecheckVerdict::Ask(_)) {
+                return false;
+            }
+            Some(Sender::Offline(client_id, identity))
+        }
+        Author::Operator => Some(Sender::Operator),
+        Author::Rule => None,
+    };
+    if !complete_broadcast(shard, will, publisher_key(client_id)) {
         return false;
     }
-    if let Some(mut ruled) = shard.run_rules(will, will.topic(), Sender::Offline(client_id, identity)) {
+    if let Some(mut ruled) = sender.and_then(|sender| shard.run_rules(will, will.topic(), sender)) {
         pipeline::mark_outputs_unrepeatable(&mut ruled);
         pipeline::route_only_outputs(shard, *ruled, None);
     }
@@ -91,14 +101,14 @@ pub(super) fn queued_ids(shard: &Shard) -> Option<&QueuedIds> {
 /// Whether [`drop_repeats`] has to see a message.
 #[inline]
 pub(super) fn may_be_repeat(shard: &Shard, id: MessageId) -> bool {
-    is_will(id) || queued_ids(shard).is_some()
+    has_source(id) || queued_ids(shard).is_some()
 }
 
 /// The subscribers whose queues have not had a message. The caller must deliver it to them.
 pub(super) fn drop_repeats<'a>(shard: &Shard, message: &Message, all: &'a [Subscriber]) -> Cow<'a, [Subscriber]> {
     let loaded = queued_ids(shard).filter(|queued| queued.is_in_any_session(message.id));
-    let is_will = is_repeatable_will(message);
-    if loaded.is_none() && !is_will {
+    let is_tracked = is_tracked(message);
+    if loaded.is_none() && !is_tracked {
         return Cow::Borrowed(all);
     }
     let mut lacking = Vec::with_capacity(all.len());
@@ -108,7 +118,7 @@ pub(super) fn drop_repeats<'a>(shard: &Shard, message: &Message, all: &'a [Subsc
         if loaded.zip(entry.sid()).is_some_and(|(loaded, sid)| loaded.is_in_session(message.id, sid)) {
             continue;
         }
-        if is_will && is_queuing(entry) {
+        if is_tracked && is_queuing(entry) {
             let receiver = WillReceiver::Session { worker: shard.worker, session: entry.handle(slot) };
             if shard.shared.queued_wills.contains(message.id, receiver) {
                 continue;
@@ -120,8 +130,12 @@ pub(super) fn drop_repeats<'a>(shard: &Shard, message: &Message, all: &'a [Subsc
     Cow::Owned(lacking)
 }
 
-fn is_repeatable_will(message: &Message) -> bool {
-    is_will(message.id) && message.qos != Qos::AtMostOnce
+const fn has_source(id: MessageId) -> bool {
+    is_will(id) || is_delayed(id)
+}
+
+fn is_tracked(message: &Message) -> bool {
+    has_source(message.id) && message.qos != Qos::AtMostOnce
 }
 
 /// A duplicate displaces nothing for a client that keeps up.
@@ -138,13 +152,13 @@ pub(super) fn is_repeated_job(shard: &Shard, id: MessageId, for_group: &GroupDel
 #[cold]
 fn has_group_had(shard: &Shard, id: MessageId, group: &Arc<str>) -> bool {
     queued_ids(shard).is_some_and(|queued| queued.groups_with(id).contains(group))
-        || is_will(id) && shard.shared.queued_wills.contains(id, WillReceiver::Group(group_hash(group)))
+        || has_source(id) && shard.shared.queued_wills.contains(id, WillReceiver::Group(group_hash(group)))
 }
 
 /// Call this when a member or the outbox takes a job.
 #[inline]
 pub(crate) fn record_job(shard: &Shard, job: &Message, group: &str) {
-    if is_repeatable_will(job) {
+    if is_tracked(job) {
         shard.shared.queued_wills.insert(job.id, WillReceiver::Group(group_hash(group)));
     }
 }
