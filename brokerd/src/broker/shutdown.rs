@@ -6,7 +6,8 @@ use brokerd_base::registry::ClusterRegistry;
 use brokerd_cluster::Cluster;
 use brokerd_cluster::internal::{
     await_backlogs, await_forgotten_copies, await_log_readers, down_peer_with_queue, exchange_last_wills,
-    hand_over_wills, keep_jobs_in_queues, let_full_nodes_stop_first, peer_with_backlog, unstored_messages,
+    hand_over_wills, has_held_withdrawals, hold_withdrawals, keep_jobs_in_queues, let_full_nodes_stop_first,
+    peer_with_backlog, release_withdrawals, unstored_messages,
 };
 use brokerd_engine::internal::{delete_published_wills, has_saved_jobs};
 use brokerd_handoff::internal::replicate_last_jobs;
@@ -78,19 +79,27 @@ impl Broker {
         };
         let no_reload = timeout(STOP_DEADLINE, services).await;
         if let Some(cluster) = &self.cluster {
+            hold_withdrawals(&cluster.claims());
             exchange_last_wills(cluster, self.workers.disconnect_clients()).await;
         }
         let mut is_in_time = no_reload.is_ok();
         let mut is_overflow_copied = false;
         if let Some(has_no_sessions) = unless_store_stalls(self.store.as_deref(), self.stop_workers()).await {
             let peers = async {
-                let Some(cluster) = &self.cluster else { return };
+                let Some(cluster) = &self.cluster else { return true };
                 if let Some(store) = &self.store {
                     is_overflow_copied = overflow::copy_to_peers(cluster, store).await;
                 }
+                if !is_overflow_copied && self.has_unstored_wills(cluster) {
+                    tracing::warn!("the store lacks the last wills: ending as in a crash, so that peers repeat them");
+                    cluster.drain().await;
+                    return false;
+                }
+                release_withdrawals(&cluster.claims()).await;
                 self.stop_cluster(cluster, has_no_sessions).await;
+                true
             };
-            is_in_time &= timeout(STOP_DEADLINE, peers).await.is_ok();
+            is_in_time &= timeout(STOP_DEADLINE, peers).await == Ok(true);
         } else {
             is_in_time = false;
         }
@@ -114,6 +123,12 @@ impl Broker {
         }
         // A timeout only causes duplicates.
         let _ = timeout(DELETE_TIMEOUT, delete_published_wills(&self.workers, is_overflow_copied)).await;
+    }
+
+    fn has_unstored_wills(&self, cluster: &Cluster) -> bool {
+        let claims = cluster.claims();
+        let has_holders = has_held_withdrawals(&claims) && !ClusterRegistry::is_alone(&*claims);
+        has_holders && self.store.as_deref().is_some_and(store::internal::may_lack_changes)
     }
 
     /// Returns whether they had no sessions.

@@ -83,8 +83,13 @@ pub fn adds_only_unrepeatable(ops: &[Op]) -> bool {
     ops.iter().all(|op| !op.grows() || unrepeatable.contains(op))
 }
 
+/// Whether a change is the row of a will whose other source is about to go. A full disk takes it, and the workers limit such rows.
+pub(crate) fn moves_will(op: &Op) -> bool {
+    matches!(op, Op::PutDelayed(row) if row.id.worker == WILL && has_unrepeatable_mark(&row.message))
+}
+
 pub(crate) fn added_bytes(ops: &[Op]) -> u64 {
-    ops.iter().filter(|op| op.grows()).map(|op| op.size() as u64).sum()
+    ops.iter().filter(|op| op.grows() && !moves_will(op)).map(|op| op.size() as u64).sum()
 }
 
 fn queued_message(op: &Op) -> Option<&SharedMessage> {

@@ -4,6 +4,7 @@
 mod recovery;
 mod sources;
 mod unrepeatable;
+mod will_rows;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};

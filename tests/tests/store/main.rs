@@ -29,6 +29,7 @@ mod released;
 mod replica_nodes;
 mod replicas;
 mod retained_replay;
+mod stalled_stop;
 mod stopped_together;
 mod tenants;
 mod unsent_jobs;

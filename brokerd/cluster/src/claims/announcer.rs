@@ -23,8 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) enum ClaimEvent {
     Released(Owned),
-    /// The will was sent or deleted.
-    Withdrawn(Owned),
+    /// The wills were sent or deleted.
+    Withdrawn(Vec<Owned>),
     WillDelayed(LastWill),
     /// Dropped once all earlier events have been reported once.
     Flush(oneshot::Sender<()>),
@@ -211,9 +211,11 @@ pub(super) async fn report_events(claims: Weak<Claims>, mut news: mpsc::Receiver
         for one in batch.drain(..) {
             match one {
                 ClaimEvent::Released(owned) => ended.entry(view.registrar(&owned.client_id)).or_default().push(owned),
-                ClaimEvent::Withdrawn(owned) => {
-                    if let Some(executor) = view.will_sender(&claims.node, &owned.client_id) {
-                        withdrawn.entry(executor).or_default().push(owned);
+                ClaimEvent::Withdrawn(wills) => {
+                    for owned in wills {
+                        if let Some(executor) = view.will_sender(&claims.node, &owned.client_id) {
+                            withdrawn.entry(executor).or_default().push(owned);
+                        }
                     }
                 }
                 ClaimEvent::WillDelayed(will) => waiting.push(will),

@@ -14,6 +14,7 @@ mod deprecated;
 mod ended;
 mod engine;
 mod fetching;
+pub(crate) mod last_withdrawals;
 mod lookups;
 mod moving;
 mod outdated;
@@ -149,6 +150,7 @@ pub struct Claims {
     refusal_log: LogLimit,
     ignored_log: LogLimit,
     withdrawal_log: LogLimit,
+    last_withdrawals: last_withdrawals::LastWithdrawals,
     /// The runtime for this module's tasks, whichever thread starts them.
     runtime: Handle,
     this: Weak<Self>,
@@ -184,6 +186,7 @@ impl Claims {
             refusal_log: LogLimit::default(),
             ignored_log: LogLimit::default(),
             withdrawal_log: LogLimit::default(),
+            last_withdrawals: last_withdrawals::LastWithdrawals::default(),
             runtime: Handle::current(),
             this: this.clone(),
         });
@@ -577,7 +580,8 @@ impl ClusterRegistry for Claims {
 
     fn withdraw(&self, client_id: &Arc<str>, epoch: Epoch) {
         let (client_id, holder) = (client_id.clone(), Holder::default());
-        if self.events.try_send(ClaimEvent::Withdrawn(Owned { client_id, epoch, holder })).is_err()
+        if let Some(withdrawal) = self.last_withdrawals.filter(Owned { client_id, epoch, holder })
+            && self.events.try_send(ClaimEvent::Withdrawn(vec![withdrawal])).is_err()
             && let Some(count) = self.withdrawal_log.record()
         {
             tracing::warn!(

@@ -4,7 +4,9 @@ use super::disk::space::DiskSpace;
 use super::engine::Engine;
 use crate::backend::Claim;
 use crate::op::{Body, Entry, Op};
-use crate::reserve::{added_bytes, adds_only_unrepeatable, is_deletion, may_use_reserve, may_use_whole_reserve};
+use crate::reserve::{
+    added_bytes, adds_only_unrepeatable, is_deletion, may_use_reserve, may_use_whole_reserve, moves_will,
+};
 
 /// About the rows of a new session, without the three copies of its client id.
 const SESSION_BYTES: usize = 256;
@@ -20,9 +22,10 @@ impl<'a> Admission<'a> {
     pub(super) fn new(engine: &'a impl Engine, batches: &[&[Op]]) -> Self {
         let space = engine.space();
         let budget = if engine.has_space() { space.map_or(u64::MAX, DiskSpace::commit_budget) } else { 0 };
-        // Notes are never refused, so the other changes must leave space for them.
-        let notes = batches.iter().flat_map(|ops| ops.iter()).filter(|op| matches!(op, Op::PutNote(_)));
-        Self { space, budget, admitted: notes.map(|op| op.size() as u64).sum() }
+        // These are never refused, so the other changes must leave space for them.
+        let certain =
+            batches.iter().flat_map(|ops| ops.iter()).filter(|op| matches!(op, Op::PutNote(_)) || moves_will(op));
+        Self { space, budget, admitted: certain.map(|op| op.size() as u64).sum() }
     }
 
     /// Whether the additions of a batch are applied.

@@ -16,6 +16,7 @@ use crate::format;
 use crate::note::Note;
 use crate::op::{Body, Entry, Op, Outcome, cancels_receipt};
 use crate::record::{Sid, Stamp};
+use crate::reserve::moves_will;
 
 /// Up to this size, a range is removed without reading which entries exist.
 const MAX_BLIND_DELETE_RANGE: u64 = 64;
@@ -78,7 +79,7 @@ impl<E: Engine> Commit<'_, E> {
             if is_unreceived && matches!(op, Op::Received { .. }) {
                 continue;
             }
-            if !has_room && op.grows() {
+            if !has_room && op.grows() && !moves_will(op) {
                 outcome.is_full = true;
                 continue;
             }

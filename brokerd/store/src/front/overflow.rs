@@ -14,7 +14,7 @@ use crate::backend::{SessionHead, Stored, Waiting};
 use crate::error::State;
 use crate::op::{Body, Op, Outcome};
 use crate::record::Sid;
-use crate::reserve::{Unrepeatable, WILL, added_bytes};
+use crate::reserve::{Unrepeatable, WILL, added_bytes, moves_will};
 
 /// No delayed message has this id, so its deletion changes nothing.
 const OVERFLOW_MARK: MessageId = MessageId { origin: 0, worker: 3, sequence: 0 };
@@ -140,7 +140,7 @@ impl Overflow {
                 Op::PutRetained { topic, .. } | Op::DropRetained { topic, .. } => _ = self.retained.remove(topic),
                 Op::PutDelayed(delayed) => {
                     self.published.remove(&delayed.id);
-                    if outcome.is_full && unrepeatable.contains(op) {
+                    if outcome.is_full && unrepeatable.contains(op) && !moves_will(op) {
                         self.delayed.insert(delayed.id, op.clone());
                     }
                 }

@@ -18,7 +18,7 @@ use crate::lost_node::wait_for_replicas;
 const RECEIVERS: [(&str, &str); 2] = [("plain", "status/#"), ("member", "$share/g/status/#")];
 
 /// Clean and persistent sessions, with wills at QoS 1 and 2. Returns the topics of the wills too.
-async fn connect_devices(node: &Node, name: &str, count: usize) -> (Vec<Raw>, BTreeSet<String>) {
+pub(super) async fn connect_devices(node: &Node, name: &str, count: usize) -> (Vec<Raw>, BTreeSet<String>) {
     let (mut devices, mut topics) = (Vec::new(), BTreeSet::new());
     for number in 0..count {
         let topic = format!("status/{name}{number}");
@@ -31,7 +31,7 @@ async fn connect_devices(node: &Node, name: &str, count: usize) -> (Vec<Raw>, BT
     (devices, topics)
 }
 
-async fn subscribe_receivers(node: &Node) {
+pub(super) async fn subscribe_receivers(node: &Node) {
     for (id, filter) in RECEIVERS {
         let mut client = resume(node, id).await;
         client.subscribe(filter, 2).await;
@@ -40,7 +40,7 @@ async fn subscribe_receivers(node: &Node) {
 }
 
 /// Returns when a subscriber on `node` has all wills.
-async fn abort(devices: Vec<Raw>, node: &Node) {
+pub(super) async fn abort(devices: Vec<Raw>, node: &Node) {
     let mut watcher = Raw::connect(node.mqtt(), &Connect::v5("watcher")).await;
     watcher.subscribe("status/#", 0).await;
     for device in devices {
@@ -49,7 +49,7 @@ async fn abort(devices: Vec<Raw>, node: &Node) {
     }
 }
 
-async fn assert_receivers_get_once(node: &Node, topics: &BTreeSet<String>) {
+pub(super) async fn assert_receivers_get_once(node: &Node, topics: &BTreeSet<String>) {
     for (id, _) in RECEIVERS {
         let mut client = resume(node, id).await;
         let mut missing = topics.clone();
@@ -217,32 +217,4 @@ async fn repeated_wills_of_a_full_node_displace_no_message_on_its_peers() {
         wills.insert(local.receive().await.topic);
     }
     assert_receivers_get_once(healthy, &topics).await;
-}
-
-#[tokio::test]
-async fn unwritten_will_outlives_the_return_of_its_client() {
-    let Some(volume) = Volume::mount() else { return };
-    let mut cluster = cluster_on(&[&volume], 1, |node| node.set("persistence.replicas", "0")).await;
-    let node = &mut cluster.nodes[0];
-    subscribe_receivers(node).await;
-    let (mut devices, mut topics) = connect_devices(node, "device", 3 * DEVICES).await;
-    let (mut last, mut last_topic) = connect_devices(node, "returns", 1).await;
-    devices.append(&mut last);
-    topics.append(&mut last_topic);
-    fill_disk_and_ballast(&volume, 2 << 20);
-    let mut commits = resume(node, "commits").await;
-    commits.subscribe("notices/the/full/disk", 1).await;
-    abort(devices, node).await;
-    resume(node, "returns0").await.disconnect().await;
-    // This is space for a few wills only.
-    let filler = std::fs::File::options().write(true).open(volume.path.join("filler")).unwrap();
-    filler.set_len(filler.metadata().unwrap().len() - (2 << 20)).unwrap();
-    drop(filler);
-    for filter in ["a", "b", "c"] {
-        commits.subscribe(filter, 1).await;
-    }
-    node.kill9();
-    std::fs::remove_file(volume.path.join("filler")).unwrap();
-    node.restart().await;
-    assert_receivers_get_once(node, &topics).await;
 }

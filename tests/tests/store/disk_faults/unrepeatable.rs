@@ -141,10 +141,13 @@ async fn unwritten_events_and_wills_close_no_connection() {
     let cluster = start(&volume, 1, "0", "64MiB").await;
     let node = &cluster.nodes[0];
     let mut plain = resume(node, "plain").await;
-    let will = Will { qos: 2, ..Will::new("status/last", &"x".repeat(WILL_BYTES)) };
-    for _ in 0..DEVICES {
-        Raw::connect(node.mqtt(), &Connect::v5("last").persistent().will(will.clone())).await.abort();
-        assert_eq!(plain.receive().await.payload.len(), WILL_BYTES);
+    for number in 0..DEVICES {
+        // The large wills take all space. The small ones fit into the allowance for clients that return.
+        for (id, bytes) in [(format!("device{number}"), WILL_BYTES), ("last".into(), 1_000)] {
+            let will = Will { qos: 2, ..Will::new("status/last", &"x".repeat(bytes)) };
+            Raw::connect(node.mqtt(), &Connect::v5(&id).persistent().will(will)).await.abort();
+            assert_eq!(plain.receive().await.payload.len(), bytes);
+        }
     }
     assert!(metric(node, "store.overflow").await > 0);
 }

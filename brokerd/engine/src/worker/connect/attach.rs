@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::listener::Connected;
 use crate::transport::Transport;
+use crate::worker::connect::earlier_wills;
 use crate::worker::connect::refuse::refuse;
 use crate::worker::handle::ShardHandle;
 use crate::worker::mailbox::new_connections::{AuthenticatedClient, ClientHandover};
@@ -194,6 +195,7 @@ async fn claim_own_session(
     identity: &Identity,
 ) -> Result<Claimed, &'static str> {
     loop {
+        earlier_wills::protect(shard, transport, negotiated).await?;
         let claimed = claim_with_retry(shard, transport, negotiated, identity).await?;
         let ClaimOutcome { granted, new_sid, ownership, will_epoch } = &claimed.0;
         let client_id = &negotiated.client_id;
@@ -311,8 +313,14 @@ async fn replicate_will(shard: &ShardHandle, negotiated: &Negotiated, identity: 
 }
 
 fn withdraw_will(shard: &ShardHandle, client_id: &Arc<str>, entrusted: Epoch) {
-    if entrusted != Epoch::default() {
-        shard.borrow().shared().cluster.withdraw(client_id, entrusted);
+    if entrusted == Epoch::default() {
+        return;
+    }
+    let shard = shard.borrow();
+    shard.shared().cluster.withdraw(client_id, entrusted);
+    // On the holder, it has replaced the will of the connection that stays.
+    if let Some(slot) = shard.sessions().find(client_id) {
+        shard.replicate_will(slot);
     }
 }
 

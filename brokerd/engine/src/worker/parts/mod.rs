@@ -24,3 +24,4 @@ pub(crate) mod tenants;
 #[cfg(test)]
 pub(crate) mod testing;
 pub(crate) mod tracer;
+pub(crate) mod will_rows;

@@ -31,12 +31,6 @@ pub(crate) enum KeepUntil {
     WrittenOrCopied,
 }
 
-pub(crate) struct KeptRecord {
-    pub(crate) session: SessionHandle,
-    /// For a node without peers: the row that would take the place of the record.
-    pub(crate) row: Option<Box<store::Delayed>>,
-}
-
 pub(crate) struct PublishedWill {
     /// `None` once the will is withdrawn from its holder.
     pub(crate) client_id: Option<Arc<str>>,
@@ -57,7 +51,7 @@ pub(crate) struct Progress {
 #[derive(Default)]
 pub(crate) struct Sources {
     /// The sessions whose stored record still has this will.
-    pub(crate) records: BTreeMap<MessageId, KeptRecord>,
+    pub(crate) records: BTreeMap<MessageId, SessionHandle>,
     pub(crate) wills: BTreeMap<MessageId, PublishedWill>,
     /// By the epoch of a will or 0, and the order of arrival. The deletion of each will frees the space for the next.
     waiting: BTreeMap<(u64, u64), (Instant, Source)>,

@@ -20,7 +20,7 @@ use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::route::is_bridge_status;
-use crate::worker::shard::{Shard, handover};
+use crate::worker::shard::{Shard, handover, will_rows};
 
 impl Shard {
     /// Returns the session's slot, or `None` if a later CONNECT with the same client id came first, or the session has just ended.
@@ -58,6 +58,7 @@ impl Shard {
             return None;
         }
         self.mark_pending_wills_outdated(&negotiated.client_id);
+        will_rows::record_return(self, &negotiated.client_id);
         let now = wall_millis();
         let slot = match resumed {
             Some(slot) => {

@@ -13,7 +13,7 @@ use crate::worker::sessions::access::cert_chain;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::offline::{OfflineCount, is_interruption};
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, ended_members, handover, sources, wills};
+use crate::worker::shard::{Shard, ended_members, handover, sources, will_rows, wills};
 
 /// Minimum bytes per second of an unfinished packet for its client to count as alive. Even the slowest modems exceed
 /// this.
@@ -113,11 +113,11 @@ impl Shard {
         match will {
             // The new owner of the session waits for this will.
             Some(will) if !is_staying => {
-                is_saved_later = sources::lacks_space_and_peers(self) && sources::keep_in_record(self, slot, &will);
+                will_rows::prepare(self, &will);
                 self.send_will(will);
             }
             Some(will) if is_over || is_crowded => {
-                sources::keep_in_row(self, &will);
+                will_rows::store_last(self, &will);
                 self.send_own_will(will);
             }
             Some(will) => {
@@ -170,7 +170,7 @@ impl Shard {
             self.takeovers.end_departure(&client_id);
         }
         let is_in_shared_store = entry.sid().is_some() && self.journal.moves.is_store_shared;
-        sources::release_record(self, slot, false);
+        will_rows::release_record(self, slot, false);
         self.unstore_session(slot);
         if is_in_shared_store {
             self.journal.moves.last_session_end = self.journal.last_batch() + 1;
@@ -183,7 +183,7 @@ impl Shard {
             handover::send(self, jobs);
         }
         if let Some(will) = will {
-            sources::keep_in_row(self, &will);
+            will_rows::store_last(self, &will);
             self.send_own_will(will);
         }
         let will_releases = self.wills.record_session_end(&client_id, epoch);
@@ -199,6 +199,7 @@ impl Shard {
 
     pub(super) fn handle_timeout(&mut self, slot: Slot) {
         keep_for_claim(self, slot);
+        will_rows::postpone_expiry(self, slot);
         let (now, write_buffer) = (self.turn.now, self.shared.settings.session.write_buffer);
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_moving()) else {
             return;
@@ -248,7 +249,6 @@ impl Shard {
         }
         // A session with expiry 0 has just ended with its connection.
         self.sessions.at(slot)?;
-        sources::release_record(self, slot, true);
         if clean_start {
             self.end_session(slot, Counter::SessionDiscarded);
             return None;

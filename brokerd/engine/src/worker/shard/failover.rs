@@ -12,6 +12,7 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::parts::outbox::Receivers;
 use crate::worker::parts::outbox::outbox_receipts::OutboxReceipts;
 use crate::worker::parts::takeover::recovered::RecoveredState;
+use crate::worker::parts::will_rows::WillRows;
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, ended_members, handover, own_copies, repeats};
@@ -158,7 +159,7 @@ impl Shard {
                 self.queue_unclaimed(entry.handle(slot)); // its registrar may name the node that has claimed it
             }
         }
-        delayed.into_iter().for_each(|kept| self.restore_delayed(kept));
+        self.restore_all_delayed(delayed);
         self.schedule_failure_events(connected);
         let Some(origins) = origins else { return };
         self.outbox_receipts.retain_watermarks(origins, self.receiver_id(), &mut self.journal.ops);
@@ -191,6 +192,7 @@ impl Shard {
         self.recovered = RecoveredState::default();
         self.evict_pending();
         self.delayed.clear();
+        self.will_rows = WillRows::default();
     }
 
     pub(crate) fn resolve_conflicts(

@@ -51,6 +51,7 @@ pub(crate) mod submit;
 pub(crate) mod subscribe;
 #[cfg(test)]
 mod tests;
+pub(crate) mod will_rows;
 pub(crate) mod wills;
 
 use std::sync::Arc;
@@ -96,6 +97,7 @@ use crate::worker::parts::takeover::Takeovers;
 use crate::worker::parts::takeover::arrivals::Arrivals;
 use crate::worker::parts::takeover::recovered::RecoveredState;
 use crate::worker::parts::tracer::Tracer;
+use crate::worker::parts::will_rows::WillRows;
 use crate::worker::sessions::buffers::BufferPool;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::offline::OfflineCount;
@@ -156,6 +158,7 @@ pub(crate) struct Shard {
     tracer: Tracer,
     wills: SentWills,
     sources: Sources,
+    will_rows: WillRows,
 }
 
 impl Shard {
@@ -203,6 +206,7 @@ impl Shard {
             tracer: Tracer::new(&shared.traces),
             wills: SentWills::default(),
             sources: Sources::default(),
+            will_rows: WillRows::default(),
             counters,
             shared,
         };

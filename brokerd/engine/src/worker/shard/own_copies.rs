@@ -1,4 +1,4 @@
-//! Reports the messages that no other node would repeat, while the disk may lack the space for them.
+//! Reports the messages that no other node would repeat, while the disk is down or may lack the space for them.
 //! docs/contributing/decisions/0071-a-backlog-stays-with-its-sender-until-it-is-stored.md
 
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::sync::Arc;
 use brokerd_base::router::{GroupTarget, Outbound, Share, Subscriber, Target};
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
+use store::State;
 
 use crate::worker::parts::sources::KeepUntil;
 use crate::worker::shard::Shard;
@@ -15,7 +16,7 @@ const ENOUGH_SPACE: u64 = 128 << 20;
 
 fn is_reporting(shard: &Shard) -> bool {
     let store = shard.shared.store.as_ref().filter(|_| !shard.journal.moves.is_store_shared);
-    store.is_some_and(|store| store.space_for_due_messages() < ENOUGH_SPACE)
+    store.is_some_and(|store| store.space_for_due_messages() < ENOUGH_SPACE || matches!(store.state(), State::Down(_)))
 }
 
 /// For a message that is routed now. Another program may take all space before its commit.

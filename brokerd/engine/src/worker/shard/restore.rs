@@ -3,6 +3,7 @@
 use brokerd_base::registry::is_will;
 use counters::internal::Counter;
 use mqtt::session::internal::mark_archived;
+use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -79,7 +80,7 @@ impl Shard {
                 self.start_duplicate_filter(slot);
             }
         }
-        restored.delayed.into_iter().for_each(|kept| self.restore_delayed(kept));
+        self.restore_all_delayed(restored.delayed);
         self.flush();
     }
 
@@ -157,17 +158,32 @@ impl Shard {
     }
 
     /// Restores a stored will as a session that has already ended, so that its timer publishes the will.
-    pub(super) fn restore_will(&mut self, kept: store::Delayed) {
+    pub(super) fn restore_will(&mut self, mut kept: store::Delayed) {
         let (client_id, epoch) = (Arc::<str>::from(&*kept.client_id), Epoch(kept.id.sequence));
         let own = stored_will_id(&self.shared.node, epoch);
-        if let Some(entry) = self.sessions.by_id(&client_id) {
+        let id = will_id(&client_id, epoch);
+        let existing = self.sessions.by_id(&client_id);
+        if existing.is_some_and(|entry| entry.will_epoch > epoch) {
+            Arc::make_mut(&mut kept.message).retain = false; // it must not replace a message of the later connection
+        }
+        // The row has taken the place of another source, unless a crash has interrupted that.
+        let is_in_record = existing.is_some_and(|entry| entry.will_epoch == epoch && entry.session.will().is_some());
+        if kept.id == id && !is_in_record {
+            self.will_rows.add_restored(id);
+            // A retained will must precede the return of its client, so it cannot wait for space.
+            if existing.is_some() || !kept.message.retain {
+                return self.queue_restored(kept);
+            }
+        }
+        if let Some(entry) = existing {
             // The client has had a later connection, but that has ended with the previous process too.
             if kept.id == own && entry.conn.is_none() && entry.history.last_connection().is_none() {
-                return self.queue_restored(store::Delayed { id: will_id(&client_id, epoch), ..kept });
+                self.will_rows.add_restored(id); // a correction of the clock stores it under this id
+                return self.queue_restored(store::Delayed { id, ..kept });
             }
             return self.push_op(Op::DropDelayed(kept.id)); // its client has reconnected
         }
-        if kept.id != own {
+        if kept.id != own && kept.id != id {
             self.push_op(Op::PutDelayed(Box::new(store::Delayed { id: own, ..kept.clone() })));
             self.push_op(Op::DropDelayed(kept.id));
         }
@@ -294,6 +310,12 @@ impl Shard {
             }
         }
         self.flush();
+    }
+
+    /// Restores the latest will of a client first, so that [`Self::restore_will`] recognizes its earlier ones.
+    pub(super) fn restore_all_delayed(&mut self, mut rows: Vec<store::Delayed>) {
+        rows.sort_by_key(|row| is_will(row.id).then_some(Reverse(row.id.sequence)));
+        rows.into_iter().for_each(|row| self.restore_delayed(row));
     }
 
     pub(super) fn restore_delayed(&mut self, kept: store::Delayed) {

@@ -12,12 +12,11 @@ use store::Op;
 use store::internal::{first_unwritten_will, has_unwritten_delayed, may_lack_changes};
 use tokio::time::{Instant, sleep};
 
-use crate::worker::journal::records;
 use crate::worker::mailbox::Mail;
 use crate::worker::parts::sent_wills::DueWill;
-use crate::worker::parts::sources::{KeepUntil, KeptRecord, Progress, Source};
+use crate::worker::parts::sources::{KeepUntil, Progress, Source};
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, outbox, repeats, submit};
+use crate::worker::shard::{Shard, outbox, repeats, submit, will_rows};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_DELETIONS_PER_TURN: usize = 1_024;
@@ -45,65 +44,25 @@ pub(super) fn keep_in_record(shard: &mut Shard, slot: Slot, will: &DueWill) -> b
     if !will.is_stored || shard.turn.service.is_replicated() && !skips_outbox() {
         return false;
     }
-    let row = (!shard.is_stopping && is_only_source(shard)).then(|| to_row(shard, will));
-    shard.sources.records.insert(id, KeptRecord { session: entry.handle(slot), row });
+    shard.sources.records.insert(id, entry.handle(slot));
     true
 }
 
-fn is_only_source(shard: &Shard) -> bool {
-    outlast_workers(shard) && shard.shared.cluster.is_alone()
-}
-
-pub(super) fn lacks_space_and_peers(shard: &Shard) -> bool {
-    let is_full = shard.shared.store.as_deref().is_some_and(|store| store.is_out_of_room() || may_lack_changes(store));
-    is_full && is_only_source(shard)
-}
-
-/// Gives a due will its own row, because its session ends.
-pub(super) fn keep_in_row(shard: &mut Shard, will: &DueWill) {
-    if will.is_stored && !shard.turn.service.is_replicated() && !has_holder(shard, true) {
-        shard.push_op(Op::PutDelayed(to_row(shard, will)));
-    }
-}
-
-/// Moves an unwritten will to a row, because a new connection or the end of the session replaces the record. A full store
-/// writes rows before queue entries.
-pub(super) fn release_record(shard: &mut Shard, slot: Slot, has_returned: bool) {
-    let Some(entry) = shard.sessions.at(slot).filter(|_| !shard.sources.records.is_empty()) else { return };
-    let id = will_id(entry.session.client_id(), entry.will_epoch);
-    if lacks_space_and_peers(shard)
-        && shard.sources.wills.contains_key(&id)
-        && let Some(KeptRecord { row: Some(mut row), .. }) = shard.sources.records.remove(&id)
-    {
-        if has_returned {
-            Arc::make_mut(&mut row.message).retain = false; // a repeat must not replace the client's newer messages
-        }
-        shard.push_op(Op::PutDelayed(row));
-    }
-}
-
-fn to_row(shard: &Shard, will: &DueWill) -> Box<store::Delayed> {
-    let clock = shard.shared.clock();
-    Box::new(store::Delayed {
-        id: stored_will_id(&shard.shared.node, will.epoch),
-        due: clock.wall,
-        message: Arc::new(will.message.clone()),
-        expires_at: records::expiry(&will.message, clock),
-        client_id: (&*will.client_id).into(),
-        principal: records::principal(&will.identity),
-        ip: records::ip(&will.identity),
-    })
+/// No other node sends the will of a replicated session. So it becomes a row of the outbox, unless its record keeps it.
+pub(super) fn goes_to_outbox(shard: &Shard, id: MessageId, is_stored: bool) -> bool {
+    is_stored && shard.turn.service.is_replicated() && !shard.sources.records.contains_key(&id)
 }
 
 /// The next owner of a session must not find a published will in its record.
 pub(super) fn save_before_departure(shard: &mut Shard, slot: Slot) {
+    will_rows::release_record(shard, slot, true);
     if let Some(entry) = shard.sessions.at(slot).filter(|_| !shard.sources.records.is_empty()) {
         save_record(shard, will_id(entry.session.client_id(), entry.will_epoch));
     }
 }
 
 fn save_record(shard: &mut Shard, id: MessageId) {
-    if let Some(KeptRecord { session, .. }) = shard.sources.records.remove(&id)
+    if let Some(session) = shard.sources.records.remove(&id)
         && shard.shared.forward.service() != Service::Refusing // the next owner of the store publishes the will
         && shard.sessions.get(session).is_some_and(|entry| entry.conn.is_none() && !entry.is_departing)
     {
@@ -116,9 +75,12 @@ pub(super) fn delete_stored(shard: &mut Shard, id: MessageId) {
     save_record(shard, id);
     let row = row_of(shard, id);
     shard.delayed.forget_restored(row);
+    shard.delayed.forget_restored(id);
+    let own_row = shard.will_rows.remove(id);
     // A commit would fail, and close the connections of clean sessions that wait for it.
     let is_refused = is_will(id) && shard.turn.service == Service::Refusing;
     if shard.shared.store.is_some() && !is_refused {
+        shard.journal.ops.extend(own_row);
         shard.push_op(Op::DropDelayed(row));
     }
 }
@@ -212,12 +174,10 @@ fn delete_safe(shard: &mut Shard, progress: Progress) {
     shard.post_after(Duration::ZERO, Mail::Call(Box::new(move |shard| delete_safe(shard, progress))));
 }
 
-/// Whether only a restart of this node would publish its stored wills. They then stay until the stop has written all
-/// queue entries.
+/// Whether stored wills stay until the stop has written all queue entries. With a replica, the outbox has them instead.
 pub(super) fn outlast_workers(shard: &Shard) -> bool {
     let is_only_member = || shard.turn.service.is_serving() && shard.shared.cluster.is_alone();
-    let has_own_store = shard.shared.store.is_some() && !shard.journal.moves.is_store_shared;
-    has_own_store && (!shard.turn.service.is_replicated() || is_only_member())
+    shard.shared.store.is_some() && (!shard.turn.service.is_replicated() || is_only_member())
 }
 
 /// A stopping worker waits for no confirmation. Peers get its messages before the node ends.
@@ -242,9 +202,10 @@ pub(crate) fn take_last_deletions(shard: &mut Shard) -> Vec<Op> {
     let mut ops = Vec::new();
     for (id, will) in std::mem::take(&mut shard.sources.wills) {
         match shard.sources.records.remove(&id) {
-            Some(record) => ops.extend(submit::save_op(shard, record.session)),
+            Some(session) => ops.extend(submit::save_op(shard, session)),
             None => ops.push(Op::DropDelayed(row_of(shard, id))),
         }
+        ops.extend(shard.will_rows.remove(id));
         ops.extend(will.pending_row.map(Op::DropDelayed));
     }
     ops

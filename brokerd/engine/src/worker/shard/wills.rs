@@ -29,7 +29,7 @@ use crate::worker::parts::sources::PublishedWill;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::pipeline::{self, Origin};
-use crate::worker::shard::{Shard, own_copies, repeats, sources};
+use crate::worker::shard::{Shard, own_copies, repeats, sources, will_rows};
 use crate::worker::turn::ConfirmWaiter;
 
 /// Events in one turn, so that other clients do not wait long.
@@ -113,6 +113,7 @@ impl Shard {
     /// suspended. Its client may then have reconnected to another node, so a node without replicas queries its peers
     /// first. With replicas, another node has sent the will in that case, and receivers drop this duplicate.
     pub(super) fn send_own_will(&mut self, will: DueWill) {
+        will_rows::prepare(self, &will);
         if self.is_stopping || self.turn.service.is_replicated() || !self.shared.forward.may_have_been_away() {
             return self.send_will(will);
         }
@@ -147,8 +148,7 @@ impl Shard {
     pub(super) fn publish_will(&mut self, DueWill { client_id, identity, epoch, mut message, is_stored }: DueWill) {
         self.begin_turn(); // a connection can end without a packet, and peers may have joined since the last one
         let (is_replicated, id) = (self.turn.service.is_replicated(), will_id(&client_id, epoch));
-        // No other node sends the will of a replicated session. So it is a delayed message that is due now.
-        message.id = if is_stored && is_replicated && !self.sources.records.contains_key(&id) {
+        message.id = if sources::goes_to_outbox(self, id, is_stored) {
             with_client(delayed_id(&self.shared.node, epoch.0), &client_id)
         } else {
             id

@@ -1,5 +1,6 @@
 //! Due messages stay in the store until all receivers have them.
 
+use brokerd_base::registry::{Epoch, stored_will_id, will_id};
 use counters::internal::Counter;
 use store::{Settings, Store};
 
@@ -50,5 +51,32 @@ fn stopping_worker_leaves_due_message_stored() {
             shard.publish_due_delayed();
         });
         assert_eq!(stored_counts(&node, &store), (stored, 0));
+    }
+}
+
+#[test]
+fn latest_stored_will_of_a_client_stays_retained() {
+    for names_client in [false, true] {
+        let store = Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap());
+        let node = Node::with_store(store.clone());
+        let mut watcher = node.connect_as("watcher");
+        watcher.subscribe("t", 0);
+        let device = node.client_id_on_worker(1, "device");
+        node.call(1, move |shard| {
+            let rows = [(1, "older"), (2, "newer")].map(|(epoch, payload)| {
+                let mut message = mqtt::Message::new("t", &[], payload.as_bytes());
+                message.retain = true;
+                let epoch = Epoch(epoch);
+                let id = if names_client { will_id(device, epoch) } else { stored_will_id(&shard.shared.node, epoch) };
+                let (message, client_id) = (Arc::new(message), device.into());
+                store::Delayed { id, due: epoch.0, message, expires_at: None, client_id, principal: None, ip: None }
+            });
+            rows.iter().for_each(|row| shard.push_op(store::Op::PutDelayed(Box::new(row.clone()))));
+            shard.restore(crate::worker::shard::restore::Restored { sessions: Vec::new(), delayed: rows.into() });
+        });
+        assert!(watcher.line().contains("older") && watcher.line().contains("newer"));
+        watcher.subscribe("t", 0);
+        assert!(watcher.line().contains("newer"));
+        node.wait_until("both rows are deleted", || stored_counts(&node, &store) == (0, 0));
     }
 }

@@ -91,6 +91,7 @@ struct BlockingWillRegistry {
     inner: Arc<dyn ClusterRegistry>,
     is_asked: AtomicBool,
     permits: Semaphore,
+    updates: parking_lot::Mutex<Vec<Epoch>>,
 }
 
 impl ClusterRegistry for BlockingWillRegistry {
@@ -102,6 +103,34 @@ impl ClusterRegistry for BlockingWillRegistry {
         self.is_asked.store(true, Ordering::Release);
         Box::pin(async { drop(self.permits.acquire().await) })
     }
+    fn will_waits(&self, will: LastWill) {
+        self.updates.lock().push(will.epoch);
+    }
+}
+
+#[test]
+fn holder_gets_the_will_back_that_a_failed_takeover_has_replaced() {
+    let keeper = Arc::new(BlockingWillRegistry {
+        inner: standalone(),
+        is_asked: AtomicBool::new(false),
+        permits: Semaphore::new(1),
+        updates: Vec::new().into(),
+    });
+    let node = Node::with_dependencies(&[], |_| Arc::new(StandaloneForward), keeper.clone(), None);
+    let panel = node.client_id_on_worker(0, "panel");
+    let _stays = node.client(persistent(panel).will(0));
+    let blocked = keeper.permits.try_acquire().unwrap();
+    keeper.is_asked.store(false, Ordering::Release);
+    let mut fails = node.unconnected_client(V5);
+    fails.send(persistent(panel).will(0).bytes());
+    node.wait_until("its will is on its way", || keeper.is_asked.load(Ordering::Acquire));
+    let will_epoch = node.call(0, move |shard| {
+        let entry = shard.sessions.by_id_mut(panel).unwrap();
+        entry.epoch = Epoch(u64::MAX); // as after a later claim
+        entry.will_epoch
+    });
+    drop(blocked);
+    node.wait_until("the holder has the first will", || *keeper.updates.lock() == [will_epoch]);
 }
 
 /// Ends the first connection of a client by `leave`, and returns the next one. Meanwhile, the first has an
@@ -111,6 +140,7 @@ fn disconnect_during_takeover(leave: impl FnOnce(Client)) -> (Node, Client) {
         inner: standalone(),
         is_asked: AtomicBool::new(false),
         permits: Semaphore::new(0),
+        updates: Vec::new().into(),
     });
     let store = Store::embedded(store::memory(), Settings::default()).unwrap();
     let node = Node::with_dependencies(&[], |_| Arc::new(StandaloneForward), keeper.clone(), Some(Arc::new(store)));

@@ -1,0 +1,93 @@
+//! The rows that take the place of a will's [source](super::sources), when its client returns or its session ends.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use brokerd_base::registry::{Epoch, will_id};
+use mqtt::MessageId;
+use store::{Delayed, Op};
+
+enum WillRow {
+    Prepared(Box<Delayed>),
+    Stored(Box<Delayed>),
+    /// A previous owner of the store has written it.
+    Restored,
+}
+
+#[derive(Default)]
+pub(crate) struct RowBytes {
+    pub(crate) prepared: usize,
+    pub(crate) stored: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct WillRows {
+    rows: BTreeMap<MessageId, WillRow>,
+    stored_bytes: usize,
+}
+
+fn ids_of(client_id: &str) -> RangeInclusive<MessageId> {
+    will_id(client_id, Epoch(0))..=will_id(client_id, Epoch(u64::MAX))
+}
+
+impl WillRows {
+    pub(crate) fn prepare(&mut self, row: Box<Delayed>) {
+        self.rows.entry(row.id).or_insert(WillRow::Prepared(row));
+    }
+
+    pub(crate) fn add_restored(&mut self, id: MessageId) {
+        self.rows.entry(id).or_insert(WillRow::Restored);
+    }
+
+    pub(crate) fn has_client(&self, client_id: &str) -> bool {
+        !self.rows.is_empty() && self.rows.range(ids_of(client_id)).next().is_some()
+    }
+
+    pub(crate) const fn stored_bytes(&self) -> usize {
+        self.stored_bytes
+    }
+
+    pub(crate) fn bytes_of(&self, client_id: &str) -> RowBytes {
+        let mut bytes = RowBytes::default();
+        for (_, state) in self.rows.range(ids_of(client_id)) {
+            match state {
+                WillRow::Prepared(row) => bytes.prepared += row.message.heap_size(),
+                WillRow::Stored(row) => bytes.stored += row.message.heap_size(),
+                WillRow::Restored => {}
+            }
+        }
+        bytes
+    }
+
+    /// The changes that store the rows of a client. After its return, a repeat must not replace its retained messages.
+    pub(crate) fn store(&mut self, client_id: &str, has_returned: bool) -> Vec<Op> {
+        let mut ops = Vec::new();
+        for (_, state) in self.rows.range_mut(ids_of(client_id)) {
+            let mut row = match state {
+                WillRow::Prepared(row) => {
+                    self.stored_bytes += row.message.heap_size();
+                    row.clone()
+                }
+                WillRow::Stored(row) if has_returned && row.message.retain => row.clone(),
+                WillRow::Stored(_) | WillRow::Restored => continue,
+            };
+            if has_returned && row.message.retain {
+                Arc::make_mut(&mut row.message).retain = false;
+            }
+            ops.push(Op::PutDelayed(row.clone()));
+            *state = WillRow::Stored(row);
+        }
+        ops
+    }
+
+    /// Returns the deletion, if the store has the row.
+    pub(crate) fn remove(&mut self, id: MessageId) -> Option<Op> {
+        match self.rows.remove(&id)? {
+            WillRow::Prepared(_) => return None,
+            WillRow::Stored(row) => self.stored_bytes -= row.message.heap_size(),
+            WillRow::Restored => {}
+        }
+        Some(Op::DropDelayed(id))
+    }
+}

@@ -1,0 +1,185 @@
+//! Gives a will a row before a CONNECT or the end of its session replaces its source. A full disk never refuses these rows,
+//! so the worker limits them.
+//! docs/contributing/decisions/0073-a-will-keeps-its-source-until-it-is-safe.md
+
+use std::sync::Arc;
+
+use brokerd_base::registry::{Service, stored_will_id, will_id};
+use mqtt::MessageId;
+use mqtt::session::{Negotiated, Will};
+use store::internal::may_lack_changes;
+use store::{Op, State, Store};
+
+use crate::worker::journal::records;
+use crate::worker::parts::sent_wills::DueWill;
+use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::table::Slot;
+use crate::worker::shard::{Shard, sources};
+
+/// The part of the store's working space that the rows of all workers may take.
+const ALLOWANCE_BYTES: u64 = 256 << 10;
+const EXPIRY_DELAY_MILLIS: u64 = 5_000;
+
+/// What a CONNECT waits for, before it may replace the sources of its client's earlier wills.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WillWait {
+    Nothing,
+    /// The store keeps the order of the rows and the claim of a new session.
+    Submit,
+    Commit,
+    Space,
+    /// The store is down, so only a peer can take the will.
+    Copy,
+}
+
+fn own_store(shard: &Shard) -> Option<&Store> {
+    shard.shared.store.as_deref().filter(|_| !shard.journal.moves.is_store_shared)
+}
+
+/// In a healthy cluster, a client returns to other nodes too. A repeat would follow its newer messages there.
+fn needs_rows(shard: &Shard) -> bool {
+    let is_at_risk =
+        |store: &Store| store.is_out_of_room() || may_lack_changes(store) || shard.shared.cluster.is_alone();
+    own_store(shard).is_some_and(is_at_risk) && shard.shared.forward.service() != Service::Refusing
+}
+
+/// A session that ends with its connection, on a node without peers, has had a row since its CONNECT.
+fn has_replaceable_source(shard: &Shard, is_stored: bool) -> bool {
+    is_stored || sources::has_holder(shard, false)
+}
+
+fn to_row(shard: &Shard, will: &DueWill, id: MessageId) -> Box<store::Delayed> {
+    let clock = shard.shared.clock();
+    let mut message = will.message.clone();
+    mqtt::internal::mark_unrepeatable(&mut message);
+    Box::new(store::Delayed {
+        id,
+        due: clock.wall,
+        message: Arc::new(message),
+        expires_at: records::expiry(&will.message, clock),
+        client_id: (&*will.client_id).into(),
+        principal: records::principal(&will.identity),
+        ip: records::ip(&will.identity),
+    })
+}
+
+fn add(shard: &mut Shard, will: &DueWill) {
+    let row = to_row(shard, will, will_id(&will.client_id, will.epoch));
+    shard.will_rows.prepare(row);
+}
+
+/// Keeps a copy of a due will until it is safe, because the disk may fill before its commit.
+pub(super) fn prepare(shard: &mut Shard, will: &DueWill) {
+    if shard.is_stopping || own_store(shard).is_none() || !has_replaceable_source(shard, will.is_stored) {
+        return;
+    }
+    let id = will_id(&will.client_id, will.epoch);
+    if !sources::goes_to_outbox(shard, id, will.is_stored) {
+        add(shard, will);
+    } else if let Some(deletion) = shard.will_rows.remove(id) {
+        shard.push_op(deletion);
+    }
+}
+
+fn store_rows(shard: &mut Shard, client_id: &str, has_returned: bool) {
+    for op in shard.will_rows.store(client_id, has_returned) {
+        shard.push_op(op);
+    }
+}
+
+/// For a will that becomes due because its session ends.
+pub(super) fn store_last(shard: &mut Shard, will: &DueWill) {
+    if !will.is_stored || shard.turn.service.is_replicated() || sources::has_holder(shard, true) {
+        return;
+    }
+    if own_store(shard).is_some() {
+        add(shard, will);
+        store_rows(shard, &will.client_id, false);
+    } else {
+        let row = to_row(shard, will, stored_will_id(&shard.shared.node, will.epoch));
+        shard.push_op(Op::PutDelayed(row));
+    }
+}
+
+/// Call this before a stored session ends or leaves.
+pub(super) fn release_record(shard: &mut Shard, slot: Slot, has_returned: bool) {
+    let Some(entry) = shard.sessions.at(slot).filter(|entry| entry.sid().is_some()) else { return };
+    let client_id = entry.session.client_id().clone();
+    if shard.will_rows.has_client(&client_id) && !sources::has_holder(shard, true) && needs_rows(shard) {
+        store_rows(shard, &client_id, has_returned);
+    }
+}
+
+/// Call this when a client gets its new connection.
+pub(super) fn record_return(shard: &mut Shard, client_id: &str) {
+    let has_rows = shard.will_rows.has_client(client_id);
+    // A row that was stored for this CONNECT may still be retained.
+    if has_rows && (needs_rows(shard) || shard.will_rows.bytes_of(client_id).stored > 0) {
+        store_rows(shard, client_id, true);
+    }
+}
+
+fn is_below_limit(shard: &Shard) -> bool {
+    let space = own_store(shard).map_or(u64::MAX, Store::space_for_due_messages).max(ALLOWANCE_BYTES);
+    (shard.will_rows.stored_bytes() as u64) < space / shard.shared.mailboxes.iter().len() as u64
+}
+
+/// A session whose queue is larger than its rows never waits, because it may be the only one that can free space.
+fn has_space(shard: &Shard, client_id: &str, unpublished: Option<&Will>) -> bool {
+    let rows = shard.will_rows.bytes_of(client_id);
+    let needed = rows.prepared + unpublished.map_or(0, |will| will.message.heap_size());
+    let (in_flight, _, _, queued_bytes) =
+        shard.sessions.by_id(client_id).map_or((0, 0, 0, 0), |it| it.session.depths());
+    let frees_space = rows.stored + needed <= queued_bytes || in_flight > 0 && rows.stored == 0;
+    needed == 0 || frees_space || is_below_limit(shard)
+}
+
+/// Lets a session outlast its expiry while its will would find no space.
+pub(super) fn postpone_expiry(shard: &mut Shard, slot: Slot) {
+    let now = shard.turn.now;
+    let is_expiring = |entry: &&Entry| entry.sid().is_some() && entry.session.is_over(now);
+    let Some(entry) = shard.sessions.at(slot).filter(is_expiring) else { return };
+    let may_end = is_below_limit(shard)
+        || sources::has_holder(shard, true)
+        || has_space(shard, entry.session.client_id(), entry.session.will());
+    if !may_end && let Some(entry) = shard.sessions.at_mut(slot) {
+        entry.session.postpone_expiry(now.after_millis(EXPIRY_DELAY_MILLIS));
+    }
+}
+
+/// The will that a CONNECT makes due.
+fn displaced_will<'a>(shard: &'a Shard, client: &Negotiated) -> Option<(Slot, &'a Entry, &'a Will)> {
+    let (slot, entry) = shard.sessions.find_entry(&client.client_id)?;
+    let will = entry.session.will().filter(|_| !entry.is_moving())?;
+    let is_due = will.delay == 0 || client.clean_start || entry.is_replaced_at_connect(shard.shared.now());
+    (is_due && has_replaceable_source(shard, entry.sid().is_some())).then_some((slot, entry, will))
+}
+
+/// Call this before the claim of a CONNECT, and again while it returns [`WillWait::Space`] or [`WillWait::Copy`].
+pub(crate) fn before_claim(shard: &mut Shard, client: &Negotiated) -> WillWait {
+    let Some(store) = own_store(shard) else { return WillWait::Nothing };
+    let displaced = displaced_will(shard, client);
+    if displaced.is_none() && !shard.will_rows.has_client(&client.client_id) || !needs_rows(shard) {
+        return WillWait::Nothing;
+    }
+    let is_alone = shard.shared.cluster.is_alone();
+    if !is_alone && matches!(store.state(), State::Down(_)) {
+        if let Some((slot, ..)) = displaced.filter(|(_, entry, _)| entry.sid().is_none() && client.session_expiry == 0)
+        {
+            shard.begin_turn();
+            shard.prepare_existing_session(slot, true);
+        }
+        return WillWait::Copy;
+    }
+    if !has_space(shard, &client.client_id, displaced.map(|(.., will)| will)) {
+        return WillWait::Space;
+    }
+    if let Some((_, entry, will)) = displaced {
+        let due = DueWill::new(entry, will.clone().publish(shard.shared.now()));
+        add(shard, &due);
+    }
+    shard.begin_turn();
+    store_rows(shard, &client.client_id, false);
+    shard.submit();
+    if is_alone { WillWait::Submit } else { WillWait::Commit }
+}
