@@ -8,6 +8,7 @@ pub use crate::start::roster::{
     has_left, is_draining, lacks_routes_of, leave_lock, remember_generations, set_stored_routes,
     successors_for_shared_store,
 };
+pub use crate::start::saved_copies::SavedCopies;
 pub use crate::start::saved_queues::{
     DamagedQueues, LoadedQueues, RestoredQueues, SavedQueues, await_backlogs, down_peer_with_queue,
     keep_jobs_in_queues, load_queues, peer_with_backlog, save_queues,

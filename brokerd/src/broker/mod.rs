@@ -11,6 +11,7 @@ mod glue;
 mod heartbeats;
 mod history_metrics;
 mod import;
+mod last_wills;
 mod late_clock;
 mod leave;
 mod open_store;
@@ -196,7 +197,7 @@ impl Broker {
         }
         // Stored messages may be for a node that only the database names.
         stored_routes::load(cluster, base, started_at).await?;
-        self.peer_queues.restore(&self.tasks, self.upkeep.clone());
+        self.peer_queues.restore(cluster, self.store.clone(), &self.tasks, self.upkeep.clone());
         match self.store.as_ref().map(|store| store.caps().is_shared) {
             Some(true) => cluster.await_claims().await, // other nodes may be taking over its earlier sessions
             Some(false) => cluster.claims().await_announced().await, // clients may have moved to other nodes

@@ -1,4 +1,5 @@
-//! The file that keeps the queues for peers from an orderly stop until these peers have the messages.
+//! The file that keeps the queues for peers from an orderly stop until these peers have the messages. While the node runs, it
+//! has the copies for full peers.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -11,7 +12,7 @@ use brokerd_base::datadir::{self, DataDir};
 use brokerd_base::internal::write_data_file;
 use brokerd_base::{blocking, boxed};
 use brokerd_cluster::Cluster;
-use brokerd_cluster::internal::{LoadedQueues, RestoredQueues, SavedQueues, load_queues, save_queues};
+use brokerd_cluster::internal::{LoadedQueues, RestoredQueues, SavedCopies, SavedQueues, load_queues, save_queues};
 use parking_lot::Mutex;
 use store::{Store, Survives};
 use tokio_util::sync::CancellationToken;
@@ -20,6 +21,7 @@ use tokio_util::task::TaskTracker;
 const FILE: &str = "peer-queues.brokerd";
 /// A disk that hangs must not hold up a stop for ever.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+const COPY_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct QueueFile {
     data: Arc<DataDir>,
@@ -54,15 +56,56 @@ impl QueueFile {
     }
 
     /// Call this as soon as the cluster is ready. From then on, its peers expect no earlier messages from this node.
-    pub(super) fn restore(self: &Arc<Self>, tasks: &TaskTracker, stop: CancellationToken) {
-        if let Some(restored) = self.loaded.lock().take().map(LoadedQueues::enqueue) {
-            tracing::info!(count = restored.count(), "restored messages for other nodes");
-            tasks.spawn(boxed(self.clone().delete_finished(restored, stop)));
-        }
+    pub(super) fn restore(
+        self: &Arc<Self>,
+        cluster: &Cluster,
+        store: Option<Arc<Store>>,
+        tasks: &TaskTracker,
+        stop: CancellationToken,
+    ) {
+        let restored = self.loaded.lock().take().map(LoadedQueues::enqueue);
+        let copies = SavedCopies::new(cluster).zip(store.filter(|store| store.caps().survives != Survives::Nothing));
+        let this = self.clone();
+        tasks.spawn(boxed(async move {
+            if let Some(restored) = restored {
+                tracing::info!(count = restored.count(), "restored messages for other nodes");
+                this.delete_finished(restored, &stop).await;
+            }
+            if let Some((copies, store)) = copies {
+                this.save_copies(copies, &store, &stop).await;
+            }
+        }));
         self.is_restored.store(true, Ordering::Release);
     }
 
-    async fn delete_finished(self: Arc<Self>, mut restored: RestoredQueues, stop: CancellationToken) {
+    async fn save_copies(self: &Arc<Self>, mut copies: SavedCopies, store: &Store, stop: &CancellationToken) {
+        let mut pause = COPY_INTERVAL;
+        let mut has_failed = false;
+        while stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
+            let began = tokio::time::Instant::now();
+            if copies.refresh() || has_failed {
+                let result = self.replace(copies.to_bytes(), store).await;
+                if !has_failed && let Err(error) = &result {
+                    tracing::warn!(%error, "cannot save the copies for a full node: free space on both disks");
+                }
+                has_failed = result.is_err();
+            }
+            // Each round writes all copies, so many of them get a longer pause.
+            pause = COPY_INTERVAL.max(10 * began.elapsed());
+        }
+    }
+
+    async fn replace(self: &Arc<Self>, bytes: Option<Vec<u8>>, store: &Store) -> anyhow::Result<()> {
+        let Some(bytes) = bytes else {
+            self.delete();
+            return Ok(());
+        };
+        // The file must not take the space that this node's own store needs.
+        anyhow::ensure!(bytes.len() as u64 <= store.space_for_due_messages(), "the disk is nearly full");
+        self.write(bytes).await
+    }
+
+    async fn delete_finished(self: &Arc<Self>, mut restored: RestoredQueues, stop: &CancellationToken) {
         while let Some(rest) = stop.run_until_cancelled(restored.next_finished()).await {
             let Some(rest) = rest else { return self.delete() };
             if let Err(error) = self.write(rest).await {

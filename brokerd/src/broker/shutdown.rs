@@ -9,23 +9,26 @@ use brokerd_cluster::internal::{
     hand_over_wills, has_held_withdrawals, hold_withdrawals, keep_jobs_in_queues, let_full_nodes_stop_first,
     peer_with_backlog, release_withdrawals, unstored_messages,
 };
-use brokerd_engine::internal::{delete_published_wills, has_saved_jobs};
+use brokerd_engine::internal::{
+    delete_published_wills, has_saved_jobs, stop_and_keep_wills, store_wills_before_stop, take_unconfirmed_wills,
+};
 use brokerd_handoff::internal::replicate_last_jobs;
 use tokio::time::timeout;
 
 use super::stalled_store::unless_store_stalls;
-use super::{Broker, STOP_DEADLINE, overflow, persistence, undelivered};
+use super::{Broker, STOP_DEADLINE, last_wills, overflow, persistence, undelivered};
 
 /// A peer that has just returned takes seconds for a full `cluster.offline_queue`.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
-/// For the published wills of all clients of a large node.
-const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Broker {
     /// Drains clients and their sessions to other nodes, if there are any. It takes longer than `limit` only while sessions
     /// leave, or while this node has the last copy of a store.
     pub async fn drain_before_stop(&self, limit: Duration) {
         let Some(cluster) = &self.cluster else { return };
+        if let Some(store) = &self.store {
+            last_wills::await_rows(&self.data, store, store_wills_before_stop(&self.workers).await).await;
+        }
         let_full_nodes_stop_first(cluster).await;
         // A timeout only causes duplicates.
         let _ = timeout(BACKLOG_TIMEOUT, await_forgotten_copies(cluster)).await;
@@ -115,14 +118,14 @@ impl Broker {
         if let Some(cluster) = &self.cluster {
             self.peer_queues.save(cluster, self.store.as_deref()).await;
         }
-        if let (Some(cluster), Some(store)) = (&self.cluster, &self.store) {
-            self.undelivered.save(cluster, store).await;
+        if let Some(store) = self.store.as_ref().filter(|store| store.caps().is_shared) {
+            self.undelivered.save(self.cluster.as_ref(), store, take_unconfirmed_wills(&self.workers).await).await;
         }
         if let Some(store) = self.store.as_ref().filter(|_| !is_overflow_copied) {
             overflow::await_space(store).await;
         }
-        // A timeout only causes duplicates.
-        let _ = timeout(DELETE_TIMEOUT, delete_published_wills(&self.workers, is_overflow_copied)).await;
+        // A stall only causes duplicates.
+        unless_store_stalls(self.store.as_deref(), delete_published_wills(&self.workers, is_overflow_copied)).await;
     }
 
     fn has_unstored_wills(&self, cluster: &Cluster) -> bool {
@@ -140,7 +143,11 @@ impl Broker {
         if let Some(cluster) = &self.cluster {
             keep_jobs_in_queues(cluster);
         }
-        self.workers.stop().await;
+        stop_and_keep_wills(&self.workers).await;
+        // If no other node can take over the store, the wills stay until the messages for the peers are safe too.
+        if self.handoff.is_some() || self.store.as_ref().is_some_and(|store| store.caps().is_shared) {
+            delete_published_wills(&self.workers, false).await;
+        }
         if let Some(store) = &self.store
             && let Err(error) = persistence::flush(store).await
         {

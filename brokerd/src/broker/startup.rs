@@ -30,8 +30,8 @@ use super::reload::{ReloadTargets, Reloader};
 use super::rule_engine::{self, Rules};
 use super::undelivered::UndeliveredRows;
 use super::{
-    Broker, NodeParts, Origin, StartOptions, clustered, glue, overflow, persistence, replicas, scale_in, tasks,
-    tenants, user_db,
+    Broker, NodeParts, Origin, StartOptions, clustered, glue, last_wills, overflow, persistence, replicas, scale_in,
+    tasks, tenants, user_db,
 };
 
 /// The bound addresses. Only the health endpoint answers yet.
@@ -187,6 +187,9 @@ async fn start_core(config: &Config, base: &NodeParts) -> anyhow::Result<Core> {
         .as_ref()
         .and_then(|cluster| user_db::share_with_cluster(base.identities.as_ref(), &base.stored_rules, cluster));
     rule_engine::load(&base.stored_rules, base.workers.rulebook()).await;
+    if let Some(store) = base.shared_store() {
+        last_wills::move_to_store(&base.data, &store).await?;
+    }
     let restored = persistence::restore(base, handoff.is_some()).await?;
     let late_clock = base.gap.clone().map(|gap| LateClock::new(base, gap, &restored, serial));
     base.start_workers(config, cluster.as_ref(), restored).await?;

@@ -1,23 +1,24 @@
 //! With a shared store, a stopping node turns its undelivered wills and events into delayed messages that are due. Any
 //! node can then publish them, at any later time. Subscribers that have them get them again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::registry::{Clock, delayed_id};
+use brokerd_base::datadir::DataDir;
+use brokerd_base::registry::{Clock, Epoch, delayed_id, stored_will_id};
 use brokerd_base::time::NodeClock;
 use brokerd_cluster::Cluster;
 use brokerd_cluster::internal::undelivered_to_orphans;
 use mqtt::Message;
-use store::{Delayed, Op, Store, StoreError};
+use store::{Delayed, Store};
 use tokio::time::{sleep, timeout};
 
-use super::NodeParts;
 use super::stalled_store::unless_store_stalls;
+use super::{NodeParts, last_wills, persistence};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-const ROWS_PER_WRITE: usize = 256;
 
 /// Avoids the duplicates, if a node that stays is about to take over the receivers.
 pub(super) async fn await_delivery(cluster: &Cluster) {
@@ -36,38 +37,56 @@ pub(super) struct UndeliveredRows {
     node: String,
     clock: Arc<Clock>,
     time: NodeClock,
+    data: Arc<DataDir>,
 }
 
 impl UndeliveredRows {
     pub(super) fn new(base: &NodeParts) -> Self {
-        Self { node: base.name.clone(), clock: base.clock.clone(), time: base.time }
+        Self { node: base.name.clone(), clock: base.clock.clone(), time: base.time, data: base.data.clone() }
     }
 
-    /// Call this after the cluster has stopped.
-    pub(super) async fn save(&self, cluster: &Cluster, store: &Store) {
-        let messages = undelivered_to_orphans(cluster);
-        let count = messages.len();
+    /// Call this after the cluster has stopped. `unconfirmed` are this node's own last wills.
+    pub(super) async fn save(&self, cluster: Option<&Cluster>, store: &Store, mut unconfirmed: Vec<Delayed>) {
+        let mut messages = cluster.map(undelivered_to_orphans).unwrap_or_default();
+        if messages.is_empty() && unconfirmed.is_empty() {
+            return last_wills::delete(&self.data);
+        }
+        let rows: Vec<_> = messages.iter().map(|message| self.to_row(message)).collect();
         let write = async {
-            for page in messages.chunks(ROWS_PER_WRITE) {
-                store.write(page.iter().map(|message| self.to_row(message)).collect()).await?;
-            }
-            Ok::<(), StoreError>(())
+            persistence::flush(store).await?;
+            last_wills::write_rows(store, &rows).await
         };
-        match unless_store_stalls(Some(store), write).await {
-            Some(Ok(())) if count == 0 => {}
-            Some(Ok(())) => tracing::info!(count, "stored wills and events for the sessions of stopped nodes"),
-            Some(Err(error)) => tracing::error!(%error, count, "cannot store the wills and events for stopped nodes"),
-            None => tracing::error!(count, "the store has not confirmed the wills and events for stopped nodes"),
+        let is_down = store::internal::may_lack_changes(store);
+        if !is_down && matches!(unless_store_stalls(Some(store), write).await, Some(Ok(()))) {
+            if !rows.is_empty() {
+                tracing::info!(count = rows.len(), "stored wills and events for the sessions of stopped nodes");
+            }
+            return last_wills::delete(&self.data);
+        }
+        let own: BTreeSet<_> = unconfirmed.iter().map(|row| row.id).collect();
+        messages.retain(|message| !own.contains(&message.id));
+        self.assign_row_ids(&mut unconfirmed);
+        unconfirmed.extend(messages.iter().map(|message| self.to_row(message)));
+        last_wills::save(self.data.clone(), unconfirmed).await;
+    }
+
+    /// A row in a shared store names its node instead of its client, but two clients may have the same epoch.
+    fn assign_row_ids(&self, wills: &mut [Delayed]) {
+        wills.sort_by_key(|will| will.id.sequence);
+        let mut epoch = 0;
+        for will in wills {
+            epoch = will.id.sequence.max(epoch + 1);
+            will.id = stored_will_id(&self.node, Epoch(epoch));
         }
     }
 
-    fn to_row(&self, message: &Message) -> Op {
+    fn to_row(&self, message: &Message) -> Delayed {
         let now = self.time.read();
         let mut message = message.clone();
         message.id = delayed_id(&self.node, self.clock.now());
         message.retain = false; // it is retained already, and must not replace a later message
         mqtt::internal::mark_unrepeatable(&mut message);
-        Op::PutDelayed(Box::new(Delayed {
+        Delayed {
             id: message.id,
             due: now.wall,
             expires_at: message.expires_at.map(|at| now.to_wall(at)),
@@ -76,6 +95,6 @@ impl UndeliveredRows {
             client_id: rules::TOPIC_PREFIX.into(),
             principal: None,
             ip: None,
-        }))
+        }
     }
 }

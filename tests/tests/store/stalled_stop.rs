@@ -1,4 +1,4 @@
-//! The database stalls while a stopping node publishes the wills of its clients.
+//! The database stalls, or a node is killed, while a stop publishes the wills of clients.
 
 use std::collections::BTreeSet;
 
@@ -8,6 +8,8 @@ use tests::packet::{Connect, Will};
 use tests::raw::Raw;
 use tests::stores::{Backend, StoreServer};
 use tests::wait::{MAX_WAIT, eventually};
+
+use crate::lost_node::wait_for_replicas;
 
 /// Also leaves an offline subscriber on the node. Returns the topics of the wills.
 async fn connect_devices(node: &Node) -> (Vec<Raw>, BTreeSet<String>) {
@@ -56,4 +58,64 @@ async fn own_sessions_get_the_wills_of_a_stop_whose_store_has_stalled() {
     stopping.terminate().await;
     store.resume();
     assert_office_gets(survivor, topics).await;
+}
+
+#[tokio::test]
+async fn wills_outlive_a_stop_of_all_nodes_during_an_outage() {
+    let store = StoreServer::start(Backend::Redis);
+    let mut cluster = Cluster::start_with(2, |node| store.options(node)).await;
+    let [busy, other] = &mut cluster.nodes[..] else { unreachable!() };
+    let (mut devices, topics) = connect_devices(busy).await;
+    stall(&store, devices.remove(0), other).await;
+    tokio::join!(busy.terminate(), other.terminate());
+    let file = busy.data_dir().join("last-wills.brokerd");
+    assert!(file.exists());
+    store.resume();
+    tokio::join!(busy.restart(), other.restart());
+    assert_office_gets(busy, topics).await;
+    assert!(!file.exists());
+}
+
+#[tokio::test]
+async fn wills_outlive_a_kill_during_the_stop_although_their_holders_end() {
+    for replicas in ["0", "1"] {
+        let mut cluster = Cluster::start_with(2, |node| {
+            node.set("persistence.backend", "disk")
+                .set("persistence.replicas", replicas)
+                .set("node.drain_on_stop", "5s")
+        })
+        .await;
+        wait_for_replicas(&cluster, replicas).await;
+        let [busy, holder] = &mut cluster.nodes[..] else { unreachable!() };
+        let (mut devices, topics) = connect_devices(busy).await;
+        let mut closes = tokio::task::JoinSet::new();
+        for mut device in devices.drain(..) {
+            closes.spawn(async move { device.next_packet().await });
+        }
+        busy.sigterm();
+        closes.join_next().await;
+        holder.kill9();
+        busy.kill9();
+        tokio::join!(busy.restart(), holder.restart());
+        assert_office_gets(busy, topics).await;
+    }
+}
+
+#[tokio::test]
+async fn stop_publishes_the_wills_for_which_a_failed_peer_is_asked() {
+    let mut cluster = Cluster::start_with(2, |node| {
+        node.set("persistence.backend", "disk").set("persistence.replicas", "0").set("node.drain_on_stop", "0s")
+    })
+    .await;
+    let [busy, peer] = &mut cluster.nodes[..] else { unreachable!() };
+    let (devices, topics) = connect_devices(busy).await;
+    peer.kill9();
+    Raw::connect(busy.mqtt(), &Connect::v5("")).await.ping().await;
+    for mut device in devices {
+        device.send(&[0xe0, 1, 4]).await; // DISCONNECT with will
+        device.expect_close().await;
+    }
+    busy.terminate().await;
+    tokio::join!(busy.restart(), peer.restart());
+    assert_office_gets(busy, topics).await;
 }

@@ -80,7 +80,8 @@ fn read(file: &Path) -> io::Result<Vec<wire::Alarm>> {
 
 fn write(file: &Path, bytes: &[u8]) -> io::Result<()> {
     let new = file.with_added_extension("new");
-    std::fs::write(&new, bytes)?;
+    // The next start would take half a file for one of the operator.
+    std::fs::write(&new, bytes).inspect_err(|_| drop(std::fs::remove_file(&new)))?;
     std::fs::File::open(&new)?.sync_all()?;
     std::fs::rename(new, file)
 }

@@ -214,7 +214,10 @@ impl Queue {
 
     fn batch(&self, number: u64, from: u64, messages: &[Outbound]) -> Batch {
         let is_awaited = |one: &Outbound| {
-            one.ticket.is_some() || (from < self.in_doubt_to.max(self.backlog_to) && one.message.qos > Qos::AtMostOnce)
+            // The wills of a stopping node have no tickets, but the workers of the peer may have ended too.
+            let has_no_publisher =
+                || from < self.in_doubt_to.max(self.backlog_to) || mqtt::internal::is_unrepeatable(&one.message);
+            one.ticket.is_some() || one.message.qos > Qos::AtMostOnce && has_no_publisher()
         };
         let is_last = self.resend_after.is_none() && self.waiting.is_empty();
         let (ack, may_wait) = (messages.iter().any(is_awaited), from >= self.urgent_to);
@@ -373,6 +376,17 @@ mod tests {
         queue.push(&mut vec![outbound(1, Qos::AtLeastOnce), deletion(2), deletion(3), outbound(4, Qos::AtLeastOnce)]);
         let sizes: Vec<usize> = std::iter::from_fn(|| Some(queue.next()?.messages.len())).collect();
         assert_eq!(sizes, [1, 2, 1]);
+    }
+
+    #[test]
+    fn will_without_a_ticket_stays_until_its_acknowledgement() {
+        let mut will = Outbound { ticket: None, ..outbound(1, Qos::AtLeastOnce) };
+        Arc::make_mut(&mut will.message).id = brokerd_base::registry::will_id("c", Default::default());
+        let mut queue = Queue::new(1 << 20);
+        queue.push(&mut vec![will]);
+        assert!(queue.next().unwrap().ack && !queue.is_empty());
+        queue.on_ack(&ack_up_to(1));
+        assert!(queue.is_empty());
     }
 
     #[test]

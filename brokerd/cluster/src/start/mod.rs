@@ -7,6 +7,7 @@ pub(super) mod list;
 pub(crate) mod log_readers;
 pub(super) mod repair;
 pub(crate) mod roster;
+pub(crate) mod saved_copies;
 pub(crate) mod saved_queues;
 pub(crate) mod undelivered;
 pub(crate) mod unstored;

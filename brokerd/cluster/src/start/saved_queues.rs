@@ -113,6 +113,24 @@ impl RestoredQueues {
 #[non_exhaustive]
 pub struct DamagedQueues;
 
+impl PeerQueue {
+    fn new(core: &Core, peer: &str, queued: &[Outbound], now: Time) -> Option<Self> {
+        let mut messages = inbound::encode(queued, now);
+        for (message, outbound) in messages.iter_mut().zip(queued) {
+            message.flooded = outbound.share.as_ref().map(|share| core.names(share.flooded)).unwrap_or_default();
+        }
+        (!messages.is_empty()).then(|| Self { peer: peer.to_owned(), messages })
+    }
+}
+
+/// The bytes for these messages alone. `None` if there are none.
+pub(super) fn encode_queues(core: &Core, by_peer: &BTreeMap<Arc<str>, Vec<Outbound>>) -> Option<Vec<u8>> {
+    let clock = core.parts.time.read();
+    let queues = by_peer.iter().filter_map(|(peer, queued)| PeerQueue::new(core, peer, queued, clock.now)).collect();
+    let saved = Queues { saved_at: clock.wall, queues, log: Vec::new() };
+    (saved.count() > 0).then(|| saved.to_bytes())
+}
+
 impl Queues {
     /// A log has the queued messages too.
     fn count(&self) -> usize {
@@ -214,13 +232,7 @@ pub fn save_queues(cluster: &Cluster) -> Option<SavedQueues> {
         let (queued, _) = core
             .hot
             .with_queue(peer.slot, |queue| queue.unacknowledged().filter(is_acknowledged).cloned().collect::<Vec<_>>());
-        let mut messages = inbound::encode(&queued, clock.now);
-        for (message, outbound) in messages.iter_mut().zip(&queued) {
-            message.flooded = outbound.share.as_ref().map(|share| core.names(share.flooded)).unwrap_or_default();
-        }
-        if !messages.is_empty() {
-            queues.push(PeerQueue { peer: peer.name.to_string(), messages });
-        }
+        queues.extend(PeerQueue::new(core, &peer.name, &queued, clock.now));
     }
     // With a shared store, the log also runs while the sessions of a stopped peer are adopted.
     let may_have_readers = !core.parts.sessions_move

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::worker::journal::last_deletions::LastDeletions;
 use crate::worker::journal::transactions::Transactions;
+use crate::worker::journal::unconfirmed_wills::UnconfirmedWills;
 use crate::worker::mailbox::WorkerMailboxes;
 use crate::worker::parts::backpressure::NodeBacklogs;
 use crate::worker::parts::client_log::rate_limit::LogLimits;
@@ -60,6 +61,7 @@ pub(crate) struct Shared {
     pub(crate) has_saved_jobs: Arc<AtomicBool>,
     pub(crate) queued_wills: Arc<QueuedWills>,
     pub(crate) last_deletions: Arc<LastDeletions>,
+    pub(crate) unconfirmed_wills: Arc<UnconfirmedWills>,
     pub(crate) connected: Arc<ConnectedClients>,
     pub(crate) histories: Arc<HistoryRegistry>,
     pub(crate) tenants: Arc<Tenants>,

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::worker::journal::last_deletions::LastDeletions;
+use crate::worker::journal::unconfirmed_wills::UnconfirmedWills;
 use crate::worker::mailbox::{Mail, WorkerMailboxes};
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
@@ -60,6 +61,7 @@ pub struct Workers {
     pub(crate) has_saved_jobs: Arc<AtomicBool>,
     pub(crate) queued_wills: Arc<QueuedWills>,
     pub(crate) last_deletions: Arc<LastDeletions>,
+    pub(crate) unconfirmed_wills: Arc<UnconfirmedWills>,
     pub(crate) recordings: Arc<NodeRecordings>,
     pub(crate) traces: Arc<Traces>,
     pub(crate) queue_problems: Arc<QueueProblems>,
@@ -88,6 +90,7 @@ impl Workers {
             has_saved_jobs: Arc::default(),
             queued_wills: Arc::default(),
             last_deletions: Arc::default(),
+            unconfirmed_wills: Arc::default(),
             recordings: Arc::default(),
             traces: Arc::default(),
             queue_problems: Arc::default(),

@@ -1,6 +1,7 @@
 //! Encodes the records of all backends: a version, then fields in a fixed order. Decoding a truncated, overlong or
 //! unknown record returns an error, and never panics.
 
+pub(crate) mod delayed_file;
 mod entry;
 mod in_flight;
 mod message;

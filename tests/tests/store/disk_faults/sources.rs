@@ -218,3 +218,26 @@ async fn repeated_wills_of_a_full_node_displace_no_message_on_its_peers() {
     }
     assert_receivers_get_once(healthy, &topics).await;
 }
+
+#[tokio::test]
+async fn copies_for_a_full_node_outlive_a_power_cut() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut cluster = start(&volume, 2, "0", "64MiB").await;
+    let topics = publish_all_kinds(&cluster).await;
+    let [full, sender] = &mut cluster.nodes[..] else { unreachable!() };
+    let file = sender.data_dir().join("peer-queues.brokerd");
+    eventually(MAX_WAIT, "the last copies are saved", async || {
+        let saved = String::from_utf8_lossy(&std::fs::read(&file).unwrap_or_default()).into_owned();
+        if saved.contains("copy/status/d") { Ok(()) } else { Err(sender.log()) }
+    })
+    .await;
+    sender.kill9();
+    full.kill9();
+    std::fs::remove_file(volume.path.join("filler")).unwrap();
+    tokio::join!(full.restart(), sender.restart());
+    let mut client = resume(full, "plain").await;
+    let mut missing = topics;
+    while !missing.is_empty() {
+        missing.remove(&client.receive().await.topic);
+    }
+}

@@ -299,12 +299,13 @@ async fn sender_forgets_delivered_messages_while_others_are_unwritten() {
     let cluster = start(&volume, 2, "0", "64MiB").await;
     let topics = publish_all_kinds(&cluster).await;
     let [full, sender] = &cluster.nodes[..] else { unreachable!() };
-    wait_for_gauge(sender, "cluster.unstored.messages", |count| count > DEVICES as u64).await;
+    let without_outputs = topics.len() as u64 + 2; // with the two events
+    wait_for_gauge(sender, "cluster.unstored.messages", |count| count > without_outputs).await;
     let mut outputs = resume(full, "outputs").await;
     for _ in &topics {
         outputs.receive().await;
     }
-    wait_for_gauge(sender, "cluster.unstored.messages", |count| (1..DEVICES as u64).contains(&count)).await;
+    wait_for_gauge(sender, "cluster.unstored.messages", |count| (1..=without_outputs).contains(&count)).await;
 }
 
 #[tokio::test]

@@ -132,3 +132,17 @@ async fn full_member_keeps_the_will_of_a_client_that_takes_over() {
         }
     }
 }
+
+#[tokio::test]
+async fn full_single_node_stores_the_wills_of_new_clients() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut cluster = start(&volume, 1, "0").await;
+    let node = &mut cluster.nodes[0];
+    fill_disk_and_ballast(&volume, 7 << 20);
+    let mut publisher = resume(node, "events").await;
+    publisher.subscribe("notices/the/full/disk", 1).await;
+    assert_eq!(publisher.try_publish("status/refused", b"x").await, 0x97);
+    let (_devices, topics) = connect_devices(node, "device", 4).await;
+    crash_and_free_space(&volume, node).await;
+    assert_receivers_get_once(node, &topics).await;
+}

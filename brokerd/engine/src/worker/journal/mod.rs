@@ -8,6 +8,7 @@ pub(crate) mod moves;
 pub(crate) mod records;
 pub(crate) mod transaction;
 pub(crate) mod transactions;
+pub(crate) mod unconfirmed_wills;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

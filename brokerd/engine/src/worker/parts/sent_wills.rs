@@ -60,6 +60,10 @@ impl SentWills {
         self.undecided.remove(client_id)
     }
 
+    pub(crate) fn take_all_undecided(&mut self) -> Vec<DueWill> {
+        self.undecided.drain().map(|(_, will)| will).collect()
+    }
+
     pub(crate) fn record_sent(&mut self, id: MessageId, client_id: &str) {
         let client_id: Arc<str> = client_id.into();
         if self.clients.insert(id, client_id.clone()).is_none() {

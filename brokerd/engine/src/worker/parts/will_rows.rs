@@ -60,25 +60,37 @@ impl WillRows {
         bytes
     }
 
-    /// The changes that store the rows of a client. After its return, a repeat must not replace its retained messages.
-    pub(crate) fn store(&mut self, client_id: &str, has_returned: bool) -> Vec<Op> {
+    /// The changes that store the rows of a client.
+    pub(crate) fn store(&mut self, client_id: &str) -> Vec<Op> {
         let mut ops = Vec::new();
         for (_, state) in self.rows.range_mut(ids_of(client_id)) {
-            let mut row = match state {
-                WillRow::Prepared(row) => {
-                    self.stored_bytes += row.message.heap_size();
-                    row.clone()
-                }
-                WillRow::Stored(row) if has_returned && row.message.retain => row.clone(),
-                WillRow::Stored(_) | WillRow::Restored => continue,
-            };
-            if has_returned && row.message.retain {
-                Arc::make_mut(&mut row.message).retain = false;
+            if let WillRow::Prepared(row) = state {
+                self.stored_bytes += row.message.heap_size();
+                ops.push(Op::PutDelayed(row.clone()));
+                *state = WillRow::Stored(row.clone());
             }
-            ops.push(Op::PutDelayed(row.clone()));
-            *state = WillRow::Stored(row);
         }
         ops
+    }
+
+    /// After the return of a client, a repeat must not replace its retained messages. Returns the changes of stored rows.
+    pub(crate) fn clear_retain(&mut self, client_id: &str) -> Vec<Op> {
+        let mut ops = Vec::new();
+        for (_, state) in self.rows.range_mut(ids_of(client_id)) {
+            let is_stored = matches!(state, WillRow::Stored(_));
+            if let WillRow::Prepared(row) | WillRow::Stored(row) = state
+                && row.message.retain
+            {
+                Arc::make_mut(&mut row.message).retain = false;
+                ops.extend(is_stored.then(|| Op::PutDelayed(row.clone())));
+            }
+        }
+        ops
+    }
+
+    pub(crate) fn take_prepared(&mut self) -> Vec<Delayed> {
+        let prepared = self.rows.extract_if(.., |_, state| matches!(state, WillRow::Prepared(_)));
+        prepared.filter_map(|(_, state)| if let WillRow::Prepared(row) = state { Some(*row) } else { None }).collect()
     }
 
     /// Returns the deletion, if the store has the row.

@@ -20,7 +20,7 @@ use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::route::is_bridge_status;
-use crate::worker::shard::{Shard, handover, will_rows};
+use crate::worker::shard::{Shard, clean_wills, handover, will_rows};
 
 impl Shard {
     /// Returns the session's slot, or `None` if a later CONNECT with the same client id came first, or the session has just ended.
@@ -114,7 +114,7 @@ impl Shard {
         } else if resumed.is_some() {
             self.set_member_online(slot);
         }
-        self.store_will(slot);
+        clean_wills::store_if_alone(self, slot);
         for metric in [Counter::ConnackSent, Counter::PacketsSent, Counter::ClientConnected] {
             self.counters.count(metric);
         }

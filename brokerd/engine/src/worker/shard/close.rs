@@ -170,7 +170,7 @@ impl Shard {
             self.takeovers.end_departure(&client_id);
         }
         let is_in_shared_store = entry.sid().is_some() && self.journal.moves.is_store_shared;
-        will_rows::release_record(self, slot, false);
+        will_rows::release_record(self, slot);
         self.unstore_session(slot);
         if is_in_shared_store {
             self.journal.moves.last_session_end = self.journal.last_batch() + 1;

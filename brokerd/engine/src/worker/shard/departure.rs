@@ -18,7 +18,7 @@ use crate::worker::parts::takeover::arrivals::gap_marker;
 use crate::worker::parts::takeover::claims::{default_claim, ownership_of};
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::{Shard, ended_members, handover, open_publications, sources};
+use crate::worker::shard::{Shard, ended_members, handover, open_publications, sources, will_rows};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// With a shared store: how long a departed session stays if its new owner does not confirm it.
@@ -63,6 +63,7 @@ impl Shard {
         }
         self.release_session(client_id, loss, &done);
         self.mark_pending_wills_outdated(client_id);
+        will_rows::clear_retain(self, client_id);
         self.wills.add_waiter(client_id, &done);
     }
 

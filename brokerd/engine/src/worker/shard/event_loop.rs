@@ -320,6 +320,10 @@ impl Shard {
         self.begin_turn();
         self.is_stopping = true;
         while self.deliver_next_slice() {}
+        // The answers of the peers would come too late.
+        for will in self.wills.take_all_undecided() {
+            self.send_will(will);
+        }
         let slots: Vec<Slot> = self.sessions.slots().collect();
         for (done, slot) in slots.into_iter().enumerate() {
             split_long_turn(self, done);

@@ -9,6 +9,7 @@ pub(crate) mod attach;
 pub(crate) mod authorize;
 pub(crate) mod backpressure;
 pub(crate) mod clean_members;
+pub(crate) mod clean_wills;
 pub(crate) mod close;
 pub(crate) mod delayed;
 pub(crate) mod deliver;

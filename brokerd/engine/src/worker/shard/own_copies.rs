@@ -14,7 +14,7 @@ use crate::worker::shard::Shard;
 /// With this much space, the message fits behind all changes that wait for the store.
 const ENOUGH_SPACE: u64 = 128 << 20;
 
-fn is_reporting(shard: &Shard) -> bool {
+pub(super) fn is_reporting(shard: &Shard) -> bool {
     let store = shard.shared.store.as_ref().filter(|_| !shard.journal.moves.is_store_shared);
     store.is_some_and(|store| store.space_for_due_messages() < ENOUGH_SPACE || matches!(store.state(), State::Down(_)))
 }

@@ -55,7 +55,7 @@ pub(super) fn goes_to_outbox(shard: &Shard, id: MessageId, is_stored: bool) -> b
 
 /// The next owner of a session must not find a published will in its record.
 pub(super) fn save_before_departure(shard: &mut Shard, slot: Slot) {
-    will_rows::release_record(shard, slot, true);
+    will_rows::release_record(shard, slot);
     if let Some(entry) = shard.sessions.at(slot).filter(|_| !shard.sources.records.is_empty()) {
         save_record(shard, will_id(entry.session.client_id(), entry.will_epoch));
     }
@@ -78,7 +78,7 @@ pub(super) fn delete_stored(shard: &mut Shard, id: MessageId) {
     shard.delayed.forget_restored(id);
     let own_row = shard.will_rows.remove(id);
     // A commit would fail, and close the connections of clean sessions that wait for it.
-    let is_refused = is_will(id) && shard.turn.service == Service::Refusing;
+    let is_refused = is_will(id) && shard.turn.service == Service::Refusing && !shard.is_stopping;
     if shard.shared.store.is_some() && !is_refused {
         shard.journal.ops.extend(own_row);
         shard.push_op(Op::DropDelayed(row));
@@ -92,10 +92,13 @@ fn row_of(shard: &Shard, id: MessageId) -> MessageId {
 
 /// Call this when all receivers have answered for the message.
 pub(super) fn finish(shard: &mut Shard, source: Source, until: KeepUntil, outcome: Outcome) {
-    let is_unwritten = outcome.is_refusal()
-        && !shard.journal.moves.is_store_shared
-        && shard.shared.forward.service() != Service::Refusing
-        && shard.shared.store.as_deref().is_some_and(may_lack_changes);
+    let may_be_unwritten = || match shard.journal.moves.is_store_shared {
+        // A peer may notice an outage first. The deletion of a delayed message waits in the same queue as its entries.
+        true => !matches!(source, Source::Delayed { .. }),
+        false => shard.shared.store.as_deref().is_some_and(may_lack_changes),
+    };
+    let is_unwritten =
+        outcome.is_refusal() && shard.shared.forward.service() != Service::Refusing && may_be_unwritten();
     if !is_unwritten {
         return delete(shard, source);
     }
@@ -105,7 +108,9 @@ pub(super) fn finish(shard: &mut Shard, source: Source, until: KeepUntil, outcom
     }
     let is_first = shard.sources.lowest_epoch().is_none();
     shard.sources.push(source, until, Instant::now());
-    shard.shared.forward.copy_soon();
+    if !shard.journal.moves.is_store_shared {
+        shard.shared.forward.copy_soon();
+    }
     if is_first {
         poll(shard);
     }

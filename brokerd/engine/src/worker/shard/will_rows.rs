@@ -68,8 +68,11 @@ fn add(shard: &mut Shard, will: &DueWill) {
     shard.will_rows.prepare(row);
 }
 
-/// Keeps a copy of a due will until it is safe, because the disk may fill before its commit.
+/// Keeps a copy of a due will until it is safe, because the store may fill or fail before its commit.
 pub(super) fn prepare(shard: &mut Shard, will: &DueWill) {
+    if shard.journal.moves.is_store_shared && !will.is_stored {
+        return add(shard, will);
+    }
     if shard.is_stopping || own_store(shard).is_none() || !has_replaceable_source(shard, will.is_stored) {
         return;
     }
@@ -81,8 +84,13 @@ pub(super) fn prepare(shard: &mut Shard, will: &DueWill) {
     }
 }
 
-fn store_rows(shard: &mut Shard, client_id: &str, has_returned: bool) {
-    for op in shard.will_rows.store(client_id, has_returned) {
+/// With a shared store: the wills of clean sessions that a stopping worker does not know to be safe.
+pub(crate) fn take_unconfirmed(shard: &mut Shard) -> Vec<store::Delayed> {
+    if shard.journal.moves.is_store_shared { shard.will_rows.take_prepared() } else { Vec::new() }
+}
+
+fn store_rows(shard: &mut Shard, client_id: &str) {
+    for op in shard.will_rows.store(client_id) {
         shard.push_op(op);
     }
 }
@@ -94,7 +102,7 @@ pub(super) fn store_last(shard: &mut Shard, will: &DueWill) {
     }
     if own_store(shard).is_some() {
         add(shard, will);
-        store_rows(shard, &will.client_id, false);
+        store_rows(shard, &will.client_id);
     } else {
         let row = to_row(shard, will, stored_will_id(&shard.shared.node, will.epoch));
         shard.push_op(Op::PutDelayed(row));
@@ -102,20 +110,28 @@ pub(super) fn store_last(shard: &mut Shard, will: &DueWill) {
 }
 
 /// Call this before a stored session ends or leaves.
-pub(super) fn release_record(shard: &mut Shard, slot: Slot, has_returned: bool) {
+pub(super) fn release_record(shard: &mut Shard, slot: Slot) {
     let Some(entry) = shard.sessions.at(slot).filter(|entry| entry.sid().is_some()) else { return };
     let client_id = entry.session.client_id().clone();
     if shard.will_rows.has_client(&client_id) && !sources::has_holder(shard, true) && needs_rows(shard) {
-        store_rows(shard, &client_id, has_returned);
+        store_rows(shard, &client_id);
     }
 }
 
-/// Call this when a client gets its new connection.
+/// Call this when a client has connected to another node.
+pub(super) fn clear_retain(shard: &mut Shard, client_id: &str) {
+    if shard.will_rows.has_client(client_id) {
+        for op in shard.will_rows.clear_retain(client_id) {
+            shard.push_op(op);
+        }
+    }
+}
+
+/// Call this when a client gets its new connection on this node.
 pub(super) fn record_return(shard: &mut Shard, client_id: &str) {
-    let has_rows = shard.will_rows.has_client(client_id);
-    // A row that was stored for this CONNECT may still be retained.
-    if has_rows && (needs_rows(shard) || shard.will_rows.bytes_of(client_id).stored > 0) {
-        store_rows(shard, client_id, true);
+    clear_retain(shard, client_id);
+    if shard.will_rows.has_client(client_id) && needs_rows(shard) {
+        store_rows(shard, client_id);
     }
 }
 
@@ -179,7 +195,7 @@ pub(crate) fn before_claim(shard: &mut Shard, client: &Negotiated) -> WillWait {
         add(shard, &due);
     }
     shard.begin_turn();
-    store_rows(shard, &client.client_id, false);
+    store_rows(shard, &client.client_id);
     shard.submit();
     if is_alone { WillWait::Submit } else { WillWait::Commit }
 }

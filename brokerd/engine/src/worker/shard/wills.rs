@@ -6,19 +6,15 @@ use std::time::Duration;
 
 use brokerd_access::auth::Identity;
 use brokerd_base::internal::is_will_or_last_event;
-use brokerd_base::registry::{
-    ClientEvent, Epoch, LastWill, Service, delayed_id, is_will, last_event_key, stored_will_id, will_id,
-};
+use brokerd_base::registry::{ClientEvent, Epoch, LastWill, Service, delayed_id, is_will, last_event_key, will_id};
 use brokerd_base::router::OnDelivered;
 use brokerd_base::time::wall_millis;
 use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::session::{Closing, Negotiated, Will};
 use mqtt::{Message, MessageId, Qos};
-use store::{Op, State, Store};
 use tokio::sync::oneshot;
 
-use crate::worker::journal::records;
 use crate::worker::mailbox::WorkerMailboxes;
 use crate::worker::mailbox::command::Command;
 use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
@@ -47,29 +43,6 @@ impl Shard {
         let will = negotiated.will.as_ref()?;
         let is_adopted = self.wills_move_with_sessions() && negotiated.session_expiry > 0;
         (!is_adopted).then(|| last_will(&negotiated.client_id, identity, epoch, will, negotiated.session_expiry))
-    }
-
-    /// Stores the will of a session that ends with its connection, if no other node could publish it. It is stored as a
-    /// delayed message, due when the next process starts. The client may connect even if the store has failed.
-    pub(super) fn store_will(&mut self, slot: Slot) {
-        let is_up = |store: &Arc<Store>| !matches!(store.state(), State::Down(_));
-        let has_store = self.shared.store.as_ref().is_some_and(is_up) && self.store_refusal().is_none();
-        if !has_store || !self.turn.service.is_serving() || !self.shared.cluster.is_alone() {
-            return;
-        }
-        let Some(entry) = self.sessions.at(slot).filter(|entry| entry.sid().is_none()) else { return };
-        let Some(will) = entry.session.will() else { return };
-        let now = self.shared.clock().wall;
-        let kept = store::Delayed {
-            id: stored_will_id(&self.shared.node, entry.will_epoch),
-            due: now,
-            message: Arc::new(will.message.clone()),
-            expires_at: will.expiry.map(|seconds| now.saturating_add(u64::from(seconds) * 1000)),
-            client_id: (&**entry.session.client_id()).into(),
-            principal: records::principal(&entry.identity),
-            ip: records::ip(&entry.identity),
-        };
-        self.push_op(Op::PutDelayed(Box::new(kept)));
     }
 
     pub(super) const fn wills_move_with_sessions(&self) -> bool {

@@ -31,7 +31,7 @@ use crate::worker::mailbox::{Mail, Mailbox};
 use crate::worker::settings::rewrite::{AutoSubscription, Rewrite};
 use crate::worker::settings::settings;
 use crate::worker::shard::restore::Restored;
-use crate::worker::shard::{Shard, sources};
+use crate::worker::shard::{Shard, clean_wills, sources, will_rows};
 use crate::worker::shared::Shared;
 use crate::worker::transfer::batch::{source, target};
 use crate::worker::transfer::{
@@ -97,6 +97,7 @@ impl Workers {
             has_saved_jobs: self.has_saved_jobs.clone(),
             queued_wills: self.queued_wills.clone(),
             last_deletions: self.last_deletions.clone(),
+            unconfirmed_wills: self.unconfirmed_wills.clone(),
             connected: self.connected.clone(),
             histories: self.histories.clone(),
             log_limits: Arc::default(),
@@ -170,21 +171,46 @@ impl Workers {
     /// Disconnects all clients (MQTT 5: 0x8B), publishes their wills, and ends the threads. The second round makes each
     /// worker process what the others sent in the first, for stored sessions.
     pub async fn stop(&self) {
-        self.is_stopping.store(true, Ordering::Release);
-        shut_down(self).await;
-        unstored_jobs::await_answers(self).await;
-        shut_down(self).await;
-        let threads = std::mem::take(&mut *self.threads.lock());
-        for thread in threads {
-            let _ = thread.join();
-        }
-        self.last_deletions.write(false).await;
+        stop_and_keep_wills(self).await;
+        delete_published_wills(self, false).await;
     }
 }
 
-/// Repeats the last step of [`Workers::stop`], which a full disk prevents.
+/// Stores the wills of clean sessions, because their holders may stop too. Returns their rows.
+pub async fn store_wills_before_stop(workers: &Workers) -> Vec<store::Delayed> {
+    let mut all = Vec::new();
+    for worker in (0..).take(workers.workers()) {
+        let mut next = Some(0);
+        while let Some(from) = next {
+            let page = workers.call_paced(worker, move |shard| clean_wills::store_page(shard, from));
+            let (mut rows, rest) = page.await.unwrap_or_default();
+            all.append(&mut rows);
+            next = rest;
+        }
+    }
+    all
+}
+
+/// [`Workers::stop`] without its last step.
+pub async fn stop_and_keep_wills(workers: &Workers) {
+    workers.is_stopping.store(true, Ordering::Release);
+    shut_down(workers).await;
+    unstored_jobs::await_answers(workers).await;
+    shut_down(workers).await;
+    let threads = std::mem::take(&mut *workers.threads.lock());
+    for thread in threads {
+        let _ = thread.join();
+    }
+}
+
+/// The last step of [`Workers::stop`]. It does nothing while a full disk lacks their queue entries.
 pub async fn delete_published_wills(workers: &Workers, is_overflow_copied: bool) {
     workers.last_deletions.write(is_overflow_copied).await;
+}
+
+/// With a shared store: the wills of clean sessions that are lost unless the last commits of a stop succeed.
+pub async fn take_unconfirmed_wills(workers: &Workers) -> Vec<store::Delayed> {
+    workers.unconfirmed_wills.take(workers.workers()).await
 }
 
 async fn shut_down(workers: &Workers) {
@@ -271,6 +297,7 @@ async fn mail_loop(shard: ShardHandle, shared: &Shared, mailbox: &Mailbox) {
         if let Some(done) = farewell {
             let is_second = shard.borrow().is_stopping();
             shard.borrow_mut().shut_down();
+            shared.unconfirmed_wills.add(will_rows::take_unconfirmed(&mut shard.borrow_mut()));
             submit_remaining(&shard, shared).await; // from here on, no task waits for another worker
             if is_second {
                 unstored_jobs::save(&shard, shared).await;
