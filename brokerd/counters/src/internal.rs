@@ -299,7 +299,7 @@ counters! {
     StoreOverflow = "store.overflow":
         "Queue entries of accepted messages that had to wait in memory, because the disk was full",
     OverflowUnprotected = "store.overflow.unprotected":
-        "Unwritten wills and events that a restart would not repeat, because too many waited for disk space",
+        "Unwritten wills and events that a restart would not repeat, because the store was full or down",
     UnstoredSkipped = "cluster.unstored.skipped":
         "Messages that a full peer of an earlier version refused, and whose copies exceeded the limit here",
 }

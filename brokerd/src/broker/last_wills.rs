@@ -8,6 +8,8 @@ use anyhow::Context;
 use brokerd_base::blocking;
 use brokerd_base::datadir::DataDir;
 use brokerd_base::internal::write_data_file;
+use brokerd_engine::internal::store_wills_before_stop;
+use brokerd_engine::worker::Workers;
 use store::internal::{decode_delayed_file, encode_delayed_file};
 use store::{Delayed, Op, Store, StoreError};
 
@@ -19,14 +21,18 @@ const ROWS_PER_WRITE: usize = 256;
 /// A store that hangs must not hold up a drain. It still writes the wills before any later change.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Waits for the commit of the wills that a stop begins with. They go to the file if a database is late.
-pub(super) async fn await_rows(data: &Arc<DataDir>, store: &Store, rows: Vec<Delayed>) {
+/// Stores the wills that a stop begins with. They go to the file if a database is late or full.
+pub(super) async fn store_before_stop(data: &Arc<DataDir>, store: &Store, workers: &Workers) {
+    let (rows, unstored) = store_wills_before_stop(workers).await;
     if rows.is_empty() {
         return;
     }
     let flushed = tokio::time::timeout(COMMIT_TIMEOUT, persistence::flush(store)).await;
-    if !matches!(flushed, Ok(Ok(()))) && store.caps().is_shared {
+    let is_complete = unstored == 0 && matches!(flushed, Ok(Ok(())));
+    if !is_complete && store.caps().is_shared {
         save(data.clone(), rows).await;
+    } else if unstored > 0 {
+        tracing::warn!(count = unstored, "the store cannot take all wills now: do not kill this node while it stops");
     }
 }
 

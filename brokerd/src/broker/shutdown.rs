@@ -9,9 +9,7 @@ use brokerd_cluster::internal::{
     hand_over_wills, has_held_withdrawals, hold_withdrawals, keep_jobs_in_queues, let_full_nodes_stop_first,
     peer_with_backlog, release_withdrawals, unstored_messages,
 };
-use brokerd_engine::internal::{
-    delete_published_wills, has_saved_jobs, stop_and_keep_wills, store_wills_before_stop, take_unconfirmed_wills,
-};
+use brokerd_engine::internal::{delete_published_wills, has_saved_jobs, stop_and_keep_wills, take_unconfirmed_wills};
 use brokerd_handoff::internal::replicate_last_jobs;
 use tokio::time::timeout;
 
@@ -26,13 +24,19 @@ impl Broker {
     /// leave, or while this node has the last copy of a store.
     pub async fn drain_before_stop(&self, limit: Duration) {
         let Some(cluster) = &self.cluster else { return };
-        if let Some(store) = &self.store {
-            last_wills::await_rows(&self.data, store, store_wills_before_stop(&self.workers).await).await;
-        }
-        let_full_nodes_stop_first(cluster).await;
-        // A timeout only causes duplicates.
-        let _ = timeout(BACKLOG_TIMEOUT, await_forgotten_copies(cluster)).await;
-        cluster.set_stops_soon();
+        let store_wills = async {
+            if let Some(store) = &self.store {
+                last_wills::store_before_stop(&self.data, store, &self.workers).await;
+            }
+        };
+        let announce = async {
+            let_full_nodes_stop_first(cluster).await;
+            // A timeout only causes duplicates.
+            let _ = timeout(BACKLOG_TIMEOUT, await_forgotten_copies(cluster)).await;
+            cluster.set_stops_soon();
+        };
+        // A peer that stops too must learn of this stop at once. Otherwise it ends without waiting for these wills.
+        tokio::join!(announce, store_wills);
         let handoff = self.handoff.as_ref().map(|(handoff, _)| handoff);
         handoff.inspect(|handoff| handoff.announce_stop());
         self.persist_unstored().await; // a full peer may stop before this node

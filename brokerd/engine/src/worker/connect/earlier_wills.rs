@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use counters::internal::Counter;
 use mqtt::session::Negotiated;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -34,10 +35,12 @@ pub(super) async fn protect(
             WillWait::Commit => {
                 // A full store applies the row even if it refuses the rest of the batch.
                 let committed = shard.borrow_mut().when_committed();
-                let _ = timeout(FAILED_STORE_TIMEOUT, committed).await;
+                if timeout(FAILED_STORE_TIMEOUT, committed).await.is_err() {
+                    break;
+                }
                 return Ok(());
             }
-            WillWait::Copy if waited() >= FAILED_STORE_TIMEOUT => return Ok(()),
+            WillWait::Copy if waited() >= FAILED_STORE_TIMEOUT => break,
             WillWait::Space if waited() >= shard.borrow().shared().settings.connect_timeout => return Err(NO_SPACE),
             WillWait::Copy | WillWait::Space => sleep(POLL_INTERVAL).await,
         }
@@ -45,4 +48,6 @@ pub(super) async fn protect(
             return Err("it closed its connection while it waited for the will of its previous one");
         }
     }
+    shard.borrow().counters().count(Counter::OverflowUnprotected);
+    Ok(())
 }

@@ -1,23 +1,36 @@
 //! Stores the will of a session that ends with its connection, when no other node may be left to publish it. It becomes a
 //! delayed message, due when the next process starts.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use brokerd_base::registry::stored_will_id;
+use brokerd_base::registry::{Epoch, stored_will_id, will_id};
+use counters::internal::Counter;
 use store::{Delayed, Op, State, Store};
 
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, own_copies};
+use crate::worker::shard::{Shard, sources};
 
 const SESSIONS_PER_TURN: usize = 500;
+
+/// The wills of the clean sessions that a stop begins with.
+#[derive(Default)]
+pub(crate) struct StopWills {
+    pub(crate) rows: Vec<Delayed>,
+    /// How many of them the store could not take.
+    pub(crate) unstored: usize,
+    /// Two registrars may have granted the same epoch.
+    epochs: BTreeSet<Epoch>,
+    space: Option<u64>,
+}
 
 fn to_row(shard: &Shard, entry: &Entry) -> Option<Delayed> {
     let will = entry.session.will().filter(|_| entry.conn.is_some() && entry.sid().is_none())?;
     let now = shard.shared.clock().wall;
     Some(Delayed {
-        id: stored_will_id(&shard.shared.node, entry.will_epoch),
+        id: sources::row_of(shard, will_id(entry.session.client_id(), entry.will_epoch)),
         due: now,
         message: Arc::new(will.message.clone()),
         expires_at: will.expiry.map(|seconds| now.saturating_add(u64::from(seconds) * 1000)),
@@ -33,38 +46,54 @@ fn can_store(shard: &Shard) -> bool {
 }
 
 /// A full disk keeps the row in its reserve or its overflow. The refusal of a full database would close the connection.
-fn store_row(shard: &mut Shard, row: Delayed) {
+/// Returns false if the row does not fit.
+fn store_row(shard: &mut Shard, row: Delayed) -> bool {
     if shard.journal.moves.is_store_shared && shard.store_refusal().is_some() {
         let space = shard.shared.store.as_deref().map_or(0, Store::space_for_due_messages);
         if space < row.message.heap_size() as u64 {
-            return;
+            return false;
         }
         shard.push_op(Op::use_reserve());
     }
     shard.push_op(Op::PutDelayed(Box::new(row)));
+    true
 }
 
 /// The client may connect even if the store has failed.
 pub(super) fn store_if_alone(shard: &mut Shard, slot: Slot) {
-    if can_store(shard)
+    if shard.shared.store.is_some()
         && shard.shared.cluster.is_alone()
         && let Some(row) = shard.sessions.at(slot).and_then(|entry| to_row(shard, entry))
+        && !(can_store(shard) && store_row(shard, row))
     {
-        store_row(shard, row);
+        shard.counters.count(Counter::OverflowUnprotected);
     }
 }
 
-/// Stores the wills of one page of sessions, unless space is short. Returns them, and the next place.
-pub(crate) fn store_page(shard: &mut Shard, from: u32) -> (Vec<Delayed>, Option<u32>) {
-    let mut rows = Vec::new();
-    if shard.shared.store.is_none() || shard.shared.cluster.is_alone() || own_copies::is_reporting(shard) {
-        return (rows, None);
-    }
+/// Stores the wills of one page of sessions. Returns the next place.
+pub(crate) fn store_page(shard: &mut Shard, from: u32, wills: &mut StopWills) -> Option<u32> {
+    let store = shard.shared.store.as_deref().filter(|_| !shard.shared.cluster.is_alone())?;
+    // The queue entries of these wills need the rest.
+    let mut space = wills.space.unwrap_or_else(|| store.space_for_due_messages() / 4);
     shard.begin_turn();
-    let next = shard.sessions.visit_page(from, SESSIONS_PER_TURN, |_, entry| rows.extend(to_row(shard, entry)));
-    if !rows.is_empty() && can_store(shard) {
-        rows.iter().for_each(|row| store_row(shard, row.clone()));
-        shard.submit();
+    let mut slots = Vec::new();
+    let next = shard.sessions.visit_page(from, SESSIONS_PER_TURN, |slot, _| slots.push(slot));
+    for slot in slots {
+        let Some(entry) = shard.sessions.at(slot).filter(|entry| entry.session.will().is_some()) else { continue };
+        if !wills.epochs.insert(entry.will_epoch) {
+            let row = stored_will_id(&shard.shared.node, Epoch(shard.shared.hybrid_clock.now()));
+            shard.sources.renamed_rows.insert(will_id(entry.session.client_id(), entry.will_epoch), row);
+        }
+        let Some(row) = to_row(shard, entry) else { continue };
+        let bytes = row.message.heap_size() as u64;
+        if bytes <= space && can_store(shard) && store_row(shard, row.clone()) {
+            space -= bytes;
+        } else {
+            wills.unstored += 1;
+        }
+        wills.rows.push(row);
     }
-    (rows, next)
+    wills.space = Some(space);
+    shard.submit();
+    next
 }

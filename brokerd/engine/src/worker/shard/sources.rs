@@ -86,7 +86,10 @@ pub(super) fn delete_stored(shard: &mut Shard, id: MessageId) {
 }
 
 /// The row of a will names its node instead of its client.
-fn row_of(shard: &Shard, id: MessageId) -> MessageId {
+pub(super) fn row_of(shard: &Shard, id: MessageId) -> MessageId {
+    if let Some(row) = shard.sources.renamed_rows.get(&id) {
+        return *row;
+    }
     if is_will(id) { stored_will_id(&shard.shared.node, Epoch(id.sequence)) } else { id }
 }
 

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use brokerd_base::registry::{Service, stored_will_id, will_id};
+use brokerd_base::registry::{Service, will_id};
 use mqtt::MessageId;
 use mqtt::session::{Negotiated, Will};
 use store::internal::may_lack_changes;
@@ -104,7 +104,7 @@ pub(super) fn store_last(shard: &mut Shard, will: &DueWill) {
         add(shard, will);
         store_rows(shard, &will.client_id);
     } else {
-        let row = to_row(shard, will, stored_will_id(&shard.shared.node, will.epoch));
+        let row = to_row(shard, will, sources::row_of(shard, will_id(&will.client_id, will.epoch)));
         shard.push_op(Op::PutDelayed(row));
     }
 }

@@ -176,19 +176,18 @@ impl Workers {
     }
 }
 
-/// Stores the wills of clean sessions, because their holders may stop too. Returns their rows.
-pub async fn store_wills_before_stop(workers: &Workers) -> Vec<store::Delayed> {
-    let mut all = Vec::new();
+/// Stores the wills of clean sessions, because their holders may stop too. Returns their rows, and how many of them the
+/// store could not take.
+pub async fn store_wills_before_stop(workers: &Workers) -> (Vec<store::Delayed>, usize) {
+    let mut wills = clean_wills::StopWills::default();
     for worker in (0..).take(workers.workers()) {
         let mut next = Some(0);
         while let Some(from) = next {
-            let page = workers.call_paced(worker, move |shard| clean_wills::store_page(shard, from));
-            let (mut rows, rest) = page.await.unwrap_or_default();
-            all.append(&mut rows);
-            next = rest;
+            let store_page = move |shard: &mut Shard| (clean_wills::store_page(shard, from, &mut wills), wills);
+            (next, wills) = workers.call_paced(worker, store_page).await.unwrap_or_default();
         }
     }
-    all
+    (wills.rows, wills.unstored)
 }
 
 /// [`Workers::stop`] without its last step.

@@ -94,6 +94,17 @@ struct BlockingWillRegistry {
     updates: parking_lot::Mutex<Vec<Epoch>>,
 }
 
+impl BlockingWillRegistry {
+    fn new() -> Self {
+        Self {
+            inner: standalone(),
+            is_asked: AtomicBool::new(false),
+            permits: Semaphore::new(1),
+            updates: Vec::new().into(),
+        }
+    }
+}
+
 impl ClusterRegistry for BlockingWillRegistry {
     fn claim(&self, claim: Claim) -> Boxed<'_, Result<Grant, Refusal>> {
         self.inner.claim(claim)
@@ -110,12 +121,7 @@ impl ClusterRegistry for BlockingWillRegistry {
 
 #[test]
 fn holder_gets_the_will_back_that_a_failed_takeover_has_replaced() {
-    let keeper = Arc::new(BlockingWillRegistry {
-        inner: standalone(),
-        is_asked: AtomicBool::new(false),
-        permits: Semaphore::new(1),
-        updates: Vec::new().into(),
-    });
+    let keeper = Arc::new(BlockingWillRegistry::new());
     let node = Node::with_dependencies(&[], |_| Arc::new(StandaloneForward), keeper.clone(), None);
     let panel = node.client_id_on_worker(0, "panel");
     let _stays = node.client(persistent(panel).will(0));
@@ -216,4 +222,27 @@ fn hanging_disk_refuses_connect_in_time() {
     node.wait_until("nothing of it is kept", || kept_sessions() == 0);
     node.client(persistent("panel")).subscribe("t", 1);
     assert_eq!(kept_sessions(), 1);
+}
+
+#[test]
+fn stop_gives_wills_with_equal_epochs_their_own_rows() {
+    let store = Arc::new(Store::embedded(store::memory(), store::Settings::default()).unwrap());
+    let keeper = Arc::new(BlockingWillRegistry::new());
+    let node = Node::with_dependencies(&[], |_| Arc::new(StandaloneForward), keeper, Some(store.clone()));
+    let mut clients = Vec::new();
+    for worker in [0, 1] {
+        let client_id = node.client_id_on_worker(worker, "device");
+        clients.push(node.client(Connect { client_id, ..Connect::new(V5) }.will(0)));
+        node.call(worker, move |shard| shard.sessions.by_id_mut(client_id).unwrap().will_epoch = Epoch(7));
+    }
+    node.runtime.block_on(async {
+        crate::internal::store_wills_before_stop(&node.workers).await;
+        store.flush().await.unwrap();
+    });
+    let rows = || node.runtime.block_on(store.scan_delayed(None, 10)).unwrap().items.len();
+    assert_eq!(rows(), 2);
+    while let Some(client) = clients.pop() {
+        drop(client);
+        node.wait_until("only the row of the published will is deleted", || rows() == clients.len());
+    }
 }
