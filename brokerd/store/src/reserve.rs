@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use mqtt::MessageId;
 use mqtt::internal::{has_unrepeatable_mark, is_unrepeatable};
 use mqtt::message::SharedMessage;
+use mqtt::{MessageId, Qos};
 
 use crate::op::{Body, Entry, Op};
+use crate::record::Stamp;
 
 /// The ids of delayed messages and wills have the two highest worker numbers.
 const DELAYED_OR_WILL: u16 = WILL - 1;
@@ -86,6 +87,16 @@ pub fn adds_only_unrepeatable(ops: &[Op]) -> bool {
 /// Whether a change is the row of a will whose other source is about to go. A full disk takes it, and the workers limit such rows.
 pub(crate) fn moves_will(op: &Op) -> bool {
     matches!(op, Op::PutDelayed(row) if row.id.worker == WILL && has_unrepeatable_mark(&row.message))
+}
+
+/// What a full store applies instead of a retained message at QoS 0. Its publisher never learns of the refusal, so a restart
+/// must not bring the previous message back (MQTT 3.1.1, section 3.3.1.3).
+pub(crate) fn drop_of_predecessor(op: &Op) -> Option<Op> {
+    let Op::PutRetained { topic, stamp, message: Some(message), .. } = op else { return None };
+    // The store may have this very message already.
+    let stamp = Stamp { hlc: stamp.hlc.checked_sub(1)?, node: u64::MAX };
+    // The rows of the user database lack the flag.
+    (message.retain && message.qos == Qos::AtMostOnce).then(|| Op::DropRetained { topic: topic.clone(), stamp })
 }
 
 pub(crate) fn added_bytes(ops: &[Op]) -> u64 {

@@ -16,7 +16,7 @@ use crate::format;
 use crate::note::Note;
 use crate::op::{Body, Entry, Op, Outcome, cancels_receipt};
 use crate::record::{Sid, Stamp};
-use crate::reserve::moves_will;
+use crate::reserve::{drop_of_predecessor, moves_will};
 
 /// Up to this size, a range is removed without reading which entries exist.
 const MAX_BLIND_DELETE_RANGE: u64 = 64;
@@ -81,6 +81,7 @@ impl<E: Engine> Commit<'_, E> {
             }
             if !has_room && op.grows() && !moves_will(op) {
                 outcome.is_full = true;
+                self.drop_predecessor(op)?;
                 continue;
             }
             // These notes would hide the replay of the refused messages.
@@ -289,12 +290,24 @@ impl<E: Engine> Commit<'_, E> {
         Ok(())
     }
 
+    /// Even a deletion takes space, so a topic without a row gets none.
+    #[cold]
+    fn drop_predecessor(&mut self, refused: &Op) -> Result<(), StoreError> {
+        match &drop_of_predecessor(refused) {
+            Some(op @ Op::DropRetained { topic, .. }) if self.retained_stamp(topic).is_some() => self.apply_op(op),
+            _ => Ok(()),
+        }
+    }
+
     fn is_newest_retained(&self, topic: &str, stamp: Stamp) -> bool {
-        let known = match self.retained.get(topic) {
+        self.retained_stamp(topic).is_none_or(|known| known <= stamp)
+    }
+
+    fn retained_stamp(&self, topic: &str) -> Option<Stamp> {
+        match self.retained.get(topic) {
             Some(known) => *known,
             None => self.read(Table::Retained, topic.as_bytes()).and_then(|row| format::retained_stamp(&row)),
-        };
-        known.is_none_or(|known| known <= stamp)
+        }
     }
 
     fn finish(mut self) -> E::Batch {

@@ -14,7 +14,7 @@ use crate::backend::{SessionHead, Stored, Waiting};
 use crate::error::State;
 use crate::op::{Body, Op, Outcome};
 use crate::record::Sid;
-use crate::reserve::{Unrepeatable, WILL, added_bytes, moves_will};
+use crate::reserve::{Unrepeatable, WILL, added_bytes, drop_of_predecessor, moves_will};
 
 /// No delayed message has this id, so its deletion changes nothing.
 const OVERFLOW_MARK: MessageId = MessageId { origin: 0, worker: 3, sequence: 0 };
@@ -136,7 +136,7 @@ impl Overflow {
                 Op::PutRetained { topic, message: Some(_), .. } if must_keep => {
                     self.retained.insert(topic.clone(), op.clone());
                 }
-                Op::PutRetained { message: Some(_), .. } if outcome.is_full => {}
+                Op::PutRetained { message: Some(_), .. } if outcome.is_full && drop_of_predecessor(op).is_none() => {}
                 Op::PutRetained { topic, .. } | Op::DropRetained { topic, .. } => _ = self.retained.remove(topic),
                 Op::PutDelayed(delayed) => {
                     self.published.remove(&delayed.id);

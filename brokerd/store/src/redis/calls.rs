@@ -10,7 +10,7 @@ use super::rows;
 use crate::format;
 use crate::op::{Body, Entry, Op};
 use crate::record::Sid;
-use crate::reserve::Unrepeatable;
+use crate::reserve::{Unrepeatable, drop_of_predecessor};
 
 /// The limit of changes in a call, because the server does nothing else meanwhile. An indivisible part may have more,
 /// and is then a separate call.
@@ -26,6 +26,8 @@ struct SessionOps<'a> {
     batch: usize,
     owner: Option<(Sid, u64)>,
     ops: Vec<&'a Op>,
+    /// They take the place of refused changes.
+    deletions: Vec<Op>,
 }
 
 impl SessionOps<'_> {
@@ -56,7 +58,7 @@ pub(super) fn split_batches<'a>(batches: &[&'a [Op]]) -> Vec<ScriptCall<'a>> {
             }
             let owner = op.owner();
             let place = *places.entry(owner).or_insert_with(|| {
-                parts.push(SessionOps { batch, owner, ops: Vec::new() });
+                parts.push(SessionOps { batch, owner, ops: Vec::new(), deletions: Vec::new() });
                 parts.len() - 1
             });
             parts[place].ops.push(op);
@@ -106,6 +108,7 @@ impl<'a> ScriptCall<'a> {
         let mut short = Vec::new();
         for part in self.parts.iter_mut().filter(|part| !admitted[part.batch]) {
             let all = part.ops.len();
+            part.deletions.extend(part.ops.iter().filter_map(|op| drop_of_predecessor(op)));
             part.ops.retain(|op| !op.grows() || unrepeatable[part.batch].contains(op));
             if part.ops.len() < all {
                 short.push(part.batch);
@@ -137,8 +140,9 @@ impl<'a> ScriptCall<'a> {
                 Some((sid, epoch)) => command.arg(rows::sid(sid)).arg(rows::epoch(epoch)),
                 None => command.arg("").arg(""),
             };
-            command.arg(part.ops.iter().map(|op| step_count(op)).sum::<usize>());
-            part.ops.iter().for_each(|op| write_op(op, command, &mut scratch));
+            let ops = || part.ops.iter().copied().chain(&part.deletions);
+            command.arg(ops().map(step_count).sum::<usize>());
+            ops().for_each(|op| write_op(op, command, &mut scratch));
         }
     }
 }

@@ -265,6 +265,24 @@ async fn full_node_accepts_and_queues_empty_retained_messages() {
 }
 
 #[tokio::test]
+async fn restart_does_not_undo_a_retained_message_at_qos_0_that_did_not_fit() {
+    let Some(volume) = Volume::mount() else { return };
+    let mut node = Node::start(volume.options()).await;
+    let mut client = Raw::connect(node.mqtt(), &Connect::v5("device")).await;
+    client.publish_retained("status/replaced", b"offline", 1).await;
+    client.publish_retained("status/kept", b"offline", 1).await;
+    fill_queues(&node).await;
+    client.publish_retained("status/replaced", &vec![1; 10 * PICTURE_BYTES], 0).await;
+    client.publish_retained("status/kept", &vec![1; 10 * PICTURE_BYTES], 1).await; // refused
+    node.terminate().await;
+    node.restart().await;
+    let mut watcher = Raw::connect(node.mqtt(), &Connect::v5("watcher")).await;
+    watcher.subscribe("status/+", 0).await;
+    assert_eq!(watcher.receive().await.topic, "status/kept");
+    watcher.expect_silence().await;
+}
+
+#[tokio::test]
 async fn deletion_through_another_node_is_accepted_between_refused_messages() {
     let Some(volume) = Volume::mount() else { return };
     let adjust = |node: NodeOptions| {

@@ -272,6 +272,32 @@ async fn full_redis_takes_wills_beyond_its_reserve() {
 }
 
 #[tokio::test]
+async fn full_redis_deletes_only_the_predecessor_of_a_retained_message_at_qos_0() {
+    let server = Server::start();
+    let backend = backend(&server).await;
+    let put = |topic: &str, hlc, qos, retain| {
+        let mut message = Message::new(topic, &[], b"x");
+        message.qos = qos;
+        message.retain = retain;
+        let stamp = store::Stamp { hlc, node: 1 };
+        Op::PutRetained { topic: topic.into(), stamp, message: Some(message.into()), expires_at: None }
+    };
+    let batch = |hlc| {
+        [
+            put("replaced", hlc, Qos::AtMostOnce, true),
+            put("refused", hlc, Qos::AtLeastOnce, true),
+            put("repeated", 1, Qos::AtMostOnce, true),
+            put("user", hlc, Qos::AtMostOnce, false),
+        ]
+    };
+    backend.apply(&[&batch(1)], true).await.unwrap();
+    server.tell("CONFIG SET maxmemory 1");
+    assert!(backend.apply(&[&batch(2)], true).await.unwrap()[0].is_full);
+    let rows = backend.scan_retained(None, 10).await.unwrap().items;
+    assert_eq!(Vec::from_iter(rows.iter().map(|row| &*row.topic)), ["refused", "repeated", "user"]);
+}
+
+#[tokio::test]
 async fn full_redis_lets_queues_drain() {
     let server = Server::start();
     let before = backend(&server).await;
