@@ -1,7 +1,7 @@
 //! Connects the crates of brokerd. Unstable: any release may change or remove these items.
 
 pub use crate::claims::last_withdrawals::{has_held_withdrawals, hold_withdrawals, release_withdrawals};
-pub use crate::claims::will_handover::hand_over_wills;
+pub use crate::claims::will_handover::{hand_over_wills, take_loss_of_last_peer};
 pub use crate::start::drop_handlers;
 pub use crate::start::log_readers::{await_log_readers, pending_log_reader};
 pub use crate::start::roster::{

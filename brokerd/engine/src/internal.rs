@@ -4,6 +4,6 @@ pub use crate::worker::manage::client_details::{ClientDetails, client_details};
 pub use crate::worker::manage::export::{finish_recording, renew_recording, start_recording};
 pub use crate::worker::manage::import::mark_archived_ids;
 pub use crate::worker::start::{
-    delete_published_wills, stop_and_keep_wills, store_wills_before_stop, take_unconfirmed_wills,
+    delete_published_wills, stop_and_keep_wills, store_clean_wills, take_unconfirmed_wills,
 };
 pub use crate::worker::transfer::unstored_jobs::has_saved_jobs;

@@ -1,4 +1,5 @@
-//! The file that keeps wills from a stop during a database outage until the next start.
+//! Stores the wills of clean sessions when no peer may be left to hold them. If a node stops during a database outage, a file
+//! keeps them until the next start.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -8,10 +9,13 @@ use anyhow::Context;
 use brokerd_base::blocking;
 use brokerd_base::datadir::DataDir;
 use brokerd_base::internal::write_data_file;
-use brokerd_engine::internal::store_wills_before_stop;
+use brokerd_cluster::Cluster;
+use brokerd_cluster::internal::take_loss_of_last_peer;
+use brokerd_engine::internal::store_clean_wills;
 use brokerd_engine::worker::Workers;
 use store::internal::{decode_delayed_file, encode_delayed_file};
 use store::{Delayed, Op, Store, StoreError};
+use tokio_util::sync::CancellationToken;
 
 use super::persistence;
 
@@ -20,10 +24,28 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 const ROWS_PER_WRITE: usize = 256;
 /// A store that hangs must not hold up a drain. It still writes the wills before any later change.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
+const PEER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Stores the wills whenever the last peer has gone. Later clients store theirs when they connect.
+pub(super) async fn store_when_alone(cluster: Cluster, workers: Workers, stop: CancellationToken) {
+    while stop.run_until_cancelled(tokio::time::sleep(PEER_CHECK_INTERVAL)).await.is_some() {
+        if cluster.service().is_serving() && take_loss_of_last_peer(&cluster.claims()) {
+            let (rows, unstored) = store_clean_wills(&workers).await;
+            if unstored > 0 {
+                tracing::warn!(
+                    count = unstored,
+                    "neither a peer nor the store can take some wills: a crash would lose them"
+                );
+            } else if !rows.is_empty() {
+                tracing::info!(count = rows.len(), "stored the wills of clean sessions, because no peer is up");
+            }
+        }
+    }
+}
 
 /// Stores the wills that a stop begins with. They go to the file if a database is late or full.
 pub(super) async fn store_before_stop(data: &Arc<DataDir>, store: &Store, workers: &Workers) {
-    let (rows, unstored) = store_wills_before_stop(workers).await;
+    let (rows, unstored) = store_clean_wills(workers).await;
     if rows.is_empty() {
         return;
     }

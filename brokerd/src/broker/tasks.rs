@@ -9,7 +9,7 @@ use brokerd_engine::listener::Listeners;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::{Gauge, NodeParts, adopt, expiry, external_auth, ready, upkeep, watch};
+use super::{Gauge, NodeParts, adopt, expiry, external_auth, last_wills, ready, upkeep, watch};
 use crate::otel;
 
 /// Starts the tasks that maintain stored data.
@@ -28,6 +28,9 @@ pub(super) fn start_maintenance(
         let (cluster, node, counters) = (cluster.cloned(), base.name.clone(), base.metrics.block());
         let workers = base.workers.clone();
         tasks.spawn(boxed(expiry::Expirer { store, cluster, workers, node, counters }.run(stop.clone())));
+    }
+    if let Some(cluster) = cluster.filter(|_| base.store.is_some()) {
+        tasks.spawn(boxed(last_wills::store_when_alone(cluster.clone(), base.workers.clone(), stop.clone())));
     }
     if let (Some(cluster), Some(store)) = (cluster, base.shared_store()) {
         let (cluster, workers, clock) = (cluster.clone(), base.workers.clone(), base.clock.clone());

@@ -119,3 +119,26 @@ async fn stop_publishes_the_wills_for_which_a_failed_peer_is_asked() {
     tokio::join!(busy.restart(), peer.restart());
     assert_office_gets(busy, topics).await;
 }
+
+#[tokio::test]
+async fn wills_outlive_a_crash_of_the_last_node() {
+    for replicas in ["0", "1"] {
+        let mut cluster = Cluster::start_with(2, |node| {
+            node.set("persistence.backend", "disk").set("persistence.replicas", replicas)
+        })
+        .await;
+        wait_for_replicas(&cluster, replicas).await;
+        let [last, holder] = &mut cluster.nodes[..] else { unreachable!() };
+        let (_devices, topics) = connect_devices(last).await;
+        holder.terminate().await;
+        eventually(MAX_WAIT, "the node has stored the wills", async || {
+            let log = last.log();
+            if log.contains("stored the wills of clean sessions") { Ok(()) } else { Err(log) }
+        })
+        .await;
+        Raw::connect(last.mqtt(), &Connect::v5("waits-for-a-commit").persistent()).await;
+        last.kill9();
+        tokio::join!(last.restart(), holder.restart());
+        assert_office_gets(last, topics).await;
+    }
+}

@@ -210,3 +210,9 @@ impl Claims {
         }
     }
 }
+
+/// Returns true once, each time that no node is left to hold this node's wills.
+#[must_use]
+pub fn take_loss_of_last_peer(claims: &Claims) -> bool {
+    claims.engine.lock().take_loss_of_last_peer()
+}

@@ -18,6 +18,8 @@ use crate::op::{Op, Outcome};
 use crate::record::UnixMillis;
 use crate::reserve::Unrepeatable;
 
+/// The timeout applies to a whole round trip. A large commit would exceed it at each attempt.
+const CALLS_PER_ROUND_TRIP: usize = 16;
 /// Entries of ended sessions that one call removes.
 const SWEEP_LIMIT: usize = 500;
 /// Sessions that one round trip fences.
@@ -77,8 +79,22 @@ impl Server {
         Ok(outcomes)
     }
 
-    /// Makes one round trip. Without calls, this still shows whether the server accepts changes.
+    /// Without calls, this still shows whether the server accepts changes.
     async fn send(
+        &self,
+        open: &Conn,
+        script: Script,
+        calls: &[ScriptCall<'_>],
+    ) -> Result<Vec<Result<Value, Refusal>>, StoreError> {
+        let mut parts = calls.chunks(CALLS_PER_ROUND_TRIP);
+        let mut answers = self.round_trip(open, script, parts.next().unwrap_or_default()).await?;
+        for part in parts {
+            answers.extend(self.round_trip(open, script, part).await?);
+        }
+        Ok(answers)
+    }
+
+    async fn round_trip(
         &self,
         open: &Conn,
         script: Script,

@@ -27,6 +27,8 @@ pub(super) struct Engine {
     /// Differs at every start, because a restarted node has other clients.
     pub(super) instance: u64,
     view: Arc<View>,
+    /// Whether a view has had peers since [`Self::take_loss_of_last_peer`] was last true.
+    had_peers: bool,
     pub(super) rows: OwnerTable,
     pub(super) wills: Wills,
     /// Whether this node stops or leaves, and so passes all changes of wills on.
@@ -133,6 +135,7 @@ impl Engine {
             wills: Wills::new(max_wills_bytes),
             is_departing: false,
             cancelled: 0,
+            had_peers: false,
             adopted: HashSet::default(),
             ended: EndedSessions::default(),
             late_claims: Recent::default(),
@@ -209,10 +212,16 @@ impl Engine {
         self.wills.set_node_count(view.len());
 
         let again = self.ended.on_view(&self.view, &view);
+        let has_peers = self.others().next().is_some();
+        self.had_peers |= has_peers;
         self.view = Arc::new(view);
         self.adopted.clear(); // the new view distributes the sessions differently
         let others: Vec<_> = self.others().map(str::to_owned).collect();
         (others.into_iter().filter(|peer| self.start_announcing(peer)).collect(), again)
+    }
+
+    pub(super) fn take_loss_of_last_peer(&mut self) -> bool {
+        self.others().next().is_none() && std::mem::take(&mut self.had_peers)
     }
 
     pub(super) fn others(&self) -> impl Iterator<Item = &str> {

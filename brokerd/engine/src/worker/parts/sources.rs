@@ -53,7 +53,7 @@ pub(crate) struct Sources {
     /// The sessions whose stored record still has this will.
     pub(crate) records: BTreeMap<MessageId, SessionHandle>,
     pub(crate) wills: BTreeMap<MessageId, PublishedWill>,
-    /// During a stop: the rows of the wills whose epoch another client has too.
+    /// The rows of the wills whose epoch another client has too.
     pub(crate) renamed_rows: BTreeMap<MessageId, MessageId>,
     /// By the epoch of a will or 0, and the order of arrival. The deletion of each will frees the space for the next.
     waiting: BTreeMap<(u64, u64), (Instant, Source)>,

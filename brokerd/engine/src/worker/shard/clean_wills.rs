@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use brokerd_base::registry::{Epoch, stored_will_id, will_id};
+use brokerd_base::registry::{Epoch, Service, stored_will_id, will_id};
 use counters::internal::Counter;
 use store::{Delayed, Op, State, Store};
 
@@ -15,9 +15,9 @@ use crate::worker::shard::{Shard, sources};
 
 const SESSIONS_PER_TURN: usize = 500;
 
-/// The wills of the clean sessions that a stop begins with.
+/// The state of a pass over the sessions of all workers.
 #[derive(Default)]
-pub(crate) struct StopWills {
+pub(crate) struct WillScan {
     pub(crate) rows: Vec<Delayed>,
     /// How many of them the store could not take.
     pub(crate) unstored: usize,
@@ -42,7 +42,7 @@ fn to_row(shard: &Shard, entry: &Entry) -> Option<Delayed> {
 
 fn can_store(shard: &Shard) -> bool {
     let is_up = |store: &Arc<Store>| !matches!(store.state(), State::Down(_));
-    shard.shared.store.as_ref().is_some_and(is_up) && shard.turn.service.is_serving()
+    shard.shared.store.as_ref().is_some_and(is_up) && shard.turn.service != Service::Refusing
 }
 
 /// A full disk keeps the row in its reserve or its overflow. The refusal of a full database would close the connection.
@@ -64,15 +64,15 @@ pub(super) fn store_if_alone(shard: &mut Shard, slot: Slot) {
     if shard.shared.store.is_some()
         && shard.shared.cluster.is_alone()
         && let Some(row) = shard.sessions.at(slot).and_then(|entry| to_row(shard, entry))
-        && !(can_store(shard) && store_row(shard, row))
+        && !(shard.turn.service.is_serving() && can_store(shard) && store_row(shard, row))
     {
         shard.counters.count(Counter::OverflowUnprotected);
     }
 }
 
 /// Stores the wills of one page of sessions. Returns the next place.
-pub(crate) fn store_page(shard: &mut Shard, from: u32, wills: &mut StopWills) -> Option<u32> {
-    let store = shard.shared.store.as_deref().filter(|_| !shard.shared.cluster.is_alone())?;
+pub(crate) fn store_page(shard: &mut Shard, from: u32, wills: &mut WillScan) -> Option<u32> {
+    let store = shard.shared.store.as_deref()?;
     // The queue entries of these wills need the rest.
     let mut space = wills.space.unwrap_or_else(|| store.space_for_due_messages() / 4);
     shard.begin_turn();
@@ -82,7 +82,7 @@ pub(crate) fn store_page(shard: &mut Shard, from: u32, wills: &mut StopWills) ->
         let Some(entry) = shard.sessions.at(slot).filter(|entry| entry.session.will().is_some()) else { continue };
         if !wills.epochs.insert(entry.will_epoch) {
             let row = stored_will_id(&shard.shared.node, Epoch(shard.shared.hybrid_clock.now()));
-            shard.sources.renamed_rows.insert(will_id(entry.session.client_id(), entry.will_epoch), row);
+            shard.sources.renamed_rows.entry(will_id(entry.session.client_id(), entry.will_epoch)).or_insert(row);
         }
         let Some(row) = to_row(shard, entry) else { continue };
         let bytes = row.message.heap_size() as u64;

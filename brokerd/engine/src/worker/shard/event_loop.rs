@@ -320,6 +320,7 @@ impl Shard {
         self.begin_turn();
         self.is_stopping = true;
         while self.deliver_next_slice() {}
+        outbox::route_waiting_wills(self);
         // The answers of the peers would come too late.
         for will in self.wills.take_all_undecided() {
             self.send_will(will);
@@ -357,7 +358,7 @@ impl Shard {
     }
 }
 
-/// One commit for all clients of a stopping node could take so long that the disk would count as hanging.
+/// One commit for all clients of a starting or stopping node could take so long that the store would count as hanging.
 pub(super) fn split_long_turn(shard: &mut Shard, clients_done: usize) {
     if clients_done > 0 && clients_done.is_multiple_of(MAX_CHANGES_PER_TURN) {
         shard.flush_all();

@@ -17,7 +17,7 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::groups::first_hop;
 use crate::worker::shard::member_state::space_in;
 use crate::worker::shard::route::{Envelope, RoutingResult};
-use crate::worker::shard::{Shard, handover, observe, own_copies, repeats, wills};
+use crate::worker::shard::{Shard, event_loop, handover, observe, own_copies, repeats, wills};
 use crate::worker::turn::ConfirmWaiter;
 
 /// How often parked messages check whether their member has moved.
@@ -38,12 +38,33 @@ pub(super) fn space_refusal(shard: &Shard, message: &mqtt::Message) -> Option<mq
     Some(mqtt::ReasonCode::QuotaExceeded)
 }
 
-/// Leaves the wills and events of a paused node to the next owner of its store, because their holders may stop too.
-pub(super) fn store_unrouted_wills(shard: &mut Shard) {
-    if shard.turn.may_route {
+/// Routes the wills and events that wait behind uncommitted rows. The workers may have ended when those are committed.
+pub(super) fn route_waiting_wills(shard: &mut Shard) {
+    if !shard.turn.may_route {
         return;
     }
-    for mut row in shard.outbox.take_unrepeatable() {
+    let is_repeat = |row: &OutboxRow| matches!(row.receivers, Receivers::Peers { .. });
+    for (done, row) in shard.outbox.take_if(|row| is_unstored_will(row) || is_repeat(row)).into_iter().enumerate() {
+        event_loop::split_long_turn(shard, done);
+        if shard.turn.may_route {
+            shard.route_row(row);
+        } else {
+            shard.outbox.push(row);
+        }
+    }
+}
+
+/// Also true for the other messages that nobody would send again.
+fn is_unstored_will(row: &OutboxRow) -> bool {
+    row.batch.is_none()
+        && matches!(row.receivers, Receivers::All { .. })
+        && mqtt::internal::is_unrepeatable(&row.message)
+}
+
+/// Leaves the wills and events of a paused node to the next owner of its store, because their holders may stop too.
+pub(super) fn store_unrouted_wills(shard: &mut Shard) {
+    route_waiting_wills(shard); // a pause may have ended during the stop
+    for mut row in shard.outbox.take_if(is_unstored_will) {
         if has_space_for_rows(shard, row.message.heap_size()) {
             row = shard.store_row(&row.message, row.receivers);
             shard.shared.has_saved_jobs.store(true, Ordering::Release);

@@ -22,7 +22,7 @@ use crate::worker::sessions::message_history::{self, HistoryState};
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::sessions::unsent_jobs;
 use crate::worker::shard::close::keep_for_claim;
-use crate::worker::shard::{Shard, clean_members, gaps, redistribute};
+use crate::worker::shard::{Shard, clean_members, event_loop, gaps, redistribute};
 
 #[derive(Debug, Default)]
 pub struct Restored {
@@ -73,7 +73,8 @@ impl Shard {
             let was_connected = |head: &&SessionHead| head.record.as_ref().is_some_and(|it| it.detached_at.is_none());
             self.presence.unreported.extend(restored.sessions.iter().filter(was_connected).map(|head| head.sid));
         }
-        for head in restored.sessions {
+        for (done, head) in restored.sessions.into_iter().enumerate() {
+            event_loop::split_long_turn(self, done);
             let Some((slot, _)) = self.restore_session(head, MoveState::Settled) else { continue };
             self.restore_exclusives(slot);
             if self.journal.moves.is_store_shared {

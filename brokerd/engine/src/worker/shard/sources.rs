@@ -74,6 +74,7 @@ fn save_record(shard: &mut Shard, id: MessageId) {
 pub(super) fn delete_stored(shard: &mut Shard, id: MessageId) {
     save_record(shard, id);
     let row = row_of(shard, id);
+    shard.sources.renamed_rows.remove(&id);
     shard.delayed.forget_restored(row);
     shard.delayed.forget_restored(id);
     let own_row = shard.will_rows.remove(id);

@@ -176,10 +176,10 @@ impl Workers {
     }
 }
 
-/// Stores the wills of clean sessions, because their holders may stop too. Returns their rows, and how many of them the
+/// Stores the wills of clean sessions, when no holder may be left. Returns their rows, and how many of them the
 /// store could not take.
-pub async fn store_wills_before_stop(workers: &Workers) -> (Vec<store::Delayed>, usize) {
-    let mut wills = clean_wills::StopWills::default();
+pub async fn store_clean_wills(workers: &Workers) -> (Vec<store::Delayed>, usize) {
+    let mut wills = clean_wills::WillScan::default();
     for worker in (0..).take(workers.workers()) {
         let mut next = Some(0);
         while let Some(from) = next {

@@ -298,6 +298,20 @@ async fn full_redis_deletes_only_the_predecessor_of_a_retained_message_at_qos_0(
 }
 
 #[tokio::test]
+async fn redis_commit_of_several_round_trips_answers_each_batch() {
+    const ENTRIES: u64 = 20_000;
+    let server = Server::start();
+    let backend = store::redis(&settings(&server)).await.unwrap();
+    let sid = backend.claim(&claim("one")).await.unwrap().sid;
+    let mut ops = Vec::from_iter((1..=ENTRIES).map(|seq| enqueue(sid, seq)));
+    ops.push(Op::Ack { sid, epoch: 0, seq: 1 });
+    let mut outcomes = backend.apply(&Vec::from_iter(ops.chunks(500)), true).await.unwrap();
+    assert_eq!(outcomes.pop().unwrap().fenced, [sid]);
+    assert!(outcomes.iter().all(|outcome| *outcome == Outcome::default()));
+    assert_eq!(backend.claim(&Claim { epoch: 2, ..claim("one") }).await.unwrap().queue.len() as u64, ENTRIES);
+}
+
+#[tokio::test]
 async fn full_redis_lets_queues_drain() {
     let server = Server::start();
     let before = backend(&server).await;

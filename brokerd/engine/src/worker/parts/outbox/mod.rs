@@ -113,13 +113,7 @@ impl Outbox {
         tickets
     }
 
-    /// The waiting messages that are only in memory, although nobody would send them again.
-    pub(crate) fn take_unrepeatable(&mut self) -> VecDeque<OutboxRow> {
-        let is_wanted = |row: &OutboxRow| {
-            row.batch.is_none()
-                && matches!(row.receivers, Receivers::All { .. })
-                && mqtt::internal::is_unrepeatable(&row.message)
-        };
+    pub(crate) fn take_if(&mut self, is_wanted: impl Fn(&OutboxRow) -> bool) -> VecDeque<OutboxRow> {
         let (taken, rest): (VecDeque<_>, _) = std::mem::take(&mut self.waiting).into_iter().partition(is_wanted);
         self.waiting = rest;
         self.bytes -= taken.iter().map(|row| row.message.heap_size()).sum::<usize>();

@@ -1,12 +1,13 @@
 //! A failover replays messages several times. Each session gets each of them once.
 
-use brokerd_base::registry::{Audience, Replayed, Service, outbox_id};
+use brokerd_base::registry::{Audience, Epoch, Replayed, Service, outbox_id, will_id};
 use mqtt::Message;
 use store::{Note, Receipts, Receiver, Settings, Store};
 use tokio::sync::Semaphore;
 
 use super::slow_store::{DISK_FAILED, LINK_UP, SlowBackend};
 use super::*;
+use crate::worker::parts::outbox::{OutboxRow, Receivers};
 use crate::worker::shard::handover;
 
 const FAILED_NODE: u64 = 7;
@@ -70,4 +71,23 @@ fn job_whose_row_has_failed_outlives_a_stop_and_a_fence() {
         node.call(0, Shard::evict_sessions);
         assert_eq!(to_store(), in_memory);
     }
+}
+
+#[test]
+fn stop_routes_a_will_that_waits_behind_an_uncommitted_row() {
+    let node = Node::new(&[]);
+    let mut display = node.connect_as(node.client_id_on_worker(1, "display"));
+    display.subscribe("t", 1);
+    node.call(0, |shard| {
+        for (id, batch) in [(outbox_id(1, 0, 1), Some(u64::MAX)), (will_id("device", Epoch(1)), None)] {
+            let mut message = Message::new("t", &[], if batch.is_none() { b"will" } else { b"row" });
+            (message.id, message.qos) = (id, Q1);
+            let receivers = Receivers::All { retained_at: None, from: None, publisher: None, ticket: None };
+            shard.outbox.push(OutboxRow { message: Arc::new(message), receivers, batch });
+        }
+        shard.turn.may_route = true;
+        shard.shut_down();
+    });
+    node.call(1, Shard::flush);
+    assert_eq!(payloads(&mut display), ["will"]);
 }
