@@ -87,6 +87,7 @@ fn stop_routes_a_will_that_waits_behind_an_uncommitted_row() {
         }
         shard.turn.may_route = true;
         shard.shut_down();
+        shard.is_stopping = false; // the end of the test needs both rounds of a stop
     });
     node.call(1, Shard::flush);
     assert_eq!(payloads(&mut display), ["will"]);
