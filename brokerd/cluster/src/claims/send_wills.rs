@@ -10,6 +10,7 @@ use mqtt::MessageId;
 use platform::hash::HashMap;
 use proto::claims::{Entrust, reply, request};
 use tokio::sync::Notify;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Claims;
@@ -156,11 +157,22 @@ impl Claims {
     /// holds for others stay in the cluster.
     pub async fn take_wills_along(&self) {
         hand_over_wills(self).await;
-        let all = Entrust { withdraws_all: true, ..Entrust::default() };
+        self.withdraw_all_wills().await;
+    }
+
+    /// Tells every node, so it also reaches the copies that a departing executor has made.
+    pub(crate) async fn withdraw_all_wills(&self) {
+        let Some(this) = self.this.upgrade() else { return };
+        let until = Instant::now() + self.timeout();
+        let mut requests = JoinSet::new();
         for other in self.others() {
-            let until = Instant::now() + self.timeout();
-            let _ = self.call_raw(&other, request::What::Entrust(all.clone()), until).await; // silent: it may send them
+            let claims = this.clone();
+            let all = request::What::Entrust(Entrust { withdraws_all: true, ..Entrust::default() });
+            requests.spawn(brokerd_base::boxed(async move {
+                let _ = claims.call_raw(&other, all, until).await; // a silent node may send them
+            }));
         }
+        requests.join_all().await;
     }
 
     /// Makes the wills of a fenced node due before its round ends. Only this node has them, and it may fail during the

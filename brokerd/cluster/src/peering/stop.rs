@@ -15,6 +15,7 @@ impl Core {
     /// Call this after all clients are disconnected and their wills are sent.
     pub(crate) async fn shut_down(&self) {
         self.drain_for_stop().await;
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, self.withdraw_exchanged_wills()).await; // only causes duplicates
         if tokio::time::timeout(NOTIFY_TIMEOUT, self.announce_stop()).await.is_err() {
             tracing::warn!("not all peers learned within {} ms that this node is stopping", NOTIFY_TIMEOUT.as_millis());
         }
@@ -38,6 +39,15 @@ impl Core {
         }
         while self.hot.up_peers().iter().any(|slot| !self.hot.with_queue(slot, |queue| queue.is_empty()).0) {
             tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// When all nodes stop, an executor may confirm a withdrawal and end before the next executor has it.
+    async fn withdraw_exchanged_wills(&self) {
+        let claims = self.handlers.read().claims.upgrade();
+        let has_delivered_wills = self.local.lock().has_delivered_wills;
+        if has_delivered_wills && let Some(claims) = claims {
+            claims.withdraw_all_wills().await;
         }
     }
 

@@ -465,6 +465,17 @@ async fn withdrawal_follows_a_will_that_was_handed_over() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn withdrawal_of_all_wills_reaches_the_copies_of_an_executor_that_has_ended() {
+    let mut sim = cluster_with_wills(&NAMES, 0).await;
+    hand_over_wills(&sim.nodes["b"].claims).await;
+    sim.kill("b");
+    sim.nodes["a"].claims.withdraw_all_wills().await;
+    sim.remove_node("a");
+    sim.settle().await;
+    assert_eq!((sim.sent_wills(), sim.stored_wills()), (vec![], 0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn copies_end_if_their_executor_restarts_unnoticed() {
     let mut sim = cluster_with_wills(&NAMES, 0).await;
     hand_over_wills(&sim.nodes["b"].claims).await;
