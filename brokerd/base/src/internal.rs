@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::datadir::{DataDir, Error};
+pub use crate::mode::ClusterMode;
 use crate::router::{OnDelivered, Ticket};
 
 /// Who waits for a [`Ticket`]. That type cannot grow, so the highest bits of its token have this value.

@@ -12,6 +12,7 @@ pub mod internal;
 pub mod limits;
 mod log_limit;
 pub mod metrics;
+mod mode;
 pub mod notify;
 pub mod overload;
 pub mod registry;

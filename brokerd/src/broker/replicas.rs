@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use brokerd_base::datadir::{self, DataDir, Entry};
+use brokerd_base::internal::ClusterMode;
 use brokerd_base::limits;
 use brokerd_base::registry::{Boxed, Candidate, LocalSessions, Replayed, Service};
 use brokerd_base::router::{Outbound, Outcome, Ticket};
@@ -30,9 +31,7 @@ const RAFT_PROTOCOL: u32 = 3;
 
 /// Whether the configuration asks for replicas, and the store can have one.
 pub(super) fn are_enabled(config: &Config, base: &NodeParts) -> bool {
-    config.persistence.copies > 0
-        && config.cluster.secret.is_some()
-        && base.store.as_ref().is_some_and(|store| store.copies().is_some())
+    ClusterMode::new(config, base.store.as_deref()).has_replicas()
 }
 
 /// Deletes what an earlier configuration or version has left. Without replicas, the store changes unseen by any view, so it

@@ -45,7 +45,16 @@ async fn wait_for_any_metric(sandbox: &Sandbox, node: usize, names: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_that_move_behind_a_broken_link_get_their_messages() {
-    let sandbox = Sandbox::start_shared(3, SHORT_WAITS).await;
+    move_behind_a_broken_link(SHORT_WAITS).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn setting_for_replicas_has_no_effect_with_a_database() {
+    move_behind_a_broken_link(&[SHORT_WAITS, &["persistence.replicas=1"]].concat()).await;
+}
+
+async fn move_behind_a_broken_link(settings: &[&str]) {
+    let sandbox = Sandbox::start_shared(3, settings).await;
     let sessions = [("stays", "t"), ("returns", "t"), ("worker", "$share/g/t")];
     for (client_id, filter) in sessions {
         subscribe_offline(&sandbox, 1, client_id, filter).await;

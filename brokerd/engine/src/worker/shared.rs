@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use brokerd_access::auth::Access;
 use brokerd_base::BackgroundThread;
 use brokerd_base::alarms::Repeats;
+use brokerd_base::internal::ClusterMode;
 use brokerd_base::overload::Overload;
 use brokerd_base::registry::{Clock, ClusterRegistry, Epoch};
 use brokerd_base::retain::Retained;
@@ -49,6 +50,7 @@ pub(crate) struct Shared {
     pub(crate) repeats: Arc<Repeats>,
     /// `None` if sessions live in memory only.
     pub(crate) store: Option<Arc<Store>>,
+    pub(crate) mode: ClusterMode,
     /// Commits of several workers together. `None` without a store, or with a single worker.
     pub(crate) transactions: Option<Arc<Transactions>>,
     pub(crate) delayed: Arc<DelayedBudget>,

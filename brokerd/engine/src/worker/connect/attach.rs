@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Identity;
+use brokerd_base::internal::ClusterMode;
 use brokerd_base::registry::{Claim, Epoch, Grant, Loss, Refusal, Service};
 use counters::internal::Counter;
 use mqtt::ReasonCode;
@@ -233,7 +234,7 @@ async fn claim_with_retry(
     identity: &Identity,
 ) -> Result<Claimed, &'static str> {
     let is_persistent = (!negotiated.clean_start && !negotiated.is_assigned) || negotiated.session_expiry > 0;
-    let is_alone = |shared: &Shared| !shared.settings.has_replicas && shared.cluster.is_alone();
+    let is_alone = |shared: &Shared| !shared.mode.has_replicas() && shared.cluster.is_alone();
     if !is_persistent {
         return Ok((claim_session(shard, negotiated, identity, false).await, None, None));
     }
@@ -345,11 +346,17 @@ async fn prepare_session(
     if claim.known != Epoch::default() && !claim.clean_start {
         grant.previous.get_or_insert_with(|| shard.borrow().shared().node.to_string());
     }
-    match store {
-        Some(store) if store.caps().is_shared => {
-            shared_store::prepare_connect(shard, &store, negotiated, claim, grant, claiming).await
+    let mode = shard.borrow().shared().mode;
+    match (mode, &store) {
+        (ClusterMode::Database, Some(store)) => {
+            shared_store::prepare_connect(shard, store, negotiated, claim, grant, claiming).await
         }
-        Some(store) if claim.needs_registrar => replicated::prepare_connect(shard, &store, negotiated, grant).await,
-        store => unreplicated::prepare_connect(shard, store.as_ref(), negotiated, grant).await,
+        (ClusterMode::Replicas, Some(store)) if claim.needs_registrar => {
+            replicated::prepare_connect(shard, store, negotiated, grant).await
+        }
+        // With replicas, this is a clean session, or a peer has no replicas.
+        (ClusterMode::Unreplicated | ClusterMode::Replicas, _) | (ClusterMode::Database, None) => {
+            unreplicated::prepare_connect(shard, store.as_ref(), negotiated, grant).await
+        }
     }
 }

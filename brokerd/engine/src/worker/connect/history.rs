@@ -35,9 +35,8 @@ pub(crate) async fn open(shard: ShardHandle, client_id: Arc<str>, is_before_join
     }
     let until = Instant::now() + shared.settings.connect_timeout;
     let permit = queue::admit(&shard, until).await.map_err(NotAdmitted::cause)?;
-    let is_store_shared = shared.store.as_ref().is_some_and(|store| store.caps().is_shared);
-    if is_before_join && shared.cluster.is_alone() && !is_store_shared && shared.forward.service() != Service::Degraded
-    {
+    let has_no_peers = shared.cluster.is_alone() && !shared.mode.has_database();
+    if is_before_join && has_no_peers && shared.forward.service() != Service::Degraded {
         return open_before_join(&shard, client_id, identity).await.map_err(|error| error.to_string());
     }
     let ClaimOutcome { granted, new_sid, ownership, .. } =

@@ -87,7 +87,6 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueProblems>) -> S
         dedup_window: DEDUP_WINDOW,
         offline_time: config.cluster.away_time,
         adoption_wait: u64::try_from((config.cluster.down_after + ADOPTION_TIME).as_millis()).unwrap_or(u64::MAX),
-        has_replicas: persistence.copies > 0 && config.cluster.secret.is_some(),
         max_offline_sessions: persistence.max_offline_sessions,
         queue_wait: u64::try_from(persistence.queue_wait.as_millis()).unwrap_or(u64::MAX),
         commit_delay: persistence.commit_delay,
@@ -125,8 +124,6 @@ pub(crate) struct Settings {
     pub(crate) offline_time: Duration,
     /// How many milliseconds the jobs of an ended session wait for a member that only a shared store has yet.
     pub(crate) adoption_wait: u64,
-    /// Whether other nodes can serve this node's sessions from a replica.
-    pub(crate) has_replicas: bool,
     pub(crate) max_offline_sessions: usize,
     /// How many milliseconds publishers wait for a slow consumer.
     pub(crate) queue_wait: u64,

@@ -253,7 +253,7 @@ impl Shard {
     }
 
     pub(super) fn end_arrival(&mut self, session: SessionHandle) {
-        if !self.shared.settings.has_replicas && !self.journal.moves.is_store_shared {
+        if !self.shared.mode.has_replicas() && !self.journal.moves.is_store_shared {
             self.arrivals.merge_watermarks(session, &self.shared.forward.unreachable(0));
         }
         self.arrivals.end(session);
@@ -271,7 +271,7 @@ impl Shard {
         // The last turn may have begun before the first peer was up.
         if self.turn.up.is_empty()
             && !self.turn.is_logging
-            && !self.shared.settings.has_replicas
+            && !self.shared.mode.has_replicas()
             && self.shared.forward.up().is_empty()
         {
             return;
@@ -297,7 +297,7 @@ impl Shard {
         let own = MessageId { origin: self.shared.origin, worker: self.worker, sequence: self.last_sequence };
         self.sessions
             .handle(slot)
-            .map(|session| self.arrivals.watermarks(session, own, !self.shared.settings.has_replicas))
+            .map(|session| self.arrivals.watermarks(session, own, !self.shared.mode.has_replicas()))
             .unwrap_or_default()
     }
 

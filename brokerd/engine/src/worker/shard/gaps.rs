@@ -36,7 +36,7 @@ pub(crate) fn open(
 
 /// Opens the gaps that a stored record lists.
 pub(super) fn restore(shard: &mut Shard, slot: Slot, marks: &[MessageId]) {
-    if marks.is_empty() || shard.shared.settings.has_replicas {
+    if marks.is_empty() || shard.shared.mode.has_replicas() {
         return;
     }
     let Some(session) = shard.sessions.handle(slot) else { return };

@@ -165,7 +165,6 @@ pub(crate) struct Shard {
 impl Shard {
     pub(crate) fn new(worker: u16, shared: Arc<Shared>, counters: Arc<Counters>, registry: Registry) -> Self {
         let workers = shared.mailboxes.iter().len();
-        let is_store_shared = shared.store.as_ref().is_some_and(|store| store.caps().is_shared);
         let mut shard = Self {
             worker,
             runtime: shared.background.runtime().clone(),
@@ -176,7 +175,7 @@ impl Shard {
             timers: Timers::default(),
             turn: Turn::new(worker, workers),
             wakeup: Wakeup::default(),
-            journal: Journal::new(is_store_shared, shared.transactions.clone()),
+            journal: Journal::new(shared.mode.has_database(), shared.transactions.clone()),
             out: Outputs::default(),
             buffer_pool: BufferPool::default(),
             needs_sweep: false,
@@ -280,7 +279,7 @@ impl Shard {
         self.turn.down = self.shared.forward.away();
         self.turn.is_logging = self.shared.forward.is_logging();
         self.turn.flood = if self.turn.up.is_empty() { PeerSet::default() } else { self.shared.forward.flood() };
-        if self.shared.settings.has_replicas {
+        if self.shared.mode.has_replicas() {
             self.turn.service = self.shared.forward.service();
             self.turn.may_route = self.turn.service.is_serving() || self.shared.forward.routes_during_import();
         }

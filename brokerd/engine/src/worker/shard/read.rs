@@ -499,7 +499,7 @@ impl Shard {
     /// Closes all connections if the process was suspended. Call this between a read and the use of its bytes.
     #[inline]
     pub(super) fn close_if_suspended(&mut self) {
-        if self.shared.settings.has_replicas {
+        if self.shared.mode.has_replicas() {
             let pause = self.shared.forward.last_pause();
             if std::mem::replace(&mut self.wakeup.last_suspension, pause) != pause {
                 self.close_all_after_suspension();

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use brokerd_access::auth::Access;
 use brokerd_base::BackgroundThread;
 use brokerd_base::alarms::Repeats;
+use brokerd_base::internal::ClusterMode;
 use brokerd_base::metrics::{Counters, Metrics};
 use brokerd_base::overload::Overload;
 use brokerd_base::registry::{Clock, ClusterRegistry};
@@ -69,8 +70,8 @@ impl Workers {
         if let Some(one_in) = NonZeroU64::new(config.otel.sample).filter(|_| config.otel.steps.is_some()) {
             self.traces.note_ways(one_in);
         }
-        let is_store_shared = parts.store.as_ref().is_some_and(|store| store.caps().is_shared);
-        self.is_store_shared.store(is_store_shared, Ordering::Relaxed);
+        let mode = ClusterMode::new(config, parts.store.as_deref());
+        self.is_store_shared.store(mode.has_database(), Ordering::Relaxed);
         let are_many = self.workers() > 1;
         let transactions = parts.store.clone().filter(|_| are_many).map(|store| {
             let boxes = self.mailboxes.clone();
@@ -89,6 +90,7 @@ impl Workers {
             overload: parts.overload,
             repeats: parts.repeats,
             store: parts.store,
+            mode,
             transactions,
             delayed: self.delayed.clone(),
             backlogs: Arc::default(),

@@ -45,6 +45,9 @@ impl Backend for SlowBackend {
     fn caps(&self) -> Caps {
         self.inner.caps()
     }
+    fn copies(&self) -> Option<&Arc<store::Outgoing>> {
+        self.inner.copies()
+    }
     async fn apply(&self, batches: &[&[Op]], is_durable: bool) -> Result<Vec<Outcome>, StoreError> {
         let _may = self.permits.acquire().await;
         let link = self.link.load(Ordering::Acquire);

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use brokerd_base::registry::{LocalSessions, Loss, Service};
 
 use super::super::connect_queue::{MockService, REPLICAS};
+use super::super::slow_store::SlowBackend;
 use super::super::peers::{MockPeer, confirm_tickets as answer};
 use super::*;
 use crate::worker::parts::takeover::claims::ClaimKind;
@@ -134,7 +135,7 @@ fn unclaimed_session_survives_reconnect_during_query() {
 fn later_claim_invalidates_empty_search() {
     for (has_later_claim, sessions) in [(false, 1), (true, 0)] {
         let nobody = MockCluster::new(Some("old"), &["old", "new"], |_, _| Some(Fetched::NotHere));
-        let store = Arc::new(Store::embedded(store::memory(), <_>::default()).unwrap());
+        let store = Arc::new(Store::embedded(store::copied_memory(), <_>::default()).unwrap());
         let view = Arc::new(MockService(Mutex::new(Service::Serving)));
         let node = Node::with_dependencies(
             &REPLICAS,
@@ -149,7 +150,7 @@ fn later_claim_invalidates_empty_search() {
 
 #[test]
 fn late_claim_publishes_replicated_will() {
-    let store = Arc::new(Store::embedded(store::memory(), <_>::default()).unwrap());
+    let store = Arc::new(Store::embedded(store::copied_memory(), <_>::default()).unwrap());
     let node = Node::with_dependencies(
         &REPLICAS,
         |_| Arc::new(MockService(Mutex::new(Service::Serving))),
@@ -168,9 +169,8 @@ fn late_claim_publishes_replicated_will() {
 #[test]
 fn group_member_moves_only_after_commit() {
     let may = Arc::new(tokio::sync::Semaphore::new(1));
-    let store = Arc::new(
-        Store::embedded(Arc::new(super::super::slow_store::SlowBackend::new(may.clone())), <_>::default()).unwrap(),
-    );
+    let backend = SlowBackend { inner: store::copied_memory(), ..SlowBackend::new(may.clone()) };
+    let store = Arc::new(Store::embedded(Arc::new(backend), <_>::default()).unwrap());
     let node = Node::with_dependencies(
         &REPLICAS,
         |_| Arc::new(MockService(Mutex::new(Service::Serving))),
