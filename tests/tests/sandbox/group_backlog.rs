@@ -9,6 +9,7 @@ use tests::sandbox::Sandbox;
 use tests::wait::{MAX_WAIT, eventually};
 
 const GROUP: &str = "$share/g/jobs/#";
+const MAXIMUM_PACKET_SIZE: u8 = 0x27;
 /// A connected member holds 21 jobs, and an offline one 20. No publisher waits.
 const SMALL_QUEUES: [&str; 3] = ["persistence.queue_depth=20", "mqtt.max_inflight=1", "persistence.queue_wait=0s"];
 
@@ -95,7 +96,6 @@ async fn ordinary_message_pushes_a_job_to_a_member_with_capacity() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_jobs_wait_for_the_member_that_takes_them() {
-    const MAXIMUM_PACKET_SIZE: u8 = 0x27;
     let sandbox = Sandbox::start(3).await;
     let large = member(&sandbox, 2, persistent("large")).await;
     let mut small = Vec::new();
@@ -110,6 +110,22 @@ async fn large_jobs_wait_for_the_member_that_takes_them() {
     large.abort();
     consume(&mut small, 20).await;
     consume(&mut [Raw::connect(sandbox.nodes[2].mqtt, &persistent("large")).await], 20).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn returning_member_passes_on_the_jobs_that_are_too_large_for_it() {
+    for (sandbox, node) in [(Sandbox::start(2).await, 0), (Sandbox::start_shared(2, &[]).await, 1)] {
+        let small = || persistent("small").property(property_u32(MAXIMUM_PACKET_SIZE, 200));
+        member(&sandbox, 0, small()).await.disconnect().await;
+        let mut publisher = client(&sandbox, 0, "publisher").await;
+        for number in 0..40 {
+            publisher.publish(&format!("jobs/{number}"), &vec![0; [10, 500][number % 2]], 1).await;
+        }
+        member(&sandbox, 1, persistent("large")).await.disconnect().await;
+        let mut members = vec![Raw::connect(sandbox.nodes[node].mqtt, &small()).await];
+        members.push(Raw::connect(sandbox.nodes[1].mqtt, &persistent("large")).await);
+        consume(&mut members, 40).await;
+    }
 }
 
 /// Asserts that each device, the last level of a topic, has one member. Returns that member for each device.

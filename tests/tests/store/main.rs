@@ -7,6 +7,7 @@ mod clean_members;
 mod disk_faults;
 mod doctor;
 mod down_at_start;
+mod down_members;
 mod ended_members;
 mod failover;
 mod history;

@@ -20,7 +20,7 @@ use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::route::is_bridge_status;
-use crate::worker::shard::{Shard, clean_wills, handover, will_rows};
+use crate::worker::shard::{Shard, clean_wills, ended_members, handover, will_rows};
 
 impl Shard {
     /// Returns the session's slot, or `None` if a later CONNECT with the same client id came first, or the session has just ended.
@@ -100,17 +100,20 @@ impl Shard {
         self.set_quota(slot);
         let version = negotiated.version;
         let needs_review = resumed.is_some() && self.authorizer.policy().restricts_subscribers();
+        let needs_size_check = limit.is_some() && ended_members::may_have_jobs(self, slot);
         let stored_jobs = self.set_persistent(slot, place, negotiated.session_expiry > 0);
         self.step_session(slot, |session, limits, now, out| {
             out.promises = promises;
             codec::connack(&mut out.wire, version, &connack, limit);
             session.attach_on_hold(&mut negotiated, limits, now);
             mountpoint.into_iter().for_each(|mountpoint| session.set_mountpoint(mountpoint));
-            session.set_on_hold(needs_review);
+            session.set_on_hold(needs_review || needs_size_check);
             session.pump(limits, now, out);
         });
         if needs_review {
             self.begin_review(slot);
+        } else if needs_size_check {
+            self.set_on_hold(slot, false);
         } else if resumed.is_some() {
             self.set_member_online(slot);
         }

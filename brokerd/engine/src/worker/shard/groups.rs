@@ -11,9 +11,9 @@ use brokerd_base::router::{
     Share, Subscriber, Target, publisher_key,
 };
 use counters::internal::Counter;
-use mqtt::Qos;
 use mqtt::message::SharedMessage;
 use mqtt::session::Delivery;
+use mqtt::{Message, Qos};
 
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::members::{has_capacity_for, is_queue_full};
@@ -57,7 +57,7 @@ enum Placement {
     TooLarge(u8),
     /// The group's filter must not get this topic.
     Forbidden,
-    /// Only a member on this peer has capacity, and the peer is down.
+    /// Only a member on this peer may have capacity, and the peer is down.
     DownPeer(PeerSlot),
 }
 
@@ -219,7 +219,17 @@ impl Shard {
     /// Delivers a message that the session's previous node had accepted for it.
     pub(super) fn deliver_late(&mut self, slot: Slot, delivery: &Delivery) {
         if delivery.shared.is_some() {
+            // The end of the pause passes on a job that is too large for the client.
+            let must_pause = self.sessions.at(slot).is_some_and(|entry| {
+                !entry.session.is_on_hold() && large_jobs::may_exceed_limit_of(entry, &delivery.message)
+            });
+            if must_pause {
+                self.set_on_hold(slot, true);
+            }
             self.deliver_beyond_limits(slot, delivery);
+            if must_pause {
+                self.set_on_hold(slot, false);
+            }
             redistribute::add_source(self, slot, false);
         } else if !reassign::displace_jobs(self, slot, delivery) {
             self.step_session(slot, |session, limits, now, out| session.deliver(delivery, limits, now, out));
@@ -387,10 +397,14 @@ fn place(
         WILDCARD_OF_MOUNTPOINT => return Placement::OtherMember,
         _ => return Placement::Forbidden,
     }
-    if let Some(hops) =
-        large_jobs::hops_for_search(shard, job, large_jobs::max_size(entry, member.subscription_id), for_group)
-    {
-        return Placement::TooLarge(hops);
+    let down_peer = || down_peer_with_capacity(shard, group, job, *key);
+    if large_jobs::exceeds(job, large_jobs::max_size(entry, member.subscription_id)) {
+        if let Some(hops) = large_jobs::hops_for_search(shard, job, for_group) {
+            return Placement::TooLarge(hops);
+        }
+        if let Some(peer) = down_peer() {
+            return Placement::DownPeer(peer);
+        }
     }
     // A queue that is not full takes one job of any size.
     if state.tier() == MemberState::Ready {
@@ -406,13 +420,28 @@ fn place(
     if *hops >= FIRST_HOP_OF_MOVE || fits_elsewhere || !is_queue_full(&entry.session, limits) {
         return Placement::BeyondLimits;
     }
-    let on_down_peers = SelectionInput { topic: job.topic(), key: *key, peers: shard.turn.down, here: false };
-    match shard.shared.index.groups().choose_with_state(group, &on_down_peers) {
-        Some((Target::There(peer), state)) if state.has_capacity() && job.qos != Qos::AtMostOnce => {
-            Placement::DownPeer(peer)
-        }
-        _ => Placement::WithinLimits,
+    match down_peer() {
+        Some(peer) => Placement::DownPeer(peer),
+        None if job.qos != Qos::AtMostOnce && awaits_routes(shard) => Placement::BeyondLimits,
+        None => Placement::WithinLimits,
     }
+}
+
+/// A peer that is down, and may have a member with capacity. A peer that this node has never met may have any member.
+pub(super) fn down_peer_with_capacity(shard: &Shard, group: &str, job: &Message, key: u64) -> Option<PeerSlot> {
+    if shard.turn.down.is_empty() || job.qos == Qos::AtMostOnce {
+        return None;
+    }
+    let on_down_peers = SelectionInput { topic: job.topic(), key, peers: shard.turn.down, here: false };
+    match shard.shared.index.groups().choose_with_state(group, &on_down_peers) {
+        Some((Target::There(peer), state)) if state.has_capacity() => Some(peer),
+        _ => shard.shared.forward.unmet().intersection(shard.turn.down).iter().next(),
+    }
+}
+
+/// Whether this node is still learning which members its peers have. A backlog can arrive before their routes do.
+fn awaits_routes(shard: &Shard) -> bool {
+    !shard.wakeup.timers_started || !shard.shared.forward.unmet().is_empty()
 }
 
 /// Tells a peer which groups to serve. `plain` are the peers with known plain subscribers. `flooded` are those that get all

@@ -4,11 +4,14 @@
 use brokerd_base::router::{GroupDelivery, PeerSet, Target};
 use mqtt::codec::{self, PublishOut};
 use mqtt::publisher::Publisher;
+use mqtt::session::Reclaim;
 use mqtt::{Message, PacketId, Qos, Version};
 
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 use crate::worker::shard::groups::{FIRST_HOP_OF_MOVE, first_hop};
+use crate::worker::shard::reassign::{self, Undelivered};
 
 /// A search continues at this many hops after the job's first one. No member passes such a job on for a better state.
 const FIRST_SEARCH_HOP: u8 = 7;
@@ -42,11 +45,38 @@ pub(super) fn max_size(entry: &Entry, subscription_id: u32) -> u32 {
     limit.saturating_add(mountpoint).saturating_sub(identifier)
 }
 
-/// The hops with which a job leaves a member of this `max_size`. `None` if the job fits, or fits no other member either.
-pub(super) fn hops_for_search(shard: &Shard, job: &Message, max_size: u32, for_group: &GroupDelivery) -> Option<u8> {
-    if job.heap_size() <= max_size as usize || packet_size(job) <= max_size as usize {
-        return None;
+pub(super) fn exceeds(job: &Message, max_size: u32) -> bool {
+    job.heap_size() > max_size as usize && packet_size(job) > max_size as usize
+}
+
+/// Like [`exceeds`], whatever the Subscription Identifier is.
+pub(super) fn may_exceed_limit_of(entry: &Entry, job: &Message) -> bool {
+    exceeds(job, max_size(entry, u32::MAX))
+}
+
+/// Returns the jobs that a member's connection would drop to their groups. Call this before the session sends anything,
+/// because an offline member takes jobs of any size.
+pub(super) fn pass_on(shard: &mut Shard, slot: Slot) {
+    let connection = shard.sessions.at(slot).and_then(|entry| entry.session.connection());
+    if connection.is_none_or(|connection| connection.maximum_packet_size == u32::MAX) {
+        return;
     }
+    let memberships = reassign::all_memberships(shard, slot);
+    let Some(entry) = shard.sessions.at_mut(slot) else { return };
+    let mut by_group = Vec::new();
+    for membership in memberships {
+        let subscription_id = entry.session.subscription_to(&membership.group).map_or(u32::MAX, |granted| granted.id);
+        let max_size = max_size(entry, subscription_id);
+        let decide = |job: &Message| if exceeds(job, max_size) { Reclaim::Take } else { Reclaim::Keep };
+        let jobs = entry.session.reclaim_where(membership.serial, true, decide, &mut shard.out);
+        by_group.push((membership, jobs));
+    }
+    let left = Undelivered::new(by_group, &mut shard.out);
+    shard.reassign(slot, Some(left));
+}
+
+/// The hops with which a job leaves a member for which it is too large. `None` if it fits no member on a live node.
+pub(super) fn hops_for_search(shard: &Shard, job: &Message, for_group: &GroupDelivery) -> Option<u8> {
     let start = first_hop(for_group.hops) + FIRST_SEARCH_HOP;
     let visited = for_group.hops.saturating_sub(start);
     let goes_on = match next_target(shard, job, &for_group.group)? {

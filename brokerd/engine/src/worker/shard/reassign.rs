@@ -13,6 +13,7 @@ use crate::worker::parts::groups::members::has_capacity_for;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::former_groups::Membership;
 use crate::worker::sessions::table::Slot;
+use crate::worker::shard::groups::down_peer_with_capacity;
 use crate::worker::shard::member_state::queue_limits;
 use crate::worker::shard::{Shard, handover, redistribute};
 
@@ -167,18 +168,24 @@ pub(super) fn displace_jobs(shard: &mut Shard, slot: Slot, delivery: &Delivery) 
     }
     shard.update_member(slot);
     let mut groups = shard.groups_of(slot);
-    groups.retain(|granted| shard.best_member_state(&granted.filter, None).is_some_and(MemberState::has_capacity));
+    let has_live_capacity =
+        |granted: &Granted| shard.best_member_state(&granted.filter, None).is_some_and(MemberState::has_capacity);
+    let awaits_peer = !groups.iter().any(has_live_capacity);
+    groups.retain(|granted| match awaits_peer {
+        true => down_peer_with_capacity(shard, &granted.filter, &delivery.message, 0).is_some(),
+        false => has_live_capacity(granted),
+    });
     let Some(entry) = shard.sessions.at_mut(slot) else { return false };
-    // A moving session keeps its jobs, and exceeds its limits for that time.
-    let is_moving = entry.is_moving();
-    let mut has_jobs = is_moving && !groups.is_empty();
+    // A session keeps its jobs while it moves, or while they have no live member to go to. It exceeds its limits for that time.
+    let must_keep = entry.is_moving() || awaits_peer;
+    let mut has_jobs = entry.is_moving() && !groups.is_empty();
     let mut by_group = Vec::new();
     for granted in groups {
         let decide = |job: &Message| {
-            if needed == 0 || is_moving {
+            has_jobs = true;
+            if needed == 0 || must_keep {
                 return Reclaim::Stop;
             }
-            has_jobs = true;
             needed = needed.saturating_sub(job.heap_size());
             Reclaim::Take
         };

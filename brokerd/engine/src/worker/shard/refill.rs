@@ -7,9 +7,10 @@ use mqtt::session::Delivery;
 use mqtt::{Qos, Receipt};
 
 use crate::worker::mailbox::command::Command;
+use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::replays::{REPLAY_PAGE_SIZE, RetainedReplay};
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, large_jobs};
 
 /// Retained messages per client before other clients get their turn.
 const REPLAY_BUDGET: usize = 8 * REPLAY_PAGE_SIZE;
@@ -26,6 +27,18 @@ enum ReplayProgress {
 }
 
 impl Shard {
+    /// Pauses or resumes the deliveries to a connected client.
+    pub(super) fn set_on_hold(&mut self, slot: Slot, is_on_hold: bool) {
+        let changes = |entry: &&mut Entry| entry.conn.is_some() && entry.session.is_on_hold() != is_on_hold;
+        let Some(entry) = self.sessions.at_mut(slot).filter(changes) else { return };
+        entry.session.set_on_hold(is_on_hold);
+        if !is_on_hold {
+            self.set_member_online(slot);
+            large_jobs::pass_on(self, slot);
+            self.refill_output(slot);
+        }
+    }
+
     /// Sends queued messages, then retained messages, as far as the write buffer has capacity.
     pub(super) fn refill_output(&mut self, slot: Slot) {
         self.step_session(slot, |session, limits, now, out| session.pump(limits, now, out));

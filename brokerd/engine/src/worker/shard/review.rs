@@ -15,7 +15,6 @@ use crate::worker::mailbox::command::{Command, QueryPurpose};
 use crate::worker::parts::authorizer::review::{ReviewOutcome, priority};
 use crate::worker::parts::client_log::REVOKED;
 use crate::worker::parts::delayed::DelayedMessage;
-use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::handover;
 use crate::worker::shard::reassign::{self, memberships};
@@ -162,16 +161,6 @@ impl Shard {
             self.add_auto_subscriptions(slot, &decided, postponed);
         }
         findings
-    }
-
-    pub(super) fn set_on_hold(&mut self, slot: Slot, is_on_hold: bool) {
-        let changes = |entry: &&mut Entry| entry.conn.is_some() && entry.session.is_on_hold() != is_on_hold;
-        let Some(entry) = self.sessions.at_mut(slot).filter(changes) else { return };
-        entry.session.set_on_hold(is_on_hold);
-        if !is_on_hold {
-            self.set_member_online(slot);
-            self.refill_output(slot);
-        }
     }
 
     fn revoke_denied(&mut self, slot: Slot, offline: Option<&DecisionCache>) -> ReviewOutcome {

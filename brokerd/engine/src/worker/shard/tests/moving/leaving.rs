@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use brokerd_base::registry::{LocalSessions, Loss, Service};
 
 use super::super::connect_queue::{MockService, REPLICAS};
-use super::super::slow_store::SlowBackend;
 use super::super::peers::{MockPeer, confirm_tickets as answer};
+use super::super::slow_store::SlowBackend;
 use super::*;
 use crate::worker::parts::takeover::claims::ClaimKind;
 use crate::worker::sessions::entry::MoveState;
