@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::view::{Departure, Former, Member, StoreEntry, View, new_id};
+use super::view::{Departure, Former, Member, Replica, StoreEntry, View, new_id};
 use super::wire::Status;
 
 /// The view keeps only the most recent entries. An older process learns from any poll that it is not a member. An older
@@ -85,6 +85,12 @@ impl PollResult<'_> {
 
     fn status_of(&self, member: &Member) -> Option<&Status> {
         self.by_name(&member.name).filter(|status| status.generation == member.generation)
+    }
+
+    /// Whether a node is assigned to import this store, and still offers its replica.
+    fn has_importer(&self, store: &StoreEntry) -> bool {
+        let importer = store.importer.as_ref().and_then(|name| self.by_name(name));
+        importer.is_some_and(|status| replica_commits(store, status).is_some())
     }
 
     fn is_removed(&self, name: &str) -> bool {
@@ -177,8 +183,11 @@ fn joiners<'a>(view: &View, survey: &'a PollResult<'_>) -> Option<Vec<&'a Status
     let was_member = |status: &Status| {
         view.former.iter().any(|former| former.name == status.name && former.generation >= status.generation)
     };
+    // Such a node would delete its store when it joins, but the import can still fail.
+    let is_being_imported = |status: &Status| view.store(status.store).is_some_and(|store| survey.has_importer(store));
     let wants_in = |status: &&Status| {
-        view.member(&status.name).is_none() && status.departure.is_none() && !was_member(status) && !status.is_clearing
+        let is_ready = status.departure.is_none() && !status.is_clearing && !is_being_imported(status);
+        view.member(&status.name).is_none() && !was_member(status) && is_ready
     };
     let delayed: Vec<&String> = all.iter().flat_map(|&member| &member.delayed_joiners).collect();
     for status in survey.statuses.iter().filter(wants_in).filter(|status| !delayed.contains(&&status.name)) {
@@ -211,9 +220,7 @@ fn assign_stores(view: &mut View, joiners: &[&Status], survey: &PollResult<'_>) 
     let present: Vec<&Status> = members.chain(joiners.iter().copied()).collect();
     let (mut owners, mut has_moved) = (Vec::new(), false);
     for mut store in std::mem::take(&mut view.stores) {
-        let can_import =
-            |name: &String| survey.by_name(name).is_some_and(|status| replica_commits(&store, status).is_some());
-        if view.is_owned(&store) || store.importer.as_ref().is_some_and(can_import) {
+        if view.is_owned(&store) || survey.has_importer(&store) {
             view.stores.push(store);
             continue;
         }
@@ -224,7 +231,14 @@ fn assign_stores(view: &mut View, joiners: &[&Status], survey: &PollResult<'_>) 
             present.iter().filter_map(|status| Some((replica_commits(&store, status)?, false, &status.name)));
         let best = own.chain(replicas).max();
         let is_back = |name: &String| present.iter().any(|status| status.name == *name) || survey.is_removed(name);
-        let is_hopeless = store.replica.as_ref().is_none_or(|replica| is_back(&replica.node)) && is_back(&store.node);
+        let is_withheld = |replica: &Replica| {
+            let is_withheld_by = |status: &&Status| {
+                status.withheld_replicas.contains(&replica.id) && replica_commits(&store, status).is_none()
+            };
+            present.iter().any(is_withheld_by)
+        };
+        let is_final = |replica: &Replica| is_back(&replica.node) && !is_withheld(replica);
+        let is_hopeless = store.replica.as_ref().is_none_or(is_final) && is_back(&store.node);
         let is_expendable = store.is_new || !store.is_durable || survey.is_removed(&store.node);
         if is_hopeless && !is_expendable && best.is_none_or(|best| best.0 < store.commits) {
             view.lost.push(store.node.clone());

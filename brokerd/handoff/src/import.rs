@@ -128,7 +128,7 @@ impl Handoff {
     }
 
     /// The store goes offline, unless it has another copy. This node offers the replica again later.
-    pub(super) async fn abandon_import(&self, store: &StoreEntry, contents: StoreContents) {
+    pub(super) async fn abandon_import(&self, store: &StoreEntry, contents: StoreContents, cause: &StoreError) {
         let _ = self.delete(&contents.sessions, &contents.delayed, std::iter::empty()).await; // else the next load does
         self.update(|state| {
             if let Some(held) = store.replica.as_ref().and_then(|replica| state.replicas.get_mut(&replica.id)) {
@@ -136,6 +136,7 @@ impl Handoff {
                     (pause * 2).min(*timeouts::REPLICA_BACKOFF.end())
                 });
                 held.backoff = Some((Instant::now() + pause, pause));
+                held.may_import_later = matches!(cause, StoreError::Full | StoreError::Unavailable(_));
             }
         });
     }

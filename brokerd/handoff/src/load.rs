@@ -90,7 +90,7 @@ impl Handoff {
             if let Some(count) = self.logs.import.record() {
                 tracing::error!(count, %error, node = store.node, "cannot import the replica of a failed node");
             }
-            self.abandon_import(store, contents).await;
+            self.abandon_import(store, contents, &error).await;
             return None;
         }
         tracing::info!(node = store.node, sessions = count(&contents.sessions), took = ?began.elapsed(), "imported the replica of a failed node");

@@ -157,13 +157,15 @@ pub(super) struct HeldReplica {
     pub(super) created_in: u64,
     /// After a failed import: the time before which the replica is not offered, and the last delay.
     pub(super) backoff: Option<(Instant, std::time::Duration)>,
+    /// Whether the last import has failed for a reason that can pass.
+    pub(super) may_import_later: bool,
     /// Whether the sessions into which it has moved messages belong to an unfinished import.
     pub(super) is_parked: bool,
 }
 
 impl HeldReplica {
     pub(super) fn new(store: u64, data: Arc<dyn store::ReplicaStore>, sender: Option<u64>, created_in: u64) -> Self {
-        Self { store, data, sender, created_in, backoff: None, is_parked: false }
+        Self { store, data, sender, created_in, backoff: None, may_import_later: false, is_parked: false }
     }
 
     /// False for some time after a failed import.
@@ -414,6 +416,7 @@ impl Handoff {
             Replication::Dropping { reported, .. } => (None, *reported == Some(view.number)),
         };
         let offered = state.replicas.iter().filter(|(_, held)| held.is_offered());
+        let withheld = state.replicas.iter().filter(|(_, held)| held.may_import_later && held.data.commits().is_some());
         let store = state.label.map_or(0, |label| label.store);
         Some(Status {
             name: self.name().to_owned(),
@@ -429,6 +432,7 @@ impl Handoff {
             commits: self.outgoing.commits(),
             is_durable: self.is_durable(),
             replicas: offered.filter_map(|(id, held)| Some((*id, held.data.commits()?))).collect(),
+            withheld_replicas: withheld.map(|(id, _)| *id).collect(),
             replica,
             needs_view,
             step: state.round.done,

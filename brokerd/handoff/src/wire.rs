@@ -123,6 +123,9 @@ pub(super) struct Status {
     pub(super) is_durable: bool,
     /// The complete replicas that it could import: their ids and commits.
     pub(super) replicas: Vec<(u64, u64)>,
+    /// The ids of the complete replicas whose last import has failed for a reason that can pass, like a full disk.
+    #[serde(default)]
+    pub(super) withheld_replicas: Vec<u64>,
     /// The replica for which it waits before it acknowledges.
     pub(super) replica: Option<Replica>,
     /// It can stop waiting for an unwanted replica only when a later view lacks it.

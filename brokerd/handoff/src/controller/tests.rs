@@ -245,7 +245,40 @@ fn failed_node_rejoins_after_import_and_clear() {
     let admits = |view: &View, all: &[Status]| decide(view, all).is_some_and(|next| next.member("c").is_some());
     assert!(!admits(&importing, &all) && admits(&settled_view(&importing), &all));
     all[1].can_seal = false;
-    assert!(admits(&importing, &all), "with an earlier version, the cluster pauses anyway");
+    assert!(!admits(&importing, &all), "its store is needed if the import fails");
     all[2].is_clearing = true;
     assert!(!admits(&settled_view(&importing), &all));
+}
+
+/// The importer's disk is full.
+fn withhold_replicas(status: &mut Status) {
+    status.withheld_replicas = status.replicas.drain(..).map(|(id, _)| id).collect();
+}
+
+#[test]
+fn returning_owner_keeps_its_store_if_the_import_fails() {
+    let (view, mut all) = cluster(&["a", "b", "c"]);
+    let c = fail(&mut all, "c");
+    let importing = decide(&view, &all).unwrap();
+    restart(&mut all, c.clone());
+    assert!(decide(&importing, &all).is_none_or(|next| next.member("c").is_none()));
+    withhold_replicas(&mut all[0]);
+    let after = decide(&importing, &all).unwrap();
+    assert_eq!(after.member("c").unwrap().store, c.store);
+    assert!(after.abandoned.is_empty() && after.lost.is_empty());
+}
+
+#[test]
+fn store_waits_for_a_replica_that_does_not_fit_yet() {
+    let (view, mut all) = cluster(&["a", "b", "c"]);
+    let c = fail(&mut all, "c");
+    let importing = decide(&view, &all).unwrap();
+    let replicas = all[0].replicas.clone();
+    withhold_replicas(&mut all[0]);
+    restart(&mut all, Status { store: 0, commits: 0, ..c.clone() });
+    let offline = settled_view(&decide(&importing, &all).unwrap());
+    assert_eq!(Vec::from_iter(offline.offline().map(|store| store.id)), [c.store]);
+
+    all[0].replicas = replicas;
+    assert_eq!(importers(&decide(&offline, &all).unwrap()), [("c", "a")]);
 }
