@@ -356,7 +356,7 @@ pub(crate) fn ensure_complete(silent: Vec<Silent>) -> Result<(), Failure> {
 pub(crate) fn ensure_replicated<'a>(nodes: impl IntoIterator<Item = &'a Told>) -> Result<(), Failure> {
     let silent = |told: &Told| Silent {
         node: told.node.clone(),
-        reason: format!("{}; the change applies there once the link is back", told.error),
+        reason: format!("{}; the node stores the change as soon as it can", told.error),
         refused: false,
     };
     ensure_complete(nodes.into_iter().filter(|told| !told.error.is_empty()).map(silent).collect())

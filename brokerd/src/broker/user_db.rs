@@ -140,4 +140,5 @@ pub(super) async fn run(
         () = identities.write_bans() => {}
         () = identities.watch_ends() => {}
     }
+    identities.write_before_stop().await;
 }

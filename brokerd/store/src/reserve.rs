@@ -16,6 +16,8 @@ pub(crate) const WILL: u16 = u16::MAX;
 /// No delayed message has this id, so its deletion changes nothing.
 const RESERVE_MARK: MessageId = MessageId { origin: 0, worker: 1, sequence: 0 };
 const WHOLE_RESERVE_MARK: MessageId = MessageId { worker: 2, ..RESERVE_MARK };
+/// The overflow has the numbers 3 and 4.
+const WORKING_SPACE_MARK: MessageId = MessageId { worker: 5, ..RESERVE_MARK };
 
 impl Op {
     /// Lets its batch use [`crate::Store::space_for_due_messages`], because the batch moves messages that were accepted
@@ -32,6 +34,17 @@ impl Op {
     pub const fn use_whole_reserve() -> Self {
         Self::DropDelayed(WHOLE_RESERVE_MARK)
     }
+
+    /// Lets a small batch use a part of the store's working space, because it may revoke access.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn use_working_space() -> Self {
+        Self::DropDelayed(WORKING_SPACE_MARK)
+    }
+}
+
+pub(crate) fn may_use_working_space(ops: &[Op]) -> bool {
+    ops.iter().any(|op| matches!(op, Op::DropDelayed(WORKING_SPACE_MARK)))
 }
 
 pub(crate) fn may_use_whole_reserve(ops: &[Op]) -> bool {

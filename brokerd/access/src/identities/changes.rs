@@ -85,7 +85,9 @@ impl Identities {
         let table = self.clone();
         let settled = self.spawn(async move {
             let review = async { if needs_review { table.close_revoked_connections().await } else { 0 } };
-            let (kept, closed, told) = tokio::join!(table.persist(&keys), review, table.push(&keys));
+            let write =
+                async { if needs_review { table.persist_urgently(&keys).await } else { table.persist(&keys).await } };
+            let (kept, closed, told) = tokio::join!(write, review, table.push(&keys));
             let error = kept.err().map(|error| error.to_string());
             let own = NodeResult { node: table.0.name.clone(), error, closed };
             std::iter::once(own).chain(told).collect()

@@ -53,15 +53,25 @@ impl Identities {
         }
     }
 
-    /// Writes the current rows to this node's disk. Rows that are no longer in memory are deleted there.
+    /// Writes the current rows to this node's disk. Rows that are no longer in memory are deleted there. After a failure,
+    /// the write is repeated in the background.
     pub(super) async fn persist(&self, keys: &[String]) -> Result<(), StoreError> {
+        self.write_rows(keys, None).await.inspect_err(|error| self.retry_write(keys, error))
+    }
+
+    /// Like [`Self::persist`], for a change that may revoke access. It fits even if another program has filled the disk.
+    pub(super) async fn persist_urgently(&self, keys: &[String]) -> Result<(), StoreError> {
+        self.write_rows(keys, Some(Op::use_working_space())).await.inspect_err(|error| self.retry_write(keys, error))
+    }
+
+    pub(super) async fn write_rows(&self, keys: &[String], mark: Option<Op>) -> Result<(), StoreError> {
         self.write(|table, stamp| {
             let row = |key: &String| {
                 let topic = key.as_str().into();
                 let Some(row) = table.bytes(key) else { return Op::DropRetained { topic, stamp } };
                 put_op(topic, stamp, row)
             };
-            keys.iter().map(row).collect()
+            keys.iter().map(row).chain(mark).collect()
         })
         .await
     }

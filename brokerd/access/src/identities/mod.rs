@@ -57,6 +57,7 @@ mod tenants;
 pub(crate) mod tests;
 mod thread;
 pub mod tokens;
+mod unwritten;
 mod usage;
 mod validity;
 
@@ -102,6 +103,7 @@ struct Shared {
     /// The directory of a store that the first write creates, and the lock for that.
     lazy_directory: OnceLock<std::path::PathBuf>,
     opening: tokio::sync::Mutex<()>,
+    unwritten: unwritten::UnwrittenRows,
     /// See [`Identities::wait_until_used`].
     used: Notify,
     thread: OnceLock<brokerd_base::BackgroundThread>,
@@ -151,6 +153,7 @@ impl Identities {
             store: OnceLock::new(),
             lazy_directory: OnceLock::new(),
             opening: tokio::sync::Mutex::default(),
+            unwritten: unwritten::UnwrittenRows::default(),
             used: Notify::new(),
             thread: OnceLock::new(),
             usage: UsageQueue::default(),

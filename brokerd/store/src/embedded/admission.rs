@@ -5,7 +5,8 @@ use super::engine::Engine;
 use crate::backend::Claim;
 use crate::op::{Body, Entry, Op};
 use crate::reserve::{
-    added_bytes, adds_only_unrepeatable, is_deletion, may_use_reserve, may_use_whole_reserve, moves_will,
+    added_bytes, adds_only_unrepeatable, is_deletion, may_use_reserve, may_use_whole_reserve, may_use_working_space,
+    moves_will,
 };
 
 /// About the rows of a new session, without the three copies of its client id.
@@ -50,7 +51,7 @@ impl<'a> Admission<'a> {
             Op::Enqueue { entry: Entry { body: Body::Shared(..), .. }, .. } => has_deletion,
             _ => !op.grows() || is_deletion(op),
         };
-        if ops.iter().all(is_small) {
+        if ops.iter().all(is_small) || may_use_working_space(ops) {
             return space.admit_to_reserve(bytes);
         }
         if adds_only_unrepeatable(ops) {
