@@ -1,6 +1,7 @@
 //! What clients and operators see when the disk store cannot work: no space, no directory, or another process in it.
 //! Also checks that queued messages expire in the store while nobody reads them.
 
+mod bystanders;
 mod recovery;
 mod sources;
 mod unrepeatable;

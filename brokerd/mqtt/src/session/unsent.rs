@@ -9,6 +9,9 @@ use crate::{PacketId, Qos};
 /// The first byte of a QoS 2 PUBLISH without DUP and RETAIN.
 const FIRST_QOS2_PUBLISH: u8 = 0x34;
 const RETAIN: u8 = 1;
+const DUP: u8 = 8;
+const PUBACK: u8 = 0x40;
+const PUBREC: u8 = 0x50;
 
 /// The contents of a write buffer, as in [`super::Outputs`].
 #[doc(hidden)]
@@ -37,6 +40,19 @@ impl<'a> WriteBuffer<'a> {
         let is_between = next == written && self.large_at != Some(written);
         let unfinished = last.map_or(from.unfinished, |start| self.first_attempt(start));
         WritePosition { next_packet: next as u32, unfinished: unfinished.filter(|_| !is_between) }
+    }
+
+    /// Whether a packet from `start` on relies on a stored message: PUBACK, PUBREC, or PUBLISH at QoS 2.
+    #[must_use]
+    pub fn relies_on_stored_message(self, mut start: usize) -> bool {
+        while let Some(&first_byte) = self.wire.get(start) {
+            if matches!(first_byte, PUBACK | PUBREC) || first_byte & !(RETAIN | DUP) == FIRST_QOS2_PUBLISH {
+                return true;
+            }
+            let Some((_, end)) = self.body_of(start) else { return true };
+            start = end;
+        }
+        false
     }
 
     /// Where the bytes after the fixed header begin and end.
@@ -152,6 +168,17 @@ mod tests {
         for written in 0..=wire.len() {
             let expected = [(1, 7), (2, wire.len())].into_iter().filter(|(_, end)| written < *end);
             assert_eq!(unsent(buffer, written), Vec::from_iter(expected.map(|(id, _)| id)), "after {written} bytes");
+        }
+    }
+
+    #[test]
+    fn only_acknowledgements_and_qos_2_messages_rely_on_stored_messages() {
+        let (connack, suback) = (vec![0x20, 2, 1, 0], vec![0x90, 3, 0, 1, 1]);
+        let others = [connack, publish(0x32, PUBACK, 0), suback].concat();
+        assert!(!WriteBuffer::new(&others, None).relies_on_stored_message(0));
+        for packet in [vec![PUBACK, 2, 0, 1], vec![PUBREC, 2, 0, 1], publish(0x34, 1, 0), publish(0x3D, 1, 0)] {
+            assert!(WriteBuffer::new(&[&others[..], &packet].concat(), None).relies_on_stored_message(0));
+            assert!(!WriteBuffer::new(&[&packet[..], &others].concat(), None).relies_on_stored_message(packet.len()));
         }
     }
 

@@ -104,6 +104,10 @@ impl Conn {
         self.barriers.as_ref().is_some_and(|held| held.is_held_by(batch))
     }
 
+    pub(crate) fn held_output_relies_on_stored_message(&self) -> bool {
+        self.buffer().relies_on_stored_message(self.sendable())
+    }
+
     pub(crate) fn release(&mut self, batch: u64) {
         if let Some(held) = &mut self.barriers {
             held.release(batch);

@@ -77,7 +77,11 @@ impl Shard {
     fn release_or_close(&mut self, session: SessionHandle, number: u64, failure: Option<ReasonCode>) {
         let Some(entry) = self.sessions.get_mut(session) else { return };
         let Some(conn) = &mut entry.conn else { return };
-        match failure {
+        // A full disk refuses only the messages of a batch, which may be those of other clients.
+        let has_only_refused_messages =
+            failure == Some(ReasonCode::QuotaExceeded) && !self.journal.moves.is_store_shared;
+        let is_unaffected = has_only_refused_messages && !conn.held_output_relies_on_stored_message();
+        match failure.filter(|_| !is_unaffected) {
             // The held output would confirm a failed change. The client repeats its request after reconnecting.
             Some(reason) if conn.is_held_by(number) => self.close(session.slot, Closing::Server(reason)),
             Some(_) => {}

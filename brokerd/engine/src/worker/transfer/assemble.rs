@@ -60,7 +60,7 @@ impl<'a> SessionBuilder<'a> {
     }
 
     /// Adds a page. Returns the reason if that fails.
-    pub(crate) async fn add_page(&mut self, page: MovingPage) -> Result<(), &'static str> {
+    pub(crate) async fn add_page(&mut self, page: MovingPage, may_use_reserve: bool) -> Result<(), &'static str> {
         let clock = Reading { wall: page.wall, ..self.shard.borrow().shared().clock() };
         let mut ops = Vec::new();
         if self.session.is_none() {
@@ -80,7 +80,7 @@ impl<'a> SessionBuilder<'a> {
         for message in page.messages {
             self.chunk.extend_from_slice(&message.entry);
             if message.missing > 0 {
-                return commit(self.shard, self.store.as_deref(), ops).await;
+                return self.commit_page(ops, may_use_reserve).await;
             }
             let shard = self.shard.borrow();
             fetched.append(&message, &std::mem::take(&mut self.chunk), clock, &shard, &mut ops)?;
@@ -94,6 +94,13 @@ impl<'a> SessionBuilder<'a> {
         if let (true, Some(sid)) = (is_complete, fetched.sid) {
             // With the last page, the session becomes one of this node's.
             ops.push(Op::SaveSession { sid, epoch: self.epoch.0, record: Box::new(record.clone()) });
+        }
+        self.commit_page(ops, may_use_reserve).await
+    }
+
+    async fn commit_page(&self, mut ops: Vec<Op>, may_use_reserve: bool) -> Result<(), &'static str> {
+        if may_use_reserve && !ops.is_empty() {
+            ops.push(Op::use_reserve());
         }
         commit(self.shard, self.store.as_deref(), ops).await
     }
@@ -238,7 +245,8 @@ pub(crate) async fn commit(shard: &ShardHandle, store: Option<&Store>, ops: Vec<
     let done = Box::new(move |result| drop(answer.send(result)));
     store.submit(Batch { ops, done }).map_err(|_| "the store is overloaded")?;
     match resume::with_timeout(shard, answered).await {
-        Ok(Ok(Ok(outcome))) if !outcome.is_full && outcome.fenced.is_empty() => Ok(()),
+        Ok(Ok(Ok(outcome))) if outcome.is_full => Err("the store is full"),
+        Ok(Ok(Ok(outcome))) if outcome.fenced.is_empty() => Ok(()),
         _ => Err("the store has not saved it"),
     }
 }

@@ -23,12 +23,18 @@ pub(crate) struct SessionFetcher {
     pub(crate) store: Option<Arc<Store>>,
     pub(crate) client_id: Arc<str>,
     pub(crate) epoch: Epoch,
+    may_use_reserve: bool,
 }
 
 impl SessionFetcher {
     pub(crate) fn new(shard: &ShardHandle, client_id: &Arc<str>, epoch: Epoch) -> Self {
         let store = shard.borrow().shared().store.clone();
-        Self { shard: shard.clone(), store, client_id: client_id.clone(), epoch }
+        Self { shard: shard.clone(), store, client_id: client_id.clone(), epoch, may_use_reserve: false }
+    }
+
+    /// A client that waits for its session is about to consume the messages, so they may use the reserve of a full disk.
+    pub(crate) fn for_connect(shard: &ShardHandle, client_id: &Arc<str>, epoch: Epoch) -> Self {
+        Self { may_use_reserve: true, ..Self::new(shard, client_id, epoch) }
     }
 
     pub(crate) async fn fetch_from(&self, node: &str, mut until: Instant) -> TransferResult {
@@ -69,7 +75,7 @@ impl SessionFetcher {
             }
             *until = (*until).max(Instant::now() + PAGE_TIMEOUT);
             let is_last = page.is_last;
-            if let Err(why) = building.add_page(page).await {
+            if let Err(why) = building.add_page(page, self.may_use_reserve).await {
                 tracing::warn!(client = &*self.client_id, node, why, "cannot accept a transferred session");
                 break TransferResult::Unfinished;
             }

@@ -45,7 +45,7 @@ pub(crate) async fn prepare_connect(
     negotiated: &Negotiated,
     grant: &Grant,
 ) -> Result<Option<Sid>, StoreError> {
-    let taking = SessionFetcher::new(shard, &negotiated.client_id, grant.epoch);
+    let taking = SessionFetcher::for_connect(shard, &negotiated.client_id, grant.epoch);
     if negotiated.clean_start || negotiated.is_assigned {
         taking.begin(Instant::now() + PAGE_TIMEOUT).await?;
     } else {

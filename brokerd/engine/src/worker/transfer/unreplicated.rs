@@ -38,7 +38,7 @@ pub(crate) async fn prepare_connect(
     grant: &Grant,
 ) -> Result<Option<Sid>, StoreError> {
     if !negotiated.clean_start && !negotiated.is_assigned {
-        let taking = SessionFetcher::new(shard, &negotiated.client_id, grant.epoch);
+        let taking = SessionFetcher::for_connect(shard, &negotiated.client_id, grant.epoch);
         taking.run_unreplicated(grant.previous.as_deref()).await?;
         if shard.borrow().awaits_late_messages(&negotiated.client_id) {
             return Err(StoreError::Unavailable("earlier messages of the session are still on another node".into()));
