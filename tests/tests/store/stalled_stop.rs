@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tests::cluster::Cluster;
+use tests::cluster::{Cluster, metric};
 use tests::node::Node;
 use tests::packet::{Connect, Will};
 use tests::raw::Raw;
@@ -74,6 +74,33 @@ async fn wills_outlive_a_stop_of_all_nodes_during_an_outage() {
     tokio::join!(busy.restart(), other.restart());
     assert_office_gets(busy, topics).await;
     assert!(!file.exists());
+}
+
+#[tokio::test]
+async fn saved_will_replaces_no_retained_message_of_the_returned_client() {
+    let store = StoreServer::start(Backend::Redis);
+    let mut cluster = Cluster::start_with(2, |node| store.options(node).set("node.drain_on_stop", "0s")).await;
+    let [stopping, survivor] = &mut cluster.nodes[..] else { unreachable!() };
+    let (mut devices, topics) = connect_devices(stopping).await;
+    let connect = Connect::v5("pump").will(Will { qos: 1, retain: true, ..Will::new("pump", "offline") });
+    let _lost = Raw::connect(stopping.mqtt(), &connect).await;
+    stall(&store, devices.remove(0), survivor).await;
+    stopping.terminate().await;
+    store.resume();
+    assert_office_gets(survivor, topics).await;
+    let mut pump = Raw::connect(survivor.mqtt(), &connect).await;
+    pump.publish_retained("pump", b"online", 1).await;
+    pump.disconnect().await;
+
+    stopping.restart().await;
+    eventually(MAX_WAIT, "the node has published its saved wills", async || {
+        let ended = metric(stopping, "session.terminated").await;
+        if ended == 11 { Ok(()) } else { Err(format!("{ended}")) }
+    })
+    .await;
+    let mut watcher = Raw::connect(stopping.mqtt(), &Connect::v5("pump-watcher")).await;
+    watcher.subscribe("pump", 0).await;
+    assert_eq!(watcher.receive().await.text(), "online");
 }
 
 #[tokio::test]

@@ -23,6 +23,8 @@ pub(crate) struct SentWills {
     awaited: HashMap<Arc<str>, AwaitedWills>,
     /// Wills that another node may have sent. This node is querying its peers about them.
     undecided: HashMap<Arc<str>, DueWill>,
+    /// The wall time in milliseconds at which an earlier process has stored each retained will, until it is sent.
+    stored_at: HashMap<MessageId, u64>,
 }
 
 #[derive(Default)]
@@ -52,6 +54,14 @@ impl DueWill {
 }
 
 impl SentWills {
+    pub(crate) fn set_stored_at(&mut self, id: MessageId, wall: u64) {
+        self.stored_at.insert(id, wall);
+    }
+
+    pub(crate) fn take_stored_at(&mut self, id: MessageId) -> Option<u64> {
+        self.stored_at.remove(&id)
+    }
+
     pub(crate) fn add_undecided(&mut self, will: DueWill) {
         self.undecided.insert(will.client_id.clone(), will);
     }

@@ -188,6 +188,9 @@ impl Shard {
             self.push_op(Op::PutDelayed(Box::new(store::Delayed { id: own, ..kept.clone() })));
             self.push_op(Op::DropDelayed(kept.id));
         }
+        if kept.message.retain {
+            self.wills.set_stored_at(id, kept.due);
+        }
         let clock = self.shared.clock();
         let expiry = kept.expires_at.and_then(|at| u32::try_from(at.saturating_sub(kept.due) / 1000).ok());
         let session = SessionSnapshot {

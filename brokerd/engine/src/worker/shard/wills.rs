@@ -7,7 +7,7 @@ use std::time::Duration;
 use brokerd_access::auth::Identity;
 use brokerd_base::internal::is_will_or_last_event;
 use brokerd_base::registry::{ClientEvent, Epoch, LastWill, Service, delayed_id, is_will, last_event_key, will_id};
-use brokerd_base::router::OnDelivered;
+use brokerd_base::router::{NodeTag, OnDelivered};
 use brokerd_base::time::wall_millis;
 use counters::internal::Counter;
 use mqtt::message::SharedMessage;
@@ -78,14 +78,19 @@ impl Shard {
     }
 
     pub(super) fn withdraw_will(&mut self, client_id: &Arc<str>, epoch: Epoch) {
+        let id = will_id(client_id, epoch);
         self.shared.cluster.withdraw(client_id, epoch);
-        self.forget_delayed(will_id(client_id, epoch));
+        self.wills.take_stored_at(id);
+        self.forget_delayed(id);
     }
 
     /// Publishes the will of a lost connection. If this node is not in sync with all others, it may have been
     /// suspended. Its client may then have reconnected to another node, so a node without replicas queries its peers
     /// first. With replicas, another node has sent the will in that case, and receivers drop this duplicate.
-    pub(super) fn send_own_will(&mut self, will: DueWill) {
+    pub(super) fn send_own_will(&mut self, mut will: DueWill) {
+        if will.message.retain && is_outdated_on_its_topic(self, &will) {
+            will.message.retain = false;
+        }
         will_rows::prepare(self, &will);
         if self.is_stopping || self.turn.service.is_replicated() || !self.shared.forward.may_have_been_away() {
             return self.send_will(will);
@@ -385,6 +390,17 @@ fn route_will(shard: &mut Shard, id: MessageId, will: DueWill) -> bool {
         return true;
     }
     routed.ticket.is_some()
+}
+
+/// Whether an earlier process has stored this will, and another node has set its topic since. The client has probably
+/// returned there, and its session may have ended too.
+fn is_outdated_on_its_topic(shard: &mut Shard, will: &DueWill) -> bool {
+    let id = will_id(&will.client_id, will.epoch);
+    let Some(stored_at) = shard.wills.take_stored_at(id) else { return false };
+    let Some(stamp) = shard.shared.retained.stamp(will.message.topic()) else { return false };
+    let writer = NodeTag::of_message(MessageId { origin: stamp.node, ..id });
+    let is_from_other_node = writer != NodeTag::of_name(&shard.shared.node) && stamp.node != id.origin;
+    is_from_other_node && stamp.hlc / 1000 > stored_at && !shard.shared.cluster.is_alone()
 }
 
 fn last_will(client_id: &Arc<str>, identity: &Identity, epoch: Epoch, will: &Will, session_expiry: u32) -> LastWill {
