@@ -120,17 +120,6 @@ fn batches_of_sessions_lose_nothing() {
 }
 
 #[test]
-fn member_whose_new_node_stops_at_once_gets_its_last_job_once() {
-    let situation = logs_in_order(&[
-        "fault: Sigterm n1 3.254 s with path n3-n5",
-        "is accepted by n1 client=\"nomad0\"",
-        "n1 has ended",
-        "deleted a session that has moved client=\"nomad0\" epoch=1800000006",
-    ]);
-    assert_guarantees_in(StoryFamily::Drain, 173..174, situation);
-}
-
-#[test]
 fn switch_to_raft_survives_a_kill() {
     assert_guarantees(StoryFamily::Upgrade, 0..3);
 }

@@ -506,3 +506,16 @@ async fn claimant_searches_for_a_session_that_its_registrar_has_missed() {
     sim.claim("b", &id).await;
     assert_eq!(sim.claim("c", &id).await.previous.as_deref(), Some("c"));
 }
+
+/// Otherwise the old copy of the session would give its last jobs to another member of their group.
+#[tokio::test(start_paused = true)]
+async fn old_owner_ends_a_handover_although_the_new_owner_stops_waiting() {
+    let sim = Sim::start(&["a", "b", "c"]).await;
+    *sim.net.drain.lock() = TIMEOUT / 2;
+    let handed_over = || sim.nodes["a"].sessions.7.load(Ordering::Relaxed);
+    let request = sim.nodes["b"].claims.request_remaining_messages("a".into(), "member".into(), Epoch(1));
+    assert!(timeout(TIMEOUT / 4, request).await.is_err());
+    assert_eq!(handed_over(), 0);
+    sim.settle().await;
+    assert_eq!(handed_over(), 1);
+}

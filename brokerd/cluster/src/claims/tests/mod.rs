@@ -24,8 +24,9 @@ use crate::links::requests::MAX_IN_FLIGHT;
 
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The sessions of a node. A granted claim is a session at once. The last four fields are ids whose sessions do not
-/// exist yet, relayed messages, ids that made a clean start on another node, and the number of scans.
+/// The sessions of a node. A granted claim is a session at once. The last five fields are ids whose sessions do not
+/// exist yet, relayed messages, ids that made a clean start on another node, the number of scans, and the number of
+/// sessions that were handed over.
 #[derive(Default)]
 struct Sessions(
     Mutex<BTreeMap<Arc<str>, Epoch>>,
@@ -34,6 +35,7 @@ struct Sessions(
     Mutex<BTreeSet<Arc<str>>>,
     Mutex<Vec<Bytes>>,
     Mutex<BTreeSet<Arc<str>>>,
+    AtomicUsize,
     AtomicUsize,
 );
 
@@ -104,6 +106,10 @@ impl LocalSessions for Sessions {
         let epoch = self.0.lock().get(&fetch.client_id).copied();
         let page = |epoch| Fetched::Page(Box::new(MovingPage { epoch, ..MovingPage::default() }));
         Box::pin(std::future::ready(epoch.map_or(Fetched::NotHere, page)))
+    }
+    fn let_go(&self, _: &Arc<str>, _: Epoch) -> Boxed<'_, ()> {
+        self.7.fetch_add(1, Ordering::Relaxed);
+        Box::pin(std::future::ready(()))
     }
     fn owned_one(&self, client_id: &Arc<str>) -> Boxed<'_, Option<(Epoch, Holder)>> {
         let found = self.0.lock().get(client_id).map(|epoch| (*epoch, self.holder(client_id)));
