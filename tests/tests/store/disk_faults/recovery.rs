@@ -272,6 +272,9 @@ async fn restart_does_not_undo_a_retained_message_at_qos_0_that_did_not_fit() {
     client.publish_retained("status/replaced", b"offline", 1).await;
     client.publish_retained("status/kept", b"offline", 1).await;
     fill_queues(&node).await;
+    // A flush could free just enough space for the large messages.
+    fill_disk(&volume.path, 6 << 20);
+    while client.try_publish("pictures/0", b"x").await == 0 {}
     client.publish_retained("status/replaced", &vec![1; 10 * PICTURE_BYTES], 0).await;
     client.publish_retained("status/kept", &vec![1; 10 * PICTURE_BYTES], 1).await; // refused
     node.terminate().await;

@@ -297,6 +297,7 @@ async fn peer_repeats_the_own_messages_of_a_full_node() {
 async fn sender_forgets_delivered_messages_while_others_are_unwritten() {
     let Some(volume) = Volume::mount() else { return };
     let cluster = start(&volume, 2, "0", "64MiB").await;
+    fill_disk(&volume.path, 2 << 20); // with more space, the node may write most of the messages
     let topics = publish_all_kinds(&cluster).await;
     let [full, sender] = &cluster.nodes[..] else { unreachable!() };
     let without_outputs = topics.len() as u64 + 2; // with the two events
