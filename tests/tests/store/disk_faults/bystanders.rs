@@ -1,7 +1,8 @@
 //! A full disk refuses new messages. Connections, returning sessions and revocations still work.
 
+use tests::cluster::metric;
 use tests::node::{Node, NodeOptions};
-use tests::packet::{Connect, PublishOut, Version};
+use tests::packet::{Connect, PublishOut, Version, property_u16};
 use tests::raw::Raw;
 use tests::wait::{MAX_WAIT, eventually};
 
@@ -11,6 +12,10 @@ use super::unrepeatable::resume;
 use crate::lost_node::wait_for_replicas;
 
 const BANNED: u8 = 0x8a;
+const RECEIVE_MAXIMUM: u8 = 0x21;
+/// A replica needs twice as much free space, and a volume has 32 MiB.
+const RESERVE: &str = "12MiB";
+const FREE_BYTES: u64 = 11 << 20;
 
 async fn subscribe_and_leave(node: &Node, id: &str) {
     let mut client = resume(node, id).await;
@@ -18,10 +23,10 @@ async fn subscribe_and_leave(node: &Node, id: &str) {
     client.disconnect().await;
 }
 
-/// Leaves most of a reserve of 16 MiB free.
+/// Leaves most of the reserve free.
 async fn fill_up_to_the_reserve(volume: &Volume, node: &Node) {
     subscribe_and_leave(node, "probe").await;
-    fill_disk(&volume.path, 15 << 20);
+    fill_disk(&volume.path, FREE_BYTES);
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("filler")).await;
     eventually(MAX_WAIT, "the node refuses messages", async || match publisher.try_publish("probe", b"x").await {
         0x97 => Ok(()),
@@ -33,7 +38,7 @@ async fn fill_up_to_the_reserve(volume: &Volume, node: &Node) {
 #[tokio::test]
 async fn refused_message_of_one_client_closes_no_other_connection() {
     let Some(volume) = Volume::mount() else { return };
-    let adjust = |node: NodeOptions| node.set("persistence.disk.reserve", "16MiB").set("node.workers", "1");
+    let adjust = |node: NodeOptions| node.set("persistence.disk.reserve", RESERVE).set("node.workers", "1");
     let node = cluster_on(&[&volume], 1, adjust).await.nodes.remove(0);
     fill_up_to_the_reserve(&volume, &node).await;
     let mut sensor = Raw::connect(node.mqtt(), &Connect::v5("sensor")).await;
@@ -53,7 +58,7 @@ async fn session_with_messages_moves_to_a_full_node() {
     for replicas in ["0", "1"] {
         let Some(volume) = Volume::mount() else { return };
         let adjust =
-            |node: NodeOptions| node.set("persistence.replicas", replicas).set("persistence.disk.reserve", "16MiB");
+            |node: NodeOptions| node.set("persistence.replicas", replicas).set("persistence.disk.reserve", RESERVE);
         let cluster = cluster_on(&[&volume], 2, adjust).await;
         wait_for_replicas(&cluster, replicas).await;
         let [full, other] = &cluster.nodes[..] else { unreachable!() };
@@ -108,4 +113,77 @@ async fn refused_ban_is_stored_when_space_is_free() {
     full.kill9();
     full.restart().await;
     assert_eq!(connack_code(full, "stolen").await, BANNED);
+}
+
+const QUEUE_DEPTH: u32 = 20;
+const ACCEPTED: u32 = QUEUE_DEPTH - 2;
+
+/// The publisher's node does not know that the disk of the session's node is full.
+async fn refuse_from_another_node(replicas: &str, filter: &str, is_connected: bool) {
+    let Some(volume) = Volume::mount() else { return };
+    let adjust = |node: NodeOptions| {
+        node.set("persistence.replicas", replicas)
+            .set("persistence.disk.reserve", RESERVE)
+            .set("persistence.queue_depth", &QUEUE_DEPTH.to_string())
+    };
+    let cluster = cluster_on(&[&volume], 2, adjust).await;
+    wait_for_replicas(&cluster, replicas).await;
+    let [full, other] = &cluster.nodes[..] else { unreachable!() };
+    let slow = Connect::v5("device").persistent().property(property_u16(RECEIVE_MAXIMUM, 1));
+    let mut device = Raw::connect(full.mqtt(), &slow).await;
+    device.subscribe(filter, 1).await;
+    let mut connection = Some(device);
+    if let Some(device) = connection.take_if(|_| !is_connected) {
+        device.disconnect().await;
+    }
+    let mut publisher = Raw::connect(other.mqtt(), &Connect::v5("publisher")).await;
+    publisher.publish_numbers("commands", 0..ACCEPTED).await;
+    fill_up_to_the_reserve(&volume, full).await;
+    for _ in 0..QUEUE_DEPTH {
+        assert_eq!(publisher.try_publish("commands", b"refused").await, 0x97);
+    }
+    let mut device = resume(full, "device").await;
+    for number in 0..ACCEPTED {
+        assert_eq!(device.receive().await.text(), number.to_string());
+    }
+    assert_eq!(metric(full, "delivery.dropped").await, 0);
+}
+
+#[tokio::test]
+async fn refused_messages_push_out_no_accepted_one() {
+    refuse_from_another_node("0", "commands", false).await;
+    refuse_from_another_node("1", "commands", false).await;
+}
+
+#[tokio::test]
+async fn refused_jobs_push_out_no_accepted_one() {
+    refuse_from_another_node("0", "$share/g/commands", false).await;
+    refuse_from_another_node("1", "$share/g/commands", false).await;
+}
+
+#[tokio::test]
+async fn refused_messages_push_out_nothing_for_a_stalled_client() {
+    refuse_from_another_node("0", "commands", true).await;
+}
+
+#[tokio::test]
+async fn messages_in_transit_to_a_disk_that_fills_leave_no_entry() {
+    let Some(volume) = Volume::mount() else { return };
+    let adjust = |node: NodeOptions| node.set("persistence.replicas", "0").set("persistence.disk.reserve", RESERVE);
+    let cluster = cluster_on(&[&volume], 2, adjust).await;
+    let [full, other] = &cluster.nodes[..] else { unreachable!() };
+    subscribe_and_leave(full, "device").await;
+    let mut publisher = Raw::connect(other.mqtt(), &Connect::v5("publisher")).await;
+    publisher.publish("device", b"accepted", 1).await;
+    // The store notices this only when it writes.
+    fill_disk(&volume.path, FREE_BYTES);
+    let mut accepted = 1;
+    while publisher.try_publish("device", &[0; 10_000]).await != 0x97 {
+        accepted += 1;
+    }
+    let mut device = resume(full, "device").await;
+    for _ in 0..accepted {
+        device.receive().await;
+    }
+    assert_eq!(metric(full, "delivery.dropped.not_found").await, 0);
 }

@@ -21,7 +21,7 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::settings::client_topics::WILDCARD_FLAGS;
 use crate::worker::settings::custom_queues::NEEDS_RECEIPT;
-use crate::worker::shard::{Shard, reassign, repeats};
+use crate::worker::shard::{Shard, full_store, reassign, repeats};
 
 impl Shard {
     pub(super) fn handle_deliveries(
@@ -33,10 +33,16 @@ impl Shard {
         let mark = self.journal.op_count();
         self.out.overflows = false;
         self.advance_watermarks(&batch);
-        for delivery in batch {
+        let is_out_of_room = full_store::is_out_of_room(self);
+        for mut delivery in batch {
             match &delivery.shared {
                 None if !self.presence.admits(delivery.message.id, &self.counters) => {}
                 None => {
+                    if is_out_of_room {
+                        delivery
+                            .subscribers
+                            .retain(|to| !full_store::refuse(self, &delivery.message, to, done.as_ref()));
+                    }
                     let own = self.find_publisher(&delivery.subscribers, delivery.publisher);
                     if delivery.subscribers.len() > self.fan_outs.slice_size {
                         self.fan_out(&delivery.message, &delivery.subscribers, own, done.as_ref());

@@ -22,7 +22,7 @@ use crate::worker::sessions::table::Slot;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::shard::member_state::{queue_limits, state_at_qos};
 use crate::worker::shard::outbox::has_space_for_rows;
-use crate::worker::shard::{Shard, clean_members, handover, large_jobs, reassign, redistribute, repeats};
+use crate::worker::shard::{Shard, clean_members, full_store, handover, large_jobs, reassign, redistribute, repeats};
 use crate::worker::turn::ConfirmWaiter;
 
 /// The hops of a new job count from 0. Those of a job that has left a queue count from here. No queue drops such a job.
@@ -157,6 +157,13 @@ impl Shard {
             Placement::Forbidden => return,
             Placement::DownPeer(peer) => return self.queue_for_peer_member(peer, message, for_group.clone()),
         };
+        let is_offline = state.is_some_and(MemberState::is_offline);
+        // The publisher of a redirected job may have its acknowledgement already.
+        let is_accepted = for_group.hops >= FIRST_HOP_OF_MOVE || for_group.hops > 0 && !is_offline;
+        let is_out_of_room = full_store::is_out_of_room(self);
+        if is_out_of_room && !is_accepted && full_store::refuse(self, message, member, done) {
+            return;
+        }
         if self.turn.service.is_replicated() && message.qos != Qos::AtMostOnce {
             // Of the two sessions that exist during a move, one is deleted.
             if let Some(entry) = self.sessions.at(slot).filter(|entry| entry.is_moving()) {
@@ -170,10 +177,7 @@ impl Shard {
         {
             self.members.keep_large_jobs(session, message.payload().len(), self.turn.now);
         }
-        let is_offline = state.is_some_and(MemberState::is_offline);
-        // The publisher of a redirected job may have its acknowledgement already.
-        let is_accepted = for_group.hops >= FIRST_HOP_OF_MOVE || for_group.hops > 0 && !is_offline;
-        if is_accepted && self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room()) {
+        if is_accepted && is_out_of_room {
             self.push_op(store::Op::use_reserve());
         }
         repeats::record_job(self, message, &for_group.group);

@@ -19,6 +19,7 @@ pub(crate) mod event_loop;
 pub(crate) mod exclusive;
 pub(crate) mod failover;
 pub(crate) mod flush;
+mod full_store;
 pub(crate) mod gaps;
 pub(crate) mod groups;
 pub(crate) mod handover;

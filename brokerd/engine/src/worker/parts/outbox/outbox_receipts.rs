@@ -38,6 +38,12 @@ impl OutboxReceipts {
         *last = id.sequence.max(*last);
     }
 
+    /// Records a message that stored sessions lack. A stored watermark would hide its replay.
+    pub(crate) fn refuse(&mut self, id: MessageId) {
+        self.unsaved.remove(&(id.origin, id.worker));
+        self.refusals.add(id);
+    }
+
     pub(crate) fn has_unsaved(&self) -> bool {
         !self.unsaved.is_empty()
     }

@@ -23,10 +23,14 @@ impl Refusals {
     pub(crate) fn finish_batch(&mut self, batch: u64, is_refused: bool) {
         while let Some((_, last)) = self.unanswered.pop_front_if(|(number, _)| *number <= batch) {
             if is_refused {
-                let numbers = self.refused.entry((last.origin, last.worker)).or_default();
-                numbers.end = numbers.end.max(last.sequence.saturating_add(1));
+                self.add(last);
             }
         }
+    }
+
+    pub(crate) fn add(&mut self, last: MessageId) {
+        let numbers = self.refused.entry((last.origin, last.worker)).or_default();
+        numbers.end = numbers.end.max(last.sequence.saturating_add(1));
     }
 
     /// Whether stored sessions may lack a replayed message. Ask in the order of the outbox.
