@@ -27,13 +27,14 @@ async fn join_offline(node: &Node, client_id: &str, filters: &[&str]) {
     member.disconnect().await;
 }
 
-/// Fills the queue of the member `full` on n2, and kills n1 with the empty member `spare`.
-async fn fill_and_kill(cluster: &mut Cluster) {
+/// Kills n1 with the empty member `spare`, and fills the queue of the member `full` on n2. In the other order, `spare` could
+/// take jobs while it is connected.
+async fn kill_and_fill(cluster: &mut Cluster) {
+    join_offline(&cluster.nodes[0], "spare", &[GROUP]).await;
+    kill_first(cluster).await;
     join_offline(&cluster.nodes[1], "full", &[GROUP, "news"]).await;
     let mut publisher = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("publisher")).await;
     publisher.publish_numbers("jobs", 0..QUEUE_DEPTH).await;
-    join_offline(&cluster.nodes[0], "spare", &[GROUP]).await;
-    kill_first(cluster).await;
 }
 
 async fn kill_first(cluster: &mut Cluster) {
@@ -53,7 +54,7 @@ async fn assert_receives(node: &Node, client_id: &str, count: u32) {
 #[tokio::test]
 async fn restarted_node_keeps_jobs_for_the_members_that_it_does_not_know() {
     let mut cluster = start().await;
-    fill_and_kill(&mut cluster).await;
+    kill_and_fill(&mut cluster).await;
     cluster.nodes[1].restart().await;
     let mut publisher = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("publisher")).await;
     publisher.publish_numbers("jobs", QUEUE_DEPTH..QUEUE_DEPTH + 10).await;
@@ -64,7 +65,7 @@ async fn restarted_node_keeps_jobs_for_the_members_that_it_does_not_know() {
 #[tokio::test]
 async fn other_messages_push_out_no_job() {
     let mut cluster = start().await;
-    fill_and_kill(&mut cluster).await;
+    kill_and_fill(&mut cluster).await;
     Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("publisher")).await.publish_numbers("news", 0..5).await;
     assert_receives(&cluster.nodes[1], "full", QUEUE_DEPTH + 5).await;
 }
