@@ -6,9 +6,9 @@ use tests::packet::{Connect, PublishOut, Version, property_u16};
 use tests::raw::Raw;
 use tests::wait::{MAX_WAIT, eventually};
 
-use super::fill_disk;
 use super::recovery::{Volume, cluster_on};
 use super::unrepeatable::resume;
+use super::{fill_disk, hide_tables, restore_tables};
 use crate::lost_node::wait_for_replicas;
 
 const BANNED: u8 = 0x8a;
@@ -186,4 +186,35 @@ async fn messages_in_transit_to_a_disk_that_fills_leave_no_entry() {
         device.receive().await;
     }
     assert_eq!(metric(full, "delivery.dropped.not_found").await, 0);
+}
+
+#[tokio::test]
+async fn messages_that_a_failing_disk_refuses_push_out_no_accepted_one() {
+    let Some(volume) = Volume::mount() else { return };
+    let adjust = |node: NodeOptions| {
+        node.set("persistence.replicas", "0")
+            .set("persistence.queue_depth", &QUEUE_DEPTH.to_string())
+            .set("node.workers", "1")
+    };
+    let cluster = cluster_on(&[&volume], 2, adjust).await;
+    let [failing, other] = &cluster.nodes[..] else { unreachable!() };
+    subscribe_and_leave(failing, "device").await;
+    subscribe_and_leave(failing, "probe").await;
+    let mut publisher = Raw::connect(other.mqtt(), &Connect::v5("publisher")).await;
+    publisher.publish_numbers("device", 0..ACCEPTED).await;
+    hide_tables(&volume.path.join("data"));
+    while publisher.try_publish("probe", &[b'x'; 20_000]).await == 0 {}
+    for _ in 0..QUEUE_DEPTH {
+        assert_eq!(publisher.try_publish("device", b"refused").await, 0x97);
+    }
+    restore_tables(&volume.path.join("data"));
+    eventually(MAX_WAIT, "the store is up", async || match publisher.try_publish("probe", b"x").await {
+        0 => Ok(()),
+        code => Err(format!("{code:#x}")),
+    })
+    .await;
+    let mut device = resume(failing, "device").await;
+    for number in 0..ACCEPTED {
+        assert_eq!(device.receive().await.text(), number.to_string());
+    }
 }

@@ -21,7 +21,7 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::settings::client_topics::WILDCARD_FLAGS;
 use crate::worker::settings::custom_queues::NEEDS_RECEIPT;
-use crate::worker::shard::{Shard, full_store, reassign, repeats};
+use crate::worker::shard::{Shard, reassign, refusals, repeats};
 
 impl Shard {
     pub(super) fn handle_deliveries(
@@ -33,15 +33,15 @@ impl Shard {
         let mark = self.journal.op_count();
         self.out.overflows = false;
         self.advance_watermarks(&batch);
-        let is_out_of_room = full_store::is_out_of_room(self);
+        let refusal = self.store_refusal();
         for mut delivery in batch {
             match &delivery.shared {
                 None if !self.presence.admits(delivery.message.id, &self.counters) => {}
                 None => {
-                    if is_out_of_room {
+                    if let Some(reason) = refusal {
                         delivery
                             .subscribers
-                            .retain(|to| !full_store::refuse(self, &delivery.message, to, done.as_ref()));
+                            .retain(|to| !refusals::refuse(self, &delivery.message, to, done.as_ref(), reason));
                     }
                     let own = self.find_publisher(&delivery.subscribers, delivery.publisher);
                     if delivery.subscribers.len() > self.fan_outs.slice_size {

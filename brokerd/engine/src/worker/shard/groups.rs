@@ -13,7 +13,7 @@ use brokerd_base::router::{
 use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::session::Delivery;
-use mqtt::{Message, Qos};
+use mqtt::{Message, Qos, ReasonCode};
 
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::members::{has_capacity_for, is_queue_full};
@@ -22,7 +22,7 @@ use crate::worker::sessions::table::Slot;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::shard::member_state::{queue_limits, state_at_qos};
 use crate::worker::shard::outbox::has_space_for_rows;
-use crate::worker::shard::{Shard, clean_members, full_store, handover, large_jobs, reassign, redistribute, repeats};
+use crate::worker::shard::{Shard, clean_members, handover, large_jobs, reassign, redistribute, refusals, repeats};
 use crate::worker::turn::ConfirmWaiter;
 
 /// The hops of a new job count from 0. Those of a job that has left a queue count from here. No queue drops such a job.
@@ -160,8 +160,8 @@ impl Shard {
         let is_offline = state.is_some_and(MemberState::is_offline);
         // The publisher of a redirected job may have its acknowledgement already.
         let is_accepted = for_group.hops >= FIRST_HOP_OF_MOVE || for_group.hops > 0 && !is_offline;
-        let is_out_of_room = full_store::is_out_of_room(self);
-        if is_out_of_room && !is_accepted && full_store::refuse(self, message, member, done) {
+        let refusal = self.store_refusal();
+        if !is_accepted && refusal.is_some_and(|reason| refusals::refuse(self, message, member, done, reason)) {
             return;
         }
         if self.turn.service.is_replicated() && message.qos != Qos::AtMostOnce {
@@ -177,7 +177,7 @@ impl Shard {
         {
             self.members.keep_large_jobs(session, message.payload().len(), self.turn.now);
         }
-        if is_accepted && is_out_of_room {
+        if is_accepted && refusal == Some(ReasonCode::QuotaExceeded) {
             self.push_op(store::Op::use_reserve());
         }
         repeats::record_job(self, message, &for_group.group);

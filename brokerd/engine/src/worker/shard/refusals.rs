@@ -1,5 +1,5 @@
-//! Keeps the messages that a full store refuses out of the queues. They would push accepted messages out, once for each
-//! attempt of their publisher.
+//! Keeps the messages that a full or failing store refuses out of the queues. They would push accepted messages out, once
+//! for each attempt of their publisher.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -8,21 +8,22 @@ use brokerd_base::internal::{fail_for_space, may_use_reserve};
 use brokerd_base::registry::is_from_outbox;
 use brokerd_base::router::{OnDelivered, Subscriber};
 use mqtt::internal::is_unrepeatable;
-use mqtt::{Message, Qos};
+use mqtt::{Message, Qos, ReasonCode};
 use store::Sid;
 
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 
-#[inline]
-pub(super) fn is_out_of_room(shard: &Shard) -> bool {
-    shard.shared.store.as_ref().is_some_and(|store| store.is_out_of_room())
-}
-
-/// Refuses a message of another node if it would wait in the subscriber's stored queue. Call this while the store is out of
-/// room. This node's own publishers are refused before their messages are routed.
+/// Refuses a message of another node if it would wait in the subscriber's stored queue. `reason` is that of
+/// [`Shard::store_refusal`]. This node's own publishers are refused before their messages are routed.
 #[cold]
-pub(super) fn refuse(shard: &mut Shard, message: &Message, to: &Subscriber, done: Option<&Arc<OnDelivered>>) -> bool {
+pub(super) fn refuse(
+    shard: &mut Shard,
+    message: &Message,
+    to: &Subscriber,
+    done: Option<&Arc<OnDelivered>>,
+    reason: ReasonCode,
+) -> bool {
     let Some(done) = done.filter(|done| !may_use_reserve(done)) else { return false };
     let is_deletion = message.retain && message.payload().is_empty();
     if message.id.origin == shard.shared.origin || is_unrepeatable(message) || is_deletion {
@@ -34,7 +35,10 @@ pub(super) fn refuse(shard: &mut Shard, message: &Message, to: &Subscriber, done
     if !is_stored || !would_wait {
         return false;
     }
-    fail_for_space(done);
+    match reason {
+        ReasonCode::QuotaExceeded => fail_for_space(done),
+        _ => done.fail(),
+    }
     if is_from_outbox(message.id) {
         shard.outbox_receipts.refuse(message.id);
     }
