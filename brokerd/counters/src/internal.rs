@@ -302,4 +302,6 @@ counters! {
         "Unwritten wills and events that a restart would not repeat, because the store was full or down",
     UnstoredSkipped = "cluster.unstored.skipped":
         "Messages that a full peer of an earlier version refused, and whose copies exceeded the limit here",
+    UnwrittenRows = "store.overflow.rows":
+        "Changes of users, bans or rules that had to wait in memory, because the disk had refused them",
 }

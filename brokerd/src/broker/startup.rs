@@ -303,8 +303,8 @@ async fn start_tasks(
         let work = user_db::run(identities.clone(), core.user_db_peers.take(), base.alarms.clone(), upkeep.clone());
         tasks.spawn(boxed(async move { drop(identities.spawn(work).await) }));
     }
+    tasks.spawn(boxed(rules.clone().run_sync(upkeep.clone())));
     if core.cluster.is_some() {
-        tasks.spawn(boxed(rules.clone().run_sync(upkeep.clone())));
         tasks.spawn(boxed(orphans.clone().watch(bridges.clone(), asker.clone(), upkeep.clone())));
         tasks.spawn(boxed(asker.clone().watch_access_rules(base.alarms.clone(), upkeep.clone())));
         let rulebook = base.workers.rulebook().clone();

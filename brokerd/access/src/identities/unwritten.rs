@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use counters::internal::Counter;
 use parking_lot::Mutex;
 use store::StoreError;
 
@@ -47,6 +48,7 @@ impl UnwrittenRows {
 
 impl Identities {
     pub(super) fn retry_write(&self, keys: &[String], error: &StoreError) {
+        Counter::UnwrittenRows.count_in_process(keys.len() as u64);
         if keys.is_empty() || !self.0.unwritten.add(keys) {
             return;
         }
@@ -85,7 +87,7 @@ impl Identities {
             tracing::error!(
                 rows = self.0.unwritten.len(),
                 %error,
-                "stopping with unstored changes of users or bans: repeat them, unless another node has them"
+                "stopping with unstored changes of users, bans or rules: repeat them, unless another node has them"
             );
         }
     }

@@ -117,13 +117,15 @@ impl Rules {
         self.table.review_everybody().await;
     }
 
-    /// Fetches the changes that this node has missed, and sends those that others have missed, until `stop`.
+    /// Fetches the changes that this node has missed, and sends those that others have missed, until `stop`. Then writes
+    /// the changes that the disk has refused.
     pub(crate) async fn run_sync(self: Arc<Self>, stop: CancellationToken) {
-        let Some(cluster) = self.cluster.clone() else { return };
         let work = async {
+            let Some(cluster) = self.cluster.clone() else { return std::future::pending().await };
             self.table.wait_until_used().await;
             self.table.keep_in_step(Arc::new(ClusterPeers(cluster))).await;
         };
         stop.run_until_cancelled(work).await;
+        self.table.write_before_stop().await;
     }
 }

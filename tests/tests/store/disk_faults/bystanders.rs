@@ -103,6 +103,7 @@ async fn refused_ban_is_stored_when_space_is_free() {
     let [full, other] = &mut cluster.nodes[..] else { unreachable!() };
     fill_disk_of_users(&volume, full).await;
     assert_eq!(other.ctl().run(&["banned", "add", "client", "stolen"]).await.code, 3);
+    assert_ne!(metric(full, "store.overflow.rows").await, 0);
     other.kill9();
     std::fs::remove_file(volume.path.join("filler")).unwrap();
     eventually(MAX_WAIT, "the node has repeated the write", async || {
