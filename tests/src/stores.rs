@@ -77,6 +77,12 @@ impl StoreServer {
         }
     }
 
+    /// Makes Redis refuse all additions, or accept them again.
+    pub fn set_redis_full(&self, is_full: bool) {
+        let Server::Redis(server) = &self.server else { panic!("the store is not Redis") };
+        server.tell(&format!("CONFIG SET maxmemory {}", u8::from(is_full)));
+    }
+
     /// Sends SIGSTOP to all processes of the server.
     pub fn pause(&self) {
         match &self.server {

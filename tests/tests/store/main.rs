@@ -10,6 +10,7 @@ mod down_at_start;
 mod down_members;
 mod ended_members;
 mod failover;
+mod full_redis;
 mod history;
 mod interrupted_delayed;
 mod kill_bridge;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use super::entry::Entry;
 use super::outbound::Outbound;
@@ -10,6 +11,7 @@ use super::queue::{Priorities, Queue};
 use super::queue_bound::record_removal;
 use super::{CopyId, Delivery, MessageMeta, Outputs};
 use crate::MessageId;
+use crate::internal::mark_unrepeatable;
 
 impl Outbound {
     pub(super) fn restore(last_seq: u64, messages: impl IntoIterator<Item = MessageMeta>) -> Self {
@@ -87,9 +89,11 @@ impl Outbound {
             out.changes.push(super::Change::Gone { seq: place.seq });
             self.last_seq += 1;
             place.seq = self.last_seq;
-            let queued =
-                place.body.clone().map(|delivery| super::Change::Queued { seq: place.seq, delivery, id: None });
-            out.changes.extend(queued);
+            if let Some(mut delivery) = place.body.clone() {
+                // A full store would delete the old entry, and refuse the new one.
+                mark_unrepeatable(Arc::make_mut(&mut delivery.message));
+                out.changes.push(super::Change::Queued { seq: place.seq, delivery, id: None });
+            }
         }
         for place in late {
             let topic = place.body.as_ref().map_or("", |body| body.message.topic());
@@ -134,7 +138,6 @@ fn sort_per_origin(late: Vec<Entry>, order: impl Fn(&Entry) -> MessageId) -> Vec
 #[cfg(test)]
 mod tests {
     use std::num::NonZeroU32;
-    use std::sync::Arc;
 
     use super::*;
     use crate::session::Stage;
@@ -205,6 +208,17 @@ mod tests {
         let (queue, changes) = arranged(&[(1, 7, 1), (2, 7, 3), (3, 7, 2)]);
         assert_eq!(queue, [(1, 1), (4, 2), (5, 3)]);
         assert_eq!(changes, ["gone 3", "queued 4", "gone 2", "queued 5"]);
+    }
+
+    #[test]
+    fn full_store_must_keep_renumbered_messages() {
+        let (mut outbound, mut out) = (queued(&[(1, 7, 2), (2, 7, 1)]), Outputs::default());
+        outbound.dedup_and_sort(0, &[], &Priorities::default(), &mut out);
+        let is_kept = |change: &super::super::Change| match change {
+            super::super::Change::Queued { delivery, .. } => Some(crate::internal::is_unrepeatable(&delivery.message)),
+            _ => None,
+        };
+        assert_eq!(out.changes.iter().filter_map(is_kept).collect::<Vec<_>>(), [true, true]);
     }
 
     /// The publisher has changed nodes too, so the identities of its messages do not order them.
