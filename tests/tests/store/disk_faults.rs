@@ -3,6 +3,7 @@
 
 mod bystanders;
 mod recovery;
+mod refusals;
 mod sources;
 mod unrepeatable;
 mod will_rows;

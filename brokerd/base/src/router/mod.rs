@@ -2,7 +2,7 @@
 //! `cluster`: it has the trait `Forward`, which `cluster` implements.
 
 mod groups;
-mod index;
+pub(crate) mod index;
 mod partition_log;
 
 use std::sync::Arc;

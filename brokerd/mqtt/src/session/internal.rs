@@ -2,7 +2,8 @@
 
 use std::num::NonZeroU32;
 
-use super::{Delivery, Session};
+use super::queue_bound::record_removal;
+use super::{Delivery, Outputs, Session};
 use crate::PacketId;
 
 /// Whether a QoS 2 message is stored with its identifier, but a receiver may still refuse it.
@@ -39,4 +40,12 @@ pub fn restore_digests(session: &mut Session, digests: &[(PacketId, NonZeroU32)]
 pub fn undelivered(session: &Session) -> impl Iterator<Item = &Delivery> {
     let in_flight = session.outbound.in_flight.iter().map(|one| &one.entry);
     in_flight.chain(session.outbound.queue.iter()).filter_map(|entry| entry.body.as_ref())
+}
+
+/// Removes messages that the store has refused, unless they were sent meanwhile. `seqs` is sorted.
+pub fn remove_queued(session: &mut Session, seqs: &[u64], out: &mut Outputs) {
+    let Some(queue) = session.outbound.queue.existing() else { return };
+    for entry in queue.extract(|entry| seqs.binary_search(&entry.seq).is_ok()) {
+        record_removal(&entry, &mut out.changes);
+    }
 }

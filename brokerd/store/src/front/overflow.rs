@@ -29,30 +29,6 @@ pub const fn allow_overflow() -> Op {
     Op::DropDelayed(OVERFLOW_MARK)
 }
 
-/// The queue entries of a batch that a full store neither writes nor keeps in memory, as ranges of their numbers.
-#[must_use]
-pub fn refusable_entries(ops: &[Op]) -> Vec<(Sid, RangeInclusive<u64>)> {
-    if keeps_all(ops) {
-        return Vec::new();
-    }
-    let unrepeatable = Unrepeatable::in_batch(ops);
-    let mut entries = Vec::new();
-    for op in ops {
-        if let Op::Enqueue { sid, seq, .. } = op
-            && !unrepeatable.contains(op)
-        {
-            entries.push((*sid, *seq));
-        }
-    }
-    entries.sort_unstable();
-    let runs = entries.chunk_by(|one, next| one.0 == next.0 && one.1 + 1 == next.1);
-    runs.map(|run| (run[0].0, run[0].1..=run[run.len() - 1].1)).collect()
-}
-
-fn keeps_all(ops: &[Op]) -> bool {
-    ops.iter().any(|op| matches!(op, Op::DropDelayed(OVERFLOW_MARK)))
-}
-
 /// Whether the end of this process would lose accepted messages.
 #[must_use]
 pub fn has_overflow(store: &Store) -> bool {
@@ -150,7 +126,7 @@ impl Overflow {
 
     #[cold]
     fn apply(&mut self, ops: &[Op], outcome: &Outcome) {
-        let keeps_all = keeps_all(ops);
+        let keeps_all = ops.iter().any(|op| matches!(op, Op::DropDelayed(OVERFLOW_MARK)));
         let unrepeatable = Unrepeatable::in_batch(ops);
         let mut bodies = HashMap::default();
         let mut kept = 0;

@@ -2,29 +2,28 @@
 
 use tests::cluster::metric;
 use tests::node::{Node, NodeOptions};
-use tests::packet::{Connect, PublishOut, Version, property_u16};
+use tests::packet::{Connect, PublishOut, Version};
 use tests::raw::Raw;
 use tests::wait::{MAX_WAIT, eventually};
 
+use super::fill_disk;
 use super::recovery::{Volume, cluster_on};
 use super::unrepeatable::resume;
-use super::{fill_disk, hide_tables, restore_tables};
 use crate::lost_node::wait_for_replicas;
 
 const BANNED: u8 = 0x8a;
-const RECEIVE_MAXIMUM: u8 = 0x21;
 /// A replica needs twice as much free space, and a volume has 32 MiB.
-const RESERVE: &str = "12MiB";
-const FREE_BYTES: u64 = 11 << 20;
+pub(super) const RESERVE: &str = "12MiB";
+pub(super) const FREE_BYTES: u64 = 11 << 20;
 
-async fn subscribe_and_leave(node: &Node, id: &str) {
+pub(super) async fn subscribe_and_leave(node: &Node, id: &str) {
     let mut client = resume(node, id).await;
     client.subscribe(id, 1).await;
     client.disconnect().await;
 }
 
 /// Leaves most of the reserve free.
-async fn fill_up_to_the_reserve(volume: &Volume, node: &Node) {
+pub(super) async fn fill_up_to_the_reserve(volume: &Volume, node: &Node) {
     subscribe_and_leave(node, "probe").await;
     fill_disk(&volume.path, FREE_BYTES);
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("filler")).await;
@@ -114,108 +113,4 @@ async fn refused_ban_is_stored_when_space_is_free() {
     full.kill9();
     full.restart().await;
     assert_eq!(connack_code(full, "stolen").await, BANNED);
-}
-
-const QUEUE_DEPTH: u32 = 20;
-const ACCEPTED: u32 = QUEUE_DEPTH - 2;
-
-/// The publisher's node does not know that the disk of the session's node is full.
-async fn refuse_from_another_node(replicas: &str, filter: &str, is_connected: bool) {
-    let Some(volume) = Volume::mount() else { return };
-    let adjust = |node: NodeOptions| {
-        node.set("persistence.replicas", replicas)
-            .set("persistence.disk.reserve", RESERVE)
-            .set("persistence.queue_depth", &QUEUE_DEPTH.to_string())
-    };
-    let cluster = cluster_on(&[&volume], 2, adjust).await;
-    wait_for_replicas(&cluster, replicas).await;
-    let [full, other] = &cluster.nodes[..] else { unreachable!() };
-    let slow = Connect::v5("device").persistent().property(property_u16(RECEIVE_MAXIMUM, 1));
-    let mut device = Raw::connect(full.mqtt(), &slow).await;
-    device.subscribe(filter, 1).await;
-    let mut connection = Some(device);
-    if let Some(device) = connection.take_if(|_| !is_connected) {
-        device.disconnect().await;
-    }
-    let mut publisher = Raw::connect(other.mqtt(), &Connect::v5("publisher")).await;
-    publisher.publish_numbers("commands", 0..ACCEPTED).await;
-    fill_up_to_the_reserve(&volume, full).await;
-    for _ in 0..QUEUE_DEPTH {
-        assert_eq!(publisher.try_publish("commands", b"refused").await, 0x97);
-    }
-    let mut device = resume(full, "device").await;
-    for number in 0..ACCEPTED {
-        assert_eq!(device.receive().await.text(), number.to_string());
-    }
-    assert_eq!(metric(full, "delivery.dropped").await, 0);
-}
-
-#[tokio::test]
-async fn refused_messages_push_out_no_accepted_one() {
-    refuse_from_another_node("0", "commands", false).await;
-    refuse_from_another_node("1", "commands", false).await;
-}
-
-#[tokio::test]
-async fn refused_jobs_push_out_no_accepted_one() {
-    refuse_from_another_node("0", "$share/g/commands", false).await;
-    refuse_from_another_node("1", "$share/g/commands", false).await;
-}
-
-#[tokio::test]
-async fn refused_messages_push_out_nothing_for_a_stalled_client() {
-    refuse_from_another_node("0", "commands", true).await;
-}
-
-#[tokio::test]
-async fn messages_in_transit_to_a_disk_that_fills_leave_no_entry() {
-    let Some(volume) = Volume::mount() else { return };
-    let adjust = |node: NodeOptions| node.set("persistence.replicas", "0").set("persistence.disk.reserve", RESERVE);
-    let cluster = cluster_on(&[&volume], 2, adjust).await;
-    let [full, other] = &cluster.nodes[..] else { unreachable!() };
-    subscribe_and_leave(full, "device").await;
-    let mut publisher = Raw::connect(other.mqtt(), &Connect::v5("publisher")).await;
-    publisher.publish("device", b"accepted", 1).await;
-    // The store notices this only when it writes.
-    fill_disk(&volume.path, FREE_BYTES);
-    let mut accepted = 1;
-    while publisher.try_publish("device", &[0; 10_000]).await != 0x97 {
-        accepted += 1;
-    }
-    let mut device = resume(full, "device").await;
-    for _ in 0..accepted {
-        device.receive().await;
-    }
-    assert_eq!(metric(full, "delivery.dropped.not_found").await, 0);
-}
-
-#[tokio::test]
-async fn messages_that_a_failing_disk_refuses_push_out_no_accepted_one() {
-    let Some(volume) = Volume::mount() else { return };
-    let adjust = |node: NodeOptions| {
-        node.set("persistence.replicas", "0")
-            .set("persistence.queue_depth", &QUEUE_DEPTH.to_string())
-            .set("node.workers", "1")
-    };
-    let cluster = cluster_on(&[&volume], 2, adjust).await;
-    let [failing, other] = &cluster.nodes[..] else { unreachable!() };
-    subscribe_and_leave(failing, "device").await;
-    subscribe_and_leave(failing, "probe").await;
-    let mut publisher = Raw::connect(other.mqtt(), &Connect::v5("publisher")).await;
-    publisher.publish_numbers("device", 0..ACCEPTED).await;
-    hide_tables(&volume.path.join("data"));
-    while publisher.try_publish("probe", &[b'x'; 20_000]).await == 0 {}
-    for _ in 0..QUEUE_DEPTH {
-        assert_eq!(publisher.try_publish("device", b"refused").await, 0x97);
-    }
-    restore_tables(&volume.path.join("data"));
-    eventually(MAX_WAIT, "the store is up", async || match publisher.try_publish("probe", b"x").await {
-        0 => Ok(()),
-        code => Err(format!("{code:#x}")),
-    })
-    .await;
-    let mut device = resume(failing, "device").await;
-    for number in 0..ACCEPTED {
-        assert_eq!(device.receive().await.text(), number.to_string());
-    }
 }

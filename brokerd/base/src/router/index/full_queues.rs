@@ -1,10 +1,12 @@
 //! The filters of full queues that refuse messages. They are rows like those of subscriptions, so every node knows them.
 
 use super::{Index, Matches, SHARDS, add_matches};
+use crate::router::PeerSet;
 
 /// These filters have their own shard, so that one load tells whether there are any.
 pub(super) const FULL_QUEUE_SHARD: usize = SHARDS + 1;
 const PREFIX: &str = "$full-queue/";
+const STORE_PREFIX: &str = "$full-queue/store/";
 
 /// The row for a subscription to `filter`. It always has a wildcard, because peers keep only such rows as text.
 #[must_use]
@@ -14,7 +16,21 @@ pub fn full_queue_filter(filter: &str) -> String {
     format!("{PREFIX}{level}/{filter}")
 }
 
-/// Whether this filter was made by [`full_queue_filter`].
+/// The row for a subscription whose store refuses messages. [`Index::full_queues`] does not find it.
+#[must_use]
+pub fn full_store_filter(filter: &str) -> String {
+    full_queue_filter(filter).replacen(PREFIX, STORE_PREFIX, 1)
+}
+
+/// The peers with a row of [`full_store_filter`] that matches a topic.
+#[must_use]
+pub fn full_stores(index: &Index, topic: &str) -> PeerSet {
+    let mut found = Matches::default();
+    index.find_rows(STORE_PREFIX, topic, &mut found);
+    found.remote
+}
+
+/// Whether this filter was made by [`full_queue_filter`] or `full_store_filter`.
 #[must_use]
 #[inline]
 pub fn is_full_queue_filter(filter: &str) -> bool {
@@ -30,9 +46,13 @@ impl Index {
 
     /// Finds the sessions and peers whose full queues would get a message.
     pub fn full_queues(&self, topic: &str, found: &mut Matches) {
+        self.find_rows(PREFIX, topic, found);
+    }
+
+    fn find_rows(&self, prefix: &str, topic: &str, found: &mut Matches) {
         let level = if topic.starts_with('$') { "$" } else { "-" };
         if let Some(rows) = self.wildcard[FULL_QUEUE_SHARD].read() {
-            rows.matches(&format!("{PREFIX}{level}/{topic}"), |row| add_matches(row, found));
+            rows.matches(&format!("{prefix}{level}/{topic}"), |row| add_matches(row, found));
         }
     }
 }

@@ -6,7 +6,7 @@
 
 mod exact;
 mod fingerprints;
-mod full_queues;
+pub(crate) mod full_queues;
 mod key;
 mod remote;
 mod row;

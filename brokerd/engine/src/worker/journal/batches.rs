@@ -1,12 +1,11 @@
 //! Batches of changes for the store, and the results of their commits.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use brokerd_base::router::{OnDelivered, Ticket};
 use mqtt::MessageId;
 use platform::hash::HashMap;
-use store::{Batch, Body, Entry, Note, NoteKey, Op, Outcome, Sid, StoreError};
+use store::{Batch, Body, Entry, Note, NoteKey, Op, Outcome, StoreError};
 
 use crate::worker::journal::transaction::Transaction;
 
@@ -56,8 +55,6 @@ pub(crate) struct CommitResult {
     pub(crate) transactions: Vec<Arc<Transaction>>,
     /// Receipts of QoS 2 messages that are not stored yet, because the store refused a queue entry.
     pub(crate) deferred_ops: Vec<Op>,
-    /// The queue entries that a full store has neither written nor kept.
-    pub(crate) refused_entries: Vec<(Sid, RangeInclusive<u64>)>,
 }
 
 /// Confirmations of deliveries that are stored locally but not replicated, because the node has no quorum. A refusal

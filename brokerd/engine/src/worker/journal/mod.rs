@@ -70,6 +70,10 @@ pub(crate) struct Journal {
     pub(crate) has_failed: bool,
     /// As of the last commit.
     pub(crate) is_store_nearly_full: bool,
+    /// The message that is being delivered, if its sender would repeat it after a refusal.
+    pub(crate) refusable: Option<MessageId>,
+    /// The queue entries of such messages, with the unanswered batch, the session and the number of each.
+    pub(crate) refusable_entries: VecDeque<(u64, SessionHandle, u64)>,
     pub(crate) open_receipts: VecDeque<(u64, Vec<Weak<OnDelivered>>)>,
     /// Connections with held bytes, by the batch that they wait for.
     pub(crate) held_conns: VecDeque<(u64, Vec<SessionHandle>)>,

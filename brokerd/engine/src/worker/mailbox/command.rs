@@ -48,6 +48,8 @@ pub(crate) enum Command {
     },
     /// Checks the progress of a group's member.
     CheckMember(SessionHandle),
+    /// Checks whether the store still refuses the messages of the announced filters.
+    CheckRefusedFilters,
     /// Moves some jobs of slow and offline members. The time identifies the timer.
     Redistribute(Time),
     /// Other members have the jobs of this handover, or have refused them.

@@ -15,6 +15,7 @@ pub(crate) mod message_events;
 pub(crate) mod outbox;
 pub(crate) mod presence;
 pub(crate) mod queued_wills;
+pub(crate) mod refused_filters;
 pub(crate) mod route_plan;
 pub(crate) mod rule_runner;
 pub(crate) mod sent_wills;

@@ -15,7 +15,7 @@ use mqtt::{ReasonCode, Version};
 use crate::worker::journal::moves::PendingResult;
 use crate::worker::parts::sources::{KeepUntil, Source};
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::{Shard, sources};
+use crate::worker::shard::{Shard, refusals, sources};
 use crate::worker::turn::{AckToken, ConfirmWaiter};
 
 impl Shard {
@@ -60,7 +60,9 @@ impl Shard {
 
     pub(super) fn finish_batch(&mut self, number: u64, failure: Option<ReasonCode>) {
         self.journal.answered = number;
-        self.outbox_receipts.refusals.finish_batch(number, failure == Some(ReasonCode::QuotaExceeded));
+        let is_refused = failure == Some(ReasonCode::QuotaExceeded);
+        self.outbox_receipts.refusals.finish_batch(number, is_refused);
+        refusals::finish_batch(self, number, is_refused);
         self.journal.moves.notify_flushed(number);
         while let Some((_, tell)) = self.journal.commit_waiters.pop_front_if(|(batch, _)| *batch <= number) {
             let _ = tell.send(failure.is_none()); // the caller may have given up

@@ -35,6 +35,8 @@ impl Shard {
         self.advance_watermarks(&batch);
         let refusal = self.store_refusal();
         for mut delivery in batch {
+            let is_refusable = refusals::is_refusable(self, &delivery.message, done.as_ref());
+            self.journal.refusable = is_refusable.then_some(delivery.message.id);
             match &delivery.shared {
                 None if !self.presence.admits(delivery.message.id, &self.counters) => {}
                 None => {
@@ -59,6 +61,7 @@ impl Shard {
                 }
             }
         }
+        self.journal.refusable = None;
         if !self.arrivals.is_empty() {
             self.arrivals.gaps().hold_receipt(done.as_ref());
         }
@@ -147,7 +150,10 @@ impl Shard {
 
     fn deliver_slice(&mut self, Slice { message, subscribers, done }: Slice) {
         let had_overflow = std::mem::take(&mut self.out.overflows);
+        let refusable = refusals::is_refusable(self, &message, done.as_ref()).then_some(message.id);
+        let earlier = std::mem::replace(&mut self.journal.refusable, refusable);
         self.deliver_untraced(&message, &subscribers, None, true);
+        self.journal.refusable = earlier;
         if std::mem::replace(&mut self.out.overflows, had_overflow) {
             done.iter().for_each(|done| done.fail());
         }

@@ -16,7 +16,7 @@ use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::entry::NEVER;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{
-    Shard, clean_members, handover, observe, outbox, reassign, redistribute, shared_store, sources, wills,
+    Shard, clean_members, handover, observe, outbox, reassign, redistribute, refusals, shared_store, sources, wills,
 };
 
 /// Milliseconds between two sweeps.
@@ -259,6 +259,7 @@ impl Shard {
             }
             Command::ExclusiveLost { client_id, filter } => self.handle_exclusive_lost(&client_id, &filter),
             Command::CheckMember(member) => self.check_member(member),
+            Command::CheckRefusedFilters => refusals::check_announced(self),
             Command::Redistribute(due) => redistribute::run_pass(self, due),
             Command::JobsReplicated(number) => self.handovers.forget_unreplicated(number),
             Command::HandedOver(number, outcome) => handover::finish(self, number, outcome),

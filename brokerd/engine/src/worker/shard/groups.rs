@@ -426,7 +426,8 @@ fn place(
     }
     match down_peer() {
         Some(peer) => Placement::DownPeer(peer),
-        None if job.qos != Qos::AtMostOnce && awaits_routes(shard) => Placement::BeyondLimits,
+        None if job.qos == Qos::AtMostOnce => Placement::WithinLimits,
+        None if awaits_routes(shard) || refusals::has_member_without_store(shard, group) => Placement::BeyondLimits,
         None => Placement::WithinLimits,
     }
 }

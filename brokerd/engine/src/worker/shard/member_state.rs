@@ -8,9 +8,10 @@ use mqtt::session::{Granted, QueueLimits};
 use store::{State, Store};
 
 use crate::worker::mailbox::command::Command;
+use crate::worker::parts::groups::members::is_queue_full;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, refusals};
 use crate::worker::shared::Shared;
 
 /// Milliseconds between checks of a member with waiting messages, if `persistence.queue_wait` is 0.
@@ -68,6 +69,20 @@ impl Shard {
             let wait = Some(self.shared.settings.queue_wait).filter(|wait| *wait > 0).unwrap_or(CHECK_INTERVAL);
             self.schedule(Duration::from_millis(wait), Command::CheckMember(entry.handle(slot)));
         }
+        if lacks_store {
+            announce_groups(self, slot);
+        }
         Some(update.state)
+    }
+}
+
+/// Other members drop no job while this one has capacity that only its store denies.
+#[cold]
+fn announce_groups(shard: &mut Shard, slot: Slot) {
+    let has_capacity = |entry: &&Entry| !is_queue_full(&entry.session, queue_limits(&shard.shared, entry));
+    let Some(entry) = shard.sessions.at(slot).filter(has_capacity) else { return };
+    let serials: Vec<u32> = entry.session.shared_subscriptions().map(|granted| granted.serial).collect();
+    for serial in serials {
+        refusals::announce(shard, slot, serial);
     }
 }

@@ -92,6 +92,7 @@ use crate::worker::parts::outbox::Outbox;
 use crate::worker::parts::outbox::outbox_receipts::OutboxReceipts;
 use crate::worker::parts::outbox::uncommitted::UncommittedRows;
 use crate::worker::parts::presence::PresenceEvents;
+use crate::worker::parts::refused_filters::RefusedFilters;
 use crate::worker::parts::rule_runner::RuleRunner;
 use crate::worker::parts::sent_wills::SentWills;
 use crate::worker::parts::sources::Sources;
@@ -144,6 +145,7 @@ pub(crate) struct Shard {
     intake: Intake,
     members: GroupMembers,
     redistribution: Redistribution,
+    refused_filters: RefusedFilters,
     reassignments: Reassignments,
     handovers: Handovers,
     job_copies: JobCopies,
@@ -191,6 +193,7 @@ impl Shard {
             intake: Intake::new(shared.settings.max_partial_bytes / workers),
             members: GroupMembers::new(shared.index.groups().goes_by_key()),
             redistribution: Redistribution::default(),
+            refused_filters: RefusedFilters::default(),
             reassignments: Reassignments::default(),
             handovers: Handovers::default(),
             job_copies: JobCopies::default(),

@@ -8,13 +8,14 @@ use mqtt::internal::mark_unrepeatable;
 use mqtt::message::SharedMessage;
 use mqtt::publisher::Publisher;
 use mqtt::{Message, Qos, ReasonCode};
+use rules::Output;
 
 use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
 use crate::worker::parts::message_events::RULE_PUBLISHER;
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, RuleResult, Sender};
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::Shard;
 use crate::worker::shard::route::{Envelope, RoutingResult};
+use crate::worker::shard::{Shard, refusals};
 use crate::worker::turn::ConfirmWaiter;
 
 /// Who publishes a message. Each `key` is that of the client for which the broker publishes.
@@ -212,6 +213,11 @@ fn accept_outputs(
         Origin::Client { awaits_ack: true, .. } | Origin::Operator => {
             if let Some(reason) = shard.outputs_refusal(&ruled, Some(original)) {
                 return Err(Refusal::OutputRefused(reason));
+            }
+            let is_mqtt3 = matches!(origin, Origin::Client { is_v5: false, .. });
+            let is_refused = |output: &Output| refusals::hits_full_store(shard, &output.message, original);
+            if !is_mqtt3 && shard.shared.index.has_full_queues() && ruled.outputs.iter().any(is_refused) {
+                return Err(Refusal::OutputRefused(ReasonCode::QuotaExceeded));
             }
         }
         // Nobody would repeat these.

@@ -15,10 +15,10 @@ use tokio::time::Instant;
 use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
 use crate::worker::sessions::access::cert_chain;
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::Shard;
 use crate::worker::shard::outbox::space_refusal;
 use crate::worker::shard::pipeline::{self, Origin, Refusal};
 use crate::worker::shard::route::{RoutingResult, is_bridge_status};
+use crate::worker::shard::{Shard, refusals};
 use crate::worker::turn::{AckToken, ConfirmWaiter};
 
 /// The message id if there are subscribers, and a receiver for the result if some of them still have to confirm.
@@ -66,9 +66,16 @@ impl Shard {
             self.record_refusal_event(slot, &message, reason);
             return self.refuse_unstored(session, token, reason);
         }
-        if token.is_some() && self.shared.index.has_full_queues() && self.hits_full_queue(topic, Some(slot)) {
-            self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
-            return self.refuse_publish(session, token, ReasonCode::QuotaExceeded);
+        if token.is_some() && self.shared.index.has_full_queues() {
+            if self.hits_full_queue(topic, Some(slot)) {
+                self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
+                return self.refuse_publish(session, token, ReasonCode::QuotaExceeded);
+            }
+            // A full peer still takes some messages of MQTT 3 publishers, which a refusal would disconnect.
+            if is_v5 && refusals::hits_full_store(self, &message, &message) {
+                self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
+                return self.refuse_unstored(session, token, ReasonCode::QuotaExceeded);
+            }
         }
         let origin = Origin::Client { slot, awaits_ack: token.is_some(), is_v5 };
         let wait = |shard: &mut Self, count| token.map(|token| shard.publish_ticket(session, token, !is_v5, count));
@@ -236,7 +243,7 @@ impl Shard {
             let topic = message.topic();
             if message.qos != Qos::AtMostOnce
                 && self.shared.index.has_full_queues()
-                && self.hits_full_queue(topic, None)
+                && (self.hits_full_queue(topic, None) || refusals::hits_full_store(self, &message, &message))
             {
                 return Err(ReasonCode::QuotaExceeded);
             }

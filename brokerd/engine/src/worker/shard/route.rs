@@ -181,6 +181,8 @@ impl Shard {
             // Its source waits for this worker's commit too. The store itself protects the row of a delayed message.
             let may_be_stored = message.retain || !matches.local.is_empty() || !matches.shared.is_empty();
             is_ack_late |= may_be_stored && !is_delayed(message.id);
+        } else if has_store && from.is_some() && message.qos == Qos::AtLeastOnce {
+            self.journal.refusable = Some(message.id);
         }
         // A will does not wait for slow consumers, because a CONNECT may wait for the will.
         let is_will = is_will(message.id);
@@ -205,6 +207,7 @@ impl Shard {
                 self.dispatch(dispatch, envelope, &matches, key, ticket);
             },
         );
+        self.journal.refusable = None;
         let is_all_local = peers.is_empty() && !is_queued_for_down_peer && matches.shared.is_empty();
         self.turn.matches = matches;
         RoutingResult { ticket, is_all_local, ..RoutingResult::default() }

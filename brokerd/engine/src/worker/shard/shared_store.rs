@@ -20,7 +20,7 @@ use crate::worker::parts::groups::handovers::{Handover, StoredJobs};
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::close::keep_for_claim;
-use crate::worker::shard::{Shard, handover, refusals};
+use crate::worker::shard::{Shard, handover};
 
 impl Shard {
     /// Whether this client has no session here, and is not connecting.
@@ -262,8 +262,7 @@ impl Shard {
     /// forwarded first.
     pub(super) fn handle_commit(&mut self, kept: CommitResult) {
         self.begin_turn();
-        let CommitResult { number, result, receipts, transactions, deferred_ops, refused_entries } = kept;
-        refusals::forget_refused(self, refused_entries);
+        let CommitResult { number, result, receipts, transactions, deferred_ops } = kept;
         let failure = match &result {
             Ok(outcome) if outcome.is_full => Some(ReasonCode::QuotaExceeded),
             Ok(_) => None,

@@ -135,7 +135,8 @@ impl Shard {
             return self.out.changes.clear();
         };
         let Some(sid) = entry.sid() else { return self.out.changes.clear() };
-        let (epoch, Journal { ops, moves, delay, last, .. }) = (entry.epoch.0, &mut self.journal);
+        let (epoch, session) = (entry.epoch.0, entry.handle(slot));
+        let Journal { ops, moves, delay, last, refusable, refusable_entries, .. } = &mut self.journal;
         // A bridge also acknowledges the messages that it moves to its dead-letter queue.
         let may_delay = limit > 0 && entry.conn.is_some() && !entry.is_bridge();
         let mut promptness = may_delay.then_some(&mut entry.history.ack_latency);
@@ -148,6 +149,9 @@ impl Shard {
                         && promptness.as_mut().is_some_and(|promptness| promptness.record_sent(seq, now, limit))
                     {
                         delay.expect_ack(sid, seq, *last + 1);
+                    }
+                    if id.is_none() && *refusable == Some(delivery.message.id) {
+                        refusable_entries.push_back((*last + 1, session, seq));
                     }
                     let queued = records::to_entry(delivery, || self.shared.clock());
                     if moves.is_store_shared {

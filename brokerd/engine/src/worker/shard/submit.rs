@@ -111,7 +111,11 @@ impl Shard {
             journal.open_receipts.push_back((number, receipts.iter().map(Arc::downgrade).collect()));
         }
         deduplicate_bodies(&mut ops);
-        let done = self.commit_callback(number, &ops, receipts, transactions.clone());
+        let received = if journal.moves.is_store_shared { records::qos2_receipt_ops(&ops) } else { Vec::new() };
+        let may_overflow = !journal.moves.is_store_shared
+            && self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room())
+            && store::internal::adds_only_unrepeatable(&ops);
+        let done = self.commit_callback((number, ops.len()), receipts, transactions.clone(), received, may_overflow);
         self.journal.ready.push_back(ReadyBatch { number, batch: Batch { ops, done }, transactions, delays });
         self.submit_ready();
     }
@@ -123,24 +127,15 @@ impl Shard {
 
     fn commit_callback(
         &self,
-        number: u64,
-        ops: &[Op],
+        (number, op_count): (u64, usize),
         receipts: Vec<Arc<OnDelivered>>,
         mut transactions: Vec<Arc<Transaction>>,
+        received: Vec<Op>,
+        may_overflow: bool,
     ) -> Done {
-        let op_count = ops.len();
-        let is_shared = self.journal.moves.is_store_shared;
-        let received = if is_shared { records::qos2_receipt_ops(ops) } else { Vec::new() };
-        let own_store = self.shared.store.as_deref().filter(|_| !is_shared);
-        let is_out_of_room = own_store.is_some_and(Store::is_out_of_room);
-        let may_overflow = is_out_of_room && store::internal::adds_only_unrepeatable(ops);
-        let may_be_refused = is_out_of_room || self.journal.is_store_nearly_full;
-        let refusable = if may_be_refused { store::internal::refusable_entries(ops) } else { Vec::new() };
         let (worker, boxes) = (self.worker, self.shared.mailboxes.clone());
         Box::new(move |mut result: Result<Outcome, StoreError>| {
             let mut deferred_ops = Vec::new();
-            let is_refused = result.as_ref().is_ok_and(|outcome| outcome.is_full);
-            let refused_entries = if is_refused { refusable } else { Vec::new() };
             let is_kept = may_overflow && transactions.iter().all(|transaction| transaction.is_kept());
             if let Ok(outcome) = &mut result {
                 outcome.is_full |= !transactions.iter().all(|transaction| transaction.is_committed());
@@ -168,10 +163,9 @@ impl Shard {
             if !undecided.is_empty() {
                 boxes.get(worker).send(Command::AwaitReplica(UnreplicatedReceipts(undecided)));
             }
-            boxes.get(worker).commit_done(
-                CommitResult { number, result, receipts, transactions, deferred_ops, refused_entries },
-                op_count,
-            );
+            boxes
+                .get(worker)
+                .commit_done(CommitResult { number, result, receipts, transactions, deferred_ops }, op_count);
         })
     }
 

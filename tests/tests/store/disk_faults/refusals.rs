@@ -1,0 +1,189 @@
+//! The messages that a store refuses push no accepted message out of a nearly full queue.
+
+use std::collections::BTreeSet;
+
+use tests::cluster::{Cluster, metric};
+use tests::node::{Node, NodeOptions};
+use tests::packet::{Connect, property_u16};
+use tests::raw::Raw;
+use tests::wait::{MAX_WAIT, eventually};
+
+use super::bystanders::{FREE_BYTES, RESERVE, fill_up_to_the_reserve, subscribe_and_leave};
+use super::recovery::{Volume, cluster_on};
+use super::unrepeatable::resume;
+use super::{fill_disk, hide_tables, restore_tables};
+use crate::lost_node::wait_for_replicas;
+
+const RECEIVE_MAXIMUM: u8 = 0x21;
+const GROUP: &str = "$share/g/commands";
+const QUEUE_DEPTH: u32 = 20;
+const ACCEPTED: u32 = QUEUE_DEPTH - 2;
+
+/// The first node is on the volume.
+async fn start(volume: &Volume, replicas: &str) -> Cluster {
+    let adjust = |node: NodeOptions| {
+        node.set("persistence.replicas", replicas)
+            .set("persistence.disk.reserve", RESERVE)
+            .set("persistence.queue_depth", &QUEUE_DEPTH.to_string())
+    };
+    let cluster = cluster_on(&[volume], 2, adjust).await;
+    wait_for_replicas(&cluster, replicas).await;
+    cluster
+}
+
+async fn join_offline(node: &Node, client_id: &str, filter: &str) {
+    let mut client = resume(node, client_id).await;
+    client.subscribe(filter, 1).await;
+    client.disconnect().await;
+}
+
+async fn publish_when_accepted(publisher: &mut Raw, topic: &str, payload: &str) {
+    eventually(MAX_WAIT, "the message is accepted", async || {
+        match publisher.try_publish(topic, payload.as_bytes()).await {
+            0 => Ok(()),
+            code => Err(format!("{code:#x}")),
+        }
+    })
+    .await;
+}
+
+async fn refuse_from_another_node(replicas: &str, filter: &str, is_connected: bool) {
+    let Some(volume) = Volume::mount() else { return };
+    let cluster = start(&volume, replicas).await;
+    let [full, other] = &cluster.nodes[..] else { unreachable!() };
+    let slow = Connect::v5("device").persistent().property(property_u16(RECEIVE_MAXIMUM, 1));
+    let mut device = Raw::connect(full.mqtt(), &slow).await;
+    device.subscribe(filter, 1).await;
+    let mut connection = Some(device);
+    if let Some(device) = connection.take_if(|_| !is_connected) {
+        device.disconnect().await;
+    }
+    let mut publisher = Raw::connect(other.mqtt(), &Connect::v5("publisher")).await;
+    publisher.publish_numbers("commands", 0..ACCEPTED).await;
+    fill_up_to_the_reserve(&volume, full).await;
+    for _ in 0..QUEUE_DEPTH {
+        assert_eq!(publisher.try_publish("commands", b"refused").await, 0x97);
+    }
+    let mut device = resume(full, "device").await;
+    for number in 0..ACCEPTED {
+        assert_eq!(device.receive().await.text(), number.to_string());
+    }
+    assert_eq!(metric(full, "delivery.dropped").await, 0);
+}
+
+#[tokio::test]
+async fn refused_messages_push_out_no_accepted_one() {
+    refuse_from_another_node("0", "commands", false).await;
+    refuse_from_another_node("1", "commands", false).await;
+}
+
+#[tokio::test]
+async fn refused_jobs_push_out_no_accepted_one() {
+    refuse_from_another_node("0", GROUP, false).await;
+    refuse_from_another_node("1", GROUP, false).await;
+}
+
+#[tokio::test]
+async fn refused_messages_push_out_nothing_for_a_stalled_client() {
+    refuse_from_another_node("0", "commands", true).await;
+}
+
+#[tokio::test]
+async fn messages_in_transit_to_a_disk_that_fills_leave_no_entry() {
+    let Some(volume) = Volume::mount() else { return };
+    let cluster = start(&volume, "0").await;
+    let [full, other] = &cluster.nodes[..] else { unreachable!() };
+    subscribe_and_leave(full, "device").await;
+    let mut publisher = Raw::connect(other.mqtt(), &Connect::v5("publisher")).await;
+    publisher.publish("device", b"accepted", 1).await;
+    // The store notices this only when it writes.
+    fill_disk(&volume.path, FREE_BYTES);
+    let mut accepted = 1;
+    while publisher.try_publish("device", &[0; 10_000]).await != 0x97 {
+        accepted += 1;
+    }
+    let mut device = resume(full, "device").await;
+    for _ in 0..accepted {
+        device.receive().await;
+    }
+    assert_eq!(metric(full, "delivery.dropped.not_found").await, 0);
+}
+
+#[tokio::test]
+async fn messages_that_a_failing_disk_refuses_push_out_no_accepted_one() {
+    let Some(volume) = Volume::mount() else { return };
+    let adjust = |node: NodeOptions| {
+        node.set("persistence.replicas", "0")
+            .set("persistence.queue_depth", &QUEUE_DEPTH.to_string())
+            .set("node.workers", "1")
+    };
+    let cluster = cluster_on(&[&volume], 2, adjust).await;
+    let [failing, other] = &cluster.nodes[..] else { unreachable!() };
+    subscribe_and_leave(failing, "device").await;
+    subscribe_and_leave(failing, "probe").await;
+    let mut publisher = Raw::connect(other.mqtt(), &Connect::v5("publisher")).await;
+    publisher.publish_numbers("device", 0..ACCEPTED).await;
+    hide_tables(&volume.path.join("data"));
+    while publisher.try_publish("probe", &[b'x'; 20_000]).await == 0 {}
+    for _ in 0..QUEUE_DEPTH {
+        assert_eq!(publisher.try_publish("device", b"refused").await, 0x97);
+    }
+    restore_tables(&volume.path.join("data"));
+    publish_when_accepted(&mut publisher, "probe", "x").await;
+    let mut device = resume(failing, "device").await;
+    for number in 0..ACCEPTED {
+        assert_eq!(device.receive().await.text(), number.to_string());
+    }
+}
+
+#[tokio::test]
+async fn repeated_attempts_stay_out_of_the_queues_of_a_healthy_node() {
+    for replicas in ["0", "1"] {
+        let Some(volume) = Volume::mount() else { return };
+        let cluster = start(&volume, replicas).await;
+        let [full, healthy] = &cluster.nodes[..] else { unreachable!() };
+        join_offline(full, "device", "commands/#").await;
+        join_offline(healthy, "bystander", "commands/#").await;
+        let mut publisher = Raw::connect(healthy.mqtt(), &Connect::v5("publisher")).await;
+        publisher.publish_numbers("commands", 0..QUEUE_DEPTH / 2).await;
+        fill_up_to_the_reserve(&volume, full).await;
+        assert_eq!(publisher.try_publish("commands/0", b"refused").await, 0x97);
+        // A SUBACK shows that the peer has all earlier changes of the routes.
+        Raw::connect(full.mqtt(), &Connect::v5("barrier")).await.subscribe("barrier", 0).await;
+        for number in 0..QUEUE_DEPTH {
+            assert_eq!(publisher.try_publish(&format!("commands/{number}"), b"refused").await, 0x97);
+        }
+        assert_eq!(publisher.try_publish("other", b"x").await, 0, "other topics are not refused");
+        publisher.publish_retained("commands/old", b"", 1).await;
+        std::fs::remove_file(volume.path.join("filler")).unwrap();
+        publish_when_accepted(&mut publisher, "commands", "late").await;
+        let mut bystander = resume(healthy, "bystander").await;
+        for number in 0..QUEUE_DEPTH / 2 {
+            assert_eq!(bystander.receive().await.text(), number.to_string());
+        }
+    }
+}
+
+#[tokio::test]
+async fn group_drops_nothing_while_its_member_on_a_full_disk_has_capacity() {
+    let Some(volume) = Volume::mount() else { return };
+    let cluster = start(&volume, "0").await;
+    let [full, healthy] = &cluster.nodes[..] else { unreachable!() };
+    join_offline(full, "spare", GROUP).await;
+    fill_up_to_the_reserve(&volume, full).await;
+    let mut publisher = Raw::connect(healthy.mqtt(), &Connect::v5("publisher")).await;
+    assert_eq!(publisher.try_publish("commands", b"refused").await, 0x97);
+    Raw::connect(full.mqtt(), &Connect::v5("barrier")).await.subscribe("barrier", 0).await;
+    join_offline(healthy, "worker", GROUP).await;
+    let jobs: BTreeSet<String> = (0..QUEUE_DEPTH + 5).map(|number| number.to_string()).collect();
+    for job in &jobs {
+        publish_when_accepted(&mut publisher, "commands", job).await;
+    }
+    assert_eq!(metric(healthy, "delivery.dropped").await, 0);
+    let mut worker = resume(healthy, "worker").await;
+    let mut received = BTreeSet::new();
+    while received.len() < jobs.len() {
+        received.insert(worker.receive().await.text().to_owned());
+    }
+    assert_eq!(received, jobs);
+}
