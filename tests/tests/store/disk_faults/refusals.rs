@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tests::cluster::{Cluster, metric};
+use tests::cluster::{Cluster, metric, routes};
 use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, property_u16};
 use tests::raw::Raw;
@@ -162,6 +162,27 @@ async fn repeated_attempts_stay_out_of_the_queues_of_a_healthy_node() {
             assert_eq!(bystander.receive().await.text(), number.to_string());
         }
     }
+}
+
+#[tokio::test]
+async fn first_attempt_stays_out_of_the_queues_of_a_healthy_node() {
+    let Some(volume) = Volume::mount() else { return };
+    let cluster = start(&volume, "0").await;
+    let [full, healthy] = &cluster.nodes[..] else { unreachable!() };
+    join_offline(full, "device", "commands").await;
+    join_offline(healthy, "bystander", "commands").await;
+    fill_up_to_the_reserve(&volume, full).await;
+    eventually(MAX_WAIT, "the filter is announced", async || {
+        let routes = routes(healthy).await?;
+        let is_announced = routes.iter().any(|(filter, _)| filter == "$full-queue/store/+/commands");
+        if is_announced { Ok(()) } else { Err(format!("{routes:?}")) }
+    })
+    .await;
+    let mut publisher = Raw::connect(healthy.mqtt(), &Connect::v5("publisher")).await;
+    assert_eq!(publisher.try_publish("commands", b"refused").await, 0x97);
+    std::fs::remove_file(volume.path.join("filler")).unwrap();
+    publish_when_accepted(&mut publisher, "commands", "accepted").await;
+    assert_eq!(resume(healthy, "bystander").await.receive().await.text(), "accepted");
 }
 
 #[tokio::test]

@@ -14,11 +14,18 @@ pub(crate) struct RefusedFilters {
     /// For each row, a session that has the filter, and the serial of its subscription.
     rows: HashMap<Arc<str>, (SessionHandle, u32)>,
     has_timer: bool,
+    /// Where the search for further filters continues.
+    pub(crate) next_slot: u32,
 }
 
 impl RefusedFilters {
     pub(crate) fn contains(&self, row: &str) -> bool {
         self.rows.contains_key(row)
+    }
+
+    /// How many filters may be added before they have had a message. The other half is for those that have.
+    pub(crate) fn capacity_ahead(&self) -> usize {
+        (MAX_FILTERS / 2).saturating_sub(self.rows.len())
     }
 
     /// Returns whether the caller must start the timer for [`Self::take_ended`].

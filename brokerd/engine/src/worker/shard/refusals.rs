@@ -8,6 +8,7 @@ use brokerd_base::internal::{fail_for_space, full_store_filter, full_stores, may
 use brokerd_base::registry::is_from_outbox;
 use brokerd_base::router::{OnDelivered, Subscriber};
 use mqtt::internal::is_unrepeatable;
+use mqtt::session::Granted;
 use mqtt::session::internal::remove_queued;
 use mqtt::{Message, Qos, ReasonCode, topic};
 
@@ -17,6 +18,7 @@ use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::Shard;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const SESSIONS_PER_SWEEP: usize = 1_024;
 /// The rows belong to the worker, because many sessions can have a filter.
 const NO_SESSION: u32 = u32::MAX;
 
@@ -80,6 +82,26 @@ pub(super) fn announce(shard: &mut Shard, slot: Slot, serial: u32) {
     let subscriber = Subscriber { session: NO_SESSION, serial: 0, subscription_id: 0, worker, qos, flags: 0 };
     shard.shared.index.subscribe(&row, subscriber, || shard.shared.forward.route_changed(&row, true));
     schedule_check(shard);
+}
+
+/// Announces some filters before their first message, which other subscribers would get twice.
+pub(super) fn announce_ahead(shard: &mut Shard) {
+    if shard.journal.moves.is_store_shared || shard.store_refusal().is_none() || shard.shared.cluster.is_alone() {
+        return;
+    }
+    let capacity = shard.refused_filters.capacity_ahead();
+    let mut found = Vec::new();
+    let next = shard.sessions.visit_page(shard.refused_filters.next_slot, SESSIONS_PER_SWEEP, |slot, entry| {
+        if would_queue_in_store(entry) {
+            let is_refused = |one: &&Granted| !one.is_shared() && one.options.qos != Qos::AtMostOnce;
+            let refused = entry.session.subscriptions().filter(is_refused).take(capacity - found.len());
+            found.extend(refused.map(|granted| (slot, granted.serial)));
+        }
+    });
+    shard.refused_filters.next_slot = next.unwrap_or(0);
+    for (slot, serial) in found {
+        announce(shard, slot, serial);
+    }
 }
 
 /// Handles the timer: withdraws the rows of subscriptions that get messages again.
