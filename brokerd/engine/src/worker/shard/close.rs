@@ -13,7 +13,7 @@ use crate::worker::sessions::access::cert_chain;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::offline::{OfflineCount, is_interruption};
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, ended_members, handover, sources, will_rows, wills};
+use crate::worker::shard::{Shard, ended_members, handover, refusals, sources, will_rows, wills};
 
 /// Minimum bytes per second of an unfinished packet for its client to count as alive. Even the slowest modems exceed
 /// this.
@@ -139,6 +139,8 @@ impl Shard {
                 // A full store may lack the last messages, such as retained ones that no publisher sends again.
                 if self.store_refusal().is_none() {
                     self.unload_bodies(slot);
+                } else {
+                    refusals::announce_session(self, slot);
                 }
             }
             if !is_saved_later {

@@ -149,7 +149,7 @@ impl Shard {
     pub(super) fn sweep(&mut self) {
         let next = self.sweep_from(self.wakeup.sweep.1, SWEEP_BATCH);
         self.wakeup.sweep = (self.turn.now.after_millis(SWEEP_INTERVAL), next);
-        refusals::announce_ahead(self);
+        refusals::announce_next_sessions(self);
     }
 
     /// Sweeps from a slot on. Returns where the next run continues.

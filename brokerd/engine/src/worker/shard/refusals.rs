@@ -84,22 +84,28 @@ pub(super) fn announce(shard: &mut Shard, slot: Slot, serial: u32) {
     schedule_check(shard);
 }
 
-/// Announces some filters before their first message, which other subscribers would get twice.
-pub(super) fn announce_ahead(shard: &mut Shard) {
-    if shard.journal.moves.is_store_shared || shard.store_refusal().is_none() || shard.shared.cluster.is_alone() {
+/// Announces the filters of some sessions before their first message, which other subscribers would get twice.
+pub(super) fn announce_next_sessions(shard: &mut Shard) {
+    if shard.store_refusal().is_none() {
         return;
     }
-    let capacity = shard.refused_filters.capacity_ahead();
-    let mut found = Vec::new();
-    let next = shard.sessions.visit_page(shard.refused_filters.next_slot, SESSIONS_PER_SWEEP, |slot, entry| {
-        if would_queue_in_store(entry) {
-            let is_refused = |one: &&Granted| !one.is_shared() && one.options.qos != Qos::AtMostOnce;
-            let refused = entry.session.subscriptions().filter(is_refused).take(capacity - found.len());
-            found.extend(refused.map(|granted| (slot, granted.serial)));
-        }
-    });
+    let mut slots = Vec::new();
+    let next =
+        shard.sessions.visit_page(shard.refused_filters.next_slot, SESSIONS_PER_SWEEP, |slot, _| slots.push(slot));
     shard.refused_filters.next_slot = next.unwrap_or(0);
-    for (slot, serial) in found {
+    for slot in slots {
+        announce_session(shard, slot);
+    }
+}
+
+/// Call this while the store refuses messages.
+#[cold]
+pub(super) fn announce_session(shard: &mut Shard, slot: Slot) {
+    let Some(entry) = shard.sessions.at(slot).filter(|_| !shard.shared.cluster.is_alone()) else { return };
+    let is_refused = |one: &&Granted| !one.is_shared() && one.options.qos != Qos::AtMostOnce;
+    let refused = entry.session.subscriptions().filter(is_refused).take(shard.refused_filters.capacity_ahead());
+    let serials: Vec<u32> = refused.map(|granted| granted.serial).collect();
+    for serial in serials {
         announce(shard, slot, serial);
     }
 }
