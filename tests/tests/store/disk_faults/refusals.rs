@@ -16,6 +16,7 @@ use crate::lost_node::wait_for_replicas;
 
 const RECEIVE_MAXIMUM: u8 = 0x21;
 const GROUP: &str = "$share/g/commands";
+const REFUSED_MOVES: &str = "messages.shared.moves.refused";
 const QUEUE_DEPTH: u32 = 20;
 const ACCEPTED: u32 = QUEUE_DEPTH - 2;
 
@@ -207,4 +208,55 @@ async fn group_drops_nothing_while_its_member_on_a_full_disk_has_capacity() {
         received.insert(worker.receive().await.text().to_owned());
     }
     assert_eq!(received, jobs);
+}
+
+/// The jobs leave a session that ends, and a disk without a free byte refuses their new copies.
+async fn hand_over_on_a_full_disk(replicas: &str, is_connected: bool) {
+    let Some(volume) = Volume::mount() else { return };
+    let adjust = |node: NodeOptions| node.set("persistence.replicas", replicas).set("node.workers", "4");
+    let cluster = cluster_on(&[&volume], 2, adjust).await;
+    wait_for_replicas(&cluster, replicas).await;
+    let node = &cluster.nodes[0];
+    let slow = |client_id| Connect::v5(client_id).persistent().property(property_u16(RECEIVE_MAXIMUM, 1));
+    let mut connection = Some(Raw::connect(node.mqtt(), &slow("second")).await);
+    join_offline(node, "first", GROUP).await;
+    let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
+    let jobs: BTreeSet<Vec<u8>> = (0..20).map(|number| vec![number; 50_000]).collect();
+    for job in &jobs {
+        publisher.publish("commands", job, 1).await;
+    }
+    fill_disk(&volume.path, 0);
+    while publisher.try_publish("commands", &[u8::MAX; 50_000]).await == 0 {}
+    connection.as_mut().unwrap().subscribe(GROUP, 1).await;
+    if let Some(second) = connection.take_if(|_| !is_connected) {
+        second.disconnect().await;
+    }
+    Raw::connect(node.mqtt(), &Connect::v5("first")).await.disconnect().await;
+    eventually(MAX_WAIT, "the store has refused the jobs", async || match metric(node, REFUSED_MOVES).await {
+        0 => Err(String::new()),
+        _ => Ok(()),
+    })
+    .await;
+    std::fs::remove_file(volume.path.join("filler")).unwrap();
+    publish_when_accepted(&mut publisher, "other", "x").await;
+    let mut second = match connection {
+        Some(second) => second,
+        None => resume(node, "second").await,
+    };
+    let mut missing = jobs;
+    while !missing.is_empty() {
+        missing.remove(&second.receive().await.payload[..]);
+    }
+}
+
+#[tokio::test]
+async fn offline_member_gets_the_jobs_that_the_disk_has_refused() {
+    hand_over_on_a_full_disk("0", false).await;
+    hand_over_on_a_full_disk("1", false).await;
+}
+
+#[tokio::test]
+async fn stalled_member_gets_the_jobs_that_the_disk_has_refused() {
+    hand_over_on_a_full_disk("0", true).await;
+    hand_over_on_a_full_disk("1", true).await;
 }

@@ -161,7 +161,11 @@ impl Shard {
         // The publisher of a redirected job may have its acknowledgement already.
         let is_accepted = for_group.hops >= FIRST_HOP_OF_MOVE || for_group.hops > 0 && !is_offline;
         let refusal = self.store_refusal();
-        if !is_accepted && refusal.is_some_and(|reason| refusals::refuse(self, message, member, done, reason)) {
+        // A handover takes a job for delivered once a member on this node has it no more. With replicas, each redirected job
+        // may be in one.
+        if is_accepted || for_group.hops > 0 && self.turn.service.is_replicated() {
+            self.journal.refusable = None;
+        } else if refusal.is_some_and(|reason| refusals::refuse(self, message, member, done, reason)) {
             return;
         }
         if self.turn.service.is_replicated() && message.qos != Qos::AtMostOnce {
