@@ -540,7 +540,7 @@ impl LateRefusal {
         wait_for_replicas(&cluster, "1").await;
         let full = &cluster.nodes[0];
         let mut offline = viewer(full, 0).await;
-        offline.subscribe("pictures", 2).await;
+        offline.subscribe(&Self::topic(), 2).await;
         fill_disk(&volume.path, 4 << 20);
         offline.subscribe("other", 1).await; // the store checks after every write
         offline.disconnect().await;
@@ -561,8 +561,13 @@ impl LateRefusal {
         Some(Self { cluster, volume, _clients: [slow, camera] })
     }
 
+    /// The full node cannot announce a filter of this length. The publisher's node would otherwise refuse at once.
+    fn topic() -> String {
+        "p".repeat(65_530)
+    }
+
     fn picture() -> Vec<u8> {
-        PublishOut::new("pictures", b"x", 2, 9).encode(Version::V5)
+        PublishOut::new(&Self::topic(), b"x", 2, 9).encode(Version::V5)
     }
 
     async fn repeat_on_other_node(&self) -> Packet {
@@ -585,7 +590,7 @@ async fn message_arrives_if_its_node_fails_before_a_late_refusal() {
     assert_eq!(story.repeat_on_other_node().await, Packet::Pubrec(9, 0));
     std::fs::remove_file(story.volume.path.join("filler")).expect("it is there");
     assert_recovery(&story.cluster.nodes[0]).await;
-    assert_eq!(viewer(&story.cluster.nodes[0], 0).await.receive().await.topic, "pictures");
+    assert_eq!(viewer(&story.cluster.nodes[0], 0).await.receive().await.topic, LateRefusal::topic());
 }
 
 /// The receiver has refused the jobs, and forgets them in a crash.
