@@ -29,7 +29,9 @@ pub async fn pending_log_reader(cluster: &Cluster) -> Option<String> {
     {
         return Some(missing);
     }
-    slow_reader(core, LEAVE_TIMEOUT).await.or_else(|| partitions::unreachable_reader(core))
+    // Only the peers that are linked now get asked. Another link may return during that wait.
+    let unreachable = partitions::unreachable_reader(core);
+    slow_reader(core, LEAVE_TIMEOUT).await.or(unreachable).or_else(|| partitions::unreachable_reader(core))
 }
 
 /// For a stop. If a linked peer does not finish in time, [`super::saved_queues::save_queues`] includes the log.
