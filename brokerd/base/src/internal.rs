@@ -4,7 +4,9 @@ use std::sync::atomic::Ordering;
 
 use crate::datadir::{DataDir, Error};
 pub use crate::mode::ClusterMode;
-pub use crate::router::index::full_queues::{full_store_filter, full_stores};
+pub use crate::router::index::full_queues::{
+    ANY_FULL_STORE_FILTER, full_store_filter, full_stores, refused_mqtt3_filter,
+};
 use crate::router::{OnDelivered, Ticket};
 
 /// Who waits for a [`Ticket`]. That type cannot grow, so the highest bits of its token have this value.

@@ -171,6 +171,10 @@ impl RetainedWriter for RetainedStoreWriter {
     fn is_full(&self) -> bool {
         self.store.is_out_of_room()
     }
+
+    fn is_down(&self) -> bool {
+        matches!(self.store.state(), store::State::Down(_))
+    }
 }
 
 impl NodeParts {

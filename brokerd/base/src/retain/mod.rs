@@ -81,6 +81,10 @@ pub trait RetainedWriter: Send + Sync {
     fn is_full(&self) -> bool {
         false
     }
+    #[doc(hidden)]
+    fn is_down(&self) -> bool {
+        false
+    }
 }
 
 /// The limits leave no space for a message. It was counted and not retained, and its topic is unchanged.

@@ -240,6 +240,11 @@ pub trait Forward: Send + Sync {
     fn is_from_failed_peer(&self, _: mqtt::MessageId) -> bool {
         false
     }
+    /// The peers from whose MQTT 3 publishers a full or failing store takes no more messages.
+    #[doc(hidden)]
+    fn peers_without_mqtt3_allowance(&self) -> Vec<Arc<str>> {
+        Vec::new()
+    }
     /// The matching shared groups that peers have withdrawn since the partition log began.
     fn withdrawn_groups(&self, _topic: &str) -> Vec<Arc<str>> {
         Vec::new()

@@ -38,6 +38,10 @@ impl Mqtt3Allowance {
         self.0.store(0, Relaxed);
     }
 
+    pub(crate) fn is_exceeded(&self, limit: usize) -> bool {
+        self.0.load(Relaxed) > limit
+    }
+
     /// Whether the store keeps these messages of a frame.
     pub(crate) fn admit(&self, messages: &[peer::Message], is_full: bool, limit: usize) -> bool {
         if !is_full {
@@ -46,6 +50,6 @@ impl Mqtt3Allowance {
         let size =
             |one: &peer::Message| one.topic.len() + one.properties.len() + one.payload.len() + mqtt::Message::OVERHEAD;
         let bytes: usize = messages.iter().filter(|one| one.epoch == MQTT3).map(size).sum();
-        self.0.fetch_update(Relaxed, Relaxed, |used| Some(used + bytes).filter(|used| *used <= limit)).is_ok()
+        !self.is_exceeded(limit) && self.0.fetch_add(bytes, Relaxed) + bytes <= limit
     }
 }

@@ -14,7 +14,7 @@ use counters::internal::Counter;
 use proto::peer::frame::Body;
 use tokio::time::Instant;
 
-use super::{orphans, own_copies, partition, probing, stop_order};
+use super::{orphans, own_copies, partition, probing, receive, stop_order};
 use crate::links::Writer;
 use crate::members::core::Core;
 use crate::members::partitions;
@@ -202,6 +202,10 @@ impl Forward for Core {
     fn copied_until(&self) -> Option<tokio::time::Instant> {
         self.own_copies.was_added.notify_one(); // no round runs while nothing is watched
         *self.own_copies.copied_until.lock()
+    }
+
+    fn peers_without_mqtt3_allowance(&self) -> Vec<Arc<str>> {
+        receive::peers_without_mqtt3_allowance(self)
     }
 
     fn repeat_if_interrupted(&self, outbound: Outbound) {

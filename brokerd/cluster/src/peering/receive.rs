@@ -153,7 +153,17 @@ impl<'a> Frame<'a> {
 fn keeps_mqtt3_messages(core: &Core, peer: &Peer, forward: &Forward) -> bool {
     let Some(store) = core.replica.keeper.as_ref().filter(|_| !core.parts.sessions_move) else { return false };
     forward.messages.iter().any(|sent| sent.epoch == marks::MQTT3)
+        && !store.is_down()
         && peer.mqtt3_allowance.admit(&forward.messages, store.is_full(), core.parts.settings.away_queue)
+}
+
+/// The peers for which [`keeps_mqtt3_messages`] is false while the store refuses messages.
+pub(super) fn peers_without_mqtt3_allowance(core: &Core) -> Vec<Arc<str>> {
+    let mut peers = core.all_peers();
+    if !core.parts.sessions_move && core.replica.keeper.as_ref().is_some_and(|store| !store.is_down()) {
+        peers.retain(|peer| peer.mqtt3_allowance.is_exceeded(core.parts.settings.away_queue));
+    }
+    peers.iter().map(|peer| peer.name.clone()).collect()
 }
 
 /// Whether this node has already seen a will (cluster-traps 13). The will's node may have seemed dead and sent it too.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tests::cluster::{Cluster, metric, routes};
 use tests::node::{Node, NodeOptions};
-use tests::packet::{Connect, property_u16};
+use tests::packet::{Connect, PublishOut, Version, property_u16};
 use tests::raw::Raw;
 use tests::wait::{MAX_WAIT, eventually};
 
@@ -26,6 +26,7 @@ async fn start(volume: &Volume, replicas: &str) -> Cluster {
         node.set("persistence.replicas", replicas)
             .set("persistence.disk.reserve", RESERVE)
             .set("persistence.queue_depth", &QUEUE_DEPTH.to_string())
+            .set("cluster.offline_queue", "1MiB")
     };
     let cluster = cluster_on(&[volume], 2, adjust).await;
     wait_for_replicas(&cluster, replicas).await;
@@ -46,6 +47,32 @@ async fn publish_when_accepted(publisher: &mut Raw, topic: &str, payload: &str) 
         }
     })
     .await;
+}
+
+/// A SUBACK shows that the peer has all earlier changes of the routes.
+async fn await_routes_of(node: &Node) {
+    Raw::connect(node.mqtt(), &Connect::v5("barrier")).await.subscribe("barrier", 0).await;
+}
+
+async fn is_accepted_from_mqtt3(node: &Node, topic: &str, payload: &[u8]) -> bool {
+    let mut publisher = Raw::connect(node.mqtt(), &Connect::v311("mqtt3")).await;
+    publisher.send(&PublishOut::new(topic, payload, 1, 1).encode(Version::V311)).await;
+    publisher.next_packet().await.is_some()
+}
+
+/// Leaves an offline session with a nearly full queue, and returns the publisher.
+async fn add_bystander(node: &Node) -> Raw {
+    join_offline(node, "bystander", "commands/#").await;
+    let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
+    publisher.publish_numbers("commands/early", 0..ACCEPTED).await;
+    publisher
+}
+
+async fn assert_bystander_has_all(node: &Node) {
+    let mut bystander = resume(node, "bystander").await;
+    for number in 0..ACCEPTED {
+        assert_eq!(bystander.receive().await.text(), number.to_string());
+    }
 }
 
 async fn refuse_from_another_node(replicas: &str, filter: &str, is_connected: bool) {
@@ -149,8 +176,7 @@ async fn repeated_attempts_stay_out_of_the_queues_of_a_healthy_node() {
         publisher.publish_numbers("commands", 0..QUEUE_DEPTH / 2).await;
         fill_up_to_the_reserve(&volume, full).await;
         assert_eq!(publisher.try_publish("commands/0", b"refused").await, 0x97);
-        // A SUBACK shows that the peer has all earlier changes of the routes.
-        Raw::connect(full.mqtt(), &Connect::v5("barrier")).await.subscribe("barrier", 0).await;
+        await_routes_of(full).await;
         for number in 0..QUEUE_DEPTH {
             assert_eq!(publisher.try_publish(&format!("commands/{number}"), b"refused").await, 0x97);
         }
@@ -163,6 +189,112 @@ async fn repeated_attempts_stay_out_of_the_queues_of_a_healthy_node() {
             assert_eq!(bystander.receive().await.text(), number.to_string());
         }
     }
+}
+
+async fn repeat_refused_mqtt3_attempts(refusing: &Node, healthy: &Node) {
+    let payload = vec![b'x'; 100_000];
+    while is_accepted_from_mqtt3(healthy, "probe", &payload).await {}
+    assert!(!is_accepted_from_mqtt3(healthy, "commands", &payload).await);
+    await_routes_of(refusing).await;
+    for _ in 0..QUEUE_DEPTH {
+        assert!(!is_accepted_from_mqtt3(healthy, "commands", &payload).await);
+    }
+    assert!(is_accepted_from_mqtt3(healthy, "other", b"x").await, "other topics are not refused");
+    assert_bystander_has_all(healthy).await;
+}
+
+#[tokio::test]
+async fn mqtt3_attempts_for_a_full_disk_stay_out_of_the_queues_of_a_healthy_node() {
+    for replicas in ["0", "1"] {
+        let Some(volume) = Volume::mount() else { return };
+        let cluster = start(&volume, replicas).await;
+        let [full, healthy] = &cluster.nodes[..] else { unreachable!() };
+        join_offline(full, "device", "commands").await;
+        subscribe_and_leave(full, "probe").await;
+        let mut publisher = add_bystander(healthy).await;
+        fill_up_to_the_reserve(&volume, full).await;
+        repeat_refused_mqtt3_attempts(full, healthy).await;
+        std::fs::remove_file(volume.path.join("filler")).unwrap();
+        publish_when_accepted(&mut publisher, "commands", "late").await;
+        assert!(is_accepted_from_mqtt3(healthy, "commands", b"late").await);
+    }
+}
+
+#[tokio::test]
+async fn mqtt3_attempts_for_a_failing_disk_push_out_no_accepted_message() {
+    let Some(volume) = Volume::mount() else { return };
+    let adjust = |node: NodeOptions| {
+        node.set("persistence.replicas", "0")
+            .set("persistence.queue_depth", &QUEUE_DEPTH.to_string())
+            .set("node.workers", "1")
+    };
+    let cluster = cluster_on(&[&volume], 2, adjust).await;
+    let [failing, healthy] = &cluster.nodes[..] else { unreachable!() };
+    join_offline(failing, "device", "commands/#").await;
+    subscribe_and_leave(failing, "probe").await;
+    let mut publisher = add_bystander(healthy).await;
+    hide_tables(&volume.path.join("data"));
+    repeat_refused_mqtt3_attempts(failing, healthy).await;
+    restore_tables(&volume.path.join("data"));
+    publish_when_accepted(&mut publisher, "probe", "x").await;
+    let mut device = resume(failing, "device").await;
+    for number in 0..ACCEPTED {
+        assert_eq!(device.receive().await.text(), number.to_string());
+    }
+}
+
+#[tokio::test]
+async fn attempts_for_more_filters_than_a_node_announces_push_out_nothing() {
+    const FILTERS: u32 = 4_200;
+    let Some(volume) = Volume::mount() else { return };
+    let cluster = start(&volume, "0").await;
+    let [full, healthy] = &cluster.nodes[..] else { unreachable!() };
+    let mut device = resume(full, "device").await;
+    let topics: Vec<String> = (0..FILTERS).map(|number| format!("commands/{number}")).collect();
+    let filters: Vec<(&str, u8)> = topics.iter().map(|topic| (topic.as_str(), 1)).collect();
+    device.send(&tests::packet::subscribe(Version::V5, 1, &filters)).await;
+    device.expect().await;
+    device.disconnect().await;
+    let mut publisher = add_bystander(healthy).await;
+    fill_up_to_the_reserve(&volume, full).await;
+    // The node announces the filters of a client that leaves, as far as it can.
+    resume(full, "device").await.disconnect().await;
+    assert_eq!(publisher.try_publish(&topics[topics.len() - 1], b"refused").await, 0x97);
+    await_routes_of(full).await;
+    for topic in topics.iter().step_by(20) {
+        assert_eq!(publisher.try_publish(topic, b"refused").await, 0x97);
+    }
+    assert_bystander_has_all(healthy).await;
+    assert_eq!(publisher.try_publish("commands/other", b"x").await, 0, "the full node has no subscriber for it");
+}
+
+async fn repeat_attempts_for(filter: &str, is_connected: bool) {
+    let Some(volume) = Volume::mount() else { return };
+    let cluster = start(&volume, "0").await;
+    let [full, healthy] = &cluster.nodes[..] else { unreachable!() };
+    join_offline(full, "device", filter).await;
+    let _connection = if is_connected { Some(resume(full, "device").await) } else { None };
+    let mut publisher = add_bystander(healthy).await;
+    fill_up_to_the_reserve(&volume, full).await;
+    assert_eq!(publisher.try_publish("commands", b"refused").await, 0x97);
+    await_routes_of(full).await;
+    for _ in 0..QUEUE_DEPTH {
+        assert_eq!(publisher.try_publish("commands", b"refused").await, 0x97);
+    }
+    assert_bystander_has_all(healthy).await;
+    std::fs::remove_file(volume.path.join("filler")).unwrap();
+    publish_when_accepted(&mut publisher, "commands", "late").await;
+}
+
+#[tokio::test]
+async fn attempts_for_a_group_stay_out_of_the_queues_of_a_healthy_node() {
+    repeat_attempts_for(GROUP, false).await;
+    repeat_attempts_for(GROUP, true).await;
+}
+
+#[tokio::test]
+async fn attempts_for_a_connected_client_stay_out_of_the_queues_of_a_healthy_node() {
+    repeat_attempts_for("commands", true).await;
 }
 
 #[tokio::test]
@@ -195,11 +327,11 @@ async fn group_drops_nothing_while_its_member_on_a_full_disk_has_capacity() {
     fill_up_to_the_reserve(&volume, full).await;
     let mut publisher = Raw::connect(healthy.mqtt(), &Connect::v5("publisher")).await;
     assert_eq!(publisher.try_publish("commands", b"refused").await, 0x97);
-    Raw::connect(full.mqtt(), &Connect::v5("barrier")).await.subscribe("barrier", 0).await;
+    await_routes_of(full).await;
     join_offline(healthy, "worker", GROUP).await;
     let jobs: BTreeSet<String> = (0..QUEUE_DEPTH + 5).map(|number| number.to_string()).collect();
     for job in &jobs {
-        publish_when_accepted(&mut publisher, "commands", job).await;
+        assert_eq!(publisher.try_publish("commands", job.as_bytes()).await, 0);
     }
     assert_eq!(metric(healthy, "delivery.dropped").await, 0);
     let mut worker = resume(healthy, "worker").await;

@@ -299,6 +299,13 @@ impl Groups {
         });
     }
 
+    #[doc(hidden)]
+    pub fn matching(&self, topic: &str) -> Vec<Arc<str>> {
+        let mut found = Vec::new();
+        self.each_match(topic, |group| found.push(group.shared_filter.clone()));
+        found
+    }
+
     /// Whether a group matches that is not in `known`.
     pub fn matches_unknown_group(&self, topic: &str, known: &[Arc<str>]) -> bool {
         let mut is_found = false;

@@ -7,6 +7,8 @@ use crate::router::PeerSet;
 pub(super) const FULL_QUEUE_SHARD: usize = SHARDS + 1;
 const PREFIX: &str = "$full-queue/";
 const STORE_PREFIX: &str = "$full-queue/store/";
+/// Matches every topic, for a store that refuses more filters than it can announce.
+pub const ANY_FULL_STORE_FILTER: &str = "$full-queue/store/#";
 
 /// The row for a subscription to `filter`. It always has a wildcard, because peers keep only such rows as text.
 #[must_use]
@@ -20,6 +22,12 @@ pub fn full_queue_filter(filter: &str) -> String {
 #[must_use]
 pub fn full_store_filter(filter: &str) -> String {
     full_queue_filter(filter).replacen(PREFIX, STORE_PREFIX, 1)
+}
+
+/// The row which says that the rows of [`full_store_filter`] also apply to the MQTT 3 publishers of a node.
+#[must_use]
+pub fn refused_mqtt3_filter(node: &str) -> String {
+    format!("{PREFIX}mqtt3/+/{node}")
 }
 
 /// The peers with a row of [`full_store_filter`] that matches a topic.

@@ -2,17 +2,22 @@
 
 use std::sync::Arc;
 
+use brokerd_base::internal::{ANY_FULL_STORE_FILTER, full_store_filter};
+use mqtt::topic;
 use platform::hash::HashMap;
 
 use crate::worker::sessions::table::SessionHandle;
 
-/// Each row reaches all nodes. Messages for further filters are refused only when they arrive here.
-const MAX_FILTERS: usize = 4_096;
+/// Each row reaches all nodes. Further filters share wider rows.
+const MAX_EXACT_FILTERS: usize = 2_048;
+const MAX_FILTERS: usize = 2 * MAX_EXACT_FILTERS;
 
 #[derive(Default)]
 pub(crate) struct RefusedFilters {
     /// For each row, a session that has the filter, and the serial of its subscription.
     rows: HashMap<Arc<str>, (SessionHandle, u32)>,
+    /// The peers that must refuse their MQTT 3 publishers too.
+    pub(crate) mqtt3_peers: Vec<Arc<str>>,
     has_timer: bool,
     /// Where the search for further filters continues.
     pub(crate) next_slot: u32,
@@ -23,9 +28,27 @@ impl RefusedFilters {
         self.rows.contains_key(row)
     }
 
-    /// How many filters may be added before they have had a message. The other half is for those that have.
-    pub(crate) fn capacity_ahead(&self) -> usize {
-        (MAX_FILTERS / 2).saturating_sub(self.rows.len())
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// How many more filters get a row of their own.
+    pub(crate) fn exact_capacity(&self) -> usize {
+        MAX_EXACT_FILTERS.saturating_sub(self.rows.len())
+    }
+
+    /// The narrowest row that fits: that of the filter, of its first level, or of all topics.
+    pub(crate) fn row_for(&self, filter: &str, is_shared: bool) -> Arc<str> {
+        let fits = |row: &str, limit| self.contains(row) || self.rows.len() < limit && topic::valid_filter(row);
+        let exact = full_store_filter(filter);
+        if fits(&exact, if is_shared { MAX_FILTERS } else { MAX_EXACT_FILTERS }) {
+            return exact.into();
+        }
+        let wider = match filter.split_once('/') {
+            Some((first_level, _)) if !is_shared => full_store_filter(&format!("{first_level}/#")),
+            _ => exact,
+        };
+        if fits(&wider, MAX_FILTERS) { wider.into() } else { ANY_FULL_STORE_FILTER.into() }
     }
 
     /// Returns whether the caller must start the timer for [`Self::take_ended`].
@@ -33,9 +56,9 @@ impl RefusedFilters {
         !self.rows.is_empty() && !std::mem::replace(&mut self.has_timer, true)
     }
 
-    /// Returns whether the row is new.
+    /// Takes a result of [`Self::row_for`]. Returns whether the row is new.
     pub(crate) fn add(&mut self, row: &Arc<str>, session: SessionHandle, serial: u32) -> bool {
-        let is_new = self.rows.len() < MAX_FILTERS && !self.contains(row);
+        let is_new = !self.contains(row);
         if is_new {
             self.rows.insert(row.clone(), (session, serial));
         }

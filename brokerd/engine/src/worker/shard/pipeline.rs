@@ -215,8 +215,8 @@ fn accept_outputs(
                 return Err(Refusal::OutputRefused(reason));
             }
             let is_mqtt3 = matches!(origin, Origin::Client { is_v5: false, .. });
-            let is_refused = |output: &Output| refusals::hits_full_store(shard, &output.message, original);
-            if !is_mqtt3 && shard.shared.index.has_full_queues() && ruled.outputs.iter().any(is_refused) {
+            let is_refused = |output: &Output| refusals::hits_full_store(shard, &output.message, original, is_mqtt3);
+            if shard.shared.index.has_full_queues() && ruled.outputs.iter().any(is_refused) {
                 return Err(Refusal::OutputRefused(ReasonCode::QuotaExceeded));
             }
         }

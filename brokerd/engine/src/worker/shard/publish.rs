@@ -71,8 +71,7 @@ impl Shard {
                 self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
                 return self.refuse_publish(session, token, ReasonCode::QuotaExceeded);
             }
-            // A full peer still takes some messages of MQTT 3 publishers, which a refusal would disconnect.
-            if is_v5 && refusals::hits_full_store(self, &message, &message) {
+            if refusals::hits_full_store(self, &message, &message, !is_v5) {
                 self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
                 return self.refuse_unstored(session, token, ReasonCode::QuotaExceeded);
             }
@@ -243,7 +242,7 @@ impl Shard {
             let topic = message.topic();
             if message.qos != Qos::AtMostOnce
                 && self.shared.index.has_full_queues()
-                && (self.hits_full_queue(topic, None) || refusals::hits_full_store(self, &message, &message))
+                && (self.hits_full_queue(topic, None) || refusals::hits_full_store(self, &message, &message, false))
             {
                 return Err(ReasonCode::QuotaExceeded);
             }

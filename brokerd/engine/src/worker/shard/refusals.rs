@@ -4,9 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::internal::{fail_for_space, full_store_filter, full_stores, may_use_reserve};
+use brokerd_base::internal::{
+    ANY_FULL_STORE_FILTER, fail_for_space, full_store_filter, full_stores, may_use_reserve, refused_mqtt3_filter,
+};
 use brokerd_base::registry::is_from_outbox;
-use brokerd_base::router::{OnDelivered, Subscriber};
+use brokerd_base::router::{GroupTarget, Matches, OnDelivered, PeerSet, SelectionInput, Subscriber, Target};
 use mqtt::internal::is_unrepeatable;
 use mqtt::session::Granted;
 use mqtt::session::internal::remove_queued;
@@ -42,10 +44,14 @@ pub(super) fn refuse(
     done: Option<&Arc<OnDelivered>>,
     reason: ReasonCode,
 ) -> bool {
-    let is_stored = to.qos != Qos::AtMostOnce && shard.sessions.at(Slot(to.session)).is_some_and(would_queue_in_store);
-    let Some(done) = done.filter(|_| is_stored && !is_deletion(message) && is_refusable(shard, message, done)) else {
+    let Some(entry) = shard.sessions.at(Slot(to.session)).filter(|entry| is_stored(entry)) else { return false };
+    let would_queue = entry.conn.is_none() || entry.session.has_backlog();
+    if to.qos == Qos::AtMostOnce || is_deletion(message) || !is_refusable(shard, message, done) {
         return false;
-    };
+    }
+    // The store also refuses a message that goes straight to its client, when it has to write it.
+    announce(shard, Slot(to.session), to.serial);
+    let (Some(done), true) = (done, would_queue) else { return false };
     match reason {
         ReasonCode::QuotaExceeded => fail_for_space(done),
         _ => done.fail(),
@@ -53,12 +59,11 @@ pub(super) fn refuse(
     if is_from_outbox(message.id) {
         shard.outbox_receipts.refuse(message.id);
     }
-    announce(shard, Slot(to.session), to.serial);
     true
 }
 
-fn would_queue_in_store(entry: &Entry) -> bool {
-    entry.sid().is_some() && (entry.conn.is_none() || entry.session.has_backlog())
+fn is_stored(entry: &Entry) -> bool {
+    entry.sid().is_some()
 }
 
 fn is_deletion(message: &Message) -> bool {
@@ -68,20 +73,48 @@ fn is_deletion(message: &Message) -> bool {
 /// Tells all nodes that the store refuses the messages of a subscription. Other subscribers would get each attempt.
 #[cold]
 pub(super) fn announce(shard: &mut Shard, slot: Slot, serial: u32) {
-    let Some(entry) = shard.sessions.at(slot).filter(|entry| would_queue_in_store(entry)) else { return };
+    let Some(entry) = shard.sessions.at(slot).filter(|entry| is_stored(entry)) else { return };
     let Some(granted) = entry.session.subscription(serial) else { return };
     if shard.journal.moves.is_store_shared && !granted.is_shared() {
         return; // every node refuses its own publishers
     }
-    let filter = if granted.is_shared() { &*granted.filter } else { granted.plain() };
-    let row: Arc<str> = full_store_filter(filter).into();
-    if !topic::valid_filter(&row) || !shard.refused_filters.add(&row, entry.handle(slot), serial) {
-        return;
+    let row = shard.refused_filters.row_for(routed_filter(granted), granted.is_shared());
+    if shard.refused_filters.add(&row, entry.handle(slot), serial) {
+        add_row(shard, &row);
+        schedule_check(shard);
     }
+}
+
+fn routed_filter(granted: &Granted) -> &str {
+    if granted.is_shared() { &granted.filter } else { granted.plain() }
+}
+
+/// Tells the peers whose MQTT 3 publishers the store refuses too.
+#[cold]
+pub(super) fn announce_mqtt3_peers(shard: &mut Shard) {
+    let mut peers = Vec::new();
+    if !shard.refused_filters.is_empty() {
+        peers = shard.shared.forward.peers_without_mqtt3_allowance();
+    }
+    let announced = &shard.refused_filters.mqtt3_peers;
+    for peer in peers.iter().filter(|peer| !announced.contains(peer)) {
+        add_row(shard, &refused_mqtt3_filter(peer).into());
+    }
+    for peer in announced.iter().filter(|peer| !peers.contains(peer)) {
+        remove_row(shard, &refused_mqtt3_filter(peer).into());
+    }
+    shard.refused_filters.mqtt3_peers = peers;
+}
+
+fn add_row(shard: &Shard, row: &Arc<str>) {
     let (worker, qos) = (shard.worker, Qos::AtLeastOnce);
     let subscriber = Subscriber { session: NO_SESSION, serial: 0, subscription_id: 0, worker, qos, flags: 0 };
-    shard.shared.index.subscribe(&row, subscriber, || shard.shared.forward.route_changed(&row, true));
-    schedule_check(shard);
+    shard.shared.index.subscribe(row, subscriber, || shard.shared.forward.route_changed(row, true));
+}
+
+fn remove_row(shard: &Shard, row: &Arc<str>) {
+    let withdraw = || _ = shard.shared.forward.route_changed(row, false);
+    shard.shared.index.unsubscribe(row, shard.worker, NO_SESSION, withdraw);
 }
 
 /// Announces the filters of some sessions before their first message, which other subscribers would get twice.
@@ -102,8 +135,11 @@ pub(super) fn announce_next_sessions(shard: &mut Shard) {
 #[cold]
 pub(super) fn announce_session(shard: &mut Shard, slot: Slot) {
     let Some(entry) = shard.sessions.at(slot).filter(|_| !shard.shared.cluster.is_alone()) else { return };
-    let is_refused = |one: &&Granted| !one.is_shared() && one.options.qos != Qos::AtMostOnce;
-    let refused = entry.session.subscriptions().filter(is_refused).take(shard.refused_filters.capacity_ahead());
+    // A wider row also refuses the messages of clean sessions, so it waits for a first refusal.
+    let is_refused = |one: &&Granted| {
+        one.options.qos != Qos::AtMostOnce && topic::valid_filter(&full_store_filter(routed_filter(one)))
+    };
+    let refused = entry.session.subscriptions().filter(is_refused).take(shard.refused_filters.exact_capacity());
     let serials: Vec<u32> = refused.map(|granted| granted.serial).collect();
     for serial in serials {
         announce(shard, slot, serial);
@@ -114,7 +150,7 @@ pub(super) fn announce_session(shard: &mut Shard, slot: Slot) {
 pub(super) fn check_announced(shard: &mut Shard) {
     let is_refusing = shard.store_refusal().is_some();
     let is_refused = |session, serial| {
-        let is_waiting = |entry: &Entry| would_queue_in_store(entry) && entry.session.is_subscribed(serial);
+        let is_waiting = |entry: &Entry| is_stored(entry) && entry.session.is_subscribed(serial);
         is_refusing && shard.sessions.get(session).is_some_and(is_waiting)
     };
     for (row, session) in shard.refused_filters.take_ended(is_refused) {
@@ -124,10 +160,10 @@ pub(super) fn check_announced(shard: &mut Shard) {
         }
         // The update may have found the store full again.
         if !shard.refused_filters.contains(&row) {
-            let withdraw = || _ = shard.shared.forward.route_changed(&row, false);
-            shard.shared.index.unsubscribe(&row, shard.worker, NO_SESSION, withdraw);
+            remove_row(shard, &row);
         }
     }
+    announce_mqtt3_peers(shard);
     schedule_check(shard);
 }
 
@@ -139,17 +175,64 @@ fn schedule_check(shard: &mut Shard) {
 
 /// Whether the store of a live peer would refuse a message, which is `original` or one of its outputs.
 #[cold]
-pub(super) fn hits_full_store(shard: &Shard, message: &Message, original: &Message) -> bool {
-    let peers = full_stores(&shard.shared.index, message.topic());
-    let is_refusable = message.qos != Qos::AtMostOnce && !is_unrepeatable(message) && !is_deletion(original);
-    is_refusable && !peers.intersection(shard.turn.up).is_empty()
+pub(super) fn hits_full_store(shard: &Shard, message: &Message, original: &Message, is_mqtt3: bool) -> bool {
+    if message.qos == Qos::AtMostOnce || is_unrepeatable(message) || is_deletion(original) {
+        return false;
+    }
+    let index = &shard.shared.index;
+    let topic = message.topic();
+    let mut peers = shard.turn.up;
+    if is_mqtt3 {
+        // A full peer still takes some of these messages, because a refusal disconnects their publisher.
+        peers = peers.intersection(index.holders(&refused_mqtt3_filter(&shard.shared.node)).1);
+    }
+    let refusing = full_stores(index, topic).intersection(peers);
+    if !refusing.is_empty() {
+        // A row can be wider than the filters of its node.
+        let mut matches = Matches::default();
+        index.matches(topic, &mut matches);
+        if !matches.remote.intersection(refusing).is_empty() {
+            return true;
+        }
+    }
+    index.groups().matching(topic).iter().any(|group| {
+        let refusing = nodes_without_store(shard, group).1.intersection(peers);
+        let others = refusing.iter().fold(shard.turn.alive, PeerSet::without);
+        !refusing.is_empty() && index.groups().best_state(group, Some(topic), others, true).is_none()
+    })
+}
+
+/// Gives the jobs that a peer's store would refuse to members on other nodes, if there are any.
+#[cold]
+pub(super) fn avoid_full_stores(shard: &Shard, topic: &str, key: u64, chosen: &mut [GroupTarget]) {
+    for GroupTarget { group, target } in chosen {
+        let Target::There(peer) = *target else { continue };
+        let (_, refusing) = nodes_without_store(shard, group);
+        let peers = refusing.iter().fold(shard.turn.alive, PeerSet::without);
+        if refusing.contains(peer)
+            && let Some(other) =
+                shard.shared.index.groups().choose_in(group, &SelectionInput { topic, key, peers, here: true })
+        {
+            *target = other;
+        }
+    }
 }
 
 /// Whether a member of a group lacks capacity because of its store.
 #[cold]
 pub(super) fn has_member_without_store(shard: &Shard, group: &str) -> bool {
-    let (here, peers) = shard.shared.index.holders(&full_store_filter(group));
-    here > 0 || !peers.intersection(shard.turn.up).is_empty()
+    let (is_here, peers) = nodes_without_store(shard, group);
+    is_here || !peers.is_empty()
+}
+
+/// Whether this node has announced a row for the group, and the live peers that have.
+fn nodes_without_store(shard: &Shard, group: &str) -> (bool, PeerSet) {
+    let index = &shard.shared.index;
+    let (rows_here, with_row) = index.holders(&full_store_filter(group));
+    let (widest_here, with_widest) = index.holders(ANY_FULL_STORE_FILTER);
+    let (members_here, with_members) = index.holders(group);
+    let peers = with_row.union(with_widest.intersection(with_members));
+    (rows_here > 0 || widest_here > 0 && members_here > 0, peers.intersection(shard.turn.up))
 }
 
 /// Handles the answer to a batch. Its messages leave their queues if they were in transit when the store became full.

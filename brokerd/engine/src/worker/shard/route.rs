@@ -25,7 +25,7 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::groups::group_assignment_for_peer;
 use crate::worker::shard::pipeline::{self, Author, Origin};
-use crate::worker::shard::{Shard, observe, own_copies};
+use crate::worker::shard::{Shard, observe, own_copies, refusals};
 
 /// A message that is ready for routing.
 #[derive(Clone, Copy)]
@@ -227,6 +227,9 @@ impl Shard {
             matches.local.sort_unstable_by_key(|subscriber| subscriber.worker);
         }
         let key = self.choose_members(topic, from, publisher, self.turn.alive, &mut matches.shared);
+        if !matches.shared.is_empty() && self.shared.index.has_full_queues() && message.qos != Qos::AtMostOnce {
+            refusals::avoid_full_stores(self, topic, key, &mut matches.shared);
+        }
         if self.turn.alive != self.turn.up && message.qos != Qos::AtMostOnce {
             // A group may have members only on failed nodes. Its message then waits for their sessions.
             let held = self.turn.alive.iter().fold(self.turn.up, PeerSet::without);
