@@ -12,29 +12,22 @@ use brokerd_cluster::{AskError, Cluster, JoinError, Member};
 use brokerd_config::Config;
 use brokerd_engine::listener::{Listener, Listeners, State};
 use brokerd_engine::worker::{ReviewCounts, Workers};
-use brokerd_handoff::{Departure, Handoff, View};
+use brokerd_handoff::{Handoff, View};
 use bytes::Bytes;
 
 use super::checkup::Checkup;
 use super::import::Importer;
 use super::reload::ReloadLock;
-use super::{NodeParts, Reread, VERSION, leave};
+use super::{NodeParts, Reread, VERSION, modes};
 use crate::sys::{Figures, Sources, Sys, heap};
 
-pub(super) struct Membership {
-    pub(super) cluster: Cluster,
-    pub(super) handoff: Option<Arc<Handoff>>,
-    /// `None` if each node has its own store.
-    pub(super) shared_store_workers: Option<Workers>,
-}
-
-impl Nodes for Membership {
+impl Nodes for modes::Member {
     fn members(&self) -> Vec<Member> {
         self.cluster.members()
     }
 
     fn view(&self) -> Option<View> {
-        self.handoff.as_ref()?.view()
+        self.handoff()?.view()
     }
 
     fn ask<'a>(&'a self, node: &'a str, question: Bytes, timeout: Duration) -> Boxed<'a, Result<Bytes, AskError>> {
@@ -46,23 +39,7 @@ impl Nodes for Membership {
     }
 
     fn leave(&self) -> Boxed<'_, Result<(), String>> {
-        Box::pin(async {
-            if let Some(workers) = &self.shared_store_workers {
-                leave::hand_over_stored_sessions(&self.cluster, workers).await?;
-            }
-            leave::check_peer_queues(&self.cluster).await?;
-            let handoff = self.handoff.as_ref().filter(|_| self.cluster.members().len() > 1);
-            if let Some(handoff) = handoff {
-                self.cluster.claims().take_wills_along().await;
-                handoff.depart(Departure::Left).await;
-            }
-            let left = if handoff.is_some() { self.cluster.leave_view() } else { Vec::new() };
-            self.cluster.leave().await;
-            if let Some(handoff) = handoff {
-                handoff.start_alone(left).await;
-            }
-            Ok(())
-        })
+        Box::pin(self.leave())
     }
 }
 
@@ -212,13 +189,17 @@ impl HandOver for PeerHandOver {
     }
 }
 
-/// Creates the drain. It moves offline sessions to other nodes only if each node has its own store. In a shared store
-/// they stay, and others take them over once this node is gone.
-pub(super) fn drain(config: &Config, base: &NodeParts, cluster: Option<&Cluster>, listeners: &Arc<Listeners>) -> Drain {
-    let peers = cluster
-        .cloned()
-        .map(|cluster| Arc::new(PeerHandOver { workers: base.workers.clone(), cluster }) as Arc<dyn HandOver>);
-    let (sessions, history_peers) = if base.shared_store().is_none() { (peers, None) } else { (None, peers) };
+pub(super) fn drain(
+    config: &Config,
+    base: &NodeParts,
+    member: Option<&modes::Member>,
+    listeners: &Arc<Listeners>,
+) -> Drain {
+    let peers = member.map(|member| {
+        Arc::new(PeerHandOver { workers: base.workers.clone(), cluster: member.cluster.clone() }) as Arc<dyn HandOver>
+    });
+    let moves_sessions = member.is_some_and(modes::Member::drain_moves_sessions);
+    let (sessions, history_peers) = if moves_sessions { (peers, None) } else { (None, peers) };
     let parts = DrainParts {
         workers: base.workers.clone(),
         listeners: listeners.clone(),

@@ -14,6 +14,7 @@ mod import;
 mod last_wills;
 mod late_clock;
 mod leave;
+mod modes;
 mod open_store;
 mod overflow;
 mod peer_queues;
@@ -63,7 +64,6 @@ use brokerd_config::{self as config, Config};
 use brokerd_connectors::Bridges;
 use brokerd_engine::listener::{Listeners, Service};
 use brokerd_engine::worker::{Dependencies, Restored, Workers};
-use brokerd_handoff::Handoff;
 use brokerd_http::Http;
 pub use history_metrics::history_metrics;
 pub(crate) use import::at_start::prepare_restore;
@@ -88,8 +88,9 @@ pub struct Broker {
     listeners: Arc<Listeners>,
     metrics: Metrics,
     cluster: Option<Cluster>,
-    /// With its own token, because it works until the last commit of a stop.
-    handoff: Option<(Arc<Handoff>, DropGuard)>,
+    member: Option<modes::Member>,
+    /// Replication has its own token, because it works until the last commit of a stop.
+    _handoff_stop: DropGuard,
     admin: Admin,
     bridges: Arc<Bridges>,
     access: Access,
@@ -187,22 +188,19 @@ impl Broker {
     }
 
     async fn join(&self, base: &NodeParts) -> anyhow::Result<()> {
-        let Some(cluster) = &self.cluster else { return Ok(()) };
+        let Some(member) = &self.member else { return Ok(()) };
+        let cluster = &member.cluster;
         self.set_not_ready("joining");
         let started_at = tokio::time::Instant::now();
         tokio::select! {
             biased;
-            () = async { cluster.ready().await; if let Some((handoff, _)) = &self.handoff { handoff.ready().await; } } => {}
+            () = member.join() => {}
             why = cluster.failed() => anyhow::bail!(why),
         }
         // Stored messages may be for a node that only the database names.
         stored_routes::load(cluster, base, started_at).await?;
         self.peer_queues.restore(cluster, self.store.clone(), &self.tasks, self.upkeep.clone());
-        match self.store.as_ref().map(|store| store.caps().is_shared) {
-            Some(true) => cluster.await_claims().await, // other nodes may be taking over its earlier sessions
-            Some(false) => cluster.claims().await_announced().await, // clients may have moved to other nodes
-            None => {}
-        }
+        member.await_sessions().await;
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! The shutdown of a node: an optional drain, then a stop in phases.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_base::registry::ClusterRegistry;
@@ -10,9 +11,11 @@ use brokerd_cluster::internal::{
     peer_with_backlog, release_withdrawals, unstored_messages,
 };
 use brokerd_engine::internal::{delete_published_wills, has_saved_jobs, stop_and_keep_wills, take_unconfirmed_wills};
+use brokerd_handoff::Handoff;
 use brokerd_handoff::internal::replicate_last_jobs;
 use tokio::time::timeout;
 
+use super::modes::Member;
 use super::stalled_store::unless_store_stalls;
 use super::{Broker, STOP_DEADLINE, last_wills, overflow, persistence, undelivered};
 
@@ -23,7 +26,8 @@ impl Broker {
     /// Drains clients and their sessions to other nodes, if there are any. It takes longer than `limit` only while sessions
     /// leave, or while this node has the last copy of a store.
     pub async fn drain_before_stop(&self, limit: Duration) {
-        let Some(cluster) = &self.cluster else { return };
+        let Some(member) = &self.member else { return };
+        let cluster = &member.cluster;
         let store_wills = async {
             if let Some(store) = &self.store {
                 last_wills::store_before_stop(&self.data, store, &self.workers).await;
@@ -37,8 +41,7 @@ impl Broker {
         };
         // A peer that stops too must learn of this stop at once. Otherwise it ends without waiting for these wills.
         tokio::join!(announce, store_wills);
-        let handoff = self.handoff.as_ref().map(|(handoff, _)| handoff);
-        handoff.inspect(|handoff| handoff.announce_stop());
+        member.announce_stop();
         self.persist_unstored().await; // a full peer may stop before this node
         let must_drain = !limit.is_zero() && !ClusterRegistry::is_alone(&*cluster.claims());
         if must_drain && !self.drain.complete_within(limit).await && !cluster.successors().is_empty() {
@@ -54,14 +57,15 @@ impl Broker {
         let _ = timeout(BACKLOG_TIMEOUT, await_forgotten_copies(cluster)).await;
         undelivered::await_delivery(cluster).await;
         await_log_readers(cluster).await;
-        if let Some(handoff) = handoff {
-            let has_data = || async { self.workers.count().await.total > 0 || self.workers.delayed() > 0 };
-            handoff.await_turn_to_stop(has_data).await;
-        }
+        member.await_turn_to_stop().await;
+    }
+
+    fn handoff(&self) -> Option<&Arc<Handoff>> {
+        self.member.as_ref()?.handoff()
     }
 
     async fn persist_unstored(&self) {
-        if let (Some(cluster), Some((handoff, _))) = (&self.cluster, &self.handoff) {
+        if let (Some(cluster), Some(handoff)) = (&self.cluster, self.handoff()) {
             self.persisted_copies.persist_new(unstored_messages(cluster), handoff).await;
         }
     }
@@ -93,7 +97,8 @@ impl Broker {
         let mut is_overflow_copied = false;
         if let Some(has_no_sessions) = unless_store_stalls(self.store.as_deref(), self.stop_workers()).await {
             let peers = async {
-                let Some(cluster) = &self.cluster else { return true };
+                let Some(member) = &self.member else { return true };
+                let cluster = &member.cluster;
                 if let Some(store) = &self.store {
                     is_overflow_copied = overflow::copy_to_peers(cluster, store).await;
                 }
@@ -103,7 +108,7 @@ impl Broker {
                     return false;
                 }
                 release_withdrawals(&cluster.claims()).await;
-                self.stop_cluster(cluster, has_no_sessions).await;
+                self.stop_cluster(member, has_no_sessions).await;
                 true
             };
             is_in_time &= timeout(STOP_DEADLINE, peers).await == Ok(true);
@@ -113,7 +118,7 @@ impl Broker {
         drop(no_reload);
         if !is_in_time || timeout(STOP_DEADLINE, self.admin.stop()).await.is_err() {
             tracing::warn!("not all tasks ended within {} s: stopping anyway", STOP_DEADLINE.as_secs());
-            if let (Some(cluster), Some((handoff, _))) = (&self.cluster, &self.handoff) {
+            if let (Some(cluster), Some(handoff)) = (&self.cluster, self.member.as_ref().and_then(Member::handoff)) {
                 // A silent replica may have caused the delay.
                 self.persisted_copies.persist_undelivered(cluster, handoff).await;
                 replicate_last_jobs(handoff, has_saved_jobs(&self.workers)).await;
@@ -149,7 +154,7 @@ impl Broker {
         }
         stop_and_keep_wills(&self.workers).await;
         // If no other node can take over the store, the wills stay until the messages for the peers are safe too.
-        if self.handoff.is_some() || self.store.as_ref().is_some_and(|store| store.caps().is_shared) {
+        if self.handoff().is_some() || self.store.as_ref().is_some_and(|store| store.caps().is_shared) {
             delete_published_wills(&self.workers, false).await;
         }
         if let Some(store) = &self.store
@@ -160,8 +165,9 @@ impl Broker {
         has_no_sessions
     }
 
-    async fn stop_cluster(&self, cluster: &Cluster, has_no_sessions: bool) {
-        if let Some((handoff, _)) = &self.handoff {
+    async fn stop_cluster(&self, member: &Member, has_no_sessions: bool) {
+        let cluster = &member.cluster;
+        if let Some(handoff) = member.handoff() {
             cluster.drain().await;
             self.persisted_copies.persist_undelivered(cluster, handoff).await;
         }
@@ -169,13 +175,6 @@ impl Broker {
             || down_peer_with_queue(cluster).is_some()
             || peer_with_backlog(cluster).is_some();
         let is_empty = has_no_sessions && self.workers.delayed() == 0 && !has_messages;
-        if is_empty {
-            cluster.note_empty();
-        }
-        if let Some((handoff, _)) = &self.handoff {
-            replicate_last_jobs(handoff, has_saved_jobs(&self.workers)).await;
-            handoff.stop(is_empty).await;
-        }
-        cluster.stop().await;
+        member.end_membership(is_empty).await;
     }
 }

@@ -24,6 +24,7 @@ use super::checkup::Checkup;
 use super::import::Importer;
 use super::import::at_start::PendingImport;
 use super::late_clock::LateClock;
+use super::modes::Member;
 use super::peer_queues::QueueFile;
 use super::ready::NodeStatus;
 use super::reload::{ReloadTargets, Reloader};
@@ -46,6 +47,7 @@ struct Endpoints {
 struct Core {
     cluster: Option<Cluster>,
     handoff: Option<Arc<Handoff>>,
+    member: Option<Member>,
     handoff_stop: DropGuard,
     user_db_peers: Option<Arc<dyn Peers>>,
     late_clock: Option<LateClock>,
@@ -96,7 +98,8 @@ pub(super) async fn start(
         listeners: endpoints.listeners,
         metrics: base.metrics.clone(),
         cluster: core.cluster,
-        handoff: core.handoff.zip(Some(core.handoff_stop)),
+        member: core.member,
+        _handoff_stop: core.handoff_stop,
         admin,
         bridges: features.bridges.clone(),
         access: base.access.clone(),
@@ -197,12 +200,21 @@ async fn start_core(config: &Config, base: &NodeParts) -> anyhow::Result<Core> {
     if let Some(handoff) = &handoff {
         tokio::spawn(boxed(handoff.clone().run(handoff_stop.clone())));
     }
-    Ok(Core { cluster, handoff, handoff_stop: handoff_stop.drop_guard(), user_db_peers, late_clock, peer_queues })
+    let member = cluster.clone().map(|cluster| Member::new(base, cluster, handoff.clone()));
+    Ok(Core {
+        cluster,
+        handoff,
+        member,
+        handoff_stop: handoff_stop.drop_guard(),
+        user_db_peers,
+        late_clock,
+        peer_queues,
+    })
 }
 
 async fn build_features(config: &Config, base: &NodeParts, endpoints: &Endpoints, core: &Core) -> Features {
     let cluster = core.cluster.as_ref();
-    let drain = glue::drain(config, base, cluster, &endpoints.listeners);
+    let drain = glue::drain(config, base, core.member.as_ref(), &endpoints.listeners);
     let checkup = Arc::new(Checkup::new(config, base, cluster));
     let orphans = Arc::<Orphans>::default();
     let runs_here = bridging::runs_here_check(&base.workers, cluster, &drain, orphans.clone());
@@ -266,13 +278,9 @@ async fn start_management(
     this_node: Arc<ThisNode>,
 ) -> anyhow::Result<(Admin, Management)> {
     let mut nodes: Option<Arc<dyn Nodes>> = None;
-    if let Some(cluster) = &core.cluster {
-        cluster.answer_with(this_node.clone());
-        nodes = Some(Arc::new(glue::Membership {
-            cluster: cluster.clone(),
-            handoff: core.handoff.clone(),
-            shared_store_workers: base.shared_store().map(|_| base.workers.clone()),
-        }));
+    if let Some(member) = &core.member {
+        member.cluster.answer_with(this_node.clone());
+        nodes = Some(Arc::new(member.clone()));
     }
     let admin = base.serve_admin(config, endpoints.admin_tls.clone(), nodes.clone(), &this_node).await?;
     let asker = Asker::new(this_node.clone(), nodes);

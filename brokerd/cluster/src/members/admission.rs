@@ -60,13 +60,13 @@ impl Core {
             let is_unmet = self.hot.peers_with_unknown_routes().contains(peer.slot);
             let was_held = self.hot.failing_over_peers().contains(peer.slot) && !is_unmet;
             // The queue of an unmet peer may also have the messages of a node that has failed meanwhile.
-            if self.parts.sessions_move && (is_unmet || peer.remote.lock().len() > 0) {
+            if self.parts.mode.has_database() && (is_unmet || peer.remote.lock().len() > 0) {
                 self.hot.with_queue(peer.slot, |queue| queue.set_in_doubt(true));
                 peer.has_restarted.store(true, Ordering::Release);
             }
             self.hot.set_failing_over(peer.slot, false);
             self.rejoin(&peer);
-            if was_held && self.parts.sessions_move {
+            if was_held && self.parts.mode.has_database() {
                 self.orphan_queue(&peer); // other nodes may have some of its sessions by now
             }
             tracing::info!(peer = %peer.name, generation = visitor.generation, address = %visitor.address, "connected to a peer");

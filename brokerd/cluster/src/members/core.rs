@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use brokerd_base::LogLimit;
 use brokerd_base::alarms::Board;
+use brokerd_base::internal::ClusterMode;
 use brokerd_base::registry::Clock;
 use brokerd_base::router::{Index, Mailboxes, PeerSet};
 use brokerd_base::tickets::Tickets;
@@ -77,10 +78,7 @@ pub(crate) struct Dependencies {
     pub(crate) index: Arc<Index>,
     pub(crate) mailboxes: Arc<dyn Mailboxes>,
     pub(crate) counters: SharedCounters,
-    /// Whether sessions of a failed node return on other nodes.
-    pub(crate) sessions_move: bool,
-    /// Whether the configuration asks for replicas.
-    pub(crate) has_replicas: bool,
+    pub(crate) mode: ClusterMode,
     pub(crate) alarms: Arc<Board>,
     pub(crate) tickets: Tickets,
 }
@@ -316,13 +314,14 @@ impl Core {
         if was_down {
             self.hot.set_failing_over(peer.slot, false);
             self.rejoin(peer);
-            if self.parts.has_replicas {
-                self.parts.mailboxes.uncongested(); // the pause may be over
-            }
             tracing::info!(peer = %peer.name, "a peer is up again");
         }
-        if has_returned && self.parts.sessions_move {
-            self.hot.with_queue(peer.slot, |queue| queue.doubt_queued()); // sessions may have left the peer meanwhile
+        match self.parts.mode {
+            // The pause may be over.
+            ClusterMode::Replicas if was_down => self.parts.mailboxes.uncongested(),
+            // Sessions may have left the peer meanwhile.
+            ClusterMode::Database if has_returned => _ = self.hot.with_queue(peer.slot, |queue| queue.doubt_queued()),
+            ClusterMode::Unreplicated | ClusterMode::Replicas | ClusterMode::Database => {}
         }
         self.changed.notify_one();
     }

@@ -35,7 +35,7 @@ impl Core {
     fn reset(&self, peer: &Peer, generation: u64, address: SocketAddr, now: Instant) {
         let (is_up, is_unmet) =
             (self.hot.up_peers().contains(peer.slot), self.hot.peers_with_unknown_routes().contains(peer.slot));
-        if self.parts.sessions_move && (is_up || peer.remote.lock().len() > 0) {
+        if self.parts.mode.has_database() && (is_up || peer.remote.lock().len() > 0) {
             self.hot.set_failing_over(peer.slot, is_up);
             self.end_lease(peer);
             peer.remote.lock().invalidate();
@@ -107,7 +107,7 @@ impl Core {
         self.hot.set_failing_over(peer.slot, false);
         self.hot.set_expected_back(peer.slot, false);
         self.end_lease(peer);
-        if self.parts.sessions_move {
+        if self.parts.mode.has_database() {
             return self.orphan_queue(peer);
         }
         let (released, is_relieved) = self.hot.with_queue(peer.slot, crate::messages::queue::Queue::release);

@@ -64,7 +64,7 @@ pub(crate) struct FullDiskReport {
 }
 
 pub(crate) fn is_disk_full(core: &Core) -> bool {
-    !core.parts.sessions_move && core.replica.keeper.as_ref().is_some_and(|store| store.is_full())
+    !core.parts.mode.has_database() && core.replica.keeper.as_ref().is_some_and(|store| store.is_full())
 }
 
 pub(crate) fn record_stop(core: &Core, peer: &Peer, generation: u64) {

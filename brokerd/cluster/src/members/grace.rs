@@ -35,7 +35,7 @@ impl Core {
 
     /// See [`brokerd_base::router::Forward::last_pause`]. The other members may fence a node whose links have timed out.
     pub(crate) fn last_pause(&self) -> u64 {
-        if !self.parts.has_replicas {
+        if !self.parts.mode.has_replicas() {
             return 0;
         }
         let has_peers = !self.hot.up_peers().union(self.hot.peers_expected_back()).is_empty();

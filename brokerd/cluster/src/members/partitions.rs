@@ -15,7 +15,7 @@ const RELINK_GRACE: Duration = Duration::from_secs(3);
 
 /// Whether this node has neither replicas nor a shared store.
 pub(crate) const fn has_only_own_store(core: &Core) -> bool {
-    !core.parts.sessions_move && !core.parts.has_replicas
+    !core.parts.mode.has_database() && !core.parts.mode.has_replicas()
 }
 
 /// Whether a peer without links may have messages or sessions. A refused connection alone may come from a firewall.
@@ -46,10 +46,10 @@ pub(crate) fn unreachable_peers(core: &Core, version: u64) -> Vec<NodeTag> {
         }
         has_just_relinked(peer) || !core.barrier.lock().peer(peer.slot).has_acked(version)
     };
-    if core.parts.has_replicas {
+    if core.parts.mode.has_replicas() {
         return Vec::new();
     }
-    if core.parts.sessions_move {
+    if core.parts.mode.has_database() {
         let peers = core.all_peers().into_iter().filter(|peer| may_lack_routes(core, peer, version));
         return peers.map(|peer| NodeTag::of_name(&peer.name)).collect();
     }
@@ -74,14 +74,14 @@ pub(crate) fn is_log_needed(core: &Core) -> bool {
 /// A member that cannot read this node's log now, although sessions may wait for it there.
 pub(crate) fn unreachable_reader(core: &Core) -> Option<String> {
     let is_cut_off = |peer: &Arc<Peer>| {
-        if core.parts.sessions_move {
+        if core.parts.mode.has_database() {
             core.hot.up_peers().contains(peer.slot) && !peer.is_linked()
         } else {
             is_partitioned(core, peer)
         }
     };
     let cut_off = core.all_peers().into_iter().find(is_cut_off).map(|peer| peer.name.to_string());
-    if core.parts.sessions_move { cut_off } else { cut_off.or_else(|| core.remembered_members().pop()) }
+    if core.parts.mode.has_database() { cut_off } else { cut_off.or_else(|| core.remembered_members().pop()) }
 }
 
 /// The log needs two peers: only then can a session move without this node's knowledge. With a shared store, the log
@@ -103,7 +103,7 @@ pub(crate) fn start_log_if_flooding(core: &Core) {
 pub(crate) fn record_withdrawn_groups<'a>(core: &Core, groups: impl Iterator<Item = &'a str>) {
     for group in groups.filter(|text| mqtt::topic::is_shared(text) && mqtt::topic::valid_filter(text)) {
         start_log_if_flooding(core);
-        if core.parts.sessions_move && !core.flood().is_empty() {
+        if core.parts.mode.has_database() && !core.flood().is_empty() {
             core.partition_log.start(Instant::now());
         }
         core.partition_log.add_withdrawn_group(group);

@@ -126,7 +126,7 @@ impl Core {
             if peer.has_sessions() && self.is_gone(&peer.name) {
                 *peer.role.lock() = SessionPresence::Empty;
                 // With a shared store, its messages wait for the adoption of its sessions.
-                if !self.parts.sessions_move && self.hot.peers_with_unknown_routes().contains(peer.slot) {
+                if !self.parts.mode.has_database() && self.hot.peers_with_unknown_routes().contains(peer.slot) {
                     self.forget(peer);
                 }
             }
@@ -176,7 +176,7 @@ impl Core {
             missing.retain(|(name, _)| is_unseen(name) && !roster.awaited.contains_key(name));
         }
         // A shared store and a view name the missing members themselves.
-        if !self.parts.sessions_move && !self.parts.has_replicas {
+        if !self.parts.mode.has_database() && !self.parts.mode.has_replicas() {
             for (name, address) in missing {
                 if !self.is_gone(&name) && self.peer(&name).is_none_or(|peer| !peer.has_sessions()) {
                     self.add_unmet_member(&name, address, now);
@@ -206,7 +206,7 @@ impl Core {
             return;
         }
         peer.status.lock().down_since = Some(now);
-        if self.parts.sessions_move {
+        if self.parts.mode.has_database() {
             tracing::warn!(peer = name, "a node of the same database has not answered: messages for its sessions wait");
             self.partition_log.start(now);
             self.hot.set_failing_over(peer.slot, true);

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use brokerd_base::internal::ClusterMode;
 use brokerd_base::registry::Boxed;
 use brokerd_base::time::wall_millis;
 use counters::internal::Counter;
@@ -245,16 +246,27 @@ impl Monitor {
         tracing::warn!(peer = %peer.name, has_stopped, "a member is down");
         core.parts.counters.count_many(Counter::PeerDown, 1);
         peer.status.lock().down_since = Some(now);
-        if (core.parts.sessions_move || core.is_member(peer)) && core.hot.up_peers().contains(peer.slot) {
-            if core.parts.sessions_move {
-                core.partition_log.start(now); // flooding ends here
-            }
+        let was_up = core.hot.up_peers().contains(peer.slot);
+        let await_failover = || {
             core.hot.set_failing_over(peer.slot, true);
             core.end_lease(peer);
-        } else if is_expected_back(core, peer, status, has_stopped) {
-            core.start_offline_queue(peer);
-        } else {
-            core.drop_peer(peer);
+        };
+        match core.parts.mode {
+            ClusterMode::Database if was_up => {
+                core.partition_log.start(now); // flooding ends here
+                await_failover();
+            }
+            ClusterMode::Database => core.drop_peer(peer),
+            // Both modes follow a view while they have one.
+            ClusterMode::Replicas | ClusterMode::Unreplicated => {
+                if was_up && core.is_member(peer) {
+                    await_failover();
+                } else if is_expected_back(core, peer, status, has_stopped) {
+                    core.start_offline_queue(peer);
+                } else {
+                    core.drop_peer(peer);
+                }
+            }
         }
         if has_stopped {
             core.clear_route_acks(peer); // a stopped node publishes nothing that could miss a route
@@ -270,7 +282,7 @@ impl Monitor {
             return core.forget(peer);
         }
         let is_away = core.hot.peers_expected_back().contains(peer.slot);
-        let keeps_sessions = core.parts.sessions_move && core.hot.failing_over_peers().contains(peer.slot);
+        let keeps_sessions = core.parts.mode.has_database() && core.hot.failing_over_peers().contains(peer.slot);
         let grace = if is_away {
             settings.away_time.max(settings.route_grace)
         } else if keeps_sessions || peer.has_address() {
@@ -416,7 +428,7 @@ impl Monitor {
             misses_member: self.core.awaits_members(),
             is_draining: own.is_draining,
             is_empty: own.is_empty,
-            replicates: self.core.parts.has_replicas,
+            replicates: self.core.parts.mode.has_replicas(),
         }];
         for peer in self.core.all_peers() {
             let is_counted = peer.has_sessions();
@@ -474,7 +486,7 @@ impl Core {
 fn is_expected_back(core: &Core, peer: &Peer, status: &PeerStatus, has_stopped: bool) -> bool {
     // A firewall refuses connections too, but does not close them gracefully.
     let has_ended = has_stopped || status.refused_since.is_some() && peer.has_hung_up.load(Ordering::Relaxed);
-    !core.parts.sessions_move && !core.is_replicated() && (!has_ended || core.sessions_survive.load(Ordering::Relaxed))
+    !core.is_replicated() && (!has_ended || core.sessions_survive.load(Ordering::Relaxed))
 }
 
 /// Why this node serves without being in sync with all members.

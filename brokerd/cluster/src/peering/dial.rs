@@ -252,7 +252,7 @@ pub(crate) fn on_lease_response(core: &Core, peer: &Peer, answer: &proto::peer::
 fn on_forward_ack(core: &Core, peer: &Peer, ack: &ForwardAck) {
     let (acked, is_relieved) = core.hot.with_queue(peer.slot, |queue| queue.on_ack(ack));
     let AckOutcome { settled, in_doubt, unstored, copies, refused } = acked;
-    if core.parts.sessions_move {
+    if core.parts.mode.has_database() {
         core.hold_orphans(&peer.name, refused); // the peer may have no link to the new node of a session
     }
     if !unstored.is_empty() || !copies.is_empty() {

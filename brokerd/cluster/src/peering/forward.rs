@@ -37,7 +37,7 @@ impl Core {
     fn queue_for(&self, peer: PeerSlot, batch: &mut Vec<Outbound>, is_urgent: bool) {
         let delay = self.parts.settings.link_delay;
         let (count, mut may_gather) = (batch.len() as u64, self.may_batch(batch));
-        if self.parts.has_replicas && self.hot.failing_over_peers().contains(peer) {
+        if self.parts.mode.has_replicas() && self.hot.failing_over_peers().contains(peer) {
             // The peer's queue would fill and block the publishers of QoS 0, which need no quorum.
             batch.retain(|outbound| outbound.message.qos != mqtt::Qos::AtMostOnce || outbound.ticket.is_some());
             self.parts.counters.count_many(Counter::DroppedPeerDown, count - batch.len() as u64);
@@ -47,7 +47,7 @@ impl Core {
         let mut departure = SendTime::Now;
         let (dropped, _) = self.hot.with_queue(peer, |queue| {
             let is_up = self.hot.up_peers().contains(peer);
-            if !is_up && !self.parts.sessions_move {
+            if !is_up && !self.parts.mode.has_database() {
                 kept = queue.push_while_offline(batch, &mut released);
             }
             let new = batch.len();
@@ -61,7 +61,7 @@ impl Core {
             dropped
         });
         let Some(dropped) = dropped else {
-            if self.parts.sessions_move {
+            if self.parts.mode.has_database() {
                 return self.hold_for_slot(peer, std::mem::take(batch));
             }
             self.parts.counters.count_many(Counter::MessagesAway, kept);
@@ -153,7 +153,7 @@ impl Forward for Core {
     }
 
     fn members_changed(&self, group: &Arc<str>, weight: Weight, flags: GroupFlags) -> u64 {
-        if self.parts.sessions_move && weight.total == 0 {
+        if self.parts.mode.has_database() && weight.total == 0 {
             partitions::record_withdrawn_groups(self, std::iter::once(&**group));
         }
         self.routes.change_group(group, weight, flags)

@@ -41,7 +41,7 @@ async fn stages_of_peers(core: &Core) -> Vec<u8> {
 }
 
 pub(crate) async fn exchange(core: &Core, disconnect_clients: impl Future<Output = ()>) {
-    if !core.parts.sessions_move {
+    if !core.parts.mode.has_database() {
         return;
     }
     // A node that stays adopts the sessions, and gets their messages.

@@ -34,7 +34,7 @@ const MOVED_SESSIONS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A session can leave an unreachable node, while messages for it wait here. Runs until it is dropped.
 pub(super) async fn serve_moved_sessions(core: &Core) {
-    if !core.parts.sessions_move {
+    if !core.parts.mode.has_database() {
         return;
     }
     loop {
@@ -63,7 +63,7 @@ pub(super) fn failed_sender(core: &Core, id: mqtt::MessageId) -> Option<Arc<str>
 /// See [`brokerd_base::router::Forward::repeat_if_interrupted`].
 pub(super) fn repeat_if_interrupted(core: &Core, outbound: Outbound) {
     match failed_sender(core, outbound.message.id).filter(|_| outbound.message.qos != mqtt::Qos::AtMostOnce) {
-        Some(sender) if core.parts.sessions_move => core.hold_orphans(&sender, vec![outbound]),
+        Some(sender) if core.parts.mode.has_database() => core.hold_orphans(&sender, vec![outbound]),
         Some(_) => core.settle_frame(vec![outbound]),
         None => {}
     }

@@ -72,7 +72,7 @@ pub(crate) async fn copy_unwritten(core: &Core) -> bool {
     for (peer, process) in peers.iter().zip(&processes) {
         let needs_copy = |one: &&mut OwnMessage| {
             // With replicas, the next owner of a stopped peer's store keeps the copies only in memory.
-            let is_safe = is_held(one) || is_stored(one) && !core.parts.has_replicas;
+            let is_safe = is_held(one) || is_stored(one) && !core.parts.mode.has_replicas();
             one.is_unwritten && !is_safe && one.outbound.message.heap_size() < MAX_BODY - 2 * PAGE_BYTES
         };
         let messages = watched.iter_mut().filter(needs_copy).collect();

@@ -67,7 +67,7 @@ pub(super) async fn run(core: &Core) {
             sleep(POLL_INTERVAL).await;
             if partitions::is_log_needed(core) {
                 log.start(Instant::now());
-            } else if log.end_if_unused(Instant::now(), core.parts.sessions_move) {
+            } else if log.end_if_unused(Instant::now(), core.parts.mode.has_database()) {
                 break;
             }
         }

@@ -74,7 +74,7 @@ impl<'a> Frame<'a> {
     fn decode(&self, core: &Core) -> (Vec<ReceivedMessage<'a>>, Vec<(usize, repeats::Key)>) {
         let Self { peer, generation, forward, is_backlog, keeps_mqtt3 } = *self;
         let now = core.time();
-        let mut may_overflow = is_backlog.then_some(!core.parts.sessions_move);
+        let mut may_overflow = is_backlog.then_some(!core.parts.mode.has_database());
         let mut kept = Vec::new();
         let mut messages = Vec::with_capacity(forward.messages.len());
         for sent in &forward.messages {
@@ -151,7 +151,7 @@ impl<'a> Frame<'a> {
 /// A full disk takes as much from the MQTT 3 publishers of a peer as that peer would queue if this node were down. A shared
 /// store takes nothing, because it is full for that peer too.
 fn keeps_mqtt3_messages(core: &Core, peer: &Peer, forward: &Forward) -> bool {
-    let Some(store) = core.replica.keeper.as_ref().filter(|_| !core.parts.sessions_move) else { return false };
+    let Some(store) = core.replica.keeper.as_ref().filter(|_| !core.parts.mode.has_database()) else { return false };
     forward.messages.iter().any(|sent| sent.epoch == marks::MQTT3)
         && !store.is_down()
         && peer.mqtt3_allowance.admit(&forward.messages, store.is_full(), core.parts.settings.away_queue)
@@ -160,7 +160,7 @@ fn keeps_mqtt3_messages(core: &Core, peer: &Peer, forward: &Forward) -> bool {
 /// The peers for which [`keeps_mqtt3_messages`] is false while the store refuses messages.
 pub(super) fn peers_without_mqtt3_allowance(core: &Core) -> Vec<Arc<str>> {
     let mut peers = core.all_peers();
-    if !core.parts.sessions_move && core.replica.keeper.as_ref().is_some_and(|store| !store.is_down()) {
+    if !core.parts.mode.has_database() && core.replica.keeper.as_ref().is_some_and(|store| !store.is_down()) {
         peers.retain(|peer| peer.mqtt3_allowance.is_exceeded(core.parts.settings.away_queue));
     }
     peers.iter().map(|peer| peer.name.clone()).collect()

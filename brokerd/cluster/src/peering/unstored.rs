@@ -23,7 +23,7 @@ pub(super) const IDS_PER_PAGE: usize = 4_096;
 const ID_BYTES: usize = 18;
 
 pub(super) fn keep(core: &Core, peer: &Peer, frames: Vec<SentFrame>, copies: Vec<SentFrame>) {
-    if core.parts.sessions_move {
+    if core.parts.mode.has_database() {
         let lost = frames.iter().map(|frame| frame.messages.len() as u64).sum();
         core.parts.counters.count_many(Counter::StoreRefused, lost);
         if lost > 0

@@ -19,6 +19,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use brokerd_base::alarms::Board;
+use brokerd_base::internal::ClusterMode;
 use brokerd_base::metrics::Metrics;
 use brokerd_base::registry::{Boxed, Clock};
 use brokerd_base::router::{Forward, Index, Mailboxes};
@@ -144,8 +145,11 @@ impl Cluster {
             index: inputs.index,
             mailboxes: inputs.mailboxes,
             counters: SharedCounters::new(inputs.metrics.block()),
-            sessions_move: inputs.sessions_move,
-            has_replicas: inputs.has_replicas,
+            mode: match (inputs.sessions_move, inputs.has_replicas) {
+                (true, _) => ClusterMode::Database,
+                (false, true) => ClusterMode::Replicas,
+                (false, false) => ClusterMode::Unreplicated,
+            },
             alarms: inputs.alarms,
             tickets: inputs.tickets,
         };
@@ -182,7 +186,7 @@ impl Cluster {
         let mut tasks = shared.tasks.lock().await;
         tasks.spawn(brokerd_base::boxed(accept::run(core.clone(), listener)));
         tasks.spawn(brokerd_base::boxed(retained::run(core.clone())));
-        if !core.parts.has_replicas {
+        if !core.parts.mode.has_replicas() {
             // With replicas, the node has to give up its sessions first.
             let restarts =
                 join_and_leave::restart_when_outdated(Arc::downgrade(&shared), core.superseded_tx.subscribe());

@@ -190,8 +190,8 @@ pub async fn await_backlogs(cluster: &Cluster) {
 /// A node with its sessions in memory cannot store its messages for the other side of a partition. With a shared
 /// store, the node is often replaced together with its directory.
 async fn await_links(core: &Core) {
-    let has_own_disk = !core.parts.sessions_move && core.sessions_survive.load(Ordering::Relaxed);
-    if core.parts.has_replicas || has_own_disk {
+    let has_own_disk = !core.parts.mode.has_database() && core.sessions_survive.load(Ordering::Relaxed);
+    if core.parts.mode.has_replicas() || has_own_disk {
         return;
     }
     let lacks_messages = |peer: &Arc<Peer>| {
@@ -223,10 +223,10 @@ pub fn save_queues(cluster: &Cluster) -> Option<SavedQueues> {
     }
     let clock = core.parts.time.read();
     let is_acknowledged =
-        |one: &&Outbound| is_unrepeatable(one) && (core.parts.sessions_move || ends_with_process(one));
+        |one: &&Outbound| is_unrepeatable(one) && (core.parts.mode.has_database() || ends_with_process(one));
     let mut queues = Vec::new();
     for peer in core.all_peers() {
-        if core.parts.sessions_move && !may_keep_sessions(core, &peer) {
+        if core.parts.mode.has_database() && !may_keep_sessions(core, &peer) {
             continue;
         }
         let (queued, _) = core
@@ -235,7 +235,7 @@ pub fn save_queues(cluster: &Cluster) -> Option<SavedQueues> {
         queues.extend(PeerQueue::new(core, &peer.name, &queued, clock.now));
     }
     // With a shared store, the log also runs while the sessions of a stopped peer are adopted.
-    let may_have_readers = !core.parts.sessions_move
+    let may_have_readers = !core.parts.mode.has_database()
         || core.partition_log.is_unread.load(Ordering::Relaxed)
         || !partitions::unreachable_peers(core, 0).is_empty();
     let entries =
@@ -276,7 +276,7 @@ pub fn load_queues(cluster: &Cluster, bytes: Vec<u8>) -> Result<LoadedQueues, Da
     };
     let messages = saved.queues.iter().map(|queue| decode(&queue.messages)).collect::<Result<Vec<_>, _>>()?;
     let log = decode(&saved.log)?;
-    if !core.parts.has_replicas {
+    if !core.parts.mode.has_replicas() {
         let merged = merge(messages.iter().chain([&log]));
         let entries = partition::spare_positions(&core).zip(merged).map(|(position, one)| {
             LogEntry::new(position, one.message.clone(), one.share.as_ref().map_or(0, |share| share.key))

@@ -59,7 +59,7 @@ pub(crate) fn for_orphans(core: &Core) -> Vec<SharedMessage> {
         let queued = held.messages.iter().filter(|outbound| is_forgotten && ends_with_process(outbound));
         messages.extend(queued.map(|outbound| outbound.message.clone()));
     }
-    for peer in peers.iter().filter(|peer| core.parts.sessions_move && !may_keep_sessions(core, peer)) {
+    for peer in peers.iter().filter(|peer| core.parts.mode.has_database() && !may_keep_sessions(core, peer)) {
         // A failed peer is sent all messages.
         let has_routes = peer.remote.lock().applied().is_some();
         let is_needed = |one: &Outbound| !has_routes || is_needed_for_replay(&core.parts.index, peer.slot, one);

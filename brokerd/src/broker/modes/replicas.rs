@@ -1,0 +1,34 @@
+//! The life cycle of a node whose store has a replica on another node.
+
+use std::sync::Arc;
+
+use brokerd_engine::internal::has_saved_jobs;
+use brokerd_handoff::internal::replicate_last_jobs;
+use brokerd_handoff::{Departure, Handoff};
+
+use super::{Member, unreplicated};
+use crate::broker::leave::check_peer_queues;
+
+pub(super) async fn leave(member: &Member, handoff: &Arc<Handoff>) -> Result<(), String> {
+    let cluster = &member.cluster;
+    if cluster.members().len() == 1 {
+        return unreplicated::leave(member).await;
+    }
+    check_peer_queues(cluster).await?;
+    cluster.claims().take_wills_along().await;
+    handoff.depart(Departure::Left).await;
+    let unacknowledged = cluster.leave_view();
+    cluster.leave().await;
+    handoff.start_alone(unacknowledged).await;
+    Ok(())
+}
+
+pub(super) async fn await_turn_to_stop(member: &Member, handoff: &Arc<Handoff>) {
+    let has_data = || async { member.workers.count().await.total > 0 || member.workers.delayed() > 0 };
+    handoff.await_turn_to_stop(has_data).await;
+}
+
+pub(super) async fn end_membership(member: &Member, handoff: &Arc<Handoff>, is_empty: bool) {
+    replicate_last_jobs(handoff, has_saved_jobs(&member.workers)).await;
+    handoff.stop(is_empty).await;
+}
