@@ -6,7 +6,7 @@ use std::time::Duration;
 use proto::admin::drain_order::What;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{Drain, DrainOrder, Nothing, Sight, Silent};
+use proto::admin::{Drain, DrainOrder, Nothing, QueryInventoryItem, Sight, Silent, query_reply, query_request};
 use serde::Serialize;
 
 use crate::api::{self, Api, GatheredAnswers, QueryScope};
@@ -161,6 +161,30 @@ pub(crate) async fn wait(session: &mut CommandContext<'_>, api: &mut Api, node: 
         }
         looks = looks.wrapping_add(1);
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Names the selected items of a node's inventory. `None` if there are none, or the node has an earlier version.
+pub(crate) async fn list_inventory(
+    api: &mut Api,
+    node: &str,
+    is_selected: fn(&QueryInventoryItem) -> bool,
+) -> Result<Option<String>, Failure> {
+    let answer = api.query(Some(node.to_owned()), query_request::Question::Inventory(Nothing {})).await?;
+    let Some(query_reply::Answer::Inventory(inventory)) = answer else { return Ok(None) };
+    let selected = inventory.items.into_iter().filter(is_selected);
+    let names: Vec<String> = selected.map(|item| format!("{}: {}", item.name, item.count)).collect();
+    Ok((!names.is_empty()).then(|| names.join(", ")))
+}
+
+/// Fails if a finished drain has left data that other nodes should have.
+pub(crate) async fn ensure_handed_over(api: &mut Api, node: &str) -> Result<(), Failure> {
+    match list_inventory(api, node, |item| item.fails_drain).await? {
+        None => Ok(()),
+        Some(left) => Err(Failure::Failed(format!(
+            "`{node}` still has data that no other node has taken ({left}): check with `brokerctl status` that the \
+             other nodes are up, not drained and not full. The node keeps trying until `brokerctl node undrain`"
+        ))),
     }
 }
 

@@ -107,7 +107,7 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
     }
     print_line("ready");
     manager.ready(SERVING);
-    let failure = tokio::select! {
+    let mut failure = tokio::select! {
         () = stop.cancelled() => None,
         why = broker.failed() => Some(why),
         () = reload_on_trigger(&broker, triggers, |step| report_reload(&manager, step)) => None,
@@ -120,6 +120,10 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
         tokio::select! {
             () = broker.drain_before_stop(config.node.drain_on_stop) => {}
             () = manager.extend_stop_timeout(async || format!("stopping: {} sessions left", broker.workers().count().await.total)) => {}
+        }
+        // Without a drain, the operator has chosen to leave the data here.
+        if !config.node.drain_on_stop.is_zero() {
+            failure = broker.check_stop().await.err();
         }
     }
     broker.stop().await;

@@ -84,7 +84,12 @@ impl Node {
             Self::Drain(args) if !args.stop => {
                 let begun = drain(session, &mut api, &sights, &args.away, false).await?;
                 let drain = if args.no_wait { begun } else { drain::wait(session, &mut api, &node).await? };
-                return print(session, &node, drain);
+                print(session, &node, drain)?;
+                // The last node has nobody to give its data to.
+                if !args.no_wait && sights.nodes.len() > 1 {
+                    drain::ensure_handed_over(&mut api, &node).await?;
+                }
+                return Ok(());
             }
             Self::Drain(_) | Self::Undrain => What::Stop,
             Self::Status | Self::LogLevel(_) => What::Status,

@@ -18,7 +18,11 @@ impl Handoff {
     /// Resolves sessions that are in two stores, because a move was interrupted or two clusters have merged.
     pub(super) async fn resolve_duplicates(self: &Arc<Self>, view: &View, own: &Member) -> Option<()> {
         let host = &self.parts.host;
-        let mut candidates = host.candidates(own.joined > view.served_round).await;
+        let is_joining = own.joined > view.served_round;
+        if is_joining && view.is_merge {
+            host.renew_bridge_epochs().await;
+        }
+        let mut candidates = host.candidates(is_joining).await;
         if candidates.len() > PAGE_SESSIONS {
             self.exclude_unique(view, &mut candidates).await;
         }

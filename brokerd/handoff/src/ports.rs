@@ -34,6 +34,10 @@ pub trait Host: Send + Sync {
     fn load_sessions(&self, heads: Vec<SessionHead>, receipts: Arc<Receipts>) -> Boxed<'_, ()>;
     fn load_delayed(&self, delayed: Vec<Delayed>) -> Boxed<'_, ()>;
     fn await_routes(&self) -> Boxed<'_, bool>;
+    #[doc(hidden)]
+    fn renew_bridge_epochs(&self) -> Boxed<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
     fn candidates(&self, all: bool) -> Boxed<'_, Vec<Candidate>>;
     fn client_hashes(&self, _hash: fn(&str) -> u64) -> Boxed<'_, Option<Vec<u64>>> {
         Box::pin(std::future::ready(None))

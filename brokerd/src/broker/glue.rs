@@ -41,6 +41,10 @@ impl Nodes for modes::Member {
     fn leave(&self) -> Boxed<'_, Result<(), String>> {
         Box::pin(self.leave())
     }
+
+    fn inventory(&self) -> Boxed<'_, proto::admin::QueryInventory> {
+        Box::pin(async { self.inventory().await.to_reply() })
+    }
 }
 
 pub(super) fn listeners(config: &Config, base: &NodeParts) -> anyhow::Result<Arc<Listeners>> {
@@ -169,19 +173,22 @@ pub(super) fn stored_data(base: &NodeParts, import: Arc<Importer>) -> StoredData
 /// The other nodes, which take over sessions without a connection.
 struct PeerHandOver {
     workers: Workers,
-    cluster: Cluster,
+    member: modes::Member,
 }
 
 impl HandOver for PeerHandOver {
     fn others(&self) -> Vec<String> {
-        self.cluster.successors()
+        self.member.cluster.successors()
     }
     fn is_paused(&self) -> bool {
         // Without a link to another member, the end of the pause would not help.
-        self.cluster.service() == brokerd_base::registry::Service::Paused && self.cluster.reaches_member()
+        self.member.cluster.service() == brokerd_base::registry::Service::Paused && self.member.cluster.reaches_member()
     }
     fn set_draining(&self, is_draining: bool) {
-        self.cluster.set_draining(is_draining);
+        self.member.cluster.set_draining(is_draining);
+    }
+    fn hand_over_delayed(&self, successors: Vec<String>) -> Boxed<'_, ()> {
+        Box::pin(self.member.drain_delayed(successors))
     }
     fn hand_over(&self, client_id: Arc<str>, to: String) -> Boxed<'static, bool> {
         let workers = self.workers.clone();
@@ -196,7 +203,7 @@ pub(super) fn drain(
     listeners: &Arc<Listeners>,
 ) -> Drain {
     let peers = member.map(|member| {
-        Arc::new(PeerHandOver { workers: base.workers.clone(), cluster: member.cluster.clone() }) as Arc<dyn HandOver>
+        Arc::new(PeerHandOver { workers: base.workers.clone(), member: member.clone() }) as Arc<dyn HandOver>
     });
     let moves_sessions = member.is_some_and(modes::Member::drain_moves_sessions);
     let (sessions, history_peers) = if moves_sessions { (peers, None) } else { (None, peers) };

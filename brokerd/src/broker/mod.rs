@@ -8,6 +8,7 @@ mod clustered;
 mod expiry;
 mod external_auth;
 mod glue;
+mod handover;
 mod heartbeats;
 mod history_metrics;
 mod import;

@@ -191,6 +191,9 @@ impl Host for Node {
         Box::pin(self.workers.await_routes(self.cluster.route_version()))
     }
 
+    fn renew_bridge_epochs(&self) -> Boxed<'_, ()> {
+        Box::pin(brokerd_engine::internal::renew_bridge_epochs(&self.workers))
+    }
     fn candidates(&self, all: bool) -> Boxed<'_, Vec<Candidate>> {
         Box::pin(self.workers.candidates(all))
     }

@@ -60,6 +60,14 @@ impl Broker {
         member.await_turn_to_stop().await;
     }
 
+    /// Call this after [`Self::drain_before_stop`]. The error names the data of which this node has the last copy.
+    pub(crate) async fn check_stop(&self) -> Result<(), String> {
+        match &self.member {
+            Some(member) => member.check_stop().await,
+            None => Ok(()),
+        }
+    }
+
     fn handoff(&self) -> Option<&Arc<Handoff>> {
         self.member.as_ref()?.handoff()
     }

@@ -312,7 +312,9 @@ async fn start_tasks(
         tasks.spawn(boxed(async move { drop(identities.spawn(work).await) }));
     }
     tasks.spawn(boxed(rules.clone().run_sync(upkeep.clone())));
-    if core.cluster.is_some() {
+    if let Some(member) = &core.member {
+        let merging = member.handover.clone().merge_superseded(base.alarms.clone());
+        tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(merging)));
         tasks.spawn(boxed(orphans.clone().watch(bridges.clone(), asker.clone(), upkeep.clone())));
         tasks.spawn(boxed(asker.clone().watch_access_rules(base.alarms.clone(), upkeep.clone())));
         let rulebook = base.workers.rulebook().clone();

@@ -7,4 +7,5 @@ pub use crate::front::overflow::{
     may_lack_changes,
 };
 pub use crate::front::queued_ids::{OVERFLOW_NOTE, QueuedIds, index_queues, queued_ids};
+pub use crate::record::{successor_id, superseded_id};
 pub use crate::reserve::adds_only_unrepeatable;

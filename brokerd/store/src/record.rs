@@ -7,6 +7,20 @@ use mqtt::session::{Granted, Will};
 
 /// The client id of a placeholder begins with this.
 const PLACEHOLDER_PREFIX: &str = "$ended/";
+const SUPERSEDED_PREFIX: &str = "$superseded/";
+
+/// The client id under which a session waits to be merged into a later one. `random` makes it unique.
+#[must_use]
+pub fn superseded_id(client_id: &str, random: u64) -> String {
+    format!("{SUPERSEDED_PREFIX}{random:016x}/{client_id}")
+}
+
+/// The client id that was given to [`superseded_id`].
+#[must_use]
+pub fn successor_id(client_id: &str) -> Option<&str> {
+    let (random, successor) = client_id.strip_prefix(SUPERSEDED_PREFIX)?.split_once('/')?;
+    (random.len() == 16).then_some(successor)
+}
 
 /// Milliseconds since 1970. The caller reads the clock, and must expect it to jump.
 pub type UnixMillis = u64;

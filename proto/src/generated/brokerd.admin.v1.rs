@@ -8,7 +8,7 @@ pub struct QueryRequest {
     pub node: ::prost::alloc::string::String,
     #[prost(
         oneof = "query_request::Question",
-        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030, 1031"
+        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030, 1031, 1032"
     )]
     pub question: ::core::option::Option<query_request::Question>,
 }
@@ -43,6 +43,8 @@ pub mod query_request {
         AccessDigests(super::Nothing),
         #[prost(message, tag = "1031")]
         ClientDetails(super::QueryClientIds),
+        #[prost(message, tag = "1032")]
+        Inventory(super::Nothing),
     }
 }
 /// Starts the part of one node in a rebalance. A `DrainOrder` shows its progress and stops it.
@@ -75,7 +77,7 @@ pub struct QueryMove {
 pub struct QueryReply {
     #[prost(
         oneof = "query_reply::Answer",
-        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030, 1031"
+        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030, 1031, 1032"
     )]
     pub answer: ::core::option::Option<query_reply::Answer>,
 }
@@ -109,7 +111,28 @@ pub mod query_reply {
         AccessDigests(super::QueryAccessDigests),
         #[prost(message, tag = "1031")]
         ClientDetails(super::QueryClientDetailsPage),
+        #[prost(message, tag = "1032")]
+        Inventory(super::QueryInventory),
     }
+}
+/// What a node would take along if it left its cluster now. Empty for a standalone node.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryInventory {
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<QueryInventoryItem>,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryInventoryItem {
+    /// For people, such as `delayed messages`.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+    /// A drain should have moved it, or a stop would take its last copy away.
+    #[prost(bool, tag = "3")]
+    pub fails_drain: bool,
 }
 #[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]

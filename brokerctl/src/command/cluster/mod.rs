@@ -119,6 +119,14 @@ async fn leave(session: &mut CommandContext<'_>, leaving: LeaveArgs) -> Result<(
     if !leaving.keep_clients && has_others {
         node::drain(session, &mut api, &sights, &leaving.away, true).await?;
         drain::wait(session, &mut api, &sights.local).await?;
+    } else if !leaving.keep_clients
+        && sights.nodes.len() > 1
+        && let Some(left) = drain::list_inventory(&mut api, &sights.local, |_| true).await?
+    {
+        return Err(Failure::Failed(format!(
+            "the cluster would lose what this node still has ({left}), because no other node accepts clients: run \
+             `brokerctl node undrain` on one of them, or accept the loss with `--keep-clients`"
+        )));
     }
     while let Err(failure) = api.leave().await {
         // With a database, each request moves a part of the offline sessions.

@@ -35,6 +35,10 @@ pub trait HandOver: Send + Sync {
     }
     /// Returns whether the node has taken the session.
     fn hand_over(&self, client_id: Arc<str>, to: String) -> Boxed<'static, bool>;
+    #[doc(hidden)]
+    fn hand_over_delayed(&self, _successors: Vec<String>) -> Boxed<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
 }
 
 pub struct DrainParts {
@@ -183,11 +187,13 @@ impl Drain {
 
     async fn wait_until_stalled(&self, limit: Duration) {
         let DrainParts { workers, sessions, .. } = &self.0.parts;
-        let (mut deadline, mut before) = (Instant::now() + limit, workers.count().await.total);
+        let count = async || workers.count().await.total + workers.delayed() as u64;
+        let mut deadline = Instant::now() + limit;
+        let mut before = count().await;
         let mut pages = workers.pages_sent().await;
         while Instant::now() < deadline {
             tokio::time::sleep_until(deadline.min(Instant::now() + STALL_TIMEOUT / 5)).await;
-            let left = workers.count().await.total;
+            let left = count().await;
             let pages_before = std::mem::replace(&mut pages, workers.pages_sent().await);
             let has_progress = std::mem::replace(&mut before, left) > left || pages > pages_before;
             if has_progress {

@@ -56,12 +56,25 @@ impl Drain {
                 tracing::info!(moved, "moved all clients to other nodes");
                 self.move_sessions(&order).await;
                 tracing::info!(handed_over = self.progress().handed_over, "transferred sessions without a connection");
+                self.move_delayed(&order).await;
                 self.enter_phase(Phase::Drained);
                 ticks = tokio::time::interval_at(tokio::time::Instant::now() + IDLE_INTERVAL, IDLE_INTERVAL);
                 ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            } else if count.total > 0 {
-                self.move_sessions(&order).await;
+            } else {
+                if count.total > 0 {
+                    self.move_sessions(&order).await;
+                }
+                self.move_delayed(&order).await;
             }
+        }
+    }
+
+    async fn move_delayed(&self, order: &Order) {
+        if let Some(peers) = &self.0.parts.sessions
+            && self.0.parts.workers.delayed() > 0
+        {
+            let successors = peers.others().into_iter().filter(|node| order.allows_successor(node));
+            peers.hand_over_delayed(successors.collect()).await;
         }
     }
 

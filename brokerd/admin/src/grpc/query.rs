@@ -36,6 +36,7 @@ impl Query for Service {
                 question @ (Question::Refusals(_)
                 | Question::Tenants(_)
                 | Question::Histories(_)
+                | Question::Inventory(_)
                 | Question::ClientDetails(_)),
             ) => (Need::See, question),
             Some(question @ (Question::Rebalance(_) | Question::History(_) | Question::Sparkplug(_))) => {
@@ -116,6 +117,10 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
         Question::ClientDetails(clients) => {
             client_details::page(this, &clients.ids).await.map_or_else(Answer::Error, Answer::ClientDetails)
         }
+        Question::Inventory(_) => match this.nodes() {
+            Some(nodes) => Answer::Inventory(nodes.inventory().await),
+            None => Answer::Inventory(proto::admin::QueryInventory::default()),
+        },
         Question::Refusals(client_id) => {
             let mut refusals = QueryRefusals::default();
             refusals.rows = this.local.refusals(client_id).await.into_iter().map(refusal_row).collect();

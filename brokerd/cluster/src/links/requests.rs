@@ -35,6 +35,7 @@ pub(crate) enum Kind {
     KeepCopies = 14,
     DiskFull = 15,
     StopStage = 16,
+    Handover = 17,
 }
 
 #[derive(Debug, Default)]

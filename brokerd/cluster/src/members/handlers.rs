@@ -10,6 +10,7 @@ pub(crate) struct Handlers {
     pub(crate) admin: Option<Arc<dyn RequestHandler>>,
     pub(crate) identities: Option<Arc<dyn RequestHandler>>,
     pub(crate) handoff: Option<Arc<dyn RequestHandler>>,
+    pub(crate) handover: Option<Arc<dyn RequestHandler>>,
     /// Weak, because the claims send requests through the core that holds these handlers.
     pub(crate) claims: Weak<Claims>,
 }

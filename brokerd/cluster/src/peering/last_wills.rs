@@ -40,6 +40,10 @@ async fn stages_of_peers(core: &Core) -> Vec<u8> {
     requests.join_all().await.into_iter().filter_map(|answer| answer.ok()?.first().copied()).collect()
 }
 
+pub(crate) async fn has_running_peer(core: &Core) -> bool {
+    stages_of_peers(core).await.contains(&RUNNING)
+}
+
 pub(crate) async fn exchange(core: &Core, disconnect_clients: impl Future<Output = ()>) {
     if !core.parts.mode.has_database() {
         return;

@@ -27,6 +27,7 @@ pub(crate) async fn dispatch(handlers: Handlers, core: &Core, peer: &Peer, reque
                 Some(handlers.claims.upgrade()?.handle(&peer.name, request.body).await)
             }
             kind if kind == Kind::Handoff as u32 => Some(handlers.handoff.as_ref()?.answer(request.body).await),
+            kind if kind == Kind::Handover as u32 => Some(handlers.handover.as_ref()?.answer(request.body).await),
             kind if kind == Kind::Retained as u32 => retained::answer(core, peer, request.body).await,
             kind if kind == Kind::Rematch as u32 => Some(core.on_rematch(request.body).await),
             kind if kind == Kind::Identities as u32 => Some(handlers.identities.as_ref()?.answer(request.body).await),

@@ -2,6 +2,7 @@
 //! about members. `join_and_leave` handles joining and leaving.
 
 mod agreed;
+pub(crate) mod handover;
 pub(super) mod join_and_leave;
 pub(super) mod list;
 pub(crate) mod log_readers;

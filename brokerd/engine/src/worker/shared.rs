@@ -62,6 +62,8 @@ pub(crate) struct Shared {
     /// See [`crate::internal::has_saved_jobs`].
     pub(crate) has_saved_jobs: Arc<AtomicBool>,
     pub(crate) queued_wills: Arc<QueuedWills>,
+    /// Notified when a worker gets a superseded session.
+    pub(crate) superseded: Arc<tokio::sync::Notify>,
     pub(crate) last_deletions: Arc<LastDeletions>,
     pub(crate) unconfirmed_wills: Arc<UnconfirmedWills>,
     pub(crate) connected: Arc<ConnectedClients>,

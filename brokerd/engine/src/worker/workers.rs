@@ -60,6 +60,8 @@ pub struct Workers {
     pub(crate) is_stopping: Arc<AtomicBool>,
     pub(crate) has_saved_jobs: Arc<AtomicBool>,
     pub(crate) queued_wills: Arc<QueuedWills>,
+    /// Notified when a worker gets a superseded session.
+    pub(crate) superseded: Arc<tokio::sync::Notify>,
     pub(crate) last_deletions: Arc<LastDeletions>,
     pub(crate) unconfirmed_wills: Arc<UnconfirmedWills>,
     pub(crate) recordings: Arc<NodeRecordings>,
@@ -89,6 +91,7 @@ impl Workers {
             is_stopping: Arc::default(),
             has_saved_jobs: Arc::default(),
             queued_wills: Arc::default(),
+            superseded: Arc::default(),
             last_deletions: Arc::default(),
             unconfirmed_wills: Arc::default(),
             recordings: Arc::default(),

@@ -49,3 +49,11 @@ pub fn remove_queued(session: &mut Session, seqs: &[u64], out: &mut Outputs) {
         record_removal(&entry, &mut out.changes);
     }
 }
+
+/// Gives an offline session another client id. A history becomes an ordinary queue.
+pub fn rename(session: &mut Session, client_id: std::sync::Arc<str>) {
+    session.client_id = client_id;
+    if session.is_history() {
+        session.outbound.queue.history_kib = None;
+    }
+}

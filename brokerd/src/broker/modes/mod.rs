@@ -2,6 +2,7 @@
 //! A CONNECT and the failure or return of a peer match `ClusterMode`, in the crates `engine` and `cluster`.
 
 mod database;
+mod inventory;
 mod replicas;
 mod unreplicated;
 
@@ -13,6 +14,7 @@ use brokerd_handoff::Handoff;
 use store::Store;
 
 use super::NodeParts;
+use super::handover::Handover;
 
 /// `ClusterMode`, with the state that only one mode has.
 #[derive(Clone)]
@@ -27,6 +29,7 @@ enum Mode {
 pub(super) struct Member {
     mode: Mode,
     pub(super) cluster: Cluster,
+    pub(super) handover: Arc<Handover>,
     workers: Workers,
     store: Option<Arc<Store>>,
 }
@@ -38,7 +41,8 @@ impl Member {
             None if base.shared_store().is_some() => Mode::Database,
             None => Mode::Unreplicated,
         };
-        Self { mode, cluster, workers: base.workers.clone(), store: base.store.clone() }
+        let handover = Handover::start(base, &cluster);
+        Self { mode, cluster, handover, workers: base.workers.clone(), store: base.store.clone() }
     }
 
     pub(super) const fn handoff(&self) -> Option<&Arc<Handoff>> {
@@ -70,6 +74,14 @@ impl Member {
         match &self.mode {
             Mode::Unreplicated | Mode::Replicas(_) => true,
             Mode::Database => false,
+        }
+    }
+
+    /// The last step of a drain. A replica or a database has the delayed messages already.
+    pub(super) async fn drain_delayed(&self, successors: Vec<String>) {
+        match &self.mode {
+            Mode::Unreplicated => self.handover.clone().give_delayed(successors).await,
+            Mode::Replicas(_) | Mode::Database => {}
         }
     }
 

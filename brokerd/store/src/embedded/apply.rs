@@ -119,7 +119,7 @@ impl<E: Engine> Commit<'_, E> {
             }
             Op::SaveSession { sid, epoch, record } => {
                 self.raise_epoch(*sid, *epoch);
-                if record.is_placeholder() {
+                if record.is_placeholder() || crate::record::successor_id(&record.client_id).is_some() {
                     self.rename(*sid, *epoch, &record.client_id)?;
                 }
                 self.put(Table::Sessions, &keys::tagged_key(SESSION, *sid), |out| format::encode_session(record, out));

@@ -43,6 +43,9 @@ pub(crate) fn check_connect(
     if client.client_id.starts_with("$bridge/") && client.client_id.ends_with(DEAD_LETTERS) {
         return Err((ReasonCode::NotAuthorized.into(), "the client id is that of a dead-letter queue".to_owned()));
     }
+    if store::internal::successor_id(&client.client_id).is_some() {
+        return Err((ReasonCode::NotAuthorized.into(), "the client id is that of a superseded session".to_owned()));
+    }
     if *client.client_id == *RULE_CLIENT_ID {
         return Err((ReasonCode::NotAuthorized.into(), "the client id is that of rules".to_owned()));
     }

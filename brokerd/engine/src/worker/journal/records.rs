@@ -142,7 +142,17 @@ pub(crate) fn encode_entry(entry: &store::Entry) -> Bytes {
 }
 
 pub(crate) fn put_delayed(message: &Message, due: Time, client_id: &str, identity: &Identity, clock: Reading) -> Op {
-    Op::PutDelayed(Box::new(store::Delayed {
+    Op::PutDelayed(Box::new(delayed_row(message, due, client_id, identity, clock)))
+}
+
+pub(crate) fn delayed_row(
+    message: &Message,
+    due: Time,
+    client_id: &str,
+    identity: &Identity,
+    clock: Reading,
+) -> store::Delayed {
+    store::Delayed {
         id: message.id,
         due: clock.to_wall(due),
         message: Arc::new(identity.attach_login(client_id, message)),
@@ -150,7 +160,7 @@ pub(crate) fn put_delayed(message: &Message, due: Time, client_id: &str, identit
         client_id: client_id.into(),
         principal: principal(identity),
         ip: ip(identity),
-    }))
+    }
 }
 
 pub(crate) fn to_message_meta(waiting: Waiting, clock: Reading) -> MessageMeta {

@@ -107,7 +107,7 @@ impl Workers {
                     let loss = Loss { epoch: Epoch(epoch.0 + 1), is_clean: true, is_awaited: false, is_alone: false };
                     shard.handle_superseded(&client_id, loss, tokio::sync::oneshot::channel().0);
                 } else {
-                    shard.drop_superseded(slot, counts_loss);
+                    shard.drop_superseded(slot, counts_loss && queued != Candidate::ENDED_BY_CLEAN_START);
                 }
             }
         };

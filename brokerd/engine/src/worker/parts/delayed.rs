@@ -201,6 +201,19 @@ impl DelayedMessages {
         held
     }
 
+    /// Takes the earliest messages. They count towards the limits until they are released or put back.
+    pub(crate) fn take_page(&mut self, max_bytes: usize) -> Vec<DelayedMessage> {
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        while bytes < max_bytes
+            && let Some(held) = self.heap.pop()
+        {
+            bytes += held.message.heap_size();
+            page.push(held);
+        }
+        page
+    }
+
     pub(crate) fn pause_until(&mut self, until: Time) {
         self.not_before = self.not_before.max(until);
     }

@@ -89,6 +89,11 @@ impl Entry {
         self.queue_limits_index() != 0 && self.identity.principal.is_bridge()
     }
 
+    /// Whether it only keeps messages for a later session.
+    pub(crate) fn is_superseded(&self) -> bool {
+        store::internal::successor_id(self.session.client_id()).is_some()
+    }
+
     pub(crate) fn access_check<'a>(&'a self, action: Action<'a>, qos: Qos, retain: bool) -> Check<'a> {
         Check { qos: qos as u8, retain, ..Check::new(self.session.client_id(), &self.identity, action) }
     }

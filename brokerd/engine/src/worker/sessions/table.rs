@@ -131,6 +131,13 @@ impl Sessions {
         self.by_sid.extend(sid.map(|sid| (sid, slot)));
     }
 
+    pub(crate) fn rename(&mut self, slot: Slot, client_id: Arc<str>) {
+        let Some(entry) = self.entries.get_mut(slot.0 as usize) else { return };
+        self.by_id.remove(entry.session.client_id(), slot);
+        self.by_id.insert(&client_id, slot);
+        mqtt::session::internal::rename(&mut entry.session, client_id);
+    }
+
     pub(crate) fn remove(&mut self, slot: Slot) {
         self.set_sid(slot, None);
         if let Some(entry) = self.entries.try_remove(slot.0 as usize) {

@@ -8,6 +8,7 @@ use brokerd_access::auth::Identity;
 use brokerd_config::{Config, DEFAULT_BRIDGE_QUEUE};
 use mqtt::session::{Capabilities, QueueLimits, SessionLimits, WhenFull};
 use parking_lot::Mutex;
+use store::internal::successor_id;
 
 use crate::worker::sessions::message_history::SESSION_PREFIX;
 
@@ -75,7 +76,11 @@ impl CustomQueues {
     pub(crate) fn tag_for(&self, client_id: &str, identity: &Identity) -> u8 {
         let (bridges, clients) = self.limits.split_at(self.bridges);
         let place = |of: &[(String, _)]| of.iter().position(|(known, _)| known == client_id);
-        let limits_itself = || client_id.ends_with(DEAD_LETTERS) || client_id.starts_with(SESSION_PREFIX);
+        let limits_itself = || {
+            client_id.ends_with(DEAD_LETTERS)
+                || client_id.starts_with(SESSION_PREFIX)
+                || successor_id(client_id).is_some()
+        };
         let number = if identity.principal.is_bridge() && limits_itself() {
             1
         } else if identity.principal.is_bridge() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Identity;
-use brokerd_base::registry::{Service, delayed_id, is_delayed, is_sent_once, will_id};
+use brokerd_base::registry::{Service, delayed_id, is_delayed, is_sent_once, is_will, will_id};
 use brokerd_base::time::wall_millis;
 use counters::internal::Counter;
 use mqtt::publisher::Publisher;
@@ -22,10 +22,48 @@ use crate::worker::turn::ConfirmWaiter;
 
 /// Due messages per turn, so that many of them at once do not delay other work.
 const MAX_DUE_PER_TURN: usize = 256;
+const HANDOVER_PAGE_BYTES: usize = 256 << 10;
 
 /// A stopping worker cannot wait for the receivers. So it leaves due messages to the next owner of its store.
 pub(super) fn stay_in_store(shard: &Shard) -> bool {
     shard.is_stopping && shard.shared.store.is_some()
+}
+
+/// Takes the next messages for another node, with their rows. Give them to [`finish_handover`] afterwards.
+pub(crate) fn begin_handover(shard: &mut Shard) -> (Vec<DelayedMessage>, Vec<store::Delayed>) {
+    let page = shard.delayed.take_page(HANDOVER_PAGE_BYTES);
+    // Only this node can cancel a will.
+    let (wills, page): (Vec<_>, Vec<_>) = page.into_iter().partition(|held| is_will(held.message.id));
+    wills.into_iter().for_each(|will| shard.delayed.put_back(will));
+    let clock = shard.shared.clock();
+    let to_row = |it: &DelayedMessage| records::delayed_row(&it.message, it.due, &it.client_id, &it.identity, clock);
+    let rows = page.iter().map(to_row).collect();
+    (page, rows)
+}
+
+pub(crate) fn finish_handover(shard: &mut Shard, page: Vec<DelayedMessage>, is_taken: bool) {
+    for held in page {
+        if is_taken {
+            shard.delayed.release(held.message.heap_size());
+            shard.forget_delayed(held.message.id);
+        } else {
+            shard.delayed.put_back(held);
+        }
+    }
+}
+
+/// Takes the messages of a departing node, even beyond the limits. Returns false if this node cannot keep them.
+pub(crate) fn take_over(shard: &mut Shard, rows: Vec<store::Delayed>) -> bool {
+    if shard.is_stopping || shard.store_refusal().is_some() {
+        return false;
+    }
+    for row in rows {
+        if shard.shared.store.is_some() {
+            shard.push_op(store::Op::PutDelayed(Box::new(row.clone())));
+        }
+        shard.restore_delayed(row);
+    }
+    true
 }
 
 impl Shard {

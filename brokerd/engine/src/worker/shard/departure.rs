@@ -18,7 +18,7 @@ use crate::worker::parts::takeover::arrivals::gap_marker;
 use crate::worker::parts::takeover::claims::{default_claim, ownership_of};
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::{Shard, ended_members, handover, open_publications, sources, will_rows};
+use crate::worker::shard::{Shard, ended_members, handover, open_publications, sources, superseded, will_rows};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// With a shared store: how long a departed session stays if its new owner does not confirm it.
@@ -474,14 +474,17 @@ impl Shard {
     }
 }
 
-/// Ends a session that a later one replaces, if no node has fetched its jobs. Returns whether there was one.
+/// Ends a session that a later one replaces, if no node has fetched its jobs or its bridge's queue. Returns whether there was one.
 pub(crate) fn end_outdated_member(shard: &mut Shard, client_id: &str, later: Epoch) -> bool {
     if shard.turn.service.is_replicated() || shard.takeovers.last_fetcher(client_id).is_some() {
         return false;
     }
     let is_outdated = |entry: &Entry| entry.epoch < later && entry.move_state == MoveState::Settled;
     let found = shard.sessions.find_if(client_id, is_outdated);
-    let Some(slot) = found.filter(|slot| ended_members::may_have_jobs(shard, *slot)) else { return false };
+    let Some(slot) = found.filter(|slot| ended_members::may_have_jobs(shard, *slot) || is_own_bridge(shard, *slot))
+    else {
+        return false;
+    };
     shard.begin_turn();
     shard.disconnect(slot, ReasonCode::SessionTakenOver);
     if shard.sessions.find(client_id) == Some(slot) {
@@ -492,8 +495,17 @@ pub(crate) fn end_outdated_member(shard: &mut Shard, client_id: &str, later: Epo
     true
 }
 
+/// Whether it is a bridge or a history whose queue no other node can read.
+fn is_own_bridge(shard: &Shard, slot: Slot) -> bool {
+    !shard.journal.moves.is_store_shared && shard.sessions.at(slot).is_some_and(Entry::is_bridge)
+}
+
 /// The jobs go to the members of their groups.
 fn end_unrequested(shard: &mut Shard, slot: Slot) {
+    // With replicas, the later session is a copy of this one.
+    if !shard.turn.service.is_replicated() && is_own_bridge(shard, slot) && superseded::set_aside(shard, slot) {
+        return;
+    }
     let client_id = shard.sessions.client_id(slot);
     let lost = ended_members::count_own_messages(shard, slot);
     tracing::warn!(client = &*client_id, lost, "deleted a session that another node owns and did not request");

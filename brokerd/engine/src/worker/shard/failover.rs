@@ -15,7 +15,7 @@ use crate::worker::parts::takeover::recovered::RecoveredState;
 use crate::worker::parts::will_rows::WillRows;
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, ended_members, handover, own_copies, repeats};
+use crate::worker::shard::{Shard, ended_members, handover, own_copies, repeats, superseded};
 
 impl Shard {
     pub(crate) fn apply_service_state(&mut self) {
@@ -82,7 +82,7 @@ impl Shard {
         }
     }
 
-    /// Deletes a session because another store has a later one.
+    /// Ends a session because another store has a later one. With `counts_loss`, that one may lack its messages.
     pub(crate) fn drop_superseded(&mut self, slot: Slot, counts_loss: bool) {
         let Some(session) = self.sessions.handle(slot) else { return };
         if self.sessions.at(slot).is_some_and(|entry| entry.conn.is_some()) {
@@ -90,6 +90,9 @@ impl Shard {
             self.disconnect(slot, ReasonCode::SessionTakenOver);
         }
         let Some(Candidate { client_id, queued, .. }) = self.sessions.get(session).map(to_candidate) else { return };
+        if counts_loss && superseded::set_aside(self, slot) {
+            return;
+        }
         if counts_loss && queued > 0 {
             tracing::warn!(
                 client = &*client_id,

@@ -51,6 +51,7 @@ pub(crate) mod sources;
 pub(crate) mod step;
 pub(crate) mod submit;
 pub(crate) mod subscribe;
+pub(crate) mod superseded;
 #[cfg(test)]
 mod tests;
 pub(crate) mod will_rows;

@@ -134,6 +134,9 @@ impl Shard {
         session.restore_unsent(&extras.unsent_jobs);
         extras.unreleased_ids.restore(&mut session);
         self.shared.histories.register(&mut session, &identity, self.turn.now);
+        if store::internal::successor_id(session.client_id()).is_some() {
+            self.shared.superseded.notify_one();
+        }
         let gone_for = self.shared.clock().wall.saturating_sub(detached_at);
         let slot =
             self.insert_session(session, identity, SessionHistory::new(0, wall_millis().saturating_sub(gone_for)));

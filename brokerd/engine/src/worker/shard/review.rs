@@ -260,7 +260,8 @@ impl Shard {
 
     fn review_session(&mut self, slot: Slot) -> ReviewCounts {
         let mut reviewed = ReviewCounts::default();
-        let Some(entry) = self.sessions.at_mut(slot) else { return reviewed };
+        // The permissions of the later session decide about the messages of a superseded one.
+        let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_superseded()) else { return reviewed };
         self.authorizer.policy().renew(&mut entry.identity);
         self.authorizer.policy().add_client_rules(entry.session.client_id(), &mut entry.identity);
         // Old stored sessions have no address. Their subscriptions are checked when their client reconnects.

@@ -98,6 +98,7 @@ impl Workers {
             offline: Arc::default(),
             has_saved_jobs: self.has_saved_jobs.clone(),
             queued_wills: self.queued_wills.clone(),
+            superseded: self.superseded.clone(),
             last_deletions: self.last_deletions.clone(),
             unconfirmed_wills: self.unconfirmed_wills.clone(),
             connected: self.connected.clone(),

@@ -1,0 +1,60 @@
+//! Keeps the queue of a session that has lost against a later one, until that session has its messages.
+//! docs/contributing/decisions/0074-data-is-deleted-only-with-proof.md
+
+use brokerd_base::registry::Epoch;
+use mqtt::session::Granted;
+use store::internal::superseded_id;
+
+use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::table::Slot;
+use crate::worker::shard::Shard;
+use crate::worker::shard::failover::to_candidate;
+
+/// Renames an offline session, and ends its subscriptions. Returns false if the caller must delete it instead.
+pub(super) fn set_aside(shard: &mut Shard, slot: Slot) -> bool {
+    shard.begin_turn();
+    shard.catch_up(slot);
+    let is_worth_keeping = |entry: &&Entry| to_candidate(entry).queued > 0 && !entry.is_superseded();
+    let Some(entry) = shard.sessions.at(slot).filter(is_worth_keeping) else { return false };
+    let client_id = entry.session.client_id().clone();
+    let epoch = entry.epoch;
+    let Some(new_id) = id_on_this_worker(shard, &client_id) else { return false };
+    shard.delete_will(slot);
+    shard.takeovers.end_departure(&client_id);
+    end_subscriptions(shard, slot);
+    shard.sessions.rename(slot, new_id.into());
+    shard.cancel_departure(slot);
+    shard.save_session(slot);
+    shard.submit(); // a claim of the old client id would delete the stored queue
+    shard.shared.cluster.release(&client_id, epoch);
+    shard.shared.superseded.notify_one();
+    true
+}
+
+/// `None` if the client id leaves no space for a prefix.
+fn id_on_this_worker(shard: &Shard, client_id: &str) -> Option<String> {
+    std::iter::repeat_with(|| superseded_id(client_id, platform::random()))
+        .find(|id| shard.shared.mailboxes.worker_of(id) == shard.worker)
+        .filter(|id| u16::try_from(id.len()).is_ok())
+}
+
+fn end_subscriptions(shard: &mut Shard, slot: Slot) {
+    let Some(entry) = shard.sessions.at_mut(slot) else { return };
+    let session = entry.handle(slot);
+    let of_others: Vec<Granted> = entry.session.subscriptions_of_others().cloned().collect();
+    let ended = entry.session.end_subscriptions();
+    entry.replays = Default::default();
+    shard.backpressure.forget(session);
+    shard.unindex_all(slot, &of_others, ended);
+}
+
+/// Lets the bridges and histories of a joining node win against shorter queues. The merged messages come last, and those of
+/// the shorter queue are usually the newer ones.
+pub(crate) fn renew_bridge_epochs(shard: &mut Shard) {
+    for slot in shard.sessions.slots_where(Entry::is_bridge) {
+        if let Some(entry) = shard.sessions.at_mut(slot) {
+            entry.epoch = Epoch(shard.shared.hybrid_clock.above(entry.epoch.0));
+        }
+        shard.save_session(slot);
+    }
+}

@@ -1,0 +1,113 @@
+//! Gives acknowledged messages to another node, and deletes them only after its confirmation.
+//! docs/contributing/decisions/0074-data-is-deleted-only-with-proof.md
+
+mod delayed;
+mod superseded;
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use brokerd_base::registry::Boxed;
+use brokerd_base::time::NodeClock;
+use brokerd_cluster::internal::{answer_handovers_with, request_handover};
+use brokerd_cluster::{Cluster, RequestHandler};
+use brokerd_engine::worker::Workers;
+use bytes::Bytes;
+use prost::Message;
+use store::UnixMillis;
+
+use super::NodeParts;
+
+/// The receiver may first have to read a long queue.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(300);
+const DELAYED_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Request {
+    /// The sender's calendar, to which all times refer.
+    #[prost(uint64, tag = "1")]
+    wall: UnixMillis,
+    #[prost(oneof = "Item", tags = "2, 3")]
+    item: Option<Item>,
+}
+
+#[derive(Clone, PartialEq, prost::Oneof)]
+enum Item {
+    /// In the format of `last-wills.brokerd`.
+    #[prost(bytes, tag = "2")]
+    Delayed(Vec<u8>),
+    #[prost(message, tag = "3")]
+    Queue(superseded::QueuePage),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Answer {
+    /// The sender keeps the messages.
+    NotTaken = 0,
+    Taken = 1,
+    /// Their client has asked for a clean start, or another user has its client id.
+    Unwanted = 2,
+}
+
+pub(super) struct Handover {
+    cluster: Cluster,
+    workers: Workers,
+    node: String,
+    time: NodeClock,
+    has_store: bool,
+    merges: superseded::OpenMerges,
+}
+
+impl Handover {
+    pub(super) fn start(base: &NodeParts, cluster: &Cluster) -> Arc<Self> {
+        let handover = Arc::new(Self {
+            cluster: cluster.clone(),
+            workers: base.workers.clone(),
+            node: base.name.clone(),
+            time: base.time,
+            has_store: base.store.is_some(),
+            merges: superseded::OpenMerges::default(),
+        });
+        answer_handovers_with(cluster, Arc::new(Responder(Arc::downgrade(&handover))));
+        handover
+    }
+
+    /// `node` may be this one.
+    async fn send(&self, node: &str, item: Item) -> Answer {
+        let timeout = if matches!(item, Item::Delayed(_)) { DELAYED_TIMEOUT } else { QUEUE_TIMEOUT };
+        let request = Request { wall: self.time.read().wall, item: Some(item) };
+        if node == self.node {
+            return self.receive(request).await;
+        }
+        match request_handover(&self.cluster, node, request.encode_to_vec().into(), timeout).await.as_deref() {
+            Ok([byte]) if *byte == Answer::Taken as u8 => Answer::Taken,
+            Ok([byte]) if *byte == Answer::Unwanted as u8 => Answer::Unwanted,
+            _ => Answer::NotTaken,
+        }
+    }
+
+    async fn receive(&self, request: Request) -> Answer {
+        let clock_offset = self.time.read().wall.wrapping_sub(request.wall).cast_signed();
+        let answer = match request.item {
+            Some(Item::Delayed(rows)) => self.receive_delayed(&rows, clock_offset).await,
+            Some(Item::Queue(page)) => self.receive_queue(page, clock_offset).await,
+            None => None,
+        };
+        answer.unwrap_or(Answer::NotTaken)
+    }
+}
+
+/// Weak, because `Handover` holds the cluster.
+struct Responder(Weak<Handover>);
+
+impl RequestHandler for Responder {
+    fn answer(&self, request: Bytes) -> Boxed<'_, Bytes> {
+        Box::pin(async move {
+            let answer = match (self.0.upgrade(), Request::decode(request)) {
+                (Some(handover), Ok(request)) => handover.receive(request).await,
+                _ => Answer::NotTaken,
+            };
+            vec![answer as u8].into()
+        })
+    }
+}

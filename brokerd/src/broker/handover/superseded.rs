@@ -1,0 +1,180 @@
+//! Merges the queue of a superseded session into the later session of its client, bridge or history.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::alarms::{AlarmCause, Board, Description};
+use brokerd_base::boxed;
+use brokerd_base::registry::ClusterRegistry;
+use brokerd_engine::internal::{
+    Successor, SupersededSession, await_superseded, delete_superseded, find_successor, merge_into, queued_message_ids,
+    read_queue, superseded_sessions,
+};
+use mqtt::MessageId;
+use parking_lot::Mutex;
+use platform::hash::{HashMap, HashSet};
+use store::internal::successor_id;
+use store::{Body, Stored};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Answer, Handover, Item};
+
+const MAX_CONCURRENT: usize = 64;
+/// The pause after a pass that has left sessions behind. It doubles while none is merged.
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+const ALARM_DELAY: Duration = Duration::from_secs(60);
+/// A forgotten merge reads its queue again.
+const MAX_OPEN_MERGES: usize = 4 * MAX_CONCURRENT;
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct QueuePage {
+    /// That of the later session.
+    #[prost(string, tag = "1")]
+    client_id: String,
+    #[prost(string, optional, tag = "2")]
+    principal: Option<String>,
+    /// In the format of the store. A page without entries ends the merge.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    entries: Vec<Vec<u8>>,
+}
+
+/// The messages that each receiving session has, from one page to the next.
+#[derive(Default)]
+pub(super) struct OpenMerges(Mutex<VecDeque<(String, HashSet<MessageId>)>>);
+
+impl OpenMerges {
+    fn take(&self, client_id: &str) -> Option<HashSet<MessageId>> {
+        let mut merges = self.0.lock();
+        let place = merges.iter().position(|(other, _)| other == client_id)?;
+        merges.remove(place).map(|(_, ids)| ids)
+    }
+
+    fn keep(&self, client_id: String, ids: HashSet<MessageId>) {
+        let mut merges = self.0.lock();
+        merges.push_front((client_id, ids));
+        merges.truncate(MAX_OPEN_MERGES);
+    }
+}
+
+/// For each unfinished session, the sequence number of the last message that its successor has taken.
+type Cursors = HashMap<Arc<str>, u64>;
+
+impl Handover {
+    /// Runs until it is dropped.
+    pub(in crate::broker) async fn merge_superseded(self: Arc<Self>, alarms: Arc<Board>) {
+        let mut unfinished = Cursors::default();
+        let mut delay = MIN_RETRY_DELAY;
+        loop {
+            if unfinished.is_empty() {
+                await_superseded(&self.workers).await;
+            } else {
+                let _ = timeout(delay, await_superseded(&self.workers)).await;
+            }
+            while !self.cluster.service().is_serving() {
+                sleep(MIN_RETRY_DELAY).await;
+            }
+            let left = self.merge_all(&unfinished).await;
+            delay = if left == unfinished { MAX_RETRY_DELAY.min(delay * 2) } else { MIN_RETRY_DELAY };
+            unfinished = left;
+            alarms.report("superseded", alarm(&self.node, &unfinished).into_iter().collect(), Instant::now());
+        }
+    }
+
+    async fn merge_all(self: &Arc<Self>, cursors: &Cursors) -> Cursors {
+        let sessions = superseded_sessions(&self.workers).await;
+        let count = sessions.len();
+        let mut unfinished = Cursors::default();
+        let mut running = JoinSet::new();
+        for session in sessions {
+            let this = self.clone();
+            let mut cursor = cursors.get(&session.client_id).copied().unwrap_or(0);
+            running.spawn(boxed(async move {
+                let is_finished = this.merge(&session, &mut cursor).await.is_some();
+                (!is_finished).then_some((session.client_id, cursor))
+            }));
+            if running.len() >= MAX_CONCURRENT {
+                unfinished.extend(running.join_next().await.and_then(Result::ok).flatten());
+            }
+        }
+        unfinished.extend(running.join_all().await.into_iter().flatten());
+        if let sessions @ 1.. = count - unfinished.len() {
+            tracing::info!(sessions, "gave the messages of superseded sessions to their later sessions");
+        }
+        unfinished
+    }
+
+    /// `None` if the session has to stay.
+    async fn merge(&self, session: &SupersededSession, cursor: &mut u64) -> Option<()> {
+        let mut nodes = ClusterRegistry::others(&*self.cluster.claims());
+        nodes.push(self.node.clone());
+        loop {
+            let messages = read_queue(&self.workers, &session.client_id, *cursor).await?;
+            let page = QueuePage {
+                client_id: successor_id(&session.client_id)?.to_owned(),
+                principal: session.principal.as_deref().map(str::to_owned),
+                entries: messages.iter().map(encode).collect(),
+            };
+            let answer = self.send(nodes.last()?, Item::Queue(page)).await;
+            match (answer, messages.last()) {
+                (Answer::NotTaken, Some(_)) => drop(nodes.pop()),
+                (Answer::Taken, Some(last)) => *cursor = last.seq,
+                (Answer::Unwanted, _) | (_, None) => {
+                    return delete_superseded(&self.workers, &session.client_id, !messages.is_empty()).await;
+                }
+            }
+        }
+    }
+
+    pub(super) async fn receive_queue(&self, page: QueuePage, clock_offset: i64) -> Option<Answer> {
+        let QueuePage { client_id, principal, entries } = page;
+        let principal = principal.map(String::into_boxed_str);
+        let known = self.merges.take(&client_id);
+        if entries.is_empty() {
+            return Some(Answer::Taken);
+        }
+        match find_successor(&self.workers, &client_id, principal.clone()).await {
+            Successor::Present => {}
+            Successor::Unrelated => return Some(Answer::Unwanted),
+            _ => return None,
+        }
+        let known = match known {
+            Some(known) => known,
+            None => queued_message_ids(&self.workers, &client_id).await?,
+        };
+        let mut messages = entries.iter().map(|entry| decode(entry, clock_offset)).collect::<Option<Vec<_>>>()?;
+        messages.retain(|stored| !known.contains(&stored.message.id));
+        if !merge_into(&self.workers, &client_id, principal, messages).await {
+            return None;
+        }
+        self.merges.keep(client_id, known);
+        Some(Answer::Taken)
+    }
+}
+
+fn encode(stored: &Stored) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    store::encode_entry(&stored.entry, &mut bytes);
+    bytes
+}
+
+fn decode(bytes: &[u8], clock_offset: i64) -> Option<Stored> {
+    let mut entry = store::decode_entry(bytes).ok()?;
+    entry.expires_at = entry.expires_at.map(|at| at.saturating_add_signed(clock_offset));
+    let Body::Inline(message) = entry.body.clone() else { return None };
+    Some(Stored { seq: 0, entry, message })
+}
+
+fn alarm(node: &str, unfinished: &Cursors) -> Option<AlarmCause> {
+    let example = unfinished.keys().min()?;
+    let what = Description::new(
+        format!(
+            "{} superseded sessions have messages that no later session has taken, such as {example:?}",
+            unfinished.len()
+        ),
+        "Start all nodes, upgrade them, and free their disks. To give such messages up, run `brokerctl sessions delete ID`.",
+    );
+    Some(AlarmCause::warning("merge_pending", node, what, "brokerctl sessions list").after(ALARM_DELAY))
+}
