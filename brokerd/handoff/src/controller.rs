@@ -3,12 +3,10 @@
 #[cfg(test)]
 mod tests;
 
-use super::view::{Departure, Former, Member, Replica, StoreEntry, View, new_id};
+use super::view::{Departure, Former, MAX_FORMER_MEMBERS, Member, Replica, StoreEntry, View, new_id};
 use super::wire::Status;
 
-/// The view keeps only the most recent entries. An older process learns from any poll that it is not a member. An older
-/// store or cluster is merged or deleted like an unknown one.
-const MAX_FORMER_MEMBERS: usize = 128;
+/// The view keeps only the most recent entries. An older store or cluster is merged or deleted like an unknown one.
 const MAX_ABANDONED_STORES: usize = 256;
 const MAX_ANCESTORS: usize = 256;
 
@@ -100,12 +98,12 @@ impl PollResult<'_> {
 }
 
 fn remove(view: &mut View, name: &str, departure: Departure) {
-    view.former.retain(|former| former.name != name);
     for Member { name, generation, store, .. } in view.members.extract_if(.., |member| member.name == name) {
         if matches!(departure, Departure::Left | Departure::Stopped { is_empty: true }) {
             view.stores.retain(|entry| entry.id != store);
         }
         view.stores.iter_mut().for_each(|entry| drop(entry.importer.take_if(|importer| *importer == name)));
+        view.former.retain(|former| former.name != name);
         view.former.push(Former { name, generation, departure });
     }
 }
@@ -274,10 +272,13 @@ fn admit(view: &mut View, status: &Status, store: Option<u64>) {
         id
     });
     if let Some(merged) = &status.merged {
-        view.ancestors.retain(|(cluster, _)| *cluster != merged.cluster);
-        view.ancestors.push((merged.cluster, merged.round));
+        if merged.cluster != view.cluster {
+            view.ancestors.retain(|(cluster, _)| *cluster != merged.cluster);
+            view.ancestors.push((merged.cluster, merged.round));
+        }
+        let is_unowned = |id: &&u64| **id != store && view.members.iter().all(|member| member.store != **id);
         view.abandoned.retain(|id| !merged.stores.contains(id));
-        view.abandoned.extend(&merged.stores);
+        view.abandoned.extend(merged.stores.iter().filter(is_unowned));
     }
     view.is_merge |= status.brings_sessions;
     let joined = view.round + 1;

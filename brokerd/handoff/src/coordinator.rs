@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use brokerd_base::registry::Service;
 use brokerd_base::time::wall_millis;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -69,6 +70,7 @@ impl Handoff {
     fn needs_change(&self, state: &State, contacts: &[Contact]) -> bool {
         let view = match (state.role, &state.saved.view) {
             (Role::Fenced | Role::Gone, _) => return false,
+            (Role::Member, _) if state.awaits_joint_stop => return false,
             (Role::Member, Some(view)) => view,
             _ => return true,
         };
@@ -159,8 +161,10 @@ impl Handoff {
             progress.step = (view.round, if view.simple_failover_store().is_some() { Step::None } else { Step::Flush });
         }
         let mut statuses = self.poll(Some(view), contacts, progress.step.1).await;
-        if let (Some(partner), [own]) = (self.lost_partner(view), &mut statuses[..]) {
-            own.removed.push(partner);
+        if (!self.has_majority(view, &statuses) || pair_is_incomplete(view, &statuses))
+            && let Some(own) = statuses.iter_mut().find(|status| status.name == self.name())
+        {
+            own.removed.extend(self.departed_voters(view));
         }
         let awaits_links = self.awaits_links(&self.state.lock());
         let mut survey = PollResult { statuses: &statuses, awaits_links, stalled: None };
@@ -224,12 +228,15 @@ impl Handoff {
         is_needed.then(|| View { number: view.number + 1, ..view.clone() })
     }
 
-    /// The other node of a pair, if both have restarted, and it has lost its directory and founded another cluster.
-    fn lost_partner(&self, view: &View) -> Option<String> {
+    /// The nodes that will never vote in this view again, because they have an empty or old directory and another view. The
+    /// rest goes on without them, and the two clusters then merge.
+    fn departed_voters(&self, view: &View) -> Vec<String> {
         let state = self.state.lock();
-        let is_pair = view.is_pair() && state.role == Role::Joining;
-        let partner = view.members.iter().find(|member| is_pair && state.unrelated.contains(&member.name))?;
-        Some(partner.name.clone())
+        // A node that does not serve may be joining a cluster that this node is about to follow.
+        let has_waited = view.is_pair() && state.role == Role::Joining
+            || state.service == Service::Refusing && state.since.elapsed() >= self.parts.timeouts.stall();
+        let departed = state.diverged.iter().filter(|node| node.is_serving || has_waited);
+        departed.map(|node| node.name.clone()).collect()
     }
 
     /// Forces a view without a majority of the voters, if they are gone for good.

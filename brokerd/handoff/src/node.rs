@@ -19,7 +19,7 @@ use super::raft::{self, ViewDecision};
 use super::saved::ViewFile;
 use super::service::Availability;
 use super::timeouts;
-use super::view::{Departure, Member, Replica, StoreEntry, View};
+use super::view::{Departure, Member, Replica, StoreEntry, View, new_id};
 use super::wire::{MergedCluster, Status, Step, StopIntent};
 
 /// This node's part in the ownership of stores.
@@ -75,6 +75,8 @@ pub(super) struct State {
     /// Whether the network was told that an import runs.
     pub(super) is_importing: bool,
     pub(super) intent: StopIntent,
+    /// See [`Status::awaits_joint_stop`].
+    pub(super) awaits_joint_stop: bool,
     /// See [`Status::is_replica_behind`].
     pub(super) is_replica_behind: bool,
     pub(super) replication: Replication,
@@ -85,8 +87,8 @@ pub(super) struct State {
     pub(super) read_ahead: Option<super::read_ahead::ReadAhead>,
     /// The nodes that an operator has removed, while the view still has them.
     pub(super) removed: Vec<String>,
-    /// The nodes that have answered the last request with the view of an unrelated cluster.
-    pub(super) unrelated: Vec<String>,
+    /// The nodes that have answered the last request with a view that has diverged from this node's.
+    pub(super) diverged: Vec<DivergedNode>,
     pub(super) is_nudged: bool,
     /// The cluster and the number of the last view in which a node did not allow the switch to Raft.
     pub(super) switch_refused: Option<(u64, u64)>,
@@ -102,6 +104,11 @@ pub(super) struct State {
     pub(super) save_error: Option<String>,
     /// When the running save began.
     pub(super) saving_since: Option<Instant>,
+}
+
+pub(super) struct DivergedNode {
+    pub(super) name: String,
+    pub(super) is_serving: bool,
 }
 
 impl State {
@@ -297,10 +304,14 @@ impl Handoff {
                 // A node without Raft passes a view on without its group.
                 Some(own) if own.cluster == view.cluster && uses_raft == (true, false) => return,
                 Some(own) if own == view && uses_raft == (false, true) => false,
-                Some(own) if (own.cluster, own.number) == (view.cluster, view.number) && own != view => {
+                Some(own) if own == view => return,
+                Some(own)
+                    if (own.cluster, own.number) == (view.cluster, view.number)
+                        && own.knows_members_of(view)
+                        && view.knows_members_of(own) =>
+                {
                     // One of the two has to stay, because nodes of different groups cannot vote together.
-                    let rank = |it: &View| (it.members.len(), it.members.first().map(|first| first.generation));
-                    let stays = rank(view) <= rank(own);
+                    let stays = !view.outranks(own);
                     state.conflict_at = Some(Instant::now());
                     if stays {
                         return;
@@ -308,7 +319,15 @@ impl Handoff {
                     false
                 }
                 Some(own) if view.supersedes(own) => false,
-                Some(own) if own.cluster == view.cluster || own.supersedes(view) => return,
+                Some(own) if own.supersedes(view) => return,
+                Some(own) if own.cluster == view.cluster => {
+                    let gives_way = is_serving && state.role == Role::Member && view.outranks(own);
+                    state.conflict_at = Some(Instant::now());
+                    if !gives_way {
+                        return;
+                    }
+                    true
+                }
                 Some(own) if is_serving && state.role == Role::Member && view.outranks(own) => true,
                 Some(_) => return,
             }
@@ -326,6 +345,12 @@ impl Handoff {
                 (state.since, state.round.pinned, state.round.served) = (Instant::now(), None, 0);
                 state.has_sessions = true;
                 self.parts.network.unpin();
+                if own.cluster == view.cluster {
+                    // Both lines may have the same Raft group, with different entries under the same numbers.
+                    state.saved.directory = new_id(self.name(), state.saved.directory, format_args!("merge"));
+                    state.saved.raft = None;
+                    state.last_saved = None;
+                }
             }
             self.install_view(state, decision.clone());
         });
@@ -337,6 +362,9 @@ impl Handoff {
         }
         let before = state.saved.view.take();
         let is_member = self.own_member(&view).is_some();
+        if let Some(own) = self.own_member(&view) {
+            state.saved.add_own_store(own.store, state.label.map(|label| label.store));
+        }
         if let Some(before) = before.as_ref().filter(|_| state.role == Role::Member) {
             let was_pause_long = state.since.elapsed() >= self.parts.timeouts.stall();
             state.join_backoff.on_view(before, &view, was_pause_long, Instant::now());
@@ -397,7 +425,9 @@ impl Handoff {
     /// Whether the local store is an outdated copy of sessions that other members of this cluster have.
     pub(super) fn is_superseded(state: &State, view: &View) -> bool {
         let Some(label) = state.label else { return false };
-        let is_merged = state.saved.merged.is_some() || view.abandoned.contains(&label.store);
+        let is_merged = state.saved.merged.is_some()
+            || view.abandoned.contains(&label.store)
+            || state.saved.is_older_than(label.store);
         view.is_or_descends_from(label.cluster) && !is_merged || label.store == 0
     }
 
@@ -441,6 +471,7 @@ impl Handoff {
             can_seal: true,
             is_clearing: state.needs_check || super::rejoin::must_clear_store(&state, &contacts),
             intent: state.intent,
+            awaits_joint_stop: Some(state.awaits_joint_stop),
             is_replica_behind: state.is_replica_behind,
             departure: match state.role {
                 Role::Leaving(departure) => Some(departure),

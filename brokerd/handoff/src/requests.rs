@@ -7,7 +7,7 @@ use brokerd_base::registry::Service;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
-use super::node::{Handoff, Role, State};
+use super::node::{DivergedNode, Handoff, Role, State};
 use super::raft::ViewDecision;
 use super::timeouts;
 use super::view::View;
@@ -49,8 +49,12 @@ impl Handoff {
     }
 
     pub(super) fn has_view(&self, view: Option<&View>) -> bool {
-        let identity = |view: &View| (view.cluster, view.number);
-        self.state.lock().saved.view.as_ref().map(identity) == view.map(identity)
+        match (&self.state.lock().saved.view, view) {
+            (Some(own), Some(view)) if (own.cluster, own.number) == (view.cluster, view.number) => {
+                own == view || own.knows_members_of(view) && view.knows_members_of(own)
+            }
+            (own, view) => own.is_none() && view.is_none(),
+        }
     }
 
     /// Asks these nodes, which may include this one, and learns their views. Returns the answers that belong to `view`,
@@ -87,22 +91,22 @@ impl Handoff {
                 Some((node, read_json::<ControlResponse>(wire::CONTROL, &answer)?))
             }));
         }
-        let (mut answers, mut unrelated) = (Vec::new(), Vec::new());
+        let mut answers = Vec::new();
+        let mut diverged = Vec::new();
         while !enough(&answers)
             && let Some(answer) = asked.join_next().await
         {
             match answer.ok().flatten().filter(|(_, answer)| answer.knows_raft || self.accepts_older_nodes()) {
                 Some((node, ControlResponse { view: Some(theirs), is_serving, .. })) => {
-                    let is_related = |own: &View| {
-                        own.is_or_descends_from(theirs.view.cluster) || theirs.view.is_or_descends_from(own.cluster)
-                    };
-                    unrelated.extend((!view.is_none_or(is_related)).then_some(node));
+                    if view.is_some_and(|own| own.has_diverged_from(&theirs.view)) {
+                        diverged.push(DivergedNode { name: node, is_serving });
+                    }
                     self.learn_view(&theirs, is_serving);
                 }
                 answer => answers.extend(answer.map(|(_, answer)| answer)),
             }
         }
-        self.state.lock().unrelated = unrelated;
+        self.state.lock().diverged = diverged;
         asked.detach_all(); // each has a deadline, and a vote must reach its disk
         answers
     }

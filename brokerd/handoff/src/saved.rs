@@ -12,6 +12,8 @@ use super::wire::MergedCluster;
 const CHECKSUM: &str = r#","checksum":"#;
 /// The file of a voter has the view, a snapshot, about two log entries, and their voters.
 const RESERVED_VIEWS: usize = 6;
+/// Each failed join adds one. A forgotten store is merged instead of deleted.
+const MAX_OWN_STORES: usize = 32;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct ViewFile {
@@ -24,6 +26,9 @@ pub(super) struct ViewFile {
     /// Whether the node has stopped with jobs that its replica may lack, and has not served since. See `last_jobs`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_unreplicated_jobs: bool,
+    /// The last stores that the views in this file have given to this node. Earlier versions wrote none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) own_stores: Vec<u64>,
     #[serde(serialize_with = "PersistentState::serialize_purged")]
     pub(super) raft: Option<PersistentState>,
 }
@@ -63,6 +68,24 @@ impl ViewFile {
             self.raft = group.map(PersistentState::new);
         }
         (self.view, self.acceptor) = (Some(view), Acceptor::default());
+    }
+
+    /// `labelled` is the store that the directory has so far.
+    pub(super) fn add_own_store(&mut self, store: u64, labelled: Option<u64>) {
+        if self.own_stores.is_empty() {
+            self.own_stores.extend(labelled);
+        }
+        if !self.own_stores.contains(&store) {
+            self.own_stores.push(store);
+        }
+        if self.own_stores.len() > MAX_OWN_STORES {
+            self.own_stores.remove(0);
+        }
+    }
+
+    /// Whether this file is from before a store. Its views then cannot tell who has the sessions of that store.
+    pub(super) fn is_older_than(&self, store: u64) -> bool {
+        !self.own_stores.is_empty() && !self.own_stores.contains(&store)
     }
 
     /// Whether a node has a vote or a store, so that an operator can remove it.

@@ -90,7 +90,8 @@ impl Handoff {
             replicas: opened.0,
             read_ahead: None,
             removed: Vec::new(),
-            unrelated: Vec::new(),
+            diverged: Vec::new(),
+            awaits_joint_stop: false,
             is_nudged: false,
             switch_refused: None,
             conflict_at: None,
@@ -161,6 +162,10 @@ impl Handoff {
 
     /// Leaves the view after the workers have ended. A store with anything in it fails over like that of a fenced node.
     pub async fn stop(self: &Arc<Self>, has_no_sessions: bool) {
+        if self.state.lock().awaits_joint_stop {
+            self.save().await;
+            return;
+        }
         let is_message = |note: &Note| matches!(note, Note::Outbox(_) | Note::Missed(_));
         let has_messages = self.parts.store.notes().await.map_or(true, |notes| notes.iter().any(is_message));
         let is_idle = {

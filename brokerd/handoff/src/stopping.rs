@@ -1,10 +1,11 @@
 //! An orderly stop never removes the last copy of a store. Members stop one by one, each after the previous failover.
+//! If all members stop, they end together and leave the view as it is, so that it still names their replicas.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use brokerd_base::registry::Service;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::node::{Handoff, Role};
 use super::timeouts;
@@ -28,7 +29,51 @@ fn stop_order(own: &str, statuses: &[Status]) -> StopOrder {
     }
 }
 
+/// If all members are stopping, waits until each has made its last commit. Call this after the last commit of this node,
+/// and before [`Handoff::stop`].
+pub async fn await_joint_stop(handoff: &Arc<Handoff>) {
+    let is_joint = timeout(timeouts::JOINT_STOP_TIMEOUT, handoff.await_last_commits()).await == Ok(true);
+    handoff.update(|state| state.awaits_joint_stop = is_joint);
+    if is_joint {
+        tracing::info!("all members stop together: each keeps its vote and its replica");
+    }
+}
+
 impl Handoff {
+    /// Returns false as soon as the members cannot end together.
+    async fn await_last_commits(self: &Arc<Self>) -> bool {
+        if self.state.lock().is_replica_behind || !self.is_active_member() {
+            return false;
+        }
+        self.state.lock().awaits_joint_stop = true;
+        let mut finished = BTreeSet::new();
+        while let Some(view) = self.view().filter(|view| view.is_settled() && view.members.len() > 1)
+            && self.own_member(&view).is_some()
+        {
+            let Ok(statuses) = timeout(timeouts::LEAVE_TIMEOUT, self.poll_members(&view)).await else { return false };
+            for status in statuses {
+                match status.awaits_joint_stop {
+                    _ if status.intent == StopIntent::Stays || status.departure.is_some() => return false,
+                    None => return false,
+                    Some(true) => _ = finished.insert(status.name),
+                    Some(false) => {}
+                }
+            }
+            for contact in self.parts.network.contacts() {
+                if contact.has_ended {
+                    finished.insert(contact.name);
+                } else if contact.is_down && view.member(&contact.name).is_some() && !finished.contains(&contact.name) {
+                    return false;
+                }
+            }
+            if view.members.iter().all(|member| finished.contains(&member.name)) {
+                return true;
+            }
+            sleep(timeouts::TICK).await;
+        }
+        false
+    }
+
     /// Tells the other members that this one will stop.
     pub fn announce_stop(&self) {
         self.state.lock().intent = StopIntent::Drains;

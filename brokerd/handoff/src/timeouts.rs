@@ -82,6 +82,8 @@ pub(super) const LAST_JOBS_TIMEOUT: Duration = Duration::from_secs(1);
 /// A stopping node waits this long for its turn, not counting failovers and the transfer of its replica. A silent member is
 /// down by then.
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a member waits for the last commits of the others if all stop. Service managers often kill after 30 s.
+pub(super) const JOINT_STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a node without space for a replica is skipped, and how long a replica that could not be imported is not
 /// offered. Both grow, because each attempt copies a whole store.

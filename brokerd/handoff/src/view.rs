@@ -3,6 +3,9 @@
 use brokerd_base::registry::Holder;
 use serde::{Deserialize, Serialize};
 
+/// An older process learns from any poll that it is not a member.
+pub(super) const MAX_FORMER_MEMBERS: usize = 128;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
     /// Names the sequence of views. A forced view begins a new one.
@@ -176,11 +179,35 @@ impl View {
 
     /// Whether this view succeeds `other`, which has served nothing since they diverged.
     pub(super) fn supersedes(&self, other: &Self) -> bool {
+        if !self.knows_members_of(other) {
+            return false;
+        }
         if self.cluster == other.cluster {
             return self.number > other.number;
         }
         self.ancestors.iter().any(|(cluster, round)| *cluster == other.cluster && other.served_round <= *round)
             || self.has_unserved_sibling(other) && self.outranks(other)
+    }
+
+    /// Whether this view accounts for each process that has served in `other`. Nodes that start from old snapshots continue
+    /// an old view a second time. The numbers of the two lines say nothing, but neither line has seen the other's processes.
+    pub(super) fn knows_members_of(&self, other: &Self) -> bool {
+        let is_known = |member: &Member| {
+            let current = self.member(&member.name).map(|it| it.generation);
+            let former = self.former.iter().find(|it| it.name == member.name).map(|it| it.generation);
+            match current.max(former) {
+                Some(generation) => generation >= member.generation,
+                None => self.former.len() >= MAX_FORMER_MEMBERS || self.store(member.store).is_some(),
+            }
+        };
+        let mut served = other.members.iter().filter(|member| member.joined <= other.served_round);
+        // The members of an absorbed cluster, and the owners of abandoned stores, bring their sessions along.
+        self.founded != other.founded || served.all(|member| is_known(member) || self.abandoned.contains(&member.store))
+    }
+
+    /// Whether neither view leads to the other.
+    pub(super) fn has_diverged_from(&self, other: &Self) -> bool {
+        self != other && !self.supersedes(other) && !other.supersedes(self)
     }
 
     /// Whether `other` was forced from the same view, and has not served since. Two coordinators can force at once, and each
@@ -191,8 +218,13 @@ impl View {
         is_twin && !other.is_settled() && parent.is_some_and(|(_, round)| other.served_round <= *round)
     }
 
-    /// When two clusters meet, the one with more forced views stays, or else the older one.
+    /// When two clusters meet, the one with more forced views stays, or else the older one. Of two lines of one cluster,
+    /// the larger one stays.
     pub(super) fn outranks(&self, other: &Self) -> bool {
+        if self.cluster == other.cluster {
+            let rank = |view: &Self| (view.members.len(), view.members.first().map(|first| first.generation));
+            return rank(self) > rank(other);
+        }
         (other.forced, self.founded, self.cluster) < (self.forced, other.founded, other.cluster)
     }
 

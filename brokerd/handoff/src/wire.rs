@@ -144,6 +144,8 @@ pub(super) struct Status {
     pub(super) is_clearing: bool,
     #[serde(default)]
     pub(super) intent: StopIntent,
+    /// Whether it has made its last commit, and waits to end together with all members. `None` from an earlier version.
+    pub(super) awaits_joint_stop: Option<bool>,
     pub(super) departure: Option<Departure>,
     /// Whether it stops with jobs that its replica may lack.
     #[serde(default)]

@@ -116,10 +116,13 @@ impl Broker {
                     return false;
                 }
                 release_withdrawals(&cluster.claims()).await;
-                self.stop_cluster(member, has_no_sessions).await;
+                if let Some(handoff) = member.handoff() {
+                    cluster.drain().await;
+                    self.persisted_copies.persist_undelivered(cluster, handoff).await;
+                }
                 true
             };
-            is_in_time &= timeout(STOP_DEADLINE, peers).await == Ok(true);
+            is_in_time &= timeout(STOP_DEADLINE, peers).await == Ok(true) && self.stop_cluster(has_no_sessions).await;
         } else {
             is_in_time = false;
         }
@@ -173,16 +176,15 @@ impl Broker {
         has_no_sessions
     }
 
-    async fn stop_cluster(&self, member: &Member, has_no_sessions: bool) {
+    /// Returns whether the peers were told in time.
+    async fn stop_cluster(&self, has_no_sessions: bool) -> bool {
+        let Some(member) = &self.member else { return true };
         let cluster = &member.cluster;
-        if let Some(handoff) = member.handoff() {
-            cluster.drain().await;
-            self.persisted_copies.persist_undelivered(cluster, handoff).await;
-        }
         let has_messages = has_saved_jobs(&self.workers)
             || down_peer_with_queue(cluster).is_some()
             || peer_with_backlog(cluster).is_some();
         let is_empty = has_no_sessions && self.workers.delayed() == 0 && !has_messages;
-        member.end_membership(is_empty).await;
+        member.await_last_commits().await;
+        timeout(STOP_DEADLINE, member.end_membership(is_empty)).await.is_ok()
     }
 }

@@ -109,13 +109,21 @@ impl Member {
         }
     }
 
-    /// The last step of a stop, after the workers have ended.
+    /// Call this after the workers have ended. The waits have their own limits.
+    pub(super) async fn await_last_commits(&self) {
+        match &self.mode {
+            Mode::Replicas(handoff) => replicas::await_last_commits(self, handoff).await,
+            Mode::Unreplicated | Mode::Database => {}
+        }
+    }
+
+    /// The last step of a stop.
     pub(super) async fn end_membership(&self, is_empty: bool) {
         if is_empty {
             self.cluster.note_empty();
         }
         match &self.mode {
-            Mode::Replicas(handoff) => replicas::end_membership(self, handoff, is_empty).await,
+            Mode::Replicas(handoff) => handoff.stop(is_empty).await,
             Mode::Unreplicated | Mode::Database => {}
         }
         self.cluster.stop().await;

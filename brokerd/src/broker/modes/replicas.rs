@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use brokerd_engine::internal::has_saved_jobs;
-use brokerd_handoff::internal::replicate_last_jobs;
+use brokerd_handoff::internal::{await_joint_stop, replicate_last_jobs};
 use brokerd_handoff::{Departure, Handoff};
 
 use super::{Member, unreplicated};
@@ -28,7 +28,7 @@ pub(super) async fn await_turn_to_stop(member: &Member, handoff: &Arc<Handoff>) 
     handoff.await_turn_to_stop(has_data).await;
 }
 
-pub(super) async fn end_membership(member: &Member, handoff: &Arc<Handoff>, is_empty: bool) {
+pub(super) async fn await_last_commits(member: &Member, handoff: &Arc<Handoff>) {
     replicate_last_jobs(handoff, has_saved_jobs(&member.workers)).await;
-    handoff.stop(is_empty).await;
+    await_joint_stop(handoff).await;
 }
