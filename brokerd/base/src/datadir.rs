@@ -4,6 +4,7 @@
 //! Every write blocks until the disk is synced, so async callers need a blocking thread.
 
 mod entry;
+pub(crate) mod rollback;
 mod sibling;
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
@@ -75,7 +76,6 @@ pub struct DataDir {
 /// The names that [`Entry`] has chosen.
 #[derive(Debug)]
 struct FileNames {
-    calendar: String,
     members: String,
     view: String,
 }
@@ -85,6 +85,8 @@ struct State {
     generation: u64,
     high_water: u64,
     calendar: Option<(u64, u64)>,
+    /// It changes while the node runs: see `rollback`.
+    calendar_file: String,
     retained: Option<(u64, u64)>,
     seeds: Vec<String>,
     peers: Vec<String>,
@@ -103,12 +105,13 @@ impl DataDir {
         stores.iter().try_for_each(|store| restrict_mode(store)).map_err(failed("close to other users"))?;
         let [calendar, members_name, view] =
             [Entry::Calendar, Entry::Members, Entry::View].map(|entry| entry.name(path));
-        let names = FileNames { calendar, members: members_name, view };
+        let names = FileNames { members: members_name, view };
         let dir = Self { path: path.to_owned(), lock, names, state: Mutex::default() };
         let state = State {
             generation: dir.read(GENERATION_FILE, parse_number)?.unwrap_or_default(),
             high_water: dir.read(HLC_HIGH_WATER_FILE, parse_number)?.unwrap_or_default(),
-            calendar: dir.read(&dir.names.calendar, parse_pair)?,
+            calendar: dir.read(&calendar, parse_pair)?,
+            calendar_file: calendar,
             retained: dir.read(RETAINED_FILE, parse_pair)?,
             seeds: dir.read(SEEDS_FILE, parse_seeds)?.unwrap_or_default(),
             peers: dir.read(PEERS_FILE, parse_seeds)?.unwrap_or_default(),
@@ -174,7 +177,7 @@ impl DataDir {
             gone_on < MINUTE && gone_on.abs_diff(wall_gone_on) < SECOND
         });
         if !is_known {
-            self.write(&self.names.calendar, &format!("{calendar} {wall}\n"))?;
+            self.write(&state.calendar_file, &format!("{calendar} {wall}\n"))?;
             state.calendar = Some((calendar, wall));
         }
         Ok(())

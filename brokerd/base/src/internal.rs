@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+pub use crate::datadir::rollback::{allow_rollback, forbid_rollback};
 use crate::datadir::{DataDir, Error};
 pub use crate::mode::ClusterMode;
 pub use crate::router::index::full_queues::{

@@ -62,6 +62,15 @@ impl Opened {
     }
 }
 
+/// Ends the replicas on this node, and empties their logs. May block.
+///
+/// # Errors
+/// The disk is full, or has failed.
+pub fn close_replicas(handoff: &Handoff) -> Result<(), StoreError> {
+    let replicas: Vec<_> = handoff.state.lock().replicas.values().map(|held| held.data.clone()).collect();
+    replicas.iter().try_for_each(|replica| replica.seal().and_then(|_| replica.empty_log()))
+}
+
 impl Handoff {
     pub(super) async fn delete_replicas(&self) {
         let unneeded: Vec<(u64, HeldReplica)> = {

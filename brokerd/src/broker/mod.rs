@@ -25,6 +25,7 @@ mod release;
 mod reload;
 mod replicas;
 mod restore;
+mod rollback;
 mod rule_engine;
 mod scale_in;
 mod shutdown;
@@ -388,7 +389,7 @@ impl NodeParts {
             user_db::open(identities, &config.node.data_dir).await?;
         }
         rule_engine::open(&self.stored_rules, &config.node.data_dir).await?;
-        if self.store.is_some() {
+        if let Some(store) = &self.store {
             let (before, is_own) = (self.data.calendar(), self.has_private_store());
             if is_own {
                 self.time = self.time.go_on(before);
@@ -396,6 +397,7 @@ impl NodeParts {
             self.gap = ClockGap::find(before, !is_own).map(Arc::new);
             // Save the calendar before the first use, because the process may be killed at any moment.
             self.data.save_calendar(self.time.read().wall, self.wall_time())?;
+            rollback::forbid(&self.data, store);
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::modes::Member;
 use super::stalled_store::unless_store_stalls;
-use super::{Broker, STOP_DEADLINE, last_wills, overflow, persistence, undelivered};
+use super::{Broker, STOP_DEADLINE, last_wills, overflow, persistence, rollback, undelivered};
 
 /// A peer that has just returned takes seconds for a full `cluster.offline_queue`.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
@@ -146,6 +146,9 @@ impl Broker {
         }
         // A stall only causes duplicates.
         unless_store_stalls(self.store.as_deref(), delete_published_wills(&self.workers, is_overflow_copied)).await;
+        if let Some(store) = self.store.clone() {
+            rollback::allow(self.data.clone(), store, self.member.as_ref().and_then(Member::handoff).cloned()).await;
+        }
     }
 
     fn has_unstored_wills(&self, cluster: &Cluster) -> bool {

@@ -284,6 +284,12 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
         false
     }
 
+    /// Leaves nothing in the table `log`, which version 0.3.0 ignores. May block.
+    #[doc(hidden)]
+    fn empty_log(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Whether the store may become full before the next commit. Must return at once.
     #[doc(hidden)]
     fn is_nearly_full(&self) -> bool {

@@ -80,7 +80,7 @@ impl Entry {
     /// Logs what the operator should know about this entry.
     pub(super) fn log_notices(self, data_dir: &Path) {
         let path = self.path(data_dir);
-        if self.has_name_conflict(data_dir) {
+        if self.has_name_conflict(data_dir) && !super::rollback::is_guard(&data_dir.join(self.default_name())) {
             tracing::warn!(
                 name = self.default_name(),
                 instead = %path.display(),

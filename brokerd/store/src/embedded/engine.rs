@@ -31,6 +31,10 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync + 'static {
     fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError>;
     /// Frees the space of removed rows if worthwhile. Runs after every commit, so it must usually make no system call.
     fn reclaim_space(&self);
+    /// Moves the rows of the table `log` to their own tables.
+    fn empty_log(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
     /// Reads some rows for the initial sync of a replica. Returns whether more can be read now.
     fn sync_step(&self) -> Result<bool, StoreError> {
         Ok(false)

@@ -13,6 +13,7 @@ use super::disk::DiskSettings;
 use super::disk::size::DirectorySize;
 use super::disk::space::DiskSpace;
 use super::drive::DiskEngine;
+use super::engine::Engine;
 use super::index::MemIndex;
 use super::replica::{Outgoing, ReplicatingEngine};
 use super::write_back::WriteBack;
@@ -170,6 +171,10 @@ impl Backend for ReopeningDisk {
 
     fn is_full(&self) -> bool {
         !self.space.is_available() // also while the engine is closed for lack of space
+    }
+
+    fn empty_log(&self) -> Result<(), StoreError> {
+        self.read(|store| store.engine.engine.empty_log())
     }
 
     fn is_nearly_full(&self) -> bool {

@@ -232,6 +232,12 @@ impl Store {
         self.is_out_of_room() || self.queue.is_quarter_full() && self.queue.state() != State::Ok
     }
 
+    /// See [`Backend::empty_log`].
+    #[doc(hidden)]
+    pub fn empty_log(&self) -> Result<(), StoreError> {
+        self.backend.empty_log()
+    }
+
     /// Whether the store has no space for additions. Cheap enough for every message.
     #[must_use]
     pub fn is_out_of_room(&self) -> bool {

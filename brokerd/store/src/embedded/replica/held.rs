@@ -51,6 +51,11 @@ pub trait ReplicaStore: std::fmt::Debug + Send + Sync {
     }
     /// Refuses all further chunks. Returns the last clock offset (`ahead`).
     fn seal(&self) -> Result<i64, StoreError>;
+    /// See [`crate::Backend::empty_log`].
+    #[doc(hidden)]
+    fn empty_log(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
     /// Sessions after `after`, with their queues.
     fn sessions(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError>;
     /// The subscriptions of `limit` sessions after `after`. The cost does not depend on the queue lengths.
@@ -245,6 +250,10 @@ impl<E: Engine> ReplicaStore for Replica<E> {
     fn position(&self) -> Option<u64> {
         let written = self.stream.lock().written;
         self.moved().is_none().then_some(written)
+    }
+
+    fn empty_log(&self) -> Result<(), StoreError> {
+        self.store.engine.empty_log()
     }
 
     fn seal(&self) -> Result<i64, StoreError> {

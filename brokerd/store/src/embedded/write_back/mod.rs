@@ -291,6 +291,10 @@ impl<E: Engine> Engine for WriteBack<E> {
         self.tables.reclaim_space();
     }
 
+    fn empty_log(&self) -> Result<(), StoreError> {
+        if self.tables.has_space() { self.flush() } else { Err(StoreError::Full) }
+    }
+
     fn space(&self) -> Option<&DiskSpace> {
         self.tables.space()
     }
@@ -312,8 +316,6 @@ impl<E: Engine> Engine for WriteBack<E> {
 impl<E: Engine> Drop for WriteBack<E> {
     /// Leaves a directory that an earlier version can read completely.
     fn drop(&mut self) {
-        if self.tables.has_space() {
-            let _ = self.flush(); // the log stays valid, and the engine reports its failures
-        }
+        let _ = self.empty_log(); // the log stays valid, and the engine reports its failures
     }
 }
