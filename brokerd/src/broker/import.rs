@@ -344,7 +344,7 @@ fn not_empty_error([sessions, retained, delayed]: [u64; 3]) -> Option<String> {
     })
 }
 
-fn is_bridge_session(record: &SessionRecord) -> bool {
+pub(super) fn is_bridge_session(record: &SessionRecord) -> bool {
     record.principal.as_deref().is_some_and(|name| Principal::User(name.into()).is_bridge())
 }
 

@@ -7,6 +7,7 @@ mod clustered;
 
 mod expiry;
 mod external_auth;
+mod former_backend;
 mod glue;
 mod handover;
 mod heartbeats;
@@ -383,7 +384,9 @@ impl NodeParts {
     /// Opens the store. This may take long, to read the store or to wait for its server.
     async fn open_store(&mut self, config: &Config) -> anyhow::Result<()> {
         if self.store.is_none() {
+            former_backend::check_disk(config).await?;
             self.store = open_store::open(config, &self.readiness).await?;
+            former_backend::check_database(config.persistence.backend, &self.data);
         }
         if let Some(identities) = &self.identities {
             user_db::open(identities, &config.node.data_dir).await?;

@@ -74,7 +74,7 @@ const fn timeout(persistence: &config::Persistence) -> Option<Duration> {
     }
 }
 
-fn disk(config: &Config) -> anyhow::Result<Arc<dyn Backend>> {
+pub(super) fn disk(config: &Config) -> anyhow::Result<Arc<dyn Backend>> {
     let persistence = &config.persistence;
     let disk = &persistence.disk;
     let settings = DiskSettings {
