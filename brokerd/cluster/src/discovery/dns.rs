@@ -15,6 +15,7 @@ use super::resolv_conf::ResolvConf;
 use super::resolver::{Record, resolve};
 use super::{DEADLINE, Discovery, Found, MAX_ADDRESSES, with_timeout};
 
+pub(super) const NO_ADDRESSES: &str = "it has no addresses";
 /// How long to wait for the second address family after the first has answered. This leaves time to repeat a lost
 /// query.
 const SECOND_FAMILY_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -36,7 +37,7 @@ impl Dns {
                 return last;
             }
         }
-        last.and_then(|_| Err("it has no addresses".to_owned()))
+        last.and_then(|_| Err(NO_ADDRESSES.to_owned()))
     }
 }
 

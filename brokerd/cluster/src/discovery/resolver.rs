@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::{MAX_ADDRESSES, escape_for_log};
 
+pub(super) const NO_SUCH_NAME: &str = "the name does not exist";
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_ROUNDS: usize = 5;
 /// The limit for a datagram is 512 bytes unless the query allows more (RFC 1035, 4.2.1). This leaves room to spare.
@@ -42,7 +43,7 @@ pub(super) async fn resolve(servers: &[SocketAddr], name: &str, record: TYPE) ->
         for server in servers {
             match query_server(*server, name, record).await {
                 Ok(records) => return Ok(records),
-                Err(QueryError::NoSuchName) => return Err("the name does not exist".to_owned()),
+                Err(QueryError::NoSuchName) => return Err(NO_SUCH_NAME.to_owned()),
                 Err(QueryError::Failed(why)) => last = why,
                 Err(QueryError::Timeout) => was_silent = true,
             }

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Discovery, Found};
+use super::{Discovery, Found, dns, resolver, seeds};
 
 /// The maximum time between two polls while this node is alone.
 const POLL_INTERVAL_WHILE_ALONE: Duration = Duration::from_secs(1);
@@ -98,6 +98,18 @@ impl SearchStatus {
         let others =
             sights.iter().filter_map(|(_, sight)| if let PollResult::Peers(them) = sight { Some(them) } else { None });
         others.flatten().copied().collect()
+    }
+
+    /// Why nobody knows whether a cluster exists. Seeds and a DNS name may be missing at a first start, so they do not count.
+    pub(crate) fn failure(&self) -> Option<String> {
+        let results = self.0.borrow();
+        results.iter().filter(|(source, _)| *source != seeds::NAME).find_map(|(source, result)| match result {
+            PollResult::Pending => Some(format!("{source}: no answer yet")),
+            PollResult::Failed(why) if !why.ends_with(resolver::NO_SUCH_NAME) && !why.ends_with(dns::NO_ADDRESSES) => {
+                Some(format!("{source}: {why}"))
+            }
+            _ => None,
+        })
     }
 
     /// Why this node is alone. `None` if the polls succeeded and found no other node.

@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 
 use super::{DEADLINE, Discovery, Found, MAX_ADDRESSES, with_timeout};
 
+pub(super) const NAME: &str = "seeds";
 /// Regular polls reunite the parts of a cluster that have forgotten each other.
 const PERIOD: Duration = Duration::from_secs(60);
 
@@ -54,7 +55,7 @@ async fn resolve(seed: &str) -> Result<Vec<SocketAddr>, String> {
 
 impl Discovery for Seeds {
     fn name(&self) -> &'static str {
-        "seeds"
+        NAME
     }
 
     fn period(&self) -> Duration {

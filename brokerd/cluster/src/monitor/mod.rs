@@ -80,6 +80,8 @@ pub(super) struct Monitor {
     pub(super) checked_tx: watch::Sender<u64>,
     /// Whether there may be other nodes to wait for.
     pub(super) has_seeds: bool,
+    /// Whether this node remembers no other node.
+    pub(super) is_new: bool,
     /// Explains why discovery has found no peer.
     pub(super) search_status: SearchStatus,
     pub(super) started_at: Instant,
@@ -330,8 +332,14 @@ impl Monitor {
         let has_links = self.core.all_peers().iter().any(|peer| peer.is_linked());
         let disowned = self.name_refusal();
         let is_disowned = disowned.is_some();
+        // A cluster may have the sessions of the clients that would connect here.
+        let failure = if self.is_new && is_starting && !has_links { self.search_status.failure() } else { None };
         let trouble = match disowned {
             Some(why) => why,
+            None if is_late && let Some(why) = &failure => format!(
+                "discovery fails ({why}), so this new node waits: repair that, or set `cluster.discovery = static` to \
+                 start a cluster without it"
+            ),
             None if self.was_synced || !self.has_seeds || !is_late => String::new(),
             None => match self.core.refused_by() {
                 Some(Refusal(_, why)) => format!("{why}: this node is alone and keeps trying to join"),
@@ -355,7 +363,9 @@ impl Monitor {
             if is_hopeless && is_starting {
                 self.failed_tx.send_replace(Some(own.error.clone()));
             }
-        } else if own.state == PublishedState::Joining && (self.was_synced || is_late || !self.has_seeds) {
+        } else if own.state == PublishedState::Joining
+            && (self.was_synced || is_late && failure.is_none() || !self.has_seeds)
+        {
             own.state = PublishedState::Ready;
             own.since = wall_millis();
             drop(own);

@@ -432,6 +432,7 @@ impl Shared {
             failed_tx: self.failed_tx.clone(),
             checked_tx: self.checked_tx.clone(),
             has_seeds,
+            is_new: peers.is_empty(),
             search_status: gossip.search_status(),
             started_at: Instant::now(),
             was_synced: false,

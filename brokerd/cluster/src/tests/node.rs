@@ -240,6 +240,7 @@ impl Node {
             failed_tx,
             checked_tx,
             has_seeds: plan.has_seeds,
+            is_new: true,
             search_status: SearchStatus::unknown(),
             started_at: Instant::now(),
             was_synced: false,
