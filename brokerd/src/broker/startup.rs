@@ -21,6 +21,7 @@ use tokio_util::task::TaskTracker;
 
 use super::bridging::{self, Orphans};
 use super::checkup::Checkup;
+use super::handover::retraction::retract_late_refusals;
 use super::import::Importer;
 use super::import::at_start::PendingImport;
 use super::late_clock::LateClock;
@@ -312,6 +313,8 @@ async fn start_tasks(
         tasks.spawn(boxed(async move { drop(identities.spawn(work).await) }));
     }
     tasks.spawn(boxed(rules.clone().run_sync(upkeep.clone())));
+    let retracting = retract_late_refusals(base.workers.clone(), core.member.as_ref().map(|it| it.handover.clone()));
+    tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(retracting)));
     if let Some(member) = &core.member {
         let merging = member.handover.clone().merge_superseded(base.alarms.clone());
         tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(merging)));

@@ -25,6 +25,7 @@ use crate::worker::parts::backpressure::NodeBacklogs;
 use crate::worker::parts::client_log::rate_limit::LogLimits;
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
+use crate::worker::parts::late_refusals::LateRefusals;
 use crate::worker::parts::queued_wills::QueuedWills;
 use crate::worker::parts::tenants::Tenants;
 use crate::worker::sessions::connected::ConnectedClients;
@@ -61,6 +62,7 @@ pub(crate) struct Shared {
     pub(crate) uncommitted_row_bytes: Arc<AtomicUsize>,
     /// See [`crate::internal::has_saved_jobs`].
     pub(crate) has_saved_jobs: Arc<AtomicBool>,
+    pub(crate) late_refusals: Arc<LateRefusals>,
     pub(crate) queued_wills: Arc<QueuedWills>,
     /// Notified when a worker gets a superseded session.
     pub(crate) superseded: Arc<tokio::sync::Notify>,

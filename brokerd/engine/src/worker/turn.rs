@@ -105,8 +105,8 @@ pub(crate) struct AckToken(pub(crate) u64);
 
 /// What waits for confirmations by peers, workers or the store.
 pub(crate) enum ConfirmWaiter {
-    /// A client's publication.
-    Routed { session: SessionHandle, token: AckToken, since: Instant, is_mqtt3: bool },
+    /// A client's publication. `sequence` is that of its id.
+    Routed { session: SessionHandle, token: AckToken, since: Instant, is_mqtt3: bool, sequence: u64, qos: mqtt::Qos },
     /// A delayed message of this size.
     Delayed { id: MessageId, size: usize },
     /// A will, for which a CONNECT on another node may wait.

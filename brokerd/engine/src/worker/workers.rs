@@ -18,6 +18,7 @@ use crate::worker::mailbox::{Mail, WorkerMailboxes};
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
 use crate::worker::parts::groups::recordings::NodeRecordings;
+use crate::worker::parts::late_refusals::LateRefusals;
 use crate::worker::parts::queued_wills::QueuedWills;
 use crate::worker::parts::tenants::Tenants;
 use crate::worker::sessions::connected::ConnectedClients;
@@ -59,6 +60,7 @@ pub struct Workers {
     pub(crate) is_store_shared: Arc<AtomicBool>,
     pub(crate) is_stopping: Arc<AtomicBool>,
     pub(crate) has_saved_jobs: Arc<AtomicBool>,
+    pub(crate) late_refusals: Arc<LateRefusals>,
     pub(crate) queued_wills: Arc<QueuedWills>,
     /// Notified when a worker gets a superseded session.
     pub(crate) superseded: Arc<tokio::sync::Notify>,
@@ -90,6 +92,7 @@ impl Workers {
             is_store_shared: Arc::default(),
             is_stopping: Arc::default(),
             has_saved_jobs: Arc::default(),
+            late_refusals: Arc::default(),
             queued_wills: Arc::default(),
             superseded: Arc::default(),
             last_deletions: Arc::default(),

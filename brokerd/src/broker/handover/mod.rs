@@ -1,7 +1,8 @@
-//! Gives acknowledged messages to another node, and deletes them only after its confirmation.
+//! Gives acknowledged messages to another node, and deletes them only after its confirmation. Takes refused ones back.
 //! docs/contributing/decisions/0074-data-is-deleted-only-with-proof.md
 
 mod delayed;
+pub(super) mod retraction;
 mod superseded;
 
 use std::sync::{Arc, Weak};
@@ -20,14 +21,14 @@ use super::NodeParts;
 
 /// The receiver may first have to read a long queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(300);
-const DELAYED_TIMEOUT: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Request {
     /// The sender's calendar, to which all times refer.
     #[prost(uint64, tag = "1")]
     wall: UnixMillis,
-    #[prost(oneof = "Item", tags = "2, 3")]
+    #[prost(oneof = "Item", tags = "2, 3, 4")]
     item: Option<Item>,
 }
 
@@ -38,6 +39,8 @@ enum Item {
     Delayed(Vec<u8>),
     #[prost(message, tag = "3")]
     Queue(superseded::QueuePage),
+    #[prost(message, tag = "4")]
+    Retraction(retraction::Retraction),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +77,7 @@ impl Handover {
 
     /// `node` may be this one.
     async fn send(&self, node: &str, item: Item) -> Answer {
-        let timeout = if matches!(item, Item::Delayed(_)) { DELAYED_TIMEOUT } else { QUEUE_TIMEOUT };
+        let timeout = if matches!(item, Item::Queue(_)) { QUEUE_TIMEOUT } else { REQUEST_TIMEOUT };
         let request = Request { wall: self.time.read().wall, item: Some(item) };
         if node == self.node {
             return self.receive(request).await;
@@ -91,6 +94,7 @@ impl Handover {
         let answer = match request.item {
             Some(Item::Delayed(rows)) => self.receive_delayed(&rows, clock_offset).await,
             Some(Item::Queue(page)) => self.receive_queue(page, clock_offset).await,
+            Some(Item::Retraction(ids)) => retraction::receive(&self.workers, ids).await,
             None => None,
         };
         answer.unwrap_or(Answer::NotTaken)

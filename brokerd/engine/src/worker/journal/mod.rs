@@ -24,6 +24,7 @@ use crate::worker::journal::delay::WriteDelay;
 use crate::worker::journal::moves::Moves;
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::journal::transactions::Transactions;
+use crate::worker::parts::late_refusals::RecentEntries;
 use crate::worker::sessions::table::SessionHandle;
 
 /// The changes of this turn, and everything that waits for earlier ones.
@@ -74,6 +75,7 @@ pub(crate) struct Journal {
     pub(crate) refusable: Option<MessageId>,
     /// The queue entries of such messages, with the unanswered batch, the session and the number of each.
     pub(crate) refusable_entries: VecDeque<(u64, SessionHandle, u64)>,
+    pub(crate) recent_entries: RecentEntries,
     pub(crate) open_receipts: VecDeque<(u64, Vec<Weak<OnDelivered>>)>,
     /// Connections with held bytes, by the batch that they wait for.
     pub(crate) held_conns: VecDeque<(u64, Vec<SessionHandle>)>,

@@ -10,6 +10,7 @@ pub(crate) mod export;
 pub(crate) mod failover;
 pub(crate) mod history;
 pub(crate) mod import;
+pub(crate) mod late_refusals;
 pub(crate) mod publish;
 pub(crate) mod query;
 pub(crate) mod queue_totals;

@@ -152,7 +152,8 @@ impl Shard {
                 continue;
             };
             match waiting {
-                ConfirmWaiter::Routed { session, token, .. } if worst.is_refusal() => {
+                ConfirmWaiter::Routed { session, token, sequence, qos, .. } if worst.is_refusal() => {
+                    refusals::report_late_refusal(self, session, sequence, qos);
                     self.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded);
                 }
                 ConfirmWaiter::Routed { session, token, since, .. } => {

@@ -40,7 +40,7 @@ pub(crate) mod read;
 pub(crate) mod reassign;
 pub(crate) mod redistribute;
 mod refill;
-mod refusals;
+pub(crate) mod refusals;
 pub(crate) mod repeats;
 pub(crate) mod restore;
 pub(crate) mod review;

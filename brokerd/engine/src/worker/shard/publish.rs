@@ -77,9 +77,10 @@ impl Shard {
             }
         }
         let origin = Origin::Client { slot, awaits_ack: token.is_some(), is_v5 };
-        let wait = |shard: &mut Self, count| token.map(|token| shard.publish_ticket(session, token, !is_v5, count));
+        let wait =
+            |shard: &mut Self, count| token.map(|token| shard.publish_ticket(session, token, &message, !is_v5, count));
         match pipeline::publish(self, origin, &message, topic, wait) {
-            Ok(routed) => self.after_routing(session, token, message.qos, &routed),
+            Ok(routed) => self.after_routing(session, token, &message, &routed),
             Err(refusal) => self.answer_refusal(session, token, &message, refusal),
         }
         self.out.messages.give_back(message);
@@ -95,11 +96,17 @@ impl Shard {
     }
 
     #[inline(always)]
-    fn after_routing(&mut self, session: SessionHandle, token: Option<AckToken>, qos: Qos, routed: &RoutingResult) {
+    fn after_routing(
+        &mut self,
+        session: SessionHandle,
+        token: Option<AckToken>,
+        message: &Message,
+        routed: &RoutingResult,
+    ) {
         // Only QoS 2 has an identifier to store.
         if let Some(token) = token
             && routed.is_all_local
-            && qos == Qos::ExactlyOnce
+            && message.qos == Qos::ExactlyOnce
         {
             self.step_session(session.slot, |session, _, _, out| session.received(token.0, out));
         }
@@ -108,20 +115,31 @@ impl Shard {
         }
         match token.filter(|_| routed.ticket.is_none()) {
             // A held acknowledgement would block the later messages to this client, whose PUBACKs the batch may wait for.
-            Some(token) if self.journal.delay.delays_current_batch() => self.wait_for_batch(session, token),
+            Some(token) if self.journal.delay.delays_current_batch() => self.wait_for_batch(session, token, message),
             token => self.ack_publish(session, token, ReasonCode::Success),
         }
     }
 
     /// A ticket that acknowledges a publication after `count` confirmations.
     #[inline]
-    fn publish_ticket(&mut self, session: SessionHandle, token: AckToken, is_mqtt3: bool, count: u32) -> Ticket {
-        self.turn.add_waiter(ConfirmWaiter::Routed { session, token, since: Instant::now(), is_mqtt3 }, count)
+    fn publish_ticket(
+        &mut self,
+        session: SessionHandle,
+        token: AckToken,
+        message: &Message,
+        is_mqtt3: bool,
+        count: u32,
+    ) -> Ticket {
+        let sequence = message.id.sequence;
+        self.turn.add_waiter(
+            ConfirmWaiter::Routed { session, token, since: Instant::now(), is_mqtt3, sequence, qos: message.qos },
+            count,
+        )
     }
 
     /// Acknowledges a publication once the batch of this turn is confirmed.
-    fn wait_for_batch(&mut self, session: SessionHandle, token: AckToken) {
-        let ticket = self.publish_ticket(session, token, false, 1); // no peer sees it
+    fn wait_for_batch(&mut self, session: SessionHandle, token: AckToken, message: &Message) {
+        let ticket = self.publish_ticket(session, token, message, false, 1); // no peer sees it
         self.confirm_with_batch(Some(ticket));
     }
 
@@ -161,7 +179,7 @@ impl Shard {
         if let Some(token) = token.filter(|_| reason == ReasonCode::Success) {
             self.step_session(slot, |session, _, _, out| session.received(token.0, out));
             if self.needs_own_commit(Some(slot)) {
-                return self.wait_for_batch(session, token);
+                return self.wait_for_batch(session, token, message);
             }
         }
         // MQTT 3 has no code for an invalid topic, and a repetition would not help.

@@ -11,8 +11,9 @@ use brokerd_base::registry::is_from_outbox;
 use brokerd_base::router::{GroupTarget, Matches, OnDelivered, PeerSet, SelectionInput, Subscriber, Target};
 use mqtt::internal::is_unrepeatable;
 use mqtt::session::Granted;
-use mqtt::session::internal::remove_queued;
-use mqtt::{Message, Qos, ReasonCode, topic};
+use mqtt::session::internal::{has_undecided_stored_id, remove_queued};
+use mqtt::{Message, MessageId, Qos, ReasonCode, topic};
+use platform::hash::HashSet;
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::Entry;
@@ -75,9 +76,6 @@ fn is_deletion(message: &Message) -> bool {
 pub(super) fn announce(shard: &mut Shard, slot: Slot, serial: u32) {
     let Some(entry) = shard.sessions.at(slot).filter(|entry| is_stored(entry)) else { return };
     let Some(granted) = entry.session.subscription(serial) else { return };
-    if shard.journal.moves.is_store_shared && !granted.is_shared() {
-        return; // every node refuses its own publishers
-    }
     let row = shard.refused_filters.row_for(routed_filter(granted), granted.is_shared());
     if shard.refused_filters.add(&row, entry.handle(slot), serial) {
         add_row(shard, &row);
@@ -247,6 +245,24 @@ pub(super) fn finish_batch(shard: &mut Shard, batch: u64, is_refused: bool) {
     if !refused.is_empty() {
         remove_entries(shard, refused);
     }
+}
+
+/// Asks all workers and nodes to take a refused publication of this worker out of their queues.
+#[cold]
+pub(super) fn report_late_refusal(shard: &Shard, publisher: SessionHandle, sequence: u64, qos: Qos) {
+    // With a stored packet identifier, the repeat might be acknowledged without being routed.
+    let routes_repeat = |entry: &Entry| !has_undecided_stored_id(&entry.session);
+    if qos == Qos::AtLeastOnce || shard.sessions.get(publisher).is_some_and(routes_repeat) {
+        shard.shared.late_refusals.add(MessageId { origin: shard.shared.origin, worker: shard.worker, sequence });
+    }
+}
+
+/// Removes the copies of refused messages that still wait in a queue.
+pub(crate) fn retract(shard: &mut Shard, ids: &HashSet<MessageId>) {
+    let mut entries = shard.journal.recent_entries.find(ids);
+    let is_changeable = |entry: &Entry| !entry.is_moving() && !entry.session.is_history();
+    entries.retain(|(session, _)| shard.sessions.get(*session).is_some_and(is_changeable));
+    remove_entries(shard, entries);
 }
 
 #[cold]

@@ -136,7 +136,7 @@ impl Shard {
         };
         let Some(sid) = entry.sid() else { return self.out.changes.clear() };
         let (epoch, session) = (entry.epoch.0, entry.handle(slot));
-        let Journal { ops, moves, delay, last, refusable, refusable_entries, .. } = &mut self.journal;
+        let Journal { ops, moves, delay, last, refusable, refusable_entries, recent_entries, .. } = &mut self.journal;
         // A bridge also acknowledges the messages that it moves to its dead-letter queue.
         let may_delay = limit > 0 && entry.conn.is_some() && !entry.is_bridge();
         let mut promptness = may_delay.then_some(&mut entry.history.ack_latency);
@@ -150,8 +150,11 @@ impl Shard {
                     {
                         delay.expect_ack(sid, seq, *last + 1);
                     }
-                    if id.is_none() && *refusable == Some(delivery.message.id) {
-                        refusable_entries.push_back((*last + 1, session, seq));
+                    if id.is_none() {
+                        recent_entries.add(delivery.message.id, session, seq);
+                        if *refusable == Some(delivery.message.id) {
+                            refusable_entries.push_back((*last + 1, session, seq));
+                        }
                     }
                     let queued = records::to_entry(delivery, || self.shared.clock());
                     if moves.is_store_shared {

@@ -97,6 +97,7 @@ impl Workers {
             uncommitted_row_bytes: Arc::default(),
             offline: Arc::default(),
             has_saved_jobs: self.has_saved_jobs.clone(),
+            late_refusals: self.late_refusals.clone(),
             queued_wills: self.queued_wills.clone(),
             superseded: self.superseded.clone(),
             last_deletions: self.last_deletions.clone(),

@@ -1,0 +1,19 @@
+//! Takes refused publications out of the queues that they have reached.
+
+use std::sync::Arc;
+
+use mqtt::MessageId;
+use platform::hash::HashSet;
+
+use crate::worker::shard::refusals;
+use crate::worker::workers::Workers;
+
+/// Waits for publications of this node's clients that were refused after their routing.
+pub async fn take_late_refusals(workers: &Workers) -> Vec<MessageId> {
+    workers.late_refusals.take().await
+}
+
+pub async fn retract(workers: &Workers, ids: &[MessageId]) {
+    let ids: Arc<HashSet<MessageId>> = Arc::new(ids.iter().copied().collect());
+    workers.call_all(move |shard| refusals::retract(shard, &ids)).await;
+}

@@ -1,0 +1,54 @@
+//! A store can refuse a message after other queues have taken it. These tables let the copies leave their queues again, so
+//! that the publisher's repeat does not push an accepted message out.
+
+use std::collections::VecDeque;
+
+use mqtt::MessageId;
+use parking_lot::Mutex;
+use platform::hash::HashSet;
+use tokio::sync::Notify;
+
+use crate::worker::sessions::table::SessionHandle;
+
+/// Beyond these limits, a refused message stays in its queues.
+const MAX_ENTRIES: usize = 65_536;
+const MAX_REFUSALS: usize = 65_536;
+
+/// The last entries of a worker's stored queues. A queue does not keep the ids of its messages in memory.
+#[derive(Default)]
+pub(crate) struct RecentEntries(VecDeque<(MessageId, SessionHandle, u64)>);
+
+impl RecentEntries {
+    pub(crate) fn add(&mut self, id: MessageId, session: SessionHandle, seq: u64) {
+        if self.0.len() == MAX_ENTRIES {
+            self.0.pop_front();
+        }
+        self.0.push_back((id, session, seq));
+    }
+
+    pub(crate) fn find(&self, ids: &HashSet<MessageId>) -> Vec<(SessionHandle, u64)> {
+        self.0.iter().filter(|(id, ..)| ids.contains(id)).map(|(_, session, seq)| (*session, *seq)).collect()
+    }
+}
+
+/// The publications of this node that were routed, and then refused.
+#[derive(Default)]
+pub(crate) struct LateRefusals {
+    ids: Mutex<Vec<MessageId>>,
+    added: Notify,
+}
+
+impl LateRefusals {
+    pub(crate) fn add(&self, id: MessageId) {
+        let mut ids = self.ids.lock();
+        if ids.len() < MAX_REFUSALS {
+            ids.push(id);
+        }
+        self.added.notify_one();
+    }
+
+    pub(crate) async fn take(&self) -> Vec<MessageId> {
+        self.added.notified().await;
+        std::mem::take(&mut self.ids.lock())
+    }
+}
