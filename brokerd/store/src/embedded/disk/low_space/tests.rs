@@ -20,6 +20,8 @@ fn open(directory: &Path) -> Disk {
     let mut disk = Disk::open(&settings).unwrap();
     disk.thread.stop();
     disk.shared.is_closing.store(false, Relaxed);
+    // The stop may have interrupted a round. Its files would count against the budget of every later one.
+    disk.shared.reopen(super::Mode::LowSpace, |_| Ok(())).unwrap();
     disk
 }
 
