@@ -14,7 +14,7 @@ const MARKER_PRECISION: Millis = 1000;
 #[derive(Clone)]
 pub(crate) struct Recorded {
     /// The number and the QoS of each.
-    messages: Vec<(usize, u8)>,
+    pub(crate) messages: Vec<(usize, u8)>,
     complete_since: Millis,
 }
 

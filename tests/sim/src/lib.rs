@@ -17,6 +17,7 @@ mod machine;
 mod network;
 mod node;
 mod observations;
+mod operator;
 mod play;
 mod random;
 mod seeds;

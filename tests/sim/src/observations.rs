@@ -72,6 +72,7 @@ pub(crate) struct Observations {
     /// The theme `backlog` has its own clients and checker.
     pub(crate) backlog: crate::backlog::Record,
     /// Violations that were detected during the run.
+    pub(crate) ledger: crate::operator::Ledger,
     pub(crate) violations: Vec<Violation>,
 }
 

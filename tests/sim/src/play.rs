@@ -43,6 +43,9 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> Observatio
     if let Some(plan) = &story.backlog {
         return crate::backlog::play(story, plan, root, random);
     }
+    if story.theme == StoryFamily::Operator {
+        return crate::operator::play(story, root, random);
+    }
     let mut play = StoryRunner { theme: story.theme, world: World::new(story, root, random.fork()), random };
     if story.theme == StoryFamily::Firewall {
         play.world.network.enable_firewall();
@@ -175,7 +178,7 @@ impl StoryRunner {
             }
             StoryFamily::Outage => outage::endure(self, fault, fault.lasts - busy),
             StoryFamily::Overlap => self.pause_repeatedly(fault),
-            StoryFamily::Upgrade | StoryFamily::History | StoryFamily::Backlog => {
+            StoryFamily::Upgrade | StoryFamily::History | StoryFamily::Backlog | StoryFamily::Operator => {
                 self.world.run_for(fault.lasts - busy)
             }
         }

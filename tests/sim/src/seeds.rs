@@ -77,9 +77,11 @@ fn play_and_check(story: &Story, root: &Path, random: Random, log_filter: Option
         violations,
         log: log.into_iter().map(|line| line.replace(&root, "")).collect(),
         acknowledged: observed.messages.iter().filter(|message| message.acknowledged_at.is_some()).count()
-            + observed.backlog.acknowledged(),
+            + observed.backlog.acknowledged()
+            + observed.ledger.acknowledged(),
         deliveries: observed.subscriptions.values().map(|subscription| subscription.arrivals.len()).sum::<usize>()
-            + observed.backlog.deliveries(),
+            + observed.backlog.deliveries()
+            + observed.ledger.deliveries(),
         unwritten: observed.unwritten as usize,
         virtual_time: Duration::from_millis(clock::now()),
         ..Outcome::default()

@@ -37,10 +37,12 @@ pub enum StoryFamily {
     Backlog,
     /// A fault lasts about as long as one of the timeouts, up to hours. Disks may hang.
     Outage,
+    /// An operator grows, stops and repairs a cluster whose devices have backlogs.
+    Operator,
 }
 
 impl StoryFamily {
-    pub const ALL: [(&str, Self); 13] = [
+    pub const ALL: [(&str, Self); 14] = [
         ("faults", Self::Faults),
         ("overlap", Self::Overlap),
         ("import", Self::Import),
@@ -54,6 +56,7 @@ impl StoryFamily {
         ("history", Self::History),
         ("backlog", Self::Backlog),
         ("outage", Self::Outage),
+        ("operator", Self::Operator),
     ];
 }
 
@@ -169,6 +172,7 @@ impl Story {
     pub(crate) fn new(theme: StoryFamily, mut random: Random) -> Self {
         let nodes = match theme {
             StoryFamily::Backlog => return crate::backlog::story(random),
+            StoryFamily::Operator => return crate::operator::story(random),
             StoryFamily::Outage => return crate::play::outage::story(random),
             StoryFamily::History => {
                 use StoryFamily::*;
@@ -220,7 +224,11 @@ impl Fault {
         let Self { node, .. } = any;
         let (lasts, delay) = (5000 + any.lasts % 4000, 100 + any.lasts % 300);
         match theme {
-            StoryFamily::Faults | StoryFamily::History | StoryFamily::Outage | StoryFamily::Backlog => any,
+            StoryFamily::Faults
+            | StoryFamily::History
+            | StoryFamily::Outage
+            | StoryFamily::Backlog
+            | StoryFamily::Operator => any,
             StoryFamily::Import => {
                 let second = if nodes == 5 { FaultKind::KillInImport } else { FaultKind::Kill };
                 let kind = random.pick(&[FaultKind::Kill, FaultKind::Isolation, FaultKind::OneWayLoss, second]);

@@ -200,3 +200,8 @@ fn history_has_each_acknowledged_message_once_and_in_order() {
 fn group_with_a_backlog_drops_only_what_its_limits_allow() {
     assert_guarantees(StoryFamily::Backlog, 0..20);
 }
+
+#[test]
+fn planned_work_loses_nothing() {
+    assert_guarantees(StoryFamily::Operator, 0..4);
+}
