@@ -385,6 +385,11 @@ impl Node {
         .await
     }
 
+    /// The options of the next start.
+    pub const fn options_mut(&mut self) -> &mut NodeOptions {
+        &mut self.options
+    }
+
     /// Starts the node again with the same name, data and ports. Kills it first if it runs.
     pub async fn restart(&mut self) {
         self.respawn();
@@ -393,7 +398,7 @@ impl Node {
 
     /// Like [`Self::restart`], but does not wait until the node is ready.
     pub fn respawn(&mut self) {
-        self.options.mqtt_bind = self.mqtt();
+        self.options.mqtt_bind = self.reported.mqtt().unwrap_or(self.options.mqtt_bind);
         if let Some(cluster) = self.reported.cluster {
             self.options.cluster_bind = cluster;
         }

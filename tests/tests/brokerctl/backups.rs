@@ -186,6 +186,7 @@ async fn stopped_node_with_data_blocks_export() {
     assert!(std::fs::read(path("first")).unwrap().windows(4).any(|bytes| bytes == b"pump"));
 
     Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("timer")).await.publish("$delayed/3600/t", b"x", 1).await;
+    run(&cluster.nodes[0], &["node", "drain"]).await; // no node takes the data of n2
     cluster.nodes[1].terminate().await;
     wait_for_states(&cluster.nodes[0], &[("n2", "down")]).await;
     let refused = cluster.nodes[0].ctl().run(&["data", "export", &path("second")]).await;

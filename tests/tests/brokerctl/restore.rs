@@ -212,8 +212,10 @@ async fn late_restore_raises_an_alarm() {
     connect(&old, "writer").await.publish("a", b"", 1).await;
     let (backup, early) =
         (Backup::export_from(&old).await, Node::start(on_disk(NodeOptions::clustered("n2", &[]))).await);
-    let _device = connect(&early, "device").await;
+    let mut device = connect(&early, "device").await;
     let node = restored_node(on_disk(NodeOptions::clustered("n1", &[early.cluster()])), &backup).await;
     let alarms = node.ctl().run(&["alarms", "list"]).await.stdout;
     assert!(alarms.contains("restore_incomplete"), "{alarms}");
+    device.subscribe("a", 1).await;
+    assert_eq!(device.receive().await.topic, "a", "the archived message has waited for a subscription");
 }

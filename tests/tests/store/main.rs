@@ -25,6 +25,7 @@ mod operators_files;
 mod outage;
 mod oversized_message;
 mod peer_queues;
+mod planned_work;
 mod quorum;
 mod raft;
 mod released;

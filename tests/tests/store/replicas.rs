@@ -166,7 +166,7 @@ async fn node_leaves_only_when_its_sessions_have_moved() {
     connect(&cluster, 1, &Connect::v5("timer")).await.publish("$delayed/8/t/x", b"0", 1).await;
     let (other, leaving) = (cluster.nodes[0].ctl(), cluster.nodes[1].ctl());
     other.run(&["node", "drain"]).await.ok();
-    leaving.run(&["node", "drain"]).await.ok();
+    assert_ne!(leaving.run(&["node", "drain"]).await.code, 0);
     let refused = leaving.run(&["cluster", "leave"]).await;
     assert!(refused.code != 0 && refused.stderr.contains("sessions: 1, delayed messages: 1"), "{}", refused.stderr);
     other.run(&["node", "undrain"]).await.ok();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use brokerd_base::internal::ClusterMode;
 use brokerd_base::metrics::Metrics;
 use brokerd_base::registry::{Boxed, Clock};
 use brokerd_base::retain::{Limits, Retained};
@@ -205,8 +206,7 @@ impl Node {
         let mut settings = settings(plan.cluster, plan.secret);
         (plan.settings)(&mut settings);
         let parts = Dependencies {
-            sessions_move: plan.sessions_move,
-            has_replicas: false,
+            mode: if plan.sessions_move { ClusterMode::Database } else { ClusterMode::Unreplicated },
             alarms: Arc::default(),
             tickets: Default::default(),
             identity: Identity::new(name, plan.cluster, Ring::derive(plan.secret, [], plan.cluster)).unwrap(),

@@ -18,6 +18,7 @@ use store::Store;
 use tokio_util::sync::CancellationToken;
 
 use crate::worker::journal::last_deletions::LastDeletions;
+use crate::worker::journal::late_refusals::LateRefusals;
 use crate::worker::journal::transactions::Transactions;
 use crate::worker::journal::unconfirmed_wills::UnconfirmedWills;
 use crate::worker::mailbox::WorkerMailboxes;
@@ -25,7 +26,6 @@ use crate::worker::parts::backpressure::NodeBacklogs;
 use crate::worker::parts::client_log::rate_limit::LogLimits;
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
-use crate::worker::parts::late_refusals::LateRefusals;
 use crate::worker::parts::queued_wills::QueuedWills;
 use crate::worker::parts::tenants::Tenants;
 use crate::worker::sessions::connected::ConnectedClients;

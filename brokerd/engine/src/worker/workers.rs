@@ -13,12 +13,12 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::worker::journal::last_deletions::LastDeletions;
+use crate::worker::journal::late_refusals::LateRefusals;
 use crate::worker::journal::unconfirmed_wills::UnconfirmedWills;
 use crate::worker::mailbox::{Mail, WorkerMailboxes};
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
 use crate::worker::parts::groups::recordings::NodeRecordings;
-use crate::worker::parts::late_refusals::LateRefusals;
 use crate::worker::parts::queued_wills::QueuedWills;
 use crate::worker::parts::tenants::Tenants;
 use crate::worker::sessions::connected::ConnectedClients;

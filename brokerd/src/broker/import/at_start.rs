@@ -4,12 +4,15 @@
 use std::fs::{self, File};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::anyhow;
 use brokerd_admin::grpc::Imported;
 use brokerd_base::alarms::{AlarmCause, Board, Description};
 use brokerd_base::metrics::Metrics;
 use brokerd_config::Config;
+use brokerd_engine::internal::superseded_sessions;
+use brokerd_engine::worker::Workers;
 use store::archive::{ArchiveError, SkippedSessions, check};
 use tokio::time::Instant;
 
@@ -102,11 +105,26 @@ impl PendingImport {
         let completed = importer.complete(self.skipped, &mut self.imported).await;
         completed.map_err(|error| anyhow!("cannot finish the import: {error}: start the node again"))?;
         tracing::info!(imported = ?self.imported, "imported an archive");
-        let lost =
-            self.metrics.totals().into_iter().find(|(name, lost)| *name == "delivery.dropped.superseded" && *lost > 0);
-        let alarm = lost.map(|(_, lost)| incomplete_alarm(lost));
+        let unmerged = count_unmerged(&importer.workers).await;
+        let dropped = self.metrics.totals().into_iter().find(|(name, _)| *name == "delivery.dropped.superseded");
+        let lost = unmerged + dropped.map_or(0, |(_, count)| count);
+        let alarm = (lost > 0).then(|| incomplete_alarm(lost));
         self.alarms.report("restore", alarm.into_iter().collect(), Instant::now());
         Ok(())
+    }
+}
+
+/// The archived messages that the sessions of other nodes have not taken within a moment.
+async fn count_unmerged(workers: &Workers) -> u64 {
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    const POLL_INTERVAL: Duration = Duration::from_millis(100);
+    let until = Instant::now() + TIMEOUT;
+    loop {
+        let count = superseded_sessions(workers).await.iter().map(|session| session.messages).sum();
+        if count == 0 || Instant::now() >= until {
+            return count;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

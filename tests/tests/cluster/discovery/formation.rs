@@ -170,10 +170,16 @@ async fn clusters_merge_only_with_the_same_secret() {
 async fn nodes_join_when_etcd_returns() {
     let mut etcd = Etcd::prepare();
     let options = NAMES[..2].iter().map(|name| by_etcd(node(name), &etcd).set("cluster.join_timeout", "500ms"));
-    let cluster = start_all(options.collect()).await;
-    let alone = self_reported_problem(&cluster.nodes[0]).await;
-    assert!(alone.contains("no seed answers (etcd: "), "{alone}");
+    let mut cluster = Cluster { nodes: options.map(Node::launch).collect() };
+    eventually(MAX_WAIT, "the node says why it waits", async || {
+        let status = cluster.nodes[0].ctl().run(&["cluster", "status"]).await.stdout;
+        if status.contains("discovery fails (etcd: ") && status.contains("joining") { Ok(()) } else { Err(status) }
+    })
+    .await;
     etcd.launch().await;
+    for node in &mut cluster.nodes {
+        node.wait_until_ready().await;
+    }
     cluster.wait_until_all_up().await;
     etcd.kill().await;
     wait_for_members(&cluster.nodes[1], &["n1", "n2"]).await;

@@ -138,6 +138,28 @@ async fn messages_in_transit_to_a_disk_that_fills_leave_no_entry() {
 }
 
 #[tokio::test]
+async fn message_in_transit_to_a_disk_that_fills_leaves_the_queues_of_a_healthy_node() {
+    for (replicas, sender) in [("0", 0), ("0", 1), ("1", 1)] {
+        let Some(volume) = Volume::mount() else { return };
+        let cluster = start(&volume, replicas).await;
+        let [full, healthy] = &cluster.nodes[..] else { unreachable!() };
+        join_offline(full, "device", "commands").await;
+        join_offline(healthy, "bystander", "commands").await;
+        let mut publisher = Raw::connect(cluster.nodes[sender].mqtt(), &Connect::v5("publisher")).await;
+        fill_disk(&volume.path, FREE_BYTES);
+        let mut accepted = 0;
+        while publisher.try_publish("commands", &[0; 10_000]).await != 0x97 {
+            accepted += 1;
+        }
+        eventually(MAX_WAIT, "only the accepted messages are queued", async || {
+            let session = healthy.ctl().run(&["sessions", "show", "bystander"]).await.ok();
+            if session["queued_msgs"] == accepted { Ok(()) } else { Err(format!("{accepted}: {session}")) }
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
 async fn messages_that_a_failing_disk_refuses_push_out_no_accepted_one() {
     let Some(volume) = Volume::mount() else { return };
     let adjust = |node: NodeOptions| {

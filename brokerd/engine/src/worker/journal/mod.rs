@@ -4,6 +4,7 @@
 pub(crate) mod batches;
 pub(crate) mod delay;
 pub(crate) mod last_deletions;
+pub(crate) mod late_refusals;
 pub(crate) mod moves;
 pub(crate) mod records;
 pub(crate) mod transaction;
@@ -21,10 +22,10 @@ use tokio::sync::oneshot;
 
 use crate::worker::journal::batches::{ReadyBatch, UnreplicatedReceipts};
 use crate::worker::journal::delay::WriteDelay;
+use crate::worker::journal::late_refusals::RecentEntries;
 use crate::worker::journal::moves::Moves;
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::journal::transactions::Transactions;
-use crate::worker::parts::late_refusals::RecentEntries;
 use crate::worker::sessions::table::SessionHandle;
 
 /// The changes of this turn, and everything that waits for earlier ones.

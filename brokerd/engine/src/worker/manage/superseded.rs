@@ -9,6 +9,7 @@ use store::{Body, Stored};
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
+use crate::worker::shard::failover::to_candidate;
 use crate::worker::shard::{Shard, superseded};
 use crate::worker::workers::Workers;
 
@@ -19,13 +20,14 @@ const PAGE_BYTES: usize = 256 << 10;
 pub struct SupersededSession {
     pub client_id: Arc<str>,
     pub principal: Option<Box<str>>,
+    pub messages: u64,
 }
 
 /// The session of a client id on this node, as the receiver of an earlier session's messages.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Successor {
-    /// This node has none, or it is moving.
+    /// This node has none, it is moving, or its client has yet to subscribe.
     Missing,
     /// It began with a clean start, or belongs to another user.
     Unrelated,
@@ -43,6 +45,7 @@ pub async fn superseded_sessions(workers: &Workers) -> Vec<SupersededSession> {
         let describe = |entry: &Entry| SupersededSession {
             client_id: entry.session.client_id().clone(),
             principal: records::principal(&entry.identity),
+            messages: to_candidate(entry).queued,
         };
         slots.into_iter().filter_map(|slot| shard.sessions().at(slot).map(describe)).collect::<Vec<_>>()
     };
@@ -63,6 +66,7 @@ fn successor_at(shard: &Shard, slot: Slot, principal: Option<&str>) -> Successor
         None => Successor::Missing,
         Some(entry) if entry.clean_start && !entry.is_bridge() => Successor::Unrelated,
         Some(entry) if records::principal(&entry.identity).as_deref() != principal => Successor::Unrelated,
+        Some(entry) if !entry.is_bridge() && entry.session.subscriptions().next().is_none() => Successor::Missing,
         Some(_) => Successor::Present,
     }
 }

@@ -11,7 +11,6 @@ pub(crate) mod fan_outs;
 pub(crate) mod groups;
 pub(crate) mod indexing;
 pub(crate) mod intake;
-pub(crate) mod late_refusals;
 pub(crate) mod message_events;
 pub(crate) mod outbox;
 pub(crate) mod presence;

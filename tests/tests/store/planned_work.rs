@@ -1,0 +1,175 @@
+//! Growth, drains, stops and changed backends lose nothing, or fail and say what is left.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use tests::cluster::{Cluster, wait_for_states};
+use tests::history::numbers;
+use tests::http_service::Service;
+use tests::node::{Node, NodeOptions};
+use tests::packet::Connect;
+use tests::raw::Raw;
+use tests::wait::{MAX_WAIT, eventually};
+
+use crate::lost_node::wait_for_replicas;
+
+fn on_disk(options: NodeOptions) -> NodeOptions {
+    options.set("persistence.backend", "disk")
+}
+
+async fn resume(node: &Node, client_id: &str) -> Raw {
+    Raw::connect(node.mqtt(), &Connect::v5(client_id).persistent()).await
+}
+
+async fn add_device(node: &Node, client_id: &str) {
+    let mut device = resume(node, client_id).await;
+    device.subscribe("orders", 1).await;
+    device.disconnect().await;
+}
+
+async fn publish(node: &Node, topic: &str, numbers: std::ops::Range<u32>) {
+    let mut office = Raw::connect(node.mqtt(), &Connect::v5("office")).await;
+    office.publish_numbers(topic, numbers).await;
+    office.disconnect().await;
+}
+
+async fn join_two_backlogs(replicas: &str) {
+    const MESSAGES: u32 = 1_100; // more than one page
+    let is_up = Arc::new(AtomicBool::new(false));
+    let (requests_tx, mut requests) = tokio::sync::mpsc::channel(4 * MESSAGES as usize);
+    let target_is_up = is_up.clone();
+    let webhook = Service::start(move |request| {
+        let is_taken = target_is_up.load(Relaxed) && requests_tx.try_send(request.to_owned()).is_ok();
+        (if is_taken { 200 } else { 503 }, String::new())
+    })
+    .await;
+    let start = |name| {
+        let options = on_disk(NodeOptions::clustered(name, &[]))
+            .set("persistence.replicas", replicas)
+            .set("history.orders.topic", "['orders']")
+            .set("bridges.shop.address", &webhook.url())
+            .set("bridges.shop.format", "lines")
+            .set("bridges.shop.topic", "['orders']");
+        Node::start(options)
+    };
+    let (one, two) = tokio::join!(start("n1"), start("n2"));
+    publish(&one, "orders", 0..MESSAGES).await;
+    publish(&two, "orders", MESSAGES..2 * MESSAGES).await;
+    two.ctl().run(&["cluster", "join", &one.cluster().to_string()]).await.ok();
+    eventually(2 * MAX_WAIT, "the histories are merged", async || {
+        let output = one.ctl().run(&["history"]).await;
+        if output.json[0]["messages"] == 2 * MESSAGES { Ok(()) } else { Err(output.stdout) }
+    })
+    .await;
+    let recorded = BTreeSet::from_iter(numbers(&one, "orders --since 1h").await);
+    assert_eq!(recorded, (0..2 * MESSAGES).collect());
+    is_up.store(true, Relaxed);
+    let mut arrived = BTreeSet::new();
+    while arrived.len() < recorded.len() {
+        let batch = tokio::time::timeout(2 * MAX_WAIT, requests.recv()).await.expect("the whole backlog").unwrap();
+        let payload = |line| serde_json::from_str::<serde_json::Value>(line).unwrap()["payload"].to_string();
+        arrived.extend(batch.lines().map(payload));
+    }
+}
+
+#[tokio::test]
+async fn joined_clusters_with_replicas_keep_both_backlogs_and_histories() {
+    join_two_backlogs("1").await;
+}
+
+#[tokio::test]
+async fn joined_clusters_without_replicas_keep_both_backlogs_and_histories() {
+    join_two_backlogs("0").await;
+}
+
+#[tokio::test]
+async fn no_client_has_the_id_of_a_superseded_session() {
+    let node = Node::start(NodeOptions::single("n1")).await;
+    let (_, connack) = Raw::try_connect(node.mqtt(), &Connect::v5("$superseded/0123456789abcdef/device")).await;
+    assert_eq!(connack.code, 0x87);
+}
+
+#[tokio::test]
+async fn delayed_messages_outlive_a_stop_in_memory() {
+    let mut cluster = Cluster::start_with(2, |node| node.set("persistence.replicas", "0")).await;
+    let [stopping, staying] = &mut cluster.nodes[..] else { unreachable!() };
+    add_device(staying, "device").await;
+    publish(stopping, "$delayed/5/orders", 0..10).await;
+    assert!(stopping.terminate().await.success());
+    let mut device = resume(staying, "device").await;
+    for number in 0..10 {
+        assert_eq!(device.receive().await.text(), number.to_string());
+    }
+}
+
+#[tokio::test]
+async fn leave_drain_and_stop_fail_if_no_node_takes_the_sessions() {
+    let mut cluster = Cluster::start_with(2, |node| node.set("persistence.backend", "memory")).await;
+    let [last, drained] = &mut cluster.nodes[..] else { unreachable!() };
+    add_device(last, "device").await;
+    drained.ctl().run(&["node", "drain"]).await.ok();
+    for command in [["cluster", "leave"], ["node", "drain"]] {
+        let output = last.ctl().run(&command).await;
+        assert!(output.code != 0 && output.stderr.contains("(sessions: 1)"), "{}", output.stderr);
+    }
+    wait_for_states(drained, &[(last.name(), "up"), (drained.name(), "up")]).await;
+    assert_eq!(last.terminate().await.code(), Some(1));
+    assert!(last.log().contains("no other node has (sessions: 1)"));
+    assert!(drained.terminate().await.success());
+}
+
+#[tokio::test]
+async fn disk_that_is_lost_after_a_stop_of_all_nodes_costs_nothing() {
+    let with_wait = |node| on_disk(node).set("health.listen", "127.0.0.1:0").set("node.drain_wait", "1s");
+    let mut cluster = Cluster::start_with(3, with_wait).await;
+    for node in &cluster.nodes {
+        add_device(node, node.name()).await;
+    }
+    for lost in 0..3 {
+        wait_for_replicas(&cluster, "1").await;
+        publish(&cluster.nodes[0], "orders", lost..lost + 1).await;
+        let [one, two, three] = &mut cluster.nodes[..] else { unreachable!() };
+        let directory = [&one, &two, &three][lost as usize].data_dir();
+        let statuses: [_; 3] = tokio::join!(one.terminate(), two.terminate(), three.terminate()).into();
+        assert!(statuses.iter().all(std::process::ExitStatus::success));
+        std::fs::remove_dir_all(directory).unwrap();
+        one.options_mut().seeds = vec![two.cluster()];
+        tokio::join!(one.restart(), two.restart(), three.restart());
+    }
+    wait_for_replicas(&cluster, "1").await;
+    for node in &cluster.nodes {
+        let mut device = resume(node, node.name()).await;
+        for number in 0..3 {
+            assert_eq!(device.receive().await.text(), number.to_string());
+        }
+    }
+}
+
+#[tokio::test]
+async fn other_backend_refuses_a_directory_with_sessions() {
+    let mut node = Node::start(on_disk(NodeOptions::single("n1"))).await;
+    add_device(&node, "device").await;
+    publish(&node, "orders", 0..1).await;
+    node.terminate().await;
+    node.options_mut().settings.push(("persistence.backend".into(), "memory".into()));
+    node.respawn();
+    assert_eq!(node.wait_for_exit().await.code(), Some(1));
+    assert!(node.log().contains("has sessions, which this backend would ignore"));
+    node.options_mut().settings.pop();
+    node.restart().await;
+    assert_eq!(resume(&node, "device").await.receive().await.text(), "0");
+}
+
+/// Versions before 0.4.0 start only if they can read `calendar`.
+#[tokio::test]
+async fn only_an_orderly_stop_allows_a_rollback() {
+    let mut node = Node::start(on_disk(NodeOptions::single("n1"))).await;
+    let calendar = node.data_dir().join("calendar");
+    node.kill9();
+    assert!(calendar.is_dir());
+    node.restart().await;
+    assert!(!node.log().contains("does not recognize"));
+    node.terminate().await;
+    assert!(calendar.is_file() && !calendar.with_extension("brokerd").exists());
+}
