@@ -66,8 +66,6 @@ pub enum Exception {
     IsolatedCleanSession,
     /// delivery.md: "The majority removes a node whose sessions are in memory and have no replica"
     FencedWithoutReplica,
-    /// topics.md: "The message survives a restart unless `persistence.backend` is `memory`."
-    DelayedInMemory,
     /// topics.md: "QoS 2 messages that were already sent stay with the member, to avoid duplicates. These QoS 2
     /// messages are lost if the member's session ends."
     SentToEndedMember,

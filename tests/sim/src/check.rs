@@ -38,7 +38,6 @@ pub(crate) fn missing_messages(observed: &Observations) -> Vec<Violation> {
             }
             let guarantee = match message.kind {
                 Kind::Delayed | Kind::Will if name == GROUP => continue,
-                Kind::Delayed if Exception::DelayedInMemory.applies_if(observed.stops_node_in_memory) => continue,
                 Kind::Will if !observed.due_wills.contains(&number) => continue,
                 _ if observed.excused.contains(&(number, name.clone())) => continue,
                 Kind::Will => Guarantee::Will,

@@ -52,7 +52,6 @@ pub(crate) const GROUP: &str = "group";
 #[derive(Debug, Default)]
 pub(crate) struct Observations {
     pub(crate) lacks_replicas: bool,
-    pub(crate) stops_node_in_memory: bool,
     pub(crate) messages: Vec<Message>,
     pub(crate) subscriptions: BTreeMap<String, Subscription>,
     /// The wills of the last connections of clients that never return.

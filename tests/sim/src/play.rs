@@ -50,8 +50,6 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> Observatio
     if story.theme == StoryFamily::Firewall {
         play.world.network.enable_firewall();
     }
-    play.world.observed.stops_node_in_memory =
-        story.theme == StoryFamily::Drain && story.storage == crate::story::Storage::Memory;
 
     if story.theme == StoryFamily::Upgrade {
         crate::upgrade::start_with_paxos(&mut play.world);

@@ -66,7 +66,7 @@ fn config() -> Config {
         enable_elect: false,
         // A stale directory may name itself the only voter, so a restarted node waits for a coordinator's poll.
         enable_leader_restore: Some(false),
-        // A voter may start from an old snapshot of its directory. Without this flag, that makes the healthy leader panic.
+        // A voter may start from an old snapshot of its directory. Without this flag, the leader would not resend its log.
         // Its old vote can cause a second line of views, which `View::knows_members_of` detects.
         allow_log_reversion: Some(true),
         // Without timers, these only limit how long an answer may take.
