@@ -196,6 +196,11 @@ impl Turn {
         })
     }
 
+    /// The id under which a waiting publication has left the outbox.
+    pub(crate) fn outbox_id(&self, ticket: Ticket) -> Option<MessageId> {
+        if let ConfirmWaiter::Outbox { id, .. } = self.waits.get(&ticket.token)?.waiting { Some(id) } else { None }
+    }
+
     /// The client that depends on a wait, with the ticket of its own wait.
     pub(crate) fn waiting_publisher(&self, ticket: Ticket) -> Option<(SessionHandle, Ticket)> {
         match self.waits.get(&ticket.token)?.waiting {

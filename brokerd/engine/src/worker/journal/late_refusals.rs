@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use mqtt::MessageId;
+use mqtt::{MessageId, Qos};
 use parking_lot::Mutex;
 use platform::hash::HashSet;
 use tokio::sync::Notify;
@@ -34,20 +34,20 @@ impl RecentEntries {
 /// The publications of this node that were routed, and then refused.
 #[derive(Default)]
 pub(crate) struct LateRefusals {
-    ids: Mutex<Vec<MessageId>>,
+    ids: Mutex<Vec<(MessageId, Qos)>>,
     added: Notify,
 }
 
 impl LateRefusals {
-    pub(crate) fn add(&self, id: MessageId) {
+    pub(crate) fn add(&self, id: MessageId, qos: Qos) {
         let mut ids = self.ids.lock();
         if ids.len() < MAX_REFUSALS {
-            ids.push(id);
+            ids.push((id, qos));
         }
         self.added.notify_one();
     }
 
-    pub(crate) async fn take(&self) -> Vec<MessageId> {
+    pub(crate) async fn take(&self) -> Vec<(MessageId, Qos)> {
         self.added.notified().await;
         std::mem::take(&mut self.ids.lock())
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mqtt::MessageId;
+use mqtt::{MessageId, Qos};
 use platform::hash::HashSet;
 
 use crate::worker::shard::refusals;
@@ -10,7 +10,12 @@ use crate::worker::workers::Workers;
 
 /// Waits for publications of this node's clients that were refused after their routing.
 pub async fn take_late_refusals(workers: &Workers) -> Vec<MessageId> {
-    workers.late_refusals.take().await
+    let mut refused = workers.late_refusals.take().await;
+    // After a crash, a packet identifier that is still stored would acknowledge the repeat without routing it.
+    if refused.iter().any(|(_, qos)| *qos == Qos::ExactlyOnce) && !workers.commit().await {
+        refused.retain(|(_, qos)| *qos != Qos::ExactlyOnce);
+    }
+    refused.into_iter().map(|(id, _)| id).collect()
 }
 
 pub async fn retract(workers: &Workers, ids: &[MessageId]) {

@@ -11,7 +11,7 @@ use brokerd_base::registry::is_from_outbox;
 use brokerd_base::router::{GroupTarget, Matches, OnDelivered, PeerSet, SelectionInput, Subscriber, Target};
 use mqtt::internal::is_unrepeatable;
 use mqtt::session::Granted;
-use mqtt::session::internal::{has_undecided_stored_id, remove_queued};
+use mqtt::session::internal::remove_queued;
 use mqtt::{Message, MessageId, Qos, ReasonCode, topic};
 use platform::hash::HashSet;
 
@@ -249,11 +249,10 @@ pub(super) fn finish_batch(shard: &mut Shard, batch: u64, is_refused: bool) {
 
 /// Asks all workers and nodes to take a refused publication of this worker out of their queues.
 #[cold]
-pub(super) fn report_late_refusal(shard: &Shard, publisher: SessionHandle, sequence: u64, qos: Qos) {
-    // With a stored packet identifier, the repeat might be acknowledged without being routed.
-    let routes_repeat = |entry: &Entry| !has_undecided_stored_id(&entry.session);
-    if qos == Qos::AtLeastOnce || shard.sessions.get(publisher).is_some_and(routes_repeat) {
-        shard.shared.late_refusals.add(MessageId { origin: shard.shared.origin, worker: shard.worker, sequence });
+pub(super) fn report_late_refusal(shard: &Shard, publisher: SessionHandle, id: MessageId, qos: Qos) {
+    // The next node of the session may have the packet identifier, and would not route the repeat.
+    if qos == Qos::AtLeastOnce || shard.sessions.get(publisher).is_some_and(|entry| !entry.is_moving()) {
+        shard.shared.late_refusals.add(id, qos);
     }
 }
 
