@@ -34,7 +34,7 @@ async fn publish(node: &Node, topic: &str, numbers: std::ops::Range<u32>) {
     office.disconnect().await;
 }
 
-async fn join_two_backlogs(replicas: &str) {
+async fn join_two_backlogs(backend: &str, replicas: &str) {
     const MESSAGES: u32 = 1_100; // more than one page
     let is_up = Arc::new(AtomicBool::new(false));
     let (requests_tx, mut requests) = tokio::sync::mpsc::channel(4 * MESSAGES as usize);
@@ -45,7 +45,8 @@ async fn join_two_backlogs(replicas: &str) {
     })
     .await;
     let start = |name| {
-        let options = on_disk(NodeOptions::clustered(name, &[]))
+        let options = NodeOptions::clustered(name, &[])
+            .set("persistence.backend", backend)
             .set("persistence.replicas", replicas)
             .set("history.orders.topic", "['orders']")
             .set("bridges.shop.address", &webhook.url())
@@ -75,12 +76,17 @@ async fn join_two_backlogs(replicas: &str) {
 
 #[tokio::test]
 async fn joined_clusters_with_replicas_keep_both_backlogs_and_histories() {
-    join_two_backlogs("1").await;
+    join_two_backlogs("disk", "1").await;
 }
 
 #[tokio::test]
 async fn joined_clusters_without_replicas_keep_both_backlogs_and_histories() {
-    join_two_backlogs("0").await;
+    join_two_backlogs("disk", "0").await;
+}
+
+#[tokio::test]
+async fn joined_clusters_in_memory_keep_both_backlogs_and_histories() {
+    join_two_backlogs("memory", "0").await;
 }
 
 #[tokio::test]

@@ -59,8 +59,8 @@ impl OpenMerges {
     }
 }
 
-/// For each unfinished session, the sequence number of the last message that its successor has taken.
-type Cursors = HashMap<Arc<str>, u64>;
+/// For the client id and epoch of each unfinished session, the sequence number of the last message that its successor has taken.
+type Cursors = HashMap<(Arc<str>, u64), u64>;
 
 impl Handover {
     /// Runs until it is dropped.
@@ -90,10 +90,11 @@ impl Handover {
         let mut running = JoinSet::new();
         for session in sessions {
             let this = self.clone();
-            let mut cursor = cursors.get(&session.client_id).copied().unwrap_or(0);
+            let key = (session.client_id.clone(), session.epoch);
+            let mut cursor = cursors.get(&key).copied().unwrap_or(0);
             running.spawn(boxed(async move {
                 let is_finished = this.merge(&session, &mut cursor).await.is_some();
-                (!is_finished).then_some((session.client_id, cursor))
+                (!is_finished).then_some((key, cursor))
             }));
             if running.len() >= MAX_CONCURRENT {
                 unfinished.extend(running.join_next().await.and_then(Result::ok).flatten());
@@ -112,6 +113,9 @@ impl Handover {
         nodes.push(self.node.clone());
         loop {
             let messages = read_queue(&self.workers, &session.client_id, *cursor).await?;
+            if messages.is_empty() && *cursor == 0 && session.messages > 0 {
+                return None; // an unreadable queue is not an empty one
+            }
             let page = QueuePage {
                 client_id: successor_id(&session.client_id)?.to_owned(),
                 principal: session.principal.as_deref().map(str::to_owned),
@@ -168,7 +172,7 @@ fn decode(bytes: &[u8], clock_offset: i64) -> Option<Stored> {
 }
 
 fn alarm(node: &str, unfinished: &Cursors) -> Option<AlarmCause> {
-    let example = unfinished.keys().min()?;
+    let (example, _) = unfinished.keys().min()?;
     let what = Description::new(
         format!(
             "{} superseded sessions have messages that no later session has taken, such as {example:?}",

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mqtt::MessageId;
+use mqtt::session::internal::undelivered;
 use platform::hash::HashSet;
 use store::{Body, Stored};
 
@@ -21,6 +22,8 @@ pub struct SupersededSession {
     pub client_id: Arc<str>,
     pub principal: Option<Box<str>>,
     pub messages: u64,
+    /// A move changes it, and may give the messages other sequence numbers.
+    pub epoch: u64,
 }
 
 /// The session of a client id on this node, as the receiver of an earlier session's messages.
@@ -46,6 +49,7 @@ pub async fn superseded_sessions(workers: &Workers) -> Vec<SupersededSession> {
             client_id: entry.session.client_id().clone(),
             principal: records::principal(&entry.identity),
             messages: to_candidate(entry).queued,
+            epoch: entry.epoch.0,
         };
         slots.into_iter().filter_map(|slot| shard.sessions().at(slot).map(describe)).collect::<Vec<_>>()
     };
@@ -71,9 +75,10 @@ fn successor_at(shard: &Shard, slot: Slot, principal: Option<&str>) -> Successor
     }
 }
 
-/// The next messages of a session, or none at its end. `None` if the session is moving, or the store fails.
+/// The next messages of a stored or superseded session, or none at its end. `None` if the session is moving, or the store fails.
 pub async fn read_queue(workers: &Workers, client_id: &str, after: u64) -> Option<Vec<Stored>> {
     let read = move |shard: &mut Shard, slot| {
+        superseded::number_messages(shard, slot);
         let entry = shard.sessions().at(slot).filter(|entry| !entry.is_moving())?;
         if let Some(place) = entry.sid().zip(shard.shared().store.clone()) {
             return Some((Some(place), Vec::new()));
@@ -104,6 +109,12 @@ pub async fn read_queue(workers: &Workers, client_id: &str, after: u64) -> Optio
 
 /// The messages that a session has already, because both sessions may be copies of one.
 pub async fn queued_message_ids(workers: &Workers, client_id: &str) -> Option<HashSet<MessageId>> {
+    let in_memory = |entry: &Entry, _: &_| {
+        entry.sid().is_none().then(|| undelivered(&entry.session).map(|delivery| delivery.message.id).collect())
+    };
+    if let Some(ids) = workers.with_entry(client_id, in_memory).await? {
+        return Some(ids);
+    }
     let mut ids = HashSet::default();
     let mut after = 0;
     loop {

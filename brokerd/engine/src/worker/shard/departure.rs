@@ -29,6 +29,8 @@ const STALE_TAKEOVER_MICROS: u64 = 1_000_000;
 pub(crate) const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a session stays after the last request of an unfinished transfer. Its client was refused and tries again.
 const UNFINISHED_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a new owner may take to request a session that can be merged later. A stop does not wait much longer.
+const MERGE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const PAGE_MESSAGES: usize = 1_024;
 /// Bytes per page. Larger messages are split.
 pub(crate) const PAGE_BYTES: usize = MovingPage::BYTES;
@@ -355,7 +357,8 @@ impl Shard {
         let twice_the_queue =
             self.sessions.get(session).map_or(0, |it| it.session.last_seq() + it.session.depths().2 as u64);
         self.takeovers.begin_departure(&client_id, now, twice_the_queue);
-        self.schedule(DEPARTURE_TIMEOUT, Command::CheckDeparture(session));
+        let timeout = if is_mergeable(self, session.slot) { MERGE_TIMEOUT } else { DEPARTURE_TIMEOUT };
+        self.schedule(timeout, Command::CheckDeparture(session));
     }
 
     pub(super) fn check_departure(&mut self, session: SessionHandle) {
@@ -481,7 +484,7 @@ pub(crate) fn end_outdated_member(shard: &mut Shard, client_id: &str, later: Epo
     }
     let is_outdated = |entry: &Entry| entry.epoch < later && entry.move_state == MoveState::Settled;
     let found = shard.sessions.find_if(client_id, is_outdated);
-    let Some(slot) = found.filter(|slot| ended_members::may_have_jobs(shard, *slot) || is_own_bridge(shard, *slot))
+    let Some(slot) = found.filter(|slot| ended_members::may_have_jobs(shard, *slot) || is_mergeable(shard, *slot))
     else {
         return false;
     };
@@ -495,15 +498,16 @@ pub(crate) fn end_outdated_member(shard: &mut Shard, client_id: &str, later: Epo
     true
 }
 
-/// Whether it is a bridge or a history whose queue no other node can read.
-fn is_own_bridge(shard: &Shard, slot: Slot) -> bool {
-    !shard.journal.moves.is_store_shared && shard.sessions.at(slot).is_some_and(Entry::is_bridge)
+/// Whether it is a bridge or a history in a cluster without replicas or a database. With those, a later session is a copy.
+fn is_mergeable(shard: &Shard, slot: Slot) -> bool {
+    !shard.journal.moves.is_store_shared
+        && !shard.turn.service.is_replicated()
+        && shard.sessions.at(slot).is_some_and(Entry::is_bridge)
 }
 
 /// The jobs go to the members of their groups.
 fn end_unrequested(shard: &mut Shard, slot: Slot) {
-    // With replicas, the later session is a copy of this one.
-    if !shard.turn.service.is_replicated() && is_own_bridge(shard, slot) && superseded::set_aside(shard, slot) {
+    if is_mergeable(shard, slot) && superseded::set_aside(shard, slot) {
         return;
     }
     let client_id = shard.sessions.client_id(slot);

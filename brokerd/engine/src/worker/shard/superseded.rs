@@ -48,6 +48,13 @@ fn end_subscriptions(shard: &mut Shard, slot: Slot) {
     shard.unindex_all(slot, &of_others, ended);
 }
 
+/// Gives a queue in memory the sequence numbers that reading it page by page needs.
+pub(crate) fn number_messages(shard: &mut Shard, slot: Slot) {
+    if let Some(entry) = shard.sessions.at_mut(slot).filter(|entry| entry.sid().is_none() && entry.is_superseded()) {
+        entry.session.number();
+    }
+}
+
 /// Lets the bridges and histories of a joining node win against shorter queues. The merged messages come last, and those of
 /// the shorter queue are usually the newer ones.
 pub(crate) fn renew_bridge_epochs(shard: &mut Shard) {
