@@ -124,7 +124,7 @@ fn may_be_queued_apart(observed: &Observations, name: &str, later: usize, earlie
         earlier.acknowledged_at.is_some_and(|at| time.contains(&at)) && time.contains(&later.sent_at)
     };
     name == crate::history::NAME
-        && later.publisher_moves != earlier.publisher_moves
+        && later.moves_at_acknowledgement != earlier.publisher_moves
         && observed.partitions.iter().any(covers_both)
 }
 
@@ -154,6 +154,7 @@ mod tests {
             publisher: "p".into(),
             is_publisher_persistent: true,
             publisher_moves: 0,
+            moves_at_acknowledgement: 0,
             kind,
             qos: 2,
             sent_at: 10,

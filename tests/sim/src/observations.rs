@@ -14,6 +14,8 @@ pub(crate) struct Message {
     pub(crate) is_publisher_persistent: bool,
     /// How often its publisher had changed nodes.
     pub(crate) publisher_moves: u32,
+    /// The same at its acknowledgement. A message that is sent again may go through another node.
+    pub(crate) moves_at_acknowledgement: u32,
     pub(crate) kind: Kind,
     pub(crate) qos: u8,
     pub(crate) sent_at: Millis,

@@ -256,6 +256,7 @@ impl Client {
             publisher,
             is_publisher_persistent,
             publisher_moves: self.session.moves,
+            moves_at_acknowledgement: self.session.moves,
             kind,
             qos,
             sent_at,

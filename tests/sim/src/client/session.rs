@@ -143,6 +143,7 @@ impl Session {
         let message = &mut observed.messages[number];
         if code < MIN_ERROR_CODE {
             message.acknowledged_at.get_or_insert(clock::now());
+            message.moves_at_acknowledgement = self.moves;
         }
         if code < MIN_ERROR_CODE && message.qos == 2 {
             self.in_flight[index].publish = None;
