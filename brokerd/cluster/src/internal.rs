@@ -3,7 +3,7 @@
 pub use crate::claims::last_withdrawals::{has_held_withdrawals, hold_withdrawals, release_withdrawals};
 pub use crate::claims::will_handover::{hand_over_wills, take_loss_of_last_peer};
 pub use crate::start::drop_handlers;
-pub use crate::start::handover::{answer_handovers_with, has_running_peer, request_handover};
+pub use crate::start::handover::{answer_handovers_with, has_full_disk, has_running_peer, request_handover};
 pub use crate::start::log_readers::{await_log_readers, pending_log_reader};
 pub use crate::start::roster::{
     has_left, is_draining, lacks_routes_of, leave_lock, remember_generations, set_stored_routes,

@@ -29,6 +29,14 @@ fn stop_order(own: &str, statuses: &[Status]) -> StopOrder {
     }
 }
 
+/// The node with a complete replica of this node's store.
+#[must_use]
+pub fn replica_node(handoff: &Handoff) -> Option<String> {
+    let view = handoff.view()?;
+    let replica = handoff.own_store(&view)?.replica.as_ref()?;
+    Some(replica.node.clone())
+}
+
 /// If all members are stopping, waits until each has made its last commit. Call this after the last commit of this node,
 /// and before [`Handoff::stop`].
 pub async fn await_joint_stop(handoff: &Arc<Handoff>) {

@@ -121,7 +121,7 @@ async fn leave_drain_and_stop_fail_if_no_node_takes_the_sessions() {
     }
     wait_for_states(drained, &[(last.name(), "up"), (drained.name(), "up")]).await;
     assert_eq!(last.terminate().await.code(), Some(1));
-    assert!(last.log().contains("no other node has (sessions: 1)"));
+    assert!(last.log().contains("no other node can serve (sessions: 1)"));
     assert!(drained.terminate().await.success());
 }
 

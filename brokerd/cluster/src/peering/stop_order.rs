@@ -53,6 +53,10 @@ pub(super) fn answer(peer: &Peer, body: &[u8]) -> Bytes {
     Bytes::new()
 }
 
+pub(crate) fn has_reported_full_disk(peer: &Peer) -> bool {
+    peer.full_disk.lock().is_some_and(|report| report.at.elapsed() < REPORT_LIFETIME)
+}
+
 pub(crate) async fn await_turn(core: &Core) {
     if is_disk_full(core) {
         return report(core, true).await;

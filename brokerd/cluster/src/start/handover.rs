@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::Cluster;
 use crate::links::requests::Kind;
-use crate::peering::last_wills;
+use crate::peering::{last_wills, stop_order};
 use crate::{AskError, RequestHandler};
 
 pub fn answer_handovers_with(cluster: &Cluster, handler: Arc<dyn RequestHandler>) {
@@ -28,4 +28,9 @@ pub async fn request_handover(
 /// Whether another node answers that it is not stopping.
 pub async fn has_running_peer(cluster: &Cluster) -> bool {
     last_wills::has_running_peer(&cluster.shared.core).await
+}
+
+#[must_use]
+pub fn has_full_disk(cluster: &Cluster, node: &str) -> bool {
+    cluster.shared.core.peer(node).is_some_and(|peer| stop_order::has_reported_full_disk(&peer))
 }

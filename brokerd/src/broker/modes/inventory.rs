@@ -3,7 +3,7 @@
 use brokerd_cluster::internal::{down_peer_with_queue, has_running_peer};
 use proto::admin::{QueryInventory, QueryInventoryItem};
 
-use super::{Member, Mode};
+use super::{Member, Mode, replicas};
 
 struct Item {
     name: String,
@@ -50,7 +50,7 @@ impl Member {
 
     fn is_data_stored(&self) -> bool {
         match &self.mode {
-            Mode::Replicas(handoff) if self.cluster.service().is_replicated() => handoff.has_replica(),
+            Mode::Replicas(handoff) if self.cluster.service().is_replicated() => replicas::can_fail_over(self, handoff),
             Mode::Unreplicated | Mode::Replicas(_) => self.has_durable_store(),
             Mode::Database => true,
         }
@@ -72,6 +72,6 @@ impl Member {
             true => "keep `node.data_dir`, and start this node again",
             false => "it was only in memory, so run `brokerctl node drain` before the next stop",
         };
-        Err(format!("this node has stopped with data that no other node has ({}): {remedy}", names.join(", ")))
+        Err(format!("this node has stopped with data that no other node can serve ({}): {remedy}", names.join(", ")))
     }
 }

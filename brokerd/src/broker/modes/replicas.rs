@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use brokerd_cluster::internal::has_full_disk;
 use brokerd_engine::internal::has_saved_jobs;
-use brokerd_handoff::internal::{await_joint_stop, replicate_last_jobs};
+use brokerd_handoff::internal::{await_joint_stop, replica_node, replicate_last_jobs};
 use brokerd_handoff::{Departure, Handoff};
 
 use super::{Member, unreplicated};
@@ -21,6 +22,11 @@ pub(super) async fn leave(member: &Member, handoff: &Arc<Handoff>) -> Result<(),
     cluster.leave().await;
     handoff.start_alone(unacknowledged).await;
     Ok(())
+}
+
+/// A full disk may hold a small replica, but cannot import it.
+pub(super) fn can_fail_over(member: &Member, handoff: &Handoff) -> bool {
+    replica_node(handoff).is_some_and(|node| !has_full_disk(&member.cluster, &node))
 }
 
 pub(super) async fn await_turn_to_stop(member: &Member, handoff: &Arc<Handoff>) {
