@@ -112,6 +112,10 @@ pub(crate) fn drop_of_predecessor(op: &Op) -> Option<Op> {
     (message.retain && message.qos == Qos::AtMostOnce).then(|| Op::DropRetained { topic: topic.clone(), stamp })
 }
 
+pub(crate) fn queues_unrepeatable(ops: &[Op]) -> bool {
+    ops.iter().filter_map(queued_message).any(|message| is_unrepeatable(message))
+}
+
 pub(crate) fn added_bytes(ops: &[Op]) -> u64 {
     ops.iter().filter(|op| op.grows() && !moves_will(op)).map(|op| op.size() as u64).sum()
 }

@@ -54,7 +54,8 @@ async fn join_two_backlogs(backend: &str, replicas: &str) {
             .set("bridges.shop.topic", "['orders']");
         Node::start(options)
     };
-    let (one, two) = tokio::join!(start("n1"), start("n2"));
+    let one = start("n1").await;
+    let two = start("n2").await;
     publish(&one, "orders", 0..MESSAGES).await;
     publish(&two, "orders", MESSAGES..2 * MESSAGES).await;
     two.ctl().run(&["cluster", "join", &one.cluster().to_string()]).await.ok();

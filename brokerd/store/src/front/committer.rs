@@ -16,6 +16,7 @@ use super::{Batch, Commit, Settings};
 use crate::backend::{Backend, Claim, Claimed, MAX_CLAIMS};
 use crate::error::{State, StoreError};
 use crate::op::{Op, Outcome};
+use crate::reserve::queues_unrepeatable;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -203,6 +204,13 @@ impl Committer {
             let mut overflow = self.queue.overflow.lock();
             // After a crash, these notes would hide the replay of the unwritten messages.
             group.iter_mut().for_each(|batch| batch.ops.retain(|op| !op.is_watermark() && !overflow.defers(op)));
+        }
+        // Their sources or copies outlast this commit even if they fit, so a crash repeats them.
+        if !self.is_shared
+            && self.backend.is_full()
+            && let Some(batch) = group.iter_mut().find(|batch| queues_unrepeatable(&batch.ops))
+        {
+            batch.ops.push(Op::PutNote(Box::new(OVERFLOW_NOTE)));
         }
         let ops: Vec<&[Op]> = group.iter().map(|batch| &*batch.ops).collect();
         let result = self.apply(&ops).await;
