@@ -8,4 +8,4 @@ pub use crate::front::overflow::{
 };
 pub use crate::front::queued_ids::{OVERFLOW_NOTE, QueuedIds, index_queues, queued_ids};
 pub use crate::record::{successor_id, superseded_id};
-pub use crate::reserve::adds_only_unrepeatable;
+pub use crate::reserve::{adds_only_unrepeatable, drop_replaced_will};

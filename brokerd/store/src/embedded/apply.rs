@@ -16,7 +16,7 @@ use crate::format;
 use crate::note::Note;
 use crate::op::{Body, Entry, Op, Outcome, cancels_receipt};
 use crate::record::{Sid, Stamp};
-use crate::reserve::{drop_of_predecessor, moves_will};
+use crate::reserve::{drop_of_predecessor, ends_with_replaced_will, moves_will};
 
 /// Up to this size, a range is removed without reading which entries exist.
 const MAX_BLIND_DELETE_RANGE: u64 = 64;
@@ -71,7 +71,7 @@ impl<E: Engine> Commit<'_, E> {
         let is_unreceived = cancels_receipt(ops, |op| op.owner().is_some_and(|owner| is_refused(self.index, owner)));
         let mut outcome = Outcome { is_unreceived, ..Outcome::default() };
         self.has_refused |= !has_room;
-        for op in ops {
+        for (place, op) in ops.iter().enumerate() {
             if let Some(owner) = op.owner().filter(|owner| is_refused(self.index, *owner)) {
                 outcome.fenced.push(owner.0);
                 continue;
@@ -90,7 +90,7 @@ impl<E: Engine> Commit<'_, E> {
             {
                 continue;
             }
-            if outcome.is_full && matches!(op, Op::DropDelayed(_)) {
+            if outcome.is_full && matches!(op, Op::DropDelayed(_)) && !ends_with_replaced_will(&ops[..=place]) {
                 continue;
             }
             self.apply_op(op)?;

@@ -368,12 +368,16 @@ fn route_will(shard: &mut Shard, id: MessageId, will: DueWill) -> bool {
     let has_store = shard.shared.store.is_some();
     let is_awaited = !shard.is_stopping && (has_store || !shard.shared.cluster.is_alone());
     let qos = message.qos;
+    let has_other_id = message.id != id;
     // Such a will is not routed, but stored. A store with space takes it in the commit that deletes its stored source.
     let needs_row = has_store && mqtt::topic::is_delayed(message.topic());
     let until = own_copies::keep_until(shard);
     let wait =
         |shard: &mut Shard, count| is_awaited.then(|| shard.turn.add_waiter(ConfirmWaiter::Will { id, until }, count));
     let routed = shard.publish_will_or_delayed(&client_id, &identity, message, wait);
+    if routed.is_in_outbox && has_other_id && shard.store_refusal().is_some() {
+        shard.journal.ops.extend(store::internal::drop_replaced_will(id));
+    }
 
     let is_only_in_store = !shard.turn.service.is_replicated() && !sources::has_holder(shard, is_stored);
     if is_only_in_store && shard.is_stored_with_this_turn(qos, &routed) {
