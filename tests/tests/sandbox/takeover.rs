@@ -142,6 +142,10 @@ pub(crate) async fn check_rapid_takeovers(sandbox: &Sandbox) -> Raw {
             panel.complete_delivery(&publish).await;
             next = next.max(number + 1);
         }
+        if next == COUNT {
+            // A PINGRESP shows that the node has read the last PUBACKs. A takeover before that rightly repeats messages.
+            panel.ping().await;
+        }
         moves += 1;
         panel = sandbox.resume_session(moves % 3, "panel").await;
     }
