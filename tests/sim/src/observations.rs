@@ -72,8 +72,8 @@ pub(crate) struct Observations {
     pub(crate) unwritten: u64,
     /// The theme `backlog` has its own clients and checker.
     pub(crate) backlog: crate::backlog::Record,
-    /// Violations that were detected during the run.
     pub(crate) ledger: crate::operator::Ledger,
+    /// Violations that were detected during the run.
     pub(crate) violations: Vec<Violation>,
 }
 
