@@ -304,4 +304,6 @@ counters! {
         "Messages that a full peer of an earlier version refused, and whose copies exceeded the limit here",
     UnwrittenRows = "store.overflow.rows":
         "Changes of users, bans or rules that had to wait in memory, because the disk had refused them",
+    RetractionsMissed = "messages.retractions.missed":
+        "Refused messages that may have stayed in a queue, because its node did not learn of the refusal",
 }

@@ -10,6 +10,7 @@ use brokerd_base::router;
 use brokerd_base::router::{Matches, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
 use mqtt::{MessageId, Time};
 use platform::hash::HashMap;
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -103,10 +104,19 @@ struct PendingConfirmations {
 #[derive(Clone, Copy)]
 pub(crate) struct AckToken(pub(crate) u64);
 
+/// The messages that leave their queues if a publication is refused after its routing.
+pub(crate) struct RoutedIds {
+    /// That of the publication's own id.
+    pub(crate) sequence: u64,
+    pub(crate) qos: mqtt::Qos,
+    /// The outputs of its rules, and the ids that the outbox has given to any of them.
+    pub(crate) others: SmallVec<[MessageId; 1]>,
+}
+
 /// What waits for confirmations by peers, workers or the store.
 pub(crate) enum ConfirmWaiter {
-    /// A client's publication. `sequence` is that of its id.
-    Routed { session: SessionHandle, token: AckToken, since: Instant, is_mqtt3: bool, sequence: u64, qos: mqtt::Qos },
+    /// A client's publication.
+    Routed { session: SessionHandle, token: AckToken, since: Instant, is_mqtt3: bool, ids: RoutedIds },
     /// A delayed message of this size.
     Delayed { id: MessageId, size: usize },
     /// A will, for which a CONNECT on another node may wait.
@@ -196,9 +206,12 @@ impl Turn {
         })
     }
 
-    /// The id under which a waiting publication has left the outbox.
-    pub(crate) fn outbox_id(&self, ticket: Ticket) -> Option<MessageId> {
-        if let ConfirmWaiter::Outbox { id, .. } = self.waits.get(&ticket.token)?.waiting { Some(id) } else { None }
+    /// Records one more message that is routed for a client's publication.
+    pub(crate) fn add_routed_id(&mut self, ticket: Option<Ticket>, id: MessageId) {
+        let wait = ticket.and_then(|ticket| self.waits.get_mut(&ticket.token));
+        if let Some(PendingConfirmations { waiting: ConfirmWaiter::Routed { ids, .. }, .. }) = wait {
+            ids.others.push(id);
+        }
     }
 
     /// The client that depends on a wait, with the ticket of its own wait.

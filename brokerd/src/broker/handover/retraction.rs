@@ -1,5 +1,6 @@
 //! Tells all nodes which routed messages were refused after all. Their publishers still have them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,14 +8,20 @@ use brokerd_base::boxed;
 use brokerd_base::registry::ClusterRegistry;
 use brokerd_engine::internal::{retract, take_late_refusals};
 use brokerd_engine::worker::Workers;
+use counters::internal::Counter;
 use mqtt::MessageId;
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{Answer, Handover, Item};
 
 /// Each retraction makes every worker scan a table.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_WAITING: usize = 65_536;
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// A peer of an earlier version never takes a retraction.
+const MAX_RETRY_TIME: Duration = Duration::from_secs(600);
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Retraction {
@@ -32,23 +39,65 @@ struct Id {
     sequence: u64,
 }
 
-/// Runs until it is dropped. A peer that does not answer keeps its copies.
+/// Runs until it is dropped.
 pub(in crate::broker) async fn retract_late_refusals(workers: Workers, peers: Option<Arc<Handover>>) {
+    let mut senders = PeerSenders::default();
     loop {
         let ids = take_late_refusals(&workers).await;
-        let mut requests = JoinSet::new();
         if let Some(handover) = &peers {
-            let to_wire = |id: &MessageId| Id { origin: id.origin, worker: id.worker.into(), sequence: id.sequence };
-            for node in ClusterRegistry::others(&*handover.cluster.claims()) {
-                let item = Item::Retraction(Retraction { ids: ids.iter().map(to_wire).collect() });
-                let handover = handover.clone();
-                requests.spawn(boxed(async move { handover.send(&node, item).await }));
-            }
+            senders.send(handover, &ids);
         }
         retract(&workers, &ids).await;
-        requests.join_all().await;
         sleep(MIN_INTERVAL).await;
     }
+}
+
+/// A task for each peer, so that a silent one delays no other.
+#[derive(Default)]
+struct PeerSenders {
+    queues: BTreeMap<String, mpsc::Sender<Id>>,
+    tasks: JoinSet<()>,
+}
+
+impl PeerSenders {
+    fn send(&mut self, handover: &Arc<Handover>, ids: &[MessageId]) {
+        let nodes = ClusterRegistry::others(&*handover.cluster.claims());
+        self.queues.retain(|node, _| nodes.contains(node));
+        while self.tasks.try_join_next().is_some() {}
+        for node in nodes {
+            let queue = self.queues.entry(node).or_insert_with_key(|node| {
+                let (queue, waiting) = mpsc::channel(MAX_WAITING);
+                self.tasks.spawn(boxed(send_to_peer(handover.clone(), node.clone(), waiting)));
+                queue
+            });
+            for id in ids {
+                let id = Id { origin: id.origin, worker: id.worker.into(), sequence: id.sequence };
+                if queue.try_send(id).is_err() {
+                    Counter::RetractionsMissed.count_in_process(1);
+                }
+            }
+        }
+    }
+}
+
+async fn send_to_peer(handover: Arc<Handover>, node: String, mut waiting: mpsc::Receiver<Id>) {
+    let mut ids = Vec::new();
+    while waiting.recv_many(&mut ids, MAX_WAITING).await > 0 {
+        let send = || handover.send(&node, Item::Retraction(Retraction { ids: ids.clone() }));
+        if !repeat_until_taken(send).await {
+            Counter::RetractionsMissed.count_in_process(ids.len() as u64);
+        }
+        ids.clear();
+    }
+}
+
+async fn repeat_until_taken<F: Future<Output = Answer>>(mut send: impl FnMut() -> F) -> bool {
+    let repeat = async {
+        while send().await != Answer::Taken {
+            sleep(RETRY_DELAY).await;
+        }
+    };
+    timeout(MAX_RETRY_TIME, repeat).await.is_ok()
 }
 
 pub(super) async fn receive(workers: &Workers, retraction: Retraction) -> Option<Answer> {
@@ -57,4 +106,23 @@ pub(super) async fn receive(workers: &Workers, retraction: Retraction) -> Option
     let ids: Vec<MessageId> = retraction.ids.into_iter().map(from_wire).collect::<Option<_>>()?;
     retract(workers, &ids).await;
     Some(Answer::Taken)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn retraction_is_repeated_until_the_peer_takes_it() {
+        let mut answers = vec![Answer::Taken, Answer::NotTaken, Answer::NotTaken];
+        assert!(repeat_until_taken(|| ready(answers.pop().unwrap())).await);
+        assert_eq!(answers, []);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn peer_that_never_takes_a_retraction_is_given_up() {
+        assert!(!repeat_until_taken(|| ready(Answer::NotTaken)).await);
+    }
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use tests::cluster::{Cluster, metric, routes};
 use tests::node::{Node, NodeOptions};
-use tests::packet::{Connect, PublishOut, Version, property_u16};
+use tests::packet::{Connect, PublishOut, Version, acknowledge, property_u16};
 use tests::raw::Raw;
+use tests::read::Packet;
 use tests::wait::{MAX_WAIT, eventually};
 
 use super::bystanders::{FREE_BYTES, RESERVE, fill_up_to_the_reserve, subscribe_and_leave};
@@ -15,6 +16,7 @@ use super::{fill_disk, hide_tables, restore_tables};
 use crate::lost_node::wait_for_replicas;
 
 const RECEIVE_MAXIMUM: u8 = 0x21;
+const PUBREL: u8 = 0x62;
 const GROUP: &str = "$share/g/commands";
 const REFUSED_MOVES: &str = "messages.shared.moves.refused";
 const QUEUE_DEPTH: u32 = 20;
@@ -58,6 +60,20 @@ async fn is_accepted_from_mqtt3(node: &Node, topic: &str, payload: &[u8]) -> boo
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v311("mqtt3")).await;
     publisher.send(&PublishOut::new(topic, payload, 1, 1).encode(Version::V311)).await;
     publisher.next_packet().await.is_some()
+}
+
+async fn is_accepted(publisher: &mut Raw, topic: &str, payload: &[u8], qos: u8) -> bool {
+    let id = publisher.next_packet_id();
+    publisher.send(&PublishOut::new(topic, payload, qos, id).encode(Version::V5)).await;
+    match publisher.expect().await {
+        Packet::Puback(_, 0) => true,
+        Packet::Pubrec(_, 0) => {
+            publisher.send(&acknowledge(PUBREL, id)).await;
+            matches!(publisher.expect().await, Packet::Pubcomp(..))
+        }
+        Packet::Puback(_, 0x97) | Packet::Pubrec(_, 0x97) => false,
+        other => panic!("{other:?}"),
+    }
 }
 
 /// Leaves an offline session with a nearly full queue, and returns the publisher.
@@ -152,6 +168,35 @@ async fn message_in_transit_to_a_disk_that_fills_leaves_the_queues_of_a_healthy_
             accepted += 1;
         }
         eventually(MAX_WAIT, "only the accepted messages are queued", async || {
+            let session = healthy.ctl().run(&["sessions", "show", "bystander"]).await.ok();
+            if session["queued_msgs"] == accepted { Ok(()) } else { Err(format!("{accepted}: {session}")) }
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn rule_output_of_a_message_in_transit_leaves_its_queues() {
+    for (replicas, qos) in [("0", 1), ("1", 1), ("0", 2), ("1", 2)] {
+        let Some(volume) = Volume::mount() else { return };
+        let adjust = |node: NodeOptions| {
+            node.set("persistence.replicas", replicas)
+                .set("persistence.disk.reserve", RESERVE)
+                .set("rules.r.sql", "SELECT topic FROM \"commands\"")
+                .set("rules.r.actions", r#"[{ function = "republish", args = { topic = "copies", qos = 1 } }]"#)
+        };
+        let cluster = cluster_on(&[&volume], 2, adjust).await;
+        wait_for_replicas(&cluster, replicas).await;
+        let [full, healthy] = &cluster.nodes[..] else { unreachable!() };
+        join_offline(full, "device", "commands").await;
+        join_offline(healthy, "bystander", "copies").await;
+        let mut publisher = Raw::connect(healthy.mqtt(), &Connect::v5("publisher")).await;
+        fill_disk(&volume.path, FREE_BYTES);
+        let mut accepted = 0;
+        while is_accepted(&mut publisher, "commands", &[0; 10_000], qos).await {
+            accepted += 1;
+        }
+        eventually(MAX_WAIT, "only the outputs of accepted messages are queued", async || {
             let session = healthy.ctl().run(&["sessions", "show", "bystander"]).await.ok();
             if session["queued_msgs"] == accepted { Ok(()) } else { Err(format!("{accepted}: {session}")) }
         })

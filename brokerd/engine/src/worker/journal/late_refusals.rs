@@ -39,12 +39,15 @@ pub(crate) struct LateRefusals {
 }
 
 impl LateRefusals {
-    pub(crate) fn add(&self, id: MessageId, qos: Qos) {
+    /// Returns false if too many are waiting.
+    pub(crate) fn add(&self, id: MessageId, qos: Qos) -> bool {
         let mut ids = self.ids.lock();
-        if ids.len() < MAX_REFUSALS {
-            ids.push((id, qos));
+        if ids.len() == MAX_REFUSALS {
+            return false;
         }
+        ids.push((id, qos));
         self.added.notify_one();
+        true
     }
 
     pub(crate) async fn take(&self) -> Vec<(MessageId, Qos)> {

@@ -10,7 +10,7 @@ use counters::internal::Counter;
 use mqtt::packet::AckKind;
 use mqtt::session::Closing;
 use mqtt::session::internal::has_undecided_stored_id;
-use mqtt::{MessageId, Qos, ReasonCode, Version};
+use mqtt::{ReasonCode, Version};
 
 use crate::worker::journal::moves::PendingResult;
 use crate::worker::parts::sources::{KeepUntil, Source};
@@ -152,8 +152,8 @@ impl Shard {
                 continue;
             };
             match waiting {
-                ConfirmWaiter::Routed { session, token, sequence, qos, .. } if worst.is_refusal() => {
-                    refusals::report_late_refusal(self, session, own_id(self, sequence), qos);
+                ConfirmWaiter::Routed { session, token, ids, .. } if worst.is_refusal() => {
+                    refusals::report_late_refusal(self, session, ids);
                     self.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded);
                 }
                 ConfirmWaiter::Routed { session, token, since, .. } => {
@@ -184,11 +184,6 @@ impl Shard {
                         None => self.delete_routed_row(id),
                     }
                     if let Some(ticket) = ticket {
-                        if worst.is_refusal()
-                            && let Some((session, _)) = self.turn.waiting_publisher(ticket)
-                        {
-                            refusals::report_late_refusal(self, session, id, Qos::ExactlyOnce);
-                        }
                         self.record_confirmations([(ticket, worst)]);
                     }
                 }
@@ -227,10 +222,6 @@ impl Shard {
     }
 }
 
-fn own_id(shard: &Shard, sequence: u64) -> MessageId {
-    MessageId { origin: shard.shared.origin, worker: shard.worker, sequence }
-}
-
 /// Refuses a publication without waiting for its other receivers, if its QoS 2 identifier may be stored. The next owner of
 /// the session, or a backup, would otherwise acknowledge the repetition.
 #[cold]
@@ -238,10 +229,9 @@ fn refuse_early(shard: &mut Shard, wait: Ticket) {
     let Some((session, ticket)) = shard.turn.waiting_publisher(wait) else { return };
     let Some(entry) = shard.sessions.get(session) else { return };
     if has_undecided_stored_id(&entry.session)
-        && let Some(ConfirmWaiter::Routed { token, sequence, qos, .. }) = shard.turn.cancel_wait(ticket)
+        && let Some(ConfirmWaiter::Routed { token, ids, .. }) = shard.turn.cancel_wait(ticket)
     {
-        let id = shard.turn.outbox_id(wait).unwrap_or_else(|| own_id(shard, sequence));
-        refusals::report_late_refusal(shard, session, id, qos);
+        refusals::report_late_refusal(shard, session, ids);
         shard.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded);
     }
 }

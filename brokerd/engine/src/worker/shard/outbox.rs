@@ -220,6 +220,7 @@ impl Shard {
             }
             Receivers::All { retained_at, from, publisher, ticket } => {
                 let from = from.filter(|from| self.sessions.get(*from).is_some()).map(|from| from.slot);
+                self.turn.add_routed_id(ticket, id);
                 let until = mqtt::internal::is_unrepeatable(&message).then(|| own_copies::keep_until(self));
                 let wait = |shard: &mut Self, count| {
                     Some(shard.turn.add_waiter(ConfirmWaiter::Outbox { id, ticket, until }, count))

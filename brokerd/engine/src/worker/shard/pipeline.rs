@@ -275,6 +275,7 @@ pub(super) fn route_with_outputs(
         if let Some(message) = shard.prepare_output(&ruled.active, output)
             && let Ok(of_output) = publish(shard, origin, &message, message.topic(), wait)
         {
+            shard.turn.add_routed_id(ticket, message.id);
             routed.is_all_local &= of_output.is_all_local || message.qos == Qos::AtMostOnce;
             routed.ticket = routed.ticket.or(of_output.ticket);
         }

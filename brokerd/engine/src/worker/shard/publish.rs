@@ -9,6 +9,7 @@ use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::session::Closing;
 use mqtt::{Message, MessageId, Qos, ReasonCode, Version, topic};
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -19,7 +20,7 @@ use crate::worker::shard::outbox::space_refusal;
 use crate::worker::shard::pipeline::{self, Origin, Refusal};
 use crate::worker::shard::route::{RoutingResult, is_bridge_status};
 use crate::worker::shard::{Shard, refusals};
-use crate::worker::turn::{AckToken, ConfirmWaiter};
+use crate::worker::turn::{AckToken, ConfirmWaiter, RoutedIds};
 
 /// The message id if there are subscribers, and a receiver for the result if some of them still have to confirm.
 type OperatorResult = (Option<MessageId>, Option<oneshot::Receiver<bool>>);
@@ -130,11 +131,8 @@ impl Shard {
         is_mqtt3: bool,
         count: u32,
     ) -> Ticket {
-        let sequence = message.id.sequence;
-        self.turn.add_waiter(
-            ConfirmWaiter::Routed { session, token, since: Instant::now(), is_mqtt3, sequence, qos: message.qos },
-            count,
-        )
+        let ids = RoutedIds { sequence: message.id.sequence, qos: message.qos, others: SmallVec::new() };
+        self.turn.add_waiter(ConfirmWaiter::Routed { session, token, since: Instant::now(), is_mqtt3, ids }, count)
     }
 
     /// Acknowledges a publication once the batch of this turn is confirmed.

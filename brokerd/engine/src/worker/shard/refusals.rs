@@ -9,6 +9,7 @@ use brokerd_base::internal::{
 };
 use brokerd_base::registry::is_from_outbox;
 use brokerd_base::router::{GroupTarget, Matches, OnDelivered, PeerSet, SelectionInput, Subscriber, Target};
+use counters::internal::Counter;
 use mqtt::internal::is_unrepeatable;
 use mqtt::session::Granted;
 use mqtt::session::internal::remove_queued;
@@ -19,6 +20,7 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::Shard;
+use crate::worker::turn::RoutedIds;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const SESSIONS_PER_SWEEP: usize = 1_024;
@@ -249,10 +251,16 @@ pub(super) fn finish_batch(shard: &mut Shard, batch: u64, is_refused: bool) {
 
 /// Asks all workers and nodes to take a refused publication of this worker out of their queues.
 #[cold]
-pub(super) fn report_late_refusal(shard: &Shard, publisher: SessionHandle, id: MessageId, qos: Qos) {
+pub(super) fn report_late_refusal(shard: &Shard, publisher: SessionHandle, ids: RoutedIds) {
     // The next node of the session may have the packet identifier, and would not route the repeat.
-    if qos == Qos::AtLeastOnce || shard.sessions.get(publisher).is_some_and(|entry| !entry.is_moving()) {
-        shard.shared.late_refusals.add(id, qos);
+    if ids.qos == Qos::ExactlyOnce && shard.sessions.get(publisher).is_none_or(Entry::is_moving) {
+        return;
+    }
+    let own = MessageId { origin: shard.shared.origin, worker: shard.worker, sequence: ids.sequence };
+    for id in ids.others.into_iter().chain([own]) {
+        if !shard.shared.late_refusals.add(id, ids.qos) {
+            shard.counters.count(Counter::RetractionsMissed);
+        }
     }
 }
 
