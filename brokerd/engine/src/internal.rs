@@ -7,7 +7,7 @@ pub use crate::worker::manage::import::mark_archived_ids;
 pub use crate::worker::manage::late_refusals::{retract, take_late_refusals};
 pub use crate::worker::manage::superseded::{
     Successor, SupersededSession, await_superseded, delete_superseded, find_successor, merge_into, queued_message_ids,
-    read_queue, renew_bridge_epochs, superseded_sessions,
+    read_queue, remove_merged, renew_bridge_epochs, superseded_sessions,
 };
 pub use crate::worker::start::{
     delete_published_wills, stop_and_keep_wills, store_clean_wills, take_unconfirmed_wills,

@@ -54,8 +54,7 @@ async fn join_two_backlogs(backend: &str, replicas: &str) {
             .set("bridges.shop.topic", "['orders']");
         Node::start(options)
     };
-    let one = start("n1").await;
-    let two = start("n2").await;
+    let (one, two) = tokio::join!(start("n1"), start("n2"));
     publish(&one, "orders", 0..MESSAGES).await;
     publish(&two, "orders", MESSAGES..2 * MESSAGES).await;
     two.ctl().run(&["cluster", "join", &one.cluster().to_string()]).await.ok();
@@ -88,6 +87,47 @@ async fn joined_clusters_without_replicas_keep_both_backlogs_and_histories() {
 #[tokio::test]
 async fn joined_clusters_in_memory_keep_both_backlogs_and_histories() {
     join_two_backlogs("memory", "0").await;
+}
+
+/// The client has a session in each of two clusters. The later one gets its subscriptions one by one.
+async fn join_two_sessions(backend: &str, replicas: &str) {
+    let start = |name| {
+        let options = NodeOptions::clustered(name, &[]);
+        Node::start(options.set("persistence.backend", backend).set("persistence.replicas", replicas))
+    };
+    let (one, two) = tokio::join!(start("n1"), start("n2"));
+    let mut earlier = resume(&one, "device").await;
+    for filter in ["orders", "updates", "$share/g/jobs"] {
+        earlier.subscribe(filter, 1).await;
+    }
+    publish(&one, "orders", 0..2).await; // these stay in flight
+    earlier.disconnect().await;
+    publish(&one, "updates", 5..10).await;
+    publish(&one, "orders", 2..5).await;
+    add_device(&two, "device").await;
+    two.ctl().run(&["cluster", "join", &one.cluster().to_string()]).await.ok();
+    let await_queues = async |expected: &[u64]| {
+        eventually(2 * MAX_WAIT, "the messages have moved", async || {
+            let output = two.ctl().run(&["sessions", "list"]).await;
+            let rows = output.json.as_array().into_iter().flatten();
+            let queues: Vec<u64> =
+                rows.filter_map(|row| Some(row["queued_msgs"].as_u64()? + row["inflight"].as_u64()?)).collect();
+            if queues == expected { Ok(()) } else { Err(output.stdout) }
+        })
+        .await;
+    };
+    await_queues(&[5, 5]).await;
+    let mut device = resume(&two, "device").await;
+    device.subscribe("updates", 1).await;
+    for number in 0..10 {
+        assert_eq!(device.receive().await.text(), number.to_string());
+    }
+    await_queues(&[0]).await;
+}
+
+#[tokio::test]
+async fn superseded_messages_wait_for_their_subscription() {
+    tokio::join!(join_two_sessions("disk", "1"), join_two_sessions("disk", "0"), join_two_sessions("memory", "0"));
 }
 
 #[tokio::test]

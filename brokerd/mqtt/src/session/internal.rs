@@ -50,6 +50,25 @@ pub fn remove_queued(session: &mut Session, seqs: &[u64], out: &mut Outputs) {
     }
 }
 
+/// Removes messages of an offline session, also those in flight. `seqs` is sorted.
+pub fn remove_messages(session: &mut Session, seqs: &[u64], out: &mut Outputs) {
+    session.outbound.in_flight.retain(|one| {
+        let stays = seqs.binary_search(&one.entry.seq).is_err();
+        if !stays {
+            record_removal(&one.entry, &mut out.changes);
+        }
+        stays
+    });
+    remove_queued(session, seqs, out);
+}
+
+/// How many messages the client may still lack. It has those for which it has sent PUBREC.
+#[must_use]
+pub fn count_unreceived(session: &Session) -> usize {
+    let (_, _, queued, _) = session.depths();
+    queued + session.outbound.in_flight.iter().filter(|one| !one.is_released).count()
+}
+
 /// Gives an offline session another client id. A history becomes an ordinary queue.
 pub fn rename(session: &mut Session, client_id: std::sync::Arc<str>) {
     session.client_id = client_id;

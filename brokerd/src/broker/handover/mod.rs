@@ -43,13 +43,37 @@ enum Item {
     Retraction(retraction::Retraction),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Answer {
     /// The sender keeps the messages.
-    NotTaken = 0,
-    Taken = 1,
+    NotTaken,
+    Taken,
     /// Their client has asked for a clean start, or another user has its client id.
-    Unwanted = 2,
+    Unwanted,
+    /// The sender keeps the messages at these ascending places of its page.
+    TakenExcept(Vec<u64>),
+}
+
+impl Answer {
+    fn encode(self) -> Vec<u8> {
+        match self {
+            Self::NotTaken => vec![0],
+            Self::Taken => vec![1],
+            Self::Unwanted => vec![2],
+            Self::TakenExcept(places) => [3].into_iter().chain(places.into_iter().flat_map(u64::to_be_bytes)).collect(),
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Self {
+        match bytes {
+            [1] => Self::Taken,
+            [2] => Self::Unwanted,
+            [3, rest @ ..] if let (places, []) = rest.as_chunks() => {
+                Self::TakenExcept(places.iter().copied().map(u64::from_be_bytes).collect())
+            }
+            _ => Self::NotTaken,
+        }
+    }
 }
 
 pub(super) struct Handover {
@@ -82,11 +106,8 @@ impl Handover {
         if node == self.node {
             return self.receive(request).await;
         }
-        match request_handover(&self.cluster, node, request.encode_to_vec().into(), timeout).await.as_deref() {
-            Ok([byte]) if *byte == Answer::Taken as u8 => Answer::Taken,
-            Ok([byte]) if *byte == Answer::Unwanted as u8 => Answer::Unwanted,
-            _ => Answer::NotTaken,
-        }
+        let answer = request_handover(&self.cluster, node, request.encode_to_vec().into(), timeout).await;
+        answer.map_or(Answer::NotTaken, |bytes| Answer::decode(&bytes))
     }
 
     async fn receive(&self, request: Request) -> Answer {
@@ -111,7 +132,7 @@ impl RequestHandler for Responder {
                 (Some(handover), Ok(request)) => handover.receive(request).await,
                 _ => Answer::NotTaken,
             };
-            vec![answer as u8].into()
+            answer.encode().into()
         })
     }
 }

@@ -9,11 +9,11 @@ use brokerd_base::boxed;
 use brokerd_base::registry::ClusterRegistry;
 use brokerd_engine::internal::{
     Successor, SupersededSession, await_superseded, delete_superseded, find_successor, merge_into, queued_message_ids,
-    read_queue, superseded_sessions,
+    read_queue, remove_merged, superseded_sessions,
 };
 use mqtt::MessageId;
 use parking_lot::Mutex;
-use platform::hash::{HashMap, HashSet};
+use platform::hash::HashSet;
 use store::internal::successor_id;
 use store::{Body, Stored};
 use tokio::task::JoinSet;
@@ -25,6 +25,9 @@ const MAX_CONCURRENT: usize = 64;
 /// The pause after a pass that has left sessions behind. It doubles while none is merged.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// A pass that merges nothing takes at most this part of the time, however many sessions wait.
+const IDLE_PASS_SHARE: u32 = 10;
+const MAX_IDLE_DELAY: Duration = Duration::from_secs(60);
 const ALARM_DELAY: Duration = Duration::from_secs(60);
 /// A forgotten merge reads its queue again.
 const MAX_OPEN_MERGES: usize = 4 * MAX_CONCURRENT;
@@ -59,13 +62,18 @@ impl OpenMerges {
     }
 }
 
-/// For the client id and epoch of each unfinished session, the sequence number of the last message that its successor has taken.
-type Cursors = HashMap<(Arc<str>, u64), u64>;
+/// How far the later session has taken a queue.
+enum Transfer {
+    Complete,
+    /// Some messages match none of its subscriptions, or it has not answered.
+    Incomplete,
+    Unwanted,
+}
 
 impl Handover {
     /// Runs until it is dropped.
     pub(in crate::broker) async fn merge_superseded(self: Arc<Self>, alarms: Arc<Board>) {
-        let mut unfinished = Cursors::default();
+        let mut unfinished = Vec::new();
         let mut delay = MIN_RETRY_DELAY;
         loop {
             if unfinished.is_empty() {
@@ -76,44 +84,61 @@ impl Handover {
             while !self.cluster.service().is_serving() {
                 sleep(MIN_RETRY_DELAY).await;
             }
-            let left = self.merge_all(&unfinished).await;
-            delay = if left == unfinished { MAX_RETRY_DELAY.min(delay * 2) } else { MIN_RETRY_DELAY };
+            let began = Instant::now();
+            let left = self.merge_all().await;
+            delay = match left == unfinished {
+                true => (began.elapsed() * IDLE_PASS_SHARE).clamp(MAX_RETRY_DELAY.min(delay * 2), MAX_IDLE_DELAY),
+                false => MIN_RETRY_DELAY,
+            };
             unfinished = left;
             alarms.report("superseded", alarm(&self.node, &unfinished).into_iter().collect(), Instant::now());
         }
     }
 
-    async fn merge_all(self: &Arc<Self>, cursors: &Cursors) -> Cursors {
+    /// Returns the sorted ids of the sessions that stay.
+    async fn merge_all(self: &Arc<Self>) -> Vec<Arc<str>> {
         let sessions = superseded_sessions(&self.workers).await;
         let count = sessions.len();
-        let mut unfinished = Cursors::default();
+        let mut unfinished = Vec::new();
         let mut running = JoinSet::new();
         for session in sessions {
             let this = self.clone();
-            let key = (session.client_id.clone(), session.epoch);
-            let mut cursor = cursors.get(&key).copied().unwrap_or(0);
-            running.spawn(boxed(async move {
-                let is_finished = this.merge(&session, &mut cursor).await.is_some();
-                (!is_finished).then_some((key, cursor))
-            }));
+            running.spawn(boxed(async move { this.merge(&session).await.is_none().then_some(session.client_id) }));
             if running.len() >= MAX_CONCURRENT {
                 unfinished.extend(running.join_next().await.and_then(Result::ok).flatten());
             }
         }
         unfinished.extend(running.join_all().await.into_iter().flatten());
-        if let sessions @ 1.. = count - unfinished.len() {
-            tracing::info!(sessions, "gave the messages of superseded sessions to their later sessions");
+        if let ended @ 1.. = count - unfinished.len() {
+            tracing::info!(ended, waiting = unfinished.len(), "offered superseded queues to their later sessions");
         }
+        unfinished.sort_unstable();
         unfinished
     }
 
     /// `None` if the session has to stay.
-    async fn merge(&self, session: &SupersededSession, cursor: &mut u64) -> Option<()> {
+    async fn merge(&self, session: &SupersededSession) -> Option<()> {
+        let mut taken = Vec::new();
+        let transfer = self.send_queue(session, &mut taken).await.unwrap_or(Transfer::Incomplete);
+        if !matches!(transfer, Transfer::Complete) && !taken.is_empty() {
+            remove_merged(&self.workers, session, taken).await?;
+        }
+        match transfer {
+            Transfer::Complete => delete_superseded(&self.workers, session, false).await,
+            Transfer::Unwanted => delete_superseded(&self.workers, session, true).await,
+            Transfer::Incomplete => None,
+        }
+    }
+
+    /// Adds the sequence number of each message that the later session has stored to `taken`.
+    async fn send_queue(&self, session: &SupersededSession, taken: &mut Vec<u64>) -> Option<Transfer> {
         let mut nodes = ClusterRegistry::others(&*self.cluster.claims());
         nodes.push(self.node.clone());
+        let mut transfer = Transfer::Complete;
+        let mut after = 0;
         loop {
-            let messages = read_queue(&self.workers, &session.client_id, *cursor).await?;
-            if messages.is_empty() && *cursor == 0 && session.messages > 0 {
+            let messages = read_queue(&self.workers, &session.client_id, after).await?;
+            if messages.is_empty() && after == 0 && session.messages > 0 {
                 return None; // an unreadable queue is not an empty one
             }
             let page = QueuePage {
@@ -121,14 +146,24 @@ impl Handover {
                 principal: session.principal.as_deref().map(str::to_owned),
                 entries: messages.iter().map(encode).collect(),
             };
-            let answer = self.send(nodes.last()?, Item::Queue(page)).await;
-            match (answer, messages.last()) {
-                (Answer::NotTaken, Some(_)) => drop(nodes.pop()),
-                (Answer::Taken, Some(last)) => *cursor = last.seq,
-                (Answer::Unwanted, _) | (_, None) => {
-                    return delete_superseded(&self.workers, &session.client_id, !messages.is_empty()).await;
-                }
+            let mut answer = self.send(nodes.last()?, Item::Queue(page.clone())).await;
+            let Some(last) = messages.last() else { return Some(transfer) };
+            while answer == Answer::NotTaken {
+                nodes.pop();
+                answer = self.send(nodes.last()?, Item::Queue(page.clone())).await;
             }
+            let kept = match answer {
+                Answer::NotTaken => return None,
+                Answer::Unwanted => return Some(Transfer::Unwanted),
+                Answer::Taken => Vec::new(),
+                Answer::TakenExcept(places) => {
+                    transfer = Transfer::Incomplete;
+                    places
+                }
+            };
+            let others = (0..).zip(&messages).filter(|(place, _)| kept.binary_search(place).is_err());
+            taken.extend(others.map(|(_, stored)| stored.seq));
+            after = last.seq;
         }
     }
 
@@ -148,13 +183,12 @@ impl Handover {
             Some(known) => known,
             None => queued_message_ids(&self.workers, &client_id).await?,
         };
-        let mut messages = entries.iter().map(|entry| decode(entry, clock_offset)).collect::<Option<Vec<_>>>()?;
+        let decoded = (0..).zip(&entries).map(|(place, entry)| decode(entry, place, clock_offset));
+        let mut messages = decoded.collect::<Option<Vec<_>>>()?;
         messages.retain(|stored| !known.contains(&stored.message.id));
-        if !merge_into(&self.workers, &client_id, principal, messages).await {
-            return None;
-        }
+        let unmatched = merge_into(&self.workers, &client_id, principal, messages).await?;
         self.merges.keep(client_id, known);
-        Some(Answer::Taken)
+        Some(if unmatched.is_empty() { Answer::Taken } else { Answer::TakenExcept(unmatched) })
     }
 }
 
@@ -164,21 +198,22 @@ fn encode(stored: &Stored) -> Vec<u8> {
     bytes
 }
 
-fn decode(bytes: &[u8], clock_offset: i64) -> Option<Stored> {
+fn decode(bytes: &[u8], seq: u64, clock_offset: i64) -> Option<Stored> {
     let mut entry = store::decode_entry(bytes).ok()?;
     entry.expires_at = entry.expires_at.map(|at| at.saturating_add_signed(clock_offset));
     let Body::Inline(message) = entry.body.clone() else { return None };
-    Some(Stored { seq: 0, entry, message })
+    Some(Stored { seq, entry, message })
 }
 
-fn alarm(node: &str, unfinished: &Cursors) -> Option<AlarmCause> {
-    let (example, _) = unfinished.keys().min()?;
+fn alarm(node: &str, unfinished: &[Arc<str>]) -> Option<AlarmCause> {
+    let example = unfinished.first()?;
     let what = Description::new(
         format!(
             "{} superseded sessions have messages that no later session has taken, such as {example:?}",
             unfinished.len()
         ),
-        "Start all nodes, upgrade them, and free their disks. To give such messages up, run `brokerctl sessions delete ID`.",
+        "Wait until their clients subscribe again. Start all nodes, upgrade them, and free their disks. \
+         To give such messages up, run `brokerctl sessions delete ID`.",
     );
     Some(AlarmCause::warning("merge_pending", node, what, "brokerctl sessions list").after(ALARM_DELAY))
 }

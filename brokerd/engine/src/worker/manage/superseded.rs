@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use mqtt::MessageId;
-use mqtt::session::internal::undelivered;
+use mqtt::session::internal::{count_unreceived, undelivered};
 use platform::hash::HashSet;
 use store::{Body, Stored};
 
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::failover::to_candidate;
 use crate::worker::shard::{Shard, superseded};
 use crate::worker::workers::Workers;
 
@@ -48,7 +47,7 @@ pub async fn superseded_sessions(workers: &Workers) -> Vec<SupersededSession> {
         let describe = |entry: &Entry| SupersededSession {
             client_id: entry.session.client_id().clone(),
             principal: records::principal(&entry.identity),
-            messages: to_candidate(entry).queued,
+            messages: count_unreceived(&entry.session) as u64,
             epoch: entry.epoch.0,
         };
         slots.into_iter().filter_map(|slot| shard.sessions().at(slot).map(describe)).collect::<Vec<_>>()
@@ -79,7 +78,10 @@ fn successor_at(shard: &Shard, slot: Slot, principal: Option<&str>) -> Successor
 pub async fn read_queue(workers: &Workers, client_id: &str, after: u64) -> Option<Vec<Stored>> {
     let read = move |shard: &mut Shard, slot| {
         superseded::number_messages(shard, slot);
-        let entry = shard.sessions().at(slot).filter(|entry| !entry.is_moving())?;
+        let entry = shard.sessions().at(slot)?;
+        if entry.is_moving() || superseded::has_leaving_jobs(shard, entry) {
+            return None;
+        }
         if let Some(place) = entry.sid().zip(shard.shared().store.clone()) {
             return Some((Some(place), Vec::new()));
         }
@@ -125,34 +127,48 @@ pub async fn queued_message_ids(workers: &Workers, client_id: &str) -> Option<Ha
     }
 }
 
-/// Returns whether the session has taken the messages, and its store has committed them.
+/// Returns the `seq` of the messages that match no subscription yet, once the store has committed the others.
 pub async fn merge_into(
     workers: &Workers,
     client_id: &str,
     principal: Option<Box<str>>,
     messages: Vec<Stored>,
-) -> bool {
+) -> Option<Vec<u64>> {
     let merge = move |shard: &mut Shard, slot| {
         let is_open = shard.store_refusal().is_none() && shard.service().is_serving();
         if !is_open || successor_at(shard, slot, principal.as_deref()) != Successor::Present {
             return None;
         }
-        shard.merge_messages(slot, messages);
-        Some(shard.shared().store.is_some().then(|| shard.when_committed()))
+        let unmatched = superseded::merge(shard, slot, messages)?;
+        Some((unmatched, shard.shared().store.is_some().then(|| shard.when_committed())))
     };
-    match workers.with_session(client_id, merge).await.flatten() {
-        Some(Some(committed)) => committed.await == Ok(true),
-        Some(None) => true,
-        None => false,
+    let (unmatched, committed) = workers.with_session(client_id, merge).await??;
+    match committed {
+        Some(committed) => (committed.await == Ok(true)).then_some(unmatched),
+        None => Some(unmatched),
     }
 }
 
-/// `is_dropped` says that no session has taken its messages. `None` if the session is moving.
-pub async fn delete_superseded(workers: &Workers, client_id: &str, is_dropped: bool) -> Option<()> {
-    let delete = move |shard: &mut Shard, slot| {
-        shard.sessions().at(slot).filter(|entry| !entry.is_moving())?;
-        shard.drop_superseded(slot, is_dropped);
+/// Removes the messages that the later session has taken. `seqs` is sorted.
+pub async fn remove_merged(workers: &Workers, session: &SupersededSession, seqs: Vec<u64>) -> Option<()> {
+    change_unless_moved(workers, session, move |shard, slot| superseded::remove_merged(shard, slot, &seqs)).await
+}
+
+/// `is_dropped` says that no session has taken its messages.
+pub async fn delete_superseded(workers: &Workers, session: &SupersededSession, is_dropped: bool) -> Option<()> {
+    change_unless_moved(workers, session, move |shard, slot| shard.drop_superseded(slot, is_dropped)).await
+}
+
+async fn change_unless_moved(
+    workers: &Workers,
+    session: &SupersededSession,
+    change: impl FnOnce(&mut Shard, Slot) + Send + 'static,
+) -> Option<()> {
+    let epoch = session.epoch;
+    let change = move |shard: &mut Shard, slot| {
+        shard.sessions().at(slot).filter(|entry| !entry.is_moving() && entry.epoch.0 == epoch)?;
+        change(shard, slot);
         Some(())
     };
-    workers.with_session(client_id, delete).await?
+    workers.with_session(&session.client_id, change).await?
 }

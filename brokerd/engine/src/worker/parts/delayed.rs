@@ -202,15 +202,21 @@ impl DelayedMessages {
     }
 
     /// Takes the earliest messages. They count towards the limits until they are released or put back.
-    pub(crate) fn take_page(&mut self, max_bytes: usize) -> Vec<DelayedMessage> {
+    pub(crate) fn take_page(&mut self, max_bytes: usize, may_move: fn(&DelayedMessage) -> bool) -> Vec<DelayedMessage> {
         let mut page = Vec::new();
+        let mut staying = Vec::new();
         let mut bytes = 0;
         while bytes < max_bytes
             && let Some(held) = self.heap.pop()
         {
-            bytes += held.message.heap_size();
-            page.push(held);
+            if may_move(&held) {
+                bytes += held.message.heap_size();
+                page.push(held);
+            } else {
+                staying.push(held);
+            }
         }
+        staying.into_iter().for_each(|held| self.put_back(held));
         page
     }
 

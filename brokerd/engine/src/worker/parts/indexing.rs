@@ -6,7 +6,7 @@ use std::sync::Arc;
 use brokerd_base::registry::Epoch;
 use mqtt::session::{Ended, FilterBatch, Granted, Requested};
 use mqtt::{PacketId, ReasonCode};
-use platform::hash::HashSet;
+use platform::hash::{HashMap, HashSet};
 
 use crate::worker::sessions::table::{SessionHandle, Slot};
 
@@ -20,6 +20,8 @@ pub(crate) struct Indexing {
     /// The number of changes since the last flush.
     pub(crate) changes: usize,
     pub(crate) postponed: VecDeque<PostponedWork>,
+    /// For each session, the SUBSCRIBE packets that wait for the claim of an exclusive filter.
+    claims: HashMap<SessionHandle, usize>,
 }
 
 pub(crate) enum PostponedWork {
@@ -46,6 +48,21 @@ impl Indexing {
                 PostponedWork::Deferred(deferred) => *deferred == session,
                 PostponedWork::Unindex(..) => false,
             })
+    }
+
+    /// Whether the session may have subscriptions whose permission has not been checked yet.
+    pub(crate) fn has_unchecked(&self, session: SessionHandle) -> bool {
+        self.claims.contains_key(&session) || self.is_busy_with(session)
+    }
+
+    pub(crate) fn begin_claim(&mut self, session: SessionHandle) {
+        *self.claims.entry(session).or_default() += 1;
+    }
+
+    pub(crate) fn end_claim(&mut self, session: SessionHandle) {
+        if let Some(count @ 2..) = self.claims.remove(&session) {
+            self.claims.insert(session, count - 1);
+        }
     }
 
     pub(crate) fn postpone(&mut self, work: PostponedWork) {

@@ -31,10 +31,8 @@ pub(super) fn stay_in_store(shard: &Shard) -> bool {
 
 /// Takes the next messages for another node, with their rows. Give them to [`finish_handover`] afterwards.
 pub(crate) fn begin_handover(shard: &mut Shard) -> (Vec<DelayedMessage>, Vec<store::Delayed>) {
-    let page = shard.delayed.take_page(HANDOVER_PAGE_BYTES);
     // Only this node can cancel a will.
-    let (wills, page): (Vec<_>, Vec<_>) = page.into_iter().partition(|held| is_will(held.message.id));
-    wills.into_iter().for_each(|will| shard.delayed.put_back(will));
+    let page = shard.delayed.take_page(HANDOVER_PAGE_BYTES, |held| !is_will(held.message.id));
     let clock = shard.shared.clock();
     let to_row = |it: &DelayedMessage| records::delayed_row(&it.message, it.due, &it.client_id, &it.identity, clock);
     let rows = page.iter().map(to_row).collect();

@@ -477,7 +477,7 @@ impl Shard {
     }
 }
 
-/// Ends a session that a later one replaces, if no node has fetched its jobs or its bridge's queue. Returns whether there was one.
+/// Ends a session that a later one replaces, if no node has fetched its messages. Returns whether there was one.
 pub(crate) fn end_outdated_member(shard: &mut Shard, client_id: &str, later: Epoch) -> bool {
     if shard.turn.service.is_replicated() || shard.takeovers.last_fetcher(client_id).is_some() {
         return false;
@@ -498,18 +498,32 @@ pub(crate) fn end_outdated_member(shard: &mut Shard, client_id: &str, later: Epo
     true
 }
 
-/// Whether it is a bridge or a history in a cluster without replicas or a database. With those, a later session is a copy.
+/// Whether the later session may lack the messages of this one. With replicas or a database, it is a copy.
 fn is_mergeable(shard: &Shard, slot: Slot) -> bool {
-    !shard.journal.moves.is_store_shared
-        && !shard.turn.service.is_replicated()
-        && shard.sessions.at(slot).is_some_and(Entry::is_bridge)
+    if shard.journal.moves.is_store_shared || shard.turn.service.is_replicated() {
+        return false;
+    }
+    let Some(entry) = shard.sessions.at(slot) else { return false };
+    let has_ended = shard.shared.cluster.clean_since(entry.session.client_id()) > entry.epoch;
+    entry.is_bridge() || !has_ended && ended_members::count_own_messages(shard, slot) > 0
 }
 
-/// The jobs go to the members of their groups.
+/// The jobs go to the members of their groups, and the other messages to the later session.
 fn end_unrequested(shard: &mut Shard, slot: Slot) {
-    if is_mergeable(shard, slot) && superseded::set_aside(shard, slot) {
-        return;
+    if is_mergeable(shard, slot) && !ended_members::has_unread_jobs(shard, slot) {
+        let jobs = ended_members::take_jobs(shard, slot);
+        if !superseded::set_aside(shard, slot) {
+            drop_unmerged(shard, slot);
+        }
+        if let Some(jobs) = jobs {
+            handover::send(shard, jobs);
+        }
+    } else {
+        drop_unmerged(shard, slot);
     }
+}
+
+fn drop_unmerged(shard: &mut Shard, slot: Slot) {
     let client_id = shard.sessions.client_id(slot);
     let lost = ended_members::count_own_messages(shard, slot);
     tracing::warn!(client = &*client_id, lost, "deleted a session that another node owns and did not request");

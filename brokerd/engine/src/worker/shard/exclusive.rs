@@ -54,6 +54,7 @@ impl Shard {
             return self.activate_subscriptions(slot, epoch, packet_id, requested, allowed);
         }
         let client_id = self.sessions.client_id(slot);
+        self.indexing.begin_claim(session);
         let claiming = ExclusiveClaim { session, epoch, packet_id, requested, allowed, keys };
         let shared = self.shared.clone();
         self.spawn(async move {
@@ -139,6 +140,7 @@ impl Shard {
     pub(super) fn resume_subscribe(&mut self, claiming: ExclusiveClaim, outcomes: &[Option<Epoch>]) {
         self.begin_turn();
         let ExclusiveClaim { session, epoch, packet_id, mut requested, allowed, keys } = claiming;
+        self.indexing.end_claim(session);
         let mut refused = HashSet::default();
         for (key, granted) in keys.into_iter().zip(outcomes) {
             if !self.finish_exclusive_claim(&key, *granted) {

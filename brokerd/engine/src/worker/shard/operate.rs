@@ -303,12 +303,15 @@ impl Shard {
     }
 }
 
+/// Whether a subscription could have queued a message.
+pub(super) fn brings(granted: &Granted, topic: &str, is_job: bool) -> bool {
+    let filter = topic::parse_share(granted.plain()).map_or(granted.plain(), |(_, inner)| inner);
+    granted.is_shared() == is_job && topic::matches(filter, topic)
+}
+
 /// Returns false if no subscription matches. The client then has no known permission for the message.
 fn assign_subscriptions(delivery: &mut Delivery, session: &Session) -> bool {
-    let brings = |granted: &&Granted| {
-        let filter = topic::parse_share(granted.plain()).map_or(granted.plain(), |(_, inner)| inner);
-        granted.is_shared() == delivery.shared.is_some() && topic::matches(filter, delivery.message.topic())
-    };
+    let brings = |granted: &&Granted| brings(granted, delivery.message.topic(), delivery.shared.is_some());
     let most = if delivery.shared.is_some() { 1 } else { usize::MAX };
     let matching: Vec<_> = session.subscriptions().filter(brings).take(most).collect();
     let Some(first) = matching.first() else { return false };

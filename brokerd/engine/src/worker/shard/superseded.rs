@@ -3,18 +3,19 @@
 
 use brokerd_base::registry::Epoch;
 use mqtt::session::Granted;
+use mqtt::session::internal::{count_unreceived, remove_messages};
+use store::Stored;
 use store::internal::superseded_id;
 
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::Shard;
-use crate::worker::shard::failover::to_candidate;
+use crate::worker::shard::{Shard, operate};
 
 /// Renames an offline session, and ends its subscriptions. Returns false if the caller must delete it instead.
 pub(super) fn set_aside(shard: &mut Shard, slot: Slot) -> bool {
     shard.begin_turn();
     shard.catch_up(slot);
-    let is_worth_keeping = |entry: &&Entry| to_candidate(entry).queued > 0 && !entry.is_superseded();
+    let is_worth_keeping = |entry: &&Entry| count_unreceived(&entry.session) > 0 && !entry.is_superseded();
     let Some(entry) = shard.sessions.at(slot).filter(is_worth_keeping) else { return false };
     let client_id = entry.session.client_id().clone();
     let epoch = entry.epoch;
@@ -46,6 +47,30 @@ fn end_subscriptions(shard: &mut Shard, slot: Slot) {
     entry.replays = Default::default();
     shard.backpressure.forget(session);
     shard.unindex_all(slot, &of_others, ended);
+}
+
+/// Queues the messages for which a later session has a subscription, and returns the `seq` of the others.
+pub(crate) fn merge(shard: &mut Shard, slot: Slot, messages: Vec<Stored>) -> Option<Vec<u64>> {
+    let entry = shard.sessions.at(slot).filter(|entry| !shard.indexing.has_unchecked(entry.handle(slot)))?;
+    let is_wanted = |stored: &Stored| {
+        let brings = |granted| operate::brings(granted, stored.message.topic(), stored.entry.shared.is_some());
+        entry.is_bridge() || entry.session.subscriptions().any(brings)
+    };
+    let (wanted, others): (Vec<_>, Vec<_>) = messages.into_iter().partition(is_wanted);
+    if !wanted.is_empty() {
+        shard.merge_messages(slot, wanted);
+    }
+    Some(others.iter().map(|stored| stored.seq).collect())
+}
+
+pub(crate) fn remove_merged(shard: &mut Shard, slot: Slot, seqs: &[u64]) {
+    shard.begin_turn();
+    shard.step_session(slot, |session, _, _, out| remove_messages(session, seqs, out));
+}
+
+/// Whether the stored queue still has jobs that are on their way to other members.
+pub(crate) fn has_leaving_jobs(shard: &Shard, entry: &Entry) -> bool {
+    entry.is_superseded() && entry.sid().is_some_and(|sid| shard.reassignments.has_open(sid))
 }
 
 /// Gives a queue in memory the sequence numbers that reading it page by page needs.

@@ -1,10 +1,14 @@
 //! Revoked permissions, and the messages that are already queued for the affected clients.
 
 use counters::internal::Counter;
-use store::{Settings, Store};
+use mqtt::packet::Subscription;
+use mqtt::session::Delivery;
+use store::{Settings, Store, Stored};
 
 use super::packets::*;
 use super::*;
+use crate::worker::journal::records;
+use crate::worker::shard::superseded;
 
 const ALLOW_ALL: &str = "allow all all #\n";
 
@@ -66,4 +70,30 @@ fn revocation_drops_queued_messages() {
 #[test]
 fn revocation_drops_stored_messages() {
     revoke(&AclFile::new(), Some(Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap())));
+}
+
+/// The session has both filters of the SUBSCRIBE while the exclusive one is claimed.
+#[test]
+fn merge_waits_for_the_permission_of_a_new_subscription() {
+    let rules = AclFile::new();
+    rules.write(&format!("deny all subscribe secret\n{ALLOW_ALL}"));
+    let node = Node::with_dependencies(&[&rules.setting()], |_| Arc::new(StandaloneForward), standalone(), None);
+    let mut client = node.client(Connect { client_id: "device", ..Connect::persistent(V5) });
+    let merge_secret = |shard: &mut Shard, slot| {
+        let message = Arc::new(mqtt::Message::new("secret", &[], b"s"));
+        let subscription_ids = Box::default();
+        let delivery = Delivery { message: message.clone(), qos: Q1, retain: false, subscription_ids, shared: None };
+        let entry = records::to_entry(delivery, || shard.shared.clock());
+        superseded::merge(shard, slot, vec![Stored { seq: 7, entry, message }])
+    };
+    let subscribe_and_merge = move |shard: &mut Shard, slot| {
+        let asked = ["$exclusive/door", "secret"].map(|filter| Subscription { filter, options: Default::default() });
+        let session = &mut shard.sessions.at_mut(slot).unwrap().session;
+        let requested = session.request(asked.into_iter(), &shard.shared.settings.session);
+        shard.subscribe(slot, mqtt::PacketId::new(1), requested);
+        merge_secret(shard, slot)
+    };
+    assert_eq!(node.runtime.block_on(node.workers.with_session("device", subscribe_and_merge)), Some(None));
+    assert!(client.line().starts_with("SUBACK"));
+    assert_eq!(node.runtime.block_on(node.workers.with_session("device", merge_secret)), Some(Some(vec![7])));
 }
