@@ -42,6 +42,7 @@ enum Action {
     /// - `no_vote`: a node cannot save its vote, so it does not count for a majority
     /// - `store_offline`: the sessions of a node and their replica are both unavailable
     /// - `store_lost`: a node has returned without its latest data, and had no replica
+    /// - `store_set_aside`: a node keeps a replica whose data no other node confirms
     /// - `merge_pending`: no session has taken the messages of an earlier one
     /// - `view_conflict`: two nodes have disagreed about the members of the cluster
     /// - `no_copy`: no other node has a replica of a node's sessions

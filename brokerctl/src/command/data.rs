@@ -6,6 +6,8 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
+pub(super) use self::export::write_archive;
+pub(super) use self::exporter::ExportSummary;
 use crate::failure::Failure;
 use crate::session::CommandContext;
 

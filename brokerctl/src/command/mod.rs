@@ -34,6 +34,7 @@ mod routes;
 mod rules;
 mod sessions;
 mod status;
+mod stores;
 mod subscriptions;
 mod tenants;
 mod tls;
@@ -106,6 +107,8 @@ pub(crate) enum Command {
     Retainer(retainer::Retainer),
     #[command(subcommand)]
     Data(data::Data),
+    #[command(subcommand)]
+    Stores(stores::Stores),
     Listeners(listeners::Listeners),
     #[command(subcommand)]
     Bridges(bridges::Bridges),
@@ -163,6 +166,7 @@ impl Command {
             Self::Subscriptions(subscriptions) => subscriptions.run(session).await,
             Self::Topics(topics) => topics.run(session).await,
             Self::History(history) => history.run(session).await,
+            Self::Stores(stores) => stores.run(session).await,
             Self::Exclusive(exclusive) => exclusive.run(session).await,
             Self::Retainer(retainer) => retainer.run(session).await,
             Self::Data(data) => data.run(session).await,
@@ -213,6 +217,7 @@ impl Command {
             | Self::Routes(routes::Routes::List(_) | routes::Routes::Show { .. })
             | Self::Rules(rules::Rules::List)
             | Self::Sessions(sessions::Sessions::List(_) | sessions::Sessions::Show { .. })
+            | Self::Stores(stores::Stores::List)
             | Self::Subscriptions(subscriptions::Subscriptions::List(_) | subscriptions::Subscriptions::Show { .. })
             | Self::Tenants(tenants::Tenants::List)
             | Self::Tls(_)

@@ -8,7 +8,7 @@ const TASKS: [(&str, &[&str]); 7] = [
     ("Cluster", &["cluster", "node", "rebalance", "routes"]),
     ("Users and permissions", &["users", "groups", "tenants", "authz", "banned", "passwd", "auth", "admins", "audit"]),
     ("Configuration", &["conf", "listeners", "tls", "bridges", "rules"]),
-    ("Backup and migration", &["data", "migrate"]),
+    ("Backup and migration", &["data", "stores", "migrate"]),
     ("Tools", &["bench", "completions"]),
 ];
 

@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+use super::proof::must_merge;
 use super::view::{Departure, Former, MAX_FORMER_MEMBERS, Member, Replica, StoreEntry, View, new_id};
 use super::wire::Status;
 
@@ -259,9 +260,19 @@ fn assign_stores(view: &mut View, joiners: &[&Status], survey: &PollResult<'_>) 
         }
     }
     for status in joiners {
+        keep_unproven_store(view, status, survey);
         admit(view, status, owners.iter().find(|(name, _)| *name == status.name).map(|(_, store)| *store));
     }
     has_moved
+}
+
+/// Has a joiner merge its store instead of deleting it, if the members may lack some of its data.
+fn keep_unproven_store(view: &mut View, joiner: &Status, survey: &PollResult<'_>) {
+    let is_gone = view.store(joiner.store).is_none() && !view.abandoned.contains(&joiner.store);
+    if is_gone && joiner.acknowledged.is_some_and(|own| must_merge(own, survey.statuses)) {
+        view.abandoned.push(joiner.store);
+        view.is_merge = true;
+    }
 }
 
 fn admit(view: &mut View, status: &Status, store: Option<u64>) {

@@ -196,6 +196,10 @@ impl Handoff {
         let mut ops = self.update(|state| {
             state.round.old_receipts.extend(std::mem::take(&mut state.round.loaded).into_values());
             state.round.old_receipts.retain(|_| has_offline);
+            for import in std::mem::take(&mut state.round.imports) {
+                state.saved.add_takeover(import);
+                state.last_saved = None;
+            }
             state.saved.merged.take().inspect(|_| state.last_saved = None);
             if !state.is_replica_behind && std::mem::take(&mut state.saved.has_unreplicated_jobs) {
                 state.last_saved = None;

@@ -29,6 +29,7 @@ pub async fn replicate_last_jobs(handoff: &Arc<Handoff>, has_placeholder: bool) 
             return;
         }
     }
+    handoff.note_acknowledged().await;
     if !has_placeholder && !may_have_last_notes(handoff).await {
         return;
     }

@@ -1,6 +1,7 @@
 //! Agrees on views, replicates this node's store, and fails over the stores of other nodes. To follow a failover, read
 //! `view`, `controller`, `coordinator`, `failover` and `load`.
 
+mod acknowledged;
 mod alarms;
 mod client_filter;
 mod compare;
@@ -21,12 +22,14 @@ mod paxos;
 mod pipeline;
 mod ports;
 mod progress;
+mod proof;
 mod raft;
 mod read_ahead;
 mod receiver;
 mod rejoin;
 mod replay;
 mod requests;
+mod retire;
 mod saved;
 mod seal;
 mod sender;

@@ -13,6 +13,7 @@ use super::import::complete_session_filter;
 use super::last_jobs;
 use super::node::{Handoff, Role};
 use super::pipeline::pipelined;
+use super::proof::Takeover;
 use super::view::{Member, StoreEntry, View};
 
 const PAGE_SIZE: usize = 1000;
@@ -100,7 +101,25 @@ impl Handoff {
     async fn adopt(&self, ImportedReplica { store, contents }: ImportedReplica) {
         self.add_to_metric(Counter::SessionAdopted, count(&contents.sessions) as u64);
         self.add_to_metric(Counter::DelayedAdopted, contents.delayed.len() as u64);
+        self.note_import(&store);
         self.hand_to_workers(store.id, false, contents).await;
+    }
+
+    fn note_import(&self, store: &StoreEntry) -> Option<()> {
+        let mut state = self.state.lock();
+        let replica = store.replica.as_ref()?.id;
+        let commits = state.replicas.get(&replica)?.data.commits()?;
+        state.round.imports.push(Takeover { store: store.id, replica, commits, is_import: true });
+        Some(())
+    }
+
+    /// Lets the node with the last replica compare it with the local store.
+    fn note_local_takeover(&self) -> Option<()> {
+        let mut state = self.state.lock();
+        let commits = self.outgoing.commits();
+        let takeover = Takeover { store: state.label?.store, replica: state.last_replica?, commits, is_import: false };
+        state.saved.add_takeover(takeover);
+        Some(())
     }
 
     /// Works as a node without replicas, because a peer has none.
@@ -132,6 +151,8 @@ impl Handoff {
         self.parts.host.begin_tenure(own.generation).await;
         if is_superseded && !is_loaded {
             self.clear_local_store(view).await?;
+        } else if !is_loaded {
+            self.note_local_takeover();
         }
         let contents = if is_loaded { None } else { Some(self.read_local(view).await?) };
         self.set_label(Label { cluster: view.cluster, store: own.store }).await?;

@@ -15,6 +15,7 @@ use super::in_doubt::InDoubt;
 use super::join_backoff::JoinBackoff;
 use super::ports::{Contact, Parts};
 use super::progress::Progress;
+use super::proof::{Lineage, Takeover, Unlisted};
 use super::raft::{self, ViewDecision};
 use super::saved::ViewFile;
 use super::service::Availability;
@@ -84,6 +85,11 @@ pub(super) struct State {
     pub(super) is_copying: bool,
     /// The replicas on this node, by their ids.
     pub(super) replicas: BTreeMap<u64, HeldReplica>,
+    pub(super) unreadable_replicas: Vec<Unlisted>,
+    /// The replica that the local store had when this node was last a member.
+    pub(super) last_replica: Option<u64>,
+    /// The local store, if the members have reported that they may lack some of its data.
+    pub(super) store_to_merge: Option<u64>,
     pub(super) read_ahead: Option<super::read_ahead::ReadAhead>,
     /// The nodes that an operator has removed, while the view still has them.
     pub(super) removed: Vec<String>,
@@ -168,11 +174,21 @@ pub(super) struct HeldReplica {
     pub(super) may_import_later: bool,
     /// Whether the sessions into which it has moved messages belong to an unfinished import.
     pub(super) is_parked: bool,
+    pub(super) lineage: Lineage,
 }
 
 impl HeldReplica {
     pub(super) fn new(store: u64, data: Arc<dyn store::ReplicaStore>, sender: Option<u64>, created_in: u64) -> Self {
-        Self { store, data, sender, created_in, backoff: None, may_import_later: false, is_parked: false }
+        Self {
+            store,
+            data,
+            sender,
+            created_in,
+            backoff: None,
+            may_import_later: false,
+            is_parked: false,
+            lineage: Lineage::Watched,
+        }
     }
 
     /// False for some time after a failed import.
@@ -196,6 +212,8 @@ pub(super) struct Round {
     pub(super) old_receipts: Vec<Arc<Receipts>>,
     /// A replica that is in the local store, but not with the workers yet.
     pub(super) imported: Option<super::load::ImportedReplica>,
+    /// The replicas whose sessions were loaded.
+    pub(super) imports: Vec<Takeover>,
     /// The notes of the local store's last owner.
     pub(super) old_notes: Vec<NoteKey>,
     /// Messages for an offline store stay here until it is back.
@@ -333,27 +351,34 @@ impl Handoff {
             }
         };
         self.update(|state| {
-            if let Some(own) = state.saved.view.as_ref().filter(|_| gives_way) {
-                tracing::warn!(
-                    members = view.members.len(),
-                    "this node has met another cluster, and joins it with its sessions"
-                );
-                let stores = own.stores.iter().map(|store| store.id).collect();
-                state.saved.merged = Some(MergedCluster { cluster: own.cluster, round: own.round, stores });
-                // Other members would continue with this node's replica.
-                state.role = if own.members.len() == 1 && own.is_settled() { Role::Joining } else { Role::Fenced };
-                (state.since, state.round.pinned, state.round.served) = (Instant::now(), None, 0);
-                state.has_sessions = true;
-                self.parts.network.unpin();
-                if own.cluster == view.cluster {
-                    // Both lines may have the same Raft group, with different entries under the same numbers.
-                    state.saved.directory = new_id(self.name(), state.saved.directory, format_args!("merge"));
-                    state.saved.raft = None;
-                    state.last_saved = None;
-                }
+            if gives_way {
+                self.give_way(state, view);
             }
             self.install_view(state, decision.clone());
         });
+    }
+
+    /// Prepares this node to join another cluster, or another line of views, with its sessions.
+    fn give_way(&self, state: &mut State, view: &View) {
+        let Some(own) = &state.saved.view else { return };
+        tracing::warn!(
+            members = view.members.len(),
+            "this node has met another cluster, and joins it with its sessions"
+        );
+        let stores = own.stores.iter().map(|store| store.id).collect();
+        state.saved.merged = Some(MergedCluster { cluster: own.cluster, round: own.round, stores });
+        // Other members would continue with this node's replica.
+        state.role = if own.members.len() == 1 && own.is_settled() { Role::Joining } else { Role::Fenced };
+        (state.since, state.round.pinned, state.round.served) = (Instant::now(), None, 0);
+        state.has_sessions = true;
+        self.parts.network.unpin();
+        if own.cluster == view.cluster {
+            // Both lines may have the same Raft group, with different entries under the same numbers.
+            state.saved.directory = new_id(self.name(), state.saved.directory, format_args!("merge"));
+            state.saved.raft = None;
+            state.last_saved = None;
+        }
+        state.doubt_replicas(Lineage::Diverged);
     }
 
     pub(super) fn install_view(&self, state: &mut State, ViewDecision { view, group }: ViewDecision) {
@@ -362,6 +387,9 @@ impl Handoff {
         }
         let before = state.saved.view.take();
         let is_member = self.own_member(&view).is_some();
+        if let Some(store) = self.own_store(&view).filter(|_| view.is_settled()) {
+            state.last_replica = store.replica.as_ref().map(|replica| replica.id);
+        }
         if let Some(own) = self.own_member(&view) {
             state.saved.add_own_store(own.store, state.label.map(|label| label.store));
         }
@@ -427,6 +455,7 @@ impl Handoff {
         let Some(label) = state.label else { return false };
         let is_merged = state.saved.merged.is_some()
             || view.abandoned.contains(&label.store)
+            || state.store_to_merge == Some(label.store)
             || state.saved.is_older_than(label.store);
         view.is_or_descends_from(label.cluster) && !is_merged || label.store == 0
     }
@@ -480,6 +509,8 @@ impl Handoff {
             removed: state.removed.clone(),
             brings_sessions: state.has_sessions && !Self::is_superseded(&state, &view),
             merged: state.saved.merged.clone(),
+            acknowledged: state.acknowledged(),
+            takeovers: state.saved.takeovers.iter().chain(&state.round.imports).copied().collect(),
         })
     }
 }

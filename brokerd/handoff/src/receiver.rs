@@ -6,16 +6,16 @@ use std::sync::Arc;
 use counters::internal::Counter;
 use store::{ChunkAck, ReplicaStore, Replicas, RowChunk, StoreError};
 
-use super::node::{Handoff, HeldReplica, Role, State};
-use super::view::View;
+use super::node::{Handoff, HeldReplica, State};
+use super::proof::{Lineage, Unlisted};
 use super::wire::{ChunkRequest, ChunkResponse};
 
-fn directory_name(store: u64, replica: u64) -> String {
+pub(super) fn directory_name(store: u64, replica: u64) -> String {
     format!("{store:016x}-{replica:016x}")
 }
 
 /// `None` for a directory of the operator, such as `2026-01`.
-fn parse_name(name: &str) -> Option<(u64, u64)> {
+pub(super) fn parse_name(name: &str) -> Option<(u64, u64)> {
     let (store, replica) = name.split_once('-').filter(|(store, replica)| store.len() == 16 && replica.len() == 16)?;
     Some((u64::from_str_radix(store, 16).ok()?, u64::from_str_radix(replica, 16).ok()?))
 }
@@ -26,39 +26,33 @@ fn is_owner(state: &State, store: u64, generation: u64) -> bool {
     view.is_some_and(|view| view.members.iter().any(|member| member.store == store && member.generation == generation))
 }
 
-/// Whether a view may still need a replica.
-fn is_needed(view: &View, id: u64, replica: &HeldReplica) -> bool {
-    let is_sent =
-        view.members.iter().any(|member| member.store == replica.store && Some(member.generation) == replica.sender);
-    match view.store(replica.store).map(|store| store.replica.as_ref()) {
-        // The owner may have dropped the named replica in a view that this node has not seen yet.
-        Some(Some(named)) => named.id == id || is_sent && replica.created_in >= view.number,
-        Some(None) => is_sent,
-        None => false,
-    }
-}
-
 /// The replicas that the last process has left.
 #[doc(hidden)]
-pub struct Opened(pub(super) BTreeMap<u64, HeldReplica>);
+#[derive(Default)]
+pub struct Opened {
+    pub(super) held: BTreeMap<u64, HeldReplica>,
+    pub(super) unreadable: Vec<Unlisted>,
+}
 
 impl Opened {
-    /// Takes as long as reading their journals. An unreadable replica is deleted, and its owner sends a new one.
+    /// Takes as long as reading their journals. An incomplete replica is deleted, because no acknowledgement relied on it.
     pub async fn open(replicas: Arc<dyn Replicas>) -> Self {
         let open = move || {
-            let open_one = |name: String| {
-                let (store, id) = parse_name(&name)?;
-                let opened = replicas.open(&name);
-                let opened = opened.inspect_err(|error| tracing::error!(%error, "cannot read a replica: deleting it"));
-                let held = opened.ok().filter(|held| held.commits().is_some());
-                if held.is_none() {
-                    let _ = replicas.remove(&name); // the next start tries again
+            let mut opened = Self::default();
+            for name in replicas.names() {
+                let Some((store, id)) = parse_name(&name) else { continue };
+                match replicas.open(&name).map(|held| held.commits().is_some().then_some(held)) {
+                    Ok(Some(held)) => drop(opened.held.insert(id, HeldReplica::new(store, held.into(), None, 0))),
+                    Ok(None) => drop(replicas.remove(&name)), // the next start tries again
+                    Err(error) => {
+                        tracing::error!(%error, "cannot read a replica: it stays until another node has its sessions");
+                        opened.unreadable.push(Unlisted { store, id, commits: 0, lineage: Lineage::Missed });
+                    }
                 }
-                Some((id, HeldReplica::new(store, held?.into(), None, 0)))
-            };
-            replicas.names().into_iter().filter_map(open_one).collect()
+            }
+            opened
         };
-        Self(brokerd_base::blocking(open).await.unwrap_or_default())
+        brokerd_base::blocking(open).await.unwrap_or_default()
     }
 }
 
@@ -72,27 +66,6 @@ pub fn close_replicas(handoff: &Handoff) -> Result<(), StoreError> {
 }
 
 impl Handoff {
-    pub(super) async fn delete_replicas(&self) {
-        let unneeded: Vec<(u64, HeldReplica)> = {
-            let State { saved, replicas: held, role, .. } = &mut *self.state.lock();
-            let Some(view) = saved.view.as_ref().filter(|_| *role == Role::Member) else { return };
-            held.extract_if(.., |id, replica| !is_needed(view, *id, replica)).collect()
-        };
-        for (id, HeldReplica { store, data, is_parked, .. }) in unneeded {
-            if let Some(moved) = data.moved() {
-                self.delete_moved(store, moved, is_parked);
-            }
-            let replicas = self.parts.replicas.clone();
-            drop(brokerd_base::blocking(move || {
-                let _ = data.seal(); // waits for a chunk that is being written
-                drop(data);
-                if let Err(error) = replicas.remove(&directory_name(store, id)) {
-                    tracing::warn!(%error, "cannot remove the replica of another node's sessions");
-                }
-            }));
-        }
-    }
-
     pub(super) async fn on_chunk(self: &Arc<Self>, request: ChunkRequest) -> ChunkResponse {
         let ChunkRequest { store, replica, generation, at, rows, ends, is_whole, wall } = request;
         let ahead = wall.wrapping_sub(self.parts.time.read().wall).cast_signed();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::node::{Handoff, Role, State};
 use super::ports::Contact;
+use super::proof::must_merge;
 use super::view::{Member, View};
 use super::wire::{Command, Status, Step};
 
@@ -39,7 +40,14 @@ impl Handoff {
 
     pub(super) async fn clear_before_joining(self: &Arc<Self>, view: &View) -> Option<()> {
         // A saved view may be older than the store.
-        (self.poll_members(view).await.len() == view.members.len()).then_some(())?;
+        let statuses = self.poll_members(view).await;
+        (statuses.len() == view.members.len()).then_some(())?;
+        let acknowledged = self.state.lock().acknowledged();
+        if let Some(own) = acknowledged.filter(|own| must_merge(*own, &statuses)) {
+            tracing::warn!("the other nodes may lack messages of this node, so it joins with its sessions");
+            self.update(|state| (state.store_to_merge, state.is_nudged) = (Some(own.store), true));
+            return Some(());
+        }
         self.clear_local_store(view).await.inspect_err(|error| self.log_unusable_store(error)).ok()?;
         self.update(|state| (state.is_loaded, state.has_sessions, state.is_nudged) = (true, false, true));
         Some(())

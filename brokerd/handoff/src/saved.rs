@@ -4,6 +4,7 @@ use brokerd_base::registry::Holder;
 use serde::{Deserialize, Serialize};
 
 use super::paxos::Acceptor;
+use super::proof::{Acknowledged, Takeover};
 use super::raft::{Group, PersistentState, ViewDecision};
 use super::view::View;
 use super::wire::MergedCluster;
@@ -14,6 +15,8 @@ const CHECKSUM: &str = r#","checksum":"#;
 const RESERVED_VIEWS: usize = 6;
 /// Each failed join adds one. A forgotten store is merged instead of deleted.
 const MAX_OWN_STORES: usize = 32;
+/// Each status report has them. For a forgotten one, the views are the only proof.
+const MAX_TAKEOVERS: usize = 16;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct ViewFile {
@@ -29,6 +32,10 @@ pub(super) struct ViewFile {
     /// The last stores that the views in this file have given to this node. Earlier versions wrote none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) own_stores: Vec<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) acknowledged: Option<Acknowledged>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) takeovers: Vec<Takeover>,
     #[serde(serialize_with = "PersistentState::serialize_purged")]
     pub(super) raft: Option<PersistentState>,
 }
@@ -52,7 +59,8 @@ impl ViewFile {
 
     /// The size that the file should have, so that this node can vote with a full disk.
     pub(super) fn reserved_size(&self) -> usize {
-        RESERVED_VIEWS * serde_json::to_vec(&self.view).map_or(0, |view| view.len())
+        let takeovers = serde_json::to_vec(&self.takeovers).map_or(0, |all| all.len());
+        RESERVED_VIEWS * serde_json::to_vec(&self.view).map_or(0, |view| view.len()) + takeovers
     }
 
     pub(super) fn group(&self) -> Option<&Group> {
@@ -80,6 +88,15 @@ impl ViewFile {
         }
         if self.own_stores.len() > MAX_OWN_STORES {
             self.own_stores.remove(0);
+        }
+    }
+
+    pub(super) fn add_takeover(&mut self, takeover: Takeover) {
+        if self.takeovers.iter().all(|known| known.replica != takeover.replica) {
+            self.takeovers.push(takeover);
+        }
+        if self.takeovers.len() > MAX_TAKEOVERS {
+            self.takeovers.remove(0);
         }
     }
 

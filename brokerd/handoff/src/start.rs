@@ -12,6 +12,7 @@ use super::join_backoff::JoinBackoff;
 use super::node::{Handoff, Replication, RetryLogs, Role, Round, State, linked_peers};
 use super::ports::Parts;
 use super::progress::Progress;
+use super::proof::{Acknowledged, Lineage};
 use super::receiver::Opened;
 use super::saved::ViewFile;
 use super::service::Availability;
@@ -28,6 +29,26 @@ pub enum StartError {
 
 async fn read_label(store: &Store) -> Result<Option<Label>, StoreError> {
     Ok(store.notes().await?.into_iter().find_map(|note| if let Note::Label(label) = note { Some(label) } else { None }))
+}
+
+fn new_view_file(parts: &Parts, label: Option<Label>) -> ViewFile {
+    ViewFile {
+        directory: new_id(&parts.node, parts.network.generation(), format_args!("directory")),
+        acknowledged: label.filter(|it| it.store != 0).map(|it| Acknowledged { store: it.store, commits: None }),
+        ..ViewFile::default()
+    }
+}
+
+fn last_replica(saved: &ViewFile, label: Option<Label>) -> Option<u64> {
+    Some(saved.view.as_ref()?.store(label?.store)?.replica.as_ref()?.id)
+}
+
+const fn lineage_of_replicas(saved: &ViewFile) -> Lineage {
+    match (&saved.merged, &saved.view) {
+        (Some(_), _) => Lineage::Diverged,
+        (None, Some(_)) => Lineage::Missed,
+        (None, None) => Lineage::Unknown,
+    }
 }
 
 impl Handoff {
@@ -64,14 +85,14 @@ impl Handoff {
         let label = read_label(&parts.store).await?;
         let has_sessions = !parts.store.scan_sessions(None, 1, false).await?.items.is_empty();
         let written = saved.unwrap_or_default();
-        let directory = new_id(&parts.node, parts.network.generation(), format_args!("directory"));
-        let saved = ViewFile::decode(&written).unwrap_or(ViewFile { directory, ..ViewFile::default() });
+        let saved = ViewFile::decode(&written).unwrap_or_else(|| new_view_file(&parts, label));
         // Former members that do not answer may have an earlier version, and their sessions are in no view.
         let is_upgrade = saved.view.is_none() && label.is_none() && parts.network.misses_member();
         let (role, service) =
             if is_upgrade { (Role::Unreplicated, Service::Unreplicated) } else { (Role::Joining, Service::Paused) };
         parts.network.set_service(service);
-        let state = State {
+        let mut state = State {
+            last_replica: last_replica(&saved, label),
             saved,
             role,
             service,
@@ -87,7 +108,9 @@ impl Handoff {
             intent: super::wire::StopIntent::Stays,
             is_replica_behind: false,
             replication: Replication::None,
-            replicas: opened.0,
+            replicas: opened.held,
+            unreadable_replicas: opened.unreadable,
+            store_to_merge: None,
             read_ahead: None,
             removed: Vec::new(),
             diverged: Vec::new(),
@@ -105,6 +128,7 @@ impl Handoff {
             needs_check: false,
             join_backoff: JoinBackoff::default(),
         };
+        state.doubt_replicas(lineage_of_replicas(&state.saved));
         let (changed, step_lock) = (watch::Sender::new(()), tokio::sync::Mutex::default());
         Ok(Arc::new(Self {
             parts,
@@ -131,6 +155,8 @@ impl Handoff {
                 brokerd_base::boxed(self.clone().watch_links()),
                 brokerd_base::boxed(self.clone().save_views()),
                 brokerd_base::boxed(self.clone().read_ahead()),
+                brokerd_base::boxed(self.clone().retire_doubtful_replicas()),
+                brokerd_base::boxed(self.clone().save_acknowledged()),
             ];
             work.into_iter().chain(upkeep).collect::<tokio::task::JoinSet<()>>().join_all().await;
         };
@@ -216,7 +242,7 @@ impl Handoff {
             }
             self.raft.drop_outdated();
             self.report_alarms();
-            self.delete_replicas().await;
+            self.delete_replicas();
             let is_calm = self.state.lock().service == Service::Serving;
             tokio::select! {
                 biased;
@@ -296,6 +322,7 @@ impl Handoff {
         let left = self.parts.network.renew().await;
         self.fail_in_doubt(left);
         self.update(|state| {
+            state.doubt_replicas(Lineage::Missed);
             state.is_loaded &= !is_outdated;
             (state.role, state.since, state.round, state.has_sessions) =
                 (Role::Joining, Instant::now(), Round::default(), true);

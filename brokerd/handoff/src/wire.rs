@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::paxos::Ballot;
 use super::progress::ProgressReport;
+use super::proof::{Acknowledged, Takeover};
 use super::raft::{LogReport, ViewDecision};
 use super::view::{Departure, Replica};
 
@@ -156,6 +157,10 @@ pub(super) struct Status {
     pub(super) brings_sessions: bool,
     /// The cluster that it has left for this one.
     pub(super) merged: Option<MergedCluster>,
+    /// For the store on its disk. `None` from an earlier version.
+    pub(super) acknowledged: Option<Acknowledged>,
+    #[serde(default)]
+    pub(super) takeovers: Vec<Takeover>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,6 +12,7 @@ use brokerd_base::router::{Outbound, Outcome, Ticket};
 use brokerd_cluster::{self as cluster, Cluster, Process, RequestHandler};
 use brokerd_config::{Backend, Commit, Config, Discovery};
 use brokerd_engine::worker::Workers;
+use brokerd_handoff::internal::set_replicas_aside;
 use brokerd_handoff::{Contact, Departure, Former, Handoff, Host, Member, Network, Opened, Parts, Timeouts};
 use bytes::Bytes;
 use mqtt::message::SharedMessage;
@@ -53,7 +54,11 @@ pub(super) async fn remove_stale(config: &Config, base: &NodeParts) -> anyhow::R
         }
     }
     base.data.delete_view();
-    datadir::delete_replicas(directory);
+    if config.persistence.backend == Backend::Memory {
+        datadir::delete_replicas(directory);
+    }
+    let settings = DiskSettings::new(Entry::Replicas.path(directory));
+    set_replicas_aside(&DiskReplicas { settings, is_durable: true });
     Ok(())
 }
 

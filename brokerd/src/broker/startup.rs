@@ -92,7 +92,7 @@ pub(super) async fn start(
     let this_node = Arc::new(describe_node(config, &base, &endpoints, &core, &features).configured(settings));
     let reloader = origin.map(|origin| enable_reloads(origin, &base, &endpoints, &core, &features, &this_node));
     let (admin, management) = start_management(config, &base, &endpoints, &core, &features, this_node).await?;
-    let tasks = start_tasks(config, &base, &mut core, &features, &management.asker).await;
+    let tasks = start_tasks(config, &base, &mut core, &features, &management).await;
     tasks::start_monitors(&tasks, &features.upkeep, config, &base, &endpoints.listeners, &management.status, memory);
 
     let broker = Broker {
@@ -303,7 +303,7 @@ async fn start_tasks(
     base: &NodeParts,
     core: &mut Core,
     features: &Features,
-    asker: &Asker,
+    Management { this_node, asker, .. }: &Management,
 ) -> TaskTracker {
     let Features { orphans, bridges, rules, upkeep, .. } = features;
     let tasks = TaskTracker::new();
@@ -313,6 +313,8 @@ async fn start_tasks(
         tasks.spawn(boxed(async move { drop(identities.spawn(work).await) }));
     }
     tasks.spawn(boxed(rules.clone().run_sync(upkeep.clone())));
+    let set_aside = brokerd_admin::internal::watch_set_aside(this_node, base.data.path(), base.alarms.clone());
+    tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(set_aside)));
     let retracting = retract_late_refusals(base.workers.clone(), core.member.as_ref().map(|it| it.handover.clone()));
     tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(retracting)));
     if let Some(member) = &core.member {

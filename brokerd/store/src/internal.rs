@@ -1,6 +1,7 @@
 //! Connects the crates of brokerd. Unstable: any release may change or remove these items.
 
 pub use crate::backend::QueuedId;
+pub use crate::embedded::replica::set_aside::{SET_ASIDE_MARK, SetAsideReason, SetAsideStore, set_aside};
 pub use crate::format::delayed_file::{decode_delayed_file, encode_delayed_file};
 pub use crate::front::overflow::{
     allow_overflow, find_unwritten, first_unwritten_will, has_overflow, has_unwritten_delayed, is_nearly_full,

@@ -8,7 +8,7 @@ pub struct QueryRequest {
     pub node: ::prost::alloc::string::String,
     #[prost(
         oneof = "query_request::Question",
-        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030, 1031, 1032"
+        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1035"
     )]
     pub question: ::core::option::Option<query_request::Question>,
 }
@@ -45,6 +45,14 @@ pub mod query_request {
         ClientDetails(super::QueryClientIds),
         #[prost(message, tag = "1032")]
         Inventory(super::Nothing),
+        /// The stores that the node has set aside.
+        #[prost(message, tag = "1033")]
+        Stores(super::Nothing),
+        #[prost(message, tag = "1034")]
+        StoreExport(super::QueryStoreExport),
+        /// Deletes the store with this id. The answer lists the remaining ones.
+        #[prost(string, tag = "1035")]
+        StoreDelete(::prost::alloc::string::String),
     }
 }
 /// Starts the part of one node in a rebalance. A `DrainOrder` shows its progress and stops it.
@@ -77,7 +85,7 @@ pub struct QueryMove {
 pub struct QueryReply {
     #[prost(
         oneof = "query_reply::Answer",
-        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030, 1031, 1032"
+        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030, 1031, 1032, 1033, 1034"
     )]
     pub answer: ::core::option::Option<query_reply::Answer>,
 }
@@ -113,6 +121,10 @@ pub mod query_reply {
         ClientDetails(super::QueryClientDetailsPage),
         #[prost(message, tag = "1032")]
         Inventory(super::QueryInventory),
+        #[prost(message, tag = "1033")]
+        Stores(super::QueryStores),
+        #[prost(message, tag = "1034")]
+        StoreExport(super::QueryStoreChunk),
     }
 }
 /// What a node would take along if it left its cluster now. Empty for a standalone node.
@@ -133,6 +145,46 @@ pub struct QueryInventoryItem {
     /// A drain should have moved it, or a stop would take its last copy away.
     #[prost(bool, tag = "3")]
     pub fails_drain: bool,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryStores {
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<QueryStore>,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryStore {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// `newer`, `unconfirmed` or `disabled`.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    /// Milliseconds since 1970.
+    #[prost(uint64, tag = "3")]
+    pub since: u64,
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryStoreExport {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// Leave both out in the first request.
+    #[prost(bytes = "vec", tag = "2")]
+    pub cursor: ::prost::alloc::vec::Vec<u8>,
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryStoreChunk {
+    #[prost(bytes = "vec", tag = "1")]
+    pub archive: ::prost::alloc::vec::Vec<u8>,
+    /// The next request, unless the archive is complete.
+    #[prost(message, optional, tag = "2")]
+    pub next: ::core::option::Option<QueryStoreExport>,
 }
 #[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]

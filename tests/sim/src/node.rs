@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::{self, Millis};
 use crate::machine::Machine;
+use crate::operator::set_aside::{self, SavedMessages};
 use crate::story::{Storage, Story};
 use crate::{history, log, network};
 
@@ -85,6 +86,8 @@ struct ProcessControl {
     unwritten: Cell<u64>,
     /// The history at the last check, if it was on this node.
     history: RefCell<Option<history::Recorded>>,
+    /// The stores that were set aside at the last check.
+    set_aside: RefCell<Vec<SavedMessages>>,
     exit: RefCell<Option<Result<(), String>>>,
 }
 
@@ -169,6 +172,10 @@ impl Process {
         self.control.history.borrow().clone()
     }
 
+    pub(crate) fn set_aside(&self) -> Vec<SavedMessages> {
+        self.control.set_aside.borrow().clone()
+    }
+
     pub(crate) fn skipped_writes(&self) -> u64 {
         self.control.unwritten.get()
     }
@@ -205,6 +212,7 @@ async fn serve(config: &Config, with_history: Option<Running>, control: &Process
         loop {
             control.check.notified().await;
             control.health.replace(Some(health(&broker, config, &control.unwritten).await));
+            control.set_aside.replace(set_aside::read(&config.node.data_dir));
             control.history.replace(history::read(&broker).await);
         }
     };

@@ -32,6 +32,7 @@ mod released;
 mod replica_nodes;
 mod replicas;
 mod retained_replay;
+mod set_aside;
 mod stalled_stop;
 mod stopped_together;
 mod tenants;

@@ -10,7 +10,7 @@ use tempfile::{Builder, NamedTempFile};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::exporter::{ExportSummary, Exporter};
-use crate::args::Format;
+use crate::args::{Format, GlobalArgs};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::CommandContext;
@@ -24,12 +24,21 @@ struct ExportResult<'a> {
 }
 
 pub(super) async fn export(session: &mut CommandContext<'_>, path: &Path, skip_down: bool) -> Result<(), Failure> {
+    write_archive(session, path, async |global, out, err| Exporter::new(global, skip_down, out, err).run().await).await
+}
+
+/// `read` gets the writers for the archive and for messages.
+pub(in crate::command) async fn write_archive(
+    session: &mut CommandContext<'_>,
+    path: &Path,
+    read: impl AsyncFnOnce(&GlobalArgs, &mut dyn Write, &mut dyn Write) -> Result<ExportSummary, Failure>,
+) -> Result<(), Failure> {
     let CommandContext { global, out, err, is_terminal } = session;
     if path.as_os_str() == "-" {
         if *is_terminal && io::stdout().is_terminal() {
             return Err(Failure::Usage("an archive is binary: give a file name, or redirect the output".into()));
         }
-        let ExportSummary { bytes, nodes } = Exporter::new(global, skip_down, &mut **out, &mut **err).run().await?;
+        let ExportSummary { bytes, nodes } = read(global, &mut **out, &mut **err).await?;
         out.flush().map_err(|error| cannot_write(path, &error))?;
         return Ok(writeln!(err, "wrote {bytes} bytes from {}", printable(&nodes.join(", ")))?);
     }
@@ -40,7 +49,7 @@ pub(super) async fn export(session: &mut CommandContext<'_>, path: &Path, skip_d
     let signals = catch_signals();
     let mut file = create(path).map_err(|error| cannot_write(path, &error))?;
     let ExportSummary { bytes, nodes } = tokio::select! {
-        written = Exporter::new(global, skip_down, &mut file, &mut **err).run() => written?,
+        written = read(global, &mut file, &mut **err) => written?,
         () = interrupted(signals) => return Err(Failure::Failed("the export was interrupted: nothing was written".into())),
     };
     persist(file, path)?;

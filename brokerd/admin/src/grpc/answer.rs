@@ -67,6 +67,7 @@ pub struct ThisNode {
     rules: Option<Arc<dyn RuleControl>>,
     pub(super) dashboard: OnceLock<Arc<dyn Dashboard>>,
     pub(super) feature_counters: OnceLock<Weak<dyn FeatureCounters>>,
+    pub(super) set_aside: OnceLock<Arc<super::set_aside::SetAsideStores>>,
 }
 
 impl ThisNode {
@@ -90,6 +91,7 @@ impl ThisNode {
             rules: None,
             dashboard: OnceLock::new(),
             feature_counters: OnceLock::new(),
+            set_aside: OnceLock::new(),
         }
     }
 

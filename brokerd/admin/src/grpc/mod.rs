@@ -33,6 +33,7 @@ mod rule_api;
 mod select;
 mod service;
 mod sessions;
+pub(crate) mod set_aside;
 mod socket;
 mod sparkplug_views;
 mod store_state;

@@ -15,7 +15,7 @@ use super::caller::Principal;
 use super::permissions::AuditDetails;
 use super::role::Need;
 use super::service::Service;
-use super::{access_differences, authz, client_details, sparkplug_views, tenants};
+use super::{access_differences, authz, client_details, set_aside, sparkplug_views, tenants};
 use crate::history::SearchError;
 
 /// Timeout for a request to another node, which may wait for an external source.
@@ -37,14 +37,23 @@ impl Query for Service {
                 | Question::Tenants(_)
                 | Question::Histories(_)
                 | Question::Inventory(_)
+                | Question::Stores(_)
                 | Question::ClientDetails(_)),
             ) => (Need::See, question),
             Some(question @ (Question::Rebalance(_) | Question::History(_) | Question::Sparkplug(_))) => {
                 (Need::Operate, question)
             }
+            Some(question @ (Question::StoreExport(_) | Question::StoreDelete(_))) => (Need::Govern, question),
             _ => return Err(Status::unimplemented(UNSUPPORTED)),
         };
-        let change = matches!(question, Question::Rebalance(_)).then(|| ("rebalance start", String::new()));
+        let change = match question {
+            Question::Rebalance(_) => Some(("rebalance start", String::new())),
+            Question::StoreExport(asked) if asked.cursor.is_empty() && asked.offset == 0 => {
+                Some(("stores export", asked.id.clone()))
+            }
+            Question::StoreDelete(id) => Some(("stores delete", id.clone())),
+            _ => None,
+        };
         let entry = self.pending_audit_entry(&who, change, AuditDetails::default(), &request.node);
         let reply = async {
             who.authorize(need)?;
@@ -121,6 +130,9 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
             Some(nodes) => Answer::Inventory(nodes.inventory().await),
             None => Answer::Inventory(proto::admin::QueryInventory::default()),
         },
+        Question::Stores(_) | Question::StoreExport(_) | Question::StoreDelete(_) => {
+            set_aside::answer(this, question.clone()).await.unwrap_or_else(Answer::Error)
+        }
         Question::Refusals(client_id) => {
             let mut refusals = QueryRefusals::default();
             refusals.rows = this.local.refusals(client_id).await.into_iter().map(refusal_row).collect();

@@ -139,7 +139,9 @@ impl Entry {
             }
             Self::History => is_empty_or_has(|name| matches!(name, "10s" | "1m")),
             Self::Identities => is_empty_or_has(is_store_file),
-            Self::Replicas => is_empty_or_has(is_replica),
+            Self::Replicas => {
+                is_empty_or_has(|name| is_replica(name) || name.contains(store::internal::SET_ASIDE_MARK))
+            }
             // The node creates this one together with its content.
             Self::Rules => Ok(children(path)?.is_some_and(|names| names.iter().any(|name| is_store_file(name)))),
         }

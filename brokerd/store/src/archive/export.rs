@@ -10,7 +10,9 @@ use std::collections::VecDeque;
 use mqtt::MessageId;
 
 use super::frame::{DeliveryStage, Frame, MAGIC, with_message};
+use super::source::Source;
 use super::{ArchiveError, Contents, Head};
+use crate::ReplicaStore;
 use crate::backend::SessionHead;
 use crate::error::StoreError;
 use crate::format::{Reader, decode_id, encode_id, put_bytes, put_varint};
@@ -63,7 +65,7 @@ enum ExportPosition {
 }
 
 struct Export<'a> {
-    store: &'a Store,
+    source: Source<'a>,
     out: Vec<u8>,
     contents: Contents,
     /// The session whose queue is being written, if it was read for this chunk.
@@ -90,9 +92,7 @@ pub struct PartRequest {
 /// # Errors
 /// The store failed, or the cursor is invalid.
 pub async fn export(store: &Store, wanted: &PartRequest, cursor: &[u8]) -> Result<ExportChunk, ArchiveError> {
-    let (out, contents) = (Vec::new(), Contents::default());
-    let (prefetched, reads) = (VecDeque::new(), 0);
-    let mut export = Export { store, out, contents, session: None, prefetched, reads, is_unsettled: false };
+    let mut export = Export::new(Source::Store(store));
     let (mut place, mut mark) = (ExportPosition::Delayed(None), Vec::new());
     if cursor.is_empty() {
         let seen = store.arrivals.position();
@@ -109,22 +109,27 @@ pub async fn export(store: &Store, wanted: &PartRequest, cursor: &[u8]) -> Resul
     } else {
         (place, export.contents) = decode_cursor(cursor).ok_or(ArchiveError::Cursor)?;
     }
-    while export.out.len() < CHUNK_SIZE && export.reads < MAX_READS && place != ExportPosition::End {
-        place = match place {
-            ExportPosition::Delayed(after) => export.write_delayed(after).await?,
-            ExportPosition::Session(next) => export.write_session(next).await?,
-            ExportPosition::Queue { sid, after, then } => export.write_queue(sid, after, then).await?,
-            ExportPosition::Retained(after) => export.write_retained(after).await?,
-            ExportPosition::End => ExportPosition::End,
-        };
-    }
-    let next = if place == ExportPosition::End {
-        Frame::End(export.contents).encode(&mut export.out);
-        None
+    Ok(ExportChunk { mark, ..export.write_chunk(place).await? })
+}
+
+/// Like [`export`], for a replica that no longer changes. The archive has one part. This blocks.
+///
+/// # Errors
+/// The replica is unreadable, or the cursor is invalid.
+pub async fn export_replica(
+    replica: &dyn ReplicaStore,
+    node: &str,
+    cursor: &[u8],
+) -> Result<ExportChunk, ArchiveError> {
+    let mut export = Export::new(Source::Replica(replica));
+    let mut place = ExportPosition::Delayed(None);
+    if cursor.is_empty() {
+        let head = Head { part: 1, parts: 1, node: node.into() };
+        write_header(&PartRequest { version: super::VERSION, head, since: Vec::new() }, &mut export.out);
     } else {
-        Some(encode_cursor(&place, export.contents))
-    };
-    Ok(ExportChunk { bytes: export.out, next, mark, is_unsettled: export.is_unsettled })
+        (place, export.contents) = decode_cursor(cursor).ok_or(ArchiveError::Cursor)?;
+    }
+    Ok(export.write_chunk(place).await?)
 }
 
 pub(super) fn write_header(wanted: &PartRequest, out: &mut Vec<u8>) {
@@ -133,13 +138,44 @@ pub(super) fn write_header(wanted: &PartRequest, out: &mut Vec<u8>) {
     Frame::Head(wanted.head.clone()).encode(out);
 }
 
-impl Export<'_> {
+impl<'a> Export<'a> {
+    fn new(source: Source<'a>) -> Self {
+        Self {
+            source,
+            out: Vec::new(),
+            contents: Contents::default(),
+            session: None,
+            prefetched: VecDeque::new(),
+            reads: 0,
+            is_unsettled: false,
+        }
+    }
+
+    async fn write_chunk(mut self, mut place: ExportPosition) -> Result<ExportChunk, StoreError> {
+        while self.out.len() < CHUNK_SIZE && self.reads < MAX_READS && place != ExportPosition::End {
+            place = match place {
+                ExportPosition::Delayed(after) => self.write_delayed(after).await?,
+                ExportPosition::Session(next) => self.write_session(next).await?,
+                ExportPosition::Queue { sid, after, then } => self.write_queue(sid, after, then).await?,
+                ExportPosition::Retained(after) => self.write_retained(after).await?,
+                ExportPosition::End => ExportPosition::End,
+            };
+        }
+        let next = if place == ExportPosition::End {
+            Frame::End(self.contents).encode(&mut self.out);
+            None
+        } else {
+            Some(encode_cursor(&place, self.contents))
+        };
+        Ok(ExportChunk { bytes: self.out, next, mark: Vec::new(), is_unsettled: self.is_unsettled })
+    }
+
     async fn write_session(&mut self, next: NextSession) -> Result<ExportPosition, StoreError> {
         let (head, then) = match next {
             NextSession::After(after) => {
                 if self.prefetched.is_empty() {
                     self.reads += 1;
-                    let page = self.store.scan_sessions(after, SESSION_PAGE, true).await?;
+                    let page = self.source.sessions(after, SESSION_PAGE).await?;
                     self.prefetched.extend(page.items);
                     if self.prefetched.is_empty() {
                         let behind = |next| ExportPosition::Session(NextSession::After(Some(next)));
@@ -149,15 +185,16 @@ impl Export<'_> {
                 let Some(head) = self.prefetched.pop_front() else { return Ok(ExportPosition::Session(next)) };
                 let then = NextSession::After(Some(head.sid));
                 // The source node has the session until it has arrived here.
-                if self.store.arrivals.is_incoming(head.sid) {
+                if self.source.store().is_some_and(|store| store.arrivals.is_incoming(head.sid)) {
                     return Ok(ExportPosition::Session(then));
                 }
                 (head, then)
             }
             NextSession::Arrival(at, end) if at >= end => return Ok(ExportPosition::End),
             NextSession::Arrival(at, end) => {
-                let here = ArrivalPos { count: at, ..self.store.arrivals.position() };
-                let Some((sids, _)) = self.store.arrivals.since(here, 1) else {
+                let Some(store) = self.source.store() else { return Ok(ExportPosition::End) };
+                let here = ArrivalPos { count: at, ..store.arrivals.position() };
+                let Some((sids, _)) = store.arrivals.since(here, 1) else {
                     self.is_unsettled = true; // too many arrived, and the first are forgotten
                     return Ok(ExportPosition::Session(NextSession::After(None)));
                 };
@@ -192,7 +229,7 @@ impl Export<'_> {
     async fn read_session(&mut self, sid: Sid) -> Result<Option<SessionHead>, StoreError> {
         self.reads += 1;
         let before = sid.0.checked_sub(1).map(Sid);
-        let page = self.store.scan_sessions(before, 1, true).await?;
+        let page = self.source.sessions(before, 1).await?;
         Ok(page.items.into_iter().next().filter(|head| head.sid == sid))
     }
 
@@ -203,7 +240,7 @@ impl Export<'_> {
         };
         let Some(head) = head else { return Ok(ExportPosition::Session(then)) }; // the session ended or moved meanwhile
         self.reads += 1;
-        let stored = self.store.fetch(sid, after, QUEUE_PAGE, CHUNK_SIZE).await?;
+        let stored = self.source.fetch(sid, after, QUEUE_PAGE, CHUNK_SIZE).await?;
         let last = stored.last().map_or(u64::MAX, |last| last.seq);
         let mut stored = stored.into_iter().peekable();
         for waiting in head.queue.iter().filter(|waiting| waiting.seq > after && waiting.seq <= last) {
@@ -231,7 +268,8 @@ impl Export<'_> {
 
     async fn write_retained(&mut self, after: Option<Box<str>>) -> Result<ExportPosition, StoreError> {
         self.reads += 1;
-        let page = self.store.scan_retained(after, MESSAGE_PAGE).await?;
+        let Some(store) = self.source.store() else { return Ok(ExportPosition::End) };
+        let page = store.scan_retained(after, MESSAGE_PAGE).await?;
         for retained in page.items.into_iter().filter(|retained| retained.message.is_some()) {
             Frame::Retained(retained).encode(&mut self.out);
             self.contents.retained += 1;
@@ -241,7 +279,7 @@ impl Export<'_> {
 
     async fn write_delayed(&mut self, after: Option<MessageId>) -> Result<ExportPosition, StoreError> {
         self.reads += 1;
-        let page = self.store.scan_delayed(after, MESSAGE_PAGE).await?;
+        let page = self.source.delayed(after, MESSAGE_PAGE).await?;
         for delayed in page.items {
             Frame::Delayed(Box::new(delayed)).encode(&mut self.out);
             self.contents.delayed += 1;

@@ -14,6 +14,7 @@ pub mod internal;
 mod moving_jobs;
 mod read;
 mod skipped;
+mod source;
 #[cfg(test)]
 mod tests;
 

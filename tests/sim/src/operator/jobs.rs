@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::Operator;
+use super::{DEVICES, Operator};
 use crate::clock::Millis;
 use crate::disk::{Crash, Image};
 use crate::node::Process;
@@ -10,6 +10,10 @@ use crate::story::Storage;
 
 /// Nodes that boot this far apart have stopped waiting for each other.
 const LATE_BOOT: Millis = 14_000;
+/// A node has then saved how many commits it has acknowledged.
+const SNAPSHOT_AGE: Millis = 6000;
+/// Nodes have then merged two sessions of a client, or set a store aside.
+const SETTLE_TIME: Millis = 35_000;
 
 #[derive(Clone, Copy, Debug)]
 enum Job {
@@ -25,6 +29,12 @@ enum Job {
     RestoreSnapshots,
     /// The same with only the file `view`.
     RestoreViewFiles,
+    /// One node starts from a snapshot that no restart has followed, and another node boots late.
+    RestoreRecentSnapshot,
+    /// A node crashes, and returns without its file `view`.
+    LoseViewFile,
+    /// The devices connect while a node is down. Without replicas, some get new sessions.
+    ConnectWhileDown,
 }
 
 impl Operator {
@@ -54,9 +64,10 @@ impl Operator {
 
     pub(super) fn do_job(&mut self) -> Option<()> {
         use Job::*;
-        let mut jobs = vec![RestartOne, RestartInTurn, StopAll, StopOneByOne];
+        let mut jobs = vec![RestartOne, RestartInTurn, StopAll, StopOneByOne, ConnectWhileDown];
         if self.storage == Storage::Replicas {
             jobs.extend([ReplaceDisk, ReplaceMostDisks, RestoreSnapshots, RestoreViewFiles]);
+            jobs.extend([RestoreRecentSnapshot, LoseViewFile]);
         }
         let job = self.random.pick(&jobs);
         let nodes = self.shuffled_nodes();
@@ -77,6 +88,14 @@ impl Operator {
             ReplaceMostDisks => return self.replace_disks(&nodes[1..]),
             RestoreSnapshots => self.restore_snapshots(some)?,
             RestoreViewFiles => self.restore_view_files(some)?,
+            RestoreRecentSnapshot => return self.restore_recent_snapshot(&nodes),
+            LoseViewFile => {
+                self.world.crash(nodes[0], Crash::Process);
+                std::fs::remove_file(self.world.nodes[nodes[0]].config.node.data_dir.join("view")).expect("a view");
+                self.may_set_aside = true;
+                self.world.run_for(self.random.pick(&[100, LATE_BOOT]));
+            }
+            ConnectWhileDown => return self.connect_while_down(nodes[0]),
         }
         self.boot_all();
         Some(())
@@ -121,6 +140,32 @@ impl Operator {
         Some(())
     }
 
+    fn restore_recent_snapshot(&mut self, nodes: &[usize]) -> Option<()> {
+        let snapshot = self.world.nodes[nodes[0]].disk.borrow().image(Crash::Machine);
+        self.publish()?;
+        self.world.run_for(SNAPSHOT_AGE);
+        self.cut_power();
+        self.restore(nodes[0], snapshot);
+        self.boot_early(&nodes[..nodes.len() - 1]);
+        self.boot_and_settle()
+    }
+
+    fn connect_while_down(&mut self, node: usize) -> Option<()> {
+        self.world.crash(node, Crash::Process);
+        self.world.run_for(LATE_BOOT);
+        for device in DEVICES {
+            self.visit(device, self.storage == Storage::Replicas)?;
+        }
+        self.boot_and_settle()
+    }
+
+    fn boot_and_settle(&mut self) -> Option<()> {
+        self.boot_all();
+        self.await_health()?;
+        self.world.run_for(SETTLE_TIME);
+        Some(())
+    }
+
     fn restore_view_files(&mut self, nodes: &[usize]) -> Option<()> {
         let paths: Vec<_> =
             nodes.iter().map(|node| self.world.nodes[*node].config.node.data_dir.join("view")).collect();
@@ -154,6 +199,7 @@ impl Operator {
     }
 
     fn boot_early(&mut self, nodes: &[usize]) {
+        self.may_set_aside = true;
         nodes.iter().for_each(|node| self.world.start(*node));
         self.world.run_for(LATE_BOOT);
     }

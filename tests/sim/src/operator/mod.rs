@@ -1,9 +1,11 @@
 //! The theme `operator`: planned work on a cluster with offline devices, delayed messages and a history. The cluster must
-//! recover from each job without a command, and every acknowledged message must arrive in the end.
+//! recover from each job without a command, and every acknowledged message must arrive in the end. Only after a restore or
+//! a lost disk, it may be in a store that a node has set aside instead.
 
 mod client;
 mod jobs;
 mod ledger;
+pub(crate) mod set_aside;
 
 use std::path::Path;
 
@@ -30,6 +32,8 @@ struct Operator {
     world: World,
     random: Random,
     storage: Storage,
+    /// Whether nodes have served with old or empty disks, while another node was down.
+    may_set_aside: bool,
 }
 
 pub(crate) fn story(mut random: Random) -> Story {
@@ -45,7 +49,12 @@ pub(crate) fn story(mut random: Random) -> Story {
 }
 
 pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> Observations {
-    let mut operator = Operator { world: World::new(story, root, random.fork()), random, storage: story.storage };
+    let mut operator = Operator {
+        world: World::new(story, root, random.fork()),
+        random,
+        storage: story.storage,
+        may_set_aside: false,
+    };
     operator.work();
     std::mem::take(&mut operator.world.observed)
 }
@@ -92,7 +101,24 @@ impl Operator {
     fn await_health(&mut self) -> Option<()> {
         self.until("all nodes are healthy", Self::is_healthy)?;
         self.world.run_for(CALM_TIME);
-        self.until("all nodes stay healthy", Self::is_healthy)
+        self.until("all nodes stay healthy", Self::is_healthy)?;
+        self.export_stores();
+        Some(())
+    }
+
+    /// What the alarm `store_set_aside` asks for.
+    fn export_stores(&mut self) {
+        let stores: Vec<_> =
+            self.world.nodes.iter().flat_map(|node| &node.process).flat_map(Process::set_aside).collect();
+        if !stores.is_empty() && !self.may_set_aside {
+            self.world.observed.report(Guarantee::Recovery, "a node has set a store aside without need");
+        }
+        for (session, number) in stores.into_iter().flatten() {
+            let is_meant = |receiver: &&str| session.as_ref().is_none_or(|id| id.ends_with(receiver));
+            for receiver in DEVICES.into_iter().chain([history::NAME]).filter(is_meant) {
+                self.world.observed.ledger.receive(receiver, number);
+            }
+        }
     }
 
     /// The cluster may refuse these messages.

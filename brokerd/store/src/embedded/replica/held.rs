@@ -120,6 +120,10 @@ pub trait Replicas: Send + Sync {
     fn open(&self, name: &str) -> Result<Box<dyn ReplicaStore>, StoreError>;
     /// Deletes a replica that is not open.
     fn remove(&self, name: &str) -> Result<(), StoreError>;
+    #[doc(hidden)]
+    fn rename(&self, _name: &str, _to: &str) -> Result<(), StoreError> {
+        Err(StoreError::Down("only the replicas of `DiskReplicas` can be renamed".into()))
+    }
 }
 
 /// Replicas in the subdirectories of `settings.directory`.
@@ -140,6 +144,10 @@ impl Replicas for DiskReplicas {
         let directory = self.settings.directory.join(name);
         let engine = DiskEngine::open_replica(&DiskSettings { directory: directory.clone(), ..self.settings.clone() })?;
         Ok(Box::new(Replica::open(engine, directory, self.is_durable)?))
+    }
+
+    fn rename(&self, name: &str, to: &str) -> Result<(), StoreError> {
+        super::set_aside::rename(&self.settings.directory, name, to)
     }
 
     fn remove(&self, name: &str) -> Result<(), StoreError> {

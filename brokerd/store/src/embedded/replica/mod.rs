@@ -9,6 +9,7 @@ mod moved;
 mod outgoing;
 mod replicated;
 pub(super) mod rows;
+pub(crate) mod set_aside;
 #[cfg(test)]
 pub(super) mod tests;
 

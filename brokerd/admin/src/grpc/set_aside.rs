@@ -1,0 +1,161 @@
+//! Lists, exports and deletes the stores that this node has set aside, and raises their alarm.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::alarms::{AlarmCause, Board, Description};
+use parking_lot::Mutex;
+use proto::admin::query_reply::Answer;
+use proto::admin::query_request::Question;
+use proto::admin::{QueryStore, QueryStoreChunk, QueryStoreExport, QueryStores};
+use store::ReplicaStore;
+use store::archive::internal::export_replica;
+use store::archive::{ArchiveError, ExportChunk};
+use store::internal::SetAsideStore;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep};
+
+use super::answer::ThisNode;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The store of an abandoned export is closed after this time.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_ANSWER_BYTES: usize = 512 << 10;
+/// A rollback can make a node change from the first directory to the second.
+const DIRECTORIES: [&str; 2] = ["replicas", "replicas.brokerd"];
+
+/// All methods may block.
+pub(super) struct SetAsideStores {
+    node: String,
+    data_dir: PathBuf,
+    alarms: Arc<Board>,
+    /// Also held during a deletion, and while the alarm is updated.
+    exported: Mutex<Option<OpenStore>>,
+}
+
+struct OpenStore {
+    id: String,
+    data: Box<dyn ReplicaStore>,
+    /// The last chunk, with its cursor. A large message makes it longer than an answer.
+    chunk: Option<(Vec<u8>, ExportChunk)>,
+    used_at: Instant,
+}
+
+/// Lets a node answer `brokerctl stores`. The future keeps the alarm current until it is dropped.
+pub fn watch_set_aside(this: &ThisNode, data_dir: &Path, alarms: Arc<Board>) -> impl Future<Output = ()> + use<> {
+    let stores =
+        SetAsideStores { node: this.name().into(), data_dir: data_dir.into(), alarms, exported: Mutex::default() };
+    let stores = this.set_aside.get_or_init(|| Arc::new(stores)).clone();
+    async move {
+        loop {
+            let stores = stores.clone();
+            let _ = brokerd_base::blocking(move || stores.check()).await; // a panic was reported where it happened
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+pub(super) async fn answer(this: &ThisNode, question: Question) -> Result<Answer, String> {
+    let stores = this.set_aside.get().ok_or("the node is still starting")?.clone();
+    let runtime = Handle::current();
+    let answer = move || match question {
+        Question::StoreExport(asked) => stores.export(&asked, &runtime).map(Answer::StoreExport),
+        Question::StoreDelete(id) => stores.delete(&id).map(|()| Answer::Stores(stores.check())),
+        _ => Ok(Answer::Stores(stores.check())),
+    };
+    brokerd_base::blocking(answer).await.map_err(|error| error.to_string())?
+}
+
+impl SetAsideStores {
+    fn list(&self) -> impl Iterator<Item = SetAsideStore> {
+        DIRECTORIES.iter().flat_map(|name| SetAsideStore::list(&self.data_dir.join(name)))
+    }
+
+    fn find(&self, id: &str) -> Result<SetAsideStore, String> {
+        self.list().find(|store| store.id == id).ok_or_else(|| format!("no store {id:?} is set aside on this node"))
+    }
+
+    /// Lists the stores, and updates the alarm.
+    fn check(&self) -> QueryStores {
+        let mut exported = self.exported.lock();
+        exported.take_if(|open| open.used_at.elapsed() >= IDLE_TIMEOUT);
+        let mut stores = QueryStores::default();
+        stores.rows = self.list().map(to_row).collect();
+        stores.rows.sort_by_key(|row| row.since);
+        self.alarms.report("set_aside", alarm(&self.node, &stores.rows).into_iter().collect(), Instant::now());
+        stores
+    }
+
+    fn export(&self, asked: &QueryStoreExport, runtime: &Handle) -> Result<QueryStoreChunk, String> {
+        let mut exported = self.exported.lock();
+        let mut open = match exported.take().filter(|open| open.id == asked.id) {
+            Some(open) => open,
+            None => {
+                let data = self.find(&asked.id)?.open().map_err(|error| error.to_string())?;
+                OpenStore { id: asked.id.clone(), data, chunk: None, used_at: Instant::now() }
+            }
+        };
+        let answer = runtime.block_on(open.read(&self.node, asked)).map_err(|error| error.to_string())?;
+        *exported = answer.next.is_some().then_some(open);
+        Ok(answer)
+    }
+
+    fn delete(&self, id: &str) -> Result<(), String> {
+        let mut exported = self.exported.lock();
+        exported.take_if(|open| open.id == id);
+        self.find(id)?.delete().map_err(|error| error.to_string())?;
+        tracing::info!(id, "deleted a store that was set aside");
+        Ok(())
+    }
+}
+
+impl OpenStore {
+    async fn read(&mut self, node: &str, asked: &QueryStoreExport) -> Result<QueryStoreChunk, ArchiveError> {
+        self.used_at = Instant::now();
+        let chunk = match self.chunk.take() {
+            Some((cursor, chunk)) if cursor == asked.cursor => chunk,
+            _ => export_replica(&*self.data, node, &asked.cursor).await?,
+        };
+        let rest =
+            usize::try_from(asked.offset).ok().and_then(|at| chunk.bytes.get(at..)).ok_or(ArchiveError::Cursor)?;
+        let mut answer = QueryStoreChunk::default();
+        answer.archive = rest[..rest.len().min(MAX_ANSWER_BYTES)].to_vec();
+        let mut next = asked.clone();
+        if rest.len() > MAX_ANSWER_BYTES {
+            next.offset += MAX_ANSWER_BYTES as u64;
+            answer.next = Some(next);
+            self.chunk = Some((asked.cursor.clone(), chunk));
+        } else if let Some(cursor) = chunk.next {
+            next.cursor = cursor;
+            next.offset = 0;
+            answer.next = Some(next);
+        }
+        Ok(answer)
+    }
+}
+
+fn to_row(store: SetAsideStore) -> QueryStore {
+    let mut row = QueryStore::default();
+    row.bytes = store.bytes();
+    row.since = store.since;
+    row.reason = store.reason;
+    row.id = store.id;
+    row
+}
+
+fn alarm(node: &str, stores: &[QueryStore]) -> Option<AlarmCause> {
+    if stores.is_empty() {
+        return None;
+    }
+    let bytes: u64 = stores.iter().map(|store| store.bytes).sum();
+    let what = Description::new(
+        format!(
+            "this node has set {} MiB aside, which may have the last copy of some messages",
+            bytes.div_ceil(1 << 20)
+        ),
+        "Save each store with `brokerctl stores export ID FILE`. Then free its space with `brokerctl stores delete ID --yes`.",
+    );
+    let what = what.field("stores", stores.len()).field("bytes", bytes);
+    Some(AlarmCause::warning("store_set_aside", node, what, "brokerctl stores list"))
+}

@@ -1,0 +1,142 @@
+//! Decides whether another node has taken over the data of a store or a replica, so that it may be deleted. Pure.
+//! docs/contributing/decisions/0074-data-is-deleted-only-with-proof.md
+
+use serde::{Deserialize, Serialize};
+
+use super::view::View;
+use super::wire::Status;
+
+/// A store sends a commit to its replica before it writes it. So a crash can leave the replica this far ahead.
+const UNACKNOWLEDGED_COMMITS: u64 = 1;
+
+/// The copy with which a node has continued a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Takeover {
+    pub(super) store: u64,
+    /// The replica that the store had until then.
+    pub(super) replica: u64,
+    pub(super) commits: u64,
+    /// Whether that copy was the replica, and not the store itself.
+    pub(super) is_import: bool,
+}
+
+/// What a node knows about its own store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Acknowledged {
+    pub(super) store: u64,
+    /// Clients may rely on this many commits. `None` if the file `view` was lost.
+    pub(super) commits: Option<u64>,
+}
+
+/// How well a node knows the views since a replica was sent to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Lineage {
+    /// The node has been a member, so each failover knew of the replica.
+    Watched,
+    /// The node was away, and the current view follows its last one.
+    Missed,
+    /// The file `view` was lost.
+    Unknown,
+    /// The replica belongs to another cluster, or to another line of views.
+    Diverged,
+}
+
+/// A complete replica that the view does not list.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Unlisted {
+    pub(super) store: u64,
+    pub(super) id: u64,
+    /// 0 if it is unreadable.
+    pub(super) commits: u64,
+    pub(super) lineage: Lineage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    TakenOver,
+    /// The cluster has continued with an older copy.
+    Newer,
+    /// Its store is offline, and may return.
+    Undecided,
+    Unconfirmed,
+}
+
+fn takeovers(statuses: &[Status]) -> impl Iterator<Item = &Takeover> {
+    statuses.iter().flat_map(|status| &status.takeovers)
+}
+
+pub(super) fn judge_replica(replica: Unlisted, view: &View, statuses: &[Status]) -> Verdict {
+    let continued = takeovers(statuses).filter(|it| it.replica == replica.id).map(|it| it.commits).min();
+    match (continued, view.store(replica.store)) {
+        (Some(commits), _) if commits.saturating_add(UNACKNOWLEDGED_COMMITS) < replica.commits => Verdict::Newer,
+        (Some(_), _) => Verdict::TakenOver,
+        (None, _) if replica.lineage == Lineage::Diverged => Verdict::Unconfirmed,
+        (None, Some(store)) if view.is_owned(store) => Verdict::TakenOver,
+        (None, Some(_)) => Verdict::Undecided,
+        (None, None) if replica.lineage == Lineage::Unknown || view.abandoned.contains(&replica.store) => {
+            Verdict::Unconfirmed
+        }
+        (None, None) => Verdict::TakenOver,
+    }
+}
+
+/// Whether the members may lack acknowledged data of a store that has left the view.
+pub(super) fn must_merge(own: Acknowledged, statuses: &[Status]) -> bool {
+    let imports = takeovers(statuses).filter(|it| it.is_import && it.store == own.store);
+    match imports.map(|it| it.commits).max() {
+        Some(imported) => own.commits.is_some_and(|acknowledged| imported < acknowledged),
+        // The views are the proof if the importer has left, or has an earlier version.
+        None => own.commits.is_none(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Member, StoreEntry};
+
+    const OWNED: u64 = 1;
+    const OFFLINE: u64 = 2;
+    const ABANDONED: u64 = 3;
+    const GONE: u64 = 4;
+
+    fn judge(store: u64, lineage: Lineage, statuses: &[Status]) -> Verdict {
+        let view = View {
+            members: vec![Member { store: OWNED, ..Member::default() }],
+            stores: [OWNED, OFFLINE].map(|id| StoreEntry { id, ..StoreEntry::default() }).into(),
+            abandoned: vec![ABANDONED],
+            ..View::default()
+        };
+        judge_replica(Unlisted { store, id: 7, commits: 100, lineage }, &view, statuses)
+    }
+
+    fn continued(store: u64, commits: u64, is_import: bool) -> [Status; 1] {
+        [Status { takeovers: vec![Takeover { store, replica: 7, commits, is_import }], ..Status::default() }]
+    }
+
+    #[test]
+    fn only_views_that_follow_the_replica_are_a_proof() {
+        use Verdict::{TakenOver, Unconfirmed, Undecided};
+        let of_all = |lineage| [OWNED, OFFLINE, ABANDONED, GONE].map(|store| judge(store, lineage, &[]));
+        assert_eq!(of_all(Lineage::Missed), [TakenOver, Undecided, Unconfirmed, TakenOver]);
+        assert_eq!(of_all(Lineage::Unknown), [TakenOver, Undecided, Unconfirmed, Unconfirmed]);
+        assert_eq!(of_all(Lineage::Diverged), [Unconfirmed; 4]);
+    }
+
+    #[test]
+    fn report_of_the_owner_beats_the_views() {
+        assert_eq!(judge(ABANDONED, Lineage::Diverged, &continued(ABANDONED, 99, false)), Verdict::TakenOver);
+        assert_eq!(judge(OWNED, Lineage::Missed, &continued(OWNED, 98, false)), Verdict::Newer);
+    }
+
+    #[test]
+    fn store_is_merged_unless_its_import_has_all_acknowledged_commits() {
+        let known = Acknowledged { store: GONE, commits: Some(100) };
+        assert!(must_merge(known, &continued(GONE, 99, true)));
+        assert!(!must_merge(known, &continued(GONE, 100, true)));
+        assert!(!must_merge(known, &continued(GONE, 1, false)));
+        let unknown = Acknowledged { store: GONE, commits: None };
+        assert!(must_merge(unknown, &[]));
+        assert!(!must_merge(unknown, &continued(GONE, 1, true)));
+    }
+}
