@@ -380,10 +380,13 @@ fn default_endpoint() -> Result<Endpoint, Failure> {
 
 /// Runs connections on a thread of their own. The main thread blocks while nobody reads the output (`| less`), and a
 /// node drops a caller that does not answer for 20 s.
-fn background_runtime() -> io::Result<&'static Handle> {
+fn background_runtime() -> io::Result<Handle> {
     static RUNTIME: OnceLock<Handle> = OnceLock::new();
+    if platform::simulation::is_active() {
+        return Ok(Handle::current());
+    }
     if let Some(handle) = RUNTIME.get() {
-        return Ok(handle);
+        return Ok(handle.clone());
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let handle = runtime.handle().clone();
@@ -391,7 +394,7 @@ fn background_runtime() -> io::Result<&'static Handle> {
     std::thread::Builder::new()
         .name("connections".into())
         .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
-    Ok(RUNTIME.get_or_init(|| handle))
+    Ok(RUNTIME.get_or_init(|| handle).clone())
 }
 
 async fn dial(endpoint: &Endpoint, ca: Option<&Path>) -> io::Result<Channel> {

@@ -126,8 +126,8 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
             failure = broker.check_stop().await.err();
         }
     }
-    broker.stop().await;
-    failure.map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))
+    let lost = broker.stop_checked().await.err();
+    failure.or(lost).map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))
 }
 
 fn report_reload(manager: &Manager, step: ReloadStep) {

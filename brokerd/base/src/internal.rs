@@ -9,6 +9,7 @@ pub use crate::router::index::full_queues::{
     ANY_FULL_STORE_FILTER, full_store_filter, full_stores, refused_mqtt3_filter,
 };
 use crate::router::{OnDelivered, Ticket};
+pub use crate::tasks::blocking_future;
 
 /// Who waits for a [`Ticket`]. That type cannot grow, so the highest bits of its token have this value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

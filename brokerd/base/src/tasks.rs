@@ -23,6 +23,16 @@ pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) ->
     await_result(done_rx)
 }
 
+/// Like [`blocking`], for a future that blocks between its waits.
+pub fn blocking_future<T: Send + 'static>(work: Boxed<'static, T>) -> Boxed<'static, Result<T, Aborted>> {
+    if simulation::is_active() {
+        let task = tokio::spawn(work);
+        return Box::pin(async { task.await.map_err(|_| Aborted) });
+    }
+    let runtime = tokio::runtime::Handle::current();
+    blocking(move || runtime.block_on(work))
+}
+
 fn await_result<T: Send + 'static>(done_rx: oneshot::Receiver<T>) -> Boxed<'static, Result<T, Aborted>> {
     Box::pin(async { done_rx.await.map_err(|_| Aborted) })
 }

@@ -6,7 +6,7 @@ pub use crate::start::drop_handlers;
 pub use crate::start::handover::{answer_handovers_with, has_full_disk, has_running_peer, request_handover};
 pub use crate::start::log_readers::{await_log_readers, pending_log_reader};
 pub use crate::start::roster::{
-    has_left, is_draining, lacks_routes_of, leave_lock, remember_generations, set_stored_routes,
+    has_left, is_draining, lacks_routes_of, leave_lock, note_stored_data, remember_generations, set_stored_routes,
     successors_for_shared_store,
 };
 pub use crate::start::saved_copies::SavedCopies;

@@ -143,16 +143,19 @@ impl<'r> Driver<'r> {
                 _ => std::future::pending().await,
             }
         };
+        let target = async { (target.await, Self::on_target_lost as fn(&mut Self, Failure)) };
+        let queue = self.queue.wait(|queue| &mut queue.link);
+        let queue = async { (queue.await, Self::on_queue_lost as fn(&mut Self, Failure)) };
         let (mut lost, mut order) = (None, None);
         let mut or_lost = |result: Result<_, _>, end: fn(&mut Self, Failure)| {
             result.unwrap_or_else(|failure| lost.replace((end, failure)).and(None))
         };
         let done = tokio::select! {
-            result = target => or_lost(result, Self::on_target_lost),
-            result = self.queue.wait(|queue| &mut queue.link) => or_lost(result, Self::on_queue_lost),
-            result = self.dead_letters.wait(|link| link) => or_lost(result, Self::on_dead_letter_queue_lost),
-            Some(done) = self.jobs.join_next() => done.ok(),
+            biased;
             Some(given) = self.runner.commands.recv() => order.replace(given).and(None),
+            Some(done) = self.jobs.join_next() => done.ok(),
+            result = self.dead_letters.wait(|link| link) => or_lost(result, Self::on_dead_letter_queue_lost),
+            (result, end) = first_of(target, queue) => or_lost(result, end),
             () = timer => None,
         };
         self.advance_clock();
@@ -328,5 +331,14 @@ impl<T> LocalLink<T> {
             Self::Opening(opening) => Ok(Some(opening.await)),
             Self::Open(open) => link(open).read_or_write().await.map(|()| None),
         }
+    }
+}
+
+/// Prefers neither future, so that a busy one cannot starve the other. Unlike a plain `select!`, it follows the simulator's seed.
+async fn first_of<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
+    if platform::random().is_multiple_of(2) {
+        tokio::select! { biased; output = one => output, output = other => output }
+    } else {
+        tokio::select! { biased; output = other => output, output = one => output }
     }
 }

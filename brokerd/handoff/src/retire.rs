@@ -41,6 +41,18 @@ fn doubtful_replicas(state: &State) -> Option<(View, Vec<Unlisted>)> {
     (!all.is_empty()).then(|| (view.clone(), all))
 }
 
+/// The complete replicas on this node whose data no other member is known to have.
+#[must_use]
+pub fn count_last_copies(handoff: &Handoff) -> usize {
+    let state = handoff.state.lock();
+    let Some(view) = &state.saved.view else { return 0 };
+    let is_last_copy = |(id, held): &(&u64, &HeldReplica)| match view.store(held.store) {
+        Some(store) if is_needed(view, **id, held) => !view.is_owned(store) && held.data.commits().is_some(),
+        _ => doubt_about(view, **id, held).is_some(),
+    };
+    state.replicas.iter().filter(is_last_copy).count() + state.unreadable_replicas.len()
+}
+
 /// Sets the replicas of a node aside that no longer takes part in views. May block.
 pub fn set_replicas_aside(replicas: &dyn Replicas) {
     for name in replicas.names().into_iter().filter(|name| parse_name(name).is_some()) {

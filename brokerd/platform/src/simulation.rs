@@ -76,6 +76,10 @@ pub trait Machine {
     fn listen(&self) -> mpsc::Receiver<Accepted>;
     /// With `user_timeout`, the connection fails once the network has carried nothing for this time.
     fn connect(&self, to: SocketAddr, user_timeout: Option<Duration>) -> Connecting;
+    /// Connects a bridge to its target.
+    fn connect_to_target(&self) -> Connecting {
+        Box::pin(std::future::ready(Err(io::ErrorKind::ConnectionRefused.into())))
+    }
     /// The datagrams to the peer port.
     fn datagrams(&self) -> mpsc::Receiver<Vec<u8>>;
     fn send_datagram(&self, to: SocketAddr, bytes: Vec<u8>);

@@ -49,6 +49,9 @@ pub(super) async fn start(
     if base.store.is_some() {
         cluster.sessions_survive();
     }
+    if has_stored_data(base).await {
+        brokerd_cluster::internal::note_stored_data(&cluster);
+    }
     if base.store.is_some() && !has_view {
         let data = base.data.clone();
         cluster.remember_members(data.members(), move |members| log_save_error(data.remember_members(members))).await;
@@ -56,6 +59,12 @@ pub(super) async fn start(
     }
     cluster.claims().serve(Arc::new(base.workers.clone()));
     Ok(cluster)
+}
+
+/// A database names the other nodes and their subscriptions.
+async fn has_stored_data(base: &NodeParts) -> bool {
+    let Some(store) = &base.store else { return false };
+    store.caps().is_shared || store.scan_sessions(None, 1, false).await.is_ok_and(|page| !page.items.is_empty())
 }
 
 async fn remember_generations(cluster: &Cluster, data: Arc<DataDir>) {

@@ -43,7 +43,7 @@ impl Nodes for modes::Member {
     }
 
     fn inventory(&self) -> Boxed<'_, proto::admin::QueryInventory> {
-        Box::pin(async { self.inventory().await.to_reply() })
+        Box::pin(self.report_inventory())
     }
 }
 

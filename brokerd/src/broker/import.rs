@@ -241,9 +241,10 @@ impl Importer {
         let Some(store) = self.store.clone() else {
             return Ok(StagedImport { applied: Applied::default(), skipped: None, tables });
         };
-        let (runtime, node) = (tokio::runtime::Handle::current(), self.node.clone());
-        let apply = move || runtime.block_on(apply_except(&store, &node, &path, &checked, &|id| present.contains(id)));
-        match run_blocking(apply).await {
+        let node = self.node.clone();
+        let apply = async move { apply_except(&store, &node, &path, &checked, &|id| present.contains(id)).await };
+        let applied = brokerd_base::internal::blocking_future(Box::pin(apply)).await;
+        match applied.unwrap_or_else(|aborted| Err(io::Error::other(aborted).into())) {
             Ok((applied, skipped)) => Ok(StagedImport { applied, skipped: Some(skipped), tables }),
             Err(error) => {
                 tables.roll_back().await;

@@ -12,7 +12,7 @@ use brokerd_handoff::Handoff;
 use brokerd_handoff::internal::persist_unstored;
 use mqtt::MessageId;
 use parking_lot::Mutex;
-use store::internal::{find_unwritten, has_overflow, has_unwritten_delayed};
+use store::internal::{count_overflow, find_unwritten, has_overflow, has_unwritten_delayed};
 use store::{State, Store};
 use tokio::time::{sleep, timeout};
 
@@ -75,10 +75,10 @@ pub(super) async fn copy_to_peers(cluster: &Cluster, store: &Store) -> bool {
         && !has_unwritten_delayed(store)
 }
 
-/// Gives the operator the time to free space for messages that exist nowhere else.
-pub(super) async fn await_space(store: &Store) {
+/// Gives the operator the time to free space for messages that exist nowhere else. Returns how many stay unwritten.
+pub(super) async fn await_space(store: &Store) -> usize {
     if !lacks_space(store) {
-        return;
+        return 0;
     }
     let seconds = SPACE_TIMEOUT.as_secs();
     tracing::error!("the disk has no space for some wills or events: free space within {seconds} s to keep them");
@@ -90,4 +90,5 @@ pub(super) async fn await_space(store: &Store) {
     if timeout(SPACE_TIMEOUT, written).await.is_err() {
         tracing::error!("stopping although the disk has no space: wills or events may be lost");
     }
+    count_overflow(store)
 }

@@ -114,23 +114,26 @@ impl QueueFile {
         }
     }
 
-    /// Call this after the cluster has stopped.
-    pub(super) async fn save(self: &Arc<Self>, cluster: &Cluster, store: Option<&Store>) {
+    /// Call this after the cluster has stopped. Returns how many messages the disk has refused.
+    pub(super) async fn save(self: &Arc<Self>, cluster: &Cluster, store: Option<&Store>) -> usize {
         if !self.is_restored.load(Ordering::Acquire) {
-            return; // the node has accepted no client
+            return 0; // the node has accepted no client
         }
-        let Some(SavedQueues { bytes, count, .. }) = save_queues(cluster) else { return self.delete() };
+        let Some(SavedQueues { bytes, count, .. }) = save_queues(cluster) else {
+            self.delete();
+            return 0;
+        };
         if store.is_none_or(|store| store.caps().survives == Survives::Nothing) {
             tracing::warn!(count, "messages for absent nodes end with this node: set persistence.backend to keep them");
-            return;
+            return 0;
         }
         let written = tokio::time::timeout(WRITE_TIMEOUT, self.write(bytes)).await;
-        match written.context("the disk does not answer").flatten() {
-            Ok(()) => {
-                tracing::warn!(count, "stored messages for absent nodes: start this node again, and keep its data")
-            }
-            Err(error) => tracing::error!(%error, count, "cannot store the messages for absent nodes"),
+        if let Err(error) = written.context("the disk does not answer").flatten() {
+            tracing::error!(%error, count, "cannot store the messages for absent nodes");
+            return count;
         }
+        tracing::warn!(count, "stored messages for absent nodes: start this node again, and keep its data");
+        0
     }
 
     async fn write(self: &Arc<Self>, bytes: Vec<u8>) -> anyhow::Result<()> {

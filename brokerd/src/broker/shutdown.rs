@@ -7,15 +7,15 @@ use brokerd_base::registry::ClusterRegistry;
 use brokerd_cluster::Cluster;
 use brokerd_cluster::internal::{
     await_backlogs, await_forgotten_copies, await_log_readers, down_peer_with_queue, exchange_last_wills,
-    hand_over_wills, has_held_withdrawals, hold_withdrawals, keep_jobs_in_queues, let_full_nodes_stop_first,
-    peer_with_backlog, release_withdrawals, unstored_messages,
+    hand_over_wills, has_held_withdrawals, has_running_peer, hold_withdrawals, keep_jobs_in_queues,
+    let_full_nodes_stop_first, peer_with_backlog, release_withdrawals, unstored_messages,
 };
 use brokerd_engine::internal::{delete_published_wills, has_saved_jobs, stop_and_keep_wills, take_unconfirmed_wills};
 use brokerd_handoff::Handoff;
 use brokerd_handoff::internal::replicate_last_jobs;
 use tokio::time::timeout;
 
-use super::modes::Member;
+use super::modes::{Inventory, Member};
 use super::stalled_store::unless_store_stalls;
 use super::{Broker, STOP_DEADLINE, last_wills, overflow, persistence, rollback, undelivered};
 
@@ -61,7 +61,8 @@ impl Broker {
     }
 
     /// Call this after [`Self::drain_before_stop`]. The error names the data of which this node has the last copy.
-    pub(crate) async fn check_stop(&self) -> Result<(), String> {
+    #[doc(hidden)]
+    pub async fn check_stop(&self) -> Result<(), String> {
         match &self.member {
             Some(member) => member.check_stop().await,
             None => Ok(()),
@@ -81,12 +82,22 @@ impl Broker {
     /// Stops in phases. New clients are refused, and existing ones are disconnected and their wills sent. Then the
     /// peers are informed, and the management API stops.
     pub async fn stop(self) {
+        let _ = self.stop_checked().await; // the log has the same facts
+    }
+
+    /// Like [`Self::stop`]. The error names the data that was neither handed over nor stored.
+    #[doc(hidden)]
+    pub async fn stop_checked(self) -> Result<(), String> {
+        let mut lost = Inventory::default();
         self.set_not_ready("stopping");
         self.upkeep.cancel();
         self.drain.end().await;
         self.persist_unstored().await;
-        if let Some(cluster) = &self.cluster {
-            hand_over_wills(&cluster.claims()).await;
+        if let Some(cluster) = &self.cluster
+            && let wills @ 1.. = hand_over_wills(&cluster.claims()).await
+            && has_running_peer(cluster).await
+        {
+            lost.add_wills(wills);
         }
         self.tasks.close();
         let services = async {
@@ -104,25 +115,8 @@ impl Broker {
         let mut is_in_time = no_reload.is_ok();
         let mut is_overflow_copied = false;
         if let Some(has_no_sessions) = unless_store_stalls(self.store.as_deref(), self.stop_workers()).await {
-            let peers = async {
-                let Some(member) = &self.member else { return true };
-                let cluster = &member.cluster;
-                if let Some(store) = &self.store {
-                    is_overflow_copied = overflow::copy_to_peers(cluster, store).await;
-                }
-                if !is_overflow_copied && self.has_unstored_wills(cluster) {
-                    tracing::warn!("the store lacks the last wills: ending as in a crash, so that peers repeat them");
-                    cluster.drain().await;
-                    return false;
-                }
-                release_withdrawals(&cluster.claims()).await;
-                if let Some(handoff) = member.handoff() {
-                    cluster.drain().await;
-                    self.persisted_copies.persist_undelivered(cluster, handoff).await;
-                }
-                true
-            };
-            is_in_time &= timeout(STOP_DEADLINE, peers).await == Ok(true) && self.stop_cluster(has_no_sessions).await;
+            let peers = timeout(STOP_DEADLINE, self.send_last_messages(&mut is_overflow_copied)).await;
+            is_in_time &= peers == Ok(true) && self.stop_cluster(has_no_sessions).await;
         } else {
             is_in_time = false;
         }
@@ -135,20 +129,43 @@ impl Broker {
                 replicate_last_jobs(handoff, has_saved_jobs(&self.workers)).await;
             }
         }
+        let mut unwritten = 0;
         if let Some(cluster) = &self.cluster {
-            self.peer_queues.save(cluster, self.store.as_deref()).await;
+            unwritten += self.peer_queues.save(cluster, self.store.as_deref()).await;
         }
         if let Some(store) = self.store.as_ref().filter(|store| store.caps().is_shared) {
             self.undelivered.save(self.cluster.as_ref(), store, take_unconfirmed_wills(&self.workers).await).await;
         }
         if let Some(store) = self.store.as_ref().filter(|_| !is_overflow_copied) {
-            overflow::await_space(store).await;
+            unwritten += overflow::await_space(store).await;
         }
         // A stall only causes duplicates.
         unless_store_stalls(self.store.as_deref(), delete_published_wills(&self.workers, is_overflow_copied)).await;
         if let Some(store) = self.store.clone() {
             rollback::allow(self.data.clone(), store, self.member.as_ref().and_then(Member::handoff).cloned()).await;
         }
+        lost.add_unwritten(unwritten);
+        lost.check_empty()
+    }
+
+    /// Returns false if this node must end as in a crash.
+    async fn send_last_messages(&self, is_overflow_copied: &mut bool) -> bool {
+        let Some(member) = &self.member else { return true };
+        let cluster = &member.cluster;
+        if let Some(store) = &self.store {
+            *is_overflow_copied = overflow::copy_to_peers(cluster, store).await;
+        }
+        if !*is_overflow_copied && self.has_unstored_wills(cluster) {
+            tracing::warn!("the store lacks the last wills: ending as in a crash, so that peers repeat them");
+            cluster.drain().await;
+            return false;
+        }
+        release_withdrawals(&cluster.claims()).await;
+        if let Some(handoff) = member.handoff() {
+            cluster.drain().await;
+            self.persisted_copies.persist_undelivered(cluster, handoff).await;
+        }
+        true
     }
 
     fn has_unstored_wills(&self, cluster: &Cluster) -> bool {

@@ -2,6 +2,7 @@
 //! tables of stores are in memory, and remember which commits a power cut would undo.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -117,6 +118,8 @@ impl Disk {
         let _ = fs::remove_dir_all(&self.directory); // an empty disk has none
         for (path, content) in image.files {
             content.map_or_else(|| fs::create_dir(&path), |bytes| fs::write(&path, bytes)).expect("a writable file");
+            // A node takes a short file that others can read for the operator's.
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).expect("an own file");
         }
         self.volumes = image.volumes.into_iter().map(|(number, volume)| (number, Arc::new(volume.into()))).collect();
     }

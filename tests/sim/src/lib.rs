@@ -8,6 +8,7 @@ mod backlog;
 mod check;
 mod client;
 mod clock;
+mod command;
 mod disk;
 mod events;
 mod gossip;
@@ -24,6 +25,7 @@ mod seeds;
 mod sockets;
 mod story;
 mod upgrade;
+mod webhook;
 mod world;
 
 // The codec of the black-box tests, which shares no code with the broker's. Their crate takes long to build.

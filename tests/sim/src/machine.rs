@@ -18,6 +18,7 @@ use crate::disk::Disk;
 use crate::gossip::Gossip;
 use crate::network::{Network, node_at};
 use crate::random::Random;
+use crate::webhook::Webhook;
 
 pub(crate) struct Machine {
     pub(crate) node: usize,
@@ -27,6 +28,7 @@ pub(crate) struct Machine {
     pub(crate) disk: Rc<RefCell<Disk>>,
     pub(crate) network: Network,
     pub(crate) gossip: Rc<RefCell<Gossip>>,
+    pub(crate) webhook: Webhook,
     pub(crate) workers: RefCell<Vec<Arc<Notify>>>,
 }
 
@@ -59,6 +61,10 @@ impl simulation::Machine for Machine {
 
     fn connect(&self, to: SocketAddr, user_timeout: Option<Duration>) -> Connecting {
         self.network.connect(self.node, node_at(to), user_timeout.map(|timeout| timeout.as_millis() as Millis))
+    }
+
+    fn connect_to_target(&self) -> Connecting {
+        Box::pin(std::future::ready(self.webhook.connect()))
     }
 
     fn datagrams(&self) -> mpsc::Receiver<Vec<u8>> {

@@ -7,12 +7,15 @@
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd::broker::{Broker, Origin, StartOptions};
 use brokerd::config::{self, Config, Running, Sources};
+use parking_lot::Mutex;
 use platform::simulation;
-use tokio::runtime::{Builder, Runtime};
+use store::Store;
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Notify;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
@@ -20,14 +23,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::{self, Millis};
 use crate::machine::Machine;
-use crate::operator::set_aside::{self, SavedMessages};
 use crate::story::{Storage, Story};
 use crate::{history, log, network};
 
 const MAX_STEP: Millis = 48;
 
 /// Mostly the defaults, with two workers.
-pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Running {
+pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Sources {
     let at = directory.display();
     let seeds: Vec<String> = (0..story.nodes).map(|seed| format!("\"{}\"", network::address(seed))).collect();
     let mut set = vec![
@@ -37,7 +39,7 @@ pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Running
         format!("admin.listen=unix:{at}/admin.sock"),
         format!("listeners.unix.default.socket={at}/mqtt.sock"),
         "listeners.unix.default.allow_anonymous=true".into(),
-        format!("persistence.backend={}", if story.storage == Storage::Memory { "memory" } else { "disk" }),
+        format!("persistence.backend={}", if story.storage.is_on_disk() { "disk" } else { "memory" }),
         format!("persistence.replicas={}", u8::from(story.storage == Storage::Replicas)),
         format!("persistence.commit_delay={}ms", story.commit_delay),
         "persistence.disk.reserve=0".into(),
@@ -56,13 +58,17 @@ pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Running
     if story.nodes == 1 {
         set.retain(|setting| !setting.starts_with("cluster."));
     }
-    let sources = Sources {
-        set,
-        node_name: Some(format!("n{}", node + 1)),
-        machine: config::Machine::here(),
-        ..Sources::default()
-    };
-    Running::load(&sources).unwrap_or_else(|problems| panic!("{problems:?}"))
+    Sources { set, node_name: Some(format!("n{}", node + 1)), machine: config::Machine::here(), ..Sources::default() }
+}
+
+/// What a process starts with.
+pub(crate) struct Setup {
+    pub(crate) config: Rc<Config>,
+    /// The node can reload only with this.
+    pub(crate) running: Option<Running>,
+    pub(crate) file: Arc<Mutex<Sources>>,
+    pub(crate) database: Option<Arc<dyn store::Backend>>,
+    pub(crate) checks_stop: Rc<Cell<bool>>,
 }
 
 pub(crate) struct Process {
@@ -80,30 +86,25 @@ pub(crate) struct Process {
 struct ProcessControl {
     terminate: CancellationToken,
     check: Notify,
+    needs_replica: Cell<bool>,
     /// The answer to the last check: the node's number of sessions if it has recovered, or why it has not.
     health: RefCell<Option<Result<u64, String>>>,
     /// `store.skipped` at the last check.
     unwritten: Cell<u64>,
     /// The history at the last check, if it was on this node.
     history: RefCell<Option<history::Recorded>>,
-    /// The stores that were set aside at the last check.
-    set_aside: RefCell<Vec<SavedMessages>>,
     exit: RefCell<Option<Result<(), String>>>,
 }
 
 impl Process {
-    pub(crate) fn start(
-        config: Rc<Config>,
-        with_history: Option<Running>,
-        machine: impl FnOnce((Instant, Millis)) -> Machine,
-    ) -> Self {
-        // Only the management API needs I/O, and nobody connects to it.
+    pub(crate) fn start(setup: Setup, machine: impl FnOnce((Instant, Millis)) -> Machine) -> Self {
+        // Only the management API needs I/O.
         let runtime = Builder::new_current_thread().enable_all().start_paused(true).build().expect("a runtime");
         let time = clock::now();
         let machine = Rc::new(machine((runtime.block_on(async { Instant::now() }), time)));
         let (tasks, control) = (LocalSet::new(), Rc::new(ProcessControl::default()));
         let own = control.clone();
-        tasks.spawn_local(async move { own.exit.replace(Some(Box::pin(serve(&config, with_history, &own)).await)) });
+        tasks.spawn_local(async move { own.exit.replace(Some(Box::pin(serve(setup, &own)).await)) });
         Self { tasks, runtime, machine, control, time, due: Some(time + 1), step: 1 }
     }
 
@@ -158,6 +159,12 @@ impl Process {
 
     /// Asks for [`Self::health`], which is `None` until the node has answered.
     pub(crate) fn request_health(&mut self) {
+        self.request_health_with(true);
+    }
+
+    /// Without `needs_replica`, it is enough that the node is ready.
+    pub(crate) fn request_health_with(&mut self, needs_replica: bool) {
+        self.control.needs_replica.set(needs_replica);
         self.control.health.take();
         self.control.history.take();
         self.control.check.notify_one();
@@ -172,8 +179,10 @@ impl Process {
         self.control.history.borrow().clone()
     }
 
-    pub(crate) fn set_aside(&self) -> Vec<SavedMessages> {
-        self.control.set_aside.borrow().clone()
+    /// Runs a task on the machine of this process, until the process ends.
+    pub(crate) fn spawn(&mut self, task: impl Future<Output = ()> + 'static) {
+        self.tasks.spawn_local(task);
+        self.wake();
     }
 
     pub(crate) fn skipped_writes(&self) -> u64 {
@@ -200,9 +209,12 @@ impl Process {
 }
 
 /// What `brokerd::program` does.
-async fn serve(config: &Config, with_history: Option<Running>, control: &ProcessControl) -> Result<(), String> {
-    let origin = with_history.map(|running| Origin { running, read: Box::new(|| unreachable!("no story reloads")) });
-    let given = StartOptions { origin, memory: Some(Box::new(|| None)), ..StartOptions::default() };
+async fn serve(setup: Setup, control: &ProcessControl) -> Result<(), String> {
+    let Setup { config, running, file, database, checks_stop } = setup;
+    let config = &*config;
+    let origin = running.map(|running| Origin { running, read: Box::new(move || Ok(file.lock().clone())) });
+    let store = database.map(|backend| Arc::new(Store::remote(backend, <_>::default(), &Handle::current())));
+    let given = StartOptions { origin, store, memory: Some(Box::new(|| None)), ..StartOptions::default() };
     let broker = tokio::select! {
         biased;
         broker = Broker::start_with(config, given, |_| {}) => broker.map_err(|error| format!("{error:#}"))?,
@@ -211,12 +223,11 @@ async fn serve(config: &Config, with_history: Option<Running>, control: &Process
     let answer_checks = async {
         loop {
             control.check.notified().await;
-            control.health.replace(Some(health(&broker, config, &control.unwritten).await));
-            control.set_aside.replace(set_aside::read(&config.node.data_dir));
+            control.health.replace(Some(health(&broker, config, control).await));
             control.history.replace(history::read(&broker).await);
         }
     };
-    let failure = tokio::select! {
+    let mut failure = tokio::select! {
         biased;
         () = control.terminate.cancelled() => None,
         why = broker.failed() => Some(why),
@@ -224,19 +235,23 @@ async fn serve(config: &Config, with_history: Option<Running>, control: &Process
     };
     if failure.is_none() {
         broker.drain_before_stop(config.node.drain_on_stop).await;
+        if checks_stop.get() {
+            failure = broker.check_stop().await.err();
+        }
     }
-    broker.stop().await;
-    failure.map_or(Ok(()), Err)
+    let lost = broker.stop_checked().await.err().filter(|_| checks_stop.get());
+    failure.or(lost).map_or(Ok(()), Err)
 }
 
 /// The manual's condition for a node that has recovered.
-async fn health(broker: &Broker, config: &Config, unwritten: &Cell<u64>) -> Result<u64, String> {
+async fn health(broker: &Broker, config: &Config, control: &ProcessControl) -> Result<u64, String> {
     broker.status().why_not_ready().map_or(Ok(()), Err)?;
     let metrics = broker.status().figures().await;
     let value = |name| metrics.iter().find(|metric| metric.name == name).map(|metric| metric.value);
-    unwritten.set(value("store.skipped").unwrap_or(0));
-    let replica = (config.persistence.copies > 0).then_some(("store.copies", 1));
-    for (name, wanted) in replica.into_iter().chain([("cluster.away.messages", 0)]) {
+    control.unwritten.set(value("store.skipped").unwrap_or(0));
+    let replica = (config.persistence.copies > 0 && control.needs_replica.get()).then_some(("store.copies", 1));
+    let queues = broker.cluster_address().map(|_| ("cluster.away.messages", 0));
+    for (name, wanted) in replica.into_iter().chain(queues) {
         if value(name) != Some(wanted) {
             return Err(format!("{name} is {:?}", value(name)));
         }

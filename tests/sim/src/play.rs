@@ -176,9 +176,12 @@ impl StoryRunner {
             }
             StoryFamily::Outage => outage::endure(self, fault, fault.lasts - busy),
             StoryFamily::Overlap => self.pause_repeatedly(fault),
-            StoryFamily::Upgrade | StoryFamily::History | StoryFamily::Backlog | StoryFamily::Operator => {
-                self.world.run_for(fault.lasts - busy)
-            }
+            StoryFamily::Upgrade
+            | StoryFamily::History
+            | StoryFamily::Backlog
+            | StoryFamily::Operator
+            | StoryFamily::OperatorUnreplicated
+            | StoryFamily::OperatorDatabase => self.world.run_for(fault.lasts - busy),
         }
         tracing::warn!("the fault ends");
         self.end_fault(fault, snapshot);

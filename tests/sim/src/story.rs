@@ -37,12 +37,15 @@ pub enum StoryFamily {
     Backlog,
     /// A fault lasts about as long as one of the timeouts, up to hours. Disks may hang.
     Outage,
-    /// An operator grows, stops and repairs a cluster whose devices have backlogs.
+    /// An operator grows, stops and repairs a cluster whose devices have backlogs. It begins with replicas.
     Operator,
+    /// The same for a cluster that begins without replicas, on disk or in memory.
+    OperatorUnreplicated,
+    OperatorDatabase,
 }
 
 impl StoryFamily {
-    pub const ALL: [(&str, Self); 14] = [
+    pub const ALL: [(&str, Self); 16] = [
         ("faults", Self::Faults),
         ("overlap", Self::Overlap),
         ("import", Self::Import),
@@ -57,6 +60,8 @@ impl StoryFamily {
         ("backlog", Self::Backlog),
         ("outage", Self::Outage),
         ("operator", Self::Operator),
+        ("operator-unreplicated", Self::OperatorUnreplicated),
+        ("operator-database", Self::OperatorDatabase),
     ];
 }
 
@@ -65,6 +70,13 @@ pub(crate) enum Storage {
     Memory,
     Disk,
     Replicas,
+    Database,
+}
+
+impl Storage {
+    pub(crate) const fn is_on_disk(self) -> bool {
+        matches!(self, Self::Disk | Self::Replicas)
+    }
 }
 
 #[derive(Debug)]
@@ -172,7 +184,11 @@ impl Story {
     pub(crate) fn new(theme: StoryFamily, mut random: Random) -> Self {
         let nodes = match theme {
             StoryFamily::Backlog => return crate::backlog::story(random),
-            StoryFamily::Operator => return crate::operator::story(random),
+            StoryFamily::Operator => return crate::operator::story(Storage::Replicas),
+            StoryFamily::OperatorUnreplicated => {
+                return crate::operator::story(random.pick(&[Storage::Memory, Storage::Disk, Storage::Disk]));
+            }
+            StoryFamily::OperatorDatabase => return crate::operator::story(Storage::Database),
             StoryFamily::Outage => return crate::play::outage::story(random),
             StoryFamily::History => {
                 use StoryFamily::*;
@@ -228,7 +244,9 @@ impl Fault {
             | StoryFamily::History
             | StoryFamily::Outage
             | StoryFamily::Backlog
-            | StoryFamily::Operator => any,
+            | StoryFamily::Operator
+            | StoryFamily::OperatorUnreplicated
+            | StoryFamily::OperatorDatabase => any,
             StoryFamily::Import => {
                 let second = if nodes == 5 { FaultKind::KillInImport } else { FaultKind::Kill };
                 let kind = random.pick(&[FaultKind::Kill, FaultKind::Isolation, FaultKind::OneWayLoss, second]);

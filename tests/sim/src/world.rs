@@ -1,12 +1,14 @@
 //! The nodes, the clients and the network between them. Runs whatever is due next.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 
-use brokerd::config::{Config, Running};
+use brokerd::config::{Config, Running, Sources};
 use guarantees::Guarantee;
+use parking_lot::Mutex;
 
 use crate::client::{ActivityLevel, Client, Context, Role};
 use crate::clock::{self, Millis};
@@ -15,11 +17,12 @@ use crate::events::{Event, EventQueue};
 use crate::gossip::Gossip;
 use crate::machine::Machine;
 use crate::network::Network;
-use crate::node::{self, Process};
+use crate::node::{self, Process, Setup};
 use crate::observations::Observations;
 use crate::random::Random;
 use crate::sockets::Sockets;
 use crate::story::{Storage, Story};
+use crate::webhook::Webhook;
 
 pub(crate) struct World {
     pub(crate) nodes: Vec<Node>,
@@ -27,6 +30,11 @@ pub(crate) struct World {
     pub(crate) network: Network,
     pub(crate) observed: Observations,
     pub(crate) pace: ActivityLevel,
+    pub(crate) webhook: Webhook,
+    /// The store that all nodes share.
+    pub(crate) database: Option<Arc<dyn store::Backend>>,
+    /// Whether the exit code of a stop counts. Faults can make a stop fail rightly.
+    pub(crate) checks_stops: Rc<Cell<bool>>,
     queue: EventQueue,
     random: Random,
     gossip: Rc<RefCell<Gossip>>,
@@ -41,7 +49,27 @@ pub(crate) struct Node {
     pub(crate) config: Rc<Config>,
     /// The same configuration, if it has the section of a history, which `Config` cannot hold.
     pub(crate) with_history: Option<Running>,
-    listener: PathBuf,
+    /// What a reload reads.
+    file: Arc<Mutex<Sources>>,
+    pub(crate) directory: PathBuf,
+}
+
+impl Node {
+    /// Edits the configuration, for the next reload or start.
+    pub(crate) fn configure(&mut self, sources: Sources) {
+        let running = load(&sources);
+        self.config = Rc::new(running.config().clone());
+        self.with_history = Some(running);
+        *self.file.lock() = sources;
+    }
+
+    fn listener(&self) -> PathBuf {
+        self.directory.join("mqtt.sock")
+    }
+}
+
+fn load(sources: &Sources) -> Running {
+    Running::load(sources).unwrap_or_else(|problems| panic!("{problems:?}"))
 }
 
 impl World {
@@ -50,10 +78,11 @@ impl World {
         let (queue, nodes) = (EventQueue::default(), story.nodes);
         let node = |node: usize| {
             let directory = root.join(format!("n{}", node + 1));
-            let running = node::configure(node, story, &directory);
+            let sources = node::configure(node, story, &directory);
+            let running = load(&sources);
             let (config, with_history) = (Rc::new(running.config().clone()), story.has_history.then_some(running));
             let disk = Rc::new(RefCell::new(Disk::new(config.node.data_dir.clone(), random.fork())));
-            Node { disk, process: None, config, with_history, listener: directory.join("mqtt.sock") }
+            Node { disk, process: None, config, with_history, file: Arc::new(Mutex::new(sources)), directory }
         };
         Self {
             nodes: (0..nodes).map(node).collect(),
@@ -61,6 +90,9 @@ impl World {
             network: Network::new(nodes, queue.clone(), random.fork()),
             observed: Observations { lacks_replicas: story.storage != Storage::Replicas, ..Observations::default() },
             pace: ActivityLevel::Calm,
+            webhook: Webhook::default(),
+            database: (story.storage == Storage::Database).then(store::shared_memory),
+            checks_stops: Rc::default(),
             gossip: Rc::new(RefCell::new(Gossip::new(nodes, queue.clone(), random.fork()))),
             sockets: Sockets::new(queue.clone(), random.fork()),
             inbox: VecDeque::new(),
@@ -79,7 +111,14 @@ impl World {
     pub(crate) fn start(&mut self, node: usize) {
         tracing::info!("n{} starts", node + 1);
         self.network.switch_on(node);
-        let Node { disk, config, with_history, .. } = &self.nodes[node];
+        let Node { disk, config, with_history, file, .. } = &self.nodes[node];
+        let setup = Setup {
+            config: config.clone(),
+            running: with_history.clone(),
+            file: file.clone(),
+            database: self.database.clone(),
+            checks_stop: self.checks_stops.clone(),
+        };
         let machine = |started| Machine {
             node,
             started,
@@ -87,9 +126,10 @@ impl World {
             disk: disk.clone(),
             network: self.network.clone(),
             gossip: self.gossip.clone(),
+            webhook: self.webhook.clone(),
             workers: RefCell::default(),
         };
-        self.nodes[node].process = Some(Process::start(config.clone(), with_history.clone(), machine));
+        self.nodes[node].process = Some(Process::start(setup, machine));
     }
 
     pub(crate) fn crash(&mut self, node: usize, crash: Crash) {
@@ -101,7 +141,8 @@ impl World {
         self.network.crash(node, crash);
         self.sockets.crash(node, crash);
         self.gossip.borrow_mut().stop(node);
-        let Node { disk, process, listener, .. } = &mut self.nodes[node];
+        let listener = self.nodes[node].listener();
+        let Node { disk, process, .. } = &mut self.nodes[node];
         let Some(process) = process.take() else { return };
         let image = disk.borrow().image(crash);
         self.observed.unwritten += process.skipped_writes();
@@ -193,7 +234,7 @@ impl World {
             Event::ClientConnects { socket } => match self.sockets.node(socket) {
                 Some(node) if !self.network.is_off(node) => {
                     self.with_process(node, Process::wake_workers);
-                    self.sockets.connect_to_listener(socket, &self.nodes[node].listener);
+                    self.sockets.connect_to_listener(socket, &self.nodes[node].listener());
                 }
                 _ => self.sockets.silence(socket),
             },

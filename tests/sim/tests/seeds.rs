@@ -203,5 +203,15 @@ fn group_with_a_backlog_drops_only_what_its_limits_allow() {
 
 #[test]
 fn planned_work_loses_nothing() {
-    assert_guarantees(StoryFamily::Operator, 0..4);
+    assert_guarantees(StoryFamily::Operator, 0..2);
+}
+
+#[test]
+fn planned_work_without_replicas_loses_nothing() {
+    assert_guarantees(StoryFamily::OperatorUnreplicated, 0..2);
+}
+
+#[test]
+fn planned_work_with_a_database_loses_nothing() {
+    assert_guarantees(StoryFamily::OperatorDatabase, 0..2);
 }

@@ -129,9 +129,9 @@ async fn leave(session: &mut CommandContext<'_>, leaving: LeaveArgs) -> Result<(
         )));
     }
     while let Err(failure) = api.leave().await {
-        // With a database, each request moves a part of the offline sessions.
+        // Each request moves a part of the delayed messages, and of the offline sessions in a database.
         let text = failure.to_string();
-        let Some((progress, _)) = text.rsplit_once(": ").filter(|_| text.contains("sessions are still moving")) else {
+        let Some((progress, _)) = text.rsplit_once(": ").filter(|_| text.contains("are still moving")) else {
             return Err(failure);
         };
         writeln!(session.err, "{}", printable(progress))?;

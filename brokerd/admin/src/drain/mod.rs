@@ -199,7 +199,10 @@ impl Drain {
             if has_progress {
                 tracing::info!(left, "moving sessions to other nodes before the stop");
             }
-            if has_progress || sessions.as_ref().is_some_and(|peers| peers.is_paused()) {
+            // The drain has its own limit for departures.
+            let is_waiting = sessions.as_ref().is_some_and(|peers| peers.is_paused())
+                || sessions.is_some() && workers.has_unreplicated_departures().await;
+            if has_progress || is_waiting {
                 deadline = deadline.max(Instant::now() + STALL_TIMEOUT);
             }
         }

@@ -112,6 +112,13 @@ impl Drain {
                 sleep(RETRY_DELAY * (1 << failures)).await;
                 failures += 1;
             }
+            // No node takes a session that a later one replaces. It can move once it is superseded.
+            let may_wait = failures == MAX_FAILED_PASSES && timeouts < MAX_CONFIRM_TIMEOUTS;
+            if may_wait && self.0.parts.workers.has_unreplicated_departures().await {
+                is_confirmed = self.await_confirmations().await;
+                timeouts += 1;
+                failures = if is_confirmed { 0 } else { failures - 1 };
+            }
         }
     }
 

@@ -155,13 +155,6 @@ impl ThisNode {
         Self { outside: Some(outside), ..self }
     }
 
-    pub(super) async fn left_behind_by_drain(&self) -> (u64, usize) {
-        match &self.outside {
-            Some(outside) => outside.drain.left_behind().await,
-            None => (0, 0),
-        }
-    }
-
     /// Follows the present wall clock, so that the difference is the uptime.
     fn started_at(&self) -> u64 {
         self.stored_data.as_ref().map_or(self.info.started_at, |stored_data| stored_data.time.started_at())

@@ -84,6 +84,7 @@ impl Fanout {
         for mut of_member in pages {
             loop {
                 let part = tokio::select! {
+                    biased;
                     () = parts.closed() => return,
                     part = of_member.recv() => part,
                 };

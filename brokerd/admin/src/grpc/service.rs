@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_cluster::{JoinError, MemberState};
+use brokerd_cluster::JoinError;
 use proto::admin::admin_server::Admin;
 use proto::admin::{AskPart, AskRequest, ImportReply, JoinReply, JoinRequest, LeaveReply, LeaveRequest, Piece};
 use tokio::sync::mpsc;
@@ -127,16 +127,6 @@ impl Service {
 
     async fn leave_cluster(&self) -> Result<LeaveReply, Status> {
         let nodes = self.nodes.as_ref().ok_or_else(|| Status::failed_precondition("this node is not in a cluster"))?;
-        let (sessions, delayed) = self.this.left_behind_by_drain().await;
-        let has_others = nodes.members().iter().any(|member| !member.is_self && member.state == MemberState::Up);
-        if has_others && (sessions > 0 || delayed > 0) {
-            return Err(Status::failed_precondition(format!(
-                "the cluster would lose what this node still has (sessions: {sessions}, delayed messages: {delayed}): \
-                 try again when the sessions have moved and the messages are published. With replicas, you can stop \
-                 this node and run `brokerctl cluster force-leave` on another one instead. To accept the loss, run \
-                 `brokerctl node undrain` and `brokerctl cluster leave --keep-clients`"
-            )));
-        }
         match tokio::time::timeout(JOIN_TIMEOUT, nodes.leave()).await {
             Ok(Ok(())) => Ok(LeaveReply {}),
             Ok(Err(why)) => Err(Status::failed_precondition(why)),

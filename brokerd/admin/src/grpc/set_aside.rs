@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_base::alarms::{AlarmCause, Board, Description};
-use parking_lot::Mutex;
+use brokerd_base::internal::blocking_future;
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::{QueryStore, QueryStoreChunk, QueryStoreExport, QueryStores};
@@ -13,7 +13,7 @@ use store::ReplicaStore;
 use store::archive::internal::export_replica;
 use store::archive::{ArchiveError, ExportChunk};
 use store::internal::SetAsideStore;
-use tokio::runtime::Handle;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::answer::ThisNode;
@@ -50,7 +50,8 @@ pub fn watch_set_aside(this: &ThisNode, data_dir: &Path, alarms: Arc<Board>) -> 
     async move {
         loop {
             let stores = stores.clone();
-            let _ = brokerd_base::blocking(move || stores.check()).await; // a panic was reported where it happened
+            // A panic was reported where it happened.
+            let _ = blocking_future(Box::pin(async move { stores.check().await })).await;
             sleep(CHECK_INTERVAL).await;
         }
     }
@@ -58,37 +59,45 @@ pub fn watch_set_aside(this: &ThisNode, data_dir: &Path, alarms: Arc<Board>) -> 
 
 pub(super) async fn answer(this: &ThisNode, question: Question) -> Result<Answer, String> {
     let stores = this.set_aside.get().ok_or("the node is still starting")?.clone();
-    let runtime = Handle::current();
-    let answer = move || match question {
-        Question::StoreExport(asked) => stores.export(&asked, &runtime).map(Answer::StoreExport),
-        Question::StoreDelete(id) => stores.delete(&id).map(|()| Answer::Stores(stores.check())),
-        _ => Ok(Answer::Stores(stores.check())),
+    let answer = async move {
+        match question {
+            Question::StoreExport(asked) => return stores.export(&asked).await.map(Answer::StoreExport),
+            Question::StoreDelete(id) => stores.delete(&id).await?,
+            _ => {}
+        }
+        Ok(Answer::Stores(stores.check().await))
     };
-    brokerd_base::blocking(answer).await.map_err(|error| error.to_string())?
+    blocking_future(Box::pin(answer)).await.map_err(|error| error.to_string())?
+}
+
+pub async fn count_set_aside(data_dir: PathBuf) -> usize {
+    brokerd_base::blocking(move || list(&data_dir).count()).await.unwrap_or(0)
+}
+
+fn list(data_dir: &Path) -> impl Iterator<Item = SetAsideStore> {
+    DIRECTORIES.iter().flat_map(|name| SetAsideStore::list(&data_dir.join(name)))
 }
 
 impl SetAsideStores {
-    fn list(&self) -> impl Iterator<Item = SetAsideStore> {
-        DIRECTORIES.iter().flat_map(|name| SetAsideStore::list(&self.data_dir.join(name)))
-    }
-
     fn find(&self, id: &str) -> Result<SetAsideStore, String> {
-        self.list().find(|store| store.id == id).ok_or_else(|| format!("no store {id:?} is set aside on this node"))
+        list(&self.data_dir)
+            .find(|store| store.id == id)
+            .ok_or_else(|| format!("no store {id:?} is set aside on this node"))
     }
 
     /// Lists the stores, and updates the alarm.
-    fn check(&self) -> QueryStores {
-        let mut exported = self.exported.lock();
+    async fn check(&self) -> QueryStores {
+        let mut exported = self.exported.lock().await;
         exported.take_if(|open| open.used_at.elapsed() >= IDLE_TIMEOUT);
         let mut stores = QueryStores::default();
-        stores.rows = self.list().map(to_row).collect();
+        stores.rows = list(&self.data_dir).map(to_row).collect();
         stores.rows.sort_by_key(|row| row.since);
         self.alarms.report("set_aside", alarm(&self.node, &stores.rows).into_iter().collect(), Instant::now());
         stores
     }
 
-    fn export(&self, asked: &QueryStoreExport, runtime: &Handle) -> Result<QueryStoreChunk, String> {
-        let mut exported = self.exported.lock();
+    async fn export(&self, asked: &QueryStoreExport) -> Result<QueryStoreChunk, String> {
+        let mut exported = self.exported.lock().await;
         let mut open = match exported.take().filter(|open| open.id == asked.id) {
             Some(open) => open,
             None => {
@@ -96,13 +105,13 @@ impl SetAsideStores {
                 OpenStore { id: asked.id.clone(), data, chunk: None, used_at: Instant::now() }
             }
         };
-        let answer = runtime.block_on(open.read(&self.node, asked)).map_err(|error| error.to_string())?;
+        let answer = open.read(&self.node, asked).await.map_err(|error| error.to_string())?;
         *exported = answer.next.is_some().then_some(open);
         Ok(answer)
     }
 
-    fn delete(&self, id: &str) -> Result<(), String> {
-        let mut exported = self.exported.lock();
+    async fn delete(&self, id: &str) -> Result<(), String> {
+        let mut exported = self.exported.lock().await;
         exported.take_if(|open| open.id == id);
         self.find(id)?.delete().map_err(|error| error.to_string())?;
         tracing::info!(id, "deleted a store that was set aside");

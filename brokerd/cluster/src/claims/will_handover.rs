@@ -86,16 +86,21 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Request> {
 }
 
 /// Copies the wills that this node holds to their next executors. Later changes follow them. Call this before a stop.
-pub async fn hand_over_wills(claims: &Claims) {
+/// Returns how many wills of failed nodes no other node has taken.
+pub async fn hand_over_wills(claims: &Claims) -> usize {
     let copies = claims.engine.lock().begin_departure();
     let mut missing: usize = copies.iter().map(|copies| copies.wills.len()).sum();
+    let mut lost: usize = copies.iter().filter(|copies| copies.are_due).map(|copies| copies.wills.len()).sum();
     let mut failed = Vec::new();
     'handover: for WillCopies { owner, instance, are_due, wills } in copies {
         for page in pages(&wills, LastWill::size).flat_map(|page| page.chunks(PAGE_ITEMS)) {
             let changes = Entrust { wills: page.iter().map(encode_will).collect(), instance, ..Entrust::default() };
             let handover = Handover { owner: owner.to_string(), changes, are_due, departing: BTreeMap::new() };
             match timeout(PAGE_TIMEOUT, claims.send_handover(handover, &mut failed)).await {
-                Ok(taken) => missing -= taken,
+                Ok(taken) => {
+                    missing -= taken;
+                    lost -= if are_due { taken } else { 0 };
+                }
                 Err(_) => break 'handover,
             }
         }
@@ -103,6 +108,7 @@ pub async fn hand_over_wills(claims: &Claims) {
     if missing > 0 {
         tracing::info!(count = missing, "no further node has taken the wills that this node holds for its peers");
     }
+    lost
 }
 
 impl Claims {

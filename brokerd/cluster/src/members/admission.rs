@@ -135,7 +135,8 @@ impl Core {
     pub(crate) fn on_gossip(&self, member: &crate::gossip::GossipMember, now: Instant) {
         let is_news = member.alive && member.state != PublishedState::Leaving;
         let known = self.peer(&member.name);
-        if known.is_none() && !is_news {
+        let is_outdated = self.removals.lock().is_outdated(&member.name, member.generation, member.alive);
+        if known.is_none() && (!is_news || is_outdated) {
             return;
         }
         let Ok(mut peer) = self.get_or_add_peer(&member.name, member.generation, member.address, now) else {

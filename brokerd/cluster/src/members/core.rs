@@ -113,6 +113,11 @@ pub(crate) struct Core {
     pub(crate) partition_log: PartitionLog,
     /// The seeds' last answer, with the reason if one refused this node. `None` before the first answer.
     pub(crate) seed_response: Mutex<Option<Result<(), Refusal>>>,
+    /// A seed whose host did not answer the last probe.
+    pub(crate) silent_seed: Mutex<Option<String>>,
+    /// Whether this node has started with sessions, or can find those of other nodes in a database.
+    pub(crate) has_data: AtomicBool,
+    pub(crate) removals: Mutex<super::removals::Removals>,
     /// The address of a node with another secret, and when it last tried to connect.
     pub(crate) wrong_secret: Mutex<Option<(IpAddr, Instant)>>,
     /// Whether sessions outlive their node's process.
@@ -183,6 +188,9 @@ impl Core {
             orphans: Mutex::default(),
             partition_log: PartitionLog::default(),
             seed_response: Mutex::default(),
+            silent_seed: Mutex::default(),
+            has_data: AtomicBool::new(false),
+            removals: Mutex::default(),
             wrong_secret: Mutex::default(),
             sessions_survive: AtomicBool::new(false),
             agreed: Mutex::default(),
@@ -248,6 +256,21 @@ impl Core {
                 }
             }
         }
+    }
+
+    /// Why an empty node cannot tell whether a cluster exists. A host that refuses the connection runs no node.
+    pub(crate) fn seed_failure(&self) -> Option<String> {
+        if self.has_data.load(Ordering::Relaxed) {
+            return None;
+        }
+        if self.seed_response.lock().is_none() {
+            return Some("the seeds have not answered yet, so this new node waits".to_owned());
+        }
+        let seed = self.silent_seed.lock().clone()?;
+        Some(format!(
+            "seed `{seed}` is silent and may have a cluster, so this new node waits: start that host or repair the \
+             network, or remove it from the seeds to start a cluster without it"
+        ))
     }
 
     pub(crate) fn refused_by(&self) -> Option<Refusal> {

@@ -13,6 +13,7 @@ pub(super) mod liveness;
 pub(super) mod partitions;
 pub(super) mod peer;
 pub(super) mod ready;
+mod removals;
 pub(super) mod roster;
 pub(super) mod sealed;
 pub(super) mod stalls;

@@ -34,6 +34,12 @@ impl KnownPeers {
         self.update(&seen.collect::<Vec<_>>());
     }
 
+    /// Call this when an operator has removed the last peer. The next start would otherwise look for it, and raise an alarm.
+    pub(crate) fn clear(&mut self) {
+        self.addresses.clear();
+        self.save_tx.send_replace(Vec::new());
+    }
+
     fn update(&mut self, peers: &[(Arc<str>, MemberState, SocketAddr)]) {
         let is_same = |((name, address), (peer, state, now)): ((&Arc<str>, &SocketAddr), &(Arc<str>, _, _))| {
             name == peer && address == now && *state == MemberState::Up

@@ -113,6 +113,9 @@ impl Monitor {
                 self.registry.on_view(live);
             }
             self.known_peers.refresh(&self.core.all_peers());
+            if std::mem::take(&mut self.core.removals.lock().has_news) && self.core.all_peers().is_empty() {
+                self.known_peers.clear();
+            }
             self.core.update_roster();
             self.check_ready(Instant::now());
             self.core.report_alarms(Instant::now());
@@ -332,14 +335,10 @@ impl Monitor {
         let has_links = self.core.all_peers().iter().any(|peer| peer.is_linked());
         let disowned = self.name_refusal();
         let is_disowned = disowned.is_some();
-        // A cluster may have the sessions of the clients that would connect here.
-        let failure = if self.is_new && is_starting && !has_links { self.search_status.failure() } else { None };
+        let failure = if self.is_new && is_starting && !has_links { self.search_failure() } else { None };
         let trouble = match disowned {
             Some(why) => why,
-            None if is_late && let Some(why) = &failure => format!(
-                "discovery fails ({why}), so this new node waits: repair that, or set `cluster.discovery = static` to \
-                 start a cluster without it"
-            ),
+            None if is_late && let Some(why) = &failure => why.clone(),
             None if self.was_synced || !self.has_seeds || !is_late => String::new(),
             None => match self.core.refused_by() {
                 Some(Refusal(_, why)) => format!("{why}: this node is alone and keeps trying to join"),
@@ -372,6 +371,17 @@ impl Monitor {
             self.core.mark_awaited_down(now);
             self.ready_tx.send_replace(true);
         }
+    }
+
+    /// Why a new node must not begin a cluster: another one may have the sessions of the clients that would connect here.
+    fn search_failure(&self) -> Option<String> {
+        let of_discovery = self.search_status.failure().map(|why| {
+            format!(
+                "discovery fails ({why}), so this new node waits: repair that, or set `cluster.discovery = static` to \
+                 start a cluster without it"
+            )
+        });
+        of_discovery.or_else(|| self.core.seed_failure().filter(|_| self.has_seeds))
     }
 
     /// Why the cluster that this node should join refuses it. Refusals do not count once this node has been admitted.

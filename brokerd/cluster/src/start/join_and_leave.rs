@@ -34,6 +34,12 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Gossip pushes a leave to all nodes at once. This is the time for that exchange.
 const GOSSIP_WAIT: Duration = Duration::from_millis(500);
 
+enum SeedProblem {
+    Refusal(Refusal),
+    /// The host of this seed is off, or behind a partition.
+    Silence(String),
+}
+
 /// Restarts the membership whenever a peer knows a later generation of this node.
 pub(crate) async fn restart_when_outdated(shared: Weak<Shared>, mut outlived: watch::Receiver<u64>) {
     while outlived.changed().await.is_ok() {
@@ -55,6 +61,7 @@ pub(crate) async fn probe_seeds(shared: Weak<Shared>, seeds: Vec<String>, outloo
         let Some(shared) = shared.upgrade() else { return };
         let cluster = Cluster { shared };
         let mut said = Ok(());
+        let mut silent_seed = None;
         if !cluster.shared.core.all_peers().iter().any(|peer| peer.has_address()) {
             let found = outlook.peer_addresses().into_iter().map(|address| address.to_string());
             let found = found.filter(|address| !seeds.contains(address)).take(MAX_PROBED_SEEDS);
@@ -62,10 +69,16 @@ pub(crate) async fn probe_seeds(shared: Weak<Shared>, seeds: Vec<String>, outloo
             let mut answers = JoinSet::new();
             for seed in asked {
                 let cluster = cluster.clone();
-                answers.spawn(brokerd_base::boxed(async move { cluster.seed_refusal(&seed).await }));
+                answers.spawn(brokerd_base::boxed(async move { cluster.ask_seed(seed).await }));
             }
-            said = answers.join_all().await.into_iter().flatten().next().map_or(Ok(()), Err);
+            for problem in answers.join_all().await.into_iter().flatten() {
+                match problem {
+                    SeedProblem::Refusal(refusal) => said = said.and(Err(refusal)),
+                    SeedProblem::Silence(seed) => silent_seed = Some(seed),
+                }
+            }
         }
+        *cluster.shared.core.silent_seed.lock() = silent_seed;
         *cluster.shared.core.seed_response.lock() = Some(said);
         cluster.shared.core.changed.notify_one();
     }
@@ -135,12 +148,22 @@ impl Cluster {
         Err(last)
     }
 
-    /// Why a reachable seed refuses this node or is refused, unless the reason is transient.
-    async fn seed_refusal(&self, seed: &str) -> Option<Refusal> {
-        if self.is_own_address(seed).await {
+    async fn ask_seed(&self, seed: String) -> Option<SeedProblem> {
+        use io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
+        if self.is_own_address(&seed).await {
             return None; // all nodes may have the same list of seeds
         }
-        let error = self.probe(seed).await.err()?;
+        match self.probe(&seed).await.err()? {
+            HandshakeError::Timeout => Some(SeedProblem::Silence(seed)),
+            HandshakeError::Io(error) if matches!(error.kind(), HostUnreachable | NetworkUnreachable | TimedOut) => {
+                Some(SeedProblem::Silence(seed))
+            }
+            error => self.seed_refusal(&seed, error).map(SeedProblem::Refusal),
+        }
+    }
+
+    /// Why a reachable seed refuses this node or is refused, unless the reason is transient.
+    fn seed_refusal(&self, seed: &str, error: HandshakeError) -> Option<Refusal> {
         let objection = error.link_refusal().filter(LinkRefusal::is_permanent)?;
         let why = match error {
             HandshakeError::Refused(refused)

@@ -7,6 +7,7 @@ use counters::internal::Counter;
 
 use super::Cluster;
 use crate::members::core::Core;
+use crate::members::liveness::GossipStatus;
 use crate::members::peer::Peer;
 use crate::routes::sum::RouteSum;
 use crate::{ForgetError, MemberState};
@@ -85,8 +86,13 @@ impl Cluster {
 impl Core {
     /// Forgets a member on request of an operator.
     pub(super) fn force_remove(&self, peer: &Arc<Peer>) {
+        let status = peer.status.lock().clone();
+        if status.gossip == GossipStatus::Alive {
+            self.removals.lock().add(&peer.name, status.generation);
+        }
         self.remove_from_roster(peer);
         self.forget(peer);
+        self.removals.lock().has_news = true;
         self.refuse_orphans(&peer.name);
         self.parts.counters.count_many(Counter::PeerForgotten, 1);
         self.changed.notify_one();

@@ -56,6 +56,11 @@ pub async fn remember_generations(cluster: &Cluster, stored: &[u8], store: impl 
     }
 }
 
+/// Lets this node serve although its seeds are silent. Call this right after the start.
+pub fn note_stored_data(cluster: &Cluster) {
+    cluster.shared.core.has_data.store(true, std::sync::atomic::Ordering::Relaxed);
+}
+
 /// Whether this node would route no message to another one.
 #[must_use]
 pub fn lacks_routes_of(cluster: &Cluster, node: &str) -> bool {

@@ -22,6 +22,9 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 pub(crate) async fn open_stream(bridge: &Bridge, address: &BridgeAddress) -> Result<Box<dyn Stream>, Failure> {
+    if let Some(connecting) = platform::simulation::with(|machine| machine.connect_to_target()) {
+        return Ok(Box::new(connecting.await.map_err(|error| Failure::later(error.to_string()))?));
+    }
     let trust = tls::client_config(bridge, address).await?;
     let tcp = match &bridge.proxy {
         Some((host, port)) => tunnel(host, *port, address, bridge.timeout).await?,

@@ -1,4 +1,4 @@
-//! The delayed messages of a draining node. They keep their ids, so a message that both nodes have is published once.
+//! The delayed messages of a draining node. If the answer to a page is lost, both nodes keep that page.
 
 use std::sync::Arc;
 

@@ -4,16 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_cluster::Cluster;
-use brokerd_cluster::internal::{is_draining, leave_lock, successors_for_shared_store};
+use brokerd_cluster::internal::{leave_lock, successors_for_shared_store};
 use brokerd_engine::worker::Workers;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Member;
-use crate::broker::leave::check_peer_queues;
 
 /// Leaves time for the rest of the request. brokerctl repeats the request while sessions move.
-const TIMEOUT: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PAGE_SIZE: usize = 1000;
 const MAX_CONCURRENT: usize = 128;
@@ -23,34 +22,17 @@ pub(super) async fn await_sessions(member: &Member) {
     member.cluster.await_claims().await;
 }
 
-pub(super) async fn leave(member: &Member) -> Result<(), String> {
-    hand_over_stored_sessions(&member.cluster, &member.workers).await?;
-    check_peer_queues(&member.cluster).await?;
-    member.cluster.leave().await;
-    Ok(())
-}
-
-/// With a shared store, a drain leaves the offline sessions on its node. No peer adopts them while that node runs.
-async fn hand_over_stored_sessions(cluster: &Cluster, workers: &Workers) -> Result<(), String> {
+/// With a shared store, a drain leaves the offline sessions on its node.
+pub(super) async fn hand_over_sessions(Member { cluster, workers, .. }: &Member) -> Result<(), String> {
     let until = Instant::now() + TIMEOUT;
     let Ok(_no_adoption) = timeout_at(until, leave_lock(cluster).lock()).await else {
         return Err("this node is taking over the sessions of a failed node: try again".to_owned());
     };
-    if !is_draining(cluster) || cluster.successors().is_empty() {
-        return Ok(());
-    }
     let mut moved = 0;
-    let _ = timeout_at(until, move_sessions(cluster, workers, &mut moved)).await; // the checks below decide
+    let _ = timeout_at(until, move_sessions(cluster, workers, &mut moved)).await; // the inventory decides
     let sessions = offline_count(workers).await;
     if sessions > 0 && moved > 0 {
         return Err(format!("sessions are still moving to other nodes ({sessions} left): try again"));
-    }
-    let delayed = workers.delayed();
-    if sessions > 0 || delayed > 0 {
-        return Err(format!(
-            "the cluster would lose what this node still has (sessions: {sessions}, delayed messages: {delayed}): try \
-             again later, or stop this node, so that the others take them over from the database"
-        ));
     }
     Ok(())
 }

@@ -6,15 +6,24 @@ mod inventory;
 mod replicas;
 mod unreplicated;
 
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use brokerd_cluster::Cluster;
+use brokerd_cluster::internal::is_draining;
+use brokerd_cluster::{Cluster, MemberState};
 use brokerd_engine::worker::Workers;
 use brokerd_handoff::Handoff;
 use store::Store;
+use tokio::time::timeout;
 
+pub(super) use self::inventory::Inventory;
 use super::NodeParts;
 use super::handover::Handover;
+use super::leave::check_peer_queues;
+
+/// Leaves time for the rest of a request to leave. brokerctl repeats the request while data moves.
+const DELAYED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `ClusterMode`, with the state that only one mode has.
 #[derive(Clone)]
@@ -32,6 +41,7 @@ pub(super) struct Member {
     pub(super) handover: Arc<Handover>,
     workers: Workers,
     store: Option<Arc<Store>>,
+    data_dir: PathBuf,
 }
 
 impl Member {
@@ -42,7 +52,14 @@ impl Member {
             None => Mode::Unreplicated,
         };
         let handover = Handover::start(base, &cluster);
-        Self { mode, cluster, handover, workers: base.workers.clone(), store: base.store.clone() }
+        Self {
+            mode,
+            cluster,
+            handover,
+            workers: base.workers.clone(),
+            store: base.store.clone(),
+            data_dir: base.data.path().into(),
+        }
     }
 
     pub(super) const fn handoff(&self) -> Option<&Arc<Handoff>> {
@@ -80,17 +97,44 @@ impl Member {
     /// The last step of a drain. A replica or a database has the delayed messages already.
     pub(super) async fn drain_delayed(&self, successors: Vec<String>) {
         match &self.mode {
-            Mode::Unreplicated => self.handover.clone().give_delayed(successors).await,
-            Mode::Replicas(_) | Mode::Database => {}
+            Mode::Replicas(_) if self.cluster.service().is_replicated() => {}
+            Mode::Unreplicated | Mode::Replicas(_) => self.handover.clone().give_delayed(successors).await,
+            Mode::Database => {}
         }
     }
 
     /// The error names what the cluster would lose.
     pub(super) async fn leave(&self) -> Result<(), String> {
+        // Without a drain, the operator has chosen to keep the data on this node.
+        if is_draining(&self.cluster) && self.has_other_members() {
+            self.hand_over_rest().await?;
+            self.check_leave().await?;
+        }
+        check_peer_queues(&self.cluster).await?;
         match &self.mode {
-            Mode::Unreplicated => unreplicated::leave(self).await,
             Mode::Replicas(handoff) => replicas::leave(self, handoff).await,
-            Mode::Database => database::leave(self).await,
+            Mode::Unreplicated | Mode::Database => self.cluster.leave().await,
+        }
+        Ok(())
+    }
+
+    fn has_other_members(&self) -> bool {
+        self.cluster.members().iter().any(|member| !member.is_self && member.state == MemberState::Up)
+    }
+
+    /// Moves what a drain leaves to a replica or a database. No node takes that over from a node that still runs.
+    async fn hand_over_rest(&self) -> Result<(), String> {
+        match &self.mode {
+            Mode::Database => database::hand_over_sessions(self).await?,
+            Mode::Unreplicated | Mode::Replicas(_) => {}
+        }
+        let before = self.workers.delayed();
+        let giving = self.handover.clone().give_delayed(self.cluster.successors());
+        match timeout(DELAYED_TIMEOUT, giving).await.map_err(|_| self.workers.delayed()) {
+            Err(left) if left < before => {
+                Err(format!("delayed messages are still moving to other nodes ({left} left): try again"))
+            }
+            _ => Ok(()),
         }
     }
 

@@ -7,21 +7,18 @@ use brokerd_engine::internal::has_saved_jobs;
 use brokerd_handoff::internal::{await_joint_stop, replica_node, replicate_last_jobs};
 use brokerd_handoff::{Departure, Handoff};
 
-use super::{Member, unreplicated};
-use crate::broker::leave::check_peer_queues;
+use super::Member;
 
-pub(super) async fn leave(member: &Member, handoff: &Arc<Handoff>) -> Result<(), String> {
+pub(super) async fn leave(member: &Member, handoff: &Arc<Handoff>) {
     let cluster = &member.cluster;
     if cluster.members().len() == 1 {
-        return unreplicated::leave(member).await;
+        return cluster.leave().await;
     }
-    check_peer_queues(cluster).await?;
     cluster.claims().take_wills_along().await;
     handoff.depart(Departure::Left).await;
     let unacknowledged = cluster.leave_view();
     cluster.leave().await;
     handoff.start_alone(unacknowledged).await;
-    Ok(())
 }
 
 /// A full disk may hold a small replica, but cannot import it.

@@ -35,6 +35,13 @@ pub fn has_overflow(store: &Store) -> bool {
     !store.queue.overflow.lock().is_empty()
 }
 
+/// The queue entries, delayed and retained messages that are only in memory.
+#[must_use]
+pub fn count_overflow(store: &Store) -> usize {
+    let overflow = store.queue.overflow.lock();
+    overflow.by_message.len() + overflow.delayed.len() + overflow.retained.len()
+}
+
 /// See [`crate::Backend::is_nearly_full`].
 #[must_use]
 pub fn is_nearly_full(store: &Store) -> bool {

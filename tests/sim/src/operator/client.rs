@@ -1,102 +1,182 @@
-//! Clients that connect, do one thing and leave. Each call runs the world until it has its answer.
+//! The clients of the operator's cluster. The user name of a client is its tenant.
+
+use std::collections::{BTreeMap, VecDeque};
 
 use guarantees::Guarantee;
 
+use super::Operator;
+use super::ledger::Receiver;
 use crate::clock::{self, Millis};
 use crate::packet::{self, Connect, PublishOut, Version};
 use crate::read::{self, Connack, Packet};
 use crate::world::World;
 
+pub(super) const TENANTS: [&str; 2] = ["acme", "bolt"];
+pub(super) const DELAY: Millis = 20_000;
 /// Longer than `mqtt.connect_timeout`.
 const ANSWER_TIMEOUT: Millis = 15_000;
 /// A device leaves after this time without a message.
 const IDLE_TIME: Millis = 300;
 const STEP: Millis = 10;
 const PUBACK: u8 = 0x40;
-const MESSAGES: u16 = 5;
-pub(super) const DELAY_SECONDS: u64 = 20;
 
+/// What the nodes have sent on the open connections.
+#[derive(Default)]
+pub(super) struct Connections(BTreeMap<u64, Connection>);
+
+#[derive(Default)]
 struct Connection {
-    socket: u64,
     input: Vec<u8>,
-    has_session: bool,
+    /// `None` is the end of the connection.
+    packets: VecDeque<Option<Packet>>,
 }
 
-impl Connection {
-    fn open(world: &mut World, node: usize, connect: Connect) -> Option<Self> {
-        let mut connection = Self { socket: world.sockets.connect(0, node), input: Vec::new(), has_session: false };
-        connection.send(world, connect.keep_alive(0).encode());
-        let Some(Packet::Connack(Connack { code: 0, session_present, .. })) = connection.next(world, ANSWER_TIMEOUT)
-        else {
-            connection.close(world);
-            return None;
+impl Connections {
+    fn open(&mut self, world: &mut World, node: usize, connect: Connect, tenant: &str) -> u64 {
+        let socket = world.sockets.connect(0, node);
+        world.sockets.send(socket, Some(connect.login(tenant, "any").keep_alive(0).encode()));
+        self.0.insert(socket, Connection::default());
+        socket
+    }
+
+    fn close(&mut self, world: &World, socket: u64) {
+        world.sockets.send(socket, None);
+        self.0.remove(&socket);
+    }
+
+    /// `None` if nothing has arrived.
+    fn next(&mut self, world: &mut World, socket: u64) -> Option<Option<Packet>> {
+        for (_, socket, bytes) in world.inbox.drain(..) {
+            let Some(Connection { input, packets }) = self.0.get_mut(&socket) else { continue };
+            input.extend(bytes.iter().flatten());
+            while let Some((packet, length)) = read::packet(input, Version::V5).expect("a valid packet") {
+                input.drain(..length);
+                packets.push_back(Some(packet));
+            }
+            if bytes.is_none() {
+                packets.push_back(None);
+            }
+        }
+        self.0.get_mut(&socket)?.packets.pop_front()
+    }
+}
+
+/// A client that connects, publishes a few messages and leaves. It never resends one.
+pub(super) struct Publisher {
+    socket: u64,
+    node: usize,
+    tenant: &'static str,
+    count: u16,
+    /// The numbers of the messages without an answer, by their packet identifiers.
+    unanswered: BTreeMap<u16, usize>,
+    deadline: Millis,
+    is_in_cluster: bool,
+}
+
+impl Operator {
+    pub(super) fn start_publisher(&mut self, node: usize, count: u16) -> Publisher {
+        let tenant = self.random.pick(&TENANTS);
+        let connect = Connect::v5(&format!("office{}", clock::now()));
+        Publisher {
+            socket: self.connections.open(&mut self.world, node, connect, tenant),
+            node,
+            tenant,
+            count,
+            unanswered: BTreeMap::new(),
+            deadline: clock::now() + ANSWER_TIMEOUT,
+            is_in_cluster: self.members.contains(&node),
+        }
+    }
+
+    /// Returns whether all messages were acknowledged, once the publisher has left.
+    pub(super) fn poll_publisher(&mut self, publisher: &mut Publisher) -> Option<bool> {
+        let is_accepted = loop {
+            match self.connections.next(&mut self.world, publisher.socket) {
+                None if clock::now() < publisher.deadline => return None,
+                Some(Some(Packet::Connack(Connack { code: 0, .. }))) => self.send_messages(publisher),
+                Some(Some(Packet::Puback(id, 0..0x80))) => {
+                    let number = publisher.unanswered.remove(&id).expect("a known packet identifier");
+                    tracing::debug!("n{} acknowledges message {number}", publisher.node + 1);
+                    match publisher.is_in_cluster {
+                        true => self.world.observed.ledger.acknowledge(number),
+                        false => self.world.observed.ledger.acknowledge_outside(number),
+                    }
+                    if publisher.unanswered.is_empty() {
+                        break true;
+                    }
+                }
+                _ => break false,
+            }
         };
-        connection.has_session = session_present;
-        Some(connection)
+        self.connections.close(&self.world, publisher.socket);
+        Some(is_accepted)
     }
 
-    fn send(&self, world: &World, bytes: Vec<u8>) {
-        world.sockets.send(self.socket, Some(bytes));
+    fn send_messages(&mut self, publisher: &mut Publisher) {
+        for id in 1..=publisher.count {
+            let is_delayed = self.random.one_in(5);
+            let number = self.world.observed.ledger.send(publisher.tenant, is_delayed);
+            let topic = if is_delayed { format!("$delayed/{}/m/later", DELAY / 1000) } else { "m/now".to_owned() };
+            tracing::debug!(topic, publisher.tenant, "message {number} goes to n{}", publisher.node + 1);
+            let publish = PublishOut::new(&topic, number.to_string().as_bytes(), 1, id).encode(Version::V5);
+            self.world.sockets.send(publisher.socket, Some(publish));
+            publisher.unanswered.insert(id, number);
+        }
     }
 
-    fn next(&mut self, world: &mut World, timeout: Millis) -> Option<Packet> {
+    /// Returns whether the node has acknowledged all messages.
+    pub(super) fn try_publish(&mut self, node: usize, count: u16) -> bool {
+        let mut publisher = self.start_publisher(node, count);
+        loop {
+            if let Some(is_accepted) = self.poll_publisher(&mut publisher) {
+                return is_accepted;
+            }
+            self.wait(STEP);
+        }
+    }
+
+    fn await_packet(&mut self, socket: u64, timeout: Millis) -> Option<Packet> {
         let until = clock::now() + timeout;
         loop {
-            if let Some((packet, length)) = read::packet(&self.input, Version::V5).expect("a valid packet") {
-                self.input.drain(..length);
-                return Some(packet);
-            }
-            match world.inbox.pop_front() {
-                Some((_, socket, bytes)) if socket == self.socket => self.input.extend(bytes?),
-                Some(_) => {}
-                None if clock::now() < until => world.run_for(STEP),
-                None => return None,
+            match self.connections.next(&mut self.world, socket) {
+                None if clock::now() < until => self.wait(STEP),
+                packet => return packet.flatten(),
             }
         }
     }
 
-    fn close(self, world: &World) {
-        world.sockets.send(self.socket, None);
-    }
-}
-
-/// Publishes a few messages for all devices, the last one with a delay. Returns whether all were acknowledged.
-pub(super) fn publish(world: &mut World, node: usize) -> bool {
-    let Some(mut connection) = Connection::open(world, node, Connect::v5("office")) else { return false };
-    let is_accepted = (1..=MESSAGES).all(|id| {
-        let number = world.observed.ledger.next_number();
-        let topic = if id == MESSAGES { format!("$delayed/{DELAY_SECONDS}/m/later") } else { "m/now".to_owned() };
-        connection.send(world, PublishOut::new(&topic, number.to_string().as_bytes(), 1, id).encode(Version::V5));
-        let is_acknowledged = matches!(connection.next(world, ANSWER_TIMEOUT), Some(Packet::Puback(_, 0..0x80)));
-        if is_acknowledged {
-            tracing::info!(topic, "n{} acknowledges message {number}", node + 1);
-            world.observed.ledger.acknowledge(number);
-        }
-        is_acknowledged
-    });
-    connection.close(world);
-    is_accepted
-}
-
-/// A device subscribes, and reads its queue. Returns whether the node has accepted it.
-pub(super) fn visit(world: &mut World, node: usize, device: &str, must_have_session: bool) -> bool {
-    let Some(mut connection) = Connection::open(world, node, Connect::v5(device).persistent()) else { return false };
-    tracing::info!(device, "connects to n{}", node + 1);
-    if must_have_session && !connection.has_session {
-        world.observed.report(Guarantee::SessionPresent, &format!("{device} has lost its session"));
-    }
-    connection.send(world, packet::subscribe(Version::V5, 1, &[("m/#", 1)]));
-    let mut is_subscribed = false;
-    while let Some(packet) = connection.next(world, if is_subscribed { IDLE_TIME } else { ANSWER_TIMEOUT }) {
-        match packet {
-            Packet::Suback(_, codes) => is_subscribed = codes == [1],
-            Packet::Publish(message) => {
-                world.observed.ledger.receive(device, message.text().parse().expect("a number"));
-                connection.send(world, packet::acknowledge(PUBACK, message.id));
+    /// A device subscribes, and reads its queue. Returns whether the node has accepted it.
+    pub(super) fn try_visit(&mut self, node: usize, device: Receiver, must_have_session: bool) -> bool {
+        let Receiver::Device(tenant, client_id) = device else { unreachable!("only a device connects") };
+        let socket = self.connections.open(&mut self.world, node, Connect::v5(client_id).persistent(), tenant);
+        let mut is_subscribed = false;
+        while let Some(packet) = self.await_packet(socket, if is_subscribed { IDLE_TIME } else { ANSWER_TIMEOUT }) {
+            let observed = &mut self.world.observed;
+            match packet {
+                Packet::Connack(Connack { code: 0, session_present, .. }) => {
+                    tracing::info!(session_present, "{device:?} connects to n{}", node + 1);
+                    if must_have_session && !session_present && observed.ledger.is_subscribed(device) {
+                        observed.report(Guarantee::SessionPresent, &format!("{device:?} has lost its session"));
+                    }
+                    self.world.sockets.send(socket, Some(packet::subscribe(Version::V5, 1, &[("m/#", 1)])));
+                }
+                Packet::Suback(_, codes) if codes == [1] => {
+                    is_subscribed = true;
+                    observed.ledger.subscribe(device);
+                }
+                Packet::Publish(message) => {
+                    let number = message.text().parse().expect("a number");
+                    if !observed.ledger.is_meant_for(device, number) {
+                        observed
+                            .report(Guarantee::OnlySubscribed, &format!("{device:?} gets another tenant's message"));
+                    }
+                    observed.ledger.receive(device, number);
+                    self.world.sockets.send(socket, Some(packet::acknowledge(PUBACK, message.id)));
+                }
+                _ => break,
             }
-            _ => {}
         }
+        self.connections.close(&self.world, socket);
+        is_subscribed
     }
-    connection.close(world);
-    is_subscribed
 }

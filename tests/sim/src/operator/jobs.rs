@@ -1,217 +1,203 @@
-//! What the operator does. Each job begins with a healthy cluster, and ends with all nodes running.
+//! The operator's routine work. Each job begins with a healthy cluster, and ends with all members running.
 
-use std::rc::Rc;
-
-use super::{DEVICES, Operator};
-use crate::clock::Millis;
-use crate::disk::{Crash, Image};
-use crate::node::Process;
+use super::machines::LATE_BOOT;
+use super::{MAX_MEMBERS, Operator};
+use crate::disk::Image;
+use crate::network;
 use crate::story::Storage;
-
-/// Nodes that boot this far apart have stopped waiting for each other.
-const LATE_BOOT: Millis = 14_000;
-/// A node has then saved how many commits it has acknowledged.
-const SNAPSHOT_AGE: Millis = 6000;
-/// Nodes have then merged two sessions of a client, or set a store aside.
-const SETTLE_TIME: Millis = 35_000;
 
 #[derive(Clone, Copy, Debug)]
 enum Job {
+    /// A new node starts with the members as its seeds.
+    Grow,
+    /// A new node serves alone, and then joins.
+    Join,
+    Leave,
+    LeaveAndReturn,
+    /// A node stops for good, and is removed with `force-leave`.
+    ScaleIn,
+    DrainAndUndrain,
+    /// A node is drained and stopped, and returns with an empty disk.
+    Reinstall,
     RestartOne,
     RestartInTurn,
+    Reload,
     StopAll,
     StopOneByOne,
-    /// A disk is lost while all nodes are stopped.
-    ReplaceDisk,
-    /// All disks but one are lost, and its node boots last.
-    ReplaceMostDisks,
-    /// After a power cut, some nodes start from snapshots, and the others boot later.
-    RestoreSnapshots,
-    /// The same with only the file `view`.
-    RestoreViewFiles,
-    /// One node starts from a snapshot that no restart has followed, and another node boots late.
-    RestoreRecentSnapshot,
-    /// A node crashes, and returns without its file `view`.
-    LoseViewFile,
-    /// The devices connect while a node is down. Without replicas, some get new sessions.
-    ConnectWhileDown,
+    /// All nodes stop, and return with new names and empty disks.
+    Redeploy,
+    ChangeReplicas,
+    Repair,
 }
 
 impl Operator {
     pub(super) fn set_up(&mut self) -> Option<()> {
-        if self.random.one_in(2) {
-            return self.grow_from_one_node();
+        self.members = (0..self.random.pick(&[2, 3, 3, 3, 4])).collect();
+        if self.story.storage.is_on_disk() && self.random.one_in(3) {
+            return self.grow_from_standalone_node();
         }
         self.boot_all();
-        self.await_health()?;
-        self.add_devices()
+        Some(())
     }
 
     /// The new nodes begin a cluster, and the old node joins it with its data.
-    fn grow_from_one_node(&mut self) -> Option<()> {
-        tracing::info!("job: Grow");
-        let secret = Rc::make_mut(&mut self.world.nodes[0].config).cluster.secret.take();
+    fn grow_from_standalone_node(&mut self) -> Option<()> {
+        tracing::info!("job: GrowFromStandaloneNode");
+        let members = std::mem::replace(&mut self.members, [0].into());
+        self.configure(0, false);
         self.world.start(0);
-        self.add_devices()?;
+        self.await_ready(0)?;
+        self.subscribe_all()?;
         self.publish()?;
-        (1..self.world.nodes.len()).for_each(|node| self.world.start(node));
-        self.world.run_for(LATE_BOOT);
-        self.stop(&[0])?;
-        Rc::make_mut(&mut self.world.nodes[0].config).cluster.secret = secret;
-        self.world.start(0);
-        Some(())
+        self.members = members;
+        self.boot_all();
+        self.wait(LATE_BOOT);
+        self.restart(0)
+    }
+
+    fn possible_jobs(&self) -> Vec<Job> {
+        let mut jobs = vec![Job::Reload];
+        if self.members.len() < MAX_MEMBERS {
+            jobs.extend([Job::Grow, Job::Grow, Job::Join]);
+        }
+        if self.members.len() > 1 {
+            jobs.extend([Job::Leave, Job::LeaveAndReturn, Job::ScaleIn, Job::DrainAndUndrain, Job::Reinstall]);
+            jobs.extend([Job::RestartOne, Job::RestartInTurn]);
+        }
+        match self.story.storage {
+            Storage::Memory => {}
+            Storage::Disk | Storage::Replicas => jobs.push(Job::ChangeReplicas),
+            Storage::Database => jobs.push(Job::Redeploy),
+        }
+        if self.story.storage != Storage::Memory {
+            jobs.extend([Job::StopAll, Job::StopOneByOne]);
+            jobs.extend([Job::Repair; 4]);
+        }
+        jobs
     }
 
     pub(super) fn do_job(&mut self) -> Option<()> {
-        use Job::*;
-        let mut jobs = vec![RestartOne, RestartInTurn, StopAll, StopOneByOne, ConnectWhileDown];
-        if self.storage == Storage::Replicas {
-            jobs.extend([ReplaceDisk, ReplaceMostDisks, RestoreSnapshots, RestoreViewFiles]);
-            jobs.extend([RestoreRecentSnapshot, LoseViewFile]);
-        }
-        let job = self.random.pick(&jobs);
-        let nodes = self.shuffled_nodes();
-        let some = &nodes[..=self.random.index(nodes.len() - 1)];
+        let job = self.random.pick(&self.possible_jobs());
+        let nodes = self.shuffled_members();
+        let node = nodes[0];
         tracing::info!("job: {job:?}");
         match job {
-            RestartOne => {
-                self.stop(&nodes[..1])?;
-                self.try_publish();
+            Job::Grow => {
+                let new = self.spare_machine();
+                self.members.insert(new);
             }
-            RestartInTurn => self.restart_in_turn()?,
-            StopAll => self.stop(&nodes)?,
-            StopOneByOne => nodes.iter().try_for_each(|node| self.stop(&[*node]))?,
-            ReplaceDisk => {
+            Job::Join => self.add_serving_node()?,
+            Job::Leave => self.remove(node)?,
+            Job::LeaveAndReturn => {
+                self.leave(node)?;
+                self.pause_a_while();
+                self.join(node)?;
+                self.command(node, "node undrain")?;
+            }
+            Job::ScaleIn => self.scale_in(node)?,
+            Job::DrainAndUndrain => {
+                self.command(node, "node drain")?;
+                self.pause_a_while();
+                self.command(node, "node undrain")?;
+            }
+            Job::Reinstall => {
+                self.command(node, "node drain")?;
+                self.stop(&[node])?;
+                self.replace_disk(node, Image::default());
+            }
+            Job::RestartOne => {
+                self.stop(&[node])?;
+                self.pause_a_while();
+            }
+            Job::RestartInTurn => self.restart_in_turn()?,
+            Job::Reload => {
+                self.revision += 1;
+                nodes.iter().for_each(|node| self.configure(*node, true));
+                self.command(node, "conf reload")?;
+            }
+            Job::StopAll => self.stop(&nodes)?,
+            Job::StopOneByOne => nodes.iter().try_for_each(|node| self.stop(&[*node]))?,
+            Job::Redeploy => {
                 self.stop(&nodes)?;
-                self.restore(nodes[0], Image::default());
+                nodes.iter().for_each(|node| self.replace_disk(*node, Image::default()));
+                self.deployment += 1;
             }
-            ReplaceMostDisks => return self.replace_disks(&nodes[1..]),
-            RestoreSnapshots => self.restore_snapshots(some)?,
-            RestoreViewFiles => self.restore_view_files(some)?,
-            RestoreRecentSnapshot => return self.restore_recent_snapshot(&nodes),
-            LoseViewFile => {
-                self.world.crash(nodes[0], Crash::Process);
-                std::fs::remove_file(self.world.nodes[nodes[0]].config.node.data_dir.join("view")).expect("a view");
-                self.may_set_aside = true;
-                self.world.run_for(self.random.pick(&[100, LATE_BOOT]));
-            }
-            ConnectWhileDown => return self.connect_while_down(nodes[0]),
+            Job::ChangeReplicas => self.change_replicas(&nodes)?,
+            Job::Repair => self.repair(&nodes)?,
         }
         self.boot_all();
         Some(())
     }
 
-    fn restart_in_turn(&mut self) -> Option<()> {
-        for node in self.shuffled_nodes() {
-            self.stop(&[node])?;
-            self.world.start(node);
-            self.await_health()?;
+    pub(super) fn pause_a_while(&mut self) {
+        let pause = self.random.pick(&[0, 1000, LATE_BOOT]);
+        self.wait(pause);
+    }
+
+    fn restart(&mut self, node: usize) -> Option<()> {
+        self.stop(&[node])?;
+        self.start(node);
+        Some(())
+    }
+
+    pub(super) fn restart_in_turn(&mut self) -> Option<()> {
+        for node in self.shuffled_members() {
+            self.restart(node)?;
+            self.await_ready(node)?;
         }
         Some(())
     }
 
-    fn replace_disks(&mut self, nodes: &[usize]) -> Option<()> {
-        self.cut_power();
-        nodes.iter().for_each(|node| self.restore(*node, Image::default()));
-        self.boot_early(nodes);
-        self.boot_all();
-        self.await_health()?;
-        if nodes.len() > 1 {
-            self.world.observed.ledger.destroy_all();
-            self.add_devices()?;
+    fn add_serving_node(&mut self) -> Option<()> {
+        let node = self.spare_machine();
+        self.start(node);
+        self.await_ready(node)?;
+        // A database has only one queue for each bridge and history.
+        if self.story.storage != Storage::Database {
+            self.try_publish(node, 5);
         }
+        self.join(node)
+    }
+
+    pub(super) fn join(&mut self, node: usize) -> Option<()> {
+        let seed = network::address(self.pick_running()?);
+        self.command(node, &format!("cluster join {seed}"))?;
+        self.members.insert(node);
         Some(())
     }
 
-    /// A backup has snapshots of the same moment. The stores that it lacks must survive on the other nodes.
-    fn restore_snapshots(&mut self, nodes: &[usize]) -> Option<()> {
-        let snapshot = |node: &usize| self.world.nodes[*node].disk.borrow().image(Crash::Machine);
-        let snapshots: Vec<Image> = nodes.iter().map(snapshot).collect();
+    fn leave(&mut self, node: usize) -> Option<()> {
+        self.command(node, "cluster leave")?;
+        self.members.remove(&node);
+        Some(())
+    }
+
+    pub(super) fn remove(&mut self, node: usize) -> Option<()> {
+        self.leave(node)?;
+        self.pause_a_while();
+        self.stop(&[node])
+    }
+
+    fn scale_in(&mut self, node: usize) -> Option<()> {
+        self.stop(&[node])?;
+        self.members.remove(&node);
+        self.pause_a_while();
+        let other = self.pick_running()?;
+        self.command(other, &format!("cluster force-leave {}", self.name(node))).map(drop)
+    }
+
+    fn change_replicas(&mut self, nodes: &[usize]) -> Option<()> {
+        let had_replicas = self.story.storage == Storage::Replicas;
+        self.story.storage = if had_replicas { Storage::Disk } else { Storage::Replicas };
+        // A node without replicas sets those of its peers aside.
+        self.has_lost_disks |= had_replicas;
+        if self.random.one_in(2) {
+            return self.stop(nodes);
+        }
+        // No node takes the sessions of the last one with replicas. Its stop says so, and they wait on its disk.
+        self.world.checks_stops.set(!had_replicas);
         self.restart_in_turn()?;
-        // With two other nodes, a session may have had both copies there, and both on the restored nodes now.
-        let may_lose_sessions = nodes.len() > 1 && self.world.nodes.len() - nodes.len() > 1;
-        if may_lose_sessions {
-            return Some(());
-        }
-        self.cut_power();
-        nodes.iter().zip(snapshots).for_each(|(node, snapshot)| self.restore(*node, snapshot));
-        self.boot_early(nodes);
-        self.try_publish();
+        self.world.checks_stops.set(true);
         Some(())
-    }
-
-    fn restore_recent_snapshot(&mut self, nodes: &[usize]) -> Option<()> {
-        let snapshot = self.world.nodes[nodes[0]].disk.borrow().image(Crash::Machine);
-        self.publish()?;
-        self.world.run_for(SNAPSHOT_AGE);
-        self.cut_power();
-        self.restore(nodes[0], snapshot);
-        self.boot_early(&nodes[..nodes.len() - 1]);
-        self.boot_and_settle()
-    }
-
-    fn connect_while_down(&mut self, node: usize) -> Option<()> {
-        self.world.crash(node, Crash::Process);
-        self.world.run_for(LATE_BOOT);
-        for device in DEVICES {
-            self.visit(device, self.storage == Storage::Replicas)?;
-        }
-        self.boot_and_settle()
-    }
-
-    fn boot_and_settle(&mut self) -> Option<()> {
-        self.boot_all();
-        self.await_health()?;
-        self.world.run_for(SETTLE_TIME);
-        Some(())
-    }
-
-    fn restore_view_files(&mut self, nodes: &[usize]) -> Option<()> {
-        let paths: Vec<_> =
-            nodes.iter().map(|node| self.world.nodes[*node].config.node.data_dir.join("view")).collect();
-        let files: Vec<_> = paths.iter().map(|path| std::fs::read(path).expect("a view")).collect();
-        self.restart_in_turn()?;
-        self.publish()?;
-        self.cut_power();
-        paths.iter().zip(files).for_each(|(path, file)| std::fs::write(path, file).expect("a writable file"));
-        self.boot_early(nodes);
-        Some(())
-    }
-
-    fn shuffled_nodes(&mut self) -> Vec<usize> {
-        let mut nodes: Vec<usize> = (0..self.world.nodes.len()).collect();
-        nodes.sort_by_cached_key(|_| self.random.next());
-        nodes
-    }
-
-    fn restore(&self, node: usize, image: Image) {
-        tracing::info!("n{} gets another disk", node + 1);
-        self.world.nodes[node].disk.borrow_mut().restore(image);
-    }
-
-    fn cut_power(&mut self) {
-        self.running().into_iter().for_each(|node| self.world.crash(node, Crash::Machine));
-    }
-
-    fn stop(&mut self, nodes: &[usize]) -> Option<()> {
-        nodes.iter().for_each(|node| self.world.with_process(*node, Process::terminate));
-        self.until("the nodes have stopped", |this| nodes.iter().all(|node| this.world.nodes[*node].process.is_none()))
-    }
-
-    fn boot_early(&mut self, nodes: &[usize]) {
-        self.may_set_aside = true;
-        nodes.iter().for_each(|node| self.world.start(*node));
-        self.world.run_for(LATE_BOOT);
-    }
-
-    /// Starts the stopped nodes in any order, together or far apart.
-    fn boot_all(&mut self) {
-        let max_pause = self.random.pick(&[100, LATE_BOOT]);
-        for node in self.shuffled_nodes() {
-            if self.world.nodes[node].process.is_none() {
-                self.world.start(node);
-                self.world.run_for(self.random.within(0..max_pause));
-            }
-        }
     }
 }

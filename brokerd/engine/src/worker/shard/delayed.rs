@@ -55,7 +55,12 @@ pub(crate) fn take_over(shard: &mut Shard, rows: Vec<store::Delayed>) -> bool {
     if shard.is_stopping || shard.store_refusal().is_some() {
         return false;
     }
-    for row in rows {
+    for mut row in rows {
+        // In a shared store, the sender deletes the row with the old id.
+        if shard.journal.moves.is_store_shared {
+            row.id = delayed_id(&shard.shared.node, shard.shared.hybrid_clock.now());
+            Arc::make_mut(&mut row.message).id = row.id;
+        }
         if shard.shared.store.is_some() {
             shard.push_op(store::Op::PutDelayed(Box::new(row.clone())));
         }

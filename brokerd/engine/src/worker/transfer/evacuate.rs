@@ -97,6 +97,12 @@ impl Workers {
         self.any_worker(|shard| shard.takeovers().has_departures()).await
     }
 
+    /// Like [`Self::has_departing`], if this node may have the only copy of that session's messages.
+    #[doc(hidden)]
+    pub async fn has_unreplicated_departures(&self) -> bool {
+        self.any_worker(|shard| shard.takeovers().has_departures() && !shard.service().is_replicated()).await
+    }
+
     /// A number that grows while a long queue, such as a history, is on its way to another node.
     #[doc(hidden)]
     pub async fn pages_sent(&self) -> u64 {
