@@ -231,8 +231,11 @@ impl<'a> Exporter<'a> {
 
     /// The members to read. Fails if a member is down and may have sessions, unless `skip_down` is set.
     async fn live_members(&mut self, is_first: bool) -> Result<Vec<String>, Failure> {
-        let is_there = |member: &Member| member.is_self || matches!(&*member.state, "up" | "leaving");
-        let (there, absent): (Vec<_>, Vec<_>) = self.members().await?.into_iter().partition(is_there);
+        let mut members = self.members().await?;
+        // A node that has left stays in the list for some seconds.
+        members.retain(|member| member.is_self || member.state != "leaving");
+        let is_there = |member: &Member| member.is_self || member.state == "up";
+        let (there, absent): (Vec<_>, Vec<_>) = members.into_iter().partition(is_there);
         let (empty, absent): (Vec<_>, Vec<_>) = absent.into_iter().partition(|member| member.is_empty);
         for member in empty.iter().filter(|_| is_first) {
             let name = printable(&member.name);

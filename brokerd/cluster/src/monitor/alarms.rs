@@ -170,7 +170,11 @@ fn alone_alarm(node: &str, trouble: String, reason: Option<Reason>) -> AlarmCaus
             "brokerctl cluster secrets reload",
         ),
         Some(Reason::Clock) => ("Correct the clock, for example with NTP.", "timedatectl status"),
-        _ => ("Check that the other nodes run, and that this node reaches them by TCP and UDP.", STATUS_COMMAND),
+        _ => (
+            "Check that the other nodes run, and that this node reaches them by TCP and UDP. If it is the only node, \
+             remove its seeds, run `brokerctl cluster leave --keep-clients`, and restart it.",
+            STATUS_COMMAND,
+        ),
     };
     AlarmCause::critical("alone", node, Description::new(trouble, cure), next)
 }

@@ -35,6 +35,11 @@ impl Operator {
         self.check_members(members[0])?;
         let alarms = self.query(members[0], "alarms list")?;
         match rows(&alarms).iter().find(|alarm| !self.expects_alarm(text(alarm, "name"))) {
+            Some(alarm) if alarm["name"] == "alone" && members.len() == 1 => {
+                self.try_command(members[0], "cluster leave --keep-clients")?;
+                self.restart(members[0]);
+                Err("the only node looks for others".to_owned())
+            }
             Some(alarm) => Err(format!("the alarm {} stays: {}", alarm["name"], alarm["what"])),
             None => Ok(()),
         }

@@ -134,7 +134,7 @@ impl Operator {
         self.wait(pause);
     }
 
-    fn restart(&mut self, node: usize) -> Option<()> {
+    pub(super) fn restart(&mut self, node: usize) -> Option<()> {
         self.stop(&[node])?;
         self.start(node);
         Some(())

@@ -356,7 +356,8 @@ impl Shard {
         }
         let twice_the_queue =
             self.sessions.get(session).map_or(0, |it| it.session.last_seq() + it.session.depths().2 as u64);
-        self.takeovers.begin_departure(&client_id, now, twice_the_queue);
+        let is_copied = are_sessions_copied(self);
+        self.takeovers.begin_departure(&client_id, now, twice_the_queue, is_copied);
         let timeout = if is_mergeable(self, session.slot) { MERGE_TIMEOUT } else { DEPARTURE_TIMEOUT };
         self.schedule(timeout, Command::CheckDeparture(session));
     }
@@ -498,12 +499,17 @@ pub(crate) fn end_outdated_member(shard: &mut Shard, client_id: &str, later: Epo
     true
 }
 
-/// Whether the later session may lack the messages of this one. With replicas or a database, it is a copy.
+/// With replicas or a database, a later session is a copy of the earlier one.
+fn are_sessions_copied(shard: &Shard) -> bool {
+    shard.journal.moves.is_store_shared || shard.turn.service.is_replicated()
+}
+
+/// Whether the later session may lack the messages of this one. The cluster may have got replicas since it began.
 fn is_mergeable(shard: &Shard, slot: Slot) -> bool {
-    if shard.journal.moves.is_store_shared || shard.turn.service.is_replicated() {
+    let Some(entry) = shard.sessions.at(slot) else { return false };
+    if are_sessions_copied(shard) && !shard.takeovers.is_only_copy(entry.session.client_id()) {
         return false;
     }
-    let Some(entry) = shard.sessions.at(slot) else { return false };
     let has_ended = shard.shared.cluster.clean_since(entry.session.client_id()) > entry.epoch;
     entry.is_bridge() || !has_ended && ended_members::count_own_messages(shard, slot) > 0
 }

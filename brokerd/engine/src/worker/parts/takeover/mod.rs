@@ -78,6 +78,8 @@ struct Departure {
     fetched_seq: u64,
     /// Whether the session is live on its new owner.
     is_confirmed: bool,
+    /// Whether it began with replicas or a database. Otherwise the later session may lack the messages of this one.
+    is_copied: bool,
     /// The encoded record, kept while it is sent in chunks. Encoding it again could give a different result.
     record: Bytes,
 }
@@ -158,8 +160,18 @@ impl Takeovers {
         }
     }
 
-    pub(crate) fn begin_departure(&mut self, client_id: &Arc<str>, now: Time, last_counted_seq: u64) {
-        self.departures.insert(client_id.clone(), Departure { since: now, last_counted_seq, ..Departure::default() });
+    pub(crate) fn begin_departure(&mut self, client_id: &Arc<str>, now: Time, last_counted_seq: u64, is_copied: bool) {
+        let departure = Departure { since: now, last_counted_seq, is_copied, ..Departure::default() };
+        self.departures.insert(client_id.clone(), departure);
+    }
+
+    /// Whether a session began to depart while this node had its only copy.
+    pub(crate) fn is_only_copy(&self, client_id: &str) -> bool {
+        self.departures.get(client_id).is_some_and(|departure| !departure.is_copied)
+    }
+
+    pub(crate) fn has_only_copies(&self) -> bool {
+        self.departures.values().any(|departure| !departure.is_copied)
     }
 
     /// Records a request for a page. Returns the milliseconds since the departure began. A request with `is_drained`
@@ -346,7 +358,7 @@ mod tests {
             Fetch { client_id, epoch, after: 0, is_head: true, is_drained: false, offset: 0 }
         };
         let search = |epoch| Fetch { after: Fetch::NO_MESSAGE, ..take(epoch) };
-        takeovers.begin_departure(&client_id, now, 0);
+        takeovers.begin_departure(&client_id, now, 0, false);
         takeovers.record_fetch(&search(4), now);
         assert!(takeovers.may_begin_fetch(&take(3)) && takeovers.may_begin_fetch(&take(5)), "a search takes nothing");
         takeovers.record_fetch(&take(5), now);
