@@ -38,6 +38,9 @@ impl SessionFetcher {
     }
 
     pub(crate) async fn fetch_from(&self, node: &str, mut until: Instant) -> TransferResult {
+        if self.has_later_session_than(node, until).await {
+            return TransferResult::NotFound;
+        }
         let building = match self.fetch_pages(node, &mut until).await {
             Ok(building) => building,
             Err(outcome) => return outcome,
@@ -51,6 +54,16 @@ impl SessionFetcher {
             self.spawn_late_fetch();
         }
         TransferResult::Arrived
+    }
+
+    /// Asks without fetching. The other node would take a fetched session for a part of the later one, and not merge it.
+    async fn has_later_session_than(&self, node: &str, until: Instant) -> bool {
+        if !matches!(self.local_state(), Some((_, false))) {
+            return false;
+        }
+        let search = Fetch { is_head: true, ..self.new_fetch(Fetch::NO_MESSAGE) };
+        let page = self.fetch_page(node, search, until).await;
+        page.is_ok_and(|page| self.shard.borrow().is_local_session_newer(&self.client_id, &page))
     }
 
     /// Fetches and stores all pages of the session. Each page extends the deadline.
