@@ -133,7 +133,7 @@ pub(crate) struct Core {
     pub(crate) own_copies: Arc<OwnCopies>,
     /// Set if the node has a store of its own.
     pub(crate) find_unwritten: OnceLock<FindUnwritten>,
-    /// A leave and an adoption of sessions exclude each other.
+    /// No sessions are adopted during a leave or a join.
     pub(crate) leave_lock: tokio::sync::Mutex<()>,
     differing_routes_log: LogLimit,
 }

@@ -93,6 +93,8 @@ impl Cluster {
         let shared = &self.shared;
         let unreachable = |why: String| JoinError::Unreachable { seed: seed.to_owned(), why };
         let (address, node) = self.probe(seed).await.map_err(|error| self.join_error(seed, error))?;
+        // Until this node has the routes of the others, it would publish adopted delayed messages to nobody.
+        let _no_adoption = shared.core.leave_lock.lock().await;
         let mut membership = shared.membership.lock().await;
         let seeds = match membership.as_mut() {
             Some(membership) => {
