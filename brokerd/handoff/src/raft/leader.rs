@@ -26,7 +26,8 @@ impl Handoff {
         // A restarted sole voter cannot detect a stale directory. Its log must not meet a later log of the same group.
         let group = if quorum.is_restarted_sole_voter(leader) { Group::new(&next) } else { group };
         let call = Call::Submit(Box::new(ViewDecision { view: next, group: Some(group) }), quorum.nodes());
-        let request = wire::encode_json(wire::RAFT, &Request { group: id, directory: leader.directory, call });
+        let request =
+            wire::encode_json(wire::RAFT, &Request { group: id, directory: leader.directory, call, view: self.view() });
         let answer = match leader.name == self.name() {
             true => self.on_raft(&request).await,
             false => self.parts.network.ask(&leader.name, request, timeouts::REQUEST_TIMEOUT).await,

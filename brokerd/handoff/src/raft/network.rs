@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::storage::LastDecision;
 use super::{NodeNames, Types, ViewDecision};
 use crate::node::Handoff;
+use crate::view::View;
 use crate::{timeouts, wire};
 
 /// A higher term or index could overflow.
@@ -27,6 +28,8 @@ pub(super) struct Request {
     /// The directory of the receiver. A node with the same name and another directory must not answer.
     pub(super) directory: u64,
     pub(super) call: Call,
+    /// The sender's view, because two lines of views can have the same group. Earlier versions send none.
+    pub(super) view: Option<View>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -84,8 +87,12 @@ impl Call {
 
 impl Handoff {
     pub(crate) async fn on_raft(self: &Arc<Self>, request: &Bytes) -> Option<Bytes> {
-        let Request { group, directory, call } =
+        let Request { group, directory, call, view } =
             wire::read_json(wire::RAFT, request).filter(|it: &Request| it.call.is_valid())?;
+        // The logs of two lines have different entries under the same ids.
+        if self.view().zip(view).is_some_and(|(own, theirs)| own.has_diverged_from(&theirs)) {
+            return None;
+        }
         let answer = async {
             let instance = self.raft.get(self, group, directory).await?;
             let raft = &instance.raft;
@@ -153,10 +160,10 @@ pub(super) struct Peer {
 impl Peer {
     async fn send<T: DeserializeOwned>(&self, call: Call) -> Result<T, Unreachable<Types>> {
         let silent = || Unreachable::new(&io::Error::other("no answer"));
-        let request =
-            wire::encode_json(wire::RAFT, &Request { group: self.peers.group, directory: self.directory, call });
-        let name = self.peers.names.lock().get(&self.directory).unwrap_or(&self.name).clone();
         let handoff = self.peers.handoff.upgrade().ok_or_else(silent)?;
+        let request = Request { group: self.peers.group, directory: self.directory, call, view: handoff.view() };
+        let request = wire::encode_json(wire::RAFT, &request);
+        let name = self.peers.names.lock().get(&self.directory).unwrap_or(&self.name).clone();
         let answer = handoff.parts.network.ask(&name, request, timeouts::REQUEST_TIMEOUT).await;
         answer.and_then(|answer| wire::read_json(wire::RAFT, &answer)).ok_or_else(silent)
     }
