@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use mqtt::MessageId;
+use store::{NoteKey, Op};
 use tokio::time::{sleep, timeout};
 
 use super::node::{Handoff, Role, State};
@@ -34,13 +36,17 @@ impl Handoff {
     /// `None` if nothing has changed.
     pub(super) async fn note_acknowledged(&self) -> Option<()> {
         let before @ (store, _) = tenure(&self.state.lock())?;
-        let current = Some(Acknowledged { store, commits: Some(self.outgoing.commits()) });
-        if !self.is_durable() || self.state.lock().saved.acknowledged == current {
+        let commits = self.outgoing.commits();
+        let saved = self.state.lock().saved.acknowledged.filter(|saved| saved.store == store);
+        if !self.is_durable() || saved.and_then(|saved| saved.commits).is_some_and(|saved| commits == saved + 1) {
             return None;
         }
-        // This write waits until the replica has all earlier commits.
-        timeout(timeouts::LAST_JOBS_TIMEOUT, self.parts.store.write(Vec::new())).await.ok()?.ok()?;
+        // This commit waits until the replica has all earlier ones. It also puts the replica two commits ahead of any
+        // snapshot that lacks one of them, and a crash explains only a lead of one.
+        let no_change = Op::DropNote(NoteKey::Outbox(MessageId { origin: 0, worker: 0, sequence: 0 }));
+        timeout(timeouts::LAST_JOBS_TIMEOUT, self.parts.store.write(vec![no_change])).await.ok()?.ok()?;
         let mut state = self.state.lock();
-        (tenure(&state) == Some(before)).then(|| state.saved.acknowledged = current)
+        let current = Acknowledged { store, commits: Some(commits) };
+        (tenure(&state) == Some(before)).then(|| state.saved.acknowledged = Some(current))
     }
 }
