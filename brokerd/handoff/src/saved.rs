@@ -40,6 +40,12 @@ pub(super) struct ViewFile {
     pub(super) raft: Option<PersistentState>,
 }
 
+/// The nodes that have sessions according to the text of a file `view`.
+#[must_use]
+pub fn nodes_with_stores(text: &str) -> Option<Vec<String>> {
+    Some(ViewFile::decode(text)?.view?.stores.into_iter().map(|store| store.node).collect())
+}
+
 impl ViewFile {
     /// `None` if the text is damaged.
     pub(super) fn decode(text: &str) -> Option<Self> {

@@ -1,6 +1,7 @@
 //! Connects the crate `handoff` to the workers, the cluster and the data directory.
 
-use std::net::SocketAddr;
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use brokerd_base::router::{Outbound, Outcome, Ticket};
 use brokerd_cluster::{self as cluster, Cluster, Process, RequestHandler};
 use brokerd_config::{Backend, Commit, Config, Discovery};
 use brokerd_engine::worker::Workers;
-use brokerd_handoff::internal::set_replicas_aside;
+use brokerd_handoff::internal::{nodes_with_stores, set_replicas_aside};
 use brokerd_handoff::{Contact, Departure, Former, Handoff, Host, Member, Network, Opened, Parts, Timeouts};
 use bytes::Bytes;
 use mqtt::message::SharedMessage;
@@ -53,6 +54,7 @@ pub(super) async fn remove_stale(config: &Config, base: &NodeParts) -> anyhow::R
             store.write(notes).await?;
         }
     }
+    remember_members_of_view(&base.data)?;
     base.data.delete_view();
     if config.persistence.backend == Backend::Memory {
         datadir::delete_replicas(directory);
@@ -60,6 +62,15 @@ pub(super) async fn remove_stale(config: &Config, base: &NodeParts) -> anyhow::R
     let settings = DiskSettings::new(Entry::Replicas.path(directory));
     set_replicas_aside(&DiskReplicas { settings, is_durable: true });
     Ok(())
+}
+
+/// Without replicas, the file `members` names the nodes to wait for. It has not been updated since the first view.
+fn remember_members_of_view(data: &DataDir) -> anyhow::Result<()> {
+    let Some(nodes) = data.view().ok().flatten().and_then(|text| nodes_with_stores(&text)) else { return Ok(()) };
+    let known = BTreeMap::from_iter(data.members());
+    let address = |node: &String| known.get(node).copied().unwrap_or_else(|| (Ipv4Addr::UNSPECIFIED, 0).into());
+    let members: BTreeMap<String, SocketAddr> = nodes.iter().map(|node| (node.clone(), address(node))).collect();
+    Ok(data.remember_members(&Vec::from_iter(members))?)
 }
 
 /// The text of the file `view`. A damaged one is set aside, and the node fetches the view from its peers.
