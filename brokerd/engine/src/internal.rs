@@ -2,7 +2,9 @@
 
 pub use crate::worker::manage::client_details::{ClientDetails, client_details};
 pub use crate::worker::manage::delayed::{hand_over_delayed, take_over_delayed};
-pub use crate::worker::manage::export::{finish_recording, renew_recording, start_recording};
+pub use crate::worker::manage::export::{
+    await_outdated_sessions, finish_recording, renew_recording, start_recording, unrecorded_moves,
+};
 pub use crate::worker::manage::import::mark_archived_ids;
 pub use crate::worker::manage::late_refusals::{retract, take_late_refusals};
 pub use crate::worker::manage::superseded::{

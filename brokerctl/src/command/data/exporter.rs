@@ -58,12 +58,19 @@ pub(super) struct Exporter<'a> {
 struct Recording {
     export: u64,
     nodes: BTreeSet<String>,
+    /// What each node reported at the start. It changes with each move that the node cannot record.
+    marks: BTreeMap<String, Vec<u8>>,
     renewed_at: Instant,
 }
 
 impl Recording {
     fn new() -> Self {
-        Self { export: RandomState::new().hash_one(()), nodes: BTreeSet::new(), renewed_at: Instant::now() }
+        Self {
+            export: RandomState::new().hash_one(()),
+            nodes: BTreeSet::new(),
+            marks: BTreeMap::new(),
+            renewed_at: Instant::now(),
+        }
     }
 
     fn question(&self, step: RecordingStep) -> ExportQuestion {
@@ -141,13 +148,14 @@ impl<'a> Exporter<'a> {
                 None => self.read_until_settled().await?,
                 Some(node) => drop(self.read_round(std::slice::from_ref(node)).await?),
             }
-            if self.write_jobs().await? || !may_have_jobs {
+            let has_missed_moves = self.has_missed_moves().await;
+            if (self.write_jobs().await? || !may_have_jobs) && !has_missed_moves {
                 return Ok(());
             }
         }
         Err(Failure::Failed(format!(
-            "the archive would lack messages of a shared group, because nodes restarted or more than 256 MiB moved \
-             between its members in each of {MAX_PASSES} attempts: try again later"
+            "the archive would lack messages, because in each of {MAX_PASSES} attempts nodes restarted, sessions were \
+             merged, or more than 256 MiB moved between the members of a shared group: try again later"
         )))
     }
 
@@ -157,9 +165,21 @@ impl<'a> Exporter<'a> {
         self.recording.nodes = self.counts(RECORDING_METRIC).await?.into_keys().collect();
         let mut may_have_jobs = false;
         for node in &self.recording.nodes {
-            may_have_jobs |= self.ask_recorder(node, RecordingStep::Start).await.is_none_or(|piece| !piece.is_without);
+            let piece = self.ask_recorder(node, RecordingStep::Start).await;
+            may_have_jobs |= piece.as_ref().is_none_or(|piece| !piece.is_without);
+            self.recording.marks.extend(piece.map(|piece| (node.clone(), piece.mark)));
         }
         Ok(may_have_jobs)
+    }
+
+    /// Whether a node has taken superseded queues or delayed messages during this pass.
+    async fn has_missed_moves(&self) -> bool {
+        for (node, mark) in &self.recording.marks {
+            if self.ask_recorder(node, RecordingStep::Renew).await.is_some_and(|piece| piece.mark != *mark) {
+                return true;
+            }
+        }
+        false
     }
 
     async fn renew_recording(&mut self) {

@@ -5,7 +5,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use brokerd_access::identities::{BackupRow, Identities};
-use brokerd_engine::internal::{finish_recording, renew_recording, start_recording};
+use brokerd_engine::internal::{
+    await_outdated_sessions, finish_recording, renew_recording, start_recording, unrecorded_moves,
+};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::admin as wire;
@@ -28,6 +30,8 @@ const BUFFER_CURSOR: u8 = 1;
 const MAX_BUFFERED: usize = 4;
 /// A remainder is dropped if it is not read within this time.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// An outdated session is superseded within 17 s. brokerctl waits 24 s for an answer.
+const OUTDATED_TIMEOUT: Duration = Duration::from_secs(20);
 /// The watermark of a node without a store, which never receives sessions.
 const NO_STORE: &[u8] = b"memory";
 
@@ -103,8 +107,11 @@ impl StoredData {
         let wanted = PartRequest { version, head, since: question.since };
         let recording = RecordingStep::decode(&wanted.since);
         if let Some((RecordingStep::Start, export)) = recording {
+            // Under constant moves, some session may always be waiting for its new node.
+            let _ = tokio::time::timeout(OUTDATED_TIMEOUT, await_outdated_sessions(&self.workers)).await;
+            let mark = self.mark_of_moves();
             let is_without = self.store.is_none() || !start_recording(&self.workers, export).await;
-            return single_page(Answer::Piece(Piece { is_without, ..Piece::default() }));
+            return single_page(Answer::Piece(Piece { is_without, mark, ..Piece::default() }));
         }
         let piece = match question.cursor.split_first() {
             Some((&BUFFER_CURSOR, number)) => match self.rest.take(number) {
@@ -151,10 +158,14 @@ impl StoredData {
         export(store, wanted, cursor).await.map_err(|error| error.to_string())
     }
 
+    fn mark_of_moves(&self) -> Vec<u8> {
+        unrecorded_moves(&self.workers).to_be_bytes().into()
+    }
+
     async fn export_jobs(&self, wanted: &PartRequest, step: RecordingStep, export: u64) -> Result<ExportChunk, String> {
         let Some(store) = self.store.as_ref().filter(|_| step == RecordingStep::Finish) else {
             renew_recording(&self.workers, export);
-            return Ok(ExportChunk::default());
+            return Ok(ExportChunk { mark: self.mark_of_moves(), ..ExportChunk::default() });
         };
         match finish_recording(&self.workers, export, outbox_rows(store)).await {
             Ok(Some(jobs)) => Ok(ExportChunk { bytes: export_jobs(wanted, jobs), ..ExportChunk::default() }),

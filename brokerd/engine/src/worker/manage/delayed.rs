@@ -24,6 +24,7 @@ pub async fn hand_over_delayed<'a>(workers: &Workers, send: impl Fn(Vec<Delayed>
 
 /// Returns whether the workers have the messages. The caller must commit them.
 pub async fn take_over_delayed(workers: &Workers, rows: Vec<Delayed>) -> bool {
+    super::export::count_unrecorded_move(workers);
     let results = workers.call_sharded(rows, |row| &row.client_id, delayed::take_over).await;
     !results.contains(&false) && !workers.is_stopping()
 }

@@ -1,15 +1,18 @@
 //! The workers' part in the export of an archive: the jobs that the export may not find in a stored queue.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use counters::internal::Counter;
 use store::Unsettled;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::worker::journal::records;
 use crate::worker::parts::groups::recordings::{NodeRecordings, Recording};
 use crate::worker::shard::{Shard, ended_members, handover};
 use crate::worker::workers::Workers;
+
+const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
 
 /// Records the jobs that move from now on. Returns whether this node knows of any shared group.
 pub async fn start_recording(workers: &Workers, export: u64) -> bool {
@@ -29,6 +32,25 @@ async fn end_with_lease(recordings: Arc<NodeRecordings>, export: u64, recording:
             return;
         }
         sleep_until(ends_at).await;
+    }
+}
+
+/// An export has to begin again if this number changes: it may have missed messages that moved to this node.
+#[must_use]
+pub fn unrecorded_moves(workers: &Workers) -> u64 {
+    workers.recordings.unrecorded.load(Ordering::Relaxed)
+}
+
+pub(super) fn count_unrecorded_move(workers: &Workers) {
+    workers.recordings.unrecorded.fetch_add(1, Ordering::Relaxed);
+}
+
+/// Completes when each outdated session is superseded. An archive keeps only one session of a client id.
+pub async fn await_outdated_sessions(workers: &Workers) {
+    for worker in workers.worker_ids() {
+        while workers.call(worker, |shard| shard.takeovers().has_unfetched_only_copies()).await == Some(true) {
+            sleep(POLL_INTERVAL).await;
+        }
     }
 }
 

@@ -134,6 +134,7 @@ pub async fn merge_into(
     principal: Option<Box<str>>,
     messages: Vec<Stored>,
 ) -> Option<Vec<u64>> {
+    let count = messages.len();
     let merge = move |shard: &mut Shard, slot| {
         let is_open = shard.store_refusal().is_none() && shard.service().is_serving();
         if !is_open || successor_at(shard, slot, principal.as_deref()) != Successor::Present {
@@ -143,6 +144,9 @@ pub async fn merge_into(
         Some((unmatched, shard.shared().store.is_some().then(|| shard.when_committed())))
     };
     let (unmatched, committed) = workers.with_session(client_id, merge).await??;
+    if unmatched.len() < count {
+        super::export::count_unrecorded_move(workers);
+    }
     match committed {
         Some(committed) => (committed.await == Ok(true)).then_some(unmatched),
         None => Some(unmatched),

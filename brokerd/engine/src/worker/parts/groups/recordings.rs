@@ -2,6 +2,7 @@
 //! a job that moves to a session that it has read already.
 
 use std::collections::VecDeque;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -63,12 +64,16 @@ impl Recording {
 
 /// Owns the recordings of a node.
 #[derive(Default)]
-pub(crate) struct NodeRecordings(Mutex<VecDeque<Arc<Recording>>>);
+pub(crate) struct NodeRecordings {
+    open: Mutex<VecDeque<Arc<Recording>>>,
+    /// Pages of superseded queues and of delayed messages that this node has taken. No recording has them.
+    pub(crate) unrecorded: AtomicU64,
+}
 
 impl NodeRecordings {
     pub(crate) fn start(&self, export: u64) -> Weak<Recording> {
         let recording = Arc::new(Recording::new(export, MAX_BYTES));
-        let mut all = self.0.lock();
+        let mut all = self.open.lock();
         if all.len() == MAX_RECORDINGS {
             all.pop_front();
         }
@@ -77,13 +82,13 @@ impl NodeRecordings {
     }
 
     pub(crate) fn renew(&self, export: u64) {
-        for recording in self.0.lock().iter().filter(|it| it.export == export) {
+        for recording in self.open.lock().iter().filter(|it| it.export == export) {
             recording.state.lock().ends_at = Instant::now() + LEASE;
         }
     }
 
     pub(crate) fn remove(&self, export: u64) -> Option<Arc<Recording>> {
-        let mut all = self.0.lock();
+        let mut all = self.open.lock();
         let place = all.iter().position(|it| it.export == export)?;
         all.remove(place)
     }

@@ -170,6 +170,10 @@ impl Takeovers {
         self.departures.get(client_id).is_some_and(|departure| !departure.is_copied)
     }
 
+    pub(crate) fn has_unfetched_only_copies(&self) -> bool {
+        self.departures.values().any(|departure| !departure.is_copied && departure.fetchers.is_empty())
+    }
+
     pub(crate) fn has_only_copies(&self) -> bool {
         self.departures.values().any(|departure| !departure.is_copied)
     }
