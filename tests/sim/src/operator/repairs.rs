@@ -149,6 +149,7 @@ impl Operator {
     }
 
     /// Nodes without their data cannot know the sessions of the others, and could acknowledge messages without them.
+    /// For the same reason, no delayed message may fall due on such a node.
     fn boot_without_traffic(&mut self, first: &[usize]) -> Option<()> {
         self.pause_traffic();
         self.has_lost_disks = true;
@@ -189,6 +190,8 @@ impl Operator {
         let files: Vec<_> = paths.iter().map(|path| std::fs::read(path).expect("a view")).collect();
         self.restart_in_turn()?;
         self.publish()?;
+        self.pause_traffic();
+        self.wait(super::client::DELAY + DELAY_PRECISION);
         self.cut_power();
         paths.iter().zip(files).for_each(|(path, file)| std::fs::write(path, file).expect("a writable file"));
         self.boot_without_traffic(nodes)
