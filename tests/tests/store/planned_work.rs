@@ -10,6 +10,7 @@ use tests::http_service::Service;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
+use tests::stores::{Backend, StoreServer};
 use tests::wait::{MAX_WAIT, eventually};
 
 use crate::lost_node::wait_for_replicas;
@@ -148,6 +149,38 @@ async fn delayed_messages_outlive_a_stop_in_memory() {
     for number in 0..10 {
         assert_eq!(device.receive().await.text(), number.to_string());
     }
+}
+
+async fn leave_with_delayed_messages(backend: Backend) {
+    let server = StoreServer::start(backend);
+    let mut cluster = Cluster::start_with(2, |node| server.options(node)).await;
+    let [leaving, staying] = &mut cluster.nodes[..] else { unreachable!() };
+    add_device(staying, "device").await;
+    publish(leaving, "$delayed/5/orders", 0..10).await;
+    leaving.ctl().run(&["cluster", "leave"]).await.ok();
+    let mut device = resume(staying, "device").await;
+    for number in 0..10 {
+        assert_eq!(device.receive().await.text(), number.to_string());
+    }
+}
+
+#[tokio::test]
+async fn leave_moves_delayed_messages() {
+    tokio::join!(leave_with_delayed_messages(Backend::Disk), leave_with_delayed_messages(Backend::Redis));
+}
+
+#[tokio::test]
+async fn new_node_waits_while_the_host_of_its_seed_is_silent() {
+    let host = std::net::TcpListener::bind("127.0.0.1:0").unwrap(); // it accepts nothing
+    let options = NodeOptions::clustered("n1", &[host.local_addr().unwrap()]).set("cluster.join_timeout", "100ms");
+    let mut node = Node::launch(options);
+    eventually(2 * MAX_WAIT, "the node says why it waits", async || {
+        if node.log().contains("is silent and may have a cluster") { Ok(()) } else { Err(node.log()) }
+    })
+    .await;
+    assert_eq!(node.ctl().run(&["cluster", "status"]).await.json["nodes"][0]["state"], "joining");
+    drop(host);
+    node.wait_until_ready().await;
 }
 
 #[tokio::test]
