@@ -55,6 +55,7 @@ pub(crate) fn take_over(shard: &mut Shard, rows: Vec<store::Delayed>) -> bool {
     if shard.is_stopping || shard.store_refusal().is_some() {
         return false;
     }
+    let clock = shard.shared.clock();
     for mut row in rows {
         // In a shared store, the sender deletes the row with the old id.
         if shard.journal.moves.is_store_shared {
@@ -64,7 +65,7 @@ pub(crate) fn take_over(shard: &mut Shard, rows: Vec<store::Delayed>) -> bool {
         if shard.shared.store.is_some() {
             shard.push_op(store::Op::PutDelayed(Box::new(row.clone())));
         }
-        shard.restore_delayed(row);
+        shard.restore_delayed(row, clock);
     }
     true
 }

@@ -288,7 +288,7 @@ impl Shard {
             Command::ForgetRecovered(change) => self.recovered.forget_recent(change),
             Command::AdoptDelayed(stored) => {
                 self.counters.count(Counter::DelayedAdopted);
-                self.restore_delayed(stored);
+                self.restore_delayed(stored, self.shared.clock());
             }
             Command::AgeDelayed(millis) => self.backdate_delayed(millis),
             Command::AgeSessions(millis, sessions) => self.age_restored_sessions(millis, &sessions),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use brokerd_access::auth::Identity;
 use brokerd_base::registry::{Epoch, stored_will_id, will_id};
-use brokerd_base::time::wall_millis;
+use brokerd_base::time::{Reading, wall_millis};
 use mqtt::session::{Negotiated, Session, SessionSnapshot, Will};
 use mqtt::{Time, Version};
 use store::{Op, SessionHead, Sid, UnixMillis};
@@ -176,14 +176,14 @@ impl Shard {
             self.will_rows.add_restored(id);
             // A retained will must precede the return of its client, so it cannot wait for space.
             if existing.is_some() || !kept.message.retain {
-                return self.queue_restored(kept);
+                return self.queue_restored(kept, self.shared.clock());
             }
         }
         if let Some(entry) = existing {
             // The client has had a later connection, but that has ended with the previous process too.
             if kept.id == own && entry.conn.is_none() && entry.history.last_connection().is_none() {
                 self.will_rows.add_restored(id); // a correction of the clock stores it under this id
-                return self.queue_restored(store::Delayed { id, ..kept });
+                return self.queue_restored(store::Delayed { id, ..kept }, self.shared.clock());
             }
             return self.push_op(Op::DropDelayed(kept.id)); // its client has reconnected
         }
@@ -322,21 +322,22 @@ impl Shard {
     /// Restores the latest will of a client first, so that [`Self::restore_will`] recognizes its earlier ones.
     pub(super) fn restore_all_delayed(&mut self, mut rows: Vec<store::Delayed>) {
         rows.sort_by_key(|row| is_will(row.id).then_some(Reverse(row.id.sequence)));
-        rows.into_iter().for_each(|row| self.restore_delayed(row));
+        let clock = self.shared.clock();
+        rows.into_iter().for_each(|row| self.restore_delayed(row, clock));
     }
 
-    pub(super) fn restore_delayed(&mut self, kept: store::Delayed) {
+    /// Rows keep their order only with the same `clock`, because two readings can differ by a millisecond.
+    pub(super) fn restore_delayed(&mut self, kept: store::Delayed, clock: Reading) {
         if !self.delayed.add_restored(kept.id) {
             return;
         }
         if is_will(kept.id) {
             return self.restore_will(kept);
         }
-        self.queue_restored(kept);
+        self.queue_restored(kept, clock);
     }
 
-    fn queue_restored(&mut self, kept: store::Delayed) {
-        let clock = self.shared.clock();
+    fn queue_restored(&mut self, kept: store::Delayed, clock: Reading) {
         let mut message = Arc::unwrap_or_clone(kept.message);
         message.expires_at = kept.expires_at.map(|at| clock.to_time(at));
         let identity = self.authorizer.policy().detach_login(&records::identity(kept.principal, kept.ip), &mut message);
