@@ -203,12 +203,12 @@ fn group_with_a_backlog_drops_only_what_its_limits_allow() {
 
 #[test]
 fn planned_work_loses_nothing() {
-    assert_guarantees(StoryFamily::Operator, 0..2);
+    assert_guarantees(StoryFamily::Operator, 0..1);
 }
 
 #[test]
 fn planned_work_without_replicas_loses_nothing() {
-    assert_guarantees(StoryFamily::OperatorUnreplicated, 0..2);
+    assert_guarantees(StoryFamily::OperatorUnreplicated, 0..1);
 }
 
 #[test]

@@ -59,7 +59,7 @@ async fn disk_session_follows_its_client() {
 
 /// The client starts a new session elsewhere while the node is down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn returned_node_drops_only_outdated_sessions() {
+async fn returned_node_merges_only_outdated_sessions() {
     let without_copies = |node: NodeOptions| node.set("persistence.backend", "disk").set("persistence.copies", "0");
     let mut cluster = Cluster::start_with(2, without_copies).await;
     for name in ["panel", "lamp"] {
@@ -77,17 +77,15 @@ async fn returned_node_drops_only_outdated_sessions() {
     cluster.wait_until_all_up().await;
     let mut pump = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("pump")).await.timeout(MAX_WAIT * 3);
     pump.publish("panel/t", b"after", 1).await;
-    assert_eq!(panel.receive().await.text(), "after", "the later session is the one that there is");
-    eventually(MAX_WAIT * 3, "the older session is dropped, and what waited in it is counted", async || match metric(
-        &cluster.nodes[1],
-        "delivery.dropped.superseded",
-    )
-    .await
-    {
-        0 => Err("nothing is counted".to_owned()),
-        _ => Ok(()),
+    let mut received = [panel.receive().await.text().to_owned(), panel.receive().await.text().to_owned()];
+    received.sort();
+    assert_eq!(received, ["after", "before the kill"], "the later session gets the queue of the older one");
+    eventually(MAX_WAIT * 3, "the older session is gone", async || {
+        let sessions = cluster.nodes[1].ctl().run(&["sessions", "list"]).await.stdout;
+        if sessions.matches("panel\"").count() == 1 { Ok(()) } else { Err(sessions) }
     })
     .await;
+    assert_eq!(metric(&cluster.nodes[1], "delivery.dropped.superseded").await, 0);
     panel.expect_silence().await;
     panel.abort();
     let (mut panel, is_present) = connect(&cluster, 1, Connect::v5("panel")).await;

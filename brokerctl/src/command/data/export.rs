@@ -28,7 +28,7 @@ pub(super) async fn export(session: &mut CommandContext<'_>, path: &Path, skip_d
 }
 
 /// `read` gets the writers for the archive and for messages.
-pub(in crate::command) async fn write_archive(
+pub(crate) async fn write_archive(
     session: &mut CommandContext<'_>,
     path: &Path,
     read: impl AsyncFnOnce(&GlobalArgs, &mut dyn Write, &mut dyn Write) -> Result<ExportSummary, Failure>,

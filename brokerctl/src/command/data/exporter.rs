@@ -33,9 +33,9 @@ const BACKLOG_GAUGE: &str = "cluster.away.messages";
 const LIVE_BACKLOG_GAUGE: &str = "cluster.backlog.messages";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(in crate::command) struct ExportSummary {
-    pub(in crate::command) bytes: u64,
-    pub(in crate::command) nodes: Vec<String>,
+pub(crate) struct ExportSummary {
+    pub(crate) bytes: u64,
+    pub(crate) nodes: Vec<String>,
 }
 
 pub(super) struct Exporter<'a> {

@@ -306,9 +306,10 @@ async fn joiner_waits_for_members_of_its_seed() {
 }
 
 #[tokio::test]
-async fn silent_seeds_let_node_serve_alone() {
+async fn seeds_without_a_node_let_it_serve_alone() {
     let settings = |settings: &mut brokerd_config::Cluster| settings.join_timeout = Duration::from_millis(150);
     let a = Node::start_with("a", NodeOptions { has_seeds: true, settings, ..NodeOptions::default() }).await;
+    *a.core.seed_response.lock() = Some(Ok(()));
     a.until("it serves", || *a.ready_rx.borrow()).await;
     assert!(a.core.parts.time.uptime() >= Duration::from_millis(150));
     assert!(a.core.local.lock().error.contains("no seed answers"));

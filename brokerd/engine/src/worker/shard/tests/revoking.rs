@@ -77,7 +77,8 @@ fn revocation_drops_stored_messages() {
 fn merge_waits_for_the_permission_of_a_new_subscription() {
     let rules = AclFile::new();
     rules.write(&format!("deny all subscribe secret\n{ALLOW_ALL}"));
-    let node = Node::with_dependencies(&[&rules.setting()], |_| Arc::new(StandaloneForward), standalone(), None);
+    let settings = [&*rules.setting(), "mqtt.exclusive_subscription=true"];
+    let node = Node::with_dependencies(&settings, |_| Arc::new(StandaloneForward), standalone(), None);
     let mut client = node.client(Connect { client_id: "device", ..Connect::persistent(V5) });
     let merge_secret = |shard: &mut Shard, slot| {
         let message = Arc::new(mqtt::Message::new("secret", &[], b"s"));
