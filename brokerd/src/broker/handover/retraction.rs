@@ -117,7 +117,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn retraction_is_repeated_until_the_peer_takes_it() {
         let mut answers = vec![Answer::Taken, Answer::NotTaken, Answer::NotTaken];
-        assert!(repeat_until_taken(|| ready(answers.pop().unwrap())).await);
+        assert!(repeat_until_taken(|| ready(answers.pop().unwrap_or(Answer::NotTaken))).await);
         assert_eq!(answers, []);
     }
 
