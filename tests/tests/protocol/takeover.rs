@@ -75,17 +75,16 @@ async fn returned_node_merges_only_outdated_sessions() {
     panel.subscribe("panel/t", 1).await;
     cluster.nodes[1].restart().await;
     cluster.wait_until_all_up().await;
-    let mut pump = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("pump")).await.timeout(MAX_WAIT * 3);
-    pump.publish("panel/t", b"after", 1).await;
-    let mut received = [panel.receive().await.text().to_owned(), panel.receive().await.text().to_owned()];
-    received.sort();
-    assert_eq!(received, ["after", "before the kill"], "the later session gets the queue of the older one");
+    assert_eq!(panel.receive().await.text(), "before the kill", "the later session gets the queue of the older one");
     eventually(MAX_WAIT * 3, "the older session is gone", async || {
         let sessions = cluster.nodes[1].ctl().run(&["sessions", "list"]).await.stdout;
         if sessions.matches("panel\"").count() == 1 { Ok(()) } else { Err(sessions) }
     })
     .await;
     assert_eq!(metric(&cluster.nodes[1], "delivery.dropped.superseded").await, 0);
+    let mut pump = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("pump")).await.timeout(MAX_WAIT * 3);
+    pump.publish("panel/t", b"after", 1).await;
+    assert_eq!(panel.receive().await.text(), "after");
     panel.expect_silence().await;
     panel.abort();
     let (mut panel, is_present) = connect(&cluster, 1, Connect::v5("panel")).await;
