@@ -164,7 +164,7 @@ pub struct Node {
     directory: tempfile::TempDir,
     child: Option<Child>,
     reported: StartupInfo,
-    /// Reserves the TCP ports of the stopped process for its next start.
+    /// Reserves the TCP ports for the next start. A stopping process frees its own long before the test notices its end.
     reserved: Vec<tokio::net::TcpSocket>,
     /// Reserves the gossip port. A UDP port cannot be shared, so this socket is closed just before the start.
     reserved_udp: Option<UdpSocket>,
@@ -193,6 +193,16 @@ impl Node {
         node
     }
 
+    /// Replaces port 0 with one that no other process gets while this node exists.
+    fn reserve_free_port(&mut self, address: SocketAddr) -> SocketAddr {
+        if address.port() != 0 || self.options.network.is_some() {
+            return address;
+        }
+        let (socket, address) = ports::reserve_free(address);
+        self.reserved.push(socket);
+        address
+    }
+
     /// Runs `brokerd` with this node's configuration and further flags, until it exits.
     #[must_use]
     pub fn run_with(&self, flags: &[&str]) -> std::process::Output {
@@ -201,7 +211,10 @@ impl Node {
 
     fn spawn(&mut self) {
         let log = File::options().create(true).append(true).open(self.log_path()).expect("a log file");
-        let mut command = self.options.command(self.directory.path());
+        let mut options = self.options.clone();
+        options.mqtt_bind = self.reserve_free_port(options.mqtt_bind);
+        options.cluster_bind = self.reserve_free_port(options.cluster_bind);
+        let mut command = options.command(self.directory.path());
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
         self.reserved_udp = None;
         let child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
@@ -362,7 +375,11 @@ impl Node {
 
     fn reserve_ports(&mut self) {
         let addresses = self.reported.mqtt().into_iter().chain(self.reported.cluster);
-        self.reserved = addresses.filter_map(ports::reserve).collect();
+        for address in addresses {
+            if !self.reserved.iter().any(|socket| socket.local_addr().is_ok_and(|own| own == address)) {
+                self.reserved.extend(ports::reserve(address));
+            }
+        }
         self.reserved_udp = self.reported.cluster.and_then(|address| UdpSocket::bind(address).ok());
     }
 
