@@ -12,14 +12,20 @@ const SUPERSEDED_PREFIX: &str = "$superseded/";
 /// The client id under which a session waits to be merged into a later one. `random` makes it unique.
 #[must_use]
 pub fn superseded_id(client_id: &str, random: u64) -> String {
-    format!("{SUPERSEDED_PREFIX}{random:016x}/{client_id}")
+    format!("{SUPERSEDED_PREFIX}{random:016x}{:08x}/{client_id}", checksum(client_id, random))
 }
 
 /// The client id that was given to [`superseded_id`].
 #[must_use]
 pub fn successor_id(client_id: &str) -> Option<&str> {
-    let (random, successor) = client_id.strip_prefix(SUPERSEDED_PREFIX)?.split_once('/')?;
-    (random.len() == 16).then_some(successor)
+    let (digits, successor) = client_id.strip_prefix(SUPERSEDED_PREFIX)?.split_once('/')?;
+    let random = u64::from_str_radix(digits.get(..16)?, 16).ok()?;
+    (superseded_id(successor, random) == client_id).then_some(successor)
+}
+
+/// Tells the id of a superseded session from one that a client has chosen.
+fn checksum(client_id: &str, random: u64) -> u64 {
+    xxhash_rust::xxh3::xxh3_64_with_seed(client_id.as_bytes(), random) >> 32
 }
 
 /// Milliseconds since 1970. The caller reads the clock, and must expect it to jump.
@@ -87,5 +93,19 @@ impl SessionRecord {
     #[must_use]
     pub fn is_placeholder(&self) -> bool {
         self.expiry == 0 && self.client_id.starts_with(PLACEHOLDER_PREFIX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_id_with_its_checksum_is_superseded() {
+        let id = superseded_id("a/b", 7);
+        assert_eq!(successor_id(&id), Some("a/b"));
+        assert_eq!(successor_id(&format!("{id}c")), None);
+        assert_eq!(successor_id("$superseded/0123456789abcdef/device"), None);
+        assert_eq!(successor_id("$superseded/0123456789abcde\u{e9}/device"), None);
     }
 }
