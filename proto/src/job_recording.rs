@@ -14,6 +14,8 @@ pub enum Step {
     Renew = 1,
     /// The answer is a part with the jobs. It has `is_unsettled` instead if the recording was lost.
     Finish = 2,
+    /// The answer is a part with only the delayed messages, or empty.
+    Delayed = 3,
 }
 
 impl Step {
@@ -27,7 +29,7 @@ impl Step {
     #[must_use]
     pub fn decode(since: &[u8]) -> Option<(Self, u64)> {
         let (step, export) = since.strip_prefix(PREFIX)?.split_first()?;
-        let step = [Self::Start, Self::Renew, Self::Finish].get(usize::from(*step))?;
+        let step = [Self::Start, Self::Renew, Self::Finish, Self::Delayed].get(usize::from(*step))?;
         Some((*step, u64::from_be_bytes(export.try_into().ok()?)))
     }
 }

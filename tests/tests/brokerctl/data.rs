@@ -197,6 +197,11 @@ struct HeldExport {
 
 impl HeldExport {
     async fn start(node: &Node) -> Self {
+        Self::fill(node).await;
+        Self::hold(node).await
+    }
+
+    async fn fill(node: &Node) {
         for (id, filter) in [("receiver", "other"), ("large", "large"), ("source", "$share/g/jobs")] {
             let mut client = Raw::connect(node.mqtt(), &persistent_connect(id)).await;
             client.subscribe(filter, 1).await;
@@ -208,6 +213,9 @@ impl HeldExport {
         for _ in 0..100 {
             publisher.publish("large", &vec![0; LARGE_QUEUE_BYTES / 100], 1).await;
         }
+    }
+
+    async fn hold(node: &Node) -> Self {
         let mut command = tokio::process::Command::new(tests::binaries::brokerctl());
         command.arg("--endpoint").arg(format!("unix:{}", node.admin_socket().display())).args(["data", "export", "-"]);
         let mut process = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
@@ -215,14 +223,20 @@ impl HeldExport {
         Self { process, bytes }
     }
 
-    /// Returns how often the archive has the large queue.
-    async fn assert_has_all_jobs(mut self) -> usize {
+    /// Returns a new node that has imported the archive.
+    async fn finish(&mut self) -> Node {
         self.process.stdout.as_mut().unwrap().read_to_end(&mut self.bytes).await.unwrap();
         assert!(self.process.wait().await.unwrap().success());
         let archive = Archive::new();
         std::fs::write(archive.path(), &self.bytes).unwrap();
         let new = on_disk("new").await;
         import(&new, &archive.path()).await.ok();
+        new
+    }
+
+    /// Returns how often the archive has the large queue.
+    async fn assert_has_all_jobs(mut self) -> usize {
+        let new = self.finish().await;
         let mut member = Raw::connect(new.mqtt(), &persistent_connect("source")).await;
         let mut received = BTreeSet::new();
         while received.len() < JOBS as usize {
@@ -242,6 +256,26 @@ async fn one_pass_exports_the_jobs_that_move_meanwhile() {
         receiver.expect_publish().await;
     }
     assert_eq!(export.assert_has_all_jobs().await, 1);
+}
+
+#[tokio::test]
+async fn export_has_a_delayed_message_that_falls_due_on_another_node() {
+    let options = |node: NodeOptions| {
+        node.set("persistence.backend", "disk").set("persistence.replicas", "0").set("persistence.queue_bytes", "64MB")
+    };
+    let cluster = Cluster::start_with(2, options).await;
+    let [first, second] = &cluster.nodes[..] else { unreachable!() };
+    HeldExport::fill(first).await;
+    Raw::connect(second.mqtt(), &Connect::v5("office")).await.publish("$delayed/2/other", b"later", 1).await;
+    let mut export = HeldExport::hold(first).await;
+    eventually(MAX_WAIT, "the message has fallen due", async || {
+        let session = first.ctl().run(&["sessions", "show", "receiver"]).await;
+        if session.json["queued_msgs"] == 1 { Ok(()) } else { Err(session.stdout) }
+    })
+    .await;
+    let new = export.finish().await;
+    let mut receiver = Raw::connect(new.mqtt(), &persistent_connect("receiver")).await;
+    assert_eq!(receiver.receive().await.text(), "later");
 }
 
 #[tokio::test]

@@ -144,12 +144,13 @@ impl<'a> Exporter<'a> {
         for _ in 0..MAX_PASSES {
             self.cursors.clear();
             let may_have_jobs = self.start_recording().await?;
+            let has_delayed = only_node.is_some() || self.write_delayed().await?;
             match &only_node {
                 None => self.read_until_settled().await?,
                 Some(node) => drop(self.read_round(std::slice::from_ref(node)).await?),
             }
             let has_missed_moves = self.has_missed_moves().await;
-            if (self.write_jobs().await? || !may_have_jobs) && !has_missed_moves {
+            if (self.write_jobs().await? || !may_have_jobs) && has_delayed && !has_missed_moves {
                 return Ok(());
             }
         }
@@ -205,10 +206,26 @@ impl<'a> Exporter<'a> {
     async fn write_jobs(&mut self) -> Result<bool, Failure> {
         let mut nodes = self.recording.nodes.clone();
         nodes.extend(self.counts(RECORDING_METRIC).await?.into_keys());
+        let is_complete = self.write_step(nodes, RecordingStep::Finish).await?;
+        self.recording.nodes.clear();
+        Ok(is_complete)
+    }
+
+    /// Reads the delayed messages of all nodes before any session. One that falls due later could go to a session that has
+    /// been read already. Returns whether every node has answered.
+    async fn write_delayed(&mut self) -> Result<bool, Failure> {
+        if self.recording.nodes.len() < 2 {
+            return Ok(true); // each store begins with its own delayed messages
+        }
+        self.write_step(self.recording.nodes.clone(), RecordingStep::Delayed).await
+    }
+
+    /// Returns whether the answers of all nodes are complete.
+    async fn write_step(&mut self, nodes: BTreeSet<String>, step: RecordingStep) -> Result<bool, Failure> {
         let mut is_complete = true;
         for node in nodes {
             let before = self.bytes;
-            match self.write_part(&node, self.recording.question(RecordingStep::Finish), true).await {
+            match self.write_part(&node, self.recording.question(step), true).await {
                 Ok(part) => is_complete &= !part.is_unsettled,
                 // The node may have stopped. The next pass decides whether the export can do without it.
                 Err(Failure::Partial(_) | Failure::Unreachable(_) | Failure::NotFound(_)) if self.bytes == before => {
@@ -217,7 +234,6 @@ impl<'a> Exporter<'a> {
                 Err(failure) => return Err(failure),
             }
         }
-        self.recording.nodes.clear();
         Ok(is_complete)
     }
 

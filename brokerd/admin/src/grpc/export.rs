@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use brokerd_access::identities::{BackupRow, Identities};
+use brokerd_base::registry::LocalSessions;
 use brokerd_engine::internal::{
     await_outdated_sessions, finish_recording, renew_recording, start_recording, unrecorded_moves,
 };
@@ -14,7 +15,7 @@ use proto::admin as wire;
 use proto::admin::node_answer::Answer;
 use proto::admin::{ExportQuestion, NodeAnswer, Piece};
 use proto::internal::RecordingStep;
-use store::archive::internal::{export_jobs, outbox_rows};
+use store::archive::internal::{export_delayed, export_jobs, outbox_rows};
 use store::archive::{ExportChunk, Head, PartRequest, VERSION, export, export_identities};
 use tokio::time::Instant;
 
@@ -32,6 +33,7 @@ const MAX_BUFFERED: usize = 4;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// An outdated session is superseded within 17 s. brokerctl waits 24 s for an answer.
 const OUTDATED_TIMEOUT: Duration = Duration::from_secs(20);
+const OUTBOX_TIMEOUT: Duration = Duration::from_secs(10);
 /// The watermark of a node without a store, which never receives sessions.
 const NO_STORE: &[u8] = b"memory";
 
@@ -122,6 +124,8 @@ impl StoredData {
                 let cursor = cursor.map(|(_, cursor)| cursor).unwrap_or_default();
                 let chunk = if question.identities {
                     export_tables(tables, &wanted, cursor)
+                } else if let Some((RecordingStep::Delayed, _)) = recording {
+                    self.export_delayed(&wanted, cursor).await
                 } else if let Some((step, export)) = recording {
                     self.export_jobs(&wanted, step, export).await
                 } else {
@@ -156,6 +160,19 @@ impl StoredData {
             self.workers.hand_changes_over().await; // include all changes already confirmed to clients
         }
         export(store, wanted, cursor).await.map_err(|error| error.to_string())
+    }
+
+    async fn export_delayed(&self, wanted: &PartRequest, cursor: &[u8]) -> Result<ExportChunk, String> {
+        let Some(store) = &self.store else { return Ok(ExportChunk::default()) };
+        if cursor.is_empty() {
+            self.workers.hand_changes_over().await;
+        }
+        let chunk = export_delayed(store, wanted, cursor).await.map_err(|error| error.to_string())?;
+        if chunk.next.is_none() {
+            // A due message at QoS 2 leaves its row before its receivers have it. A silent receiver cannot be read either.
+            let _ = tokio::time::timeout(OUTBOX_TIMEOUT, self.workers.settle_outboxes()).await;
+        }
+        Ok(chunk)
     }
 
     fn mark_of_moves(&self) -> Vec<u8> {

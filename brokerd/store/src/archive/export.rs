@@ -74,6 +74,8 @@ struct Export<'a> {
     prefetched: VecDeque<SessionHead>,
     reads: usize,
     is_unsettled: bool,
+    /// Where the part goes on after the delayed messages.
+    after_delayed: ExportPosition,
 }
 
 /// The requested part of an archive.
@@ -112,6 +114,26 @@ pub async fn export(store: &Store, wanted: &PartRequest, cursor: &[u8]) -> Resul
     Ok(ExportChunk { mark, ..export.write_chunk(place).await? })
 }
 
+/// Like [`export`], with only the delayed messages. The part is empty if there are none.
+///
+/// # Errors
+/// The store failed, or the cursor is invalid.
+pub async fn export_delayed(store: &Store, wanted: &PartRequest, cursor: &[u8]) -> Result<ExportChunk, ArchiveError> {
+    let mut export = Export { after_delayed: ExportPosition::End, ..Export::new(Source::Store(store)) };
+    let mut place = ExportPosition::Delayed(None);
+    if cursor.is_empty() {
+        store.flush().await?;
+        let first = store.scan_delayed(None, 1).await?;
+        if first.items.is_empty() && first.next.is_none() {
+            return Ok(ExportChunk::default());
+        }
+        write_header(wanted, &mut export.out);
+    } else {
+        (place, export.contents) = decode_cursor(cursor).ok_or(ArchiveError::Cursor)?;
+    }
+    Ok(export.write_chunk(place).await?)
+}
+
 /// Like [`export`], for a replica that no longer changes. The archive has one part. This blocks.
 ///
 /// # Errors
@@ -148,6 +170,7 @@ impl<'a> Export<'a> {
             prefetched: VecDeque::new(),
             reads: 0,
             is_unsettled: false,
+            after_delayed: ExportPosition::Session(NextSession::After(None)),
         }
     }
 
@@ -284,9 +307,7 @@ impl<'a> Export<'a> {
             Frame::Delayed(Box::new(delayed)).encode(&mut self.out);
             self.contents.delayed += 1;
         }
-        Ok(page
-            .next
-            .map_or(ExportPosition::Session(NextSession::After(None)), |next| ExportPosition::Delayed(Some(next))))
+        Ok(page.next.map_or_else(|| self.after_delayed.clone(), |next| ExportPosition::Delayed(Some(next))))
     }
 }
 

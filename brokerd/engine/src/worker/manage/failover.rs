@@ -61,6 +61,9 @@ impl Workers {
     }
 
     pub async fn load_delayed(&self, delayed: Vec<store::Delayed>) {
+        if !delayed.is_empty() {
+            super::export::count_unrecorded_move(self);
+        }
         self.call_sharded(delayed, |kept| &kept.client_id, Shard::load_delayed).await;
     }
 
