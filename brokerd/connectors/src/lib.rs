@@ -31,7 +31,7 @@ use queue::Limits;
 use ring::digest::SHA256;
 use runner::{Command, Runner};
 use status::Status;
-pub use status::{Phase, State};
+pub use status::{Phase, STARTING, State};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

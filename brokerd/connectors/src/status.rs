@@ -35,6 +35,10 @@ pub enum Phase {
     Up,
 }
 
+/// Why a bridge is down until its first attempt has ended.
+#[doc(hidden)]
+pub const STARTING: &str = "it has not connected yet";
+
 /// A row of `brokerctl bridges list`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
@@ -129,7 +133,7 @@ impl Status {
     pub(super) fn set_starting(&self) {
         let state = &mut self.0.lock().state;
         if state.phase != Phase::Down {
-            state.enter(Phase::Down, "it has not connected yet");
+            state.enter(Phase::Down, STARTING);
         }
     }
 

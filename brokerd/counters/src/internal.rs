@@ -306,4 +306,6 @@ counters! {
         "Changes of users, bans or rules that had to wait in memory, because the disk had refused them",
     RetractionsMissed = "messages.retractions.missed":
         "Refused messages that may have stayed in a queue, because its node did not learn of the refusal",
+    DropsUndone = "delivery.restored":
+        "Messages that a full queue had dropped, and got back because the new ones were refused",
 }

@@ -6,7 +6,9 @@ pub use crate::worker::manage::export::{
     await_outdated_sessions, finish_recording, renew_recording, start_recording, unrecorded_moves,
 };
 pub use crate::worker::manage::import::mark_archived_ids;
-pub use crate::worker::manage::late_refusals::{retract, take_late_refusals};
+pub use crate::worker::manage::late_refusals::{
+    RefusedIds, await_answered_publications, await_evicted_rows, delete_evicted_rows, retract, take_late_refusals,
+};
 pub use crate::worker::manage::superseded::{
     Successor, SupersededSession, await_superseded, delete_superseded, find_successor, merge_into, queued_message_ids,
     read_queue, remove_merged, renew_bridge_epochs, superseded_sessions,

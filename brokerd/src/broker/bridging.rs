@@ -13,7 +13,7 @@ use brokerd_cluster::Cluster;
 use brokerd_connectors::{Bridges, IsHere, Phase, State};
 use brokerd_engine::worker::Workers;
 
-pub(super) use self::orphans::Orphans;
+pub(super) use self::orphans::{Orphans, prepared_bridges};
 
 /// The node with the session runs the bridge. If no node has it, the registrar creates it. A session that leaves a
 /// draining node must not be fetched back. If the chosen node lacks the bridge's section, [`Orphans`] picks another.

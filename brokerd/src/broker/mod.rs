@@ -7,6 +7,7 @@ mod clustered;
 
 mod expiry;
 mod external_auth;
+mod first_queues;
 mod former_backend;
 mod glue;
 mod handover;

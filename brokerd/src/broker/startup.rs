@@ -21,6 +21,7 @@ use tokio_util::task::TaskTracker;
 
 use super::bridging::{self, Orphans};
 use super::checkup::Checkup;
+use super::handover::evictions::delete_dropped_messages;
 use super::handover::retraction::retract_late_refusals;
 use super::import::Importer;
 use super::import::at_start::PendingImport;
@@ -315,8 +316,11 @@ async fn start_tasks(
     tasks.spawn(boxed(rules.clone().run_sync(upkeep.clone())));
     let set_aside = brokerd_admin::internal::watch_set_aside(this_node, base.data.path(), base.alarms.clone());
     tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(set_aside)));
-    let retracting = retract_late_refusals(base.workers.clone(), core.member.as_ref().map(|it| it.handover.clone()));
+    let handover = core.member.as_ref().map(|member| member.handover.clone());
+    let retracting = retract_late_refusals(base.workers.clone(), handover.clone());
     tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(retracting)));
+    let deleting = delete_dropped_messages(base.workers.clone(), handover);
+    tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(deleting)));
     if let Some(member) = &core.member {
         let merging = member.handover.clone().merge_superseded(base.alarms.clone());
         tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(merging)));
@@ -370,6 +374,9 @@ async fn open(
     broker.bridges.reconfigure(config).await;
     features.histories.start(base.shared_store().is_some()).await;
     broker.tasks.spawn(boxed(features.histories.run(broker.upkeep.clone())));
+    if let Some(cluster) = &broker.cluster {
+        super::first_queues::await_all(cluster, &base.workers, &broker.bridges, &asker).await;
+    }
     base.joined.cancel(); // wills and delayed messages need the queues of new bridges
     broker.bridges.watch(&broker.tasks, base.alarms.clone(), broker.upkeep.clone());
     broker.listeners.open().await?;

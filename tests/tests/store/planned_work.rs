@@ -1,6 +1,8 @@
 //! Growth, drains, stops and changed backends lose nothing, or fail and say what is left.
 
 use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -17,6 +19,10 @@ use crate::lost_node::wait_for_replicas;
 
 fn on_disk(options: NodeOptions) -> NodeOptions {
     options.set("persistence.backend", "disk")
+}
+
+pub(crate) fn copy_directory(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-aT").args([from, to]).status().unwrap().success());
 }
 
 async fn resume(node: &Node, client_id: &str) -> Raw {
@@ -55,11 +61,7 @@ async fn join_two_backlogs(backend: &str, replicas: &str) {
             .set("bridges.shop.topic", "['orders']");
         Node::start(options)
     };
-    // Without replicas, two histories that begin in the same millisecond are not merged.
-    let (one, two) = match replicas {
-        "0" => (start("n1").await, start("n2").await),
-        _ => tokio::join!(start("n1"), start("n2")),
-    };
+    let (one, two) = tokio::join!(start("n1"), start("n2"));
     publish(&one, "orders", 0..MESSAGES).await;
     publish(&two, "orders", MESSAGES..2 * MESSAGES).await;
     two.ctl().run(&["cluster", "join", &one.cluster().to_string()]).await.ok();
@@ -92,6 +94,28 @@ async fn joined_clusters_without_replicas_keep_both_backlogs_and_histories() {
 #[tokio::test]
 async fn joined_clusters_in_memory_keep_both_backlogs_and_histories() {
     join_two_backlogs("memory", "0").await;
+}
+
+/// Nodes that start in the same millisecond give their histories equal epochs. A cloned disk does that every time.
+#[tokio::test]
+async fn histories_with_equal_epochs_are_merged() {
+    let options = |name| {
+        let options = on_disk(NodeOptions::clustered(name, &[]));
+        options.set("persistence.replicas", "0").set("history.orders.topic", "['orders']")
+    };
+    let (mut one, mut two) = tokio::join!(Node::start(options("n1")), Node::start(options("n2")));
+    tokio::join!(one.terminate(), two.terminate());
+    std::fs::remove_dir_all(two.data_dir().join("store")).unwrap();
+    copy_directory(&one.data_dir().join("store"), &two.data_dir().join("store"));
+    tokio::join!(one.restart(), two.restart());
+    publish(&one, "orders", 0..5).await;
+    publish(&two, "orders", 5..10).await;
+    two.ctl().run(&["cluster", "join", &one.cluster().to_string()]).await.ok();
+    eventually(2 * MAX_WAIT, "the histories are merged", async || {
+        let output = one.ctl().run(&["history"]).await;
+        if output.json[0]["messages"] == 10 { Ok(()) } else { Err(output.stdout) }
+    })
+    .await;
 }
 
 /// The client has a session in each of two clusters. The later one gets its subscriptions one by one.
@@ -138,8 +162,10 @@ async fn superseded_messages_wait_for_their_subscription() {
 #[tokio::test]
 async fn no_client_has_the_id_of_a_superseded_session() {
     let node = Node::start(NodeOptions::single("n1")).await;
-    let (_, connack) = Raw::try_connect(node.mqtt(), &Connect::v5("$superseded/0123456789abcdef/device")).await;
-    assert_eq!(connack.code, 0x87);
+    let superseded = store::internal::superseded_id("device", 7);
+    assert_eq!(Raw::try_connect(node.mqtt(), &Connect::v5(&superseded)).await.1.code, 0x87);
+    let similar = "$superseded/0123456789abcdef/device";
+    assert_eq!(Raw::try_connect(node.mqtt(), &Connect::v5(similar)).await.1.code, 0);
 }
 
 #[tokio::test]

@@ -2,8 +2,10 @@
 
 use std::num::NonZeroU32;
 
+use super::entry::Entry;
+use super::queue::Queue;
 use super::queue_bound::record_removal;
-use super::{Delivery, Outputs, Session};
+use super::{Delivery, Outputs, Session, SessionLimits};
 use crate::PacketId;
 
 /// Whether a QoS 2 message is stored with its identifier, but a receiver may still refuse it.
@@ -48,6 +50,13 @@ pub fn remove_queued(session: &mut Session, seqs: &[u64], out: &mut Outputs) {
     for entry in queue.extract(|entry| seqs.binary_search(&entry.seq).is_ok()) {
         record_removal(&entry, &mut out.changes);
     }
+}
+
+/// Puts a dropped message back at its place, even beyond the limits. The store must still have it.
+pub fn restore_queued(session: &mut Session, seq: u64, delivery: Delivery, limits: &SessionLimits) {
+    let priorities = &limits.queue.priorities;
+    let rank = Queue::rank(delivery.message.topic(), priorities);
+    session.outbound.queue.insert(Entry::new(seq, delivery), rank, priorities);
 }
 
 /// Removes messages of an offline session, also those in flight. `seqs` is sorted.

@@ -116,6 +116,17 @@ impl Queue {
         ranked.lists.entry(priority).or_default().push_back(place);
     }
 
+    /// Like [`Self::push`], for a message that may be older than others.
+    pub(super) fn insert(&mut self, place: Entry, rank: Rank, priorities: &Priorities) {
+        let seq = place.seq;
+        self.push(place, rank, priorities);
+        for list in self.lists() {
+            if let Some(place) = list.pop_back_if(|last| last.seq == seq) {
+                list.insert(list.partition_point(|other| other.seq < seq), place);
+            }
+        }
+    }
+
     pub(super) fn push_unranked(&mut self, place: Entry) {
         self.push(place, Rank(None), &Priorities::default());
     }

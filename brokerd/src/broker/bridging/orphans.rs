@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use brokerd_admin::grpc::Asker;
 use brokerd_base::registry::Holder;
-use brokerd_connectors::{Bridges, Phase};
+use brokerd_connectors::{Bridges, Phase, STARTING};
 use parking_lot::Mutex;
 use proto::admin::ask_part::Part;
 use proto::admin::node_answer::Answer;
@@ -29,6 +29,15 @@ pub(in crate::broker) struct Orphans(Mutex<BTreeSet<String>>);
 struct BridgeReports {
     runners: BTreeMap<String, String>,
     candidates: BTreeMap<String, BTreeSet<String>>,
+    /// The bridges whose runners may still be subscribing.
+    starting: BTreeSet<String>,
+}
+
+/// The names of the bridges whose queues take messages on some node.
+pub(in crate::broker) async fn prepared_bridges(asker: &Asker) -> BTreeSet<String> {
+    let mut reports = BridgeReports::default();
+    reports.collect_reports(asker, String::new()).await;
+    reports.runners.into_keys().filter(|name| !reports.starting.contains(name)).collect()
 }
 
 impl Orphans {
@@ -84,6 +93,9 @@ impl BridgeReports {
                         if row.state == "elsewhere" {
                             self.candidates.entry(row.name).or_default().insert(node.clone());
                         } else {
+                            if row.why == STARTING {
+                                self.starting.insert(row.name.clone());
+                            }
                             self.runners.insert(row.name, node.clone());
                         }
                     }

@@ -2,6 +2,7 @@
 //! docs/contributing/decisions/0074-data-is-deleted-only-with-proof.md
 
 mod delayed;
+pub(super) mod evictions;
 pub(super) mod retraction;
 mod superseded;
 
@@ -28,7 +29,7 @@ struct Request {
     /// The sender's calendar, to which all times refer.
     #[prost(uint64, tag = "1")]
     wall: UnixMillis,
-    #[prost(oneof = "Item", tags = "2, 3, 4")]
+    #[prost(oneof = "Item", tags = "2, 3, 4, 5")]
     item: Option<Item>,
 }
 
@@ -41,6 +42,9 @@ enum Item {
     Queue(superseded::QueuePage),
     #[prost(message, tag = "4")]
     Retraction(retraction::Retraction),
+    /// Taken when the receiver has answered all its publishers so far, and has sent its retractions.
+    #[prost(message, tag = "5")]
+    AwaitAnswers(()),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,6 +120,7 @@ impl Handover {
             Some(Item::Delayed(rows)) => self.receive_delayed(&rows, clock_offset).await,
             Some(Item::Queue(page)) => self.receive_queue(page, clock_offset).await,
             Some(Item::Retraction(ids)) => retraction::receive(&self.workers, ids).await,
+            Some(Item::AwaitAnswers(())) => evictions::receive(&self.workers).await,
             None => None,
         };
         answer.unwrap_or(Answer::NotTaken)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use brokerd_base::boxed;
 use brokerd_base::registry::ClusterRegistry;
-use brokerd_engine::internal::{retract, take_late_refusals};
+use brokerd_engine::internal::{RefusedIds, retract, take_late_refusals};
 use brokerd_engine::worker::Workers;
 use counters::internal::Counter;
 use mqtt::MessageId;
@@ -43,24 +43,28 @@ struct Id {
 pub(in crate::broker) async fn retract_late_refusals(workers: Workers, peers: Option<Arc<Handover>>) {
     let mut senders = PeerSenders::default();
     loop {
-        let ids = take_late_refusals(&workers).await;
+        let refused = Arc::new(take_late_refusals(&workers).await);
         if let Some(handover) = &peers {
-            senders.send(handover, &ids);
+            senders.send(handover, &refused);
         }
-        retract(&workers, &ids).await;
+        retract(&workers, &refused.ids).await;
+        drop(refused);
         sleep(MIN_INTERVAL).await;
     }
 }
 
+/// An id, and the batch that stays open until each peer has it.
+type Waiting = (Id, Arc<RefusedIds>);
+
 /// A task for each peer, so that a silent one delays no other.
 #[derive(Default)]
 struct PeerSenders {
-    queues: BTreeMap<String, mpsc::Sender<Id>>,
+    queues: BTreeMap<String, mpsc::Sender<Waiting>>,
     tasks: JoinSet<()>,
 }
 
 impl PeerSenders {
-    fn send(&mut self, handover: &Arc<Handover>, ids: &[MessageId]) {
+    fn send(&mut self, handover: &Arc<Handover>, refused: &Arc<RefusedIds>) {
         let nodes = ClusterRegistry::others(&*handover.cluster.claims());
         self.queues.retain(|node, _| nodes.contains(node));
         while self.tasks.try_join_next().is_some() {}
@@ -70,9 +74,9 @@ impl PeerSenders {
                 self.tasks.spawn(boxed(send_to_peer(handover.clone(), node.clone(), waiting)));
                 queue
             });
-            for id in ids {
+            for id in &refused.ids {
                 let id = Id { origin: id.origin, worker: id.worker.into(), sequence: id.sequence };
-                if queue.try_send(id).is_err() {
+                if queue.try_send((id, refused.clone())).is_err() {
                     Counter::RetractionsMissed.count_in_process(1);
                 }
             }
@@ -80,10 +84,12 @@ impl PeerSenders {
     }
 }
 
-async fn send_to_peer(handover: Arc<Handover>, node: String, mut waiting: mpsc::Receiver<Id>) {
+async fn send_to_peer(handover: Arc<Handover>, node: String, mut waiting: mpsc::Receiver<Waiting>) {
     let mut ids = Vec::new();
     while waiting.recv_many(&mut ids, MAX_WAITING).await > 0 {
-        let send = || handover.send(&node, Item::Retraction(Retraction { ids: ids.clone() }));
+        let send = || {
+            handover.send(&node, Item::Retraction(Retraction { ids: ids.iter().map(|(id, _)| id.clone()).collect() }))
+        };
         if !repeat_until_taken(send).await {
             Counter::RetractionsMissed.count_in_process(ids.len() as u64);
         }

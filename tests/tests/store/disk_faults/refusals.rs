@@ -176,6 +176,41 @@ async fn message_in_transit_to_a_disk_that_fills_leaves_the_queues_of_a_healthy_
 }
 
 #[tokio::test]
+async fn burst_in_transit_to_a_disk_that_fills_pushes_out_no_accepted_message() {
+    const BURST: u16 = 30;
+    for (replicas, bystander, sender) in [("0", 1, 1), ("1", 1, 1), ("0", 1, 0), ("0", 0, 1)] {
+        let Some(volume) = Volume::mount() else { return };
+        let cluster = start(&volume, replicas).await;
+        let full = &cluster.nodes[0];
+        join_offline(full, "device", "commands/late").await;
+        add_bystander(&cluster.nodes[bystander]).await;
+        let mut publisher = Raw::connect(cluster.nodes[sender].mqtt(), &Connect::v5("burst")).await;
+        let encode = |id| PublishOut::new("commands/late", &vec![0; 50_000], 1, id).encode(Version::V5);
+        fill_disk(&volume.path, 0);
+        publisher.send(&(1..=BURST).flat_map(encode).collect::<Vec<u8>>()).await;
+        let mut accepted = 0;
+        for _ in 0..BURST {
+            accepted += u32::from(matches!(publisher.expect().await, Packet::Puback(_, 0)));
+        }
+        let allowed_drops = (ACCEPTED + accepted).saturating_sub(QUEUE_DEPTH);
+        assert!(allowed_drops < ACCEPTED / 2, "the disk has taken {accepted} messages");
+        let node = &cluster.nodes[bystander];
+        eventually(MAX_WAIT, "the dropped messages are back", async || {
+            let dropped = metric(node, "delivery.dropped.queue_full").await;
+            let is_back = dropped <= allowed_drops.into() || metric(node, "delivery.restored").await > 0;
+            if is_back { Ok(()) } else { Err(format!("{dropped} are dropped")) }
+        })
+        .await;
+        let mut bystander = resume(node, "bystander").await;
+        let first: u32 = bystander.receive().await.text().parse().unwrap();
+        assert!(first <= allowed_drops, "{first} messages are missing");
+        for number in first + 1..ACCEPTED {
+            assert_eq!(bystander.receive().await.text(), number.to_string());
+        }
+    }
+}
+
+#[tokio::test]
 async fn rule_output_of_a_message_in_transit_leaves_its_queues() {
     for (replicas, qos) in [("0", 1), ("1", 1), ("0", 2), ("1", 2)] {
         let Some(volume) = Volume::mount() else { return };

@@ -2,6 +2,7 @@
 //! that the publisher's repeat does not push an accepted message out.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mqtt::{MessageId, Qos};
 use parking_lot::Mutex;
@@ -36,6 +37,10 @@ impl RecentEntries {
 pub(crate) struct LateRefusals {
     ids: Mutex<Vec<(MessageId, Qos)>>,
     added: Notify,
+    /// Counts each of them until all nodes have been told.
+    open: AtomicUsize,
+    /// Notified when a worker has rows in its `Evictions`.
+    pub(crate) evicted: Notify,
 }
 
 impl LateRefusals {
@@ -46,8 +51,17 @@ impl LateRefusals {
             return false;
         }
         ids.push((id, qos));
+        self.open.fetch_add(1, Ordering::AcqRel);
         self.added.notify_one();
         true
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.open.load(Ordering::Acquire) == 0
+    }
+
+    pub(crate) fn close(&self, count: usize) {
+        self.open.fetch_sub(count, Ordering::AcqRel);
     }
 
     pub(crate) async fn take(&self) -> Vec<(MessageId, Qos)> {

@@ -3,6 +3,7 @@
 
 pub(crate) mod batches;
 pub(crate) mod delay;
+pub(crate) mod evictions;
 pub(crate) mod last_deletions;
 pub(crate) mod late_refusals;
 pub(crate) mod moves;
@@ -22,6 +23,7 @@ use tokio::sync::oneshot;
 
 use crate::worker::journal::batches::{ReadyBatch, UnreplicatedReceipts};
 use crate::worker::journal::delay::WriteDelay;
+use crate::worker::journal::evictions::Evictions;
 use crate::worker::journal::late_refusals::RecentEntries;
 use crate::worker::journal::moves::Moves;
 use crate::worker::journal::transaction::Transaction;
@@ -77,6 +79,7 @@ pub(crate) struct Journal {
     /// The queue entries of such messages, with the unanswered batch, the session and the number of each.
     pub(crate) refusable_entries: VecDeque<(u64, SessionHandle, u64)>,
     pub(crate) recent_entries: RecentEntries,
+    pub(crate) evictions: Evictions,
     pub(crate) open_receipts: VecDeque<(u64, Vec<Weak<OnDelivered>>)>,
     /// Connections with held bytes, by the batch that they wait for.
     pub(crate) held_conns: VecDeque<(u64, Vec<SessionHandle>)>,

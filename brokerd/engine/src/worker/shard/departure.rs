@@ -18,7 +18,9 @@ use crate::worker::parts::takeover::arrivals::gap_marker;
 use crate::worker::parts::takeover::claims::{default_claim, ownership_of};
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::{Shard, ended_members, handover, open_publications, sources, superseded, will_rows};
+use crate::worker::shard::{
+    Shard, ended_members, evictions, handover, open_publications, sources, superseded, will_rows,
+};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// With a shared store: how long a departed session stays if its new owner does not confirm it.
@@ -94,6 +96,9 @@ impl Shard {
         // transferred like a stored one.
         let is_kept = self.sessions.get(session).is_some_and(|entry| entry.sid().is_some() || !is_store_shared);
         if is_kept && !loss.is_clean {
+            if is_store_shared && self.journal.evictions.has_rows() {
+                evictions::delete_now(self, |row| row.session == session);
+            }
             self.mark_departing(slot);
             if is_store_shared {
                 self.flush_departed(session, done.clone(), self.turn.now);
@@ -381,8 +386,12 @@ impl Shard {
 
     /// See [`brokerd_base::registry::Owners::has_later`].
     pub(crate) fn has_later_session(&self, client_id: &str, epoch: Epoch) -> Option<bool> {
+        // Nodes that are alone can choose the same epoch. The registrar then has all but one of these sessions depart.
+        let wins_tie = |entry: &Entry| entry.epoch == epoch && !entry.is_departing && !are_sessions_copied(self);
         match self.sessions.by_id(client_id) {
-            Some(entry) if entry.epoch > epoch => (entry.move_state == MoveState::Settled).then_some(true),
+            Some(entry) if entry.epoch > epoch || wins_tie(entry) => {
+                (entry.move_state == MoveState::Settled).then_some(true)
+            }
             _ => Some(false),
         }
     }

@@ -16,6 +16,7 @@ pub(crate) mod deliver;
 pub(crate) mod departure;
 pub(crate) mod ended_members;
 pub(crate) mod event_loop;
+pub(crate) mod evictions;
 pub(crate) mod exclusive;
 pub(crate) mod failover;
 pub(crate) mod flush;

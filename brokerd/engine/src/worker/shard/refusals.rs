@@ -16,10 +16,11 @@ use mqtt::session::internal::remove_queued;
 use mqtt::{Message, MessageId, Qos, ReasonCode, topic};
 use platform::hash::HashSet;
 
+use crate::worker::journal::evictions::EvictedRow;
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, evictions};
 use crate::worker::turn::RoutedIds;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -264,12 +265,16 @@ pub(super) fn report_late_refusal(shard: &Shard, publisher: SessionHandle, ids: 
     }
 }
 
-/// Removes the copies of refused messages that still wait in a queue.
-pub(crate) fn retract(shard: &mut Shard, ids: &HashSet<MessageId>) {
+/// Removes the copies of refused messages that still wait in a queue. Returns the rows that these queues have dropped.
+pub(crate) fn retract(shard: &mut Shard, ids: &HashSet<MessageId>) -> Vec<EvictedRow> {
     let mut entries = shard.journal.recent_entries.find(ids);
     let is_changeable = |entry: &Entry| !entry.is_moving() && !entry.session.is_history();
     entries.retain(|(session, _)| shard.sessions.get(*session).is_some_and(is_changeable));
+    let sessions: HashSet<SessionHandle> = entries.iter().map(|(session, _)| *session).collect();
+    let copies: HashSet<(SessionHandle, u64)> = entries.iter().copied().collect();
     remove_entries(shard, entries);
+    evictions::delete_now(shard, |row| copies.contains(&(row.session, row.seq)));
+    shard.journal.evictions.take(|row| sessions.contains(&row.session))
 }
 
 #[cold]

@@ -258,7 +258,7 @@ impl Shard {
         (next, reviewed)
     }
 
-    fn review_session(&mut self, slot: Slot) -> ReviewCounts {
+    pub(super) fn review_session(&mut self, slot: Slot) -> ReviewCounts {
         let mut reviewed = ReviewCounts::default();
         // The permissions of the later session decide about the messages of a superseded one.
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_superseded()) else { return reviewed };

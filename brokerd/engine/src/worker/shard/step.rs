@@ -14,7 +14,7 @@ use store::{Op, SessionRecord, Sid, Stamp};
 
 use crate::worker::journal::{Journal, records};
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, evictions};
 
 impl Shard {
     /// Runs one step of a session. During the step, `out.wire` is the connection's own buffer, which avoids a copy.
@@ -45,7 +45,8 @@ impl Shard {
         };
         step(&mut entry.session, limits, self.turn.now, out);
         entry.history.delivered += out.tally.all_published() - published;
-        entry.history.add_dropped(out.tally.all_dropped() - dropped);
+        let dropped = out.tally.all_dropped() - dropped;
+        entry.history.add_dropped(dropped);
         self.needs_sweep |= !entry.session.is_at_rest();
         let promises = std::mem::take(&mut out.promises) && self.shared.store.is_some();
         let (has_changes, whose) = (!out.changes.is_empty(), entry.handle(slot));
@@ -73,6 +74,9 @@ impl Shard {
         }
         self.flush_soon(); // even without output, because the flush also updates the counters
         if has_changes {
+            if dropped > 0 && self.out.fills {
+                evictions::keep_rows(self, slot);
+            }
             self.record_step(slot, self.out.tally.acked != acked);
         }
         if self.out.fills || !self.backpressure.is_idle() || self.members.has_draining() {

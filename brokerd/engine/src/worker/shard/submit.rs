@@ -20,7 +20,7 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::{MoveState, NEVER};
 use crate::worker::sessions::open_gaps;
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, evictions};
 
 /// Batches that may wait before the worker refuses a CONNECT that needs the store. Connected clients are not read
 /// meanwhile, so only work in progress adds more.
@@ -202,6 +202,10 @@ impl Shard {
     /// acknowledged. Returns false if the store is full, so that the caller must try again.
     pub(crate) fn submit_all(&mut self) -> bool {
         let Some(store) = self.shared.store.clone() else { return true };
+        if self.journal.evictions.has_rows() {
+            evictions::delete_now(self, |_| true);
+            self.end_batch();
+        }
         self.end_write_delay();
         self.journal.is_refused = false;
         while !self.journal.is_refused
