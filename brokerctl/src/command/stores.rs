@@ -34,6 +34,7 @@ pub(crate) enum Stores {
     ///
     /// - `newer`: the cluster has continued with an older copy
     /// - `unconfirmed`: no node has confirmed that it has the data
+    /// - `ahead`: it has a few more changes, as after a power cut or a recent snapshot
     /// - `disabled`: the node no longer has replicas
     #[command(
         verbatim_doc_comment,

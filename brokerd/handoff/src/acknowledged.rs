@@ -19,7 +19,10 @@ fn tenure(state: &State) -> Option<(u64, u64)> {
 
 impl State {
     pub(super) fn acknowledged(&self) -> Option<Acknowledged> {
-        self.saved.acknowledged.filter(|it| self.label.is_some_and(|label| label.store == it.store))
+        let store = self.label?.store;
+        // A new store serves for some seconds before its first number is saved.
+        let none_saved = (store != 0).then_some(Acknowledged { store, commits: Some(0) });
+        self.saved.acknowledged.filter(|it| it.store == store).or(none_saved)
     }
 }
 

@@ -161,14 +161,15 @@ impl Handoff {
             progress.step = (view.round, if view.simple_failover_store().is_some() { Step::None } else { Step::Flush });
         }
         let mut statuses = self.poll(Some(view), contacts, progress.step.1).await;
-        if (!self.has_majority(view, &statuses) || pair_is_incomplete(view, &statuses))
+        let has_majority = self.has_majority(view, &statuses) && !self.may_have_mixed_logs(view, &statuses);
+        if (!has_majority || pair_is_incomplete(view, &statuses))
             && let Some(own) = statuses.iter_mut().find(|status| status.name == self.name())
         {
             own.removed.extend(self.departed_voters(view));
         }
         let awaits_links = self.awaits_links(&self.state.lock());
         let mut survey = PollResult { statuses: &statuses, awaits_links, stalled: None };
-        if !self.has_majority(view, &statuses) {
+        if !has_majority {
             progress.watchdog = Watchdog::default();
             return self.force_view(view, contacts, &survey);
         }
@@ -220,6 +221,18 @@ impl Handoff {
         view.is_majority(|voter| statuses.iter().any(|status| status.directory == voter.directory))
     }
 
+    /// A node that starts from a snapshot can get its view from one line, and its Raft log from another. Its vote then never
+    /// helps to choose a view.
+    fn may_have_mixed_logs(&self, view: &View, statuses: &[Status]) -> bool {
+        let state = self.state.lock();
+        let has_two_lines = !state.diverged.is_empty() || Quorum::new(view, statuses).has_foreign_log();
+        has_two_lines && !has_survivor(view, statuses) && self.has_refused_for_long(&state)
+    }
+
+    fn has_refused_for_long(&self, state: &State) -> bool {
+        state.service == Service::Refusing && state.since.elapsed() >= self.parts.timeouts.stall()
+    }
+
     /// The same view with the next number, for the switch to Raft, or to undo an interrupted change of Raft's voters.
     fn renumbered_view(&self, view: &View, statuses: &[Status]) -> Option<View> {
         let is_needed = view.is_settled()
@@ -233,8 +246,7 @@ impl Handoff {
     fn departed_voters(&self, view: &View) -> Vec<String> {
         let state = self.state.lock();
         // A node that does not serve may be joining a cluster that this node is about to follow.
-        let has_waited = view.is_pair() && state.role == Role::Joining
-            || state.service == Service::Refusing && state.since.elapsed() >= self.parts.timeouts.stall();
+        let has_waited = view.is_pair() && state.role == Role::Joining || self.has_refused_for_long(&state);
         let departed = state.diverged.iter().filter(|node| node.is_serving || has_waited);
         departed.map(|node| node.name.clone()).collect()
     }
@@ -318,6 +330,10 @@ fn pair_is_incomplete(view: &View, statuses: &[Status]) -> bool {
         let Member { name, directory, .. } = member;
         statuses.iter().any(|it| it.name == *name || it.directory == *directory || it.removed.contains(name))
     };
-    let has_survivor = statuses.iter().any(|status| view.find_process(&status.name, status.generation).is_some());
-    view.members.len() == 2 && !has_survivor && !view.members.iter().all(has_answered)
+    view.members.len() == 2 && !has_survivor(view, statuses) && !view.members.iter().all(has_answered)
+}
+
+/// Whether a member has answered without having restarted.
+fn has_survivor(view: &View, statuses: &[Status]) -> bool {
+    statuses.iter().any(|status| view.find_process(&status.name, status.generation).is_some())
 }

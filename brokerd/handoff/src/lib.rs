@@ -18,6 +18,7 @@ mod join_backoff;
 mod last_jobs;
 mod load;
 mod node;
+mod own_copy;
 mod paxos;
 mod pipeline;
 mod ports;

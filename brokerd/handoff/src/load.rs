@@ -108,8 +108,9 @@ impl Handoff {
     fn note_import(&self, store: &StoreEntry) -> Option<()> {
         let mut state = self.state.lock();
         let replica = store.replica.as_ref()?.id;
-        let commits = state.replicas.get(&replica)?.data.commits()?;
-        state.round.imports.push(Takeover { store: store.id, replica, commits, is_import: true });
+        let held = state.replicas.get(&replica)?;
+        let (commits, is_reopened) = (held.data.commits()?, held.is_reopened);
+        state.round.imports.push(Takeover { store: store.id, replica, commits, is_import: true, is_reopened });
         Some(())
     }
 
@@ -117,7 +118,8 @@ impl Handoff {
     fn note_local_takeover(&self) -> Option<()> {
         let mut state = self.state.lock();
         let commits = self.outgoing.commits();
-        let takeover = Takeover { store: state.label?.store, replica: state.last_replica?, commits, is_import: false };
+        let (store, replica) = (state.label?.store, state.last_replica?);
+        let takeover = Takeover { store, replica, commits, is_import: false, is_reopened: false };
         state.saved.add_takeover(takeover);
         Some(())
     }
@@ -147,6 +149,9 @@ impl Handoff {
             let is_own = state.label.is_some_and(|label| label.store == own.store);
             (state.is_loaded, !is_own && Self::is_superseded(&state, view))
         };
+        if is_superseded && !is_loaded {
+            self.copy_store_without_proof().await?;
+        }
         self.outgoing.count_commits();
         self.parts.host.begin_tenure(own.generation).await;
         if is_superseded && !is_loaded {

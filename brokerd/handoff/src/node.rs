@@ -174,6 +174,8 @@ pub(super) struct HeldReplica {
     pub(super) may_import_later: bool,
     /// Whether the sessions into which it has moved messages belong to an unfinished import.
     pub(super) is_parked: bool,
+    /// Whether an earlier process has received it.
+    pub(super) is_reopened: bool,
     pub(super) lineage: Lineage,
 }
 
@@ -187,6 +189,7 @@ impl HeldReplica {
             backoff: None,
             may_import_later: false,
             is_parked: false,
+            is_reopened: sender.is_none(),
             lineage: Lineage::Watched,
         }
     }

@@ -18,6 +18,9 @@ pub(super) struct Takeover {
     pub(super) commits: u64,
     /// Whether that copy was the replica, and not the store itself.
     pub(super) is_import: bool,
+    /// Whether an earlier process had received that replica. It may then come from a snapshot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_reopened: bool,
 }
 
 /// What a node knows about its own store.
@@ -26,6 +29,13 @@ pub(super) struct Acknowledged {
     pub(super) store: u64,
     /// Clients may rely on this many commits. `None` if the file `view` was lost.
     pub(super) commits: Option<u64>,
+}
+
+impl Acknowledged {
+    /// Whether a store with this many commits may have acknowledged more. The first further commit changes nothing.
+    pub(super) fn may_be_outdated(self, written: u64) -> bool {
+        self.commits.is_none_or(|commits| commits.saturating_add(1) < written)
+    }
 }
 
 /// How well a node knows the views since a replica was sent to it.
@@ -56,6 +66,8 @@ pub(super) enum Verdict {
     TakenOver,
     /// The cluster has continued with an older copy.
     Newer,
+    /// The cluster has continued without its last commit. A crash does that too, so it may be unacknowledged.
+    Ahead,
     /// Its store is offline, and may return.
     Undecided,
     Unconfirmed,
@@ -69,6 +81,7 @@ pub(super) fn judge_replica(replica: Unlisted, view: &View, statuses: &[Status])
     let continued = takeovers(statuses).filter(|it| it.replica == replica.id).map(|it| it.commits).min();
     match (continued, view.store(replica.store)) {
         (Some(commits), _) if commits.saturating_add(UNACKNOWLEDGED_COMMITS) < replica.commits => Verdict::Newer,
+        (Some(commits), _) if commits < replica.commits => Verdict::Ahead,
         (Some(_), _) => Verdict::TakenOver,
         (None, _) if replica.lineage == Lineage::Diverged => Verdict::Unconfirmed,
         (None, Some(store)) if view.is_owned(store) => Verdict::TakenOver,
@@ -88,6 +101,14 @@ pub(super) fn must_merge(own: Acknowledged, statuses: &[Status]) -> bool {
         // The views are the proof if the importer has left, or has an earlier version.
         None => own.commits.is_none(),
     }
+}
+
+/// Whether nobody can tell if the last commits of a store were acknowledged. After a power cut, a replica lacks the commits
+/// that were on their way. A recent snapshot of it looks the same.
+pub(super) fn must_set_aside(own: Acknowledged, written: u64, statuses: &[Status]) -> bool {
+    let imports = takeovers(statuses).filter(|it| it.is_import && it.store == own.store);
+    let latest = imports.max_by_key(|it| it.commits);
+    own.may_be_outdated(written) && latest.is_some_and(|import| import.is_reopened && import.commits < written)
 }
 
 #[cfg(test)]
@@ -111,7 +132,8 @@ mod tests {
     }
 
     fn continued(store: u64, commits: u64, is_import: bool) -> [Status; 1] {
-        [Status { takeovers: vec![Takeover { store, replica: 7, commits, is_import }], ..Status::default() }]
+        let takeover = Takeover { store, replica: 7, commits, is_import, is_reopened: false };
+        [Status { takeovers: vec![takeover], ..Status::default() }]
     }
 
     #[test]
@@ -125,7 +147,8 @@ mod tests {
 
     #[test]
     fn report_of_the_owner_beats_the_views() {
-        assert_eq!(judge(ABANDONED, Lineage::Diverged, &continued(ABANDONED, 99, false)), Verdict::TakenOver);
+        assert_eq!(judge(ABANDONED, Lineage::Diverged, &continued(ABANDONED, 100, false)), Verdict::TakenOver);
+        assert_eq!(judge(OWNED, Lineage::Missed, &continued(OWNED, 99, false)), Verdict::Ahead);
         assert_eq!(judge(OWNED, Lineage::Missed, &continued(OWNED, 98, false)), Verdict::Newer);
     }
 
@@ -138,5 +161,17 @@ mod tests {
         let unknown = Acknowledged { store: GONE, commits: None };
         assert!(must_merge(unknown, &[]));
         assert!(!must_merge(unknown, &continued(GONE, 1, true)));
+    }
+
+    #[test]
+    fn store_is_set_aside_if_it_is_ahead_of_a_reopened_replica() {
+        let own = Acknowledged { store: GONE, commits: Some(100) };
+        let mut statuses = continued(GONE, 102, true);
+        assert!(!must_set_aside(own, 105, &statuses));
+        statuses[0].takeovers[0].is_reopened = true;
+        assert!(must_set_aside(own, 105, &statuses));
+        assert!(!must_set_aside(own, 102, &statuses));
+        statuses[0].takeovers[0].commits = 100;
+        assert!(!must_set_aside(own, 101, &statuses));
     }
 }

@@ -112,6 +112,7 @@ impl Handoff {
                 match judge_replica(replica, &view, &statuses) {
                     Verdict::TakenOver => self.retire_in(&view, replica, None),
                     Verdict::Newer => self.retire_in(&view, replica, Some(SetAsideReason::Newer)),
+                    Verdict::Ahead => self.retire_in(&view, replica, Some(SetAsideReason::Ahead)),
                     Verdict::Unconfirmed => {
                         let since = unconfirmed_since.entry(replica.id).or_insert_with(Instant::now);
                         if since.elapsed() >= timeouts::CONFIRMATION_TIMEOUT {

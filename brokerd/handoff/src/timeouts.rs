@@ -104,7 +104,8 @@ pub(super) const NO_REPLICA_ALARM_DELAY: Duration = Duration::from_secs(30);
 /// How long the loss of a store stays an alarm, so that an operator sees it.
 pub(super) const LOSS_ALARM_DURATION: Duration = Duration::from_secs(3600);
 
-/// How often a busy node saves the number of its acknowledged commits. A younger snapshot of its replica may go unnoticed.
+/// How often a busy node saves the number of its acknowledged commits. After a younger snapshot of its replica, its store is
+/// set aside instead of merged.
 pub(super) const ACKNOWLEDGED_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A replica is set aside if no member confirms its data in this time. When two clusters meet, their nodes join one by one.

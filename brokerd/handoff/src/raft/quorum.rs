@@ -51,6 +51,12 @@ impl<'a> Quorum<'a> {
         self.current_logs().any(|(_, report)| report.has_other_voters(self.view))
     }
 
+    /// Whether a log is later than all logs with the view, but lacks it. Only nodes from snapshots can elect such a leader.
+    pub(crate) fn has_foreign_log(&self) -> bool {
+        let longest = self.longest_log().map(|report| report.last_entry);
+        self.reports().any(|(_, report)| longest.is_some_and(|longest| report.last_entry > longest))
+    }
+
     /// The voters of the longest log that the view lacks.
     pub(crate) fn new_voters(&self) -> impl Iterator<Item = &'a String> {
         // The view has the present name of a directory.

@@ -20,6 +20,8 @@ pub enum SetAsideReason {
     Unconfirmed,
     /// This node no longer has replicas.
     Disabled,
+    /// The cluster has continued without the last commits, which may have been unacknowledged.
+    Ahead,
 }
 
 impl SetAsideReason {
@@ -29,6 +31,7 @@ impl SetAsideReason {
             Self::Newer => "newer",
             Self::Unconfirmed => "unconfirmed",
             Self::Disabled => "disabled",
+            Self::Ahead => "ahead",
         }
     }
 }
