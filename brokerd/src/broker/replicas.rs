@@ -21,6 +21,7 @@ use platform::watch;
 use store::{Delayed, DiskReplicas, DiskSettings, Op, Receipts, SessionHead};
 
 use super::NodeParts;
+use super::undelivered::UndeliveredRows;
 
 /// A node without any peer address waits this long for former peers, which dial it once a second.
 const REDIAL_TIME: Duration = Duration::from_millis(1500);
@@ -45,13 +46,16 @@ pub(super) async fn remove_stale(config: &Config, base: &NodeParts) -> anyhow::R
         return Ok(());
     }
     if let Some(store) = &base.store {
-        let stale = store.notes().await?.into_iter().filter(|note| *note != store::internal::OVERFLOW_NOTE);
-        let notes: Vec<Op> = stale.map(|note| Op::DropNote(note.key())).collect();
+        let mut notes = store.notes().await?;
+        notes.retain(|note| *note != store::internal::OVERFLOW_NOTE);
         if !notes.is_empty() {
+            let rows = UndeliveredRows::new(base).of_notes(&notes);
             tracing::warn!(
+                undelivered = rows.len(),
                 "this node had replicas and has none now: it uses its sessions as they are, even if other nodes have later ones"
             );
-            store.write(notes).await?;
+            let rows = rows.into_iter().map(|row| Op::PutDelayed(Box::new(row)));
+            store.write(rows.chain(notes.iter().map(|note| Op::DropNote(note.key()))).collect()).await?;
         }
     }
     remember_members_of_view(&base.data)?;

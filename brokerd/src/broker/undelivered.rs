@@ -1,5 +1,6 @@
-//! With a shared store, a stopping node turns its undelivered wills and events into delayed messages that are due. Any
-//! node can then publish them, at any later time. Subscribers that have them get them again.
+//! Turns undelivered messages into delayed messages that are due. Subscribers that have them get them again.
+//! A stopping node with a shared store does that with its wills and events, so that any node can publish them later.
+//! A node whose replicas were turned off does it with the messages that only a change of the view would replay.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use brokerd_base::time::NodeClock;
 use brokerd_cluster::Cluster;
 use brokerd_cluster::internal::undelivered_to_orphans;
 use mqtt::Message;
-use store::{Delayed, Store};
+use store::{Delayed, Missed, Note, Store, Unsettled};
 use tokio::time::{sleep, timeout};
 
 use super::stalled_store::unless_store_stalls;
@@ -68,6 +69,21 @@ impl UndeliveredRows {
         self.assign_row_ids(&mut unconfirmed);
         unconfirmed.extend(messages.iter().map(|message| self.to_row(message)));
         last_wills::save(self.data.clone(), unconfirmed).await;
+    }
+
+    /// The messages in these notes, in the order of their publication.
+    pub(super) fn of_notes(&self, notes: &[Note]) -> Vec<Delayed> {
+        let mut messages: Vec<_> = notes
+            .iter()
+            .filter_map(|note| match note {
+                Note::Outbox(Unsettled { message, expires_at, .. })
+                | Note::Missed(Missed { message, expires_at, .. }) => Some((message, *expires_at)),
+                Note::Label(_) | Note::Receipt(..) | Note::Watermark(..) => None,
+            })
+            .collect();
+        messages.sort_by_key(|(message, _)| message.id);
+        messages.dedup_by_key(|(message, _)| message.id);
+        messages.into_iter().map(|(message, expires_at)| Delayed { expires_at, ..self.to_row(message) }).collect()
     }
 
     /// A row in a shared store names its node instead of its client, but two clients may have the same epoch.
