@@ -9,6 +9,7 @@ use store::{Batch, Op, Retained, Stamp, Store, StoreError};
 use tokio::time::{Instant, MissedTickBehavior};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+const REJOIN_INTERVAL: Duration = Duration::from_millis(10);
 /// A node without a new heartbeat for this time counts as silent.
 const TIMEOUT: Duration = Duration::from_millis(2_500);
 /// A node that has written for this long has had the time to meet its peers.
@@ -27,10 +28,21 @@ pub(super) async fn run_writer(store: &Store, node: &str, clock: &Clock, has_lef
     let topic: Box<str> = format!("{TOPIC_PREFIX}{node}").into();
     // The store accepts only increasing stamps, even if this node's clock was set back.
     let mut last = 0;
+    let mut was_outside = false;
     let mut interval = tokio::time::interval(INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        interval.tick().await;
+        // A node that has joined again gets sessions at once. A starting node must not take it for one that has left.
+        let rejoined = async {
+            while has_left() {
+                tokio::time::sleep(REJOIN_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = interval.tick() => {}
+            () = rejoined, if was_outside => {}
+        }
         if last == 0 {
             let mut heartbeats = Heartbeats::default();
             let looked = heartbeats.poll(store).await;
@@ -40,7 +52,8 @@ pub(super) async fn run_writer(store: &Store, node: &str, clock: &Clock, has_lef
             }
         }
         last = clock.above(last);
-        let stamp = Stamp { hlc: last, node: has_left().into() };
+        was_outside = has_left();
+        let stamp = Stamp { hlc: last, node: was_outside.into() };
         let op = Op::PutRetained { topic: topic.clone(), stamp, message: None, expires_at: None };
         let _ = store.submit(Batch { ops: vec![op], done: Box::new(|_| ()) });
     }

@@ -21,7 +21,9 @@ impl Cluster {
         let core = &self.shared.core;
         let peer = core.peer(name).ok_or(ForgetError::Unknown)?;
         let status = peer.status.lock().clone();
-        if status.state(&peer.name) != MemberState::Down || status.may_be_alive() {
+        // Gossip hears a stopped process for some more seconds.
+        let may_be_alive = status.may_be_alive() && !status.has_stopped(&peer.name);
+        if status.state(&peer.name) != MemberState::Down || may_be_alive {
             return Err(ForgetError::NotDown);
         }
         // Nobody adopts the sessions of a node that runs behind a partition.

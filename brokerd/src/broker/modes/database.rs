@@ -31,7 +31,8 @@ pub(super) async fn hand_over_sessions(Member { cluster, workers, .. }: &Member)
     let mut moved = 0;
     let _ = timeout_at(until, move_sessions(cluster, workers, &mut moved)).await; // the inventory decides
     let sessions = offline_count(workers).await;
-    if sessions > 0 && moved > 0 {
+    // A session that another node has taken stays here for some seconds.
+    if sessions > 0 && (moved > 0 || workers.has_departing().await) {
         return Err(format!("sessions are still moving to other nodes ({sessions} left): try again"));
     }
     Ok(())
