@@ -117,7 +117,10 @@ impl Disk {
     pub(crate) fn restore(&mut self, image: Image) {
         let _ = fs::remove_dir_all(&self.directory); // an empty disk has none
         for (path, content) in image.files {
-            content.map_or_else(|| fs::create_dir(&path), |bytes| fs::write(&path, bytes)).expect("a writable file");
+            // The thread of the audit log outlives its process, and may have made its directory again.
+            content
+                .map_or_else(|| fs::create_dir_all(&path), |bytes| fs::write(&path, bytes))
+                .expect("a writable file");
             // A node takes a short file that others can read for the operator's.
             fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).expect("an own file");
         }

@@ -13,8 +13,8 @@ usage: sim [THEME] SEED                   prints the story and its log; RUST_LOG
        sim [THEME] FIRST..END [THREADS]   prints one line for each seed that fails
 themes: faults (default), overlap, import, drain, offline, rejoin, shutdown, firewall, upgrade, partition, history,
         outage, backlog, operator, operator-unreplicated, operator-database";
-/// A killed node does not free everything, so one process would run out of files after some 1,200 seeds.
-const SEEDS_PER_PROCESS: u64 = 500;
+/// A killed node does not free everything, so one process would run out of files after some 200 seeds of an operator.
+const SEEDS_PER_PROCESS: u64 = 100;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

@@ -18,8 +18,16 @@ pub(super) fn text<'a>(row: &'a Value, field: &str) -> &'a str {
 impl Operator {
     pub(super) fn await_health(&mut self) -> Option<()> {
         self.until(Self::check_health)?;
-        while let Some(id) = self.find_store_set_aside()? {
-            self.rescue_store(&id)?;
+        while let Some(store) = self.find_store_set_aside()? {
+            let (id, reason) = (text(&store, "id"), text(&store, "reason"));
+            if self.has_lost_disks {
+                self.rescue_store(id)?;
+            } else if reason == "ahead" {
+                let member = self.pick_running()?;
+                self.command(member, &format!("stores delete {id} --yes"))?;
+            } else {
+                return self.fail(&format!("a store is set aside as {reason}"));
+            }
             self.until(Self::check_health)?;
         }
         Some(())
@@ -39,6 +47,10 @@ impl Operator {
                 self.try_command(members[0], "cluster leave --keep-clients")?;
                 self.restart(members[0]);
                 Err("the only node looks for others".to_owned())
+            }
+            Some(alarm) if self.is_about_removed_node(alarm) => {
+                self.try_command(members[0], &format!("cluster force-leave {}", text(alarm, "subject")))?;
+                Err("a new node has heard of a removed one".to_owned())
             }
             Some(alarm) => Err(format!("the alarm {} stays: {}", alarm["name"], alarm["what"])),
             None => Ok(()),
@@ -70,21 +82,29 @@ impl Operator {
         if serving == members { Ok(()) } else { Err(format!("n{} lists the members {serving:?}", node + 1)) }
     }
 
+    fn is_about_removed_node(&self, alarm: &Value) -> bool {
+        let is_from_new_node = |witnesses: &Vec<String>| witnesses.iter().all(|name| alarm["node"] != **name);
+        alarm["name"] == "member_down"
+            && self.members.iter().all(|member| alarm["subject"] != self.name(*member))
+            && self.witnesses.as_ref().is_some_and(is_from_new_node)
+    }
+
     fn expects_alarm(&self, name: &str) -> bool {
         match name {
             "bridge_down" => true,
-            "store_lost" | "store_set_aside" | "view_conflict" => self.has_lost_disks,
+            "store_lost" | "view_conflict" => self.has_lost_disks,
+            "store_set_aside" => self.has_lost_disks || self.has_cut_power,
             _ => false,
         }
     }
 
-    fn find_store_set_aside(&mut self) -> Option<Option<String>> {
-        if !self.has_lost_disks {
+    fn find_store_set_aside(&mut self) -> Option<Option<Value>> {
+        if !self.expects_alarm("store_set_aside") {
             return Some(None);
         }
         let node = self.pick_running()?;
         match self.query(node, "stores list") {
-            Ok(stores) => Some(rows(&stores).first().map(|store| text(store, "id").to_owned())),
+            Ok(stores) => Some(rows(&stores).first().cloned()),
             Err(why) => self.fail(&why),
         }
     }
@@ -94,16 +114,20 @@ impl Operator {
         let member = self.pick_running()?;
         let archive = self.command(member, &format!("stores export {id} -"))?;
         let node = self.spare_machine();
-        self.configure(node, false);
-        self.world.start(node);
-        self.await_ready(node)?;
-        self.import(node, &archive)?;
-        self.stop(&[node])?;
         self.members.insert(node);
+        self.configure(node, true);
+        self.prepare_restore(node, &archive);
         self.start(node);
         self.until(Self::check_health)?;
         self.command(member, &format!("stores delete {id} --yes"))?;
         self.remove(node)
+    }
+
+    /// What `brokerd --restore` does.
+    fn prepare_restore(&self, node: usize, archive: &[u8]) {
+        let directory = &self.world.nodes[node].config.node.data_dir;
+        std::fs::create_dir_all(directory).expect("a writable directory");
+        std::fs::write(directory.join("import.archive"), archive).expect("a writable file");
     }
 
     pub(super) fn import(&mut self, node: usize, archive: &[u8]) -> Option<()> {

@@ -183,6 +183,7 @@ impl Operator {
         self.members.remove(&node);
         self.pause_a_while();
         let other = self.pick_running()?;
+        self.witnesses = Some(self.members.iter().map(|member| self.name(*member)).collect());
         self.command(other, &format!("cluster force-leave {}", self.name(node))).map(drop)
     }
 

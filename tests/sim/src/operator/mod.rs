@@ -58,6 +58,10 @@ struct Operator {
     publishers: Vec<Publisher>,
     /// Whether nodes have served with old or empty disks. Alarms may then report a loss, or a store that is set aside.
     has_lost_disks: bool,
+    /// Whether the power has failed under load. A store may then be set aside with the reason `ahead`.
+    has_cut_power: bool,
+    /// The members at the last `force-leave`. Gossip may tell a later one of the removed node.
+    witnesses: Option<Vec<String>>,
 }
 
 pub(crate) const fn story(storage: Storage) -> Story {
@@ -85,6 +89,8 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> Observatio
         next_traffic_at: None,
         publishers: Vec::new(),
         has_lost_disks: false,
+        has_cut_power: false,
+        witnesses: None,
     };
     operator.world.checks_stops.set(true);
     operator.work();

@@ -11,8 +11,6 @@ use crate::disk::{Crash, Image};
 use crate::history;
 use crate::story::Storage;
 
-/// A node has then saved how many commits it has acknowledged.
-const SNAPSHOT_AGE: Millis = 6000;
 /// Nodes have then merged two sessions of a client, or set a store aside.
 const SETTLE_TIME: Millis = 35_000;
 /// A delayed message may be published this much after its time.
@@ -53,7 +51,10 @@ impl Operator {
         let some = &nodes[..=self.random.index(nodes.len().max(2) - 1)];
         tracing::info!("job: {repair:?}");
         match repair {
-            Repair::PowerCut => self.cut_power(),
+            Repair::PowerCut => {
+                self.cut_power();
+                self.has_cut_power = true;
+            }
             Repair::ConnectWhileDown => self.connect_while_down(nodes[0])?,
             Repair::RestoreBackup => self.restore_backup(nodes)?,
             Repair::ReplaceDisk => {
@@ -120,7 +121,8 @@ impl Operator {
     /// Cuts the power, and excuses the sessions whose only copies are on these nodes.
     fn lose_disks(&mut self, nodes: &[usize]) -> Option<()> {
         self.pause_traffic();
-        self.wait(DELAY_PRECISION);
+        // No command lists the node of a session that has yet to be merged, so all merges must end first.
+        self.wait(if self.story.storage == Storage::Disk { SETTLE_TIME } else { DELAY_PRECISION });
         self.await_health()?;
         let copies = self.copies(nodes[0]).map_or_else(|why| self.fail(&why), Some)?;
         self.cut_power();
@@ -175,10 +177,10 @@ impl Operator {
     }
 
     fn restore_recent_snapshot(&mut self, nodes: &[usize]) -> Option<()> {
+        self.pause_traffic();
+        self.wait(super::client::DELAY + DELAY_PRECISION);
         let snapshot = self.snapshot(nodes[0]);
         self.publish()?;
-        self.pause_traffic();
-        self.wait(super::client::DELAY + SNAPSHOT_AGE);
         self.cut_power();
         self.replace_disk(nodes[0], snapshot);
         self.boot_without_traffic(&nodes[..nodes.len() - 1])
