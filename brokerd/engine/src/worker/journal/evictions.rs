@@ -19,6 +19,8 @@ pub(crate) struct EvictedRow {
 
 #[derive(Default)]
 pub(crate) struct Evictions {
+    /// Whether the current step has dropped stored messages for a new one.
+    pub(crate) is_in_changes: bool,
     /// The rows for which the current round asks all nodes.
     in_round: VecDeque<EvictedRow>,
     later: VecDeque<EvictedRow>,

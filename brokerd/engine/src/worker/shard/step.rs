@@ -46,7 +46,10 @@ impl Shard {
         step(&mut entry.session, limits, self.turn.now, out);
         entry.history.delivered += out.tally.all_published() - published;
         let dropped = out.tally.all_dropped() - dropped;
-        entry.history.add_dropped(dropped);
+        if dropped > 0 {
+            entry.history.add_dropped(dropped);
+            self.journal.evictions.is_in_changes = out.fills && !out.changes.is_empty();
+        }
         self.needs_sweep |= !entry.session.is_at_rest();
         let promises = std::mem::take(&mut out.promises) && self.shared.store.is_some();
         let (has_changes, whose) = (!out.changes.is_empty(), entry.handle(slot));
@@ -74,7 +77,7 @@ impl Shard {
         }
         self.flush_soon(); // even without output, because the flush also updates the counters
         if has_changes {
-            if dropped > 0 && self.out.fills {
+            if std::mem::take(&mut self.journal.evictions.is_in_changes) {
                 evictions::keep_rows(self, slot);
             }
             self.record_step(slot, self.out.tally.acked != acked);
