@@ -12,6 +12,14 @@ pub const OLDEST: u32 = 1;
 /// The first version with `Fetch`, `Take` and `Entrust`.
 pub(super) const SESSION_MOVES_VERSION: u32 = 2;
 
+/// The first release that fetches long requests and answers in parts.
+const LONG_BODIES_RELEASE: [u64; 3] = [0, 4, 1];
+
+pub(super) fn takes_long_bodies(release: &str) -> bool {
+    let numbers: Vec<u64> = release.split(['.', '-', '+']).map_while(|number| number.parse().ok()).collect();
+    numbers[..] >= LONG_BODIES_RELEASE[..]
+}
+
 /// Chooses a version for this node, which supports up to `ours`, and a peer, which supports `oldest` to `theirs`. An
 /// `oldest` of 0 means that the peer did not send one.
 pub(super) fn negotiate(ours: u32, theirs: u32, oldest: u32) -> Result<u32, String> {
@@ -39,6 +47,12 @@ mod tests {
         assert_eq!(load(&[]).map(|config| config.cluster.protocol), Ok(NEWEST));
         assert!(with(OLDEST).is_ok() && with(NEWEST).is_ok());
         assert!(with(OLDEST - 1).is_err() && with(NEWEST + 1).is_err());
+    }
+
+    #[test]
+    fn only_later_releases_take_long_bodies() {
+        assert!(["0.4.1", "0.5.0-rc.1", "0.10.0", "1.0.0"].into_iter().all(takes_long_bodies));
+        assert!(!["0.4.0", "0.3.9", "", "unknown"].into_iter().any(takes_long_bodies));
     }
 
     #[test]

@@ -105,12 +105,29 @@ impl Handoff {
         is_asked: impl Fn(&str) -> bool,
         request: Bytes,
     ) -> Option<Vec<Bytes>> {
+        let (answers, is_complete) = self.ask_members(view, is_asked, request).await;
+        if is_complete {
+            self.progress.advance();
+        }
+        is_complete.then_some(answers)
+    }
+
+    /// Returns the answers that came in time, and whether all did.
+    pub(super) async fn ask_members(
+        self: &Arc<Self>,
+        view: &View,
+        is_asked: impl Fn(&str) -> bool,
+        request: Bytes,
+    ) -> (Vec<Bytes>, bool) {
         let mut asked = JoinSet::new();
         for member in view.members.iter().filter(|member| is_asked(&member.name)) {
             let (this, node, request) = (self.clone(), member.name.clone(), request.clone());
-            asked.spawn(brokerd_base::boxed(
-                async move { (this.ask(&node, request, timeouts::PAGE_TIMEOUT).await, node) },
-            ));
+            asked.spawn(brokerd_base::boxed(async move {
+                // A link extends the deadline of a long request, but the cluster is paused meanwhile.
+                let asking = this.ask(&node, request, timeouts::PAGE_TIMEOUT);
+                let answer = tokio::time::timeout(timeouts::PAGE_TIMEOUT, asking).await;
+                (answer.ok().flatten(), node)
+            }));
         }
         let mut answers = Vec::new();
         let mut silent = Vec::new();
@@ -122,10 +139,7 @@ impl Handoff {
         }
         let is_complete = silent.is_empty();
         self.progress.set_awaited(silent);
-        if is_complete {
-            self.progress.advance();
-        }
-        is_complete.then_some(answers)
+        (answers, is_complete)
     }
 
     async fn flush_members(&self, view: &View) -> Option<()> {

@@ -16,8 +16,8 @@ use super::wire::{self, Message, Replay};
 /// The limits of a request. A larger message gets its own request.
 const PAGE_MESSAGES: usize = 1024;
 const PAGE_BYTES: usize = 256 << 10;
-/// A link carries no larger request.
-const MAX_BYTES: usize = (8 << 20) - (64 << 10);
+/// A larger request may never reach a member with an earlier version or a slow link. Its repeats would stall the round.
+const MAX_REPEATED_BYTES: usize = (8 << 20) - (64 << 10);
 
 const AUDIENCES: [Audience; 4] = [Audience::Nobody, Audience::Recovered, Audience::Everybody, Audience::Newcomers];
 
@@ -87,13 +87,18 @@ impl Handoff {
         };
         let messages = page.iter().map(encode).collect();
         let request = wire::encode_protobuf(wire::REPLAY, &Replay { round: view.round, messages });
-        let (mut served, mut is_stored) = (BTreeSet::new(), request.len() <= MAX_BYTES || view.members.len() == 1);
+        let may_repeat = request.len() <= MAX_REPEATED_BYTES || view.members.len() == 1;
         // The held queues can be long, and only the importer has sessions for them.
         let failed = view.simple_failover_store().filter(|_| page.iter().all(InDoubt::is_only_for_recovered));
         let importer = failed.and_then(|store| store.importer.as_deref());
-        let is_asked =
-            move |name: &str| if is_stored { importer.is_none_or(|it| it == name) } else { name == self.name() };
-        for answer in self.request_members(view, is_asked, request).await? {
+        let is_asked = |name: &str| importer.is_none_or(|importer| importer == name);
+        let (answers, mut is_stored) = self.ask_members(view, is_asked, request).await;
+        if !is_stored && may_repeat {
+            return None;
+        }
+        self.progress.advance();
+        let mut served = BTreeSet::new();
+        for answer in answers {
             let answer: wire::ReplayResponse = wire::read_protobuf(wire::REPLAY, &answer)?;
             is_stored &= !answer.has_failed;
             served.extend(answer.indexes.into_iter().zip(answer.groups));

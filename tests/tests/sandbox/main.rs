@@ -4,6 +4,7 @@ mod cluster;
 mod database_owners;
 mod exclusive;
 mod group_backlog;
+mod large_messages;
 mod owners;
 mod partitions;
 mod replay;

@@ -12,7 +12,7 @@ use proto::peer::frame::Body;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 pub(crate) const MAX_CONTROL_FRAME: usize = 8 << 20;
-/// The longest request or answer. The rest of the frame has room for the other fields.
+/// The longest request or answer in one frame. The rest of the frame has room for the other fields.
 pub(crate) const MAX_BODY: usize = MAX_CONTROL_FRAME - 1024;
 /// The longest frame of a messages link: the longest MQTT packet, and the batch before it.
 pub(crate) const MAX_MESSAGES_FRAME: usize = (256 << 20) + (1 << 20);

@@ -5,6 +5,7 @@ pub(super) mod fence;
 pub(super) mod frames;
 pub(super) mod identity;
 pub(super) mod lateness;
+pub(super) mod long_bodies;
 pub(super) mod port;
 pub(super) mod requests;
 pub(super) mod shared_writer;

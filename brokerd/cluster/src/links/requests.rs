@@ -1,6 +1,7 @@
 //! Open requests to one peer, at most 256. Each ends with its answer, its deadline or its link. Never retries, because
 //! the peer may have executed the request.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use brokerd_base::LogLimit;
@@ -13,6 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::frames::MAX_BODY;
+use super::long_bodies::{self, MAX_LONG_BODY, Offer, Offers};
 use crate::AskError;
 
 /// The limit for open requests to a peer, and for requests from a peer in progress here.
@@ -36,10 +38,19 @@ pub(crate) enum Kind {
     DiskFull = 15,
     StopStage = 16,
     Handover = 17,
+    /// Stands for a request that exceeds a frame.
+    Long = 18,
+    /// Fetches a part of such a request, or of such an answer.
+    Part = 19,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct PendingRequests(Mutex<State>, LogLimit);
+pub(crate) struct PendingRequests {
+    state: Mutex<State>,
+    too_long: LogLimit,
+    takes_long_bodies: AtomicBool,
+    pub(crate) offers: Offers,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -59,32 +70,41 @@ impl State {
 impl PendingRequests {
     /// Registers a new control link. Requests on the previous link remain unanswered.
     pub(crate) fn connect(&self, link: mpsc::Sender<Body>) {
-        let mut open = self.0.lock();
+        let mut open = self.state.lock();
         open.waiting.clear();
         open.link = Some(link);
         open.opened_at = Some(Instant::now());
     }
 
     pub(crate) fn disconnect(&self) {
-        let mut open = self.0.lock();
+        let mut open = self.state.lock();
         open.waiting.clear();
         open.link = None;
     }
 
     /// Milliseconds since this link was opened, from which the peer computes lateness. 0 without a link.
     pub(crate) fn sent_ms(&self) -> u64 {
-        self.0.lock().sent_ms()
+        self.state.lock().sent_ms()
     }
 
     pub(crate) fn try_send(&self, body: Body) -> bool {
-        self.0.lock().link.as_ref().is_some_and(|link| link.try_send(body).is_ok())
+        self.state.lock().link.as_ref().is_some_and(|link| link.try_send(body).is_ok())
+    }
+
+    pub(crate) fn set_takes_long_bodies(&self, takes: bool) {
+        self.takes_long_bodies.store(takes, Ordering::Relaxed);
+    }
+
+    /// The longest request or answer that the peer takes.
+    pub(crate) fn max_body(&self) -> usize {
+        if self.takes_long_bodies.load(Ordering::Relaxed) { MAX_LONG_BODY } else { MAX_BODY }
     }
 
     /// Whether a request or an answer is short enough to send. A peer closes both links on a frame that is too long,
     /// and a retry would close them again.
     pub(crate) fn fits(&self, node: &str, kind: u32, bytes: usize) -> bool {
-        let fits = bytes <= MAX_BODY;
-        if !fits && let Some(count) = self.1.record() {
+        let fits = bytes <= self.max_body();
+        if !fits && let Some(count) = self.too_long.record() {
             tracing::error!(
                 count,
                 peer = node,
@@ -118,9 +138,36 @@ impl PendingRequests {
             return Err(AskError::TooLong(node.to_owned()));
         }
         let silent = || AskError::Silent(node.to_owned());
-        let (answer_tx, answer_rx) = oneshot::channel();
+        let offer = match body.len() > MAX_BODY {
+            true => Some(self.offers.add(kind as u32, body.clone()).ok_or_else(silent)?),
+            false => None,
+        };
+        let (kind, body) = offer.as_ref().map_or((kind, body), |offer| (Kind::Long, offer.reference()));
+        let response = self.exchange(node, kind, body, deadline, offer).await?;
+        if !response.refused {
+            return Ok(Some(response.body));
+        }
+        if response.body.is_empty() {
+            return Ok(None);
+        }
+        // A refusal with a body refers to a long answer.
+        let (_, answer) = Box::pin(long_bodies::fetch(self, node, response.body, deadline)).await.ok_or_else(silent)?;
+        Ok(Some(answer))
+    }
+
+    /// Sends one frame, and waits for its response. The deadline begins again while the peer fetches `offer`.
+    pub(super) async fn exchange(
+        &self,
+        node: &str,
+        kind: Kind,
+        body: Bytes,
+        deadline: Duration,
+        offer: Option<Offer>,
+    ) -> Result<Response, AskError> {
+        let silent = || AskError::Silent(node.to_owned());
+        let (answer_tx, mut answer_rx) = oneshot::channel();
         let id = {
-            let mut open = self.0.lock();
+            let mut open = self.state.lock();
             let link = open.link.clone().ok_or_else(|| AskError::NotUp(node.to_owned()))?;
             if open.waiting.len() >= MAX_IN_FLIGHT {
                 return Err(silent());
@@ -134,15 +181,18 @@ impl PendingRequests {
             id
         };
         let _forget = RequestGuard(self, id);
-        match tokio::time::timeout(deadline, answer_rx).await {
-            Ok(Ok(answer)) => Ok((!answer.refused).then_some(answer.body)),
-            _ => Err(silent()),
+        loop {
+            match tokio::time::timeout(deadline, &mut answer_rx).await {
+                Ok(response) => return response.map_err(|_| silent()),
+                Err(_) if offer.as_ref().is_some_and(Offer::has_progressed) => {}
+                Err(_) => return Err(silent()),
+            }
         }
     }
 
     /// Delivers a response to its request. Drops it if the caller has stopped waiting.
     pub(crate) fn on_response(&self, response: Response) {
-        let waiting = self.0.lock().waiting.remove(&response.id);
+        let waiting = self.state.lock().waiting.remove(&response.id);
         if let Some(answer_tx) = waiting {
             answer_tx.send(response).ok();
         }
@@ -154,7 +204,7 @@ struct RequestGuard<'a>(&'a PendingRequests, u64);
 
 impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
-        self.0.0.lock().waiting.remove(&self.1);
+        self.0.state.lock().waiting.remove(&self.1);
     }
 }
 
@@ -197,7 +247,7 @@ mod tests {
         }
         assert!(pending_requests.request("b", Kind::Admin, Bytes::new(), TIMEOUT).await.is_err());
         drop(waiting);
-        assert!(pending_requests.0.lock().waiting.is_empty());
+        assert!(pending_requests.state.lock().waiting.is_empty());
     }
 
     async fn poll_once<F: Future>(mut future: std::pin::Pin<&mut F>) -> Option<F::Output> {

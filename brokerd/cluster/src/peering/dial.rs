@@ -24,6 +24,7 @@ use crate::members::partitions;
 use crate::members::peer::Peer;
 use crate::messages::queue::AckOutcome;
 use crate::routes::TableHead;
+use crate::versions;
 
 const BACKOFF: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
 /// The longest backoff while the peer is not yet down, so that a repaired link can reopen in time.
@@ -136,6 +137,7 @@ async fn open(core: &Core, peer: &Peer) -> Result<(DialedLink, DialedLink), Hand
         let refusal = Refusal(Default::default(), "it has restarted in the meantime".to_owned());
         return Err(HandshakeError::Rejected(refusal));
     }
+    peer.pending_requests.set_takes_long_bodies(versions::takes_long_bodies(&welcome.version));
     core.hot.flood.set_supports_node_ids(peer.slot, messages.welcome.takes_ids);
     core.hot.with_queue(peer.slot, |queue| {
         queue.resume(messages.welcome.received);

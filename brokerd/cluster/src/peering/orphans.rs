@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use brokerd_base::router::{Outbound, Outcome, PeerSet, PeerSlot};
+use brokerd_base::router::{Outbound, Outcome, PeerSlot};
 use bytes::Bytes;
 use counters::internal::Counter;
 use mqtt::message::SharedMessage;
@@ -17,7 +17,6 @@ use tokio::time::Instant;
 
 use super::forward::settle_tickets;
 use crate::MemberState;
-use crate::links::frames::MAX_BODY;
 use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
@@ -196,11 +195,9 @@ impl Core {
                 return self.hold_orphans(&other, rematch.left.by_ref().collect());
             }
             rematch.frame = next_frame(&mut rematch.left);
-            // No link can ever carry this message to other nodes. Later messages must not wait for it.
-            let has_others =
-                !self.hot.failing_over_peers().iter().fold(self.hot.up_peers(), PeerSet::without).is_empty();
-            let is_too_long =
-                has_others && rematch.frame.iter().any(|outbound| outbound.message.heap_size() > MAX_BODY);
+            // Later messages must not wait for one that a node of an earlier version can never take.
+            let max_body = self.working_peers().map(|peer| peer.pending_requests.max_body()).min();
+            let is_too_long = max_body.is_some_and(|max| rematch.frame.iter().any(|one| one.message.heap_size() > max));
             if self.rematch_frame(&rematch.frame).await {
                 self.settle_frame(std::mem::take(&mut rematch.frame));
             } else if since.elapsed() < self.parts.settings.route_grace && !is_too_long {
@@ -279,16 +276,19 @@ impl Core {
         self.rematch_on_all_nodes(&body, &own).await && self.rematch_on_all_nodes(&body, &own).await
     }
 
-    async fn rematch_on_all_nodes(&self, body: &Bytes, own: &[SharedMessage]) -> bool {
+    fn working_peers(&self) -> impl Iterator<Item = Arc<Peer>> {
+        let up = self.hot.up_peers();
         let held = self.hot.failing_over_peers();
+        self.all_peers().into_iter().filter(move |peer| up.contains(peer.slot) && !held.contains(peer.slot))
+    }
+
+    async fn rematch_on_all_nodes(&self, body: &Bytes, own: &[SharedMessage]) -> bool {
         let mut asked = JoinSet::new();
-        for peer in self.all_peers() {
-            if self.hot.up_peers().contains(peer.slot) && !held.contains(peer.slot) {
-                let body = body.clone();
-                asked.spawn(brokerd_base::boxed(async move {
-                    peer.pending_requests.request(&peer.name, Kind::Rematch, body, TIMEOUT).await
-                }));
-            }
+        for peer in self.working_peers() {
+            let body = body.clone();
+            asked.spawn(brokerd_base::boxed(async move {
+                peer.pending_requests.request(&peer.name, Kind::Rematch, body, TIMEOUT).await
+            }));
         }
         let mut is_kept = self.rematch_local(own.to_vec()).await;
         while let Some(answer) = asked.join_next().await {

@@ -15,7 +15,6 @@ use proto::peer;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::unstored::{IDS_PER_PAGE, pause_after};
-use crate::links::frames::MAX_BODY;
 use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::full_disk::{OwnMessage, Process};
@@ -70,10 +69,11 @@ pub(crate) async fn copy_unwritten(core: &Core) -> bool {
     let is_held = |one: &OwnMessage| one.holder.as_ref().is_some_and(|holder| processes.contains(holder));
     let is_stored = |one: &OwnMessage| one.holder.as_ref().is_some_and(|holder| stopped.contains(holder));
     for (peer, process) in peers.iter().zip(&processes) {
+        let max_message = peer.pending_requests.max_body() - 2 * PAGE_BYTES;
         let needs_copy = |one: &&mut OwnMessage| {
             // With replicas, the next owner of a stopped peer's store keeps the copies only in memory.
             let is_safe = is_held(one) || is_stored(one) && !core.parts.mode.has_replicas();
-            one.is_unwritten && !is_safe && one.outbound.message.heap_size() < MAX_BODY - 2 * PAGE_BYTES
+            one.is_unwritten && !is_safe && one.outbound.message.heap_size() < max_message
         };
         let messages = watched.iter_mut().filter(needs_copy).collect();
         send(core, peer, process, messages).await;

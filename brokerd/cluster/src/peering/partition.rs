@@ -14,7 +14,6 @@ use proto::claims::Mark;
 use tokio::time::{Instant, sleep};
 
 use crate::claims::wire::{decode_message_id, encode_message_id};
-use crate::links::frames::MAX_BODY;
 use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::partitions;
@@ -26,8 +25,8 @@ const SCAN_ENTRIES: usize = 4_096;
 const MAX_FILTERS: usize = 64;
 const PAGE_ENTRIES: usize = 256;
 const PAGE_BYTES: usize = 256 << 10;
-/// Leaves room for the other fields of a page with one message.
-const MAX_MESSAGE: usize = MAX_BODY - 1_024;
+/// The other fields of a page with one message.
+const PAGE_OVERHEAD: usize = 1_024;
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -101,7 +100,8 @@ fn log_unacknowledged(core: &Core) {
 /// Refuses until this node has the routes of the peer. Messages after the end of the log then reach it as usual.
 pub(super) fn handle_read(core: &Core, peer: &Peer, body: Bytes) -> Option<Bytes> {
     let request = LogPageRequest::decode(body).ok().filter(|_| core.hot.is_in_sync(peer.slot, Instant::now()))?;
-    let (entries, next) = matching_entries(core, decode_message_id(request.after?)?, &request.filters)?;
+    let max_message = peer.pending_requests.max_body() - PAGE_OVERHEAD;
+    let (entries, next) = matching_entries(core, decode_message_id(request.after?)?, &request.filters, max_message)?;
     let messages = encode_entries(core, &entries);
     let positions = entries.iter().map(|entry| encode_message_id(entry.position)).collect();
     Some(LogPage { messages, positions, next: next.map(encode_message_id) }.encode_to_vec().into())
@@ -119,6 +119,7 @@ fn matching_entries(
     core: &Core,
     mut after: MessageId,
     filters: &[String],
+    max_message: usize,
 ) -> Option<(Vec<LogEntry>, Option<MessageId>)> {
     partitions::start_log_if_flooding(core);
     let wants_all = !(1..=MAX_FILTERS).contains(&filters.len());
@@ -128,7 +129,7 @@ fn matching_entries(
     for entry in entries {
         let (position, size) = (entry.position, entry.message.heap_size());
         if wants_all || filters.iter().any(|filter| topic::matches(filter, entry.message.topic())) {
-            if size > MAX_MESSAGE {
+            if size > max_message {
                 dropped += 1;
             } else if page.is_empty() || page.len() < PAGE_ENTRIES && bytes + size <= PAGE_BYTES {
                 bytes += size;
@@ -144,7 +145,7 @@ fn matching_entries(
         core.parts.counters.count_many(Counter::DroppedPeerDown, dropped);
         tracing::warn!(
             dropped,
-            "sessions that moved in a partition may miss messages beyond `cluster.offline_queue`, or of 8 MiB or more"
+            "sessions that moved in a partition may miss messages beyond `cluster.offline_queue`, or too long for an earlier version"
         );
     }
     Some((page, has_more.then_some(after)))
@@ -153,7 +154,7 @@ fn matching_entries(
 /// See [`Forward::read_log`].
 pub(super) async fn read(core: &Core, node: NodeTag, after: MessageId, filters: Vec<String>) -> LogRead {
     if node == NodeTag::of_name(&core.parts.identity.node) {
-        return matching_entries(core, after, &filters)
+        return matching_entries(core, after, &filters, usize::MAX)
             .map_or(LogRead::NotYet, |(entries, next)| LogRead::Page(entries, next));
     }
     let Some(peer) = core.all_peers().into_iter().find(|peer| NodeTag::of_name(&peer.name) == node) else {

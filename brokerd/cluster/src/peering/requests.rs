@@ -10,6 +10,8 @@ use proto::peer::{CopyTaken, Request, Response};
 use tokio::time::Instant;
 
 use super::retained;
+use crate::links::frames::MAX_BODY;
+use crate::links::long_bodies;
 use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::handlers::Handlers;
@@ -18,8 +20,16 @@ use crate::{AskError, claims};
 
 /// Answers a request within its deadline. Refuses it if its kind has no handler, the deadline passes, or the answer is
 /// too long for a link.
-pub(crate) async fn dispatch(handlers: Handlers, core: &Core, peer: &Peer, request: Request) -> Response {
+pub(crate) async fn dispatch(handlers: Handlers, core: &Core, peer: &Peer, mut request: Request) -> Response {
     let refused = Response { id: request.id, refused: true, ..Response::default() };
+    let deadline = Duration::from_millis(u64::from(request.deadline_ms));
+    let requests = &peer.pending_requests;
+    if request.kind == Kind::Long as u32 {
+        let fetched = Box::pin(long_bodies::fetch(requests, &peer.name, request.body, deadline)).await;
+        let Some((kind, body)) = fetched else { return refused };
+        request.kind = kind;
+        request.body = body;
+    }
     let work = async {
         match request.kind {
             kind if kind == Kind::Admin as u32 => Some(handlers.admin.as_ref()?.answer(request.body).await),
@@ -40,6 +50,7 @@ pub(crate) async fn dispatch(handlers: Handlers, core: &Core, peer: &Peer, reque
             kind if kind == Kind::DiskFull as u32 => Some(super::stop_order::answer(peer, &request.body)),
             kind if kind == Kind::StopStage as u32 => Some(super::last_wills::answer(core)),
             kind if kind == Kind::Roster as u32 => Some(super::roster::answer(core, request.body)),
+            kind if kind == Kind::Part as u32 => requests.offers.part(request.body),
             // Without a clear refusal, the old node holds its acknowledgements back for seconds at each attempt.
             kind if kind == Kind::Copies as u32 => {
                 Some(CopyTaken { full: true, ..CopyTaken::default() }.encode_to_vec().into())
@@ -47,13 +58,18 @@ pub(crate) async fn dispatch(handlers: Handlers, core: &Core, peer: &Peer, reque
             _ => None,
         }
     };
-    let deadline = Duration::from_millis(u64::from(request.deadline_ms));
-    match tokio::time::timeout(deadline, work).await {
-        Ok(Some(body)) if peer.pending_requests.fits(&peer.name, request.kind, body.len()) => {
-            Response { id: request.id, body, refused: false }
-        }
-        _ => refused,
+    let Ok(Some(body)) = tokio::time::timeout(deadline, work).await else { return refused };
+    if body.len() <= MAX_BODY {
+        return Response { id: request.id, body, refused: false };
     }
+    if requests.fits(&peer.name, request.kind, body.len())
+        && let Some(offer) = requests.offers.add(request.kind, body)
+    {
+        let body = offer.reference();
+        tokio::spawn(brokerd_base::boxed(offer.keep(deadline)));
+        return Response { body, ..refused };
+    }
+    refused
 }
 
 /// The longest time that a move waits for a failed link. It leaves the client half of the default `mqtt.connect_timeout`.

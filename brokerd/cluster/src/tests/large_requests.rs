@@ -20,8 +20,28 @@ impl RequestHandler for PaddingHandler {
     }
 }
 
+struct EchoHandler;
+
+impl RequestHandler for EchoHandler {
+    fn answer(&self, question: Bytes) -> Boxed<'_, Bytes> {
+        Box::pin(std::future::ready(question))
+    }
+}
+
 #[tokio::test]
-async fn oversized_body_is_refused_and_link_survives() {
+async fn long_request_and_answer_travel_in_parts() {
+    let (a, b) = (Node::start("a").await, Node::start("b").await);
+    connect(&[&a, &b]).await;
+    b.core.handlers.write().admin = Some(Arc::new(EchoHandler));
+    let pattern: Vec<u8> = (0..251).collect();
+    let body = Bytes::from(pattern.repeat(MAX_BODY / pattern.len() + 1));
+    let answer = a.peer(&b).pending_requests.request("b", Kind::Admin, body.clone(), Duration::from_secs(20)).await;
+    assert_eq!(answer.map(|answer| answer == body), Ok(true));
+    assert_eq!((a.count("cluster.link.lost"), b.count("cluster.link.lost")), (0, 0));
+}
+
+#[tokio::test]
+async fn body_too_long_for_an_earlier_version_is_refused_and_link_survives() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;
     b.core.handlers.write().admin = Some(Arc::new(PaddingHandler(1)));
@@ -31,6 +51,8 @@ async fn oversized_body_is_refused_and_link_survives() {
             peer.pending_requests.request("b", Kind::Admin, vec![0; length].into(), Duration::from_secs(20)).await;
         answer.map(|answer| answer.len())
     };
+    peer.pending_requests.set_takes_long_bodies(false);
+    b.peer(&a).pending_requests.set_takes_long_bodies(false);
     assert_eq!(ask(MAX_BODY - 1).await, Ok(MAX_BODY), "the longest of both");
     assert_eq!(ask(MAX_BODY).await, Err(AskError::Silent("b".to_owned())), "the answer is too long");
     assert_eq!(ask(MAX_BODY + 1).await, Err(AskError::TooLong("b".to_owned())));

@@ -212,7 +212,7 @@ impl Node {
             identity: Identity::new(name, plan.cluster, Ring::derive(plan.secret, [], plan.cluster)).unwrap(),
             clock: Arc::new(Clock::new(0, settings.max_clock_skew)),
             settings,
-            version: "test".to_owned(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
             time: brokerd_base::time::NodeClock::start(),
             index: Arc::new(Index::default()),
             mailboxes: mock.clone(),
@@ -267,7 +267,7 @@ impl Node {
             state: own.state,
             protocol: self.core.parts.settings.protocol,
             secrets: self.core.parts.identity.ring().to_string(),
-            version: "test".to_owned(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
             head: RouteHead { generation: own.generation, version: head.version, hash: head.hash },
             alive: true,
         }
