@@ -159,6 +159,35 @@ async fn superseded_messages_wait_for_their_subscription() {
     tokio::join!(join_two_sessions("disk", "1"), join_two_sessions("disk", "0"), join_two_sessions("memory", "0"));
 }
 
+/// The third node has stored messages for the first, and returns when the session there is superseded.
+#[tokio::test]
+async fn merge_waits_for_the_messages_of_a_stopped_node() {
+    let mut cluster = Cluster::start_with(3, |node| on_disk(node).set("persistence.replicas", "0")).await;
+    let [old, new, sender] = &mut cluster.nodes[..] else { unreachable!() };
+    add_device(old, "device").await;
+    publish(old, "orders", 0..1).await;
+    old.kill9();
+    wait_for_states(sender, &[(old.name(), "down"), (new.name(), "up"), (sender.name(), "up")]).await;
+    publish(sender, "orders", 1..2).await;
+    sender.terminate().await;
+    let mut device = resume(new, "device").await.timeout(2 * MAX_WAIT);
+    device.subscribe("orders", 1).await;
+    old.restart().await;
+    assert_eq!(device.receive().await.text(), "0");
+    publish(new, "orders", 2..3).await;
+    assert_eq!(device.receive().await.text(), "2");
+
+    sender.restart().await;
+    assert_eq!(device.receive().await.text(), "1");
+    eventually(2 * MAX_WAIT, "the superseded session has ended", async || {
+        let output = new.ctl().run(&["sessions", "list"]).await;
+        if output.json.as_array().is_some_and(|rows| rows.len() == 1) { Ok(()) } else { Err(output.stdout) }
+    })
+    .await;
+    publish(new, "orders", 3..4).await;
+    assert_eq!(device.receive().await.text(), "3");
+}
+
 #[tokio::test]
 async fn no_client_has_the_id_of_a_superseded_session() {
     let node = Node::start(NodeOptions::single("n1")).await;

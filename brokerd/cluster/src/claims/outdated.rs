@@ -8,10 +8,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::Claims;
+use super::moving::DRAIN_TIMEOUT;
 
 impl Claims {
     /// Asks every node for a session later than `epoch`. Returns `None` if a node does not answer or is about to get
-    /// the session, or if a node is down and may be serving the client.
+    /// the session, or if a node is down and may be serving the client. `Some(true)` also says that the earlier messages
+    /// of all reachable nodes have arrived.
     pub(super) async fn has_later_session(self: Arc<Self>, client_id: Arc<str>, epoch: Epoch) -> Option<bool> {
         let until = Instant::now() + self.timeout();
         let mut asked = JoinSet::new();
@@ -34,6 +36,12 @@ impl Claims {
                 (Some(false), Some(false)) => Some(false),
                 _ => None,
             };
+        }
+        // Without replicas, a backlog for the outdated session may still be on its way here.
+        // A peer that gives up after `DRAIN_TIMEOUT` answers too, so this wait ends sooner.
+        let until = Instant::now() + DRAIN_TIMEOUT * 4 / 5;
+        if found == Some(true) && !self.is_pinned() && !self.drain_peers(until).await {
+            return None;
         }
         found.filter(|has_later| *has_later || !self.peers.may_return())
     }

@@ -65,7 +65,7 @@ impl OpenMerges {
 /// How far the later session has taken a queue.
 enum Transfer {
     Complete,
-    /// Some messages match none of its subscriptions, or it has not answered.
+    /// Some messages match none of its subscriptions, or it has not answered. Or more messages may come.
     Incomplete,
     Unwanted,
 }
@@ -75,8 +75,9 @@ impl Handover {
     pub(in crate::broker) async fn merge_superseded(self: Arc<Self>, alarms: Arc<Board>) {
         let mut unfinished = Vec::new();
         let mut delay = MIN_RETRY_DELAY;
+        let mut has_open_queues = false;
         loop {
-            if unfinished.is_empty() {
+            if unfinished.is_empty() && !has_open_queues {
                 await_superseded(&self.workers).await;
             } else {
                 let _ = timeout(delay, await_superseded(&self.workers)).await;
@@ -85,7 +86,10 @@ impl Handover {
                 sleep(MIN_RETRY_DELAY).await;
             }
             let began = Instant::now();
-            let left = self.merge_all().await;
+            let mut sessions = superseded_sessions(&self.workers).await;
+            has_open_queues = sessions.iter().any(|session| !session.is_complete);
+            sessions.retain(|session| session.is_complete || session.messages > 0);
+            let left = self.merge_all(sessions).await;
             delay = match left == unfinished {
                 true => (began.elapsed() * IDLE_PASS_SHARE).clamp(MAX_RETRY_DELAY.min(delay * 2), MAX_IDLE_DELAY),
                 false => MIN_RETRY_DELAY,
@@ -96,8 +100,7 @@ impl Handover {
     }
 
     /// Returns the sorted ids of the sessions that stay.
-    async fn merge_all(self: &Arc<Self>) -> Vec<Arc<str>> {
-        let sessions = superseded_sessions(&self.workers).await;
+    async fn merge_all(self: &Arc<Self>, sessions: Vec<SupersededSession>) -> Vec<Arc<str>> {
         let count = sessions.len();
         let mut unfinished = Vec::new();
         let mut running = JoinSet::new();
@@ -134,7 +137,7 @@ impl Handover {
     async fn send_queue(&self, session: &SupersededSession, taken: &mut Vec<u64>) -> Option<Transfer> {
         let mut nodes = ClusterRegistry::others(&*self.cluster.claims());
         nodes.push(self.node.clone());
-        let mut transfer = Transfer::Complete;
+        let mut transfer = if session.is_complete { Transfer::Complete } else { Transfer::Incomplete };
         let mut after = 0;
         loop {
             let messages = read_queue(&self.workers, &session.client_id, after).await?;

@@ -23,6 +23,8 @@ pub struct SupersededSession {
     pub messages: u64,
     /// A move changes it, and may give the messages other sequence numbers.
     pub epoch: u64,
+    /// False while it waits for the messages of a node that was unreachable.
+    pub is_complete: bool,
 }
 
 /// The session of a client id on this node, as the receiver of an earlier session's messages.
@@ -44,13 +46,18 @@ pub async fn await_superseded(workers: &Workers) {
 pub async fn superseded_sessions(workers: &Workers) -> Vec<SupersededSession> {
     let list = |shard: &mut Shard| {
         let slots = shard.sessions().slots_where(Entry::is_superseded);
-        let describe = |entry: &Entry| SupersededSession {
-            client_id: entry.session.client_id().clone(),
-            principal: records::principal(&entry.identity),
-            messages: count_unreceived(&entry.session) as u64,
-            epoch: entry.epoch.0,
+        let describe = |slot| {
+            let is_complete = superseded::close_queue(shard, slot);
+            let entry = shard.sessions().at(slot)?;
+            Some(SupersededSession {
+                client_id: entry.session.client_id().clone(),
+                principal: records::principal(&entry.identity),
+                messages: count_unreceived(&entry.session) as u64,
+                epoch: entry.epoch.0,
+                is_complete,
+            })
         };
-        slots.into_iter().filter_map(|slot| shard.sessions().at(slot).map(describe)).collect::<Vec<_>>()
+        slots.into_iter().filter_map(describe).collect::<Vec<_>>()
     };
     workers.call_all(list).await.into_iter().flatten().collect()
 }

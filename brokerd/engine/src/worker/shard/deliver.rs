@@ -219,8 +219,7 @@ impl Shard {
                 }
                 continue;
             }
-            if !self.arrivals.is_empty() && self.arrivals.intercept(entry.handle(slot), &delivery, from, &self.counters)
-            {
+            if !self.arrivals.is_empty() && self.arrivals.intercept(entry, slot, &delivery, from, &self.counters) {
                 continue;
             }
             if !delivery.subscription_ids.is_empty() && entry.session.is_history() {

@@ -520,7 +520,8 @@ fn is_mergeable(shard: &Shard, slot: Slot) -> bool {
         return false;
     }
     let has_ended = shard.shared.cluster.clean_since(entry.session.client_id()) > entry.epoch;
-    entry.is_bridge() || !has_ended && ended_members::count_own_messages(shard, slot) > 0
+    let has_messages = ended_members::count_own_messages(shard, slot) > 0 || superseded::may_lack_messages(shard, slot);
+    entry.is_bridge() || !has_ended && has_messages
 }
 
 /// The jobs go to the members of their groups, and the other messages to the later session.

@@ -46,6 +46,17 @@ pub(super) fn restore(shard: &mut Shard, slot: Slot, marks: &[MessageId]) {
     }
 }
 
+/// For a session that takes no more routed messages: opens a gap for each node that this one cannot reach.
+pub(super) fn open_for_unreachable(shard: &mut Shard, slot: Slot) {
+    let Some(session) = shard.sessions.handle(slot) else { return };
+    let received = Arrival::with_gaps(&shard.watermarks_of(slot));
+    for node in shard.shared.forward.unreachable(0) {
+        if !shard.arrivals.gaps().open_nodes(session).any(|other| other == node) {
+            open(shard, node, session, received.received_from(node));
+        }
+    }
+}
+
 /// For a session that has arrived from a shared store: opens a gap for each node that may lack this `version` of the
 /// routes. A log that the session has read before its node had these routes is read again.
 pub(crate) fn open_for_routes(shard: &mut Shard, session: SessionHandle, version: u64, dead: Option<NodeTag>) {
@@ -66,9 +77,11 @@ pub(crate) fn open_for_routes(shard: &mut Shard, session: SessionHandle, version
 /// Removes the gaps from the records that are filled or have expired.
 pub(crate) fn save_closed(shard: &mut Shard, node: NodeTag) {
     for session in shard.arrivals.gaps().for_node(node).map(NodeGaps::take_closed).unwrap_or_default() {
-        if shard.sessions.get(session).is_some() {
-            shard.save_session(session.slot);
+        let Some(entry) = shard.sessions.get(session) else { continue };
+        if entry.is_superseded() {
+            shard.shared.superseded.notify_one();
         }
+        shard.save_session(session.slot);
     }
 }
 

@@ -7,22 +7,33 @@ use mqtt::session::internal::{count_unreceived, remove_messages};
 use store::Stored;
 use store::internal::superseded_id;
 
+use crate::worker::parts::takeover::arrivals::Arrival;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, operate};
+use crate::worker::shard::{Shard, gaps, operate};
 
-/// Renames an offline session, and ends its subscriptions. Returns false if the caller must delete it instead.
+/// Renames an offline session. Returns false if the caller must delete it instead.
+///
+/// Unreachable nodes may still have messages for it, which the later session never gets. It then keeps its plain
+/// subscriptions until it has read their partition logs. It takes no other messages meanwhile.
 pub(super) fn set_aside(shard: &mut Shard, slot: Slot) -> bool {
     shard.begin_turn();
     shard.catch_up(slot);
-    let is_worth_keeping = |entry: &&Entry| count_unreceived(&entry.session) > 0 && !entry.is_superseded();
+    let needs_logs = may_lack_messages(shard, slot);
+    let is_worth_keeping =
+        |entry: &&Entry| (needs_logs || count_unreceived(&entry.session) > 0) && !entry.is_superseded();
     let Some(entry) = shard.sessions.at(slot).filter(is_worth_keeping) else { return false };
     let client_id = entry.session.client_id().clone();
     let epoch = entry.epoch;
     let Some(new_id) = id_on_this_worker(shard, &client_id) else { return false };
     shard.delete_will(slot);
     shard.takeovers.end_departure(&client_id);
-    end_subscriptions(shard, slot);
+    if needs_logs {
+        end_subscriptions_of_others(shard, slot);
+        gaps::open_for_unreachable(shard, slot);
+    } else {
+        end_subscriptions(shard, slot);
+    }
     shard.sessions.rename(slot, new_id.into());
     shard.cancel_departure(slot);
     shard.save_session(slot);
@@ -32,11 +43,47 @@ pub(super) fn set_aside(shard: &mut Shard, slot: Slot) -> bool {
     true
 }
 
+/// Whether a node that this one cannot reach may have messages for the session.
+pub(super) fn may_lack_messages(shard: &Shard, slot: Slot) -> bool {
+    let Some(entry) = shard.sessions.at(slot) else { return false };
+    let has_plain_subscription = entry.session.subscriptions().any(|granted| !granted.concerns_others());
+    has_plain_subscription
+        && (shard.arrivals.has_open_gap(entry.handle(slot)) || !shard.shared.forward.unreachable(0).is_empty())
+}
+
+/// Ends the subscriptions of a superseded session, unless it awaits partition logs. Returns whether its queue is final.
+pub(crate) fn close_queue(shard: &mut Shard, slot: Slot) -> bool {
+    let Some(entry) = shard.sessions.at(slot) else { return false };
+    if entry.session.subscribed() == 0 {
+        return true;
+    }
+    let session = entry.handle(slot);
+    // The gaps of an arriving session open at the end of its move.
+    let is_arriving = shard.arrivals.get(session).is_some_and(Arrival::is_receiving_forwards);
+    if entry.is_moving() || is_arriving || shard.arrivals.has_open_gap(session) {
+        return false;
+    }
+    shard.begin_turn();
+    end_subscriptions(shard, slot);
+    shard.save_session(slot);
+    true
+}
+
 /// `None` if the client id leaves no space for a prefix.
 fn id_on_this_worker(shard: &Shard, client_id: &str) -> Option<String> {
     std::iter::repeat_with(|| superseded_id(client_id, platform::random()))
         .find(|id| shard.shared.mailboxes.worker_of(id) == shard.worker)
         .filter(|id| u16::try_from(id.len()).is_ok())
+}
+
+fn end_subscriptions_of_others(shard: &mut Shard, slot: Slot) {
+    let Some(entry) = shard.sessions.at_mut(slot) else { return };
+    let of_others: Vec<Granted> = entry.session.subscriptions_of_others().cloned().collect();
+    for granted in &of_others {
+        entry.session.forget_subscription(&granted.filter);
+    }
+    entry.replays = Default::default();
+    shard.unindex_all(slot, &of_others, vec![of_others.clone()].into_iter().flatten());
 }
 
 fn end_subscriptions(shard: &mut Shard, slot: Slot) {

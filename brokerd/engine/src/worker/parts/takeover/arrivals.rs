@@ -13,6 +13,7 @@ use platform::hash::HashMap;
 use crate::worker::parts::takeover::gaps::{MAX_RECEIVED, MessageGaps, StoredGaps};
 use crate::worker::parts::takeover::seen::{DuplicateFilter, InsertResult};
 use crate::worker::parts::takeover::watermarks::Watermarks;
+use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::{SessionHandle, Sessions, Slot};
 
 /// The maximum number of single message ids that move with a session.
@@ -141,18 +142,21 @@ impl Arrivals {
     }
 
     /// Like [`Self::is_duplicate`], but also true for a message that reached the session's previous node sooner, or that has
-    /// to wait for earlier ones.
+    /// to wait for earlier ones. A superseded session takes only the messages of partition logs.
     // These lookups are rare, so they stay out of the loop of a fan-out.
     #[cold]
     #[inline(never)]
     pub(crate) fn intercept(
         &mut self,
-        session: SessionHandle,
+        entry: &Entry,
+        slot: Slot,
         delivery: &Delivery,
         from: Option<Slot>,
         counters: &Counters,
     ) -> bool {
+        let session = entry.handle(slot);
         self.get(session).is_some_and(|arrival| arrival.watermarks.covers(delivery.message.id))
+            || entry.is_superseded() && self.gaps.has_any(session)
             || self.gaps.intercept(session, &delivery.message, from)
             || self.is_duplicate(session, delivery.copy_id(), counters)
     }
