@@ -104,6 +104,8 @@ impl Operator {
                 self.command(node, "node drain")?;
                 self.stop(&[node])?;
                 self.replace_disk(node, Image::default());
+                let name = self.name(node);
+                self.witnesses.iter_mut().for_each(|witnesses| witnesses.retain(|witness| *witness != name));
             }
             Job::RestartOne => {
                 self.stop(&[node])?;

@@ -60,7 +60,7 @@ struct Operator {
     has_lost_disks: bool,
     /// Whether the power has failed under load. A store may then be set aside with the reason `ahead`.
     has_cut_power: bool,
-    /// The members at the last `force-leave`. Gossip may tell a later one of the removed node.
+    /// The members at the last `force-leave`. Gossip may tell a later or a reinstalled one of the removed node.
     witnesses: Option<Vec<String>>,
 }
 
