@@ -20,7 +20,7 @@ pub(crate) async fn serve_page(shard: ShardHandle, fetch: Fetch) -> Fetched {
     match draft {
         Ok(draft) if draft.needs_commit && !await_commit(&shard).await => Fetched::Busy,
         // For a head request, the offset refers to the record, so messages start at 0.
-        Ok(draft) => fill_page(&shard, draft, if fetch.is_head { 0 } else { fetch.offset }).await,
+        Ok(draft) => fill_page(&shard, &fetch.client_id, draft, if fetch.is_head { 0 } else { fetch.offset }).await,
         Err(fetched) => fetched,
     }
 }
@@ -37,11 +37,11 @@ pub(crate) async fn serve_pages(shard: ShardHandle, fetches: Vec<Fetch>) -> Vec<
         return Vec::new();
     }
     let mut pages = Vec::with_capacity(drafts.len());
-    for draft in drafts {
+    for (fetch, draft) in fetches.iter().zip(drafts) {
         pages.push(match draft {
             Ok(mut draft) if !draft.needs_commit => {
                 (draft.page.marks, draft.is_stored) = (Vec::new(), true);
-                fill_page(&shard, draft, 0).await
+                fill_page(&shard, &fetch.client_id, draft, 0).await
             }
             Ok(_) => Fetched::Busy,
             Err(fetched) => fetched,
@@ -55,8 +55,14 @@ pub(crate) async fn await_commit(shard: &ShardHandle) -> bool {
     resume::with_timeout(shard, committed).await.is_ok_and(|committed| committed == Ok(true))
 }
 
-async fn fill_page(shard: &ShardHandle, mut draft: DraftPage, offset: usize) -> Fetched {
-    if let Err(error) = read_bodies(shard, &mut draft).await {
+async fn fill_page(shard: &ShardHandle, client_id: &str, mut draft: DraftPage, offset: usize) -> Fetched {
+    let first = draft.messages.first().map(|(message, _)| message.seq);
+    let split = shard.borrow_mut().takeovers_mut().take_split_message(client_id);
+    let mut split = split.filter(|(seq, _)| offset > 0 && first == Some(*seq)).map(|(_, entry)| entry);
+    if split.is_some() {
+        draft.has_more |= draft.messages.len() > 1;
+        draft.messages.truncate(1);
+    } else if let Err(error) = read_bodies(shard, &mut draft).await {
         if let Some(count) = shard.borrow().shared().log_limits.unreadable_sessions.record() {
             tracing::warn!(count, %error, "cannot read a session that is to be transferred");
         }
@@ -70,15 +76,19 @@ async fn fill_page(shard: &ShardHandle, mut draft: DraftPage, offset: usize) -> 
             Stage::Sent(id) => (id.get(), false),
             Stage::Released(id) => (id.get(), true),
         };
-        let entry =
-            body.map(|delivery| records::encode_entry(&records::to_entry(delivery, || clock))).unwrap_or_default();
+        let encode = |delivery| records::encode_entry(&records::to_entry(delivery, || clock));
+        let entry = split.take().or_else(|| body.map(encode)).unwrap_or_default();
         if entry.is_empty() && !is_released {
             lost += 1;
             page.up_to = message.seq;
             continue;
         }
-        let message = MovingMessage { seq: message.seq, packet_id, is_released, entry, missing: 0 };
+        let seq = message.seq;
+        let message = MovingMessage { seq, packet_id, is_released, entry: entry.clone(), missing: 0 };
         if !page.add(message, offset, &mut room) {
+            if page.messages.last().is_some_and(|last| last.missing > 0) {
+                shard.borrow_mut().takeovers_mut().keep_split_message(client_id, seq, entry);
+            }
             is_cut = true;
             break;
         }

@@ -82,6 +82,8 @@ struct Departure {
     is_copied: bool,
     /// The encoded record, kept while it is sent in chunks. Encoding it again could give a different result.
     record: Bytes,
+    /// The number and the encoding of a message that is sent in chunks. Reading it for each would take quadratic time.
+    split_message: Option<(u64, Bytes)>,
 }
 
 impl Takeovers {
@@ -247,6 +249,16 @@ impl Takeovers {
             }
         };
         record.slice(offset.min(record.len())..)
+    }
+
+    pub(crate) fn take_split_message(&mut self, client_id: &str) -> Option<(u64, Bytes)> {
+        self.departures.get_mut(client_id)?.split_message.take()
+    }
+
+    pub(crate) fn keep_split_message(&mut self, client_id: &str, seq: u64, entry: Bytes) {
+        if let Some(leaving) = self.departures.get_mut(client_id) {
+            leaving.split_message = Some((seq, entry));
+        }
     }
 
     /// The time since the last request, or `None` without any request.
