@@ -163,7 +163,8 @@ fn alarm(node: &str, stores: &[QueryStore]) -> Option<AlarmCause> {
             "this node has set {} MiB aside, which may have the last copy of some messages",
             bytes.div_ceil(1 << 20)
         ),
-        "Save each store with `brokerctl stores export ID FILE`. Then free its space with `brokerctl stores delete ID --yes`.",
+        "Save each store with `brokerctl stores export ID FILE`, and restore it as the help of that command says. \
+         Then free its space with `brokerctl stores delete ID --yes`.",
     );
     let what = what.field("stores", stores.len()).field("bytes", bytes);
     Some(AlarmCause::warning("store_set_aside", node, what, "brokerctl stores list"))
