@@ -188,6 +188,54 @@ async fn merge_waits_for_the_messages_of_a_stopped_node() {
     assert_eq!(device.receive().await.text(), "3");
 }
 
+/// The node with the session misses the deletion. The new user connects before or after that node is back.
+async fn replace_user_while_node_is_down(connects_first: bool) {
+    let options = |node| on_disk(node).set("persistence.replicas", "0").set("auth.identities", "true");
+    let mut cluster = Cluster::start_with(2, options).await;
+    let [old, new] = &mut cluster.nodes[..] else { unreachable!() };
+    let rules = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&rules, "allow all all orders\n").unwrap();
+    old.ctl().run(&["groups", "set", "shop", rules.path().to_str().unwrap()]).await.ok();
+    let add_user = async |node: &Node| {
+        let added = node.ctl().run(&["users", "add", "ann", "--group", "shop"]).await.ok();
+        added["secret"].as_str().unwrap().to_owned()
+    };
+    let connect = async |node: &Node, secret: &str| {
+        Raw::connect_with_ack(node.mqtt(), &Connect::v5("device").persistent().login("ann", secret)).await
+    };
+    let secret = add_user(old).await;
+    let (mut device, _) = connect(old, &secret).await;
+    device.subscribe("orders", 1).await;
+    device.disconnect().await;
+    let mut office = Raw::connect(old.mqtt(), &Connect::v5("office").login("ann", &secret)).await;
+    office.publish("orders", b"for the deleted user", 1).await;
+    old.kill9();
+    wait_for_states(new, &[(old.name(), "down"), (new.name(), "up")]).await;
+    new.ctl().run(&["users", "delete", "ann"]).await.ok();
+    let secret = add_user(new).await;
+    if connects_first {
+        let (mut device, _) = connect(new, &secret).await;
+        device.subscribe("orders", 1).await;
+        device.disconnect().await;
+    }
+    old.restart().await;
+    eventually(2 * MAX_WAIT, "the session of the deleted user has ended", async || {
+        let output = old.ctl().run(&["sessions", "list"]).await;
+        let is_on_old_node = |row: &serde_json::Value| row["node"] == old.name();
+        let has_ended = output.json.as_array().is_some_and(|rows| !rows.iter().any(is_on_old_node));
+        if has_ended { Ok(()) } else { Err(output.stdout) }
+    })
+    .await;
+    let (mut device, connack) = connect(new, &secret).await;
+    assert_eq!(connack.session_present, connects_first);
+    assert!(device.ping().await.is_empty());
+}
+
+#[tokio::test]
+async fn new_user_gets_no_queue_of_a_deleted_one_from_a_returning_node() {
+    tokio::join!(replace_user_while_node_is_down(false), replace_user_while_node_is_down(true));
+}
+
 #[tokio::test]
 async fn no_client_has_the_id_of_a_superseded_session() {
     let node = Node::start(NodeOptions::single("n1")).await;

@@ -42,6 +42,9 @@ pub(super) struct QueuePage {
     /// In the format of the store. A page without entries ends the merge.
     #[prost(bytes = "vec", repeated, tag = "3")]
     entries: Vec<Vec<u8>>,
+    /// That of the superseded session.
+    #[prost(uint64, tag = "4")]
+    epoch: u64,
 }
 
 /// The messages that each receiving session has, from one page to the next.
@@ -148,6 +151,7 @@ impl Handover {
                 client_id: successor_id(&session.client_id)?.to_owned(),
                 principal: session.principal.as_deref().map(str::to_owned),
                 entries: messages.iter().map(encode).collect(),
+                epoch: session.epoch,
             };
             let mut answer = self.send(nodes.last()?, Item::Queue(page.clone())).await;
             let Some(last) = messages.last() else { return Some(transfer) };
@@ -171,13 +175,13 @@ impl Handover {
     }
 
     pub(super) async fn receive_queue(&self, page: QueuePage, clock_offset: i64) -> Option<Answer> {
-        let QueuePage { client_id, principal, entries } = page;
+        let QueuePage { client_id, principal, entries, epoch } = page;
         let principal = principal.map(String::into_boxed_str);
         let known = self.merges.take(&client_id);
         if entries.is_empty() {
             return Some(Answer::Taken);
         }
-        match find_successor(&self.workers, &client_id, principal.clone()).await {
+        match find_successor(&self.workers, &client_id, principal.clone(), epoch).await {
             Successor::Present => {}
             Successor::Unrelated => return Some(Answer::Unwanted),
             _ => return None,

@@ -66,8 +66,15 @@ pub async fn renew_bridge_epochs(workers: &Workers) {
     workers.call_all(superseded::renew_bridge_epochs).await;
 }
 
-pub async fn find_successor(workers: &Workers, client_id: &str, principal: Option<Box<str>>) -> Successor {
-    let find = move |shard: &mut Shard, slot| successor_at(shard, slot, principal.as_deref());
+/// `principal` and `epoch` are those of the superseded session.
+pub async fn find_successor(workers: &Workers, client_id: &str, principal: Option<Box<str>>, epoch: u64) -> Successor {
+    let find = move |shard: &mut Shard, slot| {
+        let owner = records::identity(principal.clone(), None);
+        match successor_at(shard, slot, principal.as_deref()) {
+            Successor::Present if shard.policy().is_from_time_of_deleted_user(&owner, epoch) => Successor::Unrelated,
+            successor => successor,
+        }
+    };
     workers.with_session(client_id, find).await.unwrap_or(Successor::Missing)
 }
 

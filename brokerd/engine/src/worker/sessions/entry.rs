@@ -94,6 +94,11 @@ impl Entry {
         store::internal::successor_id(self.session.client_id()).is_some()
     }
 
+    /// Whether a user of the same name has replaced its owner, while the session was on a disk or in an archive.
+    pub(crate) fn has_outlived_user(&self, policy: &Policy) -> bool {
+        self.conn.is_none() && policy.is_from_time_of_deleted_user(&self.identity, self.epoch.0)
+    }
+
     pub(crate) fn access_check<'a>(&'a self, action: Action<'a>, qos: Qos, retain: bool) -> Check<'a> {
         Check { qos: qos as u8, retain, ..Check::new(self.session.client_id(), &self.identity, action) }
     }

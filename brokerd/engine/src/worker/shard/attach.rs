@@ -188,7 +188,8 @@ impl Shard {
     /// Whether the session belongs to a deleted user who had the same name.
     pub(crate) fn has_former_session(&self, client_id: &str) -> bool {
         let entry = self.sessions.by_id(client_id);
-        entry.is_some_and(|entry| self.authorizer.policy().is_of_former(client_id, &entry.identity))
+        let policy = self.authorizer.policy();
+        entry.is_some_and(|entry| policy.is_of_former(client_id, &entry.identity) || entry.has_outlived_user(policy))
     }
 
     /// Whether the session has the subscriptions and messages of another mountpoint.

@@ -260,6 +260,11 @@ impl Shard {
 
     pub(super) fn review_session(&mut self, slot: Slot) -> ReviewCounts {
         let mut reviewed = ReviewCounts::default();
+        if self.sessions.at(slot).is_some_and(|entry| entry.has_outlived_user(self.authorizer.policy())) {
+            self.end_session(slot, Counter::SessionTerminated);
+            reviewed.sessions = 1;
+            return reviewed;
+        }
         // The permissions of the later session decide about the messages of a superseded one.
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_superseded()) else { return reviewed };
         self.authorizer.policy().renew(&mut entry.identity);
