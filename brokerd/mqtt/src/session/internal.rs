@@ -5,7 +5,8 @@ use std::num::NonZeroU32;
 use super::entry::Entry;
 use super::queue::Queue;
 use super::queue_bound::record_removal;
-use super::{Delivery, Outputs, Session, SessionLimits};
+use super::subscriptions::Subscriptions;
+use super::{Delivery, Granted, Outputs, Session, SessionLimits};
 use crate::PacketId;
 
 /// Whether a QoS 2 message is stored with its identifier, but a receiver may still refuse it.
@@ -69,6 +70,14 @@ pub fn remove_messages(session: &mut Session, seqs: &[u64], out: &mut Outputs) {
         stays
     });
     remove_queued(session, seqs, out);
+}
+
+/// Ends the shared subscriptions, and turns the exclusive ones into plain ones with the same serials.
+pub fn keep_plain_subscriptions(session: &mut Session) {
+    let Subscriptions { first_serial, serials, .. } = session.subscriptions;
+    let unshared = session.subscriptions.take_all().filter(|granted| !granted.is_shared());
+    let plain = unshared.map(|granted| Granted { filter: granted.plain().into(), ..granted });
+    session.subscriptions = Subscriptions::restore(plain.collect(), first_serial, serials);
 }
 
 /// How many messages the client may still lack. It has those for which it has sent PUBREC.

@@ -46,6 +46,10 @@ pub(crate) enum Command {
         client_id: Arc<str>,
         filter: String,
     },
+    ClaimExclusive {
+        client_id: Arc<str>,
+        filter: String,
+    },
     /// Checks the progress of a group's member.
     CheckMember(SessionHandle),
     /// Checks whether the store still refuses the messages of the announced filters.

@@ -258,7 +258,8 @@ impl Shard {
                     self.handle_exclusive_lost(&client_id, &filter);
                 }
             }
-            Command::ExclusiveLost { client_id, filter } => self.handle_exclusive_lost(&client_id, &filter),
+            Command::ExclusiveLost { client_id, filter } => self.contest_exclusive(client_id, filter),
+            Command::ClaimExclusive { client_id, filter } => self.claim_exclusive(client_id, filter),
             Command::CheckMember(member) => self.check_member(member),
             Command::CheckRefusedFilters => refusals::check_announced(self),
             Command::Redistribute(due) => redistribute::run_pass(self, due),

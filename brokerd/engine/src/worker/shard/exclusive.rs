@@ -18,6 +18,9 @@ use crate::worker::parts::takeover::claims::default_claim;
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::Shard;
 
+/// Two sessions of one client take a filter from each other at this interval, until one of them is superseded.
+const CONTEST_DELAY: Duration = Duration::from_secs(1);
+
 /// Time limit for all claims of one SUBSCRIBE. Filters not claimed by then are refused.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a claim checks whether a pause of the cluster has ended.
@@ -90,21 +93,34 @@ impl Shard {
         let filters: Vec<String> =
             entry.session.subscriptions().filter_map(|granted| granted.exclusive().map(str::to_owned)).collect();
         for filter in filters {
-            let (key, client_id) = (exclusive_key(&filter), self.sessions.client_id(slot));
-            match self.shared.exclusives.reserve(&key, &client_id) {
-                Reservation::Held => continue,
-                Reservation::Taken => {
-                    self.handle_exclusive_lost(&client_id, &filter);
-                    continue;
-                }
-                Reservation::Claim => {}
+            self.claim_exclusive(self.sessions.client_id(slot), filter);
+        }
+    }
+
+    /// Another node has got a filter, perhaps for a later session of the same client. This session then needs its
+    /// subscription until it is superseded. A new claim decides, because only another client's filter is refused.
+    pub(super) fn contest_exclusive(&mut self, client_id: Arc<str>, filter: String) {
+        self.schedule(CONTEST_DELAY, Command::ClaimExclusive { client_id, filter });
+    }
+
+    /// Claims a filter for a session that has the subscription already.
+    pub(super) fn claim_exclusive(&mut self, client_id: Arc<str>, filter: String) {
+        let session = self.sessions.by_id(&client_id).filter(|entry| !entry.is_departing).map(|entry| &entry.session);
+        if session.is_none_or(|session| session.subscription_to(&mqtt::topic::exclusive(&filter)).is_none()) {
+            return;
+        }
+        let key = exclusive_key(&filter);
+        match self.shared.exclusives.reserve(&key, &client_id) {
+            Reservation::Held => {}
+            Reservation::Taken => self.handle_exclusive_lost(&client_id, &filter),
+            Reservation::Claim => {
+                let claim = exclusive_claim(&key, &client_id);
+                let cluster = self.shared.cluster.clone();
+                self.spawn(async move {
+                    let granted = cluster.claim(claim).await.ok().map(|grant| grant.epoch);
+                    Command::ExclusiveReclaimed { client_id, filter, granted }
+                });
             }
-            let claim = exclusive_claim(&key, &client_id);
-            let cluster = self.shared.cluster.clone();
-            self.spawn(async move {
-                let granted = cluster.claim(claim).await.ok().map(|grant| grant.epoch);
-                Command::ExclusiveReclaimed { client_id, filter, granted }
-            });
         }
     }
 
@@ -168,8 +184,7 @@ impl Shard {
         }
     }
 
-    /// Another node got the filter under a higher epoch, so the subscription ends here. MQTT has no way to tell the
-    /// client.
+    /// Another client has the filter, so the subscription ends here. MQTT has no way to tell the client.
     pub(super) fn handle_exclusive_lost(&mut self, client_id: &str, filter: &str) {
         self.begin_turn();
         let Some(slot) = self.sessions.find(client_id) else { return };

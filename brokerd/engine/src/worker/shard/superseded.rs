@@ -3,7 +3,7 @@
 
 use brokerd_base::registry::Epoch;
 use mqtt::session::Granted;
-use mqtt::session::internal::{count_unreceived, remove_messages};
+use mqtt::session::internal::{count_unreceived, keep_plain_subscriptions, remove_messages};
 use store::Stored;
 use store::internal::superseded_id;
 
@@ -14,7 +14,7 @@ use crate::worker::shard::{Shard, gaps, operate};
 
 /// Renames an offline session. Returns false if the caller must delete it instead.
 ///
-/// Unreachable nodes may still have messages for it, which the later session never gets. It then keeps its plain
+/// Unreachable nodes may still have messages for it, which the later session never gets. It then keeps its unshared
 /// subscriptions until it has read their partition logs. It takes no other messages meanwhile.
 pub(super) fn set_aside(shard: &mut Shard, slot: Slot) -> bool {
     shard.begin_turn();
@@ -29,7 +29,7 @@ pub(super) fn set_aside(shard: &mut Shard, slot: Slot) -> bool {
     shard.delete_will(slot);
     shard.takeovers.end_departure(&client_id);
     if needs_logs {
-        end_subscriptions_of_others(shard, slot);
+        release_subscriptions_of_others(shard, slot);
         gaps::open_for_unreachable(shard, slot);
     } else {
         end_subscriptions(shard, slot);
@@ -46,8 +46,8 @@ pub(super) fn set_aside(shard: &mut Shard, slot: Slot) -> bool {
 /// Whether a node that this one cannot reach may have messages for the session.
 pub(super) fn may_lack_messages(shard: &Shard, slot: Slot) -> bool {
     let Some(entry) = shard.sessions.at(slot) else { return false };
-    let has_plain_subscription = entry.session.subscriptions().any(|granted| !granted.concerns_others());
-    has_plain_subscription
+    let has_unshared_subscription = entry.session.subscriptions().any(|granted| !granted.is_shared());
+    has_unshared_subscription
         && (shard.arrivals.has_open_gap(entry.handle(slot)) || !shard.shared.forward.unreachable(0).is_empty())
 }
 
@@ -76,14 +76,17 @@ fn id_on_this_worker(shard: &Shard, client_id: &str) -> Option<String> {
         .filter(|id| u16::try_from(id.len()).is_ok())
 }
 
-fn end_subscriptions_of_others(shard: &mut Shard, slot: Slot) {
+/// Leaves the shared groups. Exclusive subscriptions become plain ones, so that the later session can have them.
+fn release_subscriptions_of_others(shard: &mut Shard, slot: Slot) {
     let Some(entry) = shard.sessions.at_mut(slot) else { return };
-    let of_others: Vec<Granted> = entry.session.subscriptions_of_others().cloned().collect();
-    for granted in &of_others {
-        entry.session.forget_subscription(&granted.filter);
-    }
+    let (groups, exclusives): (Vec<_>, Vec<_>) =
+        entry.session.subscriptions_of_others().cloned().partition(Granted::is_shared);
+    keep_plain_subscriptions(&mut entry.session);
     entry.replays = Default::default();
-    shard.unindex_all(slot, &of_others, vec![of_others.clone()].into_iter().flatten());
+    shard.unindex_all(slot, &groups, Vec::new().into_iter().flatten());
+    for granted in &exclusives {
+        shard.release_exclusive(slot, granted.plain());
+    }
 }
 
 fn end_subscriptions(shard: &mut Shard, slot: Slot) {
