@@ -13,6 +13,7 @@ use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
 use tests::stores::{Backend, StoreServer};
+use tests::users::AuthFiles;
 use tests::wait::{MAX_WAIT, eventually};
 
 use crate::lost_node::wait_for_replicas;
@@ -160,18 +161,20 @@ async fn superseded_messages_wait_for_their_subscription() {
 }
 
 /// The third node has stored messages for the first, and returns when the session there is superseded.
-#[tokio::test]
-async fn merge_waits_for_the_messages_of_a_stopped_node() {
-    let mut cluster = Cluster::start_with(3, |node| on_disk(node).set("persistence.replicas", "0")).await;
+async fn merge_beside_a_stopped_node(filter: &str) {
+    let options = |node| on_disk(node).set("persistence.replicas", "0").set("mqtt.exclusive_subscription", "true");
+    let mut cluster = Cluster::start_with(3, options).await;
     let [old, new, sender] = &mut cluster.nodes[..] else { unreachable!() };
-    add_device(old, "device").await;
+    let mut device = resume(old, "device").await;
+    device.subscribe(filter, 1).await;
+    device.disconnect().await;
     publish(old, "orders", 0..1).await;
     old.kill9();
     wait_for_states(sender, &[(old.name(), "down"), (new.name(), "up"), (sender.name(), "up")]).await;
     publish(sender, "orders", 1..2).await;
     sender.terminate().await;
     let mut device = resume(new, "device").await.timeout(2 * MAX_WAIT);
-    device.subscribe("orders", 1).await;
+    device.subscribe(filter, 1).await;
     old.restart().await;
     assert_eq!(device.receive().await.text(), "0");
     publish(new, "orders", 2..3).await;
@@ -188,7 +191,12 @@ async fn merge_waits_for_the_messages_of_a_stopped_node() {
     assert_eq!(device.receive().await.text(), "3");
 }
 
-/// The node with the session misses the deletion. The new user connects before or after that node is back.
+#[tokio::test]
+async fn merge_waits_for_the_messages_of_a_stopped_node() {
+    tokio::join!(merge_beside_a_stopped_node("orders"), merge_beside_a_stopped_node("$exclusive/orders"));
+}
+
+/// The node with the session misses two deletions. The new user connects before or after that node is back.
 async fn replace_user_while_node_is_down(connects_first: bool) {
     let options = |node| on_disk(node).set("persistence.replicas", "0").set("auth.identities", "true");
     let mut cluster = Cluster::start_with(2, options).await;
@@ -212,6 +220,8 @@ async fn replace_user_while_node_is_down(connects_first: bool) {
     old.kill9();
     wait_for_states(new, &[(old.name(), "down"), (new.name(), "up")]).await;
     new.ctl().run(&["users", "delete", "ann"]).await.ok();
+    add_user(new).await;
+    new.ctl().run(&["users", "delete", "ann"]).await.ok();
     let secret = add_user(new).await;
     if connects_first {
         let (mut device, _) = connect(new, &secret).await;
@@ -234,6 +244,24 @@ async fn replace_user_while_node_is_down(connects_first: bool) {
 #[tokio::test]
 async fn new_user_gets_no_queue_of_a_deleted_one_from_a_returning_node() {
     tokio::join!(replace_user_while_node_is_down(false), replace_user_while_node_is_down(true));
+}
+
+/// The user moves from the password file into the database, at the second attempt.
+#[tokio::test]
+async fn session_from_the_password_file_survives_a_deleted_namesake() {
+    let files = AuthFiles::new(&["ann", "bob"], "");
+    let options = on_disk(NodeOptions::single("n1")).set("auth.identities", "true");
+    let mut node = Node::start(options.set("auth.password_file", files.passwords().to_str().unwrap())).await;
+    node.ctl().run(&["users", "add", "ann"]).await.ok();
+    node.ctl().run(&["users", "delete", "ann"]).await.ok();
+    let device = |secret: &str| Connect::v5("device").persistent().login("ann", secret);
+    Raw::connect(node.mqtt(), &device("ann")).await.disconnect().await;
+    let added = node.ctl().run(&["users", "add", "ann"]).await.ok();
+    node.terminate().await;
+    files.write_users(&["bob"]);
+    node.restart().await;
+    let (_, connack) = Raw::connect_with_ack(node.mqtt(), &device(added["secret"].as_str().unwrap())).await;
+    assert!(connack.session_present);
 }
 
 #[tokio::test]

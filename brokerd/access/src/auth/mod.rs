@@ -48,6 +48,7 @@ mod stored_login;
 mod throttle;
 mod user_db;
 mod user_permissions;
+mod user_stamp;
 mod users;
 mod verify;
 
@@ -385,18 +386,6 @@ impl Policy {
     #[must_use]
     pub fn is_of_former(&self, client_id: &str, identity: &Identity) -> bool {
         self.user_db.is_some() && self.standing(client_id, identity) == LoginStatus::Gone
-    }
-
-    /// Whether a session that was last claimed at `epoch` dates from a deleted user with the same name. A stored
-    /// session does not record its login, and its node may have missed the deletion. False for a known login.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_from_time_of_deleted_user(&self, identity: &Identity, epoch: u64) -> bool {
-        let (Principal::User(name), None) = (&identity.principal, identity.known_login()) else { return false };
-        let Some(identities::Row { after: Some(former), made: Some(current), .. }) = self.user_row(name) else {
-            return false;
-        };
-        (former.hlc..current.hlc).contains(&epoch) && !self.is_in_password_file(name)
     }
 
     /// Whether [`Self::authorize`] can refuse any subscriber at all.

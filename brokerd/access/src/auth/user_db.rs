@@ -18,7 +18,7 @@ use crate::identities::{self, About, Credential, Identities, Row, full_name, is_
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LoginOrigin {
     /// When the identity was created. This distinguishes it from a later identity with the same name.
-    created_at: u64,
+    pub(super) created_at: u64,
     pub(super) credential: [u8; 8],
 }
 
@@ -58,11 +58,13 @@ pub(super) struct LoginRecord {
     pub(super) context: Option<Arc<super::context::LoginContext>>,
     /// Only for a client with a certificate that leaves a will or a delayed message behind.
     pub(super) chain: Option<Arc<super::context::CertChain>>,
+    /// Only for a stored session, whose origin is unknown. See [`Policy::user_stamp`].
+    pub(super) user_stamp: Option<u64>,
 }
 
 impl LoginRecord {
     pub(super) const fn new(origin: LoginOrigin) -> Self {
-        Self { origin, permissions: None, external: None, scope: None, context: None, chain: None }
+        Self { origin, permissions: None, external: None, scope: None, context: None, chain: None, user_stamp: None }
     }
 }
 

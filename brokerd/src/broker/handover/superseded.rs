@@ -45,6 +45,9 @@ pub(super) struct QueuePage {
     /// That of the superseded session.
     #[prost(uint64, tag = "4")]
     epoch: u64,
+    /// When the user of the superseded session was created.
+    #[prost(uint64, optional, tag = "5")]
+    user_stamp: Option<u64>,
 }
 
 /// The messages that each receiving session has, from one page to the next.
@@ -152,6 +155,7 @@ impl Handover {
                 principal: session.principal.as_deref().map(str::to_owned),
                 entries: messages.iter().map(encode).collect(),
                 epoch: session.epoch,
+                user_stamp: session.user_stamp,
             };
             let mut answer = self.send(nodes.last()?, Item::Queue(page.clone())).await;
             let Some(last) = messages.last() else { return Some(transfer) };
@@ -175,13 +179,13 @@ impl Handover {
     }
 
     pub(super) async fn receive_queue(&self, page: QueuePage, clock_offset: i64) -> Option<Answer> {
-        let QueuePage { client_id, principal, entries, epoch } = page;
+        let QueuePage { client_id, principal, entries, epoch, user_stamp } = page;
         let principal = principal.map(String::into_boxed_str);
         let known = self.merges.take(&client_id);
         if entries.is_empty() {
             return Some(Answer::Taken);
         }
-        match find_successor(&self.workers, &client_id, principal.clone(), epoch).await {
+        match find_successor(&self.workers, &client_id, principal.clone(), user_stamp, epoch).await {
             Successor::Present => {}
             Successor::Unrelated => return Some(Answer::Unwanted),
             _ => return None,

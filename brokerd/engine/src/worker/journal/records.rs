@@ -14,7 +14,7 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::former_groups::{self, Membership};
 use crate::worker::sessions::replays::RetainedReplays;
 use crate::worker::sessions::unreleased_ids::{self, UnreleasedIds};
-use crate::worker::sessions::{open_gaps, unsent_jobs};
+use crate::worker::sessions::{open_gaps, unsent_jobs, user_stamp};
 
 /// Converts a queued message. The body may later be moved to a shared record. Only a message that expires needs the clock.
 pub(crate) fn to_entry(delivery: Delivery, clock: impl FnOnce() -> Reading) -> store::Entry {
@@ -66,6 +66,7 @@ pub(crate) struct RecordExtras {
     pub(crate) unsent_jobs: Vec<PacketId>,
     pub(crate) unreleased_ids: UnreleasedIds,
     pub(crate) gap_marks: Vec<mqtt::MessageId>,
+    pub(crate) user_stamp: Option<u64>,
 }
 
 impl RecordExtras {
@@ -77,6 +78,7 @@ impl RecordExtras {
             unsent_jobs: unsent_jobs::take_from(record),
             unreleased_ids: UnreleasedIds::take_from(record),
             gap_marks: open_gaps::take_from(record),
+            user_stamp: user_stamp::take_from(record),
         }
     }
 }
@@ -110,7 +112,7 @@ pub(crate) fn to_record(
 
 pub(crate) fn from_record(mut record: SessionRecord, clock: Reading) -> (Identity, SessionSnapshot, RecordExtras) {
     let extras = RecordExtras::take_from(&mut record);
-    let identity = identity(record.principal, record.ip);
+    let identity = identity(record.principal, record.ip).with_user_stamp(extras.user_stamp);
     let kept = SessionSnapshot {
         version: record.version,
         expiry: record.expiry,

@@ -6,6 +6,7 @@ use mqtt::session::Granted;
 use store::{SessionRecord, Stored};
 
 use crate::worker::journal::records::{self, RecordExtras};
+use crate::worker::manage::superseded::{Successor, find_successor};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::history::LocalHistory;
 use crate::worker::shard::{Shard, ended_members, restore};
@@ -55,8 +56,11 @@ impl Workers {
     /// session is not a successor: it belongs to another user, or began with a clean start.
     pub async fn merge_subscriptions(&self, mut record: SessionRecord) -> bool {
         // An added subscription gets all its retained messages, and merged messages count as not sent.
-        let former = RecordExtras::take_from(&mut record).former_groups;
+        let RecordExtras { former_groups: former, user_stamp, .. } = RecordExtras::take_from(&mut record);
         let SessionRecord { client_id, principal, mut subscriptions, .. } = record;
+        if find_successor(self, &client_id, principal.clone(), user_stamp, u64::MAX).await == Successor::Unrelated {
+            return false;
+        }
         let missing = move |entry: &Entry, _: &Shared| {
             let present: platform::hash::HashSet<_> = entry.session.subscriptions().map(|it| &it.filter).collect();
             // The configuration decides on the subscriptions of a bridge.

@@ -20,6 +20,8 @@ const PAGE_BYTES: usize = 256 << 10;
 pub struct SupersededSession {
     pub client_id: Arc<str>,
     pub principal: Option<Box<str>>,
+    /// See `Policy::user_stamp`.
+    pub user_stamp: Option<u64>,
     pub messages: u64,
     /// A move changes it, and may give the messages other sequence numbers.
     pub epoch: u64,
@@ -52,6 +54,7 @@ pub async fn superseded_sessions(workers: &Workers) -> Vec<SupersededSession> {
             Some(SupersededSession {
                 client_id: entry.session.client_id().clone(),
                 principal: records::principal(&entry.identity),
+                user_stamp: shard.policy().user_stamp(&entry.identity),
                 messages: count_unreceived(&entry.session) as u64,
                 epoch: entry.epoch.0,
                 is_complete,
@@ -66,14 +69,20 @@ pub async fn renew_bridge_epochs(workers: &Workers) {
     workers.call_all(superseded::renew_bridge_epochs).await;
 }
 
-/// `principal` and `epoch` are those of the superseded session.
-pub async fn find_successor(workers: &Workers, client_id: &str, principal: Option<Box<str>>, epoch: u64) -> Successor {
+/// `principal`, `user_stamp` and `epoch` are those of the superseded session.
+pub async fn find_successor(
+    workers: &Workers,
+    client_id: &str,
+    principal: Option<Box<str>>,
+    user_stamp: Option<u64>,
+    epoch: u64,
+) -> Successor {
     let find = move |shard: &mut Shard, slot| {
-        let owner = records::identity(principal.clone(), None);
-        match successor_at(shard, slot, principal.as_deref()) {
-            Successor::Present if shard.policy().is_from_time_of_deleted_user(&owner, epoch) => Successor::Unrelated,
-            successor => successor,
+        let owner = records::identity(principal.clone(), None).with_user_stamp(user_stamp);
+        if shard.policy().is_from_time_of_deleted_user(&owner, epoch) {
+            return Successor::Unrelated;
         }
+        successor_at(shard, slot, principal.as_deref())
     };
     workers.with_session(client_id, find).await.unwrap_or(Successor::Missing)
 }

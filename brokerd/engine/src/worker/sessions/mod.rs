@@ -23,3 +23,4 @@ pub(crate) mod table;
 pub(crate) mod timers;
 pub(crate) mod unreleased_ids;
 pub(crate) mod unsent_jobs;
+pub(crate) mod user_stamp;

@@ -24,6 +24,7 @@ pub(super) const UNSENT_JOBS: RecordList = RecordList("$full-queue/unsent/");
 pub(super) const ARCHIVED_IDS: RecordList = RecordList("$full-queue/archived/");
 pub(super) const DIGESTS: RecordList = RecordList("$full-queue/digests/");
 pub(super) const OPEN_GAPS: RecordList = RecordList("$full-queue/gaps/");
+pub(super) const USER_STAMP: RecordList = RecordList("$full-queue/user/");
 
 impl RecordList {
     /// About how many bytes an item adds to a record.

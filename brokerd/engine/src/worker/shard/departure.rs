@@ -339,7 +339,7 @@ impl Shard {
         let Some(entry) = self.sessions.at(slot) else { return };
         let write = || {
             let mut record = Vec::new();
-            store::encode_session(&self.members.record_of(entry, slot, clock), &mut record);
+            store::encode_session(&self.members.record_of(entry, slot, self.authorizer.policy(), clock), &mut record);
             record.into()
         };
         let record = self.takeovers.encoded_record(&fetch.client_id, fetch.offset, write);

@@ -30,7 +30,7 @@ const MAX_WAITING_BATCHES: usize = 64;
 pub(super) fn save_op(shard: &mut Shard, session: SessionHandle) -> Option<Op> {
     let entry = shard.sessions.get(session).filter(|entry| entry.move_state != MoveState::Incomplete)?;
     let sid = entry.sid()?;
-    let mut record = Box::new(shard.members.record_of(entry, session.slot, shard.shared.clock()));
+    let mut record = Box::new(shard.members.record_of(entry, session.slot, shard.policy(), shard.shared.clock()));
     if shard.presence.unreported.contains(&sid) {
         record.detached_at = None;
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use brokerd_access::auth::Policy;
 use brokerd_base::router::MemberState;
 use brokerd_base::time::Reading;
 use mqtt::Time;
@@ -14,6 +15,7 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::former_groups::Membership;
 use crate::worker::sessions::side_lists::SideLists;
 use crate::worker::sessions::table::{SessionHandle, Slot};
+use crate::worker::sessions::user_stamp;
 
 /// With a hash strategy, a member keeps its share until it has received nothing in this many checks.
 const MAX_IDLE_CHECKS: u8 = 5;
@@ -103,10 +105,12 @@ impl GroupMembers {
         }
     }
 
-    /// The stored form of a session, with its former groups and its unsent jobs.
-    pub(crate) fn record_of(&self, entry: &Entry, slot: Slot, clock: Reading) -> SessionRecord {
+    /// The stored form of a session, with its former groups, its unsent jobs and the stamp of its user.
+    pub(crate) fn record_of(&self, entry: &Entry, slot: Slot, policy: &Policy, clock: Reading) -> SessionRecord {
         let session = entry.handle(slot);
-        records::to_record(entry, self.former.of(session), self.unsent.of(session), clock)
+        let mut record = records::to_record(entry, self.former.of(session), self.unsent.of(session), clock);
+        user_stamp::add_to(&mut record, policy.user_stamp(&entry.identity));
+        record
     }
 
     #[inline]
