@@ -44,7 +44,7 @@ pub(crate) fn print_metrics(view: &View, layout: Layout, out: &mut dyn Write) ->
     let mut table = table::Writer::new(out, &["METRIC", "ALIAS", "TYPE", "VALUE"], layout);
     for metric in &view.metrics {
         let alias = metric.alias.map(|alias| alias.to_string());
-        let cells = [metric.name.clone(), alias, metric.datatype.clone(), Some(metric.value.to_string())];
+        let cells = [metric.name.clone(), alias, metric.datatype.clone(), Some(metric.marked_value())];
         table.push(cells.map(|cell| cell.unwrap_or_else(|| "-".into())).into())?;
     }
     table.flush()?;

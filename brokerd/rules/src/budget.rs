@@ -8,6 +8,8 @@ pub const MAX_STEPS: usize = 100_000;
 const MAX_MESSAGE_STEPS: usize = 180_000;
 /// A separate limit for each message, for the values that are queued with outputs. Exceeding it loses no output.
 const MAX_SAVED_VALUE_STEPS: usize = 30_000;
+/// See [`Budget::enlarge`].
+const ENLARGEMENT: usize = 3;
 /// Includes the routing, which the worker does later.
 pub(crate) const STEPS_PER_OUTPUT: usize = 16;
 pub(crate) const STEPS_PER_FAILURE: usize = 16;
@@ -76,6 +78,8 @@ pub(crate) struct Budget {
     pub(crate) limits: Limits,
     allowed: Cost,
     used: Cost,
+    /// By which `allowed` exceeds the rule's share of the message's budget.
+    factor: usize,
     /// What remains of the message's budget for [`Self::run_on_side_budget`].
     pub(crate) side_budget: Cost,
     /// How many random values were generated for the message.
@@ -89,6 +93,7 @@ impl Budget {
             limits,
             allowed: Cost::new(MAX_STEPS, 4, limits),
             used: Cost { work: 0, bytes: 0 },
+            factor: 1,
             side_budget: Cost::saved_values_limit(limits),
             random_count: 0,
         }
@@ -118,8 +123,17 @@ impl Budget {
         result.ok()
     }
 
+    /// For a rule that decodes a Sparkplug message, because an edge node cannot split its birth. The later rules keep
+    /// their shares.
+    pub(crate) fn enlarge(&mut self) {
+        if self.factor == 1 {
+            self.factor = ENLARGEMENT;
+            self.allowed = self.allowed.combine(self.allowed, |share, _| share.saturating_mul(ENLARGEMENT));
+        }
+    }
+
     pub(crate) fn used(&self) -> Cost {
-        self.used.combine(self.allowed, usize::min)
+        self.used.combine(self.allowed, |used, allowed| used.min(allowed / self.factor))
     }
 
     pub(crate) fn steps_left(&self) -> usize {

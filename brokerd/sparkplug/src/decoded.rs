@@ -60,7 +60,7 @@ impl Decoded {
             Self::Error(why) => format!("({why})"),
             Self::View(view) if view.metrics.is_empty() && !view.truncated => "(no metrics)".into(),
             Self::View(view) => {
-                let metrics = view.metrics.iter().map(|metric| format!("{}={}", label(metric), metric.value));
+                let metrics = view.metrics.iter().map(|metric| format!("{}={}", label(metric), metric.marked_value()));
                 Vec::from_iter(metrics.chain(view.truncated.then(|| "(truncated)".into()))).join(" ")
             }
         }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::compression::MAX_UNPACKED_BYTES;
 use crate::scan::{MAX_DEPTH, MAX_ELEMENTS};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,6 +13,7 @@ pub enum Error {
     TooManyElements,
     /// The result would exceed the size that the caller allows.
     TooLarge,
+    UnpacksTooLarge,
 }
 
 impl Error {
@@ -30,6 +32,9 @@ impl fmt::Display for Error {
                 write!(f, "the Sparkplug B payload has more than {MAX_ELEMENTS} metrics, properties and cells")
             }
             Self::TooLarge => f.write_str("the decoded Sparkplug B payload is too large"),
+            Self::UnpacksTooLarge => {
+                write!(f, "the compressed Sparkplug B payload unpacks to more than {} MiB", MAX_UNPACKED_BYTES >> 20)
+            }
         }
     }
 }

@@ -4,6 +4,7 @@
 //! A [`View`] is for people: each metric has one value, which is read according to its datatype.
 
 mod birth;
+mod compression;
 mod datatype;
 mod decoded;
 mod error;
@@ -19,6 +20,7 @@ mod topic;
 mod view;
 
 pub use birth::Birth;
+pub use compression::unpack;
 pub use decoded::Decoded;
 pub use error::Error;
 pub use filter::original_filters;

@@ -3,6 +3,7 @@
 
 use prost::Message;
 
+use crate::compression::unpack;
 use crate::error::Error;
 use crate::messages::Payload;
 
@@ -123,7 +124,16 @@ pub fn count_elements(payload: &[u8]) -> Result<usize, Error> {
     scan(payload, Shape::Payload, 0, &mut elements).map(|()| elements)
 }
 
+/// The numbers and bytes of a message's own fields, up to the first damaged one.
+pub(crate) fn fields(mut rest: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
+    std::iter::from_fn(move || take_field(&mut rest).ok())
+}
+
 pub(crate) fn decode(bytes: &[u8]) -> Result<Payload, Error> {
+    decode_unpacked(&unpack(bytes)?)
+}
+
+pub(crate) fn decode_unpacked(bytes: &[u8]) -> Result<Payload, Error> {
     count_elements(bytes)?;
     let payload = Payload::decode(bytes).map_err(Error::invalid)?;
     // Protobuf skips unknown fields, so a text such as `hi` would pass for a payload without metrics.

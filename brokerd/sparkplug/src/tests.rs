@@ -168,3 +168,44 @@ fn mutated_payloads_fail_or_round_trip() {
     }
     assert!((1000..9000).contains(&valid), "seed {seed}: {valid}");
 }
+
+#[test]
+fn doubtful_values_are_marked() {
+    let quality = |code: u32| json!({"keys": ["unit", "Quality"], "values": [{}, {"type": 3, "int_value": code}]});
+    let payload = encode(json!([
+        {"name": "good", "int_value": 1, "properties": quality(192)},
+        {"name": "bad", "int_value": 2, "properties": quality(0)},
+        {"name": "old", "int_value": 3, "is_historical": true, "properties": quality(u32::MAX)},
+    ]));
+    assert_eq!(line(&payload, None), "good=1 bad=2(quality=0) old=3(quality=-1,historical)");
+    let view = json!(View::new(&payload, None, 1000).unwrap());
+    assert_eq!(view["metrics"][2], json!({"name": "old", "value": 3, "quality": -1, "is_historical": true}));
+}
+
+fn compressed(algorithm: Option<&str>, payload: &[u8]) -> Vec<u8> {
+    let (level, mut body) = (flate2::Compression::fast(), Vec::new());
+    match algorithm {
+        Some("GZIP") => std::io::copy(&mut flate2::read::GzEncoder::new(payload, level), &mut body),
+        _ => std::io::copy(&mut flate2::read::ZlibEncoder::new(payload, level), &mut body),
+    }
+    .unwrap();
+    let metrics = Vec::from_iter(algorithm.map(|name| json!({"name": "algorithm", "string_value": name})));
+    let envelope = json!({"uuid": "SPBV1.0_COMPRESSED", "body": STANDARD.encode(body), "metrics": metrics});
+    from_json(envelope.to_string().as_bytes()).unwrap()
+}
+
+#[test]
+fn compressed_payloads_are_unpacked_within_a_limit() {
+    let birth = encode(json!([{"name": "speed", "alias": 1, "datatype": 1}]));
+    let data = encode(json!([{"alias": 1, "int_value": 251}]));
+    for algorithm in [Some("GZIP"), Some("deflate"), None] {
+        let birth = Birth::parse(&compressed(algorithm, &birth)).unwrap();
+        assert_eq!(line(&compressed(algorithm, &data), Some(&birth)), "speed=-5");
+    }
+    assert!(line(&compressed(Some("LZ4"), &data), None).contains("use GZIP or DEFLATE"));
+    assert!(line(&compressed(None, &compressed(None, &data)), None).contains("compressed twice"));
+    assert_eq!(unpack(&compressed(None, &vec![0; (4 << 20) + 1])), Err(Error::UnpacksTooLarge));
+    let mut damaged = compressed(None, &data);
+    *damaged.last_mut().unwrap() ^= 1;
+    assert!(line(&damaged, None).contains("damaged"));
+}

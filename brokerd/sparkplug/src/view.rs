@@ -8,12 +8,13 @@ use serde_json::{Value, json};
 use crate::birth::Birth;
 use crate::error::Error;
 use crate::json::float;
-use crate::messages::{Cell, DataSet, Metric, Parameter, Row, Template};
+use crate::messages::{Cell, DataSet, Metric, Parameter, PropertySet, Row, Template};
 use crate::{datatype, scan};
 
 /// About what a metric and a value take in JSON, apart from their texts.
 const METRIC_SIZE: usize = 64;
 const VALUE_SIZE: usize = 16;
+const GOOD_QUALITY: i64 = 192;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -42,6 +43,22 @@ pub struct MetricView {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timestamp: Option<u64>,
     pub value: Value,
+    /// The property `Quality`: 0 is bad, 192 is good, and 500 is stale. Without it, the value is good.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quality: Option<Value>,
+    /// Whether this is an earlier reading, and not the current value.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_historical: bool,
+}
+
+impl MetricView {
+    /// The value, followed by any reason not to take it for a good and current one, as in `7(quality=0,historical)`.
+    #[must_use]
+    pub fn marked_value(&self) -> String {
+        let quality = self.quality.as_ref().filter(|it| **it != GOOD_QUALITY).map(|it| format!("quality={it}"));
+        let marks: Vec<String> = quality.into_iter().chain(self.is_historical.then(|| "historical".into())).collect();
+        if marks.is_empty() { self.value.to_string() } else { format!("{}({})", self.value, marks.join(",")) }
+    }
 }
 
 impl View {
@@ -62,7 +79,7 @@ impl View {
     }
 }
 
-/// Takes the alternatives for a value that metrics and parameters have in common with cells.
+/// Takes the alternatives for a value that metrics, parameters and properties have in common with cells.
 macro_rules! cell_of {
     ($from:ident) => {
         Cell {
@@ -105,7 +122,15 @@ impl Builder {
             _ => self.scalar(cell_of!(metric), datatype)?,
         };
         let (alias, timestamp) = (metric.alias, metric.timestamp);
-        Ok(MetricView { name, alias, datatype: datatype.map(Into::into), timestamp, value })
+        let quality = metric.properties.and_then(|properties| self.quality(*properties)).transpose()?;
+        let is_historical = metric.is_historical == Some(true);
+        Ok(MetricView { name, alias, datatype: datatype.map(Into::into), timestamp, value, quality, is_historical })
+    }
+
+    fn quality(&mut self, PropertySet { keys, values }: PropertySet) -> Option<Result<Value, Error>> {
+        let (_, quality) = keys.iter().zip(values).find(|(key, _)| key.eq_ignore_ascii_case("Quality"))?;
+        let datatype = quality.r#type.and_then(datatype::name).or(Some("Int32"));
+        Some(self.scalar(cell_of!(quality), datatype))
     }
 
     fn scalar(&mut self, cell: Cell, datatype: Option<&str>) -> Result<Value, Error> {

@@ -1,5 +1,7 @@
 //! Sparkplug B. The values pass through JSON, whose reader and writer charge the budget.
 
+use std::borrow::Cow;
+
 use sparkplug::{Birth, Error, View};
 
 use super::{Call, Function, plain_function};
@@ -10,6 +12,8 @@ use crate::value::{Text, Value};
 
 /// For each metric, property or cell.
 const STEPS_PER_ELEMENT: usize = 4;
+/// A failure may come after the largest payload has been unpacked.
+const FAILED_UNPACKING_BYTES: usize = 8 << 20;
 
 pub(super) const ALL: &[Function] = &[
     plain_function("spb_decode", 1..=1, |call| decode(call, sparkplug::to_json)),
@@ -37,9 +41,19 @@ fn metrics(payload: &[u8], birth: Option<&Birth>, max_size: usize) -> Result<Vec
 
 fn decode<'a>(call: &mut Call<'_, 'a>, decoder: Decoder) -> Result<Value<'a>> {
     let payload = &**call.text_for_byte_scan(0)?;
-    call.budget.step(STEPS_PER_ELEMENT * sparkplug::count_elements(payload).map_err(failure)?)?;
     // The birth says nothing about other bytes than those of this message.
-    let birth = call.fields.details.birth.filter(|_| call.fields.input.payload() == Some(payload));
+    let is_own = call.fields.input.payload() == Some(payload);
+    let birth = call.fields.details.birth.filter(|_| is_own);
+    if is_own {
+        call.budget.enlarge();
+    }
+    let unpacked = sparkplug::unpack(payload)
+        .or_else(|error| call.budget.charge_read(FAILED_UNPACKING_BYTES).and(Err(failure(error))))?;
+    if let Cow::Owned(bytes) = &unpacked {
+        call.budget.charge_scan(bytes.len())?;
+    }
+    let payload = &*unpacked;
+    call.budget.step(STEPS_PER_ELEMENT * sparkplug::count_elements(payload).map_err(failure)?)?;
     let max_size = call.budget.steps_left() * BYTES_PER_STEP / 4;
     // A failure may come after most of the work, and FOREACH could repeat it.
     let json = decoder(payload, birth, max_size)

@@ -18,11 +18,12 @@ fn functions_encode_and_decode() {
 
 #[test]
 fn budget_limits_the_metrics() {
-    let metric = json!({"name": "Line 1/Motor/Speed", "alias": 7, "timestamp": NOW, "datatype": 3, "int_value": 1});
+    let metric = json!({"name": "Line 1/Motor/Speed", "alias": 7, "timestamp": NOW, "datatype": 3, "int_value": 1,
+        "properties": {"keys": ["Quality"], "values": [{"type": 3, "int_value": 192}]}});
     let metric = sparkplug::from_json(json!({"metrics": [metric]}).to_string().as_bytes()).unwrap();
     for metrics in ["spb_metrics(payload)", "map_get('metrics', spb_decode(payload))"] {
         let rule = rule(&format!("SELECT length({metrics}) AS r FROM 't/#'"), json!([]));
         assert_eq!(report(&rule, metric.repeat(5000)).rows, [json!({"r": 5000})]);
-        assert!(report(&rule, b"\x12\x00".repeat(30_000)).error.unwrap().contains("100000 steps"));
+        assert!(report(&rule, b"\x12\x00".repeat(90_000)).error.unwrap().contains("300000 steps"));
     }
 }
