@@ -67,6 +67,8 @@ enum Action {
     /// - `bridge_unknown`: a node has messages for a bridge, but no
     ///   configuration section for it
     /// - `history_down`: a history cannot begin, or waits for a node that is down
+    /// - `history_reduced`: a history keeps less than its `max_bytes`, because
+    ///   memory or the store is short
     /// - `bridge_refused`: messages are in the dead-letter queue of a bridge, or were
     ///   dropped as loops or because no `topic` line matches
     ///

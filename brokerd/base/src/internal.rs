@@ -8,7 +8,9 @@ pub use crate::mode::ClusterMode;
 pub use crate::router::index::full_queues::{
     ANY_FULL_STORE_FILTER, full_store_filter, full_stores, refused_mqtt3_filter,
 };
+pub use crate::router::index::histories::{ANY_HISTORY_FILTER, only_history_filter, peers_with_only_histories};
 use crate::router::{OnDelivered, Ticket};
+pub use crate::shares::{Shares, share_of};
 pub use crate::tasks::blocking_future;
 
 /// Who waits for a [`Ticket`]. That type cannot grow, so the highest bits of its token have this value.
@@ -75,4 +77,15 @@ pub fn fail_for_space(done: &OnDelivered) {
 #[must_use]
 pub fn is_will_or_last_event(id: mqtt::MessageId) -> bool {
     crate::registry::is_will(id) || crate::registry::event_order(id).is_some_and(|(_, is_last)| is_last)
+}
+
+/// The bytes of memory until the node refuses new clients. Negative beyond that.
+#[must_use]
+pub fn spare_memory(overload: &crate::overload::Overload) -> i64 {
+    overload.spare_bytes()
+}
+
+/// Reports memory that a history holds only until others need it. Repeat this every second.
+pub fn report_yielding_memory(overload: &crate::overload::Overload, bytes: u64) {
+    overload.set_yielding(bytes);
 }

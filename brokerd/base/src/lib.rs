@@ -19,6 +19,7 @@ pub mod registry;
 pub mod retain;
 pub mod router;
 pub mod rulebook;
+mod shares;
 pub mod shutdown;
 pub mod sockets;
 mod tasks;

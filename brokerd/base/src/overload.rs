@@ -37,11 +37,15 @@ impl Step {
 
 /// How far memory must fall below a step's threshold to end the step, in percent of the limit.
 const HYSTERESIS: u64 = 10;
+/// The allocator returns freed memory to the system over ten seconds: about this part between two measurements.
+const RELEASED_PART: u64 = 8;
 
 #[derive(Debug)]
 pub struct Overload {
     limit: u64,
     used: AtomicU64,
+    /// The part of `used` that a history gives up if others need it, or has just given up.
+    yielding: AtomicU64,
     step: AtomicU8,
 }
 
@@ -49,13 +53,18 @@ impl Overload {
     /// `limit` is in bytes; 0 is no limit.
     #[must_use]
     pub const fn new(limit: u64) -> Self {
-        Self { limit, used: AtomicU64::new(0), step: AtomicU8::new(0) }
+        Self { limit, used: AtomicU64::new(0), yielding: AtomicU64::new(0), step: AtomicU8::new(0) }
     }
 
     /// Updates the memory in use, in bytes.
     pub fn told(&self, held: u64) {
+        let yielding = self.yielding.load(Ordering::Relaxed);
+        self.yielding.fetch_sub(yielding.div_ceil(RELEASED_PART), Ordering::Relaxed);
         let reached = |slack: u64| {
-            let is_reached = |step: &Step| self.limit > 0 && held >= self.limit / 100 * (step.threshold() - slack);
+            let is_reached = |step: &Step| {
+                let counted = if *step == Step::Publishers { held } else { held.saturating_sub(yielding) };
+                self.limit > 0 && counted >= self.limit / 100 * (step.threshold() - slack)
+            };
             Step::ALL.into_iter().filter(is_reached).last().map_or(0, |step| step as u8)
         };
         self.used.store(held, Ordering::Relaxed);
@@ -67,6 +76,18 @@ impl Overload {
     #[inline]
     pub fn sheds(&self, step: Step) -> bool {
         self.step.load(Ordering::Relaxed) >= step as u8
+    }
+
+    pub(crate) fn set_yielding(&self, bytes: u64) {
+        self.yielding.fetch_max(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn spare_bytes(&self) -> i64 {
+        if self.limit == 0 {
+            return i64::MAX;
+        }
+        let first_step = self.limit / 100 * Step::NewClients.threshold();
+        first_step.checked_signed_diff(self.used.load(Ordering::Relaxed)).unwrap_or(i64::MAX)
     }
 
     #[must_use]
@@ -116,6 +137,18 @@ mod tests {
             overload.told(held * MIB);
             assert_eq!(overload.step(), step, "at {held}");
         }
+    }
+
+    #[test]
+    fn memory_of_a_history_counts_only_for_the_last_step() {
+        let overload = Overload::new(1000 * MIB);
+        for (held, step) in [(950, 0), (1000, 3), (899, 0)] {
+            overload.set_yielding(400 * MIB);
+            overload.told(held * MIB);
+            assert_eq!(overload.step(), step, "at {held}");
+        }
+        (0..20).for_each(|_| overload.told(899 * MIB));
+        assert_eq!(overload.step(), 1, "the history has given up its memory long ago");
     }
 
     #[test]

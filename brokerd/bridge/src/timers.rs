@@ -29,6 +29,8 @@ pub(crate) const BACKLOG_WAIT: u64 = 30_000;
 /// How long outgoing retained messages wait for the incoming backlog, so that the bridge sees which of them cross.
 /// Steady traffic looks like a backlog, and holds them up for all this time.
 pub(crate) const INCOMING_BACKLOG_WAIT: u64 = 2000;
+/// How often the bridge looks for new messages behind those of postponed tenants.
+pub(crate) const READ_AHEAD_INTERVAL: u64 = 100;
 /// How long after a subscription its retained messages may arrive.
 pub(crate) const RETAINED_FETCH_WINDOW: u64 = 300_000;
 

@@ -156,6 +156,22 @@ impl Mountpoint {
             && self.levels.iter().zip(levels).all(|(own, level)| *level == "+" || own.value_in(level).is_some())
     }
 
+    /// The rest of a filter after the levels of this prefix. `None` if it matches the prefix of no client.
+    pub(super) fn strip_from<'f>(&self, mut filter: &'f str, is_tenant: impl Fn(&str) -> bool) -> Option<&'f str> {
+        for level in &self.levels {
+            if filter == "#" {
+                break;
+            }
+            let (text, rest) = filter.split_once('/')?;
+            let is_possible = |value| level.variable != Some(Variable::Tenant) || is_tenant(value);
+            if text != "+" && !level.value_in(text).is_some_and(is_possible) {
+                return None;
+            }
+            filter = rest;
+        }
+        Some(filter)
+    }
+
     /// This template with a fixed text in place of a placeholder.
     pub(super) fn with_value(&self, variable: &Variable, value: &str) -> Self {
         let fill = |level: &Level| match level.variable.as_ref() == Some(variable) {

@@ -84,17 +84,38 @@ impl Reader {
     /// Declares a section of named tables, such as `bridges`, and returns the names. Returns none if there are more than
     /// `most`. `noun` and `main_key` are for the error about a table without a name.
     pub(super) fn named_tables(&mut self, section: &str, noun: &str, main_key: &str, most: usize) -> BTreeSet<String> {
+        self.refuse_unnamed_table(section, noun, main_key);
+        let names = self.names_in_section(section);
+        self.limit_tables(section, names, most)
+    }
+
+    /// Declares a section of named tables.
+    pub(super) fn refuse_unnamed_table(&mut self, section: &str, noun: &str, main_key: &str) {
         self.section(section);
         let prefix = format!("{section}.");
         if let Some(key) = self.direct_keys(section).first() {
             let why = format!("a {noun} needs a name: write [{section}.NAME], or {section}.NAME.{main_key}");
             self.refuse_subtree(key, |key| key.matches('.').count() == 1 && key.starts_with(&prefix), why);
         }
-        let names = self.names_in_section(section);
+    }
+
+    /// Returns no name if there are more than `most`.
+    pub(super) fn limit_tables(&mut self, section: &str, names: BTreeSet<String>, most: usize) -> BTreeSet<String> {
         let Some(name) = names.iter().nth(most) else { return names };
+        let prefix = format!("{section}.");
         let why = format!("is one of {} {section}; at most {most} are allowed", names.len());
         self.refuse_subtree(&format!("{prefix}{name}"), |key| key.starts_with(&prefix), why);
         BTreeSet::new()
+    }
+
+    /// Like [`Self::names_in_section`], for names that may have dots. Such tables have no inner tables.
+    pub(super) fn tables_below(&self, section: &str) -> BTreeSet<String> {
+        let table_of = |(key, entry): (&String, &Entry)| {
+            let rest = key.strip_prefix(section)?.strip_prefix('.')?;
+            let parent = rest.rsplit_once('.').filter(|_| entry.value != Value::EmptyTable);
+            Some(parent.map_or(rest, |(name, _)| name).to_owned())
+        };
+        self.entries.iter().filter_map(table_of).collect()
     }
 
     /// The keys with a value directly in a section, such as `listeners.tcp.bind`.

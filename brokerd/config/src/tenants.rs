@@ -1,6 +1,6 @@
 //! `[tenants]`, and the `tenant` and `mountpoint` keys of a listener.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::client_attributes::attribute_name;
@@ -84,6 +84,20 @@ impl TenantSource {
 }
 
 impl ListenerScope {
+    /// What a filter asks of the own topics of this listener's clients. `None` if it matches none of them. `is_tenant`
+    /// tells whether a name can stand for `${tenant}`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn own_filter<'f>(&self, filter: &'f str, is_tenant: impl Fn(&str) -> bool) -> Option<&'f str> {
+        let Some(mountpoint) = self.tenant_mountpoint() else { return Some(filter) };
+        mountpoint.strip_from(filter, |name| self.tenant.fixed().map_or_else(|| is_tenant(name), |it| **it == *name))
+    }
+
+    /// Whether a client of this listener and one of `other` can have different tenants.
+    fn may_differ_from(&self, other: &Self) -> bool {
+        self.tenant.fixed().is_none() || self.tenant != other.tenant
+    }
+
     /// The mountpoint, with `${tenant}` for the attribute that is the tenant.
     fn tenant_mountpoint(&self) -> Option<Mountpoint> {
         let attribute = Variable::Attribute(self.tenant.attribute().unwrap_or_default().to_owned());
@@ -110,35 +124,62 @@ impl ListenerScope {
 
 /// The mountpoints that belong to one tenant each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TenantRoots(Vec<(Mountpoint, Option<Arc<str>>)>);
+pub struct TenantRoots {
+    roots: Vec<(Mountpoint, Option<Arc<str>>)>,
+    has_neighbours: bool,
+}
 
 impl TenantRoots {
     pub(super) fn new<'a>(scopes: impl Iterator<Item = &'a ListenerScope>) -> Self {
+        let scopes: Vec<_> = scopes.filter(|scope| scope.tenant != TenantSource::None).collect();
         let mut roots = Vec::new();
-        for scope in scopes {
+        for scope in &scopes {
             let Some(mountpoint) = scope.tenant_mountpoint() else { continue };
             let names_tenant = mountpoint.variables().any(|it| *it == Variable::Tenant);
             let root = (mountpoint, scope.tenant.fixed().filter(|_| !names_tenant).cloned());
-            if (names_tenant || root.1.is_some()) && !roots.contains(&root) {
+            let is_rival = |other: &&ListenerScope| {
+                other.mountpoint.is_some() && scope.may_differ_from(other) && scope.shares_topics_with(other)
+            };
+            if (names_tenant || root.1.is_some()) && !roots.contains(&root) && !scopes.iter().any(is_rival) {
                 roots.push(root);
             }
         }
-        Self(roots)
+        let has_neighbours = scopes.iter().any(|scope| scope.may_differ_from(scopes[0]));
+        Self { roots, has_neighbours }
     }
 
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.roots.is_empty()
+    }
+
+    /// Whether the listeners can have clients of two tenants.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_neighbours(&self) -> bool {
+        self.has_neighbours
     }
 
     /// The tenant whose mountpoint contains this topic.
     #[must_use]
     pub fn tenant_of<'a>(&'a self, topic: &'a str) -> Option<&'a str> {
-        self.0.iter().find_map(|(root, fixed)| root.tenant_in(topic).map(|named| fixed.as_deref().unwrap_or(named)))
+        let mut roots = self.roots.iter();
+        roots.find_map(|(root, fixed)| root.tenant_in(topic).map(|named| fixed.as_deref().unwrap_or(named)))
     }
 }
 
 impl Extensions {
+    /// Whether the tenant has listeners here, and each of them has a mountpoint.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn mounts_all_clients_of(&self, tenant: &str) -> bool {
+        let serves = |scope: &&ListenerScope| {
+            scope.tenant.attribute().is_some() || scope.tenant.fixed().is_some_and(|name| **name == *tenant)
+        };
+        let mut listeners = self.listeners.values().filter(serves).peekable();
+        listeners.peek().is_some() && listeners.all(|scope| scope.mountpoint.is_some())
+    }
+
     /// The listeners that have a tenant, by id, as in `tcp:default`.
     pub fn tenant_listeners(&self) -> impl Iterator<Item = (String, &ListenerScope)> {
         let of_tenants = self.listeners.iter().filter(|(_, scope)| scope.tenant != TenantSource::None);
@@ -151,7 +192,7 @@ impl Extensions {
         let (all, mut pairs) = (self.tenant_listeners().collect::<Vec<_>>(), Vec::new());
         for (at, (one, scope)) in all.iter().enumerate() {
             for (other, others) in &all[at..] {
-                if scope.tenant.fixed().is_none() || scope.tenant != others.tenant {
+                if scope.may_differ_from(others) {
                     let listeners = [one.clone(), other.clone()];
                     pairs.push(TenantPair { listeners, shares_topics: scope.shares_topics_with(others) });
                 }
@@ -200,10 +241,18 @@ fn read_limits(r: &mut Reader, section: &str, default: TenantLimits) -> TenantLi
     }
 }
 
+/// A name can have dots, so it is all that precedes the last part of a key.
+fn names_with_limits(r: &mut Reader) -> BTreeSet<String> {
+    const SECTION: &str = "tenants.limits";
+    r.refuse_unnamed_table(SECTION, "tenant", "max_connections");
+    let names = r.tables_below(SECTION);
+    r.limit_tables(SECTION, names, MAX_LIMIT_SECTIONS)
+}
+
 pub(super) fn read(r: &mut Reader) -> Tenants {
     let (default, default_limits) = (Tenants::default(), read_limits(r, "tenants", TenantLimits::default()));
     let mut limits = BTreeMap::new();
-    for name in r.named_tables("tenants.limits", "tenant", "max_connections", MAX_LIMIT_SECTIONS) {
+    for name in names_with_limits(r) {
         let section = format!("tenants.limits.{name}");
         if !is_tenant_name(&name) {
             r.refuse(&section, format!("invalid tenant name: expected {NAME_HINT}"));

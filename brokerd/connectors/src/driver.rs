@@ -46,6 +46,8 @@ enum Completion {
     DeadLetters(Result<Box<Link>, Failure>),
     Stored(Vec<u128>, bool),
     LookedAhead(Option<(Envelope, bool)>),
+    ReadAhead(Vec<(u64, Envelope)>, u64),
+    RemovedAhead,
     Republished(u128, Result<(), String>),
 }
 
@@ -110,6 +112,7 @@ impl<'r> Driver<'r> {
                     has_acted = true;
                 }
                 if !has_news && !has_acted {
+                    self.machine.poll_queue().into_iter().for_each(|request| self.ask_queue(request));
                     break;
                 }
                 tokio::task::coop::consume_budget().await; // other bridges share the thread
@@ -243,6 +246,8 @@ impl<'r> Driver<'r> {
                 }
                 ids.into_iter().for_each(|id| self.machine.stored(id, is_stored));
             }
+            Completion::ReadAhead(messages, last) => self.machine.read_ahead(messages, last),
+            Completion::RemovedAhead => self.machine.removed_ahead(),
             Completion::LookedAhead(found) => self.machine.looked_ahead(found),
             Completion::Republished(id, result) => self.machine.republished(id, result),
         }

@@ -261,9 +261,9 @@ counters! {
     AuditLost = "audit.lost": "Changes missing from the audit log because the disk was full or did not respond",
     LogDropped = "log.dropped": "Log lines dropped because the log output was not consumed fast enough",
     ClosedWhileRateLimited = "client.closed_while_rate_limited":
-        "Connections that ended while a rate limit had paused them, so that their last packets were neither read nor acknowledged",
+        "Connections that ended while a rate limit had paused them, so that their last packets were not acknowledged",
     InputTruncated = "authorization.unread_input.truncated":
-        "Connections that ended while waiting for a permission, and had sent more than the node reads at that point (up to 2 MiB)",
+        "Connections that ended while waiting for a permission or a rate, and had sent more than the node reads at that point (up to 2 MiB)",
     AuthCacheEvicted = "authentication.cache.evicted":
         "Cached logins and permissions, including those for an outage, that were forgotten to make room: see `auth.cache_size`",
     LoginTooLarge = "authentication.login.too_large":
@@ -308,4 +308,6 @@ counters! {
         "Refused messages that may have stayed in a queue, because its node did not learn of the refusal",
     DropsUndone = "delivery.restored":
         "Messages that a full queue had dropped, and got back because the new ones were refused",
+    HistoryDropped = "delivery.missed_by_history":
+        "Messages that a history has missed, because they were too large or sessions needed the store or a queue",
 }

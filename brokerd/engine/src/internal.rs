@@ -1,5 +1,6 @@
 //! Connects the crates of brokerd. Unstable: any release may change or remove these items.
 
+pub use crate::worker::manage::bridges::{ReadAhead, read_ahead, remove_read_ahead};
 pub use crate::worker::manage::client_details::{ClientDetails, client_details};
 pub use crate::worker::manage::delayed::{hand_over_delayed, take_over_delayed};
 pub use crate::worker::manage::export::{
@@ -9,9 +10,14 @@ pub use crate::worker::manage::import::mark_archived_ids;
 pub use crate::worker::manage::late_refusals::{
     RefusedIds, await_answered_publications, await_evicted_rows, delete_evicted_rows, retract, take_late_refusals,
 };
+pub use crate::worker::manage::sparkplug_samples::trust_certificates_since;
 pub use crate::worker::manage::superseded::{
     Successor, SupersededSession, await_superseded, delete_superseded, find_successor, merge_into, queued_message_ids,
     read_queue, remove_merged, renew_bridge_epochs, superseded_sessions,
+};
+pub use crate::worker::manage::tenants::{
+    ConnectionQuestion, ConnectionUsage, sessions_without_tenant, set_has_neighbours, set_live_peers,
+    take_connection_questions, tenant_connections,
 };
 pub use crate::worker::start::{
     delete_published_wills, stop_and_keep_wills, store_clean_wills, take_unconfirmed_wills,

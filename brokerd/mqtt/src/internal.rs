@@ -1,6 +1,7 @@
 //! Connects the crates of brokerd. Unstable: any release may change or remove these items.
 
 use crate::message::UNREPEATABLE;
+pub use crate::publisher::{tenant_of, with_owner};
 use crate::{Message, MessageId};
 
 /// Whether a full store must keep a message, because nobody would send it again. The id shows that for wills, delayed

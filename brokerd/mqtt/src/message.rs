@@ -89,14 +89,7 @@ impl Message {
     /// Returns a copy that names this publisher, or none. Any earlier publisher property is removed.
     #[must_use]
     pub fn with_publisher(&self, publisher: Option<Publisher<'_>>) -> Self {
-        let mut others = self.properties();
-        while Publisher::is_first_property(others) {
-            others = Publisher::split(others).1;
-        }
-        let mut properties = Vec::with_capacity(others.len() + 64);
-        publisher.into_iter().for_each(|publisher| publisher.encode(&mut properties));
-        properties.extend_from_slice(others);
-        crate::internal::with_properties(self, &properties)
+        crate::publisher::with_owner(self, publisher, "")
     }
 
     /// Whether the first property names a [`Publisher`].

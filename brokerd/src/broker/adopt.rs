@@ -8,6 +8,7 @@ use std::time::Duration;
 use brokerd_base::registry::{Clock, delayed_message_origin};
 use brokerd_cluster::internal::{has_left, leave_lock};
 use brokerd_cluster::{Cluster, MemberState};
+use brokerd_engine::internal::set_live_peers;
 use brokerd_engine::worker::Workers;
 use store::{SessionHead, Store, StoreError};
 use tokio::task::JoinSet;
@@ -58,6 +59,7 @@ impl Adopter {
                 tracing::debug!(%error, "cannot read the subscriptions of an unreachable node");
             }
             live = live_nodes(&self.cluster);
+            set_live_peers(&self.workers, live.iter().map(String::as_str).filter(|node| *node != own)).await;
             let is_patient = begun.elapsed() >= self.down_after;
             let mut dead = self.absent_nodes(&live);
             if is_patient {

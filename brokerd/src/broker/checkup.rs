@@ -99,7 +99,11 @@ impl Checkup {
             found.extend(self.access.rules().leaves_external_clients_unrestricted().then(doctor::unrestricted));
             checked.push("permissions of external clients");
         }
-        let running = self.reloader.get().and_then(Weak::upgrade).map(|reloader| reloader.running_config());
+        let reloader = self.reloader.get().and_then(Weak::upgrade);
+        if let Some(reloader) = &reloader {
+            found.extend(reloader.unmatched().await);
+        }
+        let running = reloader.map(|reloader| reloader.running_config());
         if let Some(of_tenants) = running.and_then(|it| isolation::findings(it.config(), it.extensions())) {
             found.extend(of_tenants);
             checked.push("isolation of tenants"); // brokerctl then compares their settings

@@ -2,6 +2,7 @@
 
 mod adopt;
 mod bridging;
+mod certificates;
 mod checkup;
 mod clustered;
 
@@ -81,6 +82,7 @@ use tokio_util::task::TaskTracker;
 pub use watch::Gauge;
 
 use self::reload::{ReloadLock, Reloader};
+use crate::broker::certificates::AwareSince;
 pub use crate::compat::in_broker::*;
 use crate::sys::{self, Sys};
 
@@ -353,6 +355,8 @@ impl NodeParts {
         let (alarms, workers, retained) = (Arc::<Board>::default(), Workers::new(&config.node), retained(config));
         tenants::configure(extensions, &workers, &retained);
         workers.configure_histories(&extensions.histories);
+        let data = Arc::new(data);
+        AwareSince { data: data.clone(), clock: clock.clone() }.apply(&workers, extensions.sparkplug_aware, true);
         let (table, directory) = (identities.clone(), Some(&*config.node.data_dir));
         Ok(Self {
             alarm_history: AlarmHistory::open(Entry::Alarms.path(data.path()), alarms.clone()),
@@ -360,7 +364,7 @@ impl NodeParts {
             name: config.node.name.clone(),
             generation,
             clock,
-            data: Arc::new(data),
+            data,
             tickets: Tickets::new(metrics.block()),
             metrics,
             index: Arc::new(Index::new(strategy(config.mqtt.shared_strategy))),

@@ -1,9 +1,11 @@
 //! Applies a changed configuration to the running node: all changes that need no restart, or none. `prepare` does what
 //! can fail, and `commit` the rest.
 
+use crate::broker::certificates::AwareSince;
 use std::sync::{Arc, OnceLock};
 
 use brokerd_access::auth::{Access, AccessError, NewPolicy};
+use brokerd_admin::doctor::Finding;
 use brokerd_admin::drain::Drain;
 use brokerd_admin::grpc::{ApplyFn, Asker, ReloadMode, Reloaded, Reloading};
 use brokerd_admin::health::Subject;
@@ -76,6 +78,7 @@ pub(super) struct Reloader {
     workers: Workers,
     retained: Arc<Retained>,
     alarms: Arc<Board>,
+    aware_since: AwareSince,
     targets: ReloadTargets,
 }
 
@@ -99,6 +102,7 @@ impl Reloader {
             workers: base.workers.clone(),
             retained: base.retained.clone(),
             alarms: base.alarms.clone(),
+            aware_since: AwareSince { data: base.data.clone(), clock: base.clock.clone() },
             targets,
         })
     }
@@ -106,10 +110,29 @@ impl Reloader {
     /// Allows reloads. Earlier ones would open listeners before the node is ready.
     pub(super) fn start(&self, asker: Asker, subject: Arc<dyn Subject>) {
         self.served.get_or_init(|| (asker, subject));
+        for Finding { what, why, .. } in self.unmatched_settings() {
+            tracing::warn!("{what}: {why}");
+        }
     }
 
     pub(super) fn running_config(&self) -> Arc<Running> {
         self.running.lock().clone()
+    }
+
+    /// The settings and the sessions that miss the clients of tenants.
+    pub(super) async fn unmatched(&self) -> Vec<Finding> {
+        let sessions = tenants::unmatched::old_sessions(&self.running_config(), &self.workers).await;
+        self.unmatched_settings().into_iter().chain(sessions).collect()
+    }
+
+    fn unmatched_settings(&self) -> Vec<Finding> {
+        let running = self.running_config();
+        let has_mountpoint = |key| running.extensions().listeners.get(key).is_some_and(|it| it.mountpoint.is_some());
+        let unmounted = running.config().listeners.0.keys().filter(|key| !has_mountpoint(key));
+        let unmounted: Vec<String> = unmounted.map(|(kind, name)| format!("{}:{name}", kind.name())).collect();
+        let has_other_clients =
+            self.targets.listeners.iter().any(|it| it.connections() > 0 && unmounted.contains(&it.id()));
+        tenants::unmatched::findings(running.config(), running.extensions(), &self.workers, has_other_clients)
     }
 
     async fn run(self: Arc<Self>, mode: ReloadMode) -> Result<Reloaded, ReloadError> {
@@ -122,8 +145,10 @@ impl Reloader {
         let plan = &prepared.plan;
         let listeners = self.targets.listeners.prepare(&plan.next.config().listeners).await;
         let listeners = listeners.map_err(ReloadError::Unusable)?;
-        let warnings =
-            plan.after_restart.warnings.iter().map(ToString::to_string).chain(listeners.warnings()).collect();
+        let (old, new) = (self.running_config(), (plan.next.config(), plan.next.extensions()));
+        let unmatched = tenants::unmatched::after_reload((old.config(), old.extensions()), new, &self.workers);
+        let warnings = plan.after_restart.warnings.iter().map(ToString::to_string);
+        let warnings = warnings.chain(listeners.warnings()).chain(unmatched).collect();
         let reloaded = Reloaded { changes: plan.changes.clone(), warnings };
         if mode == ReloadMode::Apply {
             Box::pin(self.commit(prepared, listeners)).await?;
@@ -167,6 +192,10 @@ impl Reloader {
         telemetry::reconfigure(&old.config().log, &config.log);
         self.retained.set_limits(retained_limits(config));
         tenants::configure(next.extensions(), &self.workers, &self.retained);
+        let is_aware = next.extensions().sparkplug_aware;
+        if is_aware != old.extensions().sparkplug_aware {
+            self.aware_since.apply(&self.workers, is_aware, false);
+        }
         let loaded = self.access.commit(rules);
         http.into_iter().for_each(|take| take());
         self.workers.configure_histories(&next.extensions().histories);

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use super::handover::Handover;
 use brokerd_access::identities::Peers;
 use brokerd_admin::drain::Drain;
 use brokerd_admin::grpc::{Admin, Asker, BridgeControl, Nodes, ThisNode};
@@ -319,11 +320,11 @@ async fn start_tasks(
     let handover = core.member.as_ref().map(|member| member.handover.clone());
     let retracting = retract_late_refusals(base.workers.clone(), handover.clone());
     tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(retracting)));
-    let deleting = delete_dropped_messages(base.workers.clone(), handover);
+    let deleting = delete_dropped_messages(base.workers.clone(), handover.clone());
     tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(deleting)));
-    if let Some(member) = &core.member {
-        let merging = member.handover.clone().merge_superseded(base.alarms.clone());
-        tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(merging)));
+    let merging = handover.unwrap_or_else(|| Handover::new(base, None)).merge_superseded(base.alarms.clone());
+    tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(merging)));
+    if core.member.is_some() {
         tasks.spawn(boxed(orphans.clone().watch(bridges.clone(), asker.clone(), upkeep.clone())));
         tasks.spawn(boxed(asker.clone().watch_access_rules(base.alarms.clone(), upkeep.clone())));
         let rulebook = base.workers.rulebook().clone();

@@ -3,6 +3,7 @@
 pub(super) mod isolation;
 pub(super) mod metrics;
 mod peer_usage;
+pub(super) mod unmatched;
 
 use std::time::Duration;
 
@@ -18,7 +19,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn configure(extensions: &Extensions, workers: &Workers, retained: &Retained) {
     workers.configure_tenants(&extensions.tenants);
-    retained.set_tenant_roots(extensions.tenant_roots());
+    let roots = extensions.tenant_roots();
+    brokerd_engine::internal::set_has_neighbours(workers, roots.has_neighbours());
+    retained.set_tenant_roots(roots);
 }
 
 pub(super) async fn share_usage(workers: Workers, asker: Asker, stop: CancellationToken) {
@@ -34,5 +37,6 @@ pub(super) async fn share_usage(workers: Workers, asker: Asker, stop: Cancellati
             workers.update_tenants(&usage.refresh(&peers, fetch).await).await;
         }
     };
-    stop.run_until_cancelled(run).await;
+    let answering = asker.clone().answer_connection_questions(workers.clone());
+    stop.run_until_cancelled(async { tokio::join!(run, answering) }).await;
 }

@@ -296,6 +296,12 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
         false
     }
 
+    /// About how many bytes the store can take until it is full. Must return at once.
+    #[doc(hidden)]
+    fn spare_bytes(&self) -> u64 {
+        if self.is_full() { 0 } else { u64::MAX }
+    }
+
     /// The bytes of wills and due delayed messages that the store can take now, even if it is full. Must return at once.
     fn space_for_due_messages(&self) -> u64 {
         if self.is_full() { 0 } else { u64::MAX }

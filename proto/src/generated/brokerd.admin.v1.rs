@@ -8,7 +8,7 @@ pub struct QueryRequest {
     pub node: ::prost::alloc::string::String,
     #[prost(
         oneof = "query_request::Question",
-        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1035"
+        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1035, 1036"
     )]
     pub question: ::core::option::Option<query_request::Question>,
 }
@@ -53,6 +53,9 @@ pub mod query_request {
         /// Deletes the store with this id. The answer lists the remaining ones.
         #[prost(string, tag = "1035")]
         StoreDelete(::prost::alloc::string::String),
+        /// Only for other nodes.
+        #[prost(message, tag = "1036")]
+        TenantClients(super::QueryTenantClients),
     }
 }
 /// Starts the part of one node in a rebalance. A `DrainOrder` shows its progress and stops it.
@@ -85,7 +88,7 @@ pub struct QueryMove {
 pub struct QueryReply {
     #[prost(
         oneof = "query_reply::Answer",
-        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030, 1031, 1032, 1033, 1034"
+        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1036"
     )]
     pub answer: ::core::option::Option<query_reply::Answer>,
 }
@@ -125,7 +128,31 @@ pub mod query_reply {
         Stores(super::QueryStores),
         #[prost(message, tag = "1034")]
         StoreExport(super::QueryStoreChunk),
+        #[prost(message, tag = "1036")]
+        TenantClients(super::QueryTenantClients),
     }
+}
+/// The answer has the rows of the question, in the same order.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryTenantClients {
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<QueryTenantClient>,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryTenantClient {
+    #[prost(string, tag = "1")]
+    pub tenant: ::prost::alloc::string::String,
+    /// Only in the question.
+    #[prost(string, tag = "2")]
+    pub client_id: ::prost::alloc::string::String,
+    /// These two are only in the answer.
+    #[prost(bool, tag = "3")]
+    pub is_connected: bool,
+    /// Those of the tenant on the node.
+    #[prost(uint64, tag = "4")]
+    pub connections: u64,
 }
 /// What a node would take along if it left its cluster now. Empty for a standalone node.
 #[non_exhaustive]

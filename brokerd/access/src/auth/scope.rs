@@ -192,6 +192,36 @@ impl Identity {
         !self.tenant().is_empty() && self.stored_owner().is_none()
     }
 
+    /// Gives the identity of a stored session the tenant that [`Self::has_unstored_tenant`] is about.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_stored_tenant(mut self, tenant: Option<&str>) -> Self {
+        if let Some(tenant) = tenant.filter(|_| self.scope().is_none() && self.principal == Principal::Anonymous) {
+            self.scope_mut().tenant = tenant.into();
+        }
+        self
+    }
+
+    /// Whether this is a session of a tenant from before `tenants.separate_client_ids`, if that is on now.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lacks_separate_id(&self) -> bool {
+        self.scope().is_none_or(|scope| !scope.has_separate_id) && !self.tenant().is_empty()
+    }
+
+    /// Makes this the identity of the session that the client gets with `tenants.separate_client_ids`.
+    #[doc(hidden)]
+    pub fn separate(&mut self) {
+        let tenant = self.tenant().into();
+        let scope = self.scope_mut();
+        (scope.tenant, scope.has_separate_id) = (tenant, true);
+    }
+
+    fn scope_mut(&mut self) -> &mut Scope {
+        let login = self.login.get_or_insert_with(|| Arc::new(LoginRecord::new(LoginOrigin::UNKNOWN)));
+        Arc::make_mut(Arc::make_mut(login).scope.get_or_insert_default())
+    }
+
     /// Undoes [`Self::stored_owner`]. The login is unknown.
     #[must_use]
     pub fn of_stored_owner(owner: Option<&str>, ip: IpAddr) -> Self {

@@ -138,6 +138,15 @@ impl Asker {
         tenants::active_on_peer(&self.this, node, timeout).await
     }
 
+    /// Finds out for tenants at `max_connections` whether a client replaces a connection on another node. Never returns.
+    #[doc(hidden)]
+    pub async fn answer_connection_questions(self, workers: brokerd_engine::worker::Workers) {
+        loop {
+            let questions = brokerd_engine::internal::take_connection_questions(&workers).await;
+            tenants::ask_peers(&self.this, &self.serving_peers(), questions).await;
+        }
+    }
+
     /// Raises an alarm for each node whose access rules differ from those of this node, until `stop`.
     #[doc(hidden)]
     pub async fn watch_access_rules(self, alarms: Arc<Board>, stop: CancellationToken) {

@@ -126,6 +126,7 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
         Question::ClientDetails(clients) => {
             client_details::page(this, &clients.ids).await.map_or_else(Answer::Error, Answer::ClientDetails)
         }
+        Question::TenantClients(clients) => Answer::TenantClients(tenants::describe(this, clients.clone()).await),
         Question::Inventory(_) => match this.nodes() {
             Some(nodes) => Answer::Inventory(nodes.inventory().await),
             None => Answer::Inventory(proto::admin::QueryInventory::default()),

@@ -3,6 +3,7 @@
 
 mod births;
 mod cursor;
+mod filters;
 mod merge;
 mod recorder;
 mod scan;
@@ -37,6 +38,7 @@ pub struct Histories {
     /// As of the last check.
     local: Mutex<Vec<HistoryStatus>>,
     scans: Semaphore,
+    filters: Mutex<filters::ClusterFilters>,
     /// By the name of the history.
     births: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<births::BirthIndex>>>>,
 }
@@ -51,8 +53,8 @@ impl Histories {
         alarms: Arc<Board>,
     ) -> Arc<Self> {
         let scans = Semaphore::new(scan::MAX_SCANS);
-        let (missing, local, births) = Default::default();
-        Arc::new(Self { node, workers, cluster, drain, alarms, missing, local, scans, births })
+        let (missing, local, births, filters) = Default::default();
+        Arc::new(Self { node, workers, cluster, drain, alarms, missing, local, scans, births, filters })
     }
 
     /// The histories of this node about a second ago, for metrics.

@@ -43,6 +43,7 @@ impl Histories {
             self.mark_gaps().await;
         }
         self.apply().await;
+        self.follow_filters().await;
     }
 
     /// Applies the sections that the workers have. On return, the histories of this node miss no message.
@@ -59,7 +60,16 @@ impl Histories {
                 self.check().await;
             }
         };
-        stop.run_until_cancelled(Box::pin(async { tokio::join!(checking, self.watch_for_gaps()) })).await;
+        let following = async {
+            loop {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                self.follow_filters().await;
+                if self.cluster.as_ref().is_some_and(|cluster| cluster.service() == Service::Serving) {
+                    self.workers.report_gap_of_offline_histories().await;
+                }
+            }
+        };
+        stop.run_until_cancelled(Box::pin(async { tokio::join!(checking, following, self.watch_for_gaps()) })).await;
     }
 
     /// This loop waits for no peer and no store, so its own delay shows a suspension of the node.
@@ -116,6 +126,7 @@ impl Histories {
             }
         }
         let local = self.workers.local_histories().await;
+        alarms.extend(local.iter().filter_map(shortage));
         self.births.lock().retain(|name, _| local.iter().any(|it| it.name == *name));
         *self.local.lock() = local;
         self.alarms.report("history", alarms, Instant::now());
@@ -167,6 +178,17 @@ impl Histories {
         }
         history.configure(wanted).await;
     }
+}
+
+/// A history that is far below its reduced size has lost nothing to the shortage.
+fn shortage(history: &HistoryStatus) -> Option<AlarmCause> {
+    let reduced = history.reduced_bytes.filter(|reduced| history.bytes >= reduced / 4 * 3)?;
+    let what = Description::new(
+        format!("the history {} keeps less than its max_bytes, because memory or the store is short", history.name),
+        "It gives way to clients. Lower its max_bytes, or raise node.max_memory, or give the store more space.",
+    );
+    let what = what.field("kept_mib", reduced >> 20).field("max_mib", history.max_bytes >> 20);
+    Some(AlarmCause::warning("history_reduced", &history.name, what, "brokerctl history").after(ALARM_DELAY))
 }
 
 fn waits_for(name: &str, nodes: &[String]) -> Description {

@@ -10,7 +10,7 @@ use mqtt::message::SharedMessage;
 
 use super::digest::{self, Digests};
 use super::order::{HasTopic, RetainedEntry, SearchKey};
-use super::tenants::TenantBytes;
+use super::tenants::TenantHoldings;
 use super::tombstones::Tombstones;
 use super::{CHUNK_SIZE, Change, Content, Limits, Stamp};
 
@@ -25,7 +25,7 @@ pub(super) struct Inner {
     /// Set if nodes compare their sets.
     pub(super) digests: Option<Digests>,
     pub(super) bytes: usize,
-    pub(super) of_tenants: TenantBytes,
+    pub(super) of_tenants: TenantHoldings,
     /// Increases with every change.
     pub(super) serial: u64,
 }

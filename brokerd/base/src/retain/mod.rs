@@ -148,12 +148,13 @@ impl Retained {
     /// writes. Returns the stamp and the new content of the topic.
     ///
     /// # Errors
-    /// The limits do not allow a new topic, or a larger message for a known one.
+    /// The limits, or the share of its tenant, do not allow a new topic, or a larger message for a known one.
     pub fn set_at(&self, message: SharedMessage, clock: impl FnOnce(u64) -> u64) -> Result<(Stamp, Content), Full> {
         let mut inner = self.inner.write();
         let is_deletion = message.payload().is_empty();
         let known = inner.stamp(message.topic());
-        if !is_deletion && !Self::has_capacity(&inner, &message, inner.limits.max_bytes) {
+        let fits = || Self::has_capacity(&inner, &message, inner.limits.max_bytes) && inner.is_within_share(&message);
+        if !is_deletion && !fits() {
             drop(inner);
             return Err(self.refuse());
         }

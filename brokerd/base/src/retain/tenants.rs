@@ -1,40 +1,61 @@
-//! The size of the retained messages below each tenant's mountpoint.
-
-use std::collections::BTreeMap;
+//! The retained messages of each tenant.
 
 use brokerd_config::TenantRoots;
 use mqtt::Message;
+use mqtt::internal::tenant_of;
 
 use super::Retained;
+use super::inner::Inner;
+use crate::shares::Shares;
 
 /// It has no more entries than there are messages.
 #[derive(Debug, Default)]
-pub(super) struct TenantBytes {
+pub(super) struct TenantHoldings {
     roots: TenantRoots,
-    bytes: BTreeMap<Box<str>, usize>,
+    messages: Shares,
+    bytes: Shares,
 }
 
-impl TenantBytes {
+impl TenantHoldings {
     pub(super) fn add(&mut self, message: &Message) {
         let Some(tenant) = owner(&self.roots, message) else { return };
-        match self.bytes.get_mut(tenant) {
-            Some(bytes) => *bytes += message.heap_size(),
-            None => drop(self.bytes.insert(tenant.into(), message.heap_size())),
-        }
+        self.messages.add(tenant, 1);
+        self.bytes.add(tenant, message.heap_size());
     }
 
     pub(super) fn subtract(&mut self, message: &Message) {
         let Some(tenant) = owner(&self.roots, message) else { return };
-        let Some(bytes) = self.bytes.get_mut(tenant) else { return };
-        *bytes -= message.heap_size();
-        if *bytes == 0 {
-            self.bytes.remove(tenant);
-        }
+        self.messages.remove(tenant, 1);
+        self.bytes.remove(tenant, message.heap_size());
     }
 }
 
+/// The message of an operator, a bridge or an earlier version names no tenant. Its mountpoint may.
 fn owner<'a>(roots: &'a TenantRoots, message: &'a Message) -> Option<&'a str> {
-    if roots.is_empty() { None } else { roots.tenant_of(message.topic()) }
+    match tenant_of(message) {
+        "" if roots.is_empty() => None,
+        "" => roots.tenant_of(message.topic()),
+        tenant => Some(tenant),
+    }
+}
+
+impl Inner {
+    /// Whether the tenant that publishes a message stays within its share of the limits.
+    pub(super) fn is_within_share(&self, message: &Message) -> bool {
+        let tenant = tenant_of(message);
+        if tenant.is_empty() || !self.of_tenants.roots.has_neighbours() {
+            return true;
+        }
+        let TenantHoldings { messages, bytes, .. } = &self.of_tenants;
+        let size = message.heap_size();
+        match self.entry(message.topic()).map(|kept| kept.message.heap_size()) {
+            Some(known) => size <= known || bytes.admits(tenant, size - known, self.bytes, self.limits.with_headroom()),
+            None => {
+                messages.admits(tenant, 1, self.topics.len(), self.limits.max_messages)
+                    && bytes.admits(tenant, size, self.bytes, self.limits.max_bytes)
+            }
+        }
+    }
 }
 
 impl Retained {
@@ -42,13 +63,13 @@ impl Retained {
     pub fn set_tenant_roots(&self, roots: TenantRoots) {
         let inner = &mut *self.inner.write();
         if inner.of_tenants.roots != roots {
-            inner.of_tenants = TenantBytes { roots, bytes: BTreeMap::new() };
+            inner.of_tenants = TenantHoldings { roots, ..TenantHoldings::default() };
             inner.topics.iter().for_each(|kept| inner.of_tenants.add(&kept.message));
         }
     }
 
     #[must_use]
     pub fn bytes_of_tenant(&self, tenant: &str) -> usize {
-        self.inner.read().of_tenants.bytes.get(tenant).copied().unwrap_or(0)
+        self.inner.read().of_tenants.bytes.held_by(tenant)
     }
 }

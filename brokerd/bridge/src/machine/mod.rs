@@ -178,10 +178,10 @@ impl Machine {
     }
 
     /// Whether to read more from the queue. Acknowledgements of incoming messages arrive behind the queued messages, so
-    /// the byte limit is ignored while any are pending. The window still limits the number of messages.
+    /// the byte limit is ignored while any are pending, or while other tenants' messages may follow postponed ones. The window still limits the number of messages.
     #[must_use]
     pub fn reads_queue(&self) -> bool {
-        self.outbox.bytes() < MAX_OUTBOX_BYTES || !self.inbox.is_empty()
+        self.outbox.bytes() < MAX_OUTBOX_BYTES || !self.inbox.is_empty() || self.outbox.has_postponed_tenants()
     }
 
     /// Whether [`Self::received`] and [`Self::released`] may be called.

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{Backlog, Machine, Queue};
 use crate::inbox::Stage;
 use crate::outbox::{Entry, Origin, Outcome};
-use crate::{Action, Delivered, Direction, Envelope, Failure, Kind};
+use crate::{Action, Delivered, Direction, Envelope, Failure, Kind, QueueRequest};
 
 pub(super) const NO_MATCHING_TOPIC: &str = "no line of `topic` is about it";
 pub(super) const LOOP_DETECTED: &str = "it has passed this bridge before";
@@ -18,17 +18,47 @@ const MAX_DEDUP_ENTRIES: usize = 100_000;
 impl Machine {
     /// Handles a message that the queue has delivered.
     pub fn queued(&mut self, packet_id: Option<PacketId>, envelope: Envelope) {
-        if !matches!(self.queue, Queue::Open { .. }) {
-            return;
+        if matches!(self.queue, Queue::Open { .. }) {
+            self.add_to_outbox(Origin::Queue(packet_id), envelope);
         }
-        let (origin, message) = (Origin::Queue(packet_id), &envelope.message);
+    }
+
+    /// Call this whenever [`Self::poll`] has nothing.
+    #[doc(hidden)]
+    pub fn poll_queue(&mut self) -> Option<QueueRequest> {
+        // A trial ends by opening the queue again, which would then repeat what was read ahead.
+        let Queue::Open { terms, is_trial: false } = self.queue else { return None };
+        self.outbox.next_queue_request(self.now, terms.queue_window)
+    }
+
+    /// Reports the result of [`QueueRequest::Read`]: the wanted messages with their sequence numbers, and the number of the
+    /// last visited one.
+    #[doc(hidden)]
+    pub fn read_ahead(&mut self, messages: Vec<(u64, Envelope)>, last: u64) {
+        if self.outbox.finish_read(last, self.now) {
+            for (seq, envelope) in messages {
+                self.add_to_outbox(Origin::Ahead(seq), envelope);
+            }
+        }
+    }
+
+    /// Reports the end of [`QueueRequest::Remove`].
+    #[doc(hidden)]
+    pub const fn removed_ahead(&mut self) {
+        self.outbox.finish_removal();
+    }
+
+    fn add_to_outbox(&mut self, origin: Origin, envelope: Envelope) {
+        let message = &envelope.message;
         let Some((topic, qos)) = self.settings.translate(Direction::Out, message.topic()) else {
             // The message's topic line was removed while it waited.
             let entry = Entry::new(origin, Arc::new(envelope), "".into(), Qos::AtLeastOnce);
             return self.outbox.push(entry.rejected(NO_MATCHING_TOPIC));
         };
         let is_loop = !self.settings.takes_batches && self.settings.marks.is_loop(Direction::Out, message, &topic);
-        let is_left_out = if message.retain && !matches!(self.backlog, Backlog::Sent) {
+        let is_left_out = if matches!(origin, Origin::Ahead(_)) {
+            false // it may be read twice
+        } else if message.retain && !matches!(self.backlog, Backlog::Sent) {
             // Send back the target's own retained messages, which it has lost. A clean session is no sign of loss.
             is_loop && self.settings.has_clean_session || self.is_duplicate_retained(&envelope)
         } else {
@@ -37,7 +67,7 @@ impl Machine {
             }
             is_loop
         };
-        if is_left_out {
+        if let (true, Origin::Queue(packet_id)) = (is_left_out, origin) {
             self.dequeue(packet_id);
         } else {
             self.outbox.push(Entry::new(origin, Arc::new(envelope), topic.into(), qos));
@@ -110,7 +140,7 @@ impl Machine {
             }
             (Origin::DeadLetter, _) => self.dead_letters.remove(envelope.id, &mut self.actions),
             (Origin::LookAhead { .. }, _) => return, // the queue counts it
-            (Origin::Queue(_) | Origin::Repair(_), _) => {}
+            (Origin::Queue(_) | Origin::Ahead(_) | Origin::Repair(_), _) => {}
         }
         match fate {
             Outcome::Delivered => {
@@ -130,8 +160,10 @@ impl Machine {
     }
 
     fn release_from_queue(&mut self, origin: Origin) {
-        if let Origin::Queue(packet_id) | Origin::Repair(packet_id @ Some(_)) = origin {
-            self.dequeue(packet_id);
+        match origin {
+            Origin::Queue(packet_id) | Origin::Repair(packet_id @ Some(_)) => self.dequeue(packet_id),
+            Origin::Ahead(_) => self.dequeue(None),
+            _ => {}
         }
     }
 

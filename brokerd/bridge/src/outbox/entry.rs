@@ -10,6 +10,8 @@ use crate::Envelope;
 pub(crate) enum Origin {
     /// QoS 0 messages that an earlier version queued have no identifier.
     Queue(Option<PacketId>),
+    /// A copy of the queued message with this sequence number. Postponed messages fill the window before it.
+    Ahead(u64),
     /// A copy of a message behind the window. It gets one attempt.
     LookAhead { is_first_of_topic: bool },
     /// A dead letter that an operator retries. The first refusal ends the retry.
@@ -18,9 +20,18 @@ pub(crate) enum Origin {
     Repair(Option<PacketId>),
 }
 
+impl Origin {
+    /// Whether the message leaves the queue when its entry ends.
+    pub(super) const fn is_queued(self) -> bool {
+        matches!(self, Self::Queue(_) | Self::Ahead(_))
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     Waiting,
+    /// The target takes no message of its tenant for now.
+    Postponed,
     Sent,
     /// Stays while an earlier message of its topic may still be accepted, because it must then be sent again.
     Accepted,
@@ -49,6 +60,7 @@ pub(crate) struct Entry {
     pub(super) topic: Arc<str>,
     pub(super) qos: Qos,
     pub(super) topic_key: u64,
+    pub(super) tenant_key: u64,
     pub(super) stage: Stage,
     pub(super) evidence: RejectionEvidence,
     /// Ambiguous failures while it was the only message in flight.
@@ -67,6 +79,7 @@ impl Entry {
             number: 0,
             origin,
             topic_key: envelope.topic_key(),
+            tenant_key: crate::envelope::tenant_key(&envelope.message),
             envelope,
             topic,
             qos: qos.min(Qos::AtLeastOnce),

@@ -8,6 +8,7 @@
 mod entry;
 mod pacing;
 mod plan;
+mod postponed;
 mod responses;
 mod search;
 
@@ -19,6 +20,8 @@ use mqtt::{PacketId, Time};
 pub(crate) use entry::{Entry, Origin, Outcome};
 use entry::{RejectionEvidence, Stage};
 use pacing::Pacer;
+use postponed::Postponements;
+pub use postponed::{AheadSearch, QueueRequest};
 pub use search::Search;
 
 use crate::{Envelope, Failure};
@@ -69,6 +72,7 @@ pub(crate) struct Outbox {
     /// The last number in a refused batch. The limit does not grow before it.
     suspects_end: u64,
     pacer: Pacer,
+    postponements: Postponements,
     /// Topics whose last message was rejected.
     bad_topics: HashSet<u64>,
     /// Topics whose last message was accepted while others had failed. Their messages go first.
@@ -103,6 +107,7 @@ impl Outbox {
         let Self { tick, accepted_at, acceptances, skip_requested, takes_batches, .. } = *self;
         let (bad_topics, last_failure) = (std::mem::take(&mut self.bad_topics), self.last_failure.take());
         let pacer = std::mem::take(&mut self.pacer);
+        let postponements = std::mem::take(&mut self.postponements).without_position();
         *self = Self {
             tick,
             accepted_at,
@@ -111,6 +116,7 @@ impl Outbox {
             bad_topics,
             last_failure,
             pacer,
+            postponements,
             ..Self::new(takes_batches)
         };
     }
@@ -141,8 +147,14 @@ impl Outbox {
             {
                 (entry.stage, entry.sent_tick) = (Stage::Accepted, sent);
             }
+            if entry.stage == Stage::Waiting
+                && self.has_postponed_tenants()
+                && self.postponements.contains(entry.tenant_key)
+            {
+                entry.stage = Stage::Postponed;
+            }
         }
-        if entry.stage != Stage::Waiting || matches!(entry.origin, Origin::LookAhead { .. }) {
+        if entry.stage != Stage::Waiting || matches!(entry.origin, Origin::LookAhead { .. } | Origin::Ahead(_)) {
             self.enter_slow_path();
         }
         self.bytes += entry.envelope.message.heap_size();
@@ -162,6 +174,9 @@ impl Outbox {
         let entry = &mut self.entries[at];
         entry.stage = Stage::Done;
         self.bytes -= entry.envelope.message.heap_size();
+        if let Origin::Ahead(seq) = entry.origin {
+            self.postponements.removals.push((seq, entry.envelope.message.id));
+        }
         self.finished.push((entry.origin, entry.envelope.clone(), fate));
         self.enter_slow_path();
     }
@@ -169,7 +184,9 @@ impl Outbox {
     /// Processes the results of the responses since the last call.
     pub(crate) fn process_results(&mut self) {
         let first = self.entries.iter_mut().find(|entry| matches!(entry.origin, Origin::Queue(_)));
-        if let Some(first) = first.filter(|first| self.skip_requested && first.stage == Stage::Waiting) {
+        if let Some(first) =
+            first.filter(|first| self.skip_requested && matches!(first.stage, Stage::Waiting | Stage::Postponed))
+        {
             (first.stage, first.reject_reason) = (Stage::Rejected, "an operator has skipped it".to_owned());
             (self.skip_requested, self.last_failure) = (false, None);
             self.pacer.record_progress();
@@ -190,7 +207,7 @@ impl Outbox {
         let is_plain = |(at, entry): (usize, &Entry)| {
             let is_in_place =
                 self.in_flight.get(at).map_or(entry.stage == Stage::Waiting, |sent| *sent == entry.number);
-            let is_copy = matches!(entry.origin, Origin::LookAhead { .. });
+            let is_copy = matches!(entry.origin, Origin::LookAhead { .. } | Origin::Ahead(_));
             is_in_place
                 && entry.evidence == RejectionEvidence::None
                 && entry.strikes == 0

@@ -20,7 +20,9 @@ enum SendPlan {
 impl Outbox {
     /// When [`Self::next`] may have something new without an event.
     pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
-        [Some(self.pacer.paused_until), self.pacer.next_round].into_iter().flatten().find(|at| *at > now)
+        let of_pacer =
+            [Some(self.pacer.paused_until), self.pacer.next_round].into_iter().flatten().find(|at| *at > now);
+        of_pacer.into_iter().chain(self.postponements.deadline(now)).min()
     }
 
     /// `has_more` says whether the queue has messages that it has not delivered yet.
@@ -28,6 +30,9 @@ impl Outbox {
         self.limit = self.limit.clamp(1, window.max(1));
         let is_busy = !self.in_flight.is_empty() && (self.takes_batches || self.is_isolated);
         if now < self.pacer.paused_until || is_busy || self.in_flight.len() >= self.limit {
+            return None;
+        }
+        if self.has_postponed_tenants() && !self.resume_tenants(now) {
             return None;
         }
         let plan = match self.is_slow_path {

@@ -60,6 +60,7 @@ impl Outbox {
         self.look_ahead = self.look_ahead.restart();
         let entry = &mut self.entries[at];
         let (key, id) = (entry.topic_key, entry.envelope.id);
+        self.postponements.record_acceptance(entry.tenant_key);
         if !self.bad_topics.is_empty() {
             self.bad_topics.remove(&key);
         }
@@ -109,7 +110,11 @@ impl Outbox {
         let is_on_bad_topic = places.iter().all(|at| self.bad_topics.contains(&self.entries[*at].topic_key));
         let topic: String = self.entries[first].topic.chars().take(200).flat_map(char::escape_debug).collect();
         match (failure.kind, places.len()) {
-            (Kind::Later(asked), _) => self.back_off(now, asked),
+            (Kind::Later(asked), _) => {
+                if has_closed || !self.postpone(&places, asked, now) {
+                    self.back_off(now, asked);
+                }
+            }
             (Kind::Misconfigured, _) => self.back_off(now, None),
             (Kind::Refused, 2..) if !has_closed => {
                 (self.limit, self.suspects_end) = (places.len() / 2, numbers.last().copied().unwrap_or(0));
@@ -126,7 +131,7 @@ impl Outbox {
         } else if places.len() == 1 && !matches!(failure.kind, Kind::Later(_) | Kind::Misconfigured) {
             failure.why = format!("{failure}, after a message to `{topic}`");
         }
-        if self.entries[first].stage == Stage::Waiting {
+        if matches!(self.entries[first].stage, Stage::Waiting | Stage::Postponed) {
             self.last_failure = Some(LastFailure { failure, is_on_bad_topic });
         }
         for at in places {
@@ -173,7 +178,7 @@ impl Outbox {
                 self.tried_ahead
                     .insert(entry.envelope.id, (entry.topic_key, entry.envelope.message.topic().to_owned()));
             }
-            (Origin::Queue(_), RejectionEvidence::Overtaken) if reaches(STRIKES_TO_REJECT) => {
+            (Origin::Queue(_) | Origin::Ahead(_), RejectionEvidence::Overtaken) if reaches(STRIKES_TO_REJECT) => {
                 (entry.stage, entry.reject_reason) = (Stage::Rejected, failure.why.clone());
                 if self.bad_topics.len() < MAX_TRACKED_KEYS {
                     self.bad_topics.insert(entry.topic_key);
@@ -182,9 +187,10 @@ impl Outbox {
                 self.pacer.record_progress();
                 self.look_ahead = self.look_ahead.restart();
             }
-            (Origin::Queue(_) | Origin::Repair(_), RejectionEvidence::None | RejectionEvidence::Refused { .. })
-                if others_are_refused || reaches(STRIKES_TO_REFUSE) =>
-            {
+            (
+                Origin::Queue(_) | Origin::Ahead(_) | Origin::Repair(_),
+                RejectionEvidence::None | RejectionEvidence::Refused { .. },
+            ) if others_are_refused || reaches(STRIKES_TO_REFUSE) => {
                 if entry.evidence == RejectionEvidence::None {
                     entry.evidence = RejectionEvidence::Refused { at: self.tick };
                 }

@@ -7,6 +7,7 @@ mod histories;
 mod local;
 mod scenarios;
 mod target;
+mod tenants;
 mod world;
 
 use mqtt::{Message, Qos};

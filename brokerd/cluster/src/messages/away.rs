@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use brokerd_base::router::{Outbound, Outcome, Share};
-use mqtt::Qos;
+use mqtt::{MessageId, Qos};
 
 use super::queue::{Queue, ReleaseOutcome, cost};
 
@@ -28,7 +28,45 @@ impl Queue {
         let mut waiting = std::mem::take(&mut self.waiting).into();
         self.push_while_offline(&mut waiting, &mut released);
         self.away_limit = Some(limit);
+        (self.examined, self.for_histories) = Default::default();
         released
+    }
+
+    /// Makes room for new messages of sessions, by dropping the oldest ones that only a history wants. New messages for
+    /// histories leave the batch if that is not enough. Returns how many messages were dropped.
+    pub(crate) fn drop_for_histories(&mut self, batch: &mut Vec<Outbound>, for_histories: &[MessageId]) -> u64 {
+        let Some(limit) = self.away_limit else { return 0 };
+        self.for_histories.extend(for_histories);
+        let added: usize = batch.iter().map(cost).sum();
+        if self.bytes + added <= limit || self.for_histories.is_empty() {
+            return 0;
+        }
+        let before = self.waiting.len() + batch.len();
+        // Each pass moves the rest of the queue, so it frees enough for many messages.
+        let goal = limit.saturating_sub(added.max(limit / 16));
+        let mut rest = self.waiting.split_off(self.examined.min(self.waiting.len()));
+        while self.bytes > goal
+            && let Some(oldest) = rest.pop_front()
+        {
+            if !may_be_job(&oldest) && self.for_histories.remove(&oldest.message.id) {
+                self.bytes -= cost(&oldest);
+            } else {
+                self.waiting.push_back(oldest);
+            }
+        }
+        self.examined = self.waiting.len();
+        self.waiting.append(&mut rest);
+        self.backlog_to = self.backlog_to.min(self.position());
+        if self.in_doubt_to != u64::MAX {
+            self.in_doubt_to = self.in_doubt_to.min(self.position());
+        }
+        if self.bytes + added > limit {
+            // A message with a ticket was routed before the peer failed, and its publisher awaits an answer.
+            batch.retain(|outbound| {
+                outbound.ticket.is_some() || may_be_job(outbound) || !self.for_histories.remove(&outbound.message.id)
+            });
+        }
+        (before - self.waiting.len() - batch.len()) as u64
     }
 
     /// Queues messages for a peer that is down, and returns how many it keeps. All are lost if it is not expected back.
@@ -82,10 +120,16 @@ impl Queue {
     /// Ends offline mode. The peer has to acknowledge the messages that were queued meanwhile.
     pub(crate) fn leave_offline_mode(&mut self) {
         self.requeue_parked();
+        self.for_histories = Default::default();
         if self.away_limit.take().is_some() {
             self.backlog_to = self.position();
         }
     }
+}
+
+/// The copy for a shared group has the same id as that for the plain subscribers.
+pub(crate) fn may_be_job(outbound: &Outbound) -> bool {
+    outbound.share.as_ref().is_some_and(|share| !share.serve.is_empty() || !share.flooded.is_empty())
 }
 
 /// Separates a message from its waiting publisher. Returns the part that stays for the peer's own sessions. `most` is
@@ -121,6 +165,23 @@ mod tests {
         message.id.sequence = token;
         let ticket = Some(Ticket { worker: 0, token });
         Outbound { message: Arc::new(message), ticket, share: None, retained_at: 0 }
+    }
+
+    #[test]
+    fn job_stays_when_the_copy_for_a_history_gives_way() {
+        let plain = |token| Outbound { ticket: None, ..outbound(token, Qos::AtLeastOnce) };
+        let share = Arc::new(Share { serve: vec!["$share/g/t".into()], waits: true, ..Share::default() });
+        let job = Outbound { share: Some(share), ..plain(1) };
+        let mut queue = Queue::new(1 << 20);
+        queue.enter_offline_mode(cost(&job) + 2 * cost(&plain(1)));
+        for (outbound, is_for_history) in [(job, false), (plain(1), true), (plain(2), true), (plain(3), false)] {
+            let for_histories = Vec::from_iter(is_for_history.then_some(outbound.message.id));
+            let mut batch = vec![outbound];
+            queue.drop_for_histories(&mut batch, &for_histories);
+            queue.push_while_offline(&mut batch, &mut ReleaseOutcome::default());
+        }
+        let kept: Vec<_> = queue.waiting.iter().map(|it| (it.message.id.sequence, may_be_job(it))).collect();
+        assert_eq!(kept, [(1, true), (2, false), (3, false)]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Messages between nodes: queues to peers, their results, and the replication of retained messages. Never opens a
 //! link.
 
-mod away;
+pub(super) mod away;
 pub(super) mod batching;
 pub(super) mod flood;
 pub(super) mod held;

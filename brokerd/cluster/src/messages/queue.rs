@@ -62,6 +62,10 @@ pub(crate) struct Queue {
     pub(super) in_doubt_to: u64,
     /// The limit in bytes while the peer is down and expected back.
     pub(super) away_limit: Option<usize>,
+    /// In offline mode, how many of the first waiting messages are known to be for sessions.
+    pub(super) examined: usize,
+    /// In offline mode, the waiting messages that only a history wants.
+    pub(super) for_histories: platform::hash::HashSet<mqtt::MessageId>,
     /// Up to this position, frames have to be acknowledged although no publisher waits.
     pub(super) backlog_to: u64,
     pub(crate) batching: Batching,

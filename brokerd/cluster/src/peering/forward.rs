@@ -1,10 +1,11 @@
-//! The workers' interface: `router::Forward` with the queues, the leases and the barrier. Never blocks and never calls
-//! the index. A message costs a short lock of one peer's queue, and a write if the link accepts it at once.
+//! The workers' interface: `router::Forward` with the queues, the leases and the barrier. Never blocks, and never calls
+//! the index under a lock. A message costs a short lock of one peer's queue, and a write if the link accepts it at once.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::internal::peers_with_only_histories;
 use brokerd_base::registry::{Boxed, Service};
 use brokerd_base::router::{
     Delivery, Forward, GroupDelivery, GroupFlags, LogEntry, LogRead, Mailboxes, NodeTag, OnDelivered, Outbound,
@@ -18,6 +19,7 @@ use super::{orphans, own_copies, partition, probing, receive, stop_order};
 use crate::links::Writer;
 use crate::members::core::Core;
 use crate::members::partitions;
+use crate::messages::away::may_be_job;
 use crate::messages::batching::SendTime;
 use crate::messages::queue::{Batch, Queue, ReleaseOutcome};
 use crate::messages::{inbound, marks};
@@ -42,12 +44,16 @@ impl Core {
             batch.retain(|outbound| outbound.message.qos != mqtt::Qos::AtMostOnce || outbound.ticket.is_some());
             self.parts.counters.count_many(Counter::DroppedPeerDown, count - batch.len() as u64);
         }
+        let is_up = self.hot.up_peers().contains(peer);
+        let for_histories = if is_up { Vec::new() } else { self.only_for_histories(peer, batch) };
         // Check under the queue's lock whether the peer is up. The queue of a peer that is down is released or offline.
         let (mut released, mut kept) = (ReleaseOutcome::default(), 0);
         let mut departure = SendTime::Now;
         let (dropped, _) = self.hot.with_queue(peer, |queue| {
             let is_up = self.hot.up_peers().contains(peer);
             if !is_up && !self.parts.mode.has_database() {
+                let dropped = queue.drop_for_histories(batch, &for_histories);
+                self.parts.counters.count_many(Counter::HistoryDropped, dropped);
                 kept = queue.push_while_offline(batch, &mut released);
             }
             let new = batch.len();
@@ -84,6 +90,16 @@ impl Core {
         if needs_task {
             self.hot.queue_notify(peer).notify_one();
         }
+    }
+
+    #[cold]
+    fn only_for_histories(&self, peer: PeerSlot, batch: &[Outbound]) -> Vec<mqtt::MessageId> {
+        let peers = PeerSet::default().with(peer);
+        let is_only_for_history = |outbound: &&Outbound| {
+            !may_be_job(outbound)
+                && !peers_with_only_histories(&self.parts.index, outbound.message.topic(), peers).is_empty()
+        };
+        batch.iter().filter(is_only_for_history).map(|outbound| outbound.message.id).collect()
     }
 
     #[cold]

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bridge::{Action, Envelope, Failure, Outgoing, Search, Terms};
+use bridge::{Action, Envelope, Failure, Outgoing, QueueRequest, Search, Terms};
 use brokerd_config::{self as config, Bridge};
+use brokerd_engine::internal::{read_ahead, remove_read_ahead};
 use brokerd_engine::worker::{DEAD_LETTERS, Published, Workers};
 use mqtt::codec::client::{PINGREQ, SubscribeOut};
 use mqtt::packet::AckKind;
@@ -104,6 +105,23 @@ impl Driver<'_> {
         }
     }
 
+    pub(super) fn ask_queue(&mut self, request: QueueRequest) {
+        let (workers, session) = (self.runner.shared.workers.clone(), self.runner.bridge.session());
+        self.jobs.spawn(brokerd_base::boxed(async move {
+            match request {
+                QueueRequest::Read(search) => {
+                    let read = read_ahead(&workers, &session, search.after, move |message| search.wants(message)).await;
+                    let envelopes = read.messages.iter().filter_map(|(seq, it)| Some((*seq, envelope_of(it)?)));
+                    Completion::ReadAhead(envelopes.collect(), read.last)
+                }
+                QueueRequest::Remove(messages) => {
+                    remove_read_ahead(&workers, &session, messages).await;
+                    Completion::RemovedAhead
+                }
+            }
+        }));
+    }
+
     fn open_queue(&mut self, window: u16) {
         let (shared, bridge, closing) = (self.runner.shared.clone(), self.runner.bridge.clone(), self.closing.take());
         self.queue = LocalLink::Opening(Box::pin(async move {
@@ -169,13 +187,15 @@ async fn search_queue(workers: Workers, session: String, search: Search) -> Comp
     let rank = Arc::new(move |in_flight, delivery: &Delivery| {
         search.rank(in_flight, Receipt::of(&delivery.subscription_ids)?.id, &delivery.message)
     });
-    let found = workers.look_ahead(&session, rank).await.and_then(|delivery| {
-        let Receipt { id, at, .. } = Receipt::of(&delivery.subscription_ids)?;
-        let mut message = Message::clone(&delivery.message);
-        message.retain = delivery.retain;
-        Some((Envelope { id, at, message }, keeps_order))
-    });
-    Completion::LookedAhead(found)
+    let found = workers.look_ahead(&session, rank).await;
+    Completion::LookedAhead(found.as_ref().and_then(envelope_of).map(|envelope| (envelope, keeps_order)))
+}
+
+fn envelope_of(delivery: &Delivery) -> Option<Envelope> {
+    let Receipt { id, at, .. } = Receipt::of(&delivery.subscription_ids)?;
+    let mut message = Message::clone(&delivery.message);
+    message.retain = delivery.retain;
+    Some(Envelope { id, at, message })
 }
 
 async fn republish(workers: Workers, session: String, id: u128, message: Message) -> Completion {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bridge::{Failure, Kind};
 use brokerd_config::{Bridge, BridgeAddress};
+use mqtt::internal::tenant_of;
 use rules::Format;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -111,7 +112,8 @@ fn as_refusal(failure: Failure) -> Failure {
 }
 
 /// Stops at a failure, which then applies to the remaining records, as in a batch. The bridge tries no other message
-/// after "try later", so this function still sends the records of other publishers with other paths.
+/// after "try later", so this function still sends the records of other publishers with other paths, and those of other
+/// tenants.
 async fn send_in_order(
     lane: &mut Http,
     records: Vec<Record>,
@@ -128,7 +130,8 @@ async fn send_in_order(
         }
         let mut numbers = vec![record.number];
         if let Err(failure) = &result {
-            postponed += 1;
+            let tenant = tenant_of(&record.envelope.message).to_owned();
+            postponed += usize::from(tenant.is_empty());
             let goes_on =
                 matches!(failure.kind, Kind::Later(_)) && lane.has_response() && postponed <= MAX_POSTPONED_PUBLISHERS;
             let mut waiting = vec![record];
@@ -138,7 +141,11 @@ async fn send_in_order(
                         || it.topic == later.topic
                         || it.request.path == later.request.path
                 };
-                if goes_on && !waiting.iter().any(follows) {
+                let must_wait = match &*tenant {
+                    "" => waiting.iter().any(follows),
+                    tenant => tenant == tenant_of(&later.envelope.message),
+                };
+                if goes_on && !must_wait {
                     records.push_back(later);
                 } else {
                     numbers.push(later.number);

@@ -26,10 +26,12 @@ use crate::worker::parts::backpressure::NodeBacklogs;
 use crate::worker::parts::client_log::rate_limit::LogLimits;
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
+use crate::worker::parts::history_filters::HistoryFilters;
 use crate::worker::parts::queued_wills::QueuedWills;
 use crate::worker::parts::tenants::Tenants;
 use crate::worker::sessions::connected::ConnectedClients;
 use crate::worker::sessions::message_history::HistoryRegistry;
+use crate::worker::sessions::offline::NodeOfflineCount;
 use crate::worker::settings::Settings;
 use crate::worker::settings::rewrite::{AutoSubscription, Rewrite};
 
@@ -57,7 +59,7 @@ pub(crate) struct Shared {
     pub(crate) delayed: Arc<DelayedBudget>,
     pub(crate) backlogs: Arc<NodeBacklogs>,
     /// The number of sessions without a connection, for all workers.
-    pub(crate) offline: Arc<AtomicUsize>,
+    pub(crate) offline: Arc<NodeOfflineCount>,
     /// See [`crate::worker::parts::outbox::uncommitted`].
     pub(crate) uncommitted_row_bytes: Arc<AtomicUsize>,
     /// See [`crate::internal::has_saved_jobs`].
@@ -70,7 +72,10 @@ pub(crate) struct Shared {
     pub(crate) unconfirmed_wills: Arc<UnconfirmedWills>,
     pub(crate) connected: Arc<ConnectedClients>,
     pub(crate) histories: Arc<HistoryRegistry>,
+    pub(crate) history_filters: Arc<HistoryFilters>,
     pub(crate) tenants: Arc<Tenants>,
+    /// A time of the hybrid clock. Older Sparkplug certificates may have missed a rebirth.
+    pub(crate) certificates_since: Arc<std::sync::atomic::AtomicU64>,
     pub(crate) log_limits: Arc<LogLimits>,
     pub(crate) traces: Arc<Traces>,
     pub(crate) rulebook: Arc<brokerd_base::rulebook::Rulebook>,

@@ -20,6 +20,8 @@ use crate::worker::sessions::table::SessionHandle;
 
 #[derive(Default)]
 pub(crate) struct Turn {
+    /// The batches of deliveries from other workers and nodes, since the start.
+    pub(crate) received_batches: u64,
     worker: u16,
     /// The time, read once per turn.
     pub(crate) now: Time,

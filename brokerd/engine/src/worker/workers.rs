@@ -21,6 +21,7 @@ use crate::worker::parts::exclusives::ExclusiveFilters;
 use crate::worker::parts::groups::recordings::NodeRecordings;
 use crate::worker::parts::queued_wills::QueuedWills;
 use crate::worker::parts::tenants::Tenants;
+use crate::worker::parts::tenants::tenant::LastCount;
 use crate::worker::sessions::connected::ConnectedClients;
 use crate::worker::sessions::message_history::HistoryRegistry;
 use crate::worker::settings::custom_queues::QueueProblems;
@@ -71,8 +72,9 @@ pub struct Workers {
     pub(crate) queue_problems: Arc<QueueProblems>,
     pub(crate) rulebook: Arc<Rulebook>,
     pub(crate) tenants: Arc<Tenants>,
-    /// Held during a count of the tenants' sessions. The last count is valid until this time.
-    pub(crate) tenant_count: Arc<tokio::sync::Mutex<Option<tokio::time::Instant>>>,
+    pub(crate) certificates_since: Arc<std::sync::atomic::AtomicU64>,
+    /// Held during a count of the tenants' sessions.
+    pub(crate) tenant_count: Arc<tokio::sync::Mutex<Option<LastCount>>>,
 }
 
 impl Workers {
@@ -102,6 +104,7 @@ impl Workers {
             queue_problems: Arc::default(),
             rulebook: Arc::new(Rulebook::new(count)),
             tenants: Arc::default(),
+            certificates_since: Arc::default(),
             tenant_count: Arc::default(),
         }
     }

@@ -11,7 +11,7 @@ export function alarmLink({ name, subject, fields = {} }, role) {
     return link(`system/bridges?${new URLSearchParams({ name: subject })}`, 'open the dead-letter queue');
   }
   if (['bridge_down', 'bridge_full', 'bridge_refused'].includes(name)) return link('system/bridges', 'open the bridges');
-  if (name === 'history_down' && OPERATORS.includes(role)) return link('topics/messages', 'open the message histories');
+  if (['history_down', 'history_reduced'].includes(name) && OPERATORS.includes(role)) return link('topics/messages', 'open the message histories');
   if (name === 'restart_pending') return link('system/configuration', 'open the configuration');
   return null;
 }

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::entry::Entry;
-use super::outbound::Outbound;
+use super::outbound::{Bodies, Outbound};
 use super::queue::Priorities;
 use super::queue_bound::record_removal;
 use super::{Change, CopyId, Delivery, Granted, Outputs, Session, SessionLimits};
@@ -82,6 +82,13 @@ impl HistoryQueue<'_> {
         entries.range(from..to.max(from)).map(move |entry| (recorded(entry), entry.size))
     }
 
+    /// Whether the history is large enough for this message alone.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn can_hold(&self, delivery: &Delivery) -> bool {
+        delivery.message.heap_size() as u64 <= self.0.outbound.max_history_bytes()
+    }
+
     /// Removes up to `most` messages that precede `seq` or exceed the size of the history. Returns their number.
     pub fn trim(&mut self, seq: u64, most: usize, out: &mut Outputs) -> usize {
         let outbound = &mut self.0.outbound;
@@ -114,7 +121,7 @@ impl HistoryQueue<'_> {
 
     /// Leaves all bodies to the store, also those of later messages.
     pub fn unload(&mut self) {
-        self.0.outbound.holds_bodies = false;
+        self.0.outbound.bodies = Bodies::InStore;
         self.unload_all_but(0);
     }
 
@@ -144,15 +151,18 @@ impl Outbound {
     fn push_recorded(&mut self, delivery: Delivery, out: &mut Outputs) {
         self.last_seq += 1;
         let mut entry = Entry::new(self.last_seq, delivery);
-        let body = if self.holds_bodies { entry.body.clone() } else { entry.body.take() };
+        let body = if self.holds_bodies() { entry.body.clone() } else { entry.body.take() };
         out.changes.extend(body.map(|delivery| Change::Queued { seq: entry.seq, delivery, id: None }));
         self.queue.push_unranked(entry);
     }
 
-    /// The newest message stays, even if it is larger than the history.
+    fn max_history_bytes(&self) -> u64 {
+        self.queue.history_kib.map_or(u64::MAX, |kib| u64::from(kib.get()) << 10)
+    }
+
+    /// The newest message stays, even if the history has become smaller than it.
     fn is_history_too_large(&self) -> bool {
-        let max_bytes = self.queue.history_kib.map_or(u64::MAX, |kib| u64::from(kib.get()) << 10);
-        self.queue.bytes() as u64 > max_bytes && self.queue.len() > 1
+        self.queue.bytes() as u64 > self.max_history_bytes() && self.queue.len() > 1
     }
 
     /// Returns the size of the message. No tally counts it, because no client misses it.

@@ -6,7 +6,7 @@ use super::entry::Entry;
 use super::queue::Queue;
 use super::queue_bound::record_removal;
 use super::subscriptions::Subscriptions;
-use super::{Delivery, Granted, Outputs, Session, SessionLimits};
+use super::{Delivery, DropReason, Granted, Outputs, Session, SessionLimits};
 use crate::PacketId;
 
 /// Whether a QoS 2 message is stored with its identifier, but a receiver may still refuse it.
@@ -51,6 +51,30 @@ pub fn remove_queued(session: &mut Session, seqs: &[u64], out: &mut Outputs) {
     for entry in queue.extract(|entry| seqs.binary_search(&entry.seq).is_ok()) {
         record_removal(&entry, &mut out.changes);
     }
+}
+
+/// Drops queued messages as a full queue does. `seqs` is sorted.
+pub fn drop_queued(session: &mut Session, seqs: &[u64], out: &mut Outputs) {
+    let Some(queue) = session.outbound.queue.existing() else { return };
+    for entry in queue.extract(|entry| seqs.binary_search(&entry.seq).is_ok()) {
+        out.drop_entry(DropReason::QueueFull, &entry, None);
+        out.fills = true;
+        record_removal(&entry, &mut out.changes);
+    }
+}
+
+/// Drops a new message as a full queue does.
+pub fn drop_new(delivery: &Delivery, out: &mut Outputs) {
+    out.drop_delivery(DropReason::QueueFull, delivery);
+    out.fills = true;
+}
+
+/// The sequence numbers and bodies of up to `most` queued messages after `seq`. Those in flight are left out.
+pub fn queued_after(session: &Session, seq: u64, most: usize) -> Vec<(u64, Option<&Delivery>)> {
+    let mut queued: Vec<_> = session.outbound.queue.after_seq(seq, most).map(|it| (it.seq, it.body.as_ref())).collect();
+    queued.sort_unstable_by_key(|(seq, _)| *seq); // each priority has its own order
+    queued.truncate(most);
+    queued
 }
 
 /// Puts a dropped message back at its place, even beyond the limits. The store must still have it.

@@ -1,7 +1,7 @@
 //! Moves a session to another process: exports it page by page, and rebuilds it there.
 
 use super::entry::Entry;
-use super::outbound::Outbound;
+use super::outbound::{Bodies, Outbound};
 use super::queue::{Priorities, Queue};
 use super::window::InFlight;
 use super::{Delivery, MessageMeta, Session, SessionLimits, Stage};
@@ -14,9 +14,10 @@ impl Session {
     /// Prepares a session that is not stored for an export by page. Its messages get sequence numbers and keep their
     /// bodies. The changes that the session then reports must not be stored.
     pub fn number(&mut self) {
-        self.outbound.holds_bodies = true;
+        self.outbound.hold_bodies();
         if !self.is_kept() {
             self.keep(true);
+            self.outbound.bodies = Bodies::OnlyInMemory;
             self.outbound.assign_seqs();
         }
     }
@@ -25,6 +26,7 @@ impl Session {
     pub fn unnumber(&mut self) {
         if !self.is_history() {
             self.keep(false);
+            self.outbound.bodies = Bodies::Held;
             self.outbound.clear_seqs();
         }
     }

@@ -63,8 +63,18 @@ pub(super) struct Outbound {
     pub(super) free_ids: u16,
     pub(super) is_stored: bool,
     pub(super) last_seq: u64,
-    /// Whether an offline client's messages keep their bodies, because the client is about to reconnect.
-    pub(super) holds_bodies: bool,
+    pub(super) bodies: Bodies,
+}
+
+/// Where the bodies of a stored session's new messages are while its client is offline.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Bodies {
+    #[default]
+    InStore,
+    /// In memory too, because the client is about to reconnect.
+    Held,
+    /// The messages have sequence numbers, but no store has them.
+    OnlyInMemory,
 }
 
 impl Outbound {
@@ -83,8 +93,19 @@ impl Outbound {
         if let Some(in_flight) = self.in_flight.existing() {
             in_flight.remove_tombstones();
         }
-        if std::mem::take(&mut self.holds_bodies) {
+        if self.bodies == Bodies::Held {
+            self.bodies = Bodies::InStore;
             self.queue.rerank(priorities);
+        }
+    }
+
+    pub(super) fn holds_bodies(&self) -> bool {
+        self.bodies != Bodies::InStore
+    }
+
+    pub(super) fn hold_bodies(&mut self) {
+        if self.bodies == Bodies::InStore {
+            self.bodies = Bodies::Held;
         }
     }
 
@@ -119,7 +140,7 @@ impl Outbound {
                 return;
             }
             let bound = limits.queue.bound(false, delivery.published_qos()).at_least(&self.queue);
-            self.enqueue(delivery.clone(), &limits.queue, bound, self.holds_bodies, now, out);
+            self.enqueue(delivery.clone(), &limits.queue, bound, self.holds_bodies(), now, out);
             return;
         };
         let is_free = !self.has_backlog() && out.has_capacity(limits.write_buffer) && !connection.is_on_hold;

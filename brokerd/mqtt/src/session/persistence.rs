@@ -123,7 +123,7 @@ impl Session {
 
     /// Like [`Self::missing`], for sequence numbers above `after`. Does not read the queue before them.
     pub fn missing_after(&mut self, after: u64) -> Option<u64> {
-        self.outbound.holds_bodies = true;
+        self.outbound.hold_bodies();
         if self.is_history() {
             return None; // it gets no connection
         }

@@ -23,11 +23,12 @@ impl Handover {
     }
 
     async fn send_delayed(&self, node: &str, rows: Vec<Delayed>) -> bool {
-        is_draining(&self.cluster) && self.send(node, Item::Delayed(encode_delayed_file(&rows))).await == Answer::Taken
+        self.cluster.as_ref().is_some_and(is_draining)
+            && self.send(node, Item::Delayed(encode_delayed_file(&rows))).await == Answer::Taken
     }
 
     pub(super) async fn receive_delayed(&self, bytes: &[u8], clock_offset: i64) -> Option<Answer> {
-        if is_draining(&self.cluster) {
+        if self.cluster.as_ref().is_some_and(is_draining) {
             return None;
         }
         let mut rows = decode_delayed_file(bytes)?;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_base::boxed;
-use brokerd_base::registry::ClusterRegistry;
 use brokerd_engine::internal::{await_answered_publications, await_evicted_rows, delete_evicted_rows};
 use brokerd_engine::worker::Workers;
 use tokio::task::JoinSet;
@@ -37,7 +36,7 @@ pub(in crate::broker) async fn delete_dropped_messages(workers: Workers, peers: 
 }
 
 fn other_nodes(handover: &Handover) -> Vec<String> {
-    ClusterRegistry::others(&*handover.cluster.claims())
+    handover.peers()
 }
 
 async fn await_answers_of(handover: Arc<Handover>, node: String) {

@@ -9,7 +9,7 @@ mod superseded;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use brokerd_base::registry::Boxed;
+use brokerd_base::registry::{Boxed, ClusterRegistry};
 use brokerd_base::time::NodeClock;
 use brokerd_cluster::internal::{answer_handovers_with, request_handover};
 use brokerd_cluster::{Cluster, RequestHandler};
@@ -81,7 +81,8 @@ impl Answer {
 }
 
 pub(super) struct Handover {
-    cluster: Cluster,
+    /// `None` on a standalone node, which only merges its own superseded sessions.
+    cluster: Option<Cluster>,
     workers: Workers,
     node: String,
     time: NodeClock,
@@ -90,27 +91,35 @@ pub(super) struct Handover {
 }
 
 impl Handover {
-    pub(super) fn start(base: &NodeParts, cluster: &Cluster) -> Arc<Self> {
-        let handover = Arc::new(Self {
-            cluster: cluster.clone(),
+    pub(super) fn new(base: &NodeParts, cluster: Option<Cluster>) -> Arc<Self> {
+        Arc::new(Self {
+            cluster,
             workers: base.workers.clone(),
             node: base.name.clone(),
             time: base.time,
             has_store: base.store.is_some(),
             merges: superseded::OpenMerges::default(),
-        });
+        })
+    }
+
+    pub(super) fn start(base: &NodeParts, cluster: &Cluster) -> Arc<Self> {
+        let handover = Self::new(base, Some(cluster.clone()));
         answer_handovers_with(cluster, Arc::new(Responder(Arc::downgrade(&handover))));
         handover
+    }
+
+    fn peers(&self) -> Vec<String> {
+        self.cluster.iter().flat_map(|cluster| ClusterRegistry::others(&*cluster.claims())).collect()
     }
 
     /// `node` may be this one.
     async fn send(&self, node: &str, item: Item) -> Answer {
         let timeout = if matches!(item, Item::Queue(_)) { QUEUE_TIMEOUT } else { REQUEST_TIMEOUT };
         let request = Request { wall: self.time.read().wall, item: Some(item) };
-        if node == self.node {
+        let Some(cluster) = self.cluster.as_ref().filter(|_| node != self.node) else {
             return self.receive(request).await;
-        }
-        let answer = request_handover(&self.cluster, node, request.encode_to_vec().into(), timeout).await;
+        };
+        let answer = request_handover(cluster, node, request.encode_to_vec().into(), timeout).await;
         answer.map_or(Answer::NotTaken, |bytes| Answer::decode(&bytes))
     }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_base::boxed;
-use brokerd_base::registry::ClusterRegistry;
 use brokerd_engine::internal::{RefusedIds, retract, take_late_refusals};
 use brokerd_engine::worker::Workers;
 use counters::internal::Counter;
@@ -65,7 +64,7 @@ struct PeerSenders {
 
 impl PeerSenders {
     fn send(&mut self, handover: &Arc<Handover>, refused: &Arc<RefusedIds>) {
-        let nodes = ClusterRegistry::others(&*handover.cluster.claims());
+        let nodes = handover.peers();
         self.queues.retain(|node, _| nodes.contains(node));
         while self.tasks.try_join_next().is_some() {}
         for node in nodes {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use brokerd_base::alarms::{AlarmCause, Board, Description};
 use brokerd_base::boxed;
-use brokerd_base::registry::ClusterRegistry;
 use brokerd_engine::internal::{
     Successor, SupersededSession, await_superseded, delete_superseded, find_successor, merge_into, queued_message_ids,
     read_queue, remove_merged, superseded_sessions,
@@ -88,7 +87,7 @@ impl Handover {
             } else {
                 let _ = timeout(delay, await_superseded(&self.workers)).await;
             }
-            while !self.cluster.service().is_serving() {
+            while self.cluster.as_ref().is_some_and(|cluster| !cluster.service().is_serving()) {
                 sleep(MIN_RETRY_DELAY).await;
             }
             let began = Instant::now();
@@ -141,7 +140,7 @@ impl Handover {
 
     /// Adds the sequence number of each message that the later session has stored to `taken`.
     async fn send_queue(&self, session: &SupersededSession, taken: &mut Vec<u64>) -> Option<Transfer> {
-        let mut nodes = ClusterRegistry::others(&*self.cluster.claims());
+        let mut nodes = self.peers();
         nodes.push(self.node.clone());
         let mut transfer = if session.is_complete { Transfer::Complete } else { Transfer::Incomplete };
         let mut after = 0;

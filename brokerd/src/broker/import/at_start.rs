@@ -17,6 +17,7 @@ use store::archive::{ArchiveError, SkippedSessions, check};
 use tokio::time::Instant;
 
 use super::{CHECKED_FILE, Importer, PAGE_SIZE, PARTIAL_FILE, StagedImport, not_empty_error, run_blocking};
+use crate::broker::certificates;
 use crate::broker::{NodeParts, StartOptions, persistence};
 
 /// An archive that could not be finished at a start.
@@ -42,6 +43,7 @@ pub(crate) async fn prepare_restore(config: &Config, archive: &Path) -> anyhow::
         return Err(wrong(&why));
     }
     importer.check(archive).await.map_err(|why| wrong(&why))?;
+    certificates::distrust_older(&base.data).map_err(|error| wrong(&error))?;
     let partial = importer.directory.join(PARTIAL_FILE);
     let copy = || {
         let mut file = File::create(&partial)?;

@@ -181,6 +181,10 @@ impl Backend for ReopeningDisk {
         self.space.is_nearly_full()
     }
 
+    fn spare_bytes(&self) -> u64 {
+        self.space.spare_bytes()
+    }
+
     fn space_for_due_messages(&self) -> u64 {
         self.space.budget_with_half_of_reserve()
     }

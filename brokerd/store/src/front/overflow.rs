@@ -48,6 +48,18 @@ pub fn is_nearly_full(store: &Store) -> bool {
     store.backend.is_nearly_full()
 }
 
+/// See [`crate::Backend::spare_bytes`].
+#[must_use]
+pub fn spare_bytes(store: &Store) -> u64 {
+    store.backend.spare_bytes()
+}
+
+/// Whether the queue is a quarter full. At half of it, all publishers have to pause.
+#[must_use]
+pub fn is_falling_behind(store: &Store) -> bool {
+    store.queue.is_quarter_full()
+}
+
 /// A store that is down has its last changes only in its queue.
 #[must_use]
 pub fn may_lack_changes(store: &Store) -> bool {

@@ -149,6 +149,7 @@ impl Server {
         let text: String = self.changes.query(open, info).await?;
         let memory = Memory::from_info(&text);
         self.space_for_due_messages.store(memory.space_for_due_messages(), Relaxed);
+        self.spare_bytes.store(memory.spare_bytes(), Relaxed);
         *self.memory_measured_at.lock() = Some(Instant::now());
         Ok(memory)
     }

@@ -22,6 +22,10 @@ impl Memory {
         self.limit > 0 && self.used >= self.limit
     }
 
+    pub(super) const fn spare_bytes(&self) -> u64 {
+        if self.limit == 0 { u64::MAX } else { self.limit.saturating_sub(self.used) }
+    }
+
     fn reserve(&self) -> u64 {
         MIN_RESERVE.max(self.limit / 10)
     }

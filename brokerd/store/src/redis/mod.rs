@@ -90,6 +90,7 @@ struct Server {
     process: OnceLock<WriterIdentity>,
     /// Whether the last change that needed memory was refused.
     is_full: AtomicBool,
+    spare_bytes: AtomicU64,
     memory_measured_at: Mutex<Option<tokio::time::Instant>>,
     /// As last measured.
     space_for_due_messages: AtomicU64,
@@ -137,6 +138,7 @@ async fn open(settings: &RedisSettings, password_file: Option<&Path>) -> Result<
         checked_run_id: Mutex::new("".into()),
         process: OnceLock::new(),
         is_full: AtomicBool::new(false),
+        spare_bytes: AtomicU64::new(u64::MAX),
         memory_measured_at: Mutex::default(),
         space_for_due_messages: AtomicU64::new(u64::MAX),
         needs_sweep: AtomicBool::new(true),
@@ -242,6 +244,10 @@ impl Backend for Server {
 
     fn space_for_due_messages(&self) -> u64 {
         self.space_for_due_messages.load(Relaxed)
+    }
+
+    fn spare_bytes(&self) -> u64 {
+        if self.is_full() { 0 } else { self.spare_bytes.load(Relaxed) }
     }
 
     fn is_full(&self) -> bool {

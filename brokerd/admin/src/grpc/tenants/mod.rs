@@ -1,9 +1,11 @@
 //! Lists tenants: those of one node, and their sums for the cluster.
 
 mod cluster;
+mod connections;
 mod this_node;
 
 pub(super) use cluster::{active_on_peer, of_cluster};
+pub(super) use connections::{ask_peers, describe};
 use proto::admin::query_tenant_page::Selection;
 use proto::admin::{QueryTenant, QueryTenants};
 pub(super) use this_node::of_this_node;

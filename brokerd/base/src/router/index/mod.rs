@@ -7,6 +7,7 @@
 mod exact;
 mod fingerprints;
 pub(crate) mod full_queues;
+pub(crate) mod histories;
 mod key;
 mod remote;
 mod row;

@@ -9,21 +9,19 @@ use brokerd_base::internal::ClusterMode;
 use brokerd_base::registry::{Claim, Epoch, Grant, Loss, Refusal, Service};
 use counters::internal::Counter;
 use mqtt::ReasonCode;
-use mqtt::session::{Negotiated, Will};
-use sparkplug::{Kind, Topic};
+use mqtt::session::Negotiated;
 use store::{Sid, StoreError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
 use crate::listener::Connected;
 use crate::transport::Transport;
-use crate::worker::connect::earlier_wills;
 use crate::worker::connect::refuse::refuse;
+use crate::worker::connect::{earlier_wills, tenant_limits};
 use crate::worker::handle::ShardHandle;
 use crate::worker::mailbox::new_connections::{AuthenticatedClient, ClientHandover};
 use crate::worker::parts::client_log::{ClientInfo, REVOKED, SESSION_OF_OTHER_USER};
 use crate::worker::parts::takeover::claims::ClaimKind;
-use crate::worker::parts::tenants::tenant::ConnectionPermit;
 use crate::worker::shard::close;
 use crate::worker::shared::Shared;
 use crate::worker::transfer::claiming::ActiveClaim;
@@ -56,7 +54,12 @@ pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: Aut
     if let Some((reason, cause)) = refusal {
         return refuse(&shard, transport, recipient, ClientInfo { cause, ..caller() }, &reason.into()).await;
     }
-    let permit = match admit_to_tenant(&shard, &negotiated, &identity) {
+    let admitted = match identity.tenant() {
+        "" => Ok(None),
+        // Boxed, because every connection has this task.
+        _ => Box::pin(tenant_limits::admit(&shard, &negotiated, &identity)).await.map(Some),
+    };
+    let permit = match admitted {
         Ok(permit) => permit,
         Err(limit) => {
             let caller = ClientInfo { cause: Some(&limit), ..caller() };
@@ -113,12 +116,17 @@ pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: Aut
     let objection = shard.borrow().client_id_conflict(&client_id, &identity).or(needs_login.then_some(NEEDS_LOGIN));
     let objection = objection.or_else(|| connected.is_revoked(&transport).then_some(REVOKED));
     let objection = objection.or_else(|| scope_objection(&shard, &connected, &negotiated, &identity));
-    if objection.is_some() {
+    let limit =
+        permit.as_ref().and_then(|permit| tenant_limits::will_objection(&shard, &negotiated, &identity, permit));
+    if let Some(cause) = objection.or(limit.as_deref()) {
         given_up(); // another CONNECT, a reload or a revocation came in between
         shard.borrow_mut().release_unused_claim(&client_id, grant.epoch, is_elsewhere);
-        let caller =
-            ClientInfo { cause: objection, ..ClientInfo::new(&connected, &client_id, negotiated.username.as_deref()) };
-        return refuse(&shard, transport, recipient, caller, &ReasonCode::NotAuthorized.into()).await;
+        let caller = ClientInfo {
+            cause: Some(cause),
+            ..ClientInfo::new(&connected, &client_id, negotiated.username.as_deref())
+        };
+        let reason = if objection.is_some() { ReasonCode::NotAuthorized } else { ReasonCode::QuotaExceeded };
+        return refuse(&shard, transport, recipient, caller, &reason.into()).await;
     }
     let (access, client) = (shard.borrow().shared().access.clone(), identity.clone());
     let attached = {
@@ -138,35 +146,6 @@ pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: Aut
     if let Some(waking) = waking {
         waking.hold_until_committed(&shard).await;
     }
-}
-
-/// `None` for a client without a tenant. An error is the cause of the refusal.
-fn admit_to_tenant(
-    shard: &ShardHandle,
-    client: &Negotiated,
-    identity: &Identity,
-) -> Result<Option<ConnectionPermit>, String> {
-    let (shard, tenant) = (shard.borrow(), identity.tenant());
-    if tenant.is_empty() {
-        return Ok(None);
-    }
-    let (shared, existing) = (shard.shared(), shard.sessions().by_id(&client.client_id));
-    let is_takeover = existing.is_some_and(|it| it.conn.is_some() && it.identity.tenant() == tenant);
-    let permit = shared.tenants.admit(tenant, is_takeover)?;
-    // A will cannot be refused when it is due. One that replaces a retained message is the usual status of a device.
-    let is_new = |topic: &str| shared.retained.matching(topic, None, 1, shared.now()).messages.is_empty();
-    let adds_certificate = |topic: Topic<'_>| topic.kind == Kind::Birth && shard.policy().has_certificate(&topic);
-    let adds_retained = |Will { message, .. }: &Will| {
-        message.retain && !message.payload().is_empty() && is_new(message.topic())
-            || Topic::parse(message.topic()).is_some_and(adds_certificate)
-    };
-    if permit.tenant().is_storage_full() && client.will.as_ref().is_some_and(adds_retained) {
-        permit.tenant().count_refused_message();
-        return Err(format!(
-            "the tenant {tenant:?} has reached its `max_stored_bytes`, and the will adds a retained message"
-        ));
-    }
-    Ok(Some(permit))
 }
 
 /// Whether a reload or another CONNECT has come in between, so that the client would get the wrong topics.

@@ -9,5 +9,6 @@ pub(crate) mod history;
 pub(crate) mod linger;
 pub(crate) mod reader;
 pub(crate) mod refuse;
+mod tenant_limits;
 pub(crate) mod tls;
 pub(crate) mod transport_layers;

@@ -99,6 +99,10 @@ impl WriteDelay {
         self.batches.is_empty()
     }
 
+    pub(crate) fn first_delayed_batch(&self) -> Option<u64> {
+        self.batches.front().map(|first| first.changes.number)
+    }
+
     /// The number of the last batch that waits.
     pub(crate) fn last_delayed_batch(&self) -> Option<u64> {
         self.batches.back().map(|last| last.changes.number)

@@ -4,6 +4,7 @@
 pub(crate) mod batches;
 pub(crate) mod delay;
 pub(crate) mod evictions;
+pub(crate) mod history_writes;
 pub(crate) mod last_deletions;
 pub(crate) mod late_refusals;
 pub(crate) mod moves;
@@ -24,6 +25,7 @@ use tokio::sync::oneshot;
 use crate::worker::journal::batches::{ReadyBatch, UnreplicatedReceipts};
 use crate::worker::journal::delay::WriteDelay;
 use crate::worker::journal::evictions::Evictions;
+use crate::worker::journal::history_writes::HistoryWrites;
 use crate::worker::journal::late_refusals::RecentEntries;
 use crate::worker::journal::moves::Moves;
 use crate::worker::journal::transaction::Transaction;
@@ -84,6 +86,8 @@ pub(crate) struct Journal {
     /// Connections with held bytes, by the batch that they wait for.
     pub(crate) held_conns: VecDeque<(u64, Vec<SessionHandle>)>,
     pub(crate) moves: Moves,
+    /// Only with a database. The changes of these histories stay out of transactions.
+    pub(crate) history_writes: HistoryWrites,
 }
 
 impl Journal {
@@ -112,7 +116,8 @@ impl Journal {
     /// Commits the changes since `mark` together with a transaction of another worker.
     pub(crate) fn join_transaction(&mut self, transaction: Arc<Transaction>, worker: u16, mark: usize) {
         if let Some(transactions) = &self.transactions {
-            transactions.join(&transaction, worker, transaction::extract_ops(&mut self.ops, mark, |_, _| true));
+            let is_its = |_, (sid, _)| !self.history_writes.is_history(sid);
+            transactions.join(&transaction, worker, transaction::extract_ops(&mut self.ops, mark, is_its));
             self.joined.push(transaction);
         }
     }
@@ -129,7 +134,11 @@ impl Journal {
             && let Some(transactions) = &self.transactions
         {
             let transaction = self.transaction.get_or_insert_with(|| transactions.open());
-            let is_its = |id: MessageId, entry| (id.origin, id.worker) == by && !self.replayed.contains(&entry);
+            let is_its = |id: MessageId, entry: (Sid, u64)| {
+                (id.origin, id.worker) == by
+                    && !self.replayed.contains(&entry)
+                    && !self.history_writes.is_history(entry.0)
+            };
             transaction.add(transaction::extract_ops(&mut self.ops, 0, is_its));
             self.joined.push(transaction.clone());
         }

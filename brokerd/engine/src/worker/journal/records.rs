@@ -14,7 +14,7 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::former_groups::{self, Membership};
 use crate::worker::sessions::replays::RetainedReplays;
 use crate::worker::sessions::unreleased_ids::{self, UnreleasedIds};
-use crate::worker::sessions::{open_gaps, unsent_jobs, user_stamp};
+use crate::worker::sessions::{open_gaps, stored_tenant, unsent_jobs, user_stamp};
 
 /// Converts a queued message. The body may later be moved to a shared record. Only a message that expires needs the clock.
 pub(crate) fn to_entry(delivery: Delivery, clock: impl FnOnce() -> Reading) -> store::Entry {
@@ -67,6 +67,7 @@ pub(crate) struct RecordExtras {
     pub(crate) unreleased_ids: UnreleasedIds,
     pub(crate) gap_marks: Vec<mqtt::MessageId>,
     pub(crate) user_stamp: Option<u64>,
+    tenant: Option<String>,
 }
 
 impl RecordExtras {
@@ -79,6 +80,7 @@ impl RecordExtras {
             unreleased_ids: UnreleasedIds::take_from(record),
             gap_marks: open_gaps::take_from(record),
             user_stamp: user_stamp::take_from(record),
+            tenant: stored_tenant::take_from(record),
         }
     }
 }
@@ -107,12 +109,14 @@ pub(crate) fn to_record(
     former_groups::add_to(&mut record, former_groups);
     unsent_jobs::add_to(&mut record, unsent);
     unreleased_ids::add_to(&mut record, &entry.session);
+    stored_tenant::add_to(&mut record, &entry.identity);
     record
 }
 
 pub(crate) fn from_record(mut record: SessionRecord, clock: Reading) -> (Identity, SessionSnapshot, RecordExtras) {
     let extras = RecordExtras::take_from(&mut record);
-    let identity = identity(record.principal, record.ip).with_user_stamp(extras.user_stamp);
+    let identity = identity(record.principal, record.ip);
+    let identity = identity.with_stored_tenant(extras.tenant.as_deref()).with_user_stamp(extras.user_stamp);
     let kept = SessionSnapshot {
         version: record.version,
         expiry: record.expiry,

@@ -50,6 +50,9 @@ pub(crate) enum Command {
         client_id: Arc<str>,
         filter: String,
     },
+    /// Checks whether to close a refused MQTT 3 client of a full tenant.
+    CheckDraining(SessionHandle),
+    CheckHistoryWrites,
     /// Checks the progress of a group's member.
     CheckMember(SessionHandle),
     /// Checks whether the store still refuses the messages of the announced filters.

@@ -11,9 +11,12 @@ use crate::worker::workers::Workers;
 pub struct ClientDetails {
     /// Empty without a tenant.
     pub tenant: String,
+    pub is_connected: bool,
 }
 
 pub async fn client_details(workers: &Workers, client_ids: &[Arc<str>]) -> Vec<IndexedRow<ClientDetails>> {
-    let row = |_: usize, entry: &Entry, _: &Shared| vec![ClientDetails { tenant: entry.identity.tenant().to_owned() }];
+    let row = |_: usize, entry: &Entry, _: &Shared| {
+        vec![ClientDetails { tenant: entry.identity.tenant().to_owned(), is_connected: entry.conn.is_some() }]
+    };
     workers.rows_by_id(client_ids, client_ids.len(), row).await
 }

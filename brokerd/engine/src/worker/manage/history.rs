@@ -4,14 +4,17 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use brokerd_base::router::Matches;
+use brokerd_base::internal::ANY_HISTORY_FILTER;
+use brokerd_base::router::{Matches, PeerSet};
 use brokerd_base::time::Reading;
 use brokerd_config::History;
 use mqtt::message::SharedMessage;
 use mqtt::session::Recorded;
+use mqtt::{Message, Qos};
 use store::{StoreError, UnixMillis};
 use tokio::sync::oneshot;
 
+use crate::worker::Published;
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
 use crate::worker::sessions::message_history::{MARKER_PREFIX, SESSION_PREFIX};
@@ -77,6 +80,29 @@ impl Workers {
     #[must_use]
     pub fn take_history_drops(&self) -> bool {
         self.histories.has_dropped.swap(false, Ordering::Relaxed)
+    }
+
+    /// Makes all histories show a gap if one has missed a message of this node. Call this while no store is offline.
+    pub async fn report_gap_of_offline_histories(&self) {
+        let has_skipped = &self.histories.has_skipped_offline;
+        if has_skipped.swap(false, Ordering::Relaxed) {
+            let mut notice = Message::new(ANY_HISTORY_FILTER, &[], &[]);
+            notice.qos = Qos::AtLeastOnce;
+            let is_refused =
+                matches!(self.publish(ANY_HISTORY_FILTER, notice, None).await, Some(Published::Refused(_)));
+            has_skipped.fetch_or(is_refused, Ordering::Relaxed);
+        }
+    }
+
+    /// Wakes no worker.
+    #[must_use]
+    pub fn peers_with_histories(&self) -> PeerSet {
+        self.histories.index.get().map(|index| index.holders(ANY_HISTORY_FILTER).1).unwrap_or_default()
+    }
+
+    /// Makes this node name the publishers for the histories of other nodes, whose sections it may lack.
+    pub async fn follow_history_filters(&self, filters: Vec<String>) {
+        self.call_all(move |shard| shard.follow_history_filters(filters.clone())).await;
     }
 
     /// Commands for clients must leave such a session alone.

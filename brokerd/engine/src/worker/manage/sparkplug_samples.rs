@@ -35,3 +35,8 @@ impl Workers {
         self.call_each(|shard| observe::births(shard).overflows()).await.into_iter().sum()
     }
 }
+
+/// Call this before `sparkplug.aware` takes effect. `since` is a time of the hybrid clock.
+pub fn trust_certificates_since(workers: &Workers, since: u64) {
+    workers.certificates_since.store(since, std::sync::atomic::Ordering::Relaxed);
+}

@@ -2,13 +2,17 @@
 //! update a count.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use brokerd_base::registry::delayed_message_origin;
 use brokerd_config as config;
 use mqtt::Message;
 use tokio::time::Instant;
 
-use crate::worker::parts::tenants::tenant::{Holdings, TenantUsage};
+pub use crate::worker::parts::tenants::questions::{ConnectionQuestion, ConnectionUsage};
+use crate::worker::parts::tenants::tenant::{Holdings, LastCount, TenantUsage};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
 use crate::worker::workers::Workers;
@@ -17,6 +21,8 @@ const PAGE_SIZE: usize = 1024;
 /// A count stays valid for this many times its duration, which limits its share of the workers' time.
 const REST_FACTOR: u32 = 10;
 const MAX_REST: Duration = Duration::from_secs(10);
+/// An idle node counts this often, for the few changes that [`Shard::activity`] misses.
+const IDLE_REST: Duration = Duration::from_secs(60);
 
 type Counts = BTreeMap<String, Holdings>;
 
@@ -29,17 +35,59 @@ fn add(counts: &mut Counts, tenant: &str, Holdings { sessions, bytes }: Holdings
 }
 
 /// The first page also counts the delayed messages. Returns the next place.
-fn count_page(shard: &Shard, place: u32, counts: &mut Counts) -> Option<u32> {
+fn count_page(shard: &Shard, place: u32, live_origins: &[u64], counts: &mut Counts) -> Option<u32> {
     for held in shard.delayed().iter().take_while(|_| place == 0) {
-        add(counts, held.identity.tenant(), Holdings { sessions: 0, bytes: held.message.heap_size() as u64 });
+        if !live_origins.contains(&held.message.id.origin) {
+            add(counts, held.tenant(), Holdings { sessions: 0, bytes: held.message.heap_size() as u64 });
+        }
     }
     shard.sessions().visit_page(place, PAGE_SIZE, |_, entry: &Entry| {
         if !entry.is_departing {
             let (messages, size) = entry.session.held();
-            let bytes = (size + messages * Message::OVERHEAD) as u64;
+            // A session from before the mountpoints may collect the messages of other tenants.
+            let is_outdated = entry.identity.mountpoint().is_none()
+                && shard.policy().extensions().mounts_all_clients_of(entry.identity.tenant());
+            let bytes = if is_outdated { 0 } else { (size + messages * Message::OVERHEAD) as u64 };
             add(counts, entry.identity.tenant(), Holdings { sessions: 1, bytes });
         }
     })
+}
+
+/// Says whether the listeners can have clients of two tenants. Only then does a tenant get no more than its share of a pool.
+pub fn set_has_neighbours(workers: &Workers, has_neighbours: bool) {
+    workers.tenants.has_neighbours.store(has_neighbours, Relaxed);
+}
+
+/// With a shared store, a node that returns holds its delayed messages again, beside the node that has taken them over.
+pub async fn set_live_peers<'a>(workers: &Workers, names: impl Iterator<Item = &'a str>) {
+    let origins: Vec<u64> = names.map(delayed_message_origin).collect();
+    if *workers.tenants.live_origins.read() != origins {
+        *workers.tenants.live_origins.write() = origins;
+        *workers.tenant_count.lock().await = None;
+    }
+}
+
+/// Completes with the clients that wait for an answer of the other nodes.
+pub async fn take_connection_questions(workers: &Workers) -> Vec<ConnectionQuestion> {
+    workers.tenants.questions.take().await
+}
+
+/// The number of offline sessions without a tenant, and the id of one.
+pub async fn sessions_without_tenant(workers: &Workers) -> Option<(usize, Arc<str>)> {
+    let find = |shard: &mut Shard| {
+        let is_without = |entry: &Entry| {
+            entry.conn.is_none() && !entry.identity.principal.is_bridge() && entry.identity.tenant().is_empty()
+        };
+        let slots = shard.sessions().slots_where(is_without);
+        Some((slots.len(), shard.sessions().client_id(*slots.first()?)))
+    };
+    workers.call_all(find).await.into_iter().flatten().reduce(|(count, id), (more, _)| (count + more, id))
+}
+
+/// The connections of a tenant on this node.
+#[must_use]
+pub fn tenant_connections(workers: &Workers, tenant: &str) -> u64 {
+    workers.tenants.usage_of(tenant, 0).connections
 }
 
 impl Workers {
@@ -66,23 +114,29 @@ impl Workers {
         self.tenants.overflows()
     }
 
-    /// Updates `sessions` and `queued_bytes` of [`Self::tenant_usage`], unless the last count is recent.
+    /// Updates `sessions` and `queued_bytes` of [`Self::tenant_usage`], unless the last count is recent, or nothing has changed.
     pub async fn count_tenant_sessions(&self) {
-        let mut valid_until = self.tenant_count.lock().await;
-        let (began, mut counts) = (Instant::now(), Counts::new());
-        if valid_until.is_some_and(|until| began < until) {
+        let mut last = self.tenant_count.lock().await;
+        if last.as_ref().is_some_and(|last| last.ended.elapsed() < last.rest) {
             return;
         }
+        let activity = self.call_all(|shard| shard.activity()).await;
+        if last.as_ref().is_some_and(|last| last.activity == activity && last.ended.elapsed() < IDLE_REST) {
+            return;
+        }
+        let (began, mut counts) = (Instant::now(), Counts::new());
         for worker in self.worker_ids() {
             let mut next = Some(0);
             while let Some(place) = next {
-                let page = move |shard: &mut Shard| (count_page(shard, place, &mut counts), counts);
+                let live = self.tenants.live_origins.read().clone();
+                let page = move |shard: &mut Shard| (count_page(shard, place, &live, &mut counts), counts);
                 let Ok(counted) = self.call_paced(worker, page).await else { return }; // the node is stopping
                 (next, counts) = counted;
             }
         }
         self.tenants.set_holdings(&counts);
-        *valid_until = Some(Instant::now() + (began.elapsed() * REST_FACTOR).min(MAX_REST));
+        *last =
+            Some(LastCount { ended: Instant::now(), rest: (began.elapsed() * REST_FACTOR).min(MAX_REST), activity });
     }
 
     /// The tenants that this node has seen, or has limits for, ordered by name.

@@ -8,9 +8,11 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use brokerd_access::auth::Identity;
+use brokerd_base::internal::Shares;
 use brokerd_base::registry::delayed_message_origin;
 use brokerd_base::time::wall_millis;
 use mqtt::{Message, MessageId, Time, topic};
+use parking_lot::Mutex;
 use platform::hash::{HashMap, HashSet};
 
 use crate::worker::parts::client_log::limit_texts::limit_text;
@@ -34,6 +36,8 @@ pub(crate) struct DelayedBudget {
     /// The part of both totals that other nodes have accepted.
     adopted_messages: AtomicUsize,
     adopted_bytes: AtomicUsize,
+    /// The messages and the bytes of each tenant that are not due yet, without the adopted ones.
+    of_tenants: Mutex<(Shares, Shares)>,
 }
 
 impl DelayedBudget {
@@ -45,6 +49,14 @@ impl DelayedBudget {
     fn without_adopted(&self, (messages, bytes): (usize, usize)) -> (usize, usize) {
         let messages = messages.saturating_sub(self.adopted_messages.load(Relaxed));
         (messages, bytes.saturating_sub(self.adopted_bytes.load(Relaxed)))
+    }
+
+    fn remove_from_shares(&self, held: &DelayedMessage, own_origin: u64) {
+        if !held.tenant().is_empty() && held.message.id.origin == own_origin {
+            let mut shares = self.of_tenants.lock();
+            shares.0.remove(held.tenant(), 1);
+            shares.1.remove(held.tenant(), held.message.heap_size());
+        }
     }
 
     fn remove_adopted(&self, size: usize) {
@@ -63,6 +75,16 @@ pub(crate) struct DelayedMessage {
     pub(crate) identity: Identity,
     /// Whether external sources have allowed the message after it became due.
     pub(crate) is_allowed: bool,
+}
+
+impl DelayedMessage {
+    /// The output of a rule has no identity, and names its tenant itself.
+    pub(crate) fn tenant(&self) -> &str {
+        match self.identity.tenant() {
+            "" => mqtt::internal::tenant_of(&self.message),
+            tenant => tenant,
+        }
+    }
 }
 
 impl PartialEq for DelayedMessage {
@@ -136,6 +158,12 @@ impl DelayedMessages {
         messages < limits.messages && bytes.saturating_add(size) <= limits.bytes
     }
 
+    pub(crate) fn is_within_share(&self, tenant: &str, size: usize, limits: DelayLimits) -> bool {
+        let (messages, bytes) = self.budget.without_adopted((self.budget.messages(), self.budget.bytes.load(Relaxed)));
+        let shares = self.budget.of_tenants.lock();
+        shares.0.admits(tenant, 1, messages, limits.messages) && shares.1.admits(tenant, size, bytes, limits.bytes)
+    }
+
     /// Reserves capacity for a new message. An error describes the limit that the node has reached.
     pub(crate) fn reserve(&self, size: usize, limits: DelayLimits) -> Result<(), String> {
         let (messages, bytes) = self.budget.without_adopted(self.add_to_budget(size));
@@ -168,7 +196,7 @@ impl DelayedMessages {
             self.budget.adopted_bytes.fetch_add(message.heap_size(), Relaxed);
         }
         self.last_number += 1;
-        self.heap.push(DelayedMessage {
+        self.put_back(DelayedMessage {
             due,
             number: self.last_number,
             message,
@@ -179,7 +207,16 @@ impl DelayedMessages {
     }
 
     pub(crate) fn put_back(&mut self, message: DelayedMessage) {
+        if !message.tenant().is_empty() && message.message.id.origin == self.origin {
+            let mut shares = self.budget.of_tenants.lock();
+            shares.0.add(message.tenant(), 1);
+            shares.1.add(message.tenant(), message.message.heap_size());
+        }
         self.heap.push(message);
+    }
+
+    fn pop(&mut self) -> Option<DelayedMessage> {
+        self.heap.pop().inspect(|held| self.budget.remove_from_shares(held, self.origin))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &DelayedMessage> {
@@ -194,7 +231,7 @@ impl DelayedMessages {
         if self.next_due()? > now {
             return None;
         }
-        let held = self.heap.pop();
+        let held = self.pop();
         if self.heap.is_empty() {
             self.heap = BinaryHeap::new(); // free the memory
         }
@@ -207,7 +244,7 @@ impl DelayedMessages {
         let mut staying = Vec::new();
         let mut bytes = 0;
         while bytes < max_bytes
-            && let Some(held) = self.heap.pop()
+            && let Some(held) = self.pop()
         {
             if may_move(&held) {
                 bytes += held.message.heap_size();
@@ -283,6 +320,7 @@ impl DelayedMessages {
         let mut dropped = Vec::new();
         self.heap.retain(|held| {
             !is_dropped(held) || {
+                self.budget.remove_from_shares(held, self.origin);
                 dropped.push((held.message.id, held.message.heap_size()));
                 false
             }

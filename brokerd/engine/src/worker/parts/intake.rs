@@ -81,6 +81,8 @@ pub(crate) struct RateLimits {
     pub(crate) user_quotas: platform::hash::HashMap<SessionHandle, (RateLimiter, ClientBuckets)>,
     /// The connections of tenants.
     pub(crate) permits: platform::hash::HashMap<SessionHandle, ConnectionPermit>,
+    /// The MQTT 3 clients of full tenants that have a refused message, and when they are closed at the latest.
+    pub(crate) draining: platform::hash::HashMap<SessionHandle, Time>,
     pub(crate) resume_timers: Timers,
 }
 
@@ -88,7 +90,9 @@ impl RateLimits {
     pub(crate) fn forget(&mut self, session: SessionHandle) {
         self.listener_usage.remove(&session);
         self.user_quotas.remove(&session);
-        self.permits.remove(&session);
+        if self.permits.remove(&session).is_some() {
+            self.draining.remove(&session);
+        }
     }
 
     /// Counts one read. Returns the pauses that the client's own limits and those of its tenant ask for.
@@ -141,7 +145,7 @@ impl PreConnectMemory {
 
     pub(crate) fn set_size(&mut self, bytes: usize) {
         let holder = PartialOwner::PreConnect(self.evicted.clone());
-        self.ticket = Some(self.partials.lock().set_size(self.ticket, &holder, PRE_CONNECT_BYTES + bytes));
+        self.ticket = Some(self.partials.lock().set_size(self.ticket, (&holder, ""), PRE_CONNECT_BYTES + bytes));
     }
 }
 

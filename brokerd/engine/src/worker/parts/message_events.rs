@@ -59,6 +59,8 @@ pub(crate) struct MessageEvents {
     /// By [`AckKind`]. One look-up serves PUBREL too, so that an acknowledgement needs no second test.
     is_notable_ack: [bool; 4],
     names_publishers: bool,
+    /// What the histories of the cluster record. This node may lack their sections.
+    pub(crate) history_filters: Vec<String>,
     waiting: VecDeque<WaitingEvent>,
     bytes: usize,
     /// The events that did not fit, since the last report.
@@ -72,6 +74,7 @@ impl MessageEvents {
             selected: Vec::new(),
             is_notable_ack: [false, false, true, false],
             names_publishers: false,
+            history_filters: Vec::new(),
             waiting: VecDeque::new(),
             bytes: 0,
             overflow: Vec::new(),

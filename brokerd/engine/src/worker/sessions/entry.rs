@@ -94,6 +94,11 @@ impl Entry {
         store::internal::successor_id(self.session.client_id()).is_some()
     }
 
+    /// Whether its client would get another session, because `tenants.separate_client_ids` was turned on.
+    pub(crate) fn is_unreachable(&self, policy: &Policy) -> bool {
+        policy.extensions().tenants.separate_client_ids && self.identity.lacks_separate_id() && !self.is_superseded()
+    }
+
     /// Whether a user of the same name has replaced its owner, while the session was on a disk or in an archive.
     pub(crate) fn has_outlived_user(&self, policy: &Policy) -> bool {
         self.conn.is_none() && policy.is_from_time_of_deleted_user(&self.identity, self.epoch.0)

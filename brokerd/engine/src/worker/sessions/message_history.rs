@@ -1,8 +1,8 @@
 //! The session of a message history, and the state that it stores in its subscriptions. That state is thus as durable as
 //! the messages, and moves with them.
 
-use std::collections::BTreeSet;
-use std::sync::atomic::AtomicBool;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use brokerd_access::auth::Identity;
 use brokerd_config::History;
@@ -30,12 +30,23 @@ pub(crate) struct HistoryRegistry {
     pub(crate) has_dropped: AtomicBool,
     /// The names of those whose last check found a partition. Their gap ends at the next check.
     pub(crate) partitioned: Mutex<BTreeSet<String>>,
+    /// Whether this node has accepted a message that a history in an offline store has missed.
+    pub(crate) has_skipped_offline: AtomicBool,
+    /// Set when the workers start.
+    pub(crate) index: std::sync::OnceLock<std::sync::Arc<brokerd_base::router::Index>>,
+    /// Whether this node has ever had a history.
+    pub(crate) has_begun: AtomicBool,
+    /// The workers whose database has not stored the changes of a history in time.
+    pub(crate) stalled_workers: AtomicUsize,
+    /// By client id, the sizes that are below `max_bytes` because memory or the store is short.
+    pub(crate) reduced_sizes: Mutex<BTreeMap<String, u64>>,
 }
 
 impl HistoryRegistry {
     /// Prepares a session that begins on this node, if it is a history.
     pub(crate) fn register(&self, session: &mut Session, identity: &Identity, now: Time) {
         if recognize(session, identity) {
+            self.has_begun.store(true, Relaxed);
             session.history().repair_times(now);
             self.present.lock().extend(history_name(session.client_id(), identity).map(str::to_owned));
         }

@@ -19,6 +19,7 @@ pub(crate) mod publish_rhythm;
 pub(crate) mod record_lists;
 pub(crate) mod replays;
 pub(crate) mod side_lists;
+pub(crate) mod stored_tenant;
 pub(crate) mod table;
 pub(crate) mod timers;
 pub(crate) mod unreleased_ids;

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use brokerd_base::internal::Shares;
 use mqtt::ReasonCode;
 use mqtt::session::Closing;
+use parking_lot::Mutex;
 
 use crate::worker::sessions::table::Slot;
 
@@ -25,12 +27,20 @@ pub(crate) struct OfflineCount {
     /// By slot. Slots beyond the end are exempt.
     states: Vec<LimitState>,
     /// The counted sessions of all workers.
-    node_total: Arc<AtomicUsize>,
+    node: Arc<NodeOfflineCount>,
+    /// By slot, for counted sessions. Slots beyond the end have no tenant.
+    tenants: Vec<Option<Arc<str>>>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct NodeOfflineCount {
+    total: AtomicUsize,
+    of_tenants: Mutex<Shares>,
 }
 
 impl OfflineCount {
-    pub(crate) const fn new(node_total: Arc<AtomicUsize>) -> Self {
-        Self { local: 0, states: Vec::new(), node_total }
+    pub(crate) const fn new(node: Arc<NodeOfflineCount>) -> Self {
+        Self { local: 0, states: Vec::new(), node, tenants: Vec::new() }
     }
 
     /// All offline sessions of this worker, whether they count or not.
@@ -49,16 +59,28 @@ impl OfflineCount {
         self.change(slot, LimitState::Exempt, LimitState::Limited);
     }
 
-    /// Counts an offline session, unless it is exempt. Returns the node's new total, which differs for simultaneous calls.
-    pub(crate) fn count(&mut self, slot: Slot) -> Option<usize> {
-        self.change(slot, LimitState::Limited, LimitState::Counted).then(|| self.node_total.fetch_add(1, Relaxed) + 1)
+    /// Counts an offline session, unless it is exempt. Returns whether it has to end: the node is beyond its limit, and
+    /// the session's tenant is to bear that.
+    pub(crate) fn count(&mut self, slot: Slot, tenant: &str, limit: usize) -> bool {
+        if !self.change(slot, LimitState::Limited, LimitState::Counted) {
+            return false;
+        }
+        let total = self.node.total.fetch_add(1, Relaxed) + 1;
+        if !tenant.is_empty() {
+            self.tenants.resize(self.tenants.len().max(slot.0 as usize + 1), None);
+            self.tenants[slot.0 as usize] = self.node.of_tenants.lock().add(tenant, 1);
+        }
+        total > limit && self.node.of_tenants.lock().bearer(tenant, total, limit) == tenant
     }
 
     /// An offline session gets a connection.
     pub(crate) fn resume(&mut self, slot: Slot) {
         self.local = self.local.saturating_sub(1);
         if self.change(slot, LimitState::Counted, LimitState::Limited) {
-            self.node_total.fetch_sub(1, Relaxed);
+            self.node.total.fetch_sub(1, Relaxed);
+            if let Some(tenant) = self.tenants.get_mut(slot.0 as usize).and_then(Option::take) {
+                self.node.of_tenants.lock().remove(&tenant, 1);
+            }
         }
     }
 

@@ -1,10 +1,11 @@
 //! Tracks the memory of incomplete packets on all connections of a worker. If the total exceeds its limit, the
-//! connection with the oldest incomplete packet must close.
+//! tenant that has too much of it loses the connection with its oldest incomplete packet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
+use brokerd_base::internal::Shares;
 use tokio::sync::Notify;
 
 use crate::worker::sessions::table::SessionHandle;
@@ -35,46 +36,79 @@ impl PartialPacket {
     }
 }
 
+struct Holding {
+    holder: PartialOwner,
+    bytes: usize,
+    /// Empty without a tenant.
+    tenant: Arc<str>,
+}
+
 pub(crate) struct PartialPacketBudget {
     pub(crate) max_bytes: usize,
     pub(crate) bytes: usize,
-    pub(crate) by_age: BTreeMap<PartialId, (PartialOwner, usize)>,
-    pub(crate) last_id: NonZeroU64,
+    holdings: BTreeMap<PartialId, Holding>,
+    by_tenant: BTreeSet<(Arc<str>, PartialId)>,
+    shares: Shares,
+    no_tenant: Arc<str>,
+    /// That of the packet that has grown last.
+    last_tenant: Arc<str>,
+    last_id: NonZeroU64,
 }
 
 impl PartialPacketBudget {
     /// `max_bytes` limits the total size. A single packet may exceed it.
-    pub(crate) const fn new(max_bytes: usize) -> Self {
-        Self { max_bytes, bytes: 0, by_age: BTreeMap::new(), last_id: NonZeroU64::MIN }
+    pub(crate) fn new(max_bytes: usize) -> Self {
+        let (holdings, by_tenant, shares, no_tenant, last_tenant) = Default::default();
+        Self { max_bytes, bytes: 0, holdings, by_tenant, shares, no_tenant, last_tenant, last_id: NonZeroU64::MIN }
     }
 
     /// Updates the memory of a packet. Without an id, the packet is new.
-    pub(crate) fn set_size(&mut self, ticket: Option<PartialId>, holder: &PartialOwner, bytes: usize) -> PartialId {
+    pub(crate) fn set_size(
+        &mut self,
+        ticket: Option<PartialId>,
+        (holder, tenant): (&PartialOwner, &str),
+        bytes: usize,
+    ) -> PartialId {
         let ticket = ticket.unwrap_or_else(|| {
             self.last_id = self.last_id.saturating_add(1);
             PartialId(self.last_id)
         });
-        let (_, held) = self.by_age.entry(ticket).or_insert_with(|| (holder.clone(), 0));
-        self.bytes = self.bytes - *held + bytes;
-        *held = bytes;
+        let name = self.shares.add(tenant, bytes).unwrap_or_else(|| self.no_tenant.clone());
+        let holding = self.holdings.entry(ticket).or_insert_with(|| {
+            if !name.is_empty() {
+                self.by_tenant.insert((name.clone(), ticket));
+            }
+            Holding { holder: holder.clone(), bytes: 0, tenant: name.clone() }
+        });
+        self.shares.remove(&holding.tenant, holding.bytes);
+        self.bytes = self.bytes - holding.bytes + bytes;
+        holding.bytes = bytes;
+        self.last_tenant = name;
         ticket
     }
 
-    pub(crate) fn release(&mut self, ticket: PartialId) {
-        if let Some((_, bytes)) = self.by_age.remove(&ticket) {
-            self.bytes -= bytes;
-        }
+    pub(crate) fn release(&mut self, ticket: PartialId) -> Option<PartialOwner> {
+        let Holding { holder, bytes, tenant } = self.holdings.remove(&ticket)?;
+        self.bytes -= bytes;
+        self.shares.remove(&tenant, bytes);
+        self.by_tenant.remove(&(tenant, ticket));
+        Some(holder)
     }
 
-    /// Removes and returns the oldest packet if the total exceeds the limit. A single packet may exceed it, because
-    /// packets have their own limit.
+    /// Removes and returns a packet if the total exceeds the limit. A single packet may exceed it, because packets have
+    /// their own limit.
     pub(crate) fn evict_oldest_over_limit(&mut self) -> Option<PartialOwner> {
-        if self.bytes <= self.max_bytes || self.by_age.len() < 2 {
+        if self.bytes <= self.max_bytes || self.holdings.len() < 2 {
             return None;
         }
-        let (_, (holder, bytes)) = self.by_age.pop_first()?;
-        self.bytes -= bytes;
-        Some(holder)
+        let oldest = match self.shares.bearer(&self.last_tenant, self.bytes, self.max_bytes) {
+            "" => self.holdings.iter().find(|(_, it)| it.tenant.is_empty()).map(|(ticket, _)| *ticket),
+            tenant => {
+                let mut tickets = self.by_tenant.range((tenant.into(), PartialId(NonZeroU64::MIN))..).map(|it| it.1);
+                tickets.find(|ticket| self.holdings.get(ticket).is_some_and(|it| it.bytes > 0))
+            }
+        };
+        self.release(oldest?)
     }
 }
 
@@ -97,11 +131,11 @@ mod tests {
     #[test]
     fn oldest_packet_is_evicted_over_limit() {
         let mut partials = PartialPacketBudget::new(100);
-        let first = partials.set_size(None, &session(1), 30);
-        partials.set_size(None, &session(2), 30);
-        partials.set_size(None, &session(3), 40);
+        let first = partials.set_size(None, (&session(1), ""), 30);
+        partials.set_size(None, (&session(2), ""), 30);
+        partials.set_size(None, (&session(3), ""), 40);
         assert!(partials.evict_oldest_over_limit().is_none(), "100 of 100");
-        assert_eq!(partials.set_size(Some(first), &session(1), 65), first, "more of the same packet");
+        assert_eq!(partials.set_size(Some(first), (&session(1), ""), 65), first, "more of the same packet");
         assert_eq!(slot_of(partials.evict_oldest_over_limit()), Some(1));
         assert!(partials.evict_oldest_over_limit().is_none());
         assert_eq!(partials.bytes, 70);
@@ -112,10 +146,10 @@ mod tests {
     #[test]
     fn single_packet_may_exceed_limit() {
         let mut partials = PartialPacketBudget::new(100);
-        let large = partials.set_size(None, &session(1), 500);
+        let large = partials.set_size(None, (&session(1), ""), 500);
         assert!(partials.evict_oldest_over_limit().is_none());
-        partials.set_size(None, &session(2), 1);
+        partials.set_size(None, (&session(2), ""), 1);
         assert_eq!(slot_of(partials.evict_oldest_over_limit()), Some(1), "{large:?}");
-        assert_eq!((partials.bytes, partials.by_age.len()), (1, 1));
+        assert_eq!((partials.bytes, partials.holdings.len()), (1, 1));
     }
 }

@@ -25,6 +25,7 @@ pub(super) const ARCHIVED_IDS: RecordList = RecordList("$full-queue/archived/");
 pub(super) const DIGESTS: RecordList = RecordList("$full-queue/digests/");
 pub(super) const OPEN_GAPS: RecordList = RecordList("$full-queue/gaps/");
 pub(super) const USER_STAMP: RecordList = RecordList("$full-queue/user/");
+pub(super) const TENANT: RecordList = RecordList("$full-queue/tenant/");
 
 impl RecordList {
     /// About how many bytes an item adds to a record.

@@ -75,7 +75,7 @@ impl CustomQueues {
     /// The tag for [`Self::limits_for_tag`], or 0 if this client has the default limits.
     pub(crate) fn tag_for(&self, client_id: &str, identity: &Identity) -> u8 {
         let (bridges, clients) = self.limits.split_at(self.bridges);
-        let place = |of: &[(String, _)]| of.iter().position(|(known, _)| known == client_id);
+        let find = |of: &[(String, _)], wanted: &str| of.iter().position(|(known, _)| known == wanted);
         let limits_itself = || {
             client_id.ends_with(DEAD_LETTERS)
                 || client_id.starts_with(SESSION_PREFIX)
@@ -84,16 +84,22 @@ impl CustomQueues {
         let number = if identity.principal.is_bridge() && limits_itself() {
             1
         } else if identity.principal.is_bridge() {
-            let (place, mut unknown) = (place(bridges), self.problems.unknown.lock());
+            let (place, mut unknown) = (find(bridges, client_id), self.problems.unknown.lock());
             match place {
                 Some(_) => unknown.remove(client_id), // a reload may have added its section
                 None => unknown.insert(client_id.to_owned()),
             };
             1 + place.unwrap_or(0)
         } else {
-            place(clients).map_or(0, |place| 1 + self.bridges + place)
+            // As for bans, a plain client id applies in all tenants.
+            let place = find(clients, client_id).or_else(|| find(clients, identity.own_client_id(client_id)));
+            place.map_or(0, |place| 1 + self.bridges + place)
         };
         u8::try_from(number).unwrap_or(0)
+    }
+
+    pub(crate) const fn has_queues_of_clients(&self) -> bool {
+        self.limits.len() > self.bridges
     }
 
     /// The client ids with a section or table of their own.

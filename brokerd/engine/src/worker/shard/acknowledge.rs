@@ -15,7 +15,7 @@ use mqtt::{ReasonCode, Version};
 use crate::worker::journal::moves::PendingResult;
 use crate::worker::parts::sources::{KeepUntil, Source};
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::{Shard, refusals, sources};
+use crate::worker::shard::{Shard, history_limits, refusals, sources};
 use crate::worker::turn::{AckToken, ConfirmWaiter};
 
 impl Shard {
@@ -76,7 +76,7 @@ impl Shard {
         self.route_outbox();
     }
 
-    fn release_or_close(&mut self, session: SessionHandle, number: u64, failure: Option<ReasonCode>) {
+    pub(super) fn release_or_close(&mut self, session: SessionHandle, number: u64, failure: Option<ReasonCode>) {
         let Some(entry) = self.sessions.get_mut(session) else { return };
         let Some(conn) = &mut entry.conn else { return };
         // A full disk refuses only the messages of a batch, which may be those of other clients.
@@ -203,6 +203,9 @@ impl Shard {
         self.begin_turn();
         while self.deliver_next_slice() {}
         self.submit(); // the publishers of fan-outs are refused too
+        if history_limits::release_if_stalled(self) {
+            return;
+        }
         self.journal.has_failed = true;
         let held = std::mem::take(&mut self.journal.held_conns);
         let mut waiting: Vec<SessionHandle> = held.into_iter().flat_map(|(_, held)| held).collect();

@@ -11,6 +11,7 @@ use mqtt::{Qos, topic};
 use crate::worker::parts::backpressure::{FlowChange, QueueState};
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
+use crate::worker::shard::queue_shares;
 
 impl Shard {
     /// Returns the receivers for which the publisher must wait, by worker and slot.
@@ -159,10 +160,13 @@ impl Shard {
     /// Whether a full queue refuses this topic. A client never waits for itself: a bridge could not empty its queue if
     /// that queue refused what the bridge fetches.
     #[cold]
-    pub(super) fn hits_full_queue(&mut self, topic: &str, from: Option<Slot>) -> bool {
+    pub(super) fn hits_full_queue(&mut self, topic: &str, tenant: &str, from: Option<Slot>) -> bool {
         let mut matches = std::mem::take(&mut self.turn.matches);
         matches.clear();
         self.shared.index.full_queues(topic, &mut matches);
+        if !tenant.is_empty() {
+            self.shared.index.full_queues(&queue_shares::for_tenant(tenant, topic), &mut matches);
+        }
         let is_own = |one: &Subscriber| one.worker == self.worker && Some(Slot(one.session)) == from;
         let is_refused = !matches.local.iter().all(is_own) || !matches.remote.intersection(self.turn.up).is_empty();
         self.turn.matches = matches;

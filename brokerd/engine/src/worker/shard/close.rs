@@ -83,7 +83,8 @@ impl Shard {
         }
         self.offline.add();
         let counts = entry.session.expiry() > 0 && !entry.is_bridge() && !is_interruption(closing);
-        let offline = if counts { self.offline.count(slot) } else { None };
+        let most = self.shared.settings.max_offline_sessions;
+        let is_excess = counts && self.offline.count(slot, entry.identity.tenant(), most);
         let keep_alive = entry.session.connection().map_or(0, |connection| connection.keep_alive);
         entry.history.record_disconnect(wall_millis(), &conn.connected, keep_alive);
         self.intake.rate_limits.forget(entry.handle(slot));
@@ -107,8 +108,7 @@ impl Shard {
         self.end_backlog(slot);
         self.publish_disconnected(slot, event, closing);
         let is_staying = closing != Closing::Server(ReasonCode::SessionTakenOver);
-        let most = self.shared.settings.max_offline_sessions;
-        let is_crowded = offline.is_some_and(|total| total > most) && !has_own_queue;
+        let is_crowded = is_excess && !has_own_queue;
         let mut is_saved_later = false;
         match will {
             // The new owner of the session waits for this will.
@@ -148,6 +148,12 @@ impl Shard {
             }
             self.arm_timer(slot);
         }
+    }
+
+    /// Counts a restored session against the limit.
+    pub(crate) fn count_offline(&mut self, slot: Slot) {
+        let tenant = self.sessions.at(slot).map_or("", |entry| entry.identity.tenant());
+        self.offline.count(slot, tenant, usize::MAX);
     }
 
     pub(crate) const fn offline_mut(&mut self) -> &mut OfflineCount {

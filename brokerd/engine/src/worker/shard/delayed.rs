@@ -2,6 +2,7 @@
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::parts::authorizer::pending::MAX_BYTES;
+use crate::worker::parts::client_log::limit_texts::share_text;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -89,7 +90,15 @@ impl Shard {
         if mqtt::internal::is_unrepeatable(message) {
             mqtt::internal::mark_unrepeatable(&mut later);
         }
-        if let Err(limit) = self.delayed.reserve(later.heap_size(), self.shared.settings.delayed) {
+        let tenant = if &*client_id == RULE_CLIENT_ID { mqtt::internal::tenant_of(message) } else { identity.tenant() };
+        if tenant != identity.tenant() {
+            later = mqtt::internal::with_owner(&later, None, tenant);
+        }
+        let reserved = match self.is_within_delayed_share(tenant, later.heap_size()) {
+            true => self.delayed.reserve(later.heap_size(), self.shared.settings.delayed),
+            false => Err(share_text(tenant, "`mqtt.max_delayed` or `mqtt.max_delayed_bytes`")),
+        };
+        if let Err(limit) = reserved {
             self.counters.count(Counter::MessagesDropped);
             self.counters.count(Counter::DroppedDelayedFull);
             self.log().node_limit("delayed messages", &limit);
@@ -102,6 +111,12 @@ impl Shard {
         self.store_delayed(&later, at, &client_id, &identity);
         self.delayed.push(at, later, client_id, identity);
         ReasonCode::Success
+    }
+
+    pub(super) fn is_within_delayed_share(&self, tenant: &str, size: usize) -> bool {
+        tenant.is_empty()
+            || !self.shared.tenants.has_neighbours()
+            || self.delayed.is_within_share(tenant, size, self.shared.settings.delayed)
     }
 
     pub(super) fn store_delayed(&mut self, message: &Message, due: Time, client_id: &str, identity: &Identity) {

@@ -1,7 +1,6 @@
 //! Delivers messages to sessions of this worker, one copy for each session.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use brokerd_base::registry::{Service, is_from_outbox, is_will};
 use brokerd_base::router;
@@ -21,7 +20,7 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::settings::client_topics::WILDCARD_FLAGS;
 use crate::worker::settings::custom_queues::NEEDS_RECEIPT;
-use crate::worker::shard::{Shard, reassign, refusals, repeats};
+use crate::worker::shard::{Shard, full_tenants, history, history_limits, queue_shares, reassign, refusals, repeats};
 
 impl Shard {
     pub(super) fn handle_deliveries(
@@ -31,6 +30,7 @@ impl Shard {
         transaction: Option<Arc<Transaction>>,
     ) {
         let mark = self.journal.op_count();
+        self.turn.received_batches += 1;
         self.out.overflows = false;
         self.advance_watermarks(&batch);
         let refusal = self.store_refusal();
@@ -222,8 +222,15 @@ impl Shard {
             if !self.arrivals.is_empty() && self.arrivals.intercept(entry, slot, &delivery, from, &self.counters) {
                 continue;
             }
-            if !delivery.subscription_ids.is_empty() && entry.session.is_history() {
-                record_in_history(self, slot, &delivery);
+            if !delivery.subscription_ids.is_empty() && entry.is_bridge() {
+                deliver_to_bridge(self, slot, &delivery);
+                continue;
+            }
+            if entry.conn.is_none()
+                && delivery.qos == Qos::AtMostOnce
+                && self.limits.queue.qos0
+                && full_tenants::drops_qos0(self, entry)
+            {
                 continue;
             }
             if !self.members.is_empty() && entry.session.has_backlog() && reassign::displace_jobs(self, slot, &delivery)
@@ -378,7 +385,7 @@ fn merge_subscriptions(
         set_options(delivery, one.qos, one.flags);
         return check.is_none_or(|session| session.is_subscribed(one.serial));
     }
-    if entry.session.is_history() && is_dropped_for_history(shard, &delivery.message) {
+    if entry.session.is_history() && history_limits::is_dropped(shard, &delivery.message) {
         return false;
     }
     let flags = of_session.iter().fold(0, |flags, one| flags | one.flags);
@@ -386,25 +393,16 @@ fn merge_subscriptions(
     merge_several(delivery, of_session, hiding | (unusual & Subscriber::NO_LOCAL), check)
 }
 
-/// The time of the turn may be long before that in the receipt. The history would then claim to be complete too early.
-#[cold]
+/// Histories have the principal of bridges too.
 #[inline(never)]
-fn record_in_history(shard: &mut Shard, slot: Slot, delivery: &Delivery) {
-    let now = shard.shared.now();
-    shard.step_session(slot, |session, limits, _, out| session.deliver(delivery, limits, now, out));
-}
-
-/// Nothing refuses QoS 0 while the store is down or full. Its changes would pile up, until all publishers are paused.
-#[inline(never)]
-fn is_dropped_for_history(shard: &Shard, message: &Message) -> bool {
-    let is_dropped =
-        message.qos == Qos::AtMostOnce && shard.shared.store.as_ref().is_some_and(|store| store.should_shed_load());
-    if is_dropped {
-        shard.counters.count(Counter::DeliveryDropped);
-        shard.counters.count(Counter::DeliveryDroppedQos0);
-        shard.shared.histories.has_dropped.store(true, Ordering::Relaxed);
+fn deliver_to_bridge(shard: &mut Shard, slot: Slot, delivery: &Delivery) {
+    if shard.sessions.at(slot).is_some_and(|entry| entry.session.is_history()) {
+        history::record(shard, slot, delivery);
+    } else if shard.shared.tenants.has_neighbours() || shard.queue_shares.contains_key(&slot) {
+        queue_shares::deliver(shard, slot, delivery);
+    } else {
+        shard.step_session(slot, |session, limits, now, out| session.deliver(delivery, limits, now, out));
     }
-    is_dropped
 }
 
 #[inline(always)]

@@ -18,6 +18,7 @@ use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{
     Shard, clean_members, handover, observe, outbox, reassign, redistribute, refusals, shared_store, sources, wills,
 };
+use crate::worker::shard::{full_tenants, history_limits, superseded};
 
 /// Milliseconds between two sweeps.
 const SWEEP_INTERVAL: u64 = 1000;
@@ -181,7 +182,7 @@ impl Shard {
                 self.step_session(Slot(slot), |session, _, now, out| session.drop_expired(now, out));
                 self.update_member(Slot(slot));
             }
-            looked += 1 + queued;
+            looked += 1 + queued + superseded::retire_if_unreachable(self, Slot(slot));
             slot += 1;
         }
         slot
@@ -260,6 +261,8 @@ impl Shard {
             }
             Command::ExclusiveLost { client_id, filter } => self.contest_exclusive(client_id, filter),
             Command::ClaimExclusive { client_id, filter } => self.claim_exclusive(client_id, filter),
+            Command::CheckDraining(session) => full_tenants::check_draining(self, session),
+            Command::CheckHistoryWrites => history_limits::check_writes(self),
             Command::CheckMember(member) => self.check_member(member),
             Command::CheckRefusedFilters => refusals::check_announced(self),
             Command::Redistribute(due) => redistribute::run_pass(self, due),

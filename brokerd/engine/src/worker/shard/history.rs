@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Identity;
+use brokerd_base::internal::ANY_HISTORY_FILTER;
 use brokerd_base::registry::{Epoch, Service};
 use brokerd_base::router::NodeTag;
 use brokerd_base::time::{Reading, wall_millis};
@@ -20,6 +21,7 @@ use crate::worker::sessions::message_history::{
 };
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
+use crate::worker::shard::history_limits::{affordable_bytes, count_drop};
 
 /// How many messages one step removes, and how many it reads.
 const TRIM_MESSAGES: usize = 2048;
@@ -38,6 +40,8 @@ pub struct HistoryStatus {
     pub filters: Vec<(String, UnixMillis)>,
     pub keep: Duration,
     pub max_bytes: u64,
+    /// What it may hold now, if memory or the store is too short for `max_bytes`.
+    pub reduced_bytes: Option<u64>,
     pub messages: u64,
     pub bytes: u64,
     /// The messages that were too old, or did not fit.
@@ -108,12 +112,29 @@ impl<'a> LocalHistory<'a> {
             state.write(session);
             self.shard.save_session(self.slot);
         }
+        let session = &mut self.shard.sessions.at_mut(self.slot)?.session;
+        let reduced = self.shard.shared.histories.reduced_sizes.lock().get(&**session.client_id()).copied();
+        session.make_history(state.max_bytes.min(reduced.unwrap_or(u64::MAX)));
+        Some(())
+    }
+
+    /// Measures how much the history may hold. The next update applies that.
+    fn give_way(&mut self, max_bytes: u64) -> Option<()> {
+        let entry = self.shard.sessions.at(self.slot)?;
+        let (client_id, affordable) = (entry.session.client_id(), affordable_bytes(&self.shard.shared, entry));
+        let mut reduced_sizes = self.shard.shared.histories.reduced_sizes.lock();
+        if affordable >= max_bytes {
+            reduced_sizes.remove(&**client_id);
+            return Some(());
+        }
+        reduced_sizes.insert(client_id.to_string(), affordable);
         Some(())
     }
 
     /// Returns the version of the new routes, or 0.
     pub(crate) fn configure(&mut self, wanted: &History) -> Option<u64> {
         let keep_millis = u64::try_from(wanted.keep.as_millis()).unwrap_or(u64::MAX);
+        self.give_way(wanted.max_bytes)?;
         self.update(|state| (state.keep_millis, state.max_bytes) = (keep_millis, wanted.max_bytes))?;
         let present: Vec<Granted> = recorded_filters(self.session()?).cloned().collect();
         let mut since = u32::try_from(wall_millis().div_ceil(1000)).unwrap_or(u32::MAX);
@@ -128,7 +149,8 @@ impl<'a> LocalHistory<'a> {
             self.mark_gap()?;
         }
         let mut version = 0;
-        for filter in wanted.filters.iter().chain([&format!("{MARKER_PREFIX}{}", wanted.name)]) {
+        let markers = [format!("{MARKER_PREFIX}{}", wanted.name), ANY_HISTORY_FILTER.to_owned()];
+        for filter in wanted.filters.iter().chain(&markers) {
             if self.session()?.subscription_to(filter).is_none() {
                 let granted = self.session()?.history().subscribe(filter, since)?;
                 version = version.max(self.shard.add_to_index(self.slot, &granted));
@@ -207,6 +229,8 @@ impl<'a> LocalHistory<'a> {
     }
 
     pub(crate) fn status(&mut self) -> Option<HistoryStatus> {
+        let client_id = self.shard.sessions.client_id(self.slot);
+        let reduced_bytes = self.shard.shared.histories.reduced_sizes.lock().get(&*client_id).copied();
         let (clock, complete_since, session) = (self.clock(), self.complete_since()?, self.session()?);
         let oldest = session.history().range(&(0..u64::MAX)).next().map_or(clock.now, |(it, _)| it.arrived_at);
         let (state, (.., messages, bytes)) = (HistoryState::of(session), session.depths());
@@ -216,6 +240,7 @@ impl<'a> LocalHistory<'a> {
             filters: recorded_filters(session).map(|it| (it.filter.to_string(), added_at(it))).collect(),
             keep: Duration::from_millis(state.keep_millis),
             max_bytes: state.max_bytes,
+            reduced_bytes,
             messages: messages as u64,
             bytes: bytes as u64,
             removed: session.last_seq().saturating_sub(messages as u64),
@@ -268,6 +293,24 @@ impl<'a> LocalHistory<'a> {
         let now = self.shard.turn.now;
         self.session().map(|session| session.history().repair_times(now))
     }
+}
+
+/// The time of the turn may be long before that in the receipt. The history would then claim to be complete too early.
+#[cold]
+#[inline(never)]
+pub(super) fn record(shard: &mut Shard, slot: Slot, delivery: &Delivery) {
+    if delivery.message.topic_bytes() == ANY_HISTORY_FILTER.as_bytes() {
+        LocalHistory { shard, slot }.mark_gap(); // another node reports that
+        return;
+    }
+    // Such a message would push out all others, and the next one would push it out.
+    if shard.sessions.at_mut(slot).is_some_and(|entry| !entry.session.history().can_hold(delivery)) {
+        count_drop(shard, &delivery.message);
+        LocalHistory { shard, slot }.mark_gap();
+        return;
+    }
+    let now = shard.shared.now();
+    shard.step_session(slot, |session, limits, _, out| session.deliver(delivery, limits, now, out));
 }
 
 /// The time in the receipt is the same in every search. If a clock was set since, the age of the message counts.

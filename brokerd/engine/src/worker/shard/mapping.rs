@@ -1,16 +1,12 @@
 //! Passes on the packets of clients with a mountpoint, a tenant or rewritten topics. Other clients skip this.
 
-use counters::internal::Counter;
 use mqtt::codec::Violation;
 use mqtt::packet::{Packet, Publish};
-use mqtt::session::Event;
-use mqtt::topic::{MAX_TEXT, is_delayed};
-use mqtt::{Message, Qos, ReasonCode};
+use mqtt::topic::MAX_TEXT;
 
 use crate::worker::sessions::table::Slot;
 use crate::worker::settings::client_topics::ClientTopics;
-use crate::worker::shard::Shard;
-use crate::worker::turn::AckToken;
+use crate::worker::shard::{Shard, full_tenants};
 
 impl Shard {
     /// `is_storage_full` means that the client's tenant has reached `max_stored_bytes`.
@@ -31,7 +27,7 @@ impl Shard {
         if topic.len() > MAX_TEXT {
             self.handle_violation(slot, Violation::TopicTooLong, &[]);
         } else if is_storage_full {
-            self.publish_without_storing(slot, Publish { topic, ..publish });
+            full_tenants::publish(self, slot, Publish { topic, ..publish });
         } else {
             self.handle_packet(slot, Packet::Publish(Publish { topic, ..publish }));
         }
@@ -56,33 +52,4 @@ impl Shard {
             _ => self.handle_violation(slot, Violation::FilterTooLong, &[]),
         }
     }
-
-    /// Refuses a message that a queue or the store would keep. The session sees it first, for its alias and its packet
-    /// identifier.
-    #[cold]
-    fn publish_without_storing(&mut self, slot: Slot, publish: Publish<'_>) {
-        self.step_session(slot, |session, limits, now, out| session.packet(Packet::Publish(publish), limits, now, out));
-        let is_refused = |event: &mut Event| matches!(event, Event::Publish(message, _) if needs_storage(message));
-        let (Some(Event::Publish(message, token)), Some(entry)) =
-            (self.out.events.pop_if(is_refused), self.sessions.at_mut(slot))
-        else {
-            return self.handle_events(slot);
-        };
-        let (session, limit) = (entry.handle(slot), "its tenant has reached `max_stored_bytes`");
-        entry.history.record_refusal("publish", message.topic(), "limit", limit);
-        self.intake.rate_limits.tenant(session).into_iter().for_each(|tenant| tenant.count_refused_message());
-        self.count_received(&message);
-        self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
-        self.counters.count(Counter::MessagesDropped);
-        self.log().limit_exceeded(slot, "refused a message", limit);
-        if token.is_some() {
-            self.refuse_publish(session, token.map(AckToken), ReasonCode::QuotaExceeded);
-        }
-    }
-}
-
-/// The deletion of a retained message frees storage, so it is allowed at any QoS.
-fn needs_storage(message: &Message) -> bool {
-    let is_kept = if message.retain { !message.payload().is_empty() } else { message.qos != Qos::AtMostOnce };
-    is_kept || is_delayed(message.topic())
 }

@@ -20,10 +20,12 @@ pub(crate) mod evictions;
 pub(crate) mod exclusive;
 pub(crate) mod failover;
 pub(crate) mod flush;
+mod full_tenants;
 pub(crate) mod gaps;
 pub(crate) mod groups;
 pub(crate) mod handover;
 pub(crate) mod history;
+mod history_limits;
 pub(crate) mod large_jobs;
 pub(crate) mod mapping;
 pub(crate) mod member_state;
@@ -37,6 +39,7 @@ pub(crate) mod packets;
 pub(crate) mod pending;
 pub(crate) mod pipeline;
 pub(crate) mod publish;
+mod queue_shares;
 pub(crate) mod read;
 pub(crate) mod reassign;
 pub(crate) mod redistribute;
@@ -94,6 +97,7 @@ use crate::worker::parts::outbox::Outbox;
 use crate::worker::parts::outbox::outbox_receipts::OutboxReceipts;
 use crate::worker::parts::outbox::uncommitted::UncommittedRows;
 use crate::worker::parts::presence::PresenceEvents;
+use crate::worker::parts::queue_shares::QueueShares;
 use crate::worker::parts::refused_filters::RefusedFilters;
 use crate::worker::parts::rule_runner::RuleRunner;
 use crate::worker::parts::sent_wills::SentWills;
@@ -160,6 +164,7 @@ pub(crate) struct Shard {
     recovered: RecoveredState,
     rule_runner: RuleRunner,
     births: Births,
+    queue_shares: QueueShares,
     takeovers: Takeovers,
     tracer: Tracer,
     wills: SentWills,
@@ -208,6 +213,7 @@ impl Shard {
             recovered: RecoveredState::default(),
             rule_runner: RuleRunner::new(worker, shared.node.clone(), counters.clone(), shared.traces.clone()),
             births: Births::default(),
+            queue_shares: QueueShares::default(),
             takeovers: Takeovers::new(workers),
             tracer: Tracer::new(&shared.traces),
             wills: SentWills::default(),
@@ -339,12 +345,19 @@ impl Shard {
         self.configure_events();
     }
 
+    pub(crate) fn follow_history_filters(&mut self, filters: Vec<String>) {
+        self.message_events.history_filters = filters;
+        self.configure_events();
+    }
+
     /// Records the events that the current rules and settings need.
     fn configure_events(&mut self) {
         let (settings, has_rules) = (&self.shared.settings, self.rule_runner.needs_client_events());
         self.presence.enable_if(has_rules || settings.presence);
         self.presence.set_has_rules(has_rules, settings.decode.max_packet_size);
-        self.message_events.configure(self.rule_runner.needed_message_events(), !settings.publisher_filters.is_empty());
+        let needs_publishers =
+            !settings.publisher_filters.is_empty() || !self.message_events.history_filters.is_empty();
+        self.message_events.configure(self.rule_runner.needed_message_events(), needs_publishers);
         self.out.list_drops(self.message_events.selects(MessageEvent::DeliveryDropped));
     }
 

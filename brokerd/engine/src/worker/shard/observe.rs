@@ -1,9 +1,11 @@
 //! Shows accepted messages to watches of topics and to [`Births`], and publishes the certificates of Sparkplug.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use brokerd_base::trace::SparkplugSample;
 use mqtt::message::SharedMessage;
+use mqtt::publisher::Publisher;
 use mqtt::topic::MAX_TEXT;
 use mqtt::{Message, Qos};
 use sparkplug::{Birth, Kind, Topic};
@@ -18,9 +20,10 @@ use crate::worker::turn::ConfirmWaiter;
 /// Call this when the rules, the policy or the watches have changed.
 pub(super) fn configure(Shard { births, rule_runner, tracer, authorizer, shared, .. }: &mut Shard) {
     let readers = Readers { rules: rule_runner.needs_births(), watches: tracer.topic_sampler().is_on() };
-    let from_now = || Certificates { retained: shared.retained.clone(), since: shared.hybrid_clock.above(0) };
+    let certificates =
+        || Certificates { retained: shared.retained.clone(), since: shared.certificates_since.load(Relaxed) };
     let is_aware = authorizer.policy().extensions().sparkplug_aware;
-    births.configure(readers, is_aware.then(|| births.certificates().unwrap_or_else(from_now)));
+    births.configure(readers, is_aware.then(certificates));
 }
 
 pub(crate) const fn births(shard: &Shard) -> &Births {
@@ -61,7 +64,7 @@ pub(super) fn accepted(shard: &mut Shard, message: &SharedMessage, name: &str, f
 /// If the new certificate does not fit, the old one is deleted, because it would give aliases wrong names.
 fn replace_certificate(shard: &mut Shard, topic: &str, birth: &Message, from: Option<Slot>) {
     let former = shard.shared.retained.get(topic, shard.turn.now);
-    let size = |message: &Message| message.properties().len() + message.payload().len();
+    let size = |message: &Message| Publisher::split(message.properties()).1.len() + message.payload().len();
     let tenant = from.and_then(|slot| shard.intake.rate_limits.tenant(shard.sessions.handle(slot)?));
     let exceeds_quota =
         tenant.is_some_and(|it| it.is_storage_full()) && size(birth) > former.as_deref().map_or(0, size);

@@ -8,14 +8,17 @@ use brokerd_base::retain::Content;
 use brokerd_base::trace::sampler::{Samples, TooManyWatches};
 use counters::internal::Counter;
 use mqtt::packet::{Subscription, SubscriptionOptions};
+use mqtt::session::internal::{queued_after, remove_queued};
 use mqtt::session::{Closing, Delivery, Granted, Session};
 use mqtt::{Message, Qos, ReasonCode, Version, codec, topic};
 use store::{Op, Stamp, Store, Stored};
 use tokio::sync::oneshot;
 
 use crate::worker::journal::records;
+use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::ended_members;
+use crate::worker::shard::queue_shares;
 use crate::worker::shard::review::MAX_CLOSED_PER_TURN;
 use crate::worker::shard::{Shard, observe, redistribute};
 use crate::worker::shared::Shared;
@@ -56,9 +59,18 @@ impl Shard {
                 self.update_queue_tag(slot);
             }
         }
+        let both = [&old.settings.custom_queues, &new.settings.custom_queues];
+        if self.policy().extensions().tenants.separate_client_ids && both.iter().any(|it| it.has_queues_of_clients()) {
+            let own_ids: platform::hash::HashSet<&str> = both.iter().flat_map(|it| it.client_ids()).collect();
+            let is_named = |entry: &Entry| own_ids.contains(entry.identity.own_client_id(entry.session.client_id()));
+            for slot in self.sessions.slots_where(is_named) {
+                self.update_queue_tag(slot);
+            }
+        }
     }
 
     fn update_queue_tag(&mut self, slot: Slot) {
+        queue_shares::close_account(self, slot);
         let (Some(entry), queues) = (self.sessions.at_mut(slot), &self.shared.settings.custom_queues) else { return };
         entry.session.tag = queues.tag_for(entry.session.client_id(), &entry.identity);
         if entry.queue_limits_index() == 0 {
@@ -245,6 +257,36 @@ impl Shard {
         let samples = self.tracer.topic_sampler().read(watch, filter, self.turn.now);
         observe::configure(self);
         samples
+    }
+
+    pub(crate) fn remove_if_queued(&mut self, slot: Slot, messages: &[(u64, mqtt::MessageId)]) {
+        self.begin_turn();
+        let Some(entry) = self.sessions.at(slot).filter(|entry| !entry.is_moving()) else { return };
+        let is_queued = |(seq, id): &&(u64, _)| {
+            let found = queued_after(&entry.session, seq.saturating_sub(1), 1).pop();
+            found.is_some_and(|(at, body)| at == *seq && body.is_some_and(|body| body.message.id == *id))
+        };
+        let mut seqs: Vec<u64> = messages.iter().filter(is_queued).map(|(seq, _)| *seq).collect();
+        seqs.sort_unstable();
+        self.step_session(slot, |session, _, _, out| remove_queued(session, &seqs, out));
+        self.check_queue(slot);
+    }
+
+    /// Changes with nearly all that changes the sessions and messages of this worker.
+    pub(crate) fn activity(&self) -> u64 {
+        let counters = [
+            Counter::MessagesAcked,
+            Counter::DeliveryDropped,
+            Counter::SessionCreated,
+            Counter::SessionRestored,
+            Counter::SessionResumed,
+            Counter::SessionTerminated,
+            Counter::SessionDiscarded,
+        ];
+        let counted: u64 = counters.iter().map(|counter| self.counters.value(*counter)).sum();
+        let sizes =
+            (self.sessions.len() as u64).rotate_left(32) ^ (self.shared.delayed.messages() as u64).rotate_left(48);
+        (counted + self.last_sequence + self.turn.received_batches) ^ sizes
     }
 
     /// The number of sessions, and of those without a connection.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use brokerd_base::internal::peers_with_only_histories;
 use brokerd_base::registry::{Service, group_hash, is_from_outbox, is_sent_once};
 use brokerd_base::router::{GroupDelivery, GroupTarget, Mailboxes, OnDelivered, Outcome, Ticket};
 use counters::internal::Counter;
@@ -288,6 +289,13 @@ impl Shard {
         groups.choose(&terms(offline, false), &mut matches.shared);
         let has_no_other =
             |chosen: &GroupTarget| groups.choose_in(&chosen.group, &terms(self.turn.alive, true)).is_none();
-        !matches.remote.intersection(offline).is_empty() || matches.shared.iter().any(has_no_other)
+        let wanting = matches.remote.intersection(offline);
+        if peers_with_only_histories(&self.shared.index, topic, wanting) != wanting {
+            return true;
+        }
+        if !wanting.is_empty() {
+            self.shared.histories.has_skipped_offline.store(true, std::sync::atomic::Ordering::Relaxed);
+        }
+        matches.shared.iter().any(has_no_other)
     }
 }

@@ -23,6 +23,7 @@ use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::table::Slot;
 use crate::worker::settings::client_topics::ClientTopics;
 use crate::worker::shard::Shard;
+use crate::worker::shard::full_tenants;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The maximum number of reads from the socket, because a connected client can keep sending.
@@ -148,7 +149,12 @@ impl Shard {
                 | Closing::Server(ReasonCode::NotAuthorized | ReasonCode::QuotaExceeded | ReasonCode::ServerBusy)
         );
         let Some(entry) = self.sessions.at_mut(slot) else { return };
-        let Some(conn) = entry.conn.as_mut().filter(|conn| conn.awaits_authz && !is_unwanted) else { return };
+        let is_replaced = matches!(
+            closing,
+            Closing::Redirected | Closing::Server(ReasonCode::SessionTakenOver | ReasonCode::ServerShuttingDown)
+        );
+        let has_unread = |conn: &&mut Conn| conn.awaits_authz && !is_unwanted || conn.is_rate_limited && is_replaced;
+        let Some(conn) = entry.conn.as_mut().filter(has_unread) else { return };
         let mut limits = self.shared.settings.decode;
         limits.max_packet_size = conn.connected.through().max_packet_size().unwrap_or(limits.max_packet_size);
         let (bytes, version, mut out) =
@@ -188,6 +194,7 @@ impl Shard {
         }
         let plain = Publish { topic, qos: Qos::AtMostOnce, packet_id: None, ..publish };
         entry.session.packet(Packet::Publish(plain), &self.limits, now, out);
+        let needs_storage = full_tenants::needs_storage(&Publish { topic, ..publish });
         let Some(Event::Publish(message, _)) = out.events.pop() else { return false };
         // The client of a persistent session sends it again, and it must arrive only once.
         if publish.qos == Qos::ExactlyOnce && (entry.session.expiry() > 0 || publish.dup) {
@@ -195,6 +202,14 @@ impl Shard {
         }
         let (mut message, identity) = (Arc::unwrap_or_clone(message), entry.identity.clone());
         message.qos = publish.qos;
+        let session = entry.handle(slot);
+        if let Some(permit) = self.intake.rate_limits.permits.get_mut(&session) {
+            permit.count_read(1, 0, Duration::from_millis(now.0));
+        }
+        if needs_storage && full_tenants::is_full(self, session) {
+            full_tenants::count_refusal(self, session, message.topic());
+            return true;
+        }
         self.counters.count(Counter::MessagesReceived);
         self.await_permission(&client_id, PendingPublish { kind: PendingKind::Unread, message, identity, since: now });
         true

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use brokerd_access::auth::Identity;
 use brokerd_base::router::{Mailboxes, Outcome, Ticket, publisher_key};
-use mqtt::internal::mark_unrepeatable;
+use mqtt::internal::{mark_unrepeatable, tenant_of, with_owner};
 use mqtt::message::SharedMessage;
 use mqtt::publisher::Publisher;
 use mqtt::{Message, Qos, ReasonCode};
@@ -130,7 +130,32 @@ impl<'a> Origin<'a> {
             | Self::PresenceEvent { .. }
             | Self::SparkplugCertificate { .. } => return None,
         };
-        shard.with_publisher(message, publisher).map(Arc::new)
+        shard.with_publisher(message, publisher, self.tenant(shard).unwrap_or_default()).map(Arc::new)
+    }
+
+    /// Empty without a tenant. `None` if the message has the right one already.
+    fn tenant<'s>(self, shard: &'s Shard) -> Option<&'s str>
+    where
+        'a: 's,
+    {
+        match self {
+            Self::Client { slot, .. } | Self::SparkplugCertificate { from: Some(slot) } => {
+                Some(shard.sessions.at(slot).map_or("", |entry| entry.identity.tenant()))
+            }
+            Self::Detached(Author::Client(_, identity)) => Some(identity.tenant()),
+            Self::Operator | Self::Detached(Author::Operator) => Some(""),
+            Self::Detached(Author::Rule)
+            | Self::RuleOutput { .. }
+            | Self::PresenceEvent { .. }
+            | Self::SparkplugCertificate { from: None } => None,
+        }
+    }
+
+    /// A copy of a retained message, if the tenant that it names has to change.
+    #[inline(never)]
+    fn name_tenant(self, shard: &Shard, message: &Message) -> Option<SharedMessage> {
+        let tenant = self.tenant(shard).filter(|tenant| *tenant != tenant_of(message))?;
+        Some(Arc::new(with_owner(message, Publisher::split(message.properties()).0, tenant)))
     }
 
     /// See [`Envelope::from`] and [`Envelope::publisher`].
@@ -168,10 +193,13 @@ pub(super) fn publish(
         outputs = Some(accept_outputs(shard, origin, message, ruled)?);
     }
     let named = origin.name_publisher(shard, message);
-    let message = named.as_ref().unwrap_or(message);
+    let mut message = named.as_ref().unwrap_or(message);
 
+    let owned;
     let mut retained_at = None;
     if message.retain {
+        owned = origin.name_tenant(shard, message);
+        message = owned.as_ref().unwrap_or(message);
         retained_at = shard.retain(message);
         if retained_at.is_none() && origin.learns_of_retained_limit() {
             return Err(Refusal::RetainedLimit);

@@ -68,7 +68,7 @@ impl Shard {
             return self.refuse_unstored(session, token, reason);
         }
         if token.is_some() && self.shared.index.has_full_queues() {
-            if self.hits_full_queue(topic, Some(slot)) {
+            if self.hits_full_queue(topic, mqtt::internal::tenant_of(&message), Some(slot)) {
                 self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
                 return self.refuse_publish(session, token, ReasonCode::QuotaExceeded);
             }
@@ -258,7 +258,7 @@ impl Shard {
             let topic = message.topic();
             if message.qos != Qos::AtMostOnce
                 && self.shared.index.has_full_queues()
-                && (self.hits_full_queue(topic, None) || refusals::hits_full_store(self, &message, &message, false))
+                && (self.hits_full_queue(topic, "", None) || refusals::hits_full_store(self, &message, &message, false))
             {
                 return Err(ReasonCode::QuotaExceeded);
             }
@@ -286,6 +286,7 @@ impl Shard {
         let mut matches = brokerd_base::router::Matches::default();
         self.shared.index.matches(topic, &mut matches);
         let elsewhere = matches.remote.intersection(self.turn.up).union(self.turn.flood);
-        !matches.local.is_empty() || !matches.shared.is_empty() || !elsewhere.is_empty()
+        let has_any = !matches.local.is_empty() || !matches.shared.is_empty() || !elsewhere.is_empty();
+        has_any && !self.is_only_for_histories(topic, &matches)
     }
 }

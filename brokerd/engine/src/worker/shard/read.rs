@@ -19,7 +19,7 @@ use crate::worker::parts::intake::{
 use crate::worker::parts::tenants::tenant::{ConnectionPermit, Tenant};
 use crate::worker::sessions::partials::PartialOwner;
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::Shard;
+use crate::worker::shard::{Shard, full_tenants};
 
 /// How the packets of one read reach their session.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,7 +27,7 @@ enum Input {
     Plain,
     /// Their topics may change.
     Mapped,
-    /// Like `Mapped`, and their tenant may store no more.
+    /// Like `Mapped`, and their tenant may store no more, or has had a message refused.
     StorageFull,
 }
 
@@ -190,7 +190,7 @@ impl Shard {
     pub(super) fn handle_input(&mut self, slot: Slot, bytes: &[u8], framing: usize) -> usize {
         self.close_if_suspended();
         let limits = self.decode_limits(slot);
-        let Some(input) = self.input_kind(slot, bytes) else { return 0 };
+        let Some((input, bytes)) = self.input_kind(slot, bytes) else { return 0 };
         let (mut used, published) = (0, self.counters.value(Counter::PublishReceived));
         while let Some(entry) = self.sessions.at(slot) {
             if entry.conn.is_none() || self.indexing.is_busy_with(entry.handle(slot)) {
@@ -230,37 +230,46 @@ impl Shard {
         used
     }
 
-    /// `None` if the input must wait.
+    /// Also returns the input that need not wait. `None` if all of it must.
     #[inline]
-    fn input_kind(&mut self, slot: Slot, bytes: &[u8]) -> Option<Input> {
+    fn input_kind<'b>(&mut self, slot: Slot, mut bytes: &'b [u8]) -> Option<(Input, &'b [u8])> {
         match self.sessions.conn(slot).map_or(0, |conn| conn.max_read) {
-            0 => return Some(if self.shared.rewrite.is_empty() { Input::Plain } else { Input::Mapped }),
-            size if size < u16::MAX && self.waits_for_tenant_rate(slot, bytes) => return None,
+            0 => return Some((if self.shared.rewrite.is_empty() { Input::Plain } else { Input::Mapped }, bytes)),
+            size if size < u16::MAX => bytes = self.input_within_tenant_rate(slot, bytes)?,
             _ => {}
         }
-        let tenant = || self.intake.rate_limits.tenant(self.sessions.handle(slot)?);
-        let is_full = self.shared.tenants.has_full_storage() && tenant().is_some_and(Tenant::is_storage_full);
-        Some(if is_full { Input::StorageFull } else { Input::Mapped })
+        let limits = &self.intake.rate_limits;
+        let is_full = (self.shared.tenants.has_full_storage() || !limits.draining.is_empty())
+            && self
+                .sessions
+                .handle(slot)
+                .is_some_and(|it| full_tenants::is_full(self, it) || limits.draining.contains_key(&it));
+        Some((if is_full { Input::StorageFull } else { Input::Mapped }, bytes))
     }
 
-    /// Pauses the connection if its tenant has no capacity for the messages in `bytes` yet.
+    /// Pauses the connection if its tenant has no capacity for the messages in `bytes` yet. A message waits from its first
+    /// byte on, so that most of a large one waits in the socket.
     #[inline(never)]
-    fn waits_for_tenant_rate(&mut self, slot: Slot, bytes: &[u8]) -> bool {
+    fn input_within_tenant_rate<'b>(&mut self, slot: Slot, bytes: &'b [u8]) -> Option<&'b [u8]> {
         let (limits, now) = (self.decode_limits(slot), self.turn.now);
-        let Some(entry) = self.sessions.at_mut(slot) else { return false };
+        let Some(entry) = self.sessions.at_mut(slot) else { return Some(bytes) };
         let (session, version) = (entry.handle(slot), entry.session.version());
         let Some((conn, permit)) = entry.conn.as_mut().zip(self.intake.rate_limits.permits.get_mut(&session)) else {
-            return false;
+            return Some(bytes);
         };
+        let (was_paused, is_first_paid) = (conn.is_rate_limited, permit.has_waiting_messages());
         let wait = permit.prepay(count_publishes(bytes, version, &limits), Duration::from_millis(now.0));
         if conn.is_broken {
-            return false; // it is read to its end at once, and then closed
+            return Some(bytes); // it is read to its end at once, and then closed
         }
-        let is_waiting = conn.is_rate_limited && permit.has_waiting_messages();
-        if !wait.is_zero() {
-            self.intake.rate_limits.pause(conn, session, wait, now);
+        if wait.is_zero() {
+            return (!(was_paused && permit.has_waiting_messages())).then_some(bytes);
         }
-        is_waiting || !wait.is_zero()
+        self.intake.rate_limits.pause(conn, session, wait, now);
+        match codec::frame(bytes, Some(version), &limits) {
+            Ok(Framed::Packet { len }) if is_first_paid && !was_paused => Some(&bytes[..len]),
+            _ => None,
+        }
     }
 
     #[inline]
@@ -357,7 +366,7 @@ impl Shard {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
-        let holder = PartialOwner::Session(entry.handle(slot));
+        let session = entry.handle(slot);
         let Some(conn) = &mut entry.conn else { return };
         let Some(partial) = &mut conn.partial else { return };
         let bytes = partial.bytes.capacity();
@@ -373,7 +382,12 @@ impl Shard {
             conn.partial = None;
             return;
         }
-        partial.id = Some(self.intake.partials.lock().set_size(partial.id, &holder, bytes));
+        // One read that waits for its tenant's rate is no fault of the client, and must not close it.
+        let has_prepaid =
+            || self.intake.rate_limits.permits.get(&session).is_some_and(ConnectionPermit::has_waiting_messages);
+        let is_exempt = conn.is_rate_limited && bytes <= 2 * self.intake.buffer.len() && has_prepaid();
+        let holder = (&PartialOwner::Session(session), entry.identity.tenant());
+        partial.id = Some(self.intake.partials.lock().set_size(partial.id, holder, if is_exempt { 0 } else { bytes }));
         self.evict_partial_packets();
     }
 
@@ -521,7 +535,7 @@ impl Shard {
     }
 }
 
-/// The complete PUBLISH packets at the start of `bytes`.
+/// The PUBLISH packets that begin in `bytes`.
 fn count_publishes(mut bytes: &[u8], version: Version, limits: &Limits) -> u64 {
     const PUBLISH: u8 = 3;
     let mut count = 0;
@@ -529,5 +543,5 @@ fn count_publishes(mut bytes: &[u8], version: Version, limits: &Limits) -> u64 {
         count += u64::from(bytes[0] >> 4 == PUBLISH);
         bytes = &bytes[len..];
     }
-    count
+    count + u64::from(bytes.first().is_some_and(|first| first >> 4 == PUBLISH))
 }

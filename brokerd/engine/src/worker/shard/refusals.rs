@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_base::internal::{
-    ANY_FULL_STORE_FILTER, fail_for_space, full_store_filter, full_stores, may_use_reserve, refused_mqtt3_filter,
+    ANY_FULL_STORE_FILTER, fail_for_space, full_store_filter, full_stores, may_use_reserve, peers_with_only_histories,
+    refused_mqtt3_filter,
 };
 use brokerd_base::registry::is_from_outbox;
 use brokerd_base::router::{GroupTarget, Matches, OnDelivered, PeerSet, SelectionInput, Subscriber, Target};
@@ -66,8 +67,9 @@ pub(super) fn refuse(
     true
 }
 
+/// A history refuses nothing. It misses the message instead.
 fn is_stored(entry: &Entry) -> bool {
-    entry.sid().is_some()
+    entry.sid().is_some() && !entry.session.is_history()
 }
 
 fn is_deletion(message: &Message) -> bool {
@@ -192,7 +194,8 @@ pub(super) fn hits_full_store(shard: &Shard, message: &Message, original: &Messa
         // A row can be wider than the filters of its node.
         let mut matches = Matches::default();
         index.matches(topic, &mut matches);
-        if !matches.remote.intersection(refusing).is_empty() {
+        let wanting = matches.remote.intersection(refusing);
+        if peers_with_only_histories(index, topic, wanting) != wanting {
             return true;
         }
     }

@@ -22,6 +22,7 @@ use crate::worker::sessions::message_history::{self, HistoryState};
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::sessions::unsent_jobs;
 use crate::worker::shard::close::keep_for_claim;
+use crate::worker::shard::queue_shares;
 use crate::worker::shard::{Shard, clean_members, event_loop, gaps, redistribute};
 
 #[derive(Debug, Default)]
@@ -147,6 +148,12 @@ impl Shard {
             self.members.unsent.set(entry.handle(slot), extras.unsent_jobs);
         }
         self.sessions.set_sid(slot, sid);
+        if let Some(entry) = self.sessions.at(slot) {
+            if let Some(sid) = sid.filter(|_| entry.session.is_history() && self.journal.moves.is_store_shared) {
+                self.journal.history_writes.add_history(sid);
+            }
+            self.needs_sweep |= entry.is_unreachable(self.authorizer.policy());
+        }
         self.offline.add();
         let version = self.index_all(slot);
         self.arm_timer(slot);
@@ -294,6 +301,7 @@ impl Shard {
         // Ignore messages before `first`. They had bodies at the time of the request, but may have been unloaded since
         // by a short connection.
         let lost = entry.session.forget_missing(&(first..=up_to), &mut self.out);
+        let is_bridge_complete = entry.is_bridge() && up_to >= last;
         if lost > 0 {
             self.record_changes(session.slot);
             self.counters.count_many(Counter::StoreLost, lost as u64);
@@ -302,6 +310,9 @@ impl Shard {
                 lost,
                 "queued messages were not found in the store"
             );
+        }
+        if is_bridge_complete {
+            queue_shares::close_account(self, session.slot);
         }
         up_to
     }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use brokerd_access::auth::{CacheView, Identity, RecheckVerdict};
+use brokerd_base::internal::{ANY_HISTORY_FILTER, peers_with_only_histories};
 use brokerd_base::registry::{Service, event_order, is_delayed, is_sent_once, is_will};
 use brokerd_base::retain::Full;
 use brokerd_base::router;
@@ -13,12 +14,14 @@ use brokerd_base::router::{
 };
 use brokerd_base::time::wall_nanos;
 use counters::internal::Counter;
+use mqtt::internal::with_owner;
 use mqtt::message::SharedMessage;
 use mqtt::publisher::Publisher;
 use mqtt::{Message, MessageId, Qos, topic};
 
 use crate::worker::parts::client_log::limit_texts;
 use crate::worker::parts::fan_outs::may_be_sliced;
+use crate::worker::parts::history_filters::IS_HISTORY;
 use crate::worker::parts::message_events::fits_with_publisher;
 use crate::worker::parts::route_plan::{Dispatch, RoutePlan};
 use crate::worker::sessions::entry::Entry;
@@ -98,14 +101,25 @@ impl Shard {
         routed.unwrap_or_default()
     }
 
-    /// A copy that names the publisher only if a bridge or an event needs it. `None` if the message needs no change.
-    pub(super) fn with_publisher(&self, message: &Message, publisher: Option<Publisher<'_>>) -> Option<Message> {
-        let (wanted, name) = (&self.shared.settings.publisher_filters, message.topic());
+    /// A copy that names the publisher and its tenant only if a bridge, a history or an event needs them. `None` if the
+    /// message needs no change.
+    pub(super) fn with_publisher(
+        &self,
+        message: &Message,
+        publisher: Option<Publisher<'_>>,
+        tenant: &str,
+    ) -> Option<Message> {
         let max_size = self.shared.settings.decode.max_packet_size;
         let is_for_event = |publisher| self.message_events.is_on() && fits_with_publisher(message, publisher, max_size);
-        let publisher =
-            publisher.filter(|it| is_for_event(*it) || wanted.iter().any(|filter| topic::matches(filter, name)));
-        (publisher.is_some() || message.has_publisher()).then(|| message.with_publisher(publisher))
+        match publisher.filter(|it| is_for_event(*it) || self.needs_publisher(message.topic())) {
+            Some(publisher) => Some(with_owner(message, Some(publisher), tenant)),
+            None => message.has_publisher().then(|| message.with_publisher(None)),
+        }
+    }
+
+    fn needs_publisher(&self, topic: &str) -> bool {
+        let mut wanted = self.shared.settings.publisher_filters.iter().chain(&self.message_events.history_filters);
+        wanted.any(|filter| topic::matches(filter, topic))
     }
 
     #[inline(never)]
@@ -113,7 +127,7 @@ impl Shard {
         let entry = self.sessions.at(slot).filter(|entry| !entry.is_bridge());
         let publisher =
             entry.map(|entry| Publisher { client_id: entry.session.client_id(), username: entry.username() });
-        if let Some(named) = self.with_publisher(message, publisher) {
+        if let Some(named) = self.with_publisher(message, publisher, entry.map_or("", |it| it.identity.tenant())) {
             *Arc::make_mut(message) = named;
         }
     }
@@ -131,7 +145,7 @@ impl Shard {
             }
             Err(Full) => {
                 self.counters.count(Counter::RetainedFull);
-                let limit = limit_texts::retained_limit(&self.shared.retained, message.heap_size());
+                let limit = limit_texts::retained_limit(&self.shared.retained, message);
                 self.log().node_limit("retained messages", &limit);
                 None
             }
@@ -252,6 +266,8 @@ impl Shard {
             if self.message_events.is_on() {
                 self.record_no_subscribers(message, from, matches.remote);
             }
+        } else if self.message_events.is_on() && self.is_only_for_histories(topic, matches) {
+            self.record_no_subscribers(message, from, PeerSet::default());
         }
         if self.tracer.is_on() {
             self.tracer.routed(&self.sessions, &*self.shared.forward, message, from, matches, peers);
@@ -319,6 +335,22 @@ impl Shard {
             Dispatch::AwaitSlowReceivers(sessions) => self.wait_for_receivers(sessions, ticket),
             Dispatch::AwaitOwnCommit => self.confirm_with_batch(ticket),
         }
+    }
+
+    #[inline(never)]
+    pub(super) fn is_only_for_histories(&self, topic: &str, matches: &Matches) -> bool {
+        let is_true_of_peers = || match matches.remote.is_empty() {
+            true => !matches.local.is_empty(),
+            false => {
+                self.needs_publisher(topic)
+                    && peers_with_only_histories(&self.shared.index, topic, matches.remote) == matches.remote
+            }
+        };
+        matches.shared.is_empty()
+            && topic != ANY_HISTORY_FILTER
+            && self.turn.flood.is_empty()
+            && matches.local.iter().all(|subscriber| subscriber.flags & IS_HISTORY != 0)
+            && is_true_of_peers()
     }
 
     /// Records a message that goes to nobody now. `remote` are the peers with subscribers, which are all unreachable.
@@ -480,8 +512,9 @@ impl Shard {
             self.last_sequence += 1;
             position = MessageId { origin: self.shared.origin, worker: self.worker, sequence: self.last_sequence };
         }
-        let is_expected =
-            is_sent_once(message.id) || !matches.remote.intersection(self.turn.down.union(self.turn.flood)).is_empty();
+        let wanting = matches.remote.intersection(self.turn.down.union(self.turn.flood));
+        let is_expected = is_sent_once(message.id)
+            || peers_with_only_histories(&self.shared.index, message.topic(), wanting) != wanting;
         self.shared.forward.log(LogEntry::new(position, message.clone(), key), is_expected);
     }
 

@@ -8,8 +8,10 @@ use brokerd_access::auth::{Identity, Principal};
 use brokerd_base::router::Mailboxes;
 use brokerd_base::rulebook::ActiveRules;
 use counters::internal::Counter;
+use mqtt::internal::{tenant_of, with_owner};
 use mqtt::message::SharedMessage;
 use mqtt::packet::AckKind;
+use mqtt::publisher::Publisher;
 use mqtt::{Message, PacketId, Qos, ReasonCode, topic};
 use rules::{Context, Destination, MAX_STEPS, MessageEvent, Output};
 use tokio::sync::oneshot;
@@ -36,6 +38,13 @@ pub(crate) struct EventBatch {
     pub(crate) rest: VecDeque<Context>,
 }
 
+/// An output that a queue or a store keeps counts for the tenant of its original.
+fn name_tenant(Output { message, destination, .. }: &mut Output, tenant: &str) {
+    if matches!(destination, Destination::Bridge(_)) || message.retain || topic::is_delayed(message.topic()) {
+        *message = with_owner(message, Publisher::split(message.properties()).0, tenant);
+    }
+}
+
 impl Shard {
     /// Returns `None` if the rules do not affect the message.
     #[inline]
@@ -49,7 +58,15 @@ impl Shard {
     fn run_matching(&mut self, message: &Message, topic: &str, sender: Sender<'_>) -> Option<Box<RuleResult>> {
         let birth = observe::birth_for_rules(self, topic, sender);
         let (input, limits) = ((message, topic, birth.as_deref()), &self.shared.settings.decode);
-        let (ruled, steps) = self.rule_runner.run(&self.sessions, input, sender, limits, self.turn.now);
+        let (mut ruled, steps) = self.rule_runner.run(&self.sessions, input, sender, limits, self.turn.now);
+        let tenant = match sender {
+            Sender::Connected(slot) => self.sessions.at(slot).map_or("", |entry| entry.identity.tenant()),
+            Sender::Offline(_, identity) => identity.tenant(),
+            Sender::Operator => "",
+        };
+        if let Some(ruled) = ruled.as_mut().filter(|_| !tenant.is_empty()) {
+            ruled.outputs.iter_mut().for_each(|output| name_tenant(output, tenant));
+        }
 
         if let Sender::Connected(slot) = sender
             && let Some(session) = self.sessions.handle(slot)
@@ -90,8 +107,13 @@ impl Shard {
         let trouble =
             self.store_refusal_of(original.unwrap_or(message)).or_else(|| self.cluster_refusal(message.topic()));
         let mut is_full = || match topic::is_delayed(message.topic()) {
-            true => !self.delayed.has_capacity(message.heap_size(), self.shared.settings.delayed),
-            false => self.shared.index.has_full_queues() && self.hits_full_queue(message.topic(), None),
+            true => {
+                let (size, limits) = (message.heap_size(), self.shared.settings.delayed);
+                !self.delayed.has_capacity(size, limits) || !self.is_within_delayed_share(tenant_of(message), size)
+            }
+            false => {
+                self.shared.index.has_full_queues() && self.hits_full_queue(message.topic(), tenant_of(message), None)
+            }
         };
         trouble.or_else(|| is_full().then_some(ReasonCode::QuotaExceeded))
     }

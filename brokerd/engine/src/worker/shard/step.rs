@@ -14,7 +14,7 @@ use store::{Op, SessionRecord, Sid, Stamp};
 
 use crate::worker::journal::{Journal, records};
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, evictions};
+use crate::worker::shard::{Shard, evictions, queue_shares};
 
 impl Shard {
     /// Runs one step of a session. During the step, `out.wire` is the connection's own buffer, which avoids a copy.
@@ -136,6 +136,9 @@ impl Shard {
     /// `is_acknowledgement` means that the client has acknowledged a message. Messages that other steps remove may be on
     /// their way to another session, so their write is never saved.
     fn record_step(&mut self, slot: Slot, is_acknowledgement: bool) {
+        if !self.queue_shares.is_empty() {
+            queue_shares::record_step(self, slot);
+        }
         let now = self.turn.now;
         let limit = self.journal.delay.current_delay(now, self.shared.settings.write_delay);
         let Some(entry) = self.sessions.at_mut(slot) else {

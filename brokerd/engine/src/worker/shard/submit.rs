@@ -2,6 +2,7 @@
 //! here, followed by all later batches.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use brokerd_base::internal::fail_for_space;
 use brokerd_base::registry::Service;
@@ -20,7 +21,7 @@ use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::{MoveState, NEVER};
 use crate::worker::sessions::open_gaps;
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::{Shard, evictions};
+use crate::worker::shard::{Shard, evictions, history_limits};
 
 /// Batches that may wait before the worker refuses a CONNECT that needs the store. Connected clients are not read
 /// meanwhile, so only work in progress adds more.
@@ -115,6 +116,10 @@ impl Shard {
         let may_overflow = !journal.moves.is_store_shared
             && self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room())
             && store::internal::adds_only_unrepeatable(&ops);
+        if self.journal.moves.is_store_shared && self.shared.histories.has_begun.load(Relaxed) {
+            receipts = self.journal.history_writes.track((number, self.turn.now), &ops, &transactions, receipts);
+            history_limits::watch_writes(self);
+        }
         let done = self.commit_callback((number, ops.len()), receipts, transactions.clone(), received, may_overflow);
         self.journal.ready.push_back(ReadyBatch { number, batch: Batch { ops, done }, transactions, delays });
         self.submit_ready();

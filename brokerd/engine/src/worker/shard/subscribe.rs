@@ -17,14 +17,17 @@ use platform::hash::HashSet;
 use crate::worker::mailbox::command::AfterAuthz;
 use crate::worker::parts::authorizer::review::AutoSubscribeFilter;
 use crate::worker::parts::authorizer::strip_exclusive_prefix;
+use crate::worker::parts::history_filters::IS_HISTORY;
 use crate::worker::parts::indexing::{
     MAX_CHANGES_PER_CLIENT, MAX_CHANGES_PER_TURN, PendingSuback, PostponedWork, SubscribeProgress, UnsubscribeProgress,
 };
 use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::message_history::MARKER_PREFIX;
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::settings::custom_queues::{BRIDGE_NOTES, NEEDS_RECEIPT};
 use crate::worker::settings::rewrite::fill_placeholders;
 use crate::worker::shard::Shard;
+use crate::worker::shard::queue_shares;
 use crate::worker::shard::reassign;
 use crate::worker::shared::Shared;
 use crate::worker::turn::ConfirmWaiter;
@@ -198,8 +201,11 @@ impl Shard {
             return self.join_group(granted, subscriber);
         }
         let filter = granted.exclusive().map_or_else(|| granted.filter.clone(), Arc::from);
-        let first = || shared.forward.route_changed(&filter, true);
-        shared.index.subscribe(&filter, subscriber, first)
+        let is_history = self.sessions.at(slot).is_some_and(|entry| entry.session.is_history());
+        subscriber.flags |= if is_history { IS_HISTORY } else { 0 };
+        let version = shared.index.subscribe(&filter, subscriber, || shared.forward.route_changed(&filter, true));
+        let history = (is_history && !filter.starts_with(MARKER_PREFIX)).then_some((self.worker, slot.0));
+        version.max(shared.history_filters.add(&filter, history, &shared.index, &*shared.forward))
     }
 
     pub(super) fn send_suback(&mut self, session: SessionHandle, answer: PendingSuback) {
@@ -292,6 +298,7 @@ impl Shard {
             self.shared.forward.route_changed(plain, false);
         };
         self.shared.index.unsubscribe(plain, self.worker, slot.0, last);
+        self.shared.history_filters.remove(plain, (self.worker, slot.0), &self.shared.index, &*self.shared.forward);
         if let Some(filter) = &exclusive {
             self.release_exclusive(slot, filter);
         }
@@ -300,6 +307,7 @@ impl Shard {
     /// Removes ended subscriptions from the index. Those that affect other clients are removed at once.
     pub(super) fn unindex_all(&mut self, slot: Slot, of_others: &[Granted], gone: Ended) {
         self.end_refusing(slot);
+        queue_shares::close_account(self, slot);
         for granted in of_others {
             self.unindex(slot, &granted.filter);
         }
@@ -324,7 +332,10 @@ impl Shard {
                 let last = || {
                     self.shared.forward.route_changed(&granted.filter, false);
                 };
-                self.shared.index.end(&granted.filter, (self.worker, slot.0), granted.serial, last);
+                let (shared, session) = (&self.shared, (self.worker, slot.0));
+                if shared.index.end(&granted.filter, session, granted.serial, last) {
+                    shared.history_filters.remove(&granted.filter, session, &shared.index, &*shared.forward);
+                }
             }
         }
         self.indexing.postpone(PostponedWork::Unindex(slot, gone));

@@ -1,7 +1,9 @@
 //! Keeps the queue of a session that has lost against a later one, until that session has its messages.
 //! docs/contributing/decisions/0074-data-is-deleted-only-with-proof.md
 
+use brokerd_access::auth::tenant_client_id;
 use brokerd_base::registry::Epoch;
+use counters::internal::Counter;
 use mqtt::session::Granted;
 use mqtt::session::internal::{count_unreceived, keep_plain_subscriptions, remove_messages};
 use store::Stored;
@@ -17,6 +19,33 @@ use crate::worker::shard::{Shard, gaps, operate};
 /// Unreachable nodes may still have messages for it, which the later session never gets. It then keeps its unshared
 /// subscriptions until it has read their partition logs. It takes no other messages meanwhile.
 pub(super) fn set_aside(shard: &mut Shard, slot: Slot) -> bool {
+    set_aside_for(shard, slot, &shard.sessions.client_id(slot))
+}
+
+/// Ends a session that no client can reach. Its queue waits for the session that the client gets instead. Returns the work
+/// as a number of visited sessions.
+pub(super) fn retire_if_unreachable(shard: &mut Shard, slot: Slot) -> usize {
+    const WORK: usize = 16;
+    let Some(entry) = shard.sessions.at(slot).filter(|it| it.is_unreachable(shard.authorizer.policy())) else {
+        return 0;
+    };
+    let is_settled = shard.wakeup.timers_started && !shard.wakeup.is_importing && shard.service().is_serving();
+    if entry.conn.is_some() || shard.takeovers.is_moving_or_claimed(entry) || !is_settled {
+        shard.needs_sweep = true;
+        return 0;
+    }
+    let successor = tenant_client_id(entry.identity.tenant(), entry.session.client_id());
+    shard.log().session_state(slot, "a session ends, because its tenant has separate client ids now");
+    if !set_aside_for(shard, slot, &successor) {
+        shard.end_session(slot, Counter::SessionDiscarded);
+    } else if let Some(entry) = shard.sessions.at_mut(slot) {
+        entry.identity.separate();
+        shard.save_session(slot);
+    }
+    WORK
+}
+
+fn set_aside_for(shard: &mut Shard, slot: Slot, successor: &str) -> bool {
     shard.begin_turn();
     shard.catch_up(slot);
     let needs_logs = may_lack_messages(shard, slot);
@@ -25,7 +54,7 @@ pub(super) fn set_aside(shard: &mut Shard, slot: Slot) -> bool {
     let Some(entry) = shard.sessions.at(slot).filter(is_worth_keeping) else { return false };
     let client_id = entry.session.client_id().clone();
     let epoch = entry.epoch;
-    let Some(new_id) = id_on_this_worker(shard, &client_id) else { return false };
+    let Some(new_id) = id_on_this_worker(shard, successor) else { return false };
     shard.delete_will(slot);
     shard.takeovers.end_departure(&client_id);
     if needs_logs {

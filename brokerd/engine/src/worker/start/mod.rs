@@ -77,6 +77,7 @@ impl Workers {
             let boxes = self.mailboxes.clone();
             Transactions::new(store, move |worker| boxes.get(worker).post(Mail::TransactionSubmitted))
         });
+        self.histories.index.get_or_init(|| parts.index.clone());
         let shared = Arc::new(Shared {
             mailboxes: self.mailboxes.clone(),
             index: parts.index,
@@ -85,7 +86,9 @@ impl Workers {
             forward: parts.forward,
             cluster: parts.elsewhere,
             exclusives: self.exclusives.clone(),
+            history_filters: Arc::default(),
             tenants: self.tenants.clone(),
+            certificates_since: self.certificates_since.clone(),
             access: parts.access,
             overload: parts.overload,
             repeats: parts.repeats,
@@ -165,7 +168,7 @@ impl Workers {
                     let Some(slot) = shard.sessions().find_by_sid(sid) else { continue };
                     shard.offline_mut().apply_limit(slot);
                     if was_offline && is_within_limit {
-                        shard.offline_mut().count(slot);
+                        shard.count_offline(slot);
                     }
                 }
             })));

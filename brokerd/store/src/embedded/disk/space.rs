@@ -96,6 +96,10 @@ impl DiskSpace {
         self.last_free_bytes() < self.threshold().saturating_add(self.working_bytes().max(NEARLY_FULL_BYTES))
     }
 
+    pub(in crate::embedded) fn spare_bytes(&self) -> u64 {
+        self.last_free_bytes().saturating_sub(self.threshold())
+    }
+
     /// With fewer free bytes, the store is full.
     pub(super) fn threshold(&self) -> u64 {
         self.reserve.max(self.working_bytes() + MIN_SPARE_BYTES)

@@ -141,8 +141,16 @@ pub(crate) fn disabled_feature(reason: ReasonCode, settings: &Settings) -> Optio
     Some(format!("`mqtt.{key}` is false"))
 }
 
-pub(crate) fn retained_limit(retained: &Retained, size: usize) -> String {
-    let (limits, counts) = (retained.limits(), retained.counts());
+pub(crate) fn share_text(tenant: &str, keys: &str) -> String {
+    format!("the tenant {tenant:?} has three quarters of what others leave of {keys}")
+}
+
+pub(crate) fn retained_limit(retained: &Retained, message: &mqtt::Message) -> String {
+    let (limits, counts, size) = (retained.limits(), retained.counts(), message.heap_size());
+    let tenant = mqtt::internal::tenant_of(message);
+    if !tenant.is_empty() && counts.messages < limits.max_messages && counts.bytes + size <= limits.max_bytes {
+        return share_text(tenant, "`persistence.max_retained` or `persistence.max_retained_bytes`");
+    }
     if counts.messages >= limits.max_messages {
         let what = format!("{} messages are retained", counts.messages);
         return limit_text(&what, "persistence.max_retained", limits.max_messages as u64);

@@ -1,6 +1,7 @@
 //! The usage and the limits of tenants, for all workers. A node counts its own clients at once, and learns the usage of
 //! other nodes from time to time.
 
+pub(crate) mod questions;
 pub(crate) mod tenant;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use brokerd_config as config;
 use parking_lot::RwLock;
 
+use self::questions::Questions;
 use self::tenant::{ConnectionPermit, Holdings, Tenant, TenantUsage};
 
 /// Tenants can come from tokens and backends, so nothing else limits their number.
@@ -27,6 +29,11 @@ pub(crate) struct Tenants {
     overflows: AtomicU64,
     /// Whether any tenant has reached `max_stored_bytes`. It saves each read a lookup.
     has_full_storage: AtomicBool,
+    /// Whether the listeners can have clients of two tenants.
+    pub(crate) has_neighbours: AtomicBool,
+    pub(crate) questions: Questions,
+    /// With a shared store, the live peers as origins of delayed messages. Each holds its own, and charges them.
+    pub(crate) live_origins: RwLock<Vec<u64>>,
 }
 
 #[derive(Default)]
@@ -71,17 +78,39 @@ impl Tenants {
         known.or_else(|| self.table.write().find_or_add(name))
     }
 
-    /// Counts a connection of a tenant. One that replaces a connection is always admitted.
+    /// Counts a connection of a tenant. One that replaces a connection is always admitted. `on_peers` takes the
+    /// place of the last exchange.
     ///
     /// # Errors
     /// The limit that refuses the client.
-    pub(crate) fn admit(&self, name: &str, is_takeover: bool) -> Result<ConnectionPermit, String> {
+    pub(crate) fn admit(
+        &self,
+        name: &str,
+        is_takeover: bool,
+        on_peers: Option<u64>,
+    ) -> Result<ConnectionPermit, String> {
         let Some(tenant) = self.find_or_add(name) else {
             self.overflows.fetch_add(1, Relaxed);
             return Err(format!("this node serves {MAX_TENANTS} tenants, and cannot add {name:?}"));
         };
-        let permit = ConnectionPermit::new(tenant, is_takeover);
+        let permit = ConnectionPermit::new(tenant, is_takeover, on_peers);
         permit.map_err(|limit| format!("the tenant {name:?} has reached its `max_connections` of {limit}"))
+    }
+
+    /// Whether the tenant is at `max_connections`, and some of its connections are on other nodes.
+    pub(crate) fn is_filled_by_peers(&self, name: &str) -> bool {
+        self.table.read().by_name.get(name).is_some_and(|tenant| tenant.is_filled_by_peers())
+    }
+
+    pub(crate) fn has_neighbours(&self) -> bool {
+        self.has_neighbours.load(Relaxed)
+    }
+
+    /// Returns whether the tenant has reached `max_stored_bytes`, and then counts a refused message.
+    pub(crate) fn refuse_if_full(&self, name: &str) -> bool {
+        let table = self.table.read();
+        let full = table.by_name.get(name).filter(|tenant| tenant.is_storage_full());
+        full.inspect(|tenant| tenant.count_refused_message()).is_some()
     }
 
     pub(crate) fn has_full_storage(&self) -> bool {

@@ -60,6 +60,14 @@ pub(crate) struct Holdings {
     pub(crate) bytes: u64,
 }
 
+/// The last count of all [`Holdings`].
+pub(crate) struct LastCount {
+    pub(crate) ended: tokio::time::Instant,
+    pub(crate) rest: Duration,
+    /// That of each worker before the count.
+    pub(crate) activity: Vec<u64>,
+}
+
 #[derive(Default)]
 pub(crate) struct Tenant {
     has_label: bool,
@@ -161,6 +169,12 @@ impl Tenant {
         pause
     }
 
+    pub(super) fn is_filled_by_peers(&self) -> bool {
+        let slow = self.slow.lock();
+        let (limit, used) = (slow.limits.max_connections, self.connections.load(Relaxed));
+        limit != 0 && slow.peer_connections > 0 && used.saturating_add(slow.peer_connections) >= limit
+    }
+
     pub(crate) fn has_rate_limit(&self) -> bool {
         self.allowed_rate.load(Relaxed) != 0
     }
@@ -188,10 +202,10 @@ pub(crate) struct ConnectionPermit {
 
 impl ConnectionPermit {
     /// An error is the limit.
-    pub(super) fn new(tenant: Arc<Tenant>, is_takeover: bool) -> Result<Self, u64> {
+    pub(super) fn new(tenant: Arc<Tenant>, is_takeover: bool, on_peers: Option<u64>) -> Result<Self, u64> {
         let slow = tenant.slow.lock(); // so that two workers cannot both take the last place
         let (limit, used) = (slow.limits.max_connections, tenant.connections.load(Relaxed));
-        if limit != 0 && used.saturating_add(slow.peer_connections) >= limit && !is_takeover {
+        if limit != 0 && used.saturating_add(on_peers.unwrap_or(slow.peer_connections)) >= limit && !is_takeover {
             tenant.connections_refused.fetch_add(1, Relaxed);
             return Err(limit);
         }

@@ -1,0 +1,151 @@
+//! Makes the tenant that fills the queue of a bridge bear the drops or refusals.
+//! docs/contributing/decisions/0076-the-cause-of-a-shortage-bears-it.md
+
+use std::sync::Arc;
+
+use brokerd_base::router::{Subscriber, full_queue_filter};
+use mqtt::internal::tenant_of;
+use mqtt::session::internal::{drop_new, drop_queued, queued_after};
+use mqtt::session::{Change, Delivery, QueueLimits, WhenFull};
+use mqtt::{Qos, topic};
+
+use crate::worker::parts::queue_shares::QueueAccount;
+use crate::worker::sessions::table::Slot;
+use crate::worker::settings::custom_queues::BRIDGE_NOTES;
+use crate::worker::shard::Shard;
+
+/// A drop passes over the whole queue, so it frees this part of it.
+const DROPPED_PART: usize = 64;
+/// New messages may take this part of the limit, however large the messages of unknown tenants are.
+const UNREAD_QUEUE_PART: usize = 4;
+/// A refused tenant is accepted again when it can add this part of the queue, because each change reaches all nodes.
+const FREED_PART: usize = 16;
+
+/// The form of a topic or filter in the rows of a queue that refuses only one tenant.
+pub(super) fn for_tenant(tenant: &str, topic: &str) -> String {
+    format!("$tenant/{tenant}/{topic}")
+}
+
+/// Delivers a message to a bridge, if the message or the queue may have tenants.
+#[cold]
+#[inline(never)]
+pub(super) fn deliver(shard: &mut Shard, slot: Slot, delivery: &Delivery) {
+    open_account(shard, slot);
+    let Some((limits, queued)) = queue_state(shard, slot) else { return };
+    let (tenant, size) = (tenant_of(&delivery.message), delivery.message.heap_size());
+    let refuses = limits.when_full == WhenFull::Refuse;
+    let is_in_share =
+        shard.queue_shares.get(&slot).is_none_or(|account| account.bytes.admits(tenant, size, queued, limits.bytes));
+    if refuses && !is_in_share {
+        begin_refusing(shard, slot, tenant);
+        if delivery.message.qos == Qos::AtMostOnce {
+            return shard.step_session(slot, |_, _, _, out| drop_new(delivery, out));
+        }
+    } else if limits.when_full == WhenFull::DropOldest && queued + size > limits.bytes {
+        // Unread messages may be those of a small tenant, so they stay, and new ones get some room beside them.
+        let unread = shard.queue_shares.get(&slot).map_or(0, |account| account.unread_bytes);
+        let unread = unread.min(limits.bytes.saturating_mul(2));
+        let room = limits.bytes.saturating_sub(unread).max(limits.bytes / UNREAD_QUEUE_PART);
+        make_room(shard, slot, tenant, size, (queued.saturating_sub(unread), room));
+        if unread + room > limits.bytes {
+            return shard.step_session(slot, |session, limits, now, out| {
+                let mut limits = limits.clone();
+                limits.queue.bytes = unread + room;
+                session.deliver(delivery, &limits, now, out);
+            });
+        }
+    }
+    shard.step_session(slot, |session, limits, now, out| session.deliver(delivery, limits, now, out));
+}
+
+fn queue_state(shard: &Shard, slot: Slot) -> Option<(QueueLimits, usize)> {
+    let entry = shard.sessions.at(slot)?;
+    let limits = shard.shared.settings.custom_queues.limits_for_tag(entry.queue_limits_index());
+    Some((limits.queue.clone(), entry.session.depths().3))
+}
+
+fn open_account(shard: &mut Shard, slot: Slot) {
+    let Some(entry) = shard.sessions.at_mut(slot) else { return };
+    if !entry.session.is_kept() {
+        entry.session.number();
+    } else if shard.queue_shares.contains_key(&slot) {
+        return;
+    }
+    let mut account = QueueAccount::default();
+    account.unread_bytes = entry.session.depths().3;
+    for (seq, packet_id, body) in entry.session.waiting(0) {
+        let Some(Delivery { message, .. }) = body else { continue };
+        account.add(seq, message);
+        if packet_id.is_none() {
+            account.unread_bytes = account.unread_bytes.saturating_sub(message.heap_size());
+        }
+    }
+    close_account(shard, slot);
+    shard.queue_shares.insert(slot, account);
+}
+
+/// Call this when the session ends or leaves, when its subscriptions or limits change, and when it has read its bodies.
+pub(super) fn close_account(shard: &mut Shard, slot: Slot) {
+    let Some(account) = shard.queue_shares.remove(&slot) else { return };
+    account.refused.into_values().for_each(|rows| remove_rows(shard, slot, &rows));
+}
+
+/// Applies the changes of the last step to the account.
+#[inline(never)]
+pub(super) fn record_step(shard: &mut Shard, slot: Slot) {
+    let Some(account) = shard.queue_shares.get_mut(&slot) else { return };
+    for change in &shard.out.changes {
+        match change {
+            Change::Queued { seq, delivery, .. } => account.add(*seq, &delivery.message),
+            Change::Gone { seq } => account.remove(*seq),
+            _ => {}
+        }
+    }
+    if !account.refused.is_empty() {
+        end_refusing_within_share(shard, slot);
+    }
+}
+
+/// If the bearer has no tenant, the queue drops its oldest messages by itself.
+fn make_room(shard: &mut Shard, slot: Slot, tenant: &str, size: usize, (queued, limit): (usize, usize)) {
+    let Some((entry, account)) = shard.sessions.at(slot).zip(shard.queue_shares.get_mut(&slot)) else { return };
+    let Some(excess) = (queued + size).checked_sub(limit).filter(|excess| *excess > 0) else { return };
+    let first_queued = queued_after(&entry.session, 0, 1).first().map_or(u64::MAX, |(seq, _)| *seq);
+    let seqs = account.take_oldest(tenant, first_queued, excess.max(limit / DROPPED_PART), (queued, limit));
+    if !seqs.is_empty() {
+        shard.step_session(slot, |session, _, _, out| drop_queued(session, &seqs, out));
+    }
+}
+
+fn begin_refusing(shard: &mut Shard, slot: Slot, tenant: &str) {
+    let Some((entry, account)) = shard.sessions.at(slot).zip(shard.queue_shares.get_mut(&slot)) else { return };
+    if account.refused.contains_key(tenant) {
+        return;
+    }
+    let filters = entry.session.subscriptions().filter(|granted| !granted.filter.starts_with(BRIDGE_NOTES));
+    let rows = filters.map(|granted| full_queue_filter(&for_tenant(tenant, &granted.filter)));
+    let rows: Vec<Arc<str>> = rows.filter(|row| topic::valid_filter(row)).map(Into::into).collect();
+    let (worker, qos) = (shard.worker, Qos::AtLeastOnce);
+    let subscriber = Subscriber { session: slot.0, serial: 0, subscription_id: 0, worker, qos, flags: 0 };
+    for row in &rows {
+        shard.shared.index.subscribe(row, subscriber, || shard.shared.forward.route_changed(row, true));
+    }
+    account.refused.insert(tenant.into(), rows);
+    let limit = format!("the tenant {tenant:?} has its share of the queue of {}", entry.session.client_id());
+    shard.log().node_limit("messages of a tenant", &limit);
+}
+
+fn end_refusing_within_share(shard: &mut Shard, slot: Slot) {
+    let Some((limits, queued)) = queue_state(shard, slot) else { return };
+    let Some(QueueAccount { bytes, refused, .. }) = shard.queue_shares.get_mut(&slot) else { return };
+    let has_room = |tenant: &Arc<str>, _: &mut _| bytes.admits(tenant, limits.bytes / FREED_PART, queued, limits.bytes);
+    let rows: Vec<Arc<str>> = refused.extract_if(.., has_room).flat_map(|(_, rows)| rows).collect();
+    remove_rows(shard, slot, &rows);
+}
+
+fn remove_rows(shard: &Shard, slot: Slot, rows: &[Arc<str>]) {
+    for row in rows {
+        let withdraw = || _ = shard.shared.forward.route_changed(row, false);
+        shard.shared.index.unsubscribe(row, shard.worker, slot.0, withdraw);
+    }
+}
