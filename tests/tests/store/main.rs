@@ -21,6 +21,7 @@ mod kill_shared;
 mod kill_sink;
 mod limits;
 mod lost_node;
+mod neighbours;
 mod operator;
 mod operators_files;
 mod outage;

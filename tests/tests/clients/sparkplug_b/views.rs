@@ -127,3 +127,24 @@ async fn bad_payload_fails_only_its_decoding() {
     edge.publish(DATA, &data(), 1).await;
     assert_eq!([host.receive().await.topic, host.receive().await.topic], [DATA, "out"]);
 }
+
+#[tokio::test]
+async fn certificate_gives_names_after_a_restart_but_not_after_a_restore() {
+    let options = single().set("persistence.backend", "disk").set("sparkplug.aware", "true");
+    let name = async |node: &Node| {
+        Raw::connect(node.mqtt(), &Connect::v5("edge")).await.publish_retained(DATA, &data(), 1).await;
+        node.ctl().run(&["retainer", "show", DATA]).await.ok()["sparkplug"]["metrics"][0]["name"].take()
+    };
+    let mut old = Node::start(options.clone()).await;
+    Raw::connect(old.mqtt(), &Connect::v5("edge")).await.publish(BIRTH, &birth("level"), 1).await;
+    old.terminate().await;
+    old.restart().await;
+    assert_eq!(name(&old).await, "level");
+    let directory = tempfile::tempdir().unwrap();
+    let [archive, data] = ["archive", "data"].map(|name| directory.path().join(name).to_str().unwrap().to_owned());
+    old.ctl().run(&["data", "export", &archive]).await.ok();
+    let mut restore = tokio::process::Command::new(tests::binaries::brokerd());
+    restore.args(["--config", "/dev/null", "--restore", &archive, "--set", "persistence.backend=disk", "--set"]);
+    assert!(restore.arg(format!("node.data_dir={data}")).status().await.unwrap().success());
+    assert_eq!(name(&Node::start(options.set("node.data_dir", &data)).await).await, Value::Null);
+}
