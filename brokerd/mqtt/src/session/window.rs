@@ -77,9 +77,12 @@ impl Window {
         if first == id.get() {
             return Some(0);
         }
-        let after = |one: &InFlight| one.id.get().wrapping_sub(first);
-        let at = self.list.partition_point(|one| after(one) < id.get().wrapping_sub(first));
+        let distance = id.get().wrapping_sub(first);
         let is_it = |one: &InFlight| one.id == id && !one.is_hole;
+        if self.list.get(distance.into()).is_some_and(is_it) {
+            return Some(distance.into()); // identifiers are mostly consecutive
+        }
+        let at = self.list.partition_point(|one| one.id.get().wrapping_sub(first) < distance);
         if self.list.get(at).is_some_and(is_it) { Some(at) } else { self.list.iter().position(is_it) }
     }
 
