@@ -52,7 +52,7 @@ impl Machine {
                 self.open_queue(!has_greeted && self.settings.takes_batches)
             }
             (Target::Connected { .. }, Queue::Open { is_trial: true, .. })
-                if self.outbox.has_response && !self.outbox.is_waiting_for_answer() =>
+                if self.outbox.has_response && !self.outbox.is_waiting_for_answer() && !self.outbox.is_removing() =>
             {
                 self.attempts.has_failed_greeting = false;
                 self.close_queue();

@@ -26,8 +26,7 @@ impl Machine {
     /// Call this whenever [`Self::poll`] has nothing.
     #[doc(hidden)]
     pub fn poll_queue(&mut self) -> Option<QueueRequest> {
-        // A trial ends by opening the queue again, which would then repeat what was read ahead.
-        let Queue::Open { terms, is_trial: false } = self.queue else { return None };
+        let Queue::Open { terms, .. } = self.queue else { return None };
         self.outbox.next_queue_request(self.now, terms.queue_window)
     }
 

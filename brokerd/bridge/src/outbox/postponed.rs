@@ -94,6 +94,11 @@ impl Outbox {
         !self.postponements.is_empty()
     }
 
+    /// Whether the queue still has delivered messages. It would repeat them if it were opened again now.
+    pub(crate) fn is_removing(&self) -> bool {
+        self.postponements.request == Request::Removing || !self.postponements.removals.is_empty()
+    }
+
     /// Handles "try later" for these entries. Returns false if it has to apply to all messages.
     pub(super) fn postpone(&mut self, places: &[usize], asked: Option<u64>, now: Time) -> bool {
         let tenant = self.entries[places[0]].tenant_key;

@@ -77,6 +77,13 @@ pub fn queued_after(session: &Session, seq: u64, most: usize) -> Vec<(u64, Optio
     queued
 }
 
+/// The sequence number, size and body of each message in flight or in the queue. The size is the one that counts for the
+/// limit, which is smaller than `heap_size` for a restored message.
+pub fn sized_messages(session: &Session) -> impl Iterator<Item = (u64, usize, Option<&Delivery>)> {
+    let in_flight = session.outbound.in_flight.iter().filter(|one| !one.is_released).map(|one| &one.entry);
+    in_flight.chain(session.outbound.queue.iter()).map(|entry| (entry.seq, entry.size, entry.body.as_ref()))
+}
+
 /// Puts a dropped message back at its place, even beyond the limits. The store must still have it.
 pub fn restore_queued(session: &mut Session, seq: u64, delivery: Delivery, limits: &SessionLimits) {
     let priorities = &limits.queue.priorities;

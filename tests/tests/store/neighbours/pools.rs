@@ -9,17 +9,24 @@ use tests::node::{Node, NodeOptions};
 use tests::stores::{Backend, StoreServer};
 use tests::wait::{MAX_WAIT, eventually, within_max_wait};
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use super::{QUOTA_EXCEEDED, add_sleeper, connect, tenant, try_retain, with_tenants};
 
-/// Answers 429 for `acme` while the flag is set. Yields the topic and the payload of each accepted message.
-async fn webhook(limits_acme: Arc<AtomicBool>) -> (Service, mpsc::Receiver<(String, String)>) {
+/// The topic and the payload of each accepted message.
+type Accepted = mpsc::Receiver<(String, String)>;
+
+/// Answers 429 for `acme` while the flag is set.
+async fn webhook(limits_acme: Arc<AtomicBool>) -> (Service, Accepted) {
+    webhook_with(move |topic| !topic.starts_with("acme/") || !limits_acme.load(Relaxed)).await
+}
+
+async fn webhook_with(takes: impl Fn(&str) -> bool + Send + Sync + 'static) -> (Service, Accepted) {
     let (accepted_tx, accepted) = mpsc::channel(10_000);
     let service = Service::start(move |body| {
         let message: serde_json::Value = serde_json::from_str(body).unwrap();
         let [topic, payload] = ["topic", "payload"].map(|field| message[field].as_str().unwrap().to_owned());
-        let is_limited = topic.starts_with("acme/") && limits_acme.load(Relaxed);
-        let is_taken = !is_limited && accepted_tx.try_send((topic, payload)).is_ok();
+        let is_taken = takes(&topic) && accepted_tx.try_send((topic, payload)).is_ok();
         (if is_taken { 200 } else { 429 }, String::new())
     });
     (service.await, accepted)
@@ -103,28 +110,72 @@ async fn stored_data_counts_for_its_tenant_whatever_the_mountpoint_is() {
 }
 
 #[tokio::test]
-async fn full_queue_spares_a_small_tenant_before_the_bridge_has_read_it() {
-    let (service, mut accepted) = webhook(Arc::default()).await;
-    let unreachable = format!("http://{}", tests::ports::free());
-    let options = with_webhook(NodeOptions::single("n1"), &service).set("persistence.backend", "disk");
-    let options = options.set("bridges.app.queue_bytes", "64KiB");
-    let mut node = Node::start(options.clone().set("bridges.app.address", &unreachable)).await;
-    connect(&node, "bolt-1").await.publish_numbers("readings", 0..10).await;
-    for _ in 0..3 {
-        connect(&node, "acme-1").await.publish_numbers("readings", 0..1500).await;
+async fn full_queue_spares_a_small_tenant_across_restarts() {
+    let limits_acme = Arc::new(AtomicBool::new(true));
+    let (service, mut accepted) = webhook(limits_acme).await;
+    let (busy, unreachable) = (Service::start(|_| (503, String::new())).await, tests::ports::free());
+    let options = with_webhook(NodeOptions::single("n1"), &busy).set("persistence.backend", "disk");
+    let options = options.set("bridges.app.queue_bytes", "256KiB");
+    let mut node = Node::start(options).await;
+    connect(&node, "bolt-1").await.publish_numbers("readings", 0..40).await;
+    // The bridge reads its queue only when it reaches a target.
+    for address in [format!("http://{unreachable}"), format!("http://{unreachable}"), busy.url(), service.url()] {
+        connect(&node, "acme-1").await.publish_numbers("readings", 0..4000).await;
         node.terminate().await;
+        *node.options_mut() = node.options_mut().clone().set("bridges.app.address", &address);
         node.restart().await;
     }
-    node.terminate().await;
-    *node.options_mut() = node.options_mut().clone().set("bridges.app.address", &service.url());
-    node.restart().await;
-    let mut of_bolt = 0;
-    while of_bolt < 10 {
-        let (topic, payload) = within_max_wait("the readings of bolt", accepted.recv()).await.unwrap();
-        if topic == "bolt/readings" {
-            assert_eq!(payload, of_bolt.to_string());
-            of_bolt += 1;
+    for number in 0..40 {
+        let message = within_max_wait("the readings of bolt", accepted.recv()).await.unwrap();
+        assert_eq!(message, ("bolt/readings".to_owned(), number.to_string()));
+    }
+}
+
+#[tokio::test]
+async fn full_queue_spares_a_small_tenant_while_it_moves() {
+    let is_up = Arc::new(AtomicBool::new(false));
+    let (service, mut accepted) = webhook_with({
+        let is_up = is_up.clone();
+        move |topic| topic.starts_with("bolt/") && is_up.load(Relaxed)
+    })
+    .await;
+    let options = |node| with_webhook(node, &service).set("bridges.app.queue_bytes", "1MiB");
+    let mut cluster = Cluster::start_with(2, |node| options(node).set("persistence.backend", "disk")).await;
+    let bridges = cluster.nodes[0].ctl().run(&["bridges", "list"]).await.ok();
+    cluster.nodes.sort_by_key(|node| bridges[0]["node"] != node.name());
+    let (holder, mut acme) = (cluster.nodes[0].ctl(), connect(&cluster.nodes[1], "acme-1").await);
+    connect(&cluster.nodes[1], "bolt-1").await.publish_numbers("readings", 0..40).await;
+    acme.publish_numbers("readings", 0..8000).await;
+    tokio::select! {
+        drained = holder.run(&["node", "drain"]) => drop(drained.ok()),
+        never = async { loop { acme.publish_numbers("readings", 0..100).await } } => never,
+    }
+    is_up.store(true, Relaxed);
+    for number in 0..40 {
+        let message = timeout(CONVERGE_TIMEOUT, accepted.recv()).await.unwrap().unwrap();
+        assert_eq!(message, ("bolt/readings".to_owned(), number.to_string()));
+    }
+}
+
+#[tokio::test]
+async fn webhook_that_recovers_with_another_tenant_gets_its_messages_once() {
+    let (accepted_tx, mut accepted) = mpsc::channel(1000);
+    let has_recovered = AtomicBool::new(false);
+    let service = Service::start(move |body| {
+        let messages: Vec<serde_json::Value> = serde_json::from_str(body).unwrap();
+        for message in messages.iter().filter(|it| it["topic"] == "bolt/readings") {
+            has_recovered.store(true, Relaxed);
+            accepted_tx.try_send(message["payload"].as_str().unwrap().to_owned()).unwrap();
         }
+        (if has_recovered.load(Relaxed) { 200 } else { 503 }, String::new())
+    });
+    let service = service.await;
+    let node = Node::start(with_webhook(NodeOptions::single("n1"), &service).set("bridges.app.format", "array")).await;
+    connect(&node, "acme-1").await.publish("readings", b"wait", 1).await;
+    let mut bolt = connect(&node, "bolt-1").await;
+    for number in ["1", "2", "3"] {
+        bolt.publish("readings", number.as_bytes(), 1).await;
+        assert_eq!(within_max_wait("a reading of bolt", accepted.recv()).await.unwrap(), number);
     }
 }
 

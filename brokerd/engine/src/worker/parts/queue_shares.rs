@@ -28,10 +28,10 @@ pub(crate) struct QueueAccount {
 }
 
 impl QueueAccount {
-    pub(crate) fn add(&mut self, seq: u64, message: &Message) {
-        let Some(tenant) = self.bytes.add(tenant_of(message), message.heap_size()) else { return };
+    pub(crate) fn add(&mut self, seq: u64, size: usize, message: &Message) {
+        let Some(tenant) = self.bytes.add(tenant_of(message), size) else { return };
         self.by_tenant.entry(tenant.clone()).or_default().insert(seq);
-        self.messages.insert(seq, (tenant, message.heap_size()));
+        self.messages.insert(seq, (tenant, size));
     }
 
     pub(crate) fn remove(&mut self, seq: u64) {

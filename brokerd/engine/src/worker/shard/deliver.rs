@@ -398,7 +398,7 @@ fn merge_subscriptions(
 fn deliver_to_bridge(shard: &mut Shard, slot: Slot, delivery: &Delivery) {
     if shard.sessions.at(slot).is_some_and(|entry| entry.session.is_history()) {
         history::record(shard, slot, delivery);
-    } else if shard.shared.tenants.has_neighbours() || shard.queue_shares.contains_key(&slot) {
+    } else if queue_shares::is_shared_by_tenants(shard, slot) {
         queue_shares::deliver(shard, slot, delivery);
     } else {
         shard.step_session(slot, |session, limits, now, out| session.deliver(delivery, limits, now, out));

@@ -22,6 +22,7 @@ use crate::worker::sessions::table::Slot;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::shard::member_state::{queue_limits, state_at_qos};
 use crate::worker::shard::outbox::has_space_for_rows;
+use crate::worker::shard::queue_shares;
 use crate::worker::shard::{Shard, clean_members, handover, large_jobs, reassign, redistribute, refusals, repeats};
 use crate::worker::turn::ConfirmWaiter;
 
@@ -239,6 +240,8 @@ impl Shard {
                 self.set_on_hold(slot, false);
             }
             redistribute::add_source(self, slot, false);
+        } else if queue_shares::is_shared_by_tenants(self, slot) {
+            queue_shares::deliver(self, slot, delivery);
         } else if !reassign::displace_jobs(self, slot, delivery) {
             self.step_session(slot, |session, limits, now, out| session.deliver(delivery, limits, now, out));
         }

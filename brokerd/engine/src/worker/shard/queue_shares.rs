@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use brokerd_base::router::{Subscriber, full_queue_filter};
 use mqtt::internal::tenant_of;
-use mqtt::session::internal::{drop_new, drop_queued, queued_after};
+use mqtt::session::internal::{drop_new, drop_queued, queued_after, sized_messages};
 use mqtt::session::{Change, Delivery, QueueLimits, WhenFull};
 use mqtt::{Qos, topic};
 
@@ -26,7 +26,13 @@ pub(super) fn for_tenant(tenant: &str, topic: &str) -> String {
     format!("$tenant/{tenant}/{topic}")
 }
 
-/// Delivers a message to a bridge, if the message or the queue may have tenants.
+/// Whether this is the queue of a bridge that may have messages of several tenants.
+pub(super) fn is_shared_by_tenants(shard: &Shard, slot: Slot) -> bool {
+    (shard.shared.tenants.has_neighbours() || shard.queue_shares.contains_key(&slot))
+        && shard.sessions.at(slot).is_some_and(|entry| entry.is_bridge() && !entry.session.is_history())
+}
+
+/// Delivers a message to such a queue.
 #[cold]
 #[inline(never)]
 pub(super) fn deliver(shard: &mut Shard, slot: Slot, delivery: &Delivery) {
@@ -44,7 +50,7 @@ pub(super) fn deliver(shard: &mut Shard, slot: Slot, delivery: &Delivery) {
     } else if limits.when_full == WhenFull::DropOldest && queued + size > limits.bytes {
         // Unread messages may be those of a small tenant, so they stay, and new ones get some room beside them.
         let unread = shard.queue_shares.get(&slot).map_or(0, |account| account.unread_bytes);
-        let unread = unread.min(limits.bytes.saturating_mul(2));
+        let unread = unread.min(queued).min(limits.bytes.saturating_mul(2));
         let room = limits.bytes.saturating_sub(unread).max(limits.bytes / UNREAD_QUEUE_PART);
         make_room(shard, slot, tenant, size, (queued.saturating_sub(unread), room));
         if unread + room > limits.bytes {
@@ -72,12 +78,10 @@ fn open_account(shard: &mut Shard, slot: Slot) {
         return;
     }
     let mut account = QueueAccount::default();
-    account.unread_bytes = entry.session.depths().3;
-    for (seq, packet_id, body) in entry.session.waiting(0) {
-        let Some(Delivery { message, .. }) = body else { continue };
-        account.add(seq, message);
-        if packet_id.is_none() {
-            account.unread_bytes = account.unread_bytes.saturating_sub(message.heap_size());
+    for (seq, size, body) in sized_messages(&entry.session) {
+        match body {
+            Some(delivery) => account.add(seq, size, &delivery.message),
+            None => account.unread_bytes += size,
         }
     }
     close_account(shard, slot);
@@ -96,7 +100,7 @@ pub(super) fn record_step(shard: &mut Shard, slot: Slot) {
     let Some(account) = shard.queue_shares.get_mut(&slot) else { return };
     for change in &shard.out.changes {
         match change {
-            Change::Queued { seq, delivery, .. } => account.add(*seq, &delivery.message),
+            Change::Queued { seq, delivery, .. } => account.add(*seq, delivery.message.heap_size(), &delivery.message),
             Change::Gone { seq } => account.remove(*seq),
             _ => {}
         }

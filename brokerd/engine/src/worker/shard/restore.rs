@@ -301,7 +301,7 @@ impl Shard {
         // Ignore messages before `first`. They had bodies at the time of the request, but may have been unloaded since
         // by a short connection.
         let lost = entry.session.forget_missing(&(first..=up_to), &mut self.out);
-        let is_bridge_complete = entry.is_bridge() && up_to >= last;
+        let is_bridge_complete = entry.is_bridge() && entry.session.missing_after(up_to).is_none();
         if lost > 0 {
             self.record_changes(session.slot);
             self.counters.count_many(Counter::StoreLost, lost as u64);
