@@ -1,7 +1,6 @@
 //! The usage of tenants, for operators and for the limits. Sessions are counted in pages, so that no message has to
 //! update a count.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -9,6 +8,7 @@ use std::time::Duration;
 use brokerd_base::registry::delayed_message_origin;
 use brokerd_config as config;
 use mqtt::Message;
+use platform::hash::HashMap;
 use tokio::time::Instant;
 
 pub use crate::worker::parts::tenants::questions::{ConnectionQuestion, ConnectionUsage};
@@ -24,7 +24,7 @@ const MAX_REST: Duration = Duration::from_secs(10);
 /// An idle node counts this often, for the few changes that [`Shard::activity`] misses.
 const IDLE_REST: Duration = Duration::from_secs(60);
 
-type Counts = BTreeMap<String, Holdings>;
+type Counts = HashMap<String, Holdings>;
 
 fn add(counts: &mut Counts, tenant: &str, Holdings { sessions, bytes }: Holdings) {
     if let Some(sum) = counts.get_mut(tenant) {
@@ -124,7 +124,7 @@ impl Workers {
         if last.as_ref().is_some_and(|last| last.activity == activity && last.ended.elapsed() < IDLE_REST) {
             return;
         }
-        let (began, mut counts) = (Instant::now(), Counts::new());
+        let (began, mut counts) = (Instant::now(), Counts::default());
         for worker in self.worker_ids() {
             let mut next = Some(0);
             while let Some(place) = next {
@@ -134,7 +134,7 @@ impl Workers {
                 (next, counts) = counted;
             }
         }
-        self.tenants.set_holdings(&counts);
+        self.tenants.set_holdings(&counts.into_iter().collect());
         *last =
             Some(LastCount { ended: Instant::now(), rest: (began.elapsed() * REST_FACTOR).min(MAX_REST), activity });
     }
