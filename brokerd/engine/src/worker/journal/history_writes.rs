@@ -13,7 +13,7 @@ use store::{Op, Sid};
 use crate::worker::journal::transaction::Transaction;
 
 /// The milliseconds for which publishers wait for the store of a history.
-const PATIENCE: u64 = 1000;
+const MAX_WAIT: u64 = 1000;
 
 type Receipts = Arc<Mutex<Vec<Arc<OnDelivered>>>>;
 
@@ -90,7 +90,7 @@ impl HistoryWrites {
 
     /// Whether the oldest batch is late, and only a history needs it.
     pub(crate) fn is_late(&self, now: Time) -> bool {
-        self.pending.front().is_some_and(|oldest| oldest.is_dispensable() && now.since(oldest.since) >= PATIENCE)
+        self.pending.front().is_some_and(|oldest| oldest.is_dispensable() && now.since(oldest.since) >= MAX_WAIT)
     }
 
     /// Confirms the deliveries up to the first batch that a session needs. Returns the number of that batch.
@@ -134,11 +134,11 @@ mod tests {
             let op = Op::Ack { sid: Sid(sid), epoch: 1, seq: number };
             with_store.extend(writes.track((number, Time(0)), &[op], &[], vec![receipt]));
         }
-        assert!(!writes.is_late(Time(PATIENCE - 1)) && writes.is_late(Time(PATIENCE)));
+        assert!(!writes.is_late(Time(MAX_WAIT - 1)) && writes.is_late(Time(MAX_WAIT)));
         assert_eq!(writes.release(), Some(4));
         assert_eq!(*confirmed.lock(), [1, 2, 3].map(|number| (number, Outcome::Done)));
         writes.forget_answered(3);
-        assert!(!writes.is_late(Time(PATIENCE)));
+        assert!(!writes.is_late(Time(MAX_WAIT)));
         with_store.into_iter().for_each(|receipt| receipt.fail());
         assert_eq!(confirmed.lock()[3..], [4, 5].map(|number| (number, Outcome::Full)));
     }
