@@ -1,6 +1,7 @@
 //! Attaches a connection to its session after CONNECT: claims the client id, then takes over, resumes or creates the
 //! session. The registry decides which node owns a client id.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use crate::worker::handle::ShardHandle;
 use crate::worker::mailbox::new_connections::{AuthenticatedClient, ClientHandover};
 use crate::worker::parts::client_log::{ClientInfo, REVOKED, SESSION_OF_OTHER_USER};
 use crate::worker::parts::takeover::claims::ClaimKind;
+use crate::worker::parts::tenants::tenant::ConnectionPermit;
 use crate::worker::shard::close;
 use crate::worker::shared::Shared;
 use crate::worker::transfer::claiming::ActiveClaim;
@@ -41,98 +43,52 @@ pub(crate) async fn attach_handover(shard: ShardHandle, handover: ClientHandover
     }
 }
 
-pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: AuthenticatedClient) {
-    let AuthenticatedClient { mut negotiated, unread, mut connected, identity } = client;
-    let (recipient, client_id) = (negotiated.recipient(), negotiated.client_id.clone());
-    let username = negotiated.username.clone();
-    let caller = || ClientInfo::new(&connected, &client_id, username.as_deref());
-    let denied = || ClientInfo { cause: Some(SESSION_OF_OTHER_USER), ..caller() };
+/// Why a CONNECT is refused.
+struct Refused {
+    reason: ReasonCode,
+    cause: Option<Cow<'static, str>>,
+}
+
+impl Refused {
+    fn new(reason: ReasonCode, cause: impl Into<Cow<'static, str>>) -> Self {
+        Self { reason, cause: Some(cause.into()) }
+    }
+
+    async fn send(self, shard: &ShardHandle, transport: Transport, client: &AuthenticatedClient) {
+        let AuthenticatedClient { negotiated, connected, .. } = client;
+        let caller = ClientInfo::new(connected, &negotiated.client_id, negotiated.username.as_deref());
+        let caller = ClientInfo { cause: self.cause.as_deref(), ..caller };
+        refuse(shard, transport, negotiated.recipient(), caller, &self.reason.into()).await;
+    }
+}
+
+pub(crate) async fn attach(shard: ShardHandle, transport: Transport, mut client: AuthenticatedClient) {
     // Check before claiming: a refused client must not take the id from its owner.
-    let unavailable = || Some((ReasonCode::ServerUnavailable, Some(shard.borrow().unavailable_cause(&connected)?)));
-    let revoked = connected.is_revoked(&transport).then_some((ReasonCode::NotAuthorized, Some(REVOKED)));
-    let refusal = revoked.or_else(|| shard.borrow().connect_refusal(&client_id, &identity)).or_else(unavailable);
-    if let Some((reason, cause)) = refusal {
-        return refuse(&shard, transport, recipient, ClientInfo { cause, ..caller() }, &reason.into()).await;
-    }
-    let admitted = match identity.tenant() {
-        "" => Ok(None),
-        // Boxed, because every connection has this task.
-        _ => Box::pin(tenant_limits::admit(&shard, &negotiated, &identity)).await.map(Some),
-    };
-    let permit = match admitted {
+    let permit = match admit(&shard, &transport, &client).await {
         Ok(permit) => permit,
-        Err(limit) => {
-            let caller = ClientInfo { cause: Some(&limit), ..caller() };
-            return refuse(&shard, transport, recipient, caller, &ReasonCode::QuotaExceeded.into()).await;
-        }
+        Err(refused) => return refused.send(&shard, transport, &client).await,
     };
+    let client_id = client.negotiated.client_id.clone();
     // A new user must not get the session of a deleted user with the same name.
-    negotiated.clean_start |= shard.borrow().has_former_session(&client_id);
-    let claimed = claim_own_session(&shard, &transport, &mut negotiated, &identity).await;
-    let (taken, in_progress, waking) = match claimed {
-        Ok(taken) => taken,
-        Err(cause) => {
-            let caller = ClientInfo { cause: Some(cause), ..caller() };
-            return refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
-        }
+    client.negotiated.clean_start |= shard.borrow().has_former_session(&client_id);
+    let claimed = claim_own_session(&shard, &transport, &mut client.negotiated, &client.identity).await;
+    let (outcome, mut in_progress, waking) = match claimed {
+        Ok(claimed) => claimed,
+        Err(cause) => return Refused::new(ReasonCode::ServerUnavailable, cause).send(&shard, transport, &client).await,
     };
-    let ClaimOutcome { granted, new_sid, will_epoch, ownership } = taken;
-    let Ok(grant) = granted else {
-        // On another node, the client id belongs to another user's session.
-        return refuse(&shard, transport, recipient, denied(), &ReasonCode::NotAuthorized.into()).await;
+    let will_epoch = outcome.will_epoch;
+    let confirmed = confirm_claim(&shard, &transport, &mut client, outcome, &mut in_progress, permit.as_ref());
+    let (epoch, place) = match confirmed {
+        Ok(confirmed) => confirmed,
+        Err(Some(refused)) => return refused.send(&shard, transport, &client).await,
+        Err(None) => return,
     };
-    let given_up = || withdraw_will(&shard, &client_id, will_epoch);
-    // With replicas, the session may be in an offline store. A release would tell the registrar that it has ended.
-    let is_elsewhere = new_sid.is_err() && (grant.previous.is_some() || in_progress.is_some());
-    if let Err(loss) = ownership {
-        // Another node got the client id after the grant. This connection has lost, and the local session moves to that
-        // node.
-        given_up();
-        shard.borrow_mut().handle_superseded(&client_id, loss, oneshot::channel().0);
-        // After a change of the view, the winner may be the session's former node and not another connection.
-        if in_progress.is_some() {
-            drop(in_progress);
-            let caller = ClientInfo { cause: Some(CLAIMED_BY_PEER), ..caller() };
-            refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
-        }
-        return;
-    }
-    if connected.is_cut_off() {
-        given_up();
-        return shard.borrow_mut().release_unused_claim(&client_id, grant.epoch, is_elsewhere); // its listener was stopped meanwhile
-    }
-    let place = match new_sid {
-        Ok(place) => place,
-        Err(error) => {
-            given_up();
-            shard.borrow_mut().release_unused_claim(&client_id, grant.epoch, is_elsewhere);
-            let error = error.to_string();
-            let caller = ClientInfo { cause: Some(&error), ..caller() };
-            return refuse(&shard, transport, recipient, caller, &ReasonCode::ServerUnavailable.into()).await;
-        }
-    };
-    connected.follow_reload(); // a reload reaches only the connections that have a session
-    let needs_login = shard.borrow().policy().needs_login(&identity, connected.allows_anonymous());
-    let objection = shard.borrow().client_id_conflict(&client_id, &identity).or(needs_login.then_some(NEEDS_LOGIN));
-    let objection = objection.or_else(|| connected.is_revoked(&transport).then_some(REVOKED));
-    let objection = objection.or_else(|| scope_objection(&shard, &connected, &negotiated, &identity));
-    let limit =
-        permit.as_ref().and_then(|permit| tenant_limits::will_objection(&shard, &negotiated, &identity, permit));
-    if let Some(cause) = objection.or(limit.as_deref()) {
-        given_up(); // another CONNECT, a reload or a revocation came in between
-        shard.borrow_mut().release_unused_claim(&client_id, grant.epoch, is_elsewhere);
-        let caller = ClientInfo {
-            cause: Some(cause),
-            ..ClientInfo::new(&connected, &client_id, negotiated.username.as_deref())
-        };
-        let reason = if objection.is_some() { ReasonCode::NotAuthorized } else { ReasonCode::QuotaExceeded };
-        return refuse(&shard, transport, recipient, caller, &reason.into()).await;
-    }
+    let AuthenticatedClient { negotiated, unread, connected, identity } = client;
     let (access, client) = (shard.borrow().shared().access.clone(), identity.clone());
     let attached = {
         let mut shard = shard.borrow_mut();
         shard.begin_turn();
-        shard.attach(transport, negotiated, connected, identity, grant.epoch, place)
+        shard.attach(transport, negotiated, connected, identity, epoch, place)
     };
     match attached {
         Some(slot) => {
@@ -140,12 +96,88 @@ pub(crate) async fn attach(shard: ShardHandle, transport: Transport, client: Aut
             permit.into_iter().for_each(|permit| shard.borrow_mut().hold_permit(slot, permit));
             shard.borrow_mut().start_reading(slot, &unread);
         }
-        None => given_up(),
+        None => withdraw_will(&shard, &client_id, will_epoch),
     }
     drop(in_progress);
     if let Some(waking) = waking {
         waking.hold_until_committed(&shard).await;
     }
+}
+
+/// Checks the state of this node and the limits of the client's tenant.
+async fn admit(
+    shard: &ShardHandle,
+    transport: &Transport,
+    client: &AuthenticatedClient,
+) -> Result<Option<ConnectionPermit>, Refused> {
+    let AuthenticatedClient { negotiated, connected, identity, .. } = client;
+    let unavailable = || Some((ReasonCode::ServerUnavailable, Some(shard.borrow().unavailable_cause(connected)?)));
+    let revoked = connected.is_revoked(transport).then_some((ReasonCode::NotAuthorized, Some(REVOKED)));
+    let refusal =
+        revoked.or_else(|| shard.borrow().connect_refusal(&negotiated.client_id, identity)).or_else(unavailable);
+    if let Some((reason, cause)) = refusal {
+        return Err(Refused { reason, cause: cause.map(Cow::from) });
+    }
+    if identity.tenant().is_empty() {
+        return Ok(None);
+    }
+    // Boxed, because every connection has this task.
+    let admitted = Box::pin(tenant_limits::admit(shard, negotiated, identity)).await;
+    admitted.map(Some).map_err(|limit| Refused::new(ReasonCode::QuotaExceeded, limit))
+}
+
+/// Returns the epoch of the connection, and the number of a new stored session. Otherwise, it undoes the claim. Without a
+/// refusal, the connection is only closed.
+fn confirm_claim(
+    shard: &ShardHandle,
+    transport: &Transport,
+    client: &mut AuthenticatedClient,
+    ClaimOutcome { granted, new_sid, will_epoch, ownership }: ClaimOutcome,
+    in_progress: &mut Option<ConnectPermit>,
+    permit: Option<&ConnectionPermit>,
+) -> Result<(Epoch, Option<Sid>), Option<Refused>> {
+    let client_id = client.negotiated.client_id.clone();
+    // On another node, the client id belongs to another user's session.
+    let grant = granted.map_err(|_| Refused::new(ReasonCode::NotAuthorized, SESSION_OF_OTHER_USER))?;
+    if let Err(loss) = ownership {
+        // Another node got the client id after the grant. This connection has lost, and the local session moves to that
+        // node.
+        withdraw_will(shard, &client_id, will_epoch);
+        shard.borrow_mut().handle_superseded(&client_id, loss, oneshot::channel().0);
+        // After a change of the view, the winner may be the session's former node and not another connection.
+        return Err(in_progress.take().map(|_| Refused::new(ReasonCode::ServerUnavailable, CLAIMED_BY_PEER)));
+    }
+    // With replicas, the session may be in an offline store. A release would tell the registrar that it has ended.
+    let is_elsewhere = new_sid.is_err() && (grant.previous.is_some() || in_progress.is_some());
+    let refused = match new_sid {
+        _ if client.connected.is_cut_off() => None, // its listener was stopped meanwhile
+        Err(error) => Some(Refused::new(ReasonCode::ServerUnavailable, error.to_string())),
+        Ok(place) => match late_objection(shard, transport, client, permit) {
+            None => return Ok((grant.epoch, place)),
+            refused => refused,
+        },
+    };
+    withdraw_will(shard, &client_id, will_epoch);
+    shard.borrow_mut().release_unused_claim(&client_id, grant.epoch, is_elsewhere);
+    Err(refused)
+}
+
+/// Whether another CONNECT, a reload or a revocation has come in between.
+fn late_objection(
+    shard: &ShardHandle,
+    transport: &Transport,
+    AuthenticatedClient { negotiated, connected, identity, .. }: &mut AuthenticatedClient,
+    permit: Option<&ConnectionPermit>,
+) -> Option<Refused> {
+    connected.follow_reload(); // a reload reaches only the connections that have a session
+    let needs_login = shard.borrow().policy().needs_login(identity, connected.allows_anonymous());
+    let objection = shard.borrow().client_id_conflict(&negotiated.client_id, identity);
+    let objection = objection.or(needs_login.then_some(NEEDS_LOGIN));
+    let objection = objection.or_else(|| connected.is_revoked(transport).then_some(REVOKED));
+    let objection = objection.or_else(|| scope_objection(shard, connected, negotiated, identity));
+    let limit = permit.and_then(|permit| tenant_limits::will_objection(shard, negotiated, identity, permit));
+    let limit = limit.map(|limit| Refused::new(ReasonCode::QuotaExceeded, limit));
+    objection.map(|cause| Refused::new(ReasonCode::NotAuthorized, cause)).or(limit)
 }
 
 /// Whether a reload or another CONNECT has come in between, so that the client would get the wrong topics.
