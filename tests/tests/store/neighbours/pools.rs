@@ -119,7 +119,8 @@ async fn full_queue_spares_a_small_tenant_across_restarts() {
     let mut node = Node::start(options).await;
     connect(&node, "bolt-1").await.publish_numbers("readings", 0..40).await;
     // The bridge reads its queue only when it reaches a target.
-    for address in [format!("http://{unreachable}"), format!("http://{unreachable}"), busy.url(), service.url()] {
+    let outage = std::iter::repeat_n(format!("http://{unreachable}"), 7);
+    for address in outage.chain([busy.url(), service.url()]) {
         connect(&node, "acme-1").await.publish_numbers("readings", 0..4000).await;
         node.terminate().await;
         *node.options_mut() = node.options_mut().clone().set("bridges.app.address", &address);

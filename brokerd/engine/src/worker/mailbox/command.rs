@@ -145,6 +145,8 @@ pub(crate) enum Task {
     ResolveUnclaimed,
     /// Loads the bodies of messages for offline members of shared groups.
     LoadMembers(Vec<SessionHandle>),
+    /// Reads the tenants of the stored messages in the queue of a bridge.
+    ReadTenants(SessionHandle),
     /// Reads the jobs of an ended session from the store, and gives them to their groups.
     HandOverStored(UnreadJobs),
     /// Stores the jobs that have just moved to members with clean sessions.

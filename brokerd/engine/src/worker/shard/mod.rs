@@ -39,7 +39,7 @@ pub(crate) mod packets;
 pub(crate) mod pending;
 pub(crate) mod pipeline;
 pub(crate) mod publish;
-mod queue_shares;
+pub(crate) mod queue_shares;
 pub(crate) mod read;
 pub(crate) mod reassign;
 pub(crate) mod redistribute;

@@ -8,16 +8,16 @@ use mqtt::internal::tenant_of;
 use mqtt::session::internal::{drop_new, drop_queued, queued_after, sized_messages};
 use mqtt::session::{Change, Delivery, QueueLimits, WhenFull};
 use mqtt::{Qos, topic};
+use store::Sid;
 
+use crate::worker::mailbox::command::Task;
 use crate::worker::parts::queue_shares::QueueAccount;
-use crate::worker::sessions::table::Slot;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::settings::custom_queues::BRIDGE_NOTES;
 use crate::worker::shard::Shard;
 
 /// A drop passes over the whole queue, so it frees this part of it.
 const DROPPED_PART: usize = 64;
-/// New messages may take this part of the limit, however large the messages of unknown tenants are.
-const UNREAD_QUEUE_PART: usize = 4;
 /// A refused tenant is accepted again when it can add this part of the queue, because each change reaches all nodes.
 const FREED_PART: usize = 16;
 
@@ -48,15 +48,13 @@ pub(super) fn deliver(shard: &mut Shard, slot: Slot, delivery: &Delivery) {
             return shard.step_session(slot, |_, _, _, out| drop_new(delivery, out));
         }
     } else if limits.when_full == WhenFull::DropOldest && queued + size > limits.bytes {
-        // Unread messages may be those of a small tenant, so they stay, and new ones get some room beside them.
-        let unread = shard.queue_shares.get(&slot).map_or(0, |account| account.unread_bytes);
-        let unread = unread.min(queued).min(limits.bytes.saturating_mul(2));
-        let room = limits.bytes.saturating_sub(unread).max(limits.bytes / UNREAD_QUEUE_PART);
-        make_room(shard, slot, tenant, size, (queued.saturating_sub(unread), room));
-        if unread + room > limits.bytes {
+        // Unread messages may be those of a small tenant, so they count only once their tenants are known.
+        let unread = shard.queue_shares.get(&slot).map_or(0, QueueAccount::unread_bytes);
+        make_room(shard, slot, tenant, size, (queued.saturating_sub(unread), limits.bytes));
+        if unread > 0 {
             return shard.step_session(slot, |session, limits, now, out| {
                 let mut limits = limits.clone();
-                limits.queue.bytes = unread + room;
+                limits.queue.bytes = limits.queue.bytes.saturating_add(unread);
                 session.deliver(delivery, &limits, now, out);
             });
         }
@@ -80,18 +78,26 @@ fn open_account(shard: &mut Shard, slot: Slot) {
     let mut account = QueueAccount::default();
     for (seq, size, body) in sized_messages(&entry.session) {
         match body {
-            Some(delivery) => account.add(seq, size, &delivery.message),
-            None => account.unread_bytes += size,
+            Some(delivery) => account.add(seq, size, tenant_of(&delivery.message)),
+            None => account.add_unread(seq, size),
         }
+    }
+    if account.unread().is_some() {
+        shard.shared.mailboxes.get(shard.worker).spawn(Task::ReadTenants(entry.handle(slot)));
     }
     close_account(shard, slot);
     shard.queue_shares.insert(slot, account);
 }
 
-/// Call this when the session ends or leaves, when its subscriptions or limits change, and when it has read its bodies.
+/// Call this when the session ends or leaves, and when its subscriptions or limits change.
 pub(super) fn close_account(shard: &mut Shard, slot: Slot) {
     let Some(account) = shard.queue_shares.remove(&slot) else { return };
     account.refused.into_values().for_each(|rows| remove_rows(shard, slot, &rows));
+}
+
+/// The account of a session with its number in the store.
+pub(crate) fn stored_account(shard: &mut Shard, session: SessionHandle) -> Option<(Sid, &mut QueueAccount)> {
+    shard.sessions.get(session)?.sid().zip(shard.queue_shares.get_mut(&session.slot))
 }
 
 /// Applies the changes of the last step to the account.
@@ -100,7 +106,9 @@ pub(super) fn record_step(shard: &mut Shard, slot: Slot) {
     let Some(account) = shard.queue_shares.get_mut(&slot) else { return };
     for change in &shard.out.changes {
         match change {
-            Change::Queued { seq, delivery, .. } => account.add(*seq, delivery.message.heap_size(), &delivery.message),
+            Change::Queued { seq, delivery, .. } => {
+                account.add(*seq, delivery.message.heap_size(), tenant_of(&delivery.message))
+            }
             Change::Gone { seq } => account.remove(*seq),
             _ => {}
         }
@@ -110,7 +118,6 @@ pub(super) fn record_step(shard: &mut Shard, slot: Slot) {
     }
 }
 
-/// If the bearer has no tenant, the queue drops its oldest messages by itself.
 fn make_room(shard: &mut Shard, slot: Slot, tenant: &str, size: usize, (queued, limit): (usize, usize)) {
     let Some((entry, account)) = shard.sessions.at(slot).zip(shard.queue_shares.get_mut(&slot)) else { return };
     let Some(excess) = (queued + size).checked_sub(limit).filter(|excess| *excess > 0) else { return };

@@ -22,7 +22,6 @@ use crate::worker::sessions::message_history::{self, HistoryState};
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::sessions::unsent_jobs;
 use crate::worker::shard::close::keep_for_claim;
-use crate::worker::shard::queue_shares;
 use crate::worker::shard::{Shard, clean_members, event_loop, gaps, redistribute};
 
 #[derive(Debug, Default)]
@@ -301,7 +300,6 @@ impl Shard {
         // Ignore messages before `first`. They had bodies at the time of the request, but may have been unloaded since
         // by a short connection.
         let lost = entry.session.forget_missing(&(first..=up_to), &mut self.out);
-        let is_bridge_complete = entry.is_bridge() && entry.session.missing_after(up_to).is_none();
         if lost > 0 {
             self.record_changes(session.slot);
             self.counters.count_many(Counter::StoreLost, lost as u64);
@@ -310,9 +308,6 @@ impl Shard {
                 lost,
                 "queued messages were not found in the store"
             );
-        }
-        if is_bridge_complete {
-            queue_shares::close_account(self, session.slot);
         }
         up_to
     }

@@ -9,6 +9,7 @@ pub(crate) mod evacuate;
 pub(crate) mod fetch;
 pub(crate) mod late;
 pub(crate) mod queue;
+pub(crate) mod queue_tenants;
 pub(crate) mod relay;
 pub(crate) mod replicated;
 pub(crate) mod resume;
