@@ -79,8 +79,13 @@ impl StoreServer {
 
     /// Makes Redis refuse all additions, or accept them again.
     pub fn set_redis_full(&self, is_full: bool) {
+        self.limit_redis_memory(is_full.into());
+    }
+
+    /// 0 is no limit.
+    pub fn limit_redis_memory(&self, bytes: u64) {
         let Server::Redis(server) = &self.server else { panic!("the store is not Redis") };
-        server.tell(&format!("CONFIG SET maxmemory {}", u8::from(is_full)));
+        server.tell(&format!("CONFIG SET maxmemory {bytes}"));
     }
 
     /// Sends SIGSTOP to all processes of the server.

@@ -1,6 +1,6 @@
 //! Limits the work of a node that uses too much memory, in steps. The caller measures the memory.
 
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 /// A measure against overload. Each step includes the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,36 +46,47 @@ pub struct Overload {
     used: AtomicU64,
     /// The part of `used` that a history gives up if others need it, or has just given up.
     yielding: AtomicU64,
+    /// The step for the memory without `yielding`.
     step: AtomicU8,
+    /// Whether all memory reaches the last step. Publishers then wait until a history has given way.
+    is_exhausted: AtomicBool,
 }
 
 impl Overload {
     /// `limit` is in bytes; 0 is no limit.
     #[must_use]
     pub const fn new(limit: u64) -> Self {
-        Self { limit, used: AtomicU64::new(0), yielding: AtomicU64::new(0), step: AtomicU8::new(0) }
+        Self {
+            limit,
+            used: AtomicU64::new(0),
+            yielding: AtomicU64::new(0),
+            step: AtomicU8::new(0),
+            is_exhausted: AtomicBool::new(false),
+        }
     }
 
     /// Updates the memory in use, in bytes.
     pub fn told(&self, held: u64) {
         let yielding = self.yielding.load(Ordering::Relaxed);
         self.yielding.fetch_sub(yielding.div_ceil(RELEASED_PART), Ordering::Relaxed);
-        let reached = |slack: u64| {
-            let is_reached = |step: &Step| {
-                let counted = if *step == Step::Publishers { held } else { held.saturating_sub(yielding) };
-                self.limit > 0 && counted >= self.limit / 100 * (step.threshold() - slack)
-            };
+        let reached = |counted: u64, slack: u64| {
+            let is_reached = |step: &Step| self.limit > 0 && counted >= self.limit / 100 * (step.threshold() - slack);
             Step::ALL.into_iter().filter(is_reached).last().map_or(0, |step| step as u8)
         };
         self.used.store(held, Ordering::Relaxed);
-        let before = self.step.load(Ordering::Relaxed);
-        self.step.store(before.clamp(reached(0), reached(HYSTERESIS)), Ordering::Relaxed);
+        let (before, needed) = (self.step.load(Ordering::Relaxed), held.saturating_sub(yielding));
+        self.step.store(before.clamp(reached(needed, 0), reached(needed, HYSTERESIS)), Ordering::Relaxed);
+        let slack = if self.sheds(Step::Publishers) { HYSTERESIS } else { 0 };
+        self.is_exhausted.store(reached(held, slack) == Step::Publishers as u8, Ordering::Relaxed);
     }
 
     #[must_use]
     #[inline]
     pub fn sheds(&self, step: Step) -> bool {
-        self.step.load(Ordering::Relaxed) >= step as u8
+        match step {
+            Step::Publishers => self.is_exhausted.load(Ordering::Relaxed),
+            _ => self.step.load(Ordering::Relaxed) >= step as u8,
+        }
     }
 
     pub(crate) fn set_yielding(&self, bytes: u64) {
@@ -140,12 +151,12 @@ mod tests {
     }
 
     #[test]
-    fn memory_of_a_history_counts_only_for_the_last_step() {
+    fn memory_of_a_history_only_slows_publishers() {
         let overload = Overload::new(1000 * MIB);
-        for (held, step) in [(950, 0), (1000, 3), (899, 0)] {
+        for (held, is_slowed) in [(950, false), (1000, true), (901, true), (899, false)] {
             overload.set_yielding(400 * MIB);
             overload.told(held * MIB);
-            assert_eq!(overload.step(), step, "at {held}");
+            assert_eq!(Step::ALL.map(|step| overload.sheds(step)), [false, false, is_slowed], "at {held}");
         }
         (0..20).for_each(|_| overload.told(899 * MIB));
         assert_eq!(overload.step(), 1, "the history has given up its memory long ago");

@@ -69,7 +69,9 @@ impl Histories {
                 }
             }
         };
-        stop.run_until_cancelled(Box::pin(async { tokio::join!(checking, following, self.watch_for_gaps()) })).await;
+        let shrinking = self.workers.shrink_histories_in_bursts();
+        let all = async { tokio::join!(checking, following, shrinking, self.watch_for_gaps()) };
+        stop.run_until_cancelled(Box::pin(all)).await;
     }
 
     /// This loop waits for no peer and no store, so its own delay shows a suspension of the node.

@@ -214,6 +214,7 @@ impl Committer {
         }
         let ops: Vec<&[Op]> = group.iter().map(|batch| &*batch.ops).collect();
         let result = self.apply(&ops).await;
+        self.queue.spare_space.update(self.backend.spare_bytes());
         match result {
             Ok(outcomes) => {
                 let mut outcomes = outcomes.into_iter();

@@ -10,6 +10,7 @@ mod queue;
 pub(crate) mod queued_ids;
 mod reads;
 mod retry;
+pub(crate) mod spare_space;
 #[cfg(test)]
 mod tests;
 mod unwind;

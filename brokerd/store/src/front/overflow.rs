@@ -48,12 +48,6 @@ pub fn is_nearly_full(store: &Store) -> bool {
     store.backend.is_nearly_full()
 }
 
-/// See [`crate::Backend::spare_bytes`].
-#[must_use]
-pub fn spare_bytes(store: &Store) -> u64 {
-    store.backend.spare_bytes()
-}
-
 /// Whether the queue is a quarter full. At half of it, all publishers have to pause.
 #[must_use]
 pub fn is_falling_behind(store: &Store) -> bool {

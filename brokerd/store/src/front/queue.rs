@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::counters::Counters;
 use super::overflow::Overflow;
 use super::queued_ids::QueuedIds;
+use super::spare_space::SpareSpace;
 use super::{Batch, Settings};
 use crate::backend::{Claim, Claimed, Expired};
 use crate::error::{State, StoreError};
@@ -98,6 +99,7 @@ pub(super) struct Queue {
     /// Reads share it. The committer takes it to remove written entries from `overflow`, so that no read misses them.
     pub(super) overflow_readers: tokio::sync::RwLock<()>,
     pub(super) queued_ids: QueuedIds,
+    pub(super) spare_space: SpareSpace,
 }
 
 impl std::fmt::Debug for Queue {

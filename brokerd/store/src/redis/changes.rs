@@ -16,7 +16,7 @@ use crate::backend::Expired;
 use crate::error::StoreError;
 use crate::op::{Op, Outcome};
 use crate::record::UnixMillis;
-use crate::reserve::Unrepeatable;
+use crate::reserve::{Unrepeatable, added_bytes};
 
 /// The timeout applies to a whole round trip. A large commit would exceed it at each attempt.
 const CALLS_PER_ROUND_TRIP: usize = 16;
@@ -28,6 +28,9 @@ const SESSIONS_PER_FENCE_CALL: usize = 500;
 const EXPIRE_LIMIT: usize = 500;
 /// Due messages are paced by the free memory, also before the server is full.
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Additions may take this part of the spare memory, or these bytes, between two measurements.
+const UNMEASURED_PART: u64 = 16;
+const MIN_UNMEASURED_BYTES: u64 = 64 << 10;
 
 impl Server {
     /// Creates a numbered call of a script that writes.
@@ -66,6 +69,7 @@ impl Server {
         } else if self.is_full.load(Relaxed) {
             self.check_memory(&open, &calls).await?;
         }
+        self.follow_burst(&open, batches).await;
         if !calls.is_empty() {
             self.mark_answered();
         }
@@ -143,6 +147,19 @@ impl Server {
         Ok(())
     }
 
+    /// Measures the memory before its time, if the additions since the last measurement take a large part of the rest.
+    async fn follow_burst(&self, open: &Conn, batches: &[&[Op]]) {
+        let spare = self.spare_bytes.load(Relaxed);
+        if spare == u64::MAX {
+            return;
+        }
+        let added = batches.iter().map(|ops| added_bytes(ops)).sum();
+        if self.unmeasured_bytes.fetch_add(added, Relaxed) + added > (spare / UNMEASURED_PART).max(MIN_UNMEASURED_BYTES)
+        {
+            let _ = self.measure_memory(open).await; // the changes are committed
+        }
+    }
+
     async fn measure_memory(&self, open: &Conn) -> Result<Memory, StoreError> {
         let mut info = redis::cmd("INFO");
         info.arg("memory");
@@ -150,6 +167,7 @@ impl Server {
         let memory = Memory::from_info(&text);
         self.space_for_due_messages.store(memory.space_for_due_messages(), Relaxed);
         self.spare_bytes.store(memory.spare_bytes(), Relaxed);
+        self.unmeasured_bytes.store(0, Relaxed);
         *self.memory_measured_at.lock() = Some(Instant::now());
         Ok(memory)
     }

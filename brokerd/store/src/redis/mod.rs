@@ -91,6 +91,8 @@ struct Server {
     /// Whether the last change that needed memory was refused.
     is_full: AtomicBool,
     spare_bytes: AtomicU64,
+    /// The additions since the memory was measured.
+    unmeasured_bytes: AtomicU64,
     memory_measured_at: Mutex<Option<tokio::time::Instant>>,
     /// As last measured.
     space_for_due_messages: AtomicU64,
@@ -139,6 +141,7 @@ async fn open(settings: &RedisSettings, password_file: Option<&Path>) -> Result<
         process: OnceLock::new(),
         is_full: AtomicBool::new(false),
         spare_bytes: AtomicU64::new(u64::MAX),
+        unmeasured_bytes: AtomicU64::new(0),
         memory_measured_at: Mutex::default(),
         space_for_due_messages: AtomicU64::new(u64::MAX),
         needs_sweep: AtomicBool::new(true),

@@ -197,3 +197,21 @@ async fn history_leaves_room_in_memory_with_replicas() {
         connect(&cluster.nodes[number % 2], &format!("visitor{number}")).await;
     }
 }
+
+#[tokio::test]
+async fn history_gives_way_during_a_burst_into_redis() {
+    let server = StoreServer::start(Backend::Redis);
+    server.limit_redis_memory(24 << 20);
+    let options = with_history(server.options(NodeOptions::single("n1")), "pictures");
+    let node = Node::start(options.set("persistence.queue_bytes", "64MiB")).await;
+    wait_for(&node, "the history runs", |it| it["node"].is_string()).await;
+    add_sleeper(&node, "valve", "valve").await;
+    let mut camera = connect(&node, "camera").await;
+    for _ in 0..400 {
+        camera.publish("pictures", &[0; 40_000], 1).await;
+    }
+    wait_for(&node, "the history has its share", |it| it["bytes"].as_u64() > Some(8 << 20)).await;
+    for number in 0..100 {
+        assert_eq!(camera.try_publish("valve", &vec![0; 150_000]).await, 0, "command {number}");
+    }
+}

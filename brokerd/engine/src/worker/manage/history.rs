@@ -111,6 +111,23 @@ impl Workers {
             && self.with_entry(client_id, |entry, _| entry.session.is_history()).await == Some(true)
     }
 
+    /// Makes the histories of this node give way as soon as a burst fills the store. It never returns.
+    pub async fn shrink_histories_in_bursts(&self) {
+        let store = self.call(0, |shard| shard.shared().store.clone()).await.flatten();
+        let Some(store) = store else { return std::future::pending().await };
+        loop {
+            store::internal::spare_space_shrinks(&store).await;
+            let names = self.histories.present.lock().clone();
+            for name in names {
+                let history = self.history(&name);
+                let mut has_more = history.step(|it| it.shrink()).await == Some(true);
+                while has_more {
+                    has_more = history.trim().await;
+                }
+            }
+        }
+    }
+
     /// The histories on this node, except those that are moving. Without any, no worker wakes up.
     pub async fn local_histories(&self) -> Vec<HistoryStatus> {
         let (names, mut found) = (self.histories.present.lock().clone(), Vec::new());

@@ -131,6 +131,14 @@ impl<'a> LocalHistory<'a> {
         Some(())
     }
 
+    /// Shrinks the history to what its store can afford now. Returns whether more messages have to go.
+    pub(crate) fn shrink(&mut self) -> Option<bool> {
+        let max_bytes = HistoryState::of(self.session()?).max_bytes;
+        self.give_way(max_bytes)?;
+        self.update(|_| {})?;
+        self.trim()
+    }
+
     /// Returns the version of the new routes, or 0.
     pub(crate) fn configure(&mut self, wanted: &History) -> Option<u64> {
         let keep_millis = u64::try_from(wanted.keep.as_millis()).unwrap_or(u64::MAX);

@@ -135,7 +135,7 @@ impl Shard {
             let action = Action::Subscribe(abbreviate_queue(granted.plain()));
             self.log().report_denied(slot, action, granted.options.qos, false);
             Some((ReasonCode::NotAuthorized, Counter::SubscribeAuthError))
-        } else if one.is_new && self.shared.overload.sheds(Step::Publishers) {
+        } else if one.is_new && self.shared.overload.step() == Step::Publishers as u8 {
             Some((ReasonCode::QuotaExceeded, Counter::SubscriptionsShed))
         } else {
             None
