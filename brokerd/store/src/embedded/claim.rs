@@ -21,6 +21,9 @@ impl<E: Engine> Embedded<E> {
         // This need not be durable. A claim matters only with later changes, and these follow in the same journal.
         self.engine.commit(batch, false)?;
         drop(live);
+        if known != Some(sid) {
+            return Ok(Claimed { sid, record: None, queue: Vec::new(), received: Vec::new() }); // a new session has no rows
+        }
         self.load_claimed(sid)
     }
 

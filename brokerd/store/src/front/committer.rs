@@ -51,12 +51,23 @@ pub(super) struct Committer {
     is_shared: bool,
     /// Whether the store has got the [`OVERFLOW_NOTE`] for the present overflow.
     is_overflow_noted: bool,
+    /// Whether the last work was a successful commit, which a flush need not repeat.
+    has_just_committed: bool,
 }
 
 impl Committer {
     pub(super) fn new(queue: Arc<Queue>, backend: Arc<dyn Backend>, settings: Settings) -> Self {
         let is_shared = backend.caps().is_shared;
-        Self { queue, backend, settings, fatal: None, cleanup_failed: false, is_shared, is_overflow_noted: false }
+        Self {
+            queue,
+            backend,
+            settings,
+            fatal: None,
+            cleanup_failed: false,
+            is_shared,
+            is_overflow_noted: false,
+            has_just_committed: false,
+        }
     }
 
     pub(super) async fn run(mut self) {
@@ -68,6 +79,7 @@ impl Committer {
             }
             let taken = self.next_items(most, &pace).await;
             let is_idle = taken.is_none();
+            self.has_just_committed &= !is_idle;
             self.queue.set_busy(true);
             if let Some(items) = taken {
                 pace.record_commit(Instant::now());
@@ -91,7 +103,7 @@ impl Committer {
         loop {
             let delay = self.queue.delay()?;
             let Some(until) = pace.next_commit(delay).filter(|until| Instant::now() < *until) else {
-                return self.queue.take(most);
+                return self.queue.take(most, !self.is_shared);
             };
             let _ = timeout_at(until, self.queue.wake.notified()).await;
         }
@@ -113,19 +125,17 @@ impl Committer {
         }
     }
 
-    /// Combines consecutive batches into one commit, and consecutive claims into one request. Runs other work
+    /// Combines batches into one commit, consecutive claims into one request, and all flushes into one. Runs other work
     /// separately.
     async fn process(&mut self, items: Vec<Item>) {
-        let (mut group, mut claims) = (Vec::new(), ClaimBatch::default());
+        let (mut group, mut claims, mut flushes) = (Vec::new(), ClaimBatch::default(), Vec::new());
+        // A claim matters only with later changes, so no flush waits for one that is unanswered.
+        let is_flushed =
+            std::mem::take(&mut self.has_just_committed) && items.iter().all(|it| it.work.may_be_overtaken());
         for item in items {
-            if !matches!(item.work, Work::Batch(_)) {
-                self.commit(std::mem::take(&mut group)).await;
-            }
-            match item.work {
-                Work::Claim(claim, answer) if claims.can_add(&claim) => {
-                    claims.push(claim, answer);
-                    continue;
-                }
+            match &item.work {
+                Work::Flush(_) => {}
+                Work::Claim(claim, _) if claims.can_add(claim) => {}
                 _ => self.claim(std::mem::take(&mut claims)).await,
             }
             match item.work {
@@ -152,16 +162,28 @@ impl Committer {
                     let result = self.call_backend(|| self.backend.expire(now, limit)).await;
                     self.reply(result, answer);
                 }
-                Work::Flush(answer) => {
-                    while self.has_overflow() && Box::pin(self.write_overflow()).await {}
-                    let is_durable = self.settings.commit != Commit::None;
-                    let result = self.call_backend(|| self.backend.apply(&[&[]], is_durable)).await;
-                    self.reply(result.map(drop), answer);
-                }
+                Work::Flush(answer) => flushes.push(answer),
             }
         }
         self.claim(claims).await;
+        self.flush(flushes, is_flushed).await;
         self.commit(group).await;
+    }
+
+    async fn flush(&mut self, answers: Vec<ReplyTx<()>>, is_flushed: bool) {
+        if answers.is_empty() {
+            return;
+        }
+        let mut result = Ok(());
+        if !is_flushed || self.has_overflow() || self.fatal.is_some() {
+            while self.has_overflow() && Box::pin(self.write_overflow()).await {}
+            let is_durable = self.settings.commit != Commit::None;
+            result = self.call_backend(|| self.backend.apply(&[&[]], is_durable)).await.map(drop);
+            self.update_state(result.as_ref().err());
+        }
+        for answer in answers {
+            let _ = answer.send(result.clone()); // the caller may have gone
+        }
     }
 
     async fn claim(&mut self, claims: ClaimBatch) {
@@ -214,6 +236,7 @@ impl Committer {
         }
         let ops: Vec<&[Op]> = group.iter().map(|batch| &*batch.ops).collect();
         let result = self.apply(&ops).await;
+        self.has_just_committed = result.is_ok();
         self.queue.spare_space.update(self.backend.spare_bytes());
         match result {
             Ok(outcomes) => {

@@ -47,6 +47,10 @@ impl Work {
         !matches!(self, Self::Batch(_))
     }
 
+    pub(super) const fn may_be_overtaken(&self) -> bool {
+        matches!(self, Self::Flush(_) | Self::Claim(Claim { is_clean: true, .. }, _))
+    }
+
     /// Answers with an error. The caller may have gone.
     fn refuse(self, error: &StoreError) {
         match self {
@@ -166,20 +170,32 @@ impl Queue {
 
     /// Takes as many items as fit in one commit. Returns `None` if the queue is empty. Never mixes batches with
     /// requests, so that waiting requests can be refused while a batch is repeated.
-    pub(super) fn take(&self, most: usize) -> Option<Vec<Item>> {
+    ///
+    /// With `may_overtake`, batches pass the claims and flushes between them, which come next. A flush covers only earlier
+    /// batches. No batch knows the session of an unanswered claim, and the claim discards the client's earlier session.
+    pub(super) fn take(&self, most: usize, may_overtake: bool) -> Option<Vec<Item>> {
         let mut waiting = self.pending.lock();
-        let (mut ops, mut bytes, mut count) = (0, 0, 0);
-        let is_question = waiting.items.front().is_some_and(|item| item.work.is_request());
-        for item in waiting.items.iter().take(most) {
+        let (mut ops, mut bytes, mut taken, mut overtaken) = (0, 0, Vec::new(), Vec::new());
+        let is_request = waiting.items.front().is_some_and(|item| item.work.is_request());
+        while taken.len() < most
+            && let Some(item) = waiting.items.pop_front()
+        {
+            if may_overtake && !is_request && item.work.may_be_overtaken() {
+                overtaken.push(item);
+                continue;
+            }
             let is_over = ops + item.ops > self.settings.commit_ops || bytes + item.bytes > self.settings.commit_bytes;
-            if count > 0 && (is_over || item.work.is_request() != is_question) {
+            if !taken.is_empty() && (is_over || item.work.is_request() != is_request) {
+                waiting.items.push_front(item);
                 break;
             }
-            (ops, bytes, count) = (ops + item.ops, bytes + item.bytes, count + 1);
+            ops += item.ops;
+            bytes += item.bytes;
+            taken.push(item);
         }
+        overtaken.into_iter().rev().for_each(|item| waiting.items.push_front(item));
         waiting.ops -= ops;
         waiting.bytes -= bytes;
-        let taken: Vec<Item> = waiting.items.drain(..count).collect();
         self.update_fill_flags(&waiting);
         let told = if taken.is_empty() { Vec::new() } else { std::mem::take(&mut waiting.on_taken) };
         drop(waiting);

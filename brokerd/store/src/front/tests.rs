@@ -145,6 +145,33 @@ async fn queued_batches_share_one_commit() {
     assert_eq!(stats.commit_micros.iter().sum::<u64>(), 1);
 }
 
+#[tokio::test(start_paused = true)]
+async fn claims_and_flushes_do_not_end_a_commit() {
+    let (store, told) = store(Settings::default(), []);
+    let store = Arc::new(store);
+    let mut connects = tokio::task::JoinSet::new();
+    for number in 0..20 {
+        let store = store.clone();
+        connects.spawn(async move {
+            let mut committed = submit(&store);
+            let claim = Claim {
+                client_id: format!("device-{number}").into(),
+                epoch: 1,
+                node: "n1".into(),
+                is_clean: true,
+                held: None,
+            };
+            let (claimed, flushed) = tokio::join!(store.claim(claim), store.flush());
+            assert!(claimed.is_ok() && flushed.is_ok());
+            assert_eq!(committed.try_recv(), Ok(Ok(Outcome::default())), "the flush covers the earlier batch");
+        });
+    }
+    connects.join_all().await;
+    assert_eq!((told.commits.lock().clone(), told.claims.lock().clone()), (vec![20], vec![20]));
+    store.flush().await.unwrap();
+    assert_eq!(*told.commits.lock(), [20, 1], "a later flush covers the claims");
+}
+
 const DELAY: Duration = Duration::from_millis(10);
 
 fn submit_soon(store: &Store) -> oneshot::Receiver<Result<Outcome, StoreError>> {
