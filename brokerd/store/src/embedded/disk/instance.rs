@@ -101,7 +101,7 @@ impl Instance {
     }
 
     /// Flushes all tables whenever a journal is full. A journal is kept, and replayed at startup, while
-    /// any table has some of its changes only in memory.
+    /// any table has some of its changes only in memory. This waits while the engine deletes a journal, so no commit may call it.
     pub(super) fn release_journals(&self) {
         let count = self.database.journal_count();
         if count > self.journals.swap(count, Relaxed) {

@@ -233,7 +233,6 @@ impl Engine for Disk {
                 instance.table(Table::Sessions),
                 &self.shared.space,
             );
-            instance.release_journals();
         }
     }
 

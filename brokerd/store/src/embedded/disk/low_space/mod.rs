@@ -113,6 +113,9 @@ impl Compactor {
         let instance = self.shared.instance()?;
         self.shared.measure(&instance);
         let mode = instance.mode;
+        if mode == Mode::Normal {
+            instance.release_journals();
+        }
         drop(instance);
         self.shared.space.refresh(); // another program may have filled the disk of an idle node
         let free = self.shared.space.free_bytes();
