@@ -1,7 +1,7 @@
 use std::net::SocketAddr;
 
 use tests::balancer::{Balancer, LB_LISTENER};
-use tests::cluster::Cluster;
+use tests::cluster::{Cluster, metric};
 use tests::packet::Connect;
 use tests::raw::Raw;
 use tests::wait::{MAX_WAIT, eventually};
@@ -43,9 +43,9 @@ impl Backends {
     /// Connects clients through the balancer until each node has one. Sorted by the name of the node.
     pub(crate) async fn connect_to_each(&self, balancer: &Balancer) -> [RoutedClient; 2] {
         let mut placed: Vec<RoutedClient> = vec![];
-        for number in 0..10 {
-            let client_id = format!("placed{number}");
-            let client = Raw::connect(balancer.address(), &Connect::v5(&client_id)).await;
+        for number in 1..=40 {
+            let (client_id, from) = (format!("placed{number}"), SocketAddr::from(([127, 0, 2, number], 0)));
+            let (client, _) = Raw::connect_from(from, balancer.address(), &Connect::v5(&client_id)).await;
             let node = self.client_row(0, &client_id).await["node"].as_str().unwrap().to_owned();
             if placed.iter().all(|other| other.node != node) {
                 placed.push(RoutedClient { client, node });
@@ -55,7 +55,7 @@ impl Backends {
                 return both;
             }
         }
-        panic!("ten clients, and all on {}", placed[0].node);
+        panic!("forty clients, and all on {}", placed[0].node);
     }
 
     pub(crate) async fn check_client_addresses(&self, balancer: &Balancer) {
@@ -76,6 +76,28 @@ impl Backends {
             here.client.publish("balanced", &[b'0' + qos], qos).await;
             let came = there.client.receive().await;
             assert_eq!((came.text(), came.qos), (&*qos.to_string(), qos));
+        }
+    }
+
+    /// Clients of all versions leave, and return in the opposite order. `address` is that of a client in a round.
+    pub(crate) async fn check_clients_return(&self, balancer: &Balancer, address: impl Fn(u8, u8) -> [u8; 4]) {
+        for (round, numbers) in [(0, (1..=40).collect::<Vec<u8>>()), (1, (1..=40).rev().collect())] {
+            let mut clients = Vec::new();
+            for number in numbers {
+                let client_id = format!("device{number}");
+                let connect = if number % 2 == 0 { Connect::v5(&client_id) } else { Connect::v311(&client_id) };
+                let from = SocketAddr::from((address(round, number), 0));
+                let (client, connack) = Raw::connect_from(from, balancer.address(), &connect.persistent()).await;
+                assert_eq!(connack.session_present, round == 1);
+                clients.push(client);
+            }
+            for client in clients {
+                client.disconnect().await;
+            }
+        }
+        for node in &self.cluster.nodes {
+            assert!(metric(node, "client.connected").await > 0, "{} has got no client", node.name());
+            assert_eq!(metric(node, "session.followed").await, 0, "sessions have moved to {}", node.name());
         }
     }
 

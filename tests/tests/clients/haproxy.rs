@@ -24,6 +24,26 @@ async fn messages_cross_nodes_behind_haproxy() {
     behind.check_delivery(&haproxy).await;
 }
 
+#[tokio::test]
+async fn haproxy_keeps_a_client_on_its_node_when_its_address_changes() {
+    let behind = Backends::start().await;
+    let haproxy = Balancer::haproxy(&behind.cluster.nodes).await;
+    behind.check_clients_return(&haproxy, |round, number| [127, 0, 3 + round, number]).await;
+}
+
+#[tokio::test]
+async fn haproxy_spreads_clients_without_an_id() {
+    let behind = Backends::start().await;
+    let haproxy = Balancer::haproxy(&behind.cluster.nodes).await;
+    let mut clients = Vec::new();
+    for _ in 0..10 {
+        clients.push(Raw::connect(haproxy.address(), &Connect::v5("")).await);
+    }
+    for node in &behind.cluster.nodes {
+        assert!(metric(node, "client.connected").await > 0, "{} has got no client", node.name());
+    }
+}
+
 async fn wait_for_log(haproxy: &Balancer, text: &str) {
     eventually(MAX_WAIT, &format!("HAProxy says `{text}`"), async || {
         let log = haproxy.log();

@@ -25,3 +25,10 @@ async fn nginx_avoids_a_killed_node() {
     let nginx = Balancer::nginx(&behind.cluster.nodes).await;
     behind.check_failover(&nginx, async || ()).await; // nginx notices with the next client
 }
+
+#[tokio::test]
+async fn nginx_keeps_a_client_on_its_node() {
+    let behind = Backends::start().await;
+    let nginx = Balancer::nginx(&behind.cluster.nodes).await;
+    behind.check_clients_return(&nginx, |_, number| [127, 0, 3, number]).await;
+}
