@@ -14,10 +14,19 @@ pub(super) const SESSION_MOVES_VERSION: u32 = 2;
 
 /// The first release that fetches long requests and answers in parts.
 const LONG_BODIES_RELEASE: [u64; 3] = [0, 4, 1];
+/// The first release that answers one barrier for several nodes.
+const SHARED_BARRIERS_RELEASE: [u64; 3] = [0, 4, 1];
 
 pub(super) fn takes_long_bodies(release: &str) -> bool {
-    let numbers: Vec<u64> = release.split(['.', '-', '+']).map_while(|number| number.parse().ok()).collect();
-    numbers[..] >= LONG_BODIES_RELEASE[..]
+    is_at_least(release, LONG_BODIES_RELEASE)
+}
+
+pub(super) fn shares_barriers(release: &str) -> bool {
+    is_at_least(release, SHARED_BARRIERS_RELEASE)
+}
+
+fn is_at_least(release: &str, first: [u64; 3]) -> bool {
+    release.split(['.', '-', '+']).map_while(|number| number.parse::<u64>().ok()).ge(first)
 }
 
 /// Chooses a version for this node, which supports up to `ours`, and a peer, which supports `oldest` to `theirs`. An

@@ -310,4 +310,6 @@ counters! {
         "Messages that a full queue had dropped, and got back because the new ones were refused",
     HistoryDropped = "delivery.missed_by_history":
         "Messages that a history has missed, because they were too large or sessions needed the store or a queue",
+    ClaimsPostponed = "cluster.claims.postponed":
+        "Client id claims that have to be repeated after a failover, because a member had no link",
 }

@@ -1,5 +1,6 @@
 //! The barrier of a session move with replicas: see [`brokerd_base::registry::ClusterRegistry::barrier`]. It costs a request
 //! to every member, so moves from one node share it. A move never joins a running barrier, which may miss its messages.
+//! Moves get here only if [`super::shared_barrier`] cannot serve them.
 
 use std::sync::Arc;
 
@@ -17,14 +18,12 @@ use super::moving::DRAIN_TIMEOUT;
 pub(super) type Barriers = HashMap<String, Vec<oneshot::Sender<()>>>;
 
 impl Claims {
-    pub(super) async fn await_barrier(self: Arc<Self>, node: String) -> bool {
-        let (passed_tx, passed_rx) = oneshot::channel();
+    pub(super) fn join_barrier_of(self: &Arc<Self>, node: String, moves: Vec<oneshot::Sender<()>>) {
         let start = |node: &String| {
             self.runtime.spawn(brokerd_base::boxed(self.clone().run_barriers(node.clone())));
             Vec::new()
         };
-        self.barriers.lock().entry(node).or_insert_with_key(start).push(passed_tx);
-        passed_rx.await.is_ok()
+        self.barriers.lock().entry(node).or_insert_with_key(start).extend(moves);
     }
 
     async fn run_barriers(self: Arc<Self>, node: String) {

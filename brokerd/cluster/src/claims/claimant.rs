@@ -80,7 +80,9 @@ impl Claims {
                 _ => break,
             }
         }
-        self.increment_metric(Counter::ClaimsTimedOut);
+        let view = self.engine.lock().view();
+        let awaits_failover = claim.needs_registrar && !self.unlinked_nodes(&view).is_empty();
+        self.increment_metric(if awaits_failover { Counter::ClaimsPostponed } else { Counter::ClaimsTimedOut });
         let mut grant = self.grant_locally(claim)?;
         if claim.clean_start && self.is_pinned() {
             self.engine.lock().ended.record_local_clean_start(&claim.client_id, grant.epoch);

@@ -76,7 +76,7 @@ impl Claims {
     }
 
     pub(super) async fn on_fetch(self: &Arc<Self>, fetch: pb::Fetch) -> reply::What {
-        if fetch.drained && !self.drain_peers(Instant::now() + DRAIN_TIMEOUT / 2).await {
+        if fetch.drained && !Box::pin(self.drain_peers_together(DRAIN_TIMEOUT / 2)).await {
             return encode_page(Fetched::Busy); // messages for the session may still be on their way here
         }
         let Some(owners) = self.owners.get() else { return encode_page(Fetched::NotHere) };

@@ -23,6 +23,8 @@ mod registrar;
 mod rows;
 mod scan;
 mod send_wills;
+mod shared_barrier;
+mod storm;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -31,7 +33,7 @@ mod wills;
 mod windows;
 pub(super) mod wire;
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -47,7 +49,7 @@ use counters::internal::Counter;
 use parking_lot::Mutex;
 use proto::claims::{self as pb, Done, Refused, reply, request};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
 use self::announcer::ClaimEvent;
@@ -76,6 +78,14 @@ pub trait Peers: Send + Sync {
     fn is_linked(&self, _node: &str) -> bool {
         true
     }
+    /// Whether a node answers one barrier for the moves from several nodes.
+    #[doc(hidden)]
+    fn shares_barriers(&self, _node: &str) -> bool {
+        false
+    }
+    /// Reports that many sessions are moving from or to this node.
+    #[doc(hidden)]
+    fn note_storm(&self) {}
     /// Whether a node has given no sign of life lately. Any other node is at most slow, and worth waiting for.
     fn is_silent(&self, _node: &str) -> bool {
         true
@@ -133,6 +143,11 @@ pub struct Claims {
     engine: Mutex<Engine>,
     windows: windows::RequestWindows,
     barriers: Mutex<barriers::Barriers>,
+    /// `None` while no shared barrier runs.
+    shared_barrier: Mutex<Option<shared_barrier::WaitingMoves>>,
+    move_requests: AtomicUsize,
+    /// A dropped sender means failure.
+    gathered_drains: Mutex<Vec<oneshot::Sender<()>>>,
     /// Held by the one claim that polls for announcements. The other claims wait behind it.
     sync_poll_lock: tokio::sync::Mutex<()>,
     events: mpsc::Sender<ClaimEvent>,
@@ -174,6 +189,9 @@ impl Claims {
             owners: OnceLock::new(),
             windows: <_>::default(),
             barriers: <_>::default(),
+            shared_barrier: <_>::default(),
+            move_requests: <_>::default(),
+            gathered_drains: <_>::default(),
             sync_poll_lock: <_>::default(),
             events,
             scans,
@@ -318,14 +336,17 @@ impl Claims {
             return Bytes::new();
         };
         if let Some(request) = batch::decode(&body) {
-            return claims.on_batch(from, request).await.unwrap_or_default();
+            return Box::pin(claims.on_batch(from, request)).await.unwrap_or_default();
         }
         if let Some(request) = will_handover::decode(&body) {
-            return self.on_executor_request(request).await;
+            return Box::pin(self.on_executor_request(request)).await;
+        }
+        if let Some(nodes) = shared_barrier::decode(&body) {
+            return Box::pin(self.on_shared_barrier(nodes)).await;
         }
         let what = match self.decode_request(body) {
             Ok(request::What::Entrust(entrust)) => {
-                self.on_entrust(from, entrust).await.map(|()| reply::What::Done(Done { held: 0 }))
+                Box::pin(self.on_entrust(from, entrust)).await.map(|()| reply::What::Done(Done { held: 0 }))
             }
             Ok(what) => Ok(claims.dispatch(from, what).await),
             Err(reason) => Err(reason),
@@ -339,10 +360,12 @@ impl Claims {
         self.encode_reply(what)
     }
 
+    /// Large answers are boxed, because each request of a move has a task of this size.
     async fn dispatch(self: &Arc<Self>, from: &str, what: request::What) -> reply::What {
         let done = reply::What::Done(Done { held: 0 });
+        let _open = storm::is_part_of_move(&what).then(|| self.begin_move_request());
         match what {
-            request::What::Claim(claim) => self.on_claim(from, claim).await,
+            request::What::Claim(claim) => Box::pin(self.on_claim(from, claim)).await,
             request::What::Lookup(pb::Lookup { client_id }) => {
                 let (OwnerInfo { owner, epoch, holder }, claiming) = self.find_owner(Arc::from(client_id)).await;
                 reply::What::Found(pb::Found { owner, epoch: epoch.0, holder: holder.0, claiming })
@@ -361,7 +384,7 @@ impl Claims {
                 }
                 let held = self.supersede_local(&client_id, loss).await;
                 if alone && held < loss.epoch {
-                    self.send_wills_before_connect(&client_id, loss, true).await;
+                    Box::pin(self.send_wills_before_connect(&client_id, loss, true)).await;
                 }
                 reply::What::Done(Done { held: held.0 })
             }
@@ -386,7 +409,7 @@ impl Claims {
                 self.notify_all(lost).await;
                 done
             }
-            request::What::Relay(relay) => self.on_relay(relay).await,
+            request::What::Relay(relay) => Box::pin(self.on_relay(relay)).await,
             request::What::LetGo(pb::LetGo { client_id, epoch }) if self.is_pinned() => {
                 self.on_delete(&Arc::from(client_id), Epoch(epoch)).await
             }
@@ -400,9 +423,9 @@ impl Claims {
             request::What::Fetch(fetch) => self.on_fetch(fetch).await,
             // From version 0.2, which read sessions from replicas.
             request::What::FetchCopy(_) => fetching::encode_page(Fetched::NotHere),
-            request::What::Take(take) => self.on_session_offer(from, take).await,
+            request::What::Take(take) => Box::pin(self.on_session_offer(from, take)).await,
             request::What::Outdated(pb::Outdated { client_id, epoch }) => {
-                self.on_outdated(&Arc::from(client_id), Epoch(epoch)).await
+                Box::pin(self.on_outdated(&Arc::from(client_id), Epoch(epoch))).await
             }
             request::What::Adopted(pb::Adopted { node }) => {
                 reply::What::Done(Done { held: self.has_adopted(&node).into() })

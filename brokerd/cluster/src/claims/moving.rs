@@ -169,14 +169,18 @@ impl Claims {
     /// Returns false if that takes too long.
     pub(super) async fn on_drain(&self, node: &str) -> bool {
         let drained = async {
-            if let Some(owners) = self.owners.get() {
-                owners.end_turns().await;
-                if self.is_pinned() {
-                    owners.settle_outboxes().await;
-                }
-            }
+            self.await_routing().await;
             self.peers.drained(node).await;
         };
         timeout(DRAIN_TIMEOUT, drained).await.is_ok()
+    }
+
+    /// Completes when the messages that the workers have matched are in the queues to the peers.
+    pub(super) async fn await_routing(&self) {
+        let Some(owners) = self.owners.get() else { return };
+        owners.end_turns().await;
+        if self.is_pinned() {
+            owners.settle_outboxes().await;
+        }
     }
 }

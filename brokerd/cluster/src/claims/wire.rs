@@ -60,6 +60,7 @@ impl Claims {
     /// would give the same result.
     pub(super) async fn call_raw(&self, node: &str, mut what: request::What, until: Instant) -> Option<reply::What> {
         let began = Instant::now();
+        let _open = super::storm::is_part_of_move(&what).then(|| self.begin_move_request());
         let Ok(_permit) = timeout_at(until, self.windows.acquire(node, &what)).await else {
             self.increment_metric(Counter::ClaimsUnsent);
             return log_no_answer(node, &"too many earlier requests are open");

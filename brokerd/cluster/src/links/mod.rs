@@ -9,6 +9,7 @@ pub(super) mod long_bodies;
 pub(super) mod port;
 pub(super) mod requests;
 pub(super) mod shared_writer;
+pub(super) mod storm;
 
 use tokio::io::WriteHalf;
 

@@ -10,11 +10,12 @@ use parking_lot::Mutex;
 use platform::hash::HashMap;
 use proto::peer::frame::Body;
 use proto::peer::{Request, Response};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::frames::MAX_BODY;
 use super::long_bodies::{self, MAX_LONG_BODY, Offer, Offers};
+use super::storm;
 use crate::AskError;
 
 /// The limit for open requests to a peer, and for requests from a peer in progress here.
@@ -50,6 +51,8 @@ pub(crate) struct PendingRequests {
     too_long: LogLimit,
     takes_long_bodies: AtomicBool,
     pub(crate) offers: Offers,
+    /// Ends the wait of the link's writer during a storm.
+    pub(crate) urgent: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -88,7 +91,9 @@ impl PendingRequests {
     }
 
     pub(crate) fn try_send(&self, body: Body) -> bool {
-        self.state.lock().link.as_ref().is_some_and(|link| link.try_send(body).is_ok())
+        let is_sent = self.state.lock().link.as_ref().is_some_and(|link| link.try_send(body).is_ok());
+        self.urgent.notify_one();
+        is_sent
     }
 
     pub(crate) fn set_takes_long_bodies(&self, takes: bool) {
@@ -178,6 +183,9 @@ impl PendingRequests {
             let request = Body::Request(Request { id, kind: kind as u32, deadline_ms, body, sent_ms });
             link.try_send(request).map_err(|_| silent())?;
             open.waiting.insert(id, answer_tx);
+            if storm::is_urgent(kind as u32, &link) {
+                self.urgent.notify_one();
+            }
             id
         };
         let _forget = RequestGuard(self, id);

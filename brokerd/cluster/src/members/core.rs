@@ -35,6 +35,7 @@ use super::stalls::StallDetector;
 use super::will_senders::WillSenders;
 use crate::gossip::{Probes, PublishedState};
 use crate::links::identity::Identity;
+use crate::links::storm::Storm;
 use crate::messages::held::HeldMessagesByNode;
 use crate::messages::hot::{ForwardingState, SharedCounters};
 use crate::messages::partition_log::PartitionLog;
@@ -96,6 +97,7 @@ pub(crate) struct Core {
     /// Wakes the task that asks for leases.
     pub(crate) link_opened: Notify,
     pub(crate) stalls: StallDetector,
+    pub(crate) storm: Storm,
     pub(crate) local: Mutex<LocalState>,
     pub(crate) peers: Mutex<BTreeMap<Arc<str>, Arc<Peer>>>,
     /// `None` unless each node stores its own sessions.
@@ -173,6 +175,7 @@ impl Core {
             lease,
             parts,
             routes: Routes::new(),
+            storm: Storm::default(),
             replica,
             barrier_changed: Notify::new(),
             link_opened: Notify::new(),

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::forward::settle_tickets;
 use super::handshake::{self, DialedLink, HandshakeError, Reader};
+use super::storm;
 use crate::links::Writer;
 use crate::members::core::{Core, PeerHello, Refusal};
 use crate::members::partitions;
@@ -150,9 +151,12 @@ async fn open(core: &Core, peer: &Peer) -> Result<(DialedLink, DialedLink), Hand
 async fn read_control(core: &Core, peer: &Peer, mut reader: Reader) -> io::Result<()> {
     loop {
         let Some(mut frame) = core.next_frame(peer, &mut reader).await? else { return Ok(()) };
-        let mut has_rows = false;
+        let (mut has_rows, mut stamp) = (false, None);
         loop {
-            core.record_heard_from(peer, frame.hlc);
+            // The frames of one write have the same stamp.
+            if stamp.replace(frame.hlc) != Some(frame.hlc) {
+                core.record_heard_from(peer, frame.hlc);
+            }
             match frame.body.take() {
                 Some(Body::Rows(rows)) => {
                     let is_large = rows.rows.len() > YIELD_AFTER_ROWS;
@@ -281,23 +285,32 @@ async fn write_control(
     mut outbox_rx: mpsc::Receiver<Body>,
 ) -> io::Result<()> {
     loop {
+        let mut has_rows = false;
         tokio::select! {
             biased;
-            () = peer.rows_applied.notified() => {
-                let applied = peer.remote.lock().applied();
-                if let Some(version) = applied.filter(|_| !core.defers_ack(peer)) {
-                    writer.push(core.parts.clock.now(), Body::RowsAck(RowsAck { version }))?;
-                }
-            }
+            () = peer.rows_applied.notified() => has_rows = true,
             body = outbox_rx.recv() => {
                 let Some(body) = body else { return Ok(()) };
                 writer.push(core.parts.clock.now(), body)?;
-                while writer.len() < MAX_WRITE_BYTES
-                    && let Ok(body) = outbox_rx.try_recv()
-                {
-                    writer.push(core.parts.clock.now(), body)?;
-                }
             }
+        }
+        if writer.len() < MAX_WRITE_BYTES {
+            storm::await_tick(core, peer.pending_requests.urgent.notified()).await;
+        }
+        let stamp = core.parts.clock.now();
+        if has_rows || std::pin::pin!(peer.rows_applied.notified()).enable() {
+            let applied = peer.remote.lock().applied();
+            if let Some(version) = applied.filter(|_| !core.defers_ack(peer)) {
+                writer.push(stamp, Body::RowsAck(RowsAck { version }))?;
+            }
+        }
+        while writer.len() < MAX_WRITE_BYTES
+            && let Ok(body) = outbox_rx.try_recv()
+        {
+            writer.push(stamp, body)?;
+        }
+        if writer.len() >= MAX_WRITE_BYTES {
+            peer.pending_requests.urgent.notify_one(); // an urgent frame may be left
         }
         writer.flush().await?;
     }

@@ -18,5 +18,6 @@ pub(super) mod serve;
 mod silence;
 pub(super) mod stop;
 pub(crate) mod stop_order;
+mod storm;
 pub(super) mod ticket_keys;
 pub(super) mod unstored;

@@ -16,7 +16,7 @@ use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::handlers::Handlers;
 use crate::members::peer::Peer;
-use crate::{AskError, claims};
+use crate::{AskError, claims, versions};
 
 /// Answers a request within its deadline. Refuses it if its kind has no handler, the deadline passes, or the answer is
 /// too long for a link.
@@ -31,32 +31,11 @@ pub(crate) async fn dispatch(handlers: Handlers, core: &Core, peer: &Peer, mut r
         request.body = body;
     }
     let work = async {
-        match request.kind {
-            kind if kind == Kind::Admin as u32 => Some(handlers.admin.as_ref()?.answer(request.body).await),
-            kind if kind == Kind::Claims as u32 => {
-                Some(handlers.claims.upgrade()?.handle(&peer.name, request.body).await)
-            }
-            kind if kind == Kind::Handoff as u32 => Some(handlers.handoff.as_ref()?.answer(request.body).await),
-            kind if kind == Kind::Handover as u32 => Some(handlers.handover.as_ref()?.answer(request.body).await),
-            kind if kind == Kind::Retained as u32 => retained::answer(core, peer, request.body).await,
-            kind if kind == Kind::Rematch as u32 => Some(core.on_rematch(request.body).await),
-            kind if kind == Kind::Identities as u32 => Some(handlers.identities.as_ref()?.answer(request.body).await),
-            kind if kind == Kind::PartitionLog as u32 => super::partition::handle_read(core, peer, request.body),
-            kind if kind == Kind::BacklogStored as u32 => Some(super::unstored::answer(core, peer, request.body).await),
-            kind if kind == Kind::Unwritten as u32 => {
-                super::unstored::answer_unwritten(core, peer, &request.body).await
-            }
-            kind if kind == Kind::KeepCopies as u32 => super::own_copies::answer(core, peer, request.body),
-            kind if kind == Kind::DiskFull as u32 => Some(super::stop_order::answer(peer, &request.body)),
-            kind if kind == Kind::StopStage as u32 => Some(super::last_wills::answer(core)),
-            kind if kind == Kind::Roster as u32 => Some(super::roster::answer(core, request.body)),
-            kind if kind == Kind::Part as u32 => requests.offers.part(request.body),
-            // Without a clear refusal, the old node holds its acknowledgements back for seconds at each attempt.
-            kind if kind == Kind::Copies as u32 => {
-                Some(CopyTaken { full: true, ..CopyTaken::default() }.encode_to_vec().into())
-            }
-            _ => None,
+        if request.kind == Kind::Claims as u32 {
+            return Some(handlers.claims.upgrade()?.handle(&peer.name, request.body).await);
         }
+        // Boxed, because each of the many claims has a task of this size.
+        Box::pin(answer_other(&handlers, core, peer, request.kind, request.body)).await
     };
     let Ok(Some(body)) = tokio::time::timeout(deadline, work).await else { return refused };
     if body.len() <= MAX_BODY {
@@ -70,6 +49,30 @@ pub(crate) async fn dispatch(handlers: Handlers, core: &Core, peer: &Peer, mut r
         return Response { body, ..refused };
     }
     refused
+}
+
+async fn answer_other(handlers: &Handlers, core: &Core, peer: &Peer, kind: u32, body: Bytes) -> Option<Bytes> {
+    match kind {
+        kind if kind == Kind::Admin as u32 => Some(handlers.admin.as_ref()?.answer(body).await),
+        kind if kind == Kind::Handoff as u32 => Some(handlers.handoff.as_ref()?.answer(body).await),
+        kind if kind == Kind::Handover as u32 => Some(handlers.handover.as_ref()?.answer(body).await),
+        kind if kind == Kind::Retained as u32 => retained::answer(core, peer, body).await,
+        kind if kind == Kind::Rematch as u32 => Some(core.on_rematch(body).await),
+        kind if kind == Kind::Identities as u32 => Some(handlers.identities.as_ref()?.answer(body).await),
+        kind if kind == Kind::PartitionLog as u32 => super::partition::handle_read(core, peer, body),
+        kind if kind == Kind::BacklogStored as u32 => Some(super::unstored::answer(core, peer, body).await),
+        kind if kind == Kind::Unwritten as u32 => super::unstored::answer_unwritten(core, peer, &body).await,
+        kind if kind == Kind::KeepCopies as u32 => super::own_copies::answer(core, peer, body),
+        kind if kind == Kind::DiskFull as u32 => Some(super::stop_order::answer(peer, &body)),
+        kind if kind == Kind::StopStage as u32 => Some(super::last_wills::answer(core)),
+        kind if kind == Kind::Roster as u32 => Some(super::roster::answer(core, body)),
+        kind if kind == Kind::Part as u32 => peer.pending_requests.offers.part(body),
+        // Without a clear refusal, the old node holds its acknowledgements back for seconds at each attempt.
+        kind if kind == Kind::Copies as u32 => {
+            Some(CopyTaken { full: true, ..CopyTaken::default() }.encode_to_vec().into())
+        }
+        _ => None,
+    }
 }
 
 /// The longest time that a move waits for a failed link. It leaves the client half of the default `mqtt.connect_timeout`.
@@ -95,6 +98,17 @@ impl claims::Peers for ClaimLinks {
     fn is_linked(&self, node: &str) -> bool {
         let peer = self.0.upgrade().and_then(|core| core.peer(node));
         peer.is_some_and(|peer| peer.is_linked())
+    }
+
+    fn shares_barriers(&self, node: &str) -> bool {
+        let peer = self.0.upgrade().and_then(|core| core.peer(node));
+        peer.is_some_and(|peer| versions::shares_barriers(&peer.status.lock().version))
+    }
+
+    fn note_storm(&self) {
+        if let Some(core) = self.0.upgrade() {
+            core.storm.extend(Instant::now());
+        }
     }
 
     fn is_silent(&self, node: &str) -> bool {
@@ -143,8 +157,8 @@ impl claims::Peers for ClaimLinks {
         let Some(core) = self.0.upgrade() else { return Box::pin(std::future::ready(())) };
         let Some(peer) = core.peer(node) else { return Box::pin(std::future::ready(())) };
         core.partition_log.record_move(Instant::now());
+        let mark = core.hot.with_queue(peer.slot, |queue| queue.position()).0;
         Box::pin(async move {
-            let mark = core.hot.with_queue(peer.slot, |queue| queue.position()).0;
             while !core.hot.with_queue(peer.slot, |queue| queue.is_acked_up_to(mark)).0 {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

@@ -18,10 +18,11 @@ use tokio::time::Instant;
 
 use super::handshake::{AdmittedLink, Reader};
 use super::receive::receive;
-use super::requests;
+use super::{requests, storm};
 use crate::links::Writer;
 use crate::links::lateness::FrameDelayMeter;
 use crate::links::requests::MAX_IN_FLIGHT;
+use crate::links::storm::is_urgent;
 use crate::members::core::Core;
 use crate::members::full_disk::is_disk_full;
 use crate::members::peer::Peer;
@@ -63,11 +64,13 @@ struct ControlOutbox {
     feed: Mutex<Option<RouteFeed>>,
     pulled: Notify,
     outbox_tx: mpsc::Sender<Body>,
+    /// Ends the wait of the writing half during a storm.
+    urgent: Arc<Notify>,
 }
 
 async fn serve_control(core: &Arc<Core>, peer: &Arc<Peer>, reader: Reader, writer: Writer) -> io::Result<()> {
     let (outbox_tx, outbox_rx) = mpsc::channel(OUTBOX_CAPACITY);
-    let outbox = ControlOutbox { feed: Mutex::default(), pulled: Notify::new(), outbox_tx };
+    let outbox = ControlOutbox { feed: Mutex::default(), pulled: Notify::new(), outbox_tx, urgent: Arc::default() };
     peer.has_hung_up.store(false, Ordering::Relaxed);
     let ended = tokio::select! {
         biased; // a write to a closed link would hide why it has ended
@@ -89,15 +92,28 @@ async fn read_control(
     let mut answering = JoinSet::new();
     let mut lateness = FrameDelayMeter::new(Instant::now());
     core.record_silence(peer);
+    let mut stamp = 0;
     loop {
-        let Some(frame) = core.next_frame(peer, &mut reader).await? else { return Ok(()) };
-        core.record_heard_from(peer, frame.hlc);
+        let buffered = reader.parse_buffered()?;
+        let is_same_write = buffered.as_ref().is_some_and(|frame| frame.hlc == stamp);
+        let frame = match buffered {
+            Some(frame) => frame,
+            None => match core.next_frame(peer, &mut reader).await? {
+                Some(frame) => frame,
+                None => return Ok(()),
+            },
+        };
+        if !is_same_write {
+            stamp = frame.hlc;
+            core.record_heard_from(peer, stamp);
+        }
         while answering.try_join_next().is_some() {}
         match frame.body {
             Some(Body::Probe(probe)) => {
                 lateness.measure(probe.sent_ms, Instant::now());
                 // If the answer does not fit, the peer gets no lease and floods.
                 outbox.outbox_tx.try_send(Body::Head(grant_lease(core, peer, probe.id))).ok();
+                outbox.urgent.notify_one();
             }
             Some(Body::Pull(pull)) => start_route_feed(core, peer, &pull, outbox),
             Some(Body::RowsAck(ack)) => on_rows_ack(core, peer, ack.version),
@@ -177,7 +193,7 @@ fn answer_request(
         return;
     }
     let (handlers, core, peer) = (core.handlers.read().clone(), core.clone(), peer.clone());
-    let outbox_tx = outbox.outbox_tx.clone();
+    let (outbox_tx, urgent, kind) = (outbox.outbox_tx.clone(), outbox.urgent.clone(), request.kind);
     answering.spawn(brokerd_base::boxed(async move {
         // A sender also gives up before the deadline, when it closes its link. The end of the link aborts this task.
         if late_ms >= LATE_REQUEST_MS {
@@ -185,6 +201,9 @@ fn answer_request(
         }
         let response = requests::dispatch(handlers, &core, &peer, request).await;
         outbox_tx.send(Body::Response(response)).await.ok();
+        if is_urgent(kind, &outbox_tx) {
+            urgent.notify_one();
+        }
     }));
 }
 
@@ -241,11 +260,19 @@ async fn write_control(
                 Some(body) => writer.push(stamp, body)?,
                 None => return Ok(()),
             },
-            () = peer.processed.notified() => {}
+            () = peer.processed.notified() => continue,
             () = outbox.pulled.notified() => {}
             changed = list_rx.changed() => changed.map(|()| list_rx.mark_changed()).map_err(io::Error::other)?,
             changed = departures_rx.changed() => changed.map_err(io::Error::other)?,
         }
+        let urgent = async {
+            tokio::select! {
+                biased;
+                () = outbox.urgent.notified() => {}
+                () = peer.processed.notified() => {}
+            }
+        };
+        storm::await_tick(core, urgent).await;
     }
 }
 

@@ -138,6 +138,10 @@ struct Net {
     /// How long a queue to a peer takes to drain, and how often a node has waited for that.
     drain: Mutex<Duration>,
     drains: AtomicUsize,
+    /// A node that needs this long for its acknowledgements.
+    lagging: Mutex<Option<(&'static str, Duration)>>,
+    earlier_version: Mutex<Option<&'static str>>,
+    requests: AtomicUsize,
 }
 
 impl Net {
@@ -181,9 +185,14 @@ impl Peers for Links {
         *self.net.unlinked.lock() != Some(node)
     }
 
-    fn drained(&self, _: &str) -> Boxed<'_, ()> {
+    fn drained(&self, node: &str) -> Boxed<'_, ()> {
         self.net.drains.fetch_add(1, Ordering::Relaxed);
-        Box::pin(tokio::time::sleep(*self.net.drain.lock()))
+        let lag = self.net.lagging.lock().filter(|(name, _)| *name == node).map(|(_, lag)| lag);
+        Box::pin(tokio::time::sleep(lag.unwrap_or(*self.net.drain.lock())))
+    }
+
+    fn shares_barriers(&self, node: &str) -> bool {
+        *self.net.earlier_version.lock() != Some(node)
     }
 
     fn may_return(&self) -> bool {
@@ -193,6 +202,7 @@ impl Peers for Links {
     fn request(&self, node: &str, body: Bytes, deadline: Duration) -> Boxed<'_, Result<Bytes, AskError>> {
         let to = node.to_owned();
         Box::pin(async move {
+            self.net.requests.fetch_add(1, Ordering::Relaxed);
             let open = self.net.open.lock().entry((self.from.clone(), to.clone())).or_default().clone();
             self.net.max_open.fetch_max(Arc::strong_count(&open) - 1, Ordering::Relaxed);
             self.net.delay().await;

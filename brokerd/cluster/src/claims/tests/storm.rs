@@ -139,7 +139,55 @@ async fn moves_share_barriers_that_begin_after_them() {
         assert!(has_passed && (DRAIN_DURATION..=2 * DRAIN_DURATION).contains(&took), "{has_passed} after {took:?}");
     }
     assert_eq!(sim.net.drains.load(Ordering::Relaxed), 4 * NAMES.len());
-    assert!(sim.nodes["a"].claims.barriers.lock().is_empty());
+    assert!(sim.nodes["a"].claims.barriers.lock().is_empty() && sim.nodes["a"].claims.shared_barrier.lock().is_none());
+}
+
+/// How long the barriers for `b` and `c` take if they begin together, and the requests that they cause.
+async fn run_two_barriers(sim: &Sim) -> ([Duration; 2], usize) {
+    let (claims, began) = (&sim.nodes["a"].claims, Instant::now());
+    let barrier = async |node: &str| {
+        assert!(claims.barrier(node.to_owned()).await);
+        began.elapsed()
+    };
+    sim.net.requests.store(0, Ordering::Relaxed);
+    let took = tokio::join!(barrier("b"), barrier("c"));
+    (took.into(), sim.net.requests.load(Ordering::Relaxed))
+}
+
+#[tokio::test(start_paused = true)]
+async fn moves_from_all_nodes_share_a_barrier_unless_a_member_is_older() {
+    let sim = pinned_sim().await;
+    *sim.net.drain.lock() = DRAIN_DURATION;
+    assert_eq!(run_two_barriers(&sim).await, ([DRAIN_DURATION; 2], 2));
+    *sim.net.earlier_version.lock() = Some("c");
+    assert_eq!(run_two_barriers(&sim).await, ([DRAIN_DURATION; 2], 4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn lagging_node_holds_up_only_its_own_moves() {
+    let (sim, lag) = (pinned_sim().await, Duration::from_millis(1500));
+    *sim.net.lagging.lock() = Some(("b", lag));
+    let ([from_lagging, from_other], _) = run_two_barriers(&sim).await;
+    assert!(from_lagging >= lag && from_other < lag / 4, "{from_lagging:?} and {from_other:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_fetches_of_a_storm_share_their_drain() {
+    let sim = Sim::start(&NAMES).await;
+    *sim.net.drain.lock() = DRAIN_DURATION;
+    let mut moves = JoinSet::new();
+    for number in 0..90 {
+        let (claims, client_id) = (sim.nodes["a"].claims.clone(), format!("id-{number}").into());
+        let fetch = Fetch { client_id, epoch: Epoch(1), after: 0, is_head: false, is_drained: true, offset: 0 };
+        moves.spawn(async move {
+            let began = Instant::now();
+            assert_eq!(claims.fetch("b".to_owned(), fetch).await, Some(Fetched::NotHere));
+            assert!(began.elapsed() >= DRAIN_DURATION);
+        });
+    }
+    moves.join_all().await;
+    let drains = sim.net.drains.load(Ordering::Relaxed);
+    assert!(drains < 90, "{drains} drains for 90 moves and two peers");
 }
 
 #[tokio::test(start_paused = true)]
@@ -161,6 +209,8 @@ async fn claim_before_failover_keeps_the_old_owner() {
     *sim.net.unlinked.lock() = Some("c");
     assert_eq!(sim.claim_session("a", claim(&id)).await, Err(Refusal::Silent));
     assert_eq!(sim.row("b", &id).unwrap().owner, "c");
+    let counted = [Counter::ClaimsPostponed, Counter::ClaimsTimedOut].map(|it| sim.nodes["a"].counters.value(it));
+    assert_eq!(counted, [1, 0]);
 }
 
 /// Registrars grant no persistent session before the announcements.

@@ -261,7 +261,8 @@ async fn claim_with_retry(
         return Ok((claim_session(shard, negotiated, identity, false).await, None, waking));
     }
     loop {
-        let mut in_progress = queue::admit(shard, until).await.map_err(NotAdmitted::cause)?;
+        let lane = queue::lane_of(shard, &negotiated.client_id);
+        let mut in_progress = queue::admit(shard, lane, until).await.map_err(NotAdmitted::cause)?;
         if has_given_up() {
             return Err(CLOSED_WHILE_WAITING);
         }
@@ -285,7 +286,17 @@ async fn claim_with_retry(
     }
 }
 
+/// Boxed, because thousands of CONNECTs may wait for their turn to call this.
 pub(super) async fn claim_session(
+    shard: &ShardHandle,
+    negotiated: &Negotiated,
+    identity: &Identity,
+    is_replicated: bool,
+) -> ClaimOutcome {
+    Box::pin(run_claim(shard, negotiated, identity, is_replicated)).await
+}
+
+async fn run_claim(
     shard: &ShardHandle,
     negotiated: &Negotiated,
     identity: &Identity,

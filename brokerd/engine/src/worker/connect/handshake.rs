@@ -39,9 +39,11 @@ pub(crate) async fn handle_connection(shard: ShardHandle, mut accepted: Accepted
     shard.borrow_mut().evict_partial_packets();
     let (sent_away, peer, listener) =
         (pre_connect_memory.evicted(), accepted.connected.peer(), accepted.connected.through().clone());
+    // Boxed, because the task may wait long for its session afterwards.
+    let receiving = Box::pin(receive_connect(&shard, accepted, pre_connect_memory));
     let received = tokio::select! {
         biased; // usually the CONNECT has already arrived
-        received = receive_connect(&shard, accepted, pre_connect_memory) => received,
+        received = receiving => received,
         () = cutting.cancelled() => return, // its listener was stopped
         () = sent_away.notified() => {
             let reason = "its CONNECT was incomplete when `mqtt.max_partial_bytes` was reached";

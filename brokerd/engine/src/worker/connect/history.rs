@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::worker::connect::attach::{CLAIMED_BY_PEER, ClaimOutcome, claim_session};
 use crate::worker::handle::ShardHandle;
+use crate::worker::parts::takeover::connect_queue::Lane;
 use crate::worker::settings::Settings;
 use crate::worker::shard::history::LocalHistory;
 use crate::worker::transfer::queue::{self, NotAdmitted};
@@ -34,7 +35,7 @@ pub(crate) async fn open(shard: ShardHandle, client_id: Arc<str>, is_before_join
         return Err(StoreError::Unavailable(why).to_string()); // a claim would take it from its node for nothing
     }
     let until = Instant::now() + shared.settings.connect_timeout;
-    let permit = queue::admit(&shard, until).await.map_err(NotAdmitted::cause)?;
+    let permit = queue::admit(&shard, Lane::Other, until).await.map_err(NotAdmitted::cause)?;
     let has_no_peers = shared.cluster.is_alone() && !shared.mode.has_database();
     if is_before_join && has_no_peers && shared.forward.service() != Service::Degraded {
         return open_before_join(&shard, client_id, identity).await.map_err(|error| error.to_string());

@@ -66,7 +66,7 @@ impl LocalSessions for Workers {
 
     /// Afterwards, all routed messages are in the queues to workers and peers.
     fn end_turns(&self) -> Boxed<'_, ()> {
-        Box::pin(async { drop(self.call_each(Shard::flush).await) })
+        Box::pin(async { drop(self.call_all(Shard::flush).await) })
     }
 
     fn has_stored_backlog(&self, node: &str, and_log: bool) -> Boxed<'_, bool> {
@@ -219,8 +219,12 @@ impl Workers {
     /// Completes when the messages that are now in the outboxes are settled. Messages for a single group do not count,
     /// because they may wait for the move that called this method.
     pub(crate) async fn await_outboxes(&self) {
-        for worker in self.worker_ids() {
-            let last = self.call(worker, |shard| shard.outbox_mut().last_number()).await.unwrap_or(0);
+        let last_if_open = |shard: &mut Shard| {
+            let (worker, outbox) = (shard.worker(), shard.outbox_mut());
+            let last = outbox.last_number();
+            outbox.has_open_broadcast_row(last).then_some((worker, last))
+        };
+        for (worker, last) in self.call_all(last_if_open).await.into_iter().flatten() {
             let has_open = move |shard: &mut Shard| shard.outbox_mut().has_open_broadcast_row(last);
             while self.call(worker, has_open).await == Some(true) {
                 tokio::time::sleep(POLL_INTERVAL).await;

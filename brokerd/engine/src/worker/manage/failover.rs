@@ -22,7 +22,7 @@ impl Workers {
 
     /// Completes when no persistent session is about to begin or move, and all routed messages are in their queues.
     pub async fn quiesce(&self) {
-        while self.call_all(|shard| shard.takeovers_mut().connect_queue().has_in_progress()).await.contains(&true) {
+        while self.call_all(|shard| shard.takeovers_mut().connect_queues().has_in_progress()).await.contains(&true) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.call_all(Shard::flush).await; // what the other workers have just handed over

@@ -10,6 +10,7 @@ use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
 use crate::worker::parts::takeover::claims::{ClaimKind, default_claim, holder_of, ownership_of};
+use crate::worker::parts::takeover::connect_queue::Lane;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::message_history::SESSION_PREFIX;
 use crate::worker::shard::Shard;
@@ -25,7 +26,7 @@ pub(crate) async fn accept_offer(shard: ShardHandle, owned: Owned, session_expir
         return false; // or an earlier request is still trying
     }
     let until = tokio::time::Instant::now() + shard.borrow().shared().settings.connect_timeout;
-    let Ok(in_progress) = queue::admit(&shard, until).await else { return false };
+    let Ok(in_progress) = queue::admit(&shard, Lane::Other, until).await else { return false };
     let before = owned.epoch;
     let claim = Claim { needs_registrar: true, ..default_claim(owned, session_expiry) };
     let (mut claiming, granted) = ActiveClaim::request(&shard, claim, ClaimKind::Client).await;

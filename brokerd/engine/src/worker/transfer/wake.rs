@@ -45,7 +45,7 @@ pub(crate) async fn admit(
     }
     // The client's in-flight limit paces the rest of a long queue.
     let messages = queued.min(MAX_WAKING_MESSAGES / 4) as u32;
-    let waking = shard.borrow_no_clock().takeovers_mut().connect_queue().waking();
+    let waking = shard.borrow_no_clock().takeovers_mut().connect_queues().waking();
     let Ok(Ok(permit)) = timeout_at(until, waking.acquire_many_owned(messages)).await else {
         shard.borrow().counters().count(Counter::BusyRefused);
         return Err(NotAdmitted::Busy);

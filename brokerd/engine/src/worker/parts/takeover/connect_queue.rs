@@ -23,6 +23,46 @@ pub(crate) enum Attempt {
     Failed,
 }
 
+/// Which queue a CONNECT waits in.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Lane {
+    /// Its client's last connection was to this node, which still has the session.
+    Returning,
+    /// Its session may have to move, or is new, or has come with a failover.
+    Other,
+}
+
+pub(crate) struct ConnectQueues {
+    lanes: [ConnectQueue; 2],
+    /// Has a permit for each of [`MAX_WAKING_MESSAGES`].
+    waking: Arc<Semaphore>,
+}
+
+impl Default for ConnectQueues {
+    fn default() -> Self {
+        Self::new(1)
+    }
+}
+
+impl ConnectQueues {
+    pub(crate) fn new(workers: usize) -> Self {
+        let lanes = [ConnectQueue::new(workers), ConnectQueue::new(workers)];
+        Self { lanes, waking: Arc::new(Semaphore::new(MAX_WAKING_MESSAGES)) }
+    }
+
+    pub(crate) const fn lane(&mut self, lane: Lane) -> &mut ConnectQueue {
+        &mut self.lanes[lane as usize]
+    }
+
+    pub(crate) fn waking(&self) -> Arc<Semaphore> {
+        self.waking.clone()
+    }
+
+    pub(crate) fn has_in_progress(&self) -> bool {
+        self.lanes.iter().any(|lane| lane.in_progress > 0)
+    }
+}
+
 pub(crate) struct ConnectQueue {
     /// Held by the first task in the queue. The other tasks wait for it in order, and use no CPU time.
     head: Arc<Mutex<()>>,
@@ -30,25 +70,14 @@ pub(crate) struct ConnectQueue {
     in_progress: usize,
     limit: usize,
     max: usize,
-    /// Has a permit for each of [`MAX_WAKING_MESSAGES`].
-    waking: Arc<Semaphore>,
-}
-
-impl Default for ConnectQueue {
-    fn default() -> Self {
-        Self::new(1)
-    }
+    /// The failed attempts since the last successful one.
+    failures: usize,
 }
 
 impl ConnectQueue {
-    pub(crate) fn new(workers: usize) -> Self {
+    fn new(workers: usize) -> Self {
         let max = (MAX_PER_NODE / workers).max(4 * MIN_LIMIT);
-        let waking = Arc::new(Semaphore::new(MAX_WAKING_MESSAGES));
-        Self { head: Arc::default(), attempt_ended: Arc::default(), in_progress: 0, limit: max, max, waking }
-    }
-
-    pub(crate) fn waking(&self) -> Arc<Semaphore> {
-        self.waking.clone()
+        Self { head: Arc::default(), attempt_ended: Arc::default(), in_progress: 0, limit: max, max, failures: 0 }
     }
 
     /// The lock of the first task in the queue, and the notification that wakes it.
@@ -56,8 +85,14 @@ impl ConnectQueue {
         (self.head.clone(), self.attempt_ended.clone())
     }
 
-    pub(crate) const fn has_in_progress(&self) -> bool {
-        self.in_progress > 0
+    /// Whether all attempts fail, as between the death of a node and its failover. A few attempts then suffice to notice a change.
+    pub(crate) const fn is_failing(&self) -> bool {
+        self.failures >= MIN_LIMIT
+    }
+
+    /// A failover has begun. Earlier failures say nothing about the time after it.
+    pub(crate) const fn forget_failures(&mut self) {
+        self.failures = 0;
     }
 
     /// Begins an attempt, if the limit allows it.
@@ -73,6 +108,7 @@ impl ConnectQueue {
             Attempt::Succeeded(time) => (self.limit + usize::from(time < SLOW_ATTEMPT)).min(self.max),
             Attempt::Failed => (self.limit / 2).max(MIN_LIMIT),
         };
+        self.failures = if matches!(attempt, Attempt::Failed) { self.failures + 1 } else { 0 };
         self.attempt_ended.notify_one();
     }
 }
@@ -93,5 +129,17 @@ mod tests {
                 },
             );
         assert_eq!(waves, [128, 128, 8, 8, 16, 32, 64, 128, 128]);
+    }
+
+    #[test]
+    fn one_success_ends_a_series_of_failures() {
+        let mut queue = ConnectQueue::new(2);
+        let mut is_failing_after = |attempt| {
+            assert!(queue.try_begin());
+            queue.end(attempt);
+            queue.is_failing()
+        };
+        assert_eq!((0..100).position(|_| is_failing_after(Attempt::Failed)), Some(MIN_LIMIT - 1));
+        assert!(!is_failing_after(Attempt::Succeeded(SLOW_ATTEMPT)) && !is_failing_after(Attempt::Failed));
     }
 }

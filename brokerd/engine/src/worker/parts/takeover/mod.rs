@@ -20,7 +20,7 @@ use platform::hash::HashMap;
 use tokio::time::Instant;
 
 use crate::worker::parts::takeover::claims::{ClaimKind, PendingClaims};
-use crate::worker::parts::takeover::connect_queue::ConnectQueue;
+use crate::worker::parts::takeover::connect_queue::ConnectQueues;
 use crate::worker::parts::takeover::late_messages::LateMessages;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::SessionHandle;
@@ -38,7 +38,7 @@ pub(crate) struct Takeovers {
     pending: PendingClaims,
     /// Claims for sessions of a failed node.
     adopting: PendingClaims,
-    connect_queue: ConnectQueue,
+    connect_queues: ConnectQueues,
     /// Claims without an answer. Their epochs may turn out lower than any other.
     unanswered: HashMap<Arc<str>, Vec<u64>>,
 
@@ -88,11 +88,11 @@ struct Departure {
 
 impl Takeovers {
     pub(crate) fn new(workers: usize) -> Self {
-        Self { connect_queue: ConnectQueue::new(workers), ..Self::default() }
+        Self { connect_queues: ConnectQueues::new(workers), ..Self::default() }
     }
 
-    pub(crate) const fn connect_queue(&mut self) -> &mut ConnectQueue {
-        &mut self.connect_queue
+    pub(crate) const fn connect_queues(&mut self) -> &mut ConnectQueues {
+        &mut self.connect_queues
     }
 
     pub(crate) const fn late_message_sources(&self) -> &LateMessages {

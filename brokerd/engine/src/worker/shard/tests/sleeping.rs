@@ -122,7 +122,7 @@ fn change_of_the_view_completes_the_fan_out() {
 fn only_clients_with_queued_messages_wait_for_others_that_wake() {
     let mut fleet = Fleet::new(0, &["mqtt.connect_timeout=1s"]);
     assert_eq!(fleet.publisher.send(publish_with(V5, Q1, 1, false, fleet.ids[0], &[], "own")).line(), "PUBACK #1");
-    let waking = fleet.node.call(0, |shard| shard.takeovers.connect_queue().waking());
+    let waking = fleet.node.call(0, |shard| shard.takeovers.connect_queues().waking());
     let others = waking.try_acquire_many(MAX_WAKING_MESSAGES as u32).unwrap();
     let mut late = fleet.connect(0);
     assert!(fleet.connect(1).line().starts_with("CONNACK"));

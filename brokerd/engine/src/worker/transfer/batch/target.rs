@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::worker::handle::ShardHandle;
 use crate::worker::parts::takeover::claims::ClaimKind;
+use crate::worker::parts::takeover::connect_queue::Lane;
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
@@ -43,7 +44,9 @@ pub(crate) async fn take_batch(shard: ShardHandle, from: String, offered: Vec<Ow
     let Some(peers) = cluster.batches().filter(|_| can_take && shard.borrow_mut().store_refusal().is_none()) else {
         return results;
     };
-    let Ok(in_progress) = queue::admit(&shard, Instant::now() + PAGE_TIMEOUT).await else { return results };
+    let Ok(in_progress) = queue::admit(&shard, Lane::Other, Instant::now() + PAGE_TIMEOUT).await else {
+        return results;
+    };
     let mut claims = Vec::new();
     for (place, one) in offered.iter().enumerate().filter(|(_, one)| is_unknown_client(&shard.borrow(), &one.client_id))
     {

@@ -1,0 +1,123 @@
+//! One barrier for the moves from all nodes. Otherwise, each member would get a request for each pair of nodes. The moves
+//! from a node that is behind continue with a barrier of their own, so that they hold up no others.
+//! docs/contributing/decisions/0077-moves-share-their-work-in-a-storm.md
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_base::registry::ClusterRegistry;
+use brokerd_base::router::PeerSet;
+use bytes::Bytes;
+use prost::Message;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::Claims;
+use super::moving::DRAIN_TIMEOUT;
+
+/// No protobuf message begins with this byte, so earlier versions refuse the request.
+const PREFIX: u8 = 2;
+/// How long a member waits for the acknowledgements of the old nodes.
+const ACK_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The moves that wait for the next shared barrier, by their old nodes. A dropped sender means failure.
+pub(super) type WaitingMoves = BTreeMap<String, Vec<oneshot::Sender<()>>>;
+
+/// A request names old nodes. Its answer names those that have all messages of the member.
+#[derive(Clone, Message)]
+pub(super) struct Nodes {
+    #[prost(string, repeated, tag = "1")]
+    names: Vec<String>,
+}
+
+pub(super) fn decode(bytes: &[u8]) -> Option<Nodes> {
+    Nodes::decode(bytes.strip_prefix(&[PREFIX])?).ok().filter(|nodes| nodes.names.len() <= PeerSet::CAPACITY)
+}
+
+fn encode(names: Vec<String>) -> Bytes {
+    [vec![PREFIX], Nodes { names }.encode_to_vec()].concat().into()
+}
+
+impl Claims {
+    pub(super) async fn await_barrier(self: Arc<Self>, node: String) -> bool {
+        let _open = self.begin_move_request();
+        let (passed_tx, passed_rx) = oneshot::channel();
+        let start = || {
+            self.runtime.spawn(brokerd_base::boxed(self.clone().run_shared_barriers()));
+            WaitingMoves::new()
+        };
+        self.shared_barrier.lock().get_or_insert_with(start).entry(node).or_default().push(passed_tx);
+        passed_rx.await.is_ok()
+    }
+
+    async fn run_shared_barriers(self: Arc<Self>) {
+        while let Some(mut waiting) = self.take_waiting_moves() {
+            let is_shareable = self.others().iter().all(|it| self.peers.shares_barriers(it));
+            let names = waiting.keys().filter(|node| is_shareable && !self.barriers.lock().contains_key(*node));
+            let names: Vec<String> = names.cloned().collect();
+            for (node, moves) in waiting.extract_if(.., |node, _| !names.contains(node)) {
+                self.join_barrier_of(node, moves);
+            }
+            if waiting.is_empty() {
+                continue;
+            }
+            let Some(passed) = self.run_shared_barrier(names).await else {
+                // The later moves fail too. A failover may be waiting for them.
+                *self.shared_barrier.lock() = None;
+                return;
+            };
+            for (node, moves) in waiting {
+                if passed.contains(&node) {
+                    moves.into_iter().for_each(|passed_tx| _ = passed_tx.send(())); // its worker may have ended
+                } else {
+                    self.join_barrier_of(node, moves);
+                }
+            }
+        }
+    }
+
+    fn take_waiting_moves(&self) -> Option<WaitingMoves> {
+        let mut state = self.shared_barrier.lock();
+        let waiting = state.take().filter(|waiting| !waiting.is_empty())?;
+        *state = Some(WaitingMoves::new());
+        Some(waiting)
+    }
+
+    /// Returns the nodes that have the messages of all members. `None` if a member does not answer.
+    async fn run_shared_barrier(self: &Arc<Self>, names: Vec<String>) -> Option<Vec<String>> {
+        let (body, deadline) = (encode(names.clone()), self.timeout() + DRAIN_TIMEOUT);
+        let mut answers = JoinSet::new();
+        for member in self.others() {
+            let (claims, body) = (self.clone(), body.clone());
+            answers.spawn(brokerd_base::boxed(async move { claims.peers.request(&member, body, deadline).await }));
+        }
+        let mut passed = self.drain_to_all(names).await?;
+        while let Some(answer) = answers.join_next().await {
+            let answer = answer.ok()?.ok().filter(|answer| !answer.is_empty())?;
+            let drained = decode(&answer).unwrap_or_default().names;
+            passed.retain(|node| drained.contains(node));
+        }
+        Some(passed)
+    }
+
+    /// The answer is empty if the workers are too slow.
+    pub(super) async fn on_shared_barrier(&self, nodes: Nodes) -> Bytes {
+        self.drain_to_all(nodes.names).await.map(encode).unwrap_or_default()
+    }
+
+    /// Like [`Self::on_drain`] for several nodes. Returns those that have acknowledged everything soon.
+    async fn drain_to_all(&self, names: Vec<String>) -> Option<Vec<String>> {
+        timeout(DRAIN_TIMEOUT, self.await_routing()).await.ok()?;
+        let until = Instant::now() + ACK_TIMEOUT;
+        let waits: Vec<_> = names.into_iter().map(|node| (self.peers.drained(&node), node)).collect();
+        let mut drained = Vec::new();
+        for (acknowledged, node) in waits {
+            if timeout_at(until, acknowledged).await.is_ok() {
+                drained.push(node);
+            }
+        }
+        Some(drained)
+    }
+}
