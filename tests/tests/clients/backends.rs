@@ -2,6 +2,7 @@ use std::net::SocketAddr;
 
 use tests::balancer::{Balancer, LB_LISTENER};
 use tests::cluster::{Cluster, metric};
+use tests::node::NodeOptions;
 use tests::packet::Connect;
 use tests::raw::Raw;
 use tests::wait::{MAX_WAIT, eventually};
@@ -17,8 +18,12 @@ pub(crate) struct RoutedClient {
 
 impl Backends {
     pub(crate) async fn start() -> Self {
+        Self::start_with(|options| options).await
+    }
+
+    pub(crate) async fn start_with(change: impl Fn(NodeOptions) -> NodeOptions) -> Self {
         let cluster = Cluster::start_with(2, |options| {
-            options
+            change(options)
                 .set("health.listen", "127.0.0.1:0")
                 .set("listeners.tcp.balanced.bind", "127.0.0.1:0")
                 .set("listeners.tcp.balanced.proxy_protocol", "true")
@@ -84,7 +89,7 @@ impl Backends {
         for (round, numbers) in [(0, (1..=40).collect::<Vec<u8>>()), (1, (1..=40).rev().collect())] {
             let mut clients = Vec::new();
             for number in numbers {
-                let client_id = format!("device{number}");
+                let client_id = format!("{}{number}", "device-".repeat(12));
                 let connect = if number % 2 == 0 { Connect::v5(&client_id) } else { Connect::v311(&client_id) };
                 let from = SocketAddr::from((address(round, number), 0));
                 let (client, connack) = Raw::connect_from(from, balancer.address(), &connect.persistent()).await;

@@ -79,6 +79,31 @@ async fn haproxy_avoids_a_draining_node() {
     wait_for_log(&haproxy, "Server brokerd/b1 is UP").await;
 }
 
+#[tokio::test]
+async fn rebalance_moves_clients_although_haproxy_keeps_them_on_their_nodes() {
+    let behind = Backends::start_with(|node| node.set("node.drain_wait", "2s")).await;
+    let [full, empty] = &behind.cluster.nodes[..] else { unreachable!() };
+    let haproxy = Balancer::haproxy(&behind.cluster.nodes).await;
+    empty.ctl().run(&["node", "drain", "--no-wait"]).await.ok();
+    wait_for_log(&haproxy, "Server brokerd/b2 is DOWN").await;
+    let mut devices = tokio::task::JoinSet::new();
+    for number in 0..20 {
+        let (address, connect) = (haproxy.address(), Connect::v5(&format!("device{number}")));
+        let mut device = Raw::connect(address, &connect).await.timeout(3 * MAX_WAIT);
+        devices.spawn(async move {
+            device.expect_close().await;
+            Raw::connect(address, &connect).await
+        });
+    }
+    empty.ctl().run(&["node", "undrain"]).await.ok();
+    wait_for_log(&haproxy, "Server brokerd/b2 is UP").await;
+    full.ctl().run(&["rebalance", "start"]).await.ok();
+    for _ in 0..10 {
+        devices.join_next().await.unwrap().unwrap();
+    }
+    assert_eq!(metric(empty, "client.connected").await, 10);
+}
+
 async fn accepted_count(node: &Node) -> u64 {
     let rows = node.ctl().run(&["listeners", "--node", node.name()]).await.ok();
     let row = rows.as_array().unwrap().iter().find(|row| row["id"] == LB_LISTENER).unwrap().clone();

@@ -6,6 +6,8 @@ mod run;
 mod sessions;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use brokerd_base::registry::Boxed;
@@ -102,6 +104,8 @@ struct Inner {
     /// Takes the histories, if the other sessions stay in a shared store.
     history_peers: Option<Arc<dyn HandOver>>,
     progress: Mutex<Progress>,
+    /// Whether a rebalance wants load balancers to avoid this node.
+    sheds_clients: AtomicBool,
     phase_changed: Notify,
     /// Limits concurrent moves of single sessions.
     move_permits: Arc<Semaphore>,
@@ -126,6 +130,7 @@ impl Drain {
             parts,
             history_peers,
             progress,
+            sheds_clients: AtomicBool::new(false),
             phase_changed: Notify::new(),
             move_permits,
             closed,
@@ -144,10 +149,7 @@ impl Drain {
             Phase::Off => None,
             Phase::Waiting | Phase::Moving => Some("draining"),
             Phase::Drained => Some("drained"),
-            Phase::Shedding => {
-                let Progress { moved, wanted, .. } = self.progress();
-                (moved < wanted).then_some("rebalancing")
-            }
+            Phase::Shedding => self.0.sheds_clients.load(Relaxed).then_some("rebalancing"),
         }
     }
 
@@ -223,6 +225,7 @@ impl Drain {
         let (moved, handed_over) = if is_draining { (before.moved, before.handed_over) } else { (0, 0) };
         *self.0.progress.lock() =
             Progress { phase: before.phase, moved, wanted: order.clients, handed_over, rate, since: before.since };
+        self.0.sheds_clients.store(order.clients > 0, Relaxed);
         self.enter_phase(match order.is_rebalance() {
             false if is_draining && before.phase != Phase::Waiting => Phase::Moving,
             false => Phase::Waiting,

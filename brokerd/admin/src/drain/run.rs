@@ -1,6 +1,7 @@
 //! The task of a drain: waits, closes the listeners, disconnects clients at the given rate, and transfers offline
 //! sessions. It can be aborted at any moment, and the counts remain correct.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use brokerd_engine::worker::RedirectCursor;
@@ -13,10 +14,11 @@ const TICK: Duration = Duration::from_millis(100);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Drain {
-    /// `wait` is how long clients are still accepted if all must move.
+    /// `wait` is how long a load balancer needs to notice that this node is not ready. Until then, it would send the clients back.
     pub(super) async fn run(self, order: Order, wait: Duration) {
+        let wait = if order.is_rebalance() && order.clients == 0 { Duration::ZERO } else { wait };
+        tokio::time::sleep(wait).await;
         if !order.is_rebalance() {
-            tokio::time::sleep(wait).await;
             self.close_listeners().await;
             if self.progress().phase == Phase::Waiting {
                 self.enter_phase(Phase::Moving);
@@ -48,6 +50,8 @@ impl Drain {
             let connected = count.connected;
             if order.is_rebalance() {
                 if moved >= order.clients || connected == 0 {
+                    tokio::time::sleep(wait).await; // the last clients have yet to reconnect
+                    self.0.sheds_clients.store(false, Relaxed);
                     return self.finish_rebalance(&order).await;
                 }
             } else if connected > 0 || has_arriving {
