@@ -16,6 +16,8 @@ pub(super) const SESSION_MOVES_VERSION: u32 = 2;
 const LONG_BODIES_RELEASE: [u64; 3] = [0, 4, 1];
 /// The first release that answers one barrier for several nodes.
 const SHARED_BARRIERS_RELEASE: [u64; 3] = [0, 4, 1];
+/// The first release that reads the progress of a fan-out in a store.
+const FAN_OUT_NOTES_RELEASE: [u64; 3] = [0, 4, 1];
 
 pub(super) fn takes_long_bodies(release: &str) -> bool {
     is_at_least(release, LONG_BODIES_RELEASE)
@@ -23,6 +25,10 @@ pub(super) fn takes_long_bodies(release: &str) -> bool {
 
 pub(super) fn shares_barriers(release: &str) -> bool {
     is_at_least(release, SHARED_BARRIERS_RELEASE)
+}
+
+pub(super) fn resumes_fan_outs(release: &str) -> bool {
+    is_at_least(release, FAN_OUT_NOTES_RELEASE)
 }
 
 fn is_at_least(release: &str, first: [u64; 3]) -> bool {

@@ -271,7 +271,7 @@ counters! {
     TemplateValuesOmitted = "rules.template_values.omitted":
         "Values that were too large to be saved with the output of a rule, so that a changed template cannot use them",
     FanOutsFull = "delivery.fan_outs.full":
-        "Times that a message went to many offline sessions in one commit, because 16 others were waiting",
+        "Times that a message went to many offline sessions in one commit, because a limit of its slices was reached",
     JobMovesRefused = "messages.shared.moves.refused":
         "Batches of a shared group that wait for another attempt, because the store of their new member refused them",
     JobMovesPostponed = "messages.shared.moves.postponed":

@@ -2,6 +2,7 @@
 
 pub use crate::backend::QueuedId;
 pub use crate::embedded::replica::set_aside::{SET_ASIDE_MARK, SetAsideReason, SetAsideStore, set_aside};
+pub use crate::fan_out::{FAN_OUT_END, cursor_note, early_note, fan_out_position, session_has};
 pub use crate::format::delayed_file::{decode_delayed_file, encode_delayed_file};
 pub use crate::front::overflow::{
     allow_overflow, count_overflow, find_unwritten, first_unwritten_will, has_overflow, has_unwritten_delayed,

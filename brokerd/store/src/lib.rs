@@ -12,6 +12,7 @@ pub mod backoff;
 mod compat;
 mod embedded;
 mod error;
+mod fan_out;
 mod format;
 mod front;
 #[doc(hidden)]

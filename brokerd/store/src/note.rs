@@ -126,8 +126,22 @@ impl Receipts {
 
     /// Whether a session has a message. `worker_of` returns the session's worker for a number of workers.
     pub fn has(&self, id: MessageId, worker_of: impl Fn(u16) -> u16) -> bool {
-        let mut watermarks = self.watermarks.get(&(id.origin, id.worker)).into_iter().flatten();
-        watermarks.any(|(receiver, last)| id.sequence <= *last && worker_of(receiver.count) == receiver.worker)
+        self.receivers(id).any(|receiver| worker_of(receiver.count) == receiver.worker)
+    }
+
+    /// The workers whose watermarks cover a message.
+    pub(crate) fn receivers(&self, id: MessageId) -> impl Iterator<Item = Receiver> {
+        let watermarks = self.watermarks.get(&(id.origin, id.worker)).into_iter().flatten();
+        watermarks.filter(move |(_, last)| id.sequence <= *last).map(|(receiver, _)| *receiver)
+    }
+
+    pub(crate) fn contains(&self, id: MessageId, value: u64) -> bool {
+        self.groups.contains(&(id.origin, id.worker, id.sequence, value))
+    }
+
+    pub(crate) fn highest(&self, id: MessageId) -> Option<u64> {
+        let key = |value| (id.origin, id.worker, id.sequence, value);
+        self.groups.range(key(0)..=key(u64::MAX)).next_back().map(|receipt| receipt.3)
     }
 
     /// The hashes of the shared groups that have a message.

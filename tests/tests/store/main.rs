@@ -35,6 +35,7 @@ mod replica_nodes;
 mod replicas;
 mod retained_replay;
 mod set_aside;
+mod stale_wills;
 mod stalled_stop;
 mod stopped_together;
 mod tenants;

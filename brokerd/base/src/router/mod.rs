@@ -276,6 +276,16 @@ pub trait Forward: Send + Sync {
     /// The peers that are up but not in sync with this node at the moment, and so get every message. This reads a
     /// clock, so call it once a turn, after the socket read that brought the PUBLISH.
     fn flood(&self) -> PeerSet;
+    /// Whether every peer could continue an interrupted fan-out of this node's store. Version 0.4.0 cannot.
+    #[doc(hidden)]
+    fn peers_resume_fan_outs(&self) -> bool {
+        false
+    }
+    /// Whether this node has just stalled for a notable part of a lease.
+    #[doc(hidden)]
+    fn was_suspended(&self) -> bool {
+        false
+    }
     /// Whether other nodes may have declared this node down, as after a suspension. This reads a clock.
     fn may_have_been_away(&self) -> bool {
         !self.flood().is_empty()

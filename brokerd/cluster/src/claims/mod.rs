@@ -146,6 +146,8 @@ pub struct Claims {
     /// `None` while no shared barrier runs.
     shared_barrier: Mutex<Option<shared_barrier::WaitingMoves>>,
     move_requests: AtomicUsize,
+    /// More `move_requests` are a storm.
+    storm_requests: usize,
     /// A dropped sender means failure.
     gathered_drains: Mutex<Vec<oneshot::Sender<()>>>,
     /// Held by the one claim that polls for announcements. The other claims wait behind it.
@@ -191,6 +193,7 @@ impl Claims {
             barriers: <_>::default(),
             shared_barrier: <_>::default(),
             move_requests: <_>::default(),
+            storm_requests: storm::threshold(),
             gathered_drains: <_>::default(),
             sync_poll_lock: <_>::default(),
             events,

@@ -25,13 +25,19 @@ impl Drop for OpenRequest<'_> {
     }
 }
 
+/// The simulator has few sessions, and must test both ways.
+pub(super) fn threshold() -> usize {
+    let is_always_storm = platform::simulation::is_active() && platform::random().is_multiple_of(2);
+    if is_always_storm { 0 } else { STORM_REQUESTS }
+}
+
 pub(super) const fn is_part_of_move(what: &What) -> bool {
     matches!(what, What::Fetch(_) | What::LetGo(_))
 }
 
 impl Claims {
     pub(super) fn begin_move_request(&self) -> OpenRequest<'_> {
-        if self.move_requests.fetch_add(1, Relaxed) >= STORM_REQUESTS {
+        if self.move_requests.fetch_add(1, Relaxed) >= self.storm_requests {
             self.peers.note_storm();
         }
         OpenRequest(&self.move_requests)
@@ -40,7 +46,7 @@ impl Claims {
     /// Like [`Self::drain_peers`], for the last fetch of a move without replicas. It costs a request to every peer, so the moves
     /// of a storm share it. None of them waits for an earlier drain, which a slow peer may hold up.
     pub(super) async fn drain_peers_together(self: &Arc<Self>, patience: Duration) -> bool {
-        if self.move_requests.load(Relaxed) <= STORM_REQUESTS {
+        if self.move_requests.load(Relaxed) <= self.storm_requests {
             return self.drain_peers(Instant::now() + patience).await;
         }
         let (drained_tx, drained_rx) = oneshot::channel();

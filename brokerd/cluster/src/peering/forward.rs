@@ -267,6 +267,14 @@ impl Forward for Core {
         synced.fold(up, PeerSet::without)
     }
 
+    fn peers_resume_fan_outs(&self) -> bool {
+        self.all_peers().iter().all(|peer| crate::versions::resumes_fan_outs(&peer.status.lock().version))
+    }
+
+    fn was_suspended(&self) -> bool {
+        Self::was_suspended(self)
+    }
+
     fn may_have_been_away(&self) -> bool {
         !self.flood().is_empty() || self.was_suspended()
     }

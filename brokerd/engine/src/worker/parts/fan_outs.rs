@@ -5,10 +5,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use brokerd_base::registry::{is_from_outbox, is_sent_once};
+use brokerd_base::registry::{Service, is_from_outbox, is_sent_once, is_will};
 use brokerd_base::router::{OnDelivered, Subscriber};
 use mqtt::message::SharedMessage;
-use mqtt::{Message, Qos};
+use mqtt::{Message, MessageId, Qos};
+use store::internal::FAN_OUT_END;
 
 use crate::worker::sessions::table::Slot;
 
@@ -17,10 +18,13 @@ const SLICE_SESSIONS: usize = 512;
 /// Beyond this many messages, the oldest goes to all its sessions at once.
 const MAX_WAITING: usize = 16;
 
-/// Whether a message may reach its sessions in several commits. The others are recognized after a failure by a single
-/// mark, which all their entries must share a commit with.
-pub(crate) fn may_be_sliced(message: &Message) -> bool {
-    message.qos == Qos::AtLeastOnce && !is_sent_once(message.id) && !is_from_outbox(message.id)
+/// Whether a message may reach its sessions in several commits. Without replicas, QoS 2 messages and wills must share one
+/// commit with the change that ends their repetition.
+pub(crate) fn may_be_sliced(message: &Message, service: Service) -> bool {
+    if is_from_outbox(message.id) || is_will(message.id) {
+        return message.qos != Qos::AtMostOnce && service.is_replicated();
+    }
+    message.qos == Qos::AtLeastOnce && !is_sent_once(message.id)
 }
 
 pub(crate) struct Slice {
@@ -34,12 +38,18 @@ struct FanOut {
     message: SharedMessage,
     /// By session and serial.
     left: BTreeMap<(Slot, u32), Subscriber>,
+    /// The sessions with their positions, the next one last. Some may have got the message early.
+    order: Vec<(u64, Slot)>,
     done: Option<Arc<OnDelivered>>,
 }
 
 impl FanOut {
     fn slice(&self, subscribers: Vec<Subscriber>) -> Slice {
         Slice { message: self.message.clone(), subscribers, done: self.done.clone() }
+    }
+
+    fn take(&mut self, slot: Slot) -> impl Iterator<Item = Subscriber> {
+        self.left.extract_if((slot, 0)..=(slot, u32::MAX), |_, _| true).map(|(_, one)| one)
     }
 }
 
@@ -66,30 +76,37 @@ impl FanOuts {
         self.waiting.len() > MAX_WAITING
     }
 
-    pub(crate) fn push(&mut self, Slice { message, subscribers, done }: Slice) {
-        let left = subscribers.into_iter().map(|one| ((Slot(one.session), one.serial), one)).collect();
-        self.waiting.push_back(FanOut { message, left, done });
+    pub(crate) fn has(&self, id: MessageId) -> bool {
+        self.waiting.iter().any(|fan_out| fan_out.message.id == id)
     }
 
-    /// The next sessions of the oldest message. A slice has all subscriptions of its sessions.
-    pub(crate) fn pop_slice(&mut self) -> Option<Slice> {
-        let (oldest, mut subscribers) = (self.waiting.front_mut()?, Vec::<Subscriber>::new());
-        while let Some(next) = oldest.left.first_entry()
-            && (subscribers.len() < self.slice_size
-                || subscribers.last().is_none_or(|last| Slot(last.session) == next.key().0))
+    /// The sessions get the message in the order of their positions.
+    pub(crate) fn push(&mut self, Slice { message, subscribers, done }: Slice, position: impl Fn(Slot) -> u64) {
+        let mut order: Vec<_> = subscribers.iter().map(|one| Slot(one.session)).map(|it| (position(it), it)).collect();
+        order.sort_unstable_by(|one, next| next.cmp(one));
+        let left = subscribers.into_iter().map(|one| ((Slot(one.session), one.serial), one)).collect();
+        self.waiting.push_back(FanOut { message, left, order, done });
+    }
+
+    /// The next sessions of the oldest message, and the position after them. A slice has all subscriptions of its sessions.
+    pub(crate) fn pop_slice(&mut self) -> Option<(Slice, u64)> {
+        let (oldest, mut subscribers, mut last) = (self.waiting.front_mut()?, Vec::new(), None);
+        while let Some((position, slot)) =
+            oldest.order.pop_if(|(position, _)| subscribers.len() < self.slice_size.max(1) || last == Some(*position))
         {
-            subscribers.push(next.remove());
+            subscribers.extend(oldest.take(slot));
+            last = Some(position);
         }
+        let next = oldest.order.last().filter(|_| !oldest.left.is_empty()).map(|(position, _)| *position);
         let slice = oldest.slice(subscribers);
-        self.waiting.pop_front_if(|oldest| oldest.left.is_empty());
-        Some(slice)
+        self.waiting.pop_front_if(|_| next.is_none());
+        Some((slice, next.unwrap_or(FAN_OUT_END)))
     }
 
     /// The messages that a session still lacks, in order.
     pub(crate) fn take_for(&mut self, slot: Slot) -> Vec<Slice> {
         let take = |fan_out: &mut FanOut| {
-            let own: Vec<_> =
-                fan_out.left.extract_if((slot, 0)..=(slot, u32::MAX), |_, _| true).map(|(_, one)| one).collect();
+            let own: Vec<_> = fan_out.take(slot).collect();
             (!own.is_empty()).then(|| fan_out.slice(own))
         };
         self.waiting.iter_mut().filter_map(take).collect()

@@ -57,6 +57,7 @@ impl Shard {
             self.release_unused_claim(&negotiated.client_id, epoch, false);
             return None;
         }
+        self.decide_will(&negotiated.client_id, true); // later, it would follow the messages of this connection
         self.mark_pending_wills_outdated(&negotiated.client_id);
         will_rows::record_return(self, &negotiated.client_id);
         let now = wall_millis();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use brokerd_base::registry::{Service, is_from_outbox, is_will};
+use brokerd_base::registry::{is_from_outbox, is_will};
 use brokerd_base::router;
 use brokerd_base::router::{Matches, OnDelivered, Subscriber, publisher_key};
 use brokerd_base::time::{wall_millis, wall_nanos};
@@ -14,7 +14,6 @@ use mqtt::{Message, MessageId, Qos, Receipt};
 
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::mailbox::command::Command;
-use crate::worker::parts::fan_outs::{Slice, may_be_sliced};
 use crate::worker::parts::tracer::deliveries::BeforeDelivery;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::{SessionHandle, Slot};
@@ -107,62 +106,6 @@ impl Shard {
         self.deliver_to_sessions(message, subscribers, from, check);
     }
 
-    /// Like [`Self::deliver_local`] for many subscribers. Offline sessions get the message later, while `done` waits.
-    #[cold]
-    pub(super) fn fan_out(
-        &mut self,
-        message: &SharedMessage,
-        subscribers: &[Subscriber],
-        from: Option<Slot>,
-        done: Option<&Arc<OnDelivered>>,
-    ) {
-        let is_calm = !self.is_stopping && matches!(self.turn.service, Service::Unreplicated | Service::Serving);
-        let is_traced = self.tracer.is_on() || self.tracer.span_of(message).is_some();
-        if self.shared.store.is_none() || !may_be_sliced(message) || !is_calm || is_traced {
-            return self.deliver_local(message, subscribers, from, true);
-        }
-        let is_asleep = |entry: &Entry| entry.conn.is_none() && entry.sid().is_some() && !entry.is_moving();
-        // A gap has to hold the message now, with its receipt. A later slice could overtake the held messages.
-        let gaps = &*self.arrivals.gaps();
-        let can_wait = |one: &&Subscriber| {
-            let slot = Slot(one.session);
-            let entry = self.sessions.at(slot);
-            from != Some(slot) && entry.is_some_and(|entry| is_asleep(entry) && !gaps.has_any(entry.handle(slot)))
-        };
-        let (later, now): (Vec<Subscriber>, Vec<Subscriber>) = subscribers.iter().partition(can_wait);
-        if later.len() <= self.fan_outs.slice_size {
-            return self.deliver_local(message, subscribers, from, true);
-        }
-        self.deliver_local(message, &now, from, true);
-        self.fan_outs.push(Slice { message: message.clone(), subscribers: later, done: done.cloned() });
-        self.counters.count_many(Counter::FanOutsFull, self.fan_outs.is_over_limit().into());
-        while self.fan_outs.is_over_limit() && self.deliver_next_slice() {}
-    }
-
-    /// Gives a session the messages of fan-outs now, so that nothing overtakes them and no move leaves them behind.
-    #[inline(never)]
-    pub(super) fn catch_up(&mut self, slot: Slot) {
-        self.fan_outs.take_for(slot).into_iter().for_each(|slice| self.deliver_slice(slice));
-    }
-
-    /// Returns whether a fan-out was waiting.
-    #[cold]
-    pub(super) fn deliver_next_slice(&mut self) -> bool {
-        self.fan_outs.pop_slice().map(|slice| self.deliver_slice(slice)).is_some()
-    }
-
-    fn deliver_slice(&mut self, Slice { message, subscribers, done }: Slice) {
-        let had_overflow = std::mem::take(&mut self.out.overflows);
-        let refusable = refusals::is_refusable(self, &message, done.as_ref()).then_some(message.id);
-        let earlier = std::mem::replace(&mut self.journal.refusable, refusable);
-        self.deliver_untraced(&message, &subscribers, None, true);
-        self.journal.refusable = earlier;
-        if std::mem::replace(&mut self.out.overflows, had_overflow) {
-            done.iter().for_each(|done| done.fail());
-        }
-        self.confirm_after_commit(done);
-    }
-
     #[inline]
     fn deliver_to_sessions(
         &mut self,
@@ -178,7 +121,7 @@ impl Shard {
     }
 
     #[inline(always)]
-    fn deliver_untraced(
+    pub(super) fn deliver_untraced(
         &mut self,
         message: &SharedMessage,
         subscribers: &[Subscriber],

@@ -85,6 +85,9 @@ impl Shard {
         if !self.journal.delay.is_empty() {
             self.release_due_batches();
         }
+        if !self.outbox_receipts.fan_outs.is_empty() {
+            super::fan_out::delete_ended_notes(self);
+        }
         if self.is_slice_due() {
             self.deliver_next_slice();
             self.turn.is_urgent = true; // the commit delay would add up

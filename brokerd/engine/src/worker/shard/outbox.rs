@@ -18,7 +18,7 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::groups::first_hop;
 use crate::worker::shard::member_state::space_in;
 use crate::worker::shard::route::{Envelope, RoutingResult};
-use crate::worker::shard::{Shard, event_loop, handover, observe, own_copies, repeats, wills};
+use crate::worker::shard::{Shard, doubtful_wills, event_loop, handover, observe, own_copies, repeats, wills};
 use crate::worker::turn::ConfirmWaiter;
 
 /// How often parked messages check whether their member has moved.
@@ -222,6 +222,9 @@ impl Shard {
             Receivers::All { retained_at, from, publisher, ticket } => {
                 let from = from.filter(|from| self.sessions.get(*from).is_some()).map(|from| from.slot);
                 self.turn.add_routed_id(ticket, id);
+                if let Some(stamp) = retained_at.filter(|_| mqtt::internal::is_unrepeatable(&message)) {
+                    doubtful_wills::retain_if_missing(self, &message, stamp);
+                }
                 let until = mqtt::internal::is_unrepeatable(&message).then(|| own_copies::keep_until(self));
                 let wait = |shard: &mut Self, count| {
                     Some(shard.turn.add_waiter(ConfirmWaiter::Outbox { id, ticket, until }, count))

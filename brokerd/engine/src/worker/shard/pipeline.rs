@@ -14,6 +14,7 @@ use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
 use crate::worker::parts::message_events::RULE_PUBLISHER;
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, RuleResult, Sender};
 use crate::worker::sessions::table::Slot;
+use crate::worker::shard::doubtful_wills;
 use crate::worker::shard::route::{Envelope, RoutingResult};
 use crate::worker::shard::{Shard, refusals};
 use crate::worker::turn::ConfirmWaiter;
@@ -200,7 +201,11 @@ pub(super) fn publish(
     if message.retain {
         owned = origin.name_tenant(shard, message);
         message = owned.as_ref().unwrap_or(message);
-        retained_at = shard.retain(message);
+        retained_at = if doubtful_wills::is_doubtful(shard, message) {
+            Some(doubtful_wills::stamp(shard, message))
+        } else {
+            shard.retain(message)
+        };
         if retained_at.is_none() && origin.learns_of_retained_limit() {
             return Err(Refusal::RetainedLimit);
         }

@@ -26,6 +26,7 @@ use crate::worker::parts::message_events::fits_with_publisher;
 use crate::worker::parts::route_plan::{Dispatch, RoutePlan};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
+use crate::worker::shard::doubtful_wills;
 use crate::worker::shard::groups::group_assignment_for_peer;
 use crate::worker::shard::pipeline::{self, Author, Origin};
 use crate::worker::shard::{Shard, observe, own_copies, refusals};
@@ -161,7 +162,9 @@ impl Shard {
         envelope: &Envelope<'_>,
         wait: impl FnOnce(&mut Self, u32) -> Option<Ticket>,
     ) -> RoutingResult {
-        let routed = if self.turn.service.is_replicated() && self.needs_outbox(envelope.message) {
+        let routed = if self.turn.service.is_replicated()
+            && (self.needs_outbox(envelope.message) || doubtful_wills::is_waiting(self, envelope))
+        {
             let ticket = wait(self, 1);
             self.route_via_outbox(envelope, ticket)
         } else {
@@ -208,7 +211,9 @@ impl Shard {
             subscribers: &matches.local,
             groups: &matches.shared,
             peers,
-            is_fan_out: has_store && matches.local.len() > self.fan_outs.slice_size && may_be_sliced(message),
+            is_fan_out: has_store
+                && matches.local.len() > self.fan_outs.slice_size
+                && may_be_sliced(message, self.turn.service),
             slow_receivers: &slow_receivers,
             is_ack_late,
         };

@@ -4,6 +4,7 @@
 //!
 //! Other messages at QoS 1 pass through without a commit, if they have to wait for earlier ones or for the cluster.
 
+pub(crate) mod fan_out_notes;
 pub(crate) mod outbox_receipts;
 pub(crate) mod refusals;
 pub(crate) mod uncommitted;

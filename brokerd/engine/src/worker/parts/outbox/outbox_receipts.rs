@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mqtt::MessageId;
 use store::{Note, NoteKey, Op, Receiver};
 
+use crate::worker::parts::outbox::fan_out_notes::FanOutNotes;
 use crate::worker::parts::outbox::refusals::Refusals;
 
 /// The origin and the worker in the identities of one outbox.
@@ -22,6 +23,7 @@ pub(crate) struct OutboxReceipts {
     /// See [`Receiver::tenure`].
     tenure: u64,
     pub(crate) refusals: Refusals,
+    pub(crate) fan_outs: FanOutNotes,
 }
 
 impl OutboxReceipts {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use brokerd_base::registry::{Audience, Epoch, is_from_outbox};
 use mqtt::MessageId;
 use platform::hash::HashMap;
+use store::internal::session_has;
 use store::{Delayed, Receipts};
 
 use crate::worker::parts::takeover::seen::{DuplicateFilter, InsertResult};
@@ -87,8 +88,8 @@ impl RecoveredState {
         let newcomer = self.newcomers.get_mut(&handle.slot).filter(|_| audience != Audience::Recovered);
         let session =
             self.sessions.get_mut(handle.slot).into_iter().chain(newcomer).find(|one| one.handle == handle)?;
-        let is_stored =
-            is_from_outbox(id) && session.receipts.has(id, |workers| worker_for_id(client_id, workers.into()));
+        let worker_of = |workers: u16| worker_for_id(client_id, workers.into());
+        let is_stored = is_from_outbox(id) && session_has(&session.receipts, id, client_id, worker_of);
         Some(!is_stored && session.replayed.get_or_insert_default().insert((id, None)) != InsertResult::Duplicate)
     }
 

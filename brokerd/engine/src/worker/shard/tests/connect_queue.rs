@@ -29,6 +29,9 @@ impl Forward for MockService {
         PeerSet::default()
     }
     fn forward(&self, _: PeerSlot, _: &mut Vec<Outbound>) {}
+    fn peers_resume_fan_outs(&self) -> bool {
+        true
+    }
     fn is_congested(&self) -> bool {
         false
     }

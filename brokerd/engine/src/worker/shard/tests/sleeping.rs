@@ -1,10 +1,12 @@
 //! Many offline sessions: a message reaches them in slices, and they wake a few at a time.
 
-use brokerd_base::registry::{Epoch, Loss};
+use brokerd_base::registry::{Epoch, Loss, Service};
 use counters::internal::Counter;
-use store::{Settings, Store};
+use store::internal::session_has;
+use store::{Note, Receipts, Settings, Store};
 use tokio::sync::{Semaphore, oneshot};
 
+use super::connect_queue::{MockService, REPLICAS};
 use super::packets::*;
 use super::slow_store::SlowBackend;
 use super::*;
@@ -25,10 +27,14 @@ struct Fleet {
 impl Fleet {
     /// Offline sessions on this worker, slices of two, and a publisher on worker 0.
     fn new(worker: u16, set: &[&str]) -> Self {
+        Self::with_forward(worker, set, Arc::new(StandaloneForward))
+    }
+
+    fn with_forward(worker: u16, set: &[&str], forward: Arc<dyn Forward>) -> Self {
         let commits = Arc::new(Semaphore::new(1));
-        let store =
-            Arc::new(Store::embedded(Arc::new(SlowBackend::new(commits.clone())), Settings::default()).unwrap());
-        let node = Node::with_dependencies(set, |_| Arc::new(StandaloneForward), standalone(), Some(store.clone()));
+        let backend = SlowBackend { inner: store::copied_memory(), ..SlowBackend::new(commits.clone()) };
+        let store = Arc::new(Store::embedded(Arc::new(backend), Settings::default()).unwrap());
+        let node = Node::with_dependencies(set, |_| forward.clone(), standalone(), Some(store.clone()));
         node.call(worker, |shard| shard.fan_outs.slice_size = 2);
         let ids: Vec<_> =
             (0..SESSIONS).map(|number| node.client_id_on_worker(worker, &format!("d{number}-"))).collect();
@@ -132,4 +138,39 @@ fn only_clients_with_queued_messages_wait_for_others_that_wake() {
     let mut again = fleet.connect(0);
     assert!(again.line().starts_with("CONNACK") && again.line().contains("own"));
     fleet.node.wait_until("the permit is back", || waking.available_permits() == MAX_WAKING_MESSAGES);
+}
+
+/// After each commit, a replay would reach exactly the sessions whose stored queues lack the message.
+#[test]
+fn store_knows_who_has_a_sliced_qos_2_message() {
+    let forward = Arc::new(MockService(parking_lot::Mutex::new(Service::Serving)));
+    let mut fleet = Fleet::with_forward(0, &["node.workers=1", REPLICAS[0], REPLICAS[1]], forward);
+    fleet.node.call(0, |shard| shard.fan_outs.batch = u64::MAX); // no slice is due by itself
+    fleet.publisher.send(publish(V5, Qos::ExactlyOnce, 1, "all"));
+    let (node, store) = (&fleet.node, &fleet.store);
+    node.wait_until("the outbox has routed it", || node.call(0, |shard| !shard.fan_outs.is_empty()));
+    let stored_notes = || {
+        assert_eq!(node.runtime.block_on(node.call(0, Shard::when_committed)), Ok(true));
+        node.runtime.block_on(store.notes()).unwrap()
+    };
+    let outbox_id = |note: Note| if let Note::Outbox(row) = note { Some(row.message.id) } else { None };
+    let id = stored_notes().into_iter().find_map(outbox_id).unwrap();
+    let check = |expected: usize| {
+        let receipts = Receipts::of(&stored_notes());
+        let sessions = node.runtime.block_on(store.scan_sessions(None, 100, true)).unwrap().items;
+        for session in sessions.iter().filter(|session| fleet.ids.contains(&&*session.client_id)) {
+            assert_eq!(session_has(&receipts, id, &session.client_id, |_| 0), !session.queue.is_empty());
+        }
+        assert_eq!(fleet.stored_entries(), expected);
+    };
+    check(0);
+    let last = fleet.ids.iter().copied().max_by_key(|id| store::internal::fan_out_position(id)).unwrap();
+    node.call(0, move |shard| shard.catch_up(shard.sessions.find(last).unwrap()));
+    check(1);
+    for expected in [3, 5] {
+        assert!(node.call(0, Shard::deliver_next_slice));
+        check(expected);
+    }
+    node.wait_until("only the watermark is left", || matches!(stored_notes()[..], [Note::Watermark(..)]));
+    check(5);
 }

@@ -45,6 +45,9 @@ impl Backend for SlowBackend {
     fn caps(&self) -> Caps {
         self.inner.caps()
     }
+    async fn notes(&self) -> Result<Vec<store::Note>, StoreError> {
+        self.inner.notes().await
+    }
     fn copies(&self) -> Option<&Arc<store::Outgoing>> {
         self.inner.copies()
     }
