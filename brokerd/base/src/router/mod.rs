@@ -269,7 +269,7 @@ pub trait Forward: Send + Sync {
     }
 
     /// When this node was last suspended for so long that its clients may have taken their sessions to other nodes. 0
-    /// means never. Only a change of the value has a meaning. This may read a clock.
+    /// means never. The value is an [`mqtt::Time`]. This may read a clock.
     fn last_pause(&self) -> u64 {
         0
     }

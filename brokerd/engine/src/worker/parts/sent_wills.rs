@@ -6,7 +6,7 @@ use std::sync::Arc;
 use brokerd_access::auth::Identity;
 use brokerd_base::registry::{Epoch, Holder};
 use mqtt::{Message, MessageId};
-use platform::hash::HashMap;
+use platform::hash::{HashMap, HashSet};
 use tokio::sync::oneshot;
 
 use crate::worker::sessions::entry::Entry;
@@ -25,6 +25,10 @@ pub(crate) struct SentWills {
     undecided: HashMap<Arc<str>, DueWill>,
     /// The wall time in milliseconds at which an earlier process has stored each retained will, until it is sent.
     stored_at: HashMap<MessageId, u64>,
+    /// The unpublished retained wills of the clean sessions that the last suspension has ended.
+    suspended: HashSet<MessageId>,
+    /// The wall time in microseconds at which that suspension began.
+    suspended_at: u64,
 }
 
 #[derive(Default)]
@@ -60,6 +64,16 @@ impl SentWills {
 
     pub(crate) fn take_stored_at(&mut self, id: MessageId) -> Option<u64> {
         self.stored_at.remove(&id)
+    }
+
+    pub(crate) fn set_suspended(&mut self, wills: HashSet<MessageId>, at: u64) {
+        (self.suspended, self.suspended_at) = (wills, at);
+    }
+
+    /// When the node was suspended, if that has made this will due.
+    #[inline]
+    pub(crate) fn take_suspended(&mut self, id: MessageId) -> Option<u64> {
+        (!self.suspended.is_empty() && self.suspended.remove(&id)).then_some(self.suspended_at)
     }
 
     pub(crate) fn add_undecided(&mut self, will: DueWill) {

@@ -201,11 +201,7 @@ pub(super) fn publish(
     if message.retain {
         owned = origin.name_tenant(shard, message);
         message = owned.as_ref().unwrap_or(message);
-        retained_at = if doubtful_wills::is_doubtful(shard, message) {
-            Some(doubtful_wills::stamp(shard, message))
-        } else {
-            shard.retain(message)
-        };
+        retained_at = doubtful_wills::retain(shard, message);
         if retained_at.is_none() && origin.learns_of_retained_limit() {
             return Err(Refusal::RetainedLimit);
         }

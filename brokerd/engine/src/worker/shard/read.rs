@@ -19,6 +19,7 @@ use crate::worker::parts::intake::{
 use crate::worker::parts::tenants::tenant::{ConnectionPermit, Tenant};
 use crate::worker::sessions::partials::PartialOwner;
 use crate::worker::sessions::table::{SessionHandle, Slot};
+use crate::worker::shard::doubtful_wills;
 use crate::worker::shard::{Shard, full_tenants};
 
 /// How the packets of one read reach their session.
@@ -516,19 +517,20 @@ impl Shard {
         if self.shared.mode.has_replicas() {
             let pause = self.shared.forward.last_pause();
             if std::mem::replace(&mut self.wakeup.last_suspension, pause) != pause {
-                self.close_all_after_suspension();
+                self.close_all_after_suspension(mqtt::Time(pause));
             }
         }
     }
 
     #[cold]
-    fn close_all_after_suspension(&mut self) {
+    fn close_all_after_suspension(&mut self, since: mqtt::Time) {
         self.begin_turn();
         let slots = self.sessions.slots_where(|entry| entry.conn.is_some());
         if !slots.is_empty() {
             tracing::warn!(connections = slots.len(), "this node was suspended: closing its connections unread");
         }
         self.counters.count_many(Counter::PauseClosed, slots.len() as u64);
+        doubtful_wills::record_suspension(self, &slots, since);
         for slot in slots {
             self.close(slot, Closing::Server(ReasonCode::ServerBusy));
         }

@@ -25,7 +25,7 @@ use crate::worker::parts::sources::PublishedWill;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::pipeline::{self, Origin};
-use crate::worker::shard::{Shard, doubtful_wills, own_copies, repeats, sources, will_rows};
+use crate::worker::shard::{Shard, own_copies, repeats, sources, will_rows};
 use crate::worker::turn::ConfirmWaiter;
 
 /// Events in one turn, so that other clients do not wait long.
@@ -86,18 +86,13 @@ impl Shard {
 
     /// Publishes the will of a lost connection. If this node is not in sync with all others, it may have been
     /// suspended. Its client may then have reconnected to another node, so a node without replicas queries its peers
-    /// first. With replicas, another node has sent the will in that case, and receivers drop this duplicate. But it
-    /// would still be retained, so a suspended node asks for the retained will of a clean session.
+    /// first. With replicas, another node has sent the will in that case, and receivers drop this duplicate.
     pub(super) fn send_own_will(&mut self, mut will: DueWill) {
         if will.message.retain && is_outdated_on_its_topic(self, &will) {
             will.message.retain = false;
         }
         will_rows::prepare(self, &will);
-        let is_in_doubt = match self.turn.service.is_replicated() {
-            true => will.message.retain && !will.is_stored && doubtful_wills::is_out_of_contact(self),
-            false => self.shared.forward.may_have_been_away(),
-        };
-        if self.is_stopping || !is_in_doubt {
+        if self.is_stopping || self.turn.service.is_replicated() || !self.shared.forward.may_have_been_away() {
             return self.send_will(will);
         }
         let (cluster, client_id, epoch) = (self.shared.cluster.clone(), will.client_id.clone(), will.epoch);
