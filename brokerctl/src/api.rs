@@ -178,6 +178,10 @@ impl Api {
         self.timeout = self.timeout.min(patience);
     }
 
+    pub(crate) fn raise_timeout(&mut self, timeout: Duration) {
+        self.timeout = self.timeout.max(timeout);
+    }
+
     pub(crate) const fn has_target_node(&self) -> bool {
         self.node.is_some()
     }

@@ -9,11 +9,10 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 const ERLANG_HINT: &str = "is for Erlang, which brokerd does not use: see `brokerctl top` and `brokerctl broker stats`";
 const UNSUPPORTED: &str = "is for a feature that brokerd does not have: it is an MQTT broker only";
-const CONFIGURATION_HINT: &str =
-    "does not exist here: edit the node's configuration file, and apply it with `brokerctl conf reload`";
 const SINGLE_LOG_HINT: &str = "does not exist here: each node has one log. Show its level with `brokerctl log level`, and change \
                        it with `brokerctl log set-level`";
-const NO_CONFIGURATION_LOG: &str = "is not needed: `brokerctl conf diff` shows where nodes differ";
+const NO_CONFIGURATION_LOG: &str =
+    "is not needed: nodes catch up by themselves, and `brokerctl conf cluster_sync status` compares them";
 const API_KEYS_HINT: &str = "is called `brokerctl admins list`: its tokens are also API keys of the HTTP API";
 
 const EMQX_COMMANDS: &[(&str, &str)] = &[
@@ -26,9 +25,11 @@ const EMQX_COMMANDS: &[(&str, &str)] = &[
     ("cluster core", "is not needed: all nodes are equal"),
     ("cluster discovery", "is not needed: nodes discover each other all the time, as set in `cluster.discovery`"),
     ("cluster_call", NO_CONFIGURATION_LOG),
-    ("conf cluster_sync", NO_CONFIGURATION_LOG),
-    ("conf load", CONFIGURATION_HINT),
-    ("conf remove", CONFIGURATION_HINT),
+    ("cluster_sync fast_forward", NO_CONFIGURATION_LOG),
+    ("cluster_sync fix", NO_CONFIGURATION_LOG),
+    ("cluster_sync inspect", NO_CONFIGURATION_LOG),
+    ("cluster_sync skip", NO_CONFIGURATION_LOG),
+    ("cluster_sync tnxid", NO_CONFIGURATION_LOG),
     ("conf show_keys", "is called `brokerctl conf show --columns key`"),
     ("ds", "is not needed: `persistence.backend` sets the store of sessions, and `brokerctl status` shows it"),
     ("eval_erl", ERLANG_HINT),
@@ -67,9 +68,7 @@ const GUESSED_COMMANDS: &[(&str, &str)] = &[
     ("authz list", "run `brokerctl authz rules list`"),
     ("backup", "run `brokerctl data export FILE`"),
     ("bans", "run `brokerctl banned list`"),
-    ("bridges add", EDIT_CONFIG_HINT),
     ("conf check", "run `brokerctl conf reload --dry-run`"),
-    ("conf set", EDIT_CONFIG_HINT),
     ("config", "run `brokerctl conf show` or `brokerctl conf reload`"),
     ("kick", "run `brokerctl clients kick ID`"),
     ("listeners add", EDIT_CONFIG_HINT),

@@ -17,6 +17,8 @@ mod job_recording;
 pub mod lists;
 #[doc(hidden)]
 pub mod passwords;
+#[doc(hidden)]
+pub mod settings;
 /// Frames between nodes.
 pub mod peer {
     include!("generated/brokerd.peer.v1.rs");
@@ -52,6 +54,9 @@ pub mod renamed;
 pub mod rules;
 mod samples;
 pub mod similar;
+#[cfg(feature = "lists")]
+#[doc(hidden)]
+pub mod stored_config;
 #[cfg(feature = "lists")]
 mod tenants;
 pub mod time;

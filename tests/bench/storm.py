@@ -134,7 +134,7 @@ async def reconnect(devices: list[Device], victim: Node, others: list[Node]) -> 
             await device.expect(3)
 
     cpu, main_threads = sum(node.cpu() for node in others), [main_thread_cpu(node) for node in others]
-    killed = time.monotonic()
+    killed, own_cpu = time.monotonic(), time.process_time()
     victim.kill()
     try:
         await asyncio.wait_for(asyncio.gather(*map(come_back, devices)), PATIENCE)
@@ -148,6 +148,7 @@ async def reconnect(devices: list[Device], victim: Node, others: list[Node]) -> 
         "the last device is back, s": back[-1],
         "refused CONNECTs": refusals,
         "CPU of all nodes for each device, µs": (sum(node.cpu() for node in others) - cpu) * 1e6 / len(devices),
+        "CPU of the devices and other clients, µs": (time.process_time() - own_cpu) * 1e6 / len(devices),
         "the busiest main thread, µs": busiest * 1e6 / len(devices),
     }
 

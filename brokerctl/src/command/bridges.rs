@@ -1,23 +1,28 @@
 mod message;
 mod rejected;
+mod stored;
 
 use clap::Subcommand;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
+use proto::admin::query_edit::Action;
 use proto::admin::{Bridge, Nothing, Ordered};
 use proto::lists::BRIDGES;
 use serde_json::json;
 
+use super::conf::keys::DeleteFlags;
 use crate::failure::Failure;
 use crate::lists::{self, ListOptions, ListQuery};
 use crate::session::CommandContext;
 use crate::text::printable;
 
-/// Show, test and repair the bridges to other brokers, webhooks, databases and Kafka
+/// Add, show, test and repair the bridges to other brokers, webhooks, databases and Kafka
 ///
-/// A bridge is defined by a `[bridges.NAME]` section in the nodes' configuration.
+/// `bridges add` stores a bridge for all nodes. A section [bridges.NAME] in the file of a node wins
+/// over the stored one.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
+  brokerctl bridges add shop --address https://shop.example.com/in --topic 'a/#'
   brokerctl bridges list
   brokerctl bridges test cloud
   brokerctl bridges rejected cloud
@@ -30,6 +35,30 @@ pub(crate) enum Bridges {
     #[command(after_help = lists::help(&BRIDGES, "Example:
   brokerctl bridges list --columns name,state,waiting,why"))]
     List(ListOptions),
+    /// Store a bridge, and start it
+    ///
+    /// Without --topic, it gets only the outputs of rules. A stored bridge cannot name a file: see
+    /// --destination. To keep a secret off the command line, use `brokerctl conf load`.
+    #[command(mut_arg("address", |address| address.required(true)), after_help = "Examples:
+  brokerctl bridges add shop --address https://shop.example.com/in --topic 'a/#'
+  brokerctl bridges add hub --address mqtts://hub.example.com --topic 'up/#' \\
+    --set remote_clientid=plant-1 --set user=plant-1 --destination hub")]
+    Add(stored::Section),
+    /// Change a stored bridge. The other keys and the queue stay
+    ///
+    /// With another server, give the secrets again, such as --header.
+    #[command(after_help = "Example:
+  brokerctl bridges set shop --set queue_bytes=1GiB --unset timeout")]
+    Set(stored::Section),
+    /// Delete a stored bridge and its queue
+    #[command(after_help = "Example:
+  brokerctl bridges delete shop")]
+    Delete {
+        /// Name of the bridge
+        name: String,
+        #[command(flatten)]
+        flags: DeleteFlags,
+    },
     /// Connect to a bridge's remote endpoint and report any problems
     ///
     /// The node that runs the bridge connects and logs in, but transfers no messages. It tries the
@@ -61,6 +90,9 @@ impl Bridges {
                 let all = ListQuery::all(&BRIDGES, |_| Question::Bridges(Nothing {}));
                 lists::list(session, ListQuery { merge: Some(without_standbys), ..all }, &selection).await
             }
+            Self::Add(section) => section.store(session, Action::Create).await,
+            Self::Set(section) => section.store(session, Action::Update).await,
+            Self::Delete { name, flags } => flags.delete(session, format!("bridges.{name}")).await,
             Self::Test { name } => test(session, &name).await,
             Self::Rejected(rejected) => rejected.run(session).await,
             Self::Skip { name } => skip(session, &name).await,
@@ -71,7 +103,7 @@ impl Bridges {
         match self {
             Self::List(_) => true,
             Self::Rejected(rejected) => rejected.has_rows(),
-            Self::Test { .. } | Self::Skip { .. } => false,
+            Self::Add(_) | Self::Set(_) | Self::Delete { .. } | Self::Test { .. } | Self::Skip { .. } => false,
         }
     }
 }

@@ -23,7 +23,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Show the messages that devices have sent
 ///
-/// A section [history.NAME] in the configuration records messages. With FILTER, this command prints
+/// `brokerctl histories add` begins to record messages. With FILTER, this command prints
 /// them, newest first, and says since when the history is complete. That needs the operator role.
 /// Ctrl-C cancels a search. Without FILTER, the command lists the histories.
 #[derive(Debug, clap::Args)]
@@ -58,17 +58,21 @@ fn moment(text: &str) -> Result<String, &'static str> {
     parse_moment(text, 0).map(|_| text.to_owned())
 }
 
+pub(super) async fn list_histories(session: &mut CommandContext<'_>) -> Result<(), Failure> {
+    let mut api = Api::connect(&session.global).await?;
+    let Answer::Histories(all) = ask(&mut api, Question::Histories(Nothing {})).await? else {
+        return Err(Failure::unexpected());
+    };
+    list::print(session, &all.rows)
+}
+
 impl History {
     pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         session.refuse_node_flag("a history has the messages of all nodes: leave out --node")?;
         // Other nouns have this verb. With any option, `list` is a topic.
         let has_options = [&self.since, &self.until, &self.client, &self.history].iter().any(|it| it.is_some());
         let Some(filter) = self.filter.filter(|it| it != "list" || has_options || self.oldest_first) else {
-            let mut api = Api::connect(&session.global).await?;
-            let Answer::Histories(all) = ask(&mut api, Question::Histories(Nothing {})).await? else {
-                return Err(Failure::unexpected());
-            };
-            return list::print(session, &all.rows);
+            return list_histories(session).await;
         };
         let mut search = QueryHistorySearch::default();
         (search.filter, search.client_id, search.newest_first) = (filter, self.client, !self.oldest_first);

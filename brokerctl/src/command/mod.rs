@@ -19,6 +19,7 @@ mod data;
 mod doctor;
 mod exclusive;
 mod groups;
+mod histories;
 mod history;
 mod identities;
 mod listeners;
@@ -102,6 +103,8 @@ pub(crate) enum Command {
     Topics(topics::Topics),
     History(history::History),
     #[command(subcommand)]
+    Histories(histories::Histories),
+    #[command(subcommand)]
     Exclusive(exclusive::Exclusive),
     #[command(subcommand)]
     Retainer(retainer::Retainer),
@@ -166,6 +169,7 @@ impl Command {
             Self::Subscriptions(subscriptions) => subscriptions.run(session).await,
             Self::Topics(topics) => topics.run(session).await,
             Self::History(history) => history.run(session).await,
+            Self::Histories(histories) => histories.run(session).await,
             Self::Stores(stores) => stores.run(session).await,
             Self::Exclusive(exclusive) => exclusive.run(session).await,
             Self::Retainer(retainer) => retainer.run(session).await,
@@ -198,6 +202,7 @@ impl Command {
         match self {
             Self::Bridges(bridges) => bridges.has_rows(),
             Self::Broker(broker) => broker.has_rows(),
+            Self::Conf(conf) => conf.has_rows(),
             Self::Listeners(listeners) => listeners.has_rows(),
             Self::Users(users) => users.has_rows(),
             Self::Admins(admins::Admins::List(_))
@@ -207,9 +212,9 @@ impl Command {
             | Self::Banned(banned::Banned::List(_))
             | Self::Clients(clients::Clients::List(_) | clients::Clients::Show { .. })
             | Self::Cluster(cluster::Cluster::Status)
-            | Self::Conf(conf::Conf::Show { .. } | conf::Conf::Get { .. } | conf::Conf::Diff)
             | Self::Exclusive(exclusive::Exclusive::List(_))
             | Self::Groups(groups::Groups::List(_))
+            | Self::Histories(histories::Histories::List)
             | Self::History(_)
             | Self::Node(node::Node::Status)
             | Self::Rebalance(rebalance::Rebalance::Status)

@@ -7,7 +7,7 @@ const TASKS: [(&str, &[&str]); 7] = [
     ("Clients and messages", &["clients", "sessions", "subscriptions", "topics", "history", "retainer", "exclusive"]),
     ("Cluster", &["cluster", "node", "rebalance", "routes"]),
     ("Users and permissions", &["users", "groups", "tenants", "authz", "banned", "passwd", "auth", "admins", "audit"]),
-    ("Configuration", &["conf", "listeners", "tls", "bridges", "rules"]),
+    ("Configuration", &["conf", "listeners", "tls", "bridges", "rules", "histories"]),
     ("Backup and migration", &["data", "stores", "migrate"]),
     ("Tools", &["bench", "completions"]),
 ];

@@ -3,12 +3,15 @@
 pub(super) mod hints;
 mod output;
 pub(super) mod query;
+mod stored;
 
 use clap::Subcommand;
+use proto::admin::query_edit::Action;
 use proto::admin::{QueryTenantPage, QueryTenants, Summary};
 use proto::similar;
 
 use self::query::page;
+use super::conf::change::ChangeFlags;
 use crate::api::{self, Api};
 use crate::failure::Failure;
 use crate::lists;
@@ -16,12 +19,13 @@ use crate::session::CommandContext;
 use crate::text::printable;
 use crate::time::millis;
 
-/// Show tenants with their users, usage and limits
+/// Add and delete tenants, and show their usage and limits
 ///
-/// A tenant exists if it has a listener, a user, a group, a session or a section [tenants.limits].
+/// A tenant exists if it has a listener, a user, a group, a session or limits.
 /// Counters begin at the start of each node.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:
+  brokerctl tenants add acme --max-connections 1000
   brokerctl tenants list
   brokerctl tenants show acme")]
 pub(crate) enum Tenants {
@@ -43,18 +47,61 @@ pub(crate) enum Tenants {
         #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
         name: String,
     },
+    /// Store a tenant with its limits, for all nodes
+    ///
+    /// Its clients need a listener with this tenant. docs/tenants.md shows one for all tenants.
+    #[command(after_help = "Example:
+  brokerctl tenants add acme --max-connections 1000 --max-stored-bytes 1GB")]
+    Add(stored::Limits),
+    /// Change the limits of a tenant. The others stay
+    #[command(after_help = "Example:
+  brokerctl tenants set acme --messages-rate 500 --unset max_connections")]
+    Set(stored::Limits),
+    /// Delete a tenant with its users, access rules, sessions and messages
+    ///
+    /// The command shows what will go, and asks. That includes retained, delayed and recorded
+    /// messages. Messages that wait for a bridge or for another tenant's client stay, and so do bans.
+    ///
+    /// The nodes finish the deletion by themselves, also after a restart. Run the command again to
+    /// see their progress.
+    #[command(after_help = "Examples:
+  brokerctl tenants delete acme --dry-run
+  brokerctl tenants delete acme --yes")]
+    Delete {
+        /// Name of the tenant
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        name: String,
+        /// Show what would go, but delete nothing
+        #[arg(long)]
+        dry_run: bool,
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
+    },
 }
 
 impl Tenants {
     pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
+        match self {
+            Self::List => Self::print(session, None).await,
+            Self::Show { name } => Self::print(session, Some(name)).await,
+            Self::Add(limits) => limits.store(session, Action::Create).await,
+            Self::Set(limits) => limits.store(session, Action::Merge).await,
+            Self::Delete { name, dry_run, yes } => {
+                stored::delete(session, &name, ChangeFlags { dry_run, yes, ..ChangeFlags::default() }).await
+            }
+        }
+    }
+
+    async fn print(session: &mut CommandContext<'_>, name: Option<String>) -> Result<(), Failure> {
         let mut api = Api::connect(&session.global).await?;
         let mut asked = QueryTenantPage::default();
         asked.whole_cluster = !api.has_target_node();
         // The broker must report an unresponsive node before our own timeout ends.
         asked.timeout_ms = u32::try_from(millis(session.global.timeout.mul_f32(0.8))).unwrap_or(u32::MAX).max(1);
-        let found = match self {
-            Self::List => list(session, &mut api, asked).await?,
-            Self::Show { name } => show(session, &mut api, asked, name).await?,
+        let found = match name {
+            None => list(session, &mut api, asked).await?,
+            Some(name) => show(session, &mut api, asked, name).await?,
         };
         session.out.flush()?;
         if !found.outdated_nodes.is_empty() {

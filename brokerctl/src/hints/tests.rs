@@ -162,7 +162,8 @@ fn every_emqx_command_works_or_has_hint() {
 
 #[test]
 fn hints_name_existing_commands() {
-    let words = EMQX_COMMANDS.iter().chain(GUESSED_COMMANDS).map(|(word, answer)| (format!("{word} list"), *answer));
+    let line = |word: &str| format!("{}{word} list", if word.starts_with("cluster_sync") { "conf " } else { "" });
+    let words = EMQX_COMMANDS.iter().chain(GUESSED_COMMANDS).map(|(word, answer)| (line(word), *answer));
     for (line, answer) in words.chain(arguments::all_hints()) {
         let told = hint_for(&format!("brokerctl --timeout 1s {line}"));
         assert!(told.is_some_and(|told| told.ends_with(answer)), "`{line}` is not answered");

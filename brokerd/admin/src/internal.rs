@@ -2,3 +2,4 @@
 
 pub use crate::grpc::feature_counters::{FeatureCounters, show_counters};
 pub use crate::grpc::set_aside::{count_set_aside, watch_set_aside};
+pub use crate::grpc::stored_config::{ConfigAccess, ConfigControl, LINK_USER};

@@ -10,6 +10,7 @@ use rules::{Format, Shape, ShapeText, Sink, SinkKind, TOPIC_PREFIX};
 
 use super::bridge_address::{self, ADDRESS_HINT, Address, Target};
 use super::client_queues;
+use super::layers::Entry;
 use super::notation::{NAME_HINT, is_safe_dir_name};
 use super::reader::{Reader, SYSTEM_CA};
 use super::value::Value;
@@ -203,7 +204,6 @@ fn read_bridge(r: &mut Reader, name: String) -> Bridge {
     let is_text = |text: &str| text.len() <= 65_535 && !text.contains('\0');
     let is_id = |it: &str| is_text(it) && !it.is_empty();
     let is_v5 = r.text(&key("protocol"), "5.0 or 3.1.1, in quotes", version).unwrap_or(true);
-    let is_server_name = |it: &str| rustls::pki_types::ServerName::try_from(it).is_ok();
     let protocol_name = |it: &str| (1..=255).contains(&it.len()).then(|| it.to_owned());
     let seconds = Duration::from_secs;
     let headers = r.list(&key("headers"), HEADERS_HINT, header);
@@ -287,15 +287,19 @@ fn read_sink(r: &mut Reader, section: &str, address: &Address, headers: &[(Strin
     Sink { kind, shape: Arc::new(shape.unwrap_or_default()) }
 }
 
-/// Returns at least one address.
-fn read_addresses(r: &mut Reader, key: &str) -> Vec<Address> {
-    let texts = r.read(key, ADDRESS_HINT, |entry| match &entry.value {
+pub(super) fn address_texts(entry: &Entry) -> Option<Vec<String>> {
+    match &entry.value {
         Value::List(items) if (1..=MAX_ADDRESSES).contains(&items.len()) => {
             items.iter().map(|item| item.as_text().map(str::to_owned)).collect()
         }
         Value::List(_) => None,
         _ => Some(vec![entry.text()?.to_owned()]),
-    });
+    }
+}
+
+/// Returns at least one address.
+fn read_addresses(r: &mut Reader, key: &str) -> Vec<Address> {
+    let texts = r.read(key, ADDRESS_HINT, address_texts);
     r.require(key, ADDRESS_HINT);
     let parsed: Result<Vec<_>, _> = texts.iter().flatten().map(|text| bridge_address::parse(text)).collect();
     let differ = |pair: &[Address]| match [&pair[0].target, &pair[1].target] {
@@ -355,7 +359,11 @@ pub fn read_headers(path: &std::path::Path) -> Result<Vec<(String, String)>, Str
     files::lines(&text).map(|(number, line)| header(line).ok_or_else(|| wrong(number))).collect()
 }
 
-fn parse_proxy(text: &str) -> Option<(String, u16)> {
+pub(super) fn is_server_name(text: &str) -> bool {
+    rustls::pki_types::ServerName::try_from(text).is_ok()
+}
+
+pub(super) fn parse_proxy(text: &str) -> Option<(String, u16)> {
     bridge_address::host_and_port(text.strip_prefix("http://")?.trim_end_matches('/'), 80)
 }
 

@@ -71,6 +71,7 @@ const LIVE_KEYS: &[&str] = &[
     "bridges",
     "rules",
     "sparkplug",
+    "stored",
     "log.filter",
     "log.format",
 ];

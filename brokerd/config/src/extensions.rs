@@ -7,6 +7,7 @@ use super::history::{self, History};
 use super::jwt_claims::{self, JwtClaims};
 use super::mountpoint::{Mountpoint, Variable};
 use super::reader::Reader;
+use super::stored::{self, StoredSection};
 use super::tenants::{self, ListenerScope, TenantRoots, TenantSource, Tenants};
 use super::{Config, Kind};
 
@@ -27,6 +28,7 @@ pub struct Extensions {
     pub enforce_clientid_override: bool,
     /// Whether the births of Sparkplug are retained as certificates.
     pub sparkplug_aware: bool,
+    pub(crate) stored: StoredSection,
 }
 
 impl Extensions {
@@ -53,6 +55,7 @@ impl Extensions {
             include_mountpoint,
             enforce_clientid_override,
             sparkplug_aware,
+            stored,
         } = self;
         let others = [
             (!client_attributes.is_empty(), &["client_attrs"][..]),
@@ -62,6 +65,7 @@ impl Extensions {
             (*include_mountpoint, &["authz.include_mountpoint"]),
             (*enforce_clientid_override, &["auth.enforce_clientid_override"]),
             (*sparkplug_aware, &["sparkplug.aware"]),
+            (*stored != StoredSection::default(), &["stored."]),
         ];
         let mut prefixes = others.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, prefixes)| prefixes);
         listeners.iter().find_map(of_listener).or_else(|| prefixes.find_map(|prefix| r.first_key_with(prefix)))
@@ -84,6 +88,7 @@ pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
         include_mountpoint: r.boolean("authz.include_mountpoint", false),
         enforce_clientid_override: r.boolean("auth.enforce_clientid_override", false),
         sparkplug_aware: r.boolean("sparkplug.aware", false),
+        stored: stored::read(r),
     };
     check_attributes(r, config, &extensions);
     extensions

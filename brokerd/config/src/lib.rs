@@ -1,7 +1,7 @@
 //! The configuration: every key with its default and its validation. Besides the configuration file, this crate reads
 //! only `cluster.secret_file` and `password_file`.
 //!
-//! Default < file < environment < `--set` < `--node-name`, `--seed`. The later layer wins for each key.
+//! Default < stored < file < environment < `--set` < `--node-name`, `--seed`. The later layer wins for each key.
 
 mod authenticators;
 mod authz;
@@ -18,6 +18,8 @@ mod extensions;
 mod external_auth;
 mod history;
 mod http;
+#[doc(hidden)]
+pub mod internal;
 mod jwt_claims;
 mod layers;
 mod listen;
@@ -40,6 +42,7 @@ mod settings;
 mod sizes;
 mod sources;
 mod sql;
+mod stored;
 mod syntax;
 mod tenants;
 mod types;

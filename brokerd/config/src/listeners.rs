@@ -306,8 +306,7 @@ fn parse_origin(text: &str) -> Option<String> {
     (text == "*" || is_origin).then(|| text.to_owned())
 }
 
-/// Checks the keys of each listener together, and against `mqtt.max_packet_size`.
-pub(super) fn check(r: &mut Reader, listeners: &Listeners, max_packet_size: u32) {
+pub(super) fn check_packet_sizes(r: &mut Reader, listeners: &Listeners, max_packet_size: u32) {
     for (key, listener) in listeners.iter() {
         if listener.max_packet_size.is_some_and(|limit| limit > max_packet_size) {
             r.refuse(
@@ -315,6 +314,13 @@ pub(super) fn check(r: &mut Reader, listeners: &Listeners, max_packet_size: u32)
                 format!("is larger than mqtt.max_packet_size = {max_packet_size}"),
             );
         }
+    }
+}
+
+/// Checks the keys of each listener together, and against `mqtt.max_packet_size`.
+pub(super) fn check(r: &mut Reader, listeners: &Listeners, max_packet_size: u32) {
+    check_packet_sizes(r, listeners, max_packet_size);
+    for (key, listener) in listeners.iter() {
         let from = format!("{key}.proxy_protocol_from");
         if !listener.proxy_protocol && !listener.proxy_protocol_from.is_empty() {
             r.refuse(&from, format!("has no effect without {key}.proxy_protocol = true"));

@@ -1,5 +1,7 @@
 use std::fmt;
 
+use crate::reader::HIDDEN;
+
 /// Where a value was set, in the order of precedence.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
@@ -82,7 +84,6 @@ fn escaped(c: char) -> impl Iterator<Item = char> {
 
 /// Hides passwords in a value. Operators may paste a whole URL, with user and password, into the wrong key.
 pub(super) fn without_password(value: &str) -> String {
-    const HIDDEN: &str = "(not shown)";
     const SECRET_PARAMS: [&str; 5] = ["password=", "passwd=", "pwd=", "secret=", "token="];
     let lower = value.to_lowercase().replace(' ', ""); // TOML allows spaces around `=`
     if SECRET_PARAMS.iter().any(|name| lower.contains(name)) {

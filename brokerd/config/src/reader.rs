@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub(super) use report::redacted;
+pub(super) use report::{HIDDEN, redacted, without_paths};
 
 use super::layers::{Entries, Entry};
 use super::rows::{self, InlineTableReader};

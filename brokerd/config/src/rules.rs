@@ -214,7 +214,7 @@ fn listen_addresses(config: &mut Config) -> impl Iterator<Item = &mut Listen> {
 }
 
 /// If the limit is below the default expiry, it lowers the default. If the operator has set both, they must agree.
-fn check_session_expiry(r: &mut Reader, config: &mut Config) {
+pub(super) fn check_session_expiry(r: &mut Reader, config: &mut Config) {
     let mqtt = &mut config.mqtt;
     if mqtt.session_expiry <= mqtt.max_session_expiry {
         return;

@@ -12,9 +12,9 @@ use super::{Config, Extensions, Problem, Resolved, Setting, Sources, into_result
 /// The values that a node uses. After a reload, those that need a restart may differ from the file.
 #[derive(Clone, Debug)]
 pub struct Running {
-    config: Config,
-    extensions: Extensions,
-    entries: Entries,
+    pub(crate) config: Config,
+    pub(crate) extensions: Extensions,
+    pub(crate) entries: Entries,
 }
 
 /// A key whose value in the sources differs from the running one.

@@ -164,7 +164,7 @@ fn read_auth(r: &mut Reader) -> Auth {
     }
 }
 
-fn read_mqtt(r: &mut Reader) -> Mqtt {
+pub(super) fn read_mqtt(r: &mut Reader) -> Mqtt {
     let deny_actions = [("ignore", DenyAction::Ignore), ("disconnect", DenyAction::Disconnect)];
     let strategies = [
         ("round_robin", SharedStrategy::RoundRobin),
@@ -257,7 +257,7 @@ fn read_persistence(r: &mut Reader) -> Persistence {
     }
 }
 
-fn read_rewrite(r: &mut Reader) -> Vec<Rewrite> {
+pub(super) fn read_rewrite(r: &mut Reader) -> Vec<Rewrite> {
     let allowed = "a list of at most 256 tables of action (publish, subscribe or all), source, regex and destination";
     r.tables("rewrite", allowed, |row| {
         let action = match row.required("action")? {
@@ -277,7 +277,7 @@ fn read_rewrite(r: &mut Reader) -> Vec<Rewrite> {
     })
 }
 
-fn read_auto_subscribe(r: &mut Reader) -> Vec<AutoSubscribe> {
+pub(super) fn read_auto_subscribe(r: &mut Reader) -> Vec<AutoSubscribe> {
     let allowed = "a list of at most 256 tables of topic, qos, no_local, retain_as_published and retain_handling";
     r.tables("auto_subscribe", allowed, |row| {
         Ok(AutoSubscribe {

@@ -10,7 +10,7 @@ use super::notation::{NAME_HINT, is_safe_dir_name};
 use super::reader::Reader;
 use super::sections::BILLION;
 
-const MAX_LIMIT_SECTIONS: usize = 10_000;
+pub const MAX_LIMIT_SECTIONS: usize = 10_000;
 
 /// `[tenants]`
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -231,7 +231,7 @@ pub(super) fn read_listener_scope(r: &mut Reader, section: &str) -> ListenerScop
     ListenerScope { tenant: read_tenant(r, section), mountpoint }
 }
 
-fn read_limits(r: &mut Reader, section: &str, default: TenantLimits) -> TenantLimits {
+pub(super) fn read_limits(r: &mut Reader, section: &str, default: TenantLimits) -> TenantLimits {
     r.section(section);
     let key = |name: &str| format!("{section}.{name}");
     TenantLimits {

@@ -1,5 +1,6 @@
 use std::fmt;
 
+use serde_json::Value as Json;
 use toml::de::DeValue;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -18,6 +19,20 @@ pub(super) enum Value {
 impl Value {
     pub(super) fn as_text(&self) -> Option<&str> {
         if let Self::Text(text) = self { Some(text) } else { None }
+    }
+
+    pub(super) fn from_json(value: &Json) -> Self {
+        match value {
+            Json::String(text) => Self::Text(text.clone()),
+            Json::Number(number) => number.as_i64().map_or_else(|| Self::Other(number.to_string()), Self::Integer),
+            Json::Bool(yes) => Self::Boolean(*yes),
+            Json::Array(items) => Self::List(items.iter().map(Self::from_json).collect()),
+            Json::Object(fields) if fields.is_empty() => Self::EmptyTable,
+            Json::Object(fields) => {
+                Self::Table(fields.iter().map(|(name, value)| (name.clone(), Self::from_json(value))).collect())
+            }
+            Json::Null => Self::Other("null".into()),
+        }
     }
 
     pub(super) fn from_toml(value: &DeValue<'_>) -> Self {

@@ -7,6 +7,7 @@ use brokerd_config::{Bridge, Target};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
+use super::remote::Remote;
 use super::target::Sink;
 use super::{Bridges, Phase, RunningBridge};
 
@@ -75,6 +76,36 @@ impl Bridges {
     pub async fn skip(&self, name: &str) -> Option<Result<(), &'static str>> {
         let waiting = self.shared.workers.bridge_queue(&self.find_local(name)?.bridge.session()).await?.waiting;
         self.order(name, move |machine| machine.skip(waiting)).await
+    }
+
+    /// Tests the connection and the login of a bridge that need not run. It uses another client id and a clean session, so
+    /// that a running bridge keeps its connection and its session.
+    ///
+    /// # Errors
+    /// Why the bridge would not work.
+    #[doc(hidden)]
+    pub async fn probe(&self, bridge: &Bridge) -> Result<(), String> {
+        let limits = *self.shared.limits.lock();
+        let trying = async {
+            if bridge.target != Target::Mqtt {
+                return try_addresses(bridge).await;
+            }
+            let client_id = format!("{}-test", bridge.client_id);
+            let bridge = Bridge { client_id, clean_session: true, state_topic: None, ..bridge.clone() };
+            let mut first = None;
+            for address in &bridge.addresses {
+                match Box::pin(Remote::connect(&bridge, address, limits, false)).await {
+                    Ok(remote) => {
+                        remote.link.close().await;
+                        return Ok(());
+                    }
+                    Err(failure) => first = first.or(Some(failure)),
+                }
+            }
+            first.map_or(Ok(()), Err)
+        };
+        let late = |_| format!("no answer within {} s", COMMAND_TIMEOUT.as_secs());
+        timeout(COMMAND_TIMEOUT, trying).await.map_err(late)?.map_err(|failure| failure.why)
     }
 
     /// Tests what the bridge needs: the login, its subscriptions, the permission to insert.

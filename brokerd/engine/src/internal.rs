@@ -15,9 +15,10 @@ pub use crate::worker::manage::superseded::{
     Successor, SupersededSession, await_superseded, delete_superseded, find_successor, merge_into, queued_message_ids,
     read_queue, remove_merged, renew_bridge_epochs, superseded_sessions,
 };
+pub use crate::worker::manage::tenant_data::{Sweep, TenantFindings, TenantSweep};
 pub use crate::worker::manage::tenants::{
-    ConnectionQuestion, ConnectionUsage, sessions_without_tenant, set_has_neighbours, set_live_peers,
-    take_connection_questions, tenant_connections,
+    ConnectionQuestion, ConnectionUsage, sessions_without_tenant, set_deleted_tenants, set_has_neighbours,
+    set_live_peers, set_tenant_limits, take_connection_questions, tenant_connections,
 };
 pub use crate::worker::start::{
     delete_published_wills, stop_and_keep_wills, store_clean_wills, take_unconfirmed_wills,

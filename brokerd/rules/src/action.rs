@@ -103,8 +103,7 @@ impl Action {
 }
 
 pub(crate) fn unknown_bridge(name: &str, sinks: &Sinks) -> String {
-    let remedy =
-        suggestion(name, sinks.keys().map(String::as_str), "add its section to the configuration of all nodes");
+    let remedy = suggestion(name, sinks.keys().map(String::as_str), "add it with `brokerctl bridges add`");
     format!("there is no bridge `{}`: {remedy}", excerpt(name))
 }
 

@@ -29,7 +29,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::restore::{Restore, UserAndRuleTables, count_rules};
+use super::restore::{OtherRows, ReplicatedTables, Restore, count_other_rows};
 use super::{NodeParts, persistence};
 
 /// An archive that is being uploaded.
@@ -48,7 +48,7 @@ pub(super) struct Importer {
     workers: Workers,
     retained: Arc<Retained>,
     cluster: Option<Cluster>,
-    tables: UserAndRuleTables,
+    tables: ReplicatedTables,
     node: String,
     directory: PathBuf,
     time: NodeClock,
@@ -75,7 +75,11 @@ impl Importer {
             workers: base.workers.clone(),
             retained: base.retained.clone(),
             cluster: cluster.cloned(),
-            tables: UserAndRuleTables { users: base.identities.clone(), rules: base.stored_rules.clone() },
+            tables: ReplicatedTables {
+                users: base.identities.clone(),
+                rules: base.stored_rules.clone(),
+                settings: base.stored_settings.clone(),
+            },
             node: base.name.clone(),
             directory: base.data.path().to_owned(),
             time: base.time,
@@ -149,10 +153,10 @@ impl Importer {
         Ok(count)
     }
 
-    /// `rules` counts the rows of `contents.identities` that are stored rules.
-    fn why_unsupported(&self, contents: &Contents, rules: u64) -> Option<String> {
+    /// `contents.identities` includes the other rows.
+    fn why_unsupported(&self, contents: &Contents, OtherRows { rules, settings }: OtherRows) -> Option<String> {
         let Contents { sessions, retained, delayed, identities, .. } = *contents;
-        let has_use = self.tables.users.is_some() || rules > 0;
+        let has_use = self.tables.users.is_some() || rules + settings > 0;
         if self.store.is_none() && (sessions + retained + delayed > 0 || !has_use) {
             return Some(NO_STORE.into());
         }
@@ -160,8 +164,12 @@ impl Importer {
             let why = "this node is not empty: it has, or had, stored rules: start it with an empty `node.data_dir`";
             return Some(why.into());
         }
+        if settings > 0 && !self.tables.settings.is_empty() {
+            let why = "this node is not empty: it has, or had, a stored configuration: start it with an empty `node.data_dir`";
+            return Some(why.into());
+        }
         match &self.tables.users {
-            _ if identities == rules => None,
+            _ if identities == rules + settings => None,
             None => {
                 Some("the archive contains users, groups or bans: start this node with `auth.identities = true`".into())
             }
@@ -178,11 +186,11 @@ impl Importer {
     async fn check(&self, archive: &Path) -> Result<Checked, String> {
         let path = archive.to_owned();
         let checked = run_blocking(move || check(&path)).await.map_err(|error| error.to_string())?;
-        let rules = match checked.contents.identities {
-            0 => 0,
-            _ => count_rules(archive).await.map_err(|error| error.to_string())?,
+        let others = match checked.contents.identities {
+            0 => OtherRows::default(),
+            _ => count_other_rows(archive).await.map_err(|error| error.to_string())?,
         };
-        self.why_unsupported(&checked.contents, rules).map_or(Ok(checked), Err)
+        self.why_unsupported(&checked.contents, others).map_or(Ok(checked), Err)
     }
 
     /// From now on, a start finishes the import of this archive.

@@ -35,6 +35,7 @@ mod shutdown;
 mod sparkplug_metrics;
 mod stalled_store;
 mod startup;
+mod stored_config;
 mod stored_routes;
 mod tasks;
 mod tenants;
@@ -115,6 +116,7 @@ pub struct Broker {
     reread: Option<Reread>,
     reload_lock: ReloadLock,
     reloader: Option<Arc<Reloader>>,
+    stored_config: Option<Arc<stored_config::StoredConfig>>,
     status: Arc<dyn Subject>,
 }
 
@@ -148,6 +150,7 @@ struct NodeParts {
     access: Access,
     identities: Option<Identities>,
     stored_rules: Identities,
+    stored_settings: Identities,
     workers: Workers,
     store: Option<Arc<Store>>,
     time: NodeClock,
@@ -353,14 +356,12 @@ impl NodeParts {
         let (metrics, clock) = (Metrics::default(), Arc::new(clock));
         let identities = config.auth.identities.then(|| Identities::new(&config.node.name, clock.clone()));
         let (alarms, workers, retained) = (Arc::<Board>::default(), Workers::new(&config.node), retained(config));
-        tenants::configure(extensions, &workers, &retained);
-        workers.configure_histories(&extensions.histories);
         let data = Arc::new(data);
-        AwareSince { data: data.clone(), clock: clock.clone() }.apply(&workers, extensions.sparkplug_aware, true);
         let (table, directory) = (identities.clone(), Some(&*config.node.data_dir));
         Ok(Self {
             alarm_history: AlarmHistory::open(Entry::Alarms.path(data.path()), alarms.clone()),
             stored_rules: Identities::new(&config.node.name, clock.clone()),
+            stored_settings: Identities::new(&config.node.name, clock.clone()),
             name: config.node.name.clone(),
             generation,
             clock,
@@ -397,6 +398,7 @@ impl NodeParts {
             user_db::open(identities, &config.node.data_dir).await?;
         }
         rule_engine::open(&self.stored_rules, &config.node.data_dir).await?;
+        stored_config::open(&self.stored_settings, &config.node.data_dir).await?;
         if let Some(store) = &self.store {
             let (before, is_own) = (self.data.calendar(), self.has_private_store());
             if is_own {
@@ -408,6 +410,16 @@ impl NodeParts {
             rollback::forbid(&self.data, store);
         }
         Ok(())
+    }
+
+    /// Gives the workers what [`Config`] lacks. Call this once, before they start.
+    fn configure_extensions(&self, extensions: &config::Extensions) {
+        self.workers.configure_histories(&extensions.histories);
+        AwareSince { data: self.data.clone(), clock: self.clock.clone() }.apply(
+            &self.workers,
+            extensions.sparkplug_aware,
+            true,
+        );
     }
 
     fn wall_time(&self) -> store::UnixMillis {

@@ -20,14 +20,16 @@ use brokerd_connectors::Bridges;
 use brokerd_engine::listener::{BindError, Listeners, NewListeners, Service};
 use brokerd_engine::worker::Workers;
 use brokerd_http::{self as http, Http};
-use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::stored_config::{Resolution, UnitsInForce};
 use super::{NodeParts, glue, log_certificates, retained_limits, tenants};
 
 /// Held by every kind of reload, so that the files read last take effect.
 pub(super) type ReloadLock = Arc<tokio::sync::Mutex<()>>;
+
+pub(super) type ReadSources = Box<dyn Fn() -> Result<Sources, Problem> + Send + Sync>;
 
 /// Where the configuration of a node comes from.
 pub struct Origin {
@@ -69,8 +71,8 @@ pub(super) struct ReloadTargets {
 }
 
 pub(super) struct Reloader {
-    read: Box<dyn Fn() -> Result<Sources, Problem> + Send + Sync>,
-    running: Mutex<Arc<Running>>,
+    read: ReadSources,
+    stored: Arc<UnitsInForce>,
     lock: ReloadLock,
     /// What the HTTP API serves. Empty until the node has started.
     served: OnceLock<(Asker, Arc<dyn Subject>)>,
@@ -85,6 +87,8 @@ pub(super) struct Reloader {
 /// A checked configuration, with the contents of its files.
 struct PreparedReload {
     plan: Plan,
+    /// With the stored units.
+    resolution: Resolution,
     rules: NewPolicy,
     http: Option<ApplyFn>,
     /// If the reload turns the HTTP API on.
@@ -92,10 +96,15 @@ struct PreparedReload {
 }
 
 impl Reloader {
-    pub(super) fn new(Origin { running, read }: Origin, base: &NodeParts, targets: ReloadTargets) -> Arc<Self> {
+    pub(super) fn new(
+        stored: Arc<UnitsInForce>,
+        read: ReadSources,
+        base: &NodeParts,
+        targets: ReloadTargets,
+    ) -> Arc<Self> {
         Arc::new(Self {
             read,
-            running: Mutex::new(Arc::new(running)),
+            stored,
             lock: base.reload_lock.clone(),
             served: OnceLock::new(),
             access: base.access.clone(),
@@ -110,23 +119,63 @@ impl Reloader {
     /// Allows reloads. Earlier ones would open listeners before the node is ready.
     pub(super) fn start(&self, asker: Asker, subject: Arc<dyn Subject>) {
         self.served.get_or_init(|| (asker, subject));
-        for Finding { what, why, .. } in self.unmatched_settings() {
+        for Finding { what, why, .. } in self.unmatched_settings(&self.running_config()) {
             tracing::warn!("{what}: {why}");
         }
     }
 
     pub(super) fn running_config(&self) -> Arc<Running> {
-        self.running.lock().clone()
+        self.stored.effective()
+    }
+
+    pub(super) fn stored(&self) -> &UnitsInForce {
+        &self.stored
+    }
+
+    pub(super) fn has_started(&self) -> bool {
+        self.served.get().is_some()
+    }
+
+    /// Applies the stored units that have changed. Before the node has started, it leaves bridges and histories to the start.
+    pub(super) async fn apply_stored(&self) {
+        let _one_at_a_time = self.lock.lock().await;
+        if self.targets.stop.is_cancelled() || !self.stored.apply_small_changes() {
+            return;
+        }
+        let stored = self.stored.clone();
+        let Ok(resolution) = brokerd_base::blocking(move || stored.resolve(stored.local())).await else { return };
+        let (old, next) = (self.running_config(), resolution.effective().clone());
+        self.stored.install(resolution);
+        self.follow_sparkplug(&old, &next);
+        self.workers.configure_histories(&next.extensions().histories);
+        self.workers.reconfigure(next.config()).await;
+        if self.has_started() {
+            self.targets.bridges.reconfigure(next.config()).await;
+            self.targets.histories.apply().await;
+        }
+    }
+
+    fn follow_sparkplug(&self, old: &Running, next: &Running) {
+        let is_aware = next.extensions().sparkplug_aware;
+        if is_aware != old.extensions().sparkplug_aware {
+            self.aware_since.apply(&self.workers, is_aware, !self.has_started());
+        }
+    }
+
+    /// The settings of `next` that miss the clients of tenants, unless they do so already.
+    pub(super) fn newly_unmatched(&self, running: &Running, next: &Running) -> Vec<String> {
+        let known = self.unmatched_settings(running);
+        let new = self.unmatched_settings(next).into_iter().filter(|it| known.iter().all(|old| old.what != it.what));
+        new.map(|Finding { what, why, .. }| format!("{what}: {why}")).collect()
     }
 
     /// The settings and the sessions that miss the clients of tenants.
     pub(super) async fn unmatched(&self) -> Vec<Finding> {
         let sessions = tenants::unmatched::old_sessions(&self.running_config(), &self.workers).await;
-        self.unmatched_settings().into_iter().chain(sessions).collect()
+        self.unmatched_settings(&self.running_config()).into_iter().chain(sessions).collect()
     }
 
-    fn unmatched_settings(&self) -> Vec<Finding> {
-        let running = self.running_config();
+    fn unmatched_settings(&self, running: &Running) -> Vec<Finding> {
         let has_mountpoint = |key| running.extensions().listeners.get(key).is_some_and(|it| it.mountpoint.is_some());
         let unmounted = running.config().listeners.0.keys().filter(|key| !has_mountpoint(key));
         let unmounted: Vec<String> = unmounted.map(|(kind, name)| format!("{}:{name}", kind.name())).collect();
@@ -139,16 +188,18 @@ impl Reloader {
         let _one_at_a_time = self.lock.lock().await;
         let this = self.clone();
         let prepared = brokerd_base::blocking(move || this.prepare()).await.map_err(|_| ReloadError::Aborted)??;
-        if self.served.get().is_none() || self.targets.stop.is_cancelled() {
+        if !self.has_started() || self.targets.stop.is_cancelled() {
             return Err(ReloadError::NotServing);
         }
         let plan = &prepared.plan;
         let listeners = self.targets.listeners.prepare(&plan.next.config().listeners).await;
         let listeners = listeners.map_err(ReloadError::Unusable)?;
-        let (old, new) = (self.running_config(), (plan.next.config(), plan.next.extensions()));
-        let unmatched = tenants::unmatched::after_reload((old.config(), old.extensions()), new, &self.workers);
+        let (old, next) = (self.running_config(), prepared.resolution.effective());
+        let [old, next] = [&old, next].map(|running| (running.config(), running.extensions()));
+        let unmatched = tenants::unmatched::after_reload(old, next, &self.workers);
         let warnings = plan.after_restart.warnings.iter().map(ToString::to_string);
-        let warnings = warnings.chain(listeners.warnings()).chain(unmatched).collect();
+        let of_stored = self.stored.describe_changes(&prepared.resolution);
+        let warnings = warnings.chain(listeners.warnings()).chain(unmatched).chain(of_stored).collect();
         let reloaded = Reloaded { changes: plan.changes.clone(), warnings };
         if mode == ReloadMode::Apply {
             Box::pin(self.commit(prepared, listeners)).await?;
@@ -160,13 +211,14 @@ impl Reloader {
     /// Reads and checks all files. Blocks on the disk.
     fn prepare(&self) -> Result<PreparedReload, ReloadError> {
         let sources = (self.read)().map_err(|problem| ReloadError::Invalid(vec![problem]))?;
-        let plan = self.running_config().plan(&sources).map_err(ReloadError::Invalid)?;
+        let plan = self.stored.local().plan(&sources).map_err(ReloadError::Invalid)?;
+        let resolution = self.stored.resolve(Arc::new(plan.next.clone()));
         let (next, later) = (plan.next.config(), &plan.after_restart);
         // As `--check-config` does, also check the files that only the next start uses.
         let mut problems = Http::problems(&later.http);
         problems.extend(later.admin.tls.as_ref().and_then(|tls| Service::of_admin(tls).err()));
         problems.extend(Bridges::problems(next));
-        problems.extend(self.workers.rulebook().problems(next));
+        problems.extend(self.workers.rulebook().problems(&self.stored.with_stopped_bridges(&resolution)));
         if !problems.is_empty() {
             return Err(ReloadError::Unusable(problems.join("; ")));
         }
@@ -175,27 +227,23 @@ impl Reloader {
             Some(http) => (Some(http.reloadable().prepare(next).map_err(ReloadError::Unusable)?), None),
             None => (None, Http::bind(next).map_err(ReloadError::Unusable)?),
         };
-        Ok(PreparedReload { plan, rules, http, new_http })
+        Ok(PreparedReload { plan, resolution, rules, http, new_http })
     }
 
     /// Old addresses close before the login sources change, and new ones open afterwards. So no address is ever open
     /// with the logins that were meant for another one.
     async fn commit(&self, prepared: PreparedReload, new: NewListeners) -> Result<(), ReloadError> {
-        let PreparedReload { plan, rules, http, new_http } = prepared;
+        let PreparedReload { plan, resolution, rules, http, new_http } = prepared;
         let new_http = new_http.map(|bound| Http::open(bound, plan.next.config())).transpose();
         let new_http = new_http.map_err(ReloadError::Unusable)?;
         let rebound = new.rebind().await?; // the last step that can fail
         let ReloadTargets { bridges, listeners, cluster, drain, .. } = &self.targets;
-        let next = Arc::new(plan.next);
-        let old = std::mem::replace(&mut *self.running.lock(), next.clone());
+        let (old, next) = (self.running_config(), resolution.effective().clone());
+        self.stored.install(resolution);
         let config = next.config();
         telemetry::reconfigure(&old.config().log, &config.log);
         self.retained.set_limits(retained_limits(config));
-        tenants::configure(next.extensions(), &self.workers, &self.retained);
-        let is_aware = next.extensions().sparkplug_aware;
-        if is_aware != old.extensions().sparkplug_aware {
-            self.aware_since.apply(&self.workers, is_aware, false);
-        }
+        self.follow_sparkplug(&old, &next);
         let loaded = self.access.commit(rules);
         http.into_iter().for_each(|take| take());
         self.workers.configure_histories(&next.extensions().histories);
@@ -287,7 +335,7 @@ fn restart_pending(keys: &str) -> AlarmCause {
 
 impl Reloading for Reloader {
     fn settings(&self) -> Vec<Setting> {
-        self.running_config().settings()
+        self.stored.settings()
     }
 
     fn reload(self: Arc<Self>, mode: ReloadMode) -> Boxed<'static, Result<Reloaded, String>> {

@@ -12,7 +12,7 @@ use brokerd_base::audit::Audit;
 use brokerd_base::datadir::Entry;
 use brokerd_base::{boxed, limits};
 use brokerd_cluster::Cluster;
-use brokerd_config::{self as config, Config};
+use brokerd_config::{self as config, Config, Running};
 use brokerd_connectors::Bridges;
 use brokerd_engine::listener::{Listeners, Service};
 use brokerd_handoff::Handoff;
@@ -30,8 +30,9 @@ use super::late_clock::LateClock;
 use super::modes::Member;
 use super::peer_queues::QueueFile;
 use super::ready::NodeStatus;
-use super::reload::{ReloadTargets, Reloader};
+use super::reload::{ReadSources, ReloadTargets, Reloader};
 use super::rule_engine::{self, Rules};
+use super::stored_config::{self, StoredConfig, UnitsInForce};
 use super::undelivered::UndeliveredRows;
 use super::{
     Broker, NodeParts, Origin, StartOptions, clustered, glue, last_wills, overflow, persistence, replicas, scale_in,
@@ -88,11 +89,19 @@ pub(super) async fn start(
 
     let (mut base, endpoints) = bind(config, origin.as_ref(), options).await?;
     base.open_store(config).await?;
+    let origin = origin.map(|Origin { running, read }| (UnitsInForce::load(&base, running), read));
+    let effective = origin.as_ref().map(|(stored, _)| stored.effective());
+    base.configure_extensions(&effective.as_ref().map(|it| it.extensions().clone()).unwrap_or_default());
+    let config = with_stored(config, effective.as_deref(), &base);
     let unfinished_import = PendingImport::begin(config, &base).await?;
     let mut core = start_core(config, &base).await?;
     let features = build_features(config, &base, &endpoints, &core).await;
     let this_node = Arc::new(describe_node(config, &base, &endpoints, &core, &features).configured(settings));
     let reloader = origin.map(|origin| enable_reloads(origin, &base, &endpoints, &core, &features, &this_node));
+    let stored_config = match &reloader {
+        Some(reloader) => Some(enable_stored_config(reloader, &base, &core, &features, &this_node).await),
+        None => None,
+    };
     let (admin, management) = start_management(config, &base, &endpoints, &core, &features, this_node).await?;
     let tasks = start_tasks(config, &base, &mut core, &features, &management).await;
     tasks::start_monitors(&tasks, &features.upkeep, config, &base, &endpoints.listeners, &management.status, memory);
@@ -120,6 +129,7 @@ pub(super) async fn start(
         reread: base.reread.clone(),
         reload_lock: base.reload_lock.clone(),
         reloader,
+        stored_config,
         status: management.status.clone(),
     };
     if let (Some(cluster), Some(store)) = (&broker.cluster, &broker.store) {
@@ -132,8 +142,14 @@ pub(super) async fn start(
         broker.stop().await;
         return Err(why);
     }
-    open(config, &broker, &base, features, management).await?;
+    let effective = broker.running_config();
+    open(with_stored(config, effective.as_deref(), &base), &broker, &base, features, management).await?;
     Ok(broker)
+}
+
+/// A program may have changed its configuration after loading it. That stays, as long as nothing is stored.
+fn with_stored<'c>(given: &'c Config, effective: Option<&'c Running>, base: &NodeParts) -> &'c Config {
+    effective.filter(|_| !base.stored_settings.is_empty()).map_or(given, Running::config)
 }
 
 /// Takes the data directory and the addresses, so that a conflict ends the start before any long work.
@@ -189,9 +205,7 @@ async fn start_core(config: &Config, base: &NodeParts) -> anyhow::Result<Core> {
         Some((cluster, replicas)) => replicas::start(config, base, cluster, view, replicas).await?,
         None => None,
     };
-    let user_db_peers = cluster
-        .as_ref()
-        .and_then(|cluster| user_db::share_with_cluster(base.identities.as_ref(), &base.stored_rules, cluster));
+    let user_db_peers = cluster.as_ref().and_then(|cluster| user_db::share_with_cluster(base, cluster));
     rule_engine::load(&base.stored_rules, base.workers.rulebook()).await;
     if let Some(store) = base.shared_store() {
         last_wills::move_to_store(&base.data, &store).await?;
@@ -249,7 +263,7 @@ fn describe_node(
 }
 
 fn enable_reloads(
-    origin: Origin,
+    (stored, read): (Arc<UnitsInForce>, ReadSources),
     base: &NodeParts,
     endpoints: &Endpoints,
     core: &Core,
@@ -265,10 +279,22 @@ fn enable_reloads(
         http: endpoints.http.clone(),
         stop: features.upkeep.clone(),
     };
-    let reloader = Reloader::new(origin, base, targets);
+    let reloader = Reloader::new(stored, read, base, targets);
     this_node.reloads_with(Arc::<Reloader>::downgrade(&reloader));
     features.checkup.follow(&reloader);
     reloader
+}
+
+async fn enable_stored_config(
+    reloader: &Arc<Reloader>,
+    base: &NodeParts,
+    core: &Core,
+    Features { bridges, upkeep, .. }: &Features,
+    this_node: &ThisNode,
+) -> Arc<StoredConfig> {
+    let stored = StoredConfig::new(base, reloader.clone(), bridges.clone(), core.cluster.clone(), upkeep.clone()).await;
+    this_node.stores_config_with(Arc::<StoredConfig>::downgrade(&stored));
+    stored
 }
 
 /// Begins to answer brokerctl and the requests of other nodes.
@@ -315,6 +341,7 @@ async fn start_tasks(
         tasks.spawn(boxed(async move { drop(identities.spawn(work).await) }));
     }
     tasks.spawn(boxed(rules.clone().run_sync(upkeep.clone())));
+    tasks.spawn(boxed(stored_config::run_sync(base.stored_settings.clone(), core.cluster.clone(), upkeep.clone())));
     let set_aside = brokerd_admin::internal::watch_set_aside(this_node, base.data.path(), base.alarms.clone());
     tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(set_aside)));
     let handover = core.member.as_ref().map(|member| member.handover.clone());
@@ -341,7 +368,7 @@ async fn start_tasks(
     tasks
 }
 
-/// Joins the cluster, and gets the data that clients must find: an unfinished import, users and rules.
+/// Joins the cluster, and gets the data that clients must find: an unfinished import, users, rules and settings.
 async fn catch_up(
     config: &Config,
     broker: &Broker,
@@ -358,7 +385,9 @@ async fn catch_up(
         identities.wait_until_whole(config.cluster.join_timeout).await;
         identities.review_everybody().await;
     }
-    features.rules.catch_up(config.cluster.join_timeout).await;
+    let timeout = config.cluster.join_timeout;
+    tokio::join!(features.rules.catch_up(timeout), base.stored_settings.catch_up(timeout));
+    base.stored_settings.review_everybody().await;
     Ok(())
 }
 
@@ -386,7 +415,10 @@ async fn open(
         http.serves(asker.clone(), status.clone(), broker.workers.clone());
     }
     if let Some(reloader) = &broker.reloader {
-        reloader.start(asker, status.clone());
+        reloader.start(asker.clone(), status.clone());
+    }
+    if let Some(stored) = broker.stored_config.clone() {
+        broker.tasks.spawn(boxed(stored.run(asker, base.alarms.clone(), broker.upkeep.clone())));
     }
     if let Some(health) = &broker.health {
         health.serves(status);

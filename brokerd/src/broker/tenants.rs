@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use brokerd_admin::grpc::Asker;
 use brokerd_base::retain::Retained;
-use brokerd_config::Extensions;
+use brokerd_config::{Extensions, Tenants};
 use brokerd_engine::worker::Workers;
 use tokio_util::sync::CancellationToken;
 
@@ -17,8 +17,9 @@ use self::peer_usage::{FETCH_TIMEOUT, PeerUsage};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) fn configure(extensions: &Extensions, workers: &Workers, retained: &Retained) {
-    workers.configure_tenants(&extensions.tenants);
+/// `limits` also has the stored ones.
+pub(super) fn configure(extensions: &Extensions, limits: &Tenants, workers: &Workers, retained: &Retained) {
+    workers.configure_tenants(limits);
     let roots = extensions.tenant_roots();
     brokerd_engine::internal::set_has_neighbours(workers, roots.has_neighbours());
     retained.set_tenant_roots(roots);

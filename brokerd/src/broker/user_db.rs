@@ -55,6 +55,7 @@ impl Peers for ClusterPeers {
 struct TableResponder {
     users: Option<Identities>,
     rules: Identities,
+    settings: Identities,
 }
 
 impl RequestHandler for TableResponder {
@@ -62,6 +63,9 @@ impl RequestHandler for TableResponder {
         Box::pin(async move {
             if let Some(question) = identities::rules::unwrap(&question) {
                 return self.rules.answer(question).await;
+            }
+            if let Some(question) = identities::settings::unwrap(&question) {
+                return self.settings.answer(question).await;
             }
             match &self.users {
                 Some(identities) => identities.answer(question).await,
@@ -71,16 +75,14 @@ impl RequestHandler for TableResponder {
     }
 }
 
-/// Shares the user database and the stored rules between all nodes of a cluster.
-pub(super) fn share_with_cluster(
-    identities: Option<&Identities>,
-    rules: &Identities,
-    cluster: &Cluster,
-) -> Option<Arc<dyn Peers>> {
-    super::rule_engine::share_with_cluster(rules, cluster);
-    cluster.answer_identities_with(Arc::new(TableResponder { users: identities.cloned(), rules: rules.clone() }));
+/// Shares the user database, the stored rules and the stored configuration between all nodes of a cluster.
+pub(super) fn share_with_cluster(base: &super::NodeParts, cluster: &Cluster) -> Option<Arc<dyn Peers>> {
+    let (users, rules, settings) = (base.identities.clone(), base.stored_rules.clone(), base.stored_settings.clone());
+    super::rule_engine::share_with_cluster(&rules, cluster);
+    super::stored_config::share_with_cluster(&settings, cluster);
+    cluster.answer_identities_with(Arc::new(TableResponder { users, rules, settings }));
     let peers: Arc<dyn Peers> = Arc::new(ClusterPeers(cluster.clone()));
-    identities?.share_with(peers.clone());
+    base.identities.as_ref()?.share_with(peers.clone());
     Some(peers)
 }
 

@@ -129,8 +129,8 @@ pub(super) async fn monitor_queues(workers: Workers, alarms: Arc<Board>, stop: C
             let name = session.trim_start_matches("$bridge/");
             let what = Description::new(
                 format!("messages wait for the bridge {name}, but this node has no section [bridges.{name}]"),
-                "Add the section, and run `brokerctl conf reload`. If the bridge is gone for good, `brokerctl sessions \
-                 delete` deletes its session with these messages.",
+                "Add the bridge again, with `brokerctl bridges add` or in the file. If it is gone for good, `brokerctl \
+                 sessions delete` deletes its session with these messages.",
             );
             let next = command_with_name("brokerctl sessions show", &session, "brokerctl sessions list");
             AlarmCause::warning("bridge_unknown", name, what, next)

@@ -8,7 +8,7 @@ pub struct QueryRequest {
     pub node: ::prost::alloc::string::String,
     #[prost(
         oneof = "query_request::Question",
-        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1035, 1036"
+        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1035, 1036, 1040, 1041, 1042, 1043, 1044, 1045"
     )]
     pub question: ::core::option::Option<query_request::Question>,
 }
@@ -56,7 +56,318 @@ pub mod query_request {
         /// Only for other nodes.
         #[prost(message, tag = "1036")]
         TenantClients(super::QueryTenantClients),
+        #[prost(message, tag = "1040")]
+        Units(super::QueryUnitPage),
+        #[prost(message, tag = "1041")]
+        ConfigChange(super::QueryConfigChange),
+        /// Tests the connection of the bridge that this edit would store. The answer is `config_change`.
+        #[prost(message, tag = "1042")]
+        BridgeProbe(super::QueryEdit),
+        /// Counts what the deletion of this tenant would remove. The answer is `tenant_data`.
+        #[prost(string, tag = "1043")]
+        TenantData(::prost::alloc::string::String),
+        /// The progress of the deletion of this tenant. The answer is `tenant_data`.
+        #[prost(string, tag = "1044")]
+        TenantDeletion(::prost::alloc::string::String),
+        /// Only for other nodes.
+        #[prost(bytes, tag = "1045")]
+        ConfigPeer(::prost::alloc::vec::Vec<u8>),
     }
+}
+/// The configuration that the cluster stores consists of units. Each is a section such as `bridges.NAME`, or a single key.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryUnitPage {
+    /// The units within this section, or all.
+    #[prost(string, tag = "1")]
+    pub section: ::prost::alloc::string::String,
+    /// `next` of the previous page.
+    #[prost(string, tag = "2")]
+    pub after: ::prost::alloc::string::String,
+    /// Includes earlier versions, and removed units.
+    #[prost(bool, tag = "3")]
+    pub with_versions: bool,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryUnits {
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<QueryUnit>,
+    /// Empty after the last page.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
+    /// Whether the caller may change units.
+    #[prost(bool, tag = "3")]
+    pub is_writable: bool,
+    /// The names in `\[stored.destinations\]` of the node.
+    #[prost(string, repeated, tag = "4")]
+    pub destinations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryUnit {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The current one first.
+    #[prost(message, repeated, tag = "2")]
+    pub versions: ::prost::alloc::vec::Vec<QueryUnitVersion>,
+    /// Changes with each version.
+    #[prost(string, tag = "3")]
+    pub etag: ::prost::alloc::string::String,
+    /// On the node that answers.
+    #[prost(message, optional, tag = "4")]
+    pub result: ::core::option::Option<QueryNodeResult>,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryUnitVersion {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// Milliseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub at: u64,
+    #[prost(string, tag = "3")]
+    pub author: ::prost::alloc::string::String,
+    /// JSON, with placeholders for secrets. Empty if this version has removed the unit.
+    #[prost(string, tag = "4")]
+    pub value: ::prost::alloc::string::String,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryConfigChange {
+    /// At most 1000. All are checked before any is stored.
+    #[prost(message, repeated, tag = "1")]
+    pub edits: ::prost::alloc::vec::Vec<QueryEdit>,
+    #[prost(bool, tag = "2")]
+    pub is_dry_run: bool,
+    /// Stores a unit even if a local key hides it.
+    #[prost(bool, tag = "3")]
+    pub allows_hidden: bool,
+    /// Allows the loss of messages.
+    #[prost(bool, tag = "4")]
+    pub is_confirmed: bool,
+    /// Skips the checks of other nodes. Only for REMOVE.
+    #[prost(bool, tag = "5")]
+    pub is_forced: bool,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryEdit {
+    #[prost(enumeration = "query_edit::Action", tag = "1")]
+    pub action: i32,
+    /// A unit, or a key within a unit.
+    #[prost(string, tag = "2")]
+    pub key: ::prost::alloc::string::String,
+    /// JSON.
+    #[prost(string, tag = "3")]
+    pub value: ::prost::alloc::string::String,
+    /// If set, the unit must still have this version.
+    #[prost(string, tag = "4")]
+    pub etag: ::prost::alloc::string::String,
+    /// For ROLLBACK. The default is the previous version.
+    #[prost(uint64, optional, tag = "5")]
+    pub version: ::core::option::Option<u64>,
+}
+/// Nested message and enum types in `QueryEdit`.
+pub mod query_edit {
+    #[non_exhaustive]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Action {
+        Nothing = 0,
+        Replace = 1,
+        /// Keeps the other keys of a section. A key with the value `null` is removed.
+        Merge = 2,
+        /// Fails if the unit exists.
+        Create = 3,
+        /// Like MERGE, but fails if the unit does not exist.
+        Update = 4,
+        /// Keeps the messages of a bridge, a history or a tenant.
+        Remove = 5,
+        /// Deletes them too.
+        Delete = 6,
+        Rollback = 7,
+    }
+    impl Action {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Nothing => "NOTHING",
+                Self::Replace => "REPLACE",
+                Self::Merge => "MERGE",
+                Self::Create => "CREATE",
+                Self::Update => "UPDATE",
+                Self::Remove => "REMOVE",
+                Self::Delete => "DELETE",
+                Self::Rollback => "ROLLBACK",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "NOTHING" => Some(Self::Nothing),
+                "REPLACE" => Some(Self::Replace),
+                "MERGE" => Some(Self::Merge),
+                "CREATE" => Some(Self::Create),
+                "UPDATE" => Some(Self::Update),
+                "REMOVE" => Some(Self::Remove),
+                "DELETE" => Some(Self::Delete),
+                "ROLLBACK" => Some(Self::Rollback),
+                _ => None,
+            }
+        }
+    }
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryConfigChanged {
+    /// Nothing was changed, unless this is NONE.
+    #[prost(enumeration = "query_config_changed::Refusal", tag = "1")]
+    pub refusal: i32,
+    #[prost(message, repeated, tag = "2")]
+    pub problems: ::prost::alloc::vec::Vec<QueryNodeText>,
+    #[prost(message, repeated, tag = "3")]
+    pub changes: ::prost::alloc::vec::Vec<QueryKeyChange>,
+    #[prost(message, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<QueryNodeText>,
+    #[prost(message, repeated, tag = "5")]
+    pub nodes: ::prost::alloc::vec::Vec<QueryNodeResult>,
+}
+/// Nested message and enum types in `QueryConfigChanged`.
+pub mod query_config_changed {
+    #[non_exhaustive]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Refusal {
+        None = 0,
+        Invalid = 1,
+        NotFound = 2,
+        Exists = 3,
+        /// The unit has another version.
+        Changed = 4,
+        Hidden = 5,
+        /// Messages would be lost.
+        Unconfirmed = 6,
+        NoAnswer = 7,
+    }
+    impl Refusal {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::None => "NONE",
+                Self::Invalid => "INVALID",
+                Self::NotFound => "NOT_FOUND",
+                Self::Exists => "EXISTS",
+                Self::Changed => "CHANGED",
+                Self::Hidden => "HIDDEN",
+                Self::Unconfirmed => "UNCONFIRMED",
+                Self::NoAnswer => "NO_ANSWER",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "NONE" => Some(Self::None),
+                "INVALID" => Some(Self::Invalid),
+                "NOT_FOUND" => Some(Self::NotFound),
+                "EXISTS" => Some(Self::Exists),
+                "CHANGED" => Some(Self::Changed),
+                "HIDDEN" => Some(Self::Hidden),
+                "UNCONFIRMED" => Some(Self::Unconfirmed),
+                "NO_ANSWER" => Some(Self::NoAnswer),
+                _ => None,
+            }
+        }
+    }
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryNodeText {
+    /// Empty if no single node is concerned.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryKeyChange {
+    #[prost(string, tag = "1")]
+    pub unit: ::prost::alloc::string::String,
+    /// The new version of the unit.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    #[prost(string, tag = "3")]
+    pub key: ::prost::alloc::string::String,
+    /// JSON, with placeholders for secrets. Empty if the key is not set.
+    #[prost(string, tag = "4")]
+    pub old: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub new: ::prost::alloc::string::String,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryNodeResult {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// `applied`, `hidden`, `ignored`, `failed`, `pending` or `down`.
+    #[prost(string, tag = "2")]
+    pub state: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub why: ::prost::alloc::string::String,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryTenantData {
+    /// `none`, `deleting`, or `waiting` for the nodes that are absent.
+    #[prost(string, tag = "1")]
+    pub state: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub users: u64,
+    #[prost(uint64, tag = "3")]
+    pub groups: u64,
+    /// Access rules for the user names and client ids of the tenant.
+    #[prost(uint64, tag = "4")]
+    pub rules: u64,
+    #[prost(uint64, tag = "5")]
+    pub sessions: u64,
+    #[prost(uint64, tag = "6")]
+    pub retained: u64,
+    #[prost(uint64, tag = "7")]
+    pub delayed: u64,
+    #[prost(uint64, tag = "8")]
+    pub recorded: u64,
+    #[prost(string, repeated, tag = "9")]
+    pub absent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Why a count is too low, or what holds the deletion up.
+    #[prost(message, repeated, tag = "10")]
+    pub problems: ::prost::alloc::vec::Vec<QueryNodeText>,
 }
 /// Starts the part of one node in a rebalance. A `DrainOrder` shows its progress and stops it.
 #[non_exhaustive]
@@ -88,7 +399,7 @@ pub struct QueryMove {
 pub struct QueryReply {
     #[prost(
         oneof = "query_reply::Answer",
-        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1036"
+        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1036, 1040, 1041, 1043, 1045"
     )]
     pub answer: ::core::option::Option<query_reply::Answer>,
 }
@@ -130,6 +441,14 @@ pub mod query_reply {
         StoreExport(super::QueryStoreChunk),
         #[prost(message, tag = "1036")]
         TenantClients(super::QueryTenantClients),
+        #[prost(message, tag = "1040")]
+        Units(super::QueryUnits),
+        #[prost(message, tag = "1041")]
+        ConfigChange(super::QueryConfigChanged),
+        #[prost(message, tag = "1043")]
+        TenantData(super::QueryTenantData),
+        #[prost(bytes, tag = "1045")]
+        ConfigPeer(::prost::alloc::vec::Vec<u8>),
     }
 }
 /// The answer has the rows of the question, in the same order.

@@ -36,3 +36,8 @@ fn production_page_sets_a_cluster_up() {
 fn tenants_page_separates_two_customers() {
     run_page("docs/tenants.md");
 }
+
+#[test]
+fn configuration_page_stores_and_undoes_changes() {
+    run_page("docs/configuration.md");
+}

@@ -38,5 +38,6 @@ mod set_aside;
 mod stale_wills;
 mod stalled_stop;
 mod stopped_together;
+mod stored_config;
 mod tenants;
 mod unsent_jobs;

@@ -10,8 +10,7 @@ use crate::session::CommandContext;
 use crate::text::non_empty;
 use crate::time::rfc3339;
 
-const NONE: &str = "No histories. Add a section such as [history.air] with topic = [\"sensors/#\"] to the configuration, \
-                    and run `brokerctl conf reload`.";
+const NONE: &str = "No histories. Add one: brokerctl histories add air --topic 'sensors/#'";
 
 pub(super) fn print(session: &mut CommandContext<'_>, all: &[QueryHistory]) -> Result<(), Failure> {
     if session.global.output == Format::Json {

@@ -68,6 +68,19 @@ pub(super) fn encode_rule(keys: RuleFields) -> Result<String, Failure> {
     Ok(text)
 }
 
+/// Returns the result of each node.
+pub(super) async fn send(api: &mut Api, order: RuleOrder) -> Result<Vec<Told>, Failure> {
+    let Answer::RuleChanged(changed) = api.ask_local(Question::Rule(order)).await? else {
+        return Err(Failure::unexpected());
+    };
+    match changed.why {
+        why if why.is_empty() => Ok(changed.nodes),
+        why if changed.is_unknown => Err(Failure::NotFound(why)),
+        why if changed.is_mistake => Err(Failure::Usage(why)),
+        why => Err(Failure::Failed(why)),
+    }
+}
+
 pub(super) async fn apply_change(
     session: &mut CommandContext<'_>,
     what: What,
@@ -76,14 +89,7 @@ pub(super) async fn apply_change(
 ) -> Result<(), Failure> {
     session.refuse_node_flag("a stored rule is the same on all nodes: leave out --node")?;
     let mut api = Api::connect(&session.global).await?;
-    let question = Question::Rule(RuleOrder { what: what.into(), id: id.clone(), definition });
-    let Answer::RuleChanged(changed) = api.ask_local(question).await? else { return Err(Failure::unexpected()) };
-    match changed.why {
-        why if why.is_empty() => {}
-        why if changed.is_unknown => return Err(Failure::NotFound(why)),
-        why if changed.is_mistake => return Err(Failure::Usage(why)),
-        why => return Err(Failure::Failed(why)),
-    }
+    let nodes = send(&mut api, RuleOrder { what: what.into(), id: id.clone(), definition }).await?;
     let done = match what {
         What::Add => "added",
         What::Delete => "deleted",
@@ -91,8 +97,8 @@ pub(super) async fn apply_change(
         What::Disable => "disabled",
         What::Update | What::Nothing => "updated",
     };
-    print_results(session, &id, done, &changed.nodes)?;
-    ensure_replicated(&changed.nodes)?;
+    print_results(session, &id, done, &nodes)?;
+    ensure_replicated(&nodes)?;
     // Only the other nodes know whether they have the rule's bridges. The change holds even if they do not answer.
     if !matches!(what, What::Delete | What::Disable)
         && let Ok((rules, _)) = show::fetch_rules(session, Some(&id)).await

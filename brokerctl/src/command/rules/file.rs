@@ -170,14 +170,14 @@ fn parse_sections(text: &str) -> Result<(Vec<RuleFields>, Map<String, Value>), S
     if rules.is_empty() {
         return Err("has no rule: add a section [rules.NAME]".into());
     }
-    let whole = |(id, keys): (String, Value)| {
-        let Value::Object(keys) = keys else { return Err(format!("rules.{id} is no section: write [rules.NAME]")) };
-        let rule = definition(&keys).map_err(|why| format!("[rules.{id}]: {why}"))?;
-        // With all keys, so that an update removes those that the section lacks.
-        let mut keys =
-            RuleFields::from_iter([("on_error".to_owned(), Value::Null), ("examples".to_owned(), json!([]))]);
-        keys.extend(json!(Definition { id, ..rule }).as_object().cloned().unwrap_or_default());
-        Ok(keys)
-    };
-    Ok((rules.into_iter().map(whole).collect::<Result<_, _>>()?, bridges))
+    Ok((rules.into_iter().map(|(id, keys)| whole_rule(id, keys)).collect::<Result<_, _>>()?, bridges))
+}
+
+/// A section with all its keys, so that an update removes those that the section lacks.
+pub(super) fn whole_rule(id: String, section: Value) -> Result<RuleFields, String> {
+    let Value::Object(keys) = section else { return Err(format!("rules.{id} is no section: write [rules.NAME]")) };
+    let rule = definition(&keys).map_err(|why| format!("[rules.{id}]: {why}"))?;
+    let mut keys = RuleFields::from_iter([("on_error".to_owned(), Value::Null), ("examples".to_owned(), json!([]))]);
+    keys.extend(json!(Definition { id, ..rule }).as_object().cloned().unwrap_or_default());
+    Ok(keys)
 }

@@ -2,6 +2,7 @@
 
 mod change;
 mod file;
+pub(super) mod load;
 mod report;
 mod show;
 mod sinks;

@@ -40,7 +40,7 @@ pub(super) fn no_such_rule(id: &str) -> String {
     format!("there is no rule `{id}`: `brokerctl rules list` shows all rules")
 }
 
-fn definition(rule: &ClusterRule) -> Definition {
+pub(super) fn definition(rule: &ClusterRule) -> Definition {
     serde_json::from_str(&rule.state.definition).unwrap_or_default()
 }
 

@@ -51,6 +51,8 @@ mod review;
 pub mod rules;
 mod salts;
 mod secret;
+#[doc(hidden)]
+pub mod settings;
 mod table;
 mod tenants;
 #[cfg(test)]

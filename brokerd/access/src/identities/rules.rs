@@ -72,14 +72,14 @@ impl Identities {
             }
         };
         if tokio::time::timeout(timeout, rounds).await.is_err() {
-            tracing::warn!("no other node has compared its stored rules with this node yet");
+            tracing::warn!("no other node has compared its stored rules or settings with this node yet");
         }
         // Another node may have sent the first rule just now. Its store must exist before this node reports that it is
         // ready, or a crash would leave the node without rules.
         if !self.is_empty()
             && let Err(error) = self.persist(&[]).await
         {
-            tracing::warn!(%error, "cannot write the stored rules");
+            tracing::warn!(%error, "cannot write the stored rules or settings");
         }
         self.0.is_synced.store(true, Ordering::Release);
     }

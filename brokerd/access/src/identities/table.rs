@@ -141,7 +141,7 @@ impl Table {
             self.needs_review.insert(key.into()); // even the first such rules can affect connected clients
         }
         self.schedule_expiry(key, &next, now);
-        if self.bans.update(key, Some(&next), now) || tokens::is_token_row(key) || super::rules::is_rule(key) {
+        if self.bans.update(key, Some(&next), now) || tokens::is_token_row(key) || is_followed(key) {
             self.needs_review.insert(key.into());
         }
         true
@@ -208,6 +208,11 @@ impl Table {
         }
         (entries, None)
     }
+}
+
+/// Whether every change of this row has to be applied.
+fn is_followed(key: &str) -> bool {
+    super::rules::is_rule(key) || key.starts_with(super::settings::KIND.letter())
 }
 
 fn digest(key: &str, row: &[u8]) -> u64 {

@@ -29,6 +29,7 @@ use super::nodes::Nodes;
 use super::page::{INVALID_CURSOR, PageRequest, cursor_after};
 use super::reload::{self, ReloadMode, Reloading};
 use super::rule_api::RuleControl;
+use super::stored_config::{ConfigAccess, ConfigControl};
 use super::stored_data::StoredData;
 use super::topics::NameCache;
 use super::{admins, authz, bans, convert, fanout, identities, top, traces, user_import, user_list};
@@ -65,6 +66,8 @@ pub struct ThisNode {
     histories: Option<Arc<Histories>>,
     bridges: Option<Arc<dyn BridgeControl>>,
     rules: Option<Arc<dyn RuleControl>>,
+    /// Weak, like `reloading`.
+    stored_config: OnceLock<Weak<dyn ConfigControl>>,
     pub(super) dashboard: OnceLock<Arc<dyn Dashboard>>,
     pub(super) feature_counters: OnceLock<Weak<dyn FeatureCounters>>,
     pub(super) set_aside: OnceLock<Arc<super::set_aside::SetAsideStores>>,
@@ -89,6 +92,7 @@ impl ThisNode {
             histories: None,
             bridges: None,
             rules: None,
+            stored_config: OnceLock::new(),
             dashboard: OnceLock::new(),
             feature_counters: OnceLock::new(),
             set_aside: OnceLock::new(),
@@ -103,6 +107,19 @@ impl ThisNode {
     /// Sets the reload handler. The reference is weak, because the handler reaches parts that hold this node.
     pub fn reloads_with(&self, reloading: Weak<dyn Reloading>) {
         let _ = self.reloading.set(reloading);
+    }
+
+    #[doc(hidden)]
+    pub fn stores_config_with(&self, control: Weak<dyn ConfigControl>) {
+        let _ = self.stored_config.set(control);
+    }
+
+    pub(super) fn stored_config(&self) -> Option<Arc<dyn ConfigControl>> {
+        self.stored_config.get()?.upgrade()
+    }
+
+    pub(super) fn config_access(&self, caller: &str, is_local: bool) -> ConfigAccess {
+        ConfigAccess { control: self.stored_config(), caller: caller.to_owned(), is_local }
     }
 
     fn config_reloader(&self) -> Option<Arc<dyn Reloading>> {
@@ -317,10 +334,11 @@ impl ThisNode {
         }
     }
 
-    fn tables_to_export(&self) -> ExportTables<'_> {
-        let rules =
-            self.rules.as_ref().map(|rules| rules.table()).filter(|table| !table.is_empty() || !table.is_whole());
-        ExportTables { users: self.identities.as_ref(), rules }
+    fn tables_to_export(&self) -> ExportTables {
+        let is_used = |table: &Identities| !table.is_empty() || !table.is_whole();
+        let rules = self.rules.as_ref().map(|rules| rules.table().clone()).filter(is_used);
+        let settings = self.stored_config().map(|config| config.table().clone()).filter(is_used);
+        ExportTables { users: self.identities.clone(), rules, settings }
     }
 
     fn member_rows(&self) -> wire::Members {

@@ -120,6 +120,13 @@ impl Asker {
         self.this.histories()
     }
 
+    /// For a caller that has logged in by HTTP.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn config_access(&self, caller: &str) -> super::stored_config::ConfigAccess {
+        self.this.config_access(caller, false)
+    }
+
     /// Decoded Sparkplug messages. There are none if the node does not answer, or has an earlier version.
     pub async fn sparkplug(&self, node: &str, query: QuerySparkplug) -> QuerySparkplugViews {
         sparkplug_views::of_node(&self.this, node, query).await.unwrap_or_default()

@@ -22,6 +22,8 @@ pub(super) struct Principal {
     pub(super) name: String,
     pub(super) role: Role,
     pub(super) from: String,
+    /// Whether it is root or the broker's own user.
+    pub(super) is_local: bool,
 }
 
 impl Principal {
@@ -50,19 +52,21 @@ impl CallerAuthenticator {
     }
 
     fn authenticate(&self, caller: Caller, authorization: Option<&[u8]>) -> Option<Principal> {
-        let admitted = |name: &str, role, from: String| Some(Principal { name: name.to_owned(), role, from });
+        let local = |name: &str, from: String| {
+            Some(Principal { name: name.to_owned(), role: Role::Administrator, from, is_local: true })
+        };
         let from = match caller {
-            Caller::User(0) => return admitted("root", Role::Administrator, "unix".into()),
-            Caller::User(uid) if uid == self.uid => return admitted(&self.user, Role::Administrator, "unix".into()),
+            Caller::User(0) => return local("root", "unix".into()),
+            Caller::User(uid) if uid == self.uid => return local(&self.user, "unix".into()),
             Caller::User(_) => return None,
             Caller::Remote(from) => from.ip().to_canonical().to_string(),
         };
         let given = authorization?.strip_prefix(b"Bearer ")?;
         if self.token.as_ref().is_some_and(|token| constant_time_eq(given, token.as_bytes())) {
-            return admitted(&self.user, Role::Administrator, from);
+            return local(&self.user, from);
         }
         let (name, role) = self.admins.as_ref()?.role_of(std::str::from_utf8(given).ok()?)?;
-        admitted(&name, Role::parse(&role)?, from)
+        Some(Principal { name, role: Role::parse(&role)?, from, is_local: false })
     }
 }
 
@@ -152,7 +156,7 @@ mod tests {
         let (guard, remote) = (guard(None, Some(table.clone())), Caller::Remote(REMOTE.parse().unwrap()));
         let ask = |token: &str| guard.authenticate(remote, Some(format!("Bearer {token}").as_bytes()));
         let token = admins::token("ci", &secret);
-        let ci = Principal { name: "ci".into(), role: Role::Viewer, from: "127.0.0.1".into() };
+        let ci = Principal { name: "ci".into(), role: Role::Viewer, from: "127.0.0.1".into(), is_local: false };
         assert_eq!(ask(&token), Some(ci.clone()));
         assert!(ci.authorize(Need::See).is_ok() && ci.authorize(Need::Operate).is_err());
         for wrong in [&token[1..], &token[..token.len() - 1], &token.replace("ci:", "cd:"), "ci:", ":", "ci"] {

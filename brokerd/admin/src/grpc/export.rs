@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use brokerd_access::identities::{BackupRow, Identities};
+use brokerd_access::identities::{BackupRow, Identities, settings};
 use brokerd_base::registry::LocalSessions;
 use brokerd_engine::internal::{
     await_outdated_sessions, finish_recording, renew_recording, start_recording, unrecorded_moves,
@@ -37,26 +37,37 @@ const OUTBOX_TIMEOUT: Duration = Duration::from_secs(10);
 /// The watermark of a node without a store, which never receives sessions.
 const NO_STORE: &[u8] = b"memory";
 
-/// The prefix of a cursor into the stored rules. No key begins with it.
+/// The prefixes of cursors into the stored rules and the stored configuration. No key begins with them.
 const RULES_PREFIX: char = '\0';
+const SETTINGS_PREFIX: char = '\u{1}';
 
-/// The tables whose rows are the last part of an archive: first the user database, then the stored rules.
-#[derive(Clone, Copy)]
-pub(super) struct ExportTables<'t> {
-    pub(super) users: Option<&'t Identities>,
-    /// `None` if there never was a stored rule.
-    pub(super) rules: Option<&'t Identities>,
+/// The tables whose rows are the last part of an archive, in this order. The last two are `None` if they never had a row.
+pub(super) struct ExportTables {
+    pub(super) users: Option<Identities>,
+    pub(super) rules: Option<Identities>,
+    pub(super) settings: Option<Identities>,
 }
 
-impl ExportTables<'_> {
-    fn backup(self, after: &str) -> (Vec<BackupRow>, Option<Box<str>>) {
-        let page = |table: Option<&Identities>, after| table.map(|table| table.backup(after)).unwrap_or_default();
-        if let Some(after) = after.strip_prefix(RULES_PREFIX) {
-            let (rows, next) = page(self.rules, after);
-            return (rows, next.map(|next| format!("{RULES_PREFIX}{next}").into()));
+impl ExportTables {
+    fn all(&self) -> impl Iterator<Item = &Identities> {
+        [&self.users, &self.rules, &self.settings].into_iter().flatten()
+    }
+
+    fn backup(&self, after: &str) -> (Vec<BackupRow>, Option<Box<str>>) {
+        let page = |table: &Option<Identities>, after| table.as_ref().map(|it| it.backup(after)).unwrap_or_default();
+        let cursor = |prefix: char, key: &str| Box::<str>::from(format!("{prefix}{key}"));
+        if let Some(after) = after.strip_prefix(SETTINGS_PREFIX) {
+            let (rows, next) = page(&self.settings, after);
+            let rows = rows.into_iter().map(|(key, row)| (settings::to_archive_key(&key), row)).collect();
+            return (rows, next.map(|key| cursor(SETTINGS_PREFIX, &key)));
         }
-        let (rows, next) = page(self.users, after);
-        (rows, next.or_else(|| self.rules.map(|_| RULES_PREFIX.to_string().into())))
+        let settings = self.settings.as_ref().map(|_| cursor(SETTINGS_PREFIX, ""));
+        if let Some(after) = after.strip_prefix(RULES_PREFIX) {
+            let (rows, next) = page(&self.rules, after);
+            return (rows, next.map(|key| cursor(RULES_PREFIX, &key)).or(settings));
+        }
+        let (rows, next) = page(&self.users, after);
+        (rows, next.or_else(|| self.rules.as_ref().map(|_| cursor(RULES_PREFIX, ""))).or(settings))
     }
 }
 
@@ -96,7 +107,7 @@ impl UnsentTails {
 }
 
 impl StoredData {
-    pub(super) async fn export(&self, question: ExportQuestion, tables: ExportTables<'_>) -> NodeAnswer {
+    pub(super) async fn export(&self, question: ExportQuestion, tables: ExportTables) -> NodeAnswer {
         let is_first_version = question.version < VERSION.into();
         let number = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
         let part = number(question.part);
@@ -123,13 +134,13 @@ impl StoredData {
             cursor => {
                 let cursor = cursor.map(|(_, cursor)| cursor).unwrap_or_default();
                 let chunk = if question.identities {
-                    export_tables(tables, &wanted, cursor)
+                    export_tables(&tables, &wanted, cursor)
                 } else if let Some((RecordingStep::Delayed, _)) = recording {
                     self.export_delayed(&wanted, cursor).await
                 } else if let Some((step, export)) = recording {
                     self.export_jobs(&wanted, step, export).await
                 } else {
-                    self.export_store(&wanted, cursor, tables.users.or(tables.rules).is_some()).await
+                    self.export_store(&wanted, cursor, tables.all().count() > 0).await
                 };
                 chunk.map(|mut chunk| (std::mem::take(&mut chunk.bytes).into(), chunk))
             }
@@ -193,8 +204,8 @@ impl StoredData {
 }
 
 /// The cursor contains the number of rows so far and the last key.
-fn export_tables(tables: ExportTables<'_>, wanted: &PartRequest, cursor: &[u8]) -> Result<ExportChunk, String> {
-    if tables.users.into_iter().chain(tables.rules).any(|table| !table.is_whole()) {
+fn export_tables(tables: &ExportTables, wanted: &PartRequest, cursor: &[u8]) -> Result<ExportChunk, String> {
+    if tables.all().any(|table| !table.is_whole()) {
         return Err(
             "this node is still copying the user database or the rules from the others: try again in a moment".into()
         );

@@ -12,6 +12,7 @@ use proto::admin::{ImportReply, Piece};
 use tonic::{Status, Streaming};
 
 use super::export::contents;
+use super::stored_config::ConfigAccess;
 
 /// A stalled upload blocks all other imports.
 const MAX_STALL: Duration = Duration::from_secs(300);
@@ -43,7 +44,11 @@ pub struct Imported {
     pub skipped: u64,
 }
 
-pub(super) async fn import(to: &Arc<dyn Import>, mut pieces: Streaming<Piece>) -> Result<ImportReply, Status> {
+pub(super) async fn import(
+    to: &Arc<dyn Import>,
+    mut pieces: Streaming<Piece>,
+    access: ConfigAccess,
+) -> Result<ImportReply, Status> {
     let spool = to.begin().ok_or_else(|| Status::failed_precondition("another import is running"))?;
     if let Some(why) = to.refusal().await {
         return Err(Status::failed_precondition(why));
@@ -56,6 +61,9 @@ pub(super) async fn import(to: &Arc<dyn Import>, mut pieces: Streaming<Piece>) -
         file = run_blocking(move || file.write_all(&bytes).map(|()| file)).await.map_err(failed)?;
     }
     run_blocking(move || file.sync_all()).await.map_err(failed)?;
+    let path = spool.path.clone();
+    let allowed = run_blocking(move || Ok(access.authorize_import(&path))).await.map_err(failed)?;
+    allowed.map_err(Status::permission_denied)?;
     // In a task of its own, so that a caller who hangs up does not leave half an import.
     let to = to.clone();
     let importing = tokio::spawn(brokerd_base::boxed(async move {

@@ -37,6 +37,7 @@ pub(crate) mod set_aside;
 mod socket;
 mod sparkplug_views;
 mod store_state;
+pub(crate) mod stored_config;
 mod stored_data;
 mod tenants;
 mod top;

@@ -231,7 +231,7 @@ fn identity_change(order: &wire::IdentityOrder) -> Option<Change> {
     Some((action, summarize(order.names.iter()) + &of_tokens))
 }
 
-fn summarize<'n>(mut names: impl ExactSizeIterator<Item = &'n String>) -> String {
+pub(super) fn summarize<'n>(mut names: impl ExactSizeIterator<Item = &'n String>) -> String {
     match (names.next(), names.len()) {
         (None, _) => String::new(),
         (Some(first), 0) => first.clone(),

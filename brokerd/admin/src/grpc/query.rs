@@ -15,7 +15,7 @@ use super::caller::Principal;
 use super::permissions::AuditDetails;
 use super::role::Need;
 use super::service::Service;
-use super::{access_differences, authz, client_details, set_aside, sparkplug_views, tenants};
+use super::{access_differences, authz, client_details, set_aside, sparkplug_views, stored_config, tenants};
 use crate::history::SearchError;
 
 /// Timeout for a request to another node, which may wait for an external source.
@@ -44,25 +44,43 @@ impl Query for Service {
                 (Need::Operate, question)
             }
             Some(question @ (Question::StoreExport(_) | Question::StoreDelete(_))) => (Need::Govern, question),
+            Some(question @ (Question::Units(_) | Question::TenantDeletion(_))) => (Need::See, question),
+            Some(question @ (Question::ConfigChange(_) | Question::BridgeProbe(_) | Question::TenantData(_))) => {
+                (Need::Govern, question)
+            }
             _ => return Err(Status::unimplemented(UNSUPPORTED)),
         };
+        let mut details = AuditDetails::default();
         let change = match question {
             Question::Rebalance(_) => Some(("rebalance start", String::new())),
             Question::StoreExport(asked) if asked.cursor.is_empty() && asked.offset == 0 => {
                 Some(("stores export", asked.id.clone()))
             }
             Question::StoreDelete(id) => Some(("stores delete", id.clone())),
+            Question::ConfigChange(change) => stored_config::audited_change(change).map(|(change, names)| {
+                details = names;
+                change
+            }),
             _ => None,
         };
-        let entry = self.pending_audit_entry(&who, change, AuditDetails::default(), &request.node);
+        let entry = self.pending_audit_entry(&who, change, details, &request.node);
         let reply = async {
             who.authorize(need)?;
-            self.ask_node(&request, question).await
+            match question {
+                Question::Units(_) if !request.node.is_empty() => self.ask_node(&request, question).await,
+                Question::Units(_)
+                | Question::ConfigChange(_)
+                | Question::BridgeProbe(_)
+                | Question::TenantData(_)
+                | Question::TenantDeletion(_) => self.ask_stored_config(&who, question).await,
+                _ => self.ask_node(&request, question).await,
+            }
         }
         .await;
         if let Some(entry) = entry {
             entry.record_result(match reply.as_ref().map(|reply| &reply.get_ref().answer) {
                 Ok(Some(Answer::Error(why))) => Some(why),
+                Ok(Some(Answer::ConfigChange(changed))) => changed.problems.first().map(|it| it.text.as_str()),
                 other => other.err().map(Status::message),
             });
         }
@@ -71,6 +89,17 @@ impl Query for Service {
 }
 
 impl Service {
+    async fn ask_stored_config(&self, who: &Principal, question: &Question) -> Result<Response<QueryReply>, Status> {
+        let access = self.this.config_access(&who.name, who.is_local);
+        let answer = access.ask(question.clone()).await.map_err(Status::permission_denied)?;
+        let mut reply = QueryReply::default();
+        reply.answer = Some(answer.ok_or_else(|| Status::unimplemented(UNSUPPORTED))?);
+        if let Some(Answer::Units(units)) = &mut reply.answer {
+            units.is_writable = access.is_writer() && who.role.may(Need::Govern);
+        }
+        Ok(Response::new(reply))
+    }
+
     /// `None` for a question to a single node.
     async fn ask_cluster(&self, question: &Question) -> Result<Option<Answer>, Status> {
         let to_status = |error| match error {
@@ -147,6 +176,12 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
             .map_or_else(|why| Answer::Error(why.into()), |()| Answer::Started(<_>::default())),
         Question::Tenants(page) => {
             tenants::of_this_node(this, page).await.map_or_else(|why| Answer::Error(why.into()), Answer::Tenants)
+        }
+        Question::Units(_) | Question::ConfigPeer(_)
+            if let Some(config) = this.stored_config()
+                && let Some(answer) = config.reply(question.clone(), String::new()).await =>
+        {
+            answer
         }
         _ if let Some(histories) = this.histories()
             && let Some(answer) = histories.answer(question).await =>

@@ -42,7 +42,10 @@ impl Admin for Service {
         let (need, change) = question.map_or((Need::See, None), permissions::classify);
         let more = question.filter(|_| change.is_some()).map(permissions::audit_details).unwrap_or_default();
         let pending_audit_entry = self.pending_audit_entry(&who, change, more, &request.node);
-        let plan = who.authorize(need).and_then(|()| Fanout::new(self.this.clone(), self.nodes.clone(), request));
+        let access = self.this.config_access(&who.name, who.is_local);
+        let guarded = question.map_or(Ok(()), |question| access.authorize(question)).map_err(Status::permission_denied);
+        let plan =
+            who.authorize(need).and(guarded).and_then(|()| Fanout::new(self.this.clone(), self.nodes.clone(), request));
         let (parts_tx, parts_rx) = mpsc::channel(BUFFERED_PAGES);
         match (plan, pending_audit_entry) {
             // Ends after the summary, or when the caller disconnects.
@@ -68,9 +71,11 @@ impl Admin for Service {
 
     async fn import(&self, request: Request<Streaming<Piece>>) -> Result<Response<ImportReply>, Status> {
         let change = ("data import", String::new());
+        let who = Principal::from_request(&request)?;
+        let access = self.this.config_access(&who.name, who.is_local);
         self.run_audited(request, change, |pieces| async {
             let to = self.this.import().ok_or_else(|| Status::failed_precondition("this node has no store"))?;
-            import::import(to, pieces).await
+            import::import(to, pieces, access).await
         })
         .await
     }

@@ -28,7 +28,7 @@ pub struct StoredData {
 }
 
 impl StoredData {
-    pub(super) async fn reply(&self, question: Question, tables: ExportTables<'_>) -> NodeAnswer {
+    pub(super) async fn reply(&self, question: Question, tables: ExportTables) -> NodeAnswer {
         match question {
             Question::Retainer(_) => single_page(Answer::Retainer(self.retainer())),
             Question::Retained(list) => match parse_request(&list) {

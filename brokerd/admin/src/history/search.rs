@@ -142,7 +142,7 @@ fn choose(mut all: Vec<QueryHistory>, filter: &str) -> Result<Vec<QueryHistory>,
         return Ok(all);
     }
     let remedy = stopped.map_or_else(
-        || "add it to the `topic` list of a section [history.NAME], and run `brokerctl conf reload`".to_owned(),
+        || "record it with `brokerctl histories add`, or in a section [history.NAME]".to_owned(),
         |name| format!("to search a history that has stopped, name it, as in `--history {name}`"),
     );
     Err(SearchError::NoHistory(format!("no history records `{filter:.80}`: {remedy}")))

@@ -12,6 +12,8 @@ use crate::{Problem, Source};
 pub(crate) type HintFn = fn(&str) -> Option<&'static str>;
 
 const MAX_UNKNOWN_KEYS: usize = 50;
+/// Stands for a secret.
+pub(crate) const HIDDEN: &str = "(not shown)";
 
 impl Reader {
     pub(crate) fn refuse(&mut self, key: &str, why: impl Into<String>) {
@@ -122,18 +124,19 @@ impl Reader {
 /// The value of a key, with secrets hidden.
 pub(crate) fn redacted(key: &str, entry: &Entry) -> String {
     if is_secret(key, entry) {
-        return "(not shown)".into();
+        return HIDDEN.into();
     }
     let text = without_password(&entry.value.to_string());
     // The query may contain a token.
     if let Some((url, _)) = text.split_once('?').filter(|_| matches!(key, "auth.http.url" | "authz.http.url")) {
         return format!("{url}?...\"");
     }
-    if key.starts_with("bridges.") && key.ends_with(".address") { without_paths(&text) } else { text }
+    let is_of_bridge = key.starts_with("bridges.") || key.starts_with("stored.destinations.");
+    if is_of_bridge && key.ends_with(".address") { without_paths(&text) } else { text }
 }
 
 /// Hides the paths and queries of web addresses, because they may contain a token.
-fn without_paths(text: &str) -> String {
+pub(crate) fn without_paths(text: &str) -> String {
     let hide = |part: &str| {
         let Some((scheme, rest)) = part.split_once("://") else { return part.to_owned() };
         // A mistyped scheme may also have meant a web address.

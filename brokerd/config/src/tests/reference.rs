@@ -47,6 +47,7 @@ fn reference_file_documents_every_key() {
             "bridges.cloud.protocol=5.0",
             "rules.hot.enable=true",
             "history.air.keep=1h",
+            "stored.destinations.crm.proxy=http://p",
             "tenants.limits.acme.messages_rate=1",
         ])
         .collect();
@@ -93,6 +94,7 @@ fn reference_file_lists_restart_keys() {
             "bridges.cloud.protocol=5.0",
             "rules.hot.enable=true",
             "history.air.keep=1h",
+            "stored.destinations.crm.proxy=http://p",
             "tenants.limits.acme.messages_rate=1",
         ])
         .collect();

@@ -132,6 +132,7 @@ pub(super) async fn query_admins(node: &Node, call: &Call, question: Question) -
         let why = "API keys cannot manage API keys and logins: log in, and send the token with Bearer";
         return Err(ApiError::unauthorized("API_KEY_NOT_ALLOW", why));
     }
+    super::configs::guard_writers(node, call, &question)?;
     match node.command_here(question).await? {
         Some(Reply::Admins(admins)) => Ok(admins),
         _ => Err(ApiError::unsupported_answer()),

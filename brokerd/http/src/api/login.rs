@@ -1,6 +1,7 @@
 //! Login and logout.
 
 use brokerd_admin::grpc::Role;
+use brokerd_admin::internal::LINK_USER;
 use brokerd_base::time::wall_millis;
 use hyper::header::{HeaderValue, SET_COOKIE};
 use serde::Deserialize;
@@ -34,7 +35,7 @@ pub(super) async fn log_in(node: &Node, call: &Call) -> Result<Answer, ApiError>
             start_login(node, call, &who, role)
         }
         Login::Link { link } if node.links.redeem(&link, wall_millis()) => {
-            start_login(node, call, "brokerctl", Role::Administrator)
+            start_login(node, call, LINK_USER, Role::Administrator)
         }
         Login::Link { .. } => {
             let why = "this link has expired or was already used: create a new one with `brokerctl dashboard`";

@@ -11,6 +11,7 @@ mod banned;
 mod bridges;
 mod certificates;
 mod clients;
+mod configs;
 mod configuration;
 mod credentials;
 mod dead_letters;
@@ -30,11 +31,13 @@ mod retained;
 mod rule_engine;
 mod rule_reference;
 mod rule_tests;
+mod sections;
 mod settings;
 mod status;
 mod stubs;
 mod subscribe;
 mod subscriptions;
+mod tenant_changes;
 mod tenants;
 mod time;
 mod topic_tree;
@@ -46,6 +49,8 @@ use brokerd_admin::grpc::Need;
 use hyper::Method;
 pub(super) use login::renew;
 
+use self::configs::CHANGE_PARAMS;
+use self::sections::{BRIDGES, HISTORIES};
 use super::routes::Route;
 use super::{live, traces};
 
@@ -83,6 +88,13 @@ routes! {
     GET    "/history"                            See     &["latest"]            => monitor::history;
     GET    "/alarms"                             See     alarms::FILTERS        => alarms::list;
     GET    "/configuration"                      See     &[]                    => configuration::get;
+    GET    "/configs"                            See     &["section", "cursor"] => configs::list;
+    PUT    "/configs"                            Govern  CHANGE_PARAMS          => configs::put_many;
+    GET    "/configs/{}"                         See     &[]                    => configs::get;
+    PUT    "/configs/{}"                         Govern  CHANGE_PARAMS          => configs::put;
+    DELETE "/configs/{}"                         Govern  CHANGE_PARAMS          => configs::remove;
+    GET    "/configs/{}/versions"                See     &[]                    => configs::versions;
+    POST   "/configs/{}/rollback"                Govern  CHANGE_PARAMS          => configs::roll_back;
     GET    "/audit"                              Secure  audit::FILTERS         => audit::list;
 
     GET    "/clients"                            See     clients::FILTERS       => clients::list;
@@ -98,6 +110,10 @@ routes! {
     GET    "/topics"                             See     subscriptions::TOPIC_PARAMS  => subscriptions::topics;
     GET    "/topics/{}"                          See     &[]                    => subscriptions::topic;
     GET    "/message_histories"                  See     &[]                    => message_history::list;
+    POST   "/message_histories"                  Govern  CHANGE_PARAMS          => sections::add::<HISTORIES>;
+    GET    "/message_histories/{}"               See     &[]                    => sections::get::<HISTORIES>;
+    PUT    "/message_histories/{}"               Govern  CHANGE_PARAMS          => sections::put::<HISTORIES>;
+    DELETE "/message_histories/{}"               Govern  CHANGE_PARAMS          => sections::delete::<HISTORIES>;
     GET    "/message_history"                    Operate message_history::PARAMETERS => message_history::search;
     GET    "/topic_samples"                      Operate &["watch", "topic", "end"] => topic_tree::samples;
 
@@ -115,6 +131,10 @@ routes! {
 
     GET    "/tenants"                            See     tenants::FILTERS       => tenants::list;
     GET    "/tenants/{}"                         See     &[]                    => tenants::get;
+    POST   "/tenants"                            Govern  CHANGE_PARAMS          => tenant_changes::add;
+    PUT    "/tenants/{}"                         Govern  CHANGE_PARAMS          => tenant_changes::put;
+    DELETE "/tenants/{}"                         Govern  tenant_changes::DELETE_PARAMS => tenant_changes::delete;
+    GET    "/tenants/{}/deletion"                See     &[]                    => tenant_changes::deletion;
 
     GET    "/certificates"                       See     &[]                    => certificates::list;
     GET    "/authentication"                     See     &[]                    => authenticator::list;
@@ -177,7 +197,11 @@ routes! {
     POST   "/actions"                            Govern  &[]                    => stubs::refuse_bridge;
     GET    "/bridges"                            See     &[]                    => bridges::list;
     GET    "/bridges/{}/metrics"                 See     &[]                    => bridges::metrics;
-    POST   "/bridges"                            Govern  &[]                    => stubs::refuse_bridge;
+    POST   "/bridges"                            Govern  CHANGE_PARAMS          => sections::add::<BRIDGES>;
+    GET    "/bridges/{}"                         See     &[]                    => sections::get::<BRIDGES>;
+    PUT    "/bridges/{}"                         Govern  CHANGE_PARAMS          => sections::put::<BRIDGES>;
+    DELETE "/bridges/{}"                         Govern  CHANGE_PARAMS          => sections::delete::<BRIDGES>;
+    POST   "/bridges_probe"                      Govern  &[]                    => sections::probe_bridge;
     GET    "/bridges/{}/rejected"                Operate dead_letters::FILTERS  => dead_letters::list;
     GET    "/bridges/{}/rejected/{}"             Operate &[]                    => dead_letters::get;
     POST   "/bridges/{}/rejected/retry"          Operate &[]                    => dead_letters::retry;

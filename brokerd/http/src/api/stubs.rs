@@ -18,7 +18,7 @@ pub(super) fn unsupported(instead: &str) -> ApiError {
 
 pub(super) async fn refuse_bridge(_: &Node, _: &Call) -> Result<Answer, ApiError> {
     Err(unsupported(
-        "this API creates no bridges, connectors or actions: add a section [bridges.NAME] to the configuration of each \
-         node, and name it in the actions of a rule",
+        "brokerd has bridges instead of connectors and actions: create one with POST /bridges, and name it in the \
+         actions of a rule",
     ))
 }

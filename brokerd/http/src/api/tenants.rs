@@ -45,12 +45,17 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     }
 }
 
-pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+/// The page has one row.
+pub(super) async fn find(node: &Node, name: &str) -> Result<QueryTenants, ApiError> {
     let mut question = QueryTenantPage::default();
-    question.name = call.path_arg().to_owned();
-    let page = fetch(node, &question).await?;
-    let missing = || ApiError::not_found("NOT_FOUND", format!("there is no tenant `{}`", excerpt(&question.name)));
-    let mut tenant = row(page.rows.first().ok_or_else(missing)?);
+    question.name = name.to_owned();
+    let page = Some(fetch(node, &question).await?).filter(|page| !page.rows.is_empty());
+    page.ok_or_else(|| ApiError::not_found("NOT_FOUND", format!("there is no tenant `{}`", excerpt(name))))
+}
+
+pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let page = find(node, call.path_arg()).await?;
+    let mut tenant = page.rows.first().map(row).unwrap_or_default();
     let of_node = |part: &QueryTenant| {
         let mut values = object(part.node_values());
         values["node"] = json!(part.node);

@@ -79,10 +79,16 @@ impl Rules {
     /// `None` for a deletion.
     fn next_definition(&self, order: &RuleOrder) -> Result<Option<Definition>, ChangeError> {
         let (id, shown) = (&order.id, || printable(&order.id.chars().take(100).collect::<String>()));
-        if self.rulebook.get(id).is_some_and(|listed| listed.origin == Origin::Configuration) {
+        let named = |definition| Definition { id: id.clone(), ..definition };
+        // An equal copy takes the place of a configured rule without a gap, once its section is removed.
+        let is_copy = |configured: &Definition| {
+            let given = patch_definition(&named(Definition::default()), &order.definition);
+            order.what() == What::Add && given.is_ok_and(|given| given == *configured)
+        };
+        let configured = self.rulebook.get(id).filter(|listed| listed.origin == Origin::Configuration);
+        if configured.is_some_and(|listed| !is_copy(&listed.definition)) {
             return Err(ChangeError::Configured(shown()));
         }
-        let named = |definition| Definition { id: id.clone(), ..definition };
         let row = Key::new(Kind::Rule, id).ok().and_then(|key| self.table.get(&key)?.about);
         let stored = row.map(|about| named(serde_json::from_str(&about.definition).unwrap_or_default()));
         let with_given = |base: &Definition| patch_definition(base, &order.definition).map_err(ChangeError::Invalid);

@@ -41,6 +41,7 @@ impl Operator {
         let members = self.shuffled_members();
         self.check_nodes(&members, members.len() > 1)?;
         self.check_members(members[0])?;
+        self.check_configuration(&members)?;
         let alarms = self.query(members[0], "alarms list")?;
         match rows(&alarms).iter().find(|alarm| !self.expects_alarm(text(alarm, "name"))) {
             Some(alarm) if alarm["name"] == "alone" && members.len() == 1 => {
@@ -92,6 +93,7 @@ impl Operator {
     fn expects_alarm(&self, name: &str) -> bool {
         match name {
             "bridge_down" => true,
+            "config_conflict" => self.has_edited_apart || self.has_lost_disks,
             "store_lost" | "view_conflict" => self.has_lost_disks,
             "store_set_aside" => self.has_lost_disks || self.has_cut_power,
             _ => false,

@@ -22,6 +22,8 @@ enum Job {
     RestartOne,
     RestartInTurn,
     Reload,
+    EditConfiguration,
+    EditDuringPartition,
     StopAll,
     StopOneByOne,
     /// All nodes stop, and return with new names and empty disks.
@@ -56,13 +58,13 @@ impl Operator {
     }
 
     fn possible_jobs(&self) -> Vec<Job> {
-        let mut jobs = vec![Job::Reload];
+        let mut jobs = vec![Job::Reload, Job::EditConfiguration];
         if self.members.len() < MAX_MEMBERS {
             jobs.extend([Job::Grow, Job::Grow, Job::Join]);
         }
         if self.members.len() > 1 {
             jobs.extend([Job::Leave, Job::LeaveAndReturn, Job::ScaleIn, Job::DrainAndUndrain, Job::Reinstall]);
-            jobs.extend([Job::RestartOne, Job::RestartInTurn]);
+            jobs.extend([Job::RestartOne, Job::RestartInTurn, Job::EditDuringPartition, Job::EditDuringPartition]);
         }
         match self.story.storage {
             Storage::Memory => {}
@@ -117,6 +119,8 @@ impl Operator {
                 nodes.iter().for_each(|node| self.configure(*node, true));
                 self.command(node, "conf reload")?;
             }
+            Job::EditConfiguration => self.edit_configuration(&nodes)?,
+            Job::EditDuringPartition => self.edit_during_partition(&nodes)?,
             Job::StopAll => self.stop(&nodes)?,
             Job::StopOneByOne => nodes.iter().try_for_each(|node| self.stop(&[*node]))?,
             Job::Redeploy => {

@@ -8,6 +8,7 @@ mod jobs;
 mod ledger;
 mod machines;
 mod repairs;
+mod stored_config;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -60,6 +61,8 @@ struct Operator {
     has_lost_disks: bool,
     /// Whether the power has failed under load. A store may then be set aside with the reason `ahead`.
     has_cut_power: bool,
+    /// Whether both sides of a partition may have edited the stored configuration. An alarm reports that.
+    has_edited_apart: bool,
     /// The members at the last `force-leave`. Gossip may tell a later or a reinstalled one of the removed node.
     witnesses: Option<Vec<String>>,
 }
@@ -90,6 +93,7 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> Observatio
         publishers: Vec::new(),
         has_lost_disks: false,
         has_cut_power: false,
+        has_edited_apart: false,
         witnesses: None,
     };
     operator.world.checks_stops.set(true);

@@ -18,6 +18,7 @@ use crate::worker::Published;
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
 use crate::worker::sessions::message_history::{MARKER_PREFIX, SESSION_PREFIX};
+use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::history::{HistoryStatus, LocalHistory, recorded_time};
 use crate::worker::shard::{Shard, observe};
 use crate::worker::workers::Workers;
@@ -212,6 +213,17 @@ impl HistoryHandle<'_> {
     /// Removes some messages that are too old or do not fit, at the pace of the store. Returns whether more are left.
     pub async fn trim(&self) -> bool {
         self.step(|it| it.trim()).await == Some(true) && self.commit().await
+    }
+
+    /// It changes when the history moves, because the sequence numbers may change then.
+    pub(crate) async fn session_handle(&self) -> Option<SessionHandle> {
+        self.step(|it| it.handle()).await
+    }
+
+    /// Removes messages from anywhere in the history. `seqs` is sorted.
+    pub(crate) async fn remove(&self, session: SessionHandle, seqs: Vec<u64>) -> Option<()> {
+        self.step(move |it| (it.handle()? == session).then(|| it.remove(&seqs))).await?;
+        self.commit().await.then_some(())
     }
 
     async fn commit(&self) -> bool {

@@ -22,6 +22,7 @@ pub(crate) mod review;
 pub(crate) mod sparkplug_samples;
 pub(crate) mod subscribe;
 pub(crate) mod superseded;
+pub(crate) mod tenant_data;
 pub(crate) mod tenants;
 pub mod view;
 pub(crate) mod watch_topics;

@@ -25,7 +25,19 @@ impl Workers {
         after: Option<String>,
         limit: usize,
     ) -> Result<DeletedPage, StoreError> {
-        let remove = move |shard: &mut Shard| shard.remove_retained(filter.as_deref(), after.as_deref(), limit);
+        self.clean_retained_where(filter, after, limit, |_| true).await
+    }
+
+    /// Like [`Self::clean_retained`], but spares the other messages of the page.
+    pub(crate) async fn clean_retained_where(
+        &self,
+        filter: Option<String>,
+        after: Option<String>,
+        limit: usize,
+        is_wanted: impl Fn(&mqtt::Message) -> bool + Send + 'static,
+    ) -> Result<DeletedPage, StoreError> {
+        let remove =
+            move |shard: &mut Shard| shard.remove_retained(filter.as_deref(), after.as_deref(), limit, &is_wanted);
         let Some(RemovedRetained { ops, next, store }) = self.call(0, remove).await else {
             return Ok(DeletedPage::default()); // the node is stopping
         };

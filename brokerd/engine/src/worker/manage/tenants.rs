@@ -1,6 +1,7 @@
 //! The usage of tenants, for operators and for the limits. Sessions are counted in pages, so that no message has to
 //! update a count.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -56,6 +57,16 @@ fn count_page(shard: &Shard, place: u32, live_origins: &[u64], counts: &mut Coun
 /// Says whether the listeners can have clients of two tenants. Only then does a tenant get no more than its share of a pool.
 pub fn set_has_neighbours(workers: &Workers, has_neighbours: bool) {
     workers.tenants.has_neighbours.store(has_neighbours, Relaxed);
+}
+
+/// Changes the limits of one tenant. `None` gives it the default limits.
+pub fn set_tenant_limits(workers: &Workers, tenant: &str, limits: Option<config::TenantLimits>) {
+    workers.tenants.set_limits(tenant, limits);
+}
+
+/// Refuses the clients of these tenants, whose data is being deleted.
+pub fn set_deleted_tenants(workers: &Workers, names: BTreeSet<String>) {
+    workers.tenants.set_deleted(names);
 }
 
 /// With a shared store, a node that returns holds its delayed messages again, beside the node that has taken them over.

@@ -257,6 +257,19 @@ impl DelayedMessages {
         page
     }
 
+    /// Like [`Self::take_page`], for up to `most` messages in any order.
+    pub(crate) fn take_where(
+        &mut self,
+        most: usize,
+        is_wanted: impl Fn(&DelayedMessage) -> bool,
+    ) -> Vec<DelayedMessage> {
+        let mut all = std::mem::take(&mut self.heap).into_vec();
+        let taken: Vec<DelayedMessage> = all.extract_if(.., |held| is_wanted(held)).take(most).collect();
+        self.heap = all.into();
+        taken.iter().for_each(|held| self.budget.remove_from_shares(held, self.origin));
+        taken
+    }
+
     pub(crate) fn pause_until(&mut self, until: Time) {
         self.not_before = self.not_before.max(until);
     }

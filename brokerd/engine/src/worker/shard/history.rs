@@ -10,6 +10,7 @@ use brokerd_base::registry::{Epoch, Service};
 use brokerd_base::router::NodeTag;
 use brokerd_base::time::{Reading, wall_millis};
 use brokerd_config::History;
+use mqtt::session::internal::remove_queued;
 use mqtt::session::{Delivery, Granted, Recorded, Session};
 use mqtt::{Receipt, Time, Version};
 use store::{Sid, State, UnixMillis};
@@ -19,7 +20,7 @@ use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::message_history::{
     HistoryState, MARKER_PREFIX, SESSION_PREFIX, SINCE_CREATION, recorded_filters,
 };
-use crate::worker::sessions::table::Slot;
+use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::Shard;
 use crate::worker::shard::history_limits::{affordable_bytes, count_drop};
 
@@ -278,6 +279,14 @@ impl<'a> LocalHistory<'a> {
         }
         chunk.sort_unstable_by_key(|message| message.seq);
         Some(chunk)
+    }
+
+    pub(crate) fn handle(&self) -> Option<SessionHandle> {
+        self.shard.sessions.handle(self.slot)
+    }
+
+    pub(crate) fn remove(&mut self, seqs: &[u64]) {
+        self.shard.step_session(self.slot, |session, _, _, out| remove_queued(session, seqs, out));
     }
 
     pub(crate) fn sid(&self) -> Option<Sid> {

@@ -58,6 +58,7 @@ pub(crate) mod step;
 pub(crate) mod submit;
 pub(crate) mod subscribe;
 pub(crate) mod superseded;
+pub(crate) mod tenant_data;
 #[cfg(test)]
 mod tests;
 pub(crate) mod will_rows;

@@ -154,6 +154,7 @@ impl Shard {
         filter: Option<&str>,
         after: Option<&str>,
         limit: usize,
+        is_wanted: &dyn Fn(&Message) -> bool,
     ) -> RemovedRetained {
         self.refresh_now();
         let (retained, now) = (&self.shared.retained, self.turn.now);
@@ -162,7 +163,7 @@ impl Shard {
             None => retained.all(after, limit, now),
         };
         let mut ops = Vec::with_capacity(page.messages.len());
-        for message in page.messages {
+        for message in page.messages.iter().filter(|message| is_wanted(message)) {
             // A message without payload deletes the retained one, which always succeeds. Peers learn of the deletion
             // when they compare retained messages.
             let mut deletion = Message::new(message.topic(), &[], &[]);

@@ -6,7 +6,7 @@ pub(crate) mod tenant;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -41,6 +41,8 @@ struct Table {
     settings: config::Tenants,
     by_name: BTreeMap<Arc<str>, Arc<Tenant>>,
     labels: usize,
+    /// The tenants whose data is being deleted.
+    deleted: BTreeSet<String>,
     /// The counters of evicted tenants. Without them, a sum in the metrics would fall.
     evicted: TenantUsage,
 }
@@ -63,6 +65,40 @@ impl Tenants {
         table.settings = settings.clone();
         settings.limits.keys().for_each(|name| drop(table.find_or_add(name)));
         table.by_name.iter().for_each(|(name, tenant)| tenant.set_limits(settings.limits_of(name)));
+    }
+
+    /// Unlike [`Self::configure`], this visits no other tenant.
+    pub(crate) fn set_limits(&self, name: &str, limits: Option<config::TenantLimits>) {
+        let mut table = self.table.write();
+        match limits {
+            Some(limits) => {
+                table.settings.limits.insert(name.to_owned(), limits);
+                table.find_or_add(name);
+            }
+            None => drop(table.settings.limits.remove(name)),
+        }
+        if let Some(tenant) = table.by_name.get(name) {
+            tenant.set_limits(table.settings.limits_of(name));
+        }
+    }
+
+    pub(crate) fn set_deleted(&self, names: BTreeSet<String>) {
+        let former = std::mem::replace(&mut self.table.write().deleted, names);
+        former.iter().for_each(|name| self.forget(name));
+    }
+
+    /// Takes a deleted tenant out of lists and metrics, unless it has connections or limits.
+    pub(crate) fn forget(&self, name: &str) {
+        let table = &mut *self.table.write();
+        let is_unused = table.by_name.get(name).is_some_and(|tenant| Arc::strong_count(tenant) == 1);
+        if is_unused
+            && !table.settings.limits.contains_key(name)
+            && let Some(tenant) = table.by_name.remove(name)
+        {
+            let usage = tenant.usage(name, 0);
+            table.labels -= usize::from(usage.has_label);
+            table.evicted.add_counters(&usage);
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -89,6 +125,9 @@ impl Tenants {
         is_takeover: bool,
         on_peers: Option<u64>,
     ) -> Result<ConnectionPermit, String> {
+        if self.table.read().deleted.contains(name) {
+            return Err(format!("the tenant {name:?} is being deleted"));
+        }
         let Some(tenant) = self.find_or_add(name) else {
             self.overflows.fetch_add(1, Relaxed);
             return Err(format!("this node serves {MAX_TENANTS} tenants, and cannot add {name:?}"));

@@ -1,0 +1,126 @@
+//! What nodes ask each other about the stored configuration. Rows travel with their table instead.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brokerd_cluster::{Member, MemberState};
+use prost::Message;
+use proto::admin::query_reply::Answer;
+use proto::admin::query_request::Question;
+use proto::admin::{QueryReply, QueryRequest};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+
+use super::StoredConfig;
+use super::change::Written;
+use super::check::Proposal;
+use super::table::is_too_old;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Request {
+    Check(Vec<Proposal>),
+    /// `unconfirmed` has the nodes that have not confirmed the rows in time.
+    Apply {
+        written: Vec<Written>,
+        unconfirmed: Vec<String>,
+    },
+    /// Of the local keys that should be equal on all nodes.
+    Digest,
+    CountTenant(String),
+    /// Begins this round of a tenant's deletion, unless the node has done so. Without a round, it only asks.
+    DeleteTenant {
+        tenant: String,
+        round: Option<u64>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum AskError {
+    #[error("it cannot use a stored configuration: upgrade it, or remove it with `brokerctl cluster force-leave`")]
+    Unsupported,
+    #[error("it does not answer: try again, or wait until it is down")]
+    NoAnswer,
+}
+
+pub(super) const fn can_answer(member: &Member) -> bool {
+    member.is_self || matches!(member.state, MemberState::Up | MemberState::Leaving)
+}
+
+impl StoredConfig {
+    /// Empty without a cluster.
+    pub(super) fn other_members(&self) -> Vec<Member> {
+        self.cluster.iter().flat_map(|cluster| cluster.members()).filter(|member| !member.is_self).collect()
+    }
+
+    /// The answers of this node and of the others that are up, by node.
+    pub(super) async fn ask_all<T: DeserializeOwned>(
+        self: &Arc<Self>,
+        request: &Request,
+        timeout: Duration,
+    ) -> BTreeMap<String, Result<T, AskError>> {
+        let others = self.other_members().into_iter().filter(can_answer);
+        self.ask_these(others.collect(), request, timeout).await
+    }
+
+    /// The answers of this node and of `others`.
+    pub(super) async fn ask_these<T: DeserializeOwned>(
+        self: &Arc<Self>,
+        others: Vec<Member>,
+        request: &Request,
+        timeout: Duration,
+    ) -> BTreeMap<String, Result<T, AskError>> {
+        let mut asking = JoinSet::new();
+        for member in others.into_iter().map(Some).chain([None]) {
+            let (this, request) = (self.clone(), request.clone());
+            asking.spawn(brokerd_base::boxed(async move {
+                let node = member.as_ref().map_or_else(|| this.node.clone(), |member| member.name.clone());
+                let answer = tokio::time::timeout(timeout, this.ask(member, request, timeout)).await;
+                (node, answer.unwrap_or(Err(AskError::NoAnswer)))
+            }));
+        }
+        let parse = |bytes: Vec<u8>| serde_json::from_slice(&bytes).map_err(|_| AskError::Unsupported);
+        asking.join_all().await.into_iter().map(|(node, answer)| (node, answer.and_then(parse))).collect()
+    }
+
+    async fn ask(
+        self: Arc<Self>,
+        member: Option<Member>,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<Vec<u8>, AskError> {
+        let Some((member, cluster)) = member.zip(self.cluster.clone()) else {
+            // In a task of its own, because a timeout must not end it halfway.
+            return tokio::spawn(brokerd_base::boxed(self.answer_peer(request))).await.map_err(|_| AskError::NoAnswer);
+        };
+        if is_too_old(&member) {
+            return Err(AskError::Unsupported);
+        }
+        let mut query = QueryRequest::default();
+        query.question = Some(Question::ConfigPeer(encode(&request)));
+        let reply = cluster.ask(&member.name, query.encode_to_vec().into(), timeout).await;
+        match QueryReply::decode(reply.map_err(|_| AskError::NoAnswer)?).ok().and_then(|reply| reply.answer) {
+            Some(Answer::ConfigPeer(bytes)) => Ok(bytes),
+            _ => Err(AskError::Unsupported),
+        }
+    }
+
+    pub(super) async fn answer_peer(self: Arc<Self>, request: Request) -> Vec<u8> {
+        match request {
+            Request::Check(proposals) => encode(&Box::pin(self.check(proposals)).await),
+            Request::Apply { written, unconfirmed } => {
+                encode(&Box::pin(self.apply(written, unconfirmed.contains(&self.node))).await)
+            }
+            Request::Digest => encode(&self.digest.of(self.reloader.stored().local()).await),
+            Request::CountTenant(tenant) => encode(&Box::pin(self.sweeps.count(&tenant)).await),
+            Request::DeleteTenant { tenant, round } => encode(&self.sweeps.continue_deletion(&tenant, round)),
+        }
+    }
+}
+
+/// Only a map with keys that are not text could fail.
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).unwrap_or_default()
+}
