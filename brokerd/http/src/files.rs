@@ -36,17 +36,22 @@ files! {
     "/" = "index.html": HTML,
     "/icon.svg" = "icon.svg": IMAGE,
     "/style.css" = "style.css": STYLE,
+    "/access-rule-form.js" = "access-rule-form.js": SCRIPT,
+    "/access-rules.js" = "access-rules.js": SCRIPT,
     "/access.js" = "access.js": SCRIPT,
     "/alarm-link.js" = "alarm-link.js": SCRIPT,
     "/api.js" = "api.js": SCRIPT,
     "/bans.js" = "bans.js": SCRIPT,
+    "/bridge-form.js" = "bridge-form.js": SCRIPT,
     "/bridges.js" = "bridges.js": SCRIPT,
     "/chart.js" = "chart.js": SCRIPT,
     "/clients.js" = "clients.js": SCRIPT,
     "/dead.js" = "dead.js": SCRIPT,
     "/dom.js" = "dom.js": SCRIPT,
     "/fields.js" = "fields.js": SCRIPT,
+    "/form-dialog.js" = "form-dialog.js": SCRIPT,
     "/forms.js" = "forms.js": SCRIPT,
+    "/history-form.js" = "history-form.js": SCRIPT,
     "/history.js" = "history.js": SCRIPT,
     "/json.js" = "json.js": SCRIPT,
     "/login-sources.js" = "login-sources.js": SCRIPT,
@@ -68,13 +73,19 @@ files! {
     "/rule-test.js" = "rule-test.js": SCRIPT,
     "/rules.js" = "rules.js": SCRIPT,
     "/secrets.js" = "secrets.js": SCRIPT,
+    "/section-fields.js" = "section-fields.js": SCRIPT,
     "/sparkplug.js" = "sparkplug.js": SCRIPT,
+    "/stored-controls.js" = "stored-controls.js": SCRIPT,
+    "/stored.js" = "stored.js": SCRIPT,
     "/subscriptions.js" = "subscriptions.js": SCRIPT,
     "/system.js" = "system.js": SCRIPT,
+    "/tenant-deletion.js" = "tenant-deletion.js": SCRIPT,
+    "/tenant-form.js" = "tenant-form.js": SCRIPT,
     "/tenants.js" = "tenants.js": SCRIPT,
     "/topic-chart.js" = "topic-chart.js": SCRIPT,
     "/topic-detail.js" = "topic-detail.js": SCRIPT,
     "/topic-filter.js" = "topic-filter.js": SCRIPT,
+    "/topic-recorder.js" = "topic-recorder.js": SCRIPT,
     "/topic-values.js" = "topic-values.js": SCRIPT,
     "/topics.js" = "topics.js": SCRIPT,
     "/tree-model.js" = "tree-model.js": SCRIPT,
@@ -145,9 +156,9 @@ mod tests {
         }
     }
 
-    /// For slow connections, and without compression. Almost half of it is the views Rules and Topics.
+    /// For slow connections, and without compression. Rules, Topics and the forms are the largest parts.
     #[test]
     fn the_page_is_small() {
-        assert!(FILES.iter().map(|file| file.bytes.len()).sum::<usize>() < 230 * 1024);
+        assert!(FILES.iter().map(|file| file.bytes.len()).sum::<usize>() < 280 * 1024);
     }
 }

@@ -1,5 +1,6 @@
 // @ts-check
 // Who may connect, who may administer, until when certificates hold, and who changed what.
+import { accessRules } from './access-rules.js';
 import { call, get } from './api.js';
 import { bans } from './bans.js';
 import { confirm, foreign, h } from './dom.js';
@@ -13,6 +14,7 @@ const LIMIT = 50;
 
 export const draw = withTabs('access', 'Access', {
   users: ['MQTT users', ['administrator', 'security'], users],
+  rules: ['Access rules', ['administrator', 'security'], accessRules],
   bans: ['Bans', VIEWERS, bans],
   sources: ['Login sources', VIEWERS, loginSources],
   keys: ['API keys', ['administrator'], keys],
@@ -66,6 +68,9 @@ const WORDS = new Map(Object.entries({
   'post /banned': 'banned', 'delete /banned/{}/{}': 'lifted the ban on', 'post /authorization/sources/{}/rules/{}': 'added rules', 'put /authorization/sources/{}/rules/{}/{}': 'changed rules', 'delete /authorization/sources/{}/rules/{}': 'removed rules', 'delete /authorization/sources/{}/rules/{}/{}': 'removed rules',
   'post /rules': 'added rule', 'put /rules/{}': 'changed rule', 'delete /rules/{}': 'deleted rule', 'put /rules/{}/metrics/reset': 'reset the counts of rule', 'post /rule_try': 'tried a rule on live traffic',
   'post /bridges/{}/rejected/retry': 'retried rejected messages of', 'post /bridges/{}/rejected/drop': 'deleted rejected messages of',
+  'post /bridges': 'added bridge', 'put /bridges/{}': 'changed bridge', 'delete /bridges/{}': 'deleted bridge', 'post /bridges_probe': 'tested bridge',
+  'post /message_histories': 'added history', 'put /message_histories/{}': 'changed history', 'delete /message_histories/{}': 'deleted history',
+  'post /tenants': 'added tenant', 'put /tenants/{}': 'changed tenant',
   'post /publish': 'published to', 'post /listeners/{}/{}': 'controlled listener', 'delete /mqtt/retainer/message/{}': 'deleted retained message', 'delete /mqtt/retainer/messages': 'deleted all retained messages',
 }));
 

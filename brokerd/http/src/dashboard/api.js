@@ -14,10 +14,11 @@ export class Refused extends Error {
 /**
  * @param {string} method @param {string} path @param {unknown} [body]
  * @param {(key: string, value: any) => unknown} [reviver] for `JSON.parse`
+ * @param {Record<string, string>} [headers]
  * @returns {Promise<any>}
  */
-export async function call(method, path, body, reviver) {
-  const sent = body === undefined ? {} : { body: JSON.stringify(body), headers: { 'content-type': 'application/json' } };
+export async function call(method, path, body, reviver, headers = {}) {
+  const sent = body === undefined ? { headers } : { body: JSON.stringify(body), headers: { ...headers, 'content-type': 'application/json' } };
   let answer;
   try {
     answer = await fetch(`/api/v5${path}`, { method, ...sent });

@@ -1,11 +1,14 @@
 // @ts-check
 // The bridges, and the dead-letter queue of one of them.
 import { call, get } from './api.js';
+import { BRIDGE } from './bridge-form.js';
 import { problem } from './clients.js';
 import { ask, confirm, foreign, h, sentence } from './dom.js';
 import { button, card, field, form, table, then } from './forms.js';
 import { OPERATORS, pager, searchAt } from './parts.js';
 import { block, decode } from './payload.js';
+import { readSection } from './stored.js';
+import { StoredControls } from './stored-controls.js';
 import { count, lasted, some, when } from './words.js';
 
 const PATH = '#/system/bridges';
@@ -14,8 +17,8 @@ const LIMIT = 50;
 /** In the words of brokerctl. The API has those of EMQX. @param {{node: string | null, status: string}} bridge */
 const state = ({ node, status }) => (!node ? 'standby: no node runs it' : status === 'connected' ? 'up' : 'down');
 
-/** @param {any[]} all @param {boolean} mayOpen whether the role may see dead letters */
-export function bridgeTable(all, mayOpen) {
+/** @param {any[]} all @param {boolean} mayOpen whether the role may see dead letters @param {StoredControls} [controls] for a writer */
+export function bridgeTable(all, mayOpen, controls) {
   const rejected = (/** @type {any} */ it) => (it.rejected && mayOpen
     ? h('a', { href: `${PATH}?${new URLSearchParams({ name: it.name })}`, 'aria-label': `${count(it.rejected)} rejected by ${it.name}` }, count(it.rejected))
     : count(it.rejected));
@@ -25,19 +28,22 @@ export function bridgeTable(all, mayOpen) {
     h('td', { class: 'name' }, it.node ?? '–'),
     h('td', { class: 'name' }, count(it.waiting), it.oldest === null ? '' : h('small', null, ` for ${lasted(it.oldest * 1000)}`)),
     ...[it.sent, it.received, it.dropped].map((value) => h('td', { class: 'name' }, count(value))),
-    h('td', { class: 'name' }, rejected(it))));
-  return table(['Bridge', 'State', 'Node', 'Waiting', 'Sent', 'Received', 'Dropped', 'Rejected'], rows, 'State of the bridges');
+    h('td', { class: 'name' }, rejected(it)), controls?.cell(it.name)));
+  return table(['Bridge', 'State', 'Node', 'Waiting', 'Sent', 'Received', 'Dropped', 'Rejected', ...(controls ? ['Actions'] : [])], rows, 'State of the bridges');
 }
 
 /** @type {import('./parts.js').Load} */
 export async function bridges(body, query, me) {
   const [all, name, may] = [await get('/bridges'), query.get('name'), OPERATORS.includes(me.role)];
-  const list = card(some(all.length, 'bridge'), all.length ? bridgeTable(all, may)
-    : h('p', { class: 'note' }, 'To add a bridge, write a section ', h('code', null, '[bridges.NAME]'), ' into the configuration.'));
-  if (!name || !may) return [list];
+  const section = await readSection('bridges');
+  const controls = new StoredControls(BRIDGE, section, body, () => bridges(body, query, me));
+  const content = all.length ? bridgeTable(all, may, section.writable ? controls : undefined)
+    : h('p', { class: 'note' }, 'No bridges yet. A bridge sends messages to another broker, a webhook, PostgreSQL or Kafka.');
+  const list = [...controls.top(me, 'bridges'), card(some(all.length, 'bridge'), content), ...controls.unapplied()];
+  if (!name || !may || !all.some((/** @type {any} */ it) => it.name === name.split(':').at(-1))) return list;
   const search = form(searchAt(PATH), h('input', { type: 'hidden', name: 'name', value: name }),
     field('Topic filter', { name: 'topic', value: query.get('topic') ?? '', placeholder: '#' }), h('button', { class: 'main' }, 'Search'));
-  return [list, search, await deadLetters(body, name, query, () => bridges(body, query, me)).catch(problem)];
+  return [...list, search, await deadLetters(body, name, query, () => bridges(body, query, me)).catch(problem)];
 }
 
 /** @param {HTMLElement} body @param {string} name @param {URLSearchParams} query @param {() => Promise<Node[]>} again */

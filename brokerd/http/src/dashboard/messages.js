@@ -2,9 +2,12 @@
 // The tab "Stored messages": the search form, and the histories that record messages.
 import { foreign, h } from './dom.js';
 import { card, field, form, table, textBlock } from './forms.js';
+import { HISTORY } from './history-form.js';
 import { listHistories } from './message-history.js';
 import { MessageSearch } from './message-search.js';
 import { searchAt, selectField } from './parts.js';
+import { readSection } from './stored.js';
+import { StoredControls } from './stored-controls.js';
 import { count, size, some, when } from './words.js';
 
 const PATH = '#/topics/messages';
@@ -22,11 +25,11 @@ function exactDuration(seconds) {
   return some(seconds / unit, name);
 }
 
-/** @param {import('./message-history.js').History} it */
-const historyRow = (it) => h('tr', null, h('td', null, foreign(it.name)),
+/** @param {import('./message-history.js').History} it @param {HTMLElement | false} actions */
+const historyRow = (it, actions) => h('tr', null, h('td', null, foreign(it.name)),
   h('td', null, it.topics.map((topic) => h('div', null, h('a', { href: `${PATH}?${new URLSearchParams({ topic })}` }, foreign(topic))))),
   h('td', null, it.node ?? h('span', { class: 'bad' }, 'unavailable')), h('td', null, exactDuration(it.keep_seconds)),
-  [count(it.messages), `${size(it.bytes)} of ${size(it.max_bytes)}`, it.complete_since && when(it.complete_since)].map((text) => h('td', null, (it.node && text) || '–')));
+  [count(it.messages), `${size(it.bytes)} of ${size(it.max_bytes)}`, it.complete_since && when(it.complete_since)].map((text) => h('td', null, (it.node && text) || '–')), actions);
 
 /** @param {URLSearchParams} query @param {string} topic @param {string} period */
 function searchForm(query, topic, period) {
@@ -46,14 +49,21 @@ function searchForm(query, topic, period) {
 const toUtc = (local) => (local ? new Date(local).toJSON() ?? local : undefined);
 
 /** @type {import('./parts.js').Load} */
-export async function messages(_, query) {
-  const histories = await listHistories();
-  if (!histories.length) return [card('No message history is configured', setup())];
+export async function messages(body, query, me) {
+  const [histories, section] = await Promise.all([listHistories(), readSection('history')]);
+  const { writable } = section;
+  const controls = new StoredControls(HISTORY, section, body, () => messages(body, query, me));
+  const top = controls.top(me, 'histories');
+  if (!histories.length) {
+    const advice = writable ? h('p', { class: 'note' }, 'A history records the messages of some topics. Add one here, or select a topic in the topic tree.') : setup();
+    return [...top, card('No message history is configured', advice), ...controls.unapplied()];
+  }
   const [topic, period] = [query.get('topic') || histories[0].topics[0], Object.keys(PERIODS).find((name) => name === query.get('period')) ?? '1h'];
   const range = period === 'custom' ? { since: toUtc(query.get('since')), until: toUtc(query.get('until')) } : { since: period === 'all' ? undefined : period };
   const search = new MessageSearch({ topic, ...range, clientid: query.get('clientid') ?? '', order: query.get('order') ?? '' });
   search.fill();
-  return [searchForm(query, topic, period), search.element, card(some(histories.length, 'message history', 'message histories'),
-    table(['Name', 'Topics', 'Node', 'Keeps', 'Messages', 'Size', 'Complete since'], histories.slice(0, MAX_HISTORIES).map(historyRow), 'Message histories'),
-    h('details', null, h('summary', { class: 'inner small' }, 'Record further topics'), setup()))];
+  const rows = histories.slice(0, MAX_HISTORIES).map((it) => historyRow(it, writable && controls.cell(it.name)));
+  return [...top, searchForm(query, topic, period), search.element, card(some(histories.length, 'message history', 'message histories'),
+    table(['Name', 'Topics', 'Node', 'Keeps', 'Messages', 'Size', 'Complete since', ...(writable ? ['Actions'] : [])], rows, 'Message histories'),
+    h('details', { hidden: writable }, h('summary', { class: 'inner small' }, 'Record further topics'), setup())), ...controls.unapplied()];
 }

@@ -5,6 +5,10 @@ import { problem } from './clients.js';
 import { foreign, h } from './dom.js';
 import { card, field, form, table } from './forms.js';
 import { pager, searchAt } from './parts.js';
+import { readSection } from './stored.js';
+import { outcomeNote, perform, writersNote } from './stored-controls.js';
+import { deleteTenant, deletionProgress } from './tenant-deletion.js';
+import { editTenant, hasLimitsInFile } from './tenant-form.js';
 import { count, size, some } from './words.js';
 
 const PATH = '#/tenants';
@@ -24,7 +28,7 @@ export async function draw(main, query, me) {
   main.replaceChildren(h('h1', { class: 'small' }, 'Tenants'), body);
   const name = query.get('name');
   try {
-    body.replaceChildren(...await (name ? one(name, me) : list(query, me)));
+    body.replaceChildren(...await (name ? one(body, name, me) : list(body, query, me)));
   } catch (error) {
     body.replaceChildren(problem(error));
   }
@@ -53,8 +57,48 @@ function values(it, me) {
 /** @param {Child[]} cells */
 const numbers = (cells) => cells.map((cell) => h('td', { class: 'name' }, cell));
 
+/** @param {string | null} name */
+const editAndReport = (name) => editTenant(name).then((done) => done && outcomeNote(done));
+
+/**
+ * @param {HTMLElement} body @param {URLSearchParams} query @param {{role: string}} me
+ * @param {string[]} [deleted] tenants whose deletion is shown even if it has ended
+ * @returns {Promise<Node[]>}
+ */
+async function list(body, query, me, deleted = []) {
+  // The list fails while a node hangs, which is when the progress of a deletion matters most.
+  const loadUsage = () => usageList(query, me).catch((error) => [problem(error)]);
+  const [{ units, writable }, content] = await Promise.all([readSection('tenants.deleted'), loadUsage()]);
+  const usage = h('div', { class: 'charts' }, content);
+  const refresh = async () => usage.replaceChildren(...await loadUsage());
+  const deletions = [...new Set([...deleted, ...units.keys()])].map((name) => deletionProgress(name, refresh));
+  const add = () => perform(body, () => editAndReport(null), () => list(body, query, me));
+  const top = writable ? h('div', { class: 'row' }, h('button', { type: 'button', class: 'main', onclick: add }, 'Add tenant')) : writersNote(me, 'add and change tenants');
+  return [...deletions, ...(top ? [top] : []), usage];
+}
+
+/** The buttons of one tenant, or the note about writers. @param {HTMLElement} body @param {string} name @param {{role: string}} me */
+async function controls(body, name, me) {
+  if (!(await readSection('tenants.deleted')).writable) return writersNote(me, 'change this tenant');
+  // If a node does not answer, the page still opens, and the broker refuses a change that a file hides.
+  const isInFile = await hasLimitsInFile(name).catch(() => false);
+  const edit = () => perform(body, () => editAndReport(name), () => one(body, name, me));
+  let hasBegun = false;
+  const remove = () => perform(body, async () => {
+    const done = await deleteTenant(name);
+    if (!done) return null;
+    hasBegun = true;
+    if (body.isConnected) history.replaceState(null, '', PATH);
+    return outcomeNote(done);
+  }, () => (hasBegun ? list(body, new URLSearchParams(), me, [name]) : one(body, name, me)));
+  return h('div', { class: 'row' },
+    !isInFile && h('button', { type: 'button', onclick: edit }, 'Edit limits'),
+    h('button', { type: 'button', class: 'grave', onclick: remove }, 'Delete tenant'),
+    isInFile && h('span', { class: 'small' }, 'The limits are read-only, because they are set in the file.'));
+}
+
 /** @param {URLSearchParams} query @param {{role: string}} me @returns {Promise<Node[]>} */
-async function list(query, me) {
+async function usageList(query, me) {
   const text = query.get('text') ?? '';
   /** @type {{data: Tenant[], meta: {count: number, page: number, hasnext: boolean}}} */
   const { data, meta } = await get('/tenants', { like_name: text, page: query.get('page') ?? 1, limit: LIMIT });
@@ -67,8 +111,8 @@ async function list(query, me) {
     data.length ? table(['Name', ...values(data[0], me).map(([name]) => name)], rows, 'Usage of tenants') : h('p', { class: 'note' }, none))];
 }
 
-/** @param {string} name @param {{role: string}} me @returns {Promise<Node[]>} */
-async function one(name, me) {
+/** @param {HTMLElement} body @param {string} name @param {{role: string}} me @returns {Promise<Node[]>} */
+async function one(body, name, me) {
   /** @type {Tenant & {shared_listeners: string[], nodes: (Usage & {node: string})[]}} */
   const it = await get(`/tenants/${encodeURIComponent(name)}`);
   const listeners = [...it.listeners, ...it.shared_listeners.map((id) => `${id} (shared)`)];
@@ -77,7 +121,8 @@ async function one(name, me) {
   const rows = it.nodes.map((part) => h('tr', null, h('td', { class: 'wide' }, foreign(part.node)),
     numbers([count(part.connections), count(part.sessions), count(part.messages_rate), size(part.queued_bytes), count(part.connections_refused), count(part.messages_refused), count(part.pauses)])));
   const heads = ['Node', 'Connections', 'Sessions', 'Messages per second', 'Queued', 'Refused connections', 'Refused messages', 'Pauses'];
-  return [h('p', { class: 'small' }, h('a', { href: PATH }, 'All tenants')),
+  const buttons = await controls(body, name, me);
+  return [h('p', { class: 'small' }, h('a', { href: PATH }, 'All tenants')), ...(buttons ? [buttons] : []),
     h('section', { class: 'card' }, h('header', null, h('h2', null, foreign(it.name))),
       h('dl', { class: 'facts' }, facts.map(([title, value]) => h('div', null, h('dt', null, title), h('dd', null, value))))),
     card('By node', table(heads, rows, 'Usage by node'))];

@@ -8,12 +8,13 @@ import { TopicHistory } from './message-history.js';
 import { block } from './payload.js';
 import { publishButton } from './publish.js';
 import { topicChart } from './topic-chart.js';
+import { topicRecorder } from './topic-recorder.js';
 import { topicValues } from './topic-values.js';
 import { some, when } from './words.js';
 
 export class TopicDetail {
-  /** @param {import('./tree-model.js').Level} level @param {{onChange: () => void, onClose: () => void}} tree */
-  constructor(level, { onChange, onClose }) {
+  /** @param {import('./tree-model.js').Level} level @param {{me: {role: string}, onChange: () => void, onClose: () => void}} tree */
+  constructor(level, { me, onChange, onClose }) {
     const { topic } = level;
     this.level = level;
     this.history = new TopicHistory(topic);
@@ -26,11 +27,15 @@ export class TopicDetail {
     this.source = h('p');
     this.status = h('div', { class: 'slot', role: 'status' });
     this.deleteButton = h('button', { type: 'button', class: 'grave', onclick: () => this.deleteRetained().then(onChange) }, 'Delete retained');
+    const recorder = topicRecorder(topic, me, this.status, () => {
+      this.history = new TopicHistory(topic);
+      this.refresh();
+    });
     const link = (/** @type {string} */ view, /** @type {string} */ name) => h('a', { href: `#/${view}?${new URLSearchParams({ topic })}` }, name);
     this.element = h('section', { class: 'card detail', 'aria-label': 'Selected topic' },
       h('header', null, h('h2', null, foreign(topic, 1024)), h('button', { type: 'button', class: 'quiet', onclick: onClose }, 'Close')),
       // The buttons come first, because the height of a payload changes from message to message.
-      h('div', { class: 'stack' }, h('div', { class: 'row' }, publishButton('Publish here', topic, this.status), this.deleteButton), this.status,
+      h('div', { class: 'stack' }, h('div', { class: 'row' }, publishButton('Publish here', topic, this.status), this.deleteButton, recorder.button), this.status, recorder.note,
         this.message, this.chart.element, h('div', { class: 'output' }, h('h3', { class: 'small' }, 'Earlier values', this.pausedNote), this.source, this.values.element),
         h('p', { class: 'row small' }, link('topics/messages', 'Search stored messages'), link('topics/subscriptions', 'Who receives it?'), link('watch', 'Watch every message'))));
   }

@@ -20,8 +20,9 @@ const READ_INTERVAL = 1000;
 const FEW = 12;
 
 class View {
-  /** @param {string} filter @param {HTMLElement} element */
-  constructor(filter, element) {
+  /** @param {string} filter @param {HTMLElement} element @param {{role: string}} me */
+  constructor(filter, element, me) {
+    this.me = me;
     this.tree = new Tree(filter);
     this.element = element;
     this.watch = crypto.getRandomValues(new Uint32Array(1))[0];
@@ -135,7 +136,7 @@ class View {
   select(level) {
     if (level) this.checkRetained(level);
     if (level === this.detail?.level) return;
-    this.detail = level && new TopicDetail(level, { onChange: () => this.draw(), onClose: () => this.select(null) });
+    this.detail = level && new TopicDetail(level, { me: this.me, onChange: () => this.draw(), onClose: () => this.select(null) });
     this.panel.nextElementSibling?.replaceWith(this.detail?.element ?? this.placeholder);
     this.detail?.draw();
     this.detail?.refresh();
@@ -210,8 +211,8 @@ class View {
   }
 }
 
-/** @param {HTMLElement} _ @param {URLSearchParams} query @returns {Promise<Node[]>} */
-export async function tree(_, query) {
+/** @param {HTMLElement} _ @param {URLSearchParams} query @param {{role: string}} me @returns {Promise<Node[]>} */
+export async function tree(_, query, me) {
   const filter = query.get('filter') || '#';
   const status = h('div', { class: 'slot', role: 'status' });
   const search = form((given) => {
@@ -219,6 +220,6 @@ export async function tree(_, query) {
   }, field('Topic filter', { name: 'filter', value: filter, placeholder: 'plant/+/temperature' }), h('button', { class: 'main' }, 'Show'), publishButton('Publish', '', status));
   if (!isFilter(filter)) return [search, problem('This is not a topic filter: + and # must be whole levels, and # must be the last one.')];
   const element = h('div', { class: 'pair' });
-  new View(filter, element).run();
+  new View(filter, element, me).run();
   return [search, status, element];
 }
