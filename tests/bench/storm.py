@@ -1,9 +1,11 @@
 """A node with connected devices is killed, and all of them reconnect at once to random other nodes.
 
-Each device has TLS, a persistent session, a retained will and unacknowledged commands.
+Each device has a persistent session, a retained will and unacknowledged commands. With TLS, the handshakes of this program
+limit the storm, so it also runs without.
 """
 
 import asyncio
+import itertools
 import os
 import random
 import ssl
@@ -31,13 +33,13 @@ Item = TypeVar("Item")
 
 
 class Device:
-    def __init__(self, name: str, tls: ssl.SSLContext, handshakes: asyncio.Semaphore) -> None:
+    def __init__(self, name: str, tls: ssl.SSLContext | None, handshakes: asyncio.Semaphore) -> None:
         self.name, self.tls, self.handshakes = name.encode(), tls, handshakes
         self.commands: set[bytes] = set()
 
     async def connect(self, node: Node) -> bool:
         """Returns Session Present."""
-        host, port = node.secure_address.rsplit(":", 1)
+        host, port = (node.secure_address if self.tls else node.address).rsplit(":", 1)
         async with self.handshakes:
             self.reader, self.writer = await asyncio.open_connection(host, int(port), ssl=self.tls)
         will = text(b"status/" + self.name) + text(b"offline")
@@ -86,7 +88,7 @@ async def each(items: Iterable[Item], work: Callable[[Item], Awaitable[None]], l
     await asyncio.gather(*(lane() for _ in range(lanes)))
 
 
-async def prepare(count: int, victim: Node, other: Node, tls: ssl.SSLContext) -> list[Device]:
+async def prepare(count: int, victim: Node, other: Node, tls: ssl.SSLContext | None) -> list[Device]:
     handshakes = asyncio.Semaphore(HANDSHAKES)
     devices = [Device(f"device-{number:07}", tls, handshakes) for number in range(count)]
 
@@ -153,7 +155,7 @@ async def reconnect(devices: list[Device], victim: Node, others: list[Node]) -> 
     }
 
 
-async def measure(count: int, cluster: Cluster, tls: ssl.SSLContext) -> dict[str, float]:
+async def measure(count: int, cluster: Cluster, tls: ssl.SSLContext | None) -> dict[str, float]:
     *others, victim = cluster.nodes
     devices = await prepare(count, victim, others[0], tls)
     with Bystanders(others) as bystanders:
@@ -172,11 +174,12 @@ def storm() -> Iterator[tuple[str, str]]:
         chain, key = certificate(directory, "server")
         listener = {"bind": "127.0.0.1:0", "certificate": chain, "key": key}
         settings = {f"listeners.tls.default.{name}": value for name, value in listener.items()}
-        for count in [DEVICES // 10, DEVICES] * RUNS:
+        transports = {"TCP": None, "TLS": ssl.create_default_context(cafile=chain)}
+        for _, (transport, tls), count in itertools.product(range(RUNS), transports.items(), [DEVICES // 10, DEVICES]):
             with Cluster(5, settings | {"persistence.backend": "disk"}) as cluster:
                 await_replicas(cluster.nodes)
-                for what, figure in asyncio.run(measure(count, cluster, ssl.create_default_context(cafile=chain))).items():
-                    results[f"{count:,} devices: {what}"].append(figure)
+                for what, figure in asyncio.run(measure(count, cluster, tls)).items():
+                    results[f"{count:,} devices, {transport}: {what}"].append(figure)
             print(".", end="", file=sys.stderr, flush=True)
     for what, runs in results.items():
         yield what, f"{statistics.median(runs):,.1f} ({min(runs):,.1f} to {max(runs):,.1f})"

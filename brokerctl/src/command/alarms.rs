@@ -55,7 +55,7 @@ enum Action {
     /// - `access_differs`: two nodes have different access rules
     /// - `config_differs`: the files of two nodes differ in a key that should be equal
     /// - `config_failed`, `config_ignored`: a node does not apply a stored value
-    /// - `config_conflict`: two nodes have changed the same stored value at once
+    /// - `config_conflict`: both sides of a network partition changed the same value
     /// - `otel`: the OpenTelemetry collector does not accept data
     /// - `bridge_down`: a bridge has no connection, lacks a subscription, or its
     ///   messages do not move

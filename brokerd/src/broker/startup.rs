@@ -28,6 +28,7 @@ use super::import::Importer;
 use super::import::at_start::PendingImport;
 use super::late_clock::LateClock;
 use super::modes::Member;
+use super::open_store::retry_store;
 use super::peer_queues::QueueFile;
 use super::ready::NodeStatus;
 use super::reload::{ReadSources, ReloadTargets, Reloader};
@@ -89,7 +90,11 @@ pub(super) async fn start(
 
     let (mut base, endpoints) = bind(config, origin.as_ref(), options).await?;
     base.open_store(config).await?;
-    let origin = origin.map(|Origin { running, read }| (UnitsInForce::load(&base, running), read));
+    let markers = match base.shared_store().filter(|_| !base.stored_settings.is_empty()) {
+        Some(store) => retry_store(&base.readiness, async || stored_config::markers::read(&store).await).await?,
+        None => <_>::default(),
+    };
+    let origin = origin.map(|Origin { running, read }| (UnitsInForce::load(&base, running, markers), read));
     let effective = origin.as_ref().map(|(stored, _)| stored.effective());
     base.configure_extensions(&effective.as_ref().map(|it| it.extensions().clone()).unwrap_or_default());
     let config = with_stored(config, effective.as_deref(), &base);

@@ -111,3 +111,12 @@ async fn tenant_is_deleted_only_with_a_confirmation() {
     .await;
     assert_eq!(api.get("/api/v5/tenants/acme").await.status, 404);
 }
+
+#[tokio::test]
+async fn rule_tester_hides_the_path_of_a_stored_bridge() {
+    let node = start("[]").await;
+    node.ctl().run(&["bridges", "add", "shop", "--address", "http://127.0.0.1:1", "--set", "path=/hunter2"]).await.ok();
+    let rule = json!({ "sql": "SELECT * FROM \"t\"", "actions": ["http:shop"], "context": { "topic": "t" } });
+    let report = send(&api_as(&node, "administrator"), "POST", "/rule_test?details=true", rule).await;
+    assert_eq!(report.json["outputs"][0]["path"], "(not shown)", "{}", report.text);
+}

@@ -170,6 +170,7 @@ async fn deletion_reaches_the_disk_of_a_node_that_was_down() {
     wait_for_states(&cluster.nodes[0], &[("n2", "down")]).await;
     assert_eq!(ctl(&cluster.nodes[0], "tenants delete acme --yes").await["absent_nodes"], json!(["n2"]));
     assert!(refusal(&cluster.nodes[0], "tenants add acme").await.1.contains("is being deleted"));
+    assert!(refusal(&cluster.nodes[0], "users add bob --tenant acme").await.1.contains("is being deleted"));
     cluster.nodes[0].kill9();
     for node in &mut cluster.nodes {
         node.restart().await;
@@ -284,12 +285,7 @@ async fn change_that_deletes_messages_needs_a_confirmation() {
     for _ in 0..3 {
         publisher.publish("a", &[b'x'; 40_000], 1).await;
     }
-    for line in [
-        "histories set air --max-bytes 64KiB",
-        "histories delete air",
-        "bridges delete shop",
-        "bridges set shop --topic b",
-    ] {
+    for line in ["histories set air --max-bytes 64KiB", "histories delete air", "bridges delete shop"] {
         let (code, why) = refusal(&node, line).await;
         assert!(code == 2 && why.contains(" 3 ") && why.contains("--yes"), "{line}: {why}");
     }
@@ -328,5 +324,73 @@ async fn backup_restores_the_configuration_with_its_backlog() {
     while received.len() < 4 {
         received.extend(hook.messages().await.iter().map(|it| it["payload"].to_string()));
         hook.respond(200).await;
+    }
+}
+
+#[tokio::test]
+async fn history_on_a_down_node_gets_no_topic_and_is_not_deleted() {
+    let options = |node: NodeOptions| node.set("persistence.backend", "disk").set("persistence.replicas", "0");
+    let mut cluster = Cluster::start_with(2, options).await;
+    ctl(&cluster.nodes[0], "histories add air --topic a").await;
+    let history = tests::history::wait_for(&cluster.nodes[0], "a node records", |it| it["node"].is_string()).await;
+    let holder = usize::from(history["node"] == "n2");
+    cluster.nodes[holder].kill9();
+    let (down, other) = (cluster.nodes[holder].name(), &cluster.nodes[1 - holder]);
+    wait_for_states(other, &[(down, "down")]).await;
+    ctl(other, "histories set air --keep 2h").await;
+    assert!(refusal(other, "histories delete air --yes").await.1.contains("may have its messages"));
+    assert!(refusal(other, "histories set air --topic a --topic b").await.1.contains(&format!("until {down} returns")));
+}
+
+#[tokio::test]
+async fn file_with_a_wrong_rule_stores_nothing() {
+    let node = Node::start(NodeOptions::single("n1")).await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for rule in ["sql = 'SELEC'", "sql = 'SELECT * FROM \"t\"'\nactions = ['http:missing']"] {
+        std::fs::write(&file, format!("[history.air]\ntopic = ['a']\n[rules.r]\n{rule}")).unwrap();
+        assert!(refusal(&node, &format!("conf apply -f {}", file.path().display())).await.1.contains("rules.r"));
+        assert_eq!(ctl(&node, "conf versions").await, json!([]));
+    }
+}
+
+#[tokio::test]
+async fn node_with_outdated_values_leaves_the_queues_in_a_database_alone() {
+    let server = StoreServer::start(Backend::Redis);
+    let mut cluster = Cluster::start_with(2, |node| server.options(node).set("cluster.join_timeout", "1s")).await;
+    let mut hook = Webhook::start().await.timeout(FAILOVER_TIMEOUT);
+    ctl(&cluster.nodes[0], "bridges add shop --address http://127.0.0.1:1 --topic old").await;
+    ctl(&cluster.nodes[0], "histories add air --topic # --keep 1s").await;
+    cluster.nodes[1].terminate().await;
+    wait_for_states(&cluster.nodes[0], &[("n2", "down")]).await;
+    ctl(
+        &cluster.nodes[0],
+        &format!("bridges set shop --address http://{} --topic new --set timeout=1h", hook.address()),
+    )
+    .await;
+    ctl(&cluster.nodes[0], "histories set air --keep 1h").await;
+    connect(&cluster.nodes[0], &Connect::v5("p")).await.publish_numbers("new", 0..3).await;
+    cluster.nodes[0].kill9();
+    cluster.nodes[1].restart().await;
+    let states = ctl(&cluster.nodes[1], "conf versions").await;
+    assert_eq!([&states[0]["state"], &states[1]["state"]], ["failed", "failed"], "{states}");
+
+    cluster.nodes[0].restart().await;
+    let mut received = BTreeSet::new();
+    while received.len() < 3 {
+        received.extend(hook.messages().await.iter().map(|it| it["payload"].to_string()));
+        hook.respond(200).await;
+    }
+    tests::history::wait_for(&cluster.nodes[1], "the history has its messages", |it| it["messages"] == 3).await;
+}
+
+#[tokio::test]
+async fn only_one_of_concurrent_creations_succeeds() {
+    let cluster = Cluster::start(3).await;
+    for round in 0..5 {
+        let name = format!("t{round}");
+        let add = async |node: usize| cluster.nodes[node].ctl().run(&["tenants", "add", &name]).await.code;
+        let mut codes: [i32; 3] = tokio::join!(add(0), add(1), add(2)).into();
+        codes.sort_unstable();
+        assert_eq!(codes, [0, 1, 1]);
     }
 }

@@ -35,7 +35,8 @@ pub(super) async fn run(
         return Err(Failure::Usage(format!("`{}` has no keys", file.display())));
     }
     let mut api = change::connect(session).await?;
-    let rules = RuleLoad::plan(session, rules, flags.hidden).await?;
+    let bridges: Vec<&str> = units.iter().filter_map(|(unit, _)| unit.strip_prefix("bridges.")).collect();
+    let rules = RuleLoad::plan(session, rules, &bridges, flags.hidden).await?;
     let listed: BTreeSet<&String> = units.iter().map(|(unit, _)| unit).collect();
     let mut unlisted = BTreeSet::new();
     for section in pruned {

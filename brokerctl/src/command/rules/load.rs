@@ -1,11 +1,13 @@
 //! Stores the `[rules.NAME]` sections of a file for `brokerctl conf load`. Each replaces the stored rule of its name.
 
+use proto::admin::node_question::Question;
 use proto::admin::rule_order::What;
-use proto::admin::{QueryKeyChange, RuleOrder};
-use rules::Definition;
+use proto::admin::{Bridge, Nothing, QueryKeyChange, RuleOrder};
+use proto::lists::Rows;
+use rules::{Definition, Rule, Sinks};
 use serde_json::Value;
 
-use super::{change, file, show};
+use super::{change, file, show, sinks};
 use crate::api::{Api, ensure_replicated};
 use crate::failure::Failure;
 use crate::session::CommandContext;
@@ -18,6 +20,7 @@ impl RuleLoad {
     pub(crate) async fn plan(
         session: &CommandContext<'_>,
         sections: Vec<(String, Value)>,
+        new_bridges: &[&str],
         copies_configured: bool,
     ) -> Result<Self, Failure> {
         let mut orders = Vec::new();
@@ -26,10 +29,14 @@ impl RuleLoad {
         }
         let (known, answers) = show::fetch_rules(session, None).await?;
         answers.ensure_complete()?;
+        let listed = session.ask_cluster(Question::Bridges(Nothing {})).await?.answers.into_iter();
+        let mut bridges: Vec<String> = listed.flat_map(|(_, answer)| Bridge::of(answer)).map(|it| it.name).collect();
+        bridges.extend(new_bridges.iter().map(|name| (*name).to_owned()));
         for (section, keys) in sections {
             let id = section.strip_prefix("rules.").unwrap_or(&section).to_owned();
             let keys = file::whole_rule(id.clone(), keys).map_err(Failure::Usage)?;
             let rule = file::definition(&keys).map_err(Failure::Usage)?;
+            check(&rule, &bridges).map_err(|why| Failure::Usage(format!("{section}: {why}")))?;
             let present = known.get(&id).map(|it| (show::definition(it), it.state.is_configured));
             let (what, former): (_, Option<Definition>) = match present {
                 Some((_, true)) if !copies_configured => {
@@ -70,4 +77,14 @@ impl RuleLoad {
             row
         })
     }
+}
+
+/// Only the nodes know the templates of the bridges, and check the rule against them when they store it.
+fn check(rule: &Definition, bridges: &[String]) -> Result<(), String> {
+    let mut named = Sinks::default();
+    sinks::add_missing(&mut named, rule);
+    if let Some(name) = named.keys().find(|name| !bridges.contains(name)) {
+        return Err(format!("there is no bridge `{name}`: add [bridges.{name}] to the file"));
+    }
+    Rule::compile(rule.clone(), &named).map(drop).map_err(|mistake| mistake.to_string())
 }

@@ -297,6 +297,12 @@ impl ThisNode {
                 Some(traces) => traces::handle_log_level(traces, &order),
                 None => refusal("this node has no traces"),
             },
+            Question::Identity(wire::IdentityOrder { tenant, .. })
+            | Question::IdentityImport(wire::IdentityImport { tenant, .. })
+                if self.stored_config().is_some_and(|config| config.is_being_deleted(&tenant)) =>
+            {
+                refusal(&format!("the tenant {tenant} is being deleted, with its users: wait until that has ended"))
+            }
             Question::Identity(order) => {
                 self.spawn_change(|table, may_be_free| identities::handle_command(table, order, may_be_free)).await
             }

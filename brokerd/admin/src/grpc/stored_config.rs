@@ -28,6 +28,7 @@ pub trait ConfigControl: Send + Sync {
     fn running(&self) -> Arc<Running>;
     /// Whether any stored version has a secret.
     fn has_secrets(&self) -> bool;
+    fn is_being_deleted(&self, tenant: &str) -> bool;
 }
 
 /// The stored configuration, as an authenticated caller may use it. The role of the caller is checked elsewhere.

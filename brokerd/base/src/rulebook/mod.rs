@@ -5,7 +5,7 @@
 mod stats;
 mod trial;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use brokerd_config::{self as config, Config};
@@ -76,6 +76,8 @@ pub struct Rulebook {
 #[derive(Debug, Default)]
 struct State {
     sinks: Sinks,
+    /// The bridges that have been stored ones in this process. A trial may outlast its bridge.
+    secret_sinks: BTreeSet<String>,
     configured: Vec<Definition>,
     stored: Vec<Definition>,
     trials: Vec<Arc<Trial>>,
@@ -95,6 +97,24 @@ impl Rulebook {
         let has_new_sinks = state.sinks != sinks;
         (state.sinks, state.configured) = (sinks, config.rules.clone());
         self.rebuild(&mut state, has_new_sinks);
+    }
+
+    /// Makes [`Self::hide_secrets`] hide the paths of these bridges.
+    #[doc(hidden)]
+    pub fn add_stored_bridges(&self, names: impl Iterator<Item = String>) {
+        self.state.lock().secret_sinks.extend(names);
+    }
+
+    /// Call this before anybody sees a report. The `path` of a stored bridge is never shown.
+    #[doc(hidden)]
+    pub fn hide_secrets(&self, report: &mut rules::Report) {
+        let state = self.state.lock();
+        for output in &mut report.outputs {
+            let is_secret = output.action.strip_prefix("bridge:").is_some_and(|name| state.secret_sinks.contains(name));
+            if is_secret && let Some(path) = &mut output.path {
+                "(not shown)".clone_into(path);
+            }
+        }
     }
 
     /// Takes all rules that are stored in the cluster.

@@ -54,7 +54,8 @@ pub(super) async fn test(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let definition = Definition { id: "test".into(), sql, actions, on_error, ..Definition::default() };
     let rule =
         node.workers.rulebook().compile(definition).map_err(|mistake| ApiError::bad_request(mistake.to_string()))?;
-    let report = rule.test(Input::Context(&context(fields)?), Limits::default());
+    let mut report = rule.test(Input::Context(&context(fields)?), Limits::default());
+    node.workers.rulebook().hide_secrets(&mut report);
     if has_details == Some(true) {
         return Ok(answer::ok(&report));
     }

@@ -22,9 +22,9 @@ const LIMITS: [(&str, &str); 3] = [
     ("max_stored_bytes", "max_stored_bytes"),
 ];
 
-/// The limits of a body that differ from those of `current`. So a default limit that GET has shown stays a default.
+/// The limits in a body. One that has come from GET and is unchanged is left out, so that a default stays a default.
 fn limits(mut body: Map<String, Value>, current: Option<&QueryTenant>) -> Result<Map<String, Value>, ApiError> {
-    let is_from_get = current.is_some() && body.contains_key("max_messages_rate");
+    let current = current.filter(|_| body.contains_key("max_messages_rate") && body.contains_key("connections"));
     let mut keys = Map::new();
     for (field, key) in LIMITS {
         let in_force = current.and_then(|it| it.values().find(|(name, _)| *name == field)).map(|(_, limit)| limit);
@@ -36,7 +36,7 @@ fn limits(mut body: Map<String, Value>, current: Option<&QueryTenant>) -> Result
         let is_number = QueryTenant::default().values().any(|(name, _)| name == field);
         is_number || ["listeners", "shared_listeners", "nodes"].contains(&field)
     };
-    match body.keys().find(|field| !(is_from_get && is_shown(field))) {
+    match body.keys().find(|field| !(current.is_some() && is_shown(field))) {
         Some(field) => Err(ApiError::bad_request(format!(
             "`{}` is no limit: expected max_connections, max_messages_rate or max_stored_bytes",
             excerpt(field)

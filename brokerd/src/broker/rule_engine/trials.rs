@@ -39,7 +39,11 @@ impl Rules {
         ended.cancel();
         self.end_trial(&trial).await;
         let tried = trial.tried();
-        let sample = |Sample { topic, report }: &Sample| TrialSample { topic: topic.clone(), report: json(report) };
+        let sample = |Sample { topic, report }: &Sample| {
+            let mut report = report.clone();
+            self.rulebook.hide_secrets(&mut report);
+            TrialSample { topic: topic.clone(), report: json(&report) }
+        };
         let samples = tried.samples.iter().map(sample).collect();
         TrialResult { counts: Some(counts(tried.counts)), samples, ..TrialResult::default() }
     }

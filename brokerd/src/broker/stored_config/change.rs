@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::identities::{Key, NodeResults, Row, Stamp, orders, settings};
-use brokerd_config::internal::{Skipped, Unit, shown, why_skipped, with_units};
+use brokerd_config::internal::{Skipped, TENANT_PREFIX, Unit, shown, why_skipped, with_units};
+use prost::Message;
 use proto::admin::query_config_changed::Refusal;
 use proto::admin::query_edit::Action;
 use proto::admin::{QueryConfigChange, QueryConfigChanged, QueryEdit, QueryNodeResult, QueryNodeText};
@@ -21,6 +22,7 @@ use super::versions::Versions;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node waits up to five seconds each for new bridges and histories.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(15);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(24);
 
 type Drafts = BTreeMap<String, Draft>;
 
@@ -82,6 +84,40 @@ fn refusal(kind: Refusal, problems: Vec<QueryNodeText>) -> QueryConfigChanged {
 }
 
 impl StoredConfig {
+    /// The first node by name makes all changes, so that two of them cannot both pass the checks. If that node is starting,
+    /// or is the hanging reason for a forced change, this node takes its place.
+    pub(super) async fn submit(self: &Arc<Self>, change: &QueryConfigChange, author: &str) -> QueryConfigChanged {
+        let Some(leader) = self.leader().filter(|_| !change.is_forced) else {
+            return self.change(change, author).await;
+        };
+        let request = Request::Change { change: change.encode_to_vec(), author: author.to_owned() };
+        let node = leader.name.clone();
+        // A change would wait much longer for a node that hangs.
+        let answer = match self.ask_one::<Vec<u8>>(leader.clone(), Request::Digest, CHECK_TIMEOUT).await {
+            Ok(_) => self.ask_one::<Option<Vec<u8>>>(leader, request, CHANGE_TIMEOUT).await,
+            Err(AskError::NoAnswer) => {
+                return refusal(Refusal::NoAnswer, vec![node_text(&node, AskError::NoAnswer.to_string())]);
+            }
+            Err(error) => Err(error),
+        };
+        match answer.map(|bytes| QueryConfigChanged::decode(&*bytes?).ok()) {
+            Ok(Some(changed)) => changed,
+            Ok(None) | Err(AskError::Unsupported) => self.change(change, author).await,
+            Err(AskError::NoAnswer) => {
+                let why = format!(
+                    "`{node}` has stopped answering during the change: `brokerctl conf versions` shows whether it is stored"
+                );
+                refusal(Refusal::NoAnswer, vec![node_text("", why)])
+            }
+        }
+    }
+
+    /// Answers [`Request::Change`]. `None` while this node is starting.
+    pub(super) async fn change_for_peer(self: &Arc<Self>, change: &[u8], author: &str) -> Option<Vec<u8>> {
+        let change = QueryConfigChange::decode(change).ok().filter(|_| self.reloader.has_started())?;
+        Some(self.change(&change, author).await.encode_to_vec())
+    }
+
     pub(super) async fn change(self: &Arc<Self>, change: &QueryConfigChange, author: &str) -> QueryConfigChanged {
         // Otherwise two changes through this node could each pass a check that both together would fail.
         let _one_at_a_time = self.changing.lock().await;
@@ -100,6 +136,9 @@ impl StoredConfig {
         let others =
             self.other_members().into_iter().filter(|it| !change.is_forced && (can_answer(it) || is_too_old(it)));
         let verdicts = self.ask_these(others.collect(), &request, CHECK_TIMEOUT).await;
+        if let Some(why) = self.why_not_deletable(&drafts, &verdicts) {
+            return refusal(Refusal::NoAnswer, vec![node_text("", why)]);
+        }
         let mut changed = judge(change, &mut drafts, verdicts);
         changed.changes = drafts.iter().flat_map(|(unit, draft)| edits::key_changes(unit, draft)).collect();
         if changed.refusal() != Refusal::None {
@@ -116,6 +155,9 @@ impl StoredConfig {
                 format!("another change came first, so only {} of {} units were stored", written.len(), drafts.len());
             changed.problems.push(node_text("", why));
         }
+        if drafts.keys().any(|unit| !unit.starts_with(TENANT_PREFIX)) {
+            self.exchange_markers().await;
+        }
         changed.nodes = self.apply_everywhere(written, stored, change.is_forced).await;
         changed
     }
@@ -129,6 +171,11 @@ impl StoredConfig {
         } else {
             edits::drafts(&change.edits, |unit| Versions::read(table, unit))
         };
+        // An outdated value applies again once it is stored as a new version.
+        let is_needed = |(unit, draft): &(String, Draft)| {
+            draft.is_change() || draft.new.is_some() && self.reloader.stored().is_outdated(unit, draft.old.id())
+        };
+        let drafts = drafts.map(|drafts| drafts.into_iter().filter(is_needed).collect());
         drafts.map_err(|Refused { kind, missing, why }| {
             let local = self.reloader.stored().local();
             match missing.and_then(|unit| Some((why_skipped(&local, &unit)?, unit))) {
@@ -139,6 +186,26 @@ impl StoredConfig {
                 _ => refusal(kind, vec![node_text("", why)]),
             }
         })
+    }
+
+    /// Messages on a node that is down would survive their deletion, and reach a later bridge or history of the same name.
+    fn why_not_deletable(
+        &self,
+        drafts: &Drafts,
+        verdicts: &BTreeMap<String, Result<Verdict, AskError>>,
+    ) -> Option<String> {
+        let absent = self.other_members().into_iter().filter(|member| !can_answer(member) && !member.is_empty);
+        let absent: Vec<String> = absent.map(|member| member.name).collect();
+        let has_failover = self.shared_store.is_some() || self.cluster.as_ref()?.service().is_replicated();
+        let is_held = |unit: &String| has_failover && verdicts.values().flatten().any(|it| it.held.contains(unit));
+        let is_out_of_reach = |(unit, draft): &(&String, &Draft)| {
+            draft.deletes_data && check::session_of(unit).is_some() && !absent.is_empty() && !is_held(unit)
+        };
+        let (unit, _) = drafts.iter().find(is_out_of_reach)?;
+        Some(format!(
+            "{unit}: a node that is down may have its messages: start {}, or keep them with `brokerctl conf unset {unit}`",
+            absent.join(", ")
+        ))
     }
 
     fn first_secret_warning(&self, drafts: &Drafts) -> Option<QueryNodeText> {
@@ -213,12 +280,15 @@ impl StoredConfig {
                 continue;
             }
             worst = worst.max(Outcome::of(&unit, stored.skipped(&unit)));
-            let session = match Unit::parse(&unit) {
-                Ok(Unit::Bridge(name)) if check::bridge(&running, name).is_none() => format!("$bridge/{name}"),
-                Ok(Unit::History(name)) if check::history(&running, name).is_none() => format!("$history/{name}"),
-                _ => continue,
+            let is_in_force = match Unit::parse(&unit) {
+                Ok(Unit::Bridge(name)) => check::bridge(&running, name).is_some(),
+                Ok(Unit::History(name)) => check::history(&running, name).is_some(),
+                _ => true,
             };
-            if deletes_data && self.workers.delete_session(&session).await {
+            let session = check::session_of(&unit).filter(|_| deletes_data && !is_in_force);
+            if let Some(session) = session
+                && self.workers.delete_session(&session).await
+            {
                 self.workers.commit().await;
             }
         }
@@ -235,10 +305,7 @@ impl StoredConfig {
             return invalid(vec![Unit::parse(&edit.key).err().unwrap_or_else(|| "only a bridge can be tested".into())]);
         };
         let value = match edits::drafts(std::slice::from_ref(edit), |unit| Versions::read(stored.table(), unit)) {
-            Ok(mut drafts) => match drafts.remove(&edit.key) {
-                Some(draft) => draft.new,
-                None => Versions::read(stored.table(), &edit.key).value().cloned(),
-            },
+            Ok(mut drafts) => drafts.remove(&edit.key).and_then(|draft| draft.new),
             Err(Refused { kind, why, .. }) => return refusal(kind, vec![node_text("", why)]),
         };
         let units = value.map(|value| (edit.key.clone(), value)).into_iter().collect();

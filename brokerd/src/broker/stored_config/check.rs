@@ -6,6 +6,7 @@ use brokerd_base::time::wall_millis;
 use brokerd_config::internal::{Layer, MAX_LIMIT_SECTIONS, Skipped, Unit, is_within, why_skipped, with_units};
 use brokerd_config::{Bridge, Config, History, Problem, Running, TenantSource};
 use brokerd_connectors::Bridges;
+use brokerd_engine::worker::HistoryLocation;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -31,6 +32,8 @@ pub(super) struct Verdict {
     /// The messages that the change would delete.
     pub(super) losses: Vec<String>,
     pub(super) warnings: Vec<String>,
+    /// The units whose data this node would delete.
+    pub(super) held: Vec<String>,
 }
 
 impl Verdict {
@@ -99,11 +102,19 @@ impl StoredConfig {
             verdict.problems.extend(of_files.unwrap_or_else(|error| vec![error.to_string()]));
         }
         for Proposal { unit, deletes_data, .. } in changed {
+            if *deletes_data
+                && let Some(session) = session_of(unit)
+                && self.workers.has_session(&session).await
+            {
+                verdict.held.push(unit.clone());
+            }
             let loss = match Unit::parse(unit) {
                 Ok(Unit::Bridge(name)) => {
-                    self.bridge_loss(name, bridge(running, name), bridge(next, name), *deletes_data).await
+                    self.bridge_loss(name, bridge(running, name), bridge(next, name), *deletes_data, verdict).await
                 }
-                Ok(Unit::History(name)) => self.history_loss(name, history(next, name), *deletes_data).await,
+                Ok(Unit::History(name)) => {
+                    self.history_loss(name, history(running, name), history(next, name), *deletes_data).await
+                }
                 _ => None,
             };
             verdict.losses.extend(loss.map(|loss| format!("{unit}: {loss}")));
@@ -116,6 +127,7 @@ impl StoredConfig {
         old: Option<&Bridge>,
         new: Option<&Bridge>,
         deletes: bool,
+        verdict: &mut Verdict,
     ) -> Option<String> {
         let session = format!("$bridge/{name}");
         let queue = self.workers.bridge_queue(&session).await?;
@@ -128,11 +140,30 @@ impl StoredConfig {
         if new.queue_bytes < old.queue_bytes && queue.bytes > new.queue_bytes as u64 && !new.refuses {
             return Some(format!("the oldest of {} waiting messages, which exceed `queue_bytes`", queue.waiting));
         }
-        let is_gone = old.topics.iter().any(|line| line.goes_out && !new.topics.contains(line));
-        is_gone.then(|| format!("those of {} waiting messages that `topic` no longer matches", queue.waiting))
+        if old.topics.iter().all(|line| !line.goes_out || new.topics.contains(line)) {
+            return None;
+        }
+        let unmatched = format!("those of {} waiting messages that `topic` no longer matches", queue.waiting);
+        if queue.bytes > new.rejected_bytes as u64 {
+            return Some(format!("{unmatched}, unless they fit into the dead-letter queue"));
+        }
+        verdict.warnings.push(format!("bridges.{name}: {unmatched} move to the dead-letter queue"));
+        None
     }
 
-    async fn history_loss(&self, name: &str, new: Option<&History>, deletes: bool) -> Option<String> {
+    async fn history_loss(
+        &self,
+        name: &str,
+        old: Option<&History>,
+        new: Option<&History>,
+        deletes: bool,
+    ) -> Option<String> {
+        let is_known = |filter: &String| old.is_some_and(|old| old.filters.contains(filter));
+        if new.is_some_and(|new| !new.filters.iter().all(is_known))
+            && let HistoryLocation::Down(nodes) = self.workers.history(name).locate().await
+        {
+            return Some(format!("the messages of its new topics, until {} returns", nodes.join(", ")));
+        }
         let status = self.workers.local_histories().await.into_iter().find(|it| it.name == name && it.messages > 0)?;
         if deletes {
             return Some(format!("{} recorded messages", status.messages));
@@ -142,6 +173,15 @@ impl StoredConfig {
         let is_too_old = new.keep < status.keep && age > new.keep.as_millis();
         (is_too_old || status.bytes > new.max_bytes)
             .then(|| format!("the oldest of {} recorded messages", status.messages))
+    }
+}
+
+/// The session with the messages of a bridge or a history.
+pub(super) fn session_of(unit: &str) -> Option<String> {
+    match Unit::parse(unit) {
+        Ok(Unit::Bridge(name)) => Some(format!("$bridge/{name}")),
+        Ok(Unit::History(name)) => Some(format!("$history/{name}")),
+        _ => None,
     }
 }
 

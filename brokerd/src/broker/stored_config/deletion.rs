@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_cluster::{Member, MemberState};
+use brokerd_cluster::Member;
 use brokerd_config::internal::{DELETION_PREFIX, Unit};
 use proto::admin::query_edit::Action;
 use proto::admin::{QueryConfigChange, QueryEdit, QueryTenantData};
@@ -96,8 +96,7 @@ impl StoredConfig {
             let stored = self.reloader.stored();
             let tenants = stored.deletions();
             let others = if tenants.is_empty() { Vec::new() } else { self.other_members() };
-            let is_leader =
-                !others.iter().any(|it| it.state == MemberState::Up && is_present(it) && it.name < self.node);
+            let is_leader = !tenants.is_empty() && self.leader().is_none();
             all.retain(|tenant, _| is_leader && tenants.contains(tenant));
             for tenant in tenants.iter().filter(|_| is_leader) {
                 let id = stored.version_of(&format!("{DELETION_PREFIX}{tenant}"));

@@ -45,14 +45,19 @@ pub(super) struct Draft {
     pub(super) deletes_data: bool,
 }
 
-/// The drafts of the units that the edits change.
+impl Draft {
+    pub(super) fn is_change(&self) -> bool {
+        self.new.as_ref() != self.old.value()
+    }
+}
+
+/// The drafts of the units that the edits name.
 pub(super) fn drafts(edits: &[QueryEdit], read: impl Fn(&str) -> Versions) -> Result<BTreeMap<String, Draft>, Refused> {
     if edits.len() > MAX_EDITS {
         return Err(Refused::invalid(format!("a change has at most {MAX_EDITS} edits: send the rest separately")));
     }
     let mut batch = Batch { drafts: BTreeMap::new(), read };
     edits.iter().try_for_each(|edit| batch.add(edit))?;
-    batch.drafts.retain(|_, draft| draft.new.as_ref() != draft.old.value());
     Ok(batch.drafts)
 }
 
@@ -113,6 +118,7 @@ impl<F: Fn(&str) -> Versions> Batch<F> {
             (Action::Delete, Unit::Tenant(_)) => Ok(()),
             (Action::Remove | Action::Delete | Action::Update, _) if !is_stored => Err(Refused::not_stored(unit, unit)),
             (Action::Remove, _) => Ok(()),
+            (Action::Replace, Unit::Deletion(_)) if is_stored => Ok(()), // as a list has returned it
             (Action::Create, _) if is_stored => {
                 Err(Refused::new(Refusal::Exists, format!("{unit}: exists already: change it, or choose another name")))
             }
@@ -188,7 +194,7 @@ pub(super) fn key_changes(unit: &str, draft: &Draft) -> Vec<QueryKeyChange> {
     let hidden = values.map(|value| value.map(|value| shown(unit, value)));
     let fields: BTreeSet<&String> =
         values.iter().flatten().filter_map(|it| it.as_object()).flat_map(Map::keys).collect();
-    if fields.is_empty() {
+    if fields.is_empty() || !draft.is_change() {
         return vec![row(unit.to_owned(), hidden)];
     }
     let is_changed = |field: &&String| values[0].and_then(|it| it.get(field)) != values[1].and_then(|it| it.get(field));
@@ -233,7 +239,7 @@ mod tests {
     fn equal_value_writes_nothing() {
         let old = json!({ "address": "https://a.test/token" });
         for value in [old.clone(), shown(HOOK, &old)] {
-            assert!(apply(std::slice::from_ref(&old), Action::Replace, HOOK, &value).unwrap().is_empty());
+            assert!(!apply(std::slice::from_ref(&old), Action::Replace, HOOK, &value).unwrap()[HOOK].is_change());
         }
     }
 

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::markers::Markers;
 use super::versions::{Version, Versions};
 use crate::broker::{NodeParts, tenants};
 
@@ -22,6 +23,8 @@ use crate::broker::{NodeParts, tenants};
 const MAX_SINGLE_TENANTS: usize = 100;
 /// Of each kind. The log has all.
 const MAX_ALARMS: usize = 20;
+const OUTDATED: &str = "the database shows a later version, which this node has missed: start a node that has it, or \
+                        store the value again";
 const CONFLICT_ALARM_TIME: Duration = Duration::from_secs(3600);
 
 /// The local configuration with the stored units.
@@ -94,11 +97,12 @@ pub(in crate::broker) struct UnitsInForce {
     has_changes: Notify,
     /// The units with an overwritten edit, and when this node has noticed that.
     conflicts: Mutex<BTreeMap<String, Instant>>,
+    markers: Mutex<Markers>,
 }
 
 impl UnitsInForce {
     /// Applies the units on the disk of this node. Call this before the workers start.
-    pub(in crate::broker) fn load(base: &NodeParts, local: Running) -> Arc<Self> {
+    pub(in crate::broker) fn load(base: &NodeParts, local: Running, markers: Markers) -> Arc<Self> {
         let local = Arc::new(local);
         let units = Self {
             table: base.stored_settings.clone(),
@@ -109,6 +113,7 @@ impl UnitsInForce {
             changed: Mutex::default(),
             has_changes: Notify::new(),
             conflicts: Mutex::default(),
+            markers: Mutex::new(markers),
         };
         units.install(units.resolve(local));
         Arc::new(units)
@@ -151,6 +156,10 @@ impl UnitsInForce {
         self.current.lock().deletions.clone()
     }
 
+    pub(super) fn is_being_deleted(&self, tenant: &str) -> bool {
+        self.current.lock().deletions.contains(tenant)
+    }
+
     pub(super) fn has_values(&self) -> bool {
         self.current.lock().versions.values().any(|current| current.value.is_some())
     }
@@ -173,6 +182,19 @@ impl UnitsInForce {
 
     pub(super) fn mark_all_changed(&self) {
         self.changed.lock().are_all = !self.table.is_empty();
+    }
+
+    /// Whether a shared store has shown a later version than this one.
+    pub(super) fn is_outdated(&self, unit: &str, id: u64) -> bool {
+        self.markers.lock().get(unit).is_some_and(|newest| *newest > id)
+    }
+
+    /// Takes the markers that are ahead of the table. Their units are no longer in force.
+    pub(super) fn set_markers(&self, markers: Markers) {
+        if std::mem::replace(&mut *self.markers.lock(), markers.clone()) != markers {
+            self.mark_all_changed();
+            self.has_changes.notify_one();
+        }
     }
 
     pub(super) async fn wait_for_changes(&self) {
@@ -214,11 +236,13 @@ impl UnitsInForce {
     pub(in crate::broker) fn resolve(&self, local: Arc<Running>) -> Resolution {
         let mut next = Resolution::empty(local.clone());
         let (mut others, mut tenants) = (Vec::new(), Vec::new());
+        let mut outdated = Vec::new();
         for (unit, row) in Versions::scan(&self.table, "", "") {
             let known = self.current.lock().versions.get(&unit).cloned();
             next.record_version(&unit, &row, known);
             let Some(value) = row.value() else { continue };
             match Unit::parse(&unit) {
+                _ if self.is_outdated(&unit, row.id()) && why_skipped(&local, &unit).is_none() => outdated.push(unit),
                 Ok(Unit::Tenant(_)) => tenants.push(unit),
                 Ok(Unit::Deletion(tenant)) if why_skipped(&local, &unit).is_none() => {
                     next.deletions.insert(tenant.to_owned());
@@ -230,6 +254,10 @@ impl UnitsInForce {
         others.sort_by_key(|(since, ..)| *since);
         let others = others.into_iter().map(|(_, unit, value)| (unit, value)).collect();
         next.layer = Layer::resolve(local, others, &self.layer().values);
+        for unit in outdated {
+            let why = Skipped::Failed(format!("{unit}: {OUTDATED}"));
+            next.layer.skipped.insert(unit, why);
+        }
         for unit in tenants {
             let tenant = &unit[TENANT_PREFIX.len()..];
             let former = self.current.lock().limits.get(tenant).copied();
@@ -276,6 +304,8 @@ impl UnitsInForce {
         let mut limits = extensions.tenants.clone();
         limits.limits.extend(next.limits.clone());
         tenants::configure(extensions, &limits, &self.workers, &self.retained);
+        let bridges = next.layer.values.keys().filter_map(|unit| unit.strip_prefix("bridges."));
+        self.workers.rulebook().add_stored_bridges(bridges.map(str::to_owned));
         set_deleted_tenants(&self.workers, next.deletions.clone());
         for (unit, why) in &next.layer.skipped {
             if let Skipped::Failed(text) = why

@@ -7,6 +7,7 @@ mod deletion;
 mod differences;
 mod edits;
 mod in_force;
+pub(super) mod markers;
 mod peers;
 mod sweeps;
 mod table;
@@ -28,6 +29,7 @@ use prost::Message;
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::{QueryUnit, QueryUnitPage, QueryUnitVersion, QueryUnits};
+use store::Store;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -35,6 +37,7 @@ use tokio_util::sync::CancellationToken;
 use self::change::Outcome;
 use self::differences::DigestCache;
 pub(super) use self::in_force::{Resolution, UnitsInForce};
+use self::markers::Markers;
 use self::sweeps::Sweeps;
 use self::table::TableObserver;
 pub(super) use self::table::{open, run_sync, share_with_cluster};
@@ -53,6 +56,7 @@ pub(super) struct StoredConfig {
     workers: Workers,
     bridges: Arc<Bridges>,
     cluster: Option<Cluster>,
+    shared_store: Option<Arc<Store>>,
     /// The control runtime. The HTTP API calls from another one.
     runtime: Handle,
     changing: tokio::sync::Mutex<()>,
@@ -77,6 +81,7 @@ impl StoredConfig {
             workers: base.workers.clone(),
             bridges,
             cluster,
+            shared_store: base.shared_store(),
             runtime: Handle::current(),
             changing: <_>::default(),
             has_applied: Notify::new(),
@@ -92,8 +97,29 @@ impl StoredConfig {
                 self.has_applied.notify_one();
             }
         };
-        let watching = async { tokio::join!(self.run_deletions(), self.watch_differences(&asker, &alarms)) };
+        let watching = async {
+            tokio::join!(self.run_deletions(), self.follow_markers(), self.watch_differences(&asker, &alarms))
+        };
         tokio::join!(following, stop.run_until_cancelled(Box::pin(watching)));
+    }
+
+    /// `None` without a shared store, and while it does not answer.
+    async fn exchange_markers(&self) -> Option<Markers> {
+        let (store, table) = (self.shared_store.as_ref()?, self.reloader.stored().table());
+        tokio::time::timeout(markers::POLL_INTERVAL, markers::exchange(store, table)).await.ok()?.ok()
+    }
+
+    /// A marker counts only if it is still ahead a moment later, because its row may be on its way.
+    async fn follow_markers(&self) {
+        let stored = self.reloader.stored();
+        while self.shared_store.is_some() {
+            let markers = if stored.table().is_empty() { None } else { self.exchange_markers().await };
+            tokio::time::sleep(markers::POLL_INTERVAL).await;
+            if let Some(mut markers) = markers {
+                markers.retain(|unit, id| *id > Versions::read(stored.table(), unit).id());
+                stored.set_markers(markers);
+            }
+        }
     }
 
     fn list(&self, asked: &QueryUnitPage) -> QueryUnits {
@@ -131,7 +157,7 @@ impl StoredConfig {
     async fn answer(self: Arc<Self>, question: Question, author: String) -> Option<Answer> {
         Some(match question {
             Question::Units(asked) => Answer::Units(self.list(&asked)),
-            Question::ConfigChange(change) => Answer::ConfigChange(Box::pin(self.change(&change, &author)).await),
+            Question::ConfigChange(change) => Answer::ConfigChange(Box::pin(self.submit(&change, &author)).await),
             Question::BridgeProbe(edit) => Answer::ConfigChange(Box::pin(self.probe(&edit)).await),
             Question::TenantData(tenant) => {
                 self.count_tenant(&tenant).await.map_or_else(Answer::Error, Answer::TenantData)
@@ -165,6 +191,10 @@ impl ConfigControl for StoredConfig {
 
     fn running(&self) -> Arc<Running> {
         self.reloader.stored().local()
+    }
+
+    fn is_being_deleted(&self, tenant: &str) -> bool {
+        self.reloader.stored().is_being_deleted(tenant)
     }
 
     fn has_secrets(&self) -> bool {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::registry::Boxed;
 use brokerd_cluster::{Member, MemberState};
 use prost::Message;
 use proto::admin::query_reply::Answer;
@@ -21,6 +22,11 @@ use super::table::is_too_old;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Request {
+    /// With an encoded `QueryConfigChange`, whose author the sender has authorized.
+    Change {
+        change: Vec<u8>,
+        author: String,
+    },
     Check(Vec<Proposal>),
     /// `unconfirmed` has the nodes that have not confirmed the rows in time.
     Apply {
@@ -50,9 +56,27 @@ pub(super) const fn can_answer(member: &Member) -> bool {
 }
 
 impl StoredConfig {
-    /// Empty without a cluster.
+    /// A node that has left is listed for a while, but is no member.
     pub(super) fn other_members(&self) -> Vec<Member> {
-        self.cluster.iter().flat_map(|cluster| cluster.members()).filter(|member| !member.is_self).collect()
+        let Some(cluster) = &self.cluster else { return Vec::new() };
+        let has_left = |member: &Member| member.state == MemberState::Leaving && !cluster.hears(&member.name);
+        cluster.members().into_iter().filter(|member| !member.is_self && !has_left(member)).collect()
+    }
+
+    /// The first node by name that is up. `None` if that is this node.
+    pub(super) fn leader(&self) -> Option<Member> {
+        let candidates = self.other_members().into_iter().filter(|it| it.state == MemberState::Up && !is_too_old(it));
+        candidates.filter(|it| it.name < self.node).min_by(|one, other| one.name.cmp(&other.name))
+    }
+
+    pub(super) async fn ask_one<T: DeserializeOwned>(
+        self: &Arc<Self>,
+        member: Member,
+        request: Request,
+        timeout: Duration,
+    ) -> Result<T, AskError> {
+        let answer = tokio::time::timeout(timeout, self.clone().ask(Some(member), request, timeout)).await;
+        parse(answer.unwrap_or(Err(AskError::NoAnswer))?)
     }
 
     /// The answers of this node and of the others that are up, by node.
@@ -81,7 +105,6 @@ impl StoredConfig {
                 (node, answer.unwrap_or(Err(AskError::NoAnswer)))
             }));
         }
-        let parse = |bytes: Vec<u8>| serde_json::from_slice(&bytes).map_err(|_| AskError::Unsupported);
         asking.join_all().await.into_iter().map(|(node, answer)| (node, answer.and_then(parse))).collect()
     }
 
@@ -93,7 +116,7 @@ impl StoredConfig {
     ) -> Result<Vec<u8>, AskError> {
         let Some((member, cluster)) = member.zip(self.cluster.clone()) else {
             // In a task of its own, because a timeout must not end it halfway.
-            return tokio::spawn(brokerd_base::boxed(self.answer_peer(request))).await.map_err(|_| AskError::NoAnswer);
+            return tokio::spawn(self.answer_peer(request)).await.map_err(|_| AskError::NoAnswer);
         };
         if is_too_old(&member) {
             return Err(AskError::Unsupported);
@@ -107,8 +130,14 @@ impl StoredConfig {
         }
     }
 
-    pub(super) async fn answer_peer(self: Arc<Self>, request: Request) -> Vec<u8> {
+    /// Boxed, because a change asks this node for its check.
+    pub(super) fn answer_peer(self: Arc<Self>, request: Request) -> Boxed<'static, Vec<u8>> {
+        Box::pin(self.handle_request(request))
+    }
+
+    async fn handle_request(self: Arc<Self>, request: Request) -> Vec<u8> {
         match request {
+            Request::Change { change, author } => encode(&self.change_for_peer(&change, &author).await),
             Request::Check(proposals) => encode(&Box::pin(self.check(proposals)).await),
             Request::Apply { written, unconfirmed } => {
                 encode(&Box::pin(self.apply(written, unconfirmed.contains(&self.node))).await)
@@ -118,6 +147,10 @@ impl StoredConfig {
             Request::DeleteTenant { tenant, round } => encode(&self.sweeps.continue_deletion(&tenant, round)),
         }
     }
+}
+
+fn parse<T: DeserializeOwned>(bytes: Vec<u8>) -> Result<T, AskError> {
+    serde_json::from_slice(&bytes).map_err(|_| AskError::Unsupported)
 }
 
 /// Only a map with keys that are not text could fail.

@@ -6,6 +6,8 @@ use super::Operator;
 use super::health::{rows, text};
 use crate::network::Path;
 
+/// After a short partition, the nodes look healthy until their links time out.
+const SETTLE_TIME: u64 = 15_000;
 const KEYS: [&str; 3] = ["mqtt.max_user_properties", "mqtt.topic_alias_out", "tenants.limits.spare.max_connections"];
 
 impl Operator {
@@ -44,6 +46,7 @@ impl Operator {
         }
         self.set_partition(one_side, other_side, false);
         self.has_edited_apart = true;
+        self.wait(SETTLE_TIME);
         Some(())
     }
 

@@ -77,7 +77,8 @@ impl TenantSweep<'_> {
     async fn delayed(&self, worker: u16) -> Option<()> {
         loop {
             let (tenant, sweep) = (self.tenant.clone(), self.sweep);
-            let step = move |shard: &mut Shard| sweep_delayed(shard, &tenant, sweep);
+            let owns = self.owns();
+            let step = move |shard: &mut Shard| sweep_delayed(shard, &tenant, owns, sweep);
             let (count, has_more) = self.workers.call_paced(worker, step).await.ok()?;
             self.found.delayed.fetch_add(count, Relaxed);
             if !has_more {

@@ -1,7 +1,7 @@
 //! The steps of a worker that count or delete the data of one tenant.
 
 use counters::internal::Counter;
-use mqtt::ReasonCode;
+use mqtt::{Message, ReasonCode};
 
 use crate::worker::parts::delayed::DelayedMessage;
 use crate::worker::sessions::entry::Entry;
@@ -38,8 +38,13 @@ pub(crate) fn sweep_sessions(shard: &mut Shard, tenant: &str, place: u32, sweep:
 }
 
 /// Returns the number of delayed messages, and whether more are left to delete.
-pub(crate) fn sweep_delayed(shard: &mut Shard, tenant: &str, sweep: Sweep) -> (u64, bool) {
-    let is_of_tenant = |held: &DelayedMessage| held.tenant() == tenant;
+pub(crate) fn sweep_delayed(
+    shard: &mut Shard,
+    tenant: &str,
+    owns: impl Fn(&Message) -> bool,
+    sweep: Sweep,
+) -> (u64, bool) {
+    let is_of_tenant = |held: &DelayedMessage| held.tenant() == tenant || owns(&held.message);
     if sweep == Sweep::Count {
         return (shard.delayed.iter().filter(|held| is_of_tenant(held)).count() as u64, false);
     }
