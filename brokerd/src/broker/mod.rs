@@ -43,6 +43,7 @@ pub(crate) mod triggers;
 mod undelivered;
 mod upkeep;
 mod user_db;
+mod user_marker;
 mod watch;
 
 use std::pin::Pin;

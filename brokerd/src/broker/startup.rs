@@ -35,6 +35,7 @@ use super::reload::{ReadSources, ReloadTargets, Reloader};
 use super::rule_engine::{self, Rules};
 use super::stored_config::{self, StoredConfig, UnitsInForce};
 use super::undelivered::UndeliveredRows;
+use super::user_marker::UserMarker;
 use super::{
     Broker, NodeParts, Origin, StartOptions, clustered, glue, last_wills, overflow, persistence, replicas, scale_in,
     tasks, tenants, user_db,
@@ -215,6 +216,9 @@ async fn start_core(config: &Config, base: &NodeParts) -> anyhow::Result<Core> {
     if let Some(store) = base.shared_store() {
         last_wills::move_to_store(&base.data, &store).await?;
     }
+    if let Some(marker) = UserMarker::new(base) {
+        retry_store(&base.readiness, async || marker.load().await).await?;
+    }
     let restored = persistence::restore(base, handoff.is_some()).await?;
     let late_clock = base.gap.clone().map(|gap| LateClock::new(base, gap, &restored, serial));
     base.start_workers(config, cluster.as_ref(), restored).await?;
@@ -344,6 +348,9 @@ async fn start_tasks(
         user_db::set_reviewer(&identities, &base.workers).await;
         let work = user_db::run(identities.clone(), core.user_db_peers.take(), base.alarms.clone(), upkeep.clone());
         tasks.spawn(boxed(async move { drop(identities.spawn(work).await) }));
+    }
+    if let Some(marker) = UserMarker::new(base) {
+        tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(marker.run())));
     }
     tasks.spawn(boxed(rules.clone().run_sync(upkeep.clone())));
     tasks.spawn(boxed(stored_config::run_sync(base.stored_settings.clone(), core.cluster.clone(), upkeep.clone())));

@@ -43,6 +43,7 @@ async fn put_accepts_what_get_returns() {
     assert!(!node.log().contains("hunter2"));
     assert_eq!(send(&api, "PUT", "/tenants/acme", json!({ "messages_rate": 1 })).await.status, 400);
     assert_eq!(send(&api, "PUT", "/configs/mqtt.max_inflight", json!({})).await.status, 400);
+    assert_eq!(send(&api, "PUT", "/message_histories/typo", json!({ "topic": ["a"] })).await.status, 404);
 }
 
 #[tokio::test]

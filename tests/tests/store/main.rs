@@ -25,6 +25,7 @@ mod neighbours;
 mod operator;
 mod operators_files;
 mod outage;
+mod outdated_users;
 mod oversized_message;
 mod peer_queues;
 mod planned_work;

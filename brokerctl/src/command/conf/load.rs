@@ -31,7 +31,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let (rules, units): (Vec<_>, Vec<_>) =
         document::read(file)?.into_iter().partition(|(key, _)| key.starts_with("rules."));
-    if rules.is_empty() && units.is_empty() {
+    if rules.is_empty() && units.is_empty() && pruned.is_empty() {
         return Err(Failure::Usage(format!("`{}` has no keys", file.display())));
     }
     let mut api = change::connect(session).await?;

@@ -337,6 +337,7 @@ impl Policy {
         }
         match self.user_status(client_id, identity) {
             LoginStatus::Stands if self.is_banned(client_id, identity) => LoginStatus::Closed,
+            LoginStatus::Gone if self.may_lack_changes(identity) => LoginStatus::Closed,
             standing => standing,
         }
     }

@@ -44,7 +44,7 @@ impl Policy {
             }
             _ if identity.context().is_none() && known.uses_certificate() => RecheckVerdict::Allow,
             _ if may_lack_tenant(check) && known.uses_tenant() => RecheckVerdict::Allow,
-            _ if self.has_lost_acl => RecheckVerdict::Suspended,
+            _ if self.has_lost_acl || self.may_lack_changes(identity) => RecheckVerdict::Suspended,
             Decision::Unmatched { .. } if self.has_only_blank_acl(check) => RecheckVerdict::Suspended,
             _ => RecheckVerdict::Deny,
         })
@@ -57,7 +57,11 @@ impl Policy {
         if self.may_be_in_emptied_file(identity) {
             return RecheckVerdict::Suspended;
         }
-        if self.is_revoked(check.client_id, identity) { RecheckVerdict::Deny } else { self.recheck(check, known) }
+        match self.is_revoked(check.client_id, identity) {
+            true if self.may_lack_changes(identity) => RecheckVerdict::Suspended,
+            true => RecheckVerdict::Deny,
+            false => self.recheck(check, known),
+        }
     }
 
     /// Whether [`Self::recheck_publication`] can have another result than allow and deny.
@@ -66,6 +70,7 @@ impl Policy {
         self.has_authorizers()
             || self.acl.as_ref().is_some_and(|acl| acl.is_blank)
             || self.may_be_in_emptied_file(identity)
+            || self.may_lack_changes(identity)
     }
 
     /// Whether the login is so recent that no cached reply about the client has expired.

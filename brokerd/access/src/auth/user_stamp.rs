@@ -31,6 +31,14 @@ impl Policy {
         may_be_built_in.then_some(login.origin.created_at)
     }
 
+    /// Whether the user database may lack the user of a stored session, or the rules that allowed its work.
+    pub(super) fn may_lack_changes(&self, identity: &Identity) -> bool {
+        let Some(table) = self.user_db.as_ref().filter(|_| identity.known_login().is_none()) else { return false };
+        let created_at = self.user_stamp(identity).filter(|stamp| *stamp != LoginOrigin::LOCAL.created_at);
+        let user = identity.principal.full_name().zip(created_at);
+        table.rows.is_behind() || user.is_some_and(|(name, created_at)| table.rows.has_missed_user(name, created_at))
+    }
+
     /// Whether a stored session belongs to a deleted user whose name another user has now. `epoch` is that of its last
     /// claim, and decides for a session without a stamp. False for a known login.
     #[doc(hidden)]

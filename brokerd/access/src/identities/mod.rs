@@ -43,6 +43,7 @@ mod changes;
 mod compare;
 mod disk;
 mod key;
+mod lag;
 mod merge;
 pub mod orders;
 mod peers;
@@ -114,6 +115,7 @@ struct Shared {
     peers: OnceLock<Arc<dyn Peers>>,
     missed: peers::MissedRows,
     is_synced: AtomicBool,
+    is_behind: AtomicBool,
     compared: Notify,
     /// Allows one review of the connections at a time. When a caller gets the lock, the previous review has closed its
     /// connections.
@@ -163,6 +165,7 @@ impl Identities {
             peers: OnceLock::new(),
             missed: peers::MissedRows::default(),
             is_synced: AtomicBool::new(true),
+            is_behind: AtomicBool::new(false),
             compared: Notify::new(),
             reviewer: tokio::sync::Mutex::default(),
         }))

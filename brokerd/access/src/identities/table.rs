@@ -6,6 +6,7 @@ use std::ops::Bound;
 use brokerd_base::retain::{Buckets, Digests};
 use prost::Message;
 use proto::identities::{Entry, Row};
+use tokio::sync::watch;
 
 use super::bans::{self, Bans};
 use super::certificate::fingerprints;
@@ -40,6 +41,8 @@ pub(super) struct Table {
     pub(super) serial: u64,
     pub(super) bans: Bans,
     pub(super) tenants: TenantCounts,
+    /// The stamp of the latest creation or edit. Bans do not count, because nodes forget them.
+    pub(super) newest: watch::Sender<u64>,
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Row {
@@ -135,6 +138,10 @@ impl Table {
         self.certificates.extend(fingerprints(&next).map(|check| (check.into(), key.into())));
         self.digests.add(key.as_bytes(), sum);
         self.tenants.add(key, &next);
+        let edited = next.edited.filter(|_| !key.starts_with(Kind::Ban.letter())).map_or(0, |stamp| stamp.hlc);
+        if edited > *self.newest.borrow() {
+            self.newest.send_replace(edited);
+        }
         self.groups_version += u64::from(key.starts_with([Kind::Group.letter(), Kind::Everybody.letter()]));
         if key.starts_with([Kind::Client, Kind::UserName, Kind::Everybody].map(Kind::letter)) {
             self.has_client_rules = true;

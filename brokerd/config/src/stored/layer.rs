@@ -200,6 +200,9 @@ fn with_destination(local: &Running, unit: &str, mut entries: Entries) -> Result
     if let Some(key) = find_key(&entries, &FILE_KEYS).or_else(|| find_key(&entries, &["remote_password_file"])) {
         return Err(problem(&key, format!("a stored value cannot name a file: {REMEDY}")));
     }
+    if let Some(key) = find_key(&entries, &["password", "remote_password"]) {
+        return Err(problem(&key, format!("a password belongs into a file, named by password_file: {REMEDY}")));
+    }
     let addresses = addresses_of(entries.get(&key("address")));
     let Some(named) = entries.get(&key("destination")).cloned() else {
         // PostgreSQL admits the user of this process there without a password.

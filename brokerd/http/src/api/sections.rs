@@ -51,7 +51,9 @@ pub(super) async fn add<const IS_BRIDGE: bool>(node: &Node, call: &Call) -> Resu
 }
 
 pub(super) async fn put<const IS_BRIDGE: bool>(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    configs::respond(node, call, edit(call, IS_BRIDGE, Action::Replace)?).await
+    let edit = edit(call, IS_BRIDGE, Action::Replace)?;
+    configs::find(node, call, &edit.key, false).await?; // a misspelled name must not add a second bridge
+    configs::respond(node, call, edit).await
 }
 
 pub(super) async fn delete<const IS_BRIDGE: bool>(node: &Node, call: &Call) -> Result<Answer, ApiError> {

@@ -24,6 +24,11 @@ const REMOVAL_LIFETIME: u64 = 30 * 86_400 * 1_000_000;
 pub(in crate::broker) type Markers = BTreeMap<String, u64>;
 
 pub(in crate::broker) async fn read(store: &Store) -> Result<Markers, StoreError> {
+    read_with_prefix(store, TOPIC_PREFIX).await
+}
+
+/// The stamps of all markers whose topic begins with `prefix`, by the rest of the topic.
+pub(in crate::broker) async fn read_with_prefix(store: &Store, prefix: &str) -> Result<Markers, StoreError> {
     let mut markers = Markers::new();
     let mut after = Some(SCAN_START.into());
     while after.is_some() {
@@ -31,7 +36,7 @@ pub(in crate::broker) async fn read(store: &Store) -> Result<Markers, StoreError
         let has_more = page.items.iter().all(|row| row.topic.starts_with(SCAN_START));
         after = page.next.filter(|_| has_more);
         for row in page.items {
-            markers.extend(row.topic.strip_prefix(TOPIC_PREFIX).map(|unit| (unit.to_owned(), row.stamp.hlc)));
+            markers.extend(row.topic.strip_prefix(prefix).map(|unit| (unit.to_owned(), row.stamp.hlc)));
         }
     }
     Ok(markers)
