@@ -30,6 +30,9 @@ use crate::encrypted;
 use crate::failure::Failure;
 use crate::text::printable;
 
+/// An answer can have a retained message of the largest size in MQTT.
+const MAX_ANSWER_BYTES: usize = 257 << 20;
+
 /// The broker waits up to 10 s to appear in its peers' view, and gives up after 15 s.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(16);
 /// Importing millions of messages is limited only by the disks. A lost connection is detected at once.
@@ -71,8 +74,8 @@ impl Api {
         let channel = dialed.map_err(|error| unreachable(&endpoint, error))?;
         let token = load_token(&endpoint, global)?;
         Ok(Self {
-            queries: QueryClient::new(channel.clone()),
-            client: AdminClient::new(channel),
+            queries: QueryClient::new(channel.clone()).max_decoding_message_size(MAX_ANSWER_BYTES),
+            client: AdminClient::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES),
             token,
             endpoint,
             timeout: global.timeout,

@@ -9,6 +9,8 @@ use crate::text::printable;
 
 /// Deeper JSON is not indented further, or its output would grow with the square of its size.
 const MAX_INDENT: usize = 20;
+/// Nobody reads more in hexadecimal.
+const MAX_DUMP_BYTES: usize = 4096;
 
 /// A payload that was cut may end within a character.
 fn utf8(payload: &[u8], is_cut: bool) -> Option<&str> {
@@ -45,7 +47,12 @@ pub(crate) fn lines(payload: &[u8]) -> Vec<String> {
     match text(payload, false) {
         Some(text) if serde_json::from_str::<IgnoredAny>(text).is_ok() => safe(&indented(text)),
         Some(text) => safe(text),
-        None => payload.chunks(16).enumerate().map(|(row, bytes)| hex_dump_line(row * 16, bytes)).collect(),
+        None => {
+            let (shown, rest) = payload.split_at(payload.len().min(MAX_DUMP_BYTES));
+            let dump = shown.chunks(16).enumerate().map(|(row, bytes)| hex_dump_line(row * 16, bytes));
+            dump.chain((!rest.is_empty()).then(|| format!("and {} more bytes: `-o json` has all", rest.len())))
+                .collect()
+        }
     }
 }
 

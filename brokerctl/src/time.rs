@@ -2,21 +2,15 @@ use std::time::{Duration, UNIX_EPOCH};
 
 pub(crate) use proto::time::rfc3339;
 
-/// Parses a date or time in UTC, such as 2030-01-31, 2030-01-31T18:00Z or 2030-01-31T18:00:00Z. Returns milliseconds
-/// since 1970.
-pub(crate) fn parse_date(text: &str) -> Result<u64, String> {
-    let (day, time) = text.split_once('T').unwrap_or((text, "00:00Z"));
-    let time = time.strip_suffix('Z').map(|time| if time.len() == 5 { format!("{time}:00") } else { time.to_owned() });
-    let whole = time.map(|time| format!("{day}T{time}.000Z")).unwrap_or_default();
-    // Search for the time that has this text when formatted. So dates such as 30 February are rejected, and so are
-    // incomplete times.
-    let (mut low, mut high) = (0, 253_402_300_800);
-    while low < high {
-        let middle = low + (high - low) / 2;
-        if *rfc3339(middle * 1000) < *whole { low = middle + 1 } else { high = middle }
-    }
-    let wrong = "a date or a time in UTC, as in 2030-01-31 or 2030-01-31T18:00Z";
-    if rfc3339(low * 1000) == whole { Ok(low * 1000) } else { Err(wrong.into()) }
+/// Parses a day or a time. Returns milliseconds since 1970.
+pub(crate) fn parse_date(text: &str) -> Result<u64, &'static str> {
+    let at = proto::time::parse_point(text, millis(since_epoch()));
+    at.ok_or("a date in UTC, or a time with its zone, as in 2030-01-31 or 2030-01-31T18:00Z")
+}
+
+/// Like [`parse_date`], and also a duration before now.
+pub(crate) fn parse_moment(text: &str) -> Result<u64, &'static str> {
+    proto::time::parse_moment(text, millis(since_epoch()))
 }
 
 pub(crate) fn millis(duration: Duration) -> u64 {

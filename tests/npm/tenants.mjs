@@ -34,7 +34,7 @@ await page.getByRole('button', { name: 'Search' }).click();
 await page.getByRole('heading', { name: '1 MQTT user of the tenant acme' }).waitFor();
 await page.fill('input[name=name]', 'pump-7');
 await page.selectOption('select[name=group]', 'dev');
-await page.getByRole('button', { name: 'Add user' }).click();
+await page.getByRole('button', { name: 'Add user to acme' }).click();
 await page.getByRole('button', { name: 'Secrets pump-7' }).click();
 await page.getByRole('button', { name: 'New secret' }).waitFor();
 await page.keyboard.press('Escape');

@@ -1,14 +1,12 @@
-use std::time::Duration;
-
 use clap::Subcommand;
 use proto::admin::node_question::Question;
 use proto::lists::AUDIT;
 
-use crate::args::lasting;
+use super::tenants::hints::print_id_hint;
 use crate::failure::Failure;
 use crate::lists::{self, ListOptions, ListQuery};
 use crate::session::CommandContext;
-use crate::time::{millis, rfc3339, since_epoch};
+use crate::time::{parse_moment, rfc3339};
 
 /// Show who changed what, and from where
 #[derive(Debug, Subcommand)]
@@ -31,9 +29,9 @@ pub(crate) enum Audit {
   brokerctl audit list --filter done=false --filter 'action=users*'
   brokerctl -o json audit list --since 7d --node n1"))]
     List {
-        /// Show only changes in this most recent period, such as 30m, 24h or 7d
-        #[arg(long, value_name = "TIME", value_parser = lasting, help_heading = "List options")]
-        since: Option<Duration>,
+        /// Show no earlier changes: a duration before now, such as 24h, or a time, such as 2030-01-31T18:00Z
+        #[arg(long, value_name = "TIME", value_parser = parse_moment, help_heading = "List options")]
+        since: Option<u64>,
         #[command(flatten)]
         selection: Box<ListOptions>,
     },
@@ -44,10 +42,13 @@ impl Audit {
         let Self::List { since, selection } = self;
         let mut selection = selection.or_sort_by("-at");
         if let Some(since) = since {
-            let from = millis(since_epoch().saturating_sub(since));
-            selection = selection.and(&format!("at>={}", rfc3339(from)));
+            selection = selection.and(&format!("at>={}", rfc3339(since)));
         }
-        lists::list(session, ListQuery::all(&AUDIT, Question::Audit), &selection).await
+        let printed = lists::list_and_count(session, ListQuery::all(&AUDIT, Question::Audit), &selection).await?;
+        match selection.wanted_value("subject") {
+            Some(subject) if printed == Some(0) => print_id_hint(session, subject).await,
+            _ => Ok(()),
+        }
     }
 }
 

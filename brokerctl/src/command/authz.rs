@@ -79,7 +79,7 @@ impl Explain {
     async fn tenant_client_id(&self, api: &mut Api) -> Result<Option<String>, Failure> {
         let Some(tenant) = self.tenant.as_ref().filter(|_| !self.client_id.is_empty()) else { return Ok(None) };
         let (owner, _) = super::clients::find_owner(api, &format!("@{tenant}:{}", self.client_id)).await?;
-        // Without the session's login, rules would see the tenant as a part of the client id.
+        // For another user or address, the question is about a new connection with the plain id.
         let fits = |client: &Client| {
             let ip = client.peername.parse().ok().map(|address: SocketAddr| address.ip().to_canonical());
             client.username.as_deref().unwrap_or_default() == self.user

@@ -1,5 +1,8 @@
 mod details;
-mod refusals;
+pub(super) mod events;
+mod owner;
+mod queue;
+mod show;
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -7,13 +10,12 @@ use std::io::Write;
 use clap::Subcommand;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{Client, Count, ListQuestion, Nothing};
-use proto::internal::{CLIENT_ROWS, ClientRow};
-use proto::lists::Rows;
+use proto::admin::{Count, Nothing};
+use proto::internal::CLIENT_ROWS;
 use serde::Serialize;
 
+pub(super) use self::owner::{find_owner, no_client};
 use super::tenants::hints::explain_missing_client;
-use crate::api::{Api, GatheredAnswers, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::lists::{self, ListOptions, ListQuery};
@@ -22,7 +24,7 @@ use crate::session::CommandContext;
 use crate::table::{self, Layout};
 use crate::text::printable;
 
-/// List, show, count and disconnect clients
+/// List, show and disconnect clients, and see their queues
 ///
 /// With `tenants.separate_client_ids`, the client `gw-1` of the tenant `acme` has the id `@acme:gw-1`.
 #[derive(Debug, Subcommand)]
@@ -39,10 +41,25 @@ pub(crate) enum Clients {
   brokerctl clients list --filter tenant=acme
   brokerctl -o csv clients list --node n1"))]
     List(ListOptions),
-    /// Show all details of a client
+    /// Show all details of a client, and what has happened to it
+    ///
+    /// The output ends with its dropped messages, and with its recent connects, disconnects and
+    /// refused logins on all nodes. Without a session, it has only these events, and the exit code
+    /// is 4.
     #[command(after_help = "Example:
   brokerctl clients show sensor-17")]
     Show {
+        /// Client id
+        client_id: String,
+    },
+    /// List the messages that wait for a client
+    Queue(queue::List),
+    /// Remove the messages that wait for a client, and keep its session
+    ///
+    /// Messages in flight are removed only while the client is offline. This needs the role operator.
+    #[command(after_help = "Example:
+  brokerctl clients purge sensor-17")]
+    Purge {
         /// Client id
         client_id: String,
     },
@@ -63,7 +80,8 @@ pub(crate) enum Clients {
 impl Clients {
     pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let named = match &self {
-            Self::Show { client_id } | Self::Kick { client_id } => Some(client_id.clone()),
+            Self::Show { client_id } | Self::Kick { client_id } | Self::Purge { client_id } => Some(client_id.clone()),
+            Self::Queue(list) => Some(list.client_id.clone()),
             Self::List(_) | Self::Count => None,
         };
         let result = match self {
@@ -71,40 +89,14 @@ impl Clients {
                 let all = ListQuery::all(&CLIENT_ROWS, Question::Clients);
                 lists::list(session, ListQuery { complete: Some(details::complete), ..all }, &selection).await
             }
-            Self::Show { client_id } => show(session, client_id).await,
+            Self::Show { client_id } => show::run(session, &client_id).await,
+            Self::Queue(list) => list.run(session).await,
+            Self::Purge { client_id } => queue::purge(session, &client_id).await,
             Self::Kick { client_id } => kick(session, client_id).await,
             Self::Count => count(session).await,
         };
         explain_missing_client(session, named, result).await
     }
-}
-
-async fn show(session: &mut CommandContext<'_>, client_id: String) -> Result<(), Failure> {
-    let mut api = Api::connect(&session.global).await?;
-    let (owner, gathered) = find_owner(&mut api, &client_id).await?;
-    let Some((node, client)) = owner else {
-        return Err(gathered.not_found(no_client(&client_id)));
-    };
-    let mut client = ClientRow::from(client);
-    details::complete(&mut api, &node, std::slice::from_mut(&mut client), None).await?;
-    refusals::show(session, &mut api, &node, &client).await?;
-    gathered.ensure_complete()
-}
-
-pub(super) async fn find_owner(
-    api: &mut Api,
-    client_id: &str,
-) -> Result<(Option<(String, Client)>, GatheredAnswers), Failure> {
-    let only = ListQuestion { only: Some(client_id.to_owned()), ..ListQuestion::default() };
-    let mut gathered = api.ask_all(QueryScope::Cluster, Question::Clients(only)).await?;
-    let answers = std::mem::take(&mut gathered.answers).into_iter();
-    let rows = answers.flat_map(|(node, answer)| Client::of(answer).into_iter().map(move |row| (node.clone(), row)));
-    // For a moment after a takeover, two nodes have the client. The higher epoch is the owner.
-    Ok((rows.max_by_key(|(_, row)| (row.epoch, row.connected)), gathered))
-}
-
-pub(super) fn no_client(client_id: &str) -> String {
-    format!("there is no client `{client_id}`: search with `brokerctl clients list --filter 'clientid=*PART*'`")
 }
 
 async fn kick(session: &mut CommandContext<'_>, client_id: String) -> Result<(), Failure> {

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::{Nothing, QueryHistory, QueryHistoryPage, QueryHistorySearch};
-use proto::time::parse_moment;
+use proto::time::{parse_moment, parse_period_end};
 
 use self::rows::Rows;
+use super::tenants::hints::print_id_hint;
 use crate::api::Api;
 use crate::args::topic_filter;
 use crate::failure::Failure;
@@ -27,29 +28,29 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// them, newest first, and says since when the history is complete. That needs the operator role.
 /// Ctrl-C cancels a search. Without FILTER, the command lists the histories.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Examples:
+#[command(group = clap::ArgGroup::new("selection").multiple(true), after_help = "Examples:
   brokerctl history
   brokerctl history 'sensors/7/#' --since 1h
-  brokerctl history '#' --client pump-7 --since 70m --until 50m
+  brokerctl history --client pump-7 --since 70m --until 50m
   brokerctl -o csv history 'sensors/#' --since 2030-01-31T18:00Z --oldest-first")]
 pub(crate) struct History {
     /// The topics to show, such as 'sensors/7/#'
-    #[arg(value_parser = topic_filter)]
+    #[arg(value_parser = topic_filter, group = "selection")]
     filter: Option<String>,
     /// Show no earlier messages: a duration before now, such as 1h, or a time, such as 2030-01-31T18:00Z
-    #[arg(long, value_name = "TIME", value_parser = moment, requires = "filter")]
+    #[arg(long, value_name = "TIME", value_parser = moment, requires = "selection")]
     since: Option<String>,
-    /// Show no later messages; written like --since
-    #[arg(long, value_name = "TIME", value_parser = moment, requires = "filter")]
+    /// Show no later messages; written like --since. A day includes all its hours
+    #[arg(long, value_name = "TIME", value_parser = moment, requires = "selection")]
     until: Option<String>,
-    /// Show only the messages of this publisher
-    #[arg(long, alias = "clientid", value_name = "CLIENTID", requires = "filter")]
+    /// Show only the messages of this publisher, on all topics unless FILTER is given
+    #[arg(long, alias = "clientid", value_name = "CLIENTID", group = "selection")]
     client: Option<String>,
     /// Begin with the oldest message
-    #[arg(long, requires = "filter")]
+    #[arg(long, requires = "selection")]
     oldest_first: bool,
     /// Search only this history, even if it has stopped recording these topics
-    #[arg(long, value_name = "NAME", requires = "filter")]
+    #[arg(long, value_name = "NAME", requires = "selection")]
     history: Option<String>,
 }
 
@@ -71,7 +72,8 @@ impl History {
         session.refuse_node_flag("a history has the messages of all nodes: leave out --node")?;
         // Other nouns have this verb. With any option, `list` is a topic.
         let has_options = [&self.since, &self.until, &self.client, &self.history].iter().any(|it| it.is_some());
-        let Some(filter) = self.filter.filter(|it| it != "list" || has_options || self.oldest_first) else {
+        let filter = self.filter.or_else(|| self.client.is_some().then(|| "#".to_owned()));
+        let Some(filter) = filter.filter(|it| it != "list" || has_options || self.oldest_first) else {
             return list_histories(session).await;
         };
         let mut search = QueryHistorySearch::default();
@@ -80,7 +82,7 @@ impl History {
             [self.since, self.until, self.history].map(Option::unwrap_or_default);
         let now = millis(since_epoch());
         let since = parse_moment(&search.since, now).unwrap_or(0);
-        if parse_moment(&search.until, now).is_ok_and(|until| until < since) {
+        if parse_period_end(&search.until, now).is_ok_and(|until| until < since) {
             return Err(Failure::Usage("--until is earlier than --since: exchange them".into()));
         }
         let histories = print_messages(session, search).await?;
@@ -102,13 +104,14 @@ async fn print_messages(
     let limit = limit.filter(|rows| *rows > 0).unwrap_or(u64::MAX);
     let (mut api, layout) = (Api::connect(&session.global).await?, session.layout());
     let mut rows = Rows::new(session.out, session.global.output, layout);
-    let (mut printed, mut unreadable, mut reported_at) = (0, 0, Instant::now());
+    let (mut printed, mut unreadable, mut cut, mut reported_at) = (0, 0, 0, Instant::now());
     let last = loop {
         search.limit = u32::try_from(limit - printed).unwrap_or(0);
         let Answer::History(page) = ask(&mut api, Question::History(search.clone())).await? else {
             return Err(Failure::unexpected());
         };
         rows.print(&page)?;
+        cut += page.rows.iter().filter(|row| (row.payload.len() as u64) < row.size).count();
         (printed, unreadable) = (printed + page.rows.len() as u64, unreadable + page.unreadable);
         if page.next.is_empty() || printed >= limit {
             break page;
@@ -120,8 +123,27 @@ async fn print_messages(
         search.cursor = page.next;
     };
     rows.finish()?;
+    if cut > 0 {
+        writeln!(session.err, "The output has only the first 2 MiB of {}.", pluralize(cut, "payload"))?;
+    }
     summarize(session.err, &last, printed, unreadable)?;
+    if printed == 0 {
+        explain_empty_result(session, &search).await?;
+    }
     Ok(last.histories)
+}
+
+async fn explain_empty_result(session: &mut CommandContext<'_>, search: &QueryHistorySearch) -> Result<(), Failure> {
+    if search.filter.contains('*') {
+        writeln!(session.err, "In a topic filter, `*` is no wildcard: use `+` or `#`.")?;
+    }
+    match &search.client_id {
+        Some(id) if id.contains('*') => {
+            Ok(writeln!(session.err, "--client takes one whole client id, without wildcards.")?)
+        }
+        Some(id) => print_id_hint(session, id).await,
+        None => Ok(()),
+    }
 }
 
 fn summarize(err: &mut dyn Write, last: &QueryHistoryPage, printed: u64, unreadable: u64) -> Result<(), Failure> {

@@ -210,7 +210,7 @@ impl Command {
             | Self::Audit(_)
             | Self::Authz(authz::Authz::Rules(authz::rules::Rules::List(_)))
             | Self::Banned(banned::Banned::List(_))
-            | Self::Clients(clients::Clients::List(_) | clients::Clients::Show { .. })
+            | Self::Clients(clients::Clients::List(_) | clients::Clients::Show { .. } | clients::Clients::Queue(_))
             | Self::Cluster(cluster::Cluster::Status)
             | Self::Exclusive(exclusive::Exclusive::List(_))
             | Self::Groups(groups::Groups::List(_))

@@ -3,8 +3,9 @@ use proto::admin::SubscribeOrder;
 use proto::admin::node_question::Question;
 use proto::lists::SUBSCRIPTIONS;
 
-use super::clients::no_client;
+use super::clients::{events, no_client};
 use super::tenants::hints::explain_missing_client;
+use crate::api::Api;
 use crate::failure::Failure;
 use crate::lists::{self, ListOptions, ListQuery};
 use crate::session::CommandContext;
@@ -71,6 +72,7 @@ impl Subscriptions {
             }
             Self::Add { client_id, topic, qos } => {
                 let order = SubscribeOrder { client_id, topic, qos };
+                warn_of_mountpoint(session, &order).await?;
                 let missing = no_client(&order.client_id);
                 send_change(session, &order, Question::Subscribe(order.clone()), ("subscribed", "to"), missing).await
             }
@@ -83,6 +85,20 @@ impl Subscriptions {
         };
         explain_missing_client(session, named, result).await
     }
+}
+
+/// `subscriptions list` shows filters with their mountpoint, but a new one is written as the client would.
+async fn warn_of_mountpoint(session: &mut CommandContext<'_>, order: &SubscribeOrder) -> Result<(), Failure> {
+    let found = events::fetch(&mut Api::connect(&session.global).await?, &order.client_id).await;
+    let mountpoint = found.and_then(|found| found.session).map(|it| it.mountpoint).unwrap_or_default();
+    if !mountpoint.is_empty() && order.topic.starts_with(&mountpoint) {
+        writeln!(
+            session.err,
+            "the node adds the mountpoint `{}`, so this filter has it twice",
+            printable(&mountpoint)
+        )?;
+    }
+    Ok(())
 }
 
 /// `done` holds the words for the message: what happened, and the preposition before the topic.

@@ -23,7 +23,7 @@ use proto::admin::{IdentityAbout, IdentityOrder};
 use crate::failure::Failure;
 use crate::rules;
 use crate::session::CommandContext;
-use crate::time::parse_date;
+use crate::time::parse_moment;
 use changes::{TenantArg, new_order};
 
 /// Manage users and their credentials
@@ -103,7 +103,11 @@ pub(crate) enum Users {
     ///
     /// Every line is checked first. If one has an error, nothing is imported. Existing users are
     /// left unchanged unless you pass --replace.
+    ///
+    /// The archive of `emqx ctl data export` also has rules and bans. A user in it that brokerd
+    /// refuses is left out and listed, and the command exits with 8.
     #[command(after_help = "Examples:
+  brokerctl users import emqx-export.tar.gz
   brokerctl users import /etc/mosquitto/passwd --group devices
   brokerctl users import dynamic-security.json --dry-run
   brokerctl users import users.csv --hash sha256:prefix
@@ -256,12 +260,12 @@ fn parse_cutoff(text: &str) -> Result<u64, String> {
     if text == "now" {
         return Ok(0);
     }
-    let expected = "`now`, or a date or a time in UTC, as in 2030-01-31 or 2030-01-31T18:00Z";
-    parse_date(text).ok().filter(|time| *time != 0).ok_or_else(|| expected.to_owned())
+    let expected = "`now`, a duration before now, a date in UTC or a time with its zone, as in 1h or 2030-01-31T18:00Z";
+    parse_moment(text).ok().filter(|time| *time != 0).ok_or_else(|| expected.to_owned())
 }
 
 #[test]
 fn cutoff_is_now_or_nonzero_time() {
     assert_eq!((parse_cutoff("now"), parse_cutoff("2000-03-01")), (Ok(0), Ok(951_868_800_000)));
-    assert!(parse_cutoff("1970-01-01").is_err() && parse_cutoff("yesterday").is_err());
+    assert!(parse_cutoff("1970-01-01").is_err() && parse_cutoff("soon").is_err());
 }

@@ -29,7 +29,7 @@ pub(super) struct Listing<'a, R: 'static> {
     skipped: u64,
     total: u64,
     seen: u64,
-    printed: u64,
+    pub(super) printed: u64,
     /// Whether the requested item exists, even if it has no rows.
     pub(super) exists: bool,
     /// Clients listed so far, if clients may move between nodes meanwhile. Each is listed once.

@@ -24,10 +24,19 @@ pub(crate) async fn list<R: Rows>(
     wanted: ListQuery<R>,
     selection: &ListOptions,
 ) -> Result<(), Failure> {
+    list_and_count(session, wanted, selection).await.map(drop)
+}
+
+/// Returns the number of printed rows, or `None` for a list that was watched.
+pub(crate) async fn list_and_count<R: Rows>(
+    session: &mut CommandContext<'_>,
+    wanted: ListQuery<R>,
+    selection: &ListOptions,
+) -> Result<Option<u64>, Failure> {
     let plan = ListPlan::new(wanted.list, selection)?;
     match selection.watch {
-        Some(every) => watch::watch(session, &wanted, &plan, every).await,
-        None => once::print(session, &wanted, &plan, once::limit(session)).await,
+        Some(every) => watch::watch(session, &wanted, &plan, every).await.map(|()| None),
+        None => once::print(session, &wanted, &plan, once::limit(session)).await.map(Some),
     }
 }
 

@@ -57,12 +57,13 @@ pub(crate) fn limit(session: &CommandContext<'_>) -> u64 {
     session.global.limit.unwrap_or(if session.is_terminal { TERMINAL_ROWS } else { 0 })
 }
 
+/// Returns the number of printed rows.
 pub(super) async fn print<R: Rows>(
     session: &mut CommandContext<'_>,
     wanted: &ListQuery<R>,
     plan: &ListPlan<R>,
     limit: u64,
-) -> Result<(), Failure> {
+) -> Result<u64, Failure> {
     let mut api = Api::connect(&session.global).await?;
     // Ask for one row more than the limit. If no node counts the matches of a filter, that row shows that there are
     // more.
@@ -101,7 +102,8 @@ pub(super) async fn print<R: Rows>(
     session.out.flush()?;
     listing.print_summary(session.err, wanted.empty_text, answers.is_complete())?;
     answers.print_down_nodes(session.err)?;
-    answers.ensure_complete()
+    answers.ensure_complete()?;
+    Ok(listing.printed)
 }
 
 /// The number of sessions that have moved between nodes. `None` for a single node.

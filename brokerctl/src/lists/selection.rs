@@ -36,6 +36,13 @@ impl ListOptions {
         !self.filter.is_empty()
     }
 
+    /// The value that a condition `COLUMN=VALUE` asks for.
+    pub(crate) fn wanted_value(&self, column: &str) -> Option<&str> {
+        let conditions = self.filter.iter().flat_map(|filter| filter.split("&&"));
+        let pairs = conditions.filter_map(|condition| condition.split_once('='));
+        pairs.filter(|(name, _)| name.trim() == column).map(|(_, value)| value.trim()).next()
+    }
+
     pub(crate) fn or_sort_by(mut self, column: &str) -> Self {
         self.sort.get_or_insert_with(|| column.to_owned());
         self

@@ -38,7 +38,7 @@ pub(super) async fn watch<R: Rows>(
         session.out.flush()?;
         session.err.write_all(&err)?;
         match looked {
-            Ok(()) => {}
+            Ok(_) => {}
             Err(failure @ (Failure::Partial(_) | Failure::Unreachable(_))) => {
                 writeln!(session.err, "brokerctl: {failure}")?
             }

@@ -379,7 +379,13 @@ fn read_topics(r: &mut Reader, key: &str, is_needed: bool) -> Vec<BridgeTopic> {
     let mut topics = Vec::new();
     for (line, number) in lines.iter().zip(1..) {
         match BridgeTopic::parse(line) {
-            Ok(topic) => topics.push(topic),
+            Ok(topic) => {
+                if topic.goes_out && topic.qos == mqtt::Qos::ExactlyOnce {
+                    let why = "outgoing messages have QoS 1 instead of 2, so the other broker may get duplicates";
+                    r.warn(key, &format!("line {number}: {why}"));
+                }
+                topics.push(topic);
+            }
             Err(why) => r.refuse(key, format!("line {number}: {why}")),
         }
     }

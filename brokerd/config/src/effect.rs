@@ -20,6 +20,7 @@ const LIVE_KEYS: &[&str] = &[
     "auth.sources",
     "auth.unrestricted_users",
     "auth.enforce_clientid_override",
+    "auth.certificate_ignores_username",
     "auth.jwt",
     "auth.http",
     "auth.postgres",

@@ -11,6 +11,8 @@ use super::stored::{self, StoredSection};
 use super::tenants::{self, ListenerScope, TenantRoots, TenantSource, Tenants};
 use super::{Config, Kind};
 
+const DEFAULT_CONNECTION_LOG_BYTES: usize = 32 << 20;
+
 /// The rest of the configuration. [`super::Running::load`] reads it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -28,6 +30,12 @@ pub struct Extensions {
     pub enforce_clientid_override: bool,
     /// Whether the births of Sparkplug are retained as certificates.
     pub sparkplug_aware: bool,
+    /// Whether a certificate identifies its user, whatever user name its client sends.
+    pub certificate_ignores_username: bool,
+    /// Whether `connected` and `disconnected` are published below `$SYS`, as in EMQX.
+    pub sys_client_events: bool,
+    /// `None` for the default.
+    connection_log_bytes: Option<usize>,
     pub(crate) stored: StoredSection,
 }
 
@@ -36,6 +44,12 @@ impl Extensions {
     #[must_use]
     pub fn tenant_roots(&self) -> TenantRoots {
         TenantRoots::new(self.listeners.values())
+    }
+
+    /// The memory for the recent connects and disconnects of clients.
+    #[must_use]
+    pub fn connection_log_bytes(&self) -> usize {
+        self.connection_log_bytes.unwrap_or(DEFAULT_CONNECTION_LOG_BYTES)
     }
 
     /// A key that has an effect. A node that ignored it could let tenants reach each other.
@@ -55,6 +69,9 @@ impl Extensions {
             include_mountpoint,
             enforce_clientid_override,
             sparkplug_aware,
+            certificate_ignores_username,
+            sys_client_events,
+            connection_log_bytes,
             stored,
         } = self;
         let others = [
@@ -65,6 +82,9 @@ impl Extensions {
             (*include_mountpoint, &["authz.include_mountpoint"]),
             (*enforce_clientid_override, &["auth.enforce_clientid_override"]),
             (*sparkplug_aware, &["sparkplug.aware"]),
+            (*certificate_ignores_username, &["auth.certificate_ignores_username"]),
+            (*sys_client_events, &["sys.client_events"]),
+            (connection_log_bytes.is_some(), &["node.connection_log_bytes"]),
             (*stored != StoredSection::default(), &["stored."]),
         ];
         let mut prefixes = others.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, prefixes)| prefixes);
@@ -88,6 +108,10 @@ pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
         include_mountpoint: r.boolean("authz.include_mountpoint", false),
         enforce_clientid_override: r.boolean("auth.enforce_clientid_override", false),
         sparkplug_aware: r.boolean("sparkplug.aware", false),
+        certificate_ignores_username: r.boolean("auth.certificate_ignores_username", false),
+        sys_client_events: r.boolean("sys.client_events", false),
+        connection_log_bytes: Some(r.size("node.connection_log_bytes", DEFAULT_CONNECTION_LOG_BYTES, 0..=1 << 30))
+            .filter(|bytes| *bytes != DEFAULT_CONNECTION_LOG_BYTES),
         stored: stored::read(r),
     };
     check_attributes(r, config, &extensions);
@@ -109,7 +133,9 @@ fn check_attributes(r: &mut Reader, config: &Config, extensions: &Extensions) {
         let of_tenant = scope.tenant.attribute().filter(is_missing);
         for (setting, attribute) in [("mountpoint", of_mountpoint), ("tenant", of_tenant)] {
             if let Some(attribute) = attribute {
-                let why = format!("no client has the attribute `{attribute}`: add it to [[client_attrs]]");
+                let why = format!(
+                    "no client has the attribute `{attribute}`: add it to [[client_attrs]], and restart the node"
+                );
                 r.refuse(&key(setting), why);
             }
         }

@@ -7,35 +7,22 @@ use super::{Secret, typos};
 pub(super) const NAME_HINT: &str = "1 to 64 characters of A-Z a-z 0-9 . _ @ -";
 const TIME_UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
-const SIZE_UNITS: [(&str, u64); 9] = [
-    ("TiB", 1 << 40),
-    ("GiB", 1 << 30),
-    ("MiB", 1 << 20),
-    ("KiB", 1 << 10),
-    ("TB", 1_000_000_000_000),
-    ("GB", 1_000_000_000),
-    ("MB", 1_000_000),
-    ("KB", 1_000),
-    ("B", 1),
-];
+const SIZE_UNITS: [(&str, u64); 4] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 
-/// `500ms`, `2s`, `1m`. The unit is mandatory, because seconds and milliseconds are easily confused.
+/// `500ms`, `2s`, `1h30m`. The unit is mandatory, because seconds and milliseconds are easily confused.
 pub(super) fn parse_duration(text: &str) -> Option<Duration> {
-    let (number, unit) = split_unit(text)?;
-    apply_unit(number, unit, &TIME_UNITS).map(Duration::from_millis)
+    files::durations::millis(text).filter(|millis| *millis < u64::MAX).map(Duration::from_millis)
 }
 
 /// `2h`, `7200`. Fractions of a second are refused.
 pub(super) fn parse_seconds(text: &str) -> Option<u64> {
-    let (number, unit) = split_unit(text)?;
-    let millis = if unit.is_empty() { return Some(number) } else { apply_unit(number, unit, &TIME_UNITS)? };
-    millis.is_multiple_of(1_000).then_some(millis / 1_000)
+    let with_unit = || parse_duration(text).filter(|it| it.subsec_millis() == 0).map(|it| it.as_secs());
+    text.trim().parse().ok().or_else(with_unit)
 }
 
 /// `64KiB`, `1MB`, `4096`.
 pub(super) fn parse_size(text: &str) -> Option<u64> {
-    let (number, unit) = split_unit(text)?;
-    if unit.is_empty() { Some(number) } else { apply_unit(number, unit, &SIZE_UNITS) }
+    files::sizes::bytes(text)
 }
 
 /// Uses the largest unit that divides the duration.
@@ -46,19 +33,7 @@ pub(super) fn format_duration(duration: Duration) -> String {
 
 /// Uses the largest binary unit that divides the size.
 pub(super) fn format_size(bytes: u64) -> String {
-    if bytes < 1024 { bytes.to_string() } else { in_largest_unit(bytes, &SIZE_UNITS[..4]) }
-}
-
-fn split_unit(text: &str) -> Option<(u64, &str)> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    Some((number.parse().ok()?, unit.trim_start()))
-}
-
-fn apply_unit(number: u64, unit: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let (_, factor) = units.iter().find(|(name, _)| *name == unit)?;
-    number.checked_mul(*factor)
+    if bytes < 1024 { bytes.to_string() } else { in_largest_unit(bytes, &SIZE_UNITS) }
 }
 
 fn in_largest_unit(number: u64, units: &[(&str, u64)]) -> String {

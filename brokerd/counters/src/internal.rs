@@ -312,4 +312,7 @@ counters! {
         "Messages that a history has missed, because they were too large or sessions needed the store or a queue",
     ClaimsPostponed = "cluster.claims.postponed":
         "Client id claims that have to be repeated after a failover, because a member had no link",
+    DroppedPurged = "delivery.dropped.purged": "Messages that an operator has purged from the queue of a client",
+    ConnectionLogEvicted = "client.connection_log.evicted":
+        "Clients whose connects and disconnects the full connection log has forgotten",
 }

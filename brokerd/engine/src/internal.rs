@@ -1,7 +1,10 @@
 //! Connects the crates of brokerd. Unstable: any release may change or remove these items.
 
 pub use crate::worker::manage::bridges::{ReadAhead, read_ahead, remove_read_ahead};
-pub use crate::worker::manage::client_details::{ClientDetails, client_details};
+pub use crate::worker::manage::client_details::{ClientDetails, client_details, connection_events};
+pub use crate::worker::manage::client_queue::{
+    Purged, QueueError, QueueListing, QueuePage, QueuedMessage, list_queue, purge_queue,
+};
 pub use crate::worker::manage::delayed::{hand_over_delayed, take_over_delayed};
 pub use crate::worker::manage::export::{
     await_outdated_sessions, finish_recording, renew_recording, start_recording, unrecorded_moves,
@@ -20,6 +23,9 @@ pub use crate::worker::manage::tenants::{
     ConnectionQuestion, ConnectionUsage, sessions_without_tenant, set_deleted_tenants, set_has_neighbours,
     set_live_peers, set_tenant_limits, take_connection_questions, tenant_connections,
 };
+pub use crate::worker::parts::connection_log::ConnectionEvent;
+pub use crate::worker::sessions::drops::Drops;
+pub use crate::worker::sessions::end_cause::EndCause;
 pub use crate::worker::start::{
     delete_published_wills, stop_and_keep_wills, store_clean_wills, take_unconfirmed_wills,
 };

@@ -1,5 +1,5 @@
 //! Reads hand-written files. The reader limits their size, refuses files that other users could change, and accepts the
-//! encodings of common editors. It never interprets a line. Also parses durations, and configures TLS clients.
+//! encodings of common editors. Also parses durations, sizes and lists of users, and configures TLS clients.
 
 mod compat;
 pub mod durations;
@@ -7,8 +7,12 @@ pub mod pem;
 mod quotes;
 mod read;
 mod secrets;
+#[doc(hidden)]
+pub mod sizes;
 mod text;
 pub mod tls;
+#[doc(hidden)]
+pub mod users;
 
 pub use compat::*;
 pub use quotes::is_well_quoted;

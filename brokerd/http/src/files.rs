@@ -1,8 +1,15 @@
 //! The files of the dashboard, which are compiled into the program. Never reads from disk.
 
+use std::io::Read;
+use std::sync::OnceLock;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hyper::header::{CACHE_CONTROL, ETAG, HeaderName, HeaderValue, IF_NONE_MATCH};
+use flate2::Compression;
+use flate2::read::GzEncoder;
+use hyper::header::{
+    ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, ETAG, HeaderName, HeaderValue, IF_NONE_MATCH, VARY,
+};
 use hyper::{HeaderMap, Method, StatusCode};
 
 use super::answer::{self, Answer};
@@ -20,14 +27,17 @@ pub(super) struct File {
     path: &'static str,
     kind: &'static str,
     bytes: &'static [u8],
+    /// `None` if the compression has failed.
+    gzipped: OnceLock<Option<Vec<u8>>>,
 }
 
 macro_rules! files {
     ($($path:literal = $name:literal: $kind:ident,)*) => {
-        const FILES: &[File] = &[$(File {
+        static FILES: [File; [$($path),*].len()] = [$(File {
             path: $path,
             kind: $kind,
             bytes: include_bytes!(concat!("dashboard/", $name)),
+            gzipped: OnceLock::new(),
         },)*];
     };
 }
@@ -45,6 +55,9 @@ files! {
     "/bridge-form.js" = "bridge-form.js": SCRIPT,
     "/bridges.js" = "bridges.js": SCRIPT,
     "/chart.js" = "chart.js": SCRIPT,
+    "/client-events.js" = "client-events.js": SCRIPT,
+    "/client-queue.js" = "client-queue.js": SCRIPT,
+    "/client.js" = "client.js": SCRIPT,
     "/clients.js" = "clients.js": SCRIPT,
     "/dead.js" = "dead.js": SCRIPT,
     "/dom.js" = "dom.js": SCRIPT,
@@ -101,17 +114,35 @@ pub(super) fn find(method: &Method, path: &str) -> Option<&'static File> {
     FILES.iter().find(|file| is_read && file.path == path)
 }
 
+/// Browsers list `gzip` without a weight. Any other client gets the plain file.
+fn accepts_gzip(headers: &HeaderMap) -> bool {
+    let codings = headers.get(ACCEPT_ENCODING).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    codings.split(',').any(|coding| coding.trim() == "gzip")
+}
+
 impl File {
-    pub(super) fn answer(&self, headers: &HeaderMap) -> Answer {
-        let digest = ring::digest::digest(&ring::digest::SHA256, self.bytes);
+    fn gzipped(&self) -> Option<&[u8]> {
+        let compress = || {
+            let mut gzipped = Vec::new();
+            GzEncoder::new(self.bytes, Compression::default()).read_to_end(&mut gzipped).ok().map(|_| gzipped)
+        };
+        self.gzipped.get_or_init(compress).as_deref()
+    }
+
+    pub(super) fn answer(&'static self, headers: &HeaderMap) -> Answer {
+        let gzipped = accepts_gzip(headers).then(|| self.gzipped()).flatten();
+        let bytes = gzipped.unwrap_or(self.bytes);
+        let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
         let tag = format!("\"{}\"", URL_SAFE_NO_PAD.encode(&digest.as_ref()[..12]));
         let is_known = headers.get(IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes());
         let mut answer = if is_known {
             answer::with_bytes(StatusCode::NOT_MODIFIED, self.kind, "")
         } else {
-            answer::with_bytes(StatusCode::OK, self.kind, self.bytes)
+            answer::with_bytes(StatusCode::OK, self.kind, bytes)
         };
         let headers = answer.headers_mut();
+        headers.extend(gzipped.map(|_| (CONTENT_ENCODING, HeaderValue::from_static("gzip"))));
+        headers.insert(VARY, HeaderValue::from_static("accept-encoding"));
         // The browser must check each time whether a file has changed. Otherwise it could use old files after an
         // upgrade.
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
@@ -147,7 +178,7 @@ mod tests {
 
     #[test]
     fn files_use_no_html_injection_sinks() {
-        for file in FILES {
+        for file in &FILES {
             for door in
                 ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", " style=", "onclick="]
             {
@@ -156,9 +187,9 @@ mod tests {
         }
     }
 
-    /// For slow connections, and without compression. Rules, Topics and the forms are the largest parts.
+    /// For slow connections: the bytes that a browser downloads.
     #[test]
     fn the_page_is_small() {
-        assert!(FILES.iter().map(|file| file.bytes.len()).sum::<usize>() < 280 * 1024);
+        assert!(FILES.iter().map(|file| file.gzipped().unwrap().len()).sum::<usize>() < 150 * 1024);
     }
 }

@@ -19,6 +19,8 @@ pub struct Pool {
     used: VecDeque<SharedMessage>,
     /// See [`crate::session::Outputs::list_drops`]. The list is here because that released struct cannot get a field.
     pub(crate) drops: Option<Vec<crate::session::Dropped>>,
+    /// See [`crate::session::internal::take_last_drop`].
+    pub(crate) last_drop: Option<crate::session::Dropped>,
 }
 
 impl Pool {

@@ -8,7 +8,7 @@ pub struct QueryRequest {
     pub node: ::prost::alloc::string::String,
     #[prost(
         oneof = "query_request::Question",
-        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1035, 1036, 1040, 1041, 1042, 1043, 1044, 1045"
+        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1035, 1036, 1040, 1041, 1042, 1043, 1044, 1045, 1050, 1051, 1052, 1053"
     )]
     pub question: ::core::option::Option<query_request::Question>,
 }
@@ -72,7 +72,160 @@ pub mod query_request {
         /// Only for other nodes.
         #[prost(bytes, tag = "1045")]
         ConfigPeer(::prost::alloc::vec::Vec<u8>),
+        /// What all nodes know of this client id.
+        #[prost(string, tag = "1050")]
+        ClientEvents(::prost::alloc::string::String),
+        /// Only for other nodes. The answer is `client_events`.
+        #[prost(string, tag = "1051")]
+        LocalClientEvents(::prost::alloc::string::String),
+        #[prost(message, tag = "1052")]
+        ClientQueue(super::QueryQueuePage),
+        /// Removes the messages that wait for this client id.
+        #[prost(string, tag = "1053")]
+        ClientPurge(::prost::alloc::string::String),
     }
+}
+/// What has happened to a client. All times are in milliseconds since 1970.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryClientEvents {
+    /// The oldest comes first.
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<QueryClientEvent>,
+    /// The nodes that have answered know every event since then.
+    #[prost(uint64, tag = "2")]
+    pub complete_since: u64,
+    /// The nodes whose events are missing, and why.
+    #[prost(message, repeated, tag = "3")]
+    pub missing_nodes: ::prost::alloc::vec::Vec<QueryNodeText>,
+    /// Not set if no node has a session.
+    #[prost(message, optional, tag = "4")]
+    pub session: ::core::option::Option<QueryClientSession>,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryClientEvent {
+    /// For repeated refusals, the last time.
+    #[prost(uint64, tag = "1")]
+    pub at: u64,
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+    #[prost(string, tag = "3")]
+    pub node: ::prost::alloc::string::String,
+    /// `connected`, `disconnected` or `refused`.
+    #[prost(string, tag = "4")]
+    pub event: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub listener: ::prost::alloc::string::String,
+    /// Of a disconnect, in one word of EMQX.
+    #[prost(string, tag = "7")]
+    pub cause: ::prost::alloc::string::String,
+    /// For people.
+    #[prost(string, tag = "8")]
+    pub reason: ::prost::alloc::string::String,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryClientSession {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    #[prost(string, tag = "3")]
+    pub tenant: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub mountpoint: ::prost::alloc::string::String,
+    /// The name that its login has proven.
+    #[prost(string, optional, tag = "5")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    /// Why its last connection has ended. Both are empty while it is connected, and if that is unknown.
+    #[prost(string, tag = "6")]
+    pub disconnect_cause: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    pub disconnect_reason: ::prost::alloc::string::String,
+    /// Dropped messages, by the last part of the name of their metric.
+    #[prost(map = "string, uint64", tag = "8")]
+    pub dropped: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
+    #[prost(uint64, tag = "9")]
+    pub last_dropped_at: u64,
+    #[prost(string, tag = "10")]
+    pub last_dropped_topic: ::prost::alloc::string::String,
+    /// Only the store had the dropped message, so the topic is that of the newer one which took its place.
+    #[prost(bool, tag = "11")]
+    pub is_topic_of_newer: bool,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryQueuePage {
+    #[prost(string, tag = "1")]
+    pub client_id: ::prost::alloc::string::String,
+    /// The messages that were sent and not acknowledged, instead of the queued ones.
+    #[prost(bool, tag = "2")]
+    pub in_flight: bool,
+    /// `position` of the previous page's last message, or 0.
+    #[prost(uint64, tag = "3")]
+    pub after: u64,
+    /// 0 is the maximum, 1000.
+    #[prost(uint32, tag = "4")]
+    pub limit: u32,
+    /// This needs the role operator.
+    #[prost(bool, tag = "5")]
+    pub with_payloads: bool,
+    /// For all messages of a page, but the first. 0 is the maximum, 2 MiB.
+    #[prost(uint64, tag = "6")]
+    pub max_bytes: u64,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryQueue {
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<QueryQueued>,
+    #[prost(bool, tag = "2")]
+    pub has_more: bool,
+    /// The messages of all pages.
+    #[prost(uint64, tag = "3")]
+    pub count: u64,
+}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryQueued {
+    #[prost(uint64, tag = "1")]
+    pub position: u64,
+    /// `queued`, `sent`, or `released` after a PUBREC.
+    #[prost(string, tag = "2")]
+    pub state: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub qos: u32,
+    #[prost(bool, tag = "4")]
+    pub retain: bool,
+    /// Empty for a released message, and for one that the store has lost.
+    #[prost(string, tag = "5")]
+    pub topic: ::prost::alloc::string::String,
+    /// At most 2 MiB of `size` bytes.
+    #[prost(bytes = "vec", tag = "6")]
+    pub payload: ::prost::alloc::vec::Vec<u8>,
+    #[prost(uint64, tag = "7")]
+    pub size: u64,
+    #[prost(string, tag = "8")]
+    pub id: ::prost::alloc::string::String,
+    /// Only a message for a bridge, a rule or a history names its publisher.
+    #[prost(string, optional, tag = "9")]
+    pub client_id: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "10")]
+    pub username: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryPurged {
+    #[prost(uint64, tag = "1")]
+    pub queued: u64,
+    #[prost(uint64, tag = "2")]
+    pub in_flight: u64,
+    /// Messages in flight that stay, because their client is connected.
+    #[prost(uint64, tag = "3")]
+    pub kept: u64,
 }
 /// The configuration that the cluster stores consists of units. Each is a section such as `bridges.NAME`, or a single key.
 #[non_exhaustive]
@@ -399,7 +552,7 @@ pub struct QueryMove {
 pub struct QueryReply {
     #[prost(
         oneof = "query_reply::Answer",
-        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1036, 1040, 1041, 1043, 1045"
+        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1036, 1040, 1041, 1043, 1045, 1050, 1052, 1053"
     )]
     pub answer: ::core::option::Option<query_reply::Answer>,
 }
@@ -449,6 +602,12 @@ pub mod query_reply {
         TenantData(super::QueryTenantData),
         #[prost(bytes, tag = "1045")]
         ConfigPeer(::prost::alloc::vec::Vec<u8>),
+        #[prost(message, tag = "1050")]
+        ClientEvents(super::QueryClientEvents),
+        #[prost(message, tag = "1052")]
+        ClientQueue(super::QueryQueue),
+        #[prost(message, tag = "1053")]
+        ClientPurge(super::QueryPurged),
     }
 }
 /// The answer has the rows of the question, in the same order.
@@ -563,6 +722,9 @@ pub struct QueryClientDetails {
     /// Empty for a client without a tenant.
     #[prost(string, optional, tag = "1")]
     pub tenant: ::core::option::Option<::prost::alloc::string::String>,
+    /// Why its last connection has ended, in one word of EMQX.
+    #[prost(string, optional, tag = "2")]
+    pub disconnect_reason: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// What the node would decide about a PUBLISH or SUBSCRIBE. A session that fits the description supplies its login.
 #[non_exhaustive]

@@ -52,8 +52,8 @@ macro_rules! clients {
             column("enqueued_msgs", Number, "Messages in its queue", |row, _| row.enqueued_msgs.into()),
             column("dropped_msgs", Number, "Messages dropped from its queue", |row, _| row.dropped_msgs.into()),
             column("connected", Flag, "Whether it is connected", |row, _| row.connected.into()),
-            column("created_at", Time, "Start of the session", |row, _| Value::Time(row.created_at)),
-            column("connected_at", Time, "Start of the connection", |row, _| Value::Time(row.connected_at)),
+            column("created_at", Time, "Start of the session", |row, _| time_or_absent(row.created_at, "-")),
+            column("connected_at", Time, "Start of the connection", |row, _| time_or_absent(row.connected_at, "-")),
             column("disconnected_at", Time, "End of the last connection", |row, _| match row.disconnected_at {
                 0 => Value::LeftOut,
                 at => Value::Time(at),
@@ -93,6 +93,9 @@ pub static CLIENT_ROWS: List<ClientRow> = clients! {
     columns: [
         column("tenant", Text, "Tenant of the client", |row, _| {
             row.details.tenant.as_deref().map_or(Value::LeftOut, optional_text)
+        }),
+        column("disconnect_reason", Text, "Why the last connection has ended", |row, _| {
+            row.details.disconnect_reason.as_ref().map_or(Value::LeftOut, Into::into)
         }),
     ],
     shown: ["tenant"]

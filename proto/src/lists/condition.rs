@@ -112,6 +112,9 @@ fn parse_operand<R>(column: &Column<R>, value: &str) -> Result<Operand, String> 
         (Kind::Number, Ok(number)) => Ok(Operand::Number(number)),
         // A smaller number is a year.
         (Kind::Time, Ok(millis)) if millis > 9999 => Ok(Operand::Number(millis)),
+        (Kind::Number, Err(_)) if let Some(bytes) = files::sizes::bytes(value).filter(|_| name.contains("bytes")) => {
+            Ok(Operand::Number(bytes))
+        }
         (Kind::Number, Err(_)) => Err(format!("`{name}` is a number, and `{value}` is none")),
         (Kind::Flag, _) => match value {
             "true" => Ok(Operand::Number(1)),

@@ -14,6 +14,7 @@ mod restore;
 mod retainer;
 mod rules;
 mod sessions;
+mod support;
 mod tenants;
 mod terminal;
 mod topics;

@@ -232,3 +232,44 @@ async fn banned_client_id_is_closed_until_lifted() {
     assert_eq!(api.call("DELETE", "/api/v5/banned/username/ann", None).await.code(), "NOT_FOUND");
     assert_eq!(api.call("DELETE", "/api/v5/banned/username/ann?tenant=acme", None).await.status, 204);
 }
+
+#[tokio::test]
+async fn queue_is_paged_and_purged_by_operators_only() {
+    let (node, operator) = single_node().await;
+    let viewer = api_as(&node, "viewer");
+    let mut pump = Raw::connect(node.mqtt(), &Connect::v5("pump").persistent()).await;
+    pump.subscribe("t", 1).await;
+    let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
+    publisher.publish("t", b"sent", 1).await;
+    pump.expect_publish().await;
+    pump.disconnect().await;
+    let events = eventually(MAX_WAIT, "the pump is offline", async || {
+        let events = viewer.get("/api/v5/clients/pump/events").await.json;
+        if events["data"][1]["cause"] == "normal" { Ok(events) } else { Err(events.to_string()) }
+    })
+    .await;
+    assert_eq!(events["session"]["disconnect_cause"], "normal");
+    for payload in ["a", "b", "c"] {
+        publisher.publish("t", payload.as_bytes(), 1).await;
+    }
+
+    let queue = "/api/v5/clients/pump/mqueue_messages";
+    let payloads =
+        |page: &Value| Value::from_iter(page["data"].as_array().unwrap().iter().map(|it| it["payload"].clone()));
+    let first = operator.get(&format!("{queue}?payload=plain&limit=2")).await.json;
+    let position = first["meta"]["position"].as_str().unwrap();
+    let second = operator.get(&format!("{queue}?payload=plain&limit=2&position={position}")).await.json;
+    assert_eq!((payloads(&first), payloads(&second)), (json!(["a", "b"]), json!(["c"])));
+    assert_eq!(second["meta"]["position"], "end_of_data");
+    assert_eq!(payloads(&operator.get("/api/v5/clients/pump/inflight_messages").await.json), json!(["c2VudA=="]));
+
+    assert_eq!(payloads(&viewer.get(&format!("{queue}?payload=none")).await.json), json!([null, null, null]));
+    assert_eq!((viewer.get(queue).await.status, viewer.call("DELETE", queue, None).await.status), (403, 403));
+    assert_eq!(
+        operator.call("DELETE", queue, None).await.json,
+        json!({"queued": 3, "inflight": 1, "kept_inflight": 0})
+    );
+    publisher.publish("t", b"later", 1).await;
+    let mut pump = Raw::connect(node.mqtt(), &Connect::v5("pump").persistent()).await;
+    assert_eq!(pump.receive().await.payload, b"later"[..]);
+}

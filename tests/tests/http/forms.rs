@@ -56,3 +56,9 @@ async fn access_rules_are_edited_without_being_a_writer_in_browser() {
     let options = with_dashboard(NodeOptions::single("n1")).set("auth.identities", "true");
     browse(&Node::start(options.set("authz.no_match", "allow")).await, "access_rule_form.mjs", &[]).await;
 }
+
+#[tokio::test]
+async fn client_page_shows_events_and_purges_queue_in_browser() {
+    let node = Node::start(with_dashboard(NodeOptions::single("n1")).set("persistence.queue_depth", "25")).await;
+    browse(&node, "client_page.mjs", &[]).await;
+}

@@ -73,7 +73,8 @@ async fn change_with_a_tenant_leaves_the_same_name_elsewhere_alone() {
 #[tokio::test]
 async fn dashboard_shows_tenants_and_their_users_in_browser() {
     let (node, _client) = start().await;
-    node.ctl().run(&["users", "add", "eve", "--tenant", "<img src=x onerror=alert(1)>&/#"]).await.ok();
+    let markup = format!("{USERS}?tenant=%3Cimg%20src%3Dx%20onerror%3Dalert(1)%3E%26%2F%23");
+    assert_eq!(api_as(&node, "security").call("POST", &markup, Some(json!({ "user_id": "eve" }))).await.status, 201);
     let link = node.ctl().run(&["dashboard"]).await.ok()["url"].as_str().unwrap().to_owned();
     tests::npm::run_browser("tenants.mjs", &[&link]).await;
     let api = api_as(&node, "security");

@@ -1,5 +1,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use proto::admin::Client;
+use proto::internal::ClientRow;
+
 use super::*;
 use crate::lists::{render, render_one};
 

@@ -36,6 +36,8 @@ pub(super) struct GlobalSettings {
     keys: BTreeMap<(&'static str, &'static str), String>,
     /// Lists of tables, in TOML.
     tables: String,
+    /// Whether there are bans, which brokerd stores in the built-in user database.
+    pub(super) needs_user_database: bool,
     packet_limit: Option<u64>,
     level: Level,
 }
@@ -69,11 +71,6 @@ impl GlobalSettings {
 
     pub(super) fn get(&self, section: &'static str, key: &'static str) -> Option<u64> {
         self.keys.get(&(section, key))?.parse().ok()
-    }
-
-    /// Whether a setting makes brokerd ban clients. It stores bans in the built-in user database.
-    pub(super) fn has_bans(&self) -> bool {
-        self.keys.contains_key(&("auth.flapping_detect", "enable"))
     }
 
     /// Adds all tables of a list, or none. Returns whether it added them.

@@ -6,7 +6,7 @@
 mod acl;
 mod bridges;
 mod directory;
-mod emqx;
+pub(super) mod emqx;
 mod filter;
 mod global;
 mod lines;

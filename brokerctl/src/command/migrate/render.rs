@@ -19,6 +19,10 @@ const ENFORCE_CLIENT_ID: &str = "\
 # brokerd refuses a client with another id, so that it cannot use the topics of that id.
 enforce_clientid_override = true
 ";
+const IGNORE_USER_NAME: &str = "\
+# EMQX does not compare a certificate with the user name, which some device SDKs fill with their version.
+certificate_ignores_username = true
+";
 
 pub(super) struct ConfigWriter<'a> {
     pub(super) main: &'a Path,
@@ -54,7 +58,7 @@ impl ConfigWriter<'_> {
             auth += &format!("acl_file = {}\n", toml_path(&self.dir.join(ACL_FILE))?);
         }
         let names_database = plan.listeners.iter().any(|it| it.security.sources.contains(&"identities"));
-        if plan.security.import.is_some() || plan.global.has_bans() || names_database {
+        if plan.security.import.is_some() || plan.global.needs_user_database || names_database {
             auth += "identities = true\n";
         }
         if !plan.security.sources.is_empty() {
@@ -62,6 +66,9 @@ impl ConfigWriter<'_> {
         }
         if plan.sections.iter().any(Section::is_authenticator) {
             auth += ENFORCE_CLIENT_ID;
+        }
+        if self.program == "emqx" && plan.listeners.iter().any(|it| it.checks_certificate.is_some()) {
+            auth += IGNORE_USER_NAME;
         }
         if !auth.is_empty() {
             text += &format!("\n[auth]\n{auth}");

@@ -9,7 +9,7 @@ use crate::failure::Failure;
 
 /// A line of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize)]
-pub(super) struct Location {
+pub(crate) struct Location {
     pub(super) file: String,
     /// Counted from 1. It is 0 for an environment variable or an exported rule, which `file` names.
     pub(super) line: usize,

@@ -163,7 +163,12 @@ fn parse_sections(text: &str) -> Result<(Vec<RuleFields>, Map<String, Value>), S
     // The full error quotes the line, which may contain a secret.
     let mut all: Map<String, Value> = toml::from_str(text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        format!("line {}: {}", before.matches('\n').count() + 1, error.message())
+        let line = before.matches('\n').count();
+        let rest = text.get(before.len()..).and_then(|rest| rest.lines().next()).unwrap_or_default();
+        match files::hidden(&rest.replace('\t', " ")) {
+            Some(character) => format!("line {}: has {character}: remove it", line + 1),
+            None => format!("line {}: {}", line + 1, error.message()),
+        }
     })?;
     let mut section = |name| if let Some(Value::Object(tables)) = all.remove(name) { tables } else { Map::new() };
     let (rules, bridges) = (section("rules"), section("bridges"));

@@ -41,6 +41,34 @@ pub(crate) async fn explain_missing_client(
     }
 }
 
+/// Says how to write a tenant's client, if `client_id` may be meant as one.
+pub(crate) async fn print_id_hint(session: &mut CommandContext<'_>, client_id: &str) -> Result<(), Failure> {
+    if !client_id.starts_with('@') && has_separate_ids(session).await {
+        writeln!(session.err, "The client of a tenant has the id `@TENANT:{}`.", printable(client_id))?;
+    }
+    Ok(())
+}
+
+/// Refuses a name that no listener could give to a client, and warns of one that differs from a tenant only in its case.
+pub(crate) async fn check_tenant_name(session: &mut CommandContext<'_>, name: &str) -> Result<(), Failure> {
+    if name.is_empty() {
+        return Ok(());
+    }
+    if name.len() > 64 || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._@-".contains(&byte)) {
+        let why = "no client could log in to it: use 1 to 64 characters of A-Z a-z 0-9 . _ @ -";
+        return Err(Failure::Usage(format!("the tenant `{name}` is invalid, because {why}")));
+    }
+    let mut api = Api::connect(&session.global).await?;
+    let mut asked = QueryTenantPage::default();
+    asked.set_selection(Selection::WithUsers);
+    let tenants = super::query::page(&mut api, asked).await.unwrap_or_default().rows;
+    let similar = tenants.iter().find(|tenant| tenant.name.eq_ignore_ascii_case(name));
+    if let Some(similar) = similar.filter(|_| tenants.iter().all(|tenant| tenant.name != name)) {
+        writeln!(session.err, "`{name}` is another tenant than `{}`: capital letters matter", similar.name)?;
+    }
+    Ok(())
+}
+
 async fn has_separate_ids(session: &CommandContext<'_>) -> bool {
     let Ok(mut api) = Api::connect(&session.global).await else { return false };
     let is_on = |it: &Setting| it.key == "tenants.separate_client_ids" && it.value == "true";

@@ -7,7 +7,6 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::CommandContext;
-use crate::text::printable;
 use crate::time::rfc3339;
 
 const COLUMNS: &[&str] = &["NAME", "STATE", "NODES", "LINES", "LOST", "UNTIL"];
@@ -59,10 +58,4 @@ pub(super) fn print(session: &mut CommandContext<'_>, rows: BTreeMap<String, Tra
         table.push(vec![row.name, state.into(), row.nodes.join(","), lines, lost, rfc3339(row.until)])?;
     }
     table.flush()
-}
-
-pub(super) fn shell_quote(name: &str) -> String {
-    let name = printable(name);
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:/@%+=,".contains(c);
-    if name.chars().all(is_plain) { name.into_owned() } else { format!("'{}'", name.replace('\'', "'\\''")) }
 }

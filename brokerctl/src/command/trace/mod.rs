@@ -15,6 +15,7 @@ use proto::admin::trace_order::What;
 
 use crate::api::Api;
 use crate::args::Format;
+use crate::command::tenants::hints::print_id_hint;
 use crate::failure::Failure;
 use crate::session::CommandContext;
 use crate::text::printable;
@@ -178,6 +179,9 @@ impl TraceName {
 
 impl ForegroundTrace {
     async fn run(self, kind: &str, session: &mut CommandContext<'_>, api: &mut Api) -> Result<(), Failure> {
+        if kind == "client" {
+            print_id_hint(session, &self.value).await?;
+        }
         let order = self.bounds.order(What::Read, kind, &self.value);
         Reader::new(session, self.to.file.as_deref())?.follow(api, order, self.bounds.lasts).await
     }

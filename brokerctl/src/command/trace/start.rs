@@ -7,8 +7,10 @@ use super::list;
 use super::request::{Limits, canonical_kind, query_traces};
 use crate::api::Api;
 use crate::args::duration;
+use crate::command::tenants::hints::print_id_hint;
 use crate::failure::Failure;
 use crate::session::CommandContext;
+use crate::text::shell_quote;
 
 /// Other subjects are refused by the broker.
 const KINDS: [&str; 4] = ["client", "user", "topic", "address"];
@@ -41,7 +43,10 @@ impl Start {
         let (rows, gathered) = query_traces(api, order).await?;
         if !rows.is_empty() {
             list::print(session, rows)?;
-            writeln!(session.err, "read it with: brokerctl trace show {}", list::shell_quote(&name))?;
+            writeln!(session.err, "read it with: brokerctl trace show {}", shell_quote(&name))?;
+        }
+        if canonical_kind(&of) == "client" {
+            print_id_hint(session, &value).await?;
         }
         gathered.print_down_nodes(session.err)?;
         gathered.ensure_accepted()
@@ -61,7 +66,7 @@ impl Start {
             return Err(Failure::Usage(format!("`{}` is not a kind of trace: {kinds}", self.value)));
         }
         if is_kind(&self.kind) {
-            let name = list::shell_quote(&format!("{}:{}", canonical_kind(&self.kind), self.value));
+            let name = shell_quote(&format!("{}:{}", canonical_kind(&self.kind), self.value));
             return Err(Failure::Usage(format!(
                 "the nodes keep the lines, but write no files: leave out `{first}`, then run `brokerctl trace show \
                  {name} --to {first}`"

@@ -6,6 +6,7 @@ use proto::admin::{IdentityAbout, IdentityOrder};
 use super::add_bulk;
 use super::changes::{self, TenantArg, new_order};
 use super::credential::CredentialArgs;
+use crate::command::tenants::hints::check_tenant_name;
 use crate::failure::Failure;
 use crate::session::CommandContext;
 
@@ -45,6 +46,7 @@ impl Add {
 
     pub(super) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let Self { name, names, proof, groups, client_ids, label, whose } = self;
+        check_tenant_name(session, &whose.tenant).await?;
         let about = IdentityAbout { groups, client_ids, label, ..IdentityAbout::default() };
         let name = name.unwrap_or_default();
         let order = IdentityOrder { about: Some(about), tenant: whose.tenant, ..new_order(What::Add, name.clone()) };

@@ -1,24 +1,25 @@
 //! `brokerctl users import`: imports users of other brokers. Reads the whole file, and lets the broker check it, before
 //! the first row is written. Errors give their location, but never the text there, which may be a password.
 
+mod archive;
 mod dynsec;
 mod emqx;
 mod emqx4;
+mod options;
 pub(super) mod parsed;
 mod passwords;
 mod plain;
-mod table;
 pub(super) mod upload;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use files::Others;
 use proto::admin::IdentityImport;
-use serde::Serialize;
 
-use super::changes::TenantArg;
+pub(crate) use self::options::Import;
+use self::options::ImportJson;
 use crate::api::{Api, ensure_replicated};
+use crate::command::migrate::emqx::archive::is_archive;
 use crate::command::names::require_groups;
 use crate::failure::Failure;
 use crate::session::CommandContext;
@@ -29,57 +30,17 @@ use upload::{duplicate_names, print_errors, upload_all};
 /// Enough for about two million users.
 const MAX_FILE_SIZE: u64 = 256 << 20;
 
-/// The options of `users import`.
-#[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct Import {
-    /// File to import
-    file: PathBuf,
-    /// Hash algorithm of an EMQX file, such as sha256:prefix, sha512:suffix, pbkdf2:sha256:4096,
-    /// bcrypt or plain
-    #[arg(long, value_name = "ALGORITHM")]
-    hash: Option<String>,
-    /// Group for EMQX users with `is_superuser`, to whom no rules apply in EMQX
-    #[arg(long, value_name = "GROUP")]
-    superusers: Option<String>,
-    /// Group for all imported users; may be repeated
-    #[arg(long = "group", value_name = "GROUP")]
-    groups: Vec<String>,
-    /// How to interpret the names in the file (with client-id, a device must use the name as its
-    /// client id and may use any user name)
-    #[arg(long, value_enum, default_value = "name")]
-    by: NameKind,
-    /// Replace existing users, and revoke their previous credentials. Disabled users stay disabled.
-    /// A repeated import changes nothing, except that plain-text passwords are hashed again
-    #[arg(long)]
-    replace: bool,
-    #[command(flatten)]
-    whose: TenantArg,
-    /// Show the result without importing anything
-    #[arg(long)]
-    dry_run: bool,
-}
-
-/// By what a device is known.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-enum NameKind {
-    #[default]
-    Name,
-    ClientId,
-}
-
-#[derive(Serialize)]
-struct ImportJson {
-    imported: usize,
-    /// Number of users that existed already.
-    kept: usize,
-    groups: usize,
-    dry_run: bool,
-}
-
 impl Import {
     pub(super) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         if self.file.extension().is_some_and(|it| ["xls", "xlsx", "ods"].iter().any(|kind| it == *kind)) {
             return Err(Failure::Usage(format!("`{}` is a workbook: save it as CSV", self.file.display())));
+        }
+        if is_archive(&self.file) {
+            return archive::import(&self, session).await;
+        }
+        if !self.only.is_empty() || self.chain.is_some() {
+            let why = "--only and --chain need the archive of `emqx ctl data export`";
+            return Err(Failure::Usage(format!("`{}` is not an archive: {why}", self.file.display())));
         }
         let text = files::read_text(&self.file, MAX_FILE_SIZE, Others::ReadAndWrite);
         let text = text.map_err(|why| Failure::Usage(format!("`{}` {why}", self.file.display())))?;
@@ -88,11 +49,7 @@ impl Import {
         }
         let mut found = self.read(&text);
         for one in &mut found.users {
-            let about = one.row.about.get_or_insert_default();
-            about.groups.extend(self.groups.iter().cloned());
-            if self.by == NameKind::ClientId {
-                about.client_ids = vec![one.row.name.clone()];
-            }
+            self.complete(&mut one.row, self.by);
         }
         found.errors.extend(duplicate_names(&found.users));
         self.fail_on_errors(session, &found.errors, true)?;
@@ -104,11 +61,9 @@ impl Import {
         let named = self.groups.iter().chain(self.superusers.iter().filter(is_used));
         let existing: Vec<String> = named.filter(|group| !coming.contains(group)).cloned().collect();
         require_groups(&mut api, &self.whose.tenant, &existing).await?;
-        let tell = |rows: &[ImportEntry], kind: &str, is_trial| {
-            let rows = rows.iter().map(|one| one.row.clone()).collect();
-            let (replaces, tenant) = (self.replace, self.whose.tenant.clone());
-            let source = format!("file {}", self.file.display());
-            IdentityImport { rows, kind: kind.into(), is_trial, groups: coming.clone(), replaces, tenant, source }
+        let tell = |rows: &[ImportEntry], kind: &str, is_trial| IdentityImport {
+            groups: coming.clone(),
+            ..self.request(rows, kind, is_trial)
         };
         let (mut kept, mut without_rights, mut nodes) = (0, 0, BTreeMap::new());
         for is_trial in [true, false].into_iter().filter(|is_trial| *is_trial || !self.dry_run) {
@@ -141,9 +96,9 @@ impl Import {
             emqx4::read(text, self.superusers.as_deref())
         } else if start.starts_with('{') {
             dynsec::read(text)
-        } else if start.starts_with('[') || table::Table::find(text).is_some() {
-            emqx::read(text, self.hash.as_deref(), self.superusers.as_deref())
-        } else if table::has_columns(text) {
+        } else if let Some(file) = files::users::read(text) {
+            emqx::convert(file, self.hash.as_deref(), self.superusers.as_deref())
+        } else if files::users::has_columns(text) {
             let why = "the table has no header with a column `user_id`: begin it with the line `user_id,password`";
             ParsedImport { errors: vec![why.to_owned()], ..ParsedImport::default() }
         } else {

@@ -7,8 +7,8 @@ pub(crate) struct Rates {
     /// no limit
     #[arg(long, value_name = "N", default_value_t = 0)]
     messages_rate: u32,
-    /// Bytes per second that each connection may send. 0 means no limit
-    #[arg(long, value_name = "N", default_value_t = 0)]
+    /// Bytes per second that each connection may send, such as 64KiB. 0 means no limit
+    #[arg(long, value_name = "SIZE", default_value_t = 0, value_parser = files::sizes::size)]
     bytes_rate: u64,
 }
 

@@ -240,6 +240,26 @@ impl Policy {
             && (!is_separated || tenant_of(&listener, attributes).is_ok_and(|it| *it == *tenant))
     }
 
+    /// The id that operators know for a client that has not logged in, if it is not the client's own. Its tenant is empty if
+    /// only a certificate or a login could tell it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn claimed_session_id(&self, listener: &Listener, client_id: &str, username: Option<&str>) -> Option<String> {
+        if !self.has_separate_ids() || split_client_id(client_id).is_some() {
+            return None;
+        }
+        let mut attributes = Attributes::default();
+        self.scopes.add_attributes(&mut attributes, |source| match source {
+            AttributeSource::Username => username.map(Into::into),
+            AttributeSource::ClientId => Some(client_id.to_owned()),
+            _ => None,
+        });
+        match tenant_of(&self.scopes.of_listener(listener)?, &attributes) {
+            Ok(tenant) if tenant.is_empty() => None,
+            tenant => Some(tenant_client_id(&tenant.unwrap_or_default(), client_id)),
+        }
+    }
+
     pub(super) fn has_separate_ids(&self) -> bool {
         self.scopes.settings.tenants.separate_client_ids
     }

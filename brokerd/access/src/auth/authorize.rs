@@ -109,8 +109,8 @@ impl Policy {
     }
 
     /// Like [`Identity::login_acl_allows`], for the action of a [`Check`].
-    pub(super) fn login_acl_verdict(&self, &Check { client_id, identity, action, .. }: &Check<'_>) -> Option<bool> {
-        identity.login_acl_allows(client_id, self.action_for_rules(identity, action, &mut String::new())?)
+    pub(super) fn login_acl_verdict(&self, check: &Check<'_>) -> Option<bool> {
+        check.identity.login_acl_allows(check, self.action_for_rules(check.identity, check.action, &mut String::new())?)
     }
 
     /// Denies an action that only an external source could allow.
@@ -249,7 +249,7 @@ impl Policy {
     ) -> T {
         let (identity, config) = (check.identity, &self.permissions.config);
         let client_id = identity.own_client_id(check.client_id);
-        let claim = if self.has_external_logins { identity.login_acl_allows(client_id, action) } else { None };
+        let claim = if self.has_external_logins { identity.login_acl_allows(check, action) } else { None };
         if config.trust_login && (claim == Some(true) || identity.external_login().is_some_and(|it| it.is_superuser)) {
             return say(Decision::Login);
         }

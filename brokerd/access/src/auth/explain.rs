@@ -68,13 +68,19 @@ impl Policy {
     /// The identity of a client that an operator describes. An empty `user` stands for an anonymous client.
     #[must_use]
     pub fn simulated_identity(&self, client_id: &str, tenant: &str, user: &str, address: IpAddr) -> Identity {
-        if user.is_empty() && !tenant.is_empty() {
-            return self.with_current_rules(
-                client_id,
-                &Identity::proven(super::Authenticated::anonymous(&tenant.into()), address),
-            );
+        let of_id = super::split_client_id(client_id).filter(|_| self.has_separate_ids() && tenant.is_empty());
+        let tenant = of_id.map_or(tenant, |(tenant, _)| tenant);
+        if tenant.is_empty() {
+            return identity(user, address);
         }
-        identity(&identities::full_name(tenant, user), address)
+        let mut simulated = match user {
+            "" => Identity::proven(super::Authenticated::anonymous(&tenant.into()), address),
+            _ => identity(&identities::full_name(tenant, user), address),
+        };
+        if self.has_separate_ids() {
+            simulated.give_separate_id(tenant);
+        }
+        if user.is_empty() { self.with_current_rules(client_id, &simulated) } else { simulated }
     }
 
     /// Why a check fails, in one line.

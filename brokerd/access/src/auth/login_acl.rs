@@ -5,8 +5,11 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use super::acl::{Acl, Rule, Subject, topic_of};
-use super::{Action, Identity, PLACEHOLDERS, quoted_word};
+use self::condition::Condition;
+use super::acl::{Acl, Pattern, Rule, Subject, topic_of};
+use super::{Action, Check, Identity, PLACEHOLDERS, quoted_word};
+
+mod condition;
 
 /// The upper bound of a client's permissions.
 #[derive(Clone, Debug)]
@@ -14,10 +17,14 @@ pub(super) struct LoginAcl(Arc<ParsedAcl>);
 
 #[derive(Debug)]
 struct ParsedAcl {
-    acl: Acl,
+    /// The rules in their order. Neighbours with the same condition share an ACL.
+    parts: Vec<(Condition, Acl)>,
     /// Whether to deny if no rule matches, as with lists of topics. With single rules, the broker's rules then decide.
     denies_unmatched: bool,
 }
+
+/// A line of `auth.acl_file`, and when it applies.
+type Line = (Condition, String);
 
 impl PartialEq for LoginAcl {
     fn eq(&self, other: &Self) -> bool {
@@ -32,10 +39,9 @@ pub(super) const BAD_FORMAT: &str =
 pub(super) const BAD_RULE: &str =
     "a rule of its `acl` needs `permission` (allow, deny), `action` (publish, subscribe, all) and `topic` or `topics`";
 const UNKNOWN_FIELD: &str = "a rule of its `acl` has an unknown field, which may restrict it";
-const UNSUPPORTED_CONDITION: &str = "a rule of its `acl` is limited to a `qos` or to `retain`, which is not supported: rules \
-                             apply to all messages of a topic";
-const BAD_TOPIC: &str = "a topic of its `acl` is not a topic filter, or ${clientid} or ${username} is not a whole level in \
-                     it";
+const BAD_CONDITION: &str =
+    "a rule of its `acl` has a `qos` that is not 0, 1 or 2, or a `retain` that is not true, false or all";
+const BAD_TOPIC: &str = "a topic of its `acl` is not a topic filter, or has an unknown placeholder";
 
 impl LoginAcl {
     /// Allows only publications to this topic.
@@ -53,19 +59,28 @@ impl LoginAcl {
             }
             _ => return Err(BAD_FORMAT),
         };
-        let acl = Acl::parse(&lines.join("\n")).map_err(|_| BAD_TOPIC)?;
-        Ok(Self(Arc::new(ParsedAcl { acl, denies_unmatched })))
+        let mut parts = Vec::new();
+        for run in lines.chunk_by(|a, b| a.0 == b.0) {
+            let text: Vec<&str> = run.iter().map(|(_, line)| line.as_str()).collect();
+            let acl = Acl::parse_with(&text.join("\n"), Pattern::parse_with_parts).map_err(|_| BAD_TOPIC)?;
+            parts.push((run[0].0.clone(), acl));
+        }
+        Ok(Self(Arc::new(ParsedAcl { parts, denies_unmatched })))
     }
 }
 
 impl Identity {
-    /// Whether the ACL of the client's login allows the action; `None` leaves the decision to the broker's rules.
-    pub(super) fn login_acl_allows(&self, client_id: &str, action: Action<'_>) -> Option<bool> {
+    /// Whether the ACL of the client's login allows `action`, which is that of `check` as the rules see it. `None` leaves the
+    /// decision to the broker's rules.
+    pub(super) fn login_acl_allows(&self, check: &Check<'_>, action: Action<'_>) -> Option<bool> {
         let LoginAcl(rules) = self.external_login()?.acl.as_ref()?;
-        let subject = self.subject(client_id);
-        let matches = [rules.acl.first_match(&subject, action), denial_by_wildcard(&rules.acl, &subject, action)];
-        let first = matches.into_iter().flatten().min_by_key(|rule| rule.line());
-        first.map(Rule::allows).or(rules.denies_unmatched.then_some(false))
+        let subject = self.subject(check.client_id);
+        let verdict = |(_, acl): &(Condition, Acl)| {
+            let matches = [acl.first_match(&subject, action), denial_by_wildcard(acl, &subject, action)];
+            matches.into_iter().flatten().min_by_key(|rule| rule.line()).map(Rule::allows)
+        };
+        let mut applicable = rules.parts.iter().filter(|(condition, _)| condition.holds(check, action));
+        applicable.find_map(verdict).or(rules.denies_unmatched.then_some(false))
     }
 }
 
@@ -82,7 +97,7 @@ fn denial_by_wildcard<'a>(acl: &'a Acl, subject: &Subject<'_>, action: Action<'_
 }
 
 /// `{"pub": ["a"], "sub": ["b/#"], "all": ["c"]}`
-fn convert_lists(lists: &Map<String, Value>) -> Result<Vec<String>, &'static str> {
+fn convert_lists(lists: &Map<String, Value>) -> Result<Vec<Line>, &'static str> {
     let mut lines = Vec::new();
     for (name, topics) in lists {
         let action = match &**name {
@@ -92,14 +107,14 @@ fn convert_lists(lists: &Map<String, Value>) -> Result<Vec<String>, &'static str
             _ => return Err(BAD_FORMAT),
         };
         for topic in topics.as_array().ok_or(BAD_FORMAT)? {
-            lines.extend(acl_lines("allow", action, topic.as_str().ok_or(BAD_FORMAT)?)?);
+            lines.extend(acl_lines("allow", action, topic.as_str().ok_or(BAD_FORMAT)?, Condition::ALWAYS)?);
         }
     }
     Ok(lines)
 }
 
 /// `{"permission": "deny", "action": "publish", "topic": "a/#"}`
-fn convert_rule(rule: &Value) -> Result<Vec<String>, &'static str> {
+fn convert_rule(rule: &Value) -> Result<Vec<Line>, &'static str> {
     const KNOWN_FIELDS: [&str; 6] = ["permission", "action", "topic", "topics", "qos", "retain"];
     let rule = rule.as_object().ok_or(BAD_RULE)?;
     if rule.keys().any(|name| !KNOWN_FIELDS.contains(&&**name)) {
@@ -113,11 +128,7 @@ fn convert_rule(rule: &Value) -> Result<Vec<String>, &'static str> {
         Some("all") => "all",
         _ => return Err(BAD_RULE),
     };
-    let is_for_all = rule.get("qos").is_none_or(is_any_qos)
-        && (action == "subscribe" || rule.get("retain").is_none_or(|it| it.is_null() || it == "all"));
-    if !is_for_all {
-        return Err(UNSUPPORTED_CONDITION);
-    }
+    let condition = Condition::parse(rule.get("qos"), rule.get("retain")).ok_or(BAD_CONDITION)?;
     let topics: Vec<&str> = match (rule.get("topic"), rule.get("topics")) {
         (Some(Value::String(one)), None) => vec![one],
         (None, Some(Value::Array(all))) => {
@@ -125,30 +136,21 @@ fn convert_rule(rule: &Value) -> Result<Vec<String>, &'static str> {
         }
         _ => return Err(BAD_RULE),
     };
-    let lines = topics.into_iter().map(|topic| acl_lines(permission, action, topic));
+    let lines = topics.into_iter().map(|topic| acl_lines(permission, action, topic, condition.clone()));
     Ok(lines.collect::<Result<Vec<_>, _>>()?.concat())
 }
 
-/// Whether a rule covers every QoS. The value is a number, a list of numbers, or text such as `0,1,2`.
-fn is_any_qos(qos: &Value) -> bool {
-    let named = match qos {
-        Value::Array(all) => {
-            all.iter().map(|one| one.as_str().map_or_else(|| one.to_string(), str::to_owned)).collect()
-        }
-        Value::String(text) => text.split(',').map(str::to_owned).collect(),
-        _ => Vec::new(),
-    };
-    qos.is_null() || ["0", "1", "2"].iter().all(|qos| named.iter().any(|one| one == qos))
-}
-
 /// Converts a rule to lines of `auth.acl_file`. `eq a/#` means only a subscription with the literal filter `a/#`.
-fn acl_lines(permission: &str, action: &str, topic: &str) -> Result<Vec<String>, &'static str> {
-    let line = |action: &str, topic: &str| format!("{permission} all {action} {}", quoted_word(topic));
-    let Some(topic) = topic.strip_prefix("eq ") else {
+fn acl_lines(permission: &str, action: &str, topic: &str, condition: Condition) -> Result<Vec<Line>, &'static str> {
+    let (topic, is_exact) = topic.strip_prefix("eq ").map_or((topic, false), |topic| (topic, true));
+    let (condition, topic) = condition.with_group_of(topic).ok_or(BAD_TOPIC)?;
+    let line =
+        |action: &str, topic: &str| (condition.clone(), format!("{permission} all {action} {}", quoted_word(topic)));
+    if !is_exact {
         let value = |level| PLACEHOLDERS.iter().find(|(theirs, _)| *theirs == level).map_or(level, |(_, ours)| *ours);
         return Ok(vec![line(action, &topic.split('/').map(value).collect::<Vec<_>>().join("/"))]);
-    };
-    if topic.split('/').any(|level| PLACEHOLDERS.iter().any(|(_, ours)| *ours == level)) {
+    }
+    if topic.contains("${") || topic.split('/').any(|level| PLACEHOLDERS.iter().any(|(_, ours)| *ours == level)) {
         return Err(BAD_TOPIC);
     }
     let is_about = |one: &str| action == one || action == "all";

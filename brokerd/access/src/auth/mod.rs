@@ -140,7 +140,9 @@ impl Principal {
     }
 
     /// The user name with its tenant.
-    fn full_name(&self) -> Option<&str> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn full_name(&self) -> Option<&str> {
         if let Self::User(name) = self { Some(name) } else { None }
     }
 }

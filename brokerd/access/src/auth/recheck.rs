@@ -103,7 +103,7 @@ impl Policy {
         let (rights, subject) = (|| self.permissions_of(check), identity.subject(client_id));
         self.acl.as_ref().is_some_and(|acl| acl.is_blank)
             && !self.has_authorizers()
-            && identity.login_acl_allows(client_id, action) != Some(false)
+            && identity.login_acl_allows(check, action) != Some(false)
             && rights().is_none_or(|rights| rights.first_match(&subject, action).is_none())
     }
 

@@ -168,6 +168,13 @@ impl Identity {
         self.mountpoint() == former.mountpoint() && has_separate_id(self) == has_separate_id(former)
     }
 
+    /// Makes this the identity of a tenant's client, as with `tenants.separate_client_ids`.
+    pub(super) fn give_separate_id(&mut self, tenant: &str) {
+        let login = self.login.get_or_insert_with(|| Arc::new(LoginRecord::new(LoginOrigin::UNKNOWN)));
+        let scope = Scope { tenant: tenant.into(), has_separate_id: true, ..Scope::default() };
+        Arc::make_mut(login).scope = Some(Arc::new(scope));
+    }
+
     /// Gives the identity of a re-authentication the scope of the connection.
     pub fn keep_scope(&mut self, former: &Self) {
         if let Some(login) = self.login.as_mut().filter(|login| login.scope.as_ref() != former.scope()) {

@@ -15,7 +15,7 @@ use super::external_auth::ExternalLogin;
 use super::login_acl::LoginAcl;
 use super::scope::Scope;
 use super::user_db::{LoginOrigin, LoginRecord};
-use super::{Action, Connection, Identity, Policy};
+use super::{Action, Check, Connection, Identity, Policy};
 
 /// Limits on bytes that a client controls, and that each of its delayed messages repeats: an unverified user name, and
 /// the CA certificates of its chain.
@@ -87,7 +87,7 @@ fn topic_without_delay(message: &Message) -> &str {
 }
 
 impl StoredLogin {
-    fn new(client_id: &str, identity: &Identity, topic: &str) -> Option<Self> {
+    fn new(client_id: &str, identity: &Identity, message: &Message) -> Option<Self> {
         let proof = identity.known_login()?;
         let tenant = if identity.principal.name().is_none() { identity.tenant() } else { "" };
         let attributes = identity.attributes().map(|(name, value)| format!("{name}={value}")).collect();
@@ -96,7 +96,10 @@ impl StoredLogin {
         if proof.origin.is_user_db() {
             login.credential = proof.origin.credential.into();
         }
-        let allows = |topic| identity.login_acl_allows(client_id, Action::Publish(topic)) == Some(true);
+        let topic = topic_without_delay(message);
+        let check = Check::new(client_id, identity, Action::Publish(topic));
+        let check = Check { qos: message.qos as u8, retain: message.retain, ..check };
+        let allows = |topic| identity.login_acl_allows(&check, Action::Publish(topic)) == Some(true);
         login.external = proof.external.as_ref().map(|it| StoredExternalLogin {
             groups: it.groups.clone(),
             issued: it.issued_at,
@@ -140,7 +143,7 @@ impl Identity {
     /// client forged is removed.
     #[must_use]
     pub fn attach_login(&self, client_id: &str, message: &Message) -> Message {
-        let login = StoredLogin::new(client_id, self, topic_without_delay(message));
+        let login = StoredLogin::new(client_id, self, message);
         let text = login.map(|login| BASE64_STANDARD_NO_PAD.encode(login.encode_to_vec()));
         let stored =
             message.with_publisher(text.as_deref().map(|text| Publisher { client_id: "", username: Some(text) }));
@@ -226,7 +229,8 @@ mod tests {
         let statement = identity.external_login().unwrap();
         assert_eq!((statement.groups.concat(), statement.issued_at), ("g".into(), Some(7)));
         assert_eq!(
-            ["t", "u"].map(|topic| identity.login_acl_allows("c", Action::Publish(topic))),
+            ["t", "u"].map(|topic| identity
+                .login_acl_allows(&Check::new("c", &identity, Action::Publish(topic)), Action::Publish(topic))),
             [Some(true), Some(false)]
         );
         assert_eq!(identity.attach_login("c", &plain), message(STORED));

@@ -9,8 +9,11 @@ use brokerd_base::alarms::Board;
 use brokerd_base::audit::Audit;
 use brokerd_cluster::Member;
 use brokerd_engine::worker::TenantUsage;
+use proto::admin::query_reply::Answer;
+use proto::admin::query_request::Question;
 use proto::admin::{
-    AskPart, AskRequest, History, HistoryQuestion, QuerySparkplug, QuerySparkplugViews, QueryTenantPage, QueryTenants,
+    AskPart, AskRequest, History, HistoryQuestion, QueryClientEvents, QuerySparkplug, QuerySparkplugViews,
+    QueryTenantPage, QueryTenants,
 };
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -21,7 +24,7 @@ use super::answer::ThisNode;
 use super::fanout::{Fanout, can_answer};
 use super::nodes::Nodes;
 use super::role::Role;
-use super::{access_differences, sparkplug_views, tenants};
+use super::{access_differences, client_events, query, sparkplug_views, tenants};
 use crate::history::Histories;
 
 /// Limit for unread pages. Until they are read, no node is asked for more.
@@ -130,6 +133,21 @@ impl Asker {
     /// Decoded Sparkplug messages. There are none if the node does not answer, or has an earlier version.
     pub async fn sparkplug(&self, node: &str, query: QuerySparkplug) -> QuerySparkplugViews {
         sparkplug_views::of_node(&self.this, node, query).await.unwrap_or_default()
+    }
+
+    /// What all nodes know of a client id.
+    #[doc(hidden)]
+    pub async fn client_events(&self, client_id: &str) -> QueryClientEvents {
+        client_events::of_cluster(&self.this, client_id).await
+    }
+
+    /// Asks one node, without a check of the caller's role.
+    ///
+    /// # Errors
+    /// Why the node has not answered, or has refused.
+    #[doc(hidden)]
+    pub async fn query(&self, node: &str, question: Question) -> Result<Answer, String> {
+        query::ask_member(&self.this, node, question, query::TIMEOUT).await
     }
 
     /// A page of tenants, with the values of all nodes added up.

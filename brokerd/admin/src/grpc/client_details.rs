@@ -14,6 +14,7 @@ async fn read(this: &ThisNode, client_ids: Vec<Arc<str>>) -> Vec<QueryClientDeta
     let Some(outside) = &this.outside else { return rows };
     for (place, details) in client_details(&outside.workers, &client_ids).await {
         rows[place].tenant = Some(details.tenant);
+        rows[place].disconnect_reason = details.end_cause.map(|cause| cause.name().to_owned());
     }
     rows
 }

@@ -13,6 +13,8 @@ mod bridges;
 mod caller;
 mod capacity;
 mod client_details;
+mod client_events;
+mod client_queue;
 mod cluster_ops;
 mod convert;
 mod export;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use brokerd_access::auth::tenant_client_id;
 use proto::admin as wire;
 use proto::admin::admin_order::What as AdminWhat;
 use proto::admin::drain_order::What as DrainWhat;
@@ -149,26 +150,33 @@ pub(super) fn audit_details(question: &Question) -> AuditDetails {
     match question {
         Question::Identity(order) => {
             let groups = order.about.iter().flat_map(|about| &about.groups);
-            AuditDetails { names: order.names.clone(), detail: describe_origin(&order.source, groups) }
+            AuditDetails { names: order.names.clone(), detail: describe_origin(&order.source, &order.tenant, groups) }
         }
         Question::IdentityImport(import) => {
             let groups = import.rows.iter().filter_map(|row| row.about.as_ref()).flat_map(|about| &about.groups);
             let names = import.rows.iter().map(|row| row.name.clone()).collect();
-            AuditDetails { names, detail: describe_origin(&import.source, groups) }
+            AuditDetails { names, detail: describe_origin(&import.source, &import.tenant, groups) }
         }
         Question::Subscribe(order) | Question::Unsubscribe(order) => one(&order.client_id),
+        Question::BanOfTenant(order) if order.kind == "client" => {
+            let names = vec![order.who.clone(), tenant_client_id(&order.tenant, &order.who)];
+            AuditDetails { names, ..AuditDetails::default() }
+        }
         Question::Ban(order) | Question::BanOfTenant(order) => one(&order.who),
         Question::Trace(order) => one(&order.value),
         _ => AuditDetails::default(),
     }
 }
 
-fn describe_origin<'g>(source: &str, groups: impl Iterator<Item = &'g String>) -> String {
+fn describe_origin<'g>(source: &str, tenant: &str, groups: impl Iterator<Item = &'g String>) -> String {
     const MAX_LISTED: usize = 5;
     let groups: BTreeSet<&String> = groups.filter(|name| !name.is_empty()).collect();
     let mut parts: Vec<String> = groups.iter().take(MAX_LISTED).map(|name| format!("group {name}")).collect();
     if groups.len() > MAX_LISTED {
         parts.push(format!("{} more groups", groups.len() - MAX_LISTED));
+    }
+    if !tenant.is_empty() {
+        parts.insert(0, format!("tenant {tenant}"));
     }
     if !source.is_empty() {
         parts.insert(0, source.to_owned());

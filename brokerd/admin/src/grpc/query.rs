@@ -15,11 +15,14 @@ use super::caller::Principal;
 use super::permissions::AuditDetails;
 use super::role::Need;
 use super::service::Service;
-use super::{access_differences, authz, client_details, set_aside, sparkplug_views, stored_config, tenants};
+use super::{
+    access_differences, authz, client_details, client_events, client_queue, set_aside, sparkplug_views, stored_config,
+    tenants,
+};
 use crate::history::SearchError;
 
 /// Timeout for a request to another node, which may wait for an external source.
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 const UNSUPPORTED: &str = "the node does not know this question: upgrade it";
 
 pub(super) fn serves_path(path: &str) -> bool {
@@ -32,8 +35,12 @@ impl Query for Service {
         let (who, request) = (Principal::from_request(&request)?, request.into_inner());
         let (need, question) = match &request.question {
             Some(question @ Question::Access(_)) => (Need::Secure, question),
+            Some(question @ Question::ClientQueue(page)) if page.with_payloads => (Need::Operate, question),
+            Some(question @ Question::ClientPurge(_)) => (Need::Operate, question),
             Some(
                 question @ (Question::Refusals(_)
+                | Question::ClientEvents(_)
+                | Question::ClientQueue(_)
                 | Question::Tenants(_)
                 | Question::Histories(_)
                 | Question::Inventory(_)
@@ -56,6 +63,7 @@ impl Query for Service {
             Question::StoreExport(asked) if asked.cursor.is_empty() && asked.offset == 0 => {
                 Some(("stores export", asked.id.clone()))
             }
+            Question::ClientPurge(id) => Some(("clients purge", id.clone())),
             Question::StoreDelete(id) => Some(("stores delete", id.clone())),
             Question::ConfigChange(change) => stored_config::audited_change(change).map(|(change, names)| {
                 details = names;
@@ -63,7 +71,9 @@ impl Query for Service {
             }),
             _ => None,
         };
-        let entry = self.pending_audit_entry(&who, change, details, &request.node);
+        // brokerctl finds the node of a client, so a search for the client's id must not need it.
+        let node = if matches!(question, Question::ClientPurge(_)) { "" } else { &request.node };
+        let entry = self.pending_audit_entry(&who, change, details, node);
         let reply = async {
             who.authorize(need)?;
             match question {
@@ -111,6 +121,7 @@ impl Service {
             (Question::Tenants(page), _) if page.whole_cluster => {
                 Answer::Tenants(tenants::of_cluster(&self.this, page).await)
             }
+            (Question::ClientEvents(id), _) => Answer::ClientEvents(client_events::of_cluster(&self.this, id).await),
             (Question::Histories(_), Some(histories)) => Answer::Histories(histories.list().await),
             (Question::History(search), Some(histories)) => {
                 Answer::History(histories.search(search).await.map_err(to_status)?)
@@ -145,6 +156,31 @@ impl Service {
     }
 }
 
+/// Asks any member, also this node. The answer is neither `Error` nor `Unknown`.
+pub(super) async fn ask_member(
+    this: &ThisNode,
+    node: &str,
+    question: Question,
+    timeout: Duration,
+) -> Result<Answer, String> {
+    let reply = if node == this.name() {
+        reply(this, &question).await
+    } else {
+        let mut request = QueryRequest::default();
+        request.question = Some(question);
+        let nodes = this.nodes().ok_or("this node has no cluster")?;
+        // The cluster has its own deadline, which may be later.
+        let asked = tokio::time::timeout(timeout, nodes.ask(node, request.encode_to_vec().into(), timeout)).await;
+        let bytes = asked.map_err(|_| "it has not answered in time")?.map_err(|error| error.to_string())?;
+        QueryReply::decode(bytes).map_err(|error| format!("its answer is unreadable: {error}"))?
+    };
+    match reply.answer {
+        Some(Answer::Error(why)) => Err(why),
+        None | Some(Answer::Unknown(_)) => Err(UNSUPPORTED.into()),
+        Some(answer) => Ok(answer),
+    }
+}
+
 pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
     let mut reply = QueryReply::default();
     reply.answer = Some(match question {
@@ -154,6 +190,13 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
         Question::AccessDigests(_) => Answer::AccessDigests(access_differences::of_this_node(this).await),
         Question::ClientDetails(clients) => {
             client_details::page(this, &clients.ids).await.map_or_else(Answer::Error, Answer::ClientDetails)
+        }
+        Question::LocalClientEvents(id) => Answer::ClientEvents(client_events::of_this_node(this, id).await),
+        Question::ClientQueue(page) => {
+            client_queue::list(this, page).await.map_or_else(|why| Answer::Error(why.to_string()), Answer::ClientQueue)
+        }
+        Question::ClientPurge(id) => {
+            client_queue::purge(this, id).await.map_or_else(|why| Answer::Error(why.to_string()), Answer::ClientPurge)
         }
         Question::TenantClients(clients) => Answer::TenantClients(tenants::describe(this, clients.clone()).await),
         Question::Inventory(_) => match this.nodes() {

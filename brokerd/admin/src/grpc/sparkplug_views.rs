@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use brokerd_base::trace::SparkplugSample;
-use prost::Message;
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
-use proto::admin::{QueryReply, QueryRequest, QuerySparkplug, QuerySparkplugViews};
+use proto::admin::{QuerySparkplug, QuerySparkplugViews};
 use sparkplug::{Decoded, NodeViews, View};
 
 use super::answer::ThisNode;
+use super::query::ask_member;
 use super::topic_tree::PAGE_SIZE;
 
 /// For an answer. A gRPC client accepts 4 MiB.
@@ -31,13 +31,8 @@ pub(super) async fn of_this_node(this: &ThisNode, query: &QuerySparkplug) -> Res
 }
 
 pub(super) async fn of_node(this: &ThisNode, node: &str, query: QuerySparkplug) -> Option<QuerySparkplugViews> {
-    if node == this.name() {
-        return of_this_node(this, &query).await.ok();
-    }
-    let mut request = QueryRequest::default();
-    request.question = Some(Question::Sparkplug(query));
-    let reply = this.nodes()?.ask(node, request.encode_to_vec().into(), TIMEOUT).await.ok()?;
-    if let Answer::Sparkplug(views) = QueryReply::decode(reply).ok()?.answer? { Some(views) } else { None }
+    let answer = ask_member(this, node, Question::Sparkplug(query), TIMEOUT).await.ok()?;
+    if let Answer::Sparkplug(views) = answer { Some(views) } else { None }
 }
 
 /// Small messages come first, so that the large ones share what they leave.

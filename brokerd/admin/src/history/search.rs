@@ -8,7 +8,7 @@ use mqtt::bridge_topic::{covers, overlap};
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::{QueryHistory, QueryHistoryPage, QueryHistoryScan, QueryHistoryScanned, QueryHistorySearch};
-use proto::time::parse_moment;
+use proto::time::{parse_moment, parse_period_end};
 use tokio::task::JoinSet;
 
 use super::Histories;
@@ -111,11 +111,14 @@ fn read_cursor(search: &QueryHistorySearch) -> Result<Cursor, SearchError> {
         return Cursor::parse(&search.cursor).ok_or_else(wrong);
     }
     let now = wall_millis();
-    let bound = |what, text: &str, open| match text {
-        "" => Ok(open),
-        _ => parse_moment(text, now).map_err(|why| invalid(what, text, why)),
+    let since = match &*search.since {
+        "" => 0,
+        text => parse_moment(text, now).map_err(|why| invalid("since", text, why))?,
     };
-    let (since, until) = (bound("since", &search.since, 0)?, bound("until", &search.until, u64::MAX)?);
+    let until = match &*search.until {
+        "" => u64::MAX,
+        text => parse_period_end(text, now).map_err(|why| invalid("until", text, why))?,
+    };
     if since > until {
         return Err(invalid("until", &search.until, "it is earlier than `since`: exchange them"));
     }

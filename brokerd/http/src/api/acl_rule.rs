@@ -37,21 +37,24 @@ impl Rule {
         if !matches!(permission.as_str(), "allow" | "deny") {
             return wrong("`permission` must be `allow` or `deny`");
         }
-        if !matches!(action.as_str(), "publish" | "subscribe" | "all") {
+        if !matches!(action.as_str(), "publish" | "subscribe" | "all" | "subscribe-exactly" | "subscribe-within") {
             return wrong("`action` must be `publish`, `subscribe` or `all`");
         }
         if topic.starts_with("eq ") || topic.split('/').any(|level| matches!(level, "%c" | "%u")) {
             return wrong("`eq` is not supported; write `${clientid}` and `${username}` for `%c` and `%u`");
         }
-        if only.is_some() {
-            return wrong("`only` is read-only: create such a rule with `brokerctl users rules`");
-        }
+        let is_kind = |kind: &str| kind != "all" && kind.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
+        let who = match only.as_deref().map(|only| only.split_once(' ')) {
+            None => "all".to_owned(),
+            Some(Some((kind, value))) if !kind.is_empty() && is_kind(kind) => format!("{kind} {}", quoted_word(value)),
+            Some(_) => return wrong("`only` must be a kind of client and a value, as in `ip 10.0.0.0/8`"),
+        };
         let is_any = [Value::Null, json!([0, 1, 2])].contains(qos) && [Value::Null, json!("all")].contains(retain);
         if !is_any {
             return wrong("rules apply to every `qos` and `retain`: omit them, or name all values");
         }
         let filter = map_placeholders(topic, |(theirs, own)| (theirs, own));
-        Ok(format!("{permission} all {action} {}", quoted_word(&filter)))
+        Ok(format!("{permission} {who} {action} {}", quoted_word(&filter)))
     }
 
     /// The rules for a line, one for each filter.
@@ -93,6 +96,7 @@ mod tests {
             panic!("a filter is a rule")
         };
         assert_eq!((&*one.topic, &*other.topic, one.only.as_deref()), ("a/${clientid}", "b c", Some("ip 10.0.0.0/8")));
+        assert_eq!(one.to_line().ok().as_deref(), Some(r#"allow ip "10.0.0.0/8" all "a/%c""#));
         for (topic, permission, action) in
             [("%u", "allow", "all"), ("eq a", "allow", "all"), ("a", "yes", "all"), ("a", "deny", "")]
         {

@@ -3,6 +3,7 @@
 
 use std::collections::HashSet;
 
+use files::users::User;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{IdentitiesImported, IdentityImport, ImportedIdentity};
@@ -10,14 +11,12 @@ use proto::passwords::looks_like_hash;
 use serde_json::json;
 
 use super::authenticator::check_path_id;
-use super::users::{find, hash_password};
+use super::users::{find, hash_password, tenant};
 use crate::answer::{self, Answer, ApiError, ChangedNames};
 use crate::call::{Call, excerpt};
 use crate::node::Node;
 
 mod file;
-
-use file::User;
 
 /// Limit for the users in a request. A plain password takes about 25 ms.
 const MAX_USERS: usize = 1000;
@@ -49,7 +48,7 @@ impl PasswordType {
 
     /// The row of a user. Plain passwords are hashed later, because this takes a while.
     fn row(&self, at: usize, user: &User) -> Result<ImportedIdentity, ApiError> {
-        let User { name, password, hash, salt } = user;
+        let User { user_id: name, password, password_hash: hash, salt, .. } = user;
         let hash = match self {
             _ if name.is_empty() => return Err(user_error(at, "has no `user_id`")),
             Self::Plain { .. } if password.is_empty() => return Err(user_error(at, "has no `password`")),
@@ -77,7 +76,8 @@ fn user_error(at: usize, why: &str) -> ApiError {
 /// Existing users get the new password, and keep their groups and rules.
 pub(super) async fn import(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
-    let (secret, users) = (PasswordType::parse(call)?, file::read(call)?);
+    let (secret, file, tenant) = (PasswordType::parse(call)?, file::read(call)?, tenant(call)?);
+    let users: Vec<User> = file.users.into_iter().map(|(_, user)| user).collect();
     if users.len() > MAX_USERS {
         let why = "at most 1,000 are allowed: send several requests, or run `brokerctl users import`";
         return Err(ApiError::bad_request(format!("nothing was done: the request has {} users; {why}", users.len())));
@@ -85,14 +85,15 @@ pub(super) async fn import(node: &Node, call: &Call) -> Result<Answer, ApiError>
     let (mut rows, mut names) = (Vec::new(), HashSet::new());
     for (at, user) in (1..).zip(&users) {
         rows.push(secret.row(at, user)?);
-        if !names.insert(&user.name) {
+        if !names.insert(&user.user_id) {
             return Err(user_error(at, "has the same name as an earlier one"));
         }
     }
-    let there = execute(node, IdentityImport { rows: rows.clone(), is_trial: true, ..Default::default() }).await?.kept;
+    let order = IdentityImport { tenant: tenant.to_owned(), ..Default::default() };
+    let there = execute(node, IdentityImport { rows: rows.clone(), is_trial: true, ..order.clone() }).await?.kept;
     for place in &there {
         if let Some(row) = rows.get_mut(*place as usize) {
-            row.about = find(node, "", &row.name).await?.about;
+            row.about = find(node, tenant, &row.name).await?.about;
         }
     }
     if matches!(secret, PasswordType::Plain { .. }) {
@@ -100,11 +101,15 @@ pub(super) async fn import(node: &Node, call: &Call) -> Result<Answer, ApiError>
             row.hash = hash_password(Some(user.password.clone()), false).await?;
         }
     }
-    execute(node, IdentityImport { rows, replaces: true, ..Default::default() }).await?;
+    execute(node, IdentityImport { rows, replaces: true, ..order }).await?;
     let (total, replaced) = (users.len(), there.len());
-    let said = json!({ "total": total, "success": total - replaced, "override": replaced, "skipped": 0, "failed": 0 });
+    let mut said =
+        json!({ "total": total, "success": total - replaced, "override": replaced, "skipped": 0, "failed": 0 });
+    if !file.notes.is_empty() {
+        said["notes"] = file.notes.into();
+    }
     let mut answer = answer::ok(&said);
-    answer.extensions_mut().insert(ChangedNames(users.into_iter().map(|user| user.name).collect()));
+    answer.extensions_mut().insert(ChangedNames(users.into_iter().map(|user| user.user_id).collect()));
     Ok(answer)
 }
 

@@ -10,6 +10,8 @@ mod authenticator;
 mod banned;
 mod bridges;
 mod certificates;
+mod client_events;
+mod client_queue;
 mod clients;
 mod configs;
 mod configuration;
@@ -49,6 +51,7 @@ use brokerd_admin::grpc::Need;
 use hyper::Method;
 pub(super) use login::renew;
 
+use self::client_queue::{IN_FLIGHT, QUEUED};
 use self::configs::CHANGE_PARAMS;
 use self::sections::{BRIDGES, HISTORIES};
 use super::routes::Route;
@@ -101,6 +104,10 @@ routes! {
     GET    "/clients/{}"                         See     &["fields"]            => clients::get;
     DELETE "/clients/{}"                         Operate &[]                    => clients::kick;
     POST   "/clients/kickout/bulk"               Operate &[]                    => clients::kick_many;
+    GET    "/clients/{}/events"                  See     &[]                    => client_events::get;
+    GET    "/clients/{}/mqueue_messages"         See     client_queue::PARAMS   => client_queue::list::<QUEUED>;
+    DELETE "/clients/{}/mqueue_messages"         Operate &[]                    => client_queue::purge;
+    GET    "/clients/{}/inflight_messages"       See     client_queue::PARAMS   => client_queue::list::<IN_FLIGHT>;
     GET    "/clients/{}/subscriptions"           See     &[]                    => subscriptions::for_client;
     POST   "/clients/{}/subscribe"               Operate &[]                    => subscribe::subscribe;
     POST   "/clients/{}/subscribe/bulk"          Operate &[]                    => subscribe::subscribe_many;
@@ -120,7 +127,7 @@ routes! {
     POST   "/publish"                            Publish &[]                    => publish::publish_single;
     POST   "/publish/bulk"                       Publish &[]                    => publish::bulk;
     GET    "/mqtt/retainer/messages"             See     retained::FILTERS      => retained::list;
-    DELETE "/mqtt/retainer/messages"             Operate &[]                    => retained::remove_all;
+    DELETE "/mqtt/retainer/messages"             Operate &["topic"]             => retained::remove_all;
     GET    "/mqtt/retainer/tree"                 Operate &["prefix", "from"]    => topic_tree::retained;
     GET    "/mqtt/retainer/message/{}"           Operate &[]                    => retained::get;
     DELETE "/mqtt/retainer/message/{}"           Operate &[]                    => retained::remove;
@@ -142,7 +149,7 @@ routes! {
     GET    "/authentication/{}"                  See     &[]                    => authenticator::get;
     PUT    "/authentication/{}"                  Secure  &[]                    => authenticator::update;
     GET    "/authentication/{}/status"           See     &[]                    => auth_metrics::authn;
-    POST   "/authentication/{}/import_users"     Secure  &["type", "hash"]      => import::import;
+    POST   "/authentication/{}/import_users"     Secure  &["type", "hash", "tenant"] => import::import;
     GET    "/authentication/{}/users"            Secure  users::FILTERS         => users::list;
     POST   "/authentication/{}/users"            Secure  &["tenant"]            => users::add;
     GET    "/authentication/{}/users/{}"         Secure  &["tenant"]            => users::get;

@@ -59,8 +59,13 @@ fn retained_not_found(topic: &str) -> ApiError {
     ApiError::not_found("NOT_FOUND", format!("no message is retained for `{}`", excerpt(topic)))
 }
 
-pub(super) async fn remove_all(node: &Node, _: &Call) -> Result<Answer, ApiError> {
-    let reply = node.command_here(Question::RetainerClean(ListQuestion::default())).await?;
+pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    // An empty filter must not stand for all messages.
+    if let Some(wrong) = call.params("topic").find(|filter| !mqtt::topic::valid_filter(filter)) {
+        return Err(ApiError::bad_param(format!("`topic` must be a topic filter, not `{}`", excerpt(wrong))));
+    }
+    let question = ListQuestion { only: call.param("topic")?.map(str::to_owned), ..ListQuestion::default() };
+    let reply = node.command_here(Question::RetainerClean(question)).await?;
     reply.iter().try_for_each(check_stored)?;
     Ok(answer::no_content())
 }

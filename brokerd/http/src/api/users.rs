@@ -26,6 +26,9 @@ const MAX_PASSWORD_LEN: usize = 65_535;
 /// One at a time: a hash takes 19 MiB and about 25 ms.
 static HASH_PERMIT: Semaphore = Semaphore::const_new(1);
 
+const READ_ONLY_FIELDS: &str =
+    "nothing was done: this request cannot set `rules` or `unrestricted`: use `brokerctl users rules`";
+
 /// Unknown fields are refused, because they might restrict a user.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -39,6 +42,9 @@ struct UserRequest {
     enable: Option<bool>,
     /// Groups in the user database. EMQX has none.
     groups: Option<Vec<String>>,
+    /// A PUT may repeat these two from a GET, but cannot change them.
+    rules: Option<Vec<String>>,
+    unrestricted: Option<bool>,
 }
 
 #[derive(Serialize)]
@@ -94,7 +100,10 @@ pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
     let tenant = tenant(call)?;
-    let UserRequest { user_id, password, is_superuser, enable, groups } = call.json()?;
+    let UserRequest { user_id, password, is_superuser, enable, groups, rules, unrestricted } = call.json()?;
+    if rules.is_some_and(|rules| !rules.is_empty()) || unrestricted == Some(true) {
+        return Err(ApiError::bad_request(READ_ONLY_FIELDS));
+    }
     let user_id = user_id.ok_or_else(|| ApiError::bad_request("the body has no `user_id`"))?;
     check_user_name(&user_id).map_err(|why| ApiError::bad_request(format!("`user_id`: {why}")))?;
     if enable == Some(false) {
@@ -117,9 +126,13 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 /// Changes the given fields: whether the user may connect, its groups, its password.
 pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
-    let UserRequest { password, is_superuser, enable, groups, .. } = call.json()?;
+    let UserRequest { password, is_superuser, enable, groups, rules, unrestricted, .. } = call.json()?;
     let tenant = tenant(call)?;
     let former = find(node, tenant, name(call)).await?;
+    let shown = user(&former);
+    if rules.is_some_and(|rules| rules != shown.rules) || unrestricted.is_some_and(|it| it != shown.unrestricted) {
+        return Err(ApiError::bad_request(READ_ONLY_FIELDS));
+    }
     if password.is_none() && enable.is_none() && groups.is_none() {
         return Err(ApiError::bad_request("nothing was done: the body needs `password`, `enable` or `groups`"));
     }

@@ -63,7 +63,7 @@ async function certificates() {
 }
 
 const WORDS = new Map(Object.entries({
-  dashboard: 'created a login link', 'post /login': 'logged in', 'post /logout': 'logged out', 'delete /clients/{}': 'disconnected', 'post /clients/kickout/bulk': 'disconnected', 'post /clients/{}/subscribe': 'subscribed', 'post /clients/{}/unsubscribe': 'unsubscribed',
+  dashboard: 'created a login link', 'post /login': 'logged in', 'post /logout': 'logged out', 'delete /clients/{}': 'disconnected', 'delete /clients/{}/mqueue_messages': 'purged the queue of', 'post /clients/kickout/bulk': 'disconnected', 'post /clients/{}/subscribe': 'subscribed', 'post /clients/{}/unsubscribe': 'unsubscribed',
   'post /authentication/{}/users': 'added user', 'put /authentication/{}/users/{}': 'changed user', 'delete /authentication/{}/users/{}': 'deleted user', 'post /authentication/{}/users/{}/credentials': 'created a secret for', 'delete /authentication/{}/users/{}/credentials/{}': 'revoked a secret of', 'post /api_key': 'added key', 'put /api_key/{}': 'changed key', 'delete /api_key/{}': 'deleted key', 'post /users': 'added login', 'put /users/{}': 'changed login', 'delete /users/{}': 'deleted login',
   'post /banned': 'banned', 'delete /banned/{}/{}': 'lifted the ban on', 'post /authorization/sources/{}/rules/{}': 'added rules', 'put /authorization/sources/{}/rules/{}/{}': 'changed rules', 'delete /authorization/sources/{}/rules/{}': 'removed rules', 'delete /authorization/sources/{}/rules/{}/{}': 'removed rules',
   'post /rules': 'added rule', 'put /rules/{}': 'changed rule', 'delete /rules/{}': 'deleted rule', 'put /rules/{}/metrics/reset': 'reset the counts of rule', 'post /rule_try': 'tried a rule on live traffic',
@@ -71,7 +71,7 @@ const WORDS = new Map(Object.entries({
   'post /bridges': 'added bridge', 'put /bridges/{}': 'changed bridge', 'delete /bridges/{}': 'deleted bridge', 'post /bridges_probe': 'tested bridge',
   'post /message_histories': 'added history', 'put /message_histories/{}': 'changed history', 'delete /message_histories/{}': 'deleted history',
   'post /tenants': 'added tenant', 'put /tenants/{}': 'changed tenant',
-  'post /publish': 'published to', 'post /listeners/{}/{}': 'controlled listener', 'delete /mqtt/retainer/message/{}': 'deleted retained message', 'delete /mqtt/retainer/messages': 'deleted all retained messages',
+  'post /publish': 'published to', 'post /listeners/{}/{}': 'controlled listener', 'delete /mqtt/retainer/message/{}': 'deleted retained message', 'delete /mqtt/retainer/messages': 'deleted retained messages',
 }));
 
 /** Who did what, in words. @param {any} it @returns {import('./dom.js').Child[]} */

@@ -2,6 +2,7 @@
 // Which view is shown, who looks on, and the stream of looks while somebody does.
 import * as access from './access.js';
 import { call, get } from './api.js';
+import * as client from './client.js';
 import * as clients from './clients.js';
 import { h } from './dom.js';
 import * as past from './history.js';
@@ -76,7 +77,7 @@ function show() {
   document.querySelector('#lost')?.remove();
   const wanted = new URLSearchParams(query);
   watching.leave();
-  if (view === 'clients' && part) clients.one(main, decodeURIComponent(part), me);
+  if (view === 'clients' && part) client.draw(main, decodeURIComponent(part), me);
   else if (view === 'clients') clients.list(main, wanted);
   else if (view === 'topics') topics.draw(main, part ?? (wanted.has('topic') ? 'subscriptions' : ''), wanted, me);
   else if (view === 'system') system.draw(main, part ?? '', wanted, me);

@@ -58,7 +58,7 @@ export async function messages(body, query, me) {
     const advice = writable ? h('p', { class: 'note' }, 'A history records the messages of some topics. Add one here, or select a topic in the topic tree.') : setup();
     return [...top, card('No message history is configured', advice), ...controls.unapplied()];
   }
-  const [topic, period] = [query.get('topic') || histories[0].topics[0], Object.keys(PERIODS).find((name) => name === query.get('period')) ?? '1h'];
+  const [topic, period] = [query.get('topic') || (histories.flatMap((it) => it.topics).length > 1 ? '#' : histories[0].topics[0]), Object.keys(PERIODS).find((name) => name === query.get('period')) ?? '1h'];
   const range = period === 'custom' ? { since: toUtc(query.get('since')), until: toUtc(query.get('until')) } : { since: period === 'all' ? undefined : period };
   const search = new MessageSearch({ topic, ...range, clientid: query.get('clientid') ?? '', order: query.get('order') ?? '' });
   search.fill();

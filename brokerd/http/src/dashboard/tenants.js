@@ -47,7 +47,7 @@ function values(it, me) {
   return [
     ['Users', SECURITY.includes(me.role) ? h('a', { href: `#/access/users?${new URLSearchParams({ tenant: it.name })}` }, users) : users],
     ['Connections', used(it.connections, it.max_connections, count)],
-    ['Sessions', count(it.sessions)],
+    ['Sessions', h('a', { href: `#/clients?${new URLSearchParams({ by: 'tenant', text: it.name })}` }, some(it.sessions, 'session'))],
     ['Messages per second', used(it.messages_rate, it.max_messages_rate, count)],
     ['Stored', used(it.stored_bytes, it.max_stored_bytes, size)],
     ['Refused', count(it.connections_refused + it.messages_refused)],

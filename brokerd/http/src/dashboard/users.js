@@ -35,18 +35,18 @@ export async function users(body, query) {
   }, h('label', null, 'User name contains', h('input', { name: 'text', value: text, type: 'search', autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
   field('Tenant', { name: 'tenant', value: tenant, placeholder: 'none' }), h('button', null, 'Search'));
   const pager = h('span', { class: 'row small' }, page > 1 && to(page - 1, 'Previous'), meta.hasnext && to(page + 1, 'Next'));
-  return [...tenants, add(body, names, again, scope), search, h('section', { class: 'card' }, h('header', null, h('h2', null, some(meta.count, text ? 'matching user' : 'MQTT user'), ofTenant), pager), data.length ? table(['Name', 'Groups and rules', 'State', 'Actions'], rows)
-    : h('p', { class: 'note' }, text ? 'No user name contains this text. Capital letters matter.' : 'No MQTT users yet. Users from auth.password_file are not shown here, and each tenant has its own list.')), ...rules(body, groups, again, scope)];
+  return [...tenants, search, h('section', { class: 'card' }, h('header', null, h('h2', null, some(meta.count, text ? 'matching user' : 'MQTT user'), ofTenant), pager), data.length ? table(['Name', 'Groups and rules', 'State', 'Actions'], rows)
+    : h('p', { class: 'note' }, text ? 'No user name contains this text. Capital letters matter.' : 'No MQTT users yet. Users from auth.password_file are not shown here, and each tenant has its own list.')), add(body, names, again, scope, tenant), ...rules(body, groups, again, scope)];
 }
 
-/** @param {HTMLElement} body @param {string[]} names @param {() => Promise<Node[]>} again @param {string} scope The query that names the tenant. */
-const add = (body, names, again, scope) => form((given) => then(body, async () => {
+/** @param {HTMLElement} body @param {string[]} names @param {() => Promise<Node[]>} again @param {string} scope The query that names the tenant. @param {string} tenant */
+const add = (body, names, again, scope, tenant) => form((given) => then(body, async () => {
   const group = String(given.get('group'));
   const made = await call('POST', USERS + scope, { user_id: String(given.get('name')), groups: group ? [group] : [] });
   return once(made.user_id, made.password);
 }, again), h('label', null, 'Name of the device or person', h('input', { name: 'name', required: true, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })),
 h('label', { class: 'narrow long' }, 'Group', h('select', { name: 'group' }, h('option', { value: '' }, 'none'), names.map((name) => h('option', { value: name }, name.slice(0, 80))))),
-h('button', { class: 'main' }, 'Add user'));
+h('button', { class: 'main' }, 'Add user', tenant && [' to ', foreign(tenant, 40)]));
 
 /** @param {HTMLElement} body @param {User} it @param {string[]} names @param {() => Promise<Node[]>} again @param {string} scope */
 function user(body, it, names, again, scope) {

@@ -85,6 +85,9 @@ impl Outputs {
             DropReason::Expired => &mut self.tally.expired,
             DropReason::ControlCharacter => &mut self.tally.control_character,
         } += 1;
+        let message = body.map(|it| it.message.clone());
+        let displaced_by = newer.filter(|_| body.is_none()).map(|it| it.message.clone());
+        self.messages.last_drop = Some(Dropped { reason, qos, message, displaced_by });
         if self.messages.drops.is_some() {
             self.list_drop(reason, qos, body, newer);
         }

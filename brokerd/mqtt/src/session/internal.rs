@@ -6,8 +6,8 @@ use super::entry::Entry;
 use super::queue::Queue;
 use super::queue_bound::record_removal;
 use super::subscriptions::Subscriptions;
-use super::{Delivery, DropReason, Granted, Outputs, Session, SessionLimits};
-use crate::PacketId;
+use super::{Change, Delivery, DropReason, Dropped, Granted, MessageMeta, Outputs, Session, SessionLimits, Stage};
+use crate::{PacketId, Qos};
 
 /// Whether a QoS 2 message is stored with its identifier, but a receiver may still refuse it.
 #[must_use]
@@ -124,4 +124,70 @@ pub fn rename(session: &mut Session, client_id: std::sync::Arc<str>) {
     if session.is_history() {
         session.outbound.queue.history_kib = None;
     }
+}
+
+/// The last dropped message. It has `displaced_by` only if it lacks `message`.
+pub const fn take_last_drop(out: &mut Outputs) -> Option<Dropped> {
+    out.messages.last_drop.take()
+}
+
+/// A message with its position in a listing. Its body is missing if only the store has it.
+pub type Listed = (u64, MessageMeta, Option<Delivery>);
+
+/// Up to `most` messages in flight, after the position `after`.
+#[must_use]
+pub fn list_in_flight(session: &Session, after: u64, most: usize) -> Vec<Listed> {
+    let all = (1..).zip(session.outbound.in_flight.iter());
+    let listed = all.filter(|(position, _)| *position > after).take(most).map(|(position, one)| {
+        let (meta, body) =
+            one.entry.export(if one.is_released { Stage::Released(one.id) } else { Stage::Sent(one.id) });
+        (position, meta, body)
+    });
+    listed.collect()
+}
+
+/// Up to `most` queued messages after the position `after`. Only a stored session has positions that outlast a delivery.
+#[must_use]
+pub fn list_queued(session: &Session, after: u64, most: usize) -> Vec<Listed> {
+    let queue = &session.outbound.queue;
+    let mut entries: Vec<(u64, &Entry)> = if session.outbound.is_stored {
+        queue.after_seq(after, most).map(|entry| (entry.seq, entry)).collect()
+    } else {
+        let rest = queue.iter().skip(usize::try_from(after).unwrap_or(usize::MAX));
+        rest.take(most).zip(1..).map(|(entry, number)| (after + number, entry)).collect()
+    };
+    entries.sort_unstable_by_key(|(position, _)| *position); // each priority has its own order
+    let listed = entries.into_iter().take(most).map(|(position, entry)| {
+        let (meta, body) = entry.export(Stage::Queued);
+        (position, meta, body)
+    });
+    listed.collect()
+}
+
+/// Removes up to `most` messages from the front of the queue. Returns their number.
+pub fn purge_queued(session: &mut Session, most: usize, out: &mut Outputs) -> usize {
+    let Some(queue) = session.outbound.queue.existing() else { return 0 };
+    let purged = std::iter::from_fn(|| queue.pop()).take(most);
+    purged.map(|entry| record_removal(&entry, &mut out.changes)).count()
+}
+
+/// Removes the messages in flight of an offline session. Returns their number.
+///
+/// The client may remember the identifier of a QoS 2 message, and would take a later message with it for a duplicate. So
+/// that exchange continues with its PUBREL.
+pub fn purge_in_flight(session: &mut Session, out: &mut Outputs) -> usize {
+    let Some(window) = session.outbound.in_flight.existing() else { return 0 };
+    let count = window.iter().filter(|one| !one.is_released).count();
+    for one in window.iter_mut().filter(|one| !one.is_released) {
+        if one.entry.qos != Qos::ExactlyOnce {
+            record_removal(&one.entry, &mut out.changes);
+            continue;
+        }
+        (one.is_released, one.is_unsent, one.entry.body) = (true, false, None);
+        if one.entry.is_stored() {
+            out.changes.push(Change::Released { seq: one.entry.seq, id: one.id });
+        }
+    }
+    window.retain(|one| one.is_released);
+    count
 }

@@ -19,6 +19,9 @@ pub(super) const ALL: &[Function] = &[
     plain_function("spb_decode", 1..=1, |call| decode(call, sparkplug::to_json)),
     plain_function("spb_metrics", 1..=1, |call| decode(call, metrics)),
     plain_function("spb_encode", 1..=1, encode),
+    // Their names before EMQX 5.10.1.
+    plain_function("sparkplug_decode", 1..=1, |call| decode(call, sparkplug::to_json)),
+    plain_function("sparkplug_encode", 1..=1, encode),
 ];
 
 /// Takes a payload, its birth and a limit in bytes, and returns JSON.
@@ -26,7 +29,7 @@ type Decoder = fn(&[u8], Option<&Birth>, usize) -> Result<Vec<u8>, Error>;
 
 impl Function {
     pub(crate) fn needs_births(&self) -> bool {
-        matches!(self.name, "spb_decode" | "spb_metrics")
+        matches!(self.name, "spb_decode" | "sparkplug_decode" | "spb_metrics")
     }
 }
 

@@ -11,9 +11,9 @@ fn functions_encode_and_decode() {
         spb_decode(payload) => !not a valid Sparkplug B payload
         spb_encode(payload) => !expected an object
         spb_encode(payload.o) => !unknown field `k`
+        sparkplug_decode(sparkplug_encode(json_decode('{"seq": 2}'))) => {"metrics":[],"seq":2}
         "#,
     );
-    assert!(compile_error("SELECT sparkplug_decode(payload) AS r FROM 't'", json!([])).contains("use `spb_decode`"));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! `brokerctl migrate`: brokerd starts with the result, and clients have the permissions that they had.
 
+mod archive;
 mod backends;
 mod bridges;
 mod database_rules;

@@ -105,11 +105,11 @@ async fn token_acl_limits_permissions() {
         "its subscription to news ended with the rights of the old token"
     );
 
-    let doubtful = with(json!([{ "permission": "allow", "action": "publish", "topic": "a", "qos": 1 }]));
+    let doubtful = with(json!([{ "permission": "allow", "action": "publish", "topic": "a", "listener": "b" }]));
     assert_eq!(Raw::try_connect(node.mqtt(), &doubtful).await.1.code, 0x86);
     eventually(MAX_WAIT, "the log names the reason", async || {
         let log = node.log();
-        if log.contains("a rule of its `acl` is limited to a `qos` or to `retain`") { Ok(()) } else { Err(log) }
+        if log.contains("a rule of its `acl` has an unknown field") { Ok(()) } else { Err(log) }
     })
     .await;
 }

@@ -297,7 +297,7 @@ async fn login_that_cannot_be_enforced_never_falls_back() {
     };
     for (answer, code) in [
         (
-            json!({ "result": "allow", "acl": [{ "permission": "deny", "action": "all", "topic": "#", "qos": 2 }] }),
+            json!({ "result": "allow", "acl": [{ "permission": "deny", "action": "all", "topic": "#", "qos": 3 }] }),
             0x86,
         ),
         (json!({ "result": "allow", "expire_at": 1_700_000_000_000_u64 }), 0x86),

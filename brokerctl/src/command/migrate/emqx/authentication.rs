@@ -3,16 +3,19 @@
 use std::collections::BTreeMap;
 
 use super::super::listener::Listener;
-use super::super::report::{Remark, Report};
+use super::super::paths::shell_word;
+use super::super::report::{Location, Remark, Report};
 use super::super::section::Section;
-use super::super::security::UserImport;
+use super::archive::{GLOBAL_CHAIN, Survey};
 use super::backends::{Backend, BackendRole, Kind};
 use super::connection::Translated;
 use super::context::EmqxContext;
+use super::hashes::hash_option_of;
 use super::jwt::{self, Jwt};
 use super::node::Node;
-use super::values::number;
+use super::subjects::NameUse;
 use super::{leftovers, listener_list};
+use crate::text::shell_quote;
 
 /// brokerd's name of the built-in user database.
 pub(super) const DATABASE: &str = "identities";
@@ -27,21 +30,20 @@ pub(super) struct Chain {
     pub(super) closed: Vec<Remark>,
 }
 
-/// How much depends on the user names of clients.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum NameUse {
-    Nothing,
-    /// Rules allow something to single users.
-    Grants,
-    /// Denials, topics or backends depend on them.
-    Decisive,
+/// The authenticator that asks EMQX's built-in database.
+pub(super) struct Database<'a> {
+    pub(super) place: &'a Location,
+    /// `mqtt:global`, or the id of its listener.
+    pub(super) chain: String,
+    /// If not, users are known by their client ids.
+    pub(super) has_user_names: bool,
+    hash: Option<String>,
 }
 
 pub(super) struct Authentication<'a> {
     config: &'a Node,
     context: &'a EmqxContext<'a>,
-    /// Set if EMQX asks its built-in database.
-    pub(super) import: Option<UserImport>,
+    pub(super) database: Option<Database<'a>>,
     /// Whether an authenticator accepts a client without checking its user name.
     pub(super) has_unproven_names: bool,
     /// The authenticator that each source of brokerd stands for.
@@ -56,10 +58,10 @@ pub(super) struct Authentication<'a> {
 
 impl<'a> Authentication<'a> {
     pub(super) fn read(config: &'a Node, context: &'a EmqxContext<'a>, report: &mut Report) -> Self {
-        let (import, origins, backends, jwt, global, own) = Default::default();
+        let (database, origins, backends, jwt, global, own) = Default::default();
         let mut found =
-            Self { config, context, import, has_unproven_names: false, origins, backends, jwt, global, own };
-        found.global = config.get(KEY).map(|list| found.read_chain(list, report)).unwrap_or_default();
+            Self { config, context, database, has_unproven_names: false, origins, backends, jwt, global, own };
+        found.global = config.get(KEY).map(|list| found.read_chain(list, GLOBAL_CHAIN, report)).unwrap_or_default();
         if !found.global.sources.is_empty() {
             config.read_one_of("allow_anonymous", &["false"]); // a setting of EMQX 4, which changes nothing here
         }
@@ -70,7 +72,7 @@ impl<'a> Authentication<'a> {
                 list.consume();
                 continue;
             }
-            let mut chain = found.read_chain(list, report);
+            let mut chain = found.read_chain(list, &format!("{kind}:{name}"), report);
             if chain.sources.is_empty() && chain.closed.is_empty() {
                 let why = "`authentication`: all authenticators of this listener are disabled. Remove them, or set \
                            `enable_authn = false` to accept every client";
@@ -82,7 +84,7 @@ impl<'a> Authentication<'a> {
     }
 
     /// EMQX asks its authenticators in order, and the first one that knows a client decides.
-    fn read_chain(&mut self, list: &'a Node, report: &mut Report) -> Chain {
+    fn read_chain(&mut self, list: &'a Node, name: &str, report: &mut Report) -> Chain {
         let mut chain = Chain::default();
         let active = list.enabled_items("mechanism");
         if active.is_none() {
@@ -95,7 +97,7 @@ impl<'a> Authentication<'a> {
         for node in active.into_iter().flatten() {
             let added = match has_gap {
                 true => Err("is left out, because an earlier one could refuse its clients in EMQX".to_owned()),
-                false => self.add(node, &mut chain, report).map_err(|why| format!("is not migrated: {why}")),
+                false => self.add(node, name, &mut chain, report).map_err(|why| format!("is not migrated: {why}")),
             };
             has_gap |= node.has_text_at("on_missing_jwt", "deny");
             let Err(why) = added else { continue };
@@ -109,7 +111,7 @@ impl<'a> Authentication<'a> {
         chain
     }
 
-    fn add(&mut self, node: &'a Node, chain: &mut Chain, report: &mut Report) -> Translated<()> {
+    fn add(&mut self, node: &'a Node, chain_name: &str, chain: &mut Chain, report: &mut Report) -> Translated<()> {
         let mechanism = node.read("mechanism", Some);
         let backend = mechanism.filter(|it| *it == "password_based").and_then(|_| node.read("backend", Some));
         let kind = backend.and_then(Kind::parse);
@@ -130,7 +132,7 @@ impl<'a> Authentication<'a> {
                 self.has_unproven_names |= !backend.uses_user_name;
                 self.backends.push(backend.section);
             }
-            (None, None) if source == DATABASE => chain.closed.extend(self.add_database(node, report)),
+            (None, None) if source == DATABASE => chain.closed.extend(self.add_database(node, chain_name, report)),
             (None, None) => self.jwt = Some(Jwt::translate(node, self.context.paths, report)?),
         }
         self.origins.insert(source, node);
@@ -139,11 +141,12 @@ impl<'a> Authentication<'a> {
     }
 
     /// Returns the reasons to close the listeners.
-    fn add_database(&mut self, node: &Node, report: &mut Report) -> Vec<Remark> {
+    fn add_database(&mut self, node: &'a Node, chain: &str, report: &mut Report) -> Vec<Remark> {
         let has_user_names = node.read_one_of("user_id_type", &["username", "clientid"]) != Some("clientid");
         self.has_unproven_names |= !has_user_names;
-        self.import = Some(UserImport { place: node.place.clone(), file: None });
-        report.warn(&node.place, import_hint(node, has_user_names, self.context.is_hardened));
+        let hash = hash_option_of(node, self.context.is_hardened);
+        node.ignore("password_hash_algorithm");
+        self.database = Some(Database { place: &node.place, chain: chain.to_owned(), has_user_names, hash });
         node.read_one_of("precondition", &[""]);
         // These only decide how users get into the database.
         ["autogenerate_password", "bootstrap_file", "bootstrap_type"].iter().for_each(|key| node.ignore(key));
@@ -162,6 +165,12 @@ impl<'a> Authentication<'a> {
     /// Whether a token or a backend can give a client permissions and attributes.
     pub(super) const fn has_external_sources(&self) -> bool {
         self.jwt.is_some() || !self.backends.is_empty()
+    }
+
+    /// Whether every client logs in as a user of the built-in database, so that none connects before their import.
+    pub(super) fn has_only_database_users(&self) -> bool {
+        let has_login = |(_, _, node): (_, _, &Node)| !node.has_text_at("enable_authn", "false");
+        self.global.sources == [DATABASE] && self.own.is_empty() && listener_list::enabled(self.config).all(has_login)
     }
 
     pub(super) fn accepts_tokens(&self, listener: &Listener) -> bool {
@@ -200,38 +209,26 @@ impl<'a> Authentication<'a> {
     }
 }
 
-fn import_hint(node: &Node, has_user_names: bool, is_hardened: bool) -> String {
-    let by = if has_user_names { "" } else { " --by client-id" };
-    let algorithm = match node.get("password_hash_algorithm") {
-        Some(algorithm) => hash_option(algorithm),
-        None => (!is_hardened).then(|| "sha256:prefix".to_owned()),
-    };
-    node.ignore("password_hash_algorithm");
-    match algorithm {
-        Some(hash) => format!("start brokerd, then import the users: `brokerctl users import FILE --hash {hash}{by}`"),
-        None => format!(
-            "the password hashes cannot be carried over, because brokerd does not support their algorithm, or hashes \
-             without a salt. Start brokerd, then import a file with the columns user_id and password: \
-             `brokerctl users import FILE{by}`"
-        ),
-    }
-}
-
-/// The value for `users import --hash`. `None` if brokerd would refuse such hashes.
-fn hash_option(algorithm: &Node) -> Option<String> {
-    let text = |key, default| algorithm.get(key).map_or(Some(default), Node::text);
-    match text("name", "sha256")? {
-        name @ ("sha256" | "sha512") => {
-            let position = text("salt_position", "prefix").filter(|it| matches!(*it, "prefix" | "suffix"))?;
-            Some(format!("{name}:{position}"))
-        }
-        "pbkdf2" => {
-            let function = text("mac_fun", "").filter(|it| matches!(*it, "sha256" | "sha512"))?;
-            let rounds = text("iterations", "").and_then(number(1..=1_000_000))?;
-            text("dk_length", "32").and_then(number(16..=u64::MAX)).map(|_| format!("pbkdf2:{function}:{rounds}"))
-        }
-        "bcrypt" => text("salt_rounds", "10").and_then(number(4..=14)).map(|_| "bcrypt".to_owned()),
-        "plain" => Some("plain".to_owned()),
-        _ => None,
+impl Database<'_> {
+    /// The command that imports the users, or what else to do.
+    pub(super) fn import_hint(&self, archive: Option<&Survey>) -> String {
+        let by = if self.has_user_names { "" } else { " --by client-id" };
+        let Some(hash) = &self.hash else {
+            return format!(
+                "the password hashes cannot be carried over, because brokerd does not support their algorithm, or hashes \
+                 without a salt. Start brokerd, then import a file with the columns user_id and password: \
+                 `brokerctl users import FILE{by}`"
+            );
+        };
+        let Some(archive) = archive else {
+            return format!(
+                "start brokerd, then import the users: `brokerctl users import FILE --hash {hash}{by}`. FILE is the \
+                 archive of `emqx ctl data export`, or a list of users"
+            );
+        };
+        let has_other_chains = archive.chains.keys().any(|name| *name != self.chain);
+        let chain = if has_other_chains { format!(" --chain {}", shell_quote(&self.chain)) } else { String::new() };
+        let file = shell_word(&archive.path);
+        format!("start brokerd, then import the users: `brokerctl users import {file} --hash {hash}{by}{chain}`")
     }
 }

@@ -7,6 +7,8 @@ use super::super::lines::read_text;
 use super::super::report::{Location, Remark, Report};
 use super::super::section::Section;
 use super::super::toml_text::toml_list;
+use super::archive::Survey;
+use super::authentication::{Authentication, DATABASE};
 use super::backends::{Backend, BackendRole, Kind};
 use super::context::{EmqxContext, Version};
 use super::database_rules;
@@ -14,6 +16,7 @@ use super::node::Node;
 use super::rules::{self, NoMatchPolicy, Rules, Terms};
 use super::sources::resolve;
 use super::subjects::InstallationFacts;
+use super::term::Term;
 use super::values::{clamped_duration, number};
 
 const DEFAULT_FILE: &str = "etc/acl.conf";
@@ -39,6 +42,7 @@ impl Authorization {
 pub(super) struct RuleFiles<'a> {
     pub(super) acl: Option<&'a Path>,
     pub(super) database: Option<&'a Path>,
+    pub(super) archive: Option<&'a Survey>,
     /// Whether EMQX can have rules for single namespaces, which `database` does not contain.
     pub(super) may_lack_namespaces: bool,
 }
@@ -46,6 +50,8 @@ pub(super) struct RuleFiles<'a> {
 enum Source<'n> {
     /// `acl.conf` or the built-in database. Both go into brokerd's ACL file.
     Rules(&'n Location, Result<Terms, Remark>),
+    /// The built-in database, with too many rules for the ACL file. `users import` stores them in the user database.
+    Imported(&'n Location),
     Backend(&'n Node, Kind),
     Other(&'n Node),
 }
@@ -65,12 +71,17 @@ struct SourceChain<'a> {
 pub(super) fn read(
     config: &Node,
     files: RuleFiles<'_>,
+    logins: &Authentication<'_>,
     facts: InstallationFacts,
     context: &EmqxContext<'_>,
     global: &mut GlobalSettings,
     report: &mut Report,
 ) -> Authorization {
-    let sources = sources(config, files, context, report);
+    let mut sources = sources(config, files, context, report);
+    if let Some(archive) = files.archive {
+        check_imported_rules(&mut sources, archive, logins);
+        allow_superusers(&mut sources, &config.place, archive, logins, report);
+    }
     let terms =
         sources.iter().filter_map(|it| if let Source::Rules(_, terms) = it { terms.as_ref().ok() } else { None });
     let (rules, has_user_names) = (Rules::new(facts, terms), facts.has_user_names);
@@ -91,6 +102,52 @@ pub(super) fn read(
         }
     }
     chain.finish(rest, global, report)
+}
+
+/// Rules may be left to the import only if no client can connect before it, and if they cover all later `$` topics.
+fn check_imported_rules(sources: &mut [Source<'_>], archive: &Survey, logins: &Authentication<'_>) {
+    let is_covered = |source: &Source<'_>| match source {
+        Source::Rules(_, terms) => {
+            rules::dollar_levels(terms.iter().flatten().map(|(_, term)| term)).is_subset(&archive.dollar_levels)
+        }
+        _ => false,
+    };
+    let has_owners = logins.has_user_names() || !archive.has_user_rules;
+    let is_safe = logins.has_only_database_users() && has_owners && sources.iter().skip(1).all(is_covered);
+    for (at, source) in sources.iter_mut().enumerate() {
+        if let Source::Imported(place) = *source
+            && (at > 0 || !is_safe)
+        {
+            let why = "the built-in database has too many rules for an ACL file, so brokerd denies what it decides. \
+                       \"Many rules\" in docs/migration.md names the conditions for an import";
+            *source = Source::Rules(place, Err(Remark::at(place, why)));
+        }
+    }
+}
+
+/// EMQX applies no rules to superusers, so the ACL file begins with a rule for each.
+fn allow_superusers<'n>(
+    sources: &mut Vec<Source<'n>>,
+    top: &'n Location,
+    archive: &Survey,
+    logins: &Authentication<'_>,
+    report: &mut Report,
+) {
+    let Some(database) = &logins.database else { return };
+    let Some(users) = archive.chains.get(&database.chain).filter(|users| users.superuser_count > 0) else { return };
+    let at = usize::from(matches!(sources.first(), Some(Source::Imported(_))));
+    let has_file_there = matches!(sources.get(at), None | Some(Source::Rules(..)));
+    // Otherwise another client could claim a superuser's name or id.
+    if !logins.has_only_database_users() || !has_file_there || users.superusers.len() < users.superuser_count {
+        let why = "the rules apply to superusers too. Add `allow user NAME all #` at the top of acl.conf for each";
+        return report.warn(&archive.place(), why);
+    }
+    let atom = |name: &str| Term::Atom(name.to_owned());
+    let kind = if database.has_user_names { "user" } else { "client" };
+    let names = users.superusers.iter().map(|name| Term::Tuple(vec![atom(kind), Term::Text(name.clone())]));
+    let rule = Term::Tuple(vec![atom("allow"), Term::Tuple(vec![atom("or"), Term::List(names.collect())])]);
+    let place = Location { file: format!("{}, superusers", archive.path.display()), line: 0 };
+    sources.insert(at, Source::Rules(top, Ok(vec![(place, rule)])));
 }
 
 fn no_match(config: &Node, context: &EmqxContext<'_>) -> NoMatchPolicy {
@@ -120,11 +177,20 @@ fn sources<'n>(
         // A source that applies only to some clients may hide the denials of later ones.
         let is_for_all = node.get("precondition").is_none() || node.read_one_of("precondition", &[""]).is_some();
         match node.read("type", Some) {
-            Some(FILE) if is_for_all => file(&node.place, node.read("path", Some).unwrap_or(DEFAULT_FILE)),
+            // An export has the text of the file instead of its path.
+            Some(FILE) if is_for_all && files.acl.is_none() && node.get("rules").is_some() => {
+                node.ignore("path");
+                let name = format!("acl.conf in {}", node.place.file);
+                Source::Rules(&node.place, rules::parse_file(node.read("rules", Some).unwrap_or("?"), &name))
+            }
+            Some(FILE) if is_for_all => {
+                node.ignore("rules");
+                file(&node.place, node.read("path", Some).unwrap_or(DEFAULT_FILE))
+            }
             Some("built_in_database") if is_for_all => {
                 has_database = true;
                 node.ignore("max_rules");
-                Source::Rules(&node.place, read_database(&node.place, files))
+                database_source(&node.place, files)
             }
             name => name.and_then(Kind::parse).map_or(Source::Other(node), |kind| Source::Backend(node, kind)),
         }
@@ -138,7 +204,24 @@ fn sources<'n>(
         let why = "--database-rules is not used: `authorization.sources` has no `built_in_database` for all clients";
         report.warn(config.place_of("authorization.sources"), why);
     }
+    if let Some(archive) = files.archive.filter(|archive| archive.rule_count > 0 && !has_database) {
+        let why =
+            "the rules of the built-in database are not used: `authorization.sources` does not have it for all clients";
+        report.note(&archive.place(), why);
+    }
     sources
+}
+
+fn database_source<'n>(place: &'n Location, files: RuleFiles<'_>) -> Source<'n> {
+    let Some(archive) = files.archive.filter(|_| files.database.is_none()) else {
+        return Source::Rules(place, read_database(place, files));
+    };
+    if archive.has_other_rules && files.may_lack_namespaces {
+        let why = "namespaces have their own rules, which are not migrated. brokerd denies what the built-in database \
+                   decides. See \"Namespaces\" in docs/migration.md";
+        return Source::Rules(place, Err(Remark::at(place, why)));
+    }
+    archive.rule_terms().map_or(Source::Imported(place), |terms| Source::Rules(place, Ok(terms)))
 }
 
 fn read_file(place: &Location, path: &Path) -> Result<Terms, Remark> {
@@ -149,8 +232,8 @@ fn read_file(place: &Location, path: &Path) -> Result<Terms, Remark> {
 }
 
 fn read_database(place: &Location, files: RuleFiles<'_>) -> Result<Terms, Remark> {
-    let remedy = "brokerd denies what the built-in database decides. Export its rules as docs/migration.md shows, and \
-                  name the file with --database-rules";
+    let remedy = "brokerd denies what the built-in database decides. Name the archive of `emqx ctl data export` too, or \
+                  a file of its rules with --database-rules";
     let path = files.database.ok_or_else(|| Remark::at(place, remedy))?;
     let name = path.display().to_string();
     let terms =
@@ -175,6 +258,11 @@ impl SourceChain<'_> {
                 self.order.extend((!self.order.contains(&FILE)).then_some(FILE));
                 self.rules.add(terms?, report)
             }
+            Source::Imported(place) => {
+                self.order.push(DATABASE);
+                report.note(place, "the built-in database has too many rules for acl.conf: `users import` stores them");
+                Ok(())
+            }
             Source::Backend(node, kind) if !self.order.contains(&kind.name()) => self.add_backend(node, kind, report),
             Source::Backend(node, _) | Source::Other(node) => {
                 node.consume();
@@ -198,6 +286,9 @@ impl SourceChain<'_> {
         let Self { config, order, mut rules, backends, has_user_names, .. } = self;
         if backends.is_empty() {
             rules.finish(rest, report);
+            if order.contains(&DATABASE) {
+                global.set("authz", "sources", toml_list(&[DATABASE, FILE]));
+            }
             return Authorization { rules, has_file: true, backends };
         }
         let mut no_match = "\"deny\"";

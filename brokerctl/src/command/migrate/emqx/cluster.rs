@@ -23,6 +23,8 @@ pub(super) fn read(config: &Node, global: &mut GlobalSettings, report: &mut Repo
     let mut port = GOSSIP_PORT;
     let joins = section.read(key, |strategy| match strategy {
         "manual" | "singleton" => Some(false),
+        // EMQX has no seeds by default, and then finds no other node.
+        "static" if seeds(section).is_none_or(|it| it.string_list().is_some_and(|all| all.is_empty())) => Some(false),
         "static" => set_seeds(section, own, global).map(|own_port| port = own_port).map(|()| true),
         "dns" => {
             global.set("cluster.dns", "name", toml_string(valid_host(section.get("dns.name")?.text()?)?));
@@ -61,9 +63,13 @@ pub(super) fn read(config: &Node, global: &mut GlobalSettings, report: &mut Repo
     true
 }
 
+fn seeds(section: &Node) -> Option<&Node> {
+    section.get("static.seeds").or_else(|| section.get("static.nodes"))
+}
+
 /// Sets the seeds, and returns the port of this node. Nodes on the same host get consecutive ports.
 fn set_seeds(section: &Node, own: Option<&str>, global: &mut GlobalSettings) -> Option<u16> {
-    let mut nodes = section.get("static.seeds").or_else(|| section.get("static.nodes"))?.string_list()?;
+    let mut nodes = seeds(section)?.string_list()?;
     nodes.sort_unstable();
     nodes.dedup();
     let (mut hosts, mut seeds, mut own_port) = (Vec::new(), Vec::new(), GOSSIP_PORT);

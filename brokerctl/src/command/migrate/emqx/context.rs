@@ -3,7 +3,7 @@
 use super::super::paths::Paths;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Version {
+pub(crate) enum Version {
     #[value(name = "5")]
     Five,
     #[value(name = "6")]

@@ -1,8 +1,6 @@
 //! Reads the access rules of EMQX's built-in database, as its HTTP API returns them: the lists `clients`, `users` and
 //! `all`. A missing page could hide a denial, so an incomplete export is refused.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
 use serde::Deserialize;
@@ -11,14 +9,13 @@ use serde_json::{Map, Value};
 
 use super::super::lines::read_text;
 use super::super::report::Location;
+use super::archive::is_archive;
+use super::rules::MAX_RULES;
 use super::term::Term;
 
-/// brokerd reads an ACL file of up to 16 MiB.
-const MAX_RULES: usize = 100_000;
 const INCOMPLETE: &str = "does not have all pages of the lists `clients`, `users` and `all`, each once and in order";
-const ARCHIVE: &str = "is a gzip archive, as `emqx ctl data export` writes. This command reads only the JSON responses \
-                       of EMQX's HTTP API";
-const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+const ARCHIVE: &str = "is a gzip archive, as `emqx ctl data export` writes: name it beside emqx.conf, without \
+                       --database-rules";
 
 type Rule = Map<String, Value>;
 
@@ -55,13 +52,7 @@ struct Meta {
 
 /// `file` is the name for the report.
 pub(super) fn read(path: &Path, file: &str) -> Result<Vec<(Location, Term)>, String> {
-    parse(&read_text(path).map_err(|why| if is_gzip(path) { ARCHIVE.into() } else { why })?, file)
-}
-
-fn is_gzip(path: &Path) -> bool {
-    let mut start = [0; 2];
-    // Opening a named pipe could block.
-    path.is_file() && File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok() && start == GZIP_MAGIC
+    parse(&read_text(path).map_err(|why| if is_archive(path) { ARCHIVE.into() } else { why })?, file)
 }
 
 /// Returns the rules in the order of `emqx_authz_mnesia:authorize`: those of client ids, of user names, and for all.

@@ -54,9 +54,10 @@ impl Environment {
         Ok(seen.len())
     }
 
-    /// The variables as keys of the configuration, such as `mqtt.max_qos_allowed`.
-    pub(super) fn keys(&self) -> impl Iterator<Item = (String, &Location)> {
-        self.0.iter().map(|(name, (_, place))| (keys(name).join("."), place))
+    /// Removes the variables that `is_dead` selects by key and value. Returns their keys, such as `mqtt.max_qos_allowed`.
+    pub(super) fn remove(&mut self, is_dead: impl Fn(&str, &str) -> bool) -> Vec<(String, Location)> {
+        let removed = self.0.extract_if(.., |name, (value, _)| is_dead(&keys(name).join("."), value));
+        removed.map(|(name, (_, place))| (keys(&name).join("."), place)).collect()
     }
 
     /// The settings with their keys. `document` only parses them.

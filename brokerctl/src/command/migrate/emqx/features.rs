@@ -20,14 +20,25 @@ pub(super) fn read(config: &Node, has_users: bool, global: &mut GlobalSettings, 
     global.set_if_some("mqtt", "max_delayed", config.read_one_of("delayed.enable", &["false"]).map(|_| 0).or(delayed));
     let interval = |text| if text == "disabled" { Some("\"0s\"".into()) } else { duration(100..=86_400_000)(text) };
     global.set_if_some("sys", "interval", config.read("sys_topics.sys_msg_interval", interval));
-    if config.get("sys_topics.sys_event_messages").is_some() {
-        let why =
-            "`sys_topics.sys_event_messages`: brokerd publishes such events to other topics: see docs/presence.md";
-        report.note(config.place_of("sys_topics.sys_event_messages"), why);
-    }
+    translate_client_events(config, global, report);
     translate_storage(config, global, report);
     translate_flapping(config, has_users, global, report);
     translate_auto_subscribe(config, global, report);
+}
+
+/// EMQX publishes both events by default. brokerd has one switch for them.
+fn translate_client_events(config: &Node, global: &mut GlobalSettings, report: &mut Report) {
+    const SECTION: &str = "sys_topics.sys_event_messages";
+    let is_on = |event: &str| config.read(&format!("{SECTION}.{event}"), boolean) != Some(false);
+    match (is_on("client_connected"), is_on("client_disconnected")) {
+        (true, true) => global.set("sys", "client_events", true),
+        (false, false) => {}
+        _ => {
+            global.set("sys", "client_events", true);
+            let why = "brokerd publishes both `connected` and `disconnected`, or neither. `sys.client_events` is on";
+            report.note(config.place_of(SECTION), format!("`{SECTION}`: {why}"));
+        }
+    }
 }
 
 fn translate_retainer(config: &Node, global: &mut GlobalSettings, report: &mut Report) {
@@ -107,6 +118,7 @@ fn translate_flapping(config: &Node, has_users: bool, global: &mut GlobalSetting
     if active.children().is_empty() {
         active.consume();
     }
+    global.needs_user_database = true;
     global.set(SECTION, "enable", true);
     global.set_if_some(SECTION, "window_time", active.read("window_time", duration(1000..=3_600_000)));
     global.set_if_some(SECTION, "max_count", active.read("max_count", number(1..=1_000_000)));

@@ -216,8 +216,6 @@ pub(super) const TUNING_DEFAULTS: &[(&str, &[&str])] = &[
     ("retainer.flow_control.batch_deliver_number", &["0", "1000"]),
     ("retainer.flow_control.batch_read_number", &["0", "1000"]),
     ("retainer.max_publish_rate", &["1000/s", "100000/s", "infinity"]),
-    ("sys_topics.sys_event_messages.client_connected", &["true", "false"]),
-    ("sys_topics.sys_event_messages.client_disconnected", &["true", "false"]),
     ("sys_topics.sys_event_messages.client_subscribed", &["false"]),
     ("sys_topics.sys_event_messages.client_unsubscribed", &["false"]),
 ];

@@ -138,7 +138,7 @@ impl Reader<'_> {
             let why = "`enable_authn`: EMQX accepts every client here. If a client sends a user name, brokerd looks for \
                        it in the built-in user database, and may refuse it";
             report.warn(place, why);
-        } else if is_public && logins.import.is_some() {
+        } else if is_public && logins.database.is_some() {
             let why = "`enable_authn`: EMQX accepts every user name here. brokerd checks the password of a client that \
                        sends one";
             report.warn(place, why);

@@ -2,18 +2,23 @@
 //!
 //! Each translation consumes the settings that it understands. [`leftovers`] checks all others.
 
+pub(crate) mod archive;
 mod attributes;
 mod authentication;
 mod authorization;
 mod backends;
+mod bans;
 mod cluster;
 mod connection;
 mod context;
 mod database_rules;
+mod dead_settings;
 mod deployment;
 mod environment;
 mod features;
+mod hashes;
 mod hocon;
+mod inline_files;
 mod integration;
 mod jwt;
 mod known;
@@ -34,20 +39,21 @@ mod zones;
 
 use std::path::PathBuf;
 
-use self::authentication::{Authentication, NameUse};
+use self::archive::{Survey, is_archive};
+use self::authentication::Authentication;
 use self::authorization::{Authorization, RuleFiles};
 use self::context::{EmqxContext, Version};
 use self::node::Node;
 use self::scopes::Scopes;
 use self::sources::{LoadedConfig, Sources};
-use self::subjects::InstallationFacts;
+use self::subjects::{InstallationFacts, NameUse};
 use super::directory::Directory;
 use super::global::GlobalSettings;
 use super::outcome::MigrationResult;
 use super::paths::{Mappings, Paths};
 use super::plan::MigrationPlan;
-use super::report::{Location, Report};
-use super::security::Security;
+use super::report::{Location, Remark, Report};
+use super::security::{Security, UserImport};
 use crate::failure::Failure;
 use crate::session::CommandContext;
 
@@ -61,9 +67,13 @@ const SINCE_EMQX_6: [&str; 6] = [
     "security_profile",
 ];
 
+const SESSION_OWNER_NOTE: &str =
+    "brokerd refuses a client while another user has a session of its client id. In EMQX, it takes that session over";
+
 /// Generate a configuration and rules from EMQX 5 or 6
 ///
-/// Pass emqx.conf and data/configs/cluster.hocon, where EMQX stores settings made in its dashboard.
+/// Pass emqx.conf and the archive of `emqx ctl data export`. The archive has the settings made in
+/// the dashboard, and the users, rules and bans. Without it, pass data/configs/cluster.hocon.
 /// The command also reads included files, its own EMQX_ environment variables, and base.hocon and
 /// emqx.env next to emqx.conf. The order of precedence is the same as in EMQX.
 ///
@@ -77,16 +87,17 @@ const SINCE_EMQX_6: [&str; 6] = [
 /// users afterwards with `brokerctl users import`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
+  brokerctl migrate emqx /etc/emqx/emqx.conf emqx-export.tar.gz --to brokerd
   brokerctl migrate emqx /etc/emqx/emqx.conf cluster.hocon --to brokerd
   brokerctl migrate emqx emqx.conf --complete --acl acl.conf --to brokerd
   brokerctl migrate emqx emqx.conf --database-rules rules.json --to brokerd
   brokerctl migrate emqx emqx.conf cluster.hocon --env values.yaml --to brokerd")]
 pub(crate) struct Emqx {
-    /// EMQX configuration files. Among files with non-standard names, the first takes precedence
+    /// EMQX configuration files, and its archive. Among files with non-standard names, the first takes precedence
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Confirm that EMQX has no cluster.hocon. Without this flag or that file, all listeners are
-    /// disabled
+    /// Confirm that no file is missing. Without this flag, all listeners are disabled unless both
+    /// emqx.conf and cluster.hocon or the archive are there
     #[arg(long)]
     complete: bool,
     /// File with the access rules [default: the one set in the configuration]
@@ -96,14 +107,14 @@ pub(crate) struct Emqx {
     /// `clients`, `users` and `all`
     #[arg(long, value_name = "FILE")]
     database_rules: Option<PathBuf>,
-    /// Confirm that no namespace has its own rules in the built-in database. Needed for EMQX 6 if
-    /// clients can have a namespace
-    #[arg(long, requires = "database_rules")]
+    /// Confirm that no namespace has its own rules in the built-in database. Needed with
+    /// --database-rules for EMQX 6 if clients can have a namespace
+    #[arg(long)]
     no_namespace_rules: bool,
     /// File with EMQX's environment variables, as NAME=VALUE or NAME: VALUE; may be repeated
     #[arg(long, value_name = "FILE")]
     env: Vec<PathBuf>,
-    /// Major version of EMQX [default: use the stricter default where the versions differ]
+    /// Major version of EMQX [default: that of the archive, or else the stricter default where the versions differ]
     #[arg(long, value_enum, value_name = "VERSION")]
     emqx_version: Option<Version>,
     #[command(flatten)]
@@ -116,32 +127,42 @@ pub(crate) struct Emqx {
 impl Emqx {
     pub(super) fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let directory = Directory::check(&self.to)?;
-        let main = sources::main_file(&self.files);
+        let (archives, files): (Vec<_>, Vec<_>) = self.files.into_iter().partition(|file| is_archive(file));
+        let archive = match &archives[..] {
+            [] => None,
+            [path] => Some(Survey::read(path)?),
+            _ => return Err(Failure::Usage("several files are archives: name only the newest".into())),
+        };
+        let archive = archive.as_ref();
+        let main = sources::main_file(if files.is_empty() { &archives } else { &files });
         let paths = Paths::new(&main, self.mappings, "/opt/emqx/etc");
         let (top, mut report) = (Location { file: main.display().to_string(), line: 1 }, Report::default());
-        let sources =
-            Sources { files: &self.files, env_files: &self.env, is_complete: self.complete, paths: &paths, top: &top };
-        let LoadedConfig { config, files, gaps } = sources.load(&mut report)?;
-        if !config.children().iter().any(|(name, _)| leftovers::is_top_level_key(name)) {
+        let version = self.emqx_version.or_else(|| archive?.version);
+        let (env_files, is_complete) = (&self.env, self.complete);
+        let sources = Sources { files: &files, archive, env_files, version, is_complete, paths: &paths, top: &top };
+        let LoadedConfig { mut config, files, gaps } = sources.load(&mut report)?;
+        if archive.is_none() && !config.children().iter().any(|(name, _)| leftovers::is_top_level_key(name)) {
             let why = "is not a configuration of EMQX: it has none of its sections";
             return Err(Failure::Usage(format!("`{}` {why}", main.display())));
         }
+        inline_files::extract(&mut config, &directory)?;
         let is_newer = SINCE_EMQX_6.iter().any(|key| config.get(key).is_some());
         let context = EmqxContext {
             paths: &paths,
-            version: if is_newer { Some(Version::Six) } else { self.emqx_version },
+            version: if is_newer { Some(Version::Six) } else { version },
             is_hardened: config.read_one_of("security_profile", &["", "legacy", "hardened"]) == Some("hardened"),
         };
+        dead_settings::consume_sections(&config, version.and(context.version), &mut report);
+        report.notes.extend(archive.and_then(|it| Some(Remark::at(&it.place(), it.left_out_note()?))));
         let rule_files = RuleFiles {
             acl: self.acl.as_deref(),
             database: self.database_rules.as_deref(),
+            archive,
             may_lack_namespaces: !self.no_namespace_rules && context.version != Some(Version::Five),
         };
         let (mut plan, rules) = translate(&config, rule_files, &context, report);
         plan.report.lost.extend(gaps.iter().cloned());
         plan.listeners.iter_mut().for_each(|listener| listener.closed.extend(gaps.iter().cloned()));
-        plan.report
-            .note(&top, "bans are in EMQX's database and are not migrated: see \"Banned Clients\" in its dashboard");
         paths.report_guesses(&top, &mut plan.report);
         MigrationResult { program: "emqx", main, files, plan, passwords: None, rules }.write(&directory, session)
     }
@@ -157,11 +178,16 @@ fn translate(
     let authentication = Authentication::read(config, context, &mut report);
     let mut common = GlobalSettings::without_byte_limit();
     let scopes = Scopes::read(config, &authentication, &mut common);
+    let import = authentication.database.as_ref().map(|database| {
+        report.warn(database.place, database.import_hint(files.archive));
+        report.note(database.place, SESSION_OWNER_NOTE);
+        UserImport { place: database.place.clone(), file: None }
+    });
     let (has_user_names, has_tenants) = (authentication.has_user_names(), scopes.has_tenants());
     let facts = InstallationFacts { has_user_names, has_tenants, is_hardened: context.is_hardened };
     let may_lack_namespaces = files.may_lack_namespaces && scopes.may_have_namespaces(&authentication);
     let files = RuleFiles { may_lack_namespaces, ..files };
-    let authorization = authorization::read(config, files, facts, context, &mut common, &mut report);
+    let authorization = authorization::read(config, files, &authentication, facts, context, &mut common, &mut report);
     let mut listeners =
         listeners::Reader { config, context, authentication: &authentication, scopes: &scopes }.read(&mut report);
     if authentication.has_external_sources() {
@@ -188,8 +214,9 @@ fn translate(
     let Authorization { rules, has_file, backends } = authorization;
     let has_cluster = cluster::read(config, &mut common, &mut report);
     let integration::Integration { sections, mut closed } = integration::read(config, context.paths, &mut report);
-    closed.extend(scopes.check_tenants(uses_client_ids, authentication.import.is_some(), &mut report));
-    let global = zones::resolve(config, &mut listeners, &common, authentication.import.is_some(), &mut report);
+    closed.extend(scopes.check_tenants(uses_client_ids, import.is_some(), &mut report));
+    closed.extend(bans::read(files.archive, &authentication, &config.place, &mut common, &mut report));
+    let global = zones::resolve(config, &mut listeners, &common, import.is_some(), &mut report);
     let mut listeners: Vec<_> = listeners.into_iter().map(|(listener, _)| listener).collect();
     listeners.iter_mut().for_each(|listener| listener.closed.extend(closed.iter().cloned()));
     report.lost.extend(closed);
@@ -197,7 +224,7 @@ fn translate(
         let why = "brokerd ignores X-Forwarded-For. Behind an HTTP proxy, rules for addresses see the proxy's address";
         report.note(&listener.place, why);
     }
-    let (import, sources) = (authentication.import.clone(), authentication.default_sources().to_vec());
+    let sources = authentication.default_sources().to_vec();
     let sections = authentication.finish(names, &mut report).into_iter().chain(backends).chain(sections).collect();
     let security = Security { import, sources, ..Security::default() };
     let plan = MigrationPlan { listeners, bridges: Vec::new(), sections, global, security, has_cluster, report };

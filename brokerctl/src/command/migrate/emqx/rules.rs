@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use super::super::filter::{allow_filter, deny_filter, system_level};
 use super::super::mountpoint::attribute_name;
 use super::super::report::{Location, Remark, Report};
-use super::authentication::NameUse;
-use super::subjects::{InstallationFacts, subjects};
+use super::subjects::{InstallationFacts, NameUse, subjects};
 use super::term::{Term, atom, parse};
 use crate::rules::quoted;
 
+/// brokerd reads an ACL file of up to 16 MiB.
+pub(super) const MAX_RULES: usize = 100_000;
 const SYSTEM_TOPICS_NOTE: &str = "EMQX also allows topics that begin with `$` here. In brokerd, a wildcard does not match them. \
                              If clients use `$aws/...`, add a rule such as `allow all all $aws/#` at this place of the new \
                              acl.conf, and add `$aws/#` to the earlier rules that deny `#`";
@@ -35,10 +36,17 @@ pub(super) fn parse_file(text: &str, file: &str) -> Result<Terms, Remark> {
     Ok(terms.into_iter().map(|(line, term)| (place(line), term)).collect())
 }
 
+/// The first levels that begin with `$` and occur in the rules, and `$SYS`.
+pub(super) fn dollar_levels<'t>(rules: impl Iterator<Item = &'t Term>) -> BTreeSet<String> {
+    let topics = rules.filter_map(|term| Rule::new(term)?.topics).flatten();
+    let levels = topics.filter_map(|it| system_level(topic(it)?.0));
+    levels.chain(["$SYS"]).map(str::to_owned).collect()
+}
+
 pub(super) struct Rules {
     facts: InstallationFacts,
     /// The first levels that begin with `$` and occur in the rules.
-    dollar_levels: BTreeSet<String>,
+    pub(super) dollar_levels: BTreeSet<String>,
     lines: Vec<String>,
     /// Whether a rule denies all publishing, and all subscribing, to everybody. Later rules for that action are left
     /// out: they would have no effect, until somebody deletes the denial.
@@ -53,11 +61,26 @@ pub(super) struct Rules {
 impl Rules {
     /// Needs the rules of all sources, because an early denial of `#` must cover the `$` topics of later rules.
     pub(super) fn new<'t>(facts: InstallationFacts, sources: impl Iterator<Item = &'t Terms>) -> Self {
-        let topics = sources.flatten().filter_map(|(_, term)| Rule::new(term)?.topics).flatten();
-        let levels = topics.filter_map(|it| system_level(topic(it)?.0));
-        let dollar_levels = levels.chain(["$SYS"]).map(str::to_owned).collect();
+        Self::with_dollar_levels(facts, dollar_levels(sources.flatten().map(|(_, term)| term)))
+    }
+
+    fn with_dollar_levels(facts: InstallationFacts, dollar_levels: BTreeSet<String>) -> Self {
         let (lines, is_closed, is_decided, wide_denials) = Default::default();
         Self { facts, dollar_levels, lines, is_closed, is_decided, wide_denials }
+    }
+
+    /// Translates a list that other rules follow. Returns its lines, and whether they mean exactly the same.
+    pub(super) fn translate_list(
+        facts: InstallationFacts,
+        dollar_levels: BTreeSet<String>,
+        list: Vec<Term>,
+    ) -> (Vec<String>, bool) {
+        let (mut rules, mut report) = (Self::with_dollar_levels(facts, dollar_levels), Report::default());
+        let terms = list.into_iter().map(|term| (Location::default(), term)).collect();
+        if let Err(unknown) = rules.add(terms, &mut report) {
+            rules.finish(NoMatchPolicy::Unreadable(unknown), &mut report);
+        }
+        (rules.lines, report.lost.is_empty())
     }
 
     /// Translates the rules of a source. After a rule that is not known, all others are left out.
@@ -78,7 +101,10 @@ impl Rules {
             }
             self.record_catch_alls(start);
             let start = self.lines.len();
-            if !self.translate(&rule) {
+            let is_exact = self.translate(&rule);
+            if !is_exact && is_stock_dashboard_rule(&term) {
+                report.note(&place, "EMQX's rule for the user `dashboard` is left out: no login proves that name");
+            } else if !is_exact {
                 let result = if rule.allows { "Parts of it were left out" } else { "It now denies more" };
                 report.warn(&place, format!("brokerd cannot express this rule exactly{}. {result}", self.hint(&term)));
             }
@@ -281,6 +307,12 @@ impl Rules {
         let filters = self.with_dollar_filters(&filter);
         (Some(filters.clone()), Some((action, filters)), is_within || is_same && !subscribes)
     }
+}
+
+/// The first rule of the `acl.conf` that comes with EMQX.
+fn is_stock_dashboard_rule(term: &Term) -> bool {
+    const STOCK: &str = r#"{allow, {username, {re, "^dashboard$"}}, subscribe, ["$SYS/#"]}."#;
+    parse(STOCK).is_ok_and(|stock| stock.iter().any(|(_, rule)| rule == term))
 }
 
 /// The filters for publishing, the action and filters for subscribing, and whether they are exact.

@@ -5,33 +5,14 @@ use std::path::{Path, PathBuf};
 use super::super::lines::read_text;
 use super::super::paths::Paths;
 use super::super::report::{Location, Remark, Report};
+use super::archive::Survey;
+use super::context::Version;
+use super::dead_settings::{self, DISCOVERY, emqx_4_error, emqx_4_key, is_dead_section};
 use super::deployment;
 use super::environment::Environment;
 use super::hocon::Document;
 use super::node::Node;
 use crate::failure::Failure;
-
-/// An entry that ends with a dot is a prefix of keys.
-const EMQX_4_KEYS: &[&str] = &[
-    "acl_deny_action",
-    "acl_file",
-    "acl_nomatch",
-    "allow_anonymous",
-    "auth.client.",
-    "auth.mnesia.",
-    "auth.user.",
-    "broker.sys_interval",
-    "enable_acl_cache",
-    "flapping_detect_policy",
-    "listener.",
-    "loaded_plugins",
-    "log.to",
-    "mqtt.allow_anonymous",
-    "node.dist_listen_min",
-    "plugins.etc_dir",
-    "plugins.loaded_file",
-    "zone.",
-];
 
 /// Later layers take precedence. The environment comes after `Main`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,7 +49,11 @@ pub(super) fn resolve(path: &str, paths: &Paths) -> PathBuf {
 
 pub(super) struct Sources<'a> {
     pub(super) files: &'a [PathBuf],
+    /// Has `cluster.hocon`.
+    pub(super) archive: Option<&'a Survey>,
     pub(super) env_files: &'a [PathBuf],
+    /// `None` if neither the command nor an archive names it.
+    pub(super) version: Option<Version>,
     /// `--complete`
     pub(super) is_complete: bool,
     pub(super) paths: &'a Paths,
@@ -86,10 +71,13 @@ pub(super) struct LoadedConfig {
 impl Sources<'_> {
     pub(super) fn load(&self, report: &mut Report) -> Result<LoadedConfig, Failure> {
         let mut gaps = Vec::new();
-        let environment = self.environment(&mut gaps)?;
+        let environment = self.environment(&mut gaps, report)?;
         let mut files: Vec<PathBuf> = self.files.iter().rev().cloned().collect();
+        // A copy of cluster.hocon that the command names takes precedence.
+        files.splice(..0, self.archive.map(Survey::config_path));
         self.discover(&mut files, Layer::Base, &self.paths.find(""), report);
         let configs = match files.iter().find(|file| !matches!(layer(file), Layer::Base | Layer::Main)) {
+            Some(_) if self.archive.is_some() => self.paths.find(""),
             Some(file) => file.with_file_name(""),
             None => {
                 // This attempt fails if a substitution needs cluster.hocon. The second one reports other errors.
@@ -132,7 +120,7 @@ impl Sources<'_> {
         }
     }
 
-    fn environment(&self, gaps: &mut Vec<Remark>) -> Result<Environment, Failure> {
+    fn environment(&self, gaps: &mut Vec<Remark>, report: &mut Report) -> Result<Environment, Failure> {
         let mut environment = Environment::from_process();
         // EMQX's start script reads this file last.
         let own = Some(self.paths.find("emqx.env")).filter(|file| file.exists());
@@ -143,7 +131,16 @@ impl Sources<'_> {
                 return Err(Failure::Usage(format!("`{}` has no EMQX_ variables: leave out --env", file.display())));
             }
         }
-        environment.keys().try_for_each(|(key, place)| refuse_emqx_4(&key, place))?;
+        // EMQX ignores a variable that is not in its schema.
+        let is_dead = |key: &str, value: &str| {
+            emqx_4_key(key).is_some() || self.version.is_some() && key == DISCOVERY && !value.contains('{')
+        };
+        for (key, place) in environment.remove(is_dead) {
+            match (self.version, emqx_4_key(&key)) {
+                (None, Some(old)) => return Err(emqx_4_error(old, &place).into()),
+                _ => dead_settings::note(&key, &place, report),
+            }
+        }
         Ok(environment)
     }
 
@@ -158,21 +155,11 @@ impl Sources<'_> {
         files.sort_by_key(|file| layer(file));
         let [mut lower, mut overrides] = [(); 2].map(|()| Document::new(self.top, self.paths, configs.to_owned()));
         for file in &files {
-            let text = read(file)?;
-            // Many files of EMQX 5 have kept `allow_anonymous` beside their authenticators.
-            let has_chain =
-                files::lines(&text).any(|(_, line)| line.split([' ', '=']).next() == Some("authentication"));
-            for (line, text) in files::lines(&text).filter(|it| !(has_chain && it.1.starts_with("allow_anonymous"))) {
-                let Some((key, value)) = text.split_once('=') else { continue };
-                // In EMQX 4, this key names the method.
-                let is_method = key.trim() == "cluster.discovery" && !value.contains('{') && !value.trim().is_empty();
-                let place = Location { file: file.display().to_string(), line };
-                if is_method {
-                    Err(emqx_4_error("cluster.discovery", &place))
-                } else {
-                    refuse_emqx_4(key.trim(), &place)
-                }?;
-            }
+            let text = match self.archive.filter(|archive| archive.config_path() == *file) {
+                Some(archive) => archive.config.clone(),
+                None => read(file)?,
+            };
+            self.refuse_emqx_4(&text, file)?;
             if layer(file) > Layer::Main { &mut overrides } else { &mut lower }.add(&text, file)?;
         }
         let variables = environment.settings(&mut lower);
@@ -193,20 +180,23 @@ impl Sources<'_> {
         config.merge(overrides.finish()?).map_err(|why| Remark::at(self.top, why))?;
         Ok(LoadedConfig { config, files: files.iter().rev().map(|file| file.display().to_string()).collect(), gaps })
     }
+
+    fn refuse_emqx_4(&self, text: &str, file: &Path) -> Result<(), Remark> {
+        // Many files of EMQX 5 have kept `allow_anonymous` beside their authenticators.
+        let has_chain = files::lines(text).any(|(_, line)| line.split([' ', '=']).next() == Some("authentication"));
+        for (line, text) in files::lines(text).filter(|it| !(has_chain && it.1.starts_with("allow_anonymous"))) {
+            let Some((key, value)) = text.split_once('=') else { continue };
+            let is_method = key.trim() == DISCOVERY && !value.contains('{') && !value.trim().is_empty();
+            let old = if is_method { Some(DISCOVERY) } else { emqx_4_key(key.trim()) };
+            // EMQX does not start with an unknown key in a known section, so such a file is not that of EMQX 5.
+            if let Some(old) = old.filter(|old| !is_dead_section(old.split('.').next().unwrap_or(old), self.version)) {
+                return Err(emqx_4_error(old, &Location { file: file.display().to_string(), line }));
+            }
+        }
+        Ok(())
+    }
 }
 
 fn read(file: &Path) -> Result<String, Failure> {
     read_text(file).map_err(|why| Failure::Usage(format!("`{}` {why}", file.display())))
-}
-
-fn refuse_emqx_4(key: &str, place: &Location) -> Result<(), Remark> {
-    let fits = |old: &&&str| key == **old || old.ends_with('.') && key.starts_with(**old);
-    EMQX_4_KEYS.iter().find(fits).map_or(Ok(()), |old| Err(emqx_4_error(old.trim_end_matches('.'), place)))
-}
-
-/// EMQX 4 keeps its authentication in plugins, and the list of active ones in its data directory.
-fn emqx_4_error(key: &str, place: &Location) -> Remark {
-    let why = "is a setting of EMQX 4, which is not migrated: docs/migration.md describes how to import its users. If \
-               this is EMQX 5 or 6, delete the setting";
-    Remark::at(place, format!("`{key}` {why}"))
 }

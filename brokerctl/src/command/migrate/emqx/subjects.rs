@@ -8,6 +8,16 @@ use crate::rules::quoted;
 
 const ALL: &str = "all";
 
+/// How much depends on the user names of clients.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum NameUse {
+    Nothing,
+    /// Rules allow something to single users.
+    Grants,
+    /// Denials, topics or backends depend on them.
+    Decisive,
+}
+
 /// Facts about the installation that decide which clients a rule matches.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InstallationFacts {

@@ -1,9 +1,9 @@
 //! Reads Erlang terms, the format of EMQX's `acl.conf`.
 
-const MAX_DEPTH: usize = 32;
+pub(super) const MAX_DEPTH: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Term {
+pub(crate) enum Term {
     Atom(String),
     List(Vec<Self>),
     /// A string or a binary.

@@ -1,62 +1,22 @@
-//! Users of EMQX's built-in database, in the two formats that EMQX imports itself: CSV and a JSON list (docs.emqx.com,
-//! `access-control/authn/user_management`). They have `user_id` and `is_superuser`, and either `password` in plain text
-//! or `password_hash` and `salt`. The files do not name the hash algorithm.
+//! Users of EMQX's built-in database. They have either a password in plain text, or a hash and its salt. The hash does not
+//! name its algorithm.
 
+use files::users::{User, UserFile};
 use proto::admin::{IdentityAbout, ImportedIdentity};
 use proto::passwords::looks_like_hash;
-use serde_json::Value;
 
 use super::parsed::{ImportEntry, ParsedImport};
-use super::table::Table;
 
 const NO_ALGORITHM: &str = "the file does not name the hash algorithm: give it with --hash, as in --hash \
                             sha256:prefix, EMQX's default (`password_hash_algorithm` in its configuration)";
 
-const NOT_EMQX: &str = "is not a user in the format of EMQX";
 /// EMQX's name for passwords in plain text.
 const PLAIN: &str = "plain";
 
-/// Missing columns are empty.
-#[derive(Debug, Default)]
-struct User {
-    user_id: String,
-    password: String,
-    password_hash: String,
-    salt: String,
-    is_superuser: Value,
-}
-
-impl User {
-    /// Rejects unknown fields, because they may restrict a user, such as an expiry date or a namespace.
-    fn new(fields: impl IntoIterator<Item = (String, Value)>) -> Result<Self, String> {
-        let mut user = Self::default();
-        for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null() && value != "") {
-            let field = match &*name.to_ascii_lowercase() {
-                "user_id" => &mut user.user_id,
-                "password" => &mut user.password,
-                "password_hash" => &mut user.password_hash,
-                "salt" => &mut user.salt,
-                "is_superuser" => {
-                    user.is_superuser = value;
-                    continue;
-                }
-                _ => return Err(format!("has `{name}`, which is unknown and may limit the user")),
-            };
-            let Value::String(text) = value else { return Err(NOT_EMQX.into()) };
-            *field = text;
-        }
-        Ok(user)
-    }
-}
-
-pub(super) fn read(text: &str, hash: Option<&str>, superusers: Option<&str>) -> ParsedImport {
-    let mut found = ParsedImport::default();
-    let users = match Table::find(text).filter(|_| !text.trim_start().starts_with('[')) {
-        Some(table) => table.rows(&mut found).into_iter().map(|(place, row)| (place, User::new(row))).collect(),
-        None => parse_json(text),
-    };
-    for (place, user) in users {
-        match user.and_then(|user| identity(user, hash, superusers)) {
+pub(super) fn convert(file: UserFile, hash: Option<&str>, superusers: Option<&str>) -> ParsedImport {
+    let mut found = ParsedImport { errors: file.errors, notes: file.notes, ..ParsedImport::default() };
+    for (place, user) in file.users {
+        match identity(user, hash, superusers) {
             Ok((row, password)) => found.users.push(ImportEntry { place, row, password }),
             Err(why) => found.errors.push(format!("{place}: {why}")),
         }
@@ -64,24 +24,8 @@ pub(super) fn read(text: &str, hash: Option<&str>, superusers: Option<&str>) -> 
     found
 }
 
-/// Contains only our own error messages. Those of parsers quote their input, which may be a password.
-type ParsedUsers = Vec<(String, Result<User, String>)>;
-
-fn parse_json(text: &str) -> ParsedUsers {
-    match serde_json::from_str::<Vec<Value>>(text) {
-        Ok(all) => {
-            let user = |user| match user {
-                Value::Object(fields) => User::new(fields),
-                _ => Err(NOT_EMQX.into()),
-            };
-            (1..).zip(all).map(|(at, value)| (format!("user {at} of the list"), user(value))).collect()
-        }
-        Err(error) => vec![(format!("line {}", error.line()), Err("is not valid JSON".into()))],
-    }
-}
-
 /// The row, and the password if it is in plain text.
-fn identity(
+pub(super) fn identity(
     user: User,
     hash: Option<&str>,
     superusers: Option<&str>,
@@ -105,7 +49,7 @@ fn identity(
         Some(algorithm) => (format!("${algorithm}${salt}${password_hash}"), None),
         None => return Err(NO_ALGORITHM.into()),
     };
-    let groups = groups(&is_superuser, superusers)?;
+    let groups = groups(is_superuser, superusers)?;
     let about = Some(IdentityAbout { groups, ..IdentityAbout::default() });
     Ok((ImportedIdentity { name, hash, about, ..ImportedIdentity::default() }, password))
 }
@@ -123,14 +67,7 @@ fn without_salt(text: &str, salt: &str) -> Result<String, String> {
 }
 
 /// The groups of a user. EMQX applies no rules to superusers.
-pub(super) fn groups(is_superuser: &Value, superusers: Option<&str>) -> Result<Vec<String>, String> {
-    let is_superuser = match is_superuser {
-        Value::Null | Value::Bool(false) => false,
-        Value::Bool(true) => true,
-        Value::String(text) if ["", "false", "no", "0"].contains(&&*text.to_lowercase()) => false,
-        Value::String(text) if ["true", "yes", "1"].contains(&&*text.to_lowercase()) => true,
-        _ => return Err("is_superuser is neither true nor false".into()),
-    };
+pub(super) fn groups(is_superuser: bool, superusers: Option<&str>) -> Result<Vec<String>, String> {
     match (is_superuser, superusers) {
         (false, _) => Ok(Vec::new()),
         (true, Some(group)) => Ok(vec![group.to_owned()]),
@@ -145,6 +82,10 @@ mod tests {
     use super::*;
 
     const SAMPLE_CSV: &str = "user_id,password_hash,salt,is_superuser\nann,5d5a,de10,false\n\"bob, b\",19c3,,TRUE\n";
+
+    fn read(text: &str, hash: Option<&str>, superusers: Option<&str>) -> ParsedImport {
+        convert(files::users::read(text).unwrap_or_default(), hash, superusers)
+    }
 
     fn users(found: &ParsedImport) -> Vec<(&str, &str, &str, usize)> {
         let user = |one| {

@@ -93,8 +93,8 @@ fn identity(
         Some(_) => return Err("its type is neither username nor clientid".into()),
     };
     let (hash, password) = decode_password(&password)?;
-    let about =
-        IdentityAbout { groups: emqx::groups(&is_superuser, superusers)?, client_ids, ..IdentityAbout::default() };
+    let groups = emqx::groups(files::users::is_superuser(&is_superuser)?, superusers)?;
+    let about = IdentityAbout { groups, client_ids, ..IdentityAbout::default() };
     Ok((ImportedIdentity { name, hash, about: Some(about), ..ImportedIdentity::default() }, password))
 }
 

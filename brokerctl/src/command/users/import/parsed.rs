@@ -15,6 +15,13 @@ impl ImportEntry {
         Self { place, row, password: None }
     }
 
+    /// The bytes of the parts that can be long.
+    pub(super) fn size(&self) -> usize {
+        let rules = self.row.about.iter().flat_map(|about| &about.rules);
+        let password = self.password.as_ref().map_or(0, String::len);
+        self.row.name.len() + self.row.hash.len() + password + rules.map(|rule| rule.len() + 3).sum::<usize>()
+    }
+
     /// A group, a client id or all clients, with their rules.
     pub(super) fn with_rules(place: String, name: &str, rules: Vec<String>) -> Self {
         let about = Some(IdentityAbout { rules, ..IdentityAbout::default() });

@@ -16,9 +16,11 @@ use crate::text::{pluralize, printable};
 
 /// This many rows fit into one request even with all optional fields.
 pub(crate) const BATCH_SIZE: usize = 500;
+/// Long names and many rules make a batch shorter.
+const BATCH_BYTES: usize = 192 << 10;
 /// Concurrent requests. Nodes check the next rows while the disk is writing.
 const MAX_CONCURRENT: usize = 4;
-const MAX_LISTED: usize = 20;
+pub(super) const MAX_LISTED: usize = 20;
 
 #[derive(Default)]
 pub(crate) struct UploadResult {
@@ -35,7 +37,7 @@ pub(crate) async fn upload_all(
     rows: &[ImportEntry],
     tell: impl Fn(&[ImportEntry]) -> IdentityImport,
 ) -> Result<UploadResult, Failure> {
-    let mut parts = (0..).step_by(BATCH_SIZE).zip(rows.chunks(BATCH_SIZE));
+    let mut parts = batches(rows);
     let (mut under_way, mut asked) = (JoinSet::new(), UploadResult::default());
     loop {
         while under_way.len() < MAX_CONCURRENT
@@ -56,6 +58,21 @@ pub(crate) async fn upload_all(
         asked.without_group += imported.without_rights;
         asked.unresponsive.extend(failed_nodes(imported.nodes));
     }
+}
+
+/// The rows of each request, with the index of its first one.
+fn batches(rows: &[ImportEntry]) -> impl Iterator<Item = (usize, &[ImportEntry])> {
+    let mut first = 0;
+    std::iter::from_fn(move || {
+        let (rest, mut bytes) = (rows.get(first..).filter(|rest| !rest.is_empty())?, 0);
+        let fits = |one: &&ImportEntry| {
+            bytes += one.size();
+            bytes <= BATCH_BYTES
+        };
+        let count = rest.iter().take(BATCH_SIZE).take_while(fits).count().max(1);
+        first += count;
+        Some((first - count, &rest[..count]))
+    })
 }
 
 async fn upload_batch(mut api: Api, rows: IdentityImport) -> Result<IdentitiesImported, Failure> {

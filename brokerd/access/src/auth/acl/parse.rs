@@ -20,11 +20,17 @@ use crate::auth::file::BadLine;
 
 const SYNTAX_HINT: &str = "expected `allow|deny  user NAME|client ID|ip CIDR|all  publish|subscribe|all  FILTER...`";
 
+type PatternParser = fn(&str) -> Result<Pattern, String>;
+
 impl Acl {
     pub(in crate::auth) fn parse(text: &str) -> Result<Self, BadLine> {
+        Self::parse_with(text, Pattern::parse)
+    }
+
+    pub(in crate::auth) fn parse_with(text: &str, parse_pattern: PatternParser) -> Result<Self, BadLine> {
         let mut acl = Self { is_blank: text.trim().is_empty(), ..Self::default() };
         for (number, line) in files::lines(text) {
-            let mut rule = parse_rule(line).map_err(|why| BadLine { line: number, why })?;
+            let mut rule = parse_rule(line, parse_pattern).map_err(|why| BadLine { line: number, why })?;
             rule.line = u32::try_from(number).unwrap_or(u32::MAX);
             if !rule.allows && matches!(rule.selector, ClientSelector::User(_)) {
                 acl.user_deny_line.get_or_insert(number);
@@ -38,7 +44,7 @@ impl Acl {
     }
 }
 
-fn parse_rule(line: &str) -> Result<Rule, String> {
+fn parse_rule(line: &str, parse_pattern: PatternParser) -> Result<Rule, String> {
     let words = split_words(line)?;
     let mut words = words.iter().map(String::as_str);
     let mut next = || words.next().ok_or_else(|| format!("the rule is incomplete: {SYNTAX_HINT}"));
@@ -75,7 +81,7 @@ fn parse_rule(line: &str) -> Result<Rule, String> {
     let what = next()?;
     let action = RuleAction::parse(what)
         .ok_or_else(|| format!("`{what}` is not one of publish, subscribe and all: {SYNTAX_HINT}"))?;
-    let patterns = words.map(Pattern::parse).collect::<Result<Box<[_]>, _>>()?;
+    let patterns = words.map(parse_pattern).collect::<Result<Box<[_]>, _>>()?;
     if patterns.is_empty() {
         return Err(format!("the rule has no topic filter: {SYNTAX_HINT}"));
     }

@@ -48,6 +48,8 @@ enum Level {
     /// A level that a database has for a client who lacks its value.
     Gap,
     Literal(Box<str>),
+    /// Literals and placeholders within one level. Only the rules of a login have it.
+    Parts(Box<[Self]>),
     /// `#`
     Rest,
     Tenant,
@@ -89,6 +91,19 @@ impl Pattern {
         Ok(Self { levels, has_placeholders: has_values })
     }
 
+    /// Like [`Self::parse`], but a level may have EMQX's placeholders within it, as in `dev-${clientid}`.
+    pub(in crate::auth) fn parse_with_parts(text: &str) -> Result<Self, String> {
+        let is_composed = |level: &str| level.contains("${") && Self::parse(level).is_err();
+        let plain: Vec<&str> = text.split('/').map(|level| if is_composed(level) { "_" } else { level }).collect();
+        let mut pattern = Self::parse(&plain.join("/"))?;
+        for (level, text) in pattern.levels.iter_mut().zip(text.split('/')).filter(|(_, text)| is_composed(text)) {
+            *level =
+                Level::parse_parts(text).ok_or_else(|| format!("`{text}` has a wildcard or an unknown placeholder"))?;
+            pattern.has_placeholders = true;
+        }
+        Ok(pattern)
+    }
+
     /// A filter in which nothing is a placeholder.
     pub(in crate::auth) fn literal(text: &str) -> Option<Self> {
         let level = |level: &str| match level {
@@ -124,7 +139,7 @@ impl Pattern {
                 // `+/#` covers `#`, because every topic has at least one level.
                 (Level::Any, Some("#")) => return at == 0 && self.levels[1..] == [Level::Rest],
                 (Level::Any, Some(_)) => {}
-                (level, Some(asked)) if level.value(subject) == Some(asked) => {}
+                (level, Some(asked)) if level.fits(subject, asked) => {}
                 _ => return false,
             }
         }
@@ -216,7 +231,7 @@ fn skip_overlapping(levels: &[Level], subject: &Subject<'_>, asked: &mut Split<'
         match (level, asked.next()) {
             (Level::Rest, _) | (_, Some("#")) => return ControlFlow::Break(true),
             (Level::Any, Some(_)) | (_, Some("+")) => {}
-            (level, Some(asked)) if level.value(subject) == Some(asked) => {}
+            (level, Some(asked)) if level.fits(subject, asked) => {}
             _ => return ControlFlow::Break(false),
         }
     }
@@ -225,18 +240,48 @@ fn skip_overlapping(levels: &[Level], subject: &Subject<'_>, asked: &mut Split<'
 
 impl fmt::Display for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.levels.iter().enumerate().try_for_each(|(at, level)| {
-            f.write_str(if at == 0 { "" } else { "/" })?;
-            match level {
-                Level::Attribute(name) => write!(f, "${{client_attrs.{name}}}"),
-                Level::Tenant => f.write_str(TENANT),
-                _ => f.write_str(level.text(&PLACEHOLDER_SUBJECT).unwrap_or_default()),
-            }
-        })
+        for (at, level) in self.levels.iter().enumerate() {
+            write!(f, "{}{level}", if at == 0 { "" } else { "/" })?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Attribute(name) => write!(f, "${{client_attrs.{name}}}"),
+            Self::Tenant => f.write_str(TENANT),
+            Self::Parts(parts) => parts.iter().try_for_each(|part| part.fmt(f)),
+            _ => f.write_str(self.text(&PLACEHOLDER_SUBJECT).unwrap_or_default()),
+        }
     }
 }
 
 impl Level {
+    fn parse_parts(text: &str) -> Option<Self> {
+        let literal = |text: &str| (!text.is_empty()).then(|| Self::Literal(text.into()));
+        let mut pieces = text.split("${");
+        let mut parts = Vec::from_iter(literal(pieces.next()?));
+        for piece in pieces {
+            let (name, rest) = piece.split_once('}')?;
+            parts.push(match name {
+                "clientid" => Self::ClientId,
+                "username" => Self::User,
+                "tenant" => Self::Tenant,
+                _ => Self::Attribute(attribute_name(name)?.into()),
+            });
+            parts.extend(literal(rest));
+        }
+        (!text.contains(['+', '#', '\0'])).then(|| Self::Parts(parts.into()))
+    }
+
+    /// Whether this level, which is no wildcard, is `asked` for this client.
+    fn fits(&self, subject: &Subject<'_>, asked: &str) -> bool {
+        let Self::Parts(parts) = self else { return self.value(subject) == Some(asked) };
+        parts.iter().try_fold(asked, |rest, part| rest.strip_prefix(part.value(subject)?)) == Some("")
+    }
+
     const fn is_placeholder(&self) -> bool {
         !matches!(self, Self::Any | Self::Literal(_) | Self::Rest)
     }
@@ -244,6 +289,9 @@ impl Level {
     /// A value must be a single level without special meaning. Otherwise a client with the id `#` could access everything
     /// (CVE-2017-7650), and one with the id `$SYS` the broker's own topics.
     fn is_gap(&self, at: usize, subject: &Subject<'_>) -> bool {
+        if let Self::Parts(parts) = self {
+            return parts.iter().enumerate().any(|(place, part)| part.is_gap(at + place, subject));
+        }
         let is_unsafe = |value: &str| value.contains(['+', '#', '/', '\0']) || at == 0 && value.starts_with('$');
         self.is_placeholder() && self.value(subject).is_none_or(is_unsafe)
     }
@@ -258,7 +306,7 @@ impl Level {
             Self::User | Self::UserOfTenant => subject.user.map(plain_name),
             Self::Tenant => Some(subject.identity?.tenant()).filter(|value| !value.is_empty()),
             Self::Attribute(name) => subject.identity?.attribute(name).filter(|value| !value.is_empty()),
-            Self::Any | Self::Gap | Self::Rest => None,
+            Self::Any | Self::Gap | Self::Parts(_) | Self::Rest => None,
         }
     }
 

@@ -5,10 +5,14 @@ use serde_json::json;
 use super::*;
 use crate::auth::external_auth::ExternalLogin;
 use crate::auth::user_db::{LoginOrigin, LoginRecord};
-use crate::auth::{Policy as Broker, Principal};
+use crate::auth::{CacheView, Policy as Broker, Principal, Verdict};
 
 /// Whether client `c` of user `ann` is allowed, given the login's `acl` and the `broker` rules.
 fn is_allowed(acl: &Value, broker: &str, action: Action<'_>) -> bool {
+    is_allowed_for("c", acl, broker, (action, 0, false))
+}
+
+fn is_allowed_for(client_id: &str, acl: &Value, broker: &str, (action, qos, retain): (Action<'_>, u8, bool)) -> bool {
     let rules = Some(LoginAcl::parse(acl).unwrap_or_else(|why| panic!("{acl}: {why}")));
     let proof = LoginRecord {
         external: Some(Box::new(ExternalLogin { acl: rules, ..ExternalLogin::default() })),
@@ -17,7 +21,8 @@ fn is_allowed(acl: &Value, broker: &str, action: Action<'_>) -> bool {
     let ann = Identity::new(Principal::User("ann".into()), [127, 0, 0, 1].into());
     let own = (!broker.is_empty()).then(|| Acl::parse(broker).unwrap());
     let broker = Broker { acl: own.map(Into::into), has_external_logins: true, ..Broker::default() };
-    broker.authorize("c", &Identity { login: Some(Arc::new(proof)), ..ann }, action)
+    let identity = &Identity { login: Some(Arc::new(proof)), ..ann };
+    broker.check(&Check { client_id, identity, action, qos, retain }, CacheView::default()) == Verdict::Allow
 }
 
 #[test]
@@ -98,15 +103,70 @@ fn unenforceable_rules_are_refused() {
         (rule("action", Value::Null), BAD_RULE),
         (rule("topics", json!(["b"])), BAD_RULE),
         (rule("ipaddr", "10.0.0.1".into()), UNKNOWN_FIELD),
-        (rule("qos", 1.into()), UNSUPPORTED_CONDITION),
-        (rule("qos", json!([0, 1])), UNSUPPORTED_CONDITION),
-        (rule("retain", false.into()), UNSUPPORTED_CONDITION),
+        (rule("qos", 3.into()), BAD_CONDITION),
+        (rule("qos", json!([0, "x"])), BAD_CONDITION),
+        (rule("retain", "maybe".into()), BAD_CONDITION),
         (rule("topic", "a/#/b".into()), BAD_TOPIC),
-        (rule("topic", "dev-${clientid}".into()), BAD_TOPIC),
+        (rule("topic", "dev-${peerhost}".into()), BAD_TOPIC),
+        (rule("topic", "+${clientid}".into()), BAD_TOPIC),
+        (rule("topic", "$share/${username}/a".into()), BAD_TOPIC),
         (rule("topic", "${peersni}/#".into()), BAD_TOPIC),
         (rule("topic", "eq ${clientid}/#".into()), BAD_TOPIC),
         (rule("topic", "a\nallow all all #".into()), BAD_TOPIC),
     ] {
         assert_eq!(LoginAcl::parse(&acl).err(), Some(why), "{acl}");
+    }
+}
+
+#[test]
+fn rule_applies_only_with_its_qos_and_retain_flag() {
+    let acl = json!([
+        { "permission": "deny", "action": "publish", "topic": "up/#", "retain": true },
+        { "permission": "allow", "action": "all", "topic": "up/#", "qos": [0, 1], "retain": false },
+        { "permission": "deny", "action": "all", "topic": "#" },
+    ]);
+    for (qos, retain, allowed) in [(0, false, true), (1, false, true), (2, false, false), (1, true, false)] {
+        assert_eq!(is_allowed_for("c", &acl, "", (Action::Publish("up/1"), qos, retain)), allowed, "{qos} {retain}");
+    }
+    let subscribes = |qos| is_allowed_for("c", &acl, "", (Action::Subscribe("up/+"), qos, false));
+    assert!(subscribes(1) && !subscribes(2));
+}
+
+#[test]
+fn shared_rule_applies_only_to_its_group() {
+    let acl = json!({ "all": ["$share/workers/jobs/#", "$queue/mail", "$share/+/news"] });
+    for (filter, allowed) in [
+        ("$share/workers/jobs/1", true),
+        ("$share/others/jobs/1", false),
+        ("jobs/1", false),
+        ("$queue/mail", true),
+        ("$share/any/news", true),
+        ("news", false),
+    ] {
+        assert_eq!(is_allowed(&acl, "", Action::Subscribe(filter)), allowed, "{filter}");
+    }
+    assert!(!is_allowed(&acl, "", Action::Publish("jobs/1")));
+}
+
+#[test]
+fn placeholder_within_a_level_is_never_a_wildcard() {
+    let acl = json!({ "all": ["up/dev-${clientid}/#", "${clientid}.${username}"] });
+    let denial = json!([{ "permission": "deny", "action": "all", "topic": "up/dev-${clientid}" }]);
+    for (client_id, acl, topic, allowed) in [
+        ("c", &acl, "up/dev-c/1", true),
+        ("c", &acl, "c.ann", true),
+        ("c", &acl, "up/dev-cc/1", false),
+        ("c", &acl, "up/+/1", false),
+        ("c/1", &acl, "up/dev-c/1", false),
+        ("$c", &acl, "$c.ann", false),
+        ("c", &denial, "up/dev-d", true),
+        ("c", &denial, "up/+", false),
+        ("c/1", &denial, "up/dev-c/1", false),
+    ] {
+        assert_eq!(
+            is_allowed_for(client_id, acl, "", (Action::Subscribe(topic), 0, false)),
+            allowed,
+            "{client_id} {topic}"
+        );
     }
 }

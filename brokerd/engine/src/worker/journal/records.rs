@@ -13,6 +13,7 @@ use store::{Body, Op, SessionRecord, Stored, UnixMillis, Waiting};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::former_groups::{self, Membership};
 use crate::worker::sessions::replays::RetainedReplays;
+use crate::worker::sessions::stored_history::{self, StoredHistory};
 use crate::worker::sessions::unreleased_ids::{self, UnreleasedIds};
 use crate::worker::sessions::{open_gaps, stored_tenant, unsent_jobs, user_stamp};
 
@@ -67,6 +68,7 @@ pub(crate) struct RecordExtras {
     pub(crate) unreleased_ids: UnreleasedIds,
     pub(crate) gap_marks: Vec<mqtt::MessageId>,
     pub(crate) user_stamp: Option<u64>,
+    pub(crate) history: StoredHistory,
     tenant: Option<String>,
 }
 
@@ -80,6 +82,7 @@ impl RecordExtras {
             unreleased_ids: UnreleasedIds::take_from(record),
             gap_marks: open_gaps::take_from(record),
             user_stamp: user_stamp::take_from(record),
+            history: StoredHistory::take_from(record),
             tenant: stored_tenant::take_from(record),
         }
     }
@@ -110,6 +113,9 @@ pub(crate) fn to_record(
     unsent_jobs::add_to(&mut record, unsent);
     unreleased_ids::add_to(&mut record, &entry.session);
     stored_tenant::add_to(&mut record, &entry.identity);
+    if !entry.is_bridge() {
+        stored_history::add_to(&mut record, &entry.history, entry.conn.is_some());
+    }
     record
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod bridges;
 pub(crate) mod by_client_id;
 pub(crate) mod client_details;
+pub(crate) mod client_queue;
 pub(crate) mod cluster;
 pub(crate) mod delayed;
 pub(crate) mod explain;

@@ -231,10 +231,8 @@ pub(crate) fn client_view(entry: &Entry, shared: &Shared) -> ClientView {
     let Entry { session, history, conn, .. } = entry;
     let (in_flight, awaiting_release, queued, queued_bytes) = session.depths();
     let (connected, last) = (conn.as_ref().map(|conn| &conn.connected), history.last_connection());
-    let (connected_at, disconnected_at) = match connected {
-        Some(_) => (history.last_change_at(), 0),
-        None => (last.map_or(0, |last| last.connected_at), history.last_change_at()),
-    };
+    let connected_at = history.connected_at(connected.is_some());
+    let disconnected_at = if connected.is_some() { 0 } else { history.last_change_at() };
     let keepalive = session.connection().map(|connection| connection.keep_alive);
     ClientView {
         client_id: session.client_id().clone(),

@@ -5,6 +5,7 @@ pub(crate) mod authorizer;
 pub(crate) mod backpressure;
 pub(crate) mod births;
 pub(crate) mod client_log;
+pub(crate) mod connection_log;
 pub(crate) mod delayed;
 pub(crate) mod exclusives;
 pub(crate) mod fan_outs;

@@ -4,9 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use brokerd_access::auth::Principal;
+use brokerd_base::time::wall_millis;
 
 use crate::listener::{Connected, Listener};
 use crate::worker::sessions::ack_latency::AckLatency;
+use crate::worker::sessions::drops::{DropCause, Drops};
+use crate::worker::sessions::end_cause::EndCause;
+use crate::worker::sessions::stored_history::StoredHistory;
 
 /// Milliseconds since 1970, stored in six bytes to save memory. They last until the year 10889.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,13 +40,22 @@ pub(crate) struct SessionHistory {
     rare: Option<Box<RareFields>>,
 }
 
+/// Every offline session has these, so they are small.
 #[derive(Debug, Default)]
 struct RareFields {
+    /// These two describe the last connection while the client is offline.
+    connected_at: Timestamp,
+    end_cause: Option<EndCause>,
+    drops: Option<Box<Drops>>,
+    local: Option<Box<LocalFields>>,
+}
+
+/// What only a connection to this process can tell.
+#[derive(Debug, Default)]
+struct LocalFields {
     /// The user name from CONNECT, if it differs from the authenticated one.
     username: Option<Option<Box<str>>>,
     last_connection: Option<LastConnection>,
-    /// Publications that its queue has dropped.
-    dropped: u64,
     /// The oldest comes first.
     refusals: Box<[RefusedRequest]>,
 }
@@ -71,8 +84,6 @@ pub struct RefusedRequest {
 pub(crate) struct LastConnection {
     peer: SocketAddr,
     listener: Arc<Listener>,
-    /// Milliseconds since 1970.
-    pub(crate) connected_at: u64,
     /// Seconds.
     pub(crate) keep_alive: u16,
 }
@@ -92,7 +103,16 @@ impl SessionHistory {
         Self { created_at: Timestamp::from_millis(created_at), since: Timestamp::from_millis(since), ..Self::default() }
     }
 
-    /// Milliseconds since 1970.
+    /// `detached_at` is the record's own time of the disconnect.
+    pub(crate) fn restore(stored: StoredHistory, detached_at: u64) -> Self {
+        let disconnected_at = if stored.disconnected_at > 0 { stored.disconnected_at } else { detached_at };
+        let is_known = stored.connected_at > 0 || stored.cause.is_some() || stored.drops.is_some();
+        let connected_at = Timestamp::from_millis(stored.connected_at);
+        let rare = RareFields { connected_at, end_cause: stored.cause, drops: stored.drops, local: None };
+        Self { rare: is_known.then(|| Box::new(rare)), ..Self::new(stored.created_at, disconnected_at) }
+    }
+
+    /// Milliseconds since 1970, or 0 if it is unknown.
     pub(crate) const fn created_at(&self) -> u64 {
         self.created_at.millis()
     }
@@ -102,29 +122,57 @@ impl SessionHistory {
         self.since.millis()
     }
 
-    pub(crate) fn dropped(&self) -> u64 {
-        self.rare.as_ref().map_or(0, |rare| rare.dropped)
+    /// The start of the current or last connection, in milliseconds since 1970. 0 if it is unknown.
+    pub(crate) fn connected_at(&self, is_connected: bool) -> u64 {
+        if is_connected { self.last_change_at() } else { self.rare.as_ref().map_or(0, |it| it.connected_at.millis()) }
     }
 
-    pub(crate) fn add_dropped(&mut self, count: u64) {
+    /// `None` while the client is connected, and if the cause is unknown.
+    pub(crate) fn end_cause(&self) -> Option<EndCause> {
+        self.rare.as_ref()?.end_cause
+    }
+
+    pub(crate) fn drops(&self) -> Option<&Drops> {
+        self.rare.as_ref()?.drops.as_deref()
+    }
+
+    pub(crate) fn dropped(&self) -> u64 {
+        self.drops().map_or(0, Drops::total)
+    }
+
+    pub(crate) fn add_dropped(&mut self, cause: DropCause, count: u64, topic: Option<&str>) {
         if count > 0 {
-            self.rare.get_or_insert_default().dropped += count;
+            self.rare.get_or_insert_default().drops.get_or_insert_default().add(cause, count, topic, wall_millis());
         }
     }
 
+    /// For messages that only the store had. Reading their topics would slow every message for a full queue.
+    pub(crate) fn add_displaced(&mut self, count: u64, newer_topic: &str) {
+        let drops = self.rare.get_or_insert_default().drops.get_or_insert_default();
+        drops.add(DropCause::QueueFull, count, Some(newer_topic), wall_millis());
+        drops.is_topic_of_newer = true;
+    }
+
+    fn local(&self) -> Option<&LocalFields> {
+        self.rare.as_ref()?.local.as_deref()
+    }
+
+    fn local_mut(&mut self) -> &mut LocalFields {
+        self.rare.get_or_insert_default().local.get_or_insert_default()
+    }
+
     pub(crate) fn refusals(&self) -> &[RefusedRequest] {
-        self.rare.as_ref().map_or(&[], |rare| &rare.refusals)
+        self.local().map_or(&[], |local| &local.refusals)
     }
 
     pub(crate) fn record_refusal(&mut self, action: &'static str, topic: &str, result: &'static str, cause: &str) {
-        let (rare, topic) = (self.rare.get_or_insert_default(), &topic[..topic.floor_char_boundary(MAX_TOPIC_BYTES)]);
-        let mut all = std::mem::take(&mut rare.refusals).into_vec();
+        let (local, topic) = (self.local_mut(), &topic[..topic.floor_char_boundary(MAX_TOPIC_BYTES)]);
+        let mut all = std::mem::take(&mut local.refusals).into_vec();
         let same = all.iter().position(|it| (it.action, &*it.topic, it.result) == (action, topic, result));
         let count = 1 + same.map_or(0, |place| all.remove(place).count);
         all.drain(..all.len().saturating_sub(MAX_REFUSALS - 1));
-        let at = brokerd_base::time::wall_millis();
-        all.push(RefusedRequest { at, count, action, topic: topic.into(), result, cause: cause.into() });
-        rare.refusals = all.into();
+        all.push(RefusedRequest { at: wall_millis(), count, action, topic: topic.into(), result, cause: cause.into() });
+        local.refusals = all.into();
     }
 
     pub(crate) fn record_connect(&mut self, now: u64, username: Option<Box<str>>, principal: &Principal) {
@@ -132,28 +180,36 @@ impl SessionHistory {
             Principal::User(name) => Some(&**name),
             Principal::Anonymous => None,
         };
-        let is_another = username.as_deref() != known_by;
-        let former = self.rare.take().map(|rare| *rare).unwrap_or_default();
-        let rare = RareFields { username: is_another.then_some(username), last_connection: None, ..former };
-        self.rare = (is_another || rare.dropped > 0 || !rare.refusals.is_empty()).then(|| Box::new(rare));
+        let RareFields { drops, local, .. } = self.rare.take().map(|rare| *rare).unwrap_or_default();
+        if drops.is_some() {
+            self.rare.get_or_insert_default().drops = drops;
+        }
+        if let Some(local) = local.filter(|local| !local.refusals.is_empty()) {
+            self.local_mut().refusals = local.refusals;
+        }
+        if username.as_deref() != known_by {
+            self.local_mut().username = Some(username);
+        }
         self.since = Timestamp::from_millis(now);
     }
 
-    pub(crate) fn record_disconnect(&mut self, now: u64, connected: &Connected, keep_alive: u16) {
+    pub(crate) fn record_disconnect(&mut self, now: u64, connected: &Connected, keep_alive: u16, cause: EndCause) {
         let listener = connected.through().clone();
-        let last = LastConnection { peer: connected.peer(), listener, connected_at: self.last_change_at(), keep_alive };
-        self.rare.get_or_insert_default().last_connection = Some(last);
+        self.local_mut().last_connection = Some(LastConnection { peer: connected.peer(), listener, keep_alive });
+        let rare = self.rare.get_or_insert_default();
+        (rare.connected_at, rare.end_cause) = (self.since, Some(cause));
         self.since = Timestamp::from_millis(now);
     }
 
     pub(crate) fn username<'a>(&'a self, principal: &'a Principal) -> Option<&'a str> {
-        match (self.rare.as_ref().and_then(|rare| rare.username.as_ref()), principal) {
+        match (self.local().and_then(|local| local.username.as_ref()), principal) {
             (Some(given), _) => given.as_deref(),
             (None, principal) => principal.name(),
         }
     }
 
+    /// `None` unless the client's last connection was to this process, and has ended.
     pub(crate) fn last_connection(&self) -> Option<&LastConnection> {
-        self.rare.as_ref()?.last_connection.as_ref()
+        self.local()?.last_connection.as_ref()
     }
 }

@@ -26,6 +26,8 @@ pub(super) const DIGESTS: RecordList = RecordList("$full-queue/digests/");
 pub(super) const OPEN_GAPS: RecordList = RecordList("$full-queue/gaps/");
 pub(super) const USER_STAMP: RecordList = RecordList("$full-queue/user/");
 pub(super) const TENANT: RecordList = RecordList("$full-queue/tenant/");
+pub(super) const TIMES: RecordList = RecordList("$full-queue/times/");
+pub(super) const DROPS: RecordList = RecordList("$full-queue/drops/");
 
 impl RecordList {
     /// About how many bytes an item adds to a record.

@@ -20,7 +20,7 @@ use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::route::is_bridge_status;
-use crate::worker::shard::{Shard, clean_wills, ended_members, handover, will_rows};
+use crate::worker::shard::{Shard, clean_wills, ended_members, handover, sys_events, will_rows};
 
 impl Shard {
     /// Returns the session's slot, or `None` if a later CONNECT with the same client id came first, or the session has just ended.
@@ -126,6 +126,7 @@ impl Shard {
         self.arm_timer(slot);
         self.log().connected(slot, resumed.is_some());
         self.publish_connected(slot);
+        sys_events::publish(self, sys_events::prepare(self, slot, None));
         if let Some(jobs) = stored_jobs {
             handover::send(self, jobs);
         }

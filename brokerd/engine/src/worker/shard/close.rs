@@ -13,7 +13,7 @@ use crate::worker::sessions::access::cert_chain;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::offline::{OfflineCount, is_interruption};
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, ended_members, handover, refusals, sources, will_rows, wills};
+use crate::worker::shard::{Shard, ended_members, handover, refusals, sources, sys_events, will_rows, wills};
 
 /// Minimum bytes per second of an unfinished packet for its client to count as alive. Even the slowest modems exceed
 /// this.
@@ -64,12 +64,15 @@ impl Shard {
     fn drop_conn(&mut self, slot: Slot, closing: Closing) {
         let now = self.turn.now;
         let event = self.sessions.at(slot).and_then(|entry| self.presence.event(entry, "disconnected"));
+        let (cause, ended_at) = (self.presence.end_cause(closing), wall_millis());
+        let sys_event = sys_events::prepare(self, slot, Some(cause));
         if self.sessions.at(slot).is_some_and(|entry| entry.history.received > 0) {
             self.end_link_delay();
         }
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
+        self.connection_log.disconnected(entry, slot, closing, cause, ended_at);
         let Some(mut conn) = entry.conn.take() else { return };
         if closing != Closing::Normal && entry.session.will().is_some() {
             entry.identity.note_chain(|| cert_chain(&conn.connected, &conn.transport));
@@ -86,7 +89,7 @@ impl Shard {
         let most = self.shared.settings.max_offline_sessions;
         let is_excess = counts && self.offline.count(slot, entry.identity.tenant(), most);
         let keep_alive = entry.session.connection().map_or(0, |connection| connection.keep_alive);
-        entry.history.record_disconnect(wall_millis(), &conn.connected, keep_alive);
+        entry.history.record_disconnect(ended_at, &conn.connected, keep_alive, cause);
         self.intake.rate_limits.forget(entry.handle(slot));
         self.intake.greedy_count -= usize::from(conn.is_greedy);
         let (client_id, epoch) = (entry.session.client_id().clone(), entry.will_epoch);
@@ -107,6 +110,7 @@ impl Shard {
         drop(conn.connected);
         self.end_backlog(slot);
         self.publish_disconnected(slot, event, closing);
+        sys_events::publish(self, sys_event);
         let is_staying = closing != Closing::Server(ReasonCode::SessionTakenOver);
         let is_crowded = is_excess && !has_own_queue;
         let mut is_saved_later = false;

@@ -41,6 +41,7 @@ pub(crate) mod packets;
 pub(crate) mod pending;
 pub(crate) mod pipeline;
 pub(crate) mod publish;
+pub(crate) mod purge;
 pub(crate) mod queue_shares;
 pub(crate) mod read;
 pub(crate) mod reassign;
@@ -58,6 +59,7 @@ pub(crate) mod step;
 pub(crate) mod submit;
 pub(crate) mod subscribe;
 pub(crate) mod superseded;
+mod sys_events;
 pub(crate) mod tenant_data;
 #[cfg(test)]
 mod tests;
@@ -85,6 +87,7 @@ use crate::worker::parts::authorizer::Authorizer;
 use crate::worker::parts::backpressure::Backpressure;
 use crate::worker::parts::births::Births;
 use crate::worker::parts::client_log::ClientLog;
+use crate::worker::parts::connection_log::ConnectionLog;
 use crate::worker::parts::delayed::DelayedMessages;
 use crate::worker::parts::fan_outs::FanOuts;
 use crate::worker::parts::groups::handovers::Handovers;
@@ -148,6 +151,7 @@ pub(crate) struct Shard {
     arrivals: Arrivals,
     authorizer: Authorizer,
     backpressure: Backpressure,
+    connection_log: ConnectionLog,
     delayed: DelayedMessages,
     fan_outs: FanOuts,
     indexing: Indexing,
@@ -178,6 +182,7 @@ pub(crate) struct Shard {
 impl Shard {
     pub(crate) fn new(worker: u16, shared: Arc<Shared>, counters: Arc<Counters>, registry: Registry) -> Self {
         let workers = shared.mailboxes.iter().len();
+        let connection_log_bytes = shared.access.rules().extensions().connection_log_bytes();
         let mut shard = Self {
             worker,
             runtime: shared.background.runtime().clone(),
@@ -197,6 +202,7 @@ impl Shard {
             arrivals: Arrivals::default(),
             authorizer: Authorizer::new(shared.access.rules()),
             backpressure: Backpressure::new(worker, shared.backlogs.clone()),
+            connection_log: ConnectionLog::new(connection_log_bytes / workers, counters.clone()),
             delayed: DelayedMessages::new(shared.delayed.clone(), &shared.node),
             fan_outs: FanOuts::new(),
             indexing: Indexing::default(),
@@ -386,6 +392,7 @@ impl Shard {
             limits,
             policy: self.authorizer.policy(),
             tracer,
+            connection_log: &self.connection_log,
         }
     }
 

@@ -138,8 +138,8 @@ impl Shard {
             self.shared.superseded.notify_one();
         }
         let gone_for = self.shared.clock().wall.saturating_sub(detached_at);
-        let slot =
-            self.insert_session(session, identity, SessionHistory::new(0, wall_millis().saturating_sub(gone_for)));
+        let history = SessionHistory::restore(extras.history, wall_millis().saturating_sub(gone_for));
+        let slot = self.insert_session(session, identity, history);
         if let Some(entry) = self.sessions.at_mut(slot) {
             (entry.epoch, entry.will_epoch, entry.move_state) = (epoch, epoch, stay);
             entry.replays = extras.replays;

@@ -15,6 +15,7 @@ use crate::worker::mailbox::command::{Command, QueryPurpose};
 use crate::worker::parts::authorizer::review::{ReviewOutcome, priority};
 use crate::worker::parts::client_log::REVOKED;
 use crate::worker::parts::delayed::DelayedMessage;
+use crate::worker::sessions::drops::DropCause;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::handover;
 use crate::worker::shard::reassign::{self, memberships};
@@ -199,7 +200,7 @@ impl Shard {
             return;
         }
         findings.messages = entry.session.drop_forbidden(|topic| forbidden.contains(topic), &mut self.out) as u64;
-        entry.history.add_dropped(findings.messages);
+        entry.history.add_dropped(DropCause::Forbidden, findings.messages, forbidden.iter().max().map(|it| &**it));
         self.record_changes(slot);
         self.update_member(slot);
         self.counters.count_many(Counter::DeliveryDropped, findings.messages);

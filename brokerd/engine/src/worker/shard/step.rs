@@ -8,13 +8,26 @@ use brokerd_base::retain::Content;
 use brokerd_base::router::{OnDelivered, Ticket};
 use counters::internal::Counter;
 use mqtt::message::SharedMessage;
+use mqtt::session::internal::take_last_drop;
 use mqtt::session::{Change, Outputs, Session, SessionLimits, Tally};
-use mqtt::{Qos, Time};
+use mqtt::{Message, Qos, Time};
 use store::{Op, SessionRecord, Sid, Stamp};
 
 use crate::worker::journal::{Journal, records};
+use crate::worker::sessions::drops::DropCause;
+use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, evictions, queue_shares};
+
+/// A step rarely drops messages for several reasons, so the last one stands for all.
+#[inline(never)]
+fn record_drops(history: &mut SessionHistory, count: u64, out: &mut Outputs) {
+    let Some(last) = take_last_drop(out) else { return history.add_dropped(DropCause::QueueFull, count, None) };
+    match last.displaced_by {
+        Some(newer) => history.add_displaced(count, newer.topic()),
+        None => history.add_dropped(last.reason.into(), count, last.message.as_deref().map(Message::topic)),
+    }
+}
 
 impl Shard {
     /// Runs one step of a session. During the step, `out.wire` is the connection's own buffer, which avoids a copy.
@@ -47,7 +60,7 @@ impl Shard {
         entry.history.delivered += out.tally.all_published() - published;
         let dropped = out.tally.all_dropped() - dropped;
         if dropped > 0 {
-            entry.history.add_dropped(dropped);
+            record_drops(&mut entry.history, dropped, out);
             self.journal.evictions.is_in_changes = out.fills && !out.changes.is_empty();
         }
         self.needs_sweep |= !entry.session.is_at_rest();

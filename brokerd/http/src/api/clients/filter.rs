@@ -18,6 +18,7 @@ pub(in crate::api) const FILTERS: &[&str] = &[
     "like_clientid",
     "like_username",
     "ip_address",
+    "tenant",
     "conn_state",
     "clean_start",
     "proto_ver",
@@ -34,6 +35,8 @@ pub(super) struct Filter {
     like_id: Option<String>,
     like_user: Option<String>,
     address: Option<String>,
+    /// Only the nodes can check it.
+    tenant: Option<String>,
     connected: Option<bool>,
     clean_start: Option<bool>,
     version: Option<u32>,
@@ -53,6 +56,12 @@ impl Filter {
             like_id: text("like_clientid")?,
             like_user: text("like_username")?,
             address: address.map(|address| address.to_canonical().to_string()),
+            tenant: match text("tenant")? {
+                Some(name) if !brokerd_config::is_tenant_name(&name) => {
+                    return Err(ApiError::bad_param(format!("`tenant`: no tenant can be called `{}`", excerpt(&name))));
+                }
+                name => name,
+            },
             connected: match call.param("conn_state")? {
                 None => None,
                 Some("connected") => Some(true),
@@ -92,6 +101,7 @@ impl Filter {
         {
             all.push(format!("username='{user}'"));
         }
+        all.extend(self.tenant.as_ref().map(|tenant| format!("tenant='{tenant}'")));
         all.extend(self.connected.map(|connected| format!("connected={connected}")));
         all.extend(self.clean_start.map(|clean| format!("clean_start={clean}")));
         all.extend(self.version.map(|version| format!("proto_ver={version}")));
@@ -113,9 +123,14 @@ impl Filter {
             && self.connected.is_none_or(|connected| connected == client.connected)
             && self.clean_start.is_none_or(|clean| clean == client.clean_start)
             && self.version.is_none_or(|version| version == client.proto_ver)
-            && self.created.contains(client.created_at)
-            && self.connected_at.contains(client.connected_at)
+            && is_within(self.created, client.created_at)
+            && is_within(self.connected_at, client.connected_at)
     }
+}
+
+/// An unknown time, which is 0, matches no limit.
+fn is_within(range: MillisRange, at: u64) -> bool {
+    if at == 0 { range == MillisRange::default() } else { range.contains(at) }
 }
 
 /// The text, if it can be quoted in a condition. Other texts are checked only here.
@@ -181,6 +196,7 @@ mod tests {
         assert_eq!(selected("proto_ver=4"), [""; 0]);
         assert_eq!(selected("gte_created_at=500&lte_created_at=500").len(), 4);
         assert_eq!(selected("gte_created_at=501"), [""; 0]);
+        assert_eq!(selected("lte_connected_at=501"), [""; 0], "their time is unknown");
         for same in ["1970-01-01T00:00:00.500Z", "1970-01-01T00:00:00.5+00:00", "1970-01-01T01:00:00.500%2B01:00"] {
             assert_eq!(selected(&format!("gte_created_at={same}&lte_created_at={same}")).len(), 4, "{same}");
         }

@@ -8,6 +8,7 @@ pub(crate) mod refusal;
 
 use std::fmt::Display;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use brokerd_access::auth::{Access, Identity, Policy};
 use brokerd_base::alarms::Repeats;
@@ -19,6 +20,7 @@ use tracing::Level;
 
 use crate::listener::{Connected, Listener};
 use crate::worker::parts::client_log::rate_limit::LogLimits;
+use crate::worker::parts::connection_log::ConnectionLog;
 use crate::worker::parts::tracer::Tracer;
 use crate::worker::sessions::table::{Sessions, Slot};
 use crate::worker::settings::Settings;
@@ -44,21 +46,25 @@ pub(crate) struct ClientLog<'a> {
     pub(crate) limits: &'a SessionLimits,
     pub(crate) policy: &'a Policy,
     pub(crate) tracer: &'a Tracer,
+    pub(crate) connection_log: &'a ConnectionLog,
 }
 
 impl<'a> ClientLog<'a> {
     pub(crate) fn connecting(&self, connected: &Connected, connect: &Connect<'_>) {
         if self.tracer.is_on() {
-            self.tracer.connect_received(connected, connect);
+            let listener = &connected.through().config;
+            let session_id = self.policy.claimed_session_id(listener, connect.client_id, connect.username);
+            self.tracer.connect_received(connected, connect, session_id.as_deref());
         }
     }
 
     pub(crate) fn connected(&self, slot: Slot, session_present: bool) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        self.connection_log.connected(entry, session_present);
         let is_logged = tracing::enabled!(target: CLIENTS_TARGET, Level::DEBUG);
         if !is_logged && !self.tracer.is_on() {
             return;
         }
-        let Some(entry) = self.sessions.at(slot) else { return };
         let Some(conn) = &entry.conn else { return };
         let (client, user, waiting) = (&**entry.session.client_id(), entry.username(), entry.session.depths().2);
         let (peer, listener) = (conn.connected.peername(), conn.connected.listener());
@@ -184,6 +190,7 @@ impl<'a> ClientLog<'a> {
 
     pub(crate) fn closed(&self, slot: Slot, reason: &dyn Display) {
         if let Some(caller) = self.client_info(slot) {
+            self.connection_log.explain_disconnect(slot, &reason.to_string());
             self.log_refusal("a client is closed", caller, reason);
         }
     }
@@ -191,13 +198,25 @@ impl<'a> ClientLog<'a> {
     /// Logs a client's refusal or disconnection, within the rate limit. Text from clients goes into quoted fields. So
     /// it cannot forge log lines or send control characters to a terminal.
     pub(crate) fn log_refusal(&self, what: &str, caller: ClientInfo<'_>, reason: &dyn Display) {
-        if what == REFUSED && self.tracer.is_on() {
-            self.tracer.refused(caller, reason);
+        if what == REFUSED {
+            self.record_refused_login(caller, &reason.to_string());
         }
         let Some(unsaid) = self.log_limits.refused.try_log(self.time.now()) else { return };
         let ClientInfo { listener, peer, client, user, cause } = caller;
         let (peer, listener, reason) = (listener.peername(peer), listener.id(), reason.to_string());
         tracing::info!(client, user, peer, listener, reason, cause, unsaid, "{what}");
+    }
+
+    fn record_refused_login(&self, caller: ClientInfo<'_>, reason: &str) {
+        let client_id = caller.client.filter(|id| !id.is_empty());
+        let session_id =
+            client_id.and_then(|id| self.policy.claimed_session_id(&caller.listener.config, id, caller.user));
+        if let Some(id) = session_id.as_deref().or(client_id) {
+            self.connection_log.refused(id, caller, reason);
+        }
+        if self.tracer.is_on() {
+            self.tracer.refused(caller, reason, session_id.as_deref());
+        }
     }
 
     /// Logs the epoch and queue sizes of a session, which helps to find a missing message.
@@ -247,7 +266,7 @@ pub(crate) fn close_reason(closing: Closing) -> (&'static str, String) {
 
 #[derive(Clone, Copy)]
 pub(crate) struct ClientInfo<'a> {
-    pub(crate) listener: &'a Listener,
+    pub(crate) listener: &'a Arc<Listener>,
     pub(crate) peer: SocketAddr,
     pub(crate) client: Option<&'a str>,
     pub(crate) user: Option<&'a str>,
@@ -257,7 +276,7 @@ pub(crate) struct ClientInfo<'a> {
 
 impl<'a> ClientInfo<'a> {
     /// A client that has not sent a CONNECT yet.
-    pub(crate) const fn from_address(listener: &'a Listener, peer: SocketAddr) -> Self {
+    pub(crate) const fn from_address(listener: &'a Arc<Listener>, peer: SocketAddr) -> Self {
         Self { listener, peer, client: None, user: None, cause: None }
     }
 

@@ -3,6 +3,7 @@
 
 pub(crate) mod order;
 pub(crate) mod scope;
+pub(crate) mod sys_events;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,10 +14,11 @@ use brokerd_base::router::derived_key;
 use brokerd_base::time::wall_millis;
 use brokerd_config::HIDDEN_EVENTS;
 use mqtt::session::{Closing, Will};
-use mqtt::{Message, MessageId, Qos, ReasonCode};
+use mqtt::{Message, MessageId, Qos};
 
 use crate::worker::parts::client_log::close_reason;
 use crate::worker::parts::presence::order::EventOrder;
+use crate::worker::sessions::end_cause::EndCause;
 use crate::worker::sessions::entry::Entry;
 
 /// Seconds in which a client of a failed node can reconnect without causing a `disconnected` event.
@@ -27,28 +29,6 @@ pub(crate) const NODE_FAILED: &str = "its node failed";
 const UTF8_PAYLOAD: [u8; 2] = [1, 1];
 /// The maximum bytes of filters in one event. The rest follows in the next event.
 const MAX_FILTER_BYTES: usize = 64 << 10;
-
-/// Why a connection has ended, in the words of EMQX.
-fn disconnect_cause(closing: Closing, is_discarding: bool) -> String {
-    let cause = match closing {
-        Closing::Normal => "normal",
-        Closing::WithWill => "disconnect_with_will_message",
-        Closing::Lost => "tcp_closed",
-        Closing::Violation(_) => "protocol_error",
-        Closing::Redirected => "use_another_server",
-        Closing::Server(ReasonCode::SessionTakenOver) if is_discarding => "discarded",
-        Closing::Server(ReasonCode::SessionTakenOver) => "takenover",
-        Closing::Server(ReasonCode::AdministrativeAction) => "kicked",
-        Closing::Server(ReasonCode::KeepAliveTimeout) => "keepalive_timeout",
-        Closing::Server(ReasonCode::NotAuthorized) => "not_authorized",
-        Closing::Server(ReasonCode::Banned) => "banned",
-        Closing::Server(ReasonCode::ServerShuttingDown) => "server_shutting_down",
-        Closing::Server(ReasonCode::ServerBusy) => "server_busy",
-        Closing::Server(ReasonCode::QuotaExceeded) => "quota_exceeded",
-        Closing::Server(_) => "internal_error",
-    };
-    cause.to_owned()
-}
 
 fn event_message(event: &ClientEvent, topic: &str) -> Message {
     let mut message = Message::new(topic, &UTF8_PAYLOAD, &event.to_json());
@@ -119,6 +99,10 @@ impl PresenceEvents {
         self.is_discarding = is_discarding;
     }
 
+    pub(crate) const fn end_cause(&self, closing: Closing) -> EndCause {
+        EndCause::of(closing, self.is_discarding)
+    }
+
     /// See [`EventOrder::admits`].
     #[inline]
     pub(crate) fn admits(&mut self, id: MessageId, counters: &Counters) -> bool {
@@ -175,7 +159,7 @@ impl PresenceEvents {
     /// Completes an event that was made while the connection still existed.
     pub(crate) fn disconnected(&self, mut event: ClientEvent, closing: Closing) -> ClientEvent {
         (event.reason, event.details.cause) =
-            (Some(close_reason(closing).1), Some(disconnect_cause(closing, self.is_discarding)));
+            (Some(close_reason(closing).1), Some(self.end_cause(closing).name().to_owned()));
         event
     }
 
@@ -241,6 +225,8 @@ pub(crate) fn to_message(event: ClientEvent, epoch: Epoch, number: Option<u64>, 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+
+    use mqtt::ReasonCode;
 
     use super::*;
     use crate::worker::parts::testing;

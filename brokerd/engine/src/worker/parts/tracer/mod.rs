@@ -4,12 +4,12 @@
 pub(crate) mod deliveries;
 pub(crate) mod spans;
 
-use std::fmt::Display;
 use std::sync::Arc;
 
 use brokerd_base::trace;
 use brokerd_base::trace::sampler::Sampler;
 use brokerd_base::trace::{EventContext, Fields, MessageTraces, Traces};
+use mqtt::mountpoint::mount_topic;
 use mqtt::packet::{Connect, Packet};
 use platform::hash::HashMap;
 
@@ -83,16 +83,22 @@ impl Tracer {
             Packet::Publish(publish) => Some(publish.topic).filter(|topic| !topic.is_empty()),
             _ => None,
         };
+        // All other events have the topic with its mountpoint.
+        let (mountpoint, mut buffer) = (sessions.at(slot).and_then(|entry| entry.identity.mountpoint()), String::new());
+        let topic = match topic.zip(mountpoint) {
+            Some((topic, mountpoint)) => Some(mount_topic(mountpoint, topic, &mut buffer)),
+            None => topic,
+        };
         let about = EventContext { topic, ..event_context(sessions, slot) };
         self.traces.tell(&about, "received", |fields| trace::describe_packet(packet, fields));
     }
 
     #[cold]
-    pub(crate) fn connect_received(&self, connected: &Connected, connect: &Connect<'_>) {
+    pub(crate) fn connect_received(&self, connected: &Connected, connect: &Connect<'_>, session_id: Option<&str>) {
         let client = Some(connect.client_id).filter(|id| !id.is_empty());
         let about =
             EventContext { client, user: connect.username, ip: Some(connected.peer().ip()), ..EventContext::default() };
-        self.traces.tell(&about, "received", |fields| {
+        self.before_login(&about, session_id, "received", |fields| {
             trace::describe_connect(connect, fields);
             fields.text("peer", connected.peername());
             fields.text("listener", connected.listener());
@@ -100,16 +106,30 @@ impl Tracer {
     }
 
     #[cold]
-    pub(crate) fn refused(&self, caller: ClientInfo<'_>, reason: &dyn Display) {
+    pub(crate) fn refused(&self, caller: ClientInfo<'_>, reason: &str, session_id: Option<&str>) {
         let ClientInfo { listener, peer, client, user, cause } = caller;
         let about = EventContext { client, user, ip: Some(peer.ip()), ..EventContext::default() };
-        self.traces.tell(&about, "refused", |fields| {
-            fields.text("reason", reason.to_string());
+        self.before_login(&about, session_id, "refused", |fields| {
+            fields.text("reason", reason);
             fields.text_if("cause", cause);
             fields.text_if("user", user);
             fields.text("peer", listener.peername(peer));
             fields.text("listener", listener.id());
         });
+    }
+
+    /// Also tells the traces of the id that a tenant's client gets with its login.
+    fn before_login(
+        &self,
+        about: &EventContext<'_>,
+        session_id: Option<&str>,
+        event: &'static str,
+        fill: impl Fn(&mut Fields),
+    ) {
+        self.traces.tell(about, event, &fill);
+        if session_id.is_some() {
+            self.traces.tell(&EventContext { client: session_id, ..EventContext::default() }, event, &fill);
+        }
     }
 }
 

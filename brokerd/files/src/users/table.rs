@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::parsed::ParsedImport;
+use super::UserFile;
 
 /// Each field of EMQX's format with its usual synonyms. If a header has several of them, the earliest here counts.
 const FIELDS: [&[&str]; 5] = [
@@ -36,8 +36,9 @@ fn normalized(name: &str) -> String {
 }
 
 /// Whether a text begins like a table, with or without a header. A password file has a colon first.
-pub(super) fn has_columns(text: &str) -> bool {
-    let first = files::lines(text).next().map_or("", |(_, line)| line);
+#[must_use]
+pub fn has_columns(text: &str) -> bool {
+    let first = crate::lines(text).next().map_or("", |(_, line)| line);
     first.split(':').next().is_some_and(|start| start.contains(DELIMITERS))
 }
 
@@ -59,7 +60,7 @@ impl<'a> Table<'a> {
     }
 
     /// Adds the notes and errors of the table to `found`.
-    pub(super) fn rows(&self, found: &mut ParsedImport) -> Vec<Row> {
+    pub(super) fn rows(&self, found: &mut UserFile) -> Vec<Row> {
         let mut builder = csv::ReaderBuilder::new();
         let builder = builder.delimiter(self.delimiter as u8).has_headers(false).flexible(true);
         let mut records = builder.from_reader(self.text.as_bytes()).into_records().map_while(Result::ok);
@@ -72,10 +73,10 @@ impl<'a> Table<'a> {
         }
         // Otherwise a space belongs to the password.
         let is_spaced = header.iter().skip(1).all(|name| name.starts_with(' '));
-        let (mut rows, mut is_filled, mut padded) = (Vec::new(), vec![false; fields.len()], None);
+        let (mut rows, mut is_filled) = (Vec::new(), vec![false; fields.len()]);
         for record in records.filter(|record| record.iter().any(|value| !value.trim().is_empty())) {
             let place = format!("line {}", self.line_of(&record));
-            if !files::is_well_quoted(self.text_starting_at(&record), &record, self.delimiter) {
+            if !crate::is_well_quoted(self.text_starting_at(&record), &record, self.delimiter) {
                 let why = "has a quote that does not end with its value: write \"a\"\"b\" for a\"b";
                 found.errors.push(format!("{place}: {why}"));
                 continue;
@@ -97,9 +98,6 @@ impl<'a> Table<'a> {
                     Some("password") => value,
                     _ => value.trim(),
                 };
-                if value != value.trim() {
-                    padded.get_or_insert_with(|| place.clone());
-                }
                 if value.contains('\n') {
                     found.notes.push(format!("{place}: a value in quotes goes on in the next line"));
                 }
@@ -107,8 +105,6 @@ impl<'a> Table<'a> {
             }
             rows.push((place, values));
         }
-        let kept = "a password begins or ends with a space, which is part of it. Later lines are not listed";
-        found.notes.extend(padded.map(|place| format!("{place}: {kept}")));
         let others = header.iter().enumerate().filter(|(at, _)| fields[*at].is_none() && is_filled[*at]);
         self.report_columns(others, found);
         rows
@@ -128,7 +124,7 @@ impl<'a> Table<'a> {
     }
 
     /// An unknown column may restrict a user, as an expiry date or a namespace does.
-    fn report_columns<'n>(&self, columns: impl Iterator<Item = (usize, &'n str)>, found: &mut ParsedImport) {
+    fn report_columns<'n>(&self, columns: impl Iterator<Item = (usize, &'n str)>, found: &mut UserFile) {
         let mut unknown = Vec::new();
         for (at, name) in columns {
             if IGNORED_COLUMNS.contains(&&*normalized(name)) {

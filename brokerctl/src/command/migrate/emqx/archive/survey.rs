@@ -1,0 +1,205 @@
+//! What an archive contains. Its size does not grow with the number of users.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use super::super::context::Version;
+use super::super::hocon::Document;
+use super::super::node::Node;
+use super::super::rules::{self, MAX_RULES, Terms};
+use super::super::term::Term;
+use super::backup::for_each_record;
+use super::entries::{CONFIG, META, ReadError, TABLES, for_each_file};
+use super::records::{self, Owner, Table};
+use crate::command::migrate::paths::{Mappings, Paths};
+use crate::command::migrate::report::{Location, Remark};
+use crate::failure::Failure;
+use crate::text::printable;
+use crate::time::{millis, since_epoch};
+
+/// The chain of authenticators for listeners without their own.
+pub(crate) const GLOBAL_CHAIN: &str = "mqtt:global";
+const MAX_TEXT_SIZE: u64 = 16 << 20;
+const MAX_CHAINS: usize = 1000;
+const MAX_SUPERUSERS: usize = 1000;
+const MAX_DOLLAR_LEVELS: usize = 100;
+/// brokerd reads an ACL file of up to 16 MiB.
+const MAX_RULE_BYTES: u64 = 16 << 20;
+
+#[derive(Default)]
+pub(crate) struct Survey {
+    pub(crate) path: PathBuf,
+    pub(crate) version: Option<Version>,
+    /// The text of `cluster.hocon`. An archive has none if nothing was set in the dashboard.
+    pub(crate) config: String,
+    pub(crate) chains: BTreeMap<String, ChainUsers>,
+    pub(crate) rule_count: usize,
+    /// `None` if an ACL file cannot hold them.
+    rules: Option<Vec<(Owner, Vec<Term>)>>,
+    pub(crate) has_user_rules: bool,
+    /// The first levels that begin with `$` and occur in a rule, also in one of `cluster.hocon`.
+    pub(crate) dollar_levels: BTreeSet<String>,
+    /// The bans in force that brokerd can have.
+    pub(crate) bans: usize,
+    /// The bans in force that are regular expressions.
+    pub(crate) pattern_bans: usize,
+    /// Whether a table that is left out has rules, such as those of namespaces.
+    pub(crate) has_other_rules: bool,
+    /// The tables and files that nothing reads.
+    left_out: Vec<String>,
+}
+
+#[derive(Default)]
+pub(crate) struct ChainUsers {
+    pub(crate) count: usize,
+    pub(crate) superuser_count: usize,
+    /// The first ones.
+    pub(crate) superusers: Vec<String>,
+}
+
+impl Survey {
+    pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
+        let mut survey = Self { path: path.to_owned(), rules: Some(Vec::new()), ..Self::default() };
+        let read = for_each_file(path, |name, size, content| survey.add_file(name, size, content));
+        read.map_err(|why| Failure::Usage(format!("`{}` {}", path.display(), printable(&why))))?;
+        survey.rules.iter_mut().for_each(|rules| rules.sort_by(|a, b| a.0.cmp(&b.0)));
+        survey.left_out.sort();
+        let config = survey.parse_config().ok();
+        let sources = config.iter().filter_map(|config| config.get("authorization.sources")?.items()).flatten();
+        for terms in sources.filter_map(|source| rules::parse_file(source.get("rules")?.text()?, "").ok()) {
+            survey.add_dollar_levels(terms.iter().map(|(_, term)| term));
+        }
+        Ok(survey)
+    }
+
+    fn add_file(&mut self, name: &str, size: u64, content: &mut dyn Read) -> Result<(), ReadError> {
+        match (name, name.strip_prefix(TABLES)) {
+            (META, _) => self.version = version(&read_text(name, size, content)?),
+            (CONFIG, _) => self.config = read_text(name, size, content)?,
+            (_, Some(table)) => self.add_table(table, size, content)?,
+            (_, None) => self.left_out.push(name.to_owned()),
+        }
+        Ok(())
+    }
+
+    fn add_table(&mut self, name: &str, size: u64, content: &mut dyn Read) -> Result<(), ReadError> {
+        let (table, now) = (Table::named(name), millis(since_epoch()));
+        match table {
+            None => self.left_out.push(name.to_owned()),
+            Some(Table::Rules) if size > MAX_RULE_BYTES => self.rules = None,
+            Some(_) => {}
+        }
+        if table.is_none() && !name.starts_with("emqx_acl") {
+            return Ok(());
+        }
+        for_each_record(name, size, content, |_, fields| {
+            match table {
+                Some(Table::Users) => self.add_user(fields)?,
+                Some(Table::Rules) => self.add_rules(fields)?,
+                Some(Table::Bans) => match records::ban(fields, now)? {
+                    Some(ban) if ban.subject.is_some() => self.bans += 1,
+                    Some(_) => self.pattern_bans += 1,
+                    None => {}
+                },
+                None => self.has_other_rules = true,
+            }
+            Ok(())
+        })
+    }
+
+    fn add_user(&mut self, fields: &[Term]) -> Result<(), String> {
+        let (chain, user) = records::user(fields)?;
+        if self.chains.len() == MAX_CHAINS || chain.len() > 255 {
+            return Err(format!("belongs to one of {MAX_CHAINS} or more listeners, or to one with a very long name"));
+        }
+        let users = self.chains.entry(chain.to_owned()).or_default();
+        users.count += 1;
+        users.superuser_count += usize::from(user.is_superuser);
+        if user.is_superuser && users.superusers.len() < MAX_SUPERUSERS && user.user_id.len() < 256 {
+            users.superusers.push(user.user_id);
+        }
+        Ok(())
+    }
+
+    fn add_rules(&mut self, fields: &[Term]) -> Result<(), String> {
+        let Some((owner, rules)) = records::rules(fields)?.filter(|(_, rules)| !rules.is_empty()) else {
+            return Ok(());
+        };
+        self.rule_count += rules.len();
+        self.has_user_rules |= matches!(owner, Owner::User(_));
+        self.add_dollar_levels(rules.iter());
+        if self.dollar_levels.len() > MAX_DOLLAR_LEVELS {
+            return Err(format!("makes more than {MAX_DOLLAR_LEVELS} first topic levels that begin with `$`"));
+        }
+        match &mut self.rules {
+            Some(all) if self.rule_count <= MAX_RULES => all.push((owner, rules)),
+            _ => self.rules = None,
+        }
+        Ok(())
+    }
+
+    fn add_dollar_levels<'t>(&mut self, rules: impl Iterator<Item = &'t Term>) {
+        self.dollar_levels.append(&mut rules::dollar_levels(rules));
+    }
+
+    /// Where the report points for what is not in `cluster.hocon`.
+    pub(crate) fn place(&self) -> Location {
+        Location { file: self.path.display().to_string(), line: 0 }
+    }
+
+    /// The name of `cluster.hocon` in the report. No such file exists.
+    pub(crate) fn config_path(&self) -> PathBuf {
+        self.path.join(CONFIG)
+    }
+
+    pub(super) fn parse_config(&self) -> Result<Node, Remark> {
+        let paths = Paths::new(&self.path, Mappings::default(), "/");
+        let mut document = Document::new(&self.place(), &paths, PathBuf::new());
+        document.add(&self.config, &self.config_path())?;
+        document.finish()
+    }
+
+    /// The rules as `acl.conf` would have them. `None` if there are too many.
+    pub(crate) fn rule_terms(&self) -> Option<Terms> {
+        let mut terms = Vec::new();
+        for (owner, rules) in self.rules.as_ref()? {
+            let whose = match owner.kind_and_name() {
+                ("all", _) => "all".to_owned(),
+                (kind, name) => format!("{kind} {name}"),
+            };
+            for (number, rule) in (1_usize..).zip(rules) {
+                let file = format!("{}, rule {number} of {whose}", self.path.display());
+                terms.push((Location { file, line: 0 }, owner.limit(rule.clone())));
+            }
+        }
+        Some(terms)
+    }
+
+    pub(crate) fn left_out_note(&self) -> Option<String> {
+        let names = self.left_out.join(", ");
+        (!names.is_empty()).then(|| format!("these tables and files are left out: {names}"))
+    }
+}
+
+fn read_text(name: &str, size: u64, content: &mut dyn Read) -> Result<String, ReadError> {
+    if size > MAX_TEXT_SIZE {
+        let limit = MAX_TEXT_SIZE >> 20;
+        return Err(ReadError::Invalid(format!(
+            "is too large: `{name}` has {size} bytes; at most {limit} MiB are allowed"
+        )));
+    }
+    let mut text = String::new();
+    content.read_to_string(&mut text)?;
+    Ok(text)
+}
+
+/// From a line such as `version = "5.8.9"`.
+fn version(meta: &str) -> Option<Version> {
+    let (_, value) = meta.split_once("version")?;
+    match value.trim_start_matches(|c: char| !c.is_ascii_digit()).split('.').next()? {
+        "5" => Some(Version::Five),
+        "6" => Some(Version::Six),
+        _ => None,
+    }
+}

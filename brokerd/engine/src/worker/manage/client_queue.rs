@@ -1,0 +1,158 @@
+//! Lists and purges the messages that wait for a client.
+
+use std::sync::Arc;
+
+use mqtt::session::internal::{Listed, list_in_flight, list_queued};
+use mqtt::session::{MessageMeta, Stage};
+use mqtt::{Message, Qos};
+
+use crate::worker::sessions::entry::Entry;
+use crate::worker::sessions::table::Slot;
+use crate::worker::shard::{Shard, purge};
+use crate::worker::workers::Workers;
+
+const MESSAGES_PER_STEP: usize = 4096;
+
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum QueueError {
+    #[error("this node has no session of the client: it has ended or moved")]
+    Missing,
+    #[error("the session is moving or being resumed: try again")]
+    Moving,
+    #[error("this is the queue of a bridge or a history: see `brokerctl bridges` and `brokerctl history`")]
+    NoClient,
+    #[error("the store does not answer or accepts no changes: see `brokerctl status`")]
+    Store,
+}
+
+pub struct QueueListing {
+    pub is_in_flight: bool,
+    /// The position of the previous page's last message, or 0.
+    pub after: u64,
+    pub max_messages: usize,
+    /// The first message of a page may be larger.
+    pub max_bytes: usize,
+}
+
+#[non_exhaustive]
+pub struct QueuedMessage {
+    pub position: u64,
+    pub qos: Qos,
+    pub stage: Stage,
+    pub retain: bool,
+    /// Missing after a PUBREC, and if the store has lost it.
+    pub message: Option<Arc<Message>>,
+}
+
+#[non_exhaustive]
+pub struct QueuePage {
+    pub messages: Vec<QueuedMessage>,
+    pub has_more: bool,
+    /// The messages of all pages.
+    pub count: usize,
+}
+
+#[derive(Default)]
+#[non_exhaustive]
+pub struct Purged {
+    pub queued: usize,
+    pub in_flight: usize,
+    /// Sent to a connected client, and not acknowledged yet.
+    pub kept: usize,
+}
+
+fn client_at(shard: &Shard, slot: Slot) -> Result<&Entry, QueueError> {
+    match shard.sessions().at(slot) {
+        None => Err(QueueError::Missing),
+        Some(entry) if entry.is_bridge() => Err(QueueError::NoClient),
+        Some(entry) if entry.is_moving() => Err(QueueError::Moving),
+        Some(entry) => Ok(entry),
+    }
+}
+
+/// # Errors
+/// If the session is not here, or the store fails.
+pub async fn list_queue(workers: &Workers, client_id: &str, listing: QueueListing) -> Result<QueuePage, QueueError> {
+    let QueueListing { is_in_flight, after, max_messages, max_bytes } = listing;
+    let read = move |shard: &mut Shard, slot| {
+        let entry = client_at(shard, slot)?;
+        let (in_flight, _, queued, _) = entry.session.depths();
+        let (listed, count) = match is_in_flight {
+            true => (list_in_flight(&entry.session, after, max_messages + 1), in_flight),
+            false => (list_queued(&entry.session, after, max_messages + 1), queued),
+        };
+        Ok((listed, count, entry.sid().zip(shard.shared().store.clone())))
+    };
+    let (mut listed, count, place) = workers.with_session(client_id, read).await.ok_or(QueueError::Missing)??;
+    let length = page_length(&listed, max_messages, max_bytes);
+    let has_more = listed.len() > length;
+    listed.truncate(length);
+
+    let mut messages = Vec::new();
+    let mut missing = Vec::new();
+    for (position, MessageMeta { seq, qos, stage, .. }, body) in listed {
+        if body.is_none() && !matches!(stage, Stage::Released(_)) {
+            missing.push((seq, messages.len()));
+        }
+        let retain = body.as_ref().is_some_and(|body| body.retain);
+        messages.push(QueuedMessage { position, qos, stage, retain, message: body.map(|body| body.message) });
+    }
+    if let Some((sid, store)) = place.filter(|_| !missing.is_empty()) {
+        // A full store still has its older messages.
+        if workers.commit().await {
+            let _ = store.flush().await;
+        }
+        missing.sort_unstable();
+        while let Some((first, _)) = missing.first() {
+            let page = store.fetch(sid, first.saturating_sub(1), missing.len(), max_bytes).await;
+            let page = page.map_err(|_| QueueError::Store)?;
+            let last = page.last().map_or(u64::MAX, |stored| stored.seq.max(*first));
+            for stored in page {
+                if let Ok(at) = missing.binary_search_by_key(&stored.seq, |(seq, _)| *seq) {
+                    let row = &mut messages[missing[at].1];
+                    (row.retain, row.message) = (stored.entry.retain, Some(stored.message));
+                }
+            }
+            missing.retain(|(seq, _)| *seq > last);
+        }
+    }
+    Ok(QueuePage { messages, has_more, count })
+}
+
+fn page_length(listed: &[Listed], max_messages: usize, max_bytes: usize) -> usize {
+    let mut bytes = 0;
+    let fitting = listed.iter().take(max_messages).take_while(|(_, meta, _)| {
+        bytes += meta.size;
+        bytes <= max_bytes
+    });
+    fitting.count().max(1).min(listed.len())
+}
+
+/// Removes at most as many messages as were queued at the start, so that it ends while publishers go on.
+///
+/// # Errors
+/// If the session is not here, or the store fails. A part may have been removed.
+pub async fn purge_queue(workers: &Workers, client_id: &str) -> Result<Purged, QueueError> {
+    let (worker, client_id) = (workers.mailboxes.worker_of(client_id), Arc::<str>::from(client_id));
+    let (mut purged, mut left) = (Purged::default(), usize::MAX);
+    while left > 0 {
+        let client_id = client_id.clone();
+        let step = move |shard: &mut Shard| {
+            let slot = shard.sessions().find(&client_id).ok_or(QueueError::Missing)?;
+            let left = left.min(client_at(shard, slot)?.session.depths().2);
+            let (queued, in_flight) = purge::purge(shard, slot, left.min(MESSAGES_PER_STEP));
+            let entry = client_at(shard, slot)?;
+            let kept = if entry.conn.is_some() { entry.session.depths().0 } else { 0 };
+            Ok((Purged { queued, in_flight, kept }, left - queued))
+        };
+        let (part, rest) = workers.call_paced(worker, step).await.map_err(|_| QueueError::Missing)??;
+        purged = Purged { queued: purged.queued + part.queued, in_flight: purged.in_flight + part.in_flight, ..part };
+        left = rest;
+        // Each step waits for the store, so that the deletions of a long queue do not fill it.
+        if !workers.commit().await {
+            return Err(QueueError::Store);
+        }
+    }
+    Ok(purged)
+}

@@ -1,0 +1,231 @@
+//! The archive of `emqx ctl data export`. The real Mnesia writes its tables, with the records of EMQX's source.
+
+use std::fmt::Write;
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use ring::digest;
+use serde_json::json;
+use tempfile::TempDir;
+use tests::packet::Connect;
+use tests::ports;
+use tests::raw::Raw;
+
+use super::{
+    DENIED, check_config, directory, has_open_listeners, lost_settings, may_publish, one_listener, recommended_command,
+    shell, start, written_config,
+};
+
+const MIGRATE: &str = "brokerctl -o json migrate emqx export.tar.gz --complete --to new";
+const IMPORT: &str = "brokerctl -o json users import export.tar.gz";
+const BANNED: u8 = 0x8a;
+const AUTHENTICATION: &str = "authentication = [{mechanism = password_based, backend = built_in_database,
+  password_hash_algorithm {name = sha256, salt_position = suffix}}]\n";
+const AUTHORIZATION: &str = r##"authorization {no_match = deny, sources = [{type = built_in_database}, {type = file,
+  rules = """~
+    {allow, all, publish, ["open/#"]}.
+  ~"""}]}"##;
+const RULES: &str = r#"{emqx_acl, [
+  {{2, <<"c1">>}, [{deny, all, {publish, [{qos, [0, 1, 2]}, {retain, all}]}, <<"by/ann">>}]},
+  {{1, <<"bob">>}, [{deny, all, <<"open/secret">>}, {allow, {ipaddr, "127.0.0.0/8"}, publish, <<"local">>}]},
+  {0, [{allow, all, {all, [{qos, [0, 1, 2]}, {retain, all}]}, <<"by/${username}">>}]}]}"#;
+const BANS: &str = r#"{emqx_banned, [
+  {{clientid, <<"stolen">>}, <<"admin">>, <<"lost\nin 2025">>, 1700000000, 4102444800},
+  {{username, <<"eve">>}, <<"admin">>, <<>>, 1700000000, infinity},
+  {{username, <<"bob">>}, <<"admin">>, <<>>, 1700000000, 1700000060},
+  {{peerhost, {127, 9, 9, 9}}, <<"admin">>, <<>>, 1700000000, infinity}]},
+  {emqx_banned_rules, [{{peerhost_net, {{127, 8, 0, 0}, {127, 8, 255, 255}, 16}}, <<>>, <<>>, 1700000000, infinity}]}"#;
+
+/// A record of `emqx_authn_mnesia` for the password `word`.
+fn user(chain: &str, name: &str, is_superuser: bool) -> String {
+    let hash = digest::digest(&digest::SHA256, b"wordsalt").as_ref().iter().fold(String::new(), |mut text, byte| {
+        write!(text, "{byte:02x}").unwrap();
+        text
+    });
+    format!(r#"{{{{'{chain}', {name}}}, <<"{hash}">>, <<"salt">>, {is_superuser}}}"#)
+}
+
+fn users() -> String {
+    let global =
+        ["ann", "bob", "eve", "root"].map(|name| user("mqtt:global", &format!("<<\"{name}\">>"), name == "root"));
+    format!("{{emqx_authn_mnesia, [{}, {}]}}", global.join(", "), user("tcp:internal", "<<\"insider\">>", false))
+}
+
+/// A directory with `export.tar.gz`.
+async fn export(config: &str, tables: &str) -> TempDir {
+    let (script, tables) = (include_str!("export.escript"), format!("[{tables}]."));
+    let dir = directory(&[("cluster.hocon", config), ("export.escript", script), ("tables", &tables)]);
+    let written = shell(dir.path(), "escript export.escript tables export.tar.gz").await;
+    assert_eq!(written.code, 0, "{written:?}");
+    dir
+}
+
+async fn login_code(address: SocketAddr, id: &str, name: &str, password: &str) -> u8 {
+    Raw::try_connect(address, &Connect::v5(id).login(name, password)).await.1.code
+}
+
+async fn allowed_topics(address: SocketAddr, id: &str, name: &str) -> Vec<&'static str> {
+    let mut client = Raw::connect(address, &Connect::v5(id).login(name, "word")).await;
+    let mut allowed = Vec::new();
+    for topic in ["by/ann", "by/bob", "local", "open/a", "open/secret"] {
+        allowed.extend(may_publish(&mut client, topic).await.then_some(topic));
+    }
+    allowed
+}
+
+#[tokio::test]
+async fn device_keeps_its_password_rules_and_bans() {
+    let address = ports::free();
+    let config = format!("{}{AUTHENTICATION}{AUTHORIZATION}", one_listener(address));
+    let dir =
+        export(&config, &format!("{}, {RULES}, {BANS}, {{emqx_admin, []}}, {{emqx_psk, [{{a, b}}]}}", users())).await;
+    let migrated = shell(dir.path(), MIGRATE).await;
+    assert!(migrated.json["notes"].to_string().contains("left out: emqx_admin, emqx_psk"), "{migrated:?}");
+    let _brokerd = start(dir.path()).await;
+    let imported = shell(dir.path(), &recommended_command(&migrated)).await;
+    assert_eq!((imported.code, &*imported.stdout), (0, "4 users, 4 rules and 4 bans imported\n"), "{imported:?}");
+    assert!(imported.stderr.contains("emqx_admin, emqx_psk") && imported.stderr.contains("1 user of `tcp:internal`"));
+
+    assert_eq!(allowed_topics(address, "c2", "ann").await, ["by/ann", "open/a", "open/secret"]);
+    assert_eq!(allowed_topics(address, "c1", "ann").await, ["open/a", "open/secret"]);
+    assert_eq!(allowed_topics(address, "c3", "root").await.len(), 5);
+    // brokerd has no rule for both a user and an address.
+    assert_eq!(allowed_topics(address, "c4", "bob").await, ["by/bob", "open/a"]);
+    assert!(lost_settings(&migrated).concat().contains("rule 2 of user bob"), "{migrated:?}");
+    for (id, name, password) in [("c5", "ann", "other"), ("c5", "insider", "word")] {
+        assert_eq!(login_code(address, id, name, password).await, 0x86, "{name}");
+    }
+    for (id, name) in [("stolen", "ann"), ("c5", "eve")] {
+        assert_eq!(login_code(address, id, name, "word").await, BANNED, "{id} {name}");
+    }
+    let bans = shell(dir.path(), "brokerctl -o json banned list --sort who").await.ok();
+    let bans = Vec::from_iter(bans.as_array().unwrap().iter().map(|ban| json!([ban["who"], ban["until"]])));
+    let wanted = json!([["127.8.0.0/16", null], ["127.9.9.9", null], ["eve", null], ["stolen", 4_102_444_800_000_u64]]);
+    assert_eq!(json!(bans), wanted);
+    let again = shell(dir.path(), IMPORT).await.ok();
+    assert_eq!((&again["imported"], &again["kept"]), (&json!(0), &json!(4)));
+}
+
+/// Starts a node with the user database, and nothing of the archive.
+async fn start_empty(dir: &Path, address: SocketAddr) -> impl Sized {
+    std::fs::create_dir(dir.join("new")).unwrap();
+    let config = format!("[listeners.tcp.default]\nbind = \"{address}\"\n[auth]\nidentities = true\n");
+    std::fs::write(dir.join("new/brokerd.toml"), config).unwrap();
+    start(dir).await
+}
+
+#[tokio::test]
+async fn import_alone_stores_rules_and_skips_refused_user() {
+    let refused = user("mqtt:global", "<<\"a\\nb\">>", false);
+    let tables = format!("{}, {RULES}", users().replacen('[', &format!("[{refused}, "), 1));
+    let (dir, address) = (export(&format!("{AUTHENTICATION}{AUTHORIZATION}"), &tables).await, ports::free());
+    let _brokerd = start_empty(dir.path(), address).await;
+    for (flags, code) in [("--hash md5:prefix", 1), ("--chain tcp:other", 2), ("--dry-run", 8)] {
+        assert_eq!(shell(dir.path(), &format!("{IMPORT} {flags}")).await.code, code, "{flags}");
+        assert_eq!(shell(dir.path(), "brokerctl -o json users list").await.ok(), json!([]), "{flags}");
+    }
+    let imported = shell(dir.path(), IMPORT).await;
+    assert_eq!((imported.code, &imported.json["imported"], &imported.json["problems"]), (8, &json!(4), &json!(1)));
+    assert_eq!(allowed_topics(address, "c2", "ann").await, ["by/ann"]);
+    assert!(allowed_topics(address, "c1", "ann").await.is_empty());
+    assert_eq!(allowed_topics(address, "c4", "bob").await, ["by/bob", "local"]);
+}
+
+#[tokio::test]
+async fn rules_beyond_acl_file_are_imported_and_apply_first() {
+    let address = ports::free();
+    let many = r##"{emqx_acl, [{{1, <<"bob">>}, [{deny, all, <<"#">>}]}, {{1, <<"ann">>}, [{allow, all, <<"local">>}]}
+        | [{{2, integer_to_binary(N)}, lists:duplicate(100, {allow, publish, <<"t">>})} || N <- lists:seq(1, 1000)]]}"##;
+    let config = format!("{}{AUTHENTICATION}{AUTHORIZATION}", one_listener(address));
+    let dir = export(&config, &format!("{}, {many}", users())).await;
+    let migrated = shell(dir.path(), MIGRATE).await;
+    let _brokerd = start(dir.path()).await;
+    assert_eq!(shell(dir.path(), &recommended_command(&migrated)).await.code, 0);
+    assert_eq!(allowed_topics(address, "c1", "ann").await, ["local", "open/a", "open/secret"]);
+    assert!(allowed_topics(address, "c2", "bob").await.is_empty());
+    let mut client = Raw::connect(address, &Connect::v5("c3").login("bob", "word")).await;
+    assert_eq!(client.subscribe("$SYS/#", 0).await, DENIED);
+}
+
+#[tokio::test]
+async fn unknown_restrictions_fail_closed() {
+    let config = format!("{AUTHENTICATION}{AUTHORIZATION}");
+    let pattern = r#"{emqx_banned_rules, [{{clientid_re, {element(2, re:compile("a.*")), <<"a.*">>}}, <<>>, <<>>, 1, infinity}]}"#;
+    let dir = export(&config, pattern).await;
+    assert!(lost_settings(&shell(dir.path(), MIGRATE).await).concat().contains("regular expression"));
+    assert!(!has_open_listeners(dir.path()));
+
+    let dir = export(&config, &users()).await;
+    let without_main_file = shell(dir.path(), &MIGRATE.replace("--complete", "")).await;
+    assert!(lost_settings(&without_main_file).concat().contains("emqx.conf may contain restrictions"));
+    assert!(!has_open_listeners(dir.path()));
+
+    let dir = export(&config, r#"{emqx_acl, [{0, [{allow, all, all, <<"a">>, later_field}]}]}"#).await;
+    shell(dir.path(), MIGRATE).await;
+    assert!(!std::fs::read_to_string(dir.path().join("new/acl.conf")).unwrap().contains("allow"));
+}
+
+#[tokio::test]
+async fn inline_certificate_becomes_private_file() {
+    let signed = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let (certificate, key) = (signed.cert.pem(), signed.signing_key.serialize_pem());
+    let config = format!(
+        r#"authorization.sources = []
+        listeners.ssl.default.ssl_options {{certfile = {certificate:?}, cacertfile = {certificate:?}, keyfile = {key:?},
+          verify = verify_peer, fail_if_no_peer_cert = true}}"#
+    );
+    let dir = export(&config, "").await;
+    let migrated = shell(dir.path(), MIGRATE).await;
+    assert!(migrated.code == 0 && !format!("{migrated:?}").contains("PRIVATE"), "{migrated:?}");
+    check_config(dir.path()).await;
+    let written = written_config(dir.path());
+    assert!(written.contains("[listeners.tls.8883]") && written.contains("certificate_ignores_username = true"));
+    assert_eq!(dir.path().join("new/tls-3-keyfile.pem").metadata().unwrap().permissions().mode() & 0o777, 0o600);
+}
+
+#[tokio::test]
+async fn bad_archives_are_refused_before_any_change() {
+    let deep = "{emqx_acl, [{0, lists:foldl(fun(_, Inner) -> [Inner] end, [], lists:seq(1, 100000))}]}";
+    let large = r#"{emqx_acl, [{0, [{allow, all, binary:copy(<<"a">>, 2000000)}]}]}"#;
+    let repack = |change: &str| format!("tar xzf export.tar.gz && cd emqx-* && {change} && tar czf ../export.tar.gz .");
+    for (tables, damage, reason) in [
+        (deep, "true".to_owned(), "is nested more than 32 levels deep"),
+        (large, "true".into(), "at most 1048576 are allowed"),
+        (RULES, "truncate -s -4 export.tar.gz".into(), "is truncated or damaged"),
+        (RULES, "truncate -s 300 export.tar.gz".into(), "is truncated or damaged"),
+        (RULES, "gunzip export.tar.gz && truncate -s 1536 export.tar && gzip export.tar".into(), "is truncated"),
+        (RULES, "seq 1000 | gzip >export.tar.gz".into(), "is not an archive of `emqx ctl data export`"),
+        (RULES, repack("truncate -s -9 mnesia/emqx_acl"), "is truncated or damaged"),
+        (RULES, repack("ln -sf ../../outside mnesia/emqx_acl"), "is a link"),
+        (RULES, repack("rm META.hocon"), "it has no META.hocon"),
+        (RULES, "truncate -s 9G big && tar c big | head -c 9999 | gzip >export.tar.gz".into(), "is too large"),
+    ] {
+        let dir = export(AUTHENTICATION, tables).await;
+        assert_eq!(shell(dir.path(), &damage).await.code, 0, "{damage}");
+        for command in [MIGRATE, IMPORT] {
+            let refused = shell(dir.path(), command).await;
+            assert!(refused.code == 2 && refused.stderr.contains(reason), "{damage}: {refused:?}");
+        }
+        assert!(!dir.path().join("new").exists(), "{damage}");
+    }
+}
+
+#[tokio::test]
+async fn settings_that_emqx_ignores_close_no_listener() {
+    for (settings, variables, version, is_open) in [
+        ("session {max_inflight = 32}", "", "", true),
+        ("cluster.discovery_strategy = static", "", "", true),
+        ("allow_anonymous = false\nmqqt.max_inflight = 1", "", "--emqx-version 5", true),
+        ("", "EMQX_LOADED_PLUGINS=a EMQX_CLUSTER__DISCOVERY=static", "--emqx-version 5", true),
+        ("later_feature.deny = all", "", "--emqx-version 6", false),
+        ("message_validation.validations = [{name = a}]", "", "--emqx-version 5", false),
+        ("mqtt.later_limit = 1", "", "--emqx-version 5", false),
+    ] {
+        let dir = directory(&[("emqx.conf", &format!("authorization {{no_match = allow, sources = []}}\n{settings}"))]);
+        let command = format!("{variables} brokerctl -o json migrate emqx emqx.conf --complete --to new {version}");
+        let migrated = shell(dir.path(), &command).await;
+        assert_eq!((has_open_listeners(dir.path()), migrated.code == 0), (is_open, is_open), "{migrated:?}");
+        assert!(written_config(dir.path()).contains("client_events = true"));
+    }
+}
