@@ -121,6 +121,8 @@ async fn purge_is_durable_and_audited_and_keeps_session() {
     for payload in ["1", "2", "3", "4", "5"] {
         publisher.publish("pump", payload.as_bytes(), 1).await;
     }
+    node.terminate().await;
+    node.restart().await;
     let dropped = &show_when(&node, "pump", Value::is_object).await["dropped"];
     assert_eq!((&dropped["reasons"], &dropped["last_topic"]), (&json!({"queue_full": 2}), &json!("pump")));
     assert_eq!(dropped["is_topic_of_newer"], true);

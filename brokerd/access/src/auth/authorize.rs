@@ -12,7 +12,7 @@ use super::user_permissions::RuleOwner;
 use super::{Action, Identity, Policy, Principal};
 use crate::identities::plain_name;
 
-/// What a client wants to do. Only external sources look at `qos` and `retain`.
+/// What a client wants to do. Only external sources and the rules of a login look at `qos` and `retain`.
 #[derive(Clone, Copy)]
 pub struct Check<'a> {
     pub client_id: &'a str,

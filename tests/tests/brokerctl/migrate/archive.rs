@@ -84,7 +84,7 @@ async fn device_keeps_its_password_rules_and_bans() {
     assert!(migrated.json["notes"].to_string().contains("left out: emqx_admin, emqx_psk"), "{migrated:?}");
     let _brokerd = start(dir.path()).await;
     let imported = shell(dir.path(), &recommended_command(&migrated)).await;
-    assert_eq!((imported.code, &*imported.stdout), (0, "4 users, 4 rules and 4 bans imported\n"), "{imported:?}");
+    assert_eq!((imported.code, &*imported.stdout), (0, "4 users, 0 rules and 4 bans imported\n"), "{imported:?}");
     assert!(imported.stderr.contains("emqx_admin, emqx_psk") && imported.stderr.contains("1 user of `tcp:internal`"));
 
     assert_eq!(allowed_topics(address, "c2", "ann").await, ["by/ann", "open/a", "open/secret"]);
@@ -161,9 +161,24 @@ async fn unknown_restrictions_fail_closed() {
     assert!(lost_settings(&without_main_file).concat().contains("emqx.conf may contain restrictions"));
     assert!(!has_open_listeners(dir.path()));
 
-    let dir = export(&config, r#"{emqx_acl, [{0, [{allow, all, all, <<"a">>, later_field}]}]}"#).await;
-    shell(dir.path(), MIGRATE).await;
-    assert!(!std::fs::read_to_string(dir.path().join("new/acl.conf")).unwrap().contains("allow"));
+    for tables in [r#"{emqx_acl, [{0, [{allow, all, all, <<"a">>, later_field}]}]}"#, "{emqx_banned, []}"] {
+        let dir = export(&config, tables).await;
+        shell(dir.path(), MIGRATE).await;
+        assert!(!std::fs::read_to_string(dir.path().join("new/acl.conf")).unwrap().contains("allow"), "{tables}");
+    }
+}
+
+#[tokio::test]
+async fn rules_that_emqx_does_not_use_never_apply() {
+    let address = ports::free();
+    let rules = r#"{emqx_acl, [{0, [{allow, all, <<"$aws/#">>}]}]}"#;
+    let dir = export(&format!("{AUTHENTICATION}{AUTHORIZATION}"), &format!("{}, {rules}", users())).await;
+    std::fs::write(dir.path().join("emqx.conf"), one_listener(address) + "authorization.sources = []").unwrap();
+    shell(dir.path(), &MIGRATE.replace("--complete", "emqx.conf")).await;
+    let _brokerd = start(dir.path()).await;
+    assert_eq!(shell(dir.path(), IMPORT).await.ok()["rules"], 1);
+    let mut client = Raw::connect(address, &Connect::v5("c").login("ann", "word")).await;
+    assert!(!may_publish(&mut client, "$aws/a").await);
 }
 
 #[tokio::test]

@@ -105,6 +105,18 @@ async fn token_acl_limits_permissions() {
         "its subscription to news ended with the rights of the old token"
     );
 
+    let conditional = with(json!([
+        { "permission": "deny", "action": "publish", "topic": "a", "retain": true },
+        { "permission": "allow", "action": "all", "topic": "a", "qos": 1 },
+        { "permission": "deny", "action": "all", "topic": "a" },
+    ]));
+    let mut client = Raw::connect(node.mqtt(), &conditional).await;
+    for (id, (qos, retain, is_denied)) in (100..).zip([(1, false, false), (1, true, true), (2, false, true)]) {
+        client.send(&PublishOut { retain, ..PublishOut::new("a", b"", qos, id) }.encode(Version::V5)).await;
+        let (Packet::Puback(_, code) | Packet::Pubrec(_, code)) = client.expect().await else { panic!("no answer") };
+        assert_eq!(code == 0x87, is_denied, "QoS {qos}, retain {retain}: {code:#x}");
+    }
+
     let doubtful = with(json!([{ "permission": "allow", "action": "publish", "topic": "a", "listener": "b" }]));
     assert_eq!(Raw::try_connect(node.mqtt(), &doubtful).await.1.code, 0x86);
     eventually(MAX_WAIT, "the log names the reason", async || {

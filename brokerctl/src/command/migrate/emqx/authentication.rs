@@ -211,7 +211,7 @@ impl<'a> Authentication<'a> {
 
 impl Database<'_> {
     /// The command that imports the users, or what else to do.
-    pub(super) fn import_hint(&self, archive: Option<&Survey>) -> String {
+    pub(super) fn import_hint(&self, archive: Option<&Survey>, needs_rules: bool) -> String {
         let by = if self.has_user_names { "" } else { " --by client-id" };
         let Some(hash) = &self.hash else {
             return format!(
@@ -228,7 +228,7 @@ impl Database<'_> {
         };
         let has_other_chains = archive.chains.keys().any(|name| *name != self.chain);
         let chain = if has_other_chains { format!(" --chain {}", shell_quote(&self.chain)) } else { String::new() };
-        let file = shell_word(&archive.path);
-        format!("start brokerd, then import the users: `brokerctl users import {file} --hash {hash}{by}{chain}`")
+        let (file, only) = (shell_word(&archive.path), if needs_rules { "" } else { " --only users,bans" });
+        format!("start brokerd, then import the users: `brokerctl users import {file} --hash {hash}{by}{chain}{only}`")
     }
 }

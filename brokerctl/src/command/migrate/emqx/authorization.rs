@@ -26,6 +26,8 @@ pub(super) struct Authorization {
     pub(super) rules: Rules,
     /// Whether brokerd needs an ACL file for `rules`.
     pub(super) has_file: bool,
+    /// Whether `users import` must store the rules of the built-in database.
+    pub(super) needs_import: bool,
     /// The sources that are HTTP services or databases.
     pub(super) backends: Vec<Section>,
 }
@@ -84,7 +86,9 @@ pub(super) fn read(
     }
     let terms =
         sources.iter().filter_map(|it| if let Source::Rules(_, terms) = it { terms.as_ref().ok() } else { None });
-    let (rules, has_user_names) = (Rules::new(facts, terms), facts.has_user_names);
+    let (mut rules, has_user_names) = (Rules::new(facts, terms), facts.has_user_names);
+    // The last line must also decide the topics of rules that EMQX does not use, because an import may store them.
+    rules.dollar_levels.extend(files.archive.into_iter().flat_map(|archive| archive.dollar_levels.clone()));
     let mut chain = SourceChain { config, context, has_user_names, order: Vec::new(), rules, backends: Vec::new() };
     let mut rest = no_match(config, context);
     for source in sources {
@@ -216,6 +220,11 @@ fn database_source<'n>(place: &'n Location, files: RuleFiles<'_>) -> Source<'n> 
     let Some(archive) = files.archive.filter(|_| files.database.is_none()) else {
         return Source::Rules(place, read_database(place, files));
     };
+    if !archive.has_rule_table {
+        let why = "the archive lacks the table `emqx_acl`, so brokerd denies what the built-in database decides. Repeat \
+                   the export with all tables, or name a file of its rules with --database-rules";
+        return Source::Rules(place, Err(Remark::at(place, why)));
+    }
     if archive.has_other_rules && files.may_lack_namespaces {
         let why = "namespaces have their own rules, which are not migrated. brokerd denies what the built-in database \
                    decides. See \"Namespaces\" in docs/migration.md";
@@ -286,10 +295,11 @@ impl SourceChain<'_> {
         let Self { config, order, mut rules, backends, has_user_names, .. } = self;
         if backends.is_empty() {
             rules.finish(rest, report);
-            if order.contains(&DATABASE) {
+            let needs_import = order.contains(&DATABASE);
+            if needs_import {
                 global.set("authz", "sources", toml_list(&[DATABASE, FILE]));
             }
-            return Authorization { rules, has_file: true, backends };
+            return Authorization { rules, has_file: true, needs_import, backends };
         }
         let mut no_match = "\"deny\"";
         let is_file_last = order.last() == Some(&FILE);
@@ -312,7 +322,7 @@ impl SourceChain<'_> {
             global.set("authz", "trust_username", true); // without the name, rules that deny something would be missed
         }
         translate_cache(config, global, report);
-        Authorization { rules, has_file: order.contains(&FILE), backends }
+        Authorization { rules, has_file: order.contains(&FILE), needs_import: false, backends }
     }
 }
 

@@ -19,6 +19,9 @@ pub(super) fn read(
         report.note(top, "bans are in EMQX's database: name the archive of `emqx ctl data export` to migrate them");
         return None;
     };
+    if !archive.has_ban_table {
+        report.note(&archive.place(), "the archive lacks the table `emqx_banned`. If EMQX has bans, export all tables");
+    }
     if archive.bans > 0 && logins.database.is_none() {
         global.needs_user_database = true;
         let (file, bans) = (shell_word(&archive.path), pluralize(archive.bans, "ban"));

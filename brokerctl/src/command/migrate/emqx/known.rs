@@ -2,8 +2,19 @@
 //! below it. The defaults are those of `emqx_schema.erl` and of the schemas of EMQX's applications.
 
 /// Sections about the operation of EMQX itself.
-pub(super) const OPERATIONAL_SECTIONS: &[&str] =
-    &["api_key", "dashboard", "license", "log", "node", "opentelemetry", "prometheus", "rpc", "sysmon", "telemetry"];
+pub(super) const OPERATIONAL_SECTIONS: &[&str] = &[
+    "api_key",
+    "dashboard",
+    "force_shutdown",
+    "license",
+    "log",
+    "node",
+    "opentelemetry",
+    "prometheus",
+    "rpc",
+    "sysmon",
+    "telemetry",
+];
 
 /// Settings that cannot affect access or delivery.
 pub(super) const HARMLESS_SETTINGS: &[&str] = &[
@@ -183,10 +194,6 @@ pub(super) const CRITICAL_DEFAULTS: &[(&str, &[&str])] = &[
 /// a permission, and no client's message is lost.
 pub(super) const TUNING_DEFAULTS: &[(&str, &[&str])] = &[
     ("authorization.topic_template_allow.*", &["false"]),
-    ("force_shutdown.enable", &["true"]),
-    ("force_shutdown.max_heap_size", &["32MB"]),
-    ("force_shutdown.max_mailbox_size", &["1000"]),
-    ("force_shutdown.max_message_queue_len", &["1000"]),
     ("listeners.*.*.bytes_burst", ZERO_BURST_VALUES),
     ("listeners.*.*.delivery_bytes_burst", ZERO_BURST_VALUES),
     ("listeners.*.*.delivery_messages_burst", ZERO_BURST_VALUES),

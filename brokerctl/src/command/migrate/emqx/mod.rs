@@ -178,11 +178,6 @@ fn translate(
     let authentication = Authentication::read(config, context, &mut report);
     let mut common = GlobalSettings::without_byte_limit();
     let scopes = Scopes::read(config, &authentication, &mut common);
-    let import = authentication.database.as_ref().map(|database| {
-        report.warn(database.place, database.import_hint(files.archive));
-        report.note(database.place, SESSION_OWNER_NOTE);
-        UserImport { place: database.place.clone(), file: None }
-    });
     let (has_user_names, has_tenants) = (authentication.has_user_names(), scopes.has_tenants());
     let facts = InstallationFacts { has_user_names, has_tenants, is_hardened: context.is_hardened };
     let may_lack_namespaces = files.may_lack_namespaces && scopes.may_have_namespaces(&authentication);
@@ -211,7 +206,12 @@ fn translate(
         || mounting("${clientid}").next().is_some()
         || authentication.uses_client_ids()
         || authorization.rules.uses_client_ids();
-    let Authorization { rules, has_file, backends } = authorization;
+    let Authorization { rules, has_file, needs_import, backends } = authorization;
+    let import = authentication.database.as_ref().map(|database| {
+        report.warn(database.place, database.import_hint(files.archive, needs_import));
+        report.note(database.place, SESSION_OWNER_NOTE);
+        UserImport { place: database.place.clone(), file: None }
+    });
     let has_cluster = cluster::read(config, &mut common, &mut report);
     let integration::Integration { sections, mut closed } = integration::read(config, context.paths, &mut report);
     closed.extend(scopes.check_tenants(uses_client_ids, import.is_some(), &mut report));

@@ -74,7 +74,7 @@ impl Sources<'_> {
         let environment = self.environment(&mut gaps, report)?;
         let mut files: Vec<PathBuf> = self.files.iter().rev().cloned().collect();
         // A copy of cluster.hocon that the command names takes precedence.
-        files.splice(..0, self.archive.map(Survey::config_path));
+        files.splice(..0, self.archive.filter(|it| it.config.is_some()).map(Survey::config_path));
         self.discover(&mut files, Layer::Base, &self.paths.find(""), report);
         let configs = match files.iter().find(|file| !matches!(layer(file), Layer::Base | Layer::Main)) {
             Some(_) if self.archive.is_some() => self.paths.find(""),
@@ -156,7 +156,7 @@ impl Sources<'_> {
         let [mut lower, mut overrides] = [(); 2].map(|()| Document::new(self.top, self.paths, configs.to_owned()));
         for file in &files {
             let text = match self.archive.filter(|archive| archive.config_path() == *file) {
-                Some(archive) => archive.config.clone(),
+                Some(archive) => archive.config.clone().unwrap_or_default(),
                 None => read(file)?,
             };
             self.refuse_emqx_4(&text, file)?;

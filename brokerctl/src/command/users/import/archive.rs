@@ -258,6 +258,10 @@ impl Importer<'_> {
     }
 
     fn entry(&self, place: String, mut user: files::users::User, hash: Option<&str>) -> Result<ImportEntry, String> {
+        // With `salt_position = disable`, EMQX stores a salt that it does not use.
+        if hash == Some("plain") && !user.password_hash.contains(&user.salt) {
+            user.salt.clear();
+        }
         user.is_superuser &= self.options.superusers.is_some();
         let (mut row, password) =
             emqx::identity(user, hash, self.options.superusers.as_deref()).map_err(|why| format!("{place}: {why}"))?;

@@ -28,4 +28,5 @@ pub(crate) mod tenants;
 #[cfg(test)]
 pub(crate) mod testing;
 pub(crate) mod tracer;
+pub(crate) mod unsaved_drops;
 pub(crate) mod will_rows;

@@ -42,6 +42,8 @@ pub struct Drops {
     pub last_topic: String,
     /// Whether that is the topic of the newer message which has taken the place of the dropped one.
     pub is_topic_of_newer: bool,
+    /// Whether the session waits for its record to be written.
+    pub(super) is_unsaved: bool,
 }
 
 impl Drops {

@@ -153,6 +153,12 @@ impl SessionHistory {
         drops.is_topic_of_newer = true;
     }
 
+    /// Returns whether that is a change.
+    pub(crate) fn set_unsaved_drops(&mut self, is_unsaved: bool) -> bool {
+        let drops = self.rare.as_mut().and_then(|rare| rare.drops.as_mut());
+        drops.is_some_and(|drops| std::mem::replace(&mut drops.is_unsaved, is_unsaved) != is_unsaved)
+    }
+
     fn local(&self) -> Option<&LocalFields> {
         self.rare.as_ref()?.local.as_deref()
     }

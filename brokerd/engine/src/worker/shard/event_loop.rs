@@ -18,7 +18,7 @@ use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{
     Shard, clean_members, handover, observe, outbox, reassign, redistribute, refusals, shared_store, sources, wills,
 };
-use crate::worker::shard::{full_tenants, history_limits, superseded};
+use crate::worker::shard::{full_tenants, history_limits, step, superseded};
 
 /// Milliseconds between two sweeps.
 const SWEEP_INTERVAL: u64 = 1000;
@@ -154,6 +154,12 @@ impl Shard {
         let next = self.sweep_from(self.wakeup.sweep.1, SWEEP_BATCH);
         self.wakeup.sweep = (self.turn.now.after_millis(SWEEP_INTERVAL), next);
         refusals::announce_next_sessions(self);
+        let now = Some(self.turn.now);
+        for _ in 0..MAX_CHANGES_PER_TURN {
+            if !step::save_next_drops(self, now) {
+                break;
+            }
+        }
     }
 
     /// Sweeps from a slot on. Returns where the next run continues.
@@ -341,6 +347,11 @@ impl Shard {
             wills::report_failure_now(self, slot);
             self.send_will_at_shutdown(slot);
             reassign::rescue_at_shutdown(self, slot);
+        }
+        let mut saved = 0;
+        while step::save_next_drops(self, None) {
+            saved += 1;
+            split_long_turn(self, saved);
         }
         self.finish_all_pending();
         outbox::store_unrouted_wills(self);

@@ -112,6 +112,7 @@ use crate::worker::parts::takeover::Takeovers;
 use crate::worker::parts::takeover::arrivals::Arrivals;
 use crate::worker::parts::takeover::recovered::RecoveredState;
 use crate::worker::parts::tracer::Tracer;
+use crate::worker::parts::unsaved_drops::UnsavedDrops;
 use crate::worker::parts::will_rows::WillRows;
 use crate::worker::sessions::buffers::BufferPool;
 use crate::worker::sessions::history::SessionHistory;
@@ -152,6 +153,7 @@ pub(crate) struct Shard {
     authorizer: Authorizer,
     backpressure: Backpressure,
     connection_log: ConnectionLog,
+    unsaved_drops: UnsavedDrops,
     delayed: DelayedMessages,
     fan_outs: FanOuts,
     indexing: Indexing,
@@ -202,6 +204,7 @@ impl Shard {
             arrivals: Arrivals::default(),
             authorizer: Authorizer::new(shared.access.rules()),
             backpressure: Backpressure::new(worker, shared.backlogs.clone()),
+            unsaved_drops: UnsavedDrops::default(),
             connection_log: ConnectionLog::new(connection_log_bytes / workers, counters.clone()),
             delayed: DelayedMessages::new(shared.delayed.clone(), &shared.node),
             fan_outs: FanOuts::new(),

@@ -46,7 +46,7 @@ impl Shard {
         let session = entry.handle(slot);
         let is_v5 = entry.session.version() == Version::V5;
         let topic = message.topic(); // call this once, because it validates UTF-8 each time
-        let is_allowed = self.authorizer.may_publish(entry, topic);
+        let is_allowed = self.authorizer.may_publish(entry, topic, message.qos, message.retain);
         if !self.count_authz_decision(is_allowed) {
             return self.deny_publish(session, token, &message);
         }

@@ -29,6 +29,18 @@ fn record_drops(history: &mut SessionHistory, count: u64, out: &mut Outputs) {
     }
 }
 
+/// Saves the next session whose drops are due, or any without `now`. Returns false if there is none.
+pub(super) fn save_next_drops(shard: &mut Shard, now: Option<Time>) -> bool {
+    let Some(session) = shard.unsaved_drops.pop_due(now) else { return false };
+    let Some(entry) = shard.sessions.get_mut(session) else { return true };
+    entry.history.set_unsaved_drops(false);
+    // A session that moves takes its drops along.
+    if !entry.is_moving() {
+        shard.save_session(session.slot);
+    }
+    true
+}
+
 impl Shard {
     /// Runs one step of a session. During the step, `out.wire` is the connection's own buffer, which avoids a copy.
     /// Afterwards the connection is scheduled for the flush.
@@ -61,6 +73,9 @@ impl Shard {
         let dropped = out.tally.all_dropped() - dropped;
         if dropped > 0 {
             record_drops(&mut entry.history, dropped, out);
+            if entry.sid().is_some() && !entry.session.is_history() && entry.history.set_unsaved_drops(true) {
+                self.unsaved_drops.add(entry.handle(slot), self.turn.now);
+            }
             self.journal.evictions.is_in_changes = out.fills && !out.changes.is_empty();
         }
         self.needs_sweep |= !entry.session.is_at_rest();

@@ -31,8 +31,11 @@ const MAX_RULE_BYTES: u64 = 16 << 20;
 pub(crate) struct Survey {
     pub(crate) path: PathBuf,
     pub(crate) version: Option<Version>,
-    /// The text of `cluster.hocon`. An archive has none if nothing was set in the dashboard.
-    pub(crate) config: String,
+    /// The text of `cluster.hocon`.
+    pub(crate) config: Option<String>,
+    /// EMQX can export only some tables.
+    pub(crate) has_rule_table: bool,
+    pub(crate) has_ban_table: bool,
     pub(crate) chains: BTreeMap<String, ChainUsers>,
     pub(crate) rule_count: usize,
     /// `None` if an ACL file cannot hold them.
@@ -76,7 +79,7 @@ impl Survey {
     fn add_file(&mut self, name: &str, size: u64, content: &mut dyn Read) -> Result<(), ReadError> {
         match (name, name.strip_prefix(TABLES)) {
             (META, _) => self.version = version(&read_text(name, size, content)?),
-            (CONFIG, _) => self.config = read_text(name, size, content)?,
+            (CONFIG, _) => self.config = Some(read_text(name, size, content)?),
             (_, Some(table)) => self.add_table(table, size, content)?,
             (_, None) => self.left_out.push(name.to_owned()),
         }
@@ -90,6 +93,9 @@ impl Survey {
             Some(Table::Rules) if size > MAX_RULE_BYTES => self.rules = None,
             Some(_) => {}
         }
+        // The backup of an empty table still has its schema.
+        self.has_rule_table |= table == Some(Table::Rules) && size > 0;
+        self.has_ban_table |= table == Some(Table::Bans) && size > 0;
         if table.is_none() && !name.starts_with("emqx_acl") {
             return Ok(());
         }
@@ -156,7 +162,7 @@ impl Survey {
     pub(super) fn parse_config(&self) -> Result<Node, Remark> {
         let paths = Paths::new(&self.path, Mappings::default(), "/");
         let mut document = Document::new(&self.place(), &paths, PathBuf::new());
-        document.add(&self.config, &self.config_path())?;
+        document.add(self.config.as_deref().unwrap_or_default(), &self.config_path())?;
         document.finish()
     }
 

@@ -99,11 +99,12 @@ impl Authorizer {
     }
 
     #[inline]
-    pub(crate) fn may_publish(&self, entry: &Entry, topic: &str) -> bool {
-        match self.policy.has_authorizers() {
-            true => self.publish_verdict == Verdict::Allow,
-            false => self.policy.authorize(entry.session.client_id(), &entry.identity, Action::Publish(topic)),
+    pub(crate) fn may_publish(&self, entry: &Entry, topic: &str, qos: Qos, retain: bool) -> bool {
+        if self.policy.has_authorizers() {
+            return self.publish_verdict == Verdict::Allow;
         }
+        let check = entry.access_check(Action::Publish(topic), qos, retain);
+        self.policy.check(&check, CacheView::default()) == Verdict::Allow
     }
 
     /// Why [`Self::may_publish`] has returned false.
@@ -229,7 +230,12 @@ mod tests {
         let (authorizer, sessions) =
             (with_acl("allow all publish up/#\nallow all subscribe down/#\n"), testing::sessions(&["pump"]));
         assert_eq!(
-            ["up/1", "down/1"].map(|topic| authorizer.may_publish(sessions.at(Slot(0)).unwrap(), topic)),
+            ["up/1", "down/1"].map(|topic| authorizer.may_publish(
+                sessions.at(Slot(0)).unwrap(),
+                topic,
+                Qos::AtMostOnce,
+                false
+            )),
             [true, false]
         );
         let check = |(slot, filter)| authorizer.check_subscription(sessions.at(Slot(slot)), filter, Qos::AtMostOnce);

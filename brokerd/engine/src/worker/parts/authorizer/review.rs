@@ -152,9 +152,15 @@ impl Authorizer {
             if is_hidden { literal.matches(topic) } else { remaining.matches(topic) }
         };
         let is_denied = |topic: &&str| {
-            let check = entry.access_check(Action::Subscribe(topic), Qos::AtMostOnce, false);
-            match self.policy.recheck(&check, cached_answers(entry, offline, now)) {
+            let verdict = |qos| {
+                let check = entry.access_check(Action::Subscribe(topic), qos, false);
+                self.policy.recheck(&check, cached_answers(entry, offline, now))
+            };
+            let is_allowed = |qos| matches!(verdict(qos), RecheckVerdict::Allow);
+            match verdict(Qos::AtMostOnce) {
                 RecheckVerdict::Allow => false,
+                // A rule may allow the topic only at one QoS.
+                _ if is_allowed(Qos::AtLeastOnce) || is_allowed(Qos::ExactlyOnce) => false,
                 result => denied.matches(topic) || findings.record(result),
             }
         };
