@@ -21,6 +21,8 @@ pub struct Pool {
     pub(crate) drops: Option<Vec<crate::session::Dropped>>,
     /// See [`crate::session::internal::take_last_drop`].
     pub(crate) last_drop: Option<crate::session::Dropped>,
+    /// See [`crate::session::internal::drop_count`].
+    pub(crate) drop_count: u64,
 }
 
 impl Pool {

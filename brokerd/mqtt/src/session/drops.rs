@@ -76,7 +76,9 @@ impl Outputs {
         self.record_drop(reason, entry.qos, entry.body.as_ref(), displaced_by);
     }
 
-    #[inline]
+    /// Not inlined, because its clones would make every delivery save more registers.
+    #[cold]
+    #[inline(never)]
     fn record_drop(&mut self, reason: DropReason, qos: Qos, body: Option<&Delivery>, newer: Option<&Delivery>) {
         *match reason {
             DropReason::QueueFull => &mut self.tally.queue_full,
@@ -85,6 +87,7 @@ impl Outputs {
             DropReason::Expired => &mut self.tally.expired,
             DropReason::ControlCharacter => &mut self.tally.control_character,
         } += 1;
+        self.messages.drop_count += 1;
         let message = body.map(|it| it.message.clone());
         let displaced_by = newer.filter(|_| body.is_none()).map(|it| it.message.clone());
         self.messages.last_drop = Some(Dropped { reason, qos, message, displaced_by });

@@ -126,6 +126,13 @@ pub fn rename(session: &mut Session, client_id: std::sync::Arc<str>) {
     }
 }
 
+/// All messages that were ever dropped. Every delivery compares this, and one number is faster than the tally's five.
+#[must_use]
+#[inline]
+pub const fn drop_count(out: &Outputs) -> u64 {
+    out.messages.drop_count
+}
+
 /// The last dropped message. It has `displaced_by` only if it lacks `message`.
 pub const fn take_last_drop(out: &mut Outputs) -> Option<Dropped> {
     out.messages.last_drop.take()

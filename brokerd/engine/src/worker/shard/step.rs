@@ -8,24 +8,30 @@ use brokerd_base::retain::Content;
 use brokerd_base::router::{OnDelivered, Ticket};
 use counters::internal::Counter;
 use mqtt::message::SharedMessage;
-use mqtt::session::internal::take_last_drop;
-use mqtt::session::{Change, Outputs, Session, SessionLimits, Tally};
+use mqtt::session::internal::{drop_count, take_last_drop};
+use mqtt::session::{Change, Dropped, Outputs, Session, SessionLimits, Tally};
 use mqtt::{Message, Qos, Time};
 use store::{Op, SessionRecord, Sid, Stamp};
 
 use crate::worker::journal::{Journal, records};
+use crate::worker::parts::unsaved_drops::UnsavedDrops;
 use crate::worker::sessions::drops::DropCause;
-use crate::worker::sessions::history::SessionHistory;
+use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, evictions, queue_shares};
 
 /// A step rarely drops messages for several reasons, so the last one stands for all.
+#[cold]
 #[inline(never)]
-fn record_drops(history: &mut SessionHistory, count: u64, out: &mut Outputs) {
-    let Some(last) = take_last_drop(out) else { return history.add_dropped(DropCause::QueueFull, count, None) };
-    match last.displaced_by {
-        Some(newer) => history.add_displaced(count, newer.topic()),
-        None => history.add_dropped(last.reason.into(), count, last.message.as_deref().map(Message::topic)),
+fn record_drops(entry: &mut Entry, slot: Slot, count: u64, out: &mut Outputs, unsaved: &mut UnsavedDrops, now: Time) {
+    let history = &mut entry.history;
+    match take_last_drop(out) {
+        Some(Dropped { displaced_by: Some(newer), .. }) => history.add_displaced(count, newer.topic()),
+        Some(last) => history.add_dropped(last.reason.into(), count, last.message.as_deref().map(Message::topic)),
+        None => history.add_dropped(DropCause::QueueFull, count, None),
+    }
+    if entry.sid().is_some() && !entry.session.is_history() && entry.history.set_unsaved_drops(true) {
+        unsaved.add(entry.handle(slot), now);
     }
 }
 
@@ -62,7 +68,7 @@ impl Shard {
                 out.wire = self.buffer_pool.take();
             }
         }
-        let (before, published, dropped) = (out.wire.len(), out.tally.all_published(), out.tally.all_dropped());
+        let (before, published, dropped) = (out.wire.len(), out.tally.all_published(), drop_count(out));
         let acked = out.tally.acked;
         let limits = match entry.queue_limits_index() {
             0 => &self.limits,
@@ -70,12 +76,9 @@ impl Shard {
         };
         step(&mut entry.session, limits, self.turn.now, out);
         entry.history.delivered += out.tally.all_published() - published;
-        let dropped = out.tally.all_dropped() - dropped;
+        let dropped = drop_count(out) - dropped;
         if dropped > 0 {
-            record_drops(&mut entry.history, dropped, out);
-            if entry.sid().is_some() && !entry.session.is_history() && entry.history.set_unsaved_drops(true) {
-                self.unsaved_drops.add(entry.handle(slot), self.turn.now);
-            }
+            record_drops(entry, slot, dropped, out, &mut self.unsaved_drops, self.turn.now);
             self.journal.evictions.is_in_changes = out.fills && !out.changes.is_empty();
         }
         self.needs_sweep |= !entry.session.is_at_rest();
