@@ -80,20 +80,44 @@ pub(super) fn merge(sources: &Sources, problems: &mut Vec<Problem>) -> Entries {
     entries
 }
 
-/// Maps deprecated key names to the new ones. Runs after each source, so that the later source wins with either name.
+/// The keys that are set under another name, each with the name that the readers know.
+fn other_names(entries: &Entries) -> Vec<(String, String)> {
+    let old = renamed::KEYS.into_iter().filter(|(old, _)| entries.contains_key(*old));
+    let common = entries.keys().filter_map(|key| Some((key.clone(), own_tls_name(key)?)));
+    old.map(|(old, new)| (old.to_owned(), new.to_owned())).chain(common).collect()
+}
+
+/// `tls_certificate`, `tls_key` and `tls_ca` also work in the sections that have their own names for these files.
+fn own_tls_name(key: &str) -> Option<String> {
+    let (section, name) = key.rsplit_once('.')?;
+    let is_listener = ["listeners.tls.", "listeners.wss."].iter().any(|kind| section.starts_with(kind));
+    let own = match (section, name) {
+        (_, "tls_certificate") if is_listener => "certificate",
+        (_, "tls_key") if is_listener => "key",
+        ("admin.tls" | "http.tls", "tls_certificate") => "cert_file",
+        ("cluster.etcd", "tls_certificate") => "certificate_file",
+        ("admin.tls" | "http.tls" | "cluster.etcd", "tls_key") => "key_file",
+        ("cluster.etcd" | "cluster.kubernetes", "tls_ca") => "ca_file",
+        _ => return None,
+    };
+    Some(format!("{section}.{own}"))
+}
+
+/// Runs after each source, so that the later source wins with either name.
 fn apply_renames(entries: &mut Entries) {
-    for (old, new) in renamed::KEYS {
-        if let Some(entry) = entries.remove(old) {
-            entries.insert(new.to_owned(), entry);
+    for (other, name) in other_names(entries) {
+        if let Some(entry) = entries.remove(&other) {
+            entries.insert(name, entry);
         }
     }
 }
 
 fn refuse_both_names(entries: &Entries, problems: &mut Vec<Problem>) {
-    for (old, new) in renamed::KEYS {
-        if let Some(entry) = entries.get(old).filter(|_| entries.contains_key(new)) {
-            let why = format!("is the old name of `{new}`, which is set too: remove one of the two lines");
-            problems.push(Problem { key: old.to_owned(), value: None, source: entry.source.clone(), why });
+    for (other, name) in other_names(entries) {
+        if let Some(entry) = entries.get(&other).filter(|_| entries.contains_key(&name)) {
+            let which = if own_tls_name(&other).is_some() { "another" } else { "the old" };
+            let why = format!("is {which} name of `{name}`, which is set too: remove one of the two lines");
+            problems.push(Problem { key: other, value: None, source: entry.source.clone(), why });
         }
     }
 }

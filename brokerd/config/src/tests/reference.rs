@@ -38,6 +38,16 @@ fn the_reference_file_equals_the_defaults() {
 }
 
 #[test]
+fn starters_are_valid_and_fit_a_screen() {
+    for starter in
+        [include_str!("../../../../config/starter.toml"), include_str!("../../../../config/starter-cluster.toml")]
+    {
+        assert_eq!(load_ok(&with_file(starter)).warnings, []);
+        assert!(starter.lines().count() <= 30);
+    }
+}
+
+#[test]
 fn reference_file_documents_every_key() {
     let listeners = ["tcp", "tls", "ws", "wss", "unix"].map(|kind| format!("listeners.{kind}.default.backlog=1"));
     let one_of_each: Vec<_> = listeners

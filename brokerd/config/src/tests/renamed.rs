@@ -40,3 +40,24 @@ fn both_names_in_one_file_are_refused() {
     let problems = load(&sources("[persistence]\ncopies = 1\nreplicas = 0\n", &[])).unwrap_err();
     assert!(problems[0].to_string().contains("old name of `persistence.replicas`"), "{problems:?}");
 }
+
+#[test]
+fn common_tls_names_work_in_every_section() {
+    let rest = "auth.identities = true\nlisteners.tls.a.bind = '127.0.0.1:1'\nadmin.listen = '127.0.0.1:2'
+        http.listen = '127.0.0.1:3'\n";
+    let file = |names: [[&str; 2]; 3]| {
+        let sections = ["listeners.tls.a", "admin.tls", "http.tls"].into_iter().zip(names);
+        let keys = sections.map(|(it, [certificate, key])| format!("{it}.{certificate} = '/c'\n{it}.{key} = '/k'\n"));
+        rest.to_owned() + &keys.collect::<String>()
+    };
+    let own = file([["certificate", "key"], ["cert_file", "key_file"], ["cert_file", "key_file"]]);
+    let common = file([["tls_certificate", "tls_key"]; 3]);
+    assert_eq!(load(&sources(&common, &[])).unwrap(), load(&sources(&own, &[])).unwrap());
+    let both = load(&sources(&format!("{own}admin.tls.tls_key = '/other'"), &[])).unwrap_err();
+    assert!(format!("{both:?}").contains("is another name of `admin.tls.key_file`"), "{both:?}");
+
+    let rows = settings(&sources("[cluster.etcd]\ntls_certificate = '/c'\ntls_key = '/k'\ntls_ca = '/a'", &[]));
+    for (key, value) in [("certificate_file", "/c"), ("key_file", "/k"), ("ca_file", "/a")] {
+        assert!(rows.iter().any(|row| row.key == format!("cluster.etcd.{key}") && row.value.contains(value)), "{key}");
+    }
+}
