@@ -1,4 +1,4 @@
-//! Comparisons and arithmetic. `docs/rules.md` lists where they differ from EMQX.
+//! Comparisons and arithmetic. `docs/reference/rules.md` lists where they differ from EMQX.
 
 use std::cmp::Ordering;
 

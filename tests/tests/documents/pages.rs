@@ -41,3 +41,23 @@ fn tenants_page_separates_two_customers() {
 fn configuration_page_stores_and_undoes_changes() {
     run_page("docs/configuration.md");
 }
+
+#[test]
+fn single_node_grows_to_three() {
+    run_page("docs/one-to-three.md");
+}
+
+#[test]
+fn pool_of_workers_shares_jobs() {
+    run_page("docs/worker-pool.md");
+}
+
+#[test]
+fn customer_is_added_and_removed() {
+    run_page("docs/customers.md");
+}
+
+#[test]
+fn disconnect_is_explained() {
+    run_page("docs/disconnects.md");
+}

@@ -100,7 +100,7 @@ fn names(markdown: &str) -> impl Iterator<Item = &str> {
 async fn rule_reference_matches_the_parser() {
     let (_node, api) = single_node().await;
     let (mut functions, mut fields) = (BTreeSet::new(), BTreeSet::new());
-    for name in BTreeSet::from_iter(names(include_str!("../../../docs/rules.md"))) {
+    for name in BTreeSet::from_iter(names(include_str!("../../../docs/reference/rules.md"))) {
         let rule = json!({ "sql": format!(r#"SELECT {name}() AS x FROM "t""#) });
         let reply = api.call("POST", "/api/v5/rule_test?details=true", Some(rule)).await;
         if reply.status == 200 || reply.text.contains(&format!("`{name}` takes")) {
@@ -115,6 +115,6 @@ async fn rule_reference_matches_the_parser() {
         let groups = reference[table].as_array().unwrap().iter();
         let listed = BTreeSet::from_iter(groups.flat_map(|group| names(group["text"].as_str().unwrap())));
         let wrong = Vec::from_iter(listed.symmetric_difference(&known));
-        assert!(wrong.is_empty(), "the table of {table} in docs/rules.md and the parser differ in {wrong:?}");
+        assert!(wrong.is_empty(), "the table of {table} in docs/reference/rules.md and the parser differ in {wrong:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Checks the guarantees of `docs/bridges.md` against what the two models have recorded.
+//! Checks the guarantees of `docs/reference/bridges.md` against what the two models have recorded.
 
 use std::collections::BTreeMap;
 

@@ -7,7 +7,7 @@ use crate::answer::{self, Answer, ApiError};
 use crate::call::Call;
 use crate::node::Node;
 
-const MANUAL: &str = include_str!("../../../../docs/rules.md");
+const MANUAL: &str = include_str!("../../../../docs/reference/rules.md");
 
 fn table(header: &str) -> Vec<Value> {
     let rows = MANUAL.lines().skip_while(|line| *line != header).skip(2);

@@ -135,7 +135,7 @@ fn date_functions() {
 
 #[test]
 fn manual_names_every_function_and_field() {
-    let manual = include_str!("../../../../docs/rules.md");
+    let manual = include_str!("../../../../docs/reference/rules.md");
     for name in crate::functions::all().map(|function| function.name).chain(crate::input::field_names()) {
         assert!(manual.contains(&format!("`{name}`")) || manual.contains(&format!("`{name}(")), "{name}");
     }

@@ -7,7 +7,12 @@ use tests::raw::Raw;
 use tests::wait::{MAX_WAIT, eventually};
 use tests::webhook::Webhook;
 
-const BRIDGES_PAGE: &str = include_str!("../../../../docs/bridges.md");
+const BRIDGES_PAGE: &str = concat!(
+    include_str!("../../../../docs/bridges.md"),
+    include_str!("../../../../docs/webhooks.md"),
+    include_str!("../../../../docs/databases.md"),
+    include_str!("../../../../docs/reference/bridges.md")
+);
 const PRESENCE_PAGE: &str = include_str!("../../../../docs/presence.md");
 
 fn code_blocks(page: &'static str, language: &str) -> Vec<&'static str> {

@@ -107,7 +107,7 @@ impl ConfiguredNode {
 
 /// The first block of this language below a heading of `docs/users.md`.
 fn example(heading: &str, language: &str) -> String {
-    let page = include_str!("../../../../docs/users.md").split_once(&format!("\n### {heading}\n")).unwrap().1;
+    let page = include_str!("../../../../docs/backends.md").split_once(&format!("\n## {heading}\n")).unwrap().1;
     page.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0.to_owned()
 }
 

@@ -123,7 +123,7 @@ fn check_imported_rules(sources: &mut [Source<'_>], archive: &Survey, logins: &A
             && (at > 0 || !is_safe)
         {
             let why = "the built-in database has too many rules for an ACL file, so brokerd denies what it decides. \
-                       \"Many rules\" in docs/migration.md names the conditions for an import";
+                       \"Many rules\" in docs/from-emqx.md names the conditions for an import";
             *source = Source::Rules(place, Err(Remark::at(place, why)));
         }
     }
@@ -227,7 +227,7 @@ fn database_source<'n>(place: &'n Location, files: RuleFiles<'_>) -> Source<'n> 
     }
     if archive.has_other_rules && files.may_lack_namespaces {
         let why = "namespaces have their own rules, which are not migrated. brokerd denies what the built-in database \
-                   decides. See \"Namespaces\" in docs/migration.md";
+                   decides. See \"Namespaces\" in docs/reference/emqx.md";
         return Source::Rules(place, Err(Remark::at(place, why)));
     }
     archive.rule_terms().map_or(Source::Imported(place), |terms| Source::Rules(place, Ok(terms)))
