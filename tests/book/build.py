@@ -67,7 +67,8 @@ def summary():
         title = page.read_text().splitlines()[0].removeprefix("# ")
         indent = "    " if page in decisions[1:] else "  "
         text += f"{indent}- [{title}]({page.relative_to(DOCS)})\n"
-    unlisted = [str(page) for page in DOCS.rglob("*.md") if page.name != "SUMMARY.md" and f"({page.relative_to(DOCS)})" not in text]
+    names = [str(page.relative_to(DOCS)) for page in DOCS.rglob("*.md") if page.name != "SUMMARY.md"]
+    unlisted = [name for name in names if f"({name})" not in text]
     if unlisted:
         sys.exit(f"docs/SUMMARY.md lacks these pages: {', '.join(unlisted)}")
     return text

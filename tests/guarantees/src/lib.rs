@@ -58,9 +58,9 @@ pub enum Exception {
     UnconfirmedSubscription,
     /// delivery.md: "the subscriber receives no further messages for that filter"
     Unsubscribed,
-    /// delivery.md: "A subscription made during the partition may miss the other side's messages."
+    /// reference/without-replicas.md: "A subscription made during the partition may miss the other side's messages."
     SubscribedInPartition,
-    /// delivery.md: "If a client has a session on both sides, the newer session wins."
+    /// reference/without-replicas.md: "If a client has a session on both sides, the newer session wins."
     SessionOnBothSides,
     /// delivery.md: "Its clean sessions miss the messages of the majority."
     IsolatedCleanSession,
@@ -69,59 +69,59 @@ pub enum Exception {
     /// topics.md: "QoS 2 messages that were already sent stay with the member, to avoid duplicates. These QoS 2
     /// messages are lost if the member's session ends."
     SentToEndedMember,
-    /// delivery.md: "A PUBACK for a retained message means that every live node has it."
+    /// reference/messages.md: "A PUBACK for a retained message means that every live node has it."
     RetainedOnDeadNode,
-    /// delivery.md: "The will is lost if the client's node and the node that holds the will both die, or are both
+    /// reference/messages.md: "The will is lost if the client's node and the node that holds the will both die, or are both
     /// fenced, within a few seconds"
     BothWillNodesFailed,
-    /// delivery.md: "With replicas, a subscriber whose node is failing can get the will of a clean session twice, or
+    /// reference/messages.md: "With replicas, a subscriber whose node is failing can get the will of a clean session twice, or
     /// not at all."
     CleanWillMissed,
-    /// history.md: "After such an outage or any network partition, the history keeps its messages, but counts as complete
+    /// reference/history.md: "After such an outage or any network partition, the history keeps its messages, but counts as complete
     /// only from then on."
     HistoryGap,
-    /// delivery.md: "In these cases, the will of a clean session may arrive twice too."
+    /// reference/replicas.md: "In these cases, the will of a clean session may arrive twice too."
     CleanWillRepeated,
     /// delivery.md: "brokerd delivers at least once at QoS 1"
     AtLeastOnce,
-    /// delivery.md: "The publisher resends the message while a subscriber's node is down, or after a database has failed."
+    /// reference/without-replicas.md: "The publisher resends the message while a subscriber's node is down, or after a database has failed."
     PublisherResent,
-    /// delivery.md: "The publisher's node stops or crashes before it sends PUBREC", or
-    /// delivery.md: "A subscriber's node crashes while another node is forwarding the message to it."
+    /// reference/without-replicas.md: "The publisher's node stops or crashes before it sends PUBREC", or
+    /// reference/without-replicas.md: "A subscriber's node crashes while another node is forwarding the message to it."
     NodeFailedInFlight,
-    /// delivery.md: "A shared subscription member's node fails, or is partitioned before it has acknowledged the message."
+    /// reference/without-replicas.md: "A shared subscription member's node fails, or is partitioned before it has acknowledged the message."
     MemberNodeFailed,
-    /// delivery.md: "A QoS 2 message may arrive twice if its client changes nodes while a node is slow"
+    /// reference/database.md: "A QoS 2 message may arrive twice if its client changes nodes while a node is slow"
     MovedWithDatabase,
-    /// delivery.md: "A client gets a delayed message or a will, and changes nodes before that message has reached its new
+    /// reference/without-replicas.md: "A client gets a delayed message or a will, and changes nodes before that message has reached its new
     /// node."
     MovedAfterDelayedOrWill,
-    /// delivery.md: "If a second node fails before the failover has ended, as in a power cut, or while a store is
+    /// reference/replicas.md: "If a second node fails before the failover has ended, as in a power cut, or while a store is
     /// offline, a message in flight may arrive twice."
     SecondFailure,
     /// delivery.md: "the client's subscriptions, queue and in-flight messages are restored"
     RestoredInFlight,
-    /// delivery.md: "Shared subscriptions have no order guarantee"
+    /// reference/messages.md: "Shared subscriptions have no order guarantee"
     SharedOrder,
-    /// delivery.md: "Messages from the same publisher, on the same topic and at the same QoS, arrive in order."
+    /// reference/messages.md: "Messages from the same publisher, on the same topic and at the same QoS, arrive in order."
     OtherQos,
-    /// delivery.md: "Without replicas, messages that different nodes have queued for a node that is down arrive in any order."
+    /// reference/messages.md: "Without replicas, messages that different nodes have queued for a node that is down arrive in any order."
     QueuedOnTwoNodes,
-    /// delivery.md: "If a publisher changes nodes, this order is guaranteed only if it waits for all
+    /// reference/messages.md: "If a publisher changes nodes, this order is guaranteed only if it waits for all
     /// acknowledgements before it reconnects."
     PublisherMoved,
-    /// delivery.md: "After a client moves to another node, redelivered messages may arrive after newer ones."
+    /// reference/messages.md: "After a client moves to another node, redelivered messages may arrive after newer ones."
     Redelivered,
-    /// delivery.md: "With a shared database, messages that were queued for a dead or stopped node may also arrive after
+    /// reference/messages.md: "With a shared database, messages that were queued for a dead or stopped node may also arrive after
     /// newer ones."
     WaitedForDeadNode,
-    /// delivery.md: "each side considers the other side down, and serves all clients alone"
+    /// reference/without-replicas.md: "each side considers the other side down, and serves all clients alone"
     IndependentSides,
-    /// delivery.md: "A fenced node that is still running closes all connections"
+    /// reference/replicas.md: "A fenced node that is still running closes all connections"
     FencedNode,
     /// delivery.md: "a clean start on that node does not end the client's stored session"
     IsolatedCleanStart,
-    /// delivery.md: "Even if a client gets no CONNACK, its CONNECT may have created a session or moved one to another
+    /// reference/replicas.md: "Even if a client gets no CONNACK, its CONNECT may have created a session or moved one to another
     /// node."
     UnansweredConnect,
     /// presence.md: "each side assumes the other has failed, and can publish `disconnected` for clients still connected there"

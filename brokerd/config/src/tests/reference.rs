@@ -39,10 +39,13 @@ fn the_reference_file_equals_the_defaults() {
 
 #[test]
 fn starters_are_valid_and_fit_a_screen() {
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&secret, "sixteen bytes or more").unwrap();
     for starter in
         [include_str!("../../../../config/starter.toml"), include_str!("../../../../config/starter-cluster.toml")]
     {
-        assert_eq!(load_ok(&with_file(starter)).warnings, []);
+        let text = starter.replace("/etc/brokerd/cluster.secret", secret.path().to_str().unwrap());
+        assert_eq!(load_ok(&with_file(&text)).warnings, []);
         assert!(starter.lines().count() <= 30);
     }
 }
