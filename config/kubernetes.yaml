@@ -192,7 +192,7 @@ spec:
       terminationGracePeriodSeconds: 3660
       containers:
         - name: brokerd
-          image: brokerd:0.4.1
+          image: brokerd:0.5.0
           imagePullPolicy: IfNotPresent
           args: ["--node-name", "$(POD_NAME)"]
           env:

@@ -15,9 +15,9 @@ pub(super) const SESSION_MOVES_VERSION: u32 = 2;
 /// The first release that fetches long requests and answers in parts.
 const LONG_BODIES_RELEASE: [u64; 3] = [0, 4, 1];
 /// The first release that answers one barrier for several nodes.
-const SHARED_BARRIERS_RELEASE: [u64; 3] = [0, 4, 1];
+const SHARED_BARRIERS_RELEASE: [u64; 3] = [0, 5, 0];
 /// The first release that reads the progress of a fan-out in a store.
-const FAN_OUT_NOTES_RELEASE: [u64; 3] = [0, 4, 1];
+const FAN_OUT_NOTES_RELEASE: [u64; 3] = [0, 5, 0];
 
 pub(super) fn takes_long_bodies(release: &str) -> bool {
     is_at_least(release, LONG_BODIES_RELEASE)
