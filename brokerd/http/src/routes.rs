@@ -37,7 +37,7 @@ pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Route, Vec<S
         others.push(route.method.as_str());
     }
     if others.is_empty() {
-        let why = format!("there is no `{}`: docs/http-api.md lists all paths", call::excerpt(path));
+        let why = format!("there is no `{}`: docs/reference/endpoints.md lists all paths", call::excerpt(path));
         return Err(ApiError::not_found("NOT_FOUND", why));
     }
     let why = format!("this path supports {}", others.join(", "));

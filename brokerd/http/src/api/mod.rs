@@ -216,15 +216,3 @@ routes! {
     GET    "/plugins"                            See     &[]                    => stubs::empty_list;
     GET    "/gateways"                           See     &[]                    => stubs::empty_list;
 }
-
-/// The documentation of the API must list exactly these endpoints.
-#[test]
-fn docs_list_every_endpoint() {
-    let manual = include_str!("../../../../docs/http-api.md");
-    let rows = manual.lines().filter_map(|line| line.strip_prefix("| `"));
-    let named: Vec<&str> = rows.filter_map(|row| row.split_once('`')).map(|(endpoint, _)| endpoint).collect();
-    let own: Vec<String> = ROUTES.iter().map(|route| format!("{} {}", route.method, route.path)).collect();
-    let missing: Vec<_> = own.iter().filter(|endpoint| !named.contains(&endpoint.as_str())).collect();
-    let unknown: Vec<_> = named.iter().filter(|endpoint| !own.iter().any(|own| own == *endpoint)).collect();
-    assert!(missing.is_empty() && unknown.is_empty(), "docs/http-api.md lacks {missing:#?} and names {unknown:#?}");
-}

@@ -2,6 +2,7 @@
 //! lines: `cargo run -p manual -- FOLDER`. `config/package/build` runs it. With `--reference`, generates the reference
 //! pages of `docs` instead.
 
+mod endpoints;
 mod reference;
 
 use std::fs::create_dir_all;
@@ -13,7 +14,7 @@ use clap_complete::{Shell, generate_to};
 /// Writes man pages and completions.
 #[derive(Parser)]
 struct Arguments {
-    /// Writes brokerctl.md and metrics.md instead
+    /// Writes brokerctl.md, metrics.md and reference/endpoints.md instead
     #[arg(long)]
     reference: bool,
     /// Where to; it is made
@@ -24,13 +25,18 @@ fn main() -> std::io::Result<()> {
     let Arguments { reference, folder } = Arguments::parse();
     create_dir_all(&folder)?;
     if reference {
-        return reference_pages().into_iter().try_for_each(|(name, page)| std::fs::write(folder.join(name), page));
+        create_dir_all(folder.join("reference"))?;
+        return reference_pages()?.into_iter().try_for_each(|(name, page)| std::fs::write(folder.join(name), page));
     }
     write_man_pages(&folder)
 }
 
-fn reference_pages() -> [(&'static str, String); 2] {
-    [("brokerctl.md", reference::commands_page(brokerctl::command_line())), ("metrics.md", reference::metrics_page())]
+fn reference_pages() -> serde_json::Result<[(&'static str, String); 3]> {
+    Ok([
+        ("brokerctl.md", reference::commands_page(brokerctl::command_line())),
+        ("metrics.md", reference::metrics_page()),
+        ("reference/endpoints.md", endpoints::page()?),
+    ])
 }
 
 fn write_man_pages(folder: &Path) -> std::io::Result<()> {
@@ -52,7 +58,7 @@ mod tests {
     #[test]
     fn reference_pages_are_up_to_date() {
         let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs");
-        for (name, page) in reference_pages() {
+        for (name, page) in reference_pages().unwrap() {
             let written = std::fs::read_to_string(docs.join(name)).unwrap_or_default();
             assert!(written == page, "docs/{name} is old: cargo run -p manual -- --reference docs");
         }
