@@ -6,7 +6,7 @@ from pathlib import Path
 
 import chart
 
-PAGES = ["README.md", "docs/performance.md"]
+PAGES = ["README.md", "docs/performance.md", "docs/sizing.md"]
 CHART = "docs/images/cpu-by-load.svg"
 CPU, RATE = "cpu_us_per_delivery", "delivered_per_s"
 FLEET = 1_000_000
