@@ -99,6 +99,26 @@ async fn session_that_leaves_an_unreachable_node_gets_the_waiting_message() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn moved_session_gets_no_second_copy_of_a_message_that_waits_for_another_node() {
+    let sandbox = Sandbox::start_shared(3, &["cluster.down_after=1s"]).await;
+    subscribe_offline(&sandbox, 0, "mover", "t").await;
+    subscribe_offline(&sandbox, 2, "absent", "t").await;
+    let mut office = publisher(&sandbox, 0).await;
+    let mut witness = Raw::connect(sandbox.nodes[0].mqtt, &Connect::v5("witness")).await;
+    witness.subscribe("t", 0).await;
+    cut(&sandbox, 0, 2).await;
+    office.send(&PublishOut::new("t", b"once", 2, 1).encode(Version::V5)).await;
+    witness.receive().await;
+    let mut mover = sandbox.resume_session(1, "mover").await;
+    assert_eq!(mover.receive().await.text(), "once");
+    mover.expect_silence().await;
+    sandbox.heal();
+    office.expect().await; // PUBREC
+    mover.expect_silence().await;
+    assert_eq!(sandbox.resume_session(2, "absent").await.receive().await.text(), "once");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_change_sides_get_the_wills_that_they_missed() {
     let sandbox = Sandbox::start_shared(2, SHORT_WAITS).await;
     subscribe_offline(&sandbox, 1, "comes", "one").await;

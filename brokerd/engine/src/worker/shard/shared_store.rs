@@ -332,6 +332,13 @@ impl Shard {
     }
 }
 
+/// Lets the duplicate filter of an arrived session know its loaded messages.
+pub(crate) fn record_loaded(shard: &mut Shard, session: SessionHandle) {
+    if let (Some(entry), Some(arrival)) = (shard.sessions.get(session), shard.arrivals.get_mut(session)) {
+        arrival.record_loaded(&entry.session);
+    }
+}
+
 /// Jobs whose session has ended, or has no owner that answers, go to other members. Their senders wait for that.
 pub(super) fn end_relay(shard: &mut Shard, relay: FinishedRelay) {
     let FinishedRelay { batch, sid, result, jobs, has_only_jobs } = relay;

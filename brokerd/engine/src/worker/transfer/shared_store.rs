@@ -18,7 +18,7 @@ use crate::worker::mailbox::command::Task;
 use crate::worker::parts::takeover::claims::{ClaimKind, default_claim};
 use crate::worker::sessions::former_groups;
 use crate::worker::sessions::table::SessionHandle;
-use crate::worker::shard::{ended_members, gaps};
+use crate::worker::shard::{ended_members, gaps, shared_store};
 use crate::worker::transfer::claiming::ActiveClaim;
 use crate::worker::transfer::resume;
 use crate::worker::workers::Workers;
@@ -78,6 +78,7 @@ pub(crate) async fn prepare_connect(
         check_latest()?;
         resume::load_all(shard, store, negotiated).await?;
         shard.borrow_mut().finish_late_messages(session);
+        shared_store::record_loaded(&mut shard.borrow_mut(), session);
     }
     resume::load_all(shard, store, negotiated).await?;
     shard.borrow_mut().sort_loaded_queue(&negotiated.client_id);

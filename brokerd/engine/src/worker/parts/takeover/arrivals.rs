@@ -7,7 +7,7 @@ use brokerd_base::registry::is_sent_once;
 use brokerd_base::router::NodeTag;
 use counters::internal::Counter;
 use mqtt::MessageId;
-use mqtt::session::{CopyId, Delivery};
+use mqtt::session::{CopyId, Delivery, Session};
 use platform::hash::HashMap;
 
 use crate::worker::parts::takeover::gaps::{MAX_RECEIVED, MessageGaps, StoredGaps};
@@ -265,6 +265,16 @@ impl Arrival {
     pub(crate) fn end_collecting(&mut self) -> (u64, Vec<CopyId>) {
         self.is_collecting = false;
         (self.last_moved_seq, std::mem::take(&mut self.collected))
+    }
+
+    /// Records the messages that a session has brought from a shared store. Once its client has acknowledged them, the
+    /// store no longer shows them, but their sender may still hold them for another node.
+    pub(crate) fn record_loaded(&mut self, session: &Session) {
+        let bodies = mqtt::session::internal::sized_messages(session).filter_map(|(_, _, body)| body);
+        // A job may leave the session and return.
+        for delivery in bodies.filter(|delivery| delivery.shared.is_none()) {
+            self.seen.insert(delivery.copy_id()); // a full filter is counted with the next delivery
+        }
     }
 
     pub(crate) const fn is_queue_seen(&self) -> bool {
