@@ -2,6 +2,7 @@
 //! can fail, and `commit` the rest.
 
 use crate::broker::certificates::AwareSince;
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use brokerd_access::auth::{Access, AccessError, NewPolicy};
@@ -195,12 +196,13 @@ impl Reloader {
         let listeners = self.targets.listeners.prepare(&plan.next.config().listeners).await;
         let listeners = listeners.map_err(ReloadError::Unusable)?;
         let (old, next) = (self.running_config(), prepared.resolution.effective());
+        let changes = with_stored_values(plan.changes.clone(), &old, next);
         let [old, next] = [&old, next].map(|running| (running.config(), running.extensions()));
         let unmatched = tenants::unmatched::after_reload(old, next, &self.workers);
         let warnings = plan.after_restart.warnings.iter().map(ToString::to_string);
         let of_stored = self.stored.describe_changes(&prepared.resolution);
         let warnings = warnings.chain(listeners.warnings()).chain(unmatched).chain(of_stored).collect();
-        let reloaded = Reloaded { changes: plan.changes.clone(), warnings };
+        let reloaded = Reloaded { changes, warnings };
         if mode == ReloadMode::Apply {
             Box::pin(self.commit(prepared, listeners)).await?;
             self.report(&reloaded);
@@ -322,6 +324,21 @@ impl Reloader {
         let applied = changes.len() - pending.len();
         tracing::info!(applied, need_restart = pending.len(), "reloaded the configuration");
     }
+}
+
+/// A plan compares only files. Where a file lacks a key, its stored value is in force, and not its default.
+fn with_stored_values(mut changes: Vec<Change>, old: &Running, next: &Running) -> Vec<Change> {
+    let stored_values = |running: &Running| -> BTreeMap<String, String> {
+        let stored = running.settings().into_iter().filter(|setting| setting.source == "stored");
+        stored.map(|setting| (setting.key, setting.value)).collect()
+    };
+    let mut before = stored_values(old);
+    let mut after = stored_values(next);
+    for change in &mut changes {
+        change.old = before.remove(&change.key).or(change.old.take());
+        change.new = after.remove(&change.key).or(change.new.take());
+    }
+    changes
 }
 
 /// The keys are the subject, so that `status` merges only the alarms of nodes with the same pending changes.

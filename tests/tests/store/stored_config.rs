@@ -226,6 +226,22 @@ async fn bridge_and_its_rule_move_from_the_file_with_a_backlog() {
 }
 
 #[tokio::test]
+async fn reload_names_the_stored_value_that_a_file_hides_or_reveals() {
+    let directory = tempfile::tempdir().unwrap();
+    let local = directory.path().join("brokerd.toml");
+    std::fs::write(&local, "").unwrap();
+    let cluster = Cluster::start_with(1, |node| NodeOptions { config_file: Some(local.clone()), ..node }).await;
+    let node = &cluster.nodes[0];
+    ctl(node, "conf set mqtt.max_inflight 11").await;
+    for (file, old, new) in [("mqtt.max_inflight = 3", "11", "3"), ("", "3", "11")] {
+        std::fs::write(&local, file).unwrap();
+        let output = ctl(node, "conf reload").await.to_string();
+        assert!(output.contains(&format!(r#""old":"{old}""#)), "{output}");
+        assert!(output.contains(&format!(r#""new":"{new}""#)), "{output}");
+    }
+}
+
+#[tokio::test]
 async fn one_node_can_refuse_a_change_for_all() {
     let options = |node: NodeOptions| match node.name.as_str() {
         "n1" => node.set("stored.destinations.crm.address", "http://127.0.0.1:1"),
