@@ -145,6 +145,7 @@ pub struct Claims {
     barriers: Mutex<barriers::Barriers>,
     /// `None` while no shared barrier runs.
     shared_barrier: Mutex<Option<shared_barrier::WaitingMoves>>,
+    lagging_nodes: Mutex<shared_barrier::LaggingNodes>,
     move_requests: AtomicUsize,
     /// More `move_requests` are a storm.
     storm_requests: usize,
@@ -192,6 +193,7 @@ impl Claims {
             windows: <_>::default(),
             barriers: <_>::default(),
             shared_barrier: <_>::default(),
+            lagging_nodes: <_>::default(),
             move_requests: <_>::default(),
             storm_requests: storm::threshold(),
             gathered_drains: <_>::default(),

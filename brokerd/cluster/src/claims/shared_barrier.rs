@@ -21,6 +21,11 @@ use super::moving::DRAIN_TIMEOUT;
 const PREFIX: u8 = 2;
 /// How long a member waits for the acknowledgements of the old nodes.
 const ACK_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long the moves from a node that was behind skip the shared barrier. Behind a slow link or disk, each would need two.
+const LAG_MEMORY: Duration = Duration::from_secs(30);
+
+/// The old nodes that a shared barrier has found behind, and when.
+pub(super) type LaggingNodes = BTreeMap<String, Instant>;
 
 /// The moves that wait for the next shared barrier, by their old nodes. A dropped sender means failure.
 pub(super) type WaitingMoves = BTreeMap<String, Vec<oneshot::Sender<()>>>;
@@ -54,9 +59,7 @@ impl Claims {
 
     async fn run_shared_barriers(self: Arc<Self>) {
         while let Some(mut waiting) = self.take_waiting_moves() {
-            let is_shareable = self.others().iter().all(|it| self.peers.shares_barriers(it));
-            let names = waiting.keys().filter(|node| is_shareable && !self.barriers.lock().contains_key(*node));
-            let names: Vec<String> = names.cloned().collect();
+            let names = self.shareable_nodes(&waiting);
             for (node, moves) in waiting.extract_if(.., |node, _| !names.contains(node)) {
                 self.join_barrier_of(node, moves);
             }
@@ -72,10 +75,23 @@ impl Claims {
                 if passed.contains(&node) {
                     moves.into_iter().for_each(|passed_tx| _ = passed_tx.send(())); // its worker may have ended
                 } else {
+                    self.lagging_nodes.lock().insert(node.clone(), Instant::now());
                     self.join_barrier_of(node, moves);
                 }
             }
         }
+    }
+
+    /// The old nodes whose moves gain from a shared barrier.
+    fn shareable_nodes(&self, waiting: &WaitingMoves) -> Vec<String> {
+        let others = self.others();
+        if others.len() < 2 || !others.iter().all(|it| self.peers.shares_barriers(it)) {
+            return Vec::new();
+        }
+        let mut lagging = self.lagging_nodes.lock();
+        lagging.retain(|_, noticed| noticed.elapsed() < LAG_MEMORY);
+        let running = self.barriers.lock();
+        waiting.keys().filter(|node| !lagging.contains_key(*node) && !running.contains_key(*node)).cloned().collect()
     }
 
     fn take_waiting_moves(&self) -> Option<WaitingMoves> {

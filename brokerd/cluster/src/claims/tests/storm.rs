@@ -172,6 +172,18 @@ async fn lagging_node_holds_up_only_its_own_moves() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn moves_from_slow_node_need_one_barrier_until_its_lag_is_forgotten() {
+    let sim = pinned_sim().await;
+    let lag = Duration::from_millis(700);
+    *sim.net.lagging.lock() = Some(("b", lag));
+    assert!(run_timed_barriers(&sim, 1).await[0].1 > lag);
+    assert_eq!(run_timed_barriers(&sim, 1).await, [(true, lag)]);
+    *sim.net.lagging.lock() = None;
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(run_two_barriers(&sim).await.1, 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn last_fetches_of_a_storm_share_their_drain() {
     let sim = Sim::start(&NAMES).await;
     *sim.net.drain.lock() = DRAIN_DURATION;
