@@ -182,7 +182,12 @@ async fn history_survives_restart() {
     );
     assert_eq!(api.get("/api/v5/monitor?latest=5").await.code(), "INVALID_PARAMETER");
     node.restart().await;
-    assert!(known(&api_as(&node, "viewer")).await > 0, "it is forgotten");
+    // The node reads the files in the background. Its client is gone, so no new row can count.
+    let api = api_as(&node, "viewer");
+    eventually(Duration::from_secs(30), "the rows are read", async || {
+        if known(&api).await > 0 { Ok(()) } else { Err("it is forgotten".to_owned()) }
+    })
+    .await;
 }
 
 #[tokio::test]
