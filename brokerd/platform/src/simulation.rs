@@ -71,6 +71,10 @@ pub trait Machine {
     fn open_tables(&self, directory: &Path) -> io::Result<Arc<dyn Tables>>;
     /// When the disk has finished all syncs that have begun. `None` if it is idle.
     fn synced_at(&self) -> Option<Instant>;
+    /// Whether a node may do bulk work in far more commits than a real one needs.
+    fn allows_tiny_slices(&self) -> bool {
+        true
+    }
 
     /// The connections to the peer port.
     fn listen(&self) -> mpsc::Receiver<Accepted>;

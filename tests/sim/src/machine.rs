@@ -29,6 +29,7 @@ pub(crate) struct Machine {
     pub(crate) network: Network,
     pub(crate) gossip: Rc<RefCell<Gossip>>,
     pub(crate) webhook: Webhook,
+    pub(crate) allows_tiny_slices: bool,
     pub(crate) workers: RefCell<Vec<Arc<Notify>>>,
 }
 
@@ -45,6 +46,10 @@ impl simulation::Machine for Machine {
 
     fn wall(&self) -> Duration {
         clock::START + Duration::from_millis(self.started.1) + self.started.0.elapsed()
+    }
+
+    fn allows_tiny_slices(&self) -> bool {
+        self.allows_tiny_slices
     }
 
     fn open_tables(&self, directory: &Path) -> io::Result<Arc<dyn Tables>> {

@@ -21,7 +21,7 @@ use crate::node::{self, Process, Setup};
 use crate::observations::Observations;
 use crate::random::Random;
 use crate::sockets::Sockets;
-use crate::story::{Storage, Story};
+use crate::story::{Storage, Story, StoryFamily};
 use crate::webhook::Webhook;
 
 pub(crate) struct World {
@@ -35,6 +35,8 @@ pub(crate) struct World {
     pub(crate) database: Option<Arc<dyn store::Backend>>,
     /// Whether the exit code of a stop counts. Faults can make a stop fail rightly.
     pub(crate) checks_stops: Rc<Cell<bool>>,
+    /// The theme `outage` limits the time of an acknowledgement. With a lag, a commit for each session would exceed that.
+    allows_tiny_slices: bool,
     queue: EventQueue,
     random: Random,
     gossip: Rc<RefCell<Gossip>>,
@@ -93,6 +95,7 @@ impl World {
             webhook: Webhook::default(),
             database: (story.storage == Storage::Database).then(store::shared_memory),
             checks_stops: Rc::default(),
+            allows_tiny_slices: story.theme != StoryFamily::Outage || story.faults.iter().all(|it| it.lag.is_none()),
             gossip: Rc::new(RefCell::new(Gossip::new(nodes, queue.clone(), random.fork()))),
             sockets: Sockets::new(queue.clone(), random.fork()),
             inbox: VecDeque::new(),
@@ -127,6 +130,7 @@ impl World {
             network: self.network.clone(),
             gossip: self.gossip.clone(),
             webhook: self.webhook.clone(),
+            allows_tiny_slices: self.allows_tiny_slices,
             workers: RefCell::default(),
         };
         self.nodes[node].process = Some(Process::start(setup, machine));

@@ -9,6 +9,7 @@ use brokerd_base::registry::{Service, is_from_outbox, is_sent_once, is_will};
 use brokerd_base::router::{OnDelivered, Subscriber};
 use mqtt::message::SharedMessage;
 use mqtt::{Message, MessageId, Qos};
+use platform::simulation::Machine;
 use store::internal::FAN_OUT_END;
 
 use crate::worker::sessions::table::Slot;
@@ -64,7 +65,8 @@ pub(crate) struct FanOuts {
 impl FanOuts {
     pub(crate) fn new() -> Self {
         // The simulator has few sessions, and must test both ways.
-        let slices_all = platform::simulation::is_active() && platform::random().is_multiple_of(2);
+        let chooses_tiny = |machine: &dyn Machine| machine.random().is_multiple_of(2) && machine.allows_tiny_slices();
+        let slices_all = platform::simulation::with(chooses_tiny) == Some(true);
         Self { slice_size: if slices_all { 0 } else { SLICE_SESSIONS }, waiting: VecDeque::new(), batch: 0 }
     }
 
