@@ -80,6 +80,8 @@ pub enum Exception {
     /// reference/history.md: "After such an outage or any network partition, the history keeps its messages, but counts as complete
     /// only from then on."
     HistoryGap,
+    /// reference/history.md: "misses messages, and shows the gap once they are back"
+    HistoryOffline,
     /// reference/replicas.md: "In these cases, the will of a clean session may arrive twice too."
     CleanWillRepeated,
     /// delivery.md: "brokerd delivers at least once at QoS 1"

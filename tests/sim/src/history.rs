@@ -4,7 +4,7 @@ use brokerd::broker::Broker;
 use guarantees::Exception;
 
 use crate::clock::{self, Millis};
-use crate::observations::{Arrival, Message, Observations};
+use crate::observations::{Arrival, Kind, Message, Observations};
 use crate::world::World;
 
 pub(crate) const NAME: &str = "history";
@@ -44,10 +44,10 @@ pub(crate) fn observe(world: &mut World) -> Option<String> {
     subscription.confirmed_at = Some(0);
     let arrival = |&(message, qos)| Arrival { message, qos, at: clock::now(), moves: 0, has_dup_flag: false };
     subscription.arrivals = recorded.messages.iter().map(arrival).collect();
-    // Only a partition without replicas may end the completeness, and no later than the recovery.
-    let latest_gap =
-        observed.partitions.last().map(|time| time.end).or(observed.messages.first().map(|first| first.sent_at))?;
-    if recorded.complete_since > latest_gap + MARKER_PRECISION {
+    // Only a partition without replicas or an offline store may end the completeness, and no later than the recovery.
+    let cause = observed.partitions.last().or(observed.history_outage.as_ref());
+    let latest_gap = cause.map(|time| time.end).or(observed.messages.first().map(|first| first.sent_at))?;
+    if recorded.complete_since > latest_gap.saturating_add(MARKER_PRECISION) {
         return Some(format!(
             "the history claims a gap at {} without a cause",
             clock::seconds(recorded.complete_since)
@@ -56,7 +56,9 @@ pub(crate) fn observe(world: &mut World) -> Option<String> {
     for number in 0..observed.messages.len() {
         let message = &observed.messages[number];
         let is_admitted = message.sent_at < recorded.complete_since;
-        if Exception::HistoryGap.applies_if(is_admitted && may_have_ended_with_node(observed, message)) {
+        if Exception::HistoryGap.applies_if(is_admitted && may_have_ended_with_node(observed, message))
+            || Exception::HistoryOffline.applies_if(is_admitted && may_have_met_offline_store(observed, message))
+        {
             observed.excused.insert((number, NAME.to_owned()));
         }
     }
@@ -69,6 +71,13 @@ fn may_have_ended_with_node(observed: &Observations, message: &Message) -> bool 
     let mut partitions = observed.partitions_before_stops.iter();
     message.publisher == crate::play::partition::ROAMING_PUBLISHER
         && partitions.any(|time| time.start <= acknowledged_at && message.sent_at <= time.end)
+}
+
+/// Whether the message may have been published while both copies of the history were down.
+fn may_have_met_offline_store(observed: &Observations, message: &Message) -> bool {
+    let Some(outage) = &observed.history_outage else { return false };
+    let is_published_later = matches!(message.kind, Kind::Delayed | Kind::Will);
+    is_published_later || message.acknowledged_at.is_none_or(|at| outage.start <= at)
 }
 
 /// The node that had the history at the last health check.

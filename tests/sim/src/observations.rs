@@ -68,6 +68,8 @@ pub(crate) struct Observations {
     pub(crate) partitions_before_stops: Vec<Range<Millis>>,
     /// The partitions of a cluster without replicas, each until the recovery.
     pub(crate) partitions: Vec<Range<Millis>>,
+    /// From a failure that may have taken both copies of the history until the recovery.
+    pub(crate) history_outage: Option<Range<Millis>>,
     /// At least this many deliveries were acknowledged without a write.
     pub(crate) unwritten: u64,
     /// The theme `backlog` has its own clients and checker.

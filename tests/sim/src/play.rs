@@ -161,6 +161,9 @@ impl StoryRunner {
             )
         {
             self.world.observed.double_faults.push(began..clock::now());
+            if may_leave_store_offline || history_node.is_some_and(|node| [fault.node, fault.peer].contains(&node)) {
+                self.world.observed.history_outage = Some(began..Millis::MAX);
+            }
         }
         self.world.clients[roamer].mobility = Mobility::Stays; // another move would repair what the fault has left
         self.excuse_clean_session_will(clean_client, history_node, fault);
@@ -194,7 +197,11 @@ impl StoryRunner {
         }
         self.set_lag(fault.lag, false);
         self.run_with_busy_clients(BUSY_TIME);
-        self.recover()
+        let has_recovered = self.recover();
+        if let Some(outage) = &mut self.world.observed.history_outage {
+            outage.end = outage.end.min(clock::now());
+        }
+        has_recovered
     }
 
     /// Records the subscribers that may miss the will of this clean session.
