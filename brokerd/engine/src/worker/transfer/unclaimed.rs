@@ -1,8 +1,9 @@
 //! Sessions that another node claimed, but did not fetch. Its client may have begun a new session there, or that node may have died
 //! or given up. A session is only deleted if a later one exists. Otherwise this node takes it back.
 
-use brokerd_base::registry::Claim;
+use brokerd_base::registry::{Claim, Service};
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use crate::worker::handle::ShardHandle;
 use crate::worker::mailbox::command::Command;
@@ -10,6 +11,7 @@ use crate::worker::parts::takeover::claims::ClaimKind;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::departure::DEPARTURE_TIMEOUT;
 use crate::worker::transfer::claiming::ActiveClaim;
+use crate::worker::transfer::replicated::RETRY_DELAY;
 
 /// The maximum number of sessions that a worker resolves at a time.
 const MAX_CONCURRENT: usize = 32;
@@ -29,21 +31,34 @@ pub(crate) async fn resolve_all(shard: ShardHandle) {
     }
 }
 
+/// A pause interrupts moves, and no node can rule out a later session until it ends. A stop cannot wait for the next regular check.
 async fn resolve(shard: ShardHandle, session: SessionHandle) {
-    let Some(claim) = shard.borrow_mut().claim_for_departing(session) else { return };
+    let is_paused = || shard.borrow().shared().forward.service() == Service::Paused;
+    loop {
+        while is_paused() {
+            sleep(RETRY_DELAY).await;
+        }
+        if try_resolve(&shard, session).await {
+            return;
+        }
+        if !is_paused() {
+            return shard.borrow().schedule(DEPARTURE_TIMEOUT, Command::CheckDeparture(session));
+        }
+    }
+}
+
+async fn try_resolve(shard: &ShardHandle, session: SessionHandle) -> bool {
+    let Some(claim) = shard.borrow_mut().claim_for_departing(session) else { return true };
     let cluster = shard.borrow().shared().cluster.clone();
-    let is_settled = match cluster.is_outdated(&claim.client_id, claim.known).await {
+    match cluster.is_outdated(&claim.client_id, claim.known).await {
         // The client has reconnected here meanwhile, so the later session may be this one.
         Some(true) if shard.borrow().sessions().get(session).is_some_and(|entry| entry.epoch != claim.known) => false,
         Some(true) => {
             shard.borrow_mut().drop_unclaimed(session);
             true
         }
-        Some(false) => reclaim_session(&shard, session, claim).await,
+        Some(false) => reclaim_session(shard, session, claim).await,
         None => false,
-    };
-    if !is_settled {
-        shard.borrow().schedule(DEPARTURE_TIMEOUT, Command::CheckDeparture(session));
     }
 }
 

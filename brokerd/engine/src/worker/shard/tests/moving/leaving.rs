@@ -2,13 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
+use brokerd_base::registry::batch::Moved;
 use brokerd_base::registry::{LocalSessions, Loss, Service};
 
 use super::super::connect_queue::{MockService, REPLICAS};
 use super::super::peers::{MockPeer, confirm_tickets as answer};
 use super::super::slow_store::SlowBackend;
 use super::*;
-use crate::worker::parts::takeover::claims::ClaimKind;
+use crate::worker::parts::takeover::claims::{ClaimKind, ownership_of};
 use crate::worker::sessions::entry::MoveState;
 
 fn node_with_session(is_outdated: bool) -> (Node, Arc<MockCluster>) {
@@ -91,6 +92,26 @@ fn unclaimed_session_ends_only_if_outdated() {
         node.wait_until("it is decided", || node.with_entry("panel", |entry| entry.is_departing) != Some(true));
         assert_eq!(node.session_counts().0, left);
     }
+}
+
+/// Two nodes stop together. The first one pauses the cluster, which interrupts a batch of the second.
+#[test]
+fn interrupted_offer_is_decided_when_the_pause_ends() {
+    let others = Arc::new(MockCluster::new(None, &["new"], |_, _| Some(Fetched::NotHere)));
+    let store = Arc::new(Store::embedded(store::copied_memory(), <_>::default()).unwrap());
+    let view = Arc::new(MockService(Mutex::new(Service::Serving)));
+    let node = Node::with_dependencies(&REPLICAS, |_| view.clone(), others.clone(), Some(store));
+    drop(node.client(persistent_connect()));
+    node.wait_until("away", || node.session_counts() == (1, 0));
+
+    *view.0.lock() = Service::Paused;
+    let offered = node.with_entry("panel", ownership_of).unwrap();
+    node.call(node.worker_of("panel"), |shard| shard.finish_session_offer(vec![(offered, Moved::Unknown)]));
+    run_until_idle(&node);
+    assert_eq!(others.count("is outdated"), 0, "the nodes cannot answer during a pause");
+
+    *view.0.lock() = Service::Serving;
+    node.wait_until("it is taken back", || node.with_entry("panel", |entry| entry.is_departing) == Some(false));
 }
 
 /// The former node would delete the only complete copy, and the move can still fail.
