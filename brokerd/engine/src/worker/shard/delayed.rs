@@ -105,7 +105,8 @@ impl Shard {
             return ReasonCode::QuotaExceeded;
         }
         self.counters.count(Counter::MessagesDelayed);
-        let at = self.turn.now.after_secs(delay);
+        // The turn may have begun before the message arrived, and the clock drops fractions of a millisecond.
+        let at = if delay == 0 { self.turn.now } else { self.shared.now().after_secs(delay).after_millis(1) };
 
         later.id = delayed_id(&self.shared.node, self.shared.hybrid_clock.now());
         self.store_delayed(&later, at, &client_id, &identity);

@@ -30,6 +30,19 @@ fn will_and_expiry_count_from_disconnect() {
     }
 }
 
+#[test]
+fn delayed_message_is_never_due_early() {
+    let node = Node::new(&[]);
+    let (arrived, due) = node.call(0, |shard| {
+        let arrived = shard.shared.now();
+        shard.turn.now = arrived.before_millis(HOUR);
+        let message = mqtt::Message::new("$delayed/3/t", &[], b"");
+        shard.schedule_delayed("pump".into(), crate::worker::parts::testing::anonymous(), &message);
+        (arrived, shard.delayed.next_due().unwrap())
+    });
+    assert!(due > arrived.after_secs(3), "it arrived within the millisecond after {arrived:?}, and is due at {due:?}");
+}
+
 /// The start of a packet that is larger than one read.
 fn partial_large_packet() -> Vec<u8> {
     let mut bytes = publish(V5, Q0, 0, &"x".repeat(100_000));
