@@ -59,6 +59,8 @@ async fn access_rules_are_edited_without_being_a_writer_in_browser() {
 
 #[tokio::test]
 async fn client_page_shows_events_and_purges_queue_in_browser() {
-    let node = Node::start(with_dashboard(NodeOptions::single("n1")).set("persistence.queue_depth", "25")).await;
+    // With a store, the page names the topic of the newer message instead of the dropped one.
+    let options = with_dashboard(NodeOptions::single("n1")).set("persistence.backend", "memory");
+    let node = Node::start(options.set("persistence.queue_depth", "25")).await;
     browse(&node, "client_page.mjs", &[]).await;
 }

@@ -52,6 +52,8 @@ impl Site {
         .await;
         let mut options = with_tenants(NodeOptions::single("n1"))
             .set("node.workers", "1")
+            // The history must run short of room, and a disk has plenty.
+            .set("persistence.backend", "memory")
             .set("node.max_memory", "256MiB")
             .set("mqtt.max_partial_bytes", "2MiB")
             .set("bridges.app.address", &webhook.url())
