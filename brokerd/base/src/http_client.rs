@@ -18,7 +18,7 @@ use files::tls::{self, Keys};
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
-use hyper::{Method, Request, StatusCode, Uri};
+use hyper::{Method, Request, Response, StatusCode, Uri};
 pub use pool::HttpPool;
 use pool::PooledConnection;
 use rustls::ClientConfig;
@@ -132,12 +132,20 @@ pub async fn fetch_json(question: HttpRequest<'_>) -> Result<Value, HttpError> {
 #[must_use]
 #[inline(never)]
 pub fn send(question: HttpRequest<'_>) -> Pin<Box<dyn Future<Output = Result<StatusAndBody, String>> + Send + '_>> {
+    Box::pin(async { fetch(question).await.map(|response| (response.status(), response.into_body())) })
+}
+
+/// Like [`send`], but the response has its headers.
+#[doc(hidden)]
+#[must_use]
+#[inline(never)]
+pub fn fetch(question: HttpRequest<'_>) -> Pin<Box<dyn Future<Output = Result<Response<Bytes>, String>> + Send + '_>> {
     Box::pin(send_request(question))
 }
 
 type StatusAndBody = (StatusCode, Bytes);
 
-async fn send_request(question: HttpRequest<'_>) -> Result<StatusAndBody, String> {
+async fn send_request(question: HttpRequest<'_>) -> Result<Response<Bytes>, String> {
     let uri: Uri = question.base.parse().map_err(|error| format!("invalid URL: {error}"))?;
     let authority = uri.authority().ok_or_else(|| "is no URL".to_owned())?.clone();
     let request = build_request(&question, authority.as_str())?;

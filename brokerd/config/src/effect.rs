@@ -84,6 +84,8 @@ const RESTART_KEYS: &[&str] = &[
     "auth.hash_queue",
     "auth.cache_size",
     "auth.throttle_failures",
+    // Cached answers were read by the former setting.
+    "auth.strict_answers",
     "auth.flapping_detect",
     // Sessions are stored under their client ids.
     "tenants.separate_client_ids",

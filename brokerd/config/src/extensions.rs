@@ -1,15 +1,17 @@
 //! The settings that [`super::Config`] lacks. Programs construct that type, so a new field would break them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::client_attributes::{self, AttributeSource, ClientAttribute};
 use super::history::{self, History};
+use super::http_proxies::{self, HttpProxies};
 use super::jwt_claims::{self, JwtClaims};
 use super::mountpoint::{Mountpoint, Variable};
 use super::reader::Reader;
 use super::stored::{self, StoredSection};
 use super::tenants::{self, ListenerScope, TenantRoots, TenantSource, Tenants};
-use super::{Config, Kind};
+use super::{Bind, Config, Kind, Listener};
 
 const DEFAULT_CONNECTION_LOG_BYTES: usize = 32 << 20;
 
@@ -32,10 +34,13 @@ pub struct Extensions {
     pub sparkplug_aware: bool,
     /// Whether a certificate identifies its user, whatever user name its client sends.
     pub certificate_ignores_username: bool,
+    /// Whether an HTTP backend's `allow` counts only in the forms that EMQX accepts.
+    pub strict_answers: bool,
     /// Whether `connected` and `disconnected` are published below `$SYS`, as in EMQX.
     pub sys_client_events: bool,
     /// `None` for the default.
     connection_log_bytes: Option<usize>,
+    http_proxies: BTreeMap<(Kind, String), Arc<HttpProxies>>,
     pub(crate) stored: StoredSection,
 }
 
@@ -50,6 +55,15 @@ impl Extensions {
     #[must_use]
     pub fn connection_log_bytes(&self) -> usize {
         self.connection_log_bytes.unwrap_or(DEFAULT_CONNECTION_LOG_BYTES)
+    }
+
+    /// `None` if the listener ignores `X-Forwarded-For`.
+    #[must_use]
+    pub fn http_proxies(&self, listener: &Listener) -> Option<&Arc<HttpProxies>> {
+        // The dashboard's listener has no address, and may have the name of a configured one.
+        let Bind::Address(_) = listener.bind else { return None };
+        let mut all = self.http_proxies.iter();
+        all.find(|((kind, name), _)| *kind == listener.kind && *name == listener.name).map(|(_, proxies)| proxies)
     }
 
     /// A key that has an effect. A node that ignored it could let tenants reach each other.
@@ -70,10 +84,16 @@ impl Extensions {
             enforce_clientid_override,
             sparkplug_aware,
             certificate_ignores_username,
+            strict_answers,
             sys_client_events,
             connection_log_bytes,
+            http_proxies,
             stored,
         } = self;
+        let of_proxies = |((kind, name), proxies): (&(Kind, String), &Arc<HttpProxies>)| {
+            let key = if proxies.refuses_others { "refuse_other_proxies" } else { "forwarded_for_from" };
+            format!("listeners.{}.{name}.{key}", kind.name())
+        };
         let others = [
             (!client_attributes.is_empty(), &["client_attrs"][..]),
             (*tenants != Tenants::default(), &["tenants."]),
@@ -83,21 +103,29 @@ impl Extensions {
             (*enforce_clientid_override, &["auth.enforce_clientid_override"]),
             (*sparkplug_aware, &["sparkplug.aware"]),
             (*certificate_ignores_username, &["auth.certificate_ignores_username"]),
+            (*strict_answers, &["auth.strict_answers"]),
             (*sys_client_events, &["sys.client_events"]),
             (connection_log_bytes.is_some(), &["node.connection_log_bytes"]),
             (*stored != StoredSection::default(), &["stored."]),
         ];
         let mut prefixes = others.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, prefixes)| prefixes);
-        listeners.iter().find_map(of_listener).or_else(|| prefixes.find_map(|prefix| r.first_key_with(prefix)))
+        let of_listeners =
+            listeners.iter().find_map(of_listener).or_else(|| http_proxies.iter().next().map(of_proxies));
+        of_listeners.or_else(|| prefixes.find_map(|prefix| r.first_key_with(prefix)))
     }
 }
 
 pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
     let mut listeners = BTreeMap::new();
+    let mut http_proxies = BTreeMap::new();
     for ((kind, name), listener) in &mut config.listeners.0 {
-        let scope = tenants::read_listener_scope(r, &format!("listeners.{}.{name}", kind.name()));
+        let section = format!("listeners.{}.{name}", kind.name());
+        let scope = tenants::read_listener_scope(r, &section);
         listener.tenant = scope.tenant.fixed().cloned().unwrap_or_default();
         listeners.insert((*kind, name.clone()), scope);
+        if let Some(proxies) = http_proxies::read(r, *kind, &section) {
+            http_proxies.insert((*kind, name.clone()), Arc::new(proxies));
+        }
     }
     let extensions = Extensions {
         listeners,
@@ -109,9 +137,11 @@ pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
         enforce_clientid_override: r.boolean("auth.enforce_clientid_override", false),
         sparkplug_aware: r.boolean("sparkplug.aware", false),
         certificate_ignores_username: r.boolean("auth.certificate_ignores_username", false),
+        strict_answers: r.boolean("auth.strict_answers", false),
         sys_client_events: r.boolean("sys.client_events", false),
         connection_log_bytes: Some(r.size("node.connection_log_bytes", DEFAULT_CONNECTION_LOG_BYTES, 0..=1 << 30))
             .filter(|bytes| *bytes != DEFAULT_CONNECTION_LOG_BYTES),
+        http_proxies,
         stored: stored::read(r),
     };
     check_attributes(r, config, &extensions);

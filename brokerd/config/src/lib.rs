@@ -18,6 +18,7 @@ mod extensions;
 mod external_auth;
 mod history;
 mod http;
+mod http_proxies;
 #[doc(hidden)]
 pub mod internal;
 mod jwt_claims;
@@ -69,6 +70,7 @@ pub use extensions::Extensions;
 pub use external_auth::{AuthHttp, AuthLogin, HashDigest, Jwt, Keys, OnDown, PasswordHash, Url};
 pub use history::History;
 pub use http::Http;
+pub use http_proxies::HttpProxies;
 pub use jwt_claims::{ClaimValue, JwtClaims};
 pub use listen::Listen;
 pub use listeners::{Bind, Kind, Listener, Listeners, Rates, Tls};

@@ -47,7 +47,7 @@ impl Kind {
         matches!(self, Self::Tls | Self::Wss)
     }
 
-    const fn has_web_socket(self) -> bool {
+    pub(super) const fn has_web_socket(self) -> bool {
         matches!(self, Self::Ws | Self::Wss)
     }
 
@@ -257,7 +257,7 @@ fn read_socket(r: &mut Reader, section: &str) -> Bind {
     Bind::Path { path: path.unwrap_or_default(), mode: mode.unwrap_or(0o660) }
 }
 
-fn read_networks(r: &mut Reader, kind: Kind, key: &str) -> Vec<Network> {
+pub(super) fn read_networks(r: &mut Reader, kind: Kind, key: &str) -> Vec<Network> {
     if kind == Kind::Unix {
         return Vec::new(); // write access to the socket implies trust
     }

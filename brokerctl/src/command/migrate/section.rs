@@ -56,6 +56,10 @@ impl Section {
         self.table == "auth"
     }
 
+    pub(super) fn is_http_backend(&self) -> bool {
+        matches!(self.table, "auth" | "authz") && self.name == "http"
+    }
+
     fn singular_table_name(&self) -> &str {
         self.table.trim_end_matches('s')
     }

@@ -62,6 +62,7 @@ impl Policy {
         all.add("auth.sources", &self.logins.default_sources);
         all.add("auth.enforce_clientid_override", &extensions.enforce_clientid_override);
         all.add("auth.certificate_ignores_username", &extensions.certificate_ignores_username);
+        all.add("auth.strict_answers", &extensions.strict_answers);
         all.add("auth.jwt", &auth.jwt.as_ref().map(|it| (&it.issuer, &it.audience, &it.username, &it.groups, &it.acl)));
         all.add("auth.jwt.optional_claims", &BTreeSet::from_iter(&extensions.jwt.optional));
         let verified = extensions.jwt.verified.iter().map(|(claim, value)| format!("{claim}={value:?}"));

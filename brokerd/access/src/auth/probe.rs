@@ -38,12 +38,13 @@ impl Access {
                 result.map_err(|why| FailingSource { key, place, why: printable(&why) })
             });
         };
+        let is_strict = rules.extensions().strict_answers;
         let named = |backend: &Backend| (backend.section(), backend.settings.place());
         for it in &rules.logins.backends {
-            start(named(&it.backend), Box::pin(login::probe::run(it.clone(), dummy_client())));
+            start(named(&it.backend), Box::pin(login::probe::run(it.clone(), dummy_client(), is_strict)));
         }
         for it in rules.permissions.backends() {
-            start(named(it), Box::pin(permissions::probe::run(it.clone(), dummy_client())));
+            start(named(it), Box::pin(permissions::probe::run(it.clone(), dummy_client(), is_strict)));
         }
         if let Some(jwt) = &rules.logins.jwt
             && let Some(Keys::Url(url)) = &jwt.settings.keys

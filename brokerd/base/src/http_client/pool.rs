@@ -5,7 +5,7 @@ use std::time::Duration;
 use files::tls::Keys;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
-use hyper::{Method, Request, StatusCode, header};
+use hyper::{Method, Request, Response, header};
 use parking_lot::Mutex;
 use store::backoff::Backoff;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -44,14 +44,14 @@ impl PooledConnection {
         &mut self,
         request: Request<Full<Bytes>>,
         largest: usize,
-    ) -> Result<(StatusCode, Bytes), String> {
+    ) -> Result<Response<Bytes>, String> {
         let response = self.connection.send(request).await.map_err(|error| describe_error(&error, self.keys))?;
         self.has_answered = true;
-        let status = response.status();
-        let body = Limited::new(response.into_body(), largest).collect().await;
-        match body {
-            Ok(body) => Ok((status, body.to_bytes())),
-            Err(_) if !status.is_success() => Ok((status, Bytes::new())), // a long error page is still a refusal
+        let (head, body) = response.into_parts();
+        match Limited::new(body, largest).collect().await {
+            Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
+            // A long error page is still a refusal.
+            Err(_) if !head.status.is_success() => Ok(Response::from_parts(head, Bytes::new())),
             Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(super::TOO_LARGE.into()),
             Err(error) => Err(format!("its answer: {error}")),
         }
@@ -78,7 +78,7 @@ impl HttpPool {
         request: Request<Full<Bytes>>,
         largest: usize,
         open: impl Fn() -> F,
-    ) -> Result<(StatusCode, Bytes), String> {
+    ) -> Result<Response<Bytes>, String> {
         if let Some(mut known) = self.take().await {
             match known.send_request(request.clone(), largest).await {
                 Ok(answer) => {

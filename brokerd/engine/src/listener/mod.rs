@@ -309,7 +309,7 @@ impl Connected {
     pub const fn peer(&self) -> SocketAddr {
         SocketAddr::new(self.ip, self.port)
     }
-    /// Replaces the address with that from a trusted PROXY protocol header.
+    /// Replaces the address with that from the header of a trusted proxy.
     pub const fn set_peer(&mut self, peer: SocketAddr) {
         (self.ip, self.port) = (peer.ip(), peer.port());
     }

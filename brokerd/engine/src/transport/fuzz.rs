@@ -41,5 +41,5 @@ pub fn web_socket(bytes: &[u8], cuts: impl Iterator<Item = usize>, most: u64) ->
 /// request is incomplete.
 #[must_use]
 pub fn upgrade(bytes: &[u8], path: &str) -> Option<(Vec<u8>, Option<usize>)> {
-    upgrade::respond(bytes, path, Origins::Near).map(|answer| (answer.bytes, answer.accepted.ok()))
+    upgrade::respond(bytes, path, Origins::Near, |_| Ok(())).map(|answer| (answer.bytes, answer.accepted.ok()))
 }

@@ -30,6 +30,7 @@ use self::socket::Socket;
 pub use self::socket::StdSocket;
 use self::tls::Tls;
 pub(crate) use self::tls::explain_webpki;
+pub(crate) use self::upgrade::Refusal;
 pub use self::upgrade::{Origins, RefusedUpgrade};
 use self::web_socket::WebSocket;
 pub use crate::compat::in_transport::*;
@@ -202,10 +203,22 @@ impl Transport {
         path: &str,
         pages: Origins<'_>,
         most: u64,
+        bytes: Vec<u8>,
+    ) -> Result<Self, Option<RefusedUpgrade>> {
+        self.upgraded_if(path, pages, most, bytes, |_| Ok(())).await
+    }
+
+    /// Like [`Self::upgraded`], but `check` sees the request's headers, and can refuse it.
+    pub(crate) async fn upgraded_if(
+        self,
+        path: &str,
+        pages: Origins<'_>,
+        most: u64,
         mut bytes: Vec<u8>,
+        mut check: impl FnMut(&tungstenite::http::HeaderMap) -> Result<(), Refusal>,
     ) -> Result<Self, Option<RefusedUpgrade>> {
         loop {
-            if let Some(answer) = upgrade::respond(&bytes, path, pages) {
+            if let Some(answer) = upgrade::respond(&bytes, path, pages, &mut check) {
                 self.write_all(&answer.bytes).await.map_err(|_| None)?;
                 let unread = match answer.accepted {
                     Ok(length) => bytes.split_off(length),

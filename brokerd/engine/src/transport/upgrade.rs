@@ -65,12 +65,20 @@ pub(super) struct UpgradeResponse {
     pub(super) accepted: Result<usize, String>,
 }
 
-/// Returns `None` while the request is incomplete.
-pub(super) fn respond(bytes: &[u8], path: &str, pages: Origins<'_>) -> Option<UpgradeResponse> {
+/// The status for the client, and the reason for the log.
+pub(crate) type Refusal = (StatusCode, String);
+
+/// Returns `None` while the request is incomplete. `check` sees the headers of a complete one, and can refuse it.
+pub(super) fn respond(
+    bytes: &[u8],
+    path: &str,
+    pages: Origins<'_>,
+    check: impl FnOnce(&HeaderMap) -> Result<(), Refusal>,
+) -> Option<UpgradeResponse> {
     let upgraded = match Request::try_parse(bytes) {
         Ok(None) if bytes.len() < MAX_REQUEST => return None,
         Ok(Some((length, request))) if length <= MAX_REQUEST => {
-            upgrade(request, path, pages).map(|answer| (length, answer))
+            check(request.headers()).and_then(|()| upgrade(request, path, pages)).map(|answer| (length, answer))
         }
         Ok(_) => Err((StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "the request is larger than 8 KiB".into())),
         Err(error) => Err((StatusCode::BAD_REQUEST, format!("{NO_UPGRADE}: {error}"))),
@@ -85,7 +93,7 @@ pub(super) fn respond(bytes: &[u8], path: &str, pages: Origins<'_>) -> Option<Up
 const NO_UPGRADE: &str = "expected a WebSocket upgrade for MQTT (a proxy must forward it with HTTP/1.1 and the headers \
                           Upgrade and Connection)";
 
-fn upgrade(mut request: Request, path: &str, pages: Origins<'_>) -> Result<Vec<u8>, (StatusCode, String)> {
+fn upgrade(mut request: Request, path: &str, pages: Origins<'_>) -> Result<Vec<u8>, Refusal> {
     let asked = request.uri().path();
     if asked != path && !(asked == "/" && path == DEFAULT_PATH) {
         return Err((StatusCode::NOT_FOUND, format!("MQTT is served at the path `{path}`")));
@@ -148,6 +156,10 @@ mod tests {
         Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\
         Sec-WebSocket-Protocol: other, mqttv3.1, mqtt\r\nSec-WebSocket-Extensions: permessage-deflate\r\n\r\n";
 
+    fn respond(bytes: &[u8], path: &str, pages: Origins<'_>) -> Option<UpgradeResponse> {
+        super::respond(bytes, path, pages, |_| Ok(()))
+    }
+
     fn status(request: &str) -> String {
         let answer = respond(request.as_bytes(), "/mqtt", Origins::Near).expect("an answer");
         let line = answer.bytes.split(|byte| *byte == b'\r').next().unwrap();
@@ -164,7 +176,7 @@ mod tests {
         assert!(!text.contains("extensions"), "{text}");
         for cut in 0..VALID_REQUEST.len() {
             assert!(
-                super::respond(&VALID_REQUEST.as_bytes()[..cut], "/mqtt", Origins::Near).is_none(),
+                respond(&VALID_REQUEST.as_bytes()[..cut], "/mqtt", Origins::Near).is_none(),
                 "{cut} bytes are no request"
             );
         }

@@ -48,8 +48,12 @@ fn assert_secret(dir: &TempDir, name: &str, text: &str) {
 }
 
 async fn respond(service: &mut Webhook, body: Value) -> Request {
-    let (request, body) = (service.request().await, body.to_string());
-    let head = format!("HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
+    respond_as(service, "content-type: application/json\r\n", &body.to_string()).await
+}
+
+async fn respond_as(service: &mut Webhook, headers: &str, body: &str) -> Request {
+    let request = service.request().await;
+    let head = format!("HTTP/1.1 200 OK\r\n{headers}content-length: {}", body.len());
     service.send(format!("{head}\r\n\r\n{body}").as_bytes()).await;
     request
 }
@@ -98,6 +102,42 @@ async fn unchanged_service_decides_logins_and_topics() {
     let (connect, answer) = (Connect::v5("c2").login("root", "x"), json!({"result": "allow", "is_superuser": true}));
     let (mut root, _) = tokio::join!(Raw::connect(address, &connect), respond(&mut logins, answer));
     assert!(may_publish(&mut root, "closed").await);
+}
+
+#[tokio::test]
+async fn answer_that_emqx_does_not_accept_allows_nothing() {
+    const ALLOW: &str = r#"{"result": "allow"}"#;
+    const JSON: &str = "content-type: application/json; charset=utf-8\r\n";
+    const FORM: &str = "content-type: application/x-www-form-urlencoded\r\n";
+    const TEXT: &str = "content-type: text/plain\r\n";
+    let (address, mut logins, mut topics) = (ports::free(), Webhook::start().await, Webhook::start().await);
+    let config = include_str!("backends.hocon")
+        .replace("LISTENER", &address.to_string())
+        .replace("LOGINS", &logins.address().to_string())
+        .replace("TOPICS", &topics.address().to_string());
+    let (dir, _) = migrate(&config, "").await;
+    let _brokerd = start(dir.path()).await;
+    for (headers, body, is_accepted) in [
+        (TEXT, ALLOW, false),
+        ("", ALLOW, false),
+        (JSON, "result=allow", false),
+        (JSON, r#"{"result": "allow", "acl": {"sub": ["a"]}}"#, false),
+        (JSON, r#"{"result": "allow", "acl": null}"#, false),
+        (JSON, r#"{"result": "allow", "expire_at": null}"#, false),
+        (JSON, r#"{"result": "allow", "acl": []}"#, true),
+        (FORM, "result=allow", true),
+    ] {
+        let connect = Connect::v5("c1").login("ann", "word");
+        let ((_, connack), _) =
+            tokio::join!(Raw::try_connect(address, &connect), respond_as(&mut logins, headers, body));
+        assert_eq!(connack.code == 0, is_accepted, "{headers}{body}");
+    }
+    let connect = Connect::v5("c2").login("ann", "word");
+    let (mut client, _) = tokio::join!(Raw::connect(address, &connect), respond_as(&mut logins, JSON, ALLOW));
+    for (topic, headers, is_allowed) in [("a", TEXT, false), ("b", FORM, false), ("c", "", true), ("d", JSON, true)] {
+        let (allowed, _) = tokio::join!(may_publish(&mut client, topic), respond_as(&mut topics, headers, ALLOW));
+        assert_eq!(allowed, is_allowed, "{headers}");
+    }
 }
 
 #[tokio::test]

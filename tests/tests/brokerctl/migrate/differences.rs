@@ -185,3 +185,36 @@ async fn dynamic_security_may_deny_shared_subscriptions() {
         assert_eq!(client.subscribe(filter, 0).await, code, "{filter}");
     }
 }
+
+#[tokio::test]
+async fn start_variables_name_the_node() {
+    let config = r#"node.name = "emqx@127.0.0.1"
+        cluster { discovery_strategy = static, static.seeds = ["emqx@127.0.0.2", "emqx@127.0.0.3"] }"#;
+    for (variables, name) in [
+        ("EMQX_HOST=127.0.0.2", "emqx@127.0.0.2"),
+        ("EMQX_HOST=127.0.0.2\nEMQX_NAME=a", "a@127.0.0.2"),
+        ("EMQX_HOST=127.0.0.2\nEMQX_NODE_NAME=b@127.0.0.3", "b@127.0.0.3"),
+        ("EMQX_HOST=127.0.0.2\nEMQX_NODE__NAME=c@127.0.0.3", "c@127.0.0.3"),
+        ("EMQX_NAME=a", "emqx@127.0.0.1"),
+    ] {
+        let dir = directory(&[("etc/emqx.conf", config), ("etc/acl.conf", ALLOW_ALL), ("v", variables)]);
+        let migrated = shell(dir.path(), &format!("{MIGRATE} --env v")).await;
+        assert!(written_config(dir.path()).contains(&format!("name = \"{name}\"")), "{variables}");
+        assert!(!migrated.stdout.contains("no EMQX_ environment variables"), "{migrated:?}");
+    }
+}
+
+#[tokio::test]
+async fn saved_settings_alone_find_the_rules_in_etc() {
+    let dir = directory(&[("data/configs/cluster.hocon", "mqtt {}"), ("etc/acl.conf", ALLOW_ALL)]);
+    let migrated = shell(dir.path(), &MIGRATE.replace("etc/emqx.conf", "data/configs/cluster.hocon")).await;
+    assert_eq!(migrated.code, 0, "{migrated:?}");
+    assert!(rules(dir.path()).contains("allow all publish"));
+}
+
+#[tokio::test]
+async fn listener_on_a_random_port_is_left_out() {
+    let (dir, _, migrated) = run_migration("listeners.ws.other.bind = \"0\"", ALLOW_ALL, "").await;
+    assert!(migrated.code == 0 && migrated.stdout.contains("random port"), "{migrated:?}");
+    assert!(!std::fs::read_to_string(dir.path().join("new/brokerd.toml")).unwrap().contains("listeners.ws"));
+}

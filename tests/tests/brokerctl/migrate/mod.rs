@@ -10,6 +10,7 @@ mod integration;
 mod mosquitto;
 mod mountpoints;
 mod properties;
+mod proxies;
 mod tokens;
 
 use std::fs::File;

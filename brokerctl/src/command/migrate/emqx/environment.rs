@@ -9,7 +9,7 @@ use super::node::{Node, Value};
 
 pub(super) const PREFIX: &str = "EMQX_";
 const MAX_KEYS: usize = 32;
-/// These names without `__` are read whatever their value. Others, such as `EMQX_HOST`, are for start scripts, unless
+/// These names without `__` are read whatever their value. Others, such as `EMQX_LOG_DIR`, are for start scripts, unless
 /// their value is an object or a list.
 const ROOT_KEYS: [&str; 7] =
     ["authentication", "authorization", "features", "listeners", "mqtt", "security_profile", "zones"];
@@ -75,7 +75,24 @@ impl Environment {
             };
             is_setting.then_some((keys, node))
         };
-        self.0.iter().filter_map(setting).collect()
+        self.node_name().into_iter().chain(self.0.iter().filter_map(setting)).collect()
+    }
+
+    /// Whether a variable comes from a file.
+    pub(super) fn has_file(&self) -> bool {
+        self.0.values().any(|(_, place)| place.line > 0)
+    }
+
+    /// The start scripts of EMQX and of its image make `node.name` from these variables. In brokerctl's own
+    /// environment, `EMQX_HOST` more likely tells a client where to connect.
+    fn node_name(&self) -> Option<(Vec<String>, Node)> {
+        let get = |name: &str| self.0.get(name).filter(|(value, place)| !value.is_empty() && place.line > 0);
+        let (name, place) = get("EMQX_NODE_NAME").cloned().or_else(|| {
+            let (host, place) = get("EMQX_HOST")?;
+            let name = get("EMQX_NAME").map_or("emqx", |(name, _)| name);
+            Some((format!("{name}@{host}"), place.clone()))
+        })?;
+        Some((vec!["node".into(), "name".into()], Node::new(place, Value::Text(name))))
     }
 }
 

@@ -12,6 +12,7 @@ use super::context::EmqxContext;
 use super::leftovers;
 use super::listener_list::{DEFAULT_LISTENERS, is_enabled, named};
 use super::node::Node;
+use super::proxies::AddressUse;
 use super::scopes::Scopes;
 use super::sources::resolve;
 use super::values::{boolean, number, rate};
@@ -31,6 +32,7 @@ pub(super) struct Reader<'a> {
     pub(super) context: &'a EmqxContext<'a>,
     pub(super) authentication: &'a Authentication<'a>,
     pub(super) scopes: &'a Scopes<'a>,
+    pub(super) addresses: AddressUse,
 }
 
 impl Reader<'_> {
@@ -40,7 +42,10 @@ impl Reader<'_> {
         for (kind, port) in DEFAULT_LISTENERS {
             let named = named(self.config, kind);
             for (name, node) in &named {
-                if is_enabled(node) {
+                if is_enabled(node) && has_random_port(node) {
+                    report
+                        .note(node.place_of("bind"), "this listener is left out: for port 0, EMQX opens a random port");
+                } else if is_enabled(node) {
                     all.push(self.listener(kind, name, port, node, report));
                 }
                 node.consume();
@@ -101,6 +106,7 @@ impl Reader<'_> {
         self.scopes.apply(&mut listener, node, self.authentication, report);
         if is_websocket {
             translate_websocket(&mut listener, node);
+            self.addresses.apply(&mut listener, node, report);
         }
         if matches!(kind, "ssl" | "wss") {
             self.translate_tls(&mut listener, node, report);
@@ -190,6 +196,10 @@ impl Reader<'_> {
 /// Whether IPv4 clients can reach a socket with this IPv6 address.
 fn is_dual_stack(address: &str) -> bool {
     address.parse::<Ipv6Addr>().is_ok_and(|it| it.is_unspecified() || it.to_ipv4_mapped().is_some())
+}
+
+fn has_random_port(node: &Node) -> bool {
+    node.get("bind").and_then(Node::text).is_some_and(|text| text.trim().rsplit(':').next() == Some("0"))
 }
 
 /// `1883`, `:1883`, `127.0.0.1:1883`, `[::1]:1883` or `::1:1883`

@@ -27,6 +27,7 @@ mod listener_list;
 mod listeners;
 mod mqtt;
 mod node;
+mod proxies;
 mod public_key;
 mod rules;
 mod scopes;
@@ -44,6 +45,7 @@ use self::authentication::Authentication;
 use self::authorization::{Authorization, RuleFiles};
 use self::context::{EmqxContext, Version};
 use self::node::Node;
+use self::proxies::AddressUse;
 use self::scopes::Scopes;
 use self::sources::{LoadedConfig, Sources};
 use self::subjects::{InstallationFacts, NameUse};
@@ -135,7 +137,7 @@ impl Emqx {
         };
         let archive = archive.as_ref();
         let main = sources::main_file(if files.is_empty() { &archives } else { &files });
-        let paths = Paths::new(&main, self.mappings, "/opt/emqx/etc");
+        let paths = Paths::new(&sources::in_etc(&main), self.mappings, "/opt/emqx/etc");
         let (top, mut report) = (Location { file: main.display().to_string(), line: 1 }, Report::default());
         let version = self.emqx_version.or_else(|| archive?.version);
         let (env_files, is_complete) = (&self.env, self.complete);
@@ -183,8 +185,9 @@ fn translate(
     let may_lack_namespaces = files.may_lack_namespaces && scopes.may_have_namespaces(&authentication);
     let files = RuleFiles { may_lack_namespaces, ..files };
     let authorization = authorization::read(config, files, &authentication, facts, context, &mut common, &mut report);
-    let mut listeners =
-        listeners::Reader { config, context, authentication: &authentication, scopes: &scopes }.read(&mut report);
+    let addresses = AddressUse::find(config, &authorization.rules, files.archive);
+    let reader = listeners::Reader { config, context, authentication: &authentication, scopes: &scopes, addresses };
+    let mut listeners = reader.read(&mut report);
     if authentication.has_external_sources() {
         common.set("authz", "trust_login", true);
     }
@@ -220,10 +223,6 @@ fn translate(
     let mut listeners: Vec<_> = listeners.into_iter().map(|(listener, _)| listener).collect();
     listeners.iter_mut().for_each(|listener| listener.closed.extend(closed.iter().cloned()));
     report.lost.extend(closed);
-    for listener in listeners.iter().filter(|it| it.is_websocket && it.closed.is_empty() && rules.has_addresses()) {
-        let why = "brokerd ignores X-Forwarded-For. Behind an HTTP proxy, rules for addresses see the proxy's address";
-        report.note(&listener.place, why);
-    }
     let sources = authentication.default_sources().to_vec();
     let sections = authentication.finish(names, &mut report).into_iter().chain(backends).chain(sections).collect();
     let security = Security { import, sources, ..Security::default() };

@@ -182,8 +182,10 @@ impl Rules {
         self.lines.iter().any(|line| line.split(' ').nth(1) == Some("client") || line.contains("%c"))
     }
 
-    pub(super) fn has_addresses(&self) -> bool {
-        self.lines.iter().any(|line| line.starts_with("allow ip ") || line.starts_with("deny ip "))
+    /// The addresses and networks that rules select clients by.
+    pub(super) fn networks(&self) -> impl Iterator<Item = &str> {
+        let rules = self.lines.iter().filter_map(|line| line.split_once(' ')?.1.strip_prefix("ip "));
+        rules.filter_map(|rule| rule.split(' ').next())
     }
 
     /// The text of the ACL file, and the number of rules.

@@ -40,6 +40,14 @@ pub(super) fn main_file(named: &[PathBuf]) -> PathBuf {
     named.iter().find(|file| layer(file) == Layer::Main).or(named.first()).cloned().unwrap_or_default()
 }
 
+/// A file in EMQX's directory `etc`, where relative paths begin. `cluster.hocon` is elsewhere, unless it is a copy.
+pub(super) fn in_etc(main: &Path) -> PathBuf {
+    let configs = std::path::absolute(main).unwrap_or_default().with_file_name("");
+    let is_original = configs.ends_with("data/configs") && !configs.join("acl.conf").exists();
+    let etc = configs.ancestors().nth(2).map(|root| root.join("etc")).filter(|etc| is_original && etc.is_dir());
+    etc.map_or_else(|| main.to_owned(), |etc| etc.join("emqx.conf"))
+}
+
 /// EMQX replaces the variable with its directory `etc`. Relative paths begin above it.
 pub(super) fn resolve(path: &str, paths: &Paths) -> PathBuf {
     let inner = ["${EMQX_ETC_DIR}/", "$EMQX_ETC_DIR/", "etc/"].iter().find_map(|start| path.strip_prefix(start));
@@ -163,7 +171,7 @@ impl Sources<'_> {
             if layer(file) > Layer::Main { &mut overrides } else { &mut lower }.add(&text, file)?;
         }
         let variables = environment.settings(&mut lower);
-        if variables.is_empty() {
+        if variables.is_empty() && !environment.has_file() {
             let why = "no EMQX_ environment variables were found. If Docker, Helm or systemd sets some for EMQX, they \
                        override these files: name a file with them in --env";
             report.note(self.top, why);

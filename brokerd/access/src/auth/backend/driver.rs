@@ -7,7 +7,7 @@ use brokerd_base::http_client::{self, HttpPool, HttpRequest};
 use brokerd_config::{self as config, AuthBackend, AuthBody, AuthService, AuthTarget, BackendKind};
 use bytes::Bytes;
 use hyper::StatusCode;
-use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use rules::Filling;
 use rustls::ClientConfig;
 use serde_json::{Map, Value};
@@ -26,7 +26,8 @@ pub(in crate::auth) enum Request {
 }
 
 pub(in crate::auth) enum Reply {
-    Http(StatusCode, Bytes),
+    /// The status, the body and its `Content-Type`.
+    Http(StatusCode, Bytes, Option<HeaderValue>),
     Rows(Rows),
     /// A client's value does not fit the column type in the database.
     WrongType,
@@ -178,11 +179,15 @@ impl Driver {
                     kept: Some(idle),
                     ..HttpRequest::default()
                 };
-                match http_client::send(question).await {
+                match http_client::fetch(question).await {
                     Err(why) if why == http_client::TOO_LARGE => {
                         Ok(Reply::TooLarge(format!("{why} ({MAX_RESPONSE_SIZE} bytes)")))
                     }
-                    reply => reply.map(|(status, body)| Reply::Http(status, body)),
+                    Err(why) => Err(why),
+                    Ok(response) => {
+                        let (mut head, body) = response.into_parts();
+                        Ok(Reply::Http(head.status, body, head.headers.remove(CONTENT_TYPE)))
+                    }
                 }
             }
             (Connections::Database(lookup), _, Request::Query(values)) => match lookup.run(values).await {
@@ -245,7 +250,7 @@ fn json_body(names: &[&str], values: &Placeholders<'_>) -> Option<String> {
 
 /// Parses the body of a 200 response, whose `result` must be allow, deny or ignore. EMQX also accepts a form.
 pub(in crate::auth) fn parse_result(body: &[u8]) -> Result<(Option<bool>, Value), String> {
-    let answer: Value = if body.starts_with(b"result=") {
+    let answer: Value = if is_form(body) {
         form_urlencoded::parse(body.trim_ascii_end()).map(|(name, value)| (name, value.into_owned())).collect()
     } else {
         serde_json::from_slice(body).map_err(|error| format!("its answer is not JSON: {error}"))?
@@ -256,6 +261,21 @@ pub(in crate::auth) fn parse_result(body: &[u8]) -> Result<(Option<bool>, Value)
         Some("ignore") => Ok((None, answer)),
         _ => Err("its answer needs a `result` of allow, deny or ignore".into()),
     }
+}
+
+pub(in crate::auth) fn is_form(body: &[u8]) -> bool {
+    body.starts_with(b"result=")
+}
+
+/// For `auth.strict_answers`. EMQX reads a body only as the type that it declares.
+pub(in crate::auth) fn check_content_type(body: &[u8], declared: Option<&HeaderValue>) -> Result<(), String> {
+    let expected = if is_form(body) { "application/x-www-form-urlencoded" } else { "application/json" };
+    if declared.is_some_and(|it| it.as_bytes().starts_with(expected.as_bytes())) {
+        return Ok(());
+    }
+    let found = declared.map_or("none".into(), |it| String::from_utf8_lossy(it.as_bytes()));
+    let found = http_client::escape_for_log(&found);
+    Err(format!("its answer needs the Content-Type {expected}, but has {found} (`auth.strict_answers`)"))
 }
 
 /// The value of a row in the column with this name; `None` if there is no such column, or for NULL.

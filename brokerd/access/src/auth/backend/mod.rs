@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, timeout};
 
 use self::driver::{Driver, Secrets};
-pub(super) use self::driver::{Reply, Request, column, parse_result};
+pub(super) use self::driver::{Reply, Request, check_content_type, column, is_form, parse_result};
 pub(super) use self::values::{Placeholders, TopicAccess};
 use super::file::AccessError;
 use super::pool::PermitPool;

@@ -207,7 +207,8 @@ async fn query_login(
     given: &Credentials,
 ) -> Result<LoginReply, Failure> {
     let reply = login.backend.query(request).await?;
-    match response::parse_reply(&reply, &login.settings, given.username.as_deref()).map_err(Failure::Down)? {
+    let is_strict = rules.extensions().strict_answers;
+    match response::parse_reply(&reply, &login.settings, given.username.as_deref(), is_strict).map_err(Failure::Down)? {
         LoginReply::Verdict(Verdict::Allow(statement)) if !statement.groups.is_empty() && rules.user_db.is_none() => {
             Ok(LoginReply::Unclear(
                 "its answer contains groups, which need the user database: set auth.identities = true".into(),

@@ -6,9 +6,9 @@ use super::{LoginBackend, response};
 use crate::auth::Credentials;
 use crate::auth::backend::Placeholders;
 
-pub(in crate::auth) async fn run(login: Arc<LoginBackend>, client: Credentials) -> Result<(), String> {
+pub(in crate::auth) async fn run(login: Arc<LoginBackend>, client: Credentials, is_strict: bool) -> Result<(), String> {
     let reply = login.backend.probe(&Placeholders { client: &client, scope: None, topic: None }).await?;
-    match response::parse_reply(&reply, &login.settings, client.username.as_deref())? {
+    match response::parse_reply(&reply, &login.settings, client.username.as_deref(), is_strict)? {
         response::LoginReply::Unclear(why) => Err(why),
         _ => Ok(()),
     }

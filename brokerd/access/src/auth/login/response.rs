@@ -2,11 +2,13 @@
 
 use brokerd_config::{AuthLogin, PasswordHash};
 use hyper::StatusCode;
+use hyper::header::HeaderValue;
+use serde_json::Value;
 use store::lookup::Rows;
 
 use super::stored::StoredPassword;
 use crate::auth::Denied;
-use crate::auth::backend::{Reply, column, parse_result};
+use crate::auth::backend::{Reply, check_content_type, column, parse_result};
 use crate::auth::external_auth::{CLIENTID_OVERRIDE, ExternalLogin};
 use crate::auth::identify::LoginResult;
 use crate::auth::jwt::token::parse_groups;
@@ -45,13 +47,22 @@ pub(super) enum LoginReply {
     Unclear(String),
 }
 
-pub(super) fn parse_reply(reply: &Reply, settings: &AuthLogin, username: Option<&str>) -> Result<LoginReply, String> {
+pub(super) fn parse_reply(
+    reply: &Reply,
+    settings: &AuthLogin,
+    username: Option<&str>,
+    is_strict: bool,
+) -> Result<LoginReply, String> {
     let is_about_client = |status: &StatusCode| status.is_client_error() && !matches!(status.as_u16(), 408 | 429);
     match reply {
-        Reply::Http(status, _) if settings.ignore_4xx && is_about_client(status) => {
+        Reply::Http(status, ..) if settings.ignore_4xx && is_about_client(status) => {
             Ok(LoginReply::Verdict(Verdict::Ignore))
         }
-        Reply::Http(status, body) => match parse_http(*status, body) {
+        Reply::Http(status, body, content_type) => match parse_http(*status, body) {
+            Ok(verdict @ Verdict::Allow(_)) if is_strict && *status == StatusCode::OK => {
+                let checked = check_strictly(body, content_type.as_ref());
+                Ok(checked.map_or_else(LoginReply::Unclear, |()| LoginReply::Verdict(verdict)))
+            }
             Err(why) if *status == StatusCode::OK && has_result(body) => Ok(LoginReply::Unclear(why)),
             verdict => verdict.map(LoginReply::Verdict),
         },
@@ -59,6 +70,19 @@ pub(super) fn parse_reply(reply: &Reply, settings: &AuthLogin, username: Option<
         Reply::WrongType => Ok(LoginReply::Verdict(Verdict::Ignore)),
         Reply::Rows(rows) => Ok(parse_rows(rows, settings.password_hash, username).unwrap_or_else(LoginReply::Unclear)),
     }
+}
+
+/// Refuses the forms of `allow` that brokerd understands, but with which EMQX accepts no client.
+fn check_strictly(body: &[u8], content_type: Option<&HeaderValue>) -> Result<(), String> {
+    check_content_type(body, content_type)?;
+    let (_, answer) = parse_result(body)?;
+    if answer.get("acl").is_some_and(|acl| !acl.is_array()) {
+        return Err("`acl` in its answer must be a list, or absent (`auth.strict_answers`)".into());
+    }
+    if answer.get("expire_at").is_some_and(Value::is_null) {
+        return Err("`expire_at` in its answer must be a time in seconds, or absent (`auth.strict_answers`)".into());
+    }
+    Ok(())
 }
 
 fn parse_http(status: StatusCode, body: &[u8]) -> Result<Verdict, String> {

@@ -143,6 +143,7 @@ impl Policy {
         let deadline = Instant::now() + TIMEOUT;
         let (mut waiting, mut running, mut replies) = (questions.into_iter(), JoinSet::new(), Vec::new());
         let mut failure: Option<Failure> = None;
+        let is_strict = self.extensions().strict_answers;
         loop {
             while running.len() < MAX_CONCURRENT
                 && let Some(question) = waiting.next()
@@ -154,8 +155,9 @@ impl Policy {
                 }
                 let client = client.clone();
                 running.spawn(brokerd_base::boxed(async move {
-                    let answer =
-                        timeout_at(deadline, run_query(&question, &client)).await.unwrap_or(Err(Failure::Busy));
+                    let answer = timeout_at(deadline, run_query(&question, &client, is_strict))
+                        .await
+                        .unwrap_or(Err(Failure::Busy));
                     match &answer {
                         Ok(AuthzReply::Unclear(why)) => {
                             question.source.backend.record_result(Some(&Failure::Down(why.to_string())))
@@ -204,7 +206,7 @@ impl Policy {
     }
 }
 
-async fn run_query(question: &AuthzQuery, client: &Credentials) -> Result<AuthzReply, Failure> {
+async fn run_query(question: &AuthzQuery, client: &Credentials, is_strict: bool) -> Result<AuthzReply, Failure> {
     let (backend, values) = (
         &question.source.backend,
         Placeholders { client, scope: question.scope.as_deref(), topic: Some(question.topic()) },
@@ -218,5 +220,5 @@ async fn run_query(question: &AuthzQuery, client: &Credentials) -> Result<AuthzR
     }
     let Some(request) = backend.build_request(&values) else { return Ok(AuthzReply::Unsendable) };
     let reply = backend.query(request).await?;
-    response::parse_reply(&reply, backend.settings.kind, &values).map_err(Failure::Down)
+    response::parse_reply(&reply, backend.settings.kind, &values, is_strict).map_err(Failure::Down)
 }

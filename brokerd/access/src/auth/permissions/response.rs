@@ -6,7 +6,7 @@ use brokerd_config::BackendKind;
 use hyper::StatusCode;
 
 use super::database_rules::DatabaseRules;
-use crate::auth::backend::{Placeholders, Reply, TopicAccess, parse_result};
+use crate::auth::backend::{Placeholders, Reply, TopicAccess, check_content_type, is_form, parse_result};
 
 #[derive(Clone, Debug)]
 pub(in crate::auth) enum AuthzReply {
@@ -37,23 +37,32 @@ impl AuthzReply {
     }
 }
 
-pub(super) fn parse_reply(reply: &Reply, kind: BackendKind, values: &Placeholders<'_>) -> Result<AuthzReply, String> {
+pub(super) fn parse_reply(
+    reply: &Reply,
+    kind: BackendKind,
+    values: &Placeholders<'_>,
+    is_strict: bool,
+) -> Result<AuthzReply, String> {
     let named =
         |why| format!("{why} (client `{}`)", brokerd_base::http_client::escape_for_log(&values.client.client_id));
     let unclear = |why| AuthzReply::Unclear(named(why).into());
     let rules = |rules: Result<DatabaseRules, _>| Ok(rules.map(Arc::new).map_or_else(unclear, AuthzReply::Rules));
     match reply {
-        Reply::Http(StatusCode::OK, body) => match parse_result(body) {
+        Reply::Http(StatusCode::OK, body, content_type) => match parse_result(body) {
+            // EMQX assumes JSON here if the answer names no type.
+            Ok((Some(true), _)) if is_strict && (content_type.is_some() || is_form(body)) => {
+                Ok(check_content_type(body, content_type.as_ref()).map_or_else(unclear, |()| AuthzReply::Allow))
+            }
             Ok((Some(true), _)) => Ok(AuthzReply::Allow),
             Ok((Some(false), _)) => Ok(AuthzReply::Deny),
             Ok((None, _)) => Ok(AuthzReply::Ignore),
             Err(why) if has_result(body) => Ok(unclear(why)),
             Err(why) => Err(named(why)),
         },
-        Reply::Http(StatusCode::NO_CONTENT, _) => Ok(AuthzReply::Allow),
-        Reply::Http(StatusCode::FORBIDDEN, _) => Ok(AuthzReply::Deny),
+        Reply::Http(StatusCode::NO_CONTENT, ..) => Ok(AuthzReply::Allow),
+        Reply::Http(StatusCode::FORBIDDEN, ..) => Ok(AuthzReply::Deny),
         // Unlike in EMQX, a wrong URL or token does not pass the decision to a source that may allow everything.
-        Reply::Http(status, _) => Err(named(format!("it answered {status}"))),
+        Reply::Http(status, ..) => Err(named(format!("it answered {status}"))),
         Reply::TooLarge(why) => Ok(unclear(why.clone())),
         Reply::WrongType => Ok(AuthzReply::Unsendable),
         Reply::Rows(rows) if kind == BackendKind::Redis => rules(DatabaseRules::from_redis_hash(rows, values)),
@@ -63,7 +72,7 @@ pub(super) fn parse_reply(reply: &Reply, kind: BackendKind, values: &Placeholder
 
 /// Whether a body is meant as a decision. The error page of a proxy is not.
 pub(in crate::auth) fn has_result(body: &[u8]) -> bool {
-    body.starts_with(b"result=")
+    is_form(body)
         || body.trim_ascii_start().starts_with(b"{")
         || body.windows(8).any(|word| word.eq_ignore_ascii_case(br#""result""#))
 }

@@ -4,6 +4,7 @@ pub(crate) mod admission;
 pub(crate) mod attach;
 pub(crate) mod authenticate;
 mod earlier_wills;
+mod forwarded;
 pub(crate) mod handshake;
 pub(crate) mod history;
 pub(crate) mod linger;

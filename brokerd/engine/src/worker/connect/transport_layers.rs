@@ -1,18 +1,20 @@
 //! Sets up the layers below MQTT (PROXY header, TLS, WebSocket) and reads the first packet, without decoding it.
 
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 
 use counters::internal::Counter;
 use mqtt::codec;
+use tungstenite::http::HeaderMap;
 
 use crate::listener::Connected;
 use crate::transport::proxy::Header;
 use crate::transport::{RefusedUpgrade, StdSocket, Transport, proxy};
-use crate::worker::connect::admission;
 use crate::worker::connect::handshake::limits_before_connack;
 use crate::worker::connect::linger::close_without_session;
 use crate::worker::connect::reader::{PacketReader, ReadError};
 use crate::worker::connect::tls::run_handshake;
+use crate::worker::connect::{admission, forwarded};
 use crate::worker::handle::ShardHandle;
 use crate::worker::parts::client_log::{ClientInfo, limit_texts};
 use crate::worker::parts::intake::PreConnectMemory;
@@ -50,7 +52,16 @@ pub(crate) async fn set_up_layers(
         // MQTT itself refuses oversized packets.
         let most = codec::MAX_PACKET_LEN as u64;
         let pages = listener.pages(shard.borrow().policy().has_users());
-        let upgraded = transport.upgraded(path, pages, most, std::mem::take(&mut early)).await;
+        let proxies = shard.borrow().policy().extensions().http_proxies(&listener.config).cloned();
+        let adopt_address = |headers: &HeaderMap| {
+            if let Some(proxies) = &proxies {
+                let peer = connected.peer();
+                let address = forwarded::client_address(proxies, peer.ip(), headers)?;
+                connected.set_peer(SocketAddr::new(address, peer.port()));
+            }
+            Ok(())
+        };
+        let upgraded = transport.upgraded_if(path, pages, most, std::mem::take(&mut early), adopt_address).await;
         transport = upgraded.map_err(|refused| {
             shard.borrow().counters().count(Counter::WebSocketRefused);
             let RefusedUpgrade { transport, why } = refused?;

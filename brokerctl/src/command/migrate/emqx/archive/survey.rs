@@ -45,6 +45,7 @@ pub(crate) struct Survey {
     pub(crate) dollar_levels: BTreeSet<String>,
     /// The bans in force that brokerd can have.
     pub(crate) bans: usize,
+    pub(crate) has_address_bans: bool,
     /// The bans in force that are regular expressions.
     pub(crate) pattern_bans: usize,
     /// Whether a table that is left out has rules, such as those of namespaces.
@@ -104,7 +105,10 @@ impl Survey {
                 Some(Table::Users) => self.add_user(fields)?,
                 Some(Table::Rules) => self.add_rules(fields)?,
                 Some(Table::Bans) => match records::ban(fields, now)? {
-                    Some(ban) if ban.subject.is_some() => self.bans += 1,
+                    Some(records::Ban { subject: Some((kind, _)), .. }) => {
+                        self.bans += 1;
+                        self.has_address_bans |= kind == "ip";
+                    }
                     Some(_) => self.pattern_bans += 1,
                     None => {}
                 },
