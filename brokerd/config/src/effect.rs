@@ -85,7 +85,7 @@ const RESTART_KEYS: &[&str] = &[
     "auth.cache_size",
     "auth.throttle_failures",
     // Cached answers were read by the former setting.
-    "auth.strict_answers",
+    "auth.strict",
     "auth.flapping_detect",
     // Sessions are stored under their client ids.
     "tenants.separate_client_ids",

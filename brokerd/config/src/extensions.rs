@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::client_attributes::{self, AttributeSource, ClientAttribute};
 use super::history::{self, History};
@@ -14,6 +15,7 @@ use super::tenants::{self, ListenerScope, TenantRoots, TenantSource, Tenants};
 use super::{Bind, Config, Kind, Listener};
 
 const DEFAULT_CONNECTION_LOG_BYTES: usize = 32 << 20;
+const DEFAULT_JWT_REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The rest of the configuration. [`super::Running::load`] reads it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,12 +36,14 @@ pub struct Extensions {
     pub sparkplug_aware: bool,
     /// Whether a certificate identifies its user, whatever user name its client sends.
     pub certificate_ignores_username: bool,
-    /// Whether an HTTP backend's `allow` counts only in the forms that EMQX accepts.
-    pub strict_answers: bool,
+    /// Whether tokens and the answers of HTTP backends count only in the forms that EMQX accepts.
+    pub strict: bool,
     /// Whether `connected` and `disconnected` are published below `$SYS`, as in EMQX.
     pub sys_client_events: bool,
     /// `None` for the default.
     connection_log_bytes: Option<usize>,
+    /// `None` for the default.
+    jwt_refresh_interval: Option<Duration>,
     http_proxies: BTreeMap<(Kind, String), Arc<HttpProxies>>,
     pub(crate) stored: StoredSection,
 }
@@ -55,6 +59,12 @@ impl Extensions {
     #[must_use]
     pub fn connection_log_bytes(&self) -> usize {
         self.connection_log_bytes.unwrap_or(DEFAULT_CONNECTION_LOG_BYTES)
+    }
+
+    /// How often the keys of tokens are read again.
+    #[must_use]
+    pub fn jwt_refresh_interval(&self) -> Duration {
+        self.jwt_refresh_interval.unwrap_or(DEFAULT_JWT_REFRESH_INTERVAL)
     }
 
     /// `None` if the listener ignores `X-Forwarded-For`.
@@ -84,9 +94,10 @@ impl Extensions {
             enforce_clientid_override,
             sparkplug_aware,
             certificate_ignores_username,
-            strict_answers,
+            strict,
             sys_client_events,
             connection_log_bytes,
+            jwt_refresh_interval,
             http_proxies,
             stored,
         } = self;
@@ -103,7 +114,8 @@ impl Extensions {
             (*enforce_clientid_override, &["auth.enforce_clientid_override"]),
             (*sparkplug_aware, &["sparkplug.aware"]),
             (*certificate_ignores_username, &["auth.certificate_ignores_username"]),
-            (*strict_answers, &["auth.strict_answers"]),
+            (jwt_refresh_interval.is_some(), &["auth.jwt.refresh_interval"]),
+            (*strict, &["auth.strict"]),
             (*sys_client_events, &["sys.client_events"]),
             (connection_log_bytes.is_some(), &["node.connection_log_bytes"]),
             (*stored != StoredSection::default(), &["stored."]),
@@ -137,15 +149,22 @@ pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
         enforce_clientid_override: r.boolean("auth.enforce_clientid_override", false),
         sparkplug_aware: r.boolean("sparkplug.aware", false),
         certificate_ignores_username: r.boolean("auth.certificate_ignores_username", false),
-        strict_answers: r.boolean("auth.strict_answers", false),
+        strict: r.boolean("auth.strict", false),
         sys_client_events: r.boolean("sys.client_events", false),
         connection_log_bytes: Some(r.size("node.connection_log_bytes", DEFAULT_CONNECTION_LOG_BYTES, 0..=1 << 30))
             .filter(|bytes| *bytes != DEFAULT_CONNECTION_LOG_BYTES),
+        jwt_refresh_interval: read_jwt_refresh_interval(r),
         http_proxies,
         stored: stored::read(r),
     };
     check_attributes(r, config, &extensions);
     extensions
+}
+
+fn read_jwt_refresh_interval(r: &mut Reader) -> Option<Duration> {
+    let range = Duration::from_secs(10)..=Duration::from_secs(86_400);
+    let interval = r.duration("auth.jwt.refresh_interval", DEFAULT_JWT_REFRESH_INTERVAL, range);
+    (interval != DEFAULT_JWT_REFRESH_INTERVAL).then_some(interval)
 }
 
 /// Refuses settings with which no client could ever connect.

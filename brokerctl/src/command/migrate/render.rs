@@ -19,9 +19,9 @@ const ENFORCE_CLIENT_ID: &str = "\
 # brokerd refuses a client with another id, so that it cannot use the topics of that id.
 enforce_clientid_override = true
 ";
-const STRICT_ANSWERS: &str = "\
-# An HTTP service's `allow` counts only in the forms that EMQX accepts.
-strict_answers = true
+const STRICT: &str = "\
+# Tokens and the answers of HTTP services count only in the forms that EMQX accepts.
+strict = true
 ";
 const IGNORE_USER_NAME: &str = "\
 # EMQX does not compare a certificate with the user name, which some device SDKs fill with their version.
@@ -74,8 +74,8 @@ impl ConfigWriter<'_> {
         if self.program == "emqx" && plan.listeners.iter().any(|it| it.checks_certificate.is_some()) {
             auth += IGNORE_USER_NAME;
         }
-        if plan.sections.iter().any(Section::is_http_backend) {
-            auth += STRICT_ANSWERS;
+        if plan.sections.iter().any(Section::is_token_or_http_source) {
+            auth += STRICT;
         }
         if !auth.is_empty() {
             text += &format!("\n[auth]\n{auth}");

@@ -56,8 +56,8 @@ impl Section {
         self.table == "auth"
     }
 
-    pub(super) fn is_http_backend(&self) -> bool {
-        matches!(self.table, "auth" | "authz") && self.name == "http"
+    pub(super) fn is_token_or_http_source(&self) -> bool {
+        matches!(self.table, "auth" | "authz") && matches!(&*self.name, "http" | "jwt")
     }
 
     fn singular_table_name(&self) -> &str {

@@ -62,7 +62,7 @@ impl Policy {
         all.add("auth.sources", &self.logins.default_sources);
         all.add("auth.enforce_clientid_override", &extensions.enforce_clientid_override);
         all.add("auth.certificate_ignores_username", &extensions.certificate_ignores_username);
-        all.add("auth.strict_answers", &extensions.strict_answers);
+        all.add("auth.strict", &extensions.strict);
         all.add("auth.jwt", &auth.jwt.as_ref().map(|it| (&it.issuer, &it.audience, &it.username, &it.groups, &it.acl)));
         all.add("auth.jwt.optional_claims", &BTreeSet::from_iter(&extensions.jwt.optional));
         let verified = extensions.jwt.verified.iter().map(|(claim, value)| format!("{claim}={value:?}"));
@@ -193,7 +193,9 @@ mod tests {
     /// A literal, because nodes of other versions compute these digests too.
     #[test]
     fn digests_keep_their_values() {
-        let all = digests("listeners.tcp.a.tenant=acme;listeners.tcp.a.mountpoint=t/${tenant}/;authz.no_match=deny");
+        let mut all =
+            digests("listeners.tcp.a.tenant=acme;listeners.tcp.a.mountpoint=t/${tenant}/;authz.no_match=deny");
+        assert_eq!(all.remove("auth.strict").unwrap(), digest_of(["false"]));
         assert_eq!(digest_of(all.values())[..4], [68, 249, 134, 221]);
     }
 }

@@ -136,7 +136,11 @@ impl Access {
             if let Some(jwt) = jwt {
                 jwt.refresh().await;
             }
-            tokio::time::sleep(super::jwt::RELOAD_INTERVAL).await;
+            // A reload may shorten the interval.
+            let refreshed_at = tokio::time::Instant::now();
+            while refreshed_at.elapsed() < self.rules().extensions().jwt_refresh_interval() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
         }
     }
 }

@@ -46,15 +46,15 @@ const BAD_TOPIC: &str = "a topic of its `acl` is not a topic filter, or has an u
 impl LoginAcl {
     /// Allows only publications to this topic.
     pub(super) fn publish_only(topic: &str) -> Option<Self> {
-        Self::parse(&serde_json::json!({ "pub": [format!("eq {topic}")] })).ok()
+        Self::parse(&serde_json::json!({ "pub": [format!("eq {topic}")] }), false).ok()
     }
 
-    /// Fails if the broker cannot enforce a rule.
-    pub(super) fn parse(claim: &Value) -> Result<Self, &'static str> {
+    /// Fails if the broker cannot enforce a rule. `is_strict` is `auth.strict`.
+    pub(super) fn parse(claim: &Value, is_strict: bool) -> Result<Self, &'static str> {
         let (lines, denies_unmatched) = match claim {
-            Value::Object(lists) => (convert_lists(lists)?, true),
+            Value::Object(lists) => (convert_lists(lists, is_strict)?, true),
             Value::Array(rules) => {
-                let lines = rules.iter().map(convert_rule).collect::<Result<Vec<_>, _>>()?;
+                let lines = rules.iter().map(|rule| convert_rule(rule, is_strict)).collect::<Result<Vec<_>, _>>()?;
                 (lines.concat(), false)
             }
             _ => return Err(BAD_FORMAT),
@@ -97,7 +97,7 @@ fn denial_by_wildcard<'a>(acl: &'a Acl, subject: &Subject<'_>, action: Action<'_
 }
 
 /// `{"pub": ["a"], "sub": ["b/#"], "all": ["c"]}`
-fn convert_lists(lists: &Map<String, Value>) -> Result<Vec<Line>, &'static str> {
+fn convert_lists(lists: &Map<String, Value>, is_strict: bool) -> Result<Vec<Line>, &'static str> {
     let mut lines = Vec::new();
     for (name, topics) in lists {
         let action = match &**name {
@@ -107,14 +107,17 @@ fn convert_lists(lists: &Map<String, Value>) -> Result<Vec<Line>, &'static str> 
             _ => return Err(BAD_FORMAT),
         };
         for topic in topics.as_array().ok_or(BAD_FORMAT)? {
-            lines.extend(acl_lines("allow", action, topic.as_str().ok_or(BAD_FORMAT)?, Condition::ALWAYS)?);
+            let topic = topic.as_str().ok_or(BAD_FORMAT)?;
+            if !(is_strict && has_short_placeholder(topic)) {
+                lines.extend(acl_lines("allow", action, topic, Condition::ALWAYS)?);
+            }
         }
     }
     Ok(lines)
 }
 
 /// `{"permission": "deny", "action": "publish", "topic": "a/#"}`
-fn convert_rule(rule: &Value) -> Result<Vec<Line>, &'static str> {
+fn convert_rule(rule: &Value, is_strict: bool) -> Result<Vec<Line>, &'static str> {
     const KNOWN_FIELDS: [&str; 6] = ["permission", "action", "topic", "topics", "qos", "retain"];
     let rule = rule.as_object().ok_or(BAD_RULE)?;
     if rule.keys().any(|name| !KNOWN_FIELDS.contains(&&**name)) {
@@ -136,8 +139,17 @@ fn convert_rule(rule: &Value) -> Result<Vec<Line>, &'static str> {
         }
         _ => return Err(BAD_RULE),
     };
-    let lines = topics.into_iter().map(|topic| acl_lines(permission, action, topic, condition.clone()));
+    let is_void = |topic: &str| is_strict && permission == "allow" && has_short_placeholder(topic);
+    let lines = topics
+        .into_iter()
+        .filter(|topic| !is_void(topic))
+        .map(|topic| acl_lines(permission, action, topic, condition.clone()));
     Ok(lines.collect::<Result<Vec<_>, _>>()?.concat())
+}
+
+/// EMQX reads `%c` and `%u` as plain text, so they grant no client its own topics.
+fn has_short_placeholder(topic: &str) -> bool {
+    PLACEHOLDERS.iter().any(|(_, short)| topic.contains(short))
 }
 
 /// Converts a rule to lines of `auth.acl_file`. `eq a/#` means only a subscription with the literal filter `a/#`.

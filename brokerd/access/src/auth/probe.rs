@@ -38,7 +38,7 @@ impl Access {
                 result.map_err(|why| FailingSource { key, place, why: printable(&why) })
             });
         };
-        let is_strict = rules.extensions().strict_answers;
+        let is_strict = rules.extensions().strict;
         let named = |backend: &Backend| (backend.section(), backend.settings.place());
         for it in &rules.logins.backends {
             start(named(&it.backend), Box::pin(login::probe::run(it.clone(), dummy_client(), is_strict)));

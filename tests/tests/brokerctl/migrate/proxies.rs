@@ -87,9 +87,10 @@ async fn local_proxy_does_not_make_its_clients_local() {
 
 #[tokio::test]
 async fn unknown_proxy_is_refused_if_other_addresses_matter() {
-    let cases: [(&str, &[&str], &str); 4] = [
+    let cases: [(&str, &[&str], &str); 5] = [
         ("127.0.0.2", &[], "allowed"),
         ("127.0.0.1", &["127.0.0.2"], "allowed"),
+        ("127.0.0.2", &["127.0.0.2"], "allowed"),
         ("127.0.0.2", &["127.0.0.3"], "403"),
         ("127.0.0.1", &["127.0.0.3, 127.0.0.2"], "403"),
     ];

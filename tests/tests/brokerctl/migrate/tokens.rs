@@ -84,6 +84,24 @@ async fn tokens_keep_their_claims_and_permissions() {
 }
 
 #[tokio::test]
+async fn token_allows_no_more_than_in_emqx() {
+    let address = ports::free();
+    let config = format!("{}authentication = [{}]", one_listener(address), hmac_jwt("verify_claims.site = \"7\""));
+    let (dir, _) = migrate(&config, "").await;
+    let _brokerd = start(dir.path()).await;
+    let soon = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 59;
+    for claims in [json!({"site": "7", "nbf": soon}), json!({"site": 7}), json!({"site": "7", "acl": null})] {
+        assert!(login(address, "ann", &hs256(&claims)).await.is_none(), "{claims}");
+    }
+    let topics = ["short/%c", "long/${clientid}"];
+    for acl in [json!({"pub": topics}), json!([{"permission": "allow", "action": "publish", "topics": topics}])] {
+        let mut client = login(address, "ann", &hs256(&json!({"site": "7", "acl": acl}))).await.unwrap();
+        assert!(!may_publish(&mut client, "short/c1").await, "{acl}");
+        assert!(may_publish(&mut client, "long/c1").await, "{acl}");
+    }
+}
+
+#[tokio::test]
 async fn binary_secret_works_with_each_digest() {
     let (address, secret) = (ports::free(), [0xff, b'\n', 0, 7].repeat(8));
     let settings = format!("secret = \"{}\", secret_base64_encoded = true", BASE64_STANDARD.encode(&secret));
@@ -152,13 +170,14 @@ async fn keys_come_from_the_same_endpoint() {
         Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap(),
     );
     let endpoint = format!(
-        "endpoint = \"http://{}/keys\", refresh_interval = 300, ssl.enable = false",
+        "endpoint = \"http://{}/keys\", refresh_interval = 30, ssl.enable = false",
         service.local_addr().unwrap()
     );
     let config =
         format!("{}authentication = [{{mechanism = jwt, use_jwks = true, {endpoint}}}]", one_listener(address));
     let (dir, migrated) = migrate(&config, "").await;
     assert_eq!(migrated.code, 0, "{migrated:?}");
+    assert!(written_config(dir.path()).contains("refresh_interval = \"30s\""));
     let connect = async {
         let _brokerd = start(dir.path()).await;
         login(address, "a", &token("EdDSA", &json!({}), |it| key.sign(it).as_ref().to_vec())).await.is_some()

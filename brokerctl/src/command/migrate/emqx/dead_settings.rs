@@ -52,10 +52,11 @@ pub(super) fn emqx_4_key(key: &str) -> Option<&'static str> {
 }
 
 /// EMQX 4 keeps its authentication in plugins, and the list of active ones in its data directory.
-pub(super) fn emqx_4_error(key: &str, place: &Location) -> Remark {
+pub(super) fn emqx_4_error(key: &str, place: &Location, version: Option<Version>) -> Remark {
     let why = "is a setting of EMQX 4, which is not migrated: docs/migration.md describes how to import its users. If \
-               this is EMQX 5 or 6, delete the setting, or name the version with --emqx-version";
-    Remark::at(place, format!("`{key}` {why}"))
+               this is EMQX 5 or 6, delete the setting";
+    let other_way = if version.is_none() { ", or name the version with --emqx-version" } else { "" };
+    Remark::at(place, format!("`{key}` {why}{other_way}"))
 }
 
 /// Whether EMQX of this version only logs a section of this name (`emqx_config_SUITE:t_unknown_root_keys`). A later release

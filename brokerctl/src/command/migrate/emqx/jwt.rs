@@ -13,13 +13,14 @@ use super::super::toml_text::toml_list;
 use super::connection::{Translated, fits_secret_file, required_text, split_url, text};
 use super::node::Node;
 use super::sources::resolve;
-use super::values::boolean;
+use super::values::{boolean, number};
 use super::{public_key, tls};
 
 pub(super) const NAME: &str = "jwt";
 const USER_NAME: &str = "${username}";
 /// brokerd refuses a shorter secret, because it can be guessed from one token.
 const MIN_SECRET_LEN: usize = 32;
+const MIN_REFRESH_SECONDS: u64 = 10;
 /// brokerd decodes a line of `secret_file` that begins with this.
 const BASE64_MARK: &str = "decode-base64:";
 
@@ -38,7 +39,7 @@ impl Jwt {
         let (mut section, mut lost) = (Section::new("auth", NAME.to_owned()), None);
         let algorithm = node.read_one_of("algorithm", &["hmac-based", "public-key"]);
         match (node.read("use_jwks", boolean), algorithm) {
-            (Some(true), _) => lost = set_endpoint(node, paths, &mut section)?,
+            (Some(true), _) => lost = set_endpoint(node, paths, &mut section, report)?,
             (_, Some("public-key")) => section.set_secret("keys", "json", Some(key_set(node, paths)?)),
             (_, Some(_)) => section.set_secret("secret_file", "secret", Some(secret_line(node)?)),
             (_, None) => return Err("it has no key: set `algorithm` to hmac-based or public-key, or `use_jwks`".into()),
@@ -155,7 +156,12 @@ fn key_set(node: &Node, paths: &Paths) -> Translated<String> {
 }
 
 /// Returns what is lost.
-fn set_endpoint(node: &Node, paths: &Paths, section: &mut Section) -> Translated<Option<&'static str>> {
+fn set_endpoint(
+    node: &Node,
+    paths: &Paths,
+    section: &mut Section,
+    report: &mut Report,
+) -> Translated<Option<&'static str>> {
     let url = required_text(node, "endpoint")?.trim();
     let is_valid = url.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#') && !url.contains("${");
     let (scheme, address, _) =
@@ -169,7 +175,15 @@ fn set_endpoint(node: &Node, paths: &Paths, section: &mut Section) -> Translated
         );
     }
     section.set_text("keys", url);
-    ["headers.Accept", "headers.accept", "pool_size", "refresh_interval"].iter().for_each(|key| node.ignore(key));
+    ["headers.Accept", "headers.accept", "pool_size"].iter().for_each(|key| node.ignore(key));
+    if let Some(seconds) = node.read("refresh_interval", number(1..=u64::MAX)) {
+        let kept = seconds.clamp(MIN_REFRESH_SECONDS, 86_400);
+        section.set_text("refresh_interval", &format!("{kept}s"));
+        if kept > seconds {
+            let why = format!("`refresh_interval`: brokerd fetches the keys only every {kept} seconds");
+            report.warn(node.place_of("refresh_interval"), why);
+        }
+    }
     node.read_one_of("ssl.enable", &["true", "false"]);
     node.read_one_of("ssl.server_name_indication", &[host]);
     let lost = tls::translate(node, scheme == "https", tls::Options::default(), paths, section)?;

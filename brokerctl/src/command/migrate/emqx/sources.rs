@@ -145,7 +145,7 @@ impl Sources<'_> {
         };
         for (key, place) in environment.remove(is_dead) {
             match (self.version, emqx_4_key(&key)) {
-                (None, Some(old)) => return Err(emqx_4_error(old, &place).into()),
+                (None, Some(old)) => return Err(emqx_4_error(old, &place, None).into()),
                 _ => dead_settings::note(&key, &place, report),
             }
         }
@@ -198,7 +198,7 @@ impl Sources<'_> {
             let old = if is_method { Some(DISCOVERY) } else { emqx_4_key(key.trim()) };
             // EMQX does not start with an unknown key in a known section, so such a file is not that of EMQX 5.
             if let Some(old) = old.filter(|old| !is_dead_section(old.split('.').next().unwrap_or(old), self.version)) {
-                return Err(emqx_4_error(old, &Location { file: file.display().to_string(), line }));
+                return Err(emqx_4_error(old, &Location { file: file.display().to_string(), line }, self.version));
             }
         }
         Ok(())

@@ -267,7 +267,7 @@ pub(in crate::auth) fn is_form(body: &[u8]) -> bool {
     body.starts_with(b"result=")
 }
 
-/// For `auth.strict_answers`. EMQX reads a body only as the type that it declares.
+/// For `auth.strict`. EMQX reads a body only as the type that it declares.
 pub(in crate::auth) fn check_content_type(body: &[u8], declared: Option<&HeaderValue>) -> Result<(), String> {
     let expected = if is_form(body) { "application/x-www-form-urlencoded" } else { "application/json" };
     if declared.is_some_and(|it| it.as_bytes().starts_with(expected.as_bytes())) {
@@ -275,7 +275,7 @@ pub(in crate::auth) fn check_content_type(body: &[u8], declared: Option<&HeaderV
     }
     let found = declared.map_or("none".into(), |it| String::from_utf8_lossy(it.as_bytes()));
     let found = http_client::escape_for_log(&found);
-    Err(format!("its answer needs the Content-Type {expected}, but has {found} (`auth.strict_answers`)"))
+    Err(format!("its answer needs the Content-Type {expected}, but has {found} (`auth.strict`)"))
 }
 
 /// The value of a row in the column with this name; `None` if there is no such column, or for NULL.

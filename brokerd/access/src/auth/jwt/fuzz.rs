@@ -31,7 +31,7 @@ pub fn jwt(data: &[u8]) {
     }
     let Some(token) = Token::parse(signed.as_bytes()) else { return };
     assert_eq!(is_right(&ours, &token), token.algorithm == "HS256");
-    if let Ok((Some(username), login)) = token.claims().and_then(|claims| claims.login(&settings(), &[], NOW)) {
+    if let Ok((Some(username), login)) = token.claims().and_then(|claims| claims.login(&settings(), &[], NOW, false)) {
         let given: Value = serde_json::from_slice(claims).unwrap();
         assert!(given["iss"] == "i" && given["sub"] == *username && given["exp"].as_f64().unwrap() > NOW);
         assert!(given["aud"] == "a" || given["aud"].as_array().unwrap().contains(&"a".into()));

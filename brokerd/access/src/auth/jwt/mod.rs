@@ -27,7 +27,6 @@ use super::file::AccessError;
 use super::identify::LoginResult;
 use super::{Access, Applicant, Credentials, Denied};
 
-pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(300);
 const MIN_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_KEY_SET_SIZE: usize = 64 << 10;
@@ -180,8 +179,9 @@ fn read_login(
 ) -> Result<(Option<String>, ExternalLogin), &'static str> {
     let (claims, rules) = (token.claims()?, &applicant.policy.scopes);
     let wanted = &rules.settings.jwt;
-    let (username, mut statement) = claims.login(settings, &wanted.optional, wall().as_secs_f64())?;
-    claims.verify(wanted, given)?;
+    let is_strict = rules.settings.strict;
+    let (username, mut statement) = claims.login(settings, &wanted.optional, wall().as_secs_f64(), is_strict)?;
+    claims.verify(wanted, given, is_strict)?;
     rules.add_attributes(&mut statement.attributes, |source| match source {
         config::AttributeSource::Claim(name) => claims.scalar(name).map(Into::into),
         _ => None,

@@ -161,7 +161,7 @@ fn missing_or_mistyped_claims_are_refused() {
         json!({ "iss": "https://id", "aud": ["mqtt", "web"], "exp": NOW + 60.0, "sub": "ann", "roles": ["a", "b"] });
     let claims = |claims: &Value| {
         let text = token(&json!({ "alg": "ES256" }), claims, |_| Vec::new());
-        Token::parse(text.as_bytes()).unwrap().claims().and_then(|claims| claims.login(&settings(), &[], NOW))
+        Token::parse(text.as_bytes()).unwrap().claims().and_then(|claims| claims.login(&settings(), &[], NOW, false))
     };
     let groups = ["a", "b"].map(str::to_owned).to_vec();
     let login = ExternalLogin { groups, expires_at: Some(1_000_060), issued_at: Some(0), ..ExternalLogin::default() };
@@ -204,7 +204,7 @@ proptest! {
         let parts = [header.as_str(), &claims].map(|part| BASE64.encode(part)).join(".");
         for password in [format!("{parts}.{rest}"), rest, header] {
             if let Some(token) = Token::parse(password.as_bytes()) {
-                let _ = token.claims().and_then(|claims| claims.login(&settings(), &[], NOW));
+                let _ = token.claims().and_then(|claims| claims.login(&settings(), &[], NOW, false));
             }
         }
     }

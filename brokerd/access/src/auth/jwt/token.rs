@@ -68,8 +68,8 @@ impl Claims {
         self.scalar(claim).map_or(tenant.is_empty() && self.get(claim).is_none(), |named| named == tenant)
     }
 
-    /// Checks `auth.jwt.verify_claims`.
-    pub(super) fn verify(&self, wanted: &JwtClaims, client: &Credentials) -> Result<(), &'static str> {
+    /// Checks `auth.jwt.verify_claims`. With `is_strict`, only a text at the top level counts.
+    pub(super) fn verify(&self, wanted: &JwtClaims, client: &Credentials, is_strict: bool) -> Result<(), &'static str> {
         let holds = |(name, value): &(String, ClaimValue)| {
             let expected = match value {
                 ClaimValue::Text(text) => Some(&**text),
@@ -77,7 +77,9 @@ impl Claims {
                 ClaimValue::ClientId => Some(&*client.client_id),
                 _ => None,
             };
-            expected.is_some() && self.scalar(name).as_deref() == expected
+            let found =
+                if is_strict { self.0.get(name).and_then(Value::as_str).map(Cow::from) } else { self.scalar(name) };
+            expected.is_some() && found.as_deref() == expected
         };
         if wanted.verified.iter().all(holds) {
             Ok(())
@@ -93,6 +95,7 @@ impl Claims {
         settings: &Jwt,
         optional: &[&str],
         now: f64,
+        is_strict: bool,
     ) -> Result<(Option<String>, ExternalLogin), &'static str> {
         let claims = &self.0;
         let text = |name: &str| claims.get(name).and_then(Value::as_str);
@@ -118,9 +121,10 @@ impl Claims {
         if until.is_some_and(|until| until <= now) {
             return Err("it has expired");
         }
+        let skew = if is_strict { 0.0 } else { MAX_CLOCK_SKEW };
         match number("nbf") {
             Some(None) => return Err("its `nbf` is not a number"),
-            Some(Some(from)) if from > now + MAX_CLOCK_SKEW => return Err("it is not valid yet"),
+            Some(Some(from)) if from > now + skew => return Err("it is not valid yet"),
             _ => {}
         }
         let username = text(&settings.username).map(str::to_owned);
@@ -130,8 +134,8 @@ impl Claims {
         let groups = settings.groups.as_ref().and_then(|name| claims.get(name));
         let groups = groups.map_or(Some(Vec::new()), parse_groups).ok_or("its groups are not a list of texts")?;
         let issued = number("iat").flatten().unwrap_or_default() * 1e6;
-        let acl = claims.get(&settings.acl).filter(|acl| !acl.is_null());
-        let acl = acl.map(LoginAcl::parse).transpose()?;
+        let acl = claims.get(&settings.acl).filter(|acl| is_strict || !acl.is_null());
+        let acl = acl.map(|acl| LoginAcl::parse(acl, is_strict)).transpose()?;
         let (expires_at, issued_at) = (until.map(|until| until as u64), Some(issued as u64));
         let client_id = self.scalar(CLIENTID_OVERRIDE).filter(|id| !id.is_empty()).map(Into::into);
         let attributes = Attributes::from_json(claims.get("client_attrs"));

@@ -207,7 +207,7 @@ async fn query_login(
     given: &Credentials,
 ) -> Result<LoginReply, Failure> {
     let reply = login.backend.query(request).await?;
-    let is_strict = rules.extensions().strict_answers;
+    let is_strict = rules.extensions().strict;
     match response::parse_reply(&reply, &login.settings, given.username.as_deref(), is_strict).map_err(Failure::Down)? {
         LoginReply::Verdict(Verdict::Allow(statement)) if !statement.groups.is_empty() && rules.user_db.is_none() => {
             Ok(LoginReply::Unclear(

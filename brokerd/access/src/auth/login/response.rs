@@ -58,7 +58,7 @@ pub(super) fn parse_reply(
         Reply::Http(status, ..) if settings.ignore_4xx && is_about_client(status) => {
             Ok(LoginReply::Verdict(Verdict::Ignore))
         }
-        Reply::Http(status, body, content_type) => match parse_http(*status, body) {
+        Reply::Http(status, body, content_type) => match parse_http(*status, body, is_strict) {
             Ok(verdict @ Verdict::Allow(_)) if is_strict && *status == StatusCode::OK => {
                 let checked = check_strictly(body, content_type.as_ref());
                 Ok(checked.map_or_else(LoginReply::Unclear, |()| LoginReply::Verdict(verdict)))
@@ -77,15 +77,15 @@ fn check_strictly(body: &[u8], content_type: Option<&HeaderValue>) -> Result<(),
     check_content_type(body, content_type)?;
     let (_, answer) = parse_result(body)?;
     if answer.get("acl").is_some_and(|acl| !acl.is_array()) {
-        return Err("`acl` in its answer must be a list, or absent (`auth.strict_answers`)".into());
+        return Err("`acl` in its answer must be a list, or absent (`auth.strict`)".into());
     }
     if answer.get("expire_at").is_some_and(Value::is_null) {
-        return Err("`expire_at` in its answer must be a time in seconds, or absent (`auth.strict_answers`)".into());
+        return Err("`expire_at` in its answer must be a time in seconds, or absent (`auth.strict`)".into());
     }
     Ok(())
 }
 
-fn parse_http(status: StatusCode, body: &[u8]) -> Result<Verdict, String> {
+fn parse_http(status: StatusCode, body: &[u8], is_strict: bool) -> Result<Verdict, String> {
     let answer = match status {
         StatusCode::OK => match parse_result(body)? {
             (Some(true), answer) => answer,
@@ -109,7 +109,7 @@ fn parse_http(status: StatusCode, body: &[u8]) -> Result<Verdict, String> {
             "`expire_at` of its login must be in seconds since 1970, not in milliseconds",
         ));
     }
-    let acl = match given("acl").map(LoginAcl::parse).transpose() {
+    let acl = match given("acl").map(|acl| LoginAcl::parse(acl, is_strict)).transpose() {
         Ok(rules) => rules,
         Err(why @ (login_acl::BAD_FORMAT | login_acl::BAD_RULE)) => return Err(why.into()), // a fault of the service, which needs an alarm
         Err(why) => return Ok(Verdict::Unenforceable(why)),

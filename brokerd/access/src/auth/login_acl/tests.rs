@@ -13,7 +13,7 @@ fn is_allowed(acl: &Value, broker: &str, action: Action<'_>) -> bool {
 }
 
 fn is_allowed_for(client_id: &str, acl: &Value, broker: &str, (action, qos, retain): (Action<'_>, u8, bool)) -> bool {
-    let rules = Some(LoginAcl::parse(acl).unwrap_or_else(|why| panic!("{acl}: {why}")));
+    let rules = Some(LoginAcl::parse(acl, false).unwrap_or_else(|why| panic!("{acl}: {why}")));
     let proof = LoginRecord {
         external: Some(Box::new(ExternalLogin { acl: rules, ..ExternalLogin::default() })),
         ..LoginRecord::new(LoginOrigin::EXTERNAL)
@@ -114,7 +114,7 @@ fn unenforceable_rules_are_refused() {
         (rule("topic", "eq ${clientid}/#".into()), BAD_TOPIC),
         (rule("topic", "a\nallow all all #".into()), BAD_TOPIC),
     ] {
-        assert_eq!(LoginAcl::parse(&acl).err(), Some(why), "{acl}");
+        assert_eq!(LoginAcl::parse(&acl, false).err(), Some(why), "{acl}");
     }
 }
 

@@ -16,10 +16,12 @@ pub(super) fn client_address(proxies: &HttpProxies, peer: IpAddr, headers: &Head
     let lines = headers.get_all("X-Forwarded-For").iter().rev();
     let mut address = peer;
     for entry in lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b',')) {
-        if proxies.trusts(address) {
-            address = parse_entry(String::from_utf8_lossy(entry).trim())?;
+        let named = parse_entry(String::from_utf8_lossy(entry).trim());
+        // After a PROXY protocol header, the last entry is the address that is already known.
+        if proxies.trusts(address) || named == Ok(address.to_canonical()) {
+            address = named?;
         } else if proxies.refuses_others {
-            let why = format!("{address} sends X-Forwarded-For: add this proxy to the listener's `forwarded_for_from`");
+            let why = format!("{address} sends X-Forwarded-For: if it is your proxy, add it to `forwarded_for_from`");
             return Err((StatusCode::FORBIDDEN, why));
         } else {
             break;
