@@ -67,6 +67,11 @@ fn moved_sessions_get_the_last_messages_of_an_offline_store() {
 }
 
 #[test]
+fn fenced_node_retracts_all_its_refused_messages() {
+    assert_guarantees(StoryFamily::Faults, 1188..1189);
+}
+
+#[test]
 fn fenced_node_passes_no_late_message_to_a_group() {
     assert_guarantees(StoryFamily::Rejoin, 0..6);
 }

@@ -11,7 +11,7 @@ use counters::internal::Counter;
 use mqtt::MessageId;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Answer, Handover, Item};
 
@@ -21,6 +21,9 @@ const MAX_WAITING: usize = 65_536;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// A peer of an earlier version never takes a retraction.
 const MAX_RETRY_TIME: Duration = Duration::from_secs(600);
+/// A fenced node refuses all its waiting publications, and has no peers until it has joined again. If a peer retracted
+/// only the first of them, their repeats would follow the later ones.
+const ABSENCE_GRACE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Retraction {
@@ -58,21 +61,25 @@ type Waiting = (Id, Arc<RefusedIds>);
 /// A task for each peer, so that a silent one delays no other.
 #[derive(Default)]
 struct PeerSenders {
-    queues: BTreeMap<String, mpsc::Sender<Waiting>>,
+    /// With the time at which the node was last a peer.
+    queues: BTreeMap<String, (mpsc::Sender<Waiting>, Instant)>,
     tasks: JoinSet<()>,
 }
 
 impl PeerSenders {
     fn send(&mut self, handover: &Arc<Handover>, refused: &Arc<RefusedIds>) {
-        let nodes = handover.peers();
-        self.queues.retain(|node, _| nodes.contains(node));
+        let now = Instant::now();
         while self.tasks.try_join_next().is_some() {}
-        for node in nodes {
-            let queue = self.queues.entry(node).or_insert_with_key(|node| {
+        for node in handover.peers() {
+            let (_, seen_at) = self.queues.entry(node).or_insert_with_key(|node| {
                 let (queue, waiting) = mpsc::channel(MAX_WAITING);
                 self.tasks.spawn(boxed(send_to_peer(handover.clone(), node.clone(), waiting)));
-                queue
+                (queue, now)
             });
+            *seen_at = now;
+        }
+        self.queues.retain(|_, (_, seen_at)| now - *seen_at < ABSENCE_GRACE);
+        for (queue, _) in self.queues.values() {
             for id in &refused.ids {
                 let id = Id { origin: id.origin, worker: id.worker.into(), sequence: id.sequence };
                 if queue.try_send((id, refused.clone())).is_err() {
