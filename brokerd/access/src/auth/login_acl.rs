@@ -139,12 +139,17 @@ fn convert_rule(rule: &Value, is_strict: bool) -> Result<Vec<Line>, &'static str
         }
         _ => return Err(BAD_RULE),
     };
-    let is_void = |topic: &str| is_strict && permission == "allow" && has_short_placeholder(topic);
-    let lines = topics
-        .into_iter()
-        .filter(|topic| !is_void(topic))
-        .map(|topic| acl_lines(permission, action, topic, condition.clone()));
-    Ok(lines.collect::<Result<Vec<_>, _>>()?.concat())
+    let mut lines = Vec::new();
+    for topic in topics {
+        if !(is_strict && has_short_placeholder(topic)) {
+            lines.extend(acl_lines(permission, action, topic, condition.clone())?);
+        } else if permission == "deny" {
+            // No rule can name that plain text, so this denies every level in its place.
+            let levels = topic.split('/').map(|level| if has_short_placeholder(level) { "+" } else { level });
+            lines.extend(acl_lines(permission, action, &levels.collect::<Vec<_>>().join("/"), condition.clone())?);
+        }
+    }
+    Ok(lines)
 }
 
 /// EMQX reads `%c` and `%u` as plain text, so they grant no client its own topics.

@@ -99,6 +99,10 @@ async fn token_allows_no_more_than_in_emqx() {
         assert!(!may_publish(&mut client, "short/c1").await, "{acl}");
         assert!(may_publish(&mut client, "long/c1").await, "{acl}");
     }
+    let rule = |permission, topic| json!({"permission": permission, "action": "publish", "topic": topic});
+    let claims = json!({"site": "7", "acl": [rule("deny", "short/%c"), rule("allow", "#")]});
+    let mut client = login(address, "ann", &hs256(&claims)).await.unwrap();
+    assert_eq!([may_publish(&mut client, "short/%c").await, may_publish(&mut client, "other").await], [false, true]);
 }
 
 #[tokio::test]
