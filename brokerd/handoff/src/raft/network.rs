@@ -110,6 +110,8 @@ impl Handoff {
                     });
                     wire::encode_json(wire::RAFT, &result)
                 }
+                // The leader of another line may not have sent its view yet. openraft would panic.
+                Call::Snapshot(_, meta, _) if instance.storage.contradicts(&meta) => return None,
                 Call::Snapshot(vote, meta, chosen) => {
                     let snapshot = Snapshot { meta, snapshot: *chosen };
                     wire::encode_json(wire::RAFT, &raft.install_full_snapshot(vote, snapshot).await.ok()?)

@@ -162,6 +162,12 @@ impl Storage {
         self.with_state(|stored| stored.chosen.clone()).ok()?
     }
 
+    /// Whether a snapshot is newer by its id, but not by its index, or the reverse. Only two lines of views cause that.
+    pub(super) fn contradicts(&self, snapshot: &SnapshotMetaOf<Types>) -> bool {
+        let applied = self.with_state(|stored| stored.applied.last_log_id).ok().flatten();
+        snapshot.last_log_id.zip(applied).is_some_and(|(theirs, own)| (theirs > own) != (theirs.index > own.index))
+    }
+
     fn with_state<T>(&self, access: impl FnOnce(&mut PersistentState) -> T) -> io::Result<T> {
         let handoff = self.handoff.upgrade().ok_or_else(closed)?;
         let saved = &mut handoff.state.lock().saved;
