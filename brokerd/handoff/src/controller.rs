@@ -53,8 +53,10 @@ pub(super) fn imports_before_flush(view: &View, survey: &PollResult<'_>) -> bool
 
 /// The view after the last step of a round.
 pub(super) fn settled_view(view: &View) -> View {
-    let mut next = View { number: view.number + 1, served_round: view.round, is_merge: false, ..view.clone() };
+    let mut next = View { number: view.number + 1, served_round: view.round, ..view.clone() };
     next.stores.retain(|store| store.importer.is_none());
+    // The sessions of an offline store have not met those of the other cluster yet.
+    next.is_merge &= view.offline().next().is_some();
     next.lost.clear();
     for store in &mut next.stores {
         store.is_new = false;

@@ -21,7 +21,7 @@ pub struct View {
     pub round: u64,
     /// The last round whose steps are complete.
     pub served_round: u64,
-    /// Whether a member of this round brings sessions from another cluster.
+    /// Whether a member of this round brings sessions from another cluster. It stays set while a store is offline.
     pub is_merge: bool,
     /// Ordered by name.
     pub members: Vec<Member>,
