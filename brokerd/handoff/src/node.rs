@@ -442,7 +442,9 @@ impl Handoff {
         let is_late = !state.service.is_serving()
             && state.service != Service::Refusing
             && state.since.elapsed() > limits.join + timeouts::MAX_FENCE_DELAY;
-        state.links.1.elapsed() < limits.links && !is_late
+        // A poll can end before `check_links` has seen the link that it has used.
+        let has_new_link = linked_peers(&self.parts.network.contacts()).iter().any(|it| !state.links.0.contains(it));
+        (has_new_link || state.links.1.elapsed() < limits.links) && !is_late
     }
 
     /// Whether this node should leave as its store has failed: it cannot load sessions, or its replica can serve them.

@@ -72,6 +72,21 @@ fn fenced_node_retracts_all_its_refused_messages() {
 }
 
 #[test]
+fn first_link_after_a_blackout_fences_nobody() {
+    assert_guarantees(StoryFamily::Firewall, 105..106);
+}
+
+#[test]
+fn snapshot_of_another_line_is_ignored() {
+    assert_guarantees(StoryFamily::Operator, 151..152);
+}
+
+#[test]
+fn store_that_was_offline_during_a_merge_keeps_its_queues() {
+    assert_guarantees(StoryFamily::OperatorUnreplicated, 195..196);
+}
+
+#[test]
 fn fenced_node_passes_no_late_message_to_a_group() {
     assert_guarantees(StoryFamily::Rejoin, 0..6);
 }
