@@ -227,17 +227,22 @@ impl Raw {
         self.publish_packet(PublishOut::new(topic, payload, qos, id).retained()).await;
     }
 
-    /// Sends a PUBLISH, and completes the exchange of its QoS.
-    pub async fn publish_packet(&mut self, publish: PublishOut<'_>) {
+    /// Sends a PUBLISH, and completes the exchange of its QoS. Returns the reason code of the PUBACK or PUBREC.
+    pub async fn publish_packet(&mut self, publish: PublishOut<'_>) -> u8 {
         let id = publish.id;
         self.send(&publish.encode(self.version)).await;
-        if publish.qos == 1 {
-            self.wait_for("PUBACK", |packet| matches!(packet, Packet::Puback(found, _) if *found == id)).await;
-        }
+        let answer = match publish.qos {
+            1 => self.wait_for("PUBACK", |packet| matches!(packet, Packet::Puback(found, _) if *found == id)).await,
+            2 => self.wait_for("PUBREC", |packet| matches!(packet, Packet::Pubrec(found, _) if *found == id)).await,
+            _ => return 0,
+        };
         if publish.qos == 2 {
-            self.wait_for("PUBREC", |packet| matches!(packet, Packet::Pubrec(found, _) if *found == id)).await;
             self.send(&packet::acknowledge(0x62, id)).await;
             self.wait_for("PUBCOMP", |packet| matches!(packet, Packet::Pubcomp(found, _) if *found == id)).await;
+        }
+        match answer {
+            Packet::Puback(_, code) | Packet::Pubrec(_, code) => code,
+            other => panic!("{other:?}"),
         }
     }
 

@@ -6,7 +6,7 @@ pub use crate::datadir::rollback::{allow_rollback, forbid_rollback};
 use crate::datadir::{DataDir, Error};
 pub use crate::mode::ClusterMode;
 pub use crate::router::index::full_queues::{
-    ANY_FULL_STORE_FILTER, full_store_filter, full_stores, refused_mqtt3_filter,
+    ANY_FULL_STORE_FILTER, full_store_filter, full_stores, is_full_store_filter, refused_mqtt3_filter,
 };
 pub use crate::router::index::histories::{ANY_HISTORY_FILTER, only_history_filter, peers_with_only_histories};
 use crate::router::{OnDelivered, Ticket};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tests::cluster::Cluster;
-use tests::packet::Connect;
+use tests::packet::{Connect, PublishOut};
 use tests::raw::Raw;
 use tests::wait::eventually;
 
@@ -49,7 +49,9 @@ pub(super) async fn offline_session(cluster: &Cluster, client: &str) {
 
 pub(super) async fn publish(client: &mut Raw, numbers: std::ops::Range<u32>) {
     for number in numbers {
-        client.publish("t/x", number.to_string().as_bytes(), 1 + (number % 2) as u8).await;
+        let (payload, id) = (number.to_string(), client.next_packet_id());
+        let code = client.publish_packet(PublishOut::new("t/x", payload.as_bytes(), 1 + (number % 2) as u8, id)).await;
+        assert!(code < 0x80, "message {number} was refused with {code:#x}");
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use brokerd_base::internal::is_full_store_filter;
 use brokerd_base::router::{Index, Matches, Outbound, Outcome, PeerSlot, Weight, is_full_queue_filter};
 use counters::internal::Counter;
 use mqtt::Qos;
@@ -35,7 +36,7 @@ impl Core {
         let Some(sealed) = sealed else { return };
         // Clean sessions have ended with their node. One subscription to `#` would hold up every publisher.
         let texts = index.global.remote_texts(slot);
-        let outdated = texts.iter().filter(|it| !sealed.contains(&***it) && !is_full_queue_filter(it));
+        let outdated = texts.iter().filter(|it| !sealed.contains(&***it) && !is_still_full(it));
         outdated.for_each(|it| index.set(it, None));
         self.release_unmatched(slot);
         self.hot.set_sealed(slot);
@@ -78,6 +79,11 @@ impl Core {
         self.settle_released(ReleaseOutcome { settled, ..ReleaseOutcome::default() });
         self.parts.mailboxes.uncongested();
     }
+}
+
+/// A full queue is also full in the replica. The store that has refused messages is left behind.
+fn is_still_full(row: &str) -> bool {
+    is_full_queue_filter(row) && !is_full_store_filter(row)
 }
 
 /// Whether the step Replay may deliver a message.

@@ -2,8 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
+use brokerd_base::internal::full_store_filter;
 use brokerd_base::registry::{Epoch, will_id};
-use brokerd_base::router::{Forward, Outbound, Outcome, PeerSet};
+use brokerd_base::router::{Forward, Outbound, Outcome, PeerSet, full_queue_filter};
 use mqtt::{Message, MessageId, Qos};
 
 use super::node::{Node, NodeOptions, connect};
@@ -37,6 +38,21 @@ async fn only_messages_for_the_sealed_replica_wait() {
     let in_doubt = a.core.take_in_doubt();
     assert!(in_doubt.iter().map(|(_, one)| one.message.topic()).eq(["confirmed/late"]));
     assert!(!a.core.routes_during_import());
+}
+
+#[tokio::test]
+async fn sealed_replica_keeps_full_queues_but_not_the_full_store() {
+    let (a, b) = (Node::start("a").await, Node::start("b").await);
+    let rows = [full_queue_filter("bridged/#"), full_store_filter("t/+")];
+    b.subscribe(&rows[0], 1);
+    b.subscribe(&rows[1], 2);
+    connect(&[&a, &b]).await;
+    let (slot, index) = (a.slot(&b), &a.core.parts.index);
+    let held = || rows.each_ref().map(|row| index.holders(row).1.contains(slot));
+    a.until("it has the rows", || held() == [true, true]).await;
+    a.core.retire(&a.peer(&b));
+    a.core.seal_routes("b", vec!["bridged/#".into(), "t/+".into()], true);
+    assert_eq!(held(), [true, false]);
 }
 
 #[tokio::test]

@@ -38,6 +38,12 @@ pub fn full_stores(index: &Index, topic: &str) -> PeerSet {
     found.remote
 }
 
+/// Whether this filter was made by [`full_store_filter`].
+#[must_use]
+pub fn is_full_store_filter(filter: &str) -> bool {
+    filter.starts_with(STORE_PREFIX)
+}
+
 /// Whether this filter was made by [`full_queue_filter`] or `full_store_filter`.
 #[must_use]
 #[inline]
