@@ -85,6 +85,7 @@ const RESTART_KEYS: &[&str] = &[
     "auth.cache_size",
     "auth.throttle_failures",
     // Cached answers were read by the former setting.
+    "auth.lower_case_hashes",
     "auth.strict",
     "auth.flapping_detect",
     // Sessions are stored under their client ids.

@@ -38,6 +38,8 @@ pub struct Extensions {
     pub certificate_ignores_username: bool,
     /// Whether tokens and the answers of HTTP backends count only in the forms that EMQX accepts.
     pub strict: bool,
+    /// Whether a hexadecimal hash from a database must be in lower case.
+    pub lower_case_hashes: bool,
     /// Whether `connected` and `disconnected` are published below `$SYS`, as in EMQX.
     pub sys_client_events: bool,
     /// `None` for the default.
@@ -95,6 +97,7 @@ impl Extensions {
             sparkplug_aware,
             certificate_ignores_username,
             strict,
+            lower_case_hashes,
             sys_client_events,
             connection_log_bytes,
             jwt_refresh_interval,
@@ -116,6 +119,7 @@ impl Extensions {
             (*certificate_ignores_username, &["auth.certificate_ignores_username"]),
             (jwt_refresh_interval.is_some(), &["auth.jwt.refresh_interval"]),
             (*strict, &["auth.strict"]),
+            (*lower_case_hashes, &["auth.lower_case_hashes"]),
             (*sys_client_events, &["sys.client_events"]),
             (connection_log_bytes.is_some(), &["node.connection_log_bytes"]),
             (*stored != StoredSection::default(), &["stored."]),
@@ -150,6 +154,7 @@ pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
         sparkplug_aware: r.boolean("sparkplug.aware", false),
         certificate_ignores_username: r.boolean("auth.certificate_ignores_username", false),
         strict: r.boolean("auth.strict", false),
+        lower_case_hashes: r.boolean("auth.lower_case_hashes", false),
         sys_client_events: r.boolean("sys.client_events", false),
         connection_log_bytes: Some(r.size("node.connection_log_bytes", DEFAULT_CONNECTION_LOG_BYTES, 0..=1 << 30))
             .filter(|bytes| *bytes != DEFAULT_CONNECTION_LOG_BYTES),

@@ -38,6 +38,8 @@ pub(super) struct GlobalSettings {
     tables: String,
     /// Whether there are bans, which brokerd stores in the built-in user database.
     pub(super) needs_user_database: bool,
+    /// `auth.lower_case_hashes`
+    pub(super) needs_lower_case_hashes: bool,
     packet_limit: Option<u64>,
     level: Level,
 }

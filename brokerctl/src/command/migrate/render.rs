@@ -20,8 +20,12 @@ const ENFORCE_CLIENT_ID: &str = "\
 enforce_clientid_override = true
 ";
 const STRICT: &str = "\
-# Tokens and the answers of HTTP services count only in the forms that EMQX accepts.
+# Tokens, the answers of HTTP services and the rules in databases count only in the forms that EMQX accepts.
 strict = true
+";
+const LOWER_CASE_HASHES: &str = "\
+# Before 5.8.5, EMQX refuses a user whose hash has capital letters. Remove this line if your EMQX is later.
+lower_case_hashes = true
 ";
 const IGNORE_USER_NAME: &str = "\
 # EMQX does not compare a certificate with the user name, which some device SDKs fill with their version.
@@ -74,8 +78,11 @@ impl ConfigWriter<'_> {
         if self.program == "emqx" && plan.listeners.iter().any(|it| it.checks_certificate.is_some()) {
             auth += IGNORE_USER_NAME;
         }
-        if plan.sections.iter().any(Section::is_token_or_http_source) {
+        if plan.sections.iter().any(Section::has_tolerances) {
             auth += STRICT;
+        }
+        if plan.global.needs_lower_case_hashes {
+            auth += LOWER_CASE_HASHES;
         }
         if !auth.is_empty() {
             text += &format!("\n[auth]\n{auth}");

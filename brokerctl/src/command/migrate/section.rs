@@ -56,8 +56,9 @@ impl Section {
         self.table == "auth"
     }
 
-    pub(super) fn is_token_or_http_source(&self) -> bool {
-        matches!(self.table, "auth" | "authz") && matches!(&*self.name, "http" | "jwt")
+    /// Whether `auth.strict` changes what this section allows.
+    pub(super) fn has_tolerances(&self) -> bool {
+        self.table == "authz" || self.table == "auth" && matches!(&*self.name, "http" | "jwt")
     }
 
     fn singular_table_name(&self) -> &str {

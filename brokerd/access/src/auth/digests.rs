@@ -63,6 +63,7 @@ impl Policy {
         all.add("auth.enforce_clientid_override", &extensions.enforce_clientid_override);
         all.add("auth.certificate_ignores_username", &extensions.certificate_ignores_username);
         all.add("auth.strict", &extensions.strict);
+        all.add("auth.lower_case_hashes", &extensions.lower_case_hashes);
         all.add("auth.jwt", &auth.jwt.as_ref().map(|it| (&it.issuer, &it.audience, &it.username, &it.groups, &it.acl)));
         all.add("auth.jwt.optional_claims", &BTreeSet::from_iter(&extensions.jwt.optional));
         let verified = extensions.jwt.verified.iter().map(|(claim, value)| format!("{claim}={value:?}"));
@@ -195,7 +196,9 @@ mod tests {
     fn digests_keep_their_values() {
         let mut all =
             digests("listeners.tcp.a.tenant=acme;listeners.tcp.a.mountpoint=t/${tenant}/;authz.no_match=deny");
-        assert_eq!(all.remove("auth.strict").unwrap(), digest_of(["false"]));
+        for key in ["auth.strict", "auth.lower_case_hashes"] {
+            assert_eq!(all.remove(key).unwrap(), digest_of(["false"]));
+        }
         assert_eq!(digest_of(all.values())[..4], [68, 249, 134, 221]);
     }
 }

@@ -108,7 +108,7 @@ fn convert_lists(lists: &Map<String, Value>, is_strict: bool) -> Result<Vec<Line
         };
         for topic in topics.as_array().ok_or(BAD_FORMAT)? {
             let topic = topic.as_str().ok_or(BAD_FORMAT)?;
-            if !(is_strict && has_short_placeholder(topic)) {
+            if !(is_strict && grants_nothing_in_emqx(topic)) {
                 lines.extend(acl_lines("allow", action, topic, Condition::ALWAYS)?);
             }
         }
@@ -141,15 +141,21 @@ fn convert_rule(rule: &Value, is_strict: bool) -> Result<Vec<Line>, &'static str
     };
     let mut lines = Vec::new();
     for topic in topics {
-        if !(is_strict && has_short_placeholder(topic)) {
+        if !(is_strict && grants_nothing_in_emqx(topic)) {
             lines.extend(acl_lines(permission, action, topic, condition.clone())?);
         } else if permission == "deny" {
-            // No rule can name that plain text, so this denies every level in its place.
+            // No rule can name `%c` or `%u` as plain text, so this denies every level in their place.
             let levels = topic.split('/').map(|level| if has_short_placeholder(level) { "+" } else { level });
             lines.extend(acl_lines(permission, action, &levels.collect::<Vec<_>>().join("/"), condition.clone())?);
         }
     }
     Ok(lines)
+}
+
+/// EMQX removes the group from a shared subscription before it looks for a rule.
+fn grants_nothing_in_emqx(topic: &str) -> bool {
+    let filter = topic.strip_prefix("eq ").unwrap_or(topic);
+    has_short_placeholder(topic) || filter.starts_with("$share/") || filter.starts_with("$queue/")
 }
 
 /// EMQX reads `%c` and `%u` as plain text, so they grant no client its own topics.

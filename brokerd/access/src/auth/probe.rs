@@ -39,9 +39,10 @@ impl Access {
             });
         };
         let is_strict = rules.extensions().strict;
+        let strictness = login::Strictness::of(&rules);
         let named = |backend: &Backend| (backend.section(), backend.settings.place());
         for it in &rules.logins.backends {
-            start(named(&it.backend), Box::pin(login::probe::run(it.clone(), dummy_client(), is_strict)));
+            start(named(&it.backend), Box::pin(login::probe::run(it.clone(), dummy_client(), strictness)));
         }
         for it in rules.permissions.backends() {
             start(named(it), Box::pin(permissions::probe::run(it.clone(), dummy_client(), is_strict)));

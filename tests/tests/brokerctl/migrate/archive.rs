@@ -54,9 +54,13 @@ fn users() -> String {
 
 /// A directory with `export.tar.gz`.
 async fn export(config: &str, tables: &str) -> TempDir {
+    export_from("5.8.9", config, tables).await
+}
+
+async fn export_from(release: &str, config: &str, tables: &str) -> TempDir {
     let (script, tables) = (include_str!("export.escript"), format!("[{tables}]."));
     let dir = directory(&[("cluster.hocon", config), ("export.escript", script), ("tables", &tables)]);
-    let written = shell(dir.path(), "escript export.escript tables export.tar.gz").await;
+    let written = shell(dir.path(), &format!("escript export.escript tables export.tar.gz {release}")).await;
     assert_eq!(written.code, 0, "{written:?}");
     dir
 }
@@ -105,6 +109,43 @@ async fn device_keeps_its_password_rules_and_bans() {
     assert_eq!(json!(bans), wanted);
     let again = shell(dir.path(), IMPORT).await.ok();
     assert_eq!((&again["imported"], &again["kept"]), (&json!(0), &json!(4)));
+}
+
+#[tokio::test]
+async fn release_of_the_archive_decides_about_audience_lists() {
+    let config = "authentication = [{mechanism = jwt, algorithm = hmac-based, verify_claims.aud = mqtt,
+        secret = hunter2-hunter2-hunter2-hunter2-hunter2}]";
+    for (release, has_lists) in [("5.10.3", false), ("6.0.1", false), ("6.0.2-rc.1", true), ("6.1.0", true)] {
+        let dir = export_from(release, config, &users()).await;
+        shell(dir.path(), MIGRATE).await;
+        let written = written_config(dir.path());
+        let found = ["audience = \"mqtt\"", "\"aud=mqtt\""].map(|part| written.contains(part));
+        assert_eq!(found, [has_lists, !has_lists], "{release}: {written}");
+    }
+}
+
+#[tokio::test]
+async fn hash_in_upper_case_is_imported_only_if_emqx_accepts_it() {
+    let lower = user("mqtt:global", "<<\"ann\">>", false);
+    let hash = lower.split('"').nth(3).unwrap();
+    let upper = lower.replace(hash, &hash.to_uppercase()).replace("ann", "bob");
+    let tables = format!("{{emqx_authn_mnesia, [{lower}, {upper}]}}");
+    for (release, exit_code, connack) in [("5.8.4", 8, 0x86), ("5.8.5", 0, 0)] {
+        let (dir, address) = (export_from(release, AUTHENTICATION, &tables).await, ports::free());
+        let _brokerd = start_empty(dir.path(), address).await;
+        assert_eq!(shell(dir.path(), IMPORT).await.code, exit_code, "{release}");
+        assert_eq!(login_code(address, "c1", "ann", "word").await, 0, "{release}");
+        assert_eq!(login_code(address, "c2", "bob", "word").await, connack, "{release}");
+    }
+}
+
+#[tokio::test]
+async fn ban_of_an_address_makes_unknown_proxies_matter() {
+    for (tables, is_refusing) in [(users(), false), (format!("{}, {BANS}", users()), true)] {
+        let dir = export(&format!("{AUTHENTICATION}{AUTHORIZATION}"), &tables).await;
+        shell(dir.path(), MIGRATE).await;
+        assert_eq!(written_config(dir.path()).contains("refuse_other_proxies = true"), is_refusing);
+    }
 }
 
 /// Starts a node with the user database, and nothing of the archive.

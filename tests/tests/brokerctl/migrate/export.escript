@@ -1,16 +1,16 @@
 #!/usr/bin/env escript
 %% Writes an archive as `emqx ctl data export` does, with the real Mnesia.
 %%
-%%     escript export.escript TABLES ARCHIVE
+%%     escript export.escript TABLES ARCHIVE RELEASE
 %%
 %% TABLES is a file with an Erlang expression: a list of {Table, Records}. A record lacks the name of its table.
 %% A cluster.hocon in the current directory goes into the archive.
 
-main([TablesFile, Archive]) ->
+main([TablesFile, Archive, Release]) ->
     {ok, Tables} = file:script(TablesFile),
     Root = "emqx-export-2026-01-01-12-00-00.000",
     ok = filelib:ensure_path(filename:join(Root, "mnesia")),
-    ok = file:write_file(filename:join(Root, "META.hocon"), "edition = ce\nversion = \"5.8.9\"\n"),
+    ok = file:write_file(filename:join(Root, "META.hocon"), ["edition = ce\nversion = \"", Release, "\"\n"]),
     file:rename("cluster.hocon", filename:join(Root, "cluster.hocon")),
     ok = mnesia:start(),
     [back_up(Table, Records, filename:join([Root, "mnesia", Table])) || {Table, Records} <- Tables],

@@ -4,6 +4,7 @@ mod archive;
 mod backends;
 mod bridges;
 mod database_rules;
+mod databases;
 mod differences;
 mod emqx;
 mod integration;

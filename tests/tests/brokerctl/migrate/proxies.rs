@@ -104,6 +104,7 @@ async fn settings_follow_the_use_of_addresses() {
     for (settings, expected) in [
         ("", [true, false]),
         (backend, [true, true]),
+        (&backend.replace("peerhost", "peername"), [true, true]),
         ("authorization { sources = [], no_match = deny }", [false, false]),
         ("listeners.ws.default.websocket.proxy_address_header = \"\"", [false, false]),
     ] {

@@ -19,8 +19,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
 use super::{
-    check_config, directory, has_open_listeners, lost_settings, may_publish, migrate_emqx, one_listener, shell, start,
-    written_config,
+    DENIED, check_config, directory, has_open_listeners, lost_settings, may_publish, migrate_emqx, one_listener, shell,
+    start, written_config,
 };
 
 const SECRET: &str = "hunter2-hunter2-hunter2-hunter2-hunter2";
@@ -103,6 +103,33 @@ async fn token_allows_no_more_than_in_emqx() {
     let claims = json!({"site": "7", "acl": [rule("deny", "short/%c"), rule("allow", "#")]});
     let mut client = login(address, "ann", &hs256(&claims)).await.unwrap();
     assert_eq!([may_publish(&mut client, "short/%c").await, may_publish(&mut client, "other").await], [false, true]);
+}
+
+#[tokio::test]
+async fn shared_subscription_needs_a_rule_for_its_topic() {
+    let address = ports::free();
+    let (dir, _) = migrate(&format!("{}authentication = [{}]", one_listener(address), hmac_jwt("")), "").await;
+    let _brokerd = start(dir.path()).await;
+    let topics = ["$share/g/a", "eq $share/g/b", "$queue/c", "d"];
+    for acl in [json!({"sub": topics}), json!([{"permission": "allow", "action": "subscribe", "topics": topics}])] {
+        let mut client = login(address, "ann", &hs256(&json!({"acl": acl}))).await.unwrap();
+        for (filter, code) in [("$share/g/a", DENIED), ("$share/g/b", DENIED), ("$queue/c", DENIED), ("$share/g/d", 0)]
+        {
+            assert_eq!(client.subscribe(filter, 0).await, code, "{filter} with {acl}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn audience_is_a_text_unless_emqx_accepts_lists() {
+    let address = ports::free();
+    let config = format!("{}authentication = [{}]", one_listener(address), hmac_jwt("verify_claims.aud = mqtt"));
+    let (dir, _) = migrate(&config, "").await;
+    let _brokerd = start(dir.path()).await;
+    assert!(login(address, "ann", &hs256(&json!({"aud": "mqtt"}))).await.is_some());
+    for claims in [json!({"aud": ["mqtt"]}), json!({"aud": "other"}), json!({})] {
+        assert!(login(address, "ann", &hs256(&claims)).await.is_none(), "{claims}");
+    }
 }
 
 #[tokio::test]

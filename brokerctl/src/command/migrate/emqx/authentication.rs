@@ -46,6 +46,7 @@ pub(super) struct Authentication<'a> {
     pub(super) database: Option<Database<'a>>,
     /// Whether an authenticator accepts a client without checking its user name.
     pub(super) has_unproven_names: bool,
+    pub(super) needs_lower_case_hashes: bool,
     /// The authenticator that each source of brokerd stands for.
     origins: BTreeMap<&'static str, &'a Node>,
     /// The authenticators that are HTTP services or databases.
@@ -59,8 +60,18 @@ pub(super) struct Authentication<'a> {
 impl<'a> Authentication<'a> {
     pub(super) fn read(config: &'a Node, context: &'a EmqxContext<'a>, report: &mut Report) -> Self {
         let (database, origins, backends, jwt, global, own) = Default::default();
-        let mut found =
-            Self { config, context, database, has_unproven_names: false, origins, backends, jwt, global, own };
+        let mut found = Self {
+            config,
+            context,
+            database,
+            has_unproven_names: false,
+            needs_lower_case_hashes: false,
+            origins,
+            backends,
+            jwt,
+            global,
+            own,
+        };
         found.global = config.get(KEY).map(|list| found.read_chain(list, GLOBAL_CHAIN, report)).unwrap_or_default();
         if !found.global.sources.is_empty() {
             config.read_one_of("allow_anonymous", &["false"]); // a setting of EMQX 4, which changes nothing here
@@ -119,7 +130,7 @@ impl<'a> Authentication<'a> {
             (Some(kind), ..) => kind.name(),
             (_, Some("built_in_database"), _) => DATABASE,
             (.., Some("jwt")) => jwt::NAME,
-            _ => return Err("brokerd has no source of this kind. See `auth.sources`".into()),
+            _ => return Err(unsupported_kind(backend.or(mechanism))),
         };
         match (self.origins.get(source), kind) {
             // Each chain of EMQX has its own built-in users.
@@ -130,6 +141,7 @@ impl<'a> Authentication<'a> {
             (None, Some(kind)) => {
                 let backend = Backend::translate(node, kind, BackendRole::Login, self.config, self.context, report)?;
                 self.has_unproven_names |= !backend.uses_user_name;
+                self.needs_lower_case_hashes |= backend.needs_lower_case_hashes;
                 self.backends.push(backend.section);
             }
             (None, None) if source == DATABASE => chain.closed.extend(self.add_database(node, chain_name, report)),
@@ -204,9 +216,19 @@ impl<'a> Authentication<'a> {
         }
         // In EMQX, a client with a token can claim any name, except those that an earlier authenticator knows.
         let threshold = if pairs().any(|pair| pair[1] == jwt::NAME) { NameUse::Grants } else { NameUse::Decisive };
-        backends.extend(jwt.map(|jwt| jwt.finish(names >= threshold, report)));
+        backends.extend(jwt.map(|jwt| jwt.finish(names >= threshold, context.release, report)));
         backends
     }
+}
+
+/// Names only the kinds that EMQX has, because a report never shows other values.
+fn unsupported_kind(kind: Option<&str>) -> String {
+    const OF_EMQX: [&str; 6] = ["cinfo", "gcp_device", "gssapi", "ldap", "mongodb", "scram"];
+    let kind =
+        kind.filter(|it| OF_EMQX.contains(it)).map_or_else(|| "this kind".to_owned(), |it| format!("the kind `{it}`"));
+    format!(
+        "brokerd has no source of {kind}. Import the users, or let an HTTP service ask for them: see `auth.sources`"
+    )
 }
 
 impl Database<'_> {

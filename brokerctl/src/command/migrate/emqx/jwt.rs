@@ -11,6 +11,7 @@ use super::super::report::{Location, Report};
 use super::super::section::Section;
 use super::super::toml_text::toml_list;
 use super::connection::{Translated, fits_secret_file, required_text, split_url, text};
+use super::context::Release;
 use super::node::Node;
 use super::sources::resolve;
 use super::values::{boolean, number};
@@ -68,10 +69,17 @@ impl Jwt {
     }
 
     /// brokerd takes the user name from a claim, and EMQX from the CONNECT. With `needs_same_name`, they must be equal.
-    pub(super) fn finish(mut self, needs_same_name: bool, report: &mut Report) -> Section {
+    pub(super) fn finish(mut self, needs_same_name: bool, release: Release, report: &mut Report) -> Section {
         let mut optional = Vec::new();
         for (claim, key) in [("iss", "issuer"), ("aud", "audience")] {
             match self.verified.iter().position(|(name, value)| name == claim && !value.contains("${")) {
+                // `audience` accepts a list, but `verify_claims` only a text.
+                Some(_) if claim == "aud" && release < Release::AUDIENCE_LISTS => {
+                    optional.push(claim);
+                    let why = "a token with a list in `aud` is refused, as in EMQX before 6.0.2. If your EMQX is later, \
+                               move the value from `auth.jwt.verify_claims` to `auth.jwt.audience`";
+                    report.note(&self.place, why);
+                }
                 Some(at) => self.section.set_text(key, &self.verified.remove(at).1),
                 None => optional.push(claim),
             }
@@ -94,9 +102,12 @@ impl Jwt {
             }
         }
         self.section.set("optional_claims", toml_list(&optional));
+        optional.retain(|claim| !self.verified.iter().any(|(name, _)| name == claim));
         let why = "as in EMQX, a token needs none of these claims. Remove those that your tokens have from \
                    `auth.jwt.optional_claims`";
-        report.note(&self.place, format!("{why}: {}", optional.join(", ")));
+        if !optional.is_empty() {
+            report.note(&self.place, format!("{why}: {}", optional.join(", ")));
+        }
         let verified: Vec<_> = self.verified.iter().map(|(claim, value)| format!("{claim}={value}")).collect();
         if !verified.is_empty() {
             self.section.set("verify_claims", toml_list(&verified));

@@ -43,7 +43,7 @@ use std::path::PathBuf;
 use self::archive::{Survey, is_archive};
 use self::authentication::Authentication;
 use self::authorization::{Authorization, RuleFiles};
-use self::context::{EmqxContext, Version};
+use self::context::{EmqxContext, Release, Version};
 use self::node::Node;
 use self::proxies::AddressUse;
 use self::scopes::Scopes;
@@ -139,7 +139,7 @@ impl Emqx {
         let main = sources::main_file(if files.is_empty() { &archives } else { &files });
         let paths = Paths::new(&sources::in_etc(&main), self.mappings, "/opt/emqx/etc");
         let (top, mut report) = (Location { file: main.display().to_string(), line: 1 }, Report::default());
-        let version = self.emqx_version.or_else(|| archive?.version);
+        let version = self.emqx_version.or_else(|| archive?.release?.version());
         let (env_files, is_complete) = (&self.env, self.complete);
         let sources = Sources { files: &files, archive, env_files, version, is_complete, paths: &paths, top: &top };
         let LoadedConfig { mut config, files, gaps } = sources.load(&mut report)?;
@@ -149,9 +149,11 @@ impl Emqx {
         }
         inline_files::extract(&mut config, &directory)?;
         let is_newer = SINCE_EMQX_6.iter().any(|key| config.get(key).is_some());
+        let likely_version = if is_newer { Some(Version::Six) } else { version };
         let context = EmqxContext {
             paths: &paths,
-            version: if is_newer { Some(Version::Six) } else { version },
+            version: likely_version,
+            release: Release::earliest(likely_version, archive.and_then(|it| it.release)),
             is_hardened: config.read_one_of("security_profile", &["", "legacy", "hardened"]) == Some("hardened"),
         };
         dead_settings::consume_sections(&config, version.and(context.version), &mut report);
@@ -188,6 +190,7 @@ fn translate(
     let addresses = AddressUse::find(config, &authorization.rules, files.archive);
     let reader = listeners::Reader { config, context, authentication: &authentication, scopes: &scopes, addresses };
     let mut listeners = reader.read(&mut report);
+    common.needs_lower_case_hashes = authentication.needs_lower_case_hashes;
     if authentication.has_external_sources() {
         common.set("authz", "trust_login", true);
     }

@@ -8,6 +8,8 @@ use super::archive::Survey;
 use super::node::Node;
 use super::rules::Rules;
 
+const ADDRESS_PLACEHOLDERS: [&str; 2] = ["${peerhost}", "${peername}"];
+
 /// The addresses on which access depends.
 #[derive(Clone, Copy)]
 pub(super) enum AddressUse {
@@ -20,7 +22,7 @@ pub(super) enum AddressUse {
 impl AddressUse {
     pub(super) fn find(config: &Node, rules: &Rules, archive: Option<&Survey>) -> Self {
         let mut sections = ["authentication", "authorization", "listeners"].into_iter().filter_map(|it| config.get(it));
-        let is_sent_to_backend = sections.any(|section| section.mentions("${peerhost}"));
+        let is_sent_to_backend = sections.any(|section| ADDRESS_PLACEHOLDERS.iter().any(|it| section.mentions(it)));
         let has_bans = archive.is_some_and(|it| it.has_address_bans);
         if is_sent_to_backend || has_bans || !rules.networks().all(is_loopback) {
             Self::Any

@@ -262,6 +262,10 @@ impl Importer<'_> {
         if hash == Some("plain") && !user.password_hash.contains(&user.salt) {
             user.salt.clear();
         }
+        let has_capitals = user.password_hash.contains(|c: char| c.is_ascii_uppercase());
+        if self.source.needs_lower_case_hashes() && has_capitals && !matches!(hash, None | Some("bcrypt" | "plain")) {
+            return Err(format!("{place}: left out: this release of EMQX refuses a hash with capital letters"));
+        }
         user.is_superuser &= self.options.superusers.is_some();
         let (mut row, password) =
             emqx::identity(user, hash, self.options.superusers.as_deref()).map_err(|why| format!("{place}: {why}"))?;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use brokerd_config::{self as config, AuthBody, AuthTarget, Authenticator, OnDown};
 use tokio::time::Instant;
 
+pub(super) use self::response::Strictness;
 use self::response::{LoginReply, Verdict};
 use self::stored::StoredPassword;
 use super::backend::{Backend, Failure, Placeholders, Request};
@@ -207,8 +208,10 @@ async fn query_login(
     given: &Credentials,
 ) -> Result<LoginReply, Failure> {
     let reply = login.backend.query(request).await?;
-    let is_strict = rules.extensions().strict;
-    match response::parse_reply(&reply, &login.settings, given.username.as_deref(), is_strict).map_err(Failure::Down)? {
+    let strictness = Strictness::of(rules);
+    match response::parse_reply(&reply, &login.settings, given.username.as_deref(), strictness)
+        .map_err(Failure::Down)?
+    {
         LoginReply::Verdict(Verdict::Allow(statement)) if !statement.groups.is_empty() && rules.user_db.is_none() => {
             Ok(LoginReply::Unclear(
                 "its answer contains groups, which need the user database: set auth.identities = true".into(),

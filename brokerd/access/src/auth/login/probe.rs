@@ -2,13 +2,17 @@
 
 use std::sync::Arc;
 
-use super::{LoginBackend, response};
+use super::{LoginBackend, Strictness, response};
 use crate::auth::Credentials;
 use crate::auth::backend::Placeholders;
 
-pub(in crate::auth) async fn run(login: Arc<LoginBackend>, client: Credentials, is_strict: bool) -> Result<(), String> {
+pub(in crate::auth) async fn run(
+    login: Arc<LoginBackend>,
+    client: Credentials,
+    strictness: Strictness,
+) -> Result<(), String> {
     let reply = login.backend.probe(&Placeholders { client: &client, scope: None, topic: None }).await?;
-    match response::parse_reply(&reply, &login.settings, client.username.as_deref(), is_strict)? {
+    match response::parse_reply(&reply, &login.settings, client.username.as_deref(), strictness)? {
         response::LoginReply::Unclear(why) => Err(why),
         _ => Ok(()),
     }

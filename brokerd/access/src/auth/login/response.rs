@@ -7,7 +7,6 @@ use serde_json::Value;
 use store::lookup::Rows;
 
 use super::stored::StoredPassword;
-use crate::auth::Denied;
 use crate::auth::backend::{Reply, check_content_type, column, parse_result};
 use crate::auth::external_auth::{CLIENTID_OVERRIDE, ExternalLogin};
 use crate::auth::identify::LoginResult;
@@ -15,6 +14,7 @@ use crate::auth::jwt::token::parse_groups;
 use crate::auth::login_acl::{self, LoginAcl};
 use crate::auth::permissions::has_result;
 use crate::auth::scope::{Attributes, scalar_text};
+use crate::auth::{Denied, Policy};
 
 /// The year 5138. A later `expire_at` is in milliseconds, and would never take effect.
 const MAX_EXPIRY: u64 = 100_000_000_000;
@@ -47,11 +47,27 @@ pub(super) enum LoginReply {
     Unclear(String),
 }
 
+/// The settings that turn off tolerances which EMQX lacks.
+#[derive(Clone, Copy)]
+pub(in crate::auth) struct Strictness {
+    /// `auth.strict`
+    is_strict: bool,
+    /// `auth.lower_case_hashes`
+    needs_lower_case: bool,
+}
+
+impl Strictness {
+    pub(in crate::auth) fn of(rules: &Policy) -> Self {
+        let extensions = rules.extensions();
+        Self { is_strict: extensions.strict, needs_lower_case: extensions.lower_case_hashes }
+    }
+}
+
 pub(super) fn parse_reply(
     reply: &Reply,
     settings: &AuthLogin,
     username: Option<&str>,
-    is_strict: bool,
+    Strictness { is_strict, needs_lower_case }: Strictness,
 ) -> Result<LoginReply, String> {
     let is_about_client = |status: &StatusCode| status.is_client_error() && !matches!(status.as_u16(), 408 | 429);
     match reply {
@@ -68,7 +84,10 @@ pub(super) fn parse_reply(
         },
         Reply::TooLarge(why) => Ok(LoginReply::Unclear(why.clone())),
         Reply::WrongType => Ok(LoginReply::Verdict(Verdict::Ignore)),
-        Reply::Rows(rows) => Ok(parse_rows(rows, settings.password_hash, username).unwrap_or_else(LoginReply::Unclear)),
+        Reply::Rows(rows) => {
+            let parsed = parse_rows(rows, settings.password_hash, username, needs_lower_case);
+            Ok(parsed.unwrap_or_else(LoginReply::Unclear))
+        }
     }
 }
 
@@ -128,7 +147,12 @@ fn parse_http(status: StatusCode, body: &[u8], is_strict: bool) -> Result<Verdic
     }))
 }
 
-fn parse_rows(rows: &Rows, format: PasswordHash, username: Option<&str>) -> Result<LoginReply, String> {
+fn parse_rows(
+    rows: &Rows,
+    format: PasswordHash,
+    username: Option<&str>,
+    needs_lower_case: bool,
+) -> Result<LoginReply, String> {
     let Some(row) = rows.rows.first() else { return Ok(LoginReply::Verdict(Verdict::Ignore)) };
     let get = |name: &str| column(rows, row, name);
     let has = |name: &&str| rows.columns.iter().any(|column| column.eq_ignore_ascii_case(name));
@@ -138,7 +162,14 @@ fn parse_rows(rows: &Rows, format: PasswordHash, username: Option<&str>) -> Resu
     if get("username")?.zip(username).is_some_and(|(stored, given)| stored != given.as_bytes()) {
         return Ok(LoginReply::Verdict(Verdict::Deny));
     }
-    let stored = StoredPassword::new(format, get(name)?.unwrap_or_default(), get("salt")?.unwrap_or_default())?;
+    let hash = get(name)?.unwrap_or_default();
+    let is_hexadecimal = !matches!(format, PasswordHash::Auto | PasswordHash::Plain);
+    if needs_lower_case && is_hexadecimal && hash.iter().any(u8::is_ascii_uppercase) {
+        return Err(
+            "a stored hash has capital letters: write it in lower case, or turn off `auth.lower_case_hashes`".into()
+        );
+    }
+    let stored = StoredPassword::new(format, hash, get("salt")?.unwrap_or_default())?;
     let is_superuser = get("is_superuser")?.is_some_and(is_true);
     let client_id = get(CLIENTID_OVERRIDE)?.filter(|id| !id.is_empty()).map(|id| String::from_utf8_lossy(id).into());
     let mut attributes = Attributes::default();

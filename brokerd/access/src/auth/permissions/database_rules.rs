@@ -12,6 +12,8 @@ use crate::auth::backend::{Placeholders, TopicAccess, column};
 
 const PLACEHOLDERS: [&str; 7] =
     ["clientid", "username", "cert_common_name", "peerhost", "zone", "tenant", "client_attrs.NAME"];
+/// EMQX does not replace these in a topic, so they have no value with `auth.strict`.
+const OWN_PLACEHOLDERS: [&str; 2] = ["peerhost", "tenant"];
 /// Stands in a filter for a value that cannot be filled in.
 const GAP_MARK: char = char::REPLACEMENT_CHARACTER;
 /// The values of the client are already in the patterns.
@@ -76,26 +78,33 @@ impl DatabaseRules {
         Self { rules: rules.into(), indexes, uses_address, uses_certificate, uses_tenant: uses("${tenant}") }
     }
 
-    pub(super) fn from_rows(rows: &Rows, values: &Placeholders<'_>) -> Result<Self, String> {
+    pub(super) fn from_rows(rows: &Rows, values: &Placeholders<'_>, is_strict: bool) -> Result<Self, String> {
         let mut rules = Vec::new();
         for row in &rows.rows {
             let get = |name| to_utf8(column(rows, row, name)?, name);
+            for name in ["qos", "retain"] {
+                if is_strict && column(rows, row, name)?.is_some_and(<[u8]>::is_empty) {
+                    return Err(format!("a rule has an empty `{name}`: expected a value or NULL (`auth.strict`)"));
+                }
+            }
             let (permission, action, topic) = (get("permission")?, get("action")?, get("topic")?);
-            rules
-                .extend(RawRule { permission, action, topic, qos: get("qos")?, retain: get("retain")? }.parse(values)?);
+            rules.extend(
+                RawRule { permission, action, topic, qos: get("qos")?, retain: get("retain")? }
+                    .parse(values, is_strict)?,
+            );
         }
         Ok(Self::new(rules, rows))
     }
 
     /// A field is a topic that is allowed. Its value is the action, or a JSON object with `action`, `qos` and `retain`.
-    pub(super) fn from_redis_hash(rows: &Rows, values: &Placeholders<'_>) -> Result<Self, String> {
+    pub(super) fn from_redis_hash(rows: &Rows, values: &Placeholders<'_>, is_strict: bool) -> Result<Self, String> {
         let mut rules = Vec::new();
         for row in &rows.rows {
             let get = |name| to_utf8(column(rows, row, name)?, name);
             let (allowed, value) =
                 (RawRule { permission: "allow", topic: get("field")?, ..<_>::default() }, get("value")?);
             let Ok(Value::Object(object)) = serde_json::from_str(value) else {
-                rules.extend(RawRule { action: value, ..allowed }.parse(values)?);
+                rules.extend(RawRule { action: value, ..allowed }.parse(values, is_strict)?);
                 continue;
             };
             if let Some(unknown) = object.keys().find(|key| !["action", "qos", "retain"].contains(&key.as_str())) {
@@ -107,7 +116,7 @@ impl DatabaseRules {
             let plain = |value: &Value| value.to_string().replace(['[', ']', '"'], "");
             let [action, qos, retain] =
                 ["action", "qos", "retain"].map(|key| object.get(key).map_or_else(String::new, plain));
-            rules.extend(RawRule { action: &action, qos: &qos, retain: &retain, ..allowed }.parse(values)?);
+            rules.extend(RawRule { action: &action, qos: &qos, retain: &retain, ..allowed }.parse(values, is_strict)?);
         }
         Ok(Self::new(rules, rows))
     }
@@ -148,19 +157,21 @@ impl Rule {
 
 impl RawRule<'_> {
     /// `None` if the rule matches nothing for this client.
-    fn parse(&self, values: &Placeholders<'_>) -> Result<Option<Rule>, String> {
+    fn parse(&self, values: &Placeholders<'_>, is_strict: bool) -> Result<Option<Rule>, String> {
         let wrong = |name: &str, value: &str, wanted: &str| {
             format!("a rule has `{}` as its `{name}`: expected {wanted}", escape_for_log(value))
         };
-        let allows = match &*self.permission.to_ascii_lowercase() {
+        let word = |text: &str| if is_strict { text.to_owned() } else { text.to_ascii_lowercase() };
+        let allows = match &*word(self.permission) {
             "allow" => true,
             "deny" => false,
             _ => return Err(wrong("permission", self.permission, "allow or deny")),
         };
-        let is_publish = match &*self.action.to_ascii_lowercase() {
+        let is_publish = match &*word(self.action) {
             "publish" | "pub" => Some(true),
             "subscribe" | "sub" => Some(false),
-            "all" | "pubsub" => None,
+            "all" => None,
+            "pubsub" if !is_strict => None,
             _ => return Err(wrong("action", self.action, "publish, subscribe or all")),
         };
         let level = |bits: u8, text: &str| Some(bits | 1 << text.trim().parse().ok().filter(|qos: &u8| *qos <= 2)?);
@@ -177,7 +188,8 @@ impl RawRule<'_> {
             other => return Err(wrong("retain", other, "0, 1 or all")),
         };
         let exact = self.topic.strip_prefix("eq ");
-        let filled = exact.map_or_else(|| fill_placeholders(self.topic, values), |topic| Ok((topic.to_owned(), false)));
+        let filled = exact
+            .map_or_else(|| fill_placeholders(self.topic, values, is_strict), |topic| Ok((topic.to_owned(), false)));
         let (filter, has_gap) = filled.map_err(|wanted| wrong("topic", self.topic, &wanted))?;
         if has_gap && allows {
             return Ok(None);
@@ -197,9 +209,10 @@ impl RawRule<'_> {
 
 /// Writes [`GAP_MARK`] for a value that is missing, or contains a wildcard, a separator or a leading `$`. Also returns
 /// whether there is such a value.
-fn fill_placeholders(topic: &str, values: &Placeholders<'_>) -> Result<(String, bool), String> {
+fn fill_placeholders(topic: &str, values: &Placeholders<'_>, is_strict: bool) -> Result<(String, bool), String> {
     let ours = |level| crate::auth::PLACEHOLDERS.iter().find(|it| it.1 == level).map_or(level, |it| it.0);
-    let topic = topic.split('/').map(ours).collect::<Vec<_>>().join("/");
+    // EMQX reads `%c` and `%u` as plain text.
+    let topic = if is_strict { topic.to_owned() } else { topic.split('/').map(ours).collect::<Vec<_>>().join("/") };
     let (mut filled, mut rest) = (String::new(), &*topic);
     let mut has_gap = false;
     while let Some((before, after)) = rest.split_once("${") {
@@ -212,6 +225,7 @@ fn fill_placeholders(topic: &str, values: &Placeholders<'_>) -> Result<(String, 
             continue;
         }
         let value = values.bytes(name).and_then(|value| String::from_utf8(value.into()).ok());
+        let value = value.filter(|_| !(is_strict && OWN_PLACEHOLDERS.contains(&name)));
         let means_more = |it: &str| it.contains(['+', '#', '/', '\0']) || filled.is_empty() && it.starts_with('$');
         if let Some(value) = value.filter(|value| !value.is_empty() && !means_more(value)) {
             filled += &value;

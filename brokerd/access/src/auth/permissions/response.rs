@@ -65,8 +65,10 @@ pub(super) fn parse_reply(
         Reply::Http(status, ..) => Err(named(format!("it answered {status}"))),
         Reply::TooLarge(why) => Ok(unclear(why.clone())),
         Reply::WrongType => Ok(AuthzReply::Unsendable),
-        Reply::Rows(rows) if kind == BackendKind::Redis => rules(DatabaseRules::from_redis_hash(rows, values)),
-        Reply::Rows(rows) => rules(DatabaseRules::from_rows(rows, values)),
+        Reply::Rows(rows) if kind == BackendKind::Redis => {
+            rules(DatabaseRules::from_redis_hash(rows, values, is_strict))
+        }
+        Reply::Rows(rows) => rules(DatabaseRules::from_rows(rows, values, is_strict)),
     }
 }
 

@@ -110,9 +110,9 @@ fn database_rules(client_id: &str, columns: &[&str], lines: &[&[&str]]) -> Resul
         topic: None,
     };
     if columns[0] == "field" {
-        DatabaseRules::from_redis_hash(&rows, &values)
+        DatabaseRules::from_redis_hash(&rows, &values, false)
     } else {
-        DatabaseRules::from_rows(&rows, &values)
+        DatabaseRules::from_rows(&rows, &values, false)
     }
 }
 

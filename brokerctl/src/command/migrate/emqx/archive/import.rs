@@ -6,6 +6,7 @@ use std::sync::Arc;
 use files::users::User;
 use tokio::sync::mpsc;
 
+use super::super::context::Release;
 use super::super::hashes::hash_option_of;
 use super::super::listener_list;
 use super::super::node::Node;
@@ -115,6 +116,11 @@ impl Source {
             notes.push(format!("left out: {users} of `{name}`, which has its own authenticator. See --chain"));
         }
         notes
+    }
+
+    /// Whether EMQX refuses the users whose hexadecimal hashes have capital letters.
+    pub(crate) fn needs_lower_case_hashes(&self) -> bool {
+        self.survey.release.is_some_and(|release| release < Release::ANY_CASE_HASHES)
     }
 
     pub(crate) fn users(&self) -> Records<User> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use super::super::context::Version;
+use super::super::context::Release;
 use super::super::hocon::Document;
 use super::super::node::Node;
 use super::super::rules::{self, MAX_RULES, Terms};
@@ -30,7 +30,7 @@ const MAX_RULE_BYTES: u64 = 16 << 20;
 #[derive(Default)]
 pub(crate) struct Survey {
     pub(crate) path: PathBuf,
-    pub(crate) version: Option<Version>,
+    pub(crate) release: Option<Release>,
     /// The text of `cluster.hocon`.
     pub(crate) config: Option<String>,
     /// EMQX can export only some tables.
@@ -79,7 +79,7 @@ impl Survey {
 
     fn add_file(&mut self, name: &str, size: u64, content: &mut dyn Read) -> Result<(), ReadError> {
         match (name, name.strip_prefix(TABLES)) {
-            (META, _) => self.version = version(&read_text(name, size, content)?),
+            (META, _) => self.release = release(&read_text(name, size, content)?),
             (CONFIG, _) => self.config = Some(read_text(name, size, content)?),
             (_, Some(table)) => self.add_table(table, size, content)?,
             (_, None) => self.left_out.push(name.to_owned()),
@@ -205,11 +205,8 @@ fn read_text(name: &str, size: u64, content: &mut dyn Read) -> Result<String, Re
 }
 
 /// From a line such as `version = "5.8.9"`.
-fn version(meta: &str) -> Option<Version> {
+fn release(meta: &str) -> Option<Release> {
     let (_, value) = meta.split_once("version")?;
-    match value.trim_start_matches(|c: char| !c.is_ascii_digit()).split('.').next()? {
-        "5" => Some(Version::Five),
-        "6" => Some(Version::Six),
-        _ => None,
-    }
+    let release = Release::parse(value.trim_start_matches(|c: char| !c.is_ascii_digit()));
+    release.version().map(|_| release)
 }

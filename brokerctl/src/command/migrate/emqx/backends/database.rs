@@ -89,6 +89,7 @@ fn set_query(draft: &mut BackendDraft<'_>, key: &str, query: &str) -> Translated
         draft.lost.push("brokerd adds no salt to a plain password, so it refuses the users that have a salt");
     }
     draft.node.ignore(HASH_ALGORITHM_KEY);
+    draft.has_hexadecimal_hashes = !matches!(&*format, "auto" | "plain");
     draft.section.set_text("password_hash", &format);
     Ok(())
 }

@@ -81,6 +81,7 @@ pub(super) struct BackendDraft<'a> {
     pub(super) section: Section,
     /// The names of the placeholders in the request.
     pub(super) placeholders: BTreeSet<String>,
+    pub(super) has_hexadecimal_hashes: bool,
     /// Differences that make brokerd refuse more than EMQX. They are reported only if the translation succeeds.
     pub(super) lost: Vec<&'static str>,
 }
@@ -89,7 +90,16 @@ impl<'a> BackendDraft<'a> {
     pub(super) fn new(node: &'a Node, kind: Kind, purpose: BackendRole, paths: &'a Paths) -> Self {
         let section =
             Section::new(if purpose == BackendRole::Login { "auth" } else { "authz" }, kind.name().to_owned());
-        Self { node, kind, purpose, paths, section, placeholders: BTreeSet::new(), lost: Vec::new() }
+        Self {
+            node,
+            kind,
+            purpose,
+            paths,
+            section,
+            placeholders: BTreeSet::new(),
+            has_hexadecimal_hashes: false,
+            lost: Vec::new(),
+        }
     }
 
     /// Checks and records the placeholders in a text of the setting `key`.

@@ -12,13 +12,15 @@ pub(super) use self::draft::{BackendRole, Kind};
 use super::super::report::Report;
 use super::super::section::Section;
 use super::connection::Translated;
-use super::context::EmqxContext;
+use super::context::{EmqxContext, Release};
 use super::node::Node;
 
 pub(super) struct Backend {
     pub(super) section: Section,
     /// Whether the request contains `${username}`.
     pub(super) uses_user_name: bool,
+    /// Whether this EMQX may refuse the users whose hashes have capital letters.
+    pub(super) needs_lower_case_hashes: bool,
 }
 
 impl Backend {
@@ -42,7 +44,14 @@ impl Backend {
         checked?;
         draft.lost.iter().for_each(|why| report.warn(&node.place, *why));
         report.note(&node.place, difference_note(kind, purpose));
-        Ok(Self { uses_user_name: draft.placeholders.contains("username"), section: draft.section })
+        let needs_lower_case_hashes = draft.has_hexadecimal_hashes && context.release < Release::ANY_CASE_HASHES;
+        if needs_lower_case_hashes {
+            let why = "a user whose hash has capital letters is refused, as in EMQX before 5.8.5. If your EMQX is later, \
+                       remove `auth.lower_case_hashes`";
+            report.note(&node.place, why);
+        }
+        let uses_user_name = draft.placeholders.contains("username");
+        Ok(Self { section: draft.section, uses_user_name, needs_lower_case_hashes })
     }
 }
 
