@@ -34,6 +34,30 @@ fn claims(user: &str, seconds: u64) -> Value {
 }
 
 #[tokio::test]
+async fn withdrawn_key_ends_with_the_next_refresh() {
+    let keys = [(); 2].map(|()| KeyPair::generate_for(&PKCS_ED25519).unwrap());
+    let sets = keys.each_ref().map(
+        |key| json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "kid": "k1", "x": BASE64.encode(key.der_bytes()) }] }),
+    );
+    let current = Arc::new(AtomicUsize::new(0));
+    let served = current.clone();
+    let service = Service::start(move |_| (200, sets[served.load(Ordering::SeqCst)].to_string())).await;
+    let options =
+        NodeOptions::single("n1").set("auth.jwt.keys", &service.url()).set("auth.jwt.refresh_interval", "10s");
+    let node = Node::start(options.set("auth.jwt.issuer", "https://id").set("auth.jwt.audience", "mqtt")).await;
+    let old = token(&keys[0], &claims("pump", 3600));
+    assert_eq!(connack_code(&node, "pump", &old).await, 0);
+    // Only the timer fetches the keys again, because no token names an unknown one.
+    current.store(1, Ordering::SeqCst);
+    eventually(3 * MAX_WAIT, "the old key is refused", async || match connack_code(&node, "pump", &old).await {
+        0x86 => Ok(()),
+        code => Err(format!("{code:#x}")),
+    })
+    .await;
+    assert_eq!(connack_code(&node, "pump", &token(&keys[1], &claims("pump", 3600))).await, 0);
+}
+
+#[tokio::test]
 async fn token_is_a_password_until_it_expires() {
     let key = KeyPair::generate_for(&PKCS_ED25519).unwrap();
     let x = BASE64.encode(key.der_bytes());

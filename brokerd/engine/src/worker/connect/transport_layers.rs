@@ -48,26 +48,7 @@ pub(crate) async fn set_up_layers(
         }
     }
     if let Some(path) = listener.path() {
-        // WebSocket messages are not buffered and may contain many packets, so only the protocol's maximum applies.
-        // MQTT itself refuses oversized packets.
-        let most = codec::MAX_PACKET_LEN as u64;
-        let pages = listener.pages(shard.borrow().policy().has_users());
-        let proxies = shard.borrow().policy().extensions().http_proxies(&listener.config).cloned();
-        let adopt_address = |headers: &HeaderMap| {
-            if let Some(proxies) = &proxies {
-                let peer = connected.peer();
-                let address = forwarded::client_address(proxies, peer.ip(), headers)?;
-                connected.set_peer(SocketAddr::new(address, peer.port()));
-            }
-            Ok(())
-        };
-        let upgraded = transport.upgraded_if(path, pages, most, std::mem::take(&mut early), adopt_address).await;
-        transport = upgraded.map_err(|refused| {
-            shard.borrow().counters().count(Counter::WebSocketRefused);
-            let RefusedUpgrade { transport, why } = refused?;
-            close_without_session(shard, transport);
-            Some(format!("WebSocket upgrade: {why}"))
-        })?;
+        transport = upgrade_to_websocket(shard, transport, connected, path, std::mem::take(&mut early)).await?;
     }
     let mut greeting = PacketReader::new(&early, pre_connect_memory);
     let limits = limits_before_connack(shard, connected);
@@ -95,6 +76,37 @@ pub(crate) async fn set_up_layers(
     };
     close_without_session(shard, transport); // without an answer, because the peer is not an MQTT client [MQTT-3.1.0-1]
     Err(Some(why))
+}
+
+/// Answers the HTTP request, and takes the client's address from a trusted proxy.
+async fn upgrade_to_websocket(
+    shard: &ShardHandle,
+    transport: Transport,
+    connected: &mut Connected,
+    path: &str,
+    early: Vec<u8>,
+) -> Result<Transport, Option<String>> {
+    let listener = connected.through().clone();
+    // WebSocket messages are not buffered and may contain many packets, so only the protocol's maximum applies.
+    // MQTT itself refuses oversized packets.
+    let most = codec::MAX_PACKET_LEN as u64;
+    let pages = listener.pages(shard.borrow().policy().has_users());
+    let proxies = shard.borrow().policy().extensions().http_proxies(&listener.config).cloned();
+    let adopt_address = |headers: &HeaderMap| {
+        if let Some(proxies) = &proxies {
+            let peer = connected.peer();
+            let address = forwarded::client_address(proxies, peer.ip(), headers)?;
+            connected.set_peer(SocketAddr::new(address, peer.port()));
+        }
+        Ok(())
+    };
+    let upgraded = transport.upgraded_if(path, pages, most, early, adopt_address).await;
+    upgraded.map_err(|refused| {
+        shard.borrow().counters().count(Counter::WebSocketRefused);
+        let RefusedUpgrade { transport, why } = refused?;
+        close_without_session(shard, transport);
+        Some(format!("WebSocket upgrade: {why}"))
+    })
 }
 
 /// Reads the PROXY protocol header and adopts the client's address from it. Returns the bytes after the header.
