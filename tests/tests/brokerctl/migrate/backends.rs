@@ -11,8 +11,8 @@ use tests::raw::Raw;
 use tests::webhook::{Request, Webhook};
 
 use super::{
-    DENIED, check_config, directory, has_open_listeners, lost_settings, may_publish, migrate_emqx, shell, start,
-    written_config,
+    DENIED, check_config, directory, has_open_listeners, lost_settings, may_publish, migrate_emqx, one_listener, shell,
+    start, written_config,
 };
 
 const AUTHN_PREFIX: &str = "mechanism = password_based, backend";
@@ -138,6 +138,20 @@ async fn answer_that_emqx_does_not_accept_allows_nothing() {
         let (allowed, _) = tokio::join!(may_publish(&mut client, topic), respond_as(&mut topics, headers, ALLOW));
         assert_eq!(allowed, is_allowed, "{headers}");
     }
+}
+
+#[tokio::test]
+async fn authorization_service_gets_no_password() {
+    let (address, mut topics) = (ports::free(), Webhook::start().await);
+    let body = r#"body {id = "${clientid}", password = "${password}"}"#;
+    let source = format!("{{type = http, method = post, url = \"http://{}/\", {body}}}", topics.address());
+    let config = format!("{}authorization {{no_match = deny, sources = [{source}]}}", one_listener(address));
+    let (dir, migrated) = migrate(&config, "").await;
+    assert_eq!(migrated.code, 0, "{migrated:?}");
+    let _brokerd = start(dir.path()).await;
+    let mut client = Raw::connect(address, &Connect::v5("c1").login("ann", "word")).await;
+    let (_, request) = tokio::join!(may_publish(&mut client, "a"), respond(&mut topics, json!({"result": "allow"})));
+    assert_eq!(request.text(), r#"{"id":"c1","password":"${password}"}"#);
 }
 
 #[tokio::test]

@@ -33,6 +33,32 @@ fn rules(dir: &Path) -> String {
 }
 
 #[tokio::test]
+async fn regular_expressions_select_the_same_clients() {
+    let acl = r##"{allow, {clientid, {re, "^pump-[0-9]+$"}}, publish, ["up/${clientid}"]}.
+        {deny, {clientid, {re, "^pump-[0-9]+$"}}, all, ["#"]}.
+        {allow, all, publish, ["open"]}. {deny, all}."##;
+    let (dir, address, migrated) = run_migration("", acl, "").await;
+    assert_eq!(migrated.code, 0, "{migrated:?}");
+    let _brokerd = start(dir.path()).await;
+    for (id, expected) in [("pump-7", [true, false]), ("pump-7a", [false, true]), ("a-pump-7", [false, true])] {
+        let mut client = Raw::connect(address, &Connect::v5(id)).await;
+        let allowed = [may_publish(&mut client, &format!("up/{id}")).await, may_publish(&mut client, "open").await];
+        assert_eq!(allowed, expected, "{id}");
+    }
+}
+
+#[tokio::test]
+async fn variable_of_compose_is_named_where_it_matters() {
+    let variables = "EMQX_DASHBOARD__DEFAULT_PASSWORD: ${PASSWORD:?Set EMQX_PASSWORD in .env}\n\
+                     EMQX_MQTT__MAX_INFLIGHT: ${INFLIGHT:-10}";
+    let dir = directory(&[("etc/emqx.conf", "mqtt {}"), ("etc/acl.conf", ALLOW_ALL), ("v", variables)]);
+    let migrated = shell(dir.path(), &format!("{MIGRATE} --env v")).await;
+    let notes = migrated.json["notes"].as_array().unwrap().iter();
+    let lines: Vec<_> = notes.filter(|it| it.to_string().contains("compose config")).map(|it| &it["line"]).collect();
+    assert_eq!((migrated.code, lines), (8, vec![&json!(2)]), "{migrated:?}");
+}
+
+#[tokio::test]
 async fn external_variables_close_the_listeners() {
     let open = "      EMQX_LISTENERS__TCP__DEFAULT__ENABLE_AUTHN: \"false\"\n";
     for (text, line) in [

@@ -222,11 +222,12 @@ const FILTERS: [&str; 13] = [
     "a/${client_attrs.n}",
 ];
 /// Conditions, and whether each of [`CLIENTS`] meets them. The built-in database has the first three.
-const CONDITIONS: [(&str, [bool; 2]); 10] = [
+const CONDITIONS: [(&str, [bool; 2]); 11] = [
     ("all", [true, true]),
     ("{clientid, \"c1\"}", [true, false]),
     ("{username, \"ann\"}", [false, true]),
     ("{username, {re, \"^b\"}}", [true, false]),
+    ("{clientid, {re, \"[2-9]$\"}}", [false, true]),
     ("{ipaddr, \"127.0.0.9/8\"}", [true, true]),
     ("{client_attr, \"n\", \"2\"}", [false, true]),
     ("{client_attr, \"n\", {re, \"1\"}}", [true, false]),

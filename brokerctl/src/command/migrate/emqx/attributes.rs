@@ -11,7 +11,7 @@ const MAX_POSITION: u64 = 128;
 pub(super) struct Attribute<'n> {
     pub(super) name: &'n str,
     pub(super) from: &'static str,
-    regex: Option<String>,
+    pub(super) regex: Option<String>,
 }
 
 impl<'n> Attribute<'n> {
@@ -90,7 +90,7 @@ fn token_regex(separators: &str, skipped: u64) -> String {
 }
 
 /// `None` if the pattern has syntax that PCRE and brokerd read differently.
-fn portable_regex(pattern: &str) -> Option<String> {
+pub(super) fn portable_regex(pattern: &str) -> Option<String> {
     let differs = ["&&", "--", "~~", "[]", "[^]", "{,", "{ ", "(*"].iter().any(|it| pattern.contains(it));
     let (mut regex, mut chars, mut is_in_class) = (String::new(), pattern.chars(), false);
     while let Some(c) = chars.next() {

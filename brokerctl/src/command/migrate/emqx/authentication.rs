@@ -20,6 +20,8 @@ use crate::text::shell_quote;
 /// brokerd's name of the built-in user database.
 pub(super) const DATABASE: &str = "identities";
 const KEY: &str = "authentication";
+/// The default of `bootstrap_file`.
+const STOCK_USERS: &str = "auth-built-in-db-bootstrap.csv";
 
 /// How EMQX identifies the clients of a listener with `enable_authn`.
 #[derive(Default)]
@@ -160,6 +162,15 @@ impl<'a> Authentication<'a> {
         node.ignore("password_hash_algorithm");
         self.database = Some(Database { place: &node.place, chain: chain.to_owned(), has_user_names, hash });
         node.read_one_of("precondition", &[""]);
+        if node
+            .get("bootstrap_file")
+            .and_then(Node::text)
+            .is_some_and(|it| !it.is_empty() && !it.ends_with(STOCK_USERS))
+        {
+            let why = "`bootstrap_file`: brokerd does not read this file at its start. The archive has its users, and \
+                       `brokerctl users import` also reads the file itself";
+            report.note(node.place_of("bootstrap_file"), why);
+        }
         // These only decide how users get into the database.
         ["autogenerate_password", "bootstrap_file", "bootstrap_type"].iter().for_each(|key| node.ignore(key));
         leftovers::check(node, &[KEY, "*"], report)

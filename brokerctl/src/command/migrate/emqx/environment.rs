@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::super::report::{Location, Remark};
 use super::hocon::Document;
+use super::known::OPERATIONAL_SECTIONS;
 use super::node::{Node, Value};
 
 pub(super) const PREFIX: &str = "EMQX_";
@@ -78,6 +79,16 @@ impl Environment {
         self.node_name().into_iter().chain(self.0.iter().filter_map(setting)).collect()
     }
 
+    /// The places of the values that still have a variable of Compose or of a shell, such as `${DB_HOST}`.
+    pub(super) fn unexpanded(&self) -> impl Iterator<Item = &Location> {
+        let is_variable =
+            |rest: &str| rest.starts_with(|c: char| c.is_ascii_uppercase()) && !rest.starts_with("EMQX_ETC_DIR");
+        let is_needed = |name: &str| keys(name).first().is_some_and(|it| !OPERATIONAL_SECTIONS.contains(&&**it));
+        let is_unexpanded =
+            move |name: &str, value: &str| value.split("${").skip(1).any(is_variable) && is_needed(name);
+        self.0.iter().filter(move |(name, (value, _))| is_unexpanded(name, value)).map(|(_, (_, place))| place)
+    }
+
     /// Whether a variable comes from a file.
     pub(super) fn has_file(&self) -> bool {
         self.0.values().any(|(_, place)| place.line > 0)
@@ -112,8 +123,14 @@ pub(super) fn parse_assignment(line: &str) -> Option<(String, String)> {
     // In YAML, such a value continues in the next lines.
     let continues = line[..line.len() - value.len()].trim_end().ends_with(':')
         && (value.is_empty() || value.starts_with(['|', '>']));
-    let value = unquoted(value).filter(|_| is_name && !continues && !value.contains(&format!(" {PREFIX}")))?;
+    let value = unquoted(value).filter(|_| is_name && !continues && !has_second_variable(value))?;
     Some((name.to_owned(), value))
+}
+
+/// A name in the error message of `${NAME:?MESSAGE}` does not count.
+fn has_second_variable(value: &str) -> bool {
+    let is_in_braces = |before: &str| before.rfind("${") > before.rfind('}');
+    value.match_indices(&format!(" {PREFIX}")).any(|(at, _)| !is_in_braces(&value[..at]))
 }
 
 /// Removes one pair of quotes, and a comment.
@@ -143,6 +160,9 @@ fn parses_shell_and_yaml_assignments() {
     ] {
         assert_eq!(parse_assignment(line), Some(("EMQX_A__B".into(), "[\"x\"]".into())), "{line}");
     }
+    let required = "${A:?Set EMQX_A in .env}";
+    assert_eq!(parse_assignment(&format!("EMQX_A: {required}")), Some(("EMQX_A".into(), required.into())));
+    assert_eq!(parse_assignment("EMQX_A=${A} EMQX_B=2"), None);
     for line in ["- name: EMQX_A__B", "EMQX_A__B: |", "EMQX_A:", "EMQX_A__B='[", "EMQX_A__B", "EMQX_A=1 EMQX_B=2"] {
         assert_eq!(parse_assignment(line), None, "{line}");
     }

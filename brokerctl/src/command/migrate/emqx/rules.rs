@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::super::filter::{allow_filter, deny_filter, system_level};
 use super::super::mountpoint::attribute_name;
 use super::super::report::{Location, Remark, Report};
+use super::name_patterns::{NamePattern, NamePatterns};
 use super::subjects::{InstallationFacts, NameUse, subjects};
 use super::term::{Term, atom, parse};
 use crate::rules::quoted;
@@ -45,6 +46,7 @@ pub(super) fn dollar_levels<'t>(rules: impl Iterator<Item = &'t Term>) -> BTreeS
 
 pub(super) struct Rules {
     facts: InstallationFacts,
+    patterns: NamePatterns,
     /// The first levels that begin with `$` and occur in the rules.
     pub(super) dollar_levels: BTreeSet<String>,
     lines: Vec<String>,
@@ -60,13 +62,15 @@ pub(super) struct Rules {
 
 impl Rules {
     /// Needs the rules of all sources, because an early denial of `#` must cover the `$` topics of later rules.
-    pub(super) fn new<'t>(facts: InstallationFacts, sources: impl Iterator<Item = &'t Terms>) -> Self {
-        Self::with_dollar_levels(facts, dollar_levels(sources.flatten().map(|(_, term)| term)))
+    pub(super) fn new<'t>(facts: InstallationFacts, sources: impl Iterator<Item = &'t Terms> + Clone) -> Self {
+        let terms = sources.flatten().map(|(_, term)| term);
+        let patterns = NamePatterns::collect(terms.clone(), facts.free_attributes);
+        Self { patterns, ..Self::with_dollar_levels(facts, dollar_levels(terms)) }
     }
 
     fn with_dollar_levels(facts: InstallationFacts, dollar_levels: BTreeSet<String>) -> Self {
-        let (lines, is_closed, is_decided, wide_denials) = Default::default();
-        Self { facts, dollar_levels, lines, is_closed, is_decided, wide_denials }
+        let (patterns, lines, is_closed, is_decided, wide_denials) = Default::default();
+        Self { facts, patterns, dollar_levels, lines, is_closed, is_decided, wide_denials }
     }
 
     /// Translates a list that other rules follow. Returns its lines, and whether they mean exactly the same.
@@ -173,13 +177,31 @@ impl Rules {
         let of_line = |line: &String| match line {
             _ if line.starts_with("deny user") || line.contains("%u") => NameUse::Decisive,
             _ if line.starts_with("allow user ") => NameUse::Grants,
+            _ if self.selects_by_pattern(line, "username") => {
+                if line.starts_with("deny") {
+                    NameUse::Decisive
+                } else {
+                    NameUse::Grants
+                }
+            }
             _ => NameUse::Nothing,
         };
         self.lines.iter().map(of_line).max().unwrap_or(NameUse::Nothing)
     }
 
     pub(super) fn uses_client_ids(&self) -> bool {
-        self.lines.iter().any(|line| line.split(' ').nth(1) == Some("client") || line.contains("%c"))
+        let names_client = |line: &str| line.split(' ').nth(1) == Some("client") || line.contains("%c");
+        self.lines.iter().any(|line| names_client(line) || self.selects_by_pattern(line, "clientid"))
+    }
+
+    fn selects_by_pattern(&self, line: &str, from: &str) -> bool {
+        self.patterns.iter().any(|pattern| pattern.from == from && line.contains(&pattern.selector()))
+    }
+
+    /// The tables `[[client_attrs]]` that the rules need.
+    pub(super) fn attribute_tables(&self) -> Vec<String> {
+        let is_used = |selector: String| self.lines.iter().any(|line| line.contains(&selector));
+        self.patterns.iter().filter(|pattern| is_used(pattern.selector())).map(NamePattern::table).collect()
     }
 
     /// The addresses and networks that rules select clients by.
@@ -230,7 +252,7 @@ impl Rules {
         let patterns = topics.filter(|(_, is_literal)| self.facts.is_hardened && !is_literal);
         let names: BTreeSet<_> =
             patterns.flat_map(|(text, _)| text.split("${").skip(1)).map(|it| it.split('}').next()).collect();
-        let (of_rule, is_exact) = subjects(rule.who, false, self.facts);
+        let (of_rule, is_exact) = subjects(rule.who, false, self.facts, &self.patterns);
         if names.is_empty() || of_rule.is_empty() {
             return true;
         }
@@ -252,7 +274,7 @@ impl Rules {
 
     /// Adds the lines for a rule. Returns whether they mean exactly the same.
     fn translate(&mut self, rule: &Rule<'_>) -> bool {
-        let (subjects, mut is_exact) = subjects(rule.who, rule.allows, self.facts);
+        let (subjects, mut is_exact) = subjects(rule.who, rule.allows, self.facts, &self.patterns);
         let (known, has_details) = rule.actions();
         if has_details || known.is_none() {
             if rule.allows {
@@ -395,7 +417,7 @@ mod tests {
 
     /// The lines without the last one, and the lines of the source that are reported.
     fn rules(text: &str, has_user_names: bool) -> (Vec<String>, Vec<usize>) {
-        let facts = InstallationFacts { has_user_names, has_tenants: false, is_hardened: false };
+        let facts = InstallationFacts { has_user_names, has_tenants: false, is_hardened: false, free_attributes: 1 };
         let terms = parse_file(text, "acl.conf");
         let (mut rules, mut report) = (Rules::new(facts, terms.iter()), Report::default());
         let translated = terms.and_then(|terms| rules.add(terms, &mut report));
@@ -417,6 +439,7 @@ mod tests {
                 &["allow ip 127.0.0.0/8 publish %c/#"],
             ),
             (r##"{allow, {ipaddrs, ["::1/0"]}, publish, ["${username}"]}"##, &["allow ip ::/0 publish %u"]),
+            (r#"{deny, {user, {re, "^a.*$"}}, publish, ["a"]}"#, &["deny attribute emqx-pattern-1= publish a"]),
             (r##"{deny, all, subscribe, ["a/#"]}"##, &["deny all subscribe-within a/#"]),
             (
                 r##"{deny, all, all, [{eq, "#"}, "eq +/#"]}"##,
@@ -444,6 +467,11 @@ mod tests {
     fn unknown_parts_allow_less_and_deny_more() {
         for (rule, expected) in [
             (r#"{allow, {username, {re, "^a.*$"}}, all, ["a"]}"#, &[][..]),
+            (r#"{deny, {client, {re, "^a.$"}}, publish, ["a"]}"#, &["deny all publish a"]),
+            (
+                r#"{allow, {'or', [{client, {re, "a"}}, {client, {re, "b"}}]}, publish, ["a"]}"#,
+                &["allow attribute emqx-pattern-1= publish a"],
+            ),
             (r#"{deny, {username, "a"}, publish, ["a"]}"#, &["deny all publish a"]),
             (r#"{deny, {client, "x"}, {publish, [{qos, 1}]}, ["a"]}"#, &["deny client x publish a"]),
             (r#"{allow, all, {publish, [{qos, 1}]}, ["a"]}"#, &[]),

@@ -149,6 +149,10 @@ impl Sources<'_> {
                 _ => dead_settings::note(&key, &place, report),
             }
         }
+        for place in environment.unexpanded() {
+            let why = "a variable in this value is not replaced. Pass the output of `docker compose config` in --env";
+            report.note(place, why);
+        }
         Ok(environment)
     }
 

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::super::mountpoint::is_attribute_name;
+use super::name_patterns::{NamePatterns, literal};
 use super::term::{Term, atom};
 use crate::rules::quoted;
 
@@ -27,11 +28,18 @@ pub(super) struct InstallationFacts {
     pub(super) has_tenants: bool,
     /// Whether EMQX's security profile is `hardened`.
     pub(super) is_hardened: bool,
+    /// How many client attributes the rules may define.
+    pub(super) free_attributes: usize,
 }
 
 /// The subjects of a rule in brokerd's format, and whether they are exact. Inexact subjects cover fewer clients for an
 /// allow rule, and more for a deny rule.
-pub(super) fn subjects(who: &Term, allows: bool, facts: InstallationFacts) -> (Vec<String>, bool) {
+pub(super) fn subjects(
+    who: &Term,
+    allows: bool,
+    facts: InstallationFacts,
+    patterns: &NamePatterns,
+) -> (Vec<String>, bool) {
     let unknown = || (if allows { Vec::new() } else { vec![ALL.to_owned()] }, false);
     let Term::Tuple(parts) = who else {
         return if atom(who) == Some(ALL) { (vec![ALL.to_owned()], true) } else { unknown() };
@@ -41,13 +49,16 @@ pub(super) fn subjects(who: &Term, allows: bool, facts: InstallationFacts) -> (V
         let subject = value.map(|value| format!("attribute {}", quoted(&format!("{attribute}={value}"))));
         return subject.map_or_else(unknown, |subject| (vec![subject], true));
     }
+    let has_plain_names = facts.has_user_names && !facts.has_tenants;
+    if let Some(pattern) = patterns.find(who).filter(|it| it.from == "clientid" || has_plain_names) {
+        return (vec![pattern.selector()], true);
+    }
     let [kind, value] = &parts[..] else { return unknown() };
-    let each =
-        |all: &[Term]| -> (Vec<Vec<String>>, Vec<bool>) { all.iter().map(|it| subjects(it, allows, facts)).unzip() };
+    let each = |all: &[Term]| -> (Vec<Vec<String>>, Vec<bool>) {
+        all.iter().map(|it| subjects(it, allows, facts, patterns)).unzip()
+    };
     let exact = match (atom(kind).unwrap_or_default(), value) {
-        ("user" | "username", value) if facts.has_user_names && !facts.has_tenants => {
-            name(value).map(|it| vec![format!("user {it}")])
-        }
+        ("user" | "username", value) if has_plain_names => name(value).map(|it| vec![format!("user {it}")]),
         ("client" | "clientid", value) => name(value).map(|it| vec![format!("client {it}")]),
         ("ipaddr", value) => network(value).map(|it| vec![it]),
         ("ipaddrs", Term::List(all)) => all.iter().map(network).collect(),
@@ -74,22 +85,6 @@ pub(super) fn subjects(who: &Term, allows: bool, facts: InstallationFacts) -> (V
 
 fn name(term: &Term) -> Option<String> {
     literal(term).map(quoted)
-}
-
-/// A text, or a regular expression that matches only one text.
-fn literal(term: &Term) -> Option<&str> {
-    let name = match term {
-        Term::Text(name) => name.as_str(),
-        Term::Tuple(parts) => match &parts[..] {
-            [Term::Atom(re), Term::Text(pattern)] if re == "re" => {
-                let name = pattern.strip_prefix('^')?.strip_suffix('$')?;
-                name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte)).then_some(name)?
-            }
-            _ => return None,
-        },
-        _ => return None,
-    };
-    (!name.is_empty() && files::hidden(name).is_none()).then_some(name)
 }
 
 /// EMQX ignores the host bits of a network, and brokerd refuses them.

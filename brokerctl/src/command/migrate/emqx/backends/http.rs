@@ -97,6 +97,10 @@ fn hide_secret(
     secret: &mut Option<String>,
 ) -> Translated<Vec<(String, String)>> {
     let hide = |(name, value): (String, String)| {
+        // EMQX no longer has the password when it checks a topic, and sends this placeholder as text.
+        if draft.purpose == BackendRole::Topics && value == "${password}" && !name.contains("${") {
+            return Ok((name, "${$}{password}".to_owned()));
+        }
         check_field(draft, key, &name, &value)?;
         let Some(found) = literal_value(&value).filter(|it| !it.is_empty() && is_secret(&name)) else {
             return Ok((name, value));
