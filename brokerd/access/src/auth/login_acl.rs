@@ -132,6 +132,9 @@ fn convert_rule(rule: &Value, is_strict: bool) -> Result<Vec<Line>, &'static str
         _ => return Err(BAD_RULE),
     };
     let condition = Condition::parse(rule.get("qos"), rule.get("retain")).ok_or(BAD_CONDITION)?;
+    if is_strict && rule.get("qos").is_some_and(|qos| qos.to_string().contains(' ')) {
+        return Err(BAD_CONDITION);
+    }
     let topics: Vec<&str> = match (rule.get("topic"), rule.get("topics")) {
         (Some(Value::String(one)), None) => vec![one],
         (None, Some(Value::Array(all))) => {

@@ -514,7 +514,7 @@ pub fn verify_password_hash(password: &[u8], hash: Option<&str>) -> bool {
 
 /// Checks that all lines are rules. An error has the number of the first invalid line.
 pub fn check_rules(lines: &[String]) -> Result<(), String> {
-    Acl::parse(&lines.join("\n")).map(drop).map_err(|wrong| format!("rule {}: {}", wrong.line, wrong.why))
+    Acl::parse_stored(&lines.join("\n")).map(drop).map_err(|wrong| format!("rule {}: {}", wrong.line, wrong.why))
 }
 
 /// The words of a rule without their quotes; empty if the line is not a rule.

@@ -179,5 +179,5 @@ const fn merge_rates(one: Rates, other: Rates) -> Rates {
 
 /// A rule that this version cannot read denies everything. It is from a later version, and may be a `deny`.
 fn compile(rules: &[String]) -> Acl {
-    Acl::parse(&rules.join("\n")).or_else(|_| Acl::parse("deny all all #")).unwrap_or_default()
+    Acl::parse_stored(&rules.join("\n")).or_else(|_| Acl::parse("deny all all #")).unwrap_or_default()
 }

@@ -72,6 +72,7 @@ async fn rule_that_emqx_does_not_apply_allows_nothing() {
         ("'allow', 'Publish', 'a', NULL", "a", false),
         ("'allow', 'pubsub', 'a', NULL", "a", false),
         ("'allow', 'all', 'a', ''", "a", false),
+        ("'allow', 'all', 'a', '0, 1'", "a", false),
         ("'allow', 'pub', 'a', '0,1'", "a", true),
     ];
     for (number, (rule, topic, is_allowed)) in cases.into_iter().enumerate() {

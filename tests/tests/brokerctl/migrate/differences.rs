@@ -61,7 +61,11 @@ async fn variable_of_compose_is_named_where_it_matters() {
 #[tokio::test]
 async fn external_variables_close_the_listeners() {
     let open = "      EMQX_LISTENERS__TCP__DEFAULT__ENABLE_AUTHN: \"false\"\n";
+    let broker = "services:\n  a:\n    image: emqx\n    environment:\n      EMQX_HOST: a\n";
     for (text, line) in [
+        (&*format!("{broker}  app:\n    build: .\n    env_file: x\n    environment:\n      EMQX_HOST: b"), None),
+        (&format!("{broker}  b:\n    image: own\n    environment:\n{open}"), Some(6)),
+        (&format!("{broker}  b:\n    build: ./emqx\n    env_file: x"), Some(8)),
         ("services:\n  a:\n    env_file: auth.env\n    environment:\n      EMQX_NAME: x", Some(3)),
         ("services:\n  a:\n    env_file:\n    - auth.env", Some(3)),
         ("services:\n  a:\n    extends: {file: b.yml, service: b}", Some(3)),

@@ -93,6 +93,8 @@ async fn token_allows_no_more_than_in_emqx() {
     for claims in [json!({"site": "7", "nbf": soon}), json!({"site": 7}), json!({"site": "7", "acl": null})] {
         assert!(login(address, "ann", &hs256(&claims)).await.is_none(), "{claims}");
     }
+    let spaced = json!([{"permission": "allow", "action": "all", "topic": "a", "qos": "0, 1"}]);
+    assert!(login(address, "ann", &hs256(&json!({"site": "7", "acl": spaced}))).await.is_none());
     let topics = ["short/%c", "long/${clientid}"];
     for acl in [json!({"pub": topics}), json!([{"permission": "allow", "action": "publish", "topics": topics}])] {
         let mut client = login(address, "ann", &hs256(&json!({"site": "7", "acl": acl}))).await.unwrap();

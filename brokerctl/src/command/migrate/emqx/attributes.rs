@@ -11,7 +11,7 @@ const MAX_POSITION: u64 = 128;
 pub(super) struct Attribute<'n> {
     pub(super) name: &'n str,
     pub(super) from: &'static str,
-    pub(super) regex: Option<String>,
+    regex: Option<String>,
 }
 
 impl<'n> Attribute<'n> {
@@ -91,7 +91,7 @@ fn token_regex(separators: &str, skipped: u64) -> String {
 
 /// `None` if the pattern has syntax that PCRE and brokerd read differently.
 pub(super) fn portable_regex(pattern: &str) -> Option<String> {
-    let differs = ["&&", "--", "~~", "[]", "[^]", "{,", "{ ", "(*"].iter().any(|it| pattern.contains(it));
+    let differs = ["&&", "--", "~~", "[]", "[^]", "{,", "(*"].iter().any(|it| pattern.contains(it));
     let (mut regex, mut chars, mut is_in_class) = (String::new(), pattern.chars(), false);
     while let Some(c) = chars.next() {
         let rest = chars.as_str();
@@ -104,6 +104,7 @@ pub(super) fn portable_regex(pattern: &str) -> Option<String> {
                 _ => return None,
             },
             '[' if is_in_class => return None,
+            '{' if !is_in_class && rest.split('}').next()?.contains(' ') => return None, // plain text in PCRE
             '(' if !is_in_class && rest.starts_with('?') && !rest.starts_with("?:") => return None,
             '*' | '+' | '?' | '}' if !is_in_class && rest.starts_with('+') => return None, // possessive in PCRE
             _ => {

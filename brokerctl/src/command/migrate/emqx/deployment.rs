@@ -2,10 +2,11 @@
 //! migration cannot see.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::Path;
 
 use super::super::report::{Location, Remark};
-use super::environment::{PREFIX, parse_assignment};
+use super::environment::{PREFIX, is_setting, parse_assignment};
 
 /// Parts of keys and options that name another source of variables.
 const ENV_SOURCE_KEYWORDS: [&str; 4] = ["env_file", "env-file", "envFrom", "EnvironmentFile"];
@@ -55,6 +56,60 @@ pub(super) fn find_env_import_problems(text: &str, file: &Path) -> Vec<Remark> {
     let others = services.iter().filter(|(_, names)| Some(*names) != first);
     gaps.extend(others.map(|(line, _)| remark(*line, "this service has other variables than the first one")));
     gaps
+}
+
+/// Empties the lines of the Compose services that are evidently not EMQX. An application's `EMQX_HOST` or `env_file`
+/// says nothing about the broker.
+pub(super) fn without_other_services(text: &str) -> String {
+    let mut lines: Vec<&str> = text.lines().collect();
+    let services = compose_services(&lines);
+    let runs_emqx = |service: &Range<usize>| {
+        lines[service.clone()].iter().map(|line| yaml_entry(line.trim())).any(|it| it.0 == "image" && is_emqx(it.1))
+    };
+    if !services.iter().any(runs_emqx) {
+        return text.to_owned();
+    }
+    for service in services {
+        if is_other_program(&lines[service.clone()]) {
+            lines[service].fill("");
+        }
+    }
+    lines.join("\n")
+}
+
+/// The lines of each service.
+fn compose_services(lines: &[&str]) -> Vec<Range<usize>> {
+    let first = lines.iter().position(|line| line.starts_with("services:")).map_or(lines.len(), |at| at + 1);
+    let (mut services, mut service_indent) = (Vec::<Range<usize>>::new(), None);
+    for (at, line) in lines.iter().enumerate().skip(first) {
+        let content = line.trim_start();
+        let indent = line.len() - content.len();
+        if content.is_empty() || content.starts_with('#') {
+            continue;
+        }
+        if indent == 0 {
+            break;
+        }
+        match services.last_mut() {
+            Some(service) if Some(indent) > service_indent => service.end = at + 1,
+            _ => {
+                service_indent = Some(indent);
+                services.push(at..at + 1);
+            }
+        }
+    }
+    services
+}
+
+/// Whether a service names its own image or build, and neither EMQX nor one of its settings.
+fn is_other_program(service: &[&str]) -> bool {
+    let entries = || service.iter().map(|line| yaml_entry(line.trim()));
+    let has_program = entries().any(|(key, _)| matches!(key, "image" | "build"));
+    let is_program = |at: usize, key: &str| at == 0 || matches!(key, "image" | "build" | "context" | "dockerfile");
+    let names_emqx = entries().enumerate().any(|(at, (key, _))| is_program(at, key) && service[at].contains("emqx"));
+    let has_setting =
+        service.iter().filter_map(|line| parse_assignment(line.trim())).any(|it| is_setting(&it.0, &it.1));
+    has_program && !names_emqx && !has_setting
 }
 
 /// The key and the value of a line of YAML, without a comment.

@@ -68,13 +68,7 @@ impl Environment {
             let is_hocon = text.starts_with(['{', '[', '"']) || text == "null";
             let parsed = is_hocon.then(|| document.value(text, place)).flatten();
             let node = parsed.unwrap_or_else(|| Node::new(place.clone(), Value::Text(text.clone())));
-            let keys = keys(name);
-            let is_setting = match &keys[..] {
-                [] => false,
-                [root] => ROOT_KEYS.contains(&&**root) || text.starts_with(['{', '[']),
-                _ => true,
-            };
-            is_setting.then_some((keys, node))
+            is_setting(name, text).then(|| (keys(name), node))
         };
         self.node_name().into_iter().chain(self.0.iter().filter_map(setting)).collect()
     }
@@ -104,6 +98,14 @@ impl Environment {
             Some((format!("{name}@{host}"), place.clone()))
         })?;
         Some((vec!["node".into(), "name".into()], Node::new(place, Value::Text(name))))
+    }
+}
+
+pub(super) fn is_setting(name: &str, value: &str) -> bool {
+    match &keys(name)[..] {
+        [] => false,
+        [root] => ROOT_KEYS.contains(&&**root) || value.starts_with(['{', '[']),
+        _ => true,
     }
 }
 

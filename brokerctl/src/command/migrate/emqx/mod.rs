@@ -184,12 +184,10 @@ fn translate(
     let mut common = GlobalSettings::without_byte_limit();
     let scopes = Scopes::read(config, &authentication, &mut common);
     let (has_user_names, has_tenants) = (authentication.has_user_names(), scopes.has_tenants());
-    let (free_attributes, is_hardened) = (scopes.free_attributes(), context.is_hardened);
-    let facts = InstallationFacts { has_user_names, has_tenants, is_hardened, free_attributes };
+    let facts = InstallationFacts { has_user_names, has_tenants, is_hardened: context.is_hardened };
     let may_lack_namespaces = files.may_lack_namespaces && scopes.may_have_namespaces(&authentication);
     let files = RuleFiles { may_lack_namespaces, ..files };
     let authorization = authorization::read(config, files, &authentication, facts, context, &mut common, &mut report);
-    common.add_toml_tables("client_attrs", Some(authorization.rules.attribute_tables()));
     let addresses = AddressUse::find(config, &authorization.rules, files.archive);
     let reader = listeners::Reader { config, context, authentication: &authentication, scopes: &scopes, addresses };
     let mut listeners = reader.read(&mut report);

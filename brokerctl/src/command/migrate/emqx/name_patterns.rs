@@ -1,63 +1,42 @@
-//! Rules that select clients by a regular expression. A client whose name matches gets an attribute, once for each login,
-//! and the rule selects that attribute.
+//! Rules that select clients by a regular expression.
 
-use regex::Regex;
+use std::collections::BTreeSet;
 
-use super::attributes::{Attribute, portable_regex};
-use super::term::{Term, atom};
+use regex::bytes::RegexBuilder;
 
-/// The regular expressions that have an attribute.
+use super::attributes::portable_regex;
+use super::term::Term;
+
+/// brokerd's limits for an ACL file.
+const MAX_REGEXES: usize = 256;
+const MAX_COMPILED_BYTES: usize = 256 << 10;
+
+/// The regular expressions that the ACL file can have.
 #[derive(Default)]
-pub(super) struct NamePatterns(Vec<NamePattern>);
-
-pub(super) struct NamePattern {
-    attribute: String,
-    /// `clientid` or `username`
-    pub(super) from: &'static str,
-    /// Its first group is empty, so all matching clients have the same value.
-    regex: String,
-}
+pub(super) struct NamePatterns(BTreeSet<String>);
 
 impl NamePatterns {
-    /// Collects the first `limit` expressions of these rules that brokerd reads as EMQX does.
-    pub(super) fn collect<'t>(rules: impl Iterator<Item = &'t Term>, limit: usize) -> Self {
+    /// Collects the first expressions of these rules that brokerd reads as EMQX does.
+    pub(super) fn collect<'t>(rules: impl Iterator<Item = &'t Term>) -> Self {
         let mut patterns = Self::default();
-        rules.for_each(|rule| patterns.add(rule, limit));
+        rules.for_each(|rule| patterns.add(rule));
         patterns
     }
 
-    fn add(&mut self, term: &Term, limit: usize) {
+    fn add(&mut self, term: &Term) {
         let (Term::Tuple(parts) | Term::List(parts)) = term else { return };
-        if self.0.len() < limit
-            && self.find(term).is_none()
-            && let Some((from, regex)) = translate(term)
-            && Regex::new(&regex).is_ok()
+        if self.0.len() < MAX_REGEXES
+            && let Some(regex) = translate(term).filter(|regex| !self.0.contains(regex))
+            && RegexBuilder::new(&regex).size_limit(MAX_COMPILED_BYTES).build().is_ok()
         {
-            self.0.push(NamePattern { attribute: format!("emqx-pattern-{}", self.0.len() + 1), from, regex });
+            self.0.insert(regex);
         }
-        parts.iter().for_each(|part| self.add(part, limit));
+        parts.iter().for_each(|part| self.add(part));
     }
 
-    /// `who` is a condition such as `{clientid, {re, "^a"}}`.
-    pub(super) fn find(&self, who: &Term) -> Option<&NamePattern> {
-        let (from, regex) = translate(who)?;
-        self.0.iter().find(|it| it.from == from && it.regex == regex)
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = &NamePattern> {
-        self.0.iter()
-    }
-}
-
-impl NamePattern {
-    /// The clients of a rule in the ACL file.
-    pub(super) fn selector(&self) -> String {
-        format!("attribute {}=", self.attribute)
-    }
-
-    /// The keys of a table `[[client_attrs]]`.
-    pub(super) fn table(&self) -> String {
-        Attribute { name: &self.attribute, from: self.from, regex: Some(self.regex.clone()) }.table()
+    /// `value` is a term such as `{re, "^a"}`.
+    pub(super) fn find(&self, value: &Term) -> Option<&str> {
+        self.0.get(&translate(value)?).map(String::as_str)
     }
 }
 
@@ -77,70 +56,30 @@ pub(super) fn literal(term: &Term) -> Option<&str> {
     (!name.is_empty() && files::hidden(name).is_none()).then_some(name)
 }
 
-fn translate(who: &Term) -> Option<(&'static str, String)> {
-    let Term::Tuple(parts) = who else { return None };
-    let [kind, value @ Term::Tuple(expression)] = &parts[..] else { return None };
-    let [re, Term::Text(pattern)] = &expression[..] else { return None };
-    let from = match atom(kind)? {
-        "client" | "clientid" => "clientid",
-        "user" | "username" => "username",
-        _ => return None,
-    };
-    if atom(re) != Some("re") || literal(value).is_some() {
-        return None;
+fn translate(value: &Term) -> Option<String> {
+    let Term::Tuple(parts) = value else { return None };
+    match &parts[..] {
+        [Term::Atom(re), Term::Text(pattern)] if re == "re" && literal(value).is_none() => same_regex(pattern),
+        _ => None,
     }
-    Some((from, format!("()(?:{})", same_regex(pattern)?)))
 }
 
 /// A regular expression that matches the same names as `pattern` does in EMQX.
 fn same_regex(pattern: &str) -> Option<String> {
     // In PCRE, `$` also matches before a line break at the end.
     let (body, end) = pattern.strip_suffix('$').map_or((pattern, ""), |body| (body, r"\n?$"));
-    let is_simple = body.is_ascii() && !body.contains('$') && !body.contains(char::is_control);
-    let regex = portable_regex(body).filter(|regex| is_simple && Regex::new(regex).is_ok())?;
-    ignores_character_widths(body).then(|| regex + end)
-}
-
-/// In EMQX, `.` and `[^a]` match one byte, and in brokerd one character. This makes no difference if each of them is
-/// repeated without a limit, and if plain text stands between them.
-fn ignores_character_widths(pattern: &str) -> bool {
-    let mut chars = pattern.chars();
-    // The text since the last wildcard.
-    let mut between: Option<String> = None;
-    while let Some(c) = chars.next() {
-        let is_wildcard = match c {
-            '.' => true,
-            '\\' => chars.next().is_none(),
-            '[' => skip_class(&mut chars),
-            _ => false,
-        };
-        if !is_wildcard {
-            between.iter_mut().for_each(|text| text.push(c));
-            continue;
-        }
-        let is_separated = between.is_none_or(|text| !text.is_empty() && !text.contains(['?', '*', '{', '(', ')']));
-        if !is_separated || !matches!(chars.next(), Some('*' | '+')) {
-            return false;
-        }
-        between = Some(String::new());
-    }
-    between.is_none_or(|text| !text.contains("){"))
-}
-
-/// Skips the rest of a class such as `[^a-z]`, and returns whether it is negated.
-fn skip_class(chars: &mut std::str::Chars<'_>) -> bool {
-    let is_negated = chars.as_str().starts_with('^');
-    while let Some(c) = chars.next().filter(|c| *c != ']') {
-        if c == '\\' {
-            chars.next();
-        }
-    }
-    is_negated
+    let is_simple = !pattern.is_empty() && body.chars().all(|c| matches!(c, ' '..='~') && c != '$');
+    let regex = portable_regex(body).filter(|_| is_simple)?;
+    // In EMQX, `.` and `[^a]` match one byte instead of one character.
+    let flags = if body.contains('.') || body.contains("[^") { "(?-u)" } else { "" };
+    Some(format!("{flags}{regex}{end}"))
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+
+    use regex::bytes::Regex;
 
     use super::*;
 
@@ -154,19 +93,18 @@ mod tests {
             ("ump", "pumps", true),
             ("^a|b$", "ax", true),
             ("^a|b$", "bx", false),
-            ("^.+:.+$", "\u{e4}:b", true),
+            ("^.{2}$", "\u{e4}", true),
+            ("^[^a]$", "\u{e4}", false),
             (r"^[^.]+\.[a.]$", "x.a", true),
         ] {
             let regex = Regex::new(&same_regex(pattern).unwrap()).unwrap();
-            assert_eq!(regex.is_match(name), is_match, "{pattern} {name:?}");
+            assert_eq!(regex.is_match(name.as_bytes()), is_match, "{pattern} {name:?}");
         }
     }
 
     #[test]
     fn patterns_that_could_match_other_names_are_refused() {
-        for pattern in
-            ["^.{3}$", "^a.$", "[^a]b", ".+.+", ".+a?.+", "(.+){2}", "a$|b", r"a\$", "\u{e4}+", "a)(b", "(?i)a"]
-        {
+        for pattern in ["", "a$|b", r"a\$", "\u{e4}+", "(?i)a", "a{1, 2}", "a{1 }", "a{1,2 }"] {
             assert_eq!(same_regex(pattern), None, "{pattern}");
         }
     }

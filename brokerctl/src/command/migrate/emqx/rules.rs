@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use super::super::filter::{allow_filter, deny_filter, system_level};
+use super::super::filter::{allow_filter, deny_filter, is_shared, system_level};
 use super::super::mountpoint::attribute_name;
 use super::super::report::{Location, Remark, Report};
-use super::name_patterns::{NamePattern, NamePatterns};
+use super::name_patterns::NamePatterns;
 use super::subjects::{InstallationFacts, NameUse, subjects};
 use super::term::{Term, atom, parse};
 use crate::rules::quoted;
@@ -64,8 +64,7 @@ impl Rules {
     /// Needs the rules of all sources, because an early denial of `#` must cover the `$` topics of later rules.
     pub(super) fn new<'t>(facts: InstallationFacts, sources: impl Iterator<Item = &'t Terms> + Clone) -> Self {
         let terms = sources.flatten().map(|(_, term)| term);
-        let patterns = NamePatterns::collect(terms.clone(), facts.free_attributes);
-        Self { patterns, ..Self::with_dollar_levels(facts, dollar_levels(terms)) }
+        Self { patterns: NamePatterns::collect(terms.clone()), ..Self::with_dollar_levels(facts, dollar_levels(terms)) }
     }
 
     fn with_dollar_levels(facts: InstallationFacts, dollar_levels: BTreeSet<String>) -> Self {
@@ -176,32 +175,16 @@ impl Rules {
     pub(super) fn name_use(&self) -> NameUse {
         let of_line = |line: &String| match line {
             _ if line.starts_with("deny user") || line.contains("%u") => NameUse::Decisive,
-            _ if line.starts_with("allow user ") => NameUse::Grants,
-            _ if self.selects_by_pattern(line, "username") => {
-                if line.starts_with("deny") {
-                    NameUse::Decisive
-                } else {
-                    NameUse::Grants
-                }
-            }
+            _ if line.starts_with("allow user") => NameUse::Grants,
             _ => NameUse::Nothing,
         };
         self.lines.iter().map(of_line).max().unwrap_or(NameUse::Nothing)
     }
 
     pub(super) fn uses_client_ids(&self) -> bool {
-        let names_client = |line: &str| line.split(' ').nth(1) == Some("client") || line.contains("%c");
-        self.lines.iter().any(|line| names_client(line) || self.selects_by_pattern(line, "clientid"))
-    }
-
-    fn selects_by_pattern(&self, line: &str, from: &str) -> bool {
-        self.patterns.iter().any(|pattern| pattern.from == from && line.contains(&pattern.selector()))
-    }
-
-    /// The tables `[[client_attrs]]` that the rules need.
-    pub(super) fn attribute_tables(&self) -> Vec<String> {
-        let is_used = |selector: String| self.lines.iter().any(|line| line.contains(&selector));
-        self.patterns.iter().filter(|pattern| is_used(pattern.selector())).map(NamePattern::table).collect()
+        self.lines
+            .iter()
+            .any(|line| matches!(line.split(' ').nth(1), Some("client" | "client-matching")) || line.contains("%c"))
     }
 
     /// The addresses and networks that rules select clients by.
@@ -304,6 +287,10 @@ impl Rules {
         }
         // `%c` and `%u` are plain text in EMQX 5, and so are placeholders after `eq`.
         let Some((text, is_literal)) = topic(term) else { return (None, None, false) };
+        // Both brokers check a shared subscription by its filter, so this grants nothing in EMQX either.
+        if is_shared(text) {
+            return (None, None, true);
+        }
         let pattern = text.replace("${clientid}", "%c");
         let pattern = if self.facts.has_user_names { pattern.replace("${username}", "%u") } else { pattern };
         let is_pattern = !is_literal && !text.contains('%');
@@ -417,7 +404,7 @@ mod tests {
 
     /// The lines without the last one, and the lines of the source that are reported.
     fn rules(text: &str, has_user_names: bool) -> (Vec<String>, Vec<usize>) {
-        let facts = InstallationFacts { has_user_names, has_tenants: false, is_hardened: false, free_attributes: 1 };
+        let facts = InstallationFacts { has_user_names, has_tenants: false, is_hardened: false };
         let terms = parse_file(text, "acl.conf");
         let (mut rules, mut report) = (Rules::new(facts, terms.iter()), Report::default());
         let translated = terms.and_then(|terms| rules.add(terms, &mut report));
@@ -439,7 +426,8 @@ mod tests {
                 &["allow ip 127.0.0.0/8 publish %c/#"],
             ),
             (r##"{allow, {ipaddrs, ["::1/0"]}, publish, ["${username}"]}"##, &["allow ip ::/0 publish %u"]),
-            (r#"{deny, {user, {re, "^a.*$"}}, publish, ["a"]}"#, &["deny attribute emqx-pattern-1= publish a"]),
+            (r#"{deny, {user, {re, "^a.*"}}, publish, ["a"]}"#, &["deny user-matching (?-u)^a.* publish a"]),
+            (r#"{allow, all, subscribe, ["$share/g/a", "$queue/b", "c"]}"#, &["allow all subscribe c"]),
             (r##"{deny, all, subscribe, ["a/#"]}"##, &["deny all subscribe-within a/#"]),
             (
                 r##"{deny, all, all, [{eq, "#"}, "eq +/#"]}"##,
@@ -467,11 +455,8 @@ mod tests {
     fn unknown_parts_allow_less_and_deny_more() {
         for (rule, expected) in [
             (r#"{allow, {username, {re, "^a.*$"}}, all, ["a"]}"#, &[][..]),
-            (r#"{deny, {client, {re, "^a.$"}}, publish, ["a"]}"#, &["deny all publish a"]),
-            (
-                r#"{allow, {'or', [{client, {re, "a"}}, {client, {re, "b"}}]}, publish, ["a"]}"#,
-                &["allow attribute emqx-pattern-1= publish a"],
-            ),
+            (r#"{deny, {client, {re, "(?i)a"}}, publish, ["a"]}"#, &["deny all publish a"]),
+            (r#"{deny, {client, {re, "a("}}, publish, ["a"]}"#, &["deny all publish a"]),
             (r#"{deny, {username, "a"}, publish, ["a"]}"#, &["deny all publish a"]),
             (r#"{deny, {client, "x"}, {publish, [{qos, 1}]}, ["a"]}"#, &["deny client x publish a"]),
             (r#"{allow, all, {publish, [{qos, 1}]}, ["a"]}"#, &[]),

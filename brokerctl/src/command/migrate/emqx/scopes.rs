@@ -106,10 +106,6 @@ impl<'a> Scopes<'a> {
         self.attributes.iter().any(|it| it.name == name)
     }
 
-    pub(super) const fn free_attributes(&self) -> usize {
-        MAX_ATTRIBUTES - self.attributes.len()
-    }
-
     pub(super) const fn has_tenants(&self) -> bool {
         self.tenant.is_some()
     }

@@ -133,7 +133,7 @@ impl Sources<'_> {
         // EMQX's start script reads this file last.
         let own = Some(self.paths.find("emqx.env")).filter(|file| file.exists());
         for file in self.env_files.iter().chain(&own) {
-            let text = read(file)?;
+            let text = deployment::without_other_services(&read(file)?);
             gaps.extend(deployment::find_env_import_problems(&text, file));
             if environment.add(&text, file, gaps)? == 0 && gaps.is_empty() && self.env_files.contains(file) {
                 return Err(Failure::Usage(format!("`{}` has no EMQX_ variables: leave out --env", file.display())));

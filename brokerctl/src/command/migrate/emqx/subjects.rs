@@ -28,8 +28,6 @@ pub(super) struct InstallationFacts {
     pub(super) has_tenants: bool,
     /// Whether EMQX's security profile is `hardened`.
     pub(super) is_hardened: bool,
-    /// How many client attributes the rules may define.
-    pub(super) free_attributes: usize,
 }
 
 /// The subjects of a rule in brokerd's format, and whether they are exact. Inexact subjects cover fewer clients for an
@@ -49,17 +47,13 @@ pub(super) fn subjects(
         let subject = value.map(|value| format!("attribute {}", quoted(&format!("{attribute}={value}"))));
         return subject.map_or_else(unknown, |subject| (vec![subject], true));
     }
-    let has_plain_names = facts.has_user_names && !facts.has_tenants;
-    if let Some(pattern) = patterns.find(who).filter(|it| it.from == "clientid" || has_plain_names) {
-        return (vec![pattern.selector()], true);
-    }
     let [kind, value] = &parts[..] else { return unknown() };
     let each = |all: &[Term]| -> (Vec<Vec<String>>, Vec<bool>) {
         all.iter().map(|it| subjects(it, allows, facts, patterns)).unzip()
     };
     let exact = match (atom(kind).unwrap_or_default(), value) {
-        ("user" | "username", value) if has_plain_names => name(value).map(|it| vec![format!("user {it}")]),
-        ("client" | "clientid", value) => name(value).map(|it| vec![format!("client {it}")]),
+        ("user" | "username", value) if facts.has_user_names && !facts.has_tenants => by_name("user", value, patterns),
+        ("client" | "clientid", value) => by_name("client", value, patterns),
         ("ipaddr", value) => network(value).map(|it| vec![it]),
         ("ipaddrs", Term::List(all)) => all.iter().map(network).collect(),
         ("security_profile", Term::Atom(name)) if name == "legacy" || name == "hardened" => {
@@ -83,8 +77,13 @@ pub(super) fn subjects(
     exact.map_or_else(unknown, |subjects| (subjects, true))
 }
 
-fn name(term: &Term) -> Option<String> {
-    literal(term).map(quoted)
+/// `kind` is `user` or `client`.
+fn by_name(kind: &str, value: &Term, patterns: &NamePatterns) -> Option<Vec<String>> {
+    let subject = match literal(value) {
+        Some(name) => format!("{kind} {}", quoted(name)),
+        None => format!("{kind}-matching {}", quoted(patterns.find(value)?)),
+    };
+    Some(vec![subject])
 }
 
 /// EMQX ignores the host bits of a network, and brokerd refuses them.

@@ -12,6 +12,10 @@ impl fmt::Display for Rule {
             ClientSelector::Client(id) => write!(f, "client {}", QuotedIfNeeded(id))?,
             ClientSelector::ClientContaining(set) => write!(f, "client-containing {}", QuotedIfNeeded(set))?,
             ClientSelector::UserContaining(set) => write!(f, "user-containing {}", QuotedIfNeeded(set))?,
+            ClientSelector::ClientMatching(regex) => {
+                write!(f, "client-matching {}", super::words::quoted(regex.as_str()))?
+            }
+            ClientSelector::UserMatching(regex) => write!(f, "user-matching {}", super::words::quoted(regex.as_str()))?,
             ClientSelector::Attribute(pair) => {
                 write!(f, "attribute {}", QuotedIfNeeded(&format!("{}={}", pair.0, pair.1)))?
             }
@@ -53,6 +57,8 @@ mod tests {
             "allow attribute role=a=b publish x",
             "deny client-containing +# subscribe-shared #",
             "deny user-containing / all #",
+            r#"allow client-matching "^pump-.*" publish a"#,
+            r#"deny user-matching "^a\\." all #"#,
             r#"deny user "ann \"b\" \\c" publish "two words""#,
         ] {
             let text = |line: &str| Acl::parse(line).unwrap().rules[0].to_string();

@@ -3,6 +3,7 @@
 mod display;
 mod index;
 mod list;
+mod name_regex;
 mod parse;
 mod pattern;
 mod rule_action;
@@ -18,12 +19,14 @@ use brokerd_config::Network;
 use hashbrown::HashMap;
 pub(super) use index::Index;
 use list::RuleList;
+use name_regex::NameRegex;
 pub(super) use pattern::Pattern;
 use rule_action::RuleAction;
 pub(super) use words::{quoted, split_words};
 
 use super::digests::{Digest, digest_of};
 use super::{Action, Identity, split_client_id};
+use crate::identities::split_tenant;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Subject<'a> {
@@ -53,10 +56,12 @@ enum ClientSelector {
     Client(Box<str>),
     /// Client ids that contain one of these characters.
     ClientContaining(Box<str>),
+    ClientMatching(NameRegex),
     Ip(Network),
     Tenant(Box<str>),
     User(Box<str>),
     UserContaining(Box<str>),
+    UserMatching(NameRegex),
 }
 
 impl ClientSelector {
@@ -70,6 +75,13 @@ impl ClientSelector {
             Self::Tenant(name) => subject.identity.is_some_and(|it| it.tenant() == &**name),
             Self::Ip(range) => range.contains(subject.ip),
             Self::UserContaining(set) => subject.user.is_some_and(|name| set.chars().any(|c| name.contains(c))),
+            Self::ClientMatching(regex) => regex.is_match(subject.client_id),
+            // Like `user NAME`, this grants nothing to a tenant, whose administrators choose their own names.
+            Self::UserMatching(regex) if allows => {
+                subject.user.map(split_tenant).is_some_and(|(tenant, name)| tenant.is_empty() && regex.is_match(name))
+            }
+            // An empty user name counts as none, and must not escape a denial that matches it.
+            Self::UserMatching(regex) => regex.is_match(split_tenant(subject.user.unwrap_or_default()).1),
         }
     }
 }
@@ -188,7 +200,7 @@ impl Rule {
     }
 
     fn needs_user_name(&self) -> bool {
-        matches!(self.selector, ClientSelector::User(_))
+        matches!(self.selector, ClientSelector::User(_) | ClientSelector::UserMatching(_))
             || self.allows && self.patterns.iter().all(Pattern::needs_user_name)
     }
 

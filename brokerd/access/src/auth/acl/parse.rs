@@ -6,12 +6,14 @@
 //!
 //! Further actions are `receive`, `subscribe-within`, `subscribe-exactly`, `subscribe-shared` and
 //! `subscribe-wildcards`: see [`RuleAction`]. `client-containing CHARACTERS` and `user-containing CHARACTERS` select
-//! names with one of these characters. `tenant NAME` and `attribute NAME=VALUE` select by these.
+//! names with one of these characters, and `client-matching REGEX` and `user-matching REGEX` names that match.
+//! `tenant NAME` and `attribute NAME=VALUE` select by these.
 //!
 //! A line that begins with `#` is a comment. Elsewhere `#` is the wildcard.
 
 use brokerd_config::{Network, is_attribute_name};
 
+use super::name_regex::NameRegexes;
 use super::pattern::Pattern;
 use super::rule_action::RuleAction;
 use super::words::split_words;
@@ -27,12 +29,29 @@ impl Acl {
         Self::parse_with(text, Pattern::parse)
     }
 
+    /// The rules of the user database have no regular expressions. Earlier versions could not read them, and each user
+    /// would compile its own.
+    pub(in crate::auth) fn parse_stored(text: &str) -> Result<Self, BadLine> {
+        let acl = Self::parse(text)?;
+        let has_regex =
+            |rule: &&Rule| matches!(rule.selector, ClientSelector::ClientMatching(_) | ClientSelector::UserMatching(_));
+        match acl.rules.iter().find(has_regex) {
+            Some(rule) => {
+                let why = "only `auth.acl_file` can have `client-matching` and `user-matching`: write the rule there";
+                Err(BadLine { line: rule.line as usize, why: why.to_owned() })
+            }
+            None => Ok(acl),
+        }
+    }
+
     pub(in crate::auth) fn parse_with(text: &str, parse_pattern: PatternParser) -> Result<Self, BadLine> {
         let mut acl = Self { is_blank: text.trim().is_empty(), ..Self::default() };
+        let mut regexes = NameRegexes::default();
         for (number, line) in files::lines(text) {
-            let mut rule = parse_rule(line, parse_pattern).map_err(|why| BadLine { line: number, why })?;
+            let mut rule =
+                parse_rule(line, parse_pattern, &mut regexes).map_err(|why| BadLine { line: number, why })?;
             rule.line = u32::try_from(number).unwrap_or(u32::MAX);
-            if !rule.allows && matches!(rule.selector, ClientSelector::User(_)) {
+            if !rule.allows && matches!(rule.selector, ClientSelector::User(_) | ClientSelector::UserMatching(_)) {
                 acl.user_deny_line.get_or_insert(number);
             }
             if acl.shadowed_deny.is_none() {
@@ -44,7 +63,7 @@ impl Acl {
     }
 }
 
-fn parse_rule(line: &str, parse_pattern: PatternParser) -> Result<Rule, String> {
+fn parse_rule(line: &str, parse_pattern: PatternParser, regexes: &mut NameRegexes) -> Result<Rule, String> {
     let words = split_words(line)?;
     let mut words = words.iter().map(String::as_str);
     let mut next = || words.next().ok_or_else(|| format!("the rule is incomplete: {SYNTAX_HINT}"));
@@ -62,6 +81,8 @@ fn parse_rule(line: &str, parse_pattern: PatternParser) -> Result<Rule, String> 
         "client" => ClientSelector::Client(parse_name(next()?)?),
         "user-containing" => ClientSelector::UserContaining(parse_name(next()?)?),
         "client-containing" => ClientSelector::ClientContaining(parse_name(next()?)?),
+        "user-matching" => ClientSelector::UserMatching(regexes.compile(&parse_name(next()?)?)?),
+        "client-matching" => ClientSelector::ClientMatching(regexes.compile(&parse_name(next()?)?)?),
         "tenant" => ClientSelector::Tenant(parse_name(next()?)?),
         "attribute" => {
             let text = next()?;

@@ -141,6 +141,34 @@ fn denial_with_a_gap_applies_to_every_value() {
 
 /// CVE-2026-44838: another broker inserted client ids into a regular expression.
 #[test]
+fn regular_expression_selects_names() {
+    let named = |client_id, user| Subject { client_id, user, ip: IpAddr::from([127, 0, 0, 1]), identity: None };
+    let text = "deny user-matching ^(guest)?$ all a\nallow client-matching ^pump-[0-9]+$ all a\nallow user-matching \".*\" all b";
+    for (id, user, expected) in [
+        ("pump-7", Some("ann"), [true, true]),
+        ("pump-7a", Some("ann"), [false, true]),
+        ("pump-7", Some("guest"), [false, true]),
+        ("pump-7", None, [false, false]),
+        ("pump-7", Some("acme\0ann"), [true, false]),
+        ("pump-7", Some("acme\0guest"), [false, false]),
+    ] {
+        assert_eq!(["a", "b"].map(|topic| may_publish(text, named(id, user), topic)), expected, "{id} {user:?}");
+    }
+}
+
+#[test]
+fn regular_expressions_are_limited() {
+    let rules =
+        |count, step| (0..count).map(|n| format!("allow client-matching a{} all b\n", n * step)).collect::<String>();
+    assert!(Acl::parse(&rules(256, 1)).is_ok() && Acl::parse(&rules(300, 0)).is_ok());
+    assert_eq!(Acl::parse(&rules(257, 1)).unwrap_err().line, 257);
+    for regex in ["(", "(a{1000}){1000}", "\"\""] {
+        assert!(Acl::parse(&format!("allow client-matching {regex} all b")).is_err(), "{regex}");
+    }
+    assert_eq!(Acl::parse_stored("allow all all a\nallow user-matching a all b").unwrap_err().line, 2);
+}
+
+#[test]
 fn regex_characters_are_literal() {
     let text = "allow all all c/%c u/%u";
     for name in [".*", "c.", "c1|c2", "(c2)?", "[a-z]", "^c2$", "\\w*", "c2|", "%c", "$0"] {

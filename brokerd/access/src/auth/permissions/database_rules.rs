@@ -83,9 +83,7 @@ impl DatabaseRules {
         for row in &rows.rows {
             let get = |name| to_utf8(column(rows, row, name)?, name);
             for name in ["qos", "retain"] {
-                if is_strict && column(rows, row, name)?.is_some_and(<[u8]>::is_empty) {
-                    return Err(format!("a rule has an empty `{name}`: expected a value or NULL (`auth.strict`)"));
-                }
+                check_not_empty(name, column(rows, row, name)?, is_strict)?;
             }
             let (permission, action, topic) = (get("permission")?, get("action")?, get("topic")?);
             rules.extend(
@@ -104,6 +102,9 @@ impl DatabaseRules {
             let (allowed, value) =
                 (RawRule { permission: "allow", topic: get("field")?, ..<_>::default() }, get("value")?);
             let Ok(Value::Object(object)) = serde_json::from_str(value) else {
+                if is_strict && matches!(value, "pub" | "sub") {
+                    return Err(format!("a rule has `{value}` as its `action`: expected publish, subscribe or all"));
+                }
                 rules.extend(RawRule { action: value, ..allowed }.parse(values, is_strict)?);
                 continue;
             };
@@ -112,6 +113,9 @@ impl DatabaseRules {
                     "a rule has the unknown field `{}`, which may restrict it",
                     escape_for_log(unknown)
                 ));
+            }
+            for name in ["qos", "retain"] {
+                check_not_empty(name, object.get(name).and_then(Value::as_str).map(str::as_bytes), is_strict)?;
             }
             let plain = |value: &Value| value.to_string().replace(['[', ']', '"'], "");
             let [action, qos, retain] =
@@ -180,6 +184,7 @@ impl RawRule<'_> {
         } else {
             self.qos.trim_matches(['{', '}']).split(',').try_fold(0, level)
         };
+        let qos = qos.filter(|_| !(is_strict && self.qos.contains(char::is_whitespace)));
         let qos = qos.ok_or_else(|| wrong("qos", self.qos, "0, 1 or 2, or several with commas"))?;
         let retain = match self.retain {
             "" | "all" | "null" => None,
@@ -235,6 +240,14 @@ fn fill_placeholders(topic: &str, values: &Placeholders<'_>, is_strict: bool) ->
         }
     }
     Ok((filled + rest, has_gap))
+}
+
+/// EMQX accepts a missing condition, but not an empty text.
+fn check_not_empty(name: &str, value: Option<&[u8]>, is_strict: bool) -> Result<(), String> {
+    if is_strict && value.is_some_and(<[u8]>::is_empty) {
+        return Err(format!("a rule has an empty `{name}`: expected a value, or none at all (`auth.strict`)"));
+    }
+    Ok(())
 }
 
 fn to_utf8<'a>(value: Option<&'a [u8]>, name: &str) -> Result<&'a str, String> {

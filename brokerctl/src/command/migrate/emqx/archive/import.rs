@@ -137,12 +137,7 @@ impl Source {
 
     pub(crate) fn rules(&self) -> Records<RuleList> {
         let (survey, is_hardened) = (Arc::clone(&self.survey), self.config.as_ref().is_some_and(is_hardened));
-        let facts = InstallationFacts {
-            has_user_names: !self.is_by_client_id,
-            has_tenants: false,
-            is_hardened,
-            free_attributes: 0,
-        };
+        let facts = InstallationFacts { has_user_names: !self.is_by_client_id, has_tenants: false, is_hardened };
         self.records(Table::Rules, move |fields| {
             let list = records::rules(fields)?.filter(|(_, rules)| !rules.is_empty());
             Ok(list.map(|(owner, rules)| {
