@@ -67,6 +67,19 @@ async fn events_of_clean_session_come_from_all_nodes() {
 }
 
 #[tokio::test]
+async fn expired_session_counts_its_undelivered_messages() {
+    let node = Node::start(NodeOptions::single("n1").set("mqtt.max_session_expiry", "1")).await;
+    let mut publisher = Raw::connect(node.mqtt(), &Connect::v5("publisher")).await;
+    let mut client = Raw::connect(node.mqtt(), &Connect::v5("pump").persistent()).await;
+    client.subscribe("a", 1).await;
+    publisher.publish_numbers("a", 0..3).await;
+    client.abort();
+    let shown = show_when(&node, "pump", |shown| events(shown).len() == 3).await;
+    assert_eq!(events(&shown)[2], "n1 session_ended -");
+    assert_eq!(shown["events"][2]["reason"], "its session has expired; undelivered messages: 3");
+}
+
+#[tokio::test]
 async fn flapping_client_keeps_events_of_others() {
     let node = Node::start(NodeOptions::single("n1").set("node.connection_log_bytes", "1MiB")).await;
     Raw::connect(node.mqtt(), &Connect::v5("calm")).await.disconnect().await;

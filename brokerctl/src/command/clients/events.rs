@@ -48,8 +48,9 @@ pub(super) fn print(out: &mut dyn Write, events: &QueryClientEvents) -> Result<(
     writeln!(out, "Recent connections:")?;
     for row in &events.rows {
         let times = if row.count > 1 { format!(" {} times", row.count) } else { String::new() };
-        let (node, address) = (printable(&row.node), printable(&row.address));
-        writeln!(out, "  {}  {}{times} on {node} from {address}", rfc3339(row.at), printable(&row.event))?;
+        let from = if row.address.is_empty() { String::new() } else { format!(" from {}", printable(&row.address)) };
+        let node = printable(&row.node);
+        writeln!(out, "  {}  {}{times} on {node}{from}", rfc3339(row.at), printable(&row.event))?;
         let reason = if row.cause.is_empty() { row.reason.clone() } else { format!("{}: {}", row.cause, row.reason) };
         for line in wrapped(&printable(&reason), 76) {
             writeln!(out, "    {line}")?;

@@ -28,7 +28,11 @@ pub enum EndCause {
 /// In the order of the numbers.
 const CAUSES: [(EndCause, &str, &str); 16] = [
     (EndCause::Normal, "normal", "the client sent DISCONNECT"),
-    (EndCause::WithWill, "disconnect_with_will_message", "the client sent DISCONNECT, and asked for its will"),
+    (
+        EndCause::WithWill,
+        "disconnect_with_will_message",
+        "the client sent DISCONNECT with an error code, or asked for its will",
+    ),
     (EndCause::Lost, "tcp_closed", "the connection was lost without a DISCONNECT"),
     (EndCause::ProtocolError, "protocol_error", "the client violated the protocol or a limit"),
     (EndCause::Redirected, "use_another_server", "the node sent the client to another node"),

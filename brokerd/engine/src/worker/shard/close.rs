@@ -173,6 +173,9 @@ impl Shard {
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
         };
+        if why == Counter::SessionTerminated {
+            self.connection_log.session_ended(entry, self.turn.now);
+        }
         let will = entry.session.take_will(self.turn.now).map(|message| DueWill::new(entry, message));
         let (client_id, epoch) = (entry.session.client_id().clone(), entry.epoch);
         let of_others: Vec<Granted> = entry.session.subscriptions_of_others().cloned().collect();

@@ -11,6 +11,7 @@ use brokerd_access::auth::{split_client_id, tenant_client_id};
 use brokerd_base::metrics::Counters;
 use brokerd_base::time::wall_millis;
 use counters::internal::Counter;
+use mqtt::Time;
 use mqtt::session::Closing;
 
 use self::table::{Event, Table};
@@ -23,14 +24,14 @@ use crate::worker::sessions::table::Slot;
 /// Longer reasons and user names are cut.
 const MAX_TEXT_BYTES: usize = 250;
 
-/// A connect, a disconnect or a refused login.
+/// A connect, a disconnect, a refused login, or the end of a session that had messages.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ConnectionEvent {
     /// Milliseconds since 1970. For repeated refusals, the last time.
     pub at: u64,
     pub count: u32,
-    /// `connected`, `disconnected` or `refused`.
+    /// `connected`, `disconnected`, `refused` or `session_ended`.
     pub event: &'static str,
     pub address: String,
     pub listener: String,
@@ -44,7 +45,8 @@ struct Logged {
     ip: IpAddr,
     port: u16,
     kind: Kind,
-    listener: Arc<Listener>,
+    /// `None` for an event without a connection.
+    listener: Option<Arc<Listener>>,
     /// Replaces the usual reason.
     reason: Option<Box<str>>,
 }
@@ -54,6 +56,7 @@ enum Kind {
     Connected { is_resumed: bool },
     Disconnected(EndCause),
     Refused,
+    SessionEnded,
 }
 
 impl Event for Logged {
@@ -80,7 +83,7 @@ impl Event for Logged {
 
 impl Logged {
     fn new(connected: &Connected, at: u64, kind: Kind, reason: Option<Box<str>>) -> Self {
-        let (peer, listener) = (connected.peer(), connected.through().clone());
+        let (peer, listener) = (connected.peer(), Some(connected.through().clone()));
         Self { at, count: 1, ip: peer.ip(), port: peer.port(), kind, listener, reason }
     }
 
@@ -90,13 +93,15 @@ impl Logged {
             Kind::Connected { is_resumed: false } => ("connected", None, "it began a new session"),
             Kind::Disconnected(cause) => ("disconnected", Some(cause), cause.text()),
             Kind::Refused => ("refused", None, ""),
+            Kind::SessionEnded => ("session_ended", None, ""),
         };
+        let listener = self.listener.as_ref();
         ConnectionEvent {
             at: self.at,
             count: self.count,
             event,
-            address: self.listener.peername((self.ip, self.port).into()),
-            listener: self.listener.id(),
+            address: listener.map(|it| it.peername((self.ip, self.port).into())).unwrap_or_default(),
+            listener: listener.map(|it| it.id()).unwrap_or_default(),
             cause,
             reason: self.reason.as_deref().unwrap_or(usual).to_owned(),
         }
@@ -146,6 +151,23 @@ impl ConnectionLog {
         self.count_evictions(self.table.borrow_mut().add(entry.session.client_id(), &source, event));
     }
 
+    /// Records the end of a persistent session, if its client has not received all of its messages.
+    pub(crate) fn session_ended(&self, entry: &Entry, now: Time) {
+        if !self.is_on || entry.session.expiry() == 0 || entry.is_bridge() {
+            return;
+        }
+        let (in_flight, _, queued, _) = entry.session.depths();
+        if in_flight + queued == 0 {
+            return;
+        }
+        let how = if entry.session.is_over(now) { "has expired" } else { "was ended" };
+        let reason = Some(format!("its session {how}; undelivered messages: {}", in_flight + queued).into());
+        let (ip, kind) = (entry.identity.ip(), Kind::SessionEnded);
+        let event = Logged { at: wall_millis(), count: 1, ip, port: 0, kind, listener: None, reason };
+        let source = (ip, entry.identity.principal.full_name(), true);
+        self.count_evictions(self.table.borrow_mut().add(entry.session.client_id(), &source, event));
+    }
+
     pub(crate) fn refused(&self, client_id: &str, caller: ClientInfo<'_>, reason: &str) {
         if !self.is_on || caller.listener.is_of_bridges() {
             return;
@@ -157,7 +179,7 @@ impl ConnectionLog {
         if let Some(user) = caller.user {
             text = format!("{text} (user {})", shortened(user));
         }
-        let (ip, port, listener) = (caller.peer.ip(), caller.peer.port(), caller.listener.clone());
+        let (ip, port, listener) = (caller.peer.ip(), caller.peer.port(), Some(caller.listener.clone()));
         let event =
             Logged { at: wall_millis(), count: 1, ip, port, kind: Kind::Refused, listener, reason: Some(text.into()) };
         // The user name is not verified, so it must not spread one source over the table.
