@@ -162,7 +162,16 @@ impl Api {
 
     /// Asks one node, with the full timeout again, and returns all pages of its answer.
     pub(crate) async fn ask_all_pages(&mut self, node: &str, question: Question) -> Result<Vec<Answer>, Failure> {
-        let mut gathered = self.ask_with_target_node(Some(node.to_owned()), QueryScope::Local, question).await?;
+        self.ask_pages_of(Some(node.to_owned()), question).await
+    }
+
+    /// Like [`Self::ask_all_pages`], for the connected node.
+    pub(crate) async fn ask_local_pages(&mut self, question: Question) -> Result<Vec<Answer>, Failure> {
+        self.ask_pages_of(None, question).await
+    }
+
+    async fn ask_pages_of(&mut self, node: Option<String>, question: Question) -> Result<Vec<Answer>, Failure> {
+        let mut gathered = self.ask_with_target_node(node, QueryScope::Local, question).await?;
         let answers = std::mem::take(&mut gathered.answers);
         gathered.ensure_complete()?;
         Ok(answers.into_iter().map(|(_, answer)| answer).collect())

@@ -5,6 +5,7 @@ mod archive;
 mod dynsec;
 mod emqx;
 mod emqx4;
+mod existing_bans;
 mod options;
 pub(super) mod parsed;
 mod passwords;

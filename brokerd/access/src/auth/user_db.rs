@@ -202,7 +202,18 @@ impl Access {
         let Some(table) = &rules.user_db else { return Ok(None) };
         let by_name = given.username.as_ref().map(|name| given.full_name(name));
         let by_name = by_name.and_then(|name| Some((table.rows.identity(&name)?, name)));
-        let Some((row, name)) = by_name.or_else(|| table.by_client_id(given)) else {
+        // A device that is known by its client id may send any user name, also that of another such device.
+        let is_for_other_ids = |row: &Row| row.about.as_ref().is_some_and(|it| !allows_client_id(it, &given.client_id));
+        let found = match by_name {
+            Some((ref row, _))
+                if is_for_other_ids(row)
+                    && let Some(own) = table.by_client_id(given) =>
+            {
+                Some(own)
+            }
+            by_name => by_name.or_else(|| table.by_client_id(given)),
+        };
+        let Some((row, name)) = found else {
             return if table.rows.is_whole() || given.username.is_none() { Ok(None) } else { Err(Denied::Unavailable) };
         };
         let name = &*name;

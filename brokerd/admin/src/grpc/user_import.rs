@@ -62,6 +62,12 @@ pub(super) async fn import(table: Identities, asked: IdentityImport, may_be_free
 
 /// Error messages must never contain a hash.
 fn validate_row(table: &Identities, kind: Kind, asked: &IdentityImport, row: &ImportedIdentity) -> Result<Key, String> {
+    // No check would find such rules, and they may be denials.
+    if matches!(kind, Kind::Client | Kind::Everybody) && !asked.tenant.is_empty() {
+        return Err("rules for client ids and for all clients have no tenant: remove them from the import, and write \
+                    them into `auth.acl_file` or into a group of the tenant"
+            .into());
+    }
     if !row.hash.is_empty() {
         check_hash(&row.hash)?;
     }

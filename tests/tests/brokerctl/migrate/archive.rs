@@ -157,6 +157,63 @@ async fn start_empty(dir: &Path, address: SocketAddr) -> impl Sized {
 }
 
 #[tokio::test]
+async fn import_into_a_tenant_stores_nothing_that_cannot_belong_to_it() {
+    let tables = format!("{}, {RULES}, {BANS}", users());
+    let (dir, address) = (export(&format!("{AUTHENTICATION}{AUTHORIZATION}"), &tables).await, ports::free());
+    let _brokerd = start_empty(dir.path(), address).await;
+    let refused = shell(dir.path(), &format!("{IMPORT} --tenant acme")).await;
+    assert!(refused.code == 1 && refused.stderr.contains("have no tenant"), "{refused:?}");
+    assert_eq!(shell(dir.path(), "brokerctl users list --tenant acme").await.code, 4, "the tenant has no user");
+    let imported = shell(dir.path(), &format!("{IMPORT} --tenant acme --only users,bans")).await;
+    assert!(imported.code == 8 && imported.stderr.contains("banned add ip 127.9.9.9"), "{imported:?}");
+    let bans = shell(dir.path(), "brokerctl -o json banned list --sort who").await.ok();
+    let bans = Vec::from_iter(bans.as_array().unwrap().iter().map(|ban| json!([ban["who"], ban["tenant"]])));
+    assert_eq!(json!(bans), json!([["eve", "acme"], ["stolen", "acme"]]));
+}
+
+#[tokio::test]
+async fn import_shortens_no_ban() {
+    let ban = |who| format!("{{{who}, <<>>, <<>>, 1700000000, 4102444800}}");
+    let subjects =
+        ["{clientid, <<\"a\">>}", "{clientid, <<\"b\">>}", "{peerhost_net, {{127, 9, 9, 9}, {127, 9, 9, 9}, 32}}"];
+    let tables = format!("{}, {{emqx_banned, [{}]}}", users(), subjects.map(ban).join(", "));
+    let (dir, address) = (export(AUTHENTICATION, &tables).await, ports::free());
+    let _brokerd = start_empty(dir.path(), address).await;
+    for ban in ["client a", "client b --for 1h", "ip 127.9.9.9 --yes"] {
+        shell(dir.path(), &format!("brokerctl -o json banned add {ban}")).await.ok();
+    }
+    shell(dir.path(), IMPORT).await.ok();
+    let bans = shell(dir.path(), "brokerctl -o json banned list --sort who").await.ok();
+    let bans = Vec::from_iter(bans.as_array().unwrap().iter().map(|ban| json!([ban["who"], ban["until"]])));
+    assert_eq!(json!(bans), json!([["127.9.9.9", null], ["a", null], ["b", 4_102_444_800_000_u64]]));
+}
+
+#[tokio::test]
+async fn empty_list_replaces_earlier_rules() {
+    let config = format!("{AUTHENTICATION}{AUTHORIZATION}");
+    let tables = |rules| format!("{}, {{emqx_acl, [{{{{1, <<\"bob\">>}}, [{rules}]}}]}}", users());
+    let (dir, address) = (export(&config, &tables("{allow, all, <<\"local\">>}")).await, ports::free());
+    let later = export(&config, &tables("")).await;
+    let _brokerd = start_empty(dir.path(), address).await;
+    shell(dir.path(), IMPORT).await.ok();
+    std::fs::copy(later.path().join("export.tar.gz"), dir.path().join("export.tar.gz")).unwrap();
+    for (flags, expected) in [("", &["local"][..]), ("--replace", &[])] {
+        shell(dir.path(), &format!("{IMPORT} {flags}")).await.ok();
+        assert_eq!(allowed_topics(address, "c", "bob").await, expected, "{flags}");
+    }
+}
+
+#[tokio::test]
+async fn device_known_by_its_id_may_send_the_name_of_another() {
+    let (dir, address) = (export(AUTHENTICATION, &users()).await, ports::free());
+    let _brokerd = start_empty(dir.path(), address).await;
+    shell(dir.path(), &format!("{IMPORT} --by client-id")).await.ok();
+    assert_eq!(login_code(address, "ann", "bob", "word").await, 0);
+    assert_ne!(login_code(address, "ann", "bob", "other").await, 0);
+    assert_ne!(login_code(address, "unknown", "bob", "word").await, 0);
+}
+
+#[tokio::test]
 async fn import_alone_stores_rules_and_skips_refused_user() {
     let refused = user("mqtt:global", "<<\"a\\nb\">>", false);
     let tables = format!("{}, {RULES}", users().replacen('[', &format!("[{refused}, "), 1));

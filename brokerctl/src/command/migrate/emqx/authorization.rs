@@ -146,6 +146,11 @@ fn allow_superusers<'n>(
         let why = "the rules apply to superusers too. Add `allow user NAME all #` at the top of acl.conf for each";
         return report.warn(&archive.place(), why);
     }
+    if at > 0 {
+        let why = "the rules that `users import` stores apply to superusers too, because brokerd asks them first. Remove \
+                   the denials that superusers must pass from those rules";
+        report.warn(&archive.place(), why);
+    }
     let atom = |name: &str| Term::Atom(name.to_owned());
     let kind = if database.has_user_names { "user" } else { "client" };
     let names = users.superusers.iter().map(|name| Term::Tuple(vec![atom(kind), Term::Text(name.clone())]));

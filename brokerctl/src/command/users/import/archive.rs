@@ -12,6 +12,7 @@ use proto::admin::node_question::Question;
 use proto::admin::{BanOrder, Told};
 use serde::Serialize;
 
+use super::existing_bans::ExistingBans;
 use super::options::{Import, ImportJson, NameKind, Part};
 use super::parsed::ImportEntry;
 use super::upload::{MAX_LISTED, UploadResult, upload_all};
@@ -120,9 +121,15 @@ pub(super) async fn import(options: &Import, session: &mut CommandContext<'_>) -
     let mut importer =
         Importer { options, source: &source, api, err: session.err, users, kept, bans, problems, unresponsive };
     let (mut notes, mut rules) = (source.notes(), 0);
-    if wants(Part::Rules) && source.survey.rule_count > 0 {
+    // With --replace, an empty list takes the earlier rules away.
+    let mut has_rules =
+        wants(Part::Rules) && (source.survey.rule_count > 0 || options.replace && source.survey.has_rule_table);
+    if has_rules {
         match source.obstacle_for_rules() {
-            Some(why) => notes.push(format!("the rules are left out, because {why}. `migrate emqx` writes them")),
+            Some(why) => {
+                notes.push(format!("the rules are left out, because {why}. `migrate emqx` writes them"));
+                has_rules = false;
+            }
             None => rules = source.survey.rule_count,
         }
     }
@@ -130,13 +137,13 @@ pub(super) async fn import(options: &Import, session: &mut CommandContext<'_>) -
         importer.check_first_users(hash).await?;
         notes.extend(superuser_note(options, &source));
     }
-    if rules > 0 {
+    if has_rules {
         importer.import_rules(true).await?;
     }
     if wants(Part::Bans) && source.survey.bans + source.survey.pattern_bans > 0 {
         importer.import_bans().await?;
     }
-    if rules > 0 && !options.dry_run {
+    if has_rules && !options.dry_run {
         importer.import_rules(false).await?;
     }
     if has_users {
@@ -196,6 +203,9 @@ impl Importer<'_> {
         let (mut lists, mut chunks) = (self.source.rules(), BTreeMap::<&str, Chunk>::new());
         let (mut done, mut mistakes) = (0, Problems::default());
         while let Some((place, list)) = lists.next().await? {
+            if list.is_exact && list.lines.is_empty() && !self.options.replace {
+                continue;
+            }
             if is_trial && !list.is_exact {
                 let whose = if list.kind == "all" { "all".to_owned() } else { format!("{} {}", list.kind, list.name) };
                 self.problems.add(format!("the rules of {whose} now allow less or deny more"));
@@ -218,7 +228,7 @@ impl Importer<'_> {
     }
 
     async fn import_bans(&mut self) -> Result<(), Failure> {
-        let mut bans = self.source.bans();
+        let (mut bans, existing) = (self.source.bans(), ExistingBans::read(&mut self.api).await?);
         while let Some((place, Ban { subject, reason, until })) = bans.next().await? {
             let Some((kind, who)) = subject else {
                 self.problems.add(format!("{place}: left out: brokerd cannot ban by a regular expression"));
@@ -226,10 +236,16 @@ impl Importer<'_> {
             };
             let mut reason: String = reason.replace(|c: char| c.is_control() || files::is_hidden(c), " ");
             reason.truncate(reason.floor_char_boundary(MAX_REASON));
-            let tenant = if kind == "ip" { String::new() } else { self.options.whose.tenant.clone() };
+            let tenant = self.options.whose.tenant.clone();
+            if kind == "ip" && !tenant.is_empty() {
+                let remedy = format!("To ban it for all, run `brokerctl banned add ip {who}`");
+                self.problems.add(format!("{place}: left out: an address cannot be banned for one tenant. {remedy}"));
+                continue;
+            }
             let order =
                 BanOrder { kind: kind.into(), who, until, reason, tenant, is_sure: true, ..BanOrder::default() };
-            match self.ban(order).await? {
+            let refusal = if existing.outlast(&order) { None } else { self.ban(order).await? };
+            match refusal {
                 Some(why) => self.problems.add(format!("{place}: left out: {why}")),
                 None => self.bans += 1,
             }

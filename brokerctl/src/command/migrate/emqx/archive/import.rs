@@ -139,8 +139,7 @@ impl Source {
         let (survey, is_hardened) = (Arc::clone(&self.survey), self.config.as_ref().is_some_and(is_hardened));
         let facts = InstallationFacts { has_user_names: !self.is_by_client_id, has_tenants: false, is_hardened };
         self.records(Table::Rules, move |fields| {
-            let list = records::rules(fields)?.filter(|(_, rules)| !rules.is_empty());
-            Ok(list.map(|(owner, rules)| {
+            Ok(records::rules(fields)?.map(|(owner, rules)| {
                 let (kind, name) = owner.kind_and_name();
                 let (lines, is_exact) = Rules::translate_list(facts, survey.dollar_levels.clone(), rules);
                 RuleList { kind, name: name.to_owned(), lines, is_exact }
