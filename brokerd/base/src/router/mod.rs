@@ -209,6 +209,11 @@ pub trait Forward: Send + Sync {
     fn away(&self) -> PeerSet {
         PeerSet::default()
     }
+    /// [`Forward::up`] and [`Forward::away`] of one moment. A peer that fails or returns is in exactly one of them.
+    #[doc(hidden)]
+    fn up_and_away(&self) -> (PeerSet, PeerSet) {
+        (self.up(), self.away())
+    }
     /// The peers in [`Forward::away`] whose routes this node has never had. Every message at QoS 1 and 2 is queued for
     /// them.
     fn unmet(&self) -> PeerSet {

@@ -65,7 +65,6 @@ impl Core {
         self.update_copies_if_stopped(peer);
         self.end_lease(peer);
         let (released, is_relieved) = self.hot.with_queue(peer.slot, |queue| {
-            self.hot.set_up(peer.slot, false);
             self.hot.set_expected_back(peer.slot, true);
             queue.enter_offline_mode(self.parts.settings.away_queue)
         });

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::flood::FloodState;
 use super::queue::Queue;
+use super::reach::PeerReach;
 use super::shared_set::AtomicPeerSet;
 use crate::links::SharedWriter;
 
@@ -35,11 +36,10 @@ impl SharedCounters {
 #[derive(Debug)]
 pub(crate) struct ForwardingState {
     started: Instant,
-    up: AtomicPeerSet,
+    /// `up`, and `away`: peers that are down and may return with their sessions. Matching messages are queued for them.
+    reach: PeerReach,
     /// Failed peers in `up` whose sessions will move to another node. Matching messages are still queued for them.
     held: AtomicPeerSet,
-    /// Peers that are down and may return with their sessions. Matching messages are queued for them.
-    away: AtomicPeerSet,
     /// Peers in `away` whose routes this process has never had.
     unknown: AtomicPeerSet,
     congested: AtomicPeerSet,
@@ -63,9 +63,8 @@ impl ForwardingState {
     pub(crate) fn new(started: Instant, bound: usize) -> Self {
         Self {
             started,
-            up: AtomicPeerSet::default(),
+            reach: PeerReach::default(),
             held: AtomicPeerSet::default(),
-            away: AtomicPeerSet::default(),
             unknown: AtomicPeerSet::default(),
             congested: AtomicPeerSet::default(),
             sealed: AtomicPeerSet::default(),
@@ -81,10 +80,13 @@ impl ForwardingState {
     }
 
     pub(crate) fn up_peers(&self) -> PeerSet {
-        self.up.get()
+        self.reach.get().0
+    }
+    pub(crate) fn up_and_expected_back(&self) -> (PeerSet, PeerSet) {
+        self.reach.get()
     }
     pub(crate) fn set_up(&self, slot: PeerSlot, is_up: bool) {
-        self.up.set(slot, is_up);
+        self.reach.set_up(slot, is_up);
     }
 
     pub(crate) fn service_state(&self) -> Service {
@@ -132,10 +134,10 @@ impl ForwardingState {
     }
 
     pub(crate) fn peers_expected_back(&self) -> PeerSet {
-        self.away.get()
+        self.reach.get().1
     }
     pub(crate) fn set_expected_back(&self, slot: PeerSlot, is_away: bool) {
-        self.away.set(slot, is_away);
+        self.reach.set_away(slot, is_away);
         if !is_away {
             self.unknown.set(slot, false);
         }

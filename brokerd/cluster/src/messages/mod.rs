@@ -11,6 +11,7 @@ pub(super) mod kept;
 pub(super) mod marks;
 pub(super) mod partition_log;
 pub(super) mod queue;
+mod reach;
 pub(super) mod received;
 pub(super) mod repeats;
 pub(super) mod replica;

@@ -195,6 +195,10 @@ impl Forward for Core {
         self.hot.peers_expected_back()
     }
 
+    fn up_and_away(&self) -> (PeerSet, PeerSet) {
+        self.hot.up_and_expected_back()
+    }
+
     fn unmet(&self) -> PeerSet {
         self.hot.peers_with_unknown_routes()
     }

@@ -297,12 +297,12 @@ impl Shard {
     /// suspended node then sees that its leases have expired, before it uses old routes (cluster-traps 1).
     pub(crate) fn begin_turn(&mut self) {
         self.turn.stopwatch.start();
-        self.turn.up = self.shared.forward.up();
+        (self.turn.up, self.turn.down) = self.shared.forward.up_and_away();
         let held = self.shared.forward.held();
         self.turn.alive = held.iter().fold(self.turn.up, PeerSet::without);
-        self.turn.down = self.shared.forward.away();
         self.turn.is_logging = self.shared.forward.is_logging();
-        self.turn.flood = if self.turn.up.is_empty() { PeerSet::default() } else { self.shared.forward.flood() };
+        let flood = if self.turn.up.is_empty() { PeerSet::default() } else { self.shared.forward.flood() };
+        self.turn.flood = flood.intersection(self.turn.up); // a peer that has just returned is down for this turn
         if self.shared.mode.has_replicas() {
             self.turn.service = self.shared.forward.service();
             self.turn.may_route = self.turn.service.is_serving() || self.shared.forward.routes_during_import();

@@ -262,9 +262,11 @@ impl Shard {
         if self.turn.is_logging && message.qos != Qos::AtMostOnce {
             self.log_for_partition(message, matches, publisher.unwrap_or(key));
         }
-        let is_queued_for_down_peer = !self.turn.down.is_empty()
-            && message.qos != Qos::AtMostOnce
-            && self.queue_for_down_peers(envelope, matches, key);
+        let mut queued = PeerSet::default();
+        if !self.turn.down.is_empty() && message.qos != Qos::AtMostOnce {
+            queued = self.queue_for_down_peers(envelope, matches, key);
+        }
+        let is_queued_for_down_peer = !queued.is_empty();
         if matches.local.is_empty() && matches.shared.is_empty() && peers.is_empty() && !is_queued_for_down_peer {
             self.counters.count(Counter::MessagesDropped);
             self.counters.count(Counter::DroppedNoSubscribers);
@@ -278,7 +280,8 @@ impl Shard {
             self.tracer.routed(&self.sessions, &*self.shared.forward, message, from, matches, peers);
         }
         // Read this after retaining the message here. Peers that connect later find it in their comparison.
-        let peers = if retained_at.is_none() { peers } else { peers.union(retaining_peers(&*self.shared.forward)) };
+        let peers =
+            if retained_at.is_none() { peers } else { peers.union(retaining_peers(&*self.shared.forward, queued)) };
         if let Some(span) = span {
             self.tracer.record_receipt(&self.sessions, span, message, from, matches, self.shared.forward.names(peers));
         }
@@ -370,14 +373,14 @@ impl Shard {
         }
     }
 
-    /// Queues a message for the sessions of peers that are down. Returns whether they may have plain subscribers.
+    /// Queues a message for the sessions of peers that are down. Returns those that may have plain subscribers.
     #[cold]
-    fn queue_for_down_peers(&mut self, envelope: &Envelope<'_>, matches: &mut Matches, key: u64) -> bool {
+    fn queue_for_down_peers(&mut self, envelope: &Envelope<'_>, matches: &mut Matches, key: u64) -> PeerSet {
         let Envelope { message, publisher, .. } = *envelope;
         let retained_at = envelope.retained_at.unwrap_or(0);
         self.queue_for_down_members(message, key, &mut matches.shared);
         let served = || matches.shared.iter().map(|chosen| chosen.group.clone()).collect();
-        let unmet = self.shared.forward.unmet().intersection(self.turn.down);
+        let unmet = down_peers_without_routes(self);
         let peers = matches.remote.intersection(self.turn.down).union(unmet);
         for peer in peers.iter() {
             let share = match unmet.contains(peer) {
@@ -389,7 +392,7 @@ impl Shard {
             self.turn.push_to_peer(peer, Outbound { message: message.clone(), ticket: None, share, retained_at });
             self.flush_soon();
         }
-        !peers.is_empty()
+        peers
     }
 
     /// Whether the acknowledgement needs a confirmation of this worker's own batch. An acknowledgement that is sent in
@@ -548,8 +551,16 @@ pub(crate) fn is_bridge_status(topic: &str) -> bool {
     topic.starts_with("$SYS/broker/connection/")
 }
 
-/// The peers that get every retained message. A fenced node catches up when it returns.
-fn retaining_peers(forward: &dyn router::Forward) -> PeerSet {
+/// The peers that are down in this turn, and need every message. A peer that has returned meanwhile no longer counts as
+/// unmet, but its routes have not arrived yet.
+pub(super) fn down_peers_without_routes(shard: &Shard) -> PeerSet {
+    let unmet = shard.shared.forward.unmet(); // a returning peer is up before it leaves this set
+    unmet.union(shard.shared.forward.up()).intersection(shard.turn.down)
+}
+
+/// The peers that get every retained message. A fenced node catches up when it returns. The peers in `queued` have
+/// their copy already, even if they have returned during this turn.
+fn retaining_peers(forward: &dyn router::Forward, queued: PeerSet) -> PeerSet {
     let fenced = if forward.routes_during_import() { forward.held() } else { PeerSet::default() };
-    fenced.iter().fold(forward.up(), PeerSet::without)
+    fenced.union(queued).iter().fold(forward.up(), PeerSet::without)
 }

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::packets::*;
 use super::*;
+use crate::worker::shard::pipeline;
 
 /// A peer that gets all messages, but never answers by itself.
 #[derive(Default)]
@@ -59,6 +60,54 @@ fn node_with_peer() -> (Node, Arc<MockPeer>, Arc<dyn Mailboxes>) {
 pub(super) fn confirm_tickets(boxes: &Arc<dyn Mailboxes>, tickets: &Mutex<Vec<Ticket>>) {
     for ticket in tickets.lock().drain(..) {
         boxes.settled(ticket.worker, vec![(ticket.token, Outcome::Done)]);
+    }
+}
+
+/// The first of two peers returns in every turn, just after the worker has seen it as down.
+#[derive(Default)]
+struct ReturningPeer(Mutex<Vec<PeerSlot>>);
+
+impl Forward for ReturningPeer {
+    fn route_changed(&self, _: &Arc<str>, _: bool) -> u64 {
+        1
+    }
+    fn when_live(&self, _: u64, _: Ticket) -> bool {
+        true
+    }
+    fn up_and_away(&self) -> (PeerSet, PeerSet) {
+        (PeerSet(0b10), PeerSet(0b01))
+    }
+    fn up(&self) -> PeerSet {
+        PeerSet(0b11)
+    }
+    fn flood(&self) -> PeerSet {
+        self.up()
+    }
+    fn forward(&self, peer: PeerSlot, batch: &mut Vec<Outbound>) {
+        self.0.lock().extend(batch.drain(..).map(|_| peer));
+    }
+    fn is_congested(&self) -> bool {
+        false
+    }
+}
+
+#[test]
+fn peer_that_returns_during_a_turn_gets_one_copy() {
+    for (has_route, retain) in [(true, false), (true, true), (false, false), (false, true)] {
+        let peers = Arc::new(ReturningPeer::default());
+        let node = Node::with_forward(&[], |_| peers.clone());
+        node.call(0, move |shard| {
+            if has_route {
+                shard.shared.index.add_remote("t/+", PeerSlot(0));
+            }
+            let mut message = mqtt::Message::new("t/1", &[], b"x");
+            (message.qos, message.retain) = (mqtt::Qos::ExactlyOnce, retain);
+            shard.begin_turn();
+            let routed = pipeline::publish(shard, pipeline::Origin::Operator, &message.into(), "t/1", |_, _| None);
+            assert!(routed.is_ok());
+            shard.flush();
+        });
+        assert_eq!(*peers.0.lock(), [PeerSlot(0), PeerSlot(1)], "route: {has_route}, retained: {retain}");
     }
 }
 
